@@ -24,8 +24,9 @@ func (p *Pipeline) Cursor(after batch.Step) sampler.Cursor {
 }
 
 // Resume returns the arguments of Epochs that continue a run from a cursor. The number of ranks
-// and the global batch may have changed: see sampler.Distributed.Resume. With Config.AllowChanges,
-// so may the data. The zero Cursor is the start of a run.
+// and the global batch may have changed: see sampler.Distributed.Resume. A [Stream] goes on with any
+// global batch. With Config.AllowChanges, the data may have changed too. The zero Cursor is the start
+// of a run.
 //
 // The pipeline takes over what the cursor records: the lanes of "streaming:auto", and the stages of a
 // mixture that has changed. So call Resume before Epochs, Plan and Sampler. If it fails, nothing changes.
@@ -145,6 +146,9 @@ func (p *Pipeline) checkChanges(changes []string) error {
 // if the place isn't a step of the new global batch. Otherwise it gives the warnings.
 func (p *Pipeline) resumeAt(next *plan, c sampler.Cursor, at course.Place, warnings []string) (*plan, sampler.Cursor, error) {
 	c.Order = next.sampler.Cursor(0, 0).Order
+	if next.stream != nil { // its place is a step of the new batch already
+		c.Global = next.sampler.Global
+	}
 	c.Epoch = at.Epoch
 	c.Step = at.Position / c.Global
 	c, err := next.sampler.Resume(c)

@@ -249,8 +249,6 @@ func TestStreamRefusesOtherCursors(t *testing.T) {
 	_, at := newWorld(t, d, cfg, 1).run(3)
 	for text, w := range map[string]*world{
 		"seed":             newWorld(t, d, pipeline.Config{GlobalBatch: 4, Seed: 1}, 1),
-		"a multiple of 4":  newWorld(t, d, pipeline.Config{GlobalBatch: 6}, 1),
-		"batch of 4 or 12": newWorld(t, d, pipeline.Config{GlobalBatch: 8}, 1),
 		"not shuffled":     newWorld(t, d, pipeline.Config{GlobalBatch: 4, Order: "sequential"}, 1),
 		"windows of 9":     newWorld(t, c.stream(pipeline.Streaming{Window: 9}, once), cfg, 1),
 		"packing":          newWorld(t, d.Pack(pipeline.Packing{Length: 9}), cfg, 1),
@@ -262,7 +260,7 @@ func TestStreamRefusesOtherCursors(t *testing.T) {
 	w := newWorld(t, d, cfg, 1)
 	for text, damage := range map[string]func(c *sampler.Cursor){
 		"had no stream": func(c *sampler.Cursor) { c.Order = "keyed/1(80)" },
-		"later version": func(c *sampler.Cursor) { c.Order = strings.Replace(c.Order, "/1", "/2", 1) },
+		"later version": func(c *sampler.Cursor) { c.Order = strings.Replace(c.Order, "/1", "/9", 1) },
 		"damaged":       func(c *sampler.Cursor) { c.Order = c.Order[:30] },
 		"no lane":       func(c *sampler.Cursor) { c.Bookmarks = "0:9.0.0.0.0.0.1.0" },
 		"only epoch 0":  func(c *sampler.Cursor) { c.Epoch = 1 },

@@ -143,17 +143,13 @@ func gcd(a, b int) int {
 // give every rank a sample, or 0 if there is none. It may miss some if position
 // is above 2^40.
 func (d Distributed) divisors(position int) (below, above int) {
-	slots := 1
-	if o, ok := d.Order.(*Endless); ok {
-		slots = o.Slots
-	}
 	for i := 1; i <= position/i && i <= 1<<20; i++ {
 		if position%i > 0 {
 			continue
 		}
 		for _, g := range [...]int{i, position / i} {
 			switch {
-			case g < d.world() || g%slots != 0:
+			case g < d.world():
 			case g < d.Global:
 				below = max(below, g)
 			case above == 0 || g < above:

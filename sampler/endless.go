@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"sort"
 
 	"github.com/shardfeed/shardfeed/batch"
 )
@@ -16,12 +15,12 @@ const LaneRows = math.MaxInt>>23 + 1
 // Endless is the order of a pipeline with streams, whose rows are not counted. It is plumbing: see
 // pipeline.Stream.
 //
-// Each slot mixes the sources by itself, and never ends. A step takes equally many rows from each
-// slot, and a rank gets neighbouring slots, so it keeps its lanes. An epoch goes on where the one
+// Each slot mixes the sources by itself, and never ends. A step takes about equally many rows from
+// each slot, and a rank gets neighbouring slots, so it keeps its lanes. An epoch goes on where the one
 // before it has ended.
 type Endless struct {
 	Name    string // for String
-	Slots   int    // divides Global
+	Slots   int    // divides Global, unless the last stage has that Global
 	Global  int
 	Sources []EndlessSource
 	// Stages says how the sources were mixed so far. The order has the positions from the start of
@@ -34,22 +33,6 @@ type EndlessSource struct {
 	First int   // the number of its sample 0 in the order
 	Lanes int   // of a stream
 	Order Order // of a data set, which is read epoch after epoch
-}
-
-// EndlessStage is a part of a run that has one length and one set of weights.
-type EndlessStage struct {
-	Length  int   `json:"rows"`    // of an epoch
-	Weights []int `json:"weights"` // by source; those that came later are missing
-	// From and To have an epoch and a position in it, which is a multiple of the slots. The last
-	// stage has no To.
-	From [2]int `json:"from,omitzero"`
-	To   [2]int `json:"to,omitzero"`
-}
-
-// taken returns how many rows a slot has had in the stage before a position.
-func (s EndlessStage) taken(slots, slot int, at [2]int) int {
-	before := func(at [2]int) int { return grid{s.Length, slots, at[0]}.earlier(slot) + at[1]/slots }
-	return before(at) - before(s.From)
 }
 
 func (o *Endless) stage() EndlessStage { return o.Stages[len(o.Stages)-1] }
@@ -72,9 +55,15 @@ func (o *Endless) Epoch(seed uint64, epoch int) func(pos int) int {
 	d := o.Deal(seed, 0, 1, Uneven)
 	return func(pos int) int {
 		checkPosition(pos, o.Len())
-		step, place := pos/o.Global, pos%o.Global
-		slot := sort.Search(o.Slots, func(slot int) bool { return d.before(epoch, step, slot+1) > place })
-		return d.sample(epoch, step, slot, place-d.before(epoch, step, slot))
+		at := [2]int{epoch, pos}
+		if o.stage().beginsAfter(at) {
+			return -1
+		}
+		row := (pos - o.stage().shift(epoch)) % o.Global
+		at[1] -= row
+		g := o.stage().grid(o.Global, o.Slots, at)
+		slot := g.slotOfRow(row)
+		return d.sample(at, slot, row-g.before(slot))
 	}
 }
 
@@ -84,10 +73,10 @@ type EndlessRank struct {
 	order       *Endless
 	rank, world int
 	tail        Tail
-	width       int // rows of a slot in a whole step
 
 	mixing  mixing                  // of the last stage
-	earlier [][]int                 // the rows of the stages before it, by source and slot
+	mixed   []int                   // the rows that it has given in the stages before, by slot
+	earlier [][]int                 // the rows of the mixings before it, by source and slot
 	samples []func(slot, k int) int // by source
 }
 
@@ -109,13 +98,10 @@ func (o *Endless) mixing(seed uint64, stage EndlessStage) (m mixing) {
 	return m
 }
 
-// add adds to counts, by source and slot, the rows of a stage before a position.
-func (m mixing) add(counts [][]int, stage EndlessStage, at [2]int) {
+// add adds the first rows of each slot to counts, which are by source and slot.
+func (m mixing) add(counts [][]int, rows []int) {
 	for leaf, source := range m.sources {
-		bySlot := make([]int, len(counts[source]))
-		for slot := range bySlot {
-			bySlot[slot] = max(0, stage.taken(len(bySlot), slot, at))
-		}
+		bySlot := slices.Clone(rows)
 		m.leaves[leaf].count(bySlot)
 		for slot, n := range bySlot {
 			counts[source][slot] += n
@@ -125,13 +111,19 @@ func (m mixing) add(counts [][]int, stage EndlessStage, at [2]int) {
 
 // Deal returns the part of a rank.
 func (o *Endless) Deal(seed uint64, rank, world int, tail Tail) *EndlessRank {
-	d := &EndlessRank{order: o, rank: rank, world: max(1, world), tail: tail, width: o.Global / o.Slots}
+	d := &EndlessRank{order: o, rank: rank, world: max(1, world), tail: tail, mixed: make([]int, o.Slots)}
 	for id, source := range o.Sources {
 		d.earlier = append(d.earlier, make([]int, o.Slots))
 		d.samples = append(d.samples, source.samples(sourceSeed(uint64(id), seed), o.Slots))
 	}
-	for _, stage := range o.Stages[:len(o.Stages)-1] {
-		o.mixing(seed, stage).add(d.earlier, stage, stage.To)
+	for i, stage := range o.Stages[:len(o.Stages)-1] {
+		for slot := range d.mixed {
+			d.mixed[slot] += stage.taken(o.Slots, slot, stage.To)
+		}
+		if !o.Stages[i+1].Continues(stage) {
+			o.mixing(seed, stage).add(d.earlier, d.mixed)
+			clear(d.mixed)
+		}
 	}
 	d.mixing = o.mixing(seed, o.stage())
 	return d
@@ -145,28 +137,18 @@ func (s EndlessSource) samples(seed uint64, slots int) func(slot, k int) int {
 	}
 	return func(slot, k int) int {
 		g := grid{n: slots, slots: s.Lanes, turn: k}
-		lane := mulDiv(g.edge(k)+slot, s.Lanes, slots) - k
+		lane := g.slotOfRow(slot)
 		return lane*LaneRows + g.earlier(lane) + slot - g.before(lane)
 	}
 }
 
-// before returns the number of rows that the slots before one have in a step.
-func (d *EndlessRank) before(epoch, step, slot int) int {
+// sample returns row i of those that a slot has in the step at a position.
+func (d *EndlessRank) sample(at [2]int, slot, i int) int {
 	o := d.order
-	if step < o.Len()/o.Global {
-		return slot * d.width
-	}
-	return grid{o.Len(), o.Slots, epoch}.before(slot) - slot*step*d.width
-}
-
-// sample returns row i of those that a slot has in a step.
-func (d *EndlessRank) sample(epoch, step, slot, i int) int {
-	o := d.order
-	k := o.stage().taken(o.Slots, slot, [2]int{epoch, step * o.Global}) + i
-	if k < 0 {
+	if o.stage().beginsAfter(at) {
 		return -1
 	}
-	leaf, k := d.mixing.pick(slot, k)
+	leaf, k := d.mixing.pick(slot, d.mixed[slot]+o.stage().taken(o.Slots, slot, at)+i)
 	source := d.mixing.sources[leaf]
 	return o.Sources[source].First + d.samples[source](slot, d.earlier[source][slot]+k)
 }
@@ -176,18 +158,22 @@ func (d *EndlessRank) firstPlace(rank int) int {
 	return rank*(d.order.Global/d.world) + min(rank, d.order.Global%d.world)
 }
 
-// rowsBefore returns how many rows of a step belong to the places before one. In a short step, the
-// rows of a slot are spread over its places.
-func (d *EndlessRank) rowsBefore(epoch, step, place int) int {
-	slot := place / d.width
-	first := d.before(epoch, step, slot)
-	rows := d.before(epoch, step, slot+1) - first
-	return first + steps(place%d.width*rows, d.width)
+// ownSlots returns the first slot that the rank reads, and the one after its last.
+func (d *EndlessRank) ownSlots() (first, end int) {
+	o := d.order
+	return mulDiv(d.firstPlace(d.rank), o.Slots, o.Global), mulAddDiv(d.firstPlace(d.rank+1), o.Slots, o.Global-1, o.Global)
 }
 
-// rowsOf returns how many rows a rank has in a step.
-func (d *EndlessRank) rowsOf(epoch, step, rank int) int {
-	return d.rowsBefore(epoch, step, d.firstPlace(rank+1)) - d.rowsBefore(epoch, step, d.firstPlace(rank))
+// rowsBefore returns how many rows of a step belong to the ranks before one. A row never leaves the
+// places of its slot, also in a short step.
+func (d *EndlessRank) rowsBefore(g grid, rank int) int {
+	o, place := d.order, d.firstPlace(rank)
+	if o.stage().Global > 0 { // a place is Slots/Global slots wide, so this is g.before of a fraction
+		return steps(mulAddDiv(place*o.Slots, g.n, o.Global-1, o.Global)+g.turn*g.n, o.Slots) - g.edge(g.turn)
+	}
+	width := o.Global / o.Slots
+	slot := place / width
+	return g.before(slot) + steps(place%width*g.size(slot), width)
 }
 
 // Steps returns the number of steps in an epoch, which is the same on all ranks.
@@ -203,24 +189,23 @@ func (d *EndlessRank) Steps() int {
 // Padding repeats its last row. If it has none, the padding is the row that it reads next.
 func (d *EndlessRank) Step(epoch, index int) batch.Step {
 	step := batch.Step{Epoch: epoch, Index: index}
-	firstSlot := d.firstPlace(d.rank) / d.width
-	first := d.rowsBefore(epoch, index, d.firstPlace(d.rank))
-	slot := firstSlot
-	for row := range d.rowsOf(epoch, index, d.rank) {
-		for d.before(epoch, index, slot+1) <= first+row {
-			slot++
-		}
-		step.Samples = append(step.Samples, d.sample(epoch, index, slot, first+row-d.before(epoch, index, slot)))
+	o := d.order
+	at := o.stage().Position(o.Global, epoch, index)
+	g := o.stage().grid(o.Global, o.Slots, at)
+	for row, end := d.rowsBefore(g, d.rank), d.rowsBefore(g, d.rank+1); row < end; row++ {
+		slot := g.slotOfRow(row)
+		step.Samples = append(step.Samples, d.sample(at, slot, row-g.before(slot)))
 	}
-	if index < d.order.Len()/d.order.Global {
+	if g.n == o.Global {
 		return step
 	}
-	size := d.shortSize(epoch, index)
+	size := d.shortSize(g)
 	if len(step.Samples) >= size {
 		step.Samples = step.Samples[:size]
 		return step
 	}
-	padding := d.sample(epoch, index, firstSlot, 0)
+	firstSlot, _ := d.ownSlots()
+	padding := d.sample(at, firstSlot, 0)
 	if len(step.Samples) > 0 {
 		padding = step.Samples[len(step.Samples)-1]
 	}
@@ -230,10 +215,10 @@ func (d *EndlessRank) Step(epoch, index int) batch.Step {
 }
 
 // shortSize returns the size of the rank's batch in a short step, which is never empty.
-func (d *EndlessRank) shortSize(epoch, step int) int {
+func (d *EndlessRank) shortSize(g grid) int {
 	rows := make([]int, d.world)
 	for rank := range rows {
-		rows[rank] = d.rowsOf(epoch, step, rank)
+		rows[rank] = d.rowsBefore(g, rank+1) - d.rowsBefore(g, rank)
 	}
 	size := rows[d.rank]
 	switch d.tail {
@@ -248,23 +233,23 @@ func (d *EndlessRank) shortSize(epoch, step int) int {
 // Lanes returns the first lane of a stream that the rank reads, and the one after its last.
 func (d *EndlessRank) Lanes(lanes int) (first, end int) {
 	slots := d.order.Slots
-	firstSlot := d.firstPlace(d.rank) / d.width
-	lastSlot := (d.firstPlace(d.rank+1) - 1) / d.width
-	return firstSlot * lanes / slots, ((lastSlot+1)*lanes-gcd(lanes, slots))/slots + 1
+	firstSlot, endSlot := d.ownSlots()
+	return firstSlot * lanes / slots, (endSlot*lanes-gcd(lanes, slots))/slots + 1
 }
 
 // counts returns how many rows each slot has had before a step, by source and slot.
 func (d *EndlessRank) counts(epoch, step int) [][]int {
 	o := d.order
-	at := [2]int{epoch, step * o.Global}
-	if step >= steps(o.Len(), o.Global) {
-		at = [2]int{epoch + 1, 0}
+	at := o.stage().Position(o.Global, epoch, step)
+	rows := slices.Clone(d.mixed)
+	for slot := range rows {
+		rows[slot] += o.stage().taken(o.Slots, slot, at)
 	}
 	counts := make([][]int, len(o.Sources))
 	for source := range counts {
 		counts[source] = slices.Clone(d.earlier[source])
 	}
-	d.mixing.add(counts, o.stage(), at)
+	d.mixing.add(counts, rows)
 	return counts
 }
 
@@ -317,20 +302,11 @@ func (d *EndlessRank) Taken(epoch, step int) []int {
 
 // Validate returns an error if the order is impossible, as one from a damaged cursor may be.
 func (o *Endless) Validate() error {
-	if o.Slots < 1 || o.Global%o.Slots != 0 || len(o.Stages) == 0 {
+	if o.Slots < 1 || len(o.Stages) == 0 || !o.stage().suits(o.Global, o.Slots) {
 		return fmt.Errorf("sampler: %d slots, %d stages and a global batch of %d don't fit together", o.Slots, len(o.Stages), o.Global)
 	}
 	for i, s := range o.Stages {
-		within := func(n, most int) bool { return n >= 0 && n <= most }
-		sum, valid := 0, s.Length > 0 && s.Length <= LaneRows && len(s.Weights) <= len(o.Sources)
-		for _, weight := range s.Weights {
-			sum += weight
-			valid = valid && within(weight, maxWeights)
-		}
-		for _, at := range [][2]int{s.From, s.To} {
-			valid = valid && within(at[0], LaneRows/s.Length) && within(at[1], s.Length) && at[1]%o.Slots == 0
-		}
-		if !valid || sum == 0 || sum > maxWeights {
+		if !s.valid(o.Slots, len(o.Sources)) {
 			return fmt.Errorf("sampler: stage %d is impossible: %+v", i, s)
 		}
 	}

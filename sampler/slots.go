@@ -34,6 +34,9 @@ type grid struct{ n, slots, turn int }
 // before returns the number of samples in the slots before one.
 func (g grid) before(slot int) int { return g.edge(slot+g.turn) - g.edge(g.turn) }
 
+// slotOfRow returns the slot that has sample i, if the slots give their samples one after the other.
+func (g grid) slotOfRow(i int) int { return mulDiv(g.edge(g.turn)+i, g.slots, g.n) - g.turn }
+
 // earlier returns the number of samples that a slot had in the turns before this one.
 func (g grid) earlier(slot int) int { return g.edge(slot+g.turn) - g.edge(slot) }
 
@@ -48,8 +51,7 @@ func (g grid) slot(pos int) int {
 	if g.n-(pos-i) >= g.slots {
 		return i
 	}
-	last := g.last()
-	return mulDiv(last.edge(g.turn)+i, g.slots, last.n) - g.turn
+	return g.last().slotOfRow(i)
 }
 
 // position returns the position that a slot has in a step. It is the inverse of slot.

@@ -21,6 +21,7 @@ type Data struct {
 	Sampler       func(shards []int) (sampler.Order, error)
 	Global, World int
 	Selected      bool // whether pipeline.Config.Select is set, which no fact says
+	Accumulates   bool // whether a step is cut into several batches
 }
 
 // Sources returns the parts of the mixture, or else the set itself.

@@ -39,9 +39,8 @@ func (d Data) lanes(source view.Source, slots int) int {
 	return stream.ChooseLanes(s.Files(), slots, min(d.mostLanes(), share))
 }
 
-// chooseSlots returns State.Slots. The global batch can later change to any multiple of it. It is the
-// largest divisor of the global batch within the limit for lanes, if each lane then has whole slots.
-// One slot keeps the stored order.
+// chooseSlots returns State.Slots. It is the largest divisor of the global batch within the limit for
+// lanes, if each lane then has whole slots. One slot keeps the stored order.
 func chooseSlots(d Data) int {
 	slots := min(d.Global, d.mostLanes())
 	if d.Order == "sequential" {

@@ -6,14 +6,13 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
 // Next is how a run goes on.
 type Next struct {
 	Run
-	At       [2]int   // the epoch, and the position in it
+	At       [2]int   // the epoch, and the next step times today's global batch
 	Changes  []string // that the user has to allow
 	Warnings []string
 }
@@ -23,54 +22,105 @@ func (s State) Continue(d Data, c sampler.Cursor) (Next, error) {
 	n := Next{Run: Run{State: s}}
 	n.Sources = slices.Clone(s.Sources)
 	n.Stages = slices.Clone(s.Stages)
-	last := &n.Stages[len(n.Stages)-1]
-	if d.Global%s.Slots != 0 || c.Global%s.Slots != 0 {
-		return n, fault.Optionf("the global batch was %d, and is %d: a run with streams keeps its lanes, so use a multiple of %d", c.Global, d.Global, s.Slots)
-	}
-	n.At = [2]int{c.Epoch, c.Step * c.Global}
-	if c.Step >= (last.Length+c.Global-1)/c.Global {
-		n.At = [2]int{c.Epoch + 1, 0}
-	}
-	if s.Length == 0 && n.At[0] > 0 {
-		return n, fmt.Errorf("it is in epoch %d, and a stream without a length has only epoch 0", n.At[0])
-	}
-	if slices.Compare(n.At[:], last.From[:]) < 0 {
-		return n, fmt.Errorf("it is before row %d of epoch %d, where the run has changed: use a state that was saved before that", last.From[1], last.From[0])
+	at, err := s.position(c)
+	if err != nil {
+		return n, err
 	}
 	if err := n.matchSources(d); err != nil {
 		return n, err
 	}
-	return n, n.addStage(d)
+	next := n.stage(d)
+	changed := n.noteChanges(d, next)
+	if d.length() == 0 && at[0] > 0 {
+		return n, errors.New("it is beyond epoch 0, which is the only one of a stream without a length: keep a length")
+	}
+	n.Length = d.length()
+	at = n.goOn(d, c.Tail, next, at, changed)
+	n.At = [2]int{at[0], n.last().Step(d.Global, at) * d.Global}
+	return n, nil
 }
 
-// addStage begins a stage if the weights or the length have changed.
-func (n *Next) addStage(d Data) error {
-	last, next := n.Stages[len(n.Stages)-1], n.stage(d)
-	weights := append(slices.Clip(last.Weights), make([]int, len(next.Weights)-len(last.Weights))...)
-	if !slices.Equal(weights, next.Weights) {
+// position returns the epoch of a cursor with this state, and the position in it.
+func (s State) position(c sampler.Cursor) ([2]int, error) {
+	last := s.last()
+	at := last.Position(cmp.Or(last.Global, c.Global), c.Epoch, c.Step)
+	suits := c.Global == last.Global || last.Global == 0 && c.Global%s.Slots == 0
+	switch {
+	case !suits && c.Step > 0:
+		return at, fmt.Errorf("it wasn't saved with a global batch of %d: leave that number as it was, also to go on with another batch", c.Global)
+	case s.Length == 0 && at[0] > 0:
+		return at, fmt.Errorf("it is in epoch %d, and a stream without a length has only epoch 0", at[0])
+	case slices.Compare(at[:], last.From[:]) < 0:
+		return at, fmt.Errorf("it is before row %d of epoch %d, where the run has changed: use a state that was saved before that", last.From[1], last.From[0])
+	}
+	return at, nil
+}
+
+// noteChanges notes how the weights and the length differ from the saved ones, and reports whether they do.
+func (n *Next) noteChanges(d Data, next sampler.EndlessStage) bool {
+	noted := len(n.Changes)
+	if weights := n.weights(n.last()); !slices.Equal(weights, next.Weights) {
 		n.Changes = append(n.Changes, fmt.Sprintf("the weights were %s, and are %s", n.shares(weights), n.shares(next.Weights)))
 	}
 	if n.Length != d.length() {
 		n.Changes = append(n.Changes, fmt.Sprintf("the length of an epoch was %s, and is %s", lengthText(n.Length), lengthText(d.length())))
 	}
-	if n.Changes == nil && next.Length == last.Length {
-		return nil
+	return len(n.Changes) > noted
+}
+
+// weights returns the weights of a stage, with 0 for the sources that came later.
+func (s State) weights(stage sampler.EndlessStage) []int {
+	return append(slices.Clip(stage.Weights), make([]int, len(s.Sources)-len(stage.Weights))...)
+}
+
+// goOn begins the next stage at a position, unless the last one can go on. It returns the position of
+// the next step.
+func (n *Next) goOn(d Data, tail sampler.Tail, next sampler.EndlessStage, at [2]int, changed bool) [2]int {
+	last := n.last()
+	changed = changed || next.Length != last.Length
+	if !changed && last.Global == d.Global && d.firstRow(tail, at[1]) == at[1] {
+		return at
 	}
-	if d.length() == 0 && n.At[0] > 0 {
-		return errors.New("it is beyond epoch 0, which is the only one of a stream without a length: keep a length")
+	if last.Global > 0 && last.From == at && len(n.Stages) > 1 && n.Stages[len(n.Stages)-2].To[0] == at[0] {
+		// No step has had that batch, so the run goes on as if it had never been asked for.
+		n.Stages = n.Stages[:len(n.Stages)-1]
+		before := &n.Stages[len(n.Stages)-1]
+		at, before.To = before.To, [2]int{}
+		return n.goOn(d, tail, next, at, !slices.Equal(n.weights(*before), next.Weights))
 	}
-	n.Length = d.length()
-	last.To = n.At
-	if n.At[1] >= next.Length {
-		n.At = [2]int{n.At[0] + 1, 0}
+	end := next.Length
+	if tail == sampler.Drop && last.Global == 0 {
+		end -= next.Length % d.Global % max(1, d.World)
 	}
-	next.From = n.At
+	next.From = at
+	if d.Global%n.Slots != 0 || at[1]%d.Global != 0 && at[1] < end {
+		next.Global = d.Global
+		next.From[1] = d.firstRow(tail, at[1])
+	}
+	if !changed && last.Global == 0 && next.Global == 0 {
+		return at
+	}
+	if next.From[1] >= next.Length {
+		next.From = [2]int{at[0] + 1, 0}
+	}
+	last.To = at
 	n.Stages = n.Stages[:len(n.Stages)-1]
 	if last.To != last.From {
 		n.Stages = append(n.Stages, last)
 	}
 	n.Stages = append(n.Stages, next)
-	return nil
+	return next.From
+}
+
+// firstRow returns the position from which another global batch counts its steps. If the last step
+// of an epoch may be dropped, or is cut into batches, it must have the same size in all epochs. So the
+// position is rounded up to a whole step. That skips no row: it only ends this epoch earlier.
+func (d Data) firstRow(tail sampler.Tail, position int) int {
+	keepsLastStep := d.DropLast || d.Accumulates || tail == sampler.Drop
+	if d.Set.Endless() || !keepsLastStep {
+		return position
+	}
+	return (position + d.Global - 1) / d.Global * d.Global
 }
 
 func lengthText(length int) string {

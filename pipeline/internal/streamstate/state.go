@@ -28,7 +28,8 @@ const (
 
 // prefix returns the oldest format that can hold the state.
 func (s State) prefix() string {
-	if slices.ContainsFunc(s.Sources, Source.hasNewRules) {
+	hasGlobal := func(stage sampler.EndlessStage) bool { return stage.Global > 0 }
+	if slices.ContainsFunc(s.Sources, Source.hasNewRules) || slices.ContainsFunc(s.Stages, hasGlobal) {
 		return format2
 	}
 	return format1
@@ -41,6 +42,8 @@ type State struct {
 	Sources []Source               `json:"sources"`          // all that the run has had; their indices are their IDs
 	Stages  []sampler.EndlessStage `json:"stages"`
 }
+
+func (s State) last() sampler.EndlessStage { return s.Stages[len(s.Stages)-1] }
 
 // Data is what a pipeline reads.
 type Data struct {
@@ -99,8 +102,7 @@ func (r *Run) stage(d Data) sampler.EndlessStage {
 
 // Order returns the order of the run.
 func (r Run) Order(d Data) (_ *sampler.Endless, err error) {
-	text, _ := json.Marshal(r.State) // it has only text and integers
-	o := &sampler.Endless{Name: r.prefix() + string(text), Slots: r.Slots, Global: d.Global, Stages: r.Stages}
+	o := &sampler.Endless{Name: r.text(), Slots: r.Slots, Global: d.Global, Stages: r.Stages}
 	for _, source := range r.Sources {
 		o.Sources = append(o.Sources, sampler.EndlessSource{Lanes: source.Lanes})
 	}
@@ -119,6 +121,34 @@ func (r Run) Order(d Data) (_ *sampler.Endless, err error) {
 	return o, o.Validate()
 }
 
+// text returns sampler.Cursor.Order. A stage that continues the one before it doesn't repeat its
+// weights and length, since a batch that ramps up has many stages.
+func (s State) text() string {
+	stages := s.Stages
+	s.Stages = slices.Clone(stages)
+	for i := 1; i < len(stages); i++ {
+		if stages[i].Continues(stages[i-1]) && stages[i].Length == stages[i-1].Length {
+			s.Stages[i].Length, s.Stages[i].Weights = 0, nil
+		}
+	}
+	text, _ := json.Marshal(s) // it has only text and integers
+	return s.prefix() + string(text)
+}
+
+// decode undoes text, without the prefix.
+func (s *State) decode(text string) error {
+	if err := json.Unmarshal([]byte(text), s); err != nil {
+		return err
+	}
+	for i := 1; i < len(s.Stages); i++ {
+		stage, before := &s.Stages[i], s.Stages[i-1]
+		if stage.Length == 0 && stage.Weights == nil {
+			stage.Length, stage.Weights = before.Length, before.Weights
+		}
+	}
+	return s.validate()
+}
+
 // Describes reports whether a sampler.Cursor.Order is from a run with streams.
 func Describes(cursorOrder string) bool { return strings.HasPrefix(cursorOrder, formatName) }
 
@@ -134,7 +164,7 @@ func Parse(cursorOrder string) (s State, err error) {
 	case !ok:
 		return s, fmt.Errorf("sampler: the cursor is from a later version of shardfeed: it has the format %.10q, which this one doesn't know: upgrade shardfeed", cursorOrder)
 	}
-	if err := cmp.Or(json.Unmarshal([]byte(text), &s), s.validate()); err != nil {
+	if err := s.decode(text); err != nil {
 		return s, fmt.Errorf("sampler: the cursor is damaged: %w", err)
 	}
 	return s, nil
@@ -148,6 +178,9 @@ func (s *State) validate() error {
 			return fmt.Errorf("source %d is impossible", id)
 		}
 	}
-	o := sampler.Endless{Slots: s.Slots, Global: s.Slots, Sources: make([]sampler.EndlessSource, len(s.Sources)), Stages: s.Stages}
+	if len(s.Stages) == 0 {
+		return errors.New("it has no stage")
+	}
+	o := sampler.Endless{Slots: s.Slots, Global: cmp.Or(s.last().Global, s.Slots), Sources: make([]sampler.EndlessSource, len(s.Sources)), Stages: s.Stages}
 	return o.Validate()
 }

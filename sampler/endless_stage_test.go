@@ -1,0 +1,123 @@
+package sampler_test
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// slotsOfStep returns the slot of each row of a step, by walking around a circle of slots.
+func slotsOfStep(rows, slots, turn int) (all []int) {
+	for i := 0; len(all) < rows; i++ {
+		if slot := i*slots/rows - turn%slots; slot >= 0 {
+			all = append(all, slot)
+		}
+	}
+	return all
+}
+
+// The global batch changes at random steps. Each slot still gives the rows of an unbroken run, in
+// their order, and the ranks share them as they do without a change.
+func TestEndlessAtOtherBatches(t *testing.T) {
+	for seed := range uint64(300) {
+		random := rand.New(rand.NewPCG(seed, 1))
+		slots, length := 1+random.IntN(8), 1+random.IntN(60)
+		o := &sampler.Endless{Slots: slots, Global: slots}
+		var weights []int
+		for id := range 1 + random.IntN(3) {
+			o.Sources = append(o.Sources, sampler.EndlessSource{First: id * 16 * sampler.LaneRows, Lanes: 1 + random.IntN(10)})
+			weights = append(weights, 1+random.IntN(5))
+		}
+		plain := *o
+		plain.Stages = []sampler.EndlessStage{{Length: sampler.LaneRows, Weights: weights}}
+		unbroken := plain.Deal(seed, 0, 1, sampler.Pad)
+		given, seen := make([]int, slots), map[int]bool{}
+		epoch, position := 0, 0
+		for range 6 {
+			o.Global = 1 + random.IntN(20)
+			o.Stages = append(o.Stages, sampler.EndlessStage{Length: length, Weights: weights, Global: o.Global, From: [2]int{epoch, position}})
+			if err := o.Validate(); err != nil {
+				t.Fatal(err)
+			}
+			world, tail := 1+random.IntN(min(5, o.Global)), sampler.Tail(random.IntN(3))
+			if tail == sampler.Drop && position%o.Global != 0 { // no pipeline has that
+				tail = sampler.Pad
+			}
+			whole := o.Deal(seed, 0, 1, sampler.Pad)
+			index := whole.Steps() - (length-position+o.Global-1)/o.Global
+			turn := (position + o.Global - 1) / o.Global
+			for range random.IntN(12) {
+				var want []int
+				rows, rowsTurn := min(o.Global, length-position), epoch
+				if rows == o.Global {
+					rowsTurn = turn
+					turn++
+				}
+				at := o.Epoch(seed, epoch)
+				for i, slot := range slotsOfStep(rows, slots, rowsTurn) {
+					want = append(want, unbroken.Step(0, given[slot]).Samples[slot])
+					given[slot]++
+					if at(position+i) != want[i] {
+						t.Fatalf("seed %d: position %d of epoch %d has another sample than its step", seed, position+i, epoch)
+					}
+				}
+				checkReached(t, o, whole, epoch, index, seen)
+				checkPassed(t, o, whole.Passed(epoch, index), seen)
+				checkEndlessStep(t, o, seed, 1, sampler.Pad, epoch, index, want)
+				checkEndlessStep(t, o, seed, world, tail, epoch, index, want)
+				checkSizes(t, o, seed, world, epoch, index, rows)
+				for _, sample := range want {
+					seen[sample] = true
+				}
+				index++
+				position += rows
+				if position == length {
+					epoch, index, position = epoch+1, 0, 0
+				}
+			}
+			o.Stages[len(o.Stages)-1].To = [2]int{epoch, position}
+		}
+		if len(seen) != epoch*length+position || slices.Max(given)-slices.Min(given) > 8 {
+			t.Fatalf("seed %d: %d different rows came in %d epochs of %d and %d more, and the slots gave %v", seed, len(seen), epoch, length, position, given)
+		}
+	}
+}
+
+func checkPassed(t *testing.T, o *sampler.Endless, passed [][]int, seen map[int]bool) {
+	for id, lanes := range passed {
+		for lane, rows := range lanes {
+			for row := range rows {
+				if !seen[o.Sources[id].First+lane*sampler.LaneRows+row] {
+					t.Fatalf("%+v: row %d of lane %d is said to be passed, and wasn't read", o, row, lane)
+				}
+			}
+		}
+	}
+}
+
+// checkSizes checks that each rank has its share of a whole step, and no more of a short one.
+func checkSizes(t *testing.T, o *sampler.Endless, seed uint64, world, epoch, index, rows int) {
+	for rank := range world {
+		size, share := len(o.Deal(seed, rank, world, sampler.Pad).Step(epoch, index).Samples), sampler.PerRank(o.Global, world, rank)
+		if size > share || size < share && rows == o.Global {
+			t.Fatalf("%+v: rank %d of %d has %d of %d rows", o, rank, world, size, rows)
+		}
+	}
+}
+
+func TestEndlessRanksKeepTheirLanesAtOtherBatches(t *testing.T) {
+	for _, global := range []int{7, 21, 63, 448, 1000} {
+		o := &sampler.Endless{Slots: 64, Global: global, Sources: []sampler.EndlessSource{{Lanes: 64}}}
+		o.Stages = []sampler.EndlessStage{{Length: sampler.LaneRows, Weights: []int{1}, Global: global}}
+		read := 0
+		for rank := range 7 {
+			first, end := o.Deal(0, rank, 7, sampler.Pad).Lanes(64)
+			read += end - first
+		}
+		if read > 64+6 {
+			t.Errorf("at a global batch of %d, 7 ranks read %d lanes, so they share more than those at their borders", global, read)
+		}
+	}
+}
