@@ -21,6 +21,15 @@ type Config struct {
 	// GlobalBatch is the number of samples that all ranks together read in a step. Set it
 	// instead of BatchSize to keep the steps if the number of ranks changes.
 	GlobalBatch int
+	// Accumulation is the number of batches whose gradients the loop adds up for one optimizer step.
+	// 0 means 1. The order then belongs to the optimizer's batch, which is BatchSize × World ×
+	// Accumulation, or GlobalBatch. So an optimizer step has the same samples however that is split.
+	// Steps, Epochs, Cursor and Resume count batches, and all ranks have equally many: with the Tail
+	// Uneven, a rank that has too few samples for that gets padding.
+	//
+	// A cursor from within an optimizer step resumes only with the same three numbers and data.
+	// Sampler and [Dataset.Bucket] are refused.
+	Accumulation int
 	// Rank is the rank of this process, from 0 to World-1. A World of 0 means 1.
 	Rank, World int
 	// LocalRanks is the number of ranks that share this machine's cache. 0 means $LOCAL_WORLD_SIZE,

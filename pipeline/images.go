@@ -109,7 +109,7 @@ func (p *Pipeline) ImageEpoch(step batch.Step) int {
 	if !p.reader.Draws() {
 		return step.Epoch
 	}
-	return int(sampler.Rand(p.cfg.Seed, step.Epoch, step.Index).Int32())
+	return int(sampler.Rand(p.cfg.Seed, step.Epoch, p.plan().cutter.stepOf(step.Index)).Int32())
 }
 
 // imageFileName matches the names of image files.

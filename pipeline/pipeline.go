@@ -182,6 +182,9 @@ func (c *Config) prepare() error {
 	if _, err := c.Images.Decoder(c.Seed); err != nil {
 		return err
 	}
+	if err := c.checkAccumulation(); err != nil {
+		return err
+	}
 	empty := *c
 	if c.Sampler != nil && c.Order != "" {
 		return fault.Optionf("pipeline: Config.Order and Config.Sampler are both set: leave out one")
@@ -193,6 +196,9 @@ func (c *Config) prepare() error {
 
 // assemble makes the plan and the loader.
 func (p *Pipeline) assemble() (err error) {
+	if p.cfg.Accumulation > 1 && p.Buckets() != "" {
+		return fault.Optionf("pipeline: Config.Accumulation can't cut up buckets, which differ in size: leave it out and accumulate in the loop alone, or pack the rows")
+	}
 	if p.fresh, err = newPlan(p.cfg, p.set); err != nil {
 		return err
 	}

@@ -20,6 +20,7 @@ type plan struct {
 	sampler sampler.Distributed
 	batches batch.Plan
 	steps   int         // of an epoch: DropLast may omit the last of batches
+	cutter  cutter      // for Config.Accumulation
 	stream  *streamPlan // is set in place of course if there are streams
 }
 
@@ -42,7 +43,7 @@ func newPlan(c Config, s *view.Set) (*plan, error) {
 
 // data returns a set with the options that order it.
 func (c Config) data(s *view.Set) course.Data {
-	global := cmp.Or(c.GlobalBatch, max(1, c.BatchSize)*max(1, c.World))
+	global := cmp.Or(c.GlobalBatch, max(1, c.BatchSize)*max(1, c.World)*c.accumulation())
 	return course.Data{Set: s, Order: c.Order, Sampler: c.Sampler, Global: global, World: c.World, Selected: c.Select != nil}
 }
 
@@ -60,6 +61,7 @@ func planOf(c Config, data course.Data, run course.Course) (*plan, error) {
 	if p.steps = p.batches.Steps(); c.DropLast {
 		p.steps = wholeSteps(d)
 	}
+	p.cut(c, false)
 	return p, nil
 }
 
@@ -78,8 +80,9 @@ func wholeSteps(d sampler.Distributed) int {
 // Epoch yields the steps of the epoch without the first skip.
 func (p *plan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 	return func(yield func(batch.Step) bool) {
-		if p.stream != nil {
-			for index := skip; index < p.steps && yield(p.stream.rank.Step(epoch, index)); index++ {
+		if p.stream != nil || p.cutter.accumulates() {
+			steps, at := p.Indexed(epoch)
+			for index := skip; index < steps && yield(at(index)); index++ {
 			}
 			return
 		}
@@ -96,10 +99,18 @@ func (p *plan) Indexed(epoch int) (steps int, at func(index int) batch.Step) {
 	if p.steps == 0 {
 		return 0, nil
 	}
-	if p.stream != nil {
-		return p.steps, func(index int) batch.Step { return p.stream.rank.Step(epoch, index) }
+	switch {
+	case p.stream != nil:
+		at = func(index int) batch.Step { return p.stream.rank.Step(epoch, index) }
+	case p.cutter.accumulates():
+		at = p.cutter.sampler.StepAt(epoch)
+	default:
+		at = p.sampler.StepAt(epoch)
 	}
-	return p.steps, p.sampler.StepAt(epoch)
+	if p.cutter.accumulates() {
+		at = p.cutter.batchesAt(at)
+	}
+	return p.steps, at
 }
 
 // currentPlan is the plan that a pipeline has when an epoch starts.
@@ -121,5 +132,6 @@ func (p *Pipeline) Plan() loader.Plan { return p.plan() }
 // Steps returns the number of batches that this rank reads in an epoch.
 func (p *Pipeline) Steps() int { return p.plan().steps }
 
-// Sampler returns the sampler of this rank. It doesn't know Config.DropLast.
+// Sampler returns the sampler of this rank. It doesn't know Config.DropLast. With
+// Config.Accumulation, its steps are those of the optimizer.
 func (p *Pipeline) Sampler() sampler.Distributed { return p.plan().sampler }

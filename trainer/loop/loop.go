@@ -79,7 +79,8 @@ type Run struct {
 	Model     Model
 	Optimizer trainer.Optimizer
 	// DDP configures the updates. If its Seed or GlobalBatch is 0, Train takes it
-	// from Order, and a nil Log from Run.Log. Its Stop works as Run.Stop does.
+	// from Order, and a nil Log from Run.Log. Its Stop works as Run.Stop does. If Data
+	// is a pipeline with Config.Accumulation, that is Accumulate, and another is an error.
 	DDP trainer.Config
 
 	// Test is evaluated after each epoch and at the end of the run. Each sample

@@ -30,7 +30,7 @@ func dropsLast(data any) bool {
 	return ok && p.Steps() < p.Sampler().Batches().Steps()
 }
 
-// adoptPipeline takes Order and DropLast from Data, if that is a pipeline.
+// adoptPipeline takes Order, DropLast and DDP.Accumulate from Data, if that is a pipeline.
 func (r *Run) adoptPipeline(g trainer.Group) error {
 	p, ok := r.Data.(pipeline)
 	if !ok {
@@ -46,6 +46,12 @@ func (r *Run) adoptPipeline(g trainer.Group) error {
 		return errors.New("loop: Run.Order differs from the sampler of the pipeline in Run.Data: leave it out")
 	}
 	r.Order = own
+	if batches := shapeOf(p).Batches; batches > 1 {
+		if r.DDP.Accumulate != 0 && r.DDP.Accumulate != batches {
+			return fmt.Errorf("loop: Run.DDP.Accumulate is %d, and the pipeline in Run.Data has a Config.Accumulation of %d: leave out DDP.Accumulate", r.DDP.Accumulate, batches)
+		}
+		r.DDP.Accumulate = batches
+	}
 	if dropsLast(p) {
 		r.DropLast = true
 	} else if r.DropLast && hasStreams(p) && !p.(streams).Endless() && epochSteps(own, true) < own.Steps() {
@@ -64,7 +70,7 @@ func checkTestPipeline(p pipeline, g trainer.Group) error {
 		return err
 	}
 	shortened := hasStreams(p) && d.Order.Len() < p.Len() // a stream's order ends with a whole step
-	if dropsLast(p) && (p.Steps() < d.Steps() || shortened) {
+	if dropsLast(p) && (p.Steps()/shapeOf(p).Batches < d.Steps() || shortened) {
 		return errors.New("loop: the pipeline in Run.Test drops its last step, but each sample must count: leave out Config.DropLast")
 	}
 	return nil

@@ -1,6 +1,7 @@
 package loop
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -18,6 +19,7 @@ type Start struct {
 	Saved   sampler.Cursor // the same, in steps of the global batch that the checkpoint has
 
 	dropLast bool
+	batches  int // of an epoch, if the data has Config.Accumulation
 	owed     duty
 }
 
@@ -35,11 +37,11 @@ const (
 // including those before s. For a new run, s is the zero Start.
 //
 // It knows of a pipeline's Config.DropLast if s is from [FindStartOf], and of no
-// other DropLast. [Run.Updates] is simpler, and knows of both.
+// other DropLast. The same holds for Config.Accumulation. [Run.Updates] is simpler, and knows of all.
 func (s Start) TotalUpdates(order sampler.Distributed, epochs, accumulate int) int {
 	accumulate = max(1, accumulate)
 	updates := func(steps int) int { return (steps + accumulate - 1) / accumulate }
-	steps := epochSteps(order, s.dropLast)
+	steps := cmp.Or(s.batches, epochSteps(order, s.dropLast))
 	return s.Updates + updates(steps-s.At.Step) + (epochs-s.At.Epoch-1)*updates(steps)
 }
 
@@ -83,8 +85,8 @@ func (r *Run) findStart() (Start, error) {
 }
 
 func findStart(dir string, data Resumer, dropLast bool) (Start, error) {
-	first := data.Sampler().Cursor(0, 0)
-	beginning := Start{At: first, Saved: first, dropLast: dropLast}
+	beginning := startAt(data, 0, 0, dropLast)
+	beginning.Saved = beginning.At
 	if dir == "" {
 		return beginning, nil
 	}
@@ -100,13 +102,25 @@ func findStart(dir string, data Resumer, dropLast bool) (Start, error) {
 	if err != nil {
 		return Start{}, fmt.Errorf("checkpoint %s: %w", dir, err)
 	}
-	order := data.Sampler()
-	if step > 0 && step >= epochSteps(order, dropLast) { // only the dropped step is left
+	if step > 0 && step >= batchesOf(data, data.Sampler(), dropLast) { // only the dropped step is left
 		epoch, step = epoch+1, 0
 	}
-	start := Start{Resumed: true, Updates: c.Step, At: order.Cursor(epoch, step), Saved: saved.Cursor, dropLast: dropLast}
+	start := startAt(data, epoch, step, dropLast)
+	start.Resumed = true
+	start.Updates = c.Step
+	start.Saved = saved.Cursor
 	start.owed = start.dutyAt(c)
 	return start, nil
+}
+
+// startAt returns a Start after some batches of an epoch of data.
+func startAt(data Resumer, epoch, done int, dropLast bool) Start {
+	order, shape := data.Sampler(), shapeOf(data)
+	start := Start{At: shape.Join(order.Cursor(epoch, 0), done), dropLast: dropLast}
+	if shape.Batches > 1 {
+		start.batches = batchesOf(data, order, dropLast)
+	}
+	return start
 }
 
 // dutyAt returns what is left to do at the checkpoint of s.

@@ -4,6 +4,7 @@ import (
 	"iter"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/accumulation"
 	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -21,6 +22,31 @@ func epochSteps(order sampler.Distributed, dropLast bool) int {
 		steps = min(steps, plan.Steps())
 	}
 	return steps
+}
+
+// batchesOf returns the number of batches in an epoch of data, whose optimizer steps an order may have.
+func batchesOf(data any, order sampler.Distributed, dropLast bool) int {
+	steps, shape := epochSteps(order, dropLast), shapeOf(data)
+	if shape.Epoch == 0 {
+		return steps * shape.Batches
+	}
+	return min(steps*shape.Batches, shape.Epoch)
+}
+
+// shapeOf returns how data cuts the steps of its order into batches. Only a pipeline with
+// Config.Accumulation does.
+func shapeOf(data any) accumulation.Shape {
+	if p, ok := data.(streams); ok {
+		if _, _, shape, err := accumulation.Split(p.Cursor(batch.Step{Index: -1})); err == nil {
+			return shape
+		}
+	}
+	return accumulation.Shape{Batches: 1}
+}
+
+// cursorAt returns the position after some batches of an epoch.
+func (t *training) cursorAt(epoch, done int) sampler.Cursor {
+	return t.shape.Join(t.Order.Cursor(epoch, 0), done)
 }
 
 // plan returns this rank's steps of Data.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/accumulation"
 	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/pinned"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -20,7 +21,8 @@ import (
 type training struct {
 	Run
 	group    trainer.Group
-	perEpoch int // number of steps
+	perEpoch int                // number of steps
+	shape    accumulation.Shape // of Data
 	ddp      *trainer.DDP[*batch.Batch]
 	tests    pinned.Source
 	closers  []func() error // of the feeders and the checkpoint directory
@@ -71,7 +73,8 @@ func (t *training) begin(ctx context.Context) error {
 		return fmt.Errorf("loop: %s has a checkpoint after %d updates: set Run.Resume to continue, or use another directory", t.Checkpoint, start.Updates)
 	}
 	t.at = start.At
-	t.perEpoch = epochSteps(t.Order, t.DropLast)
+	t.shape = shapeOf(t.Data)
+	t.perEpoch = batchesOf(t.Data, t.Order, t.DropLast)
 	t.stop = t.lastUpdate(start)
 	t.stopper = newStopper(t.Stop, t.DDP.Stop)
 	if t.ddp, err = trainer.New(ctx, t.group, t.Model, t.Optimizer, t.config(start)); err != nil {
@@ -88,7 +91,7 @@ func (t *training) config(start Start) trainer.Config {
 	cfg := t.DDP
 	cfg.Stop = t.stopper.either
 	cfg.Seed = cmp.Or(cfg.Seed, t.Order.Seed)
-	cfg.GlobalBatch = cmp.Or(cfg.GlobalBatch, t.Order.Global*max(1, cfg.Accumulate))
+	cfg.GlobalBatch = cmp.Or(cfg.GlobalBatch, t.Order.Global*max(1, cfg.Accumulate)/t.shape.Batches)
 	cfg.Log = cmp.Or(cfg.Log, t.Log)
 	found := "no checkpoint"
 	if start.Resumed {
@@ -198,7 +201,7 @@ func (t *training) step(ctx context.Context, b *batch.Batch) (err error) {
 	if err != nil {
 		return err
 	}
-	t.at = t.Order.Cursor(b.Epoch, b.Index+1)
+	t.at = t.cursorAt(b.Epoch, b.Index+1)
 	t.result.Rows += b.Rows()
 	updated := t.ddp.Steps() > before
 	if updated {
@@ -228,7 +231,7 @@ func (t *training) note(message string, args ...any) {
 func (t *training) afterStep(ctx context.Context, epoch int) error {
 	ended := t.at.Step == t.perEpoch
 	if ended {
-		t.at = t.Order.Cursor(epoch+1, 0)
+		t.at = t.cursorAt(epoch+1, 0)
 	}
 	if t.ddp.Pending() > 0 { // the last step of an epoch leaves none
 		return nil

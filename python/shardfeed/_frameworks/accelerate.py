@@ -45,6 +45,9 @@ def preparing_one(original: Any) -> Any:
 def _prepare(accelerator: Any, loader: Any, placement: bool | None) -> None:
     if accelerator.split_batches and loader._reader.ranks.find().world_size > 1 and not loader._prepared:
         warn(SPLIT_BATCHES)
+    steps = accelerator.gradient_accumulation_steps
+    if steps > 1 and loader._reader.accumulation() > 1:  # otherwise the loop may accumulate by itself, or evaluate
+        loader._compare_accumulation(steps, "the Accelerator's gradient_accumulation_steps")
     accelerate_checkpoints.keep(accelerator, loader)
     moves = accelerator.device_placement if placement is None else placement
     loader._prepare(accelerator.device if moves and accelerator.device.type != "cpu" else None)

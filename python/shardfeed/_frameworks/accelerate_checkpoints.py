@@ -94,10 +94,9 @@ def offer_states(folder: str, rank: int, loaders: list[Any], accumulation: int =
 
 def _record_of(loader: Any, records: list[Any], place: int) -> Any:
     """Return the record at a Loader's place, unless only another has its order: a resumed program may prepare fewer Loaders."""
-    now = loader.state_dict()
     at_place = records[place] if place < len(records) else None
     for record in filter(None, [at_place, *records]):
-        if all(record["state"][name] == now[name] for name in ("order", "seed")):
+        if loader._is_of_run(record["state"]):
             return record
     return at_place
 

@@ -115,6 +115,9 @@ def following(original: Any) -> Any:
     # With max_steps, it also keeps the count of an epoch that has ended, and would leave out all of the next.
     def reset(loop: Any, *args: Any, **kwargs: Any) -> None:
         loaders = loop.trainer.fit_loop._combined_loader.flattened
+        for loader in filter(is_loader, loaders):
+            if loop.trainer.lightning_module.automatic_optimization:
+                loader._compare_accumulation(loop.trainer.accumulate_grad_batches, "Lightning's accumulate_grad_batches")
         lags = lags_by_a_batch(loop) and any(is_loader(loader) and loader._position.is_loaded() for loader in loaders)
         if lags:
             loop.batch_progress.increment_completed()
@@ -128,17 +131,31 @@ def following(original: Any) -> Any:
 
 def _follow_position(loop: Any, loaders: list[Any]) -> None:
     """Set the count of batches from the loaded position of the only Loader, if that has changed or begins an epoch."""
-    if not loop.restarting or len(loaders) != 1 or not is_loader(loaders[0]) or loaders[0]._endless:
+    if not loop.restarting or len(loaders) != 1 or not is_loader(loaders[0]):
         return
     position = loaders[0]._position
     if not position.is_loaded():
         return
+    if loaders[0]._endless:
+        _align_count(loop, loaders[0])
+        return
     epoch, batch, _ = position.start(loaders[0]._reader)
     if epoch > position._loaded["epoch"]:
         _warn_of_the_rest(loop.trainer.fit_loop, loaders[0], position._loaded)
-    if (position.changed or batch == 0) and batch < loop.trainer.num_training_batches:
+    if (position.changed or position.has_skipped or batch == 0) and batch < loop.trainer.num_training_batches:
         count = loop.batch_progress.current
         count.ready = count.started = count.processed = count.completed = batch
         loop.batch_progress.is_last_batch = False
         epochs = loop.trainer.fit_loop.epoch_progress.current
         epochs.completed = epochs.processed  # as Lightning does without max_steps
+
+
+def _align_count(loop: Any, loader: Any) -> None:
+    """Make Lightning's optimizer steps those of an endless Stream. It finds them by its count of batches, which is from the old shape."""
+    accumulation = loader._reader.accumulation()
+    if accumulation == 1 or not loader._position.changed:
+        return
+    batch = loader._position.start(loader._reader)[1]
+    count = loop.batch_progress.current
+    done = count.completed + (batch - count.completed) % accumulation
+    count.ready = count.started = count.processed = count.completed = done

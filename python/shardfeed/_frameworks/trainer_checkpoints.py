@@ -52,6 +52,8 @@ def loading(original: Any) -> Any:
 def beginning(original: Any) -> Any:
     def on_train_begin(self: Any, args: Any, *others: Any, **kwargs: Any) -> Any:
         checkpoint = _resumed.pop(self, None)
+        for loader in _loaders(self):
+            loader._compare_accumulation(args.gradient_accumulation_steps, "Trainer's gradient_accumulation_steps")
         if checkpoint is not None:
             offer_states(checkpoint, args.process_index, _loaders(self), args.gradient_accumulation_steps)
         return original(self, args, *others, **kwargs)

@@ -31,7 +31,7 @@ def check_epoch(loaded: int | None, epoch: int) -> None:
     if loaded is not None:
         warn(
             f"the loaded state is in epoch {loaded}, but set_epoch has named epoch {epoch}, so the rows don't go on where they "
-            'were: take the epoch from state["epoch"], since step // len(loader) is wrong once the length has changed'
+            'were: take the epoch from state["epoch"], since step // len(loader) is wrong once the length has changed, or after skip'
         )
 
 
@@ -40,7 +40,7 @@ def check_count(loaded: int, counted: int) -> None:
     if loaded != counted:
         warn(
             f"the program skips {counted} batches, and the Loader goes on after {loaded}, where its loaded state is. That is right if the "
-            'size of a step has changed since the run began. To go on elsewhere, change "batch" in the state, and call load_state_dict'
+            "size of a step has changed since the run began, or the Loader has skipped batches. To leave out more, call loader.skip(n)"
         )
 
 

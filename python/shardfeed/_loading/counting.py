@@ -13,6 +13,7 @@ from __future__ import annotations
 from typing import Any
 
 from .._options.warning import warn
+from . import accumulation as accumulating
 from .position import Position, has_streams
 from .reader import Reader
 
@@ -22,7 +23,21 @@ def record(position: Position, reader: Reader, count: Count | None, accumulation
     if count is not None and count.saved is not None:  # no pass has begun since that was loaded
         return count.saved
     shift = 0 if count is None else count.shift
-    return {"state": position.state(reader), "batches": reader.table["batches"], "accumulation": accumulation, "shift": shift}
+    batches = 0 if position.has_skipped else reader.table["batches"]  # no resume has 0, so the state will decide
+    return {"state": position.state(reader), "batches": batches, "accumulation": accumulation, "shift": shift}
+
+
+def parts(epoch: int, first: int, left: int, length: int) -> list[tuple[int, range]]:
+    """Return the epochs that have some batches from a first one on, each with its batches. An epoch has length batches."""
+    start = epoch * length + first
+    found = []
+    while left:
+        epoch, first = divmod(start, length)
+        batches = range(first, min(first + left, length))
+        found.append((epoch, batches))
+        start += len(batches)
+        left -= len(batches)
+    return found
 
 
 def needs_state(reader: Reader) -> bool:
@@ -42,6 +57,8 @@ def refusal(error: ValueError, file: str) -> ValueError:
 class Count:
     """The epoch and batch at which the program takes its next pass to start."""
 
+    skipped = 0  # batches that Loader.skip was to leave out before the first pass
+
     def __init__(self, epoch: int, saved: dict[str, Any], accumulation: int, file: str) -> None:
         """saved is a result of record, which was read from the file."""
         self.epoch = epoch
@@ -54,6 +71,8 @@ class Count:
 
     def resumes(self, position: Position, reader: Reader) -> bool:
         """Report whether the state applies to the next pass. It doesn't to an evaluation or a new run, unless that reads a Stream."""
+        if self.skipped:
+            return True
         if not self.asked:
             return has_streams(reader)  # whose first epoch has only its first rows
         return self.epoch > 0 or self.skip > 0 or (needs_state(reader) and not position.is_named())
@@ -61,21 +80,14 @@ class Count:
     def next_pass(self, position: Position, reader: Reader) -> list[tuple[int, range]]:
         """Return the epochs of the Loader that make up the program's next pass, each with its batches."""
         if self.saved is not None:
-            self.shift = self._load(self.saved, position, reader)
+            self.shift = self._load(self.saved, position, reader) + self.skipped
             self.saved = None
         length = reader.table["batches"]
         left = max(0, length - self.skip)
         start = max(0, (self.epoch + 1) * length - left + self.shift)
         self.epoch += 1
         self.skip = 0
-        parts = []
-        while left:
-            epoch, first = divmod(start, length)
-            batches = range(first, min(first + left, length))
-            parts.append((epoch, batches))
-            start += len(batches)
-            left -= len(batches)
-        return parts
+        return parts(0, start, left, length)
 
     def _load(self, saved: dict[str, Any], position: Position, reader: Reader) -> int:
         """Load the state, and return the shift."""
@@ -95,6 +107,8 @@ class Count:
         state = saved["state"]
         if needs_state(reader) and not position.is_named() and (state["epoch"] != self.epoch or not self.skip):
             return False  # the program skips batches without saying of which epoch
+        if accumulating.of_state(state) != reader.accumulation():
+            return False
         then = saved["batches"], state["global_batch"], saved["accumulation"]
         return bool(then == (reader.table["batches"], reader.global_batch(), self._accumulation))
 
@@ -104,9 +118,10 @@ class Count:
             position.load(state, reader, has_epoch=False)
         except ValueError as error:
             now = position.state(reader)
-            same_run = all(state[name] == now[name] for name in ("order", "seed", "tail"))
+            same_run = accumulating.run_of(state) == accumulating.run_of(now)
             only_batch = same_run and state["global_batch"] != now["global_batch"]
-            if needs_state(reader) or (reader.table["sources"] and not only_batch):  # programs may resume on other plain data
+            within_step = same_run and state["batch"] % accumulating.of_state(state) > 0
+            if within_step or needs_state(reader) or (reader.table["sources"] and not only_batch):  # programs may resume on other plain data
                 raise refusal(error, self._file) from None
             warn(f"the Loader can't go on exactly where it was ({error}). This epoch may repeat some rows and leave out others")
             return False

@@ -22,6 +22,7 @@ from .._options.checks import integer, seconds
 from .._options.images import Images
 from .._options.reading import Series
 from .._options.warning import warn
+from . import accumulation as accumulating
 from . import advice, arguments, counting, ending, facts, states
 from .lifetime import Loop
 from .position import Position, has_streams, is_endless
@@ -116,6 +117,9 @@ class Loader:
         native: Run the torchvision transforms in transform={"image": Compose(...)} in Go, with the
             same results. stats()["native"] says what runs there, and what has stopped it.
         origins: Give each batch its origins: for each row, the source, file and row of its documents.
+        accumulation: The number of batches in an optimizer step. The order then belongs to the optimizer's
+            batch, batch_size * world_size * accumulation, and each such step has the same rows however
+            that is split. The loop still gets, and len and the state still count, batches of batch_size.
         **options: More options for reading files, such as split, config and csv.
     """
 
@@ -125,6 +129,7 @@ class Loader:
 
     batch_sampler: Any = strategies.NoBatchSampler()
 
+    _accumulation: Optional[int] = None  # as given
     _device: Any = None  # as given
     _prepared = False  # by Accelerate
     _device_after_collate: Any = None  # from prepare, if collate_fn gets the batches of files
@@ -180,6 +185,7 @@ class Loader:
         allow_changes: bool = False,
         native: bool = False,
         origins: bool = False,
+        accumulation: Optional[int] = None,
         **options: Any,
     ) -> None:
         options = arguments.reading(locals(), options)
@@ -200,6 +206,7 @@ class Loader:
             self.batch_sampler = batch_sampler
         self._sampler = sampler
         self._own = arguments.own_sampler(sampler, batch_sampler, self.batch_size, self.drop_last)
+        self._accumulation = accumulating.checked(accumulation, self._own is not None)
         self._tensors = as_ == "torch"
         arguments.import_library(as_)
         self._mover = mover(bool(pin_memory), device) if pin_memory or device is not None else None
@@ -225,6 +232,8 @@ class Loader:
             "Workers": max(1, integer("num_workers", num_workers, 0)) if num_workers is not None else 0,
             "PrefetchFactor": integer("prefetch_factor", prefetch_factor, 1) if prefetch_factor is not None else 0,
         }
+        if self._accumulation is not None:
+            request["Accumulation"] = self._accumulation
         if origins:
             request["Origins"] = True
         timeout = seconds(timeout) or (source.files.timeout if source.files else 0)
@@ -253,7 +262,7 @@ class Loader:
 
     def __iter__(self) -> Iterator[Any]:
         _frameworks.install()  # Lightning calls this before it shards, also on a Loader from a pickle
-        return Loop(self._pass(None) if self._count is None else self._counted_pass(self._count), self._reader.lifetime)
+        return Loop(self._followed_pass() if self._count is None else self._counted_pass(self._count), self._reader.lifetime)
 
     def epoch(self, epoch: int, skip: int = 0) -> Iterator[Any]:
         """Return the batches of an epoch without the first skip.
@@ -264,6 +273,28 @@ class Loader:
         if epoch and is_endless(self._reader):
             raise ValueError(f"epoch is {epoch}, and an endless Stream has only epoch 0: give the Stream a length, or use skip")
         return Loop(self._pass((epoch, skip)), self._reader.lifetime)
+
+    def skip(self, batches: int) -> None:
+        """Leave out the next batches, as after a loss spike. All ranks call this. The state follows.
+
+        It counts from the position of state_dict(), across epochs. A running loop goes on at the new
+        position, or ends if that is in a later epoch. Otherwise, the next pass starts there.
+        """
+        batches = integer("batches", batches, 0)
+        self._reader.lifetime.check()
+        if not batches:
+            return
+        self._locate()
+        count = self._count
+        if count is not None and count.saved is not None:  # the program has yet to say where it goes on
+            count.skipped += batches
+            return
+        if self._own is not None:
+            self._position.skip_own(batches, self._reader, self._own.length())
+            return
+        self._position.skip(batches, self._reader)
+        if count is not None:
+            count.shift += batches
 
     def close(self) -> None:
         """End the Loader's processes and threads, and free its shared memory. Any thread may call this, at any time.
@@ -291,7 +322,7 @@ class Loader:
             self._count = None
             if count.asked:
                 position.set_epoch(0)
-            yield from self._pass(None)
+            yield from self._followed_pass()
             return
         parts = count.next_pass(position, reader)
         self._informed = True
@@ -299,19 +330,33 @@ class Loader:
             self._count = None
             position.set_epoch(count.epoch)  # in case nothing is left of this one
         left = sum(len(batches) for _, batches in parts)
-        for epoch, batches in parts:
+        while parts:
+            epoch, batches = parts.pop(0)
+            shift = count.shift
             position.move_to(epoch, batches.start, reader)
             limit = len(batches) if batches.stop < reader.table["batches"] else None
-            with closing(self._pass(None)) as whole:
+            with closing(self._followed_pass()) as whole:
                 for batch in islice(whole, limit):
                     left -= 1
                     if count.shift and position.owner is not None:
                         self.end_of_dataloader = position.owner.end_of_dataloader = left == 0
                     yield batch
                     del batch
+                    if count.shift != shift:  # the loop has called skip
+                        parts = counting.parts(*position.start(reader)[:2], left, reader.table["batches"])
+                        break
 
-    def _pass(self, named: Optional[Tuple[int, int]]) -> Generator[Any, None, None]:
-        """Yield the batches from an epoch and batch, or from the position, which then follows the loop."""
+    def _followed_pass(self) -> Generator[Any, None, None]:
+        """Yield the batches from the position to the end of its epoch, without those that the loop skips."""
+        goes_on = True
+        while goes_on:
+            goes_on = yield from self._pass(None)
+
+    def _pass(self, named: Optional[Tuple[int, int]]) -> Generator[Any, None, bool]:
+        """Yield the batches from an epoch and batch, or from the position, which then follows the loop.
+
+        Return True if skip has ended the pass, and the loop is to go on later in the same epoch.
+        """
         asked = perf_counter()
         self._locate()
         reader, position, times = self._reader, self._position, self._times
@@ -384,11 +429,14 @@ class Loader:
                 asked = perf_counter()
                 times.work += asked - given
                 if claim is not None and position.owner is not this:
+                    if position.skipper is claim:
+                        return position.epoch == epoch
                     position.check(claim, reader)
         if position.owner is this:
             position.advance(None)
         if shows_stats:
             show(name, "all passes so far", self.stats())
+        return False
 
     def _advise_on_start(self, epoch: int, skip: int) -> None:
         """Warn if a resumed pass may not go on where the run was."""
@@ -483,8 +531,9 @@ class Loader:
     def load_state_dict(self, state: Union[Mapping[str, Any], Sequence[Mapping[str, Any]]]) -> None:
         """Start the next pass at the position of a state, or of a list with the states of all ranks.
 
-        The number of ranks and batch_size may have changed, if the rows read so far are a
-        multiple of the new batch_size times world_size. That is checked again when the pass starts.
+        The number of ranks and batch_size may have changed, if the rows read so far are a multiple of the
+        new batch_size * world_size * accumulation, or the data is a Stream. Within an optimizer step, none
+        of the three may change. That is checked again when the pass starts.
         A Stream gives the same rows from one rank's state, but must then transform the other ranks' rows again.
         An iterator that has given batches before this call raises RuntimeError: make a new one.
         """
@@ -496,6 +545,14 @@ class Loader:
         self._count = None
         self._offered = None
         self._informed = self._informed or "order" in loaded
+
+    def _compare_accumulation(self, theirs: int, setting: str) -> None:
+        """Raise ValueError if the Loader was given another accumulation than a setting of its framework has."""
+        accumulating.compare(self._accumulation, theirs, setting)
+
+    def _is_of_run(self, state: Mapping[str, Any]) -> bool:
+        """Report whether a state has the Loader's order and seed."""
+        return accumulating.run_of(state)[:2] == accumulating.run_of(self._position.state(self._reader))[:2]
 
     def _record(self, accumulation: int) -> Optional[Dict[str, Any]]:
         """Return what the checkpoints of Accelerate and Trainer keep. The user's sampler alone decides its rows."""
@@ -540,7 +597,7 @@ class Loader:
         self._skipped = self._skipped or batch > 0
         self._locate()
         if is_endless(self._reader) and self._position.is_loaded() and self._informed:
-            if batch > 0 and not self._position.changed:
+            if batch > 0 and not self._position.changed and not self._position.has_skipped:
                 advice.check_count(self._position.start(self._reader)[1], batch)
             return
         length = self._reader.table["batches"] if self._own is None else self._own.length()

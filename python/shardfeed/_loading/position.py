@@ -28,7 +28,7 @@ OLD_ITERATOR = (
 )
 _UNFOLLOWED = (
     "state_dict doesn't count the batches of loader.epoch(...), so a run that loads this state gets them again: "
-    'to skip batches, call loader.load_state_dict({**loader.state_dict(), "epoch": epoch, "batch": skip}), and loop over the Loader itself'
+    "to skip batches, call loader.skip(n), and loop over the Loader itself"
 )
 
 
@@ -58,6 +58,8 @@ class Position:
     _loads = 0  # how often the position was loaded
     unfollowed = 0  # batches that a running loop over Loader.epoch has got since the position last moved
     _has_warned = False  # of those
+    has_skipped = False  # whether the program has called skip since it last loaded a state
+    skipper: Claim | None = None  # of the pass that was running at a skip, and goes on after it
 
     def __init__(self, sampler_epoch: int | None = None) -> None:
         self.sampler_epoch = sampler_epoch
@@ -184,6 +186,7 @@ class Position:
         self.changed = now["order"] != OWN and any(state.get(name, now[name]) != now[name] for name in ("order", "global_batch"))
         self._history.clear()
         self._named = False
+        self.has_skipped = False
         self.sampler_epoch = _note(loaded).epoch if has_epoch else None
         by_hand = "order" not in loaded
         if has_epoch and self.sampler_epoch is None and (by_hand or loaded["epoch"] == loaded["batch"] == 0):
@@ -202,7 +205,34 @@ class Position:
 
     def move_to(self, epoch: int, batch: int, reader: Reader) -> None:
         """Start the next pass at a batch of an epoch."""
-        self._load({"epoch": epoch, "batch": batch}, reader)
+        state: dict[str, Any] = {"epoch": epoch, "batch": batch}
+        if has_streams(reader):  # they also have the counts of delivered rows
+            state[BOOKMARKS] = self.state(reader)[BOOKMARKS]
+        self._load(state, reader)
+
+    def skip(self, batches: int, reader: Reader) -> None:
+        """Go on some batches after the position of the state. After an epoch's last batch, that is still in the epoch."""
+        state, length = self.state(reader), reader.table["batches"]
+        if not length:
+            raise ValueError("the Loader has no batches to skip: its epochs are empty")
+        epoch, batch, _ = _resume(state, reader)
+        epochs, last = divmod(batch + batches - 1, length)
+        if epochs and is_endless(reader):
+            raise ValueError(f"batches is {batches}, which is more than a Stream can give: skip fewer")
+        running = self._claim if self._claim is not None and self._claim.is_running else self.skipper
+        self._load({**state, **_settings(reader, reader.place), "epoch": epoch + epochs, "batch": last + 1}, reader)
+        self._history.clear()
+        self.has_skipped = True
+        self.skipper = running
+
+    def skip_own(self, batches: int, reader: Reader, length: int | None) -> None:
+        """Do what skip does for the user's sampler, whose epoch has length batches. It can only begin a pass later."""
+        if self.step is not None:
+            raise RuntimeError("skip can't move your own sampler within its pass: call next on the iterator, or call skip after load_state_dict")
+        epoch, batch, _ = self.start(reader)
+        if length is not None and batch + batches > length:
+            raise ValueError(f"batches is {batches}, and your own sampler has {length - batch} left in epoch {epoch}: skip the others in the next")
+        self.move_to(epoch, batch + batches, reader)
 
     def is_named(self) -> bool:
         """Report whether the program has set an epoch since it last loaded a state."""
@@ -217,7 +247,7 @@ class Position:
         loaded = self._loaded
         if not loaded or self._copied or self.epoch == loaded["epoch"]:
             return None
-        if not self.changed and not _has_stages(str(loaded.get("order"))):
+        if not self.changed and not self.has_skipped and not _has_stages(str(loaded.get("order"))):
             return None
         over = _resume(loaded, reader)[1] >= reader.table["batches"]
         return None if over and self.epoch == loaded["epoch"] + 1 else int(loaded["epoch"])
@@ -256,6 +286,7 @@ class Position:
             self.sampler_epoch = sampler_epoch
         self.epoch = epoch if is_endless(reader) else epoch + 1
         self.owner, self.step, self._loaded = owner, None, {}
+        self.skipper = None
         self._settings = _settings(reader, reader.place)
         note = Note(self.sampler_epoch, last=last, repeat=_repeat(epoch, self._told))
         self._state = _state(epoch, skip, self._settings, digest, note)
@@ -271,6 +302,7 @@ class Position:
             return other
         other._loaded = self.state(reader) if self.step else _marked({"order": self.state(reader)["order"], **self._state}, reader)
         other._told = self._told
+        other.has_skipped = self.has_skipped
         other._copied = self._copied or not self._loaded
         other._named = self._named and bool(self._loaded)
         other._go_to(other._loaded["epoch"])
@@ -285,6 +317,7 @@ class Position:
         _resume(loaded, reader, ranks_may_follow=not reader.place.known)
         self._loaded, self._copied, self.owner = loaded, False, None
         self._claim = None
+        self.skipper = None
         self._loads += 1
         self.unfollowed = 0
         self._go_to(loaded["epoch"])
@@ -367,7 +400,7 @@ def _settings(reader: Reader, place: Place) -> dict[str, Any]:
     request = reader.request
     if request["OwnSampler"]:
         return {"order": OWN, "seed": request["Seed"], "rank": place.rank, "world_size": place.world_size}
-    size = request["BatchSize"] * place.world_size
+    size = request["BatchSize"] * place.world_size * reader.accumulation()
     return {"global_batch": size, "order": reader.table["order"], "seed": request["Seed"], "tail": request["Tail"]}
 
 
@@ -395,7 +428,8 @@ def _resume_in_go(then: dict[str, Any], now: dict[str, Any], reader: Reader) -> 
     except ValueError as error:
         text = str(error).replace("sampler: the cursor", "the state")
         hint = re.search(r"(?<!lanes, )global batch", text)  # not in the name of an order
-        raise ValueError(text + (" (the global batch is batch_size * world_size)" if hint else "")) from None
+        product = "batch_size * world_size" + (" * accumulation" if reader.accumulation() > 1 else "")
+        raise ValueError(text + (f" (the global batch is {product})" if hint else "")) from None
 
 
 def _after_change(state: dict[str, Any], reader: Reader) -> dict[str, Any]:
@@ -407,7 +441,8 @@ def _after_change(state: dict[str, Any], reader: Reader) -> dict[str, Any]:
     if is_endless(reader):
         return {**state, **_settings(reader, reader.place), "epoch": epoch, "batch": skip}
     if epoch != state["epoch"]:
-        skip = -(-reader.table["rows"] // reader.global_batch())
+        steps = -(-reader.table["rows"] // reader.global_batch())
+        skip = max(reader.table["batches"], (steps - 1) * reader.accumulation() + 1)  # also after a step that drop_last omits
     return {**state, **_settings(reader, reader.place), "batch": skip}
 
 

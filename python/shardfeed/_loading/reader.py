@@ -23,7 +23,7 @@ from .._workers.jobs import Transforms
 from .._workers.seeds import ThreadWarning
 from .bookmarks import Bookmarks
 from .lifetime import Lifetime
-from .ranks import Ranks, local_ranks, ranks_on_my_cores
+from .ranks import Place, Ranks, local_ranks, ranks_on_my_cores
 from .starting import Workers
 from .transforming import InLoop, InWorkers
 
@@ -143,8 +143,12 @@ class Reader:
             self._in_loop = [*(each for each in self._in_loop if each.is_needed()), InLoop(source.transforms, feed, self.thread_warning)]
 
     def global_batch(self) -> int:
-        """Return the number of samples that all ranks together read in a step."""
-        return int(self.request["BatchSize"] * self.place.world_size)
+        """Return the number of samples that all ranks together read in an optimizer step."""
+        return int(self.request["BatchSize"] * self.place.world_size * self.accumulation())
+
+    def accumulation(self) -> int:
+        """Return the number of batches in an optimizer step."""
+        return int(self.request.get("Accumulation", 1))
 
     def _end_ahead(self) -> None:
         """Stop reading ahead into the next epoch."""
@@ -205,18 +209,29 @@ class Reader:
 
     def steps(self, epoch: int, skip: int, go_on: bool) -> Iterator[Step]:
         """Yield the steps of Go's sampler, with the global position of each sample."""
-        rank, world, _ = self.place
-        size = self.global_batch()
+        place = self.place
         with closing(self.batches(epoch, skip, go_on)) as batches:
             for step, batch in batches:
-                first, samples = step.number * size, step.samples.tolist()
-                positions: Sequence[int] = range(first + rank, first + size, world)
+                samples = step.samples.tolist()
                 if self.table["buckets"] or self.table["streams"]:
-                    positions = self._by_sample(step.number, samples)
-                elif self.table["slots"]:
-                    positions = range(first + slots(min(size, self.table["rows"] - first), rank, world).start, first + size + 1)
+                    positions: Sequence[int] = self._by_sample(step.number // self.accumulation(), samples)
+                else:
+                    positions = self._positions(step, place)
                 sources = batch.sources if batch.sources is None else batch.sources.tolist()
                 yield Step(epoch, step.number, samples, step.padded, step.last, positions, "", sources)
+
+    def _positions(self, step: Step, place: Place) -> range:
+        """Return the positions of a batch's samples in the epoch, and some more."""
+        rank, world, _ = place
+        size = self.request["BatchSize"] * world * self.accumulation()
+        number, part = divmod(step.number, self.accumulation())
+        first = number * size
+        rows = min(size, self.table["rows"] - first)
+        own = slots(rows, rank, world) if self.table["slots"] else range(rank, rows, world)
+        before = part * self.request["BatchSize"]
+        if part and not step.padded:  # an earlier batch of a short step may have left a row for this one
+            before = min(before, len(own) - len(step.samples))
+        return range(first + own.start, first + size + 1, own.step)[before:]
 
     def resolved(self, steps: Iterator[Step]) -> Iterator[Step]:
         """Check the steps of the user's sampler, and give them the rows and sources that those of Go's have."""

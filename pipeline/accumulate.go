@@ -1,0 +1,200 @@
+package pipeline
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"sync/atomic"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/accumulation"
+	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// Config.Accumulation is a layer over a plan. The plan's sampler, course and streams know only the
+// optimizer's steps. This file cuts a rank's share of such a step into the batches that the loop gets,
+// and converts between the two ways to count.
+
+// accumulation returns Accumulation with its default.
+func (c Config) accumulation() int { return max(1, c.Accumulation) }
+
+// checkAccumulation fails if Accumulation doesn't fit the other options.
+func (c Config) checkAccumulation() error {
+	world := max(1, c.World)
+	switch {
+	case c.Accumulation < 0 || c.Accumulation > max(1, math.MaxInt32/world/max(1, c.BatchSize)):
+		return fault.Optionf("pipeline: Config.Accumulation is %d: use 1 or more, and at most 2 billion samples in an optimizer step", c.Accumulation)
+	case c.Accumulation <= 1:
+		return nil
+	case c.Sampler != nil:
+		return fault.Optionf("pipeline: Config.Accumulation is for the orders of Config.Order: with Config.Sampler, leave it out, and accumulate in the loop alone")
+	case c.GlobalBatch > 0 && c.GlobalBatch < world*c.Accumulation:
+		return fault.Optionf("pipeline: Config.GlobalBatch is %d, which can't fill %d batches on each of %d ranks: it counts the samples of a whole optimizer step, so enlarge it, or lower Config.Accumulation", c.GlobalBatch, c.Accumulation, world)
+	}
+	return nil
+}
+
+// cutter cuts the optimizer steps of a rank into batches. Its zero value leaves them whole.
+type cutter struct {
+	accumulation.Shape
+	whole   int // the optimizer steps of an epoch that aren't short
+	last    int // the batches of the short one after them, or 0
+	size    int // of a batch
+	sampler sampler.Distributed
+}
+
+// cut makes a new plan give batches in place of optimizer steps.
+func (p *plan) cut(c Config, endless bool) {
+	if c.Accumulation <= 1 {
+		return
+	}
+	d, k, world := p.sampler, c.Accumulation, max(1, c.World)
+	rest := d.Order.Len() % d.Global
+	p.cutter = cutter{whole: d.Order.Len() / d.Global, size: divideUp(p.batches.Size, k), sampler: d}
+	if !c.DropLast || p.steps > p.cutter.whole { // padding may fill the last step
+		p.cutter.last = min(k, divideUp(p.mostRows(rest), divideUp(sampler.PerRank(d.Global, world, 0), k)))
+	}
+	if d.Tail == sampler.Uneven && p.steps == p.cutter.whole { // the rank has no row in the short step
+		p.cutter.sampler.Tail = sampler.Pad
+	}
+	p.steps = p.cutter.whole*k + p.cutter.last
+	p.batches.Size = p.cutter.size
+	p.cutter.Shape = accumulation.Shape{Batches: k, Ranks: world}
+	if !endless {
+		p.cutter.Epoch = p.steps
+	}
+}
+
+// mostRows returns the most rows that a rank can have in a short optimizer step, in any epoch.
+func (p *plan) mostRows(rows int) int {
+	world := max(1, p.sampler.World)
+	if rows == 0 || p.sampler.Tail == sampler.Drop {
+		return rows / world
+	}
+	if p.stream != nil && p.stream.Slots%world != 0 && world%p.stream.Slots != 0 {
+		return min(rows, divideUp(rows, world)+1) // the rank's share is rounded in two slots
+	}
+	return divideUp(rows, world)
+}
+
+func divideUp(a, b int) int { return (a + b - 1) / b }
+
+// accumulates reports whether an optimizer step has several batches.
+func (c cutter) accumulates() bool { return c.Batches > 1 }
+
+// stepOf returns the optimizer step that has a batch.
+func (c cutter) stepOf(index int) int { return index / max(1, c.Batches) }
+
+// stepsOf returns the most optimizer steps that some batches in a row belong to.
+func (c cutter) stepsOf(batches int) int {
+	if !c.accumulates() {
+		return batches
+	}
+	return divideUp(batches, c.Batches) + 1
+}
+
+// batchesAt returns the batches of an epoch by their index, from its optimizer steps. It keeps the
+// latest steps, since all their batches are asked for at about the same time.
+func (c cutter) batchesAt(stepAt func(int) batch.Step) func(index int) batch.Step {
+	var recent [2]atomic.Pointer[batch.Step]
+	return func(index int) batch.Step {
+		number := c.stepOf(index)
+		kept := &recent[number%len(recent)]
+		step := kept.Load()
+		if step == nil || step.Index != number {
+			step = new(stepAt(number))
+			kept.Store(step)
+		}
+		return c.part(*step, index)
+	}
+}
+
+// part returns the batch with an index in the epoch, from its optimizer step.
+func (c cutter) part(step batch.Step, index int) batch.Step {
+	samples, j := step.Samples, index%c.Batches
+	start := func(j int) int { return j * len(samples) / c.Batches }
+	if step.Index >= c.whole {
+		// A rank with fewer rows than batches repeats its last row, as padding.
+		missing := max(0, c.last-len(samples))
+		samples = slices.Concat(samples, slices.Repeat(samples[len(samples)-1:], missing))
+		start = func(j int) int {
+			if j == c.last {
+				return len(samples)
+			}
+			return min(j*c.size, len(samples)-(c.last-j)) // each later batch needs a row
+		}
+	}
+	from, to := start(j), start(j+1)
+	padded := max(0, to-max(from, step.Rows()))
+	return batch.Step{Epoch: step.Epoch, Index: index, Samples: slices.Clone(samples[from:to]), Padded: padded}
+}
+
+// cursor returns the position after some batches of an epoch, without bookmarks.
+func (p *plan) cursor(epoch, done int) sampler.Cursor {
+	return p.cutter.Join(p.sampler.Cursor(epoch, 0), done)
+}
+
+// finishedSteps returns how many optimizer steps are over after some batches of an epoch.
+func (p *plan) finishedSteps(done int) int {
+	if p.cutter.accumulates() && done >= p.steps {
+		return divideUp(done, p.cutter.Batches)
+	}
+	return p.cutter.stepOf(done)
+}
+
+// continueBatches is continuation for cursors that count batches, as the position that it returns does.
+func (p *Pipeline) continueBatches(c sampler.Cursor) (*plan, sampler.Cursor, error) {
+	saved, within, shape, err := accumulation.Split(c)
+	if err == nil && within > 0 {
+		err = p.checkWithinStep(c, saved, shape)
+	}
+	if err != nil {
+		return nil, c, err
+	}
+	next, at, err := p.continuation(saved)
+	if err != nil && shape.Batches > 1 && saved.Global != p.fresh.sampler.Global {
+		err = fmt.Errorf("%w (steps are those of the optimizer, which had %d batches each)", err, shape.Batches)
+	}
+	if err != nil || !next.cutter.accumulates() {
+		return next, at, err
+	}
+	if at.Epoch != saved.Epoch {
+		within = 0
+	}
+	at.Step = min(at.Step*next.cutter.Batches+within, next.steps)
+	return next, at, nil
+}
+
+// checkWithinStep fails unless the pipeline cuts the unfinished optimizer step of a cursor into the
+// same batches. saved and shape are the parts of the cursor.
+func (p *Pipeline) checkWithinStep(c, saved sampler.Cursor, shape accumulation.Shape) error {
+	before := saved.Step * shape.Batches
+	after := before + shape.Batches
+	if shape.Epoch > 0 {
+		after = min(after, shape.Epoch)
+	}
+	where := fmt.Sprintf("sampler: the cursor is within an optimizer step, after batch %d of epoch %d", c.Step, c.Epoch)
+	nearest := fmt.Sprintf("resume from the end of an optimizer step, such as after batch %d or %d", before, after)
+	world, global := max(1, p.cfg.World), p.fresh.sampler.Global
+	if shape.Batches != p.cfg.accumulation() || shape.Ranks != world || c.Global != global {
+		const text = "%s, an accumulation of %d and %d rows in an optimizer step"
+		then := fmt.Sprintf(text, counted(shape.Ranks, "rank"), shape.Batches, c.Global)
+		now := fmt.Sprintf(text, counted(world, "rank"), p.cfg.accumulation(), global)
+		return fmt.Errorf("%s. It had %s, and now there are %s: keep those, or %s", where, then, now, nearest)
+	}
+	if p.cfg.AllowChanges && !p.hasDataOf(saved) {
+		return fmt.Errorf("%s, and the data or its order has changed: undo that, or %s", where, nearest)
+	}
+	return nil
+}
+
+// hasDataOf reports whether an optimizer's cursor would resume without Config.AllowChanges.
+func (p *Pipeline) hasDataOf(c sampler.Cursor) bool {
+	strict := &Pipeline{cfg: p.cfg, set: p.set, reader: p.reader, fresh: p.fresh, own: p.own}
+	strict.cfg.AllowChanges = false
+	strict.cfg.Warn = func(string) {}
+	strict.current.Store(p.plan())
+	_, _, err := strict.continuation(c)
+	return err == nil
+}
