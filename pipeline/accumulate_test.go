@@ -1,0 +1,129 @@
+package pipeline_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// unread is data of which only the plan is used.
+type unread int
+
+func (n unread) Len() int { return int(n) }
+
+func (unread) Read(context.Context, batch.Step) (*batch.Batch, error) { return nil, context.Canceled }
+
+// accumulating returns the pipelines of all ranks for a shape: ranks, batch size and accumulation.
+func accumulating(t *testing.T, rows int, cfg pipeline.Config, shape [3]int) (all []*pipeline.Pipeline) {
+	t.Helper()
+	cfg.World, cfg.BatchSize, cfg.Accumulation = shape[0], shape[1], shape[2]
+	for cfg.Rank = range cfg.World {
+		p, err := pipeline.New(unread(rows), cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, p)
+	}
+	return all
+}
+
+// optimizerSteps returns the sorted samples of each optimizer step of epoch 1, without padding.
+func optimizerSteps(t *testing.T, ranks []*pipeline.Pipeline, size, accumulation int) (steps [][]int) {
+	t.Helper()
+	for _, p := range ranks {
+		batches := 0
+		for step := range p.Plan().Epoch(1, 0) {
+			if step.Index != batches || len(step.Samples) == 0 || len(step.Samples) > size {
+				t.Fatalf("batch %d is %+v, at a size of %d", batches, step, size)
+			}
+			number := batches / accumulation
+			if number == len(steps) {
+				steps = append(steps, nil)
+			}
+			steps[number] = append(steps[number], step.Samples[:step.Rows()]...)
+			slices.Sort(steps[number])
+			batches++
+		}
+		if batches != p.Steps() || accumulation > 1 && batches != ranks[0].Steps() {
+			t.Fatalf("a rank has %d batches, its Steps are %d, and those of rank 0 are %d", batches, p.Steps(), ranks[0].Steps())
+		}
+	}
+	return steps
+}
+
+func TestAccumulationKeepsOptimizerSteps(t *testing.T) {
+	for rows := range 38 {
+		for _, order := range []string{"shuffled", "torch", "streaming"} {
+			for _, tail := range []sampler.Tail{sampler.Pad, sampler.Drop, sampler.Uneven} {
+				for _, dropLast := range []bool{false, true} {
+					for _, shape := range [][3]int{{2, 2, 3}, {3, 2, 2}, {1, 2, 6}, {4, 1, 3}} {
+						cfg := pipeline.Config{Order: order, Tail: tail, DropLast: dropLast}
+						size := shape[1] * shape[2]
+						want := optimizerSteps(t, accumulating(t, rows, cfg, [3]int{shape[0], size, 1}), size, 1)
+						got := optimizerSteps(t, accumulating(t, rows, cfg, shape), shape[1], shape[2])
+						if !slices.EqualFunc(got, want, slices.Equal) {
+							t.Fatalf("%d rows, %s, %v, DropLast %t, shape %v: got %v, want %v", rows, order, tail, dropLast, shape, got, want)
+						}
+					}
+				}
+			}
+		}
+	}
+}
+
+func TestAccumulationResumes(t *testing.T) {
+	const rows = 41 // three optimizer steps of 12, and one of 5
+	for _, c := range []struct {
+		from, to [3]int
+		done     int
+		want     string
+	}{
+		{[3]int{2, 2, 3}, [3]int{3, 2, 2}, 6, "epoch 0, skip 4"},
+		{[3]int{2, 2, 3}, [3]int{1, 12, 1}, 6, "epoch 0, skip 2"},
+		{[3]int{1, 12, 1}, [3]int{2, 2, 3}, 2, "epoch 0, skip 6"},
+		{[3]int{2, 2, 1}, [3]int{2, 2, 3}, 6, "epoch 0, skip 6"},
+		{[3]int{2, 2, 3}, [3]int{2, 2, 3}, 7, "epoch 0, skip 7"},
+		{[3]int{2, 2, 3}, [3]int{2, 2, 3}, 10, "epoch 0, skip 10"},
+		{[3]int{2, 2, 3}, [3]int{1, 2, 6}, 11, "epoch 1, skip 0"},
+		{[3]int{2, 2, 3}, [3]int{1, 4, 3}, 7, "after batch 6 or 9"},
+		{[3]int{2, 2, 3}, [3]int{2, 4, 3}, 7, "after batch 6 or 9"},
+		{[3]int{2, 2, 3}, [3]int{1, 12, 1}, 10, "after batch 9 or 11"},
+	} {
+		saved := accumulating(t, rows, pipeline.Config{}, c.from)[0].Cursor(batch.Step{Index: c.done - 1})
+		epoch, skip, err := accumulating(t, rows, pipeline.Config{}, c.to)[0].Resume(saved)
+		got := fmt.Sprintf("epoch %d, skip %d", epoch, skip)
+		if err != nil {
+			got = err.Error()
+		}
+		if !strings.HasSuffix(got, c.want) {
+			t.Errorf("%v after %d batches, as %v: got %q, want %q", c.from, c.done, c.to, got, c.want)
+		}
+	}
+}
+
+func TestAccumulationRefuses(t *testing.T) {
+	own := func([]int) (sampler.Order, error) { return sampler.Sequential(9), nil }
+	for want, cfg := range map[string]pipeline.Config{
+		"Config.Accumulation is -1": {Accumulation: -1},
+		"with Config.Sampler":       {Accumulation: 2, Sampler: own},
+		"can't fill 3 batches":      {Accumulation: 3, World: 2, GlobalBatch: 5},
+	} {
+		if _, err := pipeline.New(unread(9), cfg); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+	p := accumulating(t, 9, pipeline.Config{}, [3]int{1, 2, 3})[0]
+	for _, c := range [][3]string{{"/1(b", "/2(b", "later version"}, {"batches=3", "batches=0", "damaged"}, {"ranks", "rank", "damaged"}} {
+		saved := p.Cursor(batch.Step{})
+		saved.Order = strings.Replace(saved.Order, c[0], c[1], 1)
+		if _, _, err := p.Resume(saved); err == nil || !strings.Contains(err.Error(), c[2]) {
+			t.Errorf("%s: got %v, want %q", saved.Order, err, c[2])
+		}
+	}
+}

@@ -1,0 +1,133 @@
+"""An optimizer step has the same rows however ranks, batch_size and accumulation share it."""
+
+import pickle
+import random
+from itertools import chain, islice, repeat
+
+import numpy
+import pytest
+
+import shardfeed
+from shardfeed import Dataset, Stream, mix
+from stream_data import flat, load, take, tokenize, write_files
+
+pytestmark = pytest.mark.filterwarnings("ignore:.*(ranks share|too few or too uneven)")
+
+
+class Drawing:
+    def __len__(self):
+        return 40
+
+    def __getitem__(self, index):
+        return {"id": index + random.random()}
+
+
+def draw(row):
+    return {"id": row["id"] + random.random()}
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("accumulation")
+    write_files(folder / "text")
+    pixels = numpy.random.default_rng(0).integers(0, 255, (41, 4, 4, 3), "uint8")
+    image = pytest.importorskip("PIL.Image")
+    shardfeed.write(folder / "photos", [{"id": image.fromarray(each)} for each in pixels])
+    shardfeed.write(folder / "rows", {"id": numpy.arange(41)})
+    shardfeed.write(folder / "tokens", [{"input_ids": numpy.full(1 + n % 7, n)} for n in range(90)])
+    return folder
+
+
+KINDS = {
+    "own": lambda folder: (Drawing(), {"tail": "uneven"}),
+    "streaming": lambda folder: (folder / "rows", {"order": "streaming", "transform": draw, "tail": "uneven"}),
+    "flips": lambda folder: (Dataset(folder / "photos").weighted([1] * 41), {"image_size": 4, "image_flip": True}),
+    "packed": lambda folder: (Dataset(folder / "tokens").pack(8), {}),
+    "stream": lambda folder: (Stream(folder / "text", length=41), {"transform": draw}),
+    "endless": lambda folder: (Stream(folder / "text", tokenize, window=16).pack(16), {}),
+}
+
+
+def shaped(data, shape, **options):
+    world, size, accumulation = shape
+    return [load(data, size, accumulation=accumulation, rank=rank, world_size=world, **options) for rank in range(world)]
+
+
+def optimizer_steps(loaders, accumulation, count):
+    """Return the sorted rows of some optimizer steps, without padding."""
+    steps = [[] for _ in range(count)]
+    for loader in loaders:
+        batches = chain.from_iterable(repeat(loader))
+        for step in steps:
+            for batch in islice(batches, accumulation):
+                rows = batch["id" if "id" in batch else "input_ids"].tolist()
+                step += rows[: len(rows) - loader.padded]
+                if loader.end_of_dataloader:
+                    break
+    return [sorted(step) for step in steps]
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_other_shapes_have_the_same_steps(folder, kind):
+    data, options = KINDS[kind](folder)
+    want = optimizer_steps(shaped(data, (1, 12, None), **options), 1, 9)
+    got, states = [], None
+    for shape, steps in ((1, 12, None), 1), ((2, 2, 3), 3), ((3, 2, 2), 2), ((1, 2, 6), 2), ((1, 12, 1), 1):
+        loaders = shaped(data, shape, **options)
+        for loader in loaders if states else ():
+            loader.load_state_dict(states)
+        got += optimizer_steps(loaders, shape[2] or 1, steps)
+        states = [loader.state_dict() for loader in loaders]
+        assert set(states[0]) - {"bookmarks"} == {"epoch", "batch", "global_batch", "order", "seed", "tail"}
+    assert got == want
+
+
+@pytest.mark.parametrize("kind", ["streaming", "stream", "endless"])
+def test_within_a_step(folder, kind):
+    data, options = KINDS[kind](folder)
+    column = "input_ids" if kind == "endless" else "id"
+    first, second, other = (load(data, size, accumulation=12 // size, **options) for size in (4, 4, 6))
+    want = take(first, 9, column)
+    state = first.state_dict(back=5)
+    assert state["batch"] == 4
+    second.load_state_dict(state)
+    assert take(pickle.loads(pickle.dumps(second)), 5, column) == take(second, 5, column) == want[4:]
+    before = other.state_dict()
+    with pytest.raises(ValueError, match="within an optimizer step.*after batch 3 or 6"):
+        other.load_state_dict(state)
+    assert other.state_dict() == before
+    assert flat(take(other, 2, column)) == flat(want[:3])
+
+
+def test_data_changes_only_between_steps(folder):
+    def mixture(weights):
+        return load(mix([Dataset(folder / "rows")] * 2, weights), 2, accumulation=3, allow_changes=True)
+
+    first = mixture([1, 1])
+    take(first, 4)
+    mixture([1, 1]).load_state_dict(first.state_dict())
+    second = mixture([1, 3])
+    with pytest.raises(ValueError, match="within an optimizer step.*has changed"):
+        second.load_state_dict(first.state_dict())
+    second.load_state_dict(first.state_dict(back=1))
+    assert next(iter(second)).index == 3
+
+
+@pytest.mark.parametrize("tail, drop_last, batches", [("pad", False, 11), ("drop", False, 10), ("uneven", False, 11), ("pad", True, 9)])
+def test_ranks_have_equally_many_batches(folder, tail, drop_last, batches):
+    for data in folder / "rows", Stream(folder / "text", length=41):
+        for loader in shaped(data, (2, 2, 3), tail=tail, drop_last=drop_last):
+            assert len(loader) == batches
+            for _ in range(2):
+                assert [batch.index for batch in loader if 1 <= len(batch["id"]) <= 2] == list(range(batches))
+
+
+def test_mistakes(folder):
+    with pytest.raises(ValueError, match="own sampler.*leave out accumulation"):
+        load(folder / "rows", sampler=range(4), accumulation=2)
+    with pytest.raises(ValueError, match="accumulation can't cut up buckets"):
+        load(Dataset(folder / "tokens").bucket(16), 1, accumulation=2)
+    with pytest.raises(ValueError, match="accumulation is 0"):
+        load(folder / "rows", accumulation=0)
+    with pytest.raises(TypeError, match="accumulation"):
+        load(folder / "rows", accumulation=2.5)
