@@ -44,7 +44,7 @@ func newPlan(c Config, s *view.Set) (*plan, error) {
 // data returns a set with the options that order it.
 func (c Config) data(s *view.Set) course.Data {
 	global := cmp.Or(c.GlobalBatch, max(1, c.BatchSize)*max(1, c.World)*c.accumulation())
-	return course.Data{Set: s, Order: c.Order, Sampler: c.Sampler, Global: global, World: c.World, Selected: c.Select != nil}
+	return course.Data{Set: s, Order: c.Order, Sampler: c.Sampler, Global: global, World: c.World, Selected: c.Select != nil, Accumulates: c.Accumulation > 1}
 }
 
 // planOf returns the plan for a course.
