@@ -131,3 +131,19 @@ def test_mistakes(folder):
         load(folder / "rows", accumulation=0)
     with pytest.raises(TypeError, match="accumulation"):
         load(folder / "rows", accumulation=2.5)
+
+
+@pytest.mark.parametrize("length", [48, 53])
+def test_a_stream_goes_on_with_another_optimizer_batch(folder, length):
+    data, seen, states = Stream(folder / "text", length=length), [], None
+    for shape, steps in ((2, 2, 2), 2), ((3, 1, 3), 6), ((1, 5, 2), 6):
+        loaders = shaped(data, shape)
+        for loader in loaders if states else ():
+            loader.load_state_dict(states)
+        seen += flat(optimizer_steps(loaders, shape[2], steps))
+        states = [loader.state_dict() for loader in loaders]
+    assert len(seen) == len(set(seen)) > 2 * length
+
+
+def test_frameworks(launch, tmp_path):
+    launch(tmp_path, "on_accumulation.py", "torch", "accelerate", "transformers", "lightning")

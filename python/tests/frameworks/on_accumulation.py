@@ -1,0 +1,139 @@
+"""A run on 2 ranks × 2 rows × 3 goes on with another shape, and has the same optimizer steps in each framework."""
+
+import itertools
+import json
+import logging
+from pathlib import Path
+
+import lightning
+import pytest
+import torch
+import transformers
+from accelerate import Accelerator
+from lightning.pytorch.callbacks import ModelCheckpoint
+
+from common import fork
+from shardfeed import Dataset, Loader, Stream
+from trainer_run import by_trainer
+
+logging.getLogger("lightning.pytorch").setLevel(logging.ERROR)
+
+STOP, END = 3, 7  # optimizer steps. After an odd number, the old count of batches is no multiple of 2.
+
+
+def tokenize(row):
+    return {"input_ids": [1 + (row["id"] * k) % 31 for k in range(3 + row["id"] % 9)]}
+
+
+def losses_of(folder, size, accumulation, start, end):
+    """Train a tiny language model on a packed Stream, and return the losses since the run began."""
+    loader = Loader(Stream("data", tokenize, window=16).pack(16), size, accumulation=accumulation, num_workers=0)
+
+    class Trainer(transformers.Trainer):
+        def get_train_dataloader(self):
+            return loader
+
+    torch.manual_seed(0)
+    sizes = dict(vocab_size=32, hidden_size=8, intermediate_size=8, num_hidden_layers=1, num_attention_heads=1)
+    model = transformers.LlamaForCausalLM(transformers.LlamaConfig(use_cache=False, **sizes))
+    quiet = dict(use_cpu=True, report_to="none", disable_tqdm=True, ddp_find_unused_parameters=False)
+    steps = dict(max_steps=end, save_steps=end, logging_steps=1, gradient_accumulation_steps=accumulation)
+    rate = dict(learning_rate=0.03, lr_scheduler_type="constant", average_tokens_across_devices=True)
+    trainer = Trainer(model, transformers.TrainingArguments(folder, per_device_train_batch_size=size, **quiet, **steps, **rate))
+    trainer.train(resume_from_checkpoint=f"{folder}/checkpoint-{start}" if start else None)
+    return [entry["loss"] for entry in trainer.state.log_history if "loss" in entry]
+
+
+def load(length, accumulation, size=2):
+    return Loader(Stream("data", length=length, window=4, columns=["id"]), size, accumulation=accumulation, num_workers=0)
+
+
+def by_accelerate(name, loader, accumulation, start, end):
+    accelerator = Accelerator(gradient_accumulation_steps=accumulation)
+    accelerator.prepare(loader)
+    if start:
+        accelerator.load_state(name)
+    steps = [[]]
+    for batch in itertools.chain.from_iterable(itertools.repeat(loader)):
+        with accelerator.accumulate():
+            steps[-1] += batch["id"].tolist()
+        if accelerator.sync_gradients and len(steps) == end - start:
+            break
+        if accelerator.sync_gradients:
+            steps.append([])
+    accelerator.wait_for_everyone()
+    accelerator.save_state(name)
+    return steps
+
+
+def by_lightning(name, loader, accumulation, start, end):
+    steps = {}
+
+    class Model(lightning.LightningModule):
+        def training_step(self, batch):
+            steps.setdefault(self.global_step, []).extend(batch["id"].tolist())
+            return self.weight.sum()
+
+        def configure_optimizers(self):
+            return torch.optim.SGD(self.parameters(), 0.001)
+
+    model = Model()
+    model.weight = torch.nn.Parameter(torch.ones(1))
+    point = ModelCheckpoint(name, "{step}", every_n_train_steps=end, save_top_k=-1, enable_version_counter=False)
+    quiet = dict(logger=False, enable_progress_bar=False, enable_model_summary=False)
+    trainer = lightning.Trainer(callbacks=point, max_steps=end, accumulate_grad_batches=accumulation, accelerator="cpu", devices=1, **quiet)
+    trainer.fit(model, loader, ckpt_path=f"{name}/step={start}.ckpt" if start else None)
+    return list(steps.values())
+
+
+def part(rank, world, start, end):
+    """Run some steps on 2 or 3 ranks."""
+    accumulation, share = 6 // world, 12 // world
+    losses = losses_of("moved", 2, accumulation, start, end)
+    assert losses == pytest.approx(json.loads(Path("losses.json").read_text())[:end], abs=2e-3)
+    for length in None, 60:
+        got = by_accelerate(f"accelerate-{length}", load(length, accumulation), accumulation, start, end)
+        assert got == [step[rank * share :][:share] for step in WANT[start:end]], length
+
+
+def alone(rank, world):
+    losses = losses_of("whole", 12, 1, 0, END)
+    assert len(losses) == END and losses[0] - losses[-1] > 0.05
+    Path("losses.json").write_text(json.dumps(losses))
+    for length in None, 60:
+        first = by_lightning(f"lightning-{length}", load(length, 3, 4), 3, 0, STOP)
+        assert first + by_lightning(f"lightning-{length}", load(length, 2, 6), 2, STOP, END) == WANT, length
+    with pytest.raises(ValueError, match="accumulation=3, and Lightning's accumulate_grad_batches is 2"):
+        by_lightning("wrong", load(None, 3), 2, 0, 1)
+    with pytest.raises(ValueError, match="accumulation=3, and the Accelerator's gradient_accumulation_steps is 2"):
+        by_accelerate("wrong", load(None, 3), 2, 0, 1)
+    for given in 1, 3:
+        with pytest.raises(ValueError, match=f"accumulation={given}, and Trainer's gradient_accumulation_steps is 2"):
+            by_trainer(load(None, given), 0, 1, accumulation=2)
+    over_epochs()
+
+
+def over_epochs():
+    """Trainer's count of batches follows another shape and a skip, in epochs that end with a short step."""
+
+    def rows(size, accumulation):
+        return Loader(Dataset("data", columns=["id"]).select(range(41)), size, accumulation=accumulation)
+
+    def flat(batches):
+        return list(itertools.chain.from_iterable(batches))
+
+    whole = rows(12, 1)
+    want = [batch["id"].tolist() for _ in range(3) for batch in whole]
+    assert flat(by_trainer(rows(4, 3), 0, 5, 3) + by_trainer(rows(2, 6), 5, 10, 6)) == flat(want[:10])
+    skipping = rows(4, 3)
+    skipping.skip(3)
+    assert flat(by_trainer(skipping, 0, 1, 3) + by_trainer(rows(4, 3), 1, 2, 3)) == flat(want[1:3])
+
+
+Path("data").mkdir()
+for file in range(12):
+    Path("data", f"{file}.jsonl").write_text("".join(f'{{"id": {100 + 40 * file + row}}}\n' for row in range(40)))
+WANT = [batch["id"].tolist() for batch in itertools.islice(load(None, None, 12), END)]
+fork(alone, 1)
+fork(lambda rank, world: part(rank, world, 0, STOP), 2)
+fork(lambda rank, world: part(rank, world, STOP, END), 3)
