@@ -16,9 +16,9 @@ import (
 // With a [Stream], save each rank's cursor: see [JoinCursors].
 func (p *Pipeline) Cursor(after batch.Step) sampler.Cursor {
 	plan := p.plan()
-	c := plan.sampler.Cursor(after.Epoch, after.Index+1)
+	c := plan.cursor(after.Epoch, after.Index+1)
 	if plan.stream != nil {
-		c.Bookmarks = plan.stream.bookmarks(c.Epoch, c.Step)
+		c.Bookmarks = plan.stream.bookmarks(c.Epoch, plan.finishedSteps(c.Step))
 	}
 	return c
 }
@@ -33,7 +33,7 @@ func (p *Pipeline) Cursor(after batch.Step) sampler.Cursor {
 func (p *Pipeline) Resume(c sampler.Cursor) (epoch, skip int, err error) {
 	p.resuming.Lock()
 	defer p.resuming.Unlock()
-	next, at, err := p.continuation(c)
+	next, at, err := p.continueBatches(c)
 	if err == nil {
 		err = p.adopt(next)
 	}

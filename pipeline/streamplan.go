@@ -65,6 +65,7 @@ func streamPlanOf(c Config, data course.Data, run streamstate.Run) (*plan, error
 	if c.DropLast {
 		p.steps = order.Len() / d.Global
 	}
+	p.cut(c, data.Set.Endless())
 	return p, nil
 }
 
@@ -80,7 +81,7 @@ func (p *Pipeline) arrange(to *plan) {
 	if p.transforms == nil {
 		p.transforms = semaphore.NewWeighted(int64(workers))
 	}
-	steps := p.cfg.Prefetch + p.cfg.Prefetch/2 + 4 // that are read at the same time
+	steps := to.cutter.stepsOf(p.cfg.Prefetch + p.cfg.Prefetch/2 + 4) // that are read at the same time
 	for s, part := range to.stream.streams() {
 		lanes := to.stream.Sources[part.ID].Lanes
 		seed := sampler.Rand(p.cfg.Seed, 0, part.ID).Uint64()

@@ -14,7 +14,7 @@ func (p *Pipeline) Seek(epoch, skip int) {
 	if plan == nil || epoch < 0 || skip < 0 || epoch > 0 && p.Endless() {
 		return
 	}
-	passed := plan.rank.Passed(epoch, skip)
+	passed := plan.rank.Passed(epoch, p.plan().finishedSteps(skip))
 	replayed := 0
 	for s, part := range plan.streams() {
 		s.Retry()
