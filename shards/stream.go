@@ -40,7 +40,9 @@ type StreamFile struct {
 // has rows. The caller closes the Stream.
 //
 // These rows, the head, decide the columns and their types. Later numbers are converted if that
-// changes no value. Other types and other columns are errors, unless Options.Columns leaves them out.
+// changes no value. A column that the head lacks is left out, with a warning. One that a later file lacks
+// is null there with Options.Nulls, and with Options.Whole a value keeps its own type. Other differences
+// are errors, unless [Stream.OmitOddColumns] covers them. So are all in the columns that Options.Columns names.
 // In any format, Options.Types declares a column that the head lacks, or that needs another type of
 // number. The type json takes any value of a key of JSON. If path names an index, that has the
 // columns and their types.
@@ -152,6 +154,11 @@ func (s *Stream) Head() *Table { return s.head }
 // ByClass reports whether the data is a folder for each class, whose rows are sorted by class.
 func (s *Stream) ByClass() bool { return s.byClass }
 
+// OmitOddColumns is for a program that may not need all columns. A window then omits a column that one
+// of its files lacks, or has with another type, and Window.Omitted says so. Call it before Scan. It has no
+// effect with Options.Columns or Options.Whole.
+func (s *Stream) OmitOddColumns() { s.inner.OmitOddColumns() }
+
 // Path returns the full name of a file for messages, without secrets.
 func (s *Stream) Path(name string) string { return s.inner.FullName(name) }
 
@@ -201,7 +208,7 @@ func (s *Scanner) Next() (*Window, error) {
 	if err != nil {
 		return nil, err
 	}
-	window := &Window{Table: s.stream.table(w), Size: w.Size, Gaps: w.Gaps}
+	window := &Window{Table: s.stream.table(w), Size: w.Size, Gaps: w.Gaps, Omitted: w.Omitted}
 	for _, span := range w.Spans {
 		window.Spans = append(window.Spans, Span(span))
 	}
@@ -224,6 +231,9 @@ type Window struct {
 	Spans []Span
 	// Gaps says that a lost file or the rest of a damaged one was skipped since the window before.
 	Gaps bool
+	// Omitted is nil, or the error for a program that needs a column which [Stream.OmitOddColumns] has
+	// left out of this window.
+	Omitted error
 }
 
 // Span is a run of rows of one file.

@@ -38,6 +38,15 @@ var ErrAgain = errors.New("a column has another type than its first rows")
 // good, and is never skipped.
 var ErrType = errors.New("a value has another type than the first ones")
 
+// TypeError is an ErrType that tells its column.
+type TypeError struct {
+	Column string
+	Err    error
+}
+
+func (e *TypeError) Error() string   { return e.Err.Error() }
+func (e *TypeError) Unwrap() []error { return []error{e.Err, ErrType} }
+
 // marked is an error that also matches another one.
 type marked struct {
 	error

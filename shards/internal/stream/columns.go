@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/once"
@@ -26,43 +27,50 @@ type columns struct {
 
 	wanted  format.Wanted
 	reading mapped.Options
-	whole   bool // whether windows may have other types than the head
-	exact   bool // see Config.Exact
-	mixes   bool // whether the values of a column may have any types, as in JSON
+	whole   bool        // whether windows may have other types than the head
+	exact   bool        // see Config.Exact
+	mixes   bool        // whether the values of a column may have any types, as in JSON
+	omits   atomic.Bool // see Stream.OmitOddColumns
 	warn    func(string)
 	leftOut once.Keys // the names of the columns that have had a warning
 
 	warnOfUnrelated sync.Once
 }
 
-// warnIfUnrelated warns once if the first block of a file seems to belong to another table than the head.
-func (h *columns) warnIfUnrelated(b block) {
+// isUnrelated reports whether the first block of a file seems to belong to another table than the head.
+// It warns once.
+func (h *columns) isUnrelated(b block) bool {
 	if b.row > 0 || b.path == h.first || b.folder {
-		return
+		return false
 	}
 	var schemas decode.Schemas
 	schemas.Add(h.first, h.surveyed)
 	schemas.Add(b.path, b.columns)
-	if warning := schemas.Warning(); warning != "" {
+	warning := schemas.Warning()
+	if warning != "" {
 		h.warnOfUnrelated.Do(func() { h.warn(warning) })
 	}
+	return warning != ""
 }
 
 // choose returns the columns of a block in the order of the head. It checks that the file has them.
 func (h *columns) choose(b block) ([]format.Column, error) {
-	h.warnIfUnrelated(b)
+	mayDiffer := !h.isUnrelated(b) && h.mayDiffer()
 	chosen := make([]format.Column, len(h.types))
 	has := make([]bool, len(h.types))
 	for _, c := range b.columns {
 		i, known := h.numbers[c.Name]
 		if !known {
-			if err := h.checkNew(c, b); err != nil {
+			if err := h.checkNew(c, b, mayDiffer); err != nil {
 				return nil, err
 			}
 			continue
 		}
 		if c.Fault != "" {
-			return nil, faultIn(c, b.path)
+			if !mayDiffer || !h.omitsOdd() {
+				return nil, faultIn(c, b.path)
+			}
+			c = format.Faulty(c.Name, b.rows(), faultIn(c, b.path))
 		}
 		if c.Note != "" {
 			h.warn(b.path + ": " + c.Note)
@@ -74,10 +82,17 @@ func (h *columns) choose(b block) ([]format.Column, error) {
 		if has[i] {
 			continue
 		}
-		if h.required[i] && b.row == 0 {
-			return nil, fault.Optionf("shards: %s lacks the column %q, which %s has: name the columns that all files have in Options.Columns, or make it optional by giving its type in Options.Types", b.path, t.Name, h.first)
-		}
 		chosen[i] = nulls(t.Name)
+		if !h.required[i] || slices.Contains(b.opening, t.Name) {
+			continue
+		}
+		lacks := fault.Optionf("shards: %s lacks the column %q, which %s has: name the columns that all files have in Options.Columns, or make it optional by giving its type in Options.Types", b.path, t.Name, h.first)
+		switch {
+		case mayDiffer && h.omitsOdd():
+			chosen[i].Fault = lacks.Error()
+		case b.row == 0 && (!mayDiffer || !h.reading.Nulls):
+			return nil, lacks
+		}
 	}
 	return chosen, nil
 }
@@ -93,14 +108,14 @@ func faultIn(c format.Column, path string) error {
 
 // checkNew checks a column that the head doesn't have.
 //
-// With whole rows, a rare key of JSON is left out with a warning: it must not end a long run. A file
-// that begins with it in every row has other columns.
-func (h *columns) checkNew(c format.Column, b block) error {
+// If the columns may differ, it is left out with a warning: it must not end a long run. With whole rows,
+// so is a rare key of JSON in any case.
+func (h *columns) checkNew(c format.Column, b block, mayDiffer bool) error {
 	isKey := h.exact && c.Name != "" // the rows of a table have it, even if it is always null
 	if !h.wanted.Has(c.Name) || c.Kind == "" && c.Fault == "" && !isKey {
 		return nil
 	}
-	if h.whole && h.mixes && !h.exact && (b.row > 0 || slices.Contains(c.Null, true)) {
+	if mayDiffer || h.whole && h.mixes && !h.exact && (b.row > 0 || slices.Contains(c.Null, true)) {
 		h.leftOut.Do(c.Name, func() {
 			h.warn(fmt.Sprintf("%s: column %q is left out, since the first rows of the stream don't have it: to read it, give its type in Options.Types (%s); to read only some columns, name them in Options.Columns", b.path, c.Name, h.typeNames()))
 		})
@@ -117,6 +132,7 @@ func (h *columns) conform(chosen []format.Column, b block, end int) ([]format.Co
 		c, to := cut(chosen[i], b.from, end), h.types[i]
 		ok := true
 		switch {
+		case c.Fault != "": // the window omits it
 		case decode.SameType(&c, &to) && slices.Equal(c.Classes, to.Classes) && h.whole:
 		case h.exact && c.Kind != "":
 			if c, ok = convertExactly(c, to); !ok {
@@ -125,12 +141,21 @@ func (h *columns) conform(chosen []format.Column, b block, end int) ([]format.Co
 		case h.whole && to.Kind == "":
 		case h.whole && c.Kind != "":
 			_, err := format.Merge(to, c)
-			ok = err == nil || h.mixes
+			ok = err == nil || h.mixes || h.mayDiffer() && tellsItsType(c) && tellsItsType(to)
 		default:
 			c, ok = convert(c, decode.StoredType(to))
 		}
 		if !ok {
-			return nil, h.mismatch(chosen[i], to, b)
+			err := h.mismatch(chosen[i], to, b)
+			if !h.omitsOdd() {
+				return nil, err
+			}
+			c = format.Faulty(to.Name, end-b.from, err)
+		}
+		if c.Fault != "" {
+			why := c.Fault
+			c = c.As(decode.StoredType(to))
+			c.Fault = why
 		}
 		rows[i] = c
 	}

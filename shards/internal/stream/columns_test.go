@@ -20,6 +20,7 @@ func single[T any](t *testing.T, value string) string {
 func TestLaterColumns(t *testing.T) {
 	type options = shards.Options
 	whole := options{Whole: true, Nulls: true}
+	wholeX := options{Columns: []string{"x"}, Whole: true, Nulls: true}
 	onlyX := options{Columns: []string{"x"}, Nulls: true}
 	typed := func(name string) options { return options{Types: map[string]string{"x": name}, Nulls: true} }
 	var keys []string
@@ -33,15 +34,17 @@ func TestLaterColumns(t *testing.T) {
 		want                 string // the values of x, or "" for an error
 		said                 string // a part of the error or of a warning
 	}{
-		"new column":             {"jsonl", `{"x": 1}`, `{"x": 2, "y": 3}`, options{}, "", "Options.Columns"},
-		"new whole column":       {"jsonl", `{"x": 1}`, `{"x": 2, "y": 3}`, whole, "", "Options.Columns"},
+		"new column":             {"jsonl", `{"x": 1}`, `{"x": 2, "y": 3}`, options{}, "1 2", "is left out"},
+		"new whole column":       {"jsonl", `{"x": 1}`, `{"x": 2, "y": 3}`, whole, "1 2", "is left out"},
 		"new column, not read":   {"jsonl", `{"x": 1}`, `{"x": 2, "y": 3}`, onlyX, "1 2", ""},
 		"new column of nulls":    {"jsonl", `{"x": 1}`, `{"x": 2, "y": null}`, whole, "1 2", ""},
 		"rare key":               {"jsonl", `{"x": 1}`, `{"x": 2}` + "\n" + `{"x": 3, "y": 3}`, whole, "1 2 3", `"y" is left out`},
 		"declared key":           {"jsonl", `{"y": 1}`, `{"x": 2, "y": 3}`, typed("int64"), "null 2", ""},
 		"declared object":        {"jsonl", `{"y": 1}`, `{"x": {"a":2}, "y": 3}`, typed("json"), `null {"a":2}`, ""},
 		"declared list":          {"jsonl", `{"y": 1}`, `{"x": [1,2], "y": 3}`, typed("json"), "null [1,2]", ""},
-		"lacking column":         {"jsonl", `{"x": 1, "y": 1}`, `{"x": 2}`, whole, "", "Options.Columns"},
+		"lacking whole column":   {"jsonl", `{"x": 1, "y": 1}`, `{"y": 2}`, whole, "1 null", ""},
+		"another table":          {"jsonl", `{"x": 1, "id": 1}`, `{"id": 2, "score": 3}`, whole, "", "Options.Columns"},
+		"lacking column":         {"jsonl", `{"x": 1, "y": 1}`, `{"x": 2}`, options{}, "", "Options.Columns"},
 		"lacking, not read":      {"jsonl", `{"x": 1, "y": 1}`, `{"x": 2}`, onlyX, "1 2", ""},
 		"lacking and read":       {"jsonl", `{"x": 1, "y": 1}`, `{"y": 2}`, onlyX, "", "Options.Types"},
 		"lacking, declared":      {"jsonl", `{"x": 1, "y": 1}`, `{"y": 2}`, typed("int64"), "1 null", ""},
@@ -64,19 +67,20 @@ func TestLaterColumns(t *testing.T) {
 		"lists":                  {"jsonl", `{"x": []}`, `{"x": [1, 2]}`, options{}, " 1,2", ""},
 		"keys as data, not read": {"jsonl", `{"x": 1}`, `{"x": 2, ` + manyKeys[1:], onlyX, "1 2", ""},
 
-		"csv: new column":      {"csv", "x,y\n1,a\n", "x,y,z\n2,b,c\n", options{}, "", "Options.Columns"},
+		"csv: new column":      {"csv", "x,y\n1,a\n", "x,y,z\n2,b,c\n", options{}, "1 2", "is left out"},
 		"csv: other types":     {"csv", "x,y\n1,1\n", "y,z,x\nb,c,2\n", onlyX, "1 2", ""},
 		"csv: text stays":      {"csv", "x,y\na,1\n", "x,y\n007,2\n", whole, "a 007", ""},
-		"csv: word":            {"csv", "x,y\n1,1\n", "x,y\n2,2\nabc,3\n", options{Whole: true, SkipBad: 9}, "", "Options.Types"},
+		"csv: whole word":      {"csv", "x,y\n1,1\n", "x,y\n02,2\nabc,3\n", whole, "1 02 abc", "as text"},
+		"csv: word":            {"csv", "x,y\n1,1\n", "x,y\n2,2\nabc,3\n", options{Whole: true, Columns: []string{"x"}, SkipBad: 9}, "", "Options.Types"},
 		"csv: declared text":   {"csv", "x,y\n1,1\n", "x,y\nabc,3\n", typed("string"), "1 abc", ""},
 		"csv: fraction":        {"csv", "x,y\n1,1\n", "x,y\n2,2\n2.5,3\n", options{}, "", "Options.Types"},
 		"csv: whole fraction":  {"csv", "x,y\n1,1\n", "x,y\n2,2\n2.5,3\n4,4\n", whole, "1 2 2.5 4", ""},
-		"csv: would round":     {"csv", "x,y\n1,1\n", "x,y\n9007199254740993,2\n2.5,3\n", whole, "", "Options.Types"},
-		"csv: rounds later":    {"csv", "x,y\n1,1\n", "x,y\n2.5,3\n9007199254740993,2\n", whole, "", "Options.Types"},
+		"csv: would round":     {"csv", "x,y\n1,1\n", "x,y\n9007199254740993,2\n2.5,3\n", wholeX, "", "Options.Types"},
+		"csv: rounds later":    {"csv", "x,y\n1,1\n", "x,y\n2.5,3\n9007199254740993,2\n", wholeX, "", "Options.Types"},
 		"csv: nulls first":     {"csv", "x,y\n,1\n", "x,y\n2,2\n", options{Nulls: true}, "null 2", ""},
-		"csv: nulls then text": {"csv", "x,y\n,1\n", "x,y\nabc,2\n", whole, "", "Options.Types"},
-		"csv: boolean":         {"csv", "x,y\n0.5,1\n", "x,y\n1.5,2\ntrue,3\n", whole, "", "Options.Types"},
-		"csv: both marks":      {"csv", "x;y\n0.5;1\n", "x;y\n1.5;2\n2.5;2\n1,234;3\n", whole, "", "Options.Types"},
+		"csv: nulls then text": {"csv", "x,y\n,1\n", "x,y\nabc,2\n", wholeX, "", "Options.Types"},
+		"csv: boolean":         {"csv", "x,y\n0.5,1\n", "x,y\n1.5,2\ntrue,3\n", wholeX, "", "Options.Types"},
+		"csv: both marks":      {"csv", "x;y\n0.5;1\n", "x;y\n1.5;2\n2.5;2\n1,234;3\n", wholeX, "", "Options.Types"},
 		"csv: thousands":       {"csv", "x;y\n5;1\n", "x;y\n1,234;3\n", whole, "5 1.234", "thousands"},
 		"csv: leading zeros":   {"csv", "x,y\n5,1\n", "x,y\n007,3\n", whole, "5 7", "leading zeros"},
 
@@ -86,7 +90,8 @@ func TestLaterColumns(t *testing.T) {
 		"parquet: rounded":      {"parquet", single[float32](t, `1`), single[float64](t, `0.1`), options{}, "", "Options.Types"},
 		"parquet: declared":     {"parquet", single[int8](t, `1`), single[int64](t, `128`), typed("int64"), "1 128", ""},
 		"parquet: whole":        {"parquet", single[int8](t, `1`), single[float64](t, `0.1`), whole, "1 0.1", ""},
-		"parquet: whole text":   {"parquet", single[int8](t, `1`), single[string](t, `"a"`), whole, "", `"x"`},
+		"parquet: named text":   {"parquet", single[int8](t, `1`), single[string](t, `"a"`), wholeX, "", `"x"`},
+		"parquet: whole text":   {"parquet", single[int8](t, `1`), single[string](t, `"a"`), whole, "1 a", ""},
 		"parquet: other column": {"parquet", single[int8](t, `1`), parquetOf[document](t, `{"id": 1}`, 9), whole, "", "Options.Columns"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -134,4 +139,44 @@ func TestAdviceAboutColumns(t *testing.T) {
 	dir := write(t, "a.jsonl", `{"x": 1, "y": 1}`+"\n"+`{"x": 2}`)
 	checkError(t, failure(t, dir, shards.Options{}), "Options.Fill", "Options.Columns")
 	checkError(t, failure(t, dir, shards.Options{Types: map[string]string{"z": "list"}}), `unknown type "list"`, "json")
+}
+
+// The column y of the second file is odd. Only its window lacks it, also if a scan begins within the file.
+func TestOmitOddColumns(t *testing.T) {
+	type other struct {
+		X int64  `parquet:"x"`
+		Y string `parquet:"y"`
+	}
+	type both struct {
+		X int64 `parquet:"x"`
+		Y int64 `parquet:"y"`
+	}
+	const first, text = `{"x": 1, "y": 1}`, `{"x": 2, "y": "a"}` + "\n" + `{"x": 3, "y": "b"}`
+	for name, c := range map[string]struct{ ending, first, later string }{
+		"json lacks":   {"jsonl", first, lines(2, 4, `{"x": #}`)},
+		"json text":    {"jsonl", first, text},
+		"csv lacks":    {"csv", "x,y\n1,1\n", "x\n2\n3\n"},
+		"csv text":     {"csv", "x,y\n1,1\n", "x,y\n2,a\n3,b\n"},
+		"parquet text": {"parquet", parquetOf[both](t, first, 1), parquetOf[other](t, text, 1)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, _ := open(t, write(t, "a."+c.ending, c.first, "b."+c.ending, c.later), shards.Options{})
+			s.OmitOddColumns()
+			for i, columns := range []int{2, 1} {
+				scanner := s.Scan(t.Context(), []string{s.Files()[i].Name}, i, shards.WindowLimit{})
+				defer scanner.Close()
+				w, err := scanner.Next()
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer w.Close()
+				if len(w.Columns()) != columns || w.Columns()[0].Name != "x" || w.Len() != 1 || (w.Omitted != nil) != (i == 1) {
+					t.Fatalf("file %d has %d rows of %v, and omits %v", i, w.Len(), w.Columns(), w.Omitted)
+				}
+				if i == 1 {
+					checkError(t, w.Omitted, "b."+c.ending, `"y"`)
+				}
+			}
+		})
+	}
 }

@@ -14,6 +14,7 @@ type block struct {
 	from    int // the first row that is to be used
 	row     int // the number of columns' first row in the unit
 	path    string
+	opening []string // the names of the columns in the first block of the unit that was decoded
 
 	folder bool // whether each row has its own file
 	part   *format.Part
@@ -37,11 +38,7 @@ func (s *Stream) readUnit(ctx context.Context, name string, skip int, types []fo
 	err := watch(ctx, func(ctx context.Context) error {
 		parts, err := s.partsOf(ctx, u)
 		for i := 0; i < len(parts) && err == nil; i++ {
-			p := parts[i]
-			if p.Typed != nil && types != nil {
-				p = p.Typed(types)
-			}
-			err = r.readPart(ctx, &p)
+			err = s.readTyped(ctx, &r, parts[i], types)
 		}
 		return err
 	})
@@ -59,9 +56,10 @@ type unitReader struct {
 	path    string
 	folder  bool
 	use     func(block) error
-	row     int   // the first row of the next block
-	next    int   // the first row that use hasn't got, and that isn't skipped
-	stopped error // the error of use
+	row     int      // the first row of the next block
+	next    int      // the first row that use hasn't got, and that isn't skipped
+	stopped error    // the error of use
+	opening []string // see block
 }
 
 func (r *unitReader) readPart(ctx context.Context, p *format.Part) error {
@@ -71,7 +69,12 @@ func (r *unitReader) readPart(ctx context.Context, p *format.Part) error {
 		return nil
 	}
 	write := func(columns []format.Column) error {
-		b := block{columns: columns, from: max(0, r.next-r.row), row: r.row, path: r.path, part: p, folder: r.folder}
+		if r.opening == nil {
+			for _, c := range columns {
+				r.opening = append(r.opening, c.Name)
+			}
+		}
+		b := block{columns: columns, from: max(0, r.next-r.row), row: r.row, path: r.path, opening: r.opening, part: p, folder: r.folder}
 		r.row += b.rows()
 		if r.row <= r.next {
 			return context.Cause(ctx)

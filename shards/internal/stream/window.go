@@ -16,9 +16,10 @@ import (
 // Window is some rows of a stream, in memory. It is a mapped.Reader.
 type Window struct {
 	*mapped.Table
-	Size  int64 // the bytes that Limit counts
-	Spans []Span
-	Gaps  bool // whether rows were lost since the window before
+	Size    int64 // the bytes that Limit counts
+	Spans   []Span
+	Gaps    bool  // whether rows were lost since the window before
+	Omitted error // why it lacks columns of the head, or nil
 
 	origins []origin // for each span
 }
@@ -64,6 +65,7 @@ type builder struct {
 	size    int64
 	spans   []Span
 	origins []origin
+	odd     map[string]string // why each of the columns that the window omits can't be read
 }
 
 // run is rows that have the same types. It becomes a record batch.
@@ -103,6 +105,7 @@ func (b *builder) add(rows []format.Column, size int64, unit int, from block) {
 	r := &b.runs[len(b.runs)-1]
 	for i := range rows {
 		appendRows(&r.columns[i], &rows[i])
+		b.noteOdd(&rows[i])
 	}
 	r.size += size
 	b.size += size
@@ -139,7 +142,11 @@ func (b *builder) beginRun(types []format.Column) {
 // finish returns the window.
 func (b *builder) finish(s *Stream) (*Window, error) {
 	w := &Window{Size: b.size, Spans: b.spans, origins: b.origins}
-	types := s.columns.unify(b.runs)
+	types, omitted := b.omitOdd(s.columns.unify(b.runs))
+	if len(types) == 0 {
+		return nil, omitted
+	}
+	w.Omitted = omitted
 	records := mapped.Records{Name: w.origins[0].path, Options: describe(types), Prepare: s.columns.nameAll}
 	if len(w.origins) > 1 {
 		records.Name = format.FirstAndMore(records.Name, len(w.origins))

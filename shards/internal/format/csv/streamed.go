@@ -8,7 +8,7 @@ import (
 
 // A stream has the types of its first rows, and can't read earlier rows again. A later value may turn a
 // column of integers or nulls into float64, which keeps the meaning of those rows. Any other change is
-// an error.
+// a format.TypeError.
 
 const hasMark = hasPoint | hasComma
 
@@ -47,5 +47,5 @@ func (d *decoder) widen(i int, t facts, field []byte, line int) {
 // misguessed returns the error for a value that lacks the type of the first rows of a stream.
 func misguessed(column string, field []byte, typ fieldType) error {
 	const text = "column %q: %.40q doesn't fit the type %s of the stream's earlier rows: give the column a type in Options.Types"
-	return format.Mark(fault.Optionf(text, column, field, fieldTypes[typ]), format.ErrType)
+	return &format.TypeError{Column: column, Err: fault.Optionf(text, column, field, fieldTypes[typ])}
 }

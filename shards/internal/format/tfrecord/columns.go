@@ -81,7 +81,7 @@ func (all features) read(ctx context.Context, file *format.File, set *format.Set
 				list, err := several.value(steps, inSequence)
 				return cmp.Or(err, rows.Set(name, list))
 			case !ok || traitsOf(steps, inSequence)&^t != 0:
-				return fmt.Errorf("feature %q: %w", name, format.ErrType)
+				return &format.TypeError{Column: name, Err: fmt.Errorf("feature %q: %w", name, format.ErrType)}
 			}
 			values[name], err = t.value(steps, inSequence)
 			return err

@@ -17,7 +17,7 @@ func TestLaterFeatures(t *testing.T) {
 		columns []string
 		want    string // in the error
 	}{
-		{recordOf("x", "b") + recordOf("y", "c"), nil, `has the column "y"`},
+		{recordOf("x", "b") + recordOf("y", "c"), nil, ""},
 		{recordOf("x", "b") + recordOf("y", "c"), onlyX, ""},
 		{recordOf("y", "c"), onlyX, `lacks the column "x"`},
 		{recordOf("x", "\xff"), nil, "shardfeed index"},

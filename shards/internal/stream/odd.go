@@ -1,0 +1,85 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
+
+// The files of a corpus often differ in a column that the program never looks at, and that must not end
+// a long run. A column of the head is odd in a file that lacks it, or has it with another type.
+//
+// Whole rows tell the truth about such a column: it is null, or each value has its own type. Batches have
+// one type for each column, so a window omits it, if the reader can tell whether it is needed.
+
+// mayDiffer reports whether files may have other columns than the head. A program that names its
+// columns needs them all.
+func (h *columns) mayDiffer() bool { return h.wanted == nil && !h.exact }
+
+// OmitOddColumns lets the windows of later scans omit odd columns, unless they have whole rows.
+func (s *Stream) OmitOddColumns() { s.columns.omits.Store(true) }
+
+func (h *columns) omitsOdd() bool { return h.omits.Load() && !h.whole && h.mayDiffer() }
+
+// tellsItsType reports whether the values of a column keep their meaning among values of other types.
+func tellsItsType(c format.Column) bool { return c.Unit == 0 && len(c.Classes) == 0 }
+
+// noteOdd makes the window omit a column that has a fault.
+func (b *builder) noteOdd(c *format.Column) {
+	if c.Fault == "" || b.odd[c.Name] != "" {
+		return
+	}
+	if b.odd == nil {
+		b.odd = map[string]string{}
+	}
+	b.odd[c.Name] = c.Fault
+}
+
+// omitOdd removes the odd columns from the runs and from their types. It also returns why.
+func (b *builder) omitOdd(types []format.Column) (_ []format.Column, why error) {
+	isOdd := func(c format.Column) bool { return b.odd[c.Name] != "" }
+	for i := range b.runs {
+		b.runs[i].columns = slices.DeleteFunc(b.runs[i].columns, isOdd)
+	}
+	for _, name := range slices.Sorted(maps.Keys(b.odd)) {
+		why = errors.Join(why, fault.Optionf("%s", b.odd[name]))
+	}
+	return slices.DeleteFunc(types, isOdd), why
+}
+
+// readTyped reads a part with some types, unless they are nil. If it guesses its types, and a column turns
+// out to be odd, it goes on without a type for that column. Every scan meets that at the same row.
+func (s *Stream) readTyped(ctx context.Context, r *unitReader, p format.Part, types []format.Column) error {
+	if p.Typed == nil || types == nil {
+		return r.readPart(ctx, &p)
+	}
+	for first := r.row; ; r.row = first {
+		typed := p.Typed(types)
+		err := r.readPart(ctx, &typed)
+		odd, ok := errors.AsType[*format.TypeError](err)
+		if !ok || r.stopped != nil || !s.mayRetype(odd.Column) {
+			return err
+		}
+		i := slices.IndexFunc(types, func(c format.Column) bool { return c.Name == odd.Column })
+		if i < 0 {
+			return err
+		}
+		if h := s.columns; h.whole {
+			h.leftOut.Do(odd.Column, func() {
+				h.warn(fmt.Sprintf("%s: column %q has a value of another type than the first rows of the stream, so the rest of such a file has it as text, or in TFRecord as lists: if you use the column, give it a type in Options.Types", r.path, odd.Column))
+			})
+		}
+		types = slices.Delete(slices.Clone(types), i, i+1)
+	}
+}
+
+// mayRetype reports whether a column may get another type in the rest of a file.
+func (s *Stream) mayRetype(column string) bool {
+	h := s.columns
+	return h != nil && s.Index == nil && s.Declared[column] == "" && (h.whole && h.mayDiffer() || h.omitsOdd())
+}
