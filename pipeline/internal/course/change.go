@@ -65,25 +65,25 @@ func (m *change) alone() error {
 		if err := m.checkGrowth("the data", then, now, m.at.Position > 0); err != nil {
 			return err
 		}
-		order, err := m.data.order(m.data.Set, nil)
-		if err == nil && family(then.Order) != family(order.String()) {
-			err = otherOrder("the data", then.Order, order.String())
+		order, err := m.data.orderOf(m.data.Set, m.data.Set.Rows(), nil)
+		if err == nil && then.Order.Family != order.Family {
+			err = otherOrder("the data", then.Order, order)
 		}
 		return err
 	}
 	m.notePaths("the data", then, now)
 	lanes := m.saved.last().Parts[0].Lanes
-	order, err := m.data.order(m.data.Set, lanes)
+	order, err := m.data.orderOf(m.data.Set, m.data.Set.Rows(), lanes)
 	switch {
 	case err != nil:
 		return err
-	case order.String() == then.Order:
+	case order == then.Order:
 		m.Stages = m.saved.Stages
 		return nil
-	case m.at.Position == 0 && withoutLanes(then.Order) == withoutLanes(order.String()):
+	case m.at.Position == 0 && then.Order.differsInLanes(order):
 		return nil
 	}
-	return m.checkOrder("the data", then.Order, order.String())
+	return m.checkOrder("the data", then.Order, order)
 }
 
 // mixture continues a run with a mixture. If that has changed, it adds a stage.
@@ -105,7 +105,7 @@ func (m *change) mixture() error {
 		if err := m.keep(i, id); err != nil {
 			return err
 		}
-		// A source takes new lanes when its epoch ends. Within a mixture, its sources are in mid-epoch then.
+		// A nested mixture keeps its saved lanes: its sources may be in mid-epoch, where lanes can't change.
 		if m.sources[i].Sources() != nil {
 			stage.Parts[i].Lanes = m.saved.latestPart(id).Lanes
 		}
@@ -185,12 +185,7 @@ func (m *change) noteStage(stage Stage) {
 	if !slices.IsSorted(kept) {
 		m.note("the sources are in another order")
 	}
-	if then, now := before.shares(), stage.shares(); !slices.Equal(then, now) {
-		m.note("it had the weights %.6g, and has the weights %.6g", then, now)
-	}
-	if before.Length != stage.Length {
-		m.note("the epoch length was %d, and is %d", before.Length, stage.Length)
-	}
+	m.Changes = append(m.Changes, before.mix().Changes(stage.mix())...)
 }
 
 // index returns the index of a source's part, or -1.
@@ -198,21 +193,18 @@ func (s Stage) index(id int) int {
 	return slices.IndexFunc(s.Parts, func(p Part) bool { return p.ID == id })
 }
 
-func (s Stage) shares() (shares []float64) {
-	sum := 0
+func (s Stage) mix() Mix {
+	m := Mix{Length: s.Length}
 	for _, part := range s.Parts {
-		sum += part.Weight
+		m.Weights = append(m.Weights, part.Weight)
 	}
-	for _, part := range s.Parts {
-		shares = append(shares, float64(part.Weight)/float64(sum))
-	}
-	return shares
+	return m
 }
 
 // savedBatch returns the global batch that the saved run's sources stream for, or 0.
 func (m *change) savedBatch() int {
 	for _, part := range m.saved.last().Parts {
-		if batch, ok := number(streamsFor(), m.saved.Sources[part.ID].Order); ok && part.Weight > 0 {
+		if batch := m.saved.Sources[part.ID].Order.Global; batch > 0 && part.Weight > 0 {
 			return batch
 		}
 	}

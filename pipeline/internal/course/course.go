@@ -21,9 +21,9 @@ type Course struct {
 // Source describes a source as it was when the run last had it.
 type Source struct {
 	Name  string   `json:"name,omitempty"`
-	Facts []string `json:"facts"`           // see view.Set.Facts
+	Facts []Fact   `json:"facts"`
 	Paths []string `json:"paths,omitempty"` // see view.Set.Paths; nil if unknown
-	Order string   `json:"order,omitempty"` // the String of its order; "" if it was never read
+	Order Order    `json:"order,omitzero"`
 	Files Listing  `json:"files,omitzero"`
 	Grown []Growth `json:"grown,omitempty"`
 }
@@ -54,7 +54,7 @@ func New(data Data) (c Course) {
 	stage := Stage{Length: data.Set.Len(), Alone: data.Set.Sources() == nil}
 	chosen := data.chooseLanes()
 	for id, source := range data.Sources() {
-		c.Sources = append(c.Sources, Source{Name: source.Name, Facts: source.Facts(), Paths: source.Paths()})
+		c.Sources = append(c.Sources, Source{Name: source.Name, Facts: parseFacts(source.Facts()), Paths: source.Paths()})
 		stage.Parts = append(stage.Parts, Part{ID: id, Weight: source.Weight, Lanes: chosen[id]})
 	}
 	c.Stages = []Stage{stage}
@@ -89,7 +89,7 @@ func (c Course) Lanes() (sum int) {
 // Starved returns the label and the lanes of a source that has far fewer lanes than its share of the
 // batch needs, or "".
 func (c Course) Starved(global int) (label string, chosen int) {
-	shares := c.last().shares()
+	shares := c.last().mix().shares()
 	for i, part := range c.last().Parts {
 		if len(part.Lanes) == 1 && lanes.TooFew(int(2*float64(part.Lanes[0])/max(shares[i], 1e-6)), global) {
 			return c.Sources[part.ID].label(part.ID), part.Lanes[0]

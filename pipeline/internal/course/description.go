@@ -1,79 +1,66 @@
 package course
 
 import (
-	"regexp"
 	"strconv"
 	"strings"
 
-	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
-)
-
-// These match the words of sampler.Order.String and view.Set.Describe, which are stored formats.
-var (
-	orderLength = lazy.Regexp(`^[a-z-]+/\d+\((\d+)`)
-	mixturePart = lazy.Regexp(`^(\d+)×(.*) at \d+$`)
-	sourceFact  = lazy.Regexp(`^source (\d+): (.*)$`)
-	weightsFact = lazy.Regexp(`^mixture weights \[(.*)\]`)
-	lengthFact  = lazy.Regexp(`^an epoch length of (\d+)$`)
-	rowsFact    = lazy.Regexp(`^((?:source \d+: )*)(\d+) rows$`)
 )
 
 // parseDescription returns the course of a run that has recorded none.
 func parseDescription(order, description string) (Course, error) {
-	facts, paths := view.SplitDescription(description)
+	texts, paths := view.SplitDescription(description)
+	source := Source{Facts: parseFacts(texts), Paths: paths, Order: parseOrder(order)}
 	if inner, mixes := strings.CutPrefix(order, "mixture/1("); mixes {
-		return parseMixture(arguments(strings.TrimSuffix(inner, ")")), facts, paths)
+		return parseMixture(arguments(strings.TrimSuffix(inner, ")")), source.Facts, paths)
 	}
-	length, ok := number(lengthFact(), facts[len(facts)-1])
-	if !ok {
-		length, ok = number(orderLength(), order)
+	length := source.Order.Samples
+	if last := source.Facts[len(texts)-1]; last.is(epochLength) {
+		length = last.count
 	}
-	if !ok {
+	if length < 0 {
 		return Course{}, ErrUnknown
 	}
 	if description == "" {
-		facts = []string{strconv.Itoa(length) + " rows"}
+		source.Facts = []Fact{parseFact(strconv.Itoa(length) + " rows")}
 	}
 	stage := Stage{Length: length, Alone: true, Parts: []Part{{Weight: 1}}}
-	return Course{[]Source{{Facts: facts, Paths: paths, Order: order}}, []Stage{stage}}, nil
+	return Course{[]Source{source}, []Stage{stage}}, nil
 }
 
-// parseMixture returns the course of a mixture. parts describes its sources that have a weight.
-func parseMixture(parts, facts, paths []string) (Course, error) {
+// parseMixture returns the course of a mixture. Its last two facts are its weights and its length.
+// parts has WEIGHT×ORDER at OFFSET for each source whose weight isn't 0.
+func parseMixture(parts []string, facts []Fact, paths []string) (Course, error) {
 	n := len(facts) - 2
-	if n < 1 {
+	if n < 1 || !facts[n].is(mixtureWeights) || !facts[n+1].is(epochLength) {
 		return Course{}, ErrUnknown
 	}
-	weights := weightsFact().FindStringSubmatch(facts[n])
-	length, ok := number(lengthFact(), facts[n+1])
-	if weights == nil || !ok {
-		return Course{}, ErrUnknown
-	}
-	c := Course{Stages: []Stage{{Length: length}}}
-	for id, share := range strings.Fields(weights[1]) {
+	c := Course{Stages: []Stage{{Length: facts[n+1].count}}}
+	for id, share := range strings.Fields(facts[n].shares) {
 		source, part := Source{}, Part{ID: id}
 		if share != "0" {
 			if len(parts) == 0 {
 				return Course{}, ErrUnknown
 			}
-			if part.Weight, ok = number(mixturePart(), parts[0]); !ok {
+			weight, rest := cutNumber(parts[0], "×")
+			end := strings.LastIndex(rest, " at ")
+			if weight < 0 || end < 0 {
 				return Course{}, ErrUnknown
 			}
-			source.Order = mixturePart().FindStringSubmatch(parts[0])[2]
+			part.Weight, source.Order = weight, parseOrder(rest[:end])
 			parts = parts[1:]
 		}
 		c.Sources = append(c.Sources, source)
 		c.Stages[0].Parts = append(c.Stages[0].Parts, part)
 	}
 	for _, fact := range facts[:n] {
-		id, ok := number(sourceFact(), fact)
-		if !ok || id >= len(c.Sources) {
+		id, text := cutSource(fact.text)
+		if id < 0 || id >= len(c.Sources) {
 			return Course{}, ErrUnknown
 		}
 		source := &c.Sources[id]
-		source.Facts = append(source.Facts, sourceFact().FindStringSubmatch(fact)[2])
-		if rowsFact().MatchString(fact) && len(paths) > 0 { // each table has this fact, and a path
+		source.Facts = append(source.Facts, parseFact(text))
+		if fact.kind == table && len(paths) > 0 {
 			source.Paths = append(source.Paths, paths[0])
 			paths = paths[1:]
 		}
@@ -101,14 +88,4 @@ func arguments(list string) (all []string) {
 		}
 	}
 	return append(all, strings.TrimSpace(list[start:]))
-}
-
-// number returns the first group of a pattern in a text, as a number.
-func number(pattern *regexp.Regexp, text string) (n int, ok bool) {
-	m := pattern.FindStringSubmatch(text)
-	if m == nil {
-		return 0, false
-	}
-	n, err := strconv.Atoi(m[1])
-	return n, err == nil
 }

@@ -99,12 +99,21 @@ func (d Data) orderBetween(source *view.Set, first, end int, lanes []int) (sampl
 	return d.order(some, lanes)
 }
 
+// orderOf returns the parsed order of the first rows of a source.
+func (d Data) orderOf(source *view.Set, rows int, lanes []int) (Order, error) {
+	order, err := d.orderBetween(source, 0, rows, lanes)
+	if err != nil {
+		return Order{}, err
+	}
+	return parseOrder(order.String()), nil
+}
+
 // Build returns the order of the course, and sets Source.Order. The last stage must describe data.
 func (c *Course) Build(data Data) (sampler.Order, error) {
 	if !c.Mixes() {
 		order, err := data.order(data.Set, c.last().Parts[0].Lanes)
 		if err == nil {
-			c.Sources[0].Order = order.String()
+			c.Sources[0].Order = parseOrder(order.String())
 		}
 		return order, err
 	}
@@ -133,7 +142,7 @@ func (c *Course) Build(data Data) (sampler.Order, error) {
 		}
 	}
 	for id, h := range present {
-		c.Sources[id].Order = h.order.String()
+		c.Sources[id].Order = parseOrder(h.order.String())
 	}
 	return sampler.Staged(stages...)
 }

@@ -4,23 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
-	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
 const asNewSource = "keep it to its old files, and add the new ones to a mixture as a new source"
-
-var (
-	ofBatch    = lazy.Regexp(`(, \d+ lanes)?, global batch \d+`)
-	streamsFor = lazy.Regexp(`lanes, global batch (\d+)`)
-	// Facts of operations that go by the numbers of rows.
-	numberedFact = lazy.Regexp(`^((?:source \d+: )*)(?:a selection of|row weights|mixture weights)`)
-	// What depends on the rows in the facts of Pack and Bucket.
-	ofRows = lazy.Regexp(`\d+ (tokens in|packed rows|buckets)|\([0-9a-f]{8}\)`)
-)
 
 // keep fails unless today's source i is the saved source with an ID, which may have grown. It
 // updates the course.
@@ -45,7 +34,7 @@ func (m *change) keep(i, id int) error {
 		if len(now.Facts) > 1 {
 			return fmt.Errorf("%s has grown, and in a mixture only plain files may: it had [%s], and has [%s]: %s", label, then.text(), now.text(), asNewSource)
 		}
-		rows = rowsOf(then.Facts[0])
+		rows = then.Facts[0].count
 		then.Grown = append(slices.Clip(then.Grown), Growth{len(m.Stages), rows})
 		if then.Files == (Listing{}) {
 			m.warn("%s has grown, and its first %d rows are taken for the old ones: if a new file sorts before an old one, rows will come again early", label, rows)
@@ -56,10 +45,10 @@ func (m *change) keep(i, id int) error {
 		m.warn("%s has other files than when the position was saved, and goes on as if they had the same rows", label)
 	}
 	m.notePaths(label, then, now)
-	if then.Order != "" {
-		order, err := m.data.orderBetween(set, 0, rows, m.saved.latestPart(id).Lanes)
+	if then.Order != (Order{}) {
+		order, err := m.data.orderOf(set, rows, m.saved.latestPart(id).Lanes)
 		if err == nil {
-			err = m.checkOrder(label, then.Order, order.String())
+			err = m.checkOrder(label, then.Order, order)
 		}
 		if err != nil {
 			return err
@@ -74,7 +63,13 @@ func (m *change) keep(i, id int) error {
 }
 
 // text describes a source in a message.
-func (s Source) text() string { return strings.Join(s.Facts[:min(8, len(s.Facts))], "; ") }
+func (s Source) text() string {
+	var texts []string
+	for _, fact := range s.Facts[:min(8, len(s.Facts))] {
+		texts = append(texts, fact.text)
+	}
+	return strings.Join(texts, "; ")
+}
 
 // checkPaths fails if a source has the paths of another one.
 func (m *change) checkPaths(id int, then, now Source) error {
@@ -117,24 +112,21 @@ func (m *change) checkGrowth(label string, then, now Source, midway bool) error 
 	if len(then.Facts) != len(now.Facts) {
 		return differs
 	}
-	var grown []string // the beginnings of the facts of tables that have grown
-	added, same := 0, true
+	added, moves, same := 0, m.data.Selected, true
 	for i, fact := range now.Facts {
-		table, before := rowsFact().FindStringSubmatch(fact), then.Facts[i]
-		switch {
-		case fact == before:
-		case table != nil && strings.HasPrefix(before, table[1]) && rowsOf(before) >= 0 && rowsOf(before) < rowsOf(fact):
-			grown = append(grown, table[1])
-			added += rowsOf(fact) - rowsOf(before)
-		default:
-			same = same && ofRows().ReplaceAllString(fact, "") == ofRows().ReplaceAllString(before, "")
+		before := then.Facts[i]
+		if fact.kind == table && before.kind == table && fact.source == before.source && fact.count > before.count {
+			added += fact.count - before.count
+			moves = moves || now.usesRowIndices(fact)
+		} else if fact.rule != before.rule {
+			same = false
 		}
 	}
 	if added == 0 {
 		return differs
 	}
 	growth := fmt.Sprintf("%s has %d more rows", label, added)
-	if m.data.Selected || slices.ContainsFunc(grown, now.goesByNumbers) {
+	if moves {
 		return fmt.Errorf("%s, so the rows of its split, selection or weights would move: %s", growth, asNewSource)
 	}
 	if !same {
@@ -147,35 +139,19 @@ func (m *change) checkGrowth(label string, then, now Source, midway bool) error 
 	return nil
 }
 
-// goesByNumbers reports whether an operation of the source depends on the numbers of a table's rows.
-// The facts of that table begin with a prefix.
-func (s Source) goesByNumbers(prefix string) bool {
-	return slices.ContainsFunc(s.Facts, func(fact string) bool {
-		operation := numberedFact().FindStringSubmatch(fact)
-		return operation != nil && strings.HasPrefix(prefix, operation[1])
+// usesRowIndices reports whether a selection or weights refer to the rows of a table by their indices.
+func (s Source) usesRowIndices(table Fact) bool {
+	return slices.ContainsFunc(s.Facts, func(f Fact) bool {
+		return (f.kind == selection || f.kind == mixtureWeights) && strings.HasPrefix(table.source, f.source)
 	})
 }
 
-// rowsOf returns the rows in the fact of a table, or -1 for another fact.
-func rowsOf(fact string) int {
-	m := rowsFact().FindStringSubmatch(fact)
-	if m == nil {
-		return -1
-	}
-	rows, err := strconv.Atoi(m[2])
-	if err != nil {
-		return -1
-	}
-	return rows
-}
-
 // checkOrder fails if the order of a source has changed. Between epochs, its global batch may.
-func (m *change) checkOrder(label, then, now string) error {
-	thenBatch, _ := number(streamsFor(), then)
+func (m *change) checkOrder(label string, then, now Order) error {
 	switch {
 	case then == now:
 		return nil
-	case withoutBatch(then) != withoutBatch(now) || thenBatch == m.data.Global:
+	case then.base != now.base || then.Global == m.data.Global:
 		return otherOrder(label, then, now)
 	case m.at.Position > 0:
 		return errors.New("the order depends on the global batch, which has changed: keep it until the epoch ends")
@@ -183,19 +159,6 @@ func (m *change) checkOrder(label, then, now string) error {
 	return nil
 }
 
-func otherOrder(label, then, now string) error {
-	return fmt.Errorf("%s had the order %s, now %s: %w", label, then, now, ErrOther)
-}
-
-func withoutBatch(order string) string { return ofBatch().ReplaceAllString(order, "") }
-
-// withoutLanes returns the name of an order without what only its lanes depend on.
-func withoutLanes(order string) string {
-	return withoutBatch(strings.Replace(order, "-evenly/", "/", 1))
-}
-
-// family returns the name of an order without its version and arguments.
-func family(order string) string {
-	name, _, _ := strings.Cut(order, "/")
-	return strings.TrimSuffix(name, "-evenly")
+func otherOrder(label string, then, now Order) error {
+	return fmt.Errorf("%s had the order %s, now %s: %w", label, then.text, now.text, ErrOther)
 }

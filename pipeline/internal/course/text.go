@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
@@ -33,9 +32,6 @@ func IsRecorded(cursorOrder string) bool {
 	return strings.HasPrefix(data, recordName)
 }
 
-// versioned matches the name and the version of an order.
-var versioned = lazy.Regexp(`([a-z-]+)/(\d+)\(`)
-
 // versions has the latest version of each order that a pipeline makes.
 var versions = map[string]int{
 	"keyed": 1, "lanes": 1, "streaming": 1, "streaming-evenly": 1, "sequential": 1, "torch": 2,
@@ -45,7 +41,7 @@ var versions = map[string]int{
 // CheckVersion fails if a later release has written a sampler.Cursor.Order.
 func CheckVersion(cursorOrder string) error {
 	order, data, _ := strings.Cut(cursorOrder, " over ")
-	for _, m := range versioned().FindAllStringSubmatch(order, -1) {
+	for _, m := range orderName().FindAllStringSubmatch(order, -1) {
 		if version, _ := strconv.Atoi(m[2]); versions[m[1]] > 0 && version > versions[m[1]] {
 			return tooNew(fmt.Sprintf("the order %s/%s", m[1], m[2]))
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/pipeline/internal/course"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -30,7 +31,8 @@ func (s State) Continue(d Data, c sampler.Cursor) (Next, error) {
 		return n, err
 	}
 	next := n.stage(d)
-	changed := n.noteChanges(d, next)
+	n.Changes = append(n.Changes, n.mix(n.last(), n.Length).Changes(n.mix(next, d.length()))...)
+	changed := n.Length != d.length() || !slices.Equal(n.weights(n.last()), next.Weights)
 	if d.length() == 0 && at[0] > 0 {
 		return n, errors.New("it is beyond epoch 0, which is the only one of a stream without a length: keep a length")
 	}
@@ -56,16 +58,13 @@ func (s State) position(c sampler.Cursor) ([2]int, error) {
 	return at, nil
 }
 
-// noteChanges notes how the weights and the length differ from the saved ones, and reports whether they do.
-func (n *Next) noteChanges(d Data, next sampler.EndlessStage) bool {
-	noted := len(n.Changes)
-	if weights := n.weights(n.last()); !slices.Equal(weights, next.Weights) {
-		n.Changes = append(n.Changes, fmt.Sprintf("the weights were %s, and are %s", n.shares(weights), n.shares(next.Weights)))
+// mix returns the choices of a stage, which had a State.Length.
+func (s State) mix(stage sampler.EndlessStage, length int) course.Mix {
+	m := course.Mix{Weights: s.weights(stage), Length: cmp.Or(length, -1)}
+	for id, source := range s.Sources {
+		m.Names = append(m.Names, cmp.Or(source.Name, fmt.Sprint(id)))
 	}
-	if n.Length != d.length() {
-		n.Changes = append(n.Changes, fmt.Sprintf("the length of an epoch was %s, and is %s", lengthText(n.Length), lengthText(d.length())))
-	}
-	return len(n.Changes) > noted
+	return m
 }
 
 // weights returns the weights of a stage, with 0 for the sources that came later.
@@ -121,25 +120,4 @@ func (d Data) firstRow(tail sampler.Tail, position int) int {
 		return position
 	}
 	return (position + d.Global - 1) / d.Global * d.Global
-}
-
-func lengthText(length int) string {
-	if length == 0 {
-		return "endless"
-	}
-	return fmt.Sprint(length)
-}
-
-// shares describes the weights of the sources.
-func (n *Next) shares(weights []int) (all []string) {
-	sum := 0
-	for _, weight := range weights {
-		sum += weight
-	}
-	for id, weight := range weights {
-		if weight > 0 {
-			all = append(all, fmt.Sprintf("%s: %.3g", cmp.Or(n.Sources[id].Name, fmt.Sprint(id)), float64(weight)/float64(sum)))
-		}
-	}
-	return all
 }

@@ -1,0 +1,151 @@
+package course
+
+import (
+	"strconv"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/lazy"
+)
+
+// The words of view.Set.Facts and sampler.Order.String are stored formats. This file parses them, and
+// the rest of the package compares the results. Each result keeps its text, and is stored as that.
+
+// Fact is one of view.Set.Facts, such as "source 1: 60000 rows".
+type Fact struct {
+	text   string
+	source string // the prefix that names a part of a part, such as "source 1: source 0: ", or ""
+	kind   kind
+	count  int    // of a table or an epochLength
+	shares string // of mixtureWeights
+	rule   string // the text without what follows from the rows
+}
+
+type kind int
+
+const (
+	otherFact kind = iota
+	table
+	selection // of rows by their indices, or weights for them
+	mixtureWeights
+	epochLength
+	packedRows
+	buckets
+)
+
+func parseFacts(texts []string) (facts []Fact) {
+	for _, text := range texts {
+		facts = append(facts, parseFact(text))
+	}
+	return facts
+}
+
+func parseFact(text string) Fact {
+	words := text
+	for id, rest := cutSource(words); id >= 0; id, rest = cutSource(words) {
+		words = rest
+	}
+	f := Fact{text: text, source: strings.TrimSuffix(text, words), rule: text}
+	count, unit := cutNumber(words, " ")
+	length, isLength := strings.CutPrefix(words, "an epoch length of ")
+	switch {
+	case count >= 0 && unit == "rows":
+		f.kind, f.count = table, count
+	case count >= 0 && strings.HasPrefix(unit, "tokens in "):
+		f.kind, f.rule = packedRows, f.source+"packed rows"
+	case count >= 0 && strings.HasPrefix(unit, "buckets of "):
+		size, _, _ := strings.Cut(unit, " (") // a checksum follows
+		f.kind, f.rule = buckets, f.source+size
+	case isLength && number(length) >= 0:
+		f.kind, f.count = epochLength, number(length)
+	case strings.HasPrefix(words, "a selection of"), strings.HasPrefix(words, "row weights"):
+		f.kind = selection
+	case strings.HasPrefix(words, "mixture weights ["):
+		f.kind = mixtureWeights
+		f.shares, _, _ = strings.Cut(strings.TrimPrefix(words, "mixture weights ["), "]")
+	}
+	return f
+}
+
+// is reports whether the fact has a kind, and is about the whole set.
+func (f Fact) is(k kind) bool { return f.kind == k && f.source == "" }
+
+// cutSource splits "source 3: rest". The number is -1 for another text.
+func cutSource(text string) (id int, rest string) {
+	if rest, ok := strings.CutPrefix(text, "source "); ok {
+		return cutNumber(rest, ": ")
+	}
+	return -1, text
+}
+
+// cutNumber returns the number before a separator, or -1, and the text after it.
+func cutNumber(text, separator string) (n int, rest string) {
+	digits, rest, found := strings.Cut(text, separator)
+	if !found {
+		return -1, text
+	}
+	return number(digits), rest
+}
+
+// number returns the value of some digits, or -1 for another text.
+func number(digits string) int {
+	n, err := strconv.Atoi(digits)
+	if err != nil {
+		return -1
+	}
+	return max(n, -1)
+}
+
+// MarshalText returns the words of the fact.
+func (f Fact) MarshalText() ([]byte, error) { return []byte(f.text), nil }
+
+// UnmarshalText undoes MarshalText.
+func (f *Fact) UnmarshalText(text []byte) error {
+	*f = parseFact(string(text))
+	return nil
+}
+
+// Order is a sampler.Order.String, such as "streaming/1(900 in 3 shards 5d0c…, 2 lanes, global batch 8)".
+// It is zero for a source that was never read.
+type Order struct {
+	text    string
+	Family  string // its name, without "-evenly"
+	Samples int    // the number with which its arguments begin, or -1
+	Global  int    // the batch that it streams for, also in a part; or 0
+	base    string // the text without the global batch, and the lanes that go with that
+}
+
+var (
+	orderName  = lazy.Regexp(`([a-z-]+)/(\d+)\((\d*)`)
+	orderBatch = lazy.Regexp(`(, \d+ lanes)?, global batch (\d+)`)
+)
+
+func parseOrder(text string) Order {
+	if text == "" {
+		return Order{}
+	}
+	name, _, _ := strings.Cut(text, "/")
+	o := Order{text: text, Family: strings.TrimSuffix(name, "-evenly"), Samples: -1, base: orderBatch().ReplaceAllString(text, "")}
+	if m := orderName().FindStringSubmatch(text); m != nil && m[1] == name {
+		o.Samples = number(m[3])
+	}
+	for _, m := range orderBatch().FindAllStringSubmatch(text, -1) {
+		if m[1] != "" && o.Global == 0 {
+			o.Global = number(m[2])
+		}
+	}
+	return o
+}
+
+// differsInLanes reports whether two orders differ in no more than their lanes and global batch.
+func (o Order) differsInLanes(other Order) bool {
+	return strings.Replace(o.base, "-evenly/", "/", 1) == strings.Replace(other.base, "-evenly/", "/", 1)
+}
+
+// MarshalText returns the words of the order.
+func (o Order) MarshalText() ([]byte, error) { return []byte(o.text), nil }
+
+// UnmarshalText undoes MarshalText.
+func (o *Order) UnmarshalText(text []byte) error {
+	*o = parseOrder(string(text))
+	return nil
+}
