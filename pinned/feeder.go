@@ -228,7 +228,7 @@ func (p *pass) start(host *batch.Batch) error {
 		return p.unheard
 	}
 	host.Retain()
-	p.flights = append(p.flights, flight{&batch.Batch{Step: host.Step, Sources: host.Sources, Nulls: host.Nulls, Layout: host.Layout, Slab: mem.Bytes, Addr: mem.Addr}, host, fence})
+	p.flights = append(p.flights, flight{&batch.Batch{Step: host.Step, Sources: host.Sources, Origins: host.Origins, Nulls: host.Nulls, Layout: host.Layout, Slab: mem.Bytes, Addr: mem.Addr}, host, fence})
 	p.slot = (p.slot + 1) % len(p.slots)
 	return nil
 }

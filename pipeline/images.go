@@ -171,6 +171,7 @@ func (d decoding) decode(ctx context.Context, files *batch.Batch) (*batch.Batch,
 	}
 	in.Epoch = epoch
 	in.Sources = files.Sources
+	in.Origins = files.Origins
 	in.Nulls = files.Nulls
 	return in, nil
 }

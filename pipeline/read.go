@@ -78,6 +78,12 @@ func (p *Pipeline) gather(ctx context.Context, step batch.Step) (*batch.Batch, e
 	if err == nil && sources != nil {
 		b.Sources = sources
 	}
+	if err == nil && p.cfg.Origins {
+		if err := p.setOrigins(ctx, b, step.Samples); err != nil {
+			b.Release()
+			return nil, err
+		}
+	}
 	if bad, ok := errors.AsType[*batch.SampleError](err); ok && errors.Is(bad, fault.ErrIncomplete) {
 		bad.Err = fmt.Errorf("%s: %w", p.File(bad.Sample), bad.Err)
 	}

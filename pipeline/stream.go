@@ -25,7 +25,7 @@ type Streaming struct {
 	// Several goroutines call it at once. It may be nil.
 	//
 	// It must give the same result for the same rows, so it takes random numbers from [Rows.Rand].
-	// Open calls it for a few rows, to learn the columns.
+	// Open calls it for a few rows, to learn the columns. For Config.Origins, it calls [Rows.SetInputs].
 	Transform func(ctx context.Context, rows Rows) ([]batch.Column, error)
 	// Name stands for Transform in errors. The default is the name of the function.
 	Name string

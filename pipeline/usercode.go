@@ -39,7 +39,7 @@ func (p *Pipeline) transform(ctx context.Context, in *batch.Batch) (*batch.Batch
 	if out == in {
 		p.cfg.place(out, step, "Config.Transform")
 		if !slices.Equal(out.Samples, step.Samples) && reflect.DeepEqual(labelsOf(out), before) { // they are still in the old order
-			out.Sources, out.Nulls = nil, nil
+			out.Sources, out.Origins, out.Nulls = nil, nil, nil
 			inherit(out, before, step.Samples)
 		}
 		if err := checkNulls(out, "Config.Transform"); err != nil {
@@ -96,21 +96,22 @@ func (c Config) place(b *batch.Batch, step batch.Step, from string) {
 // rowLabels is a copy of what a batch says about its rows, besides their values.
 type rowLabels struct {
 	Sources []int
+	Origins [][]batch.Origin
 	Nulls   map[string][]batch.Null
 }
 
 func labelsOf(b *batch.Batch) rowLabels {
-	labels := rowLabels{slices.Clone(b.Sources), maps.Clone(b.Nulls)}
+	labels := rowLabels{slices.Clone(b.Sources), slices.Clone(b.Origins), maps.Clone(b.Nulls)}
 	for column, nulls := range labels.Nulls {
 		labels.Nulls[column] = slices.Clone(nulls)
 	}
 	return labels
 }
 
-// inherit gives a batch the sources and nulls that its samples have in another, unless it has its
-// own. samples are those of the other batch.
+// inherit gives a batch the sources, origins and nulls that its samples have in another, unless it has
+// its own. samples are those of the other batch.
 func inherit(out *batch.Batch, in rowLabels, samples []int) {
-	if in.Sources == nil && in.Nulls == nil {
+	if in.Sources == nil && in.Origins == nil && in.Nulls == nil {
 		return
 	}
 	rows := match.Rows(out.Samples, samples)
@@ -125,6 +126,9 @@ func inherit(out *batch.Batch, in rowLabels, samples []int) {
 	}
 	if out.Sources == nil && len(in.Sources) == len(samples) {
 		out.Sources = pick(in.Sources, rows)
+	}
+	if out.Origins == nil && len(in.Origins) == len(samples) {
+		out.Origins = pick(in.Origins, rows)
 	}
 	if out.Nulls == nil && in.Nulls != nil {
 		out.Nulls = map[string][]batch.Null{}

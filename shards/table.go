@@ -49,6 +49,7 @@ type Table struct {
 
 	version    string
 	origin     func() Origin
+	locate     locator // nil for the rows of a stream
 	files      iter.Seq2[string, int64]
 	snapshot   []byte
 	maxLength  int

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"runtime/debug"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -18,6 +19,7 @@ type Chunk struct {
 	*batch.Batch
 	stream  *Stream
 	origins []origin
+	inputs  []int // see SetInputs
 }
 
 // Stream returns the stream that has read the rows.
@@ -41,6 +43,10 @@ type result struct {
 	columns []batch.Column
 	nulls   map[string][]batch.Null // nil after a transform
 	origins []origin                // of the rows that were read
+	inputs  []int                   // see Chunk.SetInputs; nil if the transform hasn't called it
+
+	locating sync.Once
+	located  []batch.Origin // see locateAll
 }
 
 func (r *result) rows() int {
@@ -104,9 +110,13 @@ func (s *Stream) call(ctx context.Context, c *Chunk) (*result, error) {
 		if callErr == nil {
 			callErr = checkColumns(columns)
 		}
+		if callErr == nil {
+			callErr = c.checkInputs(columns)
+		}
 		if callErr == nil && !s.Foreign {
 			columns = cloneColumns(columns)
 		}
+		r.inputs = c.inputs
 		r.columns, err = columns, callErr
 	}()
 	if err := <-failed; err != nil {

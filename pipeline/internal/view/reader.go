@@ -3,6 +3,7 @@ package view
 import (
 	"context"
 	"fmt"
+	"os"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -20,6 +21,7 @@ type Reader struct {
 	rows       *Set // numbers the rows of batches: the same as set, unless that has buckets
 	tables     []*table
 	alloc      batch.Allocator
+	dir        string // in which the files were opened
 	hasSources bool
 	whole      bool     // shards.Options.Whole
 	pads       [][]byte // one value for each column, or nil
@@ -31,6 +33,7 @@ type Reader struct {
 // NewReader checks that the tables of a set fit together. If there are streams, call Describe next.
 func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 	r := &Reader{set: s, rows: s, tables: s.tables(), alloc: alloc}
+	r.dir, _ = os.Getwd() // without one, no relative name could be opened
 	r.hasSources = s.markSources(-1)
 	for i, t := range r.tables {
 		t.number = i

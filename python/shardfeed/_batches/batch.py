@@ -1,9 +1,10 @@
 from __future__ import annotations
 
 from collections.abc import MutableMapping
-from typing import Any, Callable, Dict, Optional
+from typing import Any, Callable, Dict, List, Optional
 
 from .containers import map_leaves
+from .origins import OFF, Origin, Origins
 
 
 class Batch(Dict[str, Any]):
@@ -18,6 +19,7 @@ class Batch(Dict[str, Any]):
     sources: Any = None
     """After mix or concat, the number of the data set that each row is from, as int64."""
 
+    _origins: Any = None  # Origins, or what the program has assigned
     _samples: Any = None
     _tensors = False  # whether samples has yet to make a tensor of _samples
 
@@ -33,6 +35,18 @@ class Batch(Dict[str, Any]):
     @samples.setter
     def samples(self, value: Any) -> None:
         self._samples, self._tensors = value, False
+
+    @property
+    def origins(self) -> List[List[Origin]]:
+        """For each row, the (source, file, row) of its documents, in their order. It needs Loader(origins=True)."""
+        if self._origins is None:
+            raise AttributeError(OFF)
+        origins: List[List[Origin]] = self._origins.rows() if isinstance(self._origins, Origins) else self._origins
+        return origins
+
+    @origins.setter
+    def origins(self, value: Any) -> None:
+        self._origins = value
 
     def copy(self) -> "Batch":
         """Return a batch with the same columns."""

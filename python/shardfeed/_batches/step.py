@@ -19,6 +19,7 @@ class Step(NamedTuple):
     digest: str = ""  # of all indices of the user's sampler up to here
     sources: Any = None  # of the samples, in a mixture or concatenation
     allowed: Any = None  # a bad_rows.Allowed, if the user's sampler may hold out rows that skip_bad would bring in
+    origins: Any = None  # an origins.Origins, once the batch is there, if the Loader records them
 
     def describe(self) -> str:
         """Name the step and its rows, for an error."""

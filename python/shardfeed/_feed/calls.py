@@ -37,7 +37,7 @@ class WorkerEnded(RuntimeError):
 
 
 _ERRORS = {"missing": FileNotFoundError, "value": ValueError, "data": OSError, "closed": Ended, "worker": WorkerEnded}
-_TIMED = ("Rows", "Resolve", "Waiting", "Describe", "Bookmarks")
+_TIMED = ("Rows", "Origins", "Resolve", "Waiting", "Describe", "Bookmarks")
 
 
 class Caller(ABC):
@@ -77,6 +77,10 @@ class Caller(ABC):
             if other is None:
                 return
             yield other
+
+    def origins(self, samples: Sequence[int], warnings: list[str]) -> bytes:
+        """Return the origins of some rows, for origins.Origins."""
+        return bytes(self.exchange({"Origins": samples}, warnings.append))
 
     def resolve(self, samples: Sequence[int]) -> tuple[list[int], list[int] | None]:
         """Return the rows of some samples, which may be buckets, and their sources."""

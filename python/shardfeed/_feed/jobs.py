@@ -24,6 +24,7 @@ class Job(NamedTuple):
     seeds: list[int]  # of each row
     payload: memoryview  # for rows.decode
     is_trial: bool = False  # whether the result only shows Go the columns
+    origins: bool = False  # whether Go wants to know which row has made which
 
 
 class Column(NamedTuple):
@@ -57,7 +58,7 @@ def receive(calls: Calls) -> Job:
     text, rest = _cut(answer)
     seeds, payload = _cut(rest)
     job = json.loads(bytes(text))
-    return Job(job["Transform"], job["Packed"], job["Keep"], job["Tokens"], seeds.cast("Q").tolist(), payload, job["Trial"])
+    return Job(job["Transform"], job["Packed"], job["Keep"], job["Tokens"], seeds.cast("Q").tolist(), payload, job["Trial"], job["Origins"])
 
 
 def _cut(message: memoryview) -> tuple[memoryview, memoryview]:

@@ -11,6 +11,7 @@ from typing import Any, Callable, Dict, List, Optional, Sequence
 from numpy import dtype, ndarray
 
 from .._batches.batch import Batch
+from .._batches.origins import Origins
 from .._batches.sizes import LARGE, is_minor
 from .._options import images as image_options
 
@@ -18,8 +19,9 @@ from .._options import images as image_options
 class Layout:
     """The columns of the batches. The message of a batch says where each begins."""
 
-    def __init__(self, columns: Sequence[Dict[str, Any]], convert: Callable[[ndarray], Any], tensors: bool, options: Any = None, sources: bool = False, flatten: bool = False) -> None:
+    def __init__(self, columns: Sequence[Dict[str, Any]], convert: Callable[[ndarray], Any], tensors: bool, options: Any = None, sources: bool = False, flatten: bool = False, origins: bool = False) -> None:
         self.sources = sources
+        self.origins = origins
         self.images = {c["name"]: image_options.of(options or {}, c["name"]) for c in columns if c["kind"] == "image"}
         self.bfloat16 = [c["name"] for c in columns if c["type"] == "bfloat16"]
         self.convert = convert
@@ -99,6 +101,8 @@ class Layout:
         batch._samples = ndarray((rows,), "int64", buffer, message[4]).copy()
         if self.sources:
             batch.sources = self.convert(ndarray((rows,), "int64", buffer, message[4] + 8 * rows).copy())
+        if self.origins:
+            batch._origins = _origins(buffer, message[4] + (16 if self.sources else 8) * rows)
         batch._tensors = self.tensors
         batch.padded = message[3]
         return batch
@@ -124,6 +128,11 @@ class Layout:
         if all(size == sizes[0] for size in sizes):
             return convert(ndarray((len(sizes), *shapes[0]), kind, buffer, begin))
         return [convert(ndarray(shape, kind, buffer, begin + start * kind.itemsize)) for shape, start in zip(shapes, starts)]
+
+
+def _origins(buffer: Any, at: int) -> Origins:
+    [size] = unpack_from("=q", buffer, at)
+    return Origins(memoryview(buffer).cast("B")[at + 8 : at + 8 + size].tobytes())
 
 
 def _texts(buffer: Any, at: int, starts: List[int], kind: str) -> List[Any]:

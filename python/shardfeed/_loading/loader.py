@@ -12,6 +12,7 @@ from .. import _frameworks
 from .._batches.ahead import Lookahead
 from .._batches.batch import Batch, apply
 from .._batches.device import each, mover
+from .._batches.origins import OFF, Origin
 from .._batches.step import Step
 from .._data.source import Source
 from .._data.summary import summary
@@ -508,6 +509,13 @@ class Loader:
         """The row numbers of the batch that the loop got last."""
         samples = self._step.samples if self._step else []
         return list(samples) if isinstance(samples, list) else samples.tolist()
+
+    @property
+    def origins(self) -> List[List[Origin]]:
+        """Batch.origins of the batch that the loop got last, also if a collate_fn has made another type of it."""
+        if not self._reader.request.get("Origins"):
+            raise AttributeError(OFF)
+        return self._step.origins.rows() if self._step else []
 
     @property
     def padded(self) -> int:

@@ -186,7 +186,7 @@ class Reader:
             for number in range(skip, end):
                 batch = make(*take(stream))
                 batch.epoch, batch.index = epoch, number
-                yield new(Step, (epoch, number, batch._samples, batch.padded, number == end - 1, none, "", None, None)), batch  # faster than Step()
+                yield new(Step, (epoch, number, batch._samples, batch.padded, number == end - 1, none, "", None, None, batch._origins)), batch  # faster than Step()
                 del batch  # so that its memory is used again
             if go_on and self._ahead is None and self.feed is feed and self.table["order"] == order:
                 self._ahead, stream = (stream, epoch + 1), None
@@ -275,7 +275,7 @@ class Reader:
                     feed.allow(stream, ALL if step.allowed is None else step.allowed.found().rows)
                 batch = self._layout.batch(*feed.take(stream))
                 batch.epoch, batch.index = epoch, step.number
-                yield step._replace(samples=batch._samples), batch
+                yield step._replace(samples=batch._samples, origins=batch._origins), batch
                 del batch
         finally:
             feed.end(stream)
@@ -318,7 +318,7 @@ class Reader:
 
             convert = torch.from_numpy
         options, flatten = (files.options, files.flatten) if files else (None, False)
-        self._layout = Layout(self.table["columns"], convert, self.tensors, options, self.table["sources"], flatten)
+        self._layout = Layout(self.table["columns"], convert, self.tensors, options, self.table["sources"], flatten, self.table["origins"])
 
 
 def explained(error: Failure | WorkerEnded, feed: Feed) -> BaseException:

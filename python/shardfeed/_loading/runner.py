@@ -65,6 +65,7 @@ class Runner:
         recipe.notes_draws = bool(self.seed_warning)
         warns_of_memory = not self.drops and bool(source.files and source.files.streams())  # write has its own warning
         recipe.notes_memory = self.remembers is None and (self.notes_memory or (warns_of_memory and has_own_state(source.transform)))
+        recipe.origins = request.get("Origins", False)
         recipe.epoch = epoch
         recipe.init = self._init
         steps = reader.resolved(steps)
@@ -91,6 +92,8 @@ class Runner:
                         self._count(result.skipped, source.skip_bad)
                     if result.samples is not None:
                         step = reader.with_replacements(step, result.samples)
+                    if result.origins is not None:
+                        step = step._replace(origins=result.origins)
                     if result.warnings_wait:
                         feed.calls().call({"Warnings": True})  # which gives them
                     if isinstance(result.batch, Batch):
@@ -190,5 +193,7 @@ def _with_allowed(step: Step) -> Step:
 def _label(batch: Batch, step: Step, tensors: bool) -> None:
     batch.epoch, batch.index, batch.padded = step.epoch, step.number, step.padded
     batch._samples, batch._tensors = numpy.array(step.samples), tensors
+    if step.origins is not None:
+        batch._origins = step.origins
     if step.sources is not None:
         batch.sources = sys.modules["torch"].tensor(step.sources) if tensors else numpy.array(step.sources)

@@ -26,6 +26,7 @@ from . import generators
 from .copying import copy_row
 from .draws import Draws
 from .errors import Failure
+from .inputs import inputs_of, without_input
 from .memory import Watch
 from .photos import PhotoDecoder
 from .pickled import Pickled
@@ -104,6 +105,9 @@ class Output(Protocol):
     def add(self, row: Any) -> None:
         """Take what is needed of a row at once, since the transform may reuse it. Raise an error if it is unfit."""
 
+    def add_all(self, rows: list[Any]) -> None:
+        """Add several rows."""
+
     def columns(self) -> list[jobs.Column]:
         """Return the columns for Go."""
 
@@ -136,6 +140,8 @@ class Transformer:
         self.generators.look()
         columns = [] if run.has_failed() else run.output.columns()
         description = {"Bad": [self._describe(*bad) for bad in run.bad], "Seconds": perf_counter() - began}
+        if job.origins:
+            description["Inputs"] = run.inputs
         description["Defer"] = self._defers(job)
         if self.generators.unseeded:
             description["Warning"] = generators.WARNING % self.generators.unseeded
@@ -204,6 +210,7 @@ class _Run:
 
     def __init__(self, transform: StreamTransform, job: jobs.Job, output: Output, current: Any, photos: PhotoDecoder) -> None:
         self.output = output
+        self.inputs: list[int] = []  # the row that has made each of the output's, if the job asks for that
         self._photos = photos
         self.bad: list[tuple[int, Exception, bool]] = []  # the row, its error, and whether skip_bad doesn't cover that
         self._transform, self._job, self._current = transform, job, current
@@ -215,6 +222,7 @@ class _Run:
     def singly(self, draws: Draws | None) -> None:
         """Call the transform for each row. With draws, seed each call."""
         function, add, current, seeds = self._transform.function, self.output.add, self._current, self._job.seeds
+        origins = self._job.origins
         for k, row in enumerate(rows.each(self._job.payload, self._photos.undecoded)):
             if current[1]:
                 raise SystemExit
@@ -236,13 +244,19 @@ class _Run:
             try:
                 if type(result) is dict:
                     add(result)
+                    made = 1
                 elif isinstance(result, list):
-                    self._add_all(result)
-                elif result is not None:
+                    made = self._add_each(result)
+                elif result is None:
+                    continue
+                else:
                     add(result)
+                    made = 1
             except Exception as error:
                 self.bad.append((k, error, True))
                 return
+            if origins:
+                self.inputs += [k] * made
 
     def together(self) -> None:
         """Call a batched transform for all rows. If it fails, call it for each to find the bad ones."""
@@ -254,7 +268,7 @@ class _Run:
         except BaseException as error:
             self._retry(as_exception(error))
         else:
-            self._add_batch(_ALL_ROWS, result)
+            self._add_batch(_ALL_ROWS, list(good), result)
 
     def _readable(self) -> dict[int, Any]:
         """Return the rows that can be decoded, by their numbers."""
@@ -285,13 +299,14 @@ class _Run:
             except BaseException as own:
                 self._skip(k, own)
             else:
-                self._add_batch(k, result)
+                self._add_batch(k, [k], result)
             if self.has_failed():
                 return
         if len(self.bad) == unreadable:
             self.bad.append((_ALL_ROWS, error, True))
 
-    def _add_batch(self, k: int, result: Any) -> None:
+    def _add_batch(self, k: int, given: list[int], result: Any) -> None:
+        """Add the result of a call that has got some rows. An error counts for row k."""
         try:
             if isinstance(result, Mapping):
                 raise TypeError(
@@ -300,17 +315,23 @@ class _Run:
                 )
             if not isinstance(result, (list, tuple)):
                 raise TypeError(f"a batched transform returns a list of rows, and this one has returned a {type(result).__name__}")
-            self._add_all(result)
+            made = [row for row in result if row is not None]
+            self.output.add_all(made if self._job.packed else list(map(without_input, made)))  # pack takes only lists
+            if self._job.origins:
+                self.inputs += inputs_of(made, given)
         except Exception as error:
             self.bad.append((k, error, True))
 
-    def _add_all(self, results: Iterable[Any]) -> None:
-        add = self.output.add
+    def _add_each(self, results: Iterable[Any]) -> int:
+        """Add the rows that a transform has made of one, and return their number."""
+        made = 0
         for row in results:
-            if not self._transform.batched and isinstance(row, (int, numpy.integer)):
+            if isinstance(row, (int, numpy.integer)):
                 raise TypeError('the transform has returned a list of integers, and a list means several rows: return a row, as in {"input_ids": ids}')
             if row is not None:
-                add(row)
+                self.output.add(row)
+                made += 1
+        return made
 
     def _skip(self, k: int, raised: BaseException) -> bool:
         """Note that a row has failed, and report whether the job goes on."""

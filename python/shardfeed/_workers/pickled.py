@@ -37,6 +37,11 @@ class Pickled:
             raise TypeError(f"the transform has returned a row that can't be pickled: {error}: return dicts, lists, numbers, text or arrays") from error
         self._digests.append(digest(row))
 
+    def add_all(self, rows: list[Any]) -> None:
+        """Pickle several rows."""
+        for row in rows:
+            self.add(row)
+
     def columns(self) -> list[Column]:
         """Return the pickles and the digests."""
         ends = numpy.array([0, *accumulate(map(len, self._pickles))])

@@ -12,6 +12,7 @@ from functools import partial
 from time import perf_counter
 from typing import Any, NamedTuple
 
+from .._batches.origins import Origins
 from .._batches.step import Step
 from .._data.bad_rows import ALL, Allowed, allows, may_skip, rows_after, samples_in, too_many
 from .._data.blame import as_exception, is_bad_row
@@ -47,6 +48,7 @@ class Recipe:
     drops: bool = False  # whether the collator gets None for bad rows, and for those that the transform drops
     notes_draws: bool = False  # whether to set Result.drew
     notes_memory: bool = False  # whether to set Result.remembers
+    origins: bool = False  # whether to set Result.origins
     epoch: int = 0  # in which the workers start
     init: Callable[[int], Any] | None = None  # the worker_init_fn
 
@@ -75,6 +77,7 @@ class Result(NamedTuple):
     warnings_wait: bool  # whether the Go process has warnings for the loop
     native: Report
     remembers: bool | None = None  # whether the transform remembers rows, in the first result that can tell
+    origins: Origins | None = None
 
 
 class _NeedsAllowed(Exception):
@@ -120,6 +123,7 @@ class Maker:
         try:
             with self._recording(len(rows)):
                 batch = self._batch(step, rows)
+            origins = self._origins(rows)
         except _NeedsAllowed:
             return None
         except Failure:
@@ -138,7 +142,17 @@ class Maker:
         user = perf_counter() - began - self._waited - self._decoded
         replaced = rows if self._skipped or self._lost else None
         warned = bool(self._warnings)
-        return Result(batch, self._skipped, replaced, user, self._decoded, self._generators.unseeded, self._drew, warned, report, self._remembers())
+        return Result(batch, self._skipped, replaced, user, self._decoded, self._generators.unseeded, self._drew, warned, report, self._remembers(), origins)
+
+    def _origins(self, rows: list[Any]) -> Origins | None:
+        if not self._recipe.origins:
+            return None
+        if self._calls is None:
+            return Origins(None, rows)
+        began = perf_counter()
+        encoded = self._calls.origins(rows, self._warnings)
+        self._waited += perf_counter() - began
+        return Origins(encoded)
 
     def _note_pass(self, step: Step) -> None:
         """At the first step of each pass, have patches looked for again."""

@@ -40,6 +40,11 @@ class Tokens:
             else:
                 column.add(value)
 
+    def add_all(self, rows: list[Any]) -> None:
+        """Copy the numbers of several rows."""
+        for row in rows:
+            self.add(row)
+
     def columns(self) -> list[Column]:
         """Return the columns, or none if there are no numbers."""
         columns = [column.joined() for column in self._columns]

@@ -102,6 +102,7 @@ type division struct {
 	Shards []int         `json:"shards"` // the rows of each; they needn't end where chunks end
 	Units  []int         `json:"units"`  // see shards.Table.Units
 	Bytes  int64         `json:"bytes"`  // of all columns, decoded
+	Layout *layout       `json:"layout,omitempty"`
 }
 
 type chunkInfo struct {
@@ -221,6 +222,9 @@ func (d *dataset) read(ctx context.Context) error {
 		return err
 	}
 	if a.Family != d.family || a.Listing != d.listing {
+		return fs.ErrNotExist
+	}
+	if d.index == nil && a.Layout == nil { // an earlier version has written it, and its notes tell the layout
 		return fs.ErrNotExist
 	}
 	if err := cachedir.Check(ctx, d.columnsDir()); err != nil {

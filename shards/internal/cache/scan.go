@@ -106,6 +106,7 @@ func (s *scan) run(ctx context.Context) (err error) {
 	if warning := s.schemas().Warning(); warning != "" {
 		s.meta.Warnings = append(s.meta.Warnings, warning)
 	}
+	s.meta.Layout = s.layout()
 	s.meta.Flat = s.format.OnlyJSONNests && !s.nested.Load() && !slices.Contains(s.counts, nil)
 	s.meta.Clean = !hasFault(s.types) && s.meta.Bad == 0
 	for i := range s.counts {

@@ -23,8 +23,9 @@ type badRows struct {
 	report func(error) // may be nil
 	warn   func(string)
 
-	mu   sync.Mutex
-	seen map[place]bool
+	mu          sync.Mutex
+	seen        map[place]bool
+	undecodable map[string]format.BadRows // by file
 }
 
 // place is a row, or the rest of a file.
@@ -69,6 +70,7 @@ func (b *badRows) add(at place, why error, warning string) error {
 
 // addUndecodable implements format.Mode.Skip.
 func (b *badRows) addUndecodable(bad *format.RowError) error {
+	b.noteUndecodable(bad.File, bad.Row)
 	return b.add(place{bad.File, bad.Row, undecodable}, bad, "")
 }
 

@@ -88,7 +88,7 @@ func (s *server) answerCall(ctx context.Context, c caller, call Call) {
 	result, err := s.call(ctx, call)
 	restore()
 	switch {
-	case call.Rows != nil || call.Replacement != nil || call.Origin != nil: // from a worker
+	case call.Rows != nil || call.Replacement != nil || call.Origin != nil || call.Origins != nil: // from a worker
 		s.warnings.show(c.warn)
 	case call.Bookmarks == nil: // state_dict must not fail if warnings are errors
 		s.warnings.flush(c.warn)
@@ -114,6 +114,8 @@ func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
 		return json.Marshal(nil)
 	case c.Origin != nil:
 		return json.Marshal(s.pipeline.Origin(*c.Origin))
+	case c.Origins != nil:
+		return s.origins(ctx, c.Origins)
 	case c.Describe:
 		return s.describe(ctx)
 	case c.Bookmarks != nil:

@@ -99,6 +99,10 @@ func (s *server) open(ctx context.Context) error {
 		}
 		s.arena.Extra += 8 * r.BatchSize // for the sources
 	}
+	cfg.Origins = r.Origins && r.hasColumns() // for other batches, Python asks with Call.Origins
+	if cfg.Origins {
+		s.arena.Extra += originBytes
+	}
 	switch {
 	case r.Length != nil:
 		s.pipeline, err = pipeline.New(noColumns{*r.Length, s.arena}, cfg)
@@ -120,6 +124,7 @@ func (s *server) open(ctx context.Context) error {
 	t.Order = p.Cursor(batch.Step{}).Order
 	t.Samples = p.Samples()
 	t.Sources = r.hasSources()
+	t.Origins = cfg.Origins
 	t.Slots = p.Sampler().Contiguous()
 	t.Buckets = p.Buckets()
 	t.Snapshots = p.Snapshots()

@@ -21,7 +21,8 @@
 //	-5, stream, step                                     the step has a bad sample, and waits for message 7
 //
 // Positions count bytes from the start of the slot. The numbers of the samples are int64. If the
-// data is a mixture or concatenation, as many follow with the source of each. After
+// data is a mixture or concatenation, as many follow with the source of each. If
+// Table.Origins is set, the size of the origins and the origins follow: see appendOrigins. After
 // the positions come two more numbers for each column that is ragged in the data: the position of
 // its offsets and its number of items, or, if it is padded, 0 and the length of its rows.
 //
@@ -129,6 +130,7 @@ type Table struct {
 	Order    string              `json:"order"`   // as in a sampler.Cursor
 	Samples  int                 `json:"samples"` // pipeline.Pipeline.Samples
 	Sources  bool                `json:"sources"` // whether batches have them
+	Origins  bool                `json:"origins"` // the same
 	Slots    bool                `json:"slots"`   // whether a rank gets neighbouring positions
 	Buckets  string              `json:"buckets"` // pipeline.Pipeline.Buckets
 	Streams  bool                `json:"streams"` // pipeline.Pipeline.HasStreams
@@ -197,6 +199,8 @@ type Call struct {
 	Bookmarks *batch.Step
 	// Origin asks for pipeline.Pipeline.Origin of a sample.
 	Origin *int
+	// Origins asks for pipeline.Pipeline.Origins of some samples, as appendOrigins encodes them.
+	Origins []int
 	// Enlist gives the socket to the worker with this number, or with jobs.Loop to the loop.
 	Enlist *int
 }

@@ -144,7 +144,7 @@ func (s *server) fail(st *stream, err error) {
 	_ = s.write(append(encode(nil, failureMessage, st.id), text...)) // Python has gone if it fails
 }
 
-// read reads a batch and puts the numbers of its samples behind the columns.
+// read reads a batch and puts the numbers of its samples, their sources and their origins behind the columns.
 func (s *server) read(ctx context.Context, step batch.Step) (b *batch.Batch, err error) {
 	if s.request.hasColumns() {
 		b, err = s.pipeline.Read(ctx, step)
@@ -154,7 +154,16 @@ func (s *server) read(ctx context.Context, step batch.Step) (b *batch.Batch, err
 	if err != nil {
 		return nil, err
 	}
-	if size := len(b.Slab) + 8*len(b.Samples) + 8*len(b.Sources); size > cap(b.Slab) { // a bucket or a step of Python's sampler has any size
+	numbers := 8*len(b.Samples) + 8*len(b.Sources)
+	size := len(b.Slab) + numbers
+	var origins []byte
+	if s.table.Origins {
+		size += 8
+		room := b.Slab[min(size, cap(b.Slab)):cap(b.Slab)]
+		origins = appendOrigins(room[:0], b.Origins) // in their place, if they fit
+		size += len(origins)
+	}
+	if size > cap(b.Slab) { // a bucket or a step of Python's sampler has any size
 		larger, err := s.arena.Get(size)
 		if err != nil {
 			b.Release()
@@ -170,6 +179,10 @@ func (s *server) read(ctx context.Context, step batch.Step) (b *batch.Batch, err
 	}
 	for i, source := range b.Sources {
 		binary.NativeEndian.PutUint64(to[8*(len(b.Samples)+i):], uint64(source))
+	}
+	if s.table.Origins {
+		binary.NativeEndian.PutUint64(to[numbers:], uint64(len(origins)))
+		copy(to[numbers+8:], origins)
 	}
 	return b, nil
 }

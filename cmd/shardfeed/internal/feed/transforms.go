@@ -20,7 +20,7 @@ func (s *server) streamedData(r Request, cfg pipeline.Config, tokens string) pip
 		streaming.Options.Skipped = func(error) {}
 	}
 	if st.Transform >= 0 {
-		t := &jobs.Transform{Queue: &s.jobs, Index: st.Transform, Name: st.Name, Tokens: tokens}
+		t := &jobs.Transform{Queue: &s.jobs, Index: st.Transform, Name: st.Name, Tokens: tokens, Origins: s.request.Origins}
 		t.Config = pipeline.Config{Options: cfg.Options, Images: cfg.Images, Seed: s.request.Seed}
 		t.Config.Warn = s.request.Warn
 		streaming.Transform = t.Run

@@ -30,11 +30,13 @@ type Job struct {
 	Keep      []string // as in pipeline.Rows
 	Tokens    string   // pipeline.Packing.Column
 	Trial     bool     // see AsTrial
+	Origins   bool     // whether to set Result.Inputs
 }
 
 // Result describes what a worker has made of a job.
 type Result struct {
 	Columns []batch.Field // without a shape: all are ragged
+	Inputs  []int         // for pipeline.Rows.SetInputs, or nil
 	Bad     []Bad
 	Seconds float64 // that the job has taken
 	Warning string

@@ -27,10 +27,11 @@ func (e *Exception) Error() string { return e.Where + ": " + e.Why }
 
 // Transform is the transform of one stream.
 type Transform struct {
-	Queue  *Queue
-	Index  int // see Job
-	Name   string
-	Tokens string
+	Queue   *Queue
+	Index   int // see Job
+	Name    string
+	Tokens  string
+	Origins bool // see Job
 	// Config says how to read the rows. Its Warn also gets the warnings of the workers.
 	Config pipeline.Config
 
@@ -74,6 +75,7 @@ func (t *Transform) Run(ctx context.Context, in pipeline.Rows) ([]batch.Column, 
 			return nil, err
 		}
 	}
+	in.SetInputs(result.Inputs)
 	if in.Packed {
 		t.widen(columns, in.Keep == nil)
 	}
@@ -116,7 +118,9 @@ func (t *Transform) encode(ctx context.Context, in pipeline.Rows) (head, payload
 	if payload, err = reader.Encode(ctx, in, t.defers.Load() && ctx.Value(trialKey{}) == nil); err != nil {
 		return nil, nil, err
 	}
-	text, err := json.Marshal(Job{Transform: t.Index, Packed: in.Packed, Keep: in.Keep, Tokens: t.Tokens, Trial: ctx.Value(trialKey{}) != nil})
+	job := Job{Transform: t.Index, Packed: in.Packed, Keep: in.Keep, Tokens: t.Tokens, Trial: ctx.Value(trialKey{}) != nil}
+	job.Origins = t.Origins && !job.Trial
+	text, err := json.Marshal(job)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -1,0 +1,99 @@
+package feed
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// originBytes is the room that slots have for the origins of a batch. A batch with more is moved to a
+// larger slot. Pages that stay unused take no memory.
+const originBytes = 256 << 10
+
+// origins returns the result of Call.Origins.
+func (s *server) origins(ctx context.Context, samples []int) ([]byte, error) {
+	ctx, stop := s.jobs.Watch(ctx)
+	defer stop()
+	origins, err := s.pipeline.Origins(ctx, samples)
+	if err != nil {
+		return nil, s.readingError(ctx, err)
+	}
+	return appendOrigins(nil, origins), nil
+}
+
+// appendOrigins appends the origins of some rows, for python/shardfeed/_batches/origins.py. These int64 come first:
+//
+//	the number of rows, and the number of calls that have candidates
+//	for each row and then for each call: the number of its entries, and two numbers for each entry
+//
+// An entry is the index of a file and the row there, or -1 and the index of a call. JSON follows, with
+// the source and the name of each file. So each name and the candidates of each call are sent once.
+func appendOrigins(to []byte, rows [][]batch.Origin) []byte {
+	e := originEncoder{data: encode(to, int64(len(rows)), 0), fileNumbers: map[sourceFile]int{}, callNumbers: map[*batch.Origin]int{}}
+	for _, row := range rows {
+		e.addList(row)
+	}
+	binary.NativeEndian.PutUint64(e.data[len(to)+8:], uint64(len(e.calls)))
+	for _, candidates := range e.calls {
+		e.addList(candidates)
+	}
+	files, _ := json.Marshal(e.files) // numbers, text and bytes can't fail
+	return append(e.data, files...)
+}
+
+// sourceFile is a file of a source.
+type sourceFile struct {
+	source int
+	file   string
+}
+
+type originEncoder struct {
+	data        []byte
+	files       [][2]any // the name or number of the source, and the name as bytes, since it needn't be UTF-8
+	fileNumbers map[sourceFile]int
+	calls       [][]batch.Origin
+	callNumbers map[*batch.Origin]int // by the first candidate
+}
+
+func (e *originEncoder) addList(origins []batch.Origin) {
+	e.data = encode(e.data, int64(len(origins)))
+	var last *batch.Origin // most neighbours have the same file
+	file := 0
+	for i := range origins {
+		o := &origins[i]
+		if o.Candidates != nil {
+			e.data = encode(e.data, -1, int64(e.callNumber(o.Candidates)))
+			continue
+		}
+		if last == nil || o.File != last.File || o.Source != last.Source {
+			file = e.fileNumber(o)
+			last = o
+		}
+		e.data = encode(e.data, int64(file), int64(o.Row))
+	}
+}
+
+func (e *originEncoder) fileNumber(o *batch.Origin) int {
+	key := sourceFile{o.Source, o.File}
+	if number, ok := e.fileNumbers[key]; ok {
+		return number
+	}
+	var source any = o.Source
+	if o.SourceName != "" {
+		source = o.SourceName
+	}
+	e.fileNumbers[key] = len(e.files)
+	e.files = append(e.files, [2]any{source, []byte(o.File)})
+	return len(e.files) - 1
+}
+
+func (e *originEncoder) callNumber(candidates []batch.Origin) int {
+	if number, ok := e.callNumbers[&candidates[0]]; ok {
+		return number
+	}
+	e.callNumbers[&candidates[0]] = len(e.calls)
+	e.calls = append(e.calls, candidates)
+	return len(e.calls) - 1
+}

@@ -1,0 +1,75 @@
+package stream
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// unknownInput stands for the input of a row that the transform hasn't named.
+const unknownInput = -1
+
+// SetInputs says which row of the chunk has made each row of the transform's result.
+func (c *Chunk) SetInputs(inputs []int) { c.inputs = slices.Clone(inputs) }
+
+// checkInputs checks the argument of SetInputs, if the transform has called it.
+func (c *Chunk) checkInputs(result []batch.Column) error {
+	if c.inputs == nil || len(result) == 0 {
+		return nil
+	}
+	if len(c.inputs) != result[0].Rows {
+		return fmt.Errorf("it has returned %d rows, and has given SetInputs %d numbers: give one for each row", result[0].Rows, len(c.inputs))
+	}
+	for _, input := range c.inputs {
+		if input < unknownInput || input >= len(c.origins) {
+			return fmt.Errorf("it has got %d rows, and has given SetInputs the number %d: count the rows from 0", len(c.origins), input)
+		}
+	}
+	return nil
+}
+
+// inputOf returns the index in origins of the row that has made a row of the result, or unknownInput.
+func (s *Stream) inputOf(r *result, row int) int {
+	switch {
+	case s.Transform == nil:
+		return row
+	case len(r.origins) == 1:
+		return 0
+	case r.inputs == nil:
+		return unknownInput
+	}
+	return r.inputs[row]
+}
+
+// Origins waits for a sample, and returns the origins of its documents. at makes the origin of a row
+// of a file, and must be the same in each call.
+func (s *Stream) Origins(ctx context.Context, sample int, at func(file string, row int) batch.Origin) ([]batch.Origin, error) {
+	cuts, err := s.cuts(ctx, sample)
+	if err != nil {
+		return nil, err
+	}
+	locate := func(o origin) batch.Origin { return at(s.files.Locate(o.file, o.row)) }
+	origins := make([]batch.Origin, len(cuts))
+	for i, c := range cuts {
+		if input := s.inputOf(c.result, c.row); input != unknownInput {
+			origins[i] = locate(c.origins[input])
+			continue
+		}
+		origins[i] = at("", -1)
+		origins[i].Candidates = c.locateAll(locate)
+	}
+	return origins, nil
+}
+
+// locateAll returns the origins of all rows that were read. The documents of the result share them.
+func (r *result) locateAll(locate func(origin) batch.Origin) []batch.Origin {
+	r.locating.Do(func() {
+		r.located = make([]batch.Origin, len(r.origins))
+		for i, o := range r.origins {
+			r.located[i] = locate(o)
+		}
+	})
+	return r.located
+}

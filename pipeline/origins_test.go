@@ -1,0 +1,115 @@
+package pipeline_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// selfNamingLines writes text files in which each line names its file and its row. Row 2 is bad.
+func selfNamingLines(t *testing.T) string {
+	dir := t.TempDir()
+	for _, name := range []string{"a.txt", "b.txt"} {
+		var lines []string
+		for row := range 20 {
+			lines = append(lines, fmt.Sprint(filepath.Join(dir, name), ":", row))
+		}
+		lines[2] = "\xff"
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(strings.Join(lines, "\n")), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
+}
+
+func lineAt(o batch.Origin) string { return fmt.Sprint(o.File, ":", o.Row) }
+
+// eachOrigin calls check with the text and the origin of each row in an epoch.
+func eachOrigin(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, check func(text string, o batch.Origin)) {
+	t.Helper()
+	cfg.BatchSize, cfg.Origins, cfg.SkipBad, cfg.Cache = 4, true, 2, t.TempDir()
+	p, err := d.Open(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close()
+	for b, err := range p.Epoch(t.Context(), 0, 0) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		if len(b.Origins) != len(b.Samples) {
+			t.Fatalf("%d samples have %d origins", len(b.Samples), len(b.Origins))
+		}
+		for k, origins := range b.Origins {
+			check(string(b.Column("text").Row(k).Data), origins[0])
+		}
+	}
+}
+
+func TestOriginsFollowTheTransformOfBatches(t *testing.T) {
+	lastRow := func(_ context.Context, in *batch.Batch) (*batch.Batch, error) {
+		last := len(in.Samples) - 1
+		return batch.From(batch.Step{Samples: in.Samples[last:]}, batch.Ragged("text", [][]byte{in.Column("text").Row(last).Data}))
+	}
+	dirs := map[string]string{"x": selfNamingLines(t), "y": selfNamingLines(t)}
+	mixed := pipeline.MixNamed([]pipeline.Source{
+		{Name: "x", Data: pipeline.Files(dirs["x"], shards.Options{}), Weight: 1},
+		{Name: "y", Data: pipeline.Stream(dirs["y"], pipeline.Streaming{}), Weight: 1},
+	}, 200)
+	eachOrigin(t, mixed, pipeline.Config{Transform: lastRow}, func(text string, o batch.Origin) {
+		if text != lineAt(o) || filepath.Dir(o.File) != dirs[o.SourceName] || o.SourceName != []string{"x", "y"}[o.Source] {
+			t.Errorf("the row %s has the origin %+v", text, o)
+		}
+	})
+}
+
+// reversedLines returns a stream whose transform reverses its rows. inputs may change what it tells SetInputs.
+func reversedLines(t *testing.T, inputs func([]int) []int) pipeline.Dataset {
+	reverse := func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
+		var texts [][]byte
+		var from []int
+		for i := rows.Len() - 1; i >= 0; i-- {
+			texts = append(texts, []byte(rows.Text("text", i)))
+			from = append(from, i)
+		}
+		rows.SetInputs(inputs(from))
+		return []batch.Column{batch.Ragged("text", texts)}, nil
+	}
+	return pipeline.Stream(selfNamingLines(t), pipeline.Streaming{Transform: reverse, Length: 80})
+}
+
+func TestSetInputsGivesExactOrigins(t *testing.T) {
+	eachOrigin(t, reversedLines(t, slices.Clone), pipeline.Config{}, func(text string, o batch.Origin) {
+		if text != lineAt(o) || o.Candidates != nil {
+			t.Errorf("the row %s has the origin %+v", text, o)
+		}
+	})
+}
+
+func TestOriginsHaveCandidatesWithoutSetInputs(t *testing.T) {
+	eachOrigin(t, reversedLines(t, func([]int) []int { return nil }), pipeline.Config{}, func(text string, o batch.Origin) {
+		if o.Row != -1 || !slices.ContainsFunc(o.Candidates, func(c batch.Origin) bool { return lineAt(c) == text }) {
+			t.Errorf("the row %s has the origin %+v", text, o)
+		}
+	})
+}
+
+func TestSetInputsIsChecked(t *testing.T) {
+	for want, inputs := range map[string]func([]int) []int{
+		"give one for each row": func(from []int) []int { return append(from, 0) },
+		"count the rows from 0": func(from []int) []int { return append(from[1:], len(from)) },
+	} {
+		_, err := reversedLines(t, inputs).Open(t.Context(), pipeline.Config{BatchSize: 1, Options: shards.Options{SkipBad: 2}})
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("the error is %v, want %q", err, want)
+		}
+	}
+}

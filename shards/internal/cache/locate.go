@@ -1,0 +1,169 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/shards/internal/decode"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// layout says how the rows of a data set are spread over its files. Chunks and shards don't tell,
+// since they join small files and cut large ones.
+type layout struct {
+	Groups []int `json:"groups"` // of each part, ascending
+	Rows   []int `json:"rows"`   // of each part, without bad ones
+	// Damaged has the groups in the chunks that have had bad rows, ascending.
+	Damaged []int `json:"damaged,omitempty"`
+}
+
+// layout returns the layout after all chunks have been counted.
+func (s *scan) layout() *layout {
+	l := new(layout)
+	l.Rows, _ = s.sizes()
+	for i, r := range s.ranges {
+		for _, p := range s.parts[r.first:r.end] {
+			l.Groups = append(l.Groups, p.at.Group)
+			if c := s.counts[i]; c != nil && c.Bad > 0 {
+				l.Damaged = append(l.Damaged, p.at.Group)
+			}
+		}
+	}
+	return l
+}
+
+// Locator finds the files that the rows of a data set were decoded from.
+type Locator struct {
+	set    *dataset
+	layout *layout
+	parts  func() *mapped.Parts // the rows of the parts in layout
+
+	opened retried[[]format.Part] // if all files are one group
+	bad    sync.Map               // a *retried[format.BadRows] by group
+}
+
+// retried is a value that is computed until that has succeeded once.
+type retried[T any] struct {
+	mu    sync.Mutex
+	done  bool
+	value T
+}
+
+func (r *retried[T]) get(compute func() (T, error)) (_ T, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.done {
+		r.value, err = compute()
+		r.done = err == nil
+	}
+	return r.value, err
+}
+
+// NewLocator returns the Locator of a table, or nil if that reads its files in place.
+func NewLocator(r mapped.Reader) *Locator {
+	d := datasetOf(r)
+	if d == nil {
+		return nil
+	}
+	l := &Locator{set: d, layout: d.meta.Layout}
+	if d.index != nil {
+		l.layout = &layout{Groups: d.view.Parts.Groups, Rows: d.view.Parts.Rows}
+	}
+	l.parts = sync.OnceValue(func() *mapped.Parts { return mapped.NewParts(l.layout.Rows) })
+	return l
+}
+
+// Locate implements shards.Table.Locate for a row that exists.
+func (l *Locator) Locate(row int) (file string, rowThere int, err error) {
+	parts := l.parts()
+	part := parts.At(row)
+	if l.set.meta.Groups.All {
+		return l.inOneGroup(part, row-parts.All[part].First)
+	}
+	group := l.layout.Groups[part]
+	first, _ := slices.BinarySearch(l.layout.Groups, group)
+	row -= parts.All[first].First
+	if !l.mayHaveBadRows(group) {
+		return l.set.nameOf(group), row, nil
+	}
+	end, _ := slices.BinarySearch(l.layout.Groups, group+1)
+	known, _ := l.bad.LoadOrStore(group, new(retried[format.BadRows]))
+	bad, err := known.(*retried[format.BadRows]).get(func() (format.BadRows, error) {
+		return l.set.findBadRows(group, sum(l.layout.Rows[first:end]))
+	})
+	return l.set.nameOf(group), bad.InFile(row), err
+}
+
+// inOneGroup locates a row of a part if all files are one group. Then only the part knows its files.
+func (l *Locator) inOneGroup(part, row int) (string, int, error) {
+	d := l.set
+	parts, err := l.opened.get(func() ([]format.Part, error) {
+		return d.partsBetween(d.ctx, address{}, address{Nth: len(l.layout.Rows) - 1})
+	})
+	if err != nil {
+		return "", 0, err
+	}
+	file, rowThere := d.format.Locate(&parts[part], row)
+	return file, rowThere, nil
+}
+
+func (l *Locator) mayHaveBadRows(group int) bool {
+	if l.set.index != nil { // it doesn't say which files have them
+		return l.set.skips()
+	}
+	_, found := slices.BinarySearch(l.layout.Damaged, group)
+	return found
+}
+
+// findBadRows reads a group again, and returns the rows that are left out. kept is the number of the others.
+func (d *dataset) findBadRows(group, kept int) (format.BadRows, error) {
+	ctx := format.WithWarn(source.Scanning(d.ctx), func(string) {}) // decoding has warned
+	files, err := d.filesOf(ctx, group)
+	if err != nil {
+		return nil, err
+	}
+	var mu sync.Mutex
+	var bad format.BadRows
+	mode := d.opts.mode
+	mode.Skip = func(row *format.RowError) error {
+		mu.Lock()
+		defer mu.Unlock()
+		bad = append(bad, row.Row)
+		return nil
+	}
+	parts, err := d.format.Parts(ctx, &format.Set{Files: files, Options: d.opts.Format, Mode: mode, Shared: d.meta.Groups.Shared})
+	if err != nil {
+		return nil, err
+	}
+	if !slices.ContainsFunc(parts, func(p format.Part) bool { return p.Rows < 0 }) { // a file that tells its rows has them all
+		return nil, nil
+	}
+	rows, err := countRows(ctx, parts, func() { bad = nil })
+	if err != nil {
+		return nil, err
+	}
+	if rows != kept {
+		return nil, d.differs(d.nameOf(group), fmt.Sprintf("%d rows instead of %d", rows, kept))
+	}
+	slices.Sort(bad)
+	return slices.Compact(bad), nil
+}
+
+// countRows reads some parts, and returns their number of rows. It calls begin before each attempt.
+func countRows(ctx context.Context, parts decode.Parts, begin func()) (rows int, err error) {
+	all := parts.InOrder(func(int) {})
+	for again := true; again; again = errors.Is(err, format.ErrAgain) {
+		begin()
+		rows = 0
+		err = all.Read(ctx, func(columns []format.Column) error {
+			rows += columns[0].Rows
+			return nil
+		})
+	}
+	return rows, err
+}

@@ -1,0 +1,54 @@
+package shards
+
+import (
+	"fmt"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/shards/internal/cache"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+)
+
+// locator implements Table.Locate for a row that exists.
+type locator func(row int) (file string, rowThere int, err error)
+
+// Locate returns the file that has a row, and the number of the row in that file. It counts from 0,
+// and bad rows that were left out count too. In a folder of images or other media, each row has
+// its own file, so the number is 0.
+//
+// The first call for a file that may have had bad rows reads the file again, to find them.
+func (t *Table) Locate(row int) (file string, rowThere int, err error) {
+	if t.locate == nil {
+		return "", 0, fmt.Errorf("shards: the rows of a stream have no fixed numbers: use Stream.Locate")
+	}
+	if row < 0 || row >= t.Len() {
+		return "", 0, fmt.Errorf("shards: row %d is out of range: there are %d rows", row, t.Len())
+	}
+	if file, rowThere, err = t.locate(row); err != nil {
+		return "", 0, fmt.Errorf("shards: find the file of row %d: %w", row, err)
+	}
+	return file, rowThere, nil
+}
+
+// Locate is Table.Locate for a row of one of the Files, which is counted as in a Span. A Scanner of
+// the stream must have passed the row.
+func (s *Stream) Locate(name string, row int) (file string, rowThere int) {
+	return s.inner.Locate(name, row)
+}
+
+// locatorOf returns the locator of a table. It does no work before its first call.
+func locatorOf(rows mapped.Reader) locator {
+	if l := cache.NewLocator(rows); l != nil {
+		return l.Locate
+	}
+	shards := sync.OnceValue(func() *mapped.Parts { return mapped.NewParts(rows.Rows()) })
+	var names sync.Map // by shard, since Reader.File takes longer the more there are
+	return func(row int) (string, int, error) {
+		i := shards().At(row)
+		name, ok := names.Load(i)
+		if !ok {
+			name = rows.File(row)
+			names.Store(i, name)
+		}
+		return name.(string), row - shards().All[i].First, nil
+	}
+}
