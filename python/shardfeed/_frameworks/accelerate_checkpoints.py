@@ -122,10 +122,21 @@ def loading(original: Any) -> Any:
     ) -> Any:
         result = original(input_dir, models, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
         load_states(input_dir, process_index, dataloaders)
-        offer_states(input_dir, process_index, _kept_with(dataloaders))
+        loaders = _kept_with(dataloaders)
+        offer_states(input_dir, process_index, loaders)
+        if isinstance(result, dict) and "step" in result and _has_other_accumulation(input_dir, loaders):
+            result["step"] = 0  # Accelerate ends an optimizer step at each multiple of this count of batches
         return result
 
     return load_accelerator_state
+
+
+def _has_other_accumulation(folder: str, loaders: list[Any]) -> bool:
+    """Report whether a Loader accumulates another number of batches than in a checkpoint. It then begins an optimizer step."""
+    accumulating = [(place, loader) for place, loader in enumerate(loaders) if loader._reader.accumulation() > 1]
+    records = _read(_file(folder, 0)).get("loaders", []) if accumulating else []
+    saved = [(loader, _record_of(loader, records, place)) for place, loader in accumulating]
+    return any(record and not loader._accumulates_as(record["state"]) for loader, record in saved)
 
 
 def _load(adapter: Any, state: Any) -> None:

@@ -558,6 +558,10 @@ class Loader:
         """Raise ValueError if the Loader was given another accumulation than a setting of its framework has."""
         accumulating.compare(self._accumulation, theirs, setting)
 
+    def _accumulates_as(self, state: Mapping[str, Any]) -> bool:
+        """Report whether a state has the Loader's accumulation."""
+        return accumulating.of_state(state) == self._reader.accumulation()
+
     def _is_of_run(self, state: Mapping[str, Any]) -> bool:
         """Report whether a state has the Loader's order and seed."""
         return accumulating.run_of(state)[:2] == accumulating.run_of(self._position.state(self._reader))[:2]

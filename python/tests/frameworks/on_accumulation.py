@@ -48,6 +48,10 @@ def load(length, accumulation, size=2):
     return Loader(Stream("data", length=length, window=4, columns=["id"]), size, accumulation=accumulation, num_workers=0)
 
 
+def ids(loader, count):
+    return [batch["id"].tolist() for batch in itertools.islice(itertools.chain.from_iterable(itertools.repeat(loader)), count)]
+
+
 def by_accelerate(name, loader, accumulation, start, end):
     accelerator = Accelerator(gradient_accumulation_steps=accumulation)
     accelerator.prepare(loader)
@@ -100,9 +104,9 @@ def alone(rank, world):
     losses = losses_of("whole", 12, 1, 0, END)
     assert len(losses) == END and losses[0] - losses[-1] > 0.05
     Path("losses.json").write_text(json.dumps(losses))
-    for length in None, 60:
+    for length in None, 41:
         first = by_lightning(f"lightning-{length}", load(length, 3, 4), 3, 0, STOP)
-        assert first + by_lightning(f"lightning-{length}", load(length, 2, 6), 2, STOP, END) == WANT, length
+        assert first + by_lightning(f"lightning-{length}", load(length, 2, 6), 2, STOP, END) == ids(load(length, None, 12), END), length
     with pytest.raises(ValueError, match="accumulation=3, and Lightning's accumulate_grad_batches is 2"):
         by_lightning("wrong", load(None, 3), 2, 0, 1)
     with pytest.raises(ValueError, match="accumulation=3, and the Accelerator's gradient_accumulation_steps is 2"):
@@ -122,18 +126,25 @@ def over_epochs():
     def flat(batches):
         return list(itertools.chain.from_iterable(batches))
 
-    whole = rows(12, 1)
-    want = [batch["id"].tolist() for _ in range(3) for batch in whole]
-    assert flat(by_trainer(rows(4, 3), 0, 5, 3) + by_trainer(rows(2, 6), 5, 10, 6)) == flat(want[:10])
-    skipping = rows(4, 3)
-    skipping.skip(3)
-    assert flat(by_trainer(skipping, 0, 1, 3) + by_trainer(rows(4, 3), 1, 2, 3)) == flat(want[1:3])
+    assert flat(by_trainer(rows(4, 3), 0, 5, 3) + by_trainer(rows(2, 6), 5, 10, 6)) == flat(ids(rows(12, 1), 10))
+
+    class Skip(transformers.TrainerCallback):
+        def on_train_begin(self, args, state, control, train_dataloader, **others):
+            train_dataloader.skip(3)
+
+    def even():
+        return Loader(Dataset("data", columns=["id"]).select(range(48)), 4, accumulation=3)
+
+    for make in even, lambda: load(48, 3, 4), lambda: load(None, 3, 4):
+        want = ids(make(), 27)
+        got = by_trainer(make(), 0, 1, 3, [Skip]) + by_trainer(make(), 1, 2, 3) + by_trainer(make(), 2, 4, 3, [Skip]) + by_trainer(make(), 4, 7, 3)
+        assert got == want[3:9] + want[12:]
 
 
 Path("data").mkdir()
 for file in range(12):
     Path("data", f"{file}.jsonl").write_text("".join(f'{{"id": {100 + 40 * file + row}}}\n' for row in range(40)))
-WANT = [batch["id"].tolist() for batch in itertools.islice(load(None, None, 12), END)]
+WANT = ids(load(None, None, 12), END)
 fork(alone, 1)
 fork(lambda rank, world: part(rank, world, 0, STOP), 2)
 fork(lambda rank, world: part(rank, world, STOP, END), 3)

@@ -7,7 +7,7 @@ import transformers
 torch.serialization.register_package(0, lambda storage: None, lambda storage, to: storage if to == "cpu:0" else None)
 
 
-def by_trainer(loader, start, end, accumulation=1):
+def by_trainer(loader, start, end, accumulation=1, callbacks=None):
     seen = []
 
     class Model(torch.nn.Linear):
@@ -21,5 +21,5 @@ def by_trainer(loader, start, end, accumulation=1):
 
     quiet = dict(use_cpu=True, report_to="none", disable_tqdm=True, logging_strategy="no")
     arguments = transformers.TrainingArguments("trainer", max_steps=end, save_steps=end, gradient_accumulation_steps=accumulation, **quiet)
-    Trainer(Model(1, 1), arguments).train(resume_from_checkpoint=f"trainer/checkpoint-{start}" if start else None)
+    Trainer(Model(1, 1), arguments, callbacks=callbacks).train(resume_from_checkpoint=f"trainer/checkpoint-{start}" if start else None)
     return seen
