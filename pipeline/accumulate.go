@@ -144,16 +144,17 @@ func (p *plan) finishedSteps(done int) int {
 }
 
 // continueBatches is continuation for cursors that count batches, as the position that it returns does.
-func (p *Pipeline) continueBatches(c sampler.Cursor) (*plan, sampler.Cursor, error) {
+func (p *Pipeline) continueBatches(c sampler.Cursor) (next *plan, at sampler.Cursor, err error) {
 	saved, within, shape, err := accumulation.Split(c)
-	if err == nil && within > 0 {
-		err = p.checkWithinStep(c, saved, shape)
-	}
 	if err != nil {
 		return nil, c, err
 	}
-	next, at, err := p.continuation(saved)
-	if err != nil && shape.Batches > 1 && saved.Global != p.fresh.sampler.Global {
+	if within > 0 {
+		next, at, err = p.continueStep(c, saved, shape)
+	} else {
+		next, at, err = p.continuation(saved)
+	}
+	if err != nil && within == 0 && shape.Batches > 1 && saved.Global != p.fresh.sampler.Global {
 		err = fmt.Errorf("%w (steps are those of the optimizer, which had %d batches each)", err, shape.Batches)
 	}
 	if err != nil || !next.cutter.accumulates() {
@@ -166,9 +167,9 @@ func (p *Pipeline) continueBatches(c sampler.Cursor) (*plan, sampler.Cursor, err
 	return next, at, nil
 }
 
-// checkWithinStep fails unless the pipeline cuts the unfinished optimizer step of a cursor into the
-// same batches. saved and shape are the parts of the cursor.
-func (p *Pipeline) checkWithinStep(c, saved sampler.Cursor, shape accumulation.Shape) error {
+// continueStep is continuation for a cursor within an optimizer step, whose parts are saved and shape.
+// That step must have the same batches as before, so neither the shape nor the data may have changed.
+func (p *Pipeline) continueStep(c, saved sampler.Cursor, shape accumulation.Shape) (*plan, sampler.Cursor, error) {
 	before := saved.Step * shape.Batches
 	after := before + shape.Batches
 	if shape.Epoch > 0 {
@@ -181,20 +182,17 @@ func (p *Pipeline) checkWithinStep(c, saved sampler.Cursor, shape accumulation.S
 		const text = "%s, an accumulation of %d and %d rows in an optimizer step"
 		then := fmt.Sprintf(text, counted(shape.Ranks, "rank"), shape.Batches, c.Global)
 		now := fmt.Sprintf(text, counted(world, "rank"), p.cfg.accumulation(), global)
-		return fmt.Errorf("%s. It had %s, and now there are %s: keep those, or %s", where, then, now, nearest)
+		return nil, c, fmt.Errorf("%s. It had %s, and this run has %s: keep those, or %s", where, then, now, nearest)
 	}
-	if p.cfg.AllowChanges && !p.hasDataOf(saved) {
-		return fmt.Errorf("%s, and the data or its order has changed: undo that, or %s", where, nearest)
+	if !p.cfg.AllowChanges {
+		return p.continuation(saved)
 	}
-	return nil
-}
-
-// hasDataOf reports whether an optimizer's cursor would resume without Config.AllowChanges.
-func (p *Pipeline) hasDataOf(c sampler.Cursor) bool {
 	strict := &Pipeline{cfg: p.cfg, set: p.set, reader: p.reader, fresh: p.fresh, own: p.own}
 	strict.cfg.AllowChanges = false
-	strict.cfg.Warn = func(string) {}
 	strict.current.Store(p.plan())
-	_, _, err := strict.continuation(c)
-	return err == nil
+	next, at, err := strict.continuation(saved)
+	if err != nil {
+		return nil, c, fmt.Errorf("%s, where Config.AllowChanges has no effect: if the data has changed, %s. Here, %w", where, nearest, err)
+	}
+	return next, at, nil
 }
