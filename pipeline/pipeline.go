@@ -69,6 +69,7 @@ type Pipeline struct {
 	// Only streams use these.
 	transforms  *semaphore.Weighted // see stream.Pace
 	describing  sync.Mutex
+	counting    atomic.Pointer[counter]
 	undescribed *allocator // the argument of addImages, until Describe has called it
 }
 
@@ -261,7 +262,7 @@ func (p *Pipeline) Epoch(ctx context.Context, epoch, skip int) iter.Seq2[*batch.
 func (p *Pipeline) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*batch.Batch, error] {
 	return func(yield func(*batch.Batch, error) bool) {
 		p.Seek(first, skip)
-		p.loader.Epochs(ctx, first, skip, end)(yield)
+		p.delivering(p.loader.Epochs(ctx, first, skip, end))(yield)
 	}
 }
 

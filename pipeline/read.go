@@ -40,6 +40,11 @@ func (p *Pipeline) ReadReplaced(ctx context.Context, step batch.Step) (*batch.Ba
 // Resolve returns a step of the plan as its batch will have it: with rows and Groups in place of
 // buckets. Read takes both forms. It is plumbing.
 func (p *Pipeline) Resolve(ctx context.Context, step batch.Step) (batch.Step, error) {
+	if !p.set.Packed() {
+		if err := p.count(ctx, step); err != nil {
+			return step, err
+		}
+	}
 	return p.reader.Resolve(ctx, step)
 }
 

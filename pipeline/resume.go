@@ -19,6 +19,7 @@ func (p *Pipeline) Cursor(after batch.Step) sampler.Cursor {
 	c := plan.cursor(after.Epoch, after.Index+1)
 	if plan.stream != nil {
 		c.Bookmarks = plan.stream.bookmarks(c.Epoch, plan.finishedSteps(c.Step))
+		c.Bookmarks = p.withCounts(c, after)
 	}
 	return c
 }
@@ -34,12 +35,17 @@ func (p *Pipeline) Resume(c sampler.Cursor) (epoch, skip int, err error) {
 	p.resuming.Lock()
 	defer p.resuming.Unlock()
 	next, at, err := p.continueBatches(c)
+	if err != nil {
+		return 0, 0, err
+	}
+	adoptCounts, err := p.resumeCounts(c, next, at.Epoch, at.Step)
 	if err == nil {
 		err = p.adopt(next)
 	}
 	if err != nil {
 		return 0, 0, err
 	}
+	adoptCounts()
 	return at.Epoch, at.Step, nil
 }
 

@@ -175,6 +175,11 @@ func (p *Pipeline) await(ctx context.Context, step batch.Step) error {
 	if p.Endless() && step.Epoch != 0 {
 		return fault.Optionf("pipeline: a stream without Streaming.Length has only epoch 0, which never ends: set a length to read epoch %d", step.Epoch)
 	}
+	if p.set.Packed() {
+		if err := p.count(ctx, step); err != nil {
+			return err
+		}
+	}
 	return p.reader.Await(ctx, step.Samples)
 }
 

@@ -338,7 +338,7 @@ func TestStreamBookmarksSaveWork(t *testing.T) {
 		if err := w.resume(at); err != nil {
 			t.Fatal(err)
 		}
-		if kept := w.ranks[0].Cursor(batch.Step{Index: 249}).Bookmarks; len(strings.Fields(kept)) != 2 {
+		if kept := w.ranks[0].Cursor(batch.Step{Index: 249}).Bookmarks; len(strings.Fields(kept)) != 3 { // one word has the counts
 			t.Errorf("before it has read, a rank with two lanes has the bookmarks %q", kept)
 		}
 		c.calls.Store(0)

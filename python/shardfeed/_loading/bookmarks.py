@@ -7,6 +7,7 @@ from contextlib import suppress
 from time import monotonic
 
 from .._feed.process import Feed
+from . import delivered
 
 _INTERVAL = 1.0  # seconds between two looks during a pass: about the work that a new process repeats
 _KEPT = 256  # looks. The steps for workers are ahead of the loop, and a later bookmark is of no use.
@@ -15,6 +16,8 @@ _PATIENCE = 5  # seconds
 
 class Bookmarks:
     """The bookmarks of the latest state that was loaded, and those of some batches since."""
+
+    _reached = (0, 0)  # the epoch and batch after the last one that the loop got, or of the state that was loaded since
 
     def __init__(self) -> None:
         self._loaded = ""
@@ -25,22 +28,42 @@ class Bookmarks:
         """Return the same bookmarks for another Loader."""
         other = Bookmarks()
         other._loaded = self._loaded
+        other._reached = self._reached
         other._seen.extend(self._seen)
         return other
 
-    def load(self, text: str) -> None:
-        """Keep the bookmarks of a state."""
-        if text and text != self._loaded:
+    def load(self, text: str, epoch: int, batch: int) -> None:
+        """Keep the bookmarks of a state that goes on with a batch."""
+        self._reached = epoch, batch
+        self._due = 0.0
+        if text:
             self._loaded = text
             self._seen.clear()
+            self._seen.append((self._reached, text))
+
+    def give(self, feed: Feed | None, epoch: int, batch: int) -> None:
+        """Note that the loop gets a batch."""
+        if (epoch, batch) != self._reached:
+            delivered.jump(feed, self._reached, (epoch, batch))
+            self._seen = deque((seen for seen in self._seen if seen[0] < (epoch, batch)), _KEPT)
+            self._reached = epoch, batch
+            self.ask(feed, epoch, batch)
+        self._reached = epoch, batch + 1
+
+    def limit(self, epoch: int, batch: int) -> tuple[int, int]:
+        """Return a place, or the one that the loop has reached if that is earlier. The loop has got no batch between them."""
+        return min((epoch, batch), self._reached)
 
     def known(self, epoch: int, batch: int) -> str:
         """Return the latest bookmarks that aren't after a batch."""
-        earlier = [seen for seen in reversed(self._seen) if seen[0] <= (epoch, batch)]
-        return max(earlier, key=lambda seen: seen[0])[1] if earlier else self._loaded
+        wanted = self.limit(epoch, batch)
+        earlier = [seen for seen in reversed(self._seen) if seen[0] <= wanted]
+        place, text = max(earlier, key=lambda seen: seen[0], default=(wanted, self._loaded))
+        return text if place == wanted else delivered.since(text, place)
 
     def ask(self, feed: Feed | None, epoch: int, batch: int) -> str:
         """Return the bookmarks for the state whose next batch is this one. If the process doesn't answer, return those known."""
+        epoch, batch = self.limit(epoch, batch)
         if feed is None or feed.forked or feed.broken:
             return self.known(epoch, batch)
         with suppress(RuntimeError, OSError):
@@ -48,7 +71,7 @@ class Bookmarks:
             calls.limit(_PATIENCE, lambda _: TimeoutError())
             with calls.socket:
                 text = str(calls.call({"Bookmarks": {"Epoch": epoch, "Index": batch}}))
-            if not self._seen or self._seen[-1][1] != text or self._seen[-1][0] > (epoch, batch):
+            if not self._seen or self._seen[-1] != ((epoch, batch), text):
                 self._seen.append(((epoch, batch), text))
             return text
         return self.known(epoch, batch)

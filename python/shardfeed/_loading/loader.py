@@ -420,6 +420,7 @@ class Loader:
                 else:
                     self.end_of_dataloader = this.end_of_dataloader = step.last
                     position.give(claim, step)
+                    reader.give(step)
                 given = perf_counter()
                 times.wait += given - asked
                 times.batches += 1

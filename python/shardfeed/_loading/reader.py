@@ -88,7 +88,7 @@ class Reader:
             self._end_ahead()
             self.table["order"] = order
         if self._bookmarks is not None:
-            self._bookmarks.load(cursor.get("bookmarks", ""))
+            self._bookmarks.load(cursor.get("bookmarks", ""), epoch, skip)
         if self.table["endless"]:
             self.adopted = {**cursor, "order": order, "global": self.global_batch(), "epoch": epoch, "step": skip}
         elif self.table["streams"] or " over course/" in order:  # the start of a later epoch fits any number of ranks
@@ -99,15 +99,24 @@ class Reader:
 
     def bookmarks(self, epoch: int, batch: int) -> str:
         """Return the bookmarks of the streams for the state whose next batch is this one. It never fails."""
-        return "" if self._bookmarks is None else self._bookmarks.ask(self.feed, epoch, batch)
+        if self._bookmarks is None:
+            return ""
+        known = self._bookmarks.known(epoch, batch) if self._is_new else ""  # a new process lacks the counts of the last one
+        return known or self._bookmarks.ask(self.feed, epoch, batch)
+
+    def give(self, step: Step) -> None:
+        """Note that the loop gets a step, which the counts of streams then include."""
+        if self._bookmarks is not None:
+            self._bookmarks.give(self.feed, step.epoch, step.number)
 
     def begin(self, epoch: int, skip: int, workers: Workers) -> None:
         """Prepare a pass over streams: announce a long replay, start the workers of the transforms, and learn the columns."""
         feed = self.ready()
         if self._bookmarks is not None and self._is_new and (known := self._bookmarks.known(epoch, skip)):
             settings = {"global": self.global_batch(), "order": self.table["order"], "seed": self.request["Seed"], "tail": self.request["Tail"]}
+            settings["epoch"], settings["step"] = self._bookmarks.limit(epoch, skip)
             with suppress(ValueError):  # they only save work, and a pass may begin where no run can resume
-                feed.calls().call({"Resume": {**settings, "epoch": epoch, "step": skip, "bookmarks": known}})
+                feed.calls().call({"Resume": {**settings, "bookmarks": known}})
         self._is_new = False
         feed.calls().call({"Seek": {"Epoch": epoch, "Index": skip}})
         if not self.source.transforms:

@@ -112,6 +112,9 @@ func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
 	case c.Seek != nil:
 		s.pipeline.Seek(c.Seek.Epoch, c.Seek.Index)
 		return json.Marshal(nil)
+	case c.Jump != nil:
+		s.pipeline.Jump(c.Jump[0], c.Jump[1])
+		return json.Marshal(nil)
 	case c.Origin != nil:
 		return json.Marshal(s.pipeline.Origin(*c.Origin))
 	case c.Origins != nil:

@@ -193,6 +193,8 @@ type Call struct {
 
 	// Seek says where a pass over streams begins. It is answered with warnings.
 	Seek *batch.Step
+	// Jump has the arguments of pipeline.Pipeline.Jump.
+	Jump *[2]batch.Step
 	// Describe asks for the Table with the columns of packed streams. It needs a worker.
 	Describe bool
 	// Bookmarks asks for those of the cursor whose next step is this one.

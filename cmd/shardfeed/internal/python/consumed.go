@@ -1,0 +1,38 @@
+package python
+
+import (
+	"encoding/json"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// newConsumed returns the command that Python's shardfeed.consumed starts. It reads a cursor, and
+// prints the result or the error of pipeline.Consumed, all as JSON.
+func newConsumed() *cobra.Command {
+	return &cobra.Command{
+		Use:    "consumed",
+		Hidden: true,
+		Args:   cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			var answer struct {
+				Sources []pipeline.Consumption
+				Error   string
+			}
+			var cursor sampler.Cursor
+			err := json.NewDecoder(cmd.InOrStdin()).Decode(&cursor)
+			if err != nil {
+				err = fmt.Errorf("sampler: the cursor is damaged: %w", err)
+			} else {
+				answer.Sources, err = pipeline.Consumed(cursor)
+			}
+			if err != nil {
+				answer.Error = err.Error()
+			}
+			return json.NewEncoder(cmd.OutOrStdout()).Encode(answer)
+		},
+	}
+}

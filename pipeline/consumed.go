@@ -1,0 +1,175 @@
+package pipeline
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/accumulation"
+	"github.com/shardfeed/shardfeed/pipeline/internal/course"
+	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
+	"github.com/shardfeed/shardfeed/pipeline/internal/tally"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// Consumption is what all ranks have delivered of one source since their run began. A number is -1 if
+// the cursors can't tell it.
+type Consumption struct {
+	Name string // or "", if the source has none
+	// Rows are packed ones if the source is packed. Rows that pad the last step of an epoch don't count.
+	Rows int
+	// Passes is how often the slowest lane of a [Stream] has finished its files and gone on, or how
+	// often all rows of other data were given.
+	Passes int
+
+	// Packed says that the source is a packed Stream. Only that has Tokens, and Padding beside them.
+	Packed          bool
+	Tokens, Padding int
+}
+
+// unknown is a number that cursors can't tell.
+const unknown = -1
+
+// Consumed returns what a run has delivered of each source that it has had, in the order in which they
+// were added. It takes the cursors that all ranks have saved after one step, or their [JoinCursors], and
+// opens no data.
+//
+// With a [Stream], skipped steps don't count. Tokens are unknown in a run that is older than their
+// counts, or that was once resumed without the cursor of a rank. Without a Stream, one cursor is enough, but
+// it has only a position: all rows before that count, also those that were skipped or dropped.
+func Consumed(cursors ...sampler.Cursor) ([]Consumption, error) {
+	c, err := JoinCursors(cursors...)
+	switch {
+	case err != nil:
+		return nil, err
+	case c == sampler.Cursor{}:
+		return nil, errors.New("pipeline: the cursor is empty: give a result of Pipeline.Cursor")
+	case c.Global < 1 || c.Epoch < 0 || c.Step < 0 || c.Step > math.MaxInt/c.Global:
+		return nil, fmt.Errorf("sampler: the cursor is damaged: it is at epoch %d, step %d of a global batch of %d", c.Epoch, c.Step, c.Global)
+	}
+	optimizer, within, shape, err := accumulation.Split(c)
+	switch {
+	case err != nil:
+		return nil, err
+	case streamstate.Describes(optimizer.Order):
+		return consumedStreams(c)
+	case within > 0 && c.Global%(shape.Batches*shape.Ranks) != 0: // the batches differ in size
+		return consumedCourse(optimizer, unknown)
+	}
+	return consumedCourse(optimizer, c.Global/shape.Batches*within)
+}
+
+// consumedCourse is Consumed for a run without streams. within is the rows after the optimizer's cursor.
+func consumedCourse(c sampler.Cursor, within int) ([]Consumption, error) {
+	if err := course.CheckVersion(c.Order); err != nil {
+		return nil, err
+	}
+	saved, err := course.Parse(c.Order)
+	if errors.Is(err, course.ErrUnknown) {
+		return nil, fmt.Errorf("pipeline: the order %.80q doesn't tell its rows: with a sampler of your own, count them in the loop", c.Order)
+	}
+	if err != nil {
+		return nil, err
+	}
+	reads, err := saved.Read(c.Seed, c.Global, course.Place{Epoch: c.Epoch, Position: c.Step * c.Global}, within)
+	if err != nil {
+		return nil, fmt.Errorf("sampler: the cursor is damaged: %w", err)
+	}
+	all := make([]Consumption, len(reads))
+	for id, read := range reads {
+		all[id] = Consumption{Name: saved.Sources[id].Name, Rows: read.Rows, Passes: read.Passes}
+	}
+	return all, nil
+}
+
+// consumedStreams is Consumed for a run with streams.
+func consumedStreams(c sampler.Cursor) ([]Consumption, error) {
+	run, err := readRun(c)
+	if err != nil {
+		return nil, err
+	}
+	marks, err := run.Bookmarks(c.Bookmarks)
+	if err != nil {
+		return nil, err
+	}
+	if err := run.checkRanks(); err != nil {
+		return nil, err
+	}
+	all := run.rows()
+	reached := run.rank.Reached(run.optimizer.Epoch, run.optimizer.Step)
+	for id, source := range run.Sources {
+		all[id].Name = source.Name
+		if source.Lanes > 0 {
+			all[id].Passes = slowestPass(id, reached[id], marks)
+		} else if rows := datasetRows(source); rows > 0 && all[id].Rows != unknown {
+			all[id].Passes = all[id].Rows / rows
+		} else {
+			all[id].Passes = unknown
+		}
+		all[id].Packed = source.Lanes > 0 && strings.Contains(source.Facts, "packing to length")
+		if !all[id].Packed {
+			all[id].Tokens, all[id].Padding = 0, 0
+		}
+	}
+	return all, nil
+}
+
+// checkRanks fails unless each rank has one word of counts, or none has any.
+func (r savedRun) checkRanks() error {
+	if len(r.words) == 0 {
+		return nil
+	}
+	if err := r.words.Conflict(); err != nil {
+		return fmt.Errorf("pipeline: the cursors are from different runs: %w: give those that all ranks have saved together", err)
+	}
+	if missing := r.words.Missing(); missing != nil {
+		return fmt.Errorf("pipeline: the run has %d ranks, and the cursors lack %d of them, first rank %d: each counts only its own rows, so give those of all ranks", r.words[0].World, len(missing), missing[0])
+	}
+	return nil
+}
+
+// rows returns the rows, the tokens and the padding of each source.
+func (r savedRun) rows() []Consumption {
+	counts := tally.Untold(r.taken(r.at))
+	if len(r.words) > 0 {
+		r.words.CatchUp(r.at, r.taken)
+		counts = r.words.Share(0, 1)
+	}
+	all := make([]Consumption, len(counts))
+	for id, count := range counts {
+		all[id] = Consumption{Rows: count.Rows, Tokens: count.Tokens, Padding: count.Padding}
+		if count.Lost {
+			all[id] = Consumption{Rows: count.All, Tokens: unknown, Padding: unknown}
+		}
+		if count.Lost && r.within > 0 { // All has the whole optimizer step
+			all[id].Rows = unknown
+		}
+	}
+	return all
+}
+
+// slowestPass returns the pass of the slowest lane of a source, whose lanes have given some rows.
+func slowestPass(id int, rows []int, marks []streamstate.Bookmark) int {
+	if slices.Contains(rows, 0) {
+		return 0
+	}
+	passes := slices.Repeat([]int{unknown}, len(rows))
+	for _, mark := range marks {
+		if lane := mark.Lane(); mark.ID == id {
+			if pass, ok := mark.Pass(rows[lane]); ok {
+				passes[lane] = max(passes[lane], pass)
+			}
+		}
+	}
+	return slices.Min(passes)
+}
+
+// datasetRows returns the rows of a data set beside streams, with which its facts begin.
+func datasetRows(source streamstate.Source) int {
+	number, _, _ := strings.Cut(source.Facts, " ")
+	rows, _ := strconv.Atoi(number)
+	return rows
+}

@@ -1,0 +1,228 @@
+package pipeline
+
+import (
+	"context"
+	"iter"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/accumulation"
+	"github.com/shardfeed/shardfeed/pipeline/internal/course"
+	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
+	"github.com/shardfeed/shardfeed/pipeline/internal/tally"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// counter counts what a pipeline with streams delivers, for [Consumed]. It outlasts a Resume that
+// changes no step, since the steps that were read ahead aren't read again.
+type counter struct {
+	*tally.Ledger
+	plan   *plan
+	latest atomic.Pointer[epochSteps]
+
+	owed   atomic.Pointer[[2]tally.Place] // from and to: steps that a process has delivered before it ended
+	paying sync.Mutex
+}
+
+func newCounter(of *plan, prefetch int) *counter {
+	const inPython = 256 // steps that its workers may hold
+	k := max(1, of.cutter.Batches)
+	taken := func(at tally.Place) []int { return of.stream.rank.Taken(at.Epoch, divideUp(at.Step, k)) }
+	ledger := tally.New(tally.Plan{Steps: of.steps, Accumulation: k, Taken: taken, Ahead: 2*prefetch + inPython})
+	return &counter{Ledger: ledger, plan: of}
+}
+
+// counter returns the pipeline's counter, or nil if it has no streams.
+func (p *Pipeline) counter() *counter {
+	if p.counting.Load() == nil && p.fresh.stream != nil {
+		p.counting.CompareAndSwap(nil, newCounter(p.fresh, p.cfg.Prefetch))
+	}
+	return p.counting.Load()
+}
+
+// count records a step, unless it has other samples than the plan gives it. Packed rows must have been
+// awaited, so the step is counted there. Other steps are counted once they are resolved, which also those
+// are that only Python's workers read.
+func (p *Pipeline) count(ctx context.Context, step batch.Step) error {
+	c := p.counter()
+	if c == nil || step.Epoch < 0 || step.Index < 0 || step.Index >= c.Steps || step.Epoch > 0 && p.Endless() {
+		return nil
+	}
+	if err := p.countOwed(ctx, c); err != nil {
+		return err
+	}
+	planned := c.step(tally.Place{Epoch: step.Epoch, Step: step.Index})
+	if !slices.Equal(planned.Samples, step.Samples) {
+		return nil
+	}
+	return p.record(ctx, c, planned)
+}
+
+// epochSteps gives the steps of an epoch. The batches of an optimizer step share its work.
+type epochSteps struct {
+	epoch int
+	at    func(index int) batch.Step
+}
+
+// step returns the step that the plan has at a place.
+func (c *counter) step(at tally.Place) batch.Step {
+	steps := c.latest.Load()
+	if steps == nil || steps.epoch != at.Epoch {
+		steps = &epochSteps{epoch: at.Epoch}
+		_, steps.at = c.plan.Indexed(at.Epoch)
+		c.latest.Store(steps)
+	}
+	return steps.at(at.Step)
+}
+
+// countOwed counts the steps whose counts have ended with a process. The lanes pass their rows anyway.
+func (p *Pipeline) countOwed(ctx context.Context, c *counter) error {
+	if c.owed.Load() == nil {
+		return nil
+	}
+	c.paying.Lock()
+	defer c.paying.Unlock()
+	owed := c.owed.Load()
+	if owed == nil {
+		return nil
+	}
+	for at := owed[0]; at.Before(owed[1]); at = c.After(at) {
+		if err := p.record(ctx, c, c.step(at)); err != nil {
+			return err
+		}
+	}
+	c.owed.CompareAndSwap(owed, nil)
+	return nil
+}
+
+func (p *Pipeline) record(ctx context.Context, c *counter, step batch.Step) error {
+	if slices.Contains(step.Samples, -1) { // it is before the last change of the run
+		return nil
+	}
+	if p.set.Packed() {
+		if err := p.reader.Await(ctx, step.Samples); err != nil {
+			return err
+		}
+	}
+	run := c.plan.stream
+	share := make(tally.Counts, len(run.Sources))
+	for _, sample := range step.Samples[:len(step.Samples)-step.Padded] {
+		source, tokens, padding, err := p.set.Fill(ctx, sample)
+		if err != nil {
+			return err
+		}
+		count := &share[run.Parts[source].ID]
+		count.Rows++
+		count.Tokens += tokens
+		count.Padding += padding
+	}
+	c.Record(tally.Place{Epoch: step.Epoch, Step: step.Index}, share)
+	return nil
+}
+
+// withCounts returns the bookmarks of a cursor with the rank's counts after a step.
+func (p *Pipeline) withCounts(c sampler.Cursor, after batch.Step) string {
+	counter := p.counter()
+	word := tally.Word{Rank: p.cfg.Rank, World: max(1, p.cfg.World)}
+	word.Counts = counter.At(counter.Place(after.Epoch, after.Index+1))
+	return c.WithBookmarks(word.String()).Bookmarks
+}
+
+// resumeCounts returns a function that takes over the counts of a cursor, once the pipeline has adopted
+// the plan that goes on from it with a step.
+func (p *Pipeline) resumeCounts(saved sampler.Cursor, next *plan, epoch, step int) (adopt func(), err error) {
+	if next.stream == nil {
+		return func() {}, nil
+	}
+	c := p.counter()
+	now := next.cursor(0, 0)
+	if c.plan.cursor(0, 0) != now {
+		c = newCounter(next, p.cfg.Prefetch)
+	}
+	at, world := c.Place(epoch, step), max(1, p.cfg.World)
+	var counts tally.Counts
+	var owed *[2]tally.Place
+	if saved == (sampler.Cursor{}) {
+		counts = tally.Counts{}
+	} else if run, err := readRun(saved); err != nil {
+		return nil, err
+	} else if len(run.words) > 0 {
+		own := run.words[0]
+		isOwn := len(run.words) == 1 && own.Rank == p.cfg.Rank && own.World == world
+		if own.Since != nil && isOwn && saved.Order == now.Order && saved.Global == now.Global {
+			owed = &[2]tally.Place{c.Place(own.Since.Epoch, own.Since.Step), at}
+			at = owed[0]
+		} else {
+			run.words.CatchUp(run.at, run.taken)
+		}
+		counts = run.words.Share(p.cfg.Rank, world)
+	}
+	return func() {
+		c.Resume(at, counts)
+		c.owed.Store(owed)
+		p.counting.Store(c)
+	}, nil
+}
+
+// savedRun is what a cursor says of a run with streams.
+type savedRun struct {
+	streamstate.State
+	rank  *sampler.EndlessRank // knows the rows of each source and lane, but no samples
+	at    tally.Place
+	words tally.Words
+
+	optimizer sampler.Cursor // see accumulation.Split
+	within    int
+	shape     accumulation.Shape
+}
+
+func readRun(c sampler.Cursor) (r savedRun, err error) {
+	if r.optimizer, r.within, r.shape, err = accumulation.Split(c); err != nil {
+		return r, err
+	}
+	if r.State, err = streamstate.Parse(r.optimizer.Order); err != nil {
+		return r, err
+	}
+	order, err := streamstate.Run{State: r.State}.Order(streamstate.Data{Data: course.Data{Global: c.Global}})
+	if err != nil {
+		return r, err
+	}
+	r.rank = order.Deal(c.Seed, 0, 1, sampler.Uneven)
+	r.at = tally.Place{Epoch: c.Epoch, Step: c.Step}
+	r.words, err = tally.Parse(c.Bookmarks, len(r.Sources))
+	return r, err
+}
+
+// taken is tally.Plan.Taken.
+func (r savedRun) taken(at tally.Place) []int {
+	return r.rank.Taken(at.Epoch, divideUp(at.Step, r.shape.Batches))
+}
+
+// delivering returns the batches, and tells the counter of each one that the loop gets.
+func (p *Pipeline) delivering(batches iter.Seq2[*batch.Batch, error]) iter.Seq2[*batch.Batch, error] {
+	c := p.counter()
+	if c == nil {
+		return batches
+	}
+	return func(yield func(*batch.Batch, error) bool) {
+		for b, err := range batches {
+			if err == nil {
+				c.Deliver(c.Place(b.Epoch, b.Index))
+			}
+			if !yield(b, err) {
+				return
+			}
+		}
+	}
+}
+
+// Jump says that a loop goes on with the step next, although the last one that it got was after. [Consumed]
+// then leaves out the steps between them, even if they were read ahead. Only a program with a loader of its
+// own calls it: Epochs and Resume notice that themselves.
+func (p *Pipeline) Jump(after, next batch.Step) {
+	if c := p.counter(); c != nil {
+		c.Jump(c.Place(after.Epoch, after.Index+1), c.Place(next.Epoch, next.Index))
+	}
+}

@@ -1,0 +1,91 @@
+package course
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// Read is how much of a source a run has read. A number is -1 if the course can't tell it.
+type Read struct{ Rows, Passes int }
+
+// Read returns how much the run has read of each source before a place. Its position may lie beyond the
+// end of the epoch. within is the rows of an optimizer step there that were read too, or -1 if that is
+// unknown. Rows that were skipped or dropped count, since no course records them.
+func (c Course) Read(seed uint64, global int, at Place, within int) ([]Read, error) {
+	at.Position += max(0, within)
+	if at.Position >= c.Length() {
+		at = Place{Epoch: at.Epoch + 1}
+	}
+	c = c.upTo(at)
+	slots := 0
+	if c.readsIn(Order.streams) {
+		slots = global
+	}
+	drawn, err := c.drawn(seed, slots, at)
+	if err != nil {
+		return nil, err
+	}
+	reads := make([]Read, len(c.Sources))
+	for id, source := range c.Sources {
+		reads[id] = source.read(id, drawn)
+		if within < 0 || within > 0 && slots > 0 && c.Mixes() { // each rank has read some of its slots
+			reads[id] = Read{-1, -1}
+		}
+	}
+	return reads, nil
+}
+
+// readsIn reports whether the last stage reads a source in some kind of order.
+func (c Course) readsIn(is func(Order) bool) bool {
+	return slices.ContainsFunc(c.last().Parts, func(p Part) bool { return p.Weight > 0 && is(c.Sources[p.ID].Order) })
+}
+
+func (o Order) streams() bool       { return o.Global > 0 }
+func (o Order) streamsEvenly() bool { return strings.Contains(o.text, "-evenly/") }
+
+// drawn returns the samples of each source in each stage, up to a place.
+func (c Course) drawn(seed uint64, slots int, at Place) ([]map[int]int, error) {
+	if c.Length() == 0 {
+		return nil, nil
+	}
+	stages := make([]sampler.Stage, len(c.Stages))
+	for i, stage := range c.Stages {
+		stages[i] = sampler.Stage{Epoch: stage.Epoch, Position: stage.Position, Length: stage.Length}
+		for _, part := range stage.Parts {
+			stages[i].Sources = append(stages[i].Sources, sampler.Source{ID: part.ID, Dataset: sampler.Dataset{Weight: part.Weight}})
+		}
+	}
+	return sampler.Drawn(stages, slots, c.readsIn(Order.streamsEvenly), seed, at.Epoch, at.Position)
+}
+
+// read adds up the samples that a source has given in each stage. Rows that were appended lengthen the
+// pass that it has begun.
+func (s Source) read(id int, drawn []map[int]int) (r Read) {
+	begun := 0
+	for stage, samples := range drawn {
+		r.Rows += samples[id]
+		begun += samples[id]
+		if length := s.rowsIn(stage, s.passLength()); length > 0 {
+			r.Passes += begun / length
+			begun %= length
+		}
+	}
+	if r.Rows > 0 && s.passLength() == 0 {
+		r.Passes = -1
+	}
+	if r.Rows > 0 && slices.ContainsFunc(s.Facts, func(fact Fact) bool { return fact.kind == buckets }) {
+		r.Rows = -1 // the samples are buckets
+	}
+	return r
+}
+
+// passLength returns the number of samples in which the source gives each of its rows once. It is 0 if it
+// draws them by weights, as a mixture does.
+func (s Source) passLength() int {
+	if s.Order.Family == "weighted" || s.Order.Family == "mixture" {
+		return 0
+	}
+	return max(0, s.Order.Samples)
+}

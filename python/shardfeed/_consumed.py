@@ -1,0 +1,74 @@
+"""Tell from the states of a run what it has delivered. Go counts: see pipeline.Consumed."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from . import _command
+from ._forks import starting_child
+from ._loading import note
+from ._loading.states import BOOKMARKS, joined
+from ._options.checks import integer
+
+_NUMBERS = {"global": "global_batch", "step": "batch", "epoch": "epoch", "seed": "seed"}  # a state's names, by Go's
+
+
+def consumed(states: Mapping[str, Any] | Sequence[Mapping[str, Any]]) -> dict[str | int, dict[str, int | None]]:
+    """Return what a run has delivered of each source since it began, without opening any data.
+
+    Args:
+        states: The results of Loader.state_dict that all ranks have saved after one step. One state is
+            enough if there is one rank, or no Stream.
+
+    Returns:
+        A dict by the name of the source, or its number if it has none. Sources that were removed are in
+        it too. Each has "rows", which are packed ones if the source is packed, and "passes", which its
+        slowest lane has finished. A packed Stream also has "tokens" and "padding". A number is None if
+        the states can't tell it.
+
+    With a Stream, skipped batches don't count. Other states have only a position, so all rows before
+    that count, also those that were skipped or dropped.
+    """
+    if isinstance(states, (list, tuple)) and not states:
+        raise ValueError("consumed got an empty list: give it the state of each rank")
+    try:
+        state = joined(states, 0)
+    except ValueError as error:
+        raise ValueError(str(error).replace("load_state_dict", "consumed")) from None
+    answer = _ask(_cursor(state))
+    if answer["Error"]:
+        raise ValueError(re.sub(r"^(pipeline|sampler): ", "", answer["Error"]).replace("the cursor", "the state"))
+    return {source["Name"] or number: _counts(source) for number, source in enumerate(answer["Sources"])}
+
+
+def _cursor(state: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a state as a sampler.Cursor."""
+    if "position" in state:
+        raise ValueError("the state is from a DataLoader, and doesn't tell its rows: use a Loader, or count them in the loop")
+    if note.parse(state.get("order")) is not None:
+        raise ValueError("the state is from a Loader with a sampler of your own, which alone knows its rows: count them in the loop")
+    for name in *_NUMBERS.values(), "order", "tail":
+        if name not in state:
+            raise ValueError(f"the state has no {name!r}: give consumed the whole results of Loader.state_dict")
+    numbers = {field: integer(f"{name} of the state", state[name], 0, 2**64 - 1) for field, name in _NUMBERS.items()}
+    return {**numbers, "order": state["order"], "tail": state["tail"], BOOKMARKS: state.get(BOOKMARKS, "")}
+
+
+def _ask(cursor: dict[str, Any]) -> Any:
+    command = [_command.path(), "consumed"]
+    with starting_child:
+        process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    with process:
+        answer, _ = process.communicate(json.dumps(cursor).encode())
+    if process.returncode:
+        raise RuntimeError(f"the shardfeed process that reads the states ended with status {process.returncode}: see its message above")
+    return json.loads(answer)
+
+
+def _counts(source: dict[str, Any]) -> dict[str, int | None]:
+    names = ["Rows", "Passes", "Tokens", "Padding"] if source["Packed"] else ["Rows", "Passes"]
+    return {name.lower(): source[name] if source[name] >= 0 else None for name in names}
