@@ -53,7 +53,8 @@ func (p *plan) cut(c Config, endless bool) {
 	rest := d.Order.Len() % d.Global
 	p.cutter = cutter{whole: d.Order.Len() / d.Global, size: divideUp(p.batches.Size, k), sampler: d}
 	if !c.DropLast || p.steps > p.cutter.whole { // padding may fill the last step
-		p.cutter.last = min(k, divideUp(p.mostRows(rest), divideUp(sampler.PerRank(d.Global, world, 0), k)))
+		smallest := divideUp(sampler.PerRank(d.Global, world, world-1), k) // of the ranks' batches
+		p.cutter.last = min(k, divideUp(p.mostRows(rest), smallest))
 	}
 	if d.Tail == sampler.Uneven && p.steps == p.cutter.whole { // the rank has no row in the short step
 		p.cutter.sampler.Tail = sampler.Pad
@@ -72,8 +73,8 @@ func (p *plan) mostRows(rows int) int {
 	if rows == 0 || p.sampler.Tail == sampler.Drop {
 		return rows / world
 	}
-	if p.stream != nil && p.stream.Slots%world != 0 && world%p.stream.Slots != 0 {
-		return min(rows, divideUp(rows, world)+1) // the rank's share is rounded in two slots
+	if p.stream != nil && (p.sampler.Global%world != 0 || p.stream.Slots%world != 0 && world%p.stream.Slots != 0) {
+		return min(rows, divideUp(rows, world)+1) // the rank has a larger share, or that is rounded in two slots
 	}
 	return divideUp(rows, world)
 }

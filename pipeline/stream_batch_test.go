@@ -127,3 +127,41 @@ func TestStreamAfterARamp(t *testing.T) {
 		t.Errorf("after skipping, the rows are %v, want %v", steps[1], steps[0][3:])
 	}
 }
+
+// With accumulation, the last step of the epoch in which the batch changes fits into its batches.
+func TestStreamAccumulatesAtAnyBatch(t *testing.T) {
+	corpus := newCorpus(t, 1, 40, 40, 40, 40)
+	for seed := range streamCases(80) {
+		random := rand.New(rand.NewPCG(seed, 5))
+		d := corpus.stream(pipeline.Streaming{Length: 30 + random.IntN(60)}, once)
+		at := resumed(t, d, pipeline.Config{}, 4, sampler.Cursor{}, 1+random.IntN(6))
+		size, k := 1+random.IntN(4), 2+random.IntN(3)
+		global := size*k + random.IntN(20)
+		w := newWorld(t, d, pipeline.Config{GlobalBatch: global, Accumulation: k}, size)
+		if err := w.resume(at); err != nil {
+			t.Fatal(err)
+		}
+		seen := map[int]bool{}
+		for rank, p := range w.ranks {
+			most := (sampler.PerRank(global, size, rank) + k - 1) / k
+			for epoch, skip := w.epoch, w.skip; epoch < 5; epoch, skip = epoch+1, 0 {
+				for step := range p.Plan().Epoch(epoch, skip) {
+					if len(step.Samples) < 1 || len(step.Samples) > most {
+						t.Fatalf("seed %d: a batch has %d rows, and may have %d", seed, len(step.Samples), most)
+					}
+					for _, sample := range step.Samples[:step.Rows()] {
+						if seen[sample] {
+							t.Fatalf("seed %d: sample %x came twice", seed, sample)
+						}
+						seen[sample] = true
+					}
+				}
+			}
+		}
+		taken := w.ranks[0].Sampler().Order.(*sampler.Endless).Deal(0, 0, 1, sampler.Pad).Taken(5, 0)[0]
+		if 4*at.Step+len(seen) != taken {
+			t.Errorf("seed %d: %d rows came, and the lanes have given %d", seed, 4*at.Step+len(seen), taken)
+		}
+		w.close()
+	}
+}

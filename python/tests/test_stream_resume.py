@@ -189,7 +189,7 @@ def test_states_of_other_runs_are_refused(folders, stream):
     loader = load(stream)
     take(loader, 3)
     state = loader.state_dict()
-    for other in load(stream, seed=1), load(Stream(folders["a"], dict, window=9)), load(folders["a"]), load(stream, 4):
+    for other in load(stream, seed=1), load(Stream(folders["a"], dict, window=9)), load(folders["a"]):
         with pytest.raises(ValueError, match="state"):
             other.load_state_dict(state)
             take(other, 1)

@@ -1,0 +1,55 @@
+"""A Stream goes on at another global batch."""
+
+from itertools import islice
+
+import pytest
+
+from shardfeed import Stream
+from stream_data import flat, on_ranks, together, write_files
+
+pytestmark = pytest.mark.filterwarnings("ignore:.*ranks share the")
+
+
+@pytest.fixture(scope="module")
+def web(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("web")
+    write_files(folder)
+    return folder
+
+
+def resumed(stream, world, global_batch, loaders):
+    states = [loader.state_dict() for loader in loaders]
+    loaders = on_ranks(stream, world, global_batch)
+    for loader in loaders:
+        loader.load_state_dict(states)
+    return loaders
+
+
+def rest_of_epoch(loaders):
+    return flat(batch["id"][: len(batch["id"]) - batch.padded].tolist() for loader in loaders for batch in loader)
+
+
+def test_a_ramp_goes_on_where_the_lane_was(web):
+    stream = Stream(web, lanes=1, window=16)
+    loaders = on_ranks(stream, 1, 4)
+    unbroken = flat(together(on_ranks(stream, 1, 4), 25))
+    ids = flat(together(loaders, 3))
+    for world, global_batch in [(1, 3), (3, 9), (2, 10), (1, 4)]:
+        loaders = resumed(stream, world, global_batch, loaders)
+        ids += flat(together(loaders, 2))
+    assert len(set(ids)) == len(ids) == 64
+    assert set(unbroken[:56]) <= set(ids) <= set(unbroken[:72])  # each slot may be a turn ahead of another
+
+
+@pytest.mark.parametrize("steps", [1, 5, 12, 13])
+def test_an_epoch_keeps_its_length(web, steps):
+    stream = Stream(web, lanes=1, window=16, length=50)
+    before = on_ranks(stream, 2, 4)
+    ids = rest_of_epoch([islice(loader, steps) for loader in before])
+    loaders = resumed(stream, 3, 9, before)
+    loaders = resumed(stream, 3, 9, loaders)
+    ids += rest_of_epoch(loaders)
+    assert len(ids) == 50
+    assert len(loaders[0]) == 6
+    ids += rest_of_epoch(resumed(stream, 1, 7, loaders))
+    assert len(set(ids)) == len(ids) == 100
