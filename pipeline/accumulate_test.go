@@ -107,6 +107,15 @@ func TestAccumulationResumes(t *testing.T) {
 	}
 }
 
+// Earlier releases ignore the name of the order if the first " over " is followed by a course.
+func TestAccumulationStandsBeforeTheFirstOver(t *testing.T) {
+	plain := accumulating(t, 41, pipeline.Config{Order: pipeline.StreamingAuto}, [3]int{2, 6, 1})[0].Cursor(batch.Step{})
+	got := accumulating(t, 41, pipeline.Config{Order: pipeline.StreamingAuto}, [3]int{2, 2, 3})[0].Cursor(batch.Step{})
+	if want := "accumulation/1(batches=3 ranks=2 epoch=11) over " + plain.Order; got.Order != want {
+		t.Errorf("the order is %q, want %q", got.Order, want)
+	}
+}
+
 func TestAccumulationRefuses(t *testing.T) {
 	own := func([]int) (sampler.Order, error) { return sampler.Sequential(9), nil }
 	for want, cfg := range map[string]pipeline.Config{

@@ -1,8 +1,8 @@
 // Package accumulation writes and reads what a cursor records of gradient accumulation.
 //
 // A run that accumulates has the order and the global batch of its optimizer, and its cursors count
-// batches. Their Order begins with the run's Shape. No order has such a name, so a release without
-// accumulation refuses them.
+// batches. Their Order begins with the run's Shape. A release without accumulation takes all before
+// the first " over " for the name of an order, so it refuses them, also if a recorded course follows.
 package accumulation
 
 import (
@@ -14,7 +14,7 @@ import (
 
 const (
 	name   = "accumulation/"
-	format = name + "1(batches=%d ranks=%d epoch=%d) "
+	format = name + "1(batches=%d ranks=%d epoch=%d) over "
 )
 
 // Shape says how a run cuts its optimizer steps into batches.

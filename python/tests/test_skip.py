@@ -2,7 +2,7 @@
 
 import pytest
 
-from shardfeed import Dataset, Stream
+from shardfeed import Dataset, Stream, consumed, mix
 from stream_data import load, take, write_files
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
@@ -37,6 +37,16 @@ def test_skip_in_a_loop(make):
             if len(seen) == 12:
                 break
     assert seen == want[:2] + want[5:7] + want[10:12] + want[24:]
+
+
+def test_skipped_rows_are_not_consumed(tmp_path):
+    write_files(tmp_path)
+    loader = load(mix({"web": Stream(tmp_path)}, [1]), 2, accumulation=2)
+    batches = iter(loader)
+    for skipped in 0, 4, 3:
+        loader.skip(skipped)
+        next(batches)
+    assert consumed([loader.state_dict()])["web"]["rows"] == 6
 
 
 def test_look_at_a_step(make):

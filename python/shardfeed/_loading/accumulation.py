@@ -8,7 +8,7 @@ from typing import Any
 
 from .._options.checks import integer
 
-_SHAPE = re.compile(r"accumulation/1\(batches=([1-9]\d*) [^)]*\) ")  # see Go's package accumulation
+_SHAPE = re.compile(r"accumulation/1\(batches=([1-9]\d*) [^)]*\) over ")  # see Go's package accumulation
 
 
 def checked(given: int | None, has_sampler: bool) -> int | None:
@@ -30,9 +30,15 @@ def of_state(state: Mapping[str, Any]) -> int:
     return int(found[1]) if found else 1
 
 
+def without_shape(order: object) -> str:
+    """Return the order of a state as a run without accumulation has it."""
+    found = _SHAPE.match(str(order))
+    return str(order)[found.end() if found else 0 :]
+
+
 def run_of(state: Mapping[str, Any]) -> tuple[str, int, str]:
     """Return the order, seed and tail of a state, which are the same however the optimizer's batch is split."""
-    return _SHAPE.sub("", str(state["order"]), count=1), state["seed"], state.get("tail", "")
+    return without_shape(state["order"]), state["seed"], state.get("tail", "")
 
 
 def compare(given: int | None, theirs: int, setting: str) -> None:

@@ -14,6 +14,7 @@ from .._batches.step import Step
 from .._forks import cached_property
 from .._options.checks import integer
 from .._options.warning import warn
+from .accumulation import without_shape
 from .note import OWN, Note, parse
 from .ranks import Place, group_size, in_group
 from .reader import Reader
@@ -417,8 +418,8 @@ def _resume(state: dict[str, Any], reader: Reader, ranks_may_follow: bool = Fals
 
 
 def _resume_in_go(then: dict[str, Any], now: dict[str, Any], reader: Reader) -> tuple[int, int]:
-    files, (_, over, data) = reader.source.files, now["order"].partition(" over ")
-    if files and files.was_copied and over not in str(then["order"]):
+    files, (_, over, data) = reader.source.files, without_shape(now["order"]).partition(" over ")
+    if files and files.was_copied and over not in without_shape(then["order"]):
         then["order"] = f"{then['order']}{over}{data}"
     cursor = {"global": then["global_batch"], "step": then["batch"], **{name: then[name] for name in ("epoch", "order", "seed", "tail")}}
     if BOOKMARKS in then:
