@@ -69,7 +69,7 @@ func consumedCourse(c sampler.Cursor, within int) ([]Consumption, error) {
 	}
 	saved, err := course.Parse(c.Order)
 	if errors.Is(err, course.ErrUnknown) {
-		return nil, fmt.Errorf("pipeline: the order %.80q doesn't tell its rows: with a sampler of your own, count them in the loop", c.Order)
+		return nil, fmt.Errorf("pipeline: the order %.80q doesn't tell its rows, as with a sampler of your own, or weighted rows within a concatenation: count them in the loop", c.Order)
 	}
 	if err != nil {
 		return nil, err
