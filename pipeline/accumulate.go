@@ -133,20 +133,33 @@ func (c cutter) part(step batch.Step, index int) batch.Step {
 
 // cursor returns the position after some batches of an epoch, without bookmarks.
 func (p *plan) cursor(epoch, done int) sampler.Cursor {
-	return p.cutter.Join(p.sampler.Cursor(epoch, 0), done)
+	c := p.sampler.Cursor(epoch, done)
+	c.Order = p.cutter.Order(c.Order)
+	return c
+}
+
+// splitCursor returns the cursor of a run's optimizer, which counts finished optimizer steps, and the
+// batches of the next one that are done. A cursor without accumulation is returned as it is.
+func splitCursor(c sampler.Cursor) (optimizer sampler.Cursor, within int, shape accumulation.Shape, err error) {
+	optimizer = c
+	if shape, optimizer.Order, err = accumulation.Parse(c.Order); err != nil {
+		return c, 0, shape, err
+	}
+	if c.Step > 0 { // sampler.Distributed.Resume refuses a negative one
+		optimizer.Step, within = shape.Steps(c.Step)
+	}
+	return optimizer, within, shape, nil
 }
 
 // finishedSteps returns how many optimizer steps are over after some batches of an epoch.
 func (p *plan) finishedSteps(done int) int {
-	if p.cutter.accumulates() && done >= p.steps {
-		return divideUp(done, p.cutter.Batches)
-	}
-	return p.cutter.stepOf(done)
+	steps, _ := p.cutter.Steps(done)
+	return steps
 }
 
 // continueBatches is continuation for cursors that count batches, as the position that it returns does.
 func (p *Pipeline) continueBatches(c sampler.Cursor) (next *plan, at sampler.Cursor, err error) {
-	saved, within, shape, err := accumulation.Split(c)
+	saved, within, shape, err := splitCursor(c)
 	if err != nil {
 		return nil, c, err
 	}
@@ -193,7 +206,7 @@ func (p *Pipeline) continueStep(c, saved sampler.Cursor, shape accumulation.Shap
 	strict.current.Store(p.plan())
 	next, at, err := strict.continuation(saved)
 	if err != nil {
-		return nil, c, fmt.Errorf("%s, where Config.AllowChanges has no effect: if the data has changed, %s. Here, %w", where, nearest, err)
+		return nil, c, fault.Optionf("%s, where Config.AllowChanges has no effect: if the data has changed, %s. Here, %w", where, nearest, err)
 	}
 	return next, at, nil
 }

@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/shardfeed/shardfeed/internal/accumulation"
 	"github.com/shardfeed/shardfeed/pipeline/internal/course"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/tally"
@@ -50,7 +49,7 @@ func Consumed(cursors ...sampler.Cursor) ([]Consumption, error) {
 	case c.Global < 1 || c.Epoch < 0 || c.Step < 0 || c.Step > math.MaxInt/c.Global:
 		return nil, fmt.Errorf("sampler: the cursor is damaged: it is at epoch %d, step %d of a global batch of %d", c.Epoch, c.Step, c.Global)
 	}
-	optimizer, within, shape, err := accumulation.Split(c)
+	optimizer, within, shape, err := splitCursor(c)
 	switch {
 	case err != nil:
 		return nil, err

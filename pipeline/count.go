@@ -173,13 +173,13 @@ type savedRun struct {
 	at    tally.Place
 	words tally.Words
 
-	optimizer sampler.Cursor // see accumulation.Split
+	optimizer sampler.Cursor // see splitCursor
 	within    int
 	shape     accumulation.Shape
 }
 
 func readRun(c sampler.Cursor) (r savedRun, err error) {
-	if r.optimizer, r.within, r.shape, err = accumulation.Split(c); err != nil {
+	if r.optimizer, r.within, r.shape, err = splitCursor(c); err != nil {
 		return r, err
 	}
 	if r.State, err = streamstate.Parse(r.optimizer.Order); err != nil {

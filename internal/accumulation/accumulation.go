@@ -8,8 +8,6 @@ package accumulation
 import (
 	"fmt"
 	"strings"
-
-	"github.com/shardfeed/shardfeed/sampler"
 )
 
 const (
@@ -24,39 +22,39 @@ type Shape struct {
 	Epoch   int // the batches of a rank in an epoch; 0 if that never ends
 }
 
-// Join returns the cursor of a run from that of its optimizer. done counts the batches of the epoch.
-func (s Shape) Join(optimizer sampler.Cursor, done int) sampler.Cursor {
-	optimizer.Step = done
-	if s.Batches > 1 {
-		optimizer.Order = fmt.Sprintf(format, s.Batches, s.Ranks, s.Epoch) + optimizer.Order
+// Order returns the sampler.Cursor.Order of a run from that of its optimizer.
+func (s Shape) Order(optimizer string) string {
+	if s.Batches <= 1 {
+		return optimizer
 	}
-	return optimizer
+	return fmt.Sprintf(format, s.Batches, s.Ranks, s.Epoch) + optimizer
 }
 
-// Split undoes Join. The optimizer's cursor counts finished optimizer steps, and within counts the
-// batches of the next one that are done. A cursor without accumulation is returned as it is.
-func Split(c sampler.Cursor) (optimizer sampler.Cursor, within int, s Shape, err error) {
-	if !strings.HasPrefix(c.Order, name) {
-		return c, 0, Shape{Batches: 1}, nil
+// Parse undoes Shape.Order.
+func Parse(order string) (s Shape, optimizer string, err error) {
+	if !strings.HasPrefix(order, name) {
+		return Shape{Batches: 1}, order, nil
 	}
-	if !strings.HasPrefix(c.Order, name+"1(") {
-		return c, 0, s, fmt.Errorf("sampler: the cursor is from a later version of shardfeed: it has the format %.16q, which this one doesn't know: upgrade shardfeed", c.Order)
+	if !strings.HasPrefix(order, name+"1(") {
+		return s, "", fmt.Errorf("sampler: the cursor is from a later version of shardfeed: it has the format %.16q, which this one doesn't know: upgrade shardfeed", order)
 	}
-	_, _ = fmt.Sscanf(c.Order, format, &s.Batches, &s.Ranks, &s.Epoch) // the next line checks the result
-	order, ok := strings.CutPrefix(c.Order, fmt.Sprintf(format, s.Batches, s.Ranks, s.Epoch))
+	_, _ = fmt.Sscanf(order, format, &s.Batches, &s.Ranks, &s.Epoch) // the next line checks the result
+	optimizer, ok := strings.CutPrefix(order, s.Order(""))
 	if !ok || s.Batches < 2 || s.Ranks < 1 || s.Epoch < 0 {
-		return c, 0, Shape{}, fmt.Errorf("sampler: the cursor is damaged: its order begins with %.60q", c.Order)
+		return Shape{}, "", fmt.Errorf("sampler: the cursor is damaged: its order begins with %.60q", order)
 	}
-	c.Order = order
-	if c.Step < 0 { // for sampler.Distributed.Resume to refuse
-		return c, 0, s, nil
+	return s, optimizer, nil
+}
+
+// Steps returns how many optimizer steps are over after some batches of an epoch, and how many
+// batches of the next one.
+func (s Shape) Steps(done int) (steps, within int) {
+	if s.Batches <= 1 {
+		return done, 0
 	}
-	ended := s.Epoch > 0 && c.Step >= s.Epoch
-	within = c.Step % s.Batches
-	c.Step /= s.Batches
-	if ended && within > 0 { // the last optimizer step was short
-		c.Step++
-		within = 0
+	steps, within = done/s.Batches, done%s.Batches
+	if s.Epoch > 0 && done >= s.Epoch && within > 0 { // the last optimizer step was short
+		return steps + 1, 0
 	}
-	return c, within, s, nil
+	return steps, within
 }

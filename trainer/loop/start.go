@@ -116,7 +116,8 @@ func findStart(dir string, data Resumer, dropLast bool) (Start, error) {
 // startAt returns a Start after some batches of an epoch of data.
 func startAt(data Resumer, epoch, done int, dropLast bool) Start {
 	order, shape := data.Sampler(), shapeOf(data)
-	start := Start{At: shape.Join(order.Cursor(epoch, 0), done), dropLast: dropLast}
+	start := Start{At: order.Cursor(epoch, done), dropLast: dropLast}
+	start.At.Order = shape.Order(start.At.Order)
 	if shape.Batches > 1 {
 		start.batches = batchesOf(data, order, dropLast)
 	}

@@ -37,7 +37,7 @@ func batchesOf(data any, order sampler.Distributed, dropLast bool) int {
 // Config.Accumulation does.
 func shapeOf(data any) accumulation.Shape {
 	if p, ok := data.(streams); ok {
-		if _, _, shape, err := accumulation.Split(p.Cursor(batch.Step{Index: -1})); err == nil {
+		if shape, _, err := accumulation.Parse(p.Cursor(batch.Step{Index: -1}).Order); err == nil {
 			return shape
 		}
 	}
@@ -46,7 +46,9 @@ func shapeOf(data any) accumulation.Shape {
 
 // cursorAt returns the position after some batches of an epoch.
 func (t *training) cursorAt(epoch, done int) sampler.Cursor {
-	return t.shape.Join(t.Order.Cursor(epoch, 0), done)
+	at := t.Order.Cursor(epoch, done)
+	at.Order = t.shape.Order(at.Order)
+	return at
 }
 
 // plan returns this rank's steps of Data.
