@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import io
 import json
 import os
 import struct
+import sys
 from base64 import b64decode
 from collections.abc import Sequence
 from typing import Any, NamedTuple
@@ -48,26 +50,26 @@ class Origins:
         return self._rows
 
 
-def _decode(encoded: bytes) -> list[list[Origin]]:
-    rows, calls = struct.unpack_from("=2q", encoded)
-    at = 16
-    lists = []
-    for _ in range(rows + calls):
-        [entries] = struct.unpack_from("=q", encoded, at)
-        lists.append(struct.iter_unpack("=2q", encoded[at + 8 : at + 8 + 16 * entries]))
-        at += 8 + 16 * entries
-    files = [(source, os.fsdecode(b64decode(name))) for source, name in json.loads(encoded[at:]) or ()]
-    candidates = [[Candidate(*files[file], row) for file, row in entries] for entries in lists[rows:]]
+def _decode(encoded: bytes, kind: type[Origin] = Origin) -> list[list[Origin]]:
+    stream = io.BytesIO(encoded)
+
+    def number() -> int:
+        return int.from_bytes(stream.read(8), sys.byteorder)
+
+    rows, calls = number(), number()
+    documents = [struct.iter_unpack("=2q", stream.read(16 * number())) for _ in range(rows)]
+    candidates = [_decode(stream.read(number()), Candidate)[0] for _ in range(calls)]
+    files = [(source, os.fsdecode(b64decode(name))) for source, name in json.load(stream) or ()]
 
     decoded = []
-    for entries in lists[:rows]:
+    for entries in documents:
         origins: list[Origin] = []
         listed = set()  # calls, whose candidates come once in a row
-        for file, number in entries:
+        for file, index in entries:
             if file != _CALL:
-                origins.append(Origin(*files[file], number))
-            elif number not in listed:
-                listed.add(number)
-                origins += candidates[number]
+                origins.append(kind(*files[file], index))
+            elif index not in listed:
+                listed.add(index)
+                origins += candidates[index]
         decoded.append(origins)
     return decoded

@@ -4,6 +4,9 @@ import (
 	"context"
 	"encoding/binary"
 	"encoding/json"
+	"runtime"
+	"sync"
+	"weak"
 
 	"github.com/shardfeed/shardfeed/batch"
 )
@@ -23,24 +26,41 @@ func (s *server) origins(ctx context.Context, samples []int) ([]byte, error) {
 	return appendOrigins(nil, origins), nil
 }
 
-// appendOrigins appends the origins of some rows, for python/shardfeed/_batches/origins.py. These int64 come first:
+// appendOrigins appends the origins of some rows, for python/shardfeed/_batches/origins.py. Numbers are int64:
 //
 //	the number of rows, and the number of calls that have candidates
-//	for each row and then for each call: the number of its entries, and two numbers for each entry
+//	for each row: the number of its documents, and two numbers for each
+//	for each call: a size, and its candidates, encoded as the origins of one row
+//	JSON with the source and the name of each file
 //
-// An entry is the index of a file and the row there, or -1 and the index of a call. JSON follows, with
-// the source and the name of each file. So each name and the candidates of each call are sent once.
+// A document has the index of a file and the row there, or -1 and the index of a call.
 func appendOrigins(to []byte, rows [][]batch.Origin) []byte {
 	e := originEncoder{data: encode(to, int64(len(rows)), 0), fileNumbers: map[sourceFile]int{}, callNumbers: map[*batch.Origin]int{}}
 	for _, row := range rows {
-		e.addList(row)
+		e.addRow(row)
 	}
 	binary.NativeEndian.PutUint64(e.data[len(to)+8:], uint64(len(e.calls)))
-	for _, candidates := range e.calls {
-		e.addList(candidates)
+	for _, call := range e.calls {
+		e.data = append(encode(e.data, int64(len(call))), call...)
 	}
 	files, _ := json.Marshal(e.files) // numbers, text and bytes can't fail
 	return append(e.data, files...)
+}
+
+// encodedCalls has the encoded candidates of each call, by a weak pointer to the first one.
+var encodedCalls sync.Map
+
+// encodeCall encodes the candidates of a call. It keeps the result while the stream keeps them, since
+// the documents of one call are spread over many batches.
+func encodeCall(candidates []batch.Origin) []byte {
+	key := weak.Make(&candidates[0])
+	if encoded, ok := encodedCalls.Load(key); ok {
+		return encoded.([]byte)
+	}
+	encoded := appendOrigins(make([]byte, 0, 16*len(candidates)+512), [][]batch.Origin{candidates})
+	encodedCalls.Store(key, encoded)
+	runtime.AddCleanup(&candidates[0], encodedCalls.Delete, any(key))
+	return encoded
 }
 
 // sourceFile is a file of a source.
@@ -53,11 +73,11 @@ type originEncoder struct {
 	data        []byte
 	files       [][2]any // the name or number of the source, and the name as bytes, since it needn't be UTF-8
 	fileNumbers map[sourceFile]int
-	calls       [][]batch.Origin
+	calls       [][]byte
 	callNumbers map[*batch.Origin]int // by the first candidate
 }
 
-func (e *originEncoder) addList(origins []batch.Origin) {
+func (e *originEncoder) addRow(origins []batch.Origin) {
 	e.data = encode(e.data, int64(len(origins)))
 	var last *batch.Origin // most neighbours have the same file
 	file := 0
@@ -94,6 +114,6 @@ func (e *originEncoder) callNumber(candidates []batch.Origin) int {
 		return number
 	}
 	e.callNumbers[&candidates[0]] = len(e.calls)
-	e.calls = append(e.calls, candidates)
+	e.calls = append(e.calls, encodeCall(candidates))
 	return len(e.calls) - 1
 }
