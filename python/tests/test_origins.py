@@ -243,6 +243,15 @@ def test_a_batched_transform_that_does_not_say_gets_candidates(tmp_path):
         assert not next(iter(loader)).origins[0][0].exact  # although the counts are equal
 
 
+@pytest.mark.parametrize("last", [numpy.array([5, 5], "int64"), [5, 5], numpy.array([5, 0, 5, 0], "int32")[::2], numpy.array([5, 5], ">i4")])
+def test_a_batched_transform_may_return_unlike_arrays(tmp_path, last):
+    def arrays(rows):
+        return [{"input_ids": numpy.array([7], "int32")} for _ in range(LENGTH - 2)] + [{"input_ids": last}]
+
+    with load(Stream(write(tmp_path, "jsonl"), arrays, batched=True, lanes=1).pack(LENGTH), 1) as loader:
+        assert sorted(next(iter(loader))["input_ids"][0]) == [5, 5] + [7] * (LENGTH - 2)
+
+
 def test_origins_can_be_turned_on_after_a_checkpoint(tmp_path):
     folder = write(tmp_path, "jsonl", damaged=True)
     with Loader(Stream(folder, together, batched=True, window=9, skip_bad=20).pack(LENGTH), 4, as_="numpy", num_workers=0) as loader:

@@ -51,6 +51,16 @@ def each(payload: memoryview, photo: pictures.Make = pictures.photo) -> Iterator
         yield row
 
 
+def all_good(payload: memoryview, photo: pictures.Make = pictures.photo) -> list[Any] | None:
+    """Return the rows of a payload, or None if one is bad. This takes less time than each."""
+    rows = _Rows(payload, _Unpickler, photo)
+    load = rows.loader(0)
+    try:
+        return [load() for _ in range(len(rows))]
+    except Exception:
+        return None
+
+
 def undecoded(payload: bytearray, column: str) -> list[Undecoded | None]:
     """Return the undecoded image that each row has in a column, or None. It makes no other image, and raises no error of a row."""
     values = [row and row[column] for row in _Rows(memoryview(payload), _Skimmer)]

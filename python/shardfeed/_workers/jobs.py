@@ -272,6 +272,8 @@ class _Run:
 
     def _readable(self) -> dict[int, Any]:
         """Return the rows that can be decoded, by their numbers."""
+        if (decoded := rows.all_good(self._job.payload, self._photos.undecoded)) is not None:
+            return dict(enumerate(decoded))
         good = {}
         for k, row in enumerate(rows.each(self._job.payload, self._photos.undecoded)):
             if type(row) is dict:

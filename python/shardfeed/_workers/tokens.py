@@ -7,6 +7,7 @@ import sys
 from array import array
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from operator import attrgetter, itemgetter
 from typing import Any, NoReturn
 
 import numpy
@@ -16,6 +17,7 @@ from .._feed.jobs import Column
 
 _TOKEN_NAMES = ("input_ids", "tokens")  # that pack takes by default
 _INT32, _UINT32, _INT64 = (numpy.dtype(name) for name in ("int32", "uint32", "int64"))
+_DTYPE, _NDIM = attrgetter("dtype"), attrgetter("ndim")
 
 
 class Tokens:
@@ -41,9 +43,29 @@ class Tokens:
                 column.add(value)
 
     def add_all(self, rows: list[Any]) -> None:
-        """Copy the numbers of several rows."""
-        for row in rows:
-            self.add(row)
+        """Copy the numbers of several rows. If these are alike, as they usually are, that needs no call for each."""
+        done = 0
+        while done < len(rows) and not self._columns:
+            self.add(rows[done])
+            done += 1
+        rest = rows[done:]
+        if not self._add_arrays(rest):
+            for row in rest:
+                self.add(row)
+
+    def _add_arrays(self, rows: list[Any]) -> bool:
+        """Add dicts whose columns have arrays like those of the row before. For other rows, add none and return False."""
+        if set(map(type, rows)) != {dict} or set(map(len, rows)) != {len(self._keys)}:
+            return False
+        try:
+            values = {key: list(map(itemgetter(key), rows)) for key in self._keys}
+        except KeyError:
+            return False
+        if not all(column.continues_with(values[column.name]) for column in self._columns):
+            return False
+        for column in self._columns:
+            column.parts += map(ndarray.tobytes, values[column.name])
+        return True
 
     def columns(self) -> list[Column]:
         """Return the columns, or none if there are no numbers."""
@@ -95,6 +117,10 @@ class _Numbers:
             self.dtype, self.parts = dtype, []
             self._runs.append((dtype, self.parts))
         self.parts.append(data)
+
+    def continues_with(self, values: list[Any]) -> bool:
+        """Report whether all values are arrays of one dimension, with the type of the last run."""
+        return set(map(type, values)) == {ndarray} and set(map(_DTYPE, values)) == {self.dtype} and set(map(_NDIM, values)) == {1}
 
     def joined(self) -> Column:
         """Return all rows with one type: int32 if they are integers that fit."""
