@@ -58,15 +58,30 @@ def tokenize_rows(tokenize: Tokenize, rows: list[Any]) -> list[Any]:
     return [{"input_ids": ids} for ids in tokenize([row["text"] for row in rows if row["score"] >= MIN_SCORE])]
 
 
-def packed_stream(path: str | Path, tokenize: Tokenize, **options: Any) -> Any:
+def tokenize_with_inputs(tokenize: Tokenize, rows: list[Any]) -> list[Any]:
+    """Like tokenize_rows, but say which row has made each document."""
+    good = [i for i, row in enumerate(rows) if row["score"] >= MIN_SCORE]
+    return [{"input_ids": ids, "__input__": i} for i, ids in zip(good, tokenize([rows[i]["text"] for i in good]))]
+
+
+def packed_stream(path: str | Path, tokenize: Tokenize, transform: Callable[..., list[Any]] = tokenize_rows, **options: Any) -> Any:
     import shardfeed
 
-    stream = shardfeed.Stream(path, partial(tokenize_rows, tokenize), batched=True, columns=["score", "text"])
+    stream = shardfeed.Stream(path, partial(transform, tokenize), batched=True, columns=["score", "text"])
     return shardfeed.Loader(stream.pack(LENGTH), BATCH, **options)
 
 
 def of_shardfeed(job: Job, tokenize: Tokenize) -> Iterator[Any]:
     return epochs(packed_stream(raw_text(job), tokenize))
+
+
+def with_origins(transform: Callable[..., list[Any]], job: Job, tokenize: Tokenize) -> Iterator[Any]:
+    """Record the origins of all batches, and look at the first one's, as a run does for a few steps."""
+    batches = epochs(packed_stream(raw_text(job), tokenize, transform, origins=True))
+    first = next(batches)
+    found = {origin.file for row in first.origins for origin in row}
+    require(found and found <= set(map(os.path.abspath, files(job))), "the origins don't name the files")
+    return itertools.chain([first], batches)
 
 
 def tokenize_records(tokenize: Tokenize, records: list[Any]) -> list[Any]:
@@ -224,13 +239,13 @@ def alone(tokenizer: GPT2, job: Job, processes: int, chunk: int) -> Iterator[Tur
         yield {"": meter.rate(wait(2 * job.seconds), "tokens")}
 
 
-def recipe(name: str, title: str, tokenizer: Free | GPT2, other: System) -> Recipe:
+def recipe(name: str, title: str, tokenizer: Free | GPT2, *others: System) -> Recipe:
     systems = [
         ours(partial(speed, of_shardfeed, tokenizer)),
         System("Zephon", "zephon", partial(speed, of_zephon, tokenizer), WORKERS),
         System("Grain", "grain", partial(speed, of_grain, tokenizer), GRAIN),
         System("datasets on tables", "datasets", partial(speed, partial(of_datasets, by_tables), tokenizer), WORKERS, "datasets"),
-        other,
+        *others,
     ]
     return Recipe(name, title, systems, lambda job: (tokenizer.prepare(), raw_text(job)))
 
@@ -246,5 +261,7 @@ RECIPES = [
         "raw text with a free tokenizer",
         Free(),
         System("datasets on rows", "datasets", partial(speed, partial(of_datasets, by_rows), Free()), WORKERS, "datasets"),
+        System("shardfeed with origins", "shardfeed", partial(speed, partial(with_origins, tokenize_with_inputs), Free()), module="shardfeed"),
+        System("shardfeed with candidates", "shardfeed", partial(speed, partial(with_origins, tokenize_rows), Free()), module="shardfeed"),
     ),
 ]
