@@ -102,7 +102,7 @@ func consumedStreams(c sampler.Cursor) ([]Consumption, error) {
 	for id, source := range run.Sources {
 		all[id].Name = source.Name
 		if source.Lanes > 0 {
-			all[id].Passes = slowestPass(id, reached[id], marks)
+			all[id].Passes = slowestPass(id, reached[id], marks.Marks)
 		} else if rows := datasetRows(source); rows > 0 && all[id].Rows != unknown {
 			all[id].Passes = all[id].Rows / rows
 		} else {

@@ -159,7 +159,6 @@ func TestStreamNoticesAnotherListing(t *testing.T) {
 	line := []byte("{\"id\": 1, \"text\": \"1\"}\n")
 	for text, change := range map[string]func(c *corpus){
 		"part-003.jsonl.gz is missing":            func(c *corpus) { os.Remove(c.file(3)) },
-		"part-003.jsonl.gz had":                   func(c *corpus) { c.put(t, 3, line) },
 		"part-002b.jsonl.gz is new":               func(c *corpus) { os.Link(c.file(2), c.dir+"/part-002b.jsonl.gz") },
 		"the files from part-060.jsonl.gz on are": func(c *corpus) { c.put(t, 60, line); c.put(t, 61, line) },
 		"there were 60, and there are 2": func(c *corpus) {

@@ -20,7 +20,8 @@ type streamPlan struct {
 	rank *sampler.EndlessRank
 	// loaded are the bookmarks of the cursor that the run has resumed from. The plan keeps them for the
 	// streams that it doesn't read, which a later change may add again.
-	loaded []streamstate.Bookmark
+	loaded streamstate.Bookmarks
+	starts map[int]stream.Start // by ID; nil if the run begins
 }
 
 // streams yields each stream of the run, with its part.
@@ -40,6 +41,18 @@ func (s *streamPlan) weights() (sum int) {
 		sum += part.Weight
 	}
 	return sum
+}
+
+// slack returns how far the slots of a stream may be apart, in rows of a lane. That is a few turns,
+// and more after many changes of the global batch.
+func (s *streamPlan) slack(id int) int {
+	apart := 0
+	if start, ok := s.starts[id]; ok {
+		for lane, passed := range start.Passed {
+			apart = max(apart, start.Reached[lane]-passed)
+		}
+	}
+	return apart + 4*s.Slots/s.Sources[id].Lanes + 2
 }
 
 // newStreamPlan is newPlan for data with streams.
@@ -86,14 +99,11 @@ func (p *Pipeline) arrange(to *plan) {
 		lanes := to.stream.Sources[part.ID].Lanes
 		seed := sampler.Rand(p.cfg.Seed, 0, part.ID).Uint64()
 		rows := steps * to.sampler.Global * part.Weight / to.stream.weights()
-		slack := (rows+4*to.stream.Slots)/lanes + 1 // the slots of a lane differ by a few turns
+		slack := rows/lanes + to.stream.slack(part.ID)
 		order := stream.Order{Seed: seed, Lanes: lanes, Sequential: p.cfg.Order == "sequential", Files: part.Files, Folder: part.Folder}
+		order.FullRows = to.stream.Sources[part.ID].FullRows
 		s.Arrange(order, stream.Pace{Slack: slack, Workers: p.transforms, Blocks: max(2, workers)})
-		for _, mark := range to.stream.loaded {
-			if mark.ID == part.ID {
-				s.Remember(mark.Bookmark)
-			}
-		}
+		s.Resume(to.stream.starts[part.ID])
 	}
 }
 
@@ -104,25 +114,64 @@ func (p *Pipeline) hasForeign() bool {
 
 // bookmarks returns sampler.Cursor.Bookmarks for the position before a step.
 func (s *streamPlan) bookmarks(epoch, step int) string {
-	var marks []streamstate.Bookmark
+	words := streamstate.Bookmarks{Changed: slices.Clone(s.loaded.Changed)}
 	passed := s.rank.Passed(epoch, step)
+	reached := s.rank.Reached(epoch, step)
 	read := map[int]bool{}
 	for source, part := range s.streams() {
 		read[part.ID] = true
 		first, end := s.rank.Lanes(len(passed[part.ID]))
 		for lane := first; lane < end; lane++ {
-			if mark, ok := source.Bookmark(lane, passed[part.ID][lane]); ok {
-				marks = append(marks, streamstate.Bookmark{ID: part.ID, Bookmark: mark})
+			for _, mark := range source.Bookmarks(lane, passed[part.ID][lane], reached[part.ID][lane]) {
+				words.Marks = append(words.Marks, streamstate.Bookmark{ID: part.ID, Bookmark: mark})
 			}
 		}
-	}
-	for _, mark := range s.loaded {
-		first, end := s.rank.Lanes(s.Sources[mark.ID].Lanes)
-		if !read[mark.ID] && first <= mark.Lane() && mark.Lane() < end && !slices.Contains(marks, mark) {
-			marks = append(marks, mark)
+		if source.Changed() {
+			words.Changed = append(words.Changed, part.ID)
 		}
 	}
-	return streamstate.Text(marks)
+	for _, mark := range s.loaded.Marks {
+		first, end := s.rank.Lanes(s.Sources[mark.ID].Lanes)
+		if !read[mark.ID] && first <= mark.Lane() && mark.Lane() < end && !slices.Contains(words.Marks, mark) {
+			words.Marks = append(words.Marks, mark)
+		}
+	}
+	slices.Sort(words.Changed)
+	words.Changed = slices.Compact(words.Changed)
+	return words.String()
+}
+
+// load gives the plan the bookmarks of a cursor, from which it goes on at a step. It fails if a
+// stream has changed, and some are missing.
+func (s *streamPlan) load(words streamstate.Bookmarks, at sampler.Cursor, allowChanges bool) error {
+	s.loaded = words
+	s.starts = map[int]stream.Start{}
+	passed := s.rank.Passed(at.Epoch, at.Step)
+	reached := s.rank.Reached(at.Epoch, at.Step)
+	for _, part := range s.streams() {
+		id := part.ID
+		start := stream.Start{Marks: words.Of(id), Passed: passed[id], Reached: reached[id], OwnOnly: words.OwnOnly, AllowChanges: allowChanges}
+		start.First, start.End = s.rank.Lanes(len(start.Passed))
+		changedBefore := slices.Contains(words.Changed, id)
+		start.Changed = changedBefore || s.Sources[id].HasChanged()
+		s.starts[id] = start
+		if changedBefore {
+			start.Slack = s.slack(id)
+		}
+		var err error
+		switch {
+		case words.OwnOnly:
+		case changedBefore:
+			err = start.CanGoOn()
+		case start.Changed:
+			err = start.CanChange()
+		}
+		if err != nil {
+			return fmt.Errorf("sampler: %s has changed in this run: %w", part.Label(), err)
+		}
+		s.starts[id] = start
+	}
+	return nil
 }
 
 // JoinCursors returns a cursor with the bookmarks of several, which all ranks have saved after the
@@ -169,6 +218,9 @@ func (p *Pipeline) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error
 	if err != nil {
 		return nil, c, fmt.Errorf("sampler: the cursor doesn't fit the data: %w", err)
 	}
-	plan.stream.loaded = marks
-	return p.resumeAt(plan, c, course.Place{Epoch: next.At[0], Position: next.At[1]}, next.Warnings)
+	plan, at, err := p.resumeAt(plan, c, course.Place{Epoch: next.At[0], Position: next.At[1]}, next.Warnings)
+	if err != nil {
+		return nil, c, err
+	}
+	return plan, at, plan.stream.load(marks, at, p.cfg.AllowChanges)
 }

@@ -76,3 +76,6 @@ func KindOf(err error) Kind {
 	}
 	return Other
 }
+
+// ErrShortened marks a saved position that lies beyond the end of its file.
+var ErrShortened = errors.New("the file or the options have changed")

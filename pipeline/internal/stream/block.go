@@ -11,15 +11,22 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
 )
 
 // block is some consecutive rows of a lane. It doesn't change once the lane has it.
 type block struct {
 	place
-	before int    // the rows of the lane before it
-	hash   int    // changes with its rows
-	inputs int    // the rows that were read for it
-	file   string // in which its window begins, for messages
+	before int     // the rows of the lane before it
+	hash   int     // changes with its rows
+	inputs int     // the rows that were read for it
+	file   string  // in which its window begins, for messages
+	until  fileRow // the row after its last window
+	claims int     // how many of its run's pending blocks it is: 1, or 0 if it has waited for more windows
+
+	// These are set if it is packed.
+	tokens  int
+	shuffle func(n int, purpose string) []int // of its first window
 
 	cuts []cut // of all rows, in order
 	ends []int // of each packed row in cuts; nil if each cut is a row
@@ -52,13 +59,14 @@ func (b *block) cutsOf(row int) []cut {
 	return b.cuts[b.ends[i-1]:b.ends[i]]
 }
 
-// makeBlock makes the block of the rows from first to end-1 of a shuffled window.
-func (s *Stream) makeBlock(ctx context.Context, w *window, first, end int) (*block, error) {
+// makeBlock makes the block of the rows from first to end-1 of a shuffled window, which ends before
+// until. It doesn't pack the block yet.
+func (s *Stream) makeBlock(ctx context.Context, w *window, first, end int, until fileRow) (*block, error) {
 	results, err := s.transformAll(ctx, w, slices.Collect(slices.Chunk(w.rows[first:end], s.chunkRows(w))))
 	if err != nil {
 		return nil, err
 	}
-	b := &block{place: w.place, inputs: end - first, file: s.files.Path(w.names[0]), hash: s.hash(results)}
+	b := &block{place: w.place, inputs: end - first, file: s.files.Path(w.names[0]), hash: s.hash(results), until: until, claims: 1}
 	b.offset = first
 	for _, r := range results {
 		for row := range r.rows() {
@@ -68,7 +76,8 @@ func (s *Stream) makeBlock(ctx context.Context, w *window, first, end int) (*blo
 	if s.packing == nil {
 		return b, nil
 	}
-	return b, s.pack(b, w)
+	b.shuffle = w.shuffle
+	return b, s.measure(b)
 }
 
 // transformAll transforms some chunks in parallel. Of several errors, it returns the earliest chunk's.
@@ -99,28 +108,42 @@ func (s *Stream) transformAll(ctx context.Context, w *window, chunks [][]int) ([
 	return results, nil
 }
 
-// pack replaces the documents of a block by packed rows, in a random order.
-func (s *Stream) pack(b *block, w *window) error {
-	documents := b.cuts
-	lengths := make([]int, len(documents))
-	for i, d := range documents {
-		_, lengths[i] = itemsOf(&d.columns[0], d.row)
+// measure gives the documents of a block their lengths.
+func (s *Stream) measure(b *block) error {
+	for i, d := range b.cuts {
+		_, length := itemsOf(&d.columns[0], d.row)
 		for _, c := range d.columns[1:] {
-			if _, n := itemsOf(&c, d.row); n != lengths[i] {
-				return fault.Optionf("pipeline: %s: column %q has %d values for %d tokens: give it one for each, or leave it out", s.documentName(d), c.Name, n, lengths[i])
+			if _, n := itemsOf(&c, d.row); n != length {
+				return fault.Optionf("pipeline: %s: column %q has %d values for %d tokens: give it one for each, or leave it out", s.documentName(d), c.Name, n, length)
 			}
 		}
+		b.cuts[i].length = length
+		b.tokens += length
 	}
-	rows := s.packing.Strategy.Rows(lengths, s.packing.Length)
+	return nil
+}
+
+// group returns the packed rows for the documents of a block.
+func (s *Stream) group(b *block) [][]groups.Cut {
+	lengths := make([]int, len(b.cuts))
+	for i, d := range b.cuts {
+		lengths[i] = d.length
+	}
+	return s.packing.Strategy.Rows(lengths, s.packing.Length)
+}
+
+// pack replaces the documents of a block by packed rows, in a random order.
+func (b *block) pack(rows [][]groups.Cut) {
+	documents := b.cuts
 	b.cuts = make([]cut, 0, len(documents)+len(rows))
-	for _, i := range w.shuffle(len(rows), "packed") {
+	for _, i := range b.shuffle(len(rows), "packed") {
 		for _, piece := range rows[i] {
 			d := documents[piece.Document]
 			b.cuts = append(b.cuts, cut{result: d.result, row: d.row, offset: piece.Offset, length: piece.Length})
 		}
 		b.ends = append(b.ends, len(b.cuts))
 	}
-	return nil
+	b.shuffle = nil // which frees the window
 }
 
 // documentName names a row of a result in a message.
@@ -191,13 +214,4 @@ func (s *Stream) form() int {
 		return storedWholeRows
 	}
 	return storedRows
-}
-
-// otherRows returns the error for a block that differs from its bookmark.
-func (s *Stream) otherRows(b *block) error {
-	where := fmt.Sprintf("the window from row %d of %s", b.row, b.file)
-	if s.Transform == nil {
-		return fault.Optionf("pipeline: %s has other rows than before: restore the file and the options for reading it, or start a new run", where)
-	}
-	return fault.Optionf("pipeline: the transform %s has given other rows than before for %s, so the run can't go on exactly: restore the function and the file, and draw random numbers only from the seed of a row, or start a new run", s.Name, where)
 }

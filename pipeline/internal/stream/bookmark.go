@@ -16,17 +16,28 @@ type place struct {
 	offset int // in the shuffled window
 }
 
-// Bookmark says where some rows of a lane come from.
+// fileRow is a row of one of the files that a lane has in a pass.
+type fileRow struct{ file, row int }
+
+// Bookmark says where some rows of a lane come from. One without rows is a cut: it says only where
+// the lane goes on.
 type Bookmark struct {
 	lane int
 	place
 	before int // the rows of the lane before the block
 	rows   int // of the block
 	hash   int // of the block
+
+	// The first format lacks these.
+	until  fileRow // the row after its last window
+	length int     // of its rows, if they are packed
 }
 
+// firstFields is the number of fields in the first format.
+const firstFields = 8
+
 func (b *Bookmark) fields() []*int {
-	return []*int{&b.lane, &b.pass, &b.file, &b.row, &b.offset, &b.before, &b.rows, &b.hash}
+	return []*int{&b.lane, &b.pass, &b.file, &b.row, &b.offset, &b.before, &b.rows, &b.hash, &b.until.file, &b.until.row, &b.length}
 }
 
 // String returns a short word.
@@ -38,10 +49,11 @@ func (b Bookmark) String() string {
 	return strings.Join(numbers, ".")
 }
 
-// ParseBookmark undoes Bookmark.String.
-func ParseBookmark(word string) (b Bookmark, err error) {
+// ParseBookmark undoes Bookmark.String. A word of the first format gets the given packed length.
+func ParseBookmark(word string, length int) (b Bookmark, err error) {
+	b.length = length
 	numbers, fields := strings.Split(word, "."), b.fields()
-	if len(numbers) != len(fields) {
+	if len(numbers) != len(fields) && len(numbers) != firstFields {
 		return b, fmt.Errorf("the bookmark %q has %d numbers instead of %d", word, len(numbers), len(fields))
 	}
 	for i, text := range numbers {
@@ -54,6 +66,8 @@ func ParseBookmark(word string) (b Bookmark, err error) {
 	return b, nil
 }
 
+func (b Bookmark) isCut() bool { return b.rows == 0 }
+
 // Lane returns the number of the bookmark's lane.
 func (b Bookmark) Lane() int { return b.lane }
 
@@ -64,6 +78,7 @@ func (b Bookmark) agrees(other Bookmark) bool {
 	if form != otherForm && min(form, otherForm) == storedRows {
 		other.hash = b.hash
 	}
+	other.until = b.until
 	return b == other
 }
 
@@ -109,13 +124,45 @@ func (all bookmarks) contradict(b Bookmark) bool {
 	return found && !all[i].agrees(b)
 }
 
-// Bookmark returns the bookmark for a lane that has given so many rows, if it has one. It is the one of
-// the last row, since the next block may or may not have been made yet.
-func (s *Stream) Bookmark(lane, rows int) (Bookmark, bool) {
-	l := s.order.Load().lanes[lane]
+// cover reports whether the bookmarks tell the window of the last of so many rows, give or take some.
+func (all bookmarks) cover(rows, slack int) bool {
+	if rows == 0 || len(all) > 0 && all[0].before == rows {
+		return true
+	}
+	mark, ok := all.at(rows - 1)
+	return ok && rows <= mark.before+mark.rows+slack
+}
+
+// mostCurrent limits the bookmarks that a state has for a lane.
+const mostCurrent = 6
+
+// current returns the bookmarks of the rows from passed-1 to reached-1: see Start. A later block may
+// or may not have been made yet. Only a lane that has given nothing since a cut needs that one.
+func (all bookmarks) current(passed, reached int, afterChange bool) bookmarks {
+	first, _ := all.search(passed)
+	end, _ := all.search(reached)
+	if first > 0 {
+		first--
+	} else if len(all) > 0 && all[0].before == passed && afterChange {
+		end = max(end, 1)
+	}
+	if end-first > mostCurrent {
+		return slices.Concat(all[first:first+1], all[end-mostCurrent+1:end])
+	}
+	return slices.Clone(all[first:end])
+}
+
+// Bookmarks returns those of a lane for a state. After a change, each lane has one.
+func (s *Stream) Bookmarks(lane, passed, reached int) []Bookmark {
+	o := s.order.Load()
+	l := o.lanes[lane]
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.marks.at(rows - 1)
+	marks := l.marks.current(passed, reached, o.changed.Load())
+	if len(marks) == 0 && passed == 0 && o.changed.Load() {
+		return []Bookmark{{lane: lane}}
+	}
+	return marks
 }
 
 // Replay returns how many rows a lane has to make and discard before a row. The block of a
@@ -128,13 +175,18 @@ func (s *Stream) Replay(lane, row int) int {
 	return max(0, row-mark.before-mark.rows)
 }
 
-// Remember adds a bookmark of the stream's order.
-func (s *Stream) Remember(b Bookmark) {
-	l := s.order.Load().lanes[b.lane]
+// remember adds bookmarks to the lane. With forget, it first drops all that it has and has made.
+func (l *lane) remember(marks bookmarks, forget bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.marks.contradict(b) { // the lane has made other rows there: making them again tells
+	if forget {
 		l.stop()
+		l.marks = nil
 	}
-	l.marks = l.marks.with(b)
+	for _, mark := range marks {
+		if l.marks.contradict(mark) { // the lane has made other rows there: making them again tells
+			l.stop()
+		}
+		l.marks = l.marks.with(mark)
+	}
 }

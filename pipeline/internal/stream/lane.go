@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sort"
 	"sync"
+
+	"github.com/shardfeed/shardfeed/internal/fault"
 )
 
 // lane has the blocks around the rows that are being read. A run makes them.
@@ -76,7 +78,7 @@ func (l *lane) shouldJump(row int) bool {
 
 func (l *lane) restart(row int) *run {
 	l.stop()
-	from, _ := l.marks.at(row)
+	from, known := l.marks.at(row)
 	ctx, cancel := context.WithCancel(l.stream.ctx)
 	r := &run{cancel: cancel, wake: make(chan struct{}, 1), first: from.before, end: from.before, began: row, wanted: row}
 	l.run = r
@@ -84,7 +86,11 @@ func (l *lane) restart(row int) *run {
 		r.err = errRetired
 		return r
 	}
-	l.stream.start(func() { l.produce(ctx, r, from.place) })
+	if !known && len(l.marks) > 0 && l.order.changed.Load() && l.marks[0].before > 0 {
+		r.err = fault.Optionf("pipeline: %s has changed in this run, so it can't go back before the saved position: load an earlier one, with the transform and the files of that time", l.stream.name)
+		return r
+	}
+	l.stream.start(func() { l.produce(ctx, r, from) })
 	return r
 }
 
@@ -105,6 +111,13 @@ func (l *lane) retire() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.retired = true
+	l.stop()
+}
+
+// pause ends the work of a lane that nobody reads.
+func (l *lane) pause() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	l.stop()
 }
 
@@ -157,13 +170,18 @@ func (l *lane) wait(ctx context.Context) error {
 	changed := l.changed
 	l.mu.Unlock()
 	defer l.mu.Lock()
+	return l.stream.await(ctx, changed)
+}
+
+// await waits until a channel is closed.
+func (s *Stream) await(ctx context.Context, event <-chan struct{}) error {
 	select {
-	case <-changed:
+	case <-event:
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
-	case <-l.stream.ctx.Done():
-		return fmt.Errorf("pipeline: %s is closed: %w", l.stream.name, context.Cause(l.stream.ctx))
+	case <-s.ctx.Done():
+		return fmt.Errorf("pipeline: %s is closed: %w", s.name, context.Cause(s.ctx))
 	}
 }
 
@@ -243,12 +261,12 @@ func (l *lane) add(r *run, b *block, afterGap bool) error {
 	if l.run != r {
 		return context.Canceled
 	}
-	mark := Bookmark{lane: l.number, place: b.place, before: b.before, rows: b.rows(), hash: b.hash}
+	mark := Bookmark{lane: l.number, place: b.place, before: b.before, rows: b.rows(), hash: b.hash, until: b.until, length: l.stream.length()}
 	known, isKnown := l.marks.at(b.before)
-	isKnown = isKnown && known.before == b.before && (b.rows() > 0 || known.place == b.place)
+	isKnown = isKnown && !known.isCut() && known.before == b.before && (b.rows() > 0 || known.place == b.place)
 	if isKnown && !known.agrees(mark) {
 		if !afterGap {
-			return l.stream.otherRows(b)
+			return l.stream.otherRows(b, mark)
 		}
 		l.marks = slices.DeleteFunc(l.marks, func(m Bookmark) bool { return m.before >= b.before })
 	}
@@ -257,13 +275,23 @@ func (l *lane) add(r *run, b *block, afterGap bool) error {
 		r.blocks = append(r.blocks, b)
 	}
 	r.end = b.end()
-	r.pending--
+	r.pending -= b.claims
 	r.made++
 	r.rows += b.rows()
 	l.evict()
 	l.nudge()
 	l.notify()
 	return nil
+}
+
+// release lets a run begin another window, since that of a pending block hasn't filled it.
+func (l *lane) release(r *run) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.run == r {
+		r.pending--
+		l.nudge()
+	}
 }
 
 // fail ends a run.

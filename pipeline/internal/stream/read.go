@@ -8,6 +8,9 @@ import (
 
 // cuts waits for what a sample consists of.
 func (s *Stream) cuts(ctx context.Context, sample int) ([]cut, error) {
+	if err := s.AwaitCheck(ctx); err != nil {
+		return nil, err
+	}
 	l, row, err := s.laneOf(sample)
 	if err != nil {
 		return nil, err

@@ -1,8 +1,8 @@
 // Package stream gives numbers to the rows of files that were never counted.
 //
 // The files are dealt to lanes. A lane reads its files pass after pass, and cuts them into windows.
-// It shuffles a window, transforms it in chunks, and makes blocks of the result: one of a packed
-// window, or else one of each chunk. Nothing carries over from one block to the next, so row r of a
+// It shuffles a window, transforms it in chunks, and makes blocks of the result: one of each chunk,
+// or if it is packed, one of as many windows as fill their rows. Nothing carries over from one block to the next, so row r of a
 // lane depends only on the files, the transform and the [Order]. A [Bookmark] says where a block
 // begins. Without one, a lane starts at its first row.
 //
@@ -63,6 +63,8 @@ type Stream struct {
 	columns []shards.Column // of the rows; nil before Describe
 	stall   stall
 
+	warningOfPadding sync.Once
+
 	ctx     context.Context // ends with Close
 	cancel  context.CancelFunc
 	running sync.WaitGroup
@@ -110,18 +112,27 @@ func (s *Stream) Opaque() bool { return s.Foreign && s.Transform != nil && s.pac
 // Packed reports whether the rows are packed.
 func (s *Stream) Packed() bool { return s.packing != nil }
 
+// length returns the length of packed rows, or 0.
+func (s *Stream) length() int {
+	if s.packing == nil {
+		return 0
+	}
+	return s.packing.Length
+}
+
 // Order says which rows the lanes have.
 type Order struct {
 	Seed       uint64
 	Lanes      int
 	Sequential bool
+	FullRows   bool // see isFull
 	// Files may include lost ones. Their names, on which the order depends, are without Folder.
 	Files  []shards.StreamFile
 	Folder string
 }
 
 func (o Order) equal(other Order) bool {
-	return o.Seed == other.Seed && o.Lanes == other.Lanes && o.Sequential == other.Sequential && o.Folder == other.Folder && slices.Equal(o.Files, other.Files)
+	return o.Seed == other.Seed && o.Lanes == other.Lanes && o.Sequential == other.Sequential && o.FullRows == other.FullRows && o.Folder == other.Folder && slices.Equal(o.Files, other.Files)
 }
 
 // Pace says how the lanes are read. It doesn't change their rows.
@@ -142,6 +153,10 @@ type order struct {
 	lanes     []*lane
 	pace      atomic.Pointer[Pace]
 	firstPass firstPass
+
+	changed  atomic.Bool           // see Start
+	check    atomic.Pointer[check] // nil unless the lanes may differ from their bookmarks
+	checking sync.Mutex            // is held to begin, replace or apply the check
 }
 
 // Arrange sets the order. If it is the one that the stream has, the lanes keep their work.
@@ -165,9 +180,11 @@ func (s *Stream) Arrange(to Order, pace Pace) {
 
 // Retry makes the lanes that have failed try again.
 func (s *Stream) Retry() {
-	for _, l := range s.order.Load().lanes {
+	o := s.order.Load()
+	for _, l := range o.lanes {
 		l.forgetFailure()
 	}
+	o.retryCheck()
 }
 
 // laneOf returns the lane of a sample, and its row there.
@@ -182,6 +199,9 @@ func (s *Stream) laneOf(sample int) (*lane, int, error) {
 
 // Want starts the work for a sample.
 func (s *Stream) Want(sample int) {
+	if s.beginCheck() != nil {
+		return
+	}
 	if l, row, err := s.laneOf(sample); err == nil { // Await returns the error
 		l.want(row)
 	}

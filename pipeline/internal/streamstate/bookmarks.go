@@ -14,31 +14,68 @@ type Bookmark struct {
 	stream.Bookmark
 }
 
-// Text returns sampler.Cursor.Bookmarks.
-func Text(marks []Bookmark) string {
-	words := make([]string, len(marks))
-	for i, m := range marks {
-		words[i] = fmt.Sprintf("%d:%v", m.ID, m.Bookmark)
+// Bookmarks is what the words of sampler.Cursor.Bookmarks say about the lanes.
+type Bookmarks struct {
+	Marks   []Bookmark
+	Changed []int // the IDs of the sources that are known to have changed
+	// OwnOnly says that a rank continues itself in a new process. No saved state needs it.
+	OwnOnly bool
+}
+
+// The words that are no bookmarks. Counts have a prefix.
+const (
+	changedWord = "changed" // follows an ID
+	ownWord     = "own"
+	countPrefix = "#"
+)
+
+// String returns the words.
+func (b Bookmarks) String() string {
+	var words []string
+	for _, m := range b.Marks {
+		words = append(words, fmt.Sprintf("%d:%v", m.ID, m.Bookmark))
+	}
+	for _, id := range b.Changed {
+		words = append(words, fmt.Sprintf("%d:%s", id, changedWord))
 	}
 	return strings.Join(words, " ")
 }
 
-// Bookmarks undoes Text for a cursor with this state.
-func (s State) Bookmarks(text string) (marks []Bookmark, err error) {
+// Of returns the bookmarks of a source.
+func (b Bookmarks) Of(id int) (marks []stream.Bookmark) {
+	for _, m := range b.Marks {
+		if m.ID == id {
+			marks = append(marks, m.Bookmark)
+		}
+	}
+	return marks
+}
+
+// Bookmarks undoes Bookmarks.String for a cursor with this state.
+func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 	for word := range strings.FieldsSeq(text) {
-		if strings.HasPrefix(word, "#") { // counts
+		b.OwnOnly = b.OwnOnly || word == ownWord
+		if word == ownWord || strings.HasPrefix(word, countPrefix) {
 			continue
 		}
 		source, rest, _ := strings.Cut(word, ":")
-		mark, err := stream.ParseBookmark(rest)
-		if err != nil {
-			return nil, fmt.Errorf("sampler: the cursor is damaged: %w", err)
-		}
+		noLane := fmt.Errorf("sampler: the cursor is damaged: the bookmark %q is of no lane of the run", word)
 		id, err := strconv.Atoi(source)
-		if err != nil || id < 0 || id >= len(s.Sources) || mark.Lane() >= s.Sources[id].Lanes {
-			return nil, fmt.Errorf("sampler: the cursor is damaged: the bookmark %q is of no lane of the run", word)
+		if err != nil || id < 0 || id >= len(s.Sources) {
+			return b, noLane
 		}
-		marks = append(marks, Bookmark{id, mark})
+		if rest == changedWord {
+			b.Changed = append(b.Changed, id)
+			continue
+		}
+		mark, err := stream.ParseBookmark(rest, s.Sources[id].firstLength())
+		if err != nil {
+			return b, fmt.Errorf("sampler: the cursor is damaged: %w", err)
+		}
+		if mark.Lane() >= s.Sources[id].Lanes {
+			return b, noLane
+		}
+		b.Marks = append(b.Marks, Bookmark{id, mark})
 	}
-	return marks, nil
+	return b, nil
 }

@@ -116,7 +116,18 @@ func (l *listing) has(files []shards.StreamFile) bool {
 // difference is how some files differ from a listing, as far as that can be told.
 type difference struct {
 	removed []shards.StreamFile
+	resized []resizedFile
 	others  []string // a clause for each other change
+}
+
+// resizedFile is a file that has another number of bytes.
+type resizedFile struct {
+	name      string
+	then, now int64
+}
+
+func (f resizedFile) String() string {
+	return fmt.Sprintf("%s had %d bytes, and has %d", f.name, f.then, f.now)
 }
 
 func (l *listing) compare(files []shards.StreamFile) (d difference) {
@@ -169,7 +180,7 @@ func (d *difference) add(f shards.StreamFile) {
 		d.others = append(d.others, f.Name+" is new")
 		return
 	}
-	d.others = append(d.others, fmt.Sprintf("%s had %d bytes, and has %d", f.Name, d.removed[i].Bytes, f.Bytes))
+	d.resized = append(d.resized, resizedFile{f.Name, d.removed[i].Bytes, f.Bytes})
 	d.removed = slices.Delete(d.removed, i, i+1)
 }
 
@@ -178,6 +189,9 @@ func (d difference) String() string {
 	var all []string
 	for _, f := range d.removed {
 		all = append(all, f.Name+" is missing")
+	}
+	for _, f := range d.resized {
+		all = append(all, f.String())
 	}
 	return strings.Join(append(all, d.others...), "; ")
 }

@@ -4,12 +4,15 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/pipeline/internal/course"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+	"github.com/shardfeed/shardfeed/shards"
 )
 
 // Source is a stream, or a data set beside streams.
@@ -21,11 +24,36 @@ type Source struct {
 	Lanes   int      `json:"lanes,omitempty"` // of a stream
 	Listing *listing `json:"listing,omitempty"`
 
+	// The first format lacks these fields of a stream.
+	FullRows    bool `json:"full_rows,omitempty"`    // see stream.Order
+	FirstLength int  `json:"first_length,omitempty"` // of its packed rows, if that has changed
+	// Resized has the size in the listing and the present size of each file that was replaced. Files
+	// are dealt by the first, so that no other file moves.
+	Resized map[string][2]int64 `json:"resized,omitempty"`
+
 	AutoLanes []int `json:"auto,omitempty"` // of a data set: see course.Data.OrderWith
 }
 
 // hasNewRules reports whether format 1 would give the source other rows.
-func (s Source) hasNewRules() bool { return false }
+func (s Source) hasNewRules() bool { return s.FullRows || s.HasChanged() }
+
+// HasChanged reports whether a stream has had another packed length or another file. Only bookmarks
+// tell of another transform.
+func (s Source) HasChanged() bool { return s.FirstLength > 0 || len(s.Resized) > 0 }
+
+// firstLength returns the packed length with which a stream began, or 0.
+func (s Source) firstLength() int {
+	length, _ := cutLength(s.Facts)
+	return cmp.Or(s.FirstLength, length)
+}
+
+// cutLength returns the packed length in the facts of a stream, or 0, and the other facts.
+func cutLength(facts string) (length int, others string) {
+	before, after, _ := strings.Cut(facts, "packing to length ")
+	number, after, _ := strings.Cut(after, " ")
+	length, _ = strconv.Atoi(number)
+	return length, before + after
+}
 
 // add adds a source that the run hasn't had.
 func (r *Run) add(d Data, source view.Source) (err error) {
@@ -34,6 +62,7 @@ func (r *Run) add(d Data, source view.Source) (err error) {
 	if s := source.Stream(); s != nil {
 		part.Folder = commonFolder(s.Files())
 		part.Files = within(part.Folder, s.Files())
+		added.FullRows = s.Packed() && s.Window == 0
 		added.Lanes = d.lanes(source, r.Slots)
 		added.Listing = newListing(part.Files, cellsFor(len(d.Sources())))
 		added.Listing.Folder = part.Folder
@@ -122,8 +151,8 @@ func (n *Next) keep(d Data, source view.Source, id int) error {
 	if err != nil {
 		return err
 	}
-	if facts != saved.Facts {
-		return fmt.Errorf("%s was [%s], and is [%s]: make it as before, or %s", source.Label(), saved.Facts, facts, asNewSource)
+	if err := n.keepFacts(source, saved, facts); err != nil {
+		return err
 	}
 	if path := pathOf(source); path != saved.Path {
 		n.Warnings = append(n.Warnings, fmt.Sprintf("the position was saved with the source %s, and goes on with %s, which has the same sizes", saved.Path, path))
@@ -131,24 +160,70 @@ func (n *Next) keep(d Data, source view.Source, id int) error {
 	part := Part{Source: source, ID: id}
 	if s := source.Stream(); s != nil {
 		part.Folder = saved.Listing.folderOf(s.Files())
-		files := within(part.Folder, s.Files())
-		changed := saved.Listing.compare(files)
-		if len(changed.others) > 0 {
-			return fmt.Errorf("the listing of %s has changed: %v: restore the old files, or name only them with a pattern. To read other files too, %s", source.Label(), changed, asNewSource)
-		}
-		if len(changed.removed) > s.Options.SkipBad {
-			return fault.Optionf("the listing of %s has changed: %v: restore the files, or go on without them by setting Options.SkipBad", source.Label(), changed)
-		}
-		if len(changed.removed) > 0 {
-			n.Warnings = append(n.Warnings, fmt.Sprintf("%s goes on without some files: %v. If one of them is in a lane's current window, or a lane is replayed, some rows of other files may come twice or be left out", source.Label(), changed))
+		if part.Files, err = n.keepFiles(source, saved, within(part.Folder, s.Files())); err != nil {
+			return err
 		}
 		if lanes := min(s.Lanes, len(s.Files())); lanes != 0 && lanes != saved.Lanes {
 			n.Warnings = append(n.Warnings, fmt.Sprintf("%s keeps the %d lanes of the saved run, in place of %d", source.Label(), saved.Lanes, s.Lanes))
 		}
-		part.Files = changed.withRemoved(files)
 	}
 	n.Parts = append(n.Parts, part)
 	return nil
 }
 
-const asNewSource = "give a mixture a source with a new name, and set Config.AllowChanges"
+// keepFacts fails if a source has other facts than before. Only a stream's packed length may change.
+func (n *Next) keepFacts(source view.Source, saved *Source, facts string) error {
+	if facts == saved.Facts {
+		return nil
+	}
+	then, othersThen := cutLength(saved.Facts)
+	now, othersNow := cutLength(facts)
+	if then == 0 || now == 0 || othersThen != othersNow {
+		return fmt.Errorf("%s was [%s], and is [%s]: make it as before. %s", source.Label(), saved.Facts, facts, asNewSource)
+	}
+	n.Changes = append(n.Changes, fmt.Sprintf("%s was packed to length %d, and is packed to %d", source.Label(), then, now))
+	saved.FirstLength = saved.firstLength()
+	saved.Facts = facts
+	return nil
+}
+
+// keepFiles returns the files of a stream as the run has dealt them, or fails if too many differ.
+func (n *Next) keepFiles(source view.Source, saved *Source, files []shards.StreamFile) ([]shards.StreamFile, error) {
+	resized := map[string][2]int64{}
+	maps.Copy(resized, saved.Resized)
+	present := map[string]int64{}
+	for i, f := range files {
+		present[f.Name] = f.Bytes
+		if sizes, ok := resized[f.Name]; ok {
+			files[i].Bytes = sizes[0]
+		}
+	}
+	changed := saved.Listing.compare(files)
+	if len(changed.others) > 0 {
+		return nil, fmt.Errorf("the listing of %s has changed: %v: restore the old files, or name only them with a pattern. To read new files too, give a mixture a source that has only them, and set Config.AllowChanges", source.Label(), changed)
+	}
+	if len(changed.removed) > source.Stream().Options.SkipBad {
+		return nil, fault.Optionf("the listing of %s has changed: %v: restore the files, or go on without them by setting Options.SkipBad", source.Label(), changed)
+	}
+	if len(changed.removed) > 0 {
+		n.Warnings = append(n.Warnings, fmt.Sprintf("%s goes on without some files: %v. If one of them is in a lane's current window, or a lane is replayed, some rows of other files may come twice or be left out", source.Label(), difference{removed: changed.removed}))
+	}
+	for _, f := range changed.resized {
+		resized[f.name] = [2]int64{f.then, f.then}
+	}
+	for i, f := range files {
+		sizes, ok := resized[f.Name]
+		if !ok {
+			continue
+		}
+		files[i].Bytes = sizes[0]
+		if now := present[f.Name]; now != sizes[1] {
+			n.Changes = append(n.Changes, fmt.Sprintf("in %s, %v", source.Label(), resizedFile{f.Name, sizes[1], now}))
+			resized[f.Name] = [2]int64{sizes[0], now}
+		}
+	}
+	saved.Resized = resized
+	return changed.withRemoved(files), nil
+}
+
+const asNewSource = "Only as a source with a new name, in a mixture and with Config.AllowChanges, can it be otherwise, but then it begins with its first row, so its rows come again"

@@ -186,6 +186,14 @@ func (r *Reader) Await(ctx context.Context, samples []int) error {
 			leaf.table.stream.Want(row)
 		}
 	}
+	for _, t := range r.tables {
+		if t.stream == nil {
+			continue
+		}
+		if err := t.stream.AwaitCheck(ctx); err != nil {
+			return err
+		}
+	}
 	for _, sample := range samples {
 		if leaf, row := r.set.find(sample); leaf.streams {
 			if err := leaf.table.stream.Await(ctx, row); err != nil {

@@ -76,7 +76,10 @@ def load_states(folder: str, rank: int, loaders: list[Any]) -> None:
 
 
 def offer_states(folder: str, rank: int, loaders: list[Any], accumulation: int = 1) -> None:
-    """Give Loaders what save_states has written. On another number of ranks, all get that of rank 0, and a Stream the bookmarks of all."""
+    """Give Loaders what save_states has written. On another number of ranks, all get that of rank 0.
+
+    A Stream then gets the bookmarks of all ranks, and so does one that has changed or may change.
+    """
     if not loaders:
         return
     file, own = _file(folder, 0), _file(folder, rank)
@@ -85,8 +88,10 @@ def offer_states(folder: str, rank: int, loaders: list[Any], accumulation: int =
     saved = _read(file)
     others = []
     is_own = file == own and saved.get("world_size") == _world_size()
-    if not is_own and any(record and "bookmarks" in record["state"] for record in saved.get("loaders", [])):
-        others = [_read(_file(folder, other)) for other in range(1, saved["world_size"])]
+    bookmarks = [record["state"]["bookmarks"] for record in saved.get("loaders", []) if record and "bookmarks" in record["state"]]
+    may_change = any(loader._reader.request.get("AllowChanges") for loader in loaders) or any(":changed" in words for words in bookmarks)
+    if bookmarks and (may_change or not is_own):
+        others = [_read(_file(folder, other)) for other in range(saved["world_size"])]
     theirs = [record for other in others for record in other.get("loaders", []) if record]
     for place, loader in enumerate(loaders):
         loader._offer(_record_of(loader, saved.get("loaders", []), place), accumulation, str(file), theirs)

@@ -14,6 +14,16 @@ _KEPT = 256  # looks. The steps for workers are ahead of the loop, and a later b
 _PATIENCE = 5  # seconds
 
 
+def as_own(bookmarks: str) -> str:
+    """Mark the bookmarks with which a rank continues itself. After a change, others must be those of all ranks."""
+    return f"{as_saved(bookmarks)} own".lstrip()
+
+
+def as_saved(bookmarks: str) -> str:
+    """Undo as_own."""
+    return " ".join(word for word in bookmarks.split() if word != "own")
+
+
 class Bookmarks:
     """The bookmarks of the latest state that was loaded, and those of some batches since."""
 
@@ -60,6 +70,11 @@ class Bookmarks:
         earlier = [seen for seen in reversed(self._seen) if seen[0] <= wanted]
         place, text = max(earlier, key=lambda seen: seen[0], default=(wanted, self._loaded))
         return text if place == wanted else delivered.since(text, place)
+
+    def for_new_process(self, epoch: int, batch: int) -> str:
+        """Return the known bookmarks, marked as the rank's own unless they are those that were loaded."""
+        known = self.known(epoch, batch)
+        return known if known == self._loaded else as_own(known)
 
     def ask(self, feed: Feed | None, epoch: int, batch: int) -> str:
         """Return the bookmarks for the state whose next batch is this one. If the process doesn't answer, return those known."""

@@ -15,6 +15,7 @@ from .._forks import cached_property
 from .._options.checks import integer
 from .._options.warning import warn
 from .accumulation import without_shape
+from .bookmarks import as_own, as_saved
 from .note import OWN, Note, parse
 from .ranks import Place, group_size, in_group
 from .reader import Reader
@@ -208,7 +209,7 @@ class Position:
         """Start the next pass at a batch of an epoch."""
         state: dict[str, Any] = {"epoch": epoch, "batch": batch}
         if has_streams(reader):  # they also have the counts of delivered rows
-            state[BOOKMARKS] = self.state(reader)[BOOKMARKS]
+            state[BOOKMARKS] = as_own(self.state(reader)[BOOKMARKS])
         self._load(state, reader)
 
     def skip(self, batches: int, reader: Reader) -> None:
@@ -216,6 +217,7 @@ class Position:
         state, length = self.state(reader), reader.table["batches"]
         if not length:
             raise ValueError("the Loader has no batches to skip: its epochs are empty")
+        state = _continued(state)
         epoch, batch, _ = _resume(state, reader)
         epochs, last = divmod(batch + batches - 1, length)
         if epochs and is_endless(reader):
@@ -273,7 +275,7 @@ class Position:
         if not state["batch"] or state["global_batch"] == reader.global_batch():
             return 0, state["batch"], None
         try:
-            return _resume(state, reader)
+            return _resume(_continued(state), reader)
         except ValueError as error:
             raise ValueError(
                 f"the Loader has given {state['batch']} batches of its Stream with another number of ranks, and can't go on from there "
@@ -302,6 +304,7 @@ class Position:
             other._go_to(self.epoch)
             return other
         other._loaded = self.state(reader) if self.step else _marked({"order": self.state(reader)["order"], **self._state}, reader)
+        other._loaded = _continued(other._loaded)
         other._told = self._told
         other.has_skipped = self.has_skipped
         other._copied = self._copied or not self._loaded
@@ -363,9 +366,16 @@ def is_endless(reader: Reader) -> bool:
 
 def _marked(state: dict[str, Any], reader: Reader) -> dict[str, Any]:
     """Return a state with this rank's bookmarks, if the data is a Stream. A loaded state keeps its own."""
-    if not has_streams(reader) or BOOKMARKS in state:
+    if not has_streams(reader):
         return state
+    if BOOKMARKS in state:
+        return {**state, BOOKMARKS: as_saved(state[BOOKMARKS])}
     return {**state, BOOKMARKS: reader.bookmarks(state["epoch"], state["batch"])}
+
+
+def _continued(state: dict[str, Any]) -> dict[str, Any]:
+    """Return a state of this rank, for going on without those of the others."""
+    return {**state, BOOKMARKS: as_own(state[BOOKMARKS])} if BOOKMARKS in state else state
 
 
 def _has_stages(order: str) -> bool:

@@ -21,7 +21,7 @@ from .._feed.process import FORKED, Feed, Stream
 from .._workers.errors import Failure
 from .._workers.jobs import Transforms
 from .._workers.seeds import ThreadWarning
-from .bookmarks import Bookmarks
+from .bookmarks import Bookmarks, as_own
 from .lifetime import Lifetime
 from .ranks import Place, Ranks, local_ranks, ranks_on_my_cores
 from .starting import Workers
@@ -89,6 +89,7 @@ class Reader:
             self.table["order"] = order
         if self._bookmarks is not None:
             self._bookmarks.load(cursor.get("bookmarks", ""), epoch, skip)
+            cursor = {**cursor, "bookmarks": as_own(cursor.get("bookmarks", ""))}
         if self.table["endless"]:
             self.adopted = {**cursor, "order": order, "global": self.global_batch(), "epoch": epoch, "step": skip}
         elif self.table["streams"] or " over course/" in order:  # the start of a later epoch fits any number of ranks
@@ -112,7 +113,7 @@ class Reader:
     def begin(self, epoch: int, skip: int, workers: Workers) -> None:
         """Prepare a pass over streams: announce a long replay, start the workers of the transforms, and learn the columns."""
         feed = self.ready()
-        if self._bookmarks is not None and self._is_new and (known := self._bookmarks.known(epoch, skip)):
+        if self._bookmarks is not None and self._is_new and (known := self._bookmarks.for_new_process(epoch, skip)):
             settings = {"global": self.global_batch(), "order": self.table["order"], "seed": self.request["Seed"], "tail": self.request["Tail"]}
             settings["epoch"], settings["step"] = self._bookmarks.limit(epoch, skip)
             with suppress(ValueError):  # they only save work, and a pass may begin where no run can resume

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
@@ -46,7 +47,7 @@ func (s *Stream) readUnit(ctx context.Context, name string, skip int, types []fo
 	case r.stopped != nil:
 		return stop{r.stopped}
 	case err == nil && r.row < skip:
-		return stop{fmt.Errorf("shards: %s has %d rows, and a saved position is at row %d: the file or the options have changed", u.path, r.row, skip)}
+		return stop{fmt.Errorf("shards: %s has %d rows, and a saved position is at row %d: %w", u.path, r.row, skip, fault.ErrShortened)}
 	}
 	return err
 }

@@ -1,0 +1,369 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shardfeed/shardfeed/internal/fault"
+)
+
+// A run may go on with another transform, another packed length or a replaced file. Nothing tells of
+// a new transform but its results, so a resume that allows changes first makes the bookmarked blocks
+// again. A lane whose blocks agree with their bookmarks goes on exactly.
+//
+// In any other lane, nobody can tell which documents of the current window have come. So the lane is
+// cut: it leaves out the rest of that window, and its next row is the first of the next window. The
+// cut depends only on the bookmarks, so ranks that share a lane agree on it.
+//
+// Replaying a changed stream from its start would give other rows than the run has had. So from then on
+// each lane needs a bookmark, and the state says so. A rank also checks a few lanes that it doesn't
+// read, so that it learns of a change that its own lanes don't show.
+
+// probedLanes is the number of lanes that every rank checks.
+const probedLanes = 8
+
+// Start says where a run goes on. The zero Start is the beginning.
+type Start struct {
+	Marks []Bookmark
+	// All rows of a lane before Passed have come, and none from Reached on.
+	Passed, Reached []int
+	// Slack is the number of rows that may have come without a bookmark. The rows between Passed and
+	// Reached of a cut get new documents, also those that won't come again.
+	Slack        int
+	First, End   int  // of the rank's own lanes
+	OwnOnly      bool // the rank continues itself, so it needs no bookmarks of other lanes
+	AllowChanges bool
+	Changed      bool // since the run began
+}
+
+// needs reports whether the rank must have the bookmarks of a lane after a change.
+func (st Start) needs(lane int) bool { return !st.OwnOnly || st.owns(lane) }
+
+func (st Start) owns(lane int) bool { return st.First <= lane && lane < st.End }
+
+// byLane returns the bookmarks of each lane. A cut replaces those before it.
+func (st Start) byLane(lanes int) []bookmarks {
+	all := make([]bookmarks, lanes)
+	for _, mark := range st.Marks {
+		if _, taken := all[mark.lane].search(mark.before); !taken || !mark.isCut() {
+			all[mark.lane] = all[mark.lane].with(mark)
+		}
+	}
+	for _, mark := range st.Marks {
+		if mark.isCut() {
+			all[mark.lane] = slices.DeleteFunc(all[mark.lane], func(m Bookmark) bool { return m.before < mark.before })
+		}
+	}
+	return all
+}
+
+// CanChange fails unless the bookmarks tell which window each lane has reached.
+func (st Start) CanChange() error {
+	for lane, marks := range st.byLane(len(st.Passed)) {
+		if st.needs(lane) && !marks.cover(st.Passed[lane], st.Slack) {
+			return needsAllRanks(lane)
+		}
+	}
+	return nil
+}
+
+// CanGoOn fails unless each lane that was read has a bookmark, as a changed stream needs.
+func (st Start) CanGoOn() error {
+	for lane, marks := range st.byLane(len(st.Passed)) {
+		if st.needs(lane) && len(marks) == 0 && st.Reached[lane] > 0 {
+			return needsAllRanks(lane)
+		}
+	}
+	return nil
+}
+
+func needsAllRanks(lane int) error {
+	return fault.Optionf("its earlier rows can't be made again after a change, and the saved position doesn't tell where lane %d is: resume from the saved positions of all ranks, as they were saved. To skip steps, first take one with the change", lane)
+}
+
+// check is the search for a change after a resume. Readers wait for it.
+type check struct {
+	start Start
+	begun bool
+	done  chan struct{}
+	err   error // is set before done is closed
+}
+
+// Resume gives the lanes the bookmarks of a saved position. Call it after Arrange.
+func (s *Stream) Resume(st Start) {
+	o := s.order.Load()
+	mayDiffer := len(st.Marks) > 0 && (st.AllowChanges || slices.ContainsFunc(st.Marks, s.hasOtherLength))
+	// What the lanes have made so far may be from the other side of a change.
+	wasChanged := o.changed.Swap(st.Changed)
+	forget := wasChanged || st.Changed || mayDiffer && st.CanChange() == nil
+	for number, marks := range st.byLane(o.Lanes) {
+		o.lanes[number].remember(marks, forget)
+	}
+	o.checking.Lock()
+	defer o.checking.Unlock()
+	o.check.Store(nil)
+	if mayDiffer {
+		o.check.Store(&check{start: st, done: make(chan struct{})})
+	}
+}
+
+// Changed reports whether the stream is known to have changed since the run began.
+func (s *Stream) Changed() bool { return s.order.Load().changed.Load() }
+
+// beginCheck returns the check that readers have to wait for, or nil.
+func (s *Stream) beginCheck() *check {
+	o := s.order.Load()
+	if o.check.Load() == nil {
+		return nil
+	}
+	o.checking.Lock()
+	defer o.checking.Unlock()
+	c := o.check.Load()
+	if c == nil || c.begun {
+		return c
+	}
+	c.begun = true
+	s.start(func() {
+		defer close(c.done)
+		if c.err = s.findChanges(s.ctx, o, c); c.err == nil {
+			o.check.CompareAndSwap(c, nil)
+		}
+	})
+	return c
+}
+
+// AwaitCheck waits until the lanes are known to go on, or are cut. Call it for all streams before a
+// step, so that no later state has bookmarks from before a change.
+func (s *Stream) AwaitCheck(ctx context.Context) error {
+	for c := s.beginCheck(); c != nil; c = s.beginCheck() {
+		s.stall.begin()
+		err := s.await(ctx, c.done)
+		s.stall.end()
+		if err != nil {
+			return err
+		}
+		if c.err != nil && s.order.Load().check.Load() == c {
+			return c.err
+		}
+	}
+	return nil
+}
+
+// retryCheck lets a check that has failed begin again.
+func (o *order) retryCheck() {
+	c := o.check.Load()
+	if c == nil {
+		return
+	}
+	select {
+	case <-c.done:
+		o.check.CompareAndSwap(c, &check{start: c.start, done: make(chan struct{})})
+	default:
+	}
+}
+
+// findChanges makes the bookmarked blocks again, and cuts the rank's lanes where they differ.
+func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
+	st := c.start
+	marks := st.byLane(o.Lanes)
+	differences := make([]*otherRowsError, o.Lanes)
+	var probed []int
+	group, comparing := errgroup.WithContext(ctx)
+	for number, l := range o.lanes {
+		isProbe := len(probed) < probedLanes && st.Passed[number] > 0 && marks[number].cover(st.Passed[number], st.Slack)
+		if isProbe {
+			probed = append(probed, number)
+		}
+		if !isProbe && !st.owns(number) {
+			continue
+		}
+		group.Go(func() (err error) {
+			differences[number], err = l.compare(comparing, marks[number].current(st.Passed[number], st.Reached[number], st.Changed))
+			if !st.owns(number) {
+				l.pause()
+			}
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return err
+	}
+	differs := func(lane int) bool { return differences[lane] != nil }
+	first := slices.IndexFunc(differences, func(d *otherRowsError) bool { return d != nil })
+	if first < 0 {
+		return nil
+	}
+	if err := st.CanChange(); err != nil {
+		return fmt.Errorf("pipeline: %s gives other rows than before, but %w", s.name, err)
+	}
+	if err := o.lanes[first].checkRepeatable(ctx, differences[first]); err != nil {
+		return err
+	}
+
+	// A block that was begun but has no bookmark can't be compared. All ranks know what the probes show.
+	cutUnknown := slices.ContainsFunc(probed, differs)
+	cuts := make([]*Bookmark, o.Lanes)
+	group, reading := errgroup.WithContext(ctx)
+	for number := st.First; number < st.End; number++ {
+		if !differs(number) && (!cutUnknown || marks[number].cover(st.Reached[number], 0)) {
+			continue
+		}
+		group.Go(func() error {
+			next, err := o.lanes[number].placeAfter(reading, marks[number], st.Reached[number])
+			cuts[number] = &Bookmark{lane: number, place: next, before: st.Passed[number]}
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return err
+	}
+	s.cut(o, c, cuts)
+	return nil
+}
+
+// cut lets some lanes go on from other places, unless another Resume has come since the check began.
+func (s *Stream) cut(o *order, c *check, cuts []*Bookmark) {
+	o.checking.Lock()
+	current := o.check.Load() == c
+	if current {
+		o.changed.Store(true)
+		for number, mark := range cuts {
+			if mark != nil {
+				o.lanes[number].remember(bookmarks{*mark}, true)
+			}
+		}
+	}
+	o.checking.Unlock()
+	if current {
+		s.Options.Warn(fmt.Sprintf("%s gives other rows than before, since its transform, its packed length or a file has changed. So that no document repeats, a lane leaves out the rest of its current window: at most one window for each of %d lanes. From now on, a resume needs the saved positions of all ranks", s.name, o.Lanes))
+	}
+}
+
+// compare makes the blocks of some bookmarks again. It returns the first difference, or nil.
+func (l *lane) compare(ctx context.Context, marks bookmarks) (*otherRowsError, error) {
+	if !slices.ContainsFunc(marks, func(b Bookmark) bool { return !b.isCut() }) {
+		return nil, nil
+	}
+	if slices.ContainsFunc(marks, l.stream.hasOtherLength) {
+		return &otherRowsError{}, nil
+	}
+	for row := marks[0].before; row <= marks[len(marks)-1].before; {
+		b, err := l.block(ctx, row)
+		if other, ok := errors.AsType[*otherRowsError](err); ok {
+			return other, nil
+		}
+		if errors.Is(err, fault.ErrShortened) {
+			return &otherRowsError{}, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		row = b.end()
+		if mark, _ := marks.at(row - 1); mark.before > b.before { // a block without a bookmark has another number of rows
+			return &otherRowsError{}, nil
+		}
+	}
+	return nil, nil
+}
+
+func (s *Stream) hasOtherLength(b Bookmark) bool { return !b.isCut() && b.length != s.length() }
+
+// checkRepeatable makes a block that differs from its bookmark once more. If it differs from itself
+// too, that is no change, but a transform that remembers rows or draws other random numbers.
+func (l *lane) checkRepeatable(ctx context.Context, first *otherRowsError) error {
+	if first.made == (Bookmark{}) {
+		return nil
+	}
+	l.forgetFailure()
+	_, err := l.block(ctx, first.made.before)
+	second, ok := errors.AsType[*otherRowsError](err)
+	if !ok && err != nil {
+		return err
+	}
+	if ok && second.made == first.made {
+		return nil
+	}
+	return fault.Optionf("pipeline: the transform %s gives other rows each time that it gets the same ones from %s, so the run can't go on exactly: it must not remember rows, and must draw random numbers only from the seed of a row", l.stream.Name, l.stream.name)
+}
+
+// placeAfter returns where the window begins that follows the first reached rows of the lane.
+func (l *lane) placeAfter(ctx context.Context, marks bookmarks, reached int) (place, error) {
+	last, ok := marks.at(reached - 1)
+	if !ok && len(marks) > 0 { // nothing has come since a cut
+		return marks[0].place, nil
+	}
+	if !ok {
+		return l.skipWindow(ctx, place{}, l.stream.length(), 0)
+	}
+	if last.isCut() {
+		return last.place, nil
+	}
+	// States of the first format don't say where a window ends, nor from which blocks the rows beyond
+	// their bookmark have come. Those blocks have about as many rows as that one.
+	windows, needed := 0, 0
+	if beyond := reached - last.before - last.rows; beyond > 0 && last.length > 0 {
+		windows = 1 + beyond*5/4/last.rows
+	} else if beyond > 0 {
+		needed = last.offset + 1024 // an unpacked window has many blocks
+	}
+	next := place{pass: last.pass, file: last.until.file, row: last.until.row}
+	var err error
+	if last.until == (fileRow{}) || needed > 0 {
+		next, err = l.skipWindow(ctx, last.place, last.length, needed)
+	}
+	for ; windows > 0 && err == nil; windows-- {
+		next, err = l.skipWindow(ctx, next, last.length, 0)
+	}
+	return next, err
+}
+
+// skipWindow returns the place after the window that begins at one, as it was for a packed length.
+// If that has fewer rows than needed, it skips the next one too.
+func (l *lane) skipWindow(ctx context.Context, from place, length, needed int) (place, error) {
+	for lastPass := from.pass + l.order.Lanes; from.pass <= lastPass; from = (place{pass: from.pass + 1}) {
+		files := l.order.filesOf(l.number, from.pass)
+		scanner := l.stream.files.Scan(ctx, files[min(from.file, len(files)):], from.row, l.stream.windowLimit(length))
+		read, err := scanner.Next()
+		scanner.Close()
+		switch {
+		case err == io.EOF:
+			continue
+		case errors.Is(err, fault.ErrShortened):
+			return place{pass: from.pass, file: from.file + 1}, nil
+		case err != nil:
+			return from, err
+		}
+		until, rows := endOf(read, from.file), read.Len()
+		_ = read.Close() // it was only read
+		next := place{pass: from.pass, file: until.file, row: until.row}
+		if rows < needed {
+			return l.skipWindow(ctx, next, length, 0)
+		}
+		return next, nil
+	}
+	return from, nil
+}
+
+// otherRowsError reports a block that differs from its bookmark.
+type otherRowsError struct {
+	made Bookmark // of the new block; zero if none was needed to tell
+	err  error
+}
+
+func (e *otherRowsError) Error() string { return e.err.Error() }
+func (e *otherRowsError) Unwrap() error { return e.err }
+
+// otherRows returns the error for a block that differs from its bookmark.
+func (s *Stream) otherRows(b *block, made Bookmark) error {
+	const goOn = "To go on with a change, resume from the saved positions of all ranks, with Config.AllowChanges"
+	where := fmt.Sprintf("the window from row %d of %s", b.row, b.file)
+	if s.Transform == nil {
+		return &otherRowsError{made, fault.Optionf("pipeline: %s has other rows than before: restore the file and the options for reading it. %s", where, goOn)}
+	}
+	return &otherRowsError{made, fault.Optionf("pipeline: the transform %s has given other rows than before for %s, so the run can't go on exactly: restore the function and the file, and draw random numbers only from the seed of a row. %s", s.Name, where, goOn)}
+}

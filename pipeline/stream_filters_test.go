@@ -1,0 +1,374 @@
+package pipeline_test
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"math/rand/v2"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// oneIn returns a filter that keeps each n-th document.
+func oneIn(n int) func(int) int { return func(id int) int { return 1 - min(1, id%n) } }
+
+func without(n int) func(int) int { return func(id int) int { return min(1, id%n) } }
+
+// inFirstFormat returns a cursor as the first format has it, with one bookmark of 8 numbers for a lane.
+func inFirstFormat(c sampler.Cursor) sampler.Cursor {
+	c.Order = strings.NewReplacer("stream/2", "stream/1", `,"full_rows":true`, "").Replace(c.Order)
+	earliest := map[string][]string{}
+	for word := range strings.FieldsSeq(c.Bookmarks) {
+		numbers := strings.Split(word, ".")
+		if word[0] == '#' {
+			continue
+		}
+		other := earliest[numbers[0]]
+		if other == nil || fmt.Sprintf("%9s", numbers[5]) < fmt.Sprintf("%9s", other[5]) {
+			earliest[numbers[0]] = numbers[:8]
+		}
+	}
+	c.Bookmarks = ""
+	for _, numbers := range earliest {
+		c = c.WithBookmarks(strings.Join(numbers, "."))
+	}
+	return c
+}
+
+// longTexts writes files whose rows have about 2 KB, so that a default window has 500 of them.
+func longTexts(t *testing.T, files, rows int) *corpus {
+	c := &corpus{dir: t.TempDir()}
+	for file := range files {
+		var lines []byte
+		for range rows {
+			c.ids = append(c.ids, 1+len(c.ids))
+			lines = fmt.Appendf(lines, "{\"text\": \"%02000d\"}\n", len(c.ids))
+		}
+		c.put(t, file, lines)
+	}
+	return c
+}
+
+func paddingOf(steps [][][]int, length int) float64 {
+	return 1 - float64(len(flat(steps)))/float64(length*len(slices.Concat(steps...)))
+}
+
+func TestSelectiveFiltersGiveFullRows(t *testing.T) {
+	c := longTexts(t, 2, 10_000)
+	for _, strategy := range []string{"best_fit", "concat"} {
+		packing := pipeline.Packing{Length: 256, Strategy: strategy}
+		d := c.stream(pipeline.Streaming{}, oneIn(10)).Pack(packing)
+		cfg := pipeline.Config{GlobalBatch: 2}
+		w := newWorld(t, d, cfg, 1)
+		begin := w.ranks[0].Cursor(batch.Step{Index: -1})
+		first, at := w.run(20)
+		rest, _ := w.run(100)
+		if padding := paddingOf(slices.Concat(first, rest), 256); padding > 0.02 || w.warned("padding") {
+			t.Errorf("%s: %.1f %% is padding, with the warnings %q", strategy, 100*padding, w.warnings)
+		}
+		checkNoRepeats(t, slices.Concat(first, rest[:30]))
+
+		w = newWorld(t, d, cfg, 2)
+		if err := w.resume(at); err != nil {
+			t.Fatal(err)
+		}
+		if again, _ := w.run(100); !reflect.DeepEqual(again, rest) {
+			t.Errorf("%s: a resumed run has other rows", strategy)
+		}
+
+		// A run of the first format keeps its windows.
+		w = newWorld(t, d, cfg, 1)
+		if err := w.resume(inFirstFormat(begin)); err != nil {
+			t.Fatal(err)
+		}
+		old, _ := w.run(100)
+		if padding := paddingOf(old, 256); padding < 0.05 || !w.warned("a new run fills its rows") {
+			t.Errorf("%s: in the first format, %.1f %% is padding, with the warnings %q", strategy, 100*padding, w.warnings)
+		}
+	}
+}
+
+func TestFiltersKeepTheSharesOfTokens(t *testing.T) {
+	packing := pipeline.Packing{Length: 256}
+	thin := longTexts(t, 2, 10_000).stream(pipeline.Streaming{}, oneIn(10)).Pack(packing)
+	thick := newCorpus(t, 100_000, 2000, 2000).stream(pipeline.Streaming{}, once).Pack(packing)
+	steps, _ := newWorld(t, pipeline.Mix([]pipeline.Dataset{thin, thick}, []float64{1, 1}, 0), pipeline.Config{GlobalBatch: 4}, 1).run(100)
+	tokens := flat(steps)
+	share := float64(len(slices.DeleteFunc(slices.Clone(tokens), func(token int) bool { return token/100 >= 100_000 }))) / float64(len(tokens))
+	if math.Abs(share-0.5) > 0.01 {
+		t.Errorf("the filtered source has %.1f %% of the tokens", 100*share)
+	}
+}
+
+func TestPaddingThatRemainsHasAWarning(t *testing.T) {
+	c := newCorpus(t, 1, 1000, 1000)
+	for want, s := range map[string]pipeline.Streaming{"fewer Streaming.Lanes": {}, "Streaming.Window": {Window: 100}} {
+		w := newWorld(t, c.stream(s, oneIn(100)).Pack(pipeline.Packing{Length: 128}), pipeline.Config{GlobalBatch: 2}, 1)
+		if w.run(30); !w.warned("padding") || !w.warned(want) {
+			t.Errorf("the warnings are %q, want one with %q", w.warnings, want)
+		}
+	}
+}
+
+// checkNoRepeats fails if a token, or the id of an unpacked row, has come twice.
+func checkNoRepeats(t *testing.T, steps [][][]int) {
+	t.Helper()
+	seen := map[int]bool{}
+	for i, step := range steps {
+		for _, value := range slices.Concat(step...) {
+			if seen[value] {
+				t.Fatalf("%d has come again in step %d", value, i)
+			}
+			seen[value] = true
+		}
+	}
+}
+
+// A run changes its filter and its length several times, on other ranks, within its first pass.
+func TestStreamGoesOnAfterChanges(t *testing.T) {
+	for seed := range streamCases(16) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			random := rand.New(rand.NewPCG(seed, 3))
+			const files, rows = 12, 400
+			corpora := []*corpus{newCorpus(t, 1, slices.Repeat([]int{rows}, files)...), newCorpus(t, 10_001, slices.Repeat([]int{rows}, files)...)}
+			corpora = corpora[:1+random.IntN(2)]
+			s := pipeline.Streaming{Lanes: anyOf(random, 1, 2, 3, 4, 12), Window: anyOf(random, 20, 45)}
+			isPacked := random.IntN(3) > 0
+			data := func(blocked, length int) pipeline.Dataset {
+				var sets []pipeline.Dataset
+				for _, c := range corpora {
+					d := c.stream(s, without(blocked))
+					if isPacked {
+						d = d.Pack(pipeline.Packing{Length: length})
+					}
+					sets = append(sets, d)
+				}
+				return pipeline.Mix(sets, []float64{0.7, 0.3}[:len(sets)], 0)
+			}
+			cfg := pipeline.Config{Seed: seed, GlobalBatch: anyOf(random, 4, 6, 12)}
+			blocked, length := 1<<30, 64
+			all, cursors, err := newWorld(t, data(blocked, length), cfg, 1+random.IntN(3)).try(3 + random.IntN(6))
+			if err != nil {
+				t.Fatal(err)
+			}
+			// The first format has no bookmark for a block that has just begun, so one blocked document there goes unseen.
+			rare := 50
+			if random.IntN(2) == 0 && s.Lanes <= cfg.GlobalBatch {
+				rare = 7
+				for rank, c := range cursors {
+					cursors[rank] = inFirstFormat(c)
+				}
+			}
+			at, err := pipeline.JoinCursors(cursors...)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for range 3 {
+				blocked = anyOf(random, blocked, 2+random.IntN(5), rare)
+				length = anyOf(random, length, length, 48, 96)
+				d := data(blocked, length)
+				t.Logf("after %d steps, one in %d is blocked, and the length is %d: %s", len(all), blocked, length, at.Bookmarks)
+				cfg.AllowChanges = true
+				n := 2 + random.IntN(4)
+				alone := newWorld(t, d, cfg, 1)
+				w := newWorld(t, d, cfg, 2+random.IntN(3))
+				if err := errors.Join(alone.resume(at), w.resume(at)); err != nil {
+					t.Fatal(err)
+				}
+				want, _ := alone.run(n + 3)
+				var steps [][][]int
+				steps, at = w.run(n)
+
+				cfg.AllowChanges = false // later resumes need no option
+				later := newWorld(t, d, cfg, 1+random.IntN(3))
+				if err := later.resume(at); err != nil {
+					t.Fatal(err)
+				}
+				var more [][][]int
+				more, at = later.run(3)
+				if steps = append(steps, more...); !reflect.DeepEqual(steps, want) {
+					t.Fatalf("on several ranks the steps are %v, and on one %v", steps, want)
+				}
+				for _, id := range flat(steps) {
+					if isPacked {
+						id /= 100
+					}
+					if id%blocked == 0 {
+						t.Fatalf("document %d is blocked, and has come", id)
+					}
+				}
+				all = append(all, steps...)
+			}
+			checkNoRepeats(t, all)
+		})
+	}
+}
+
+// After a change, the pass gives all documents but those of one window for each lane.
+func TestChangeLeavesOutOneWindowALane(t *testing.T) {
+	const lanes, window = 4, 30
+	c := newCorpus(t, 1, slices.Repeat([]int{150}, 8)...)
+	s := pipeline.Streaming{Lanes: lanes, Window: window}
+	for _, format := range []func(sampler.Cursor) sampler.Cursor{inFirstFormat, func(c sampler.Cursor) sampler.Cursor { return c }} {
+		cfg := pipeline.Config{GlobalBatch: lanes, AllowChanges: true}
+		before, at := newWorld(t, c.stream(s, once).Pack(pipeline.Packing{Length: 64}), cfg, 2).run(15)
+		w := newWorld(t, c.stream(s, once).Pack(pipeline.Packing{Length: 128}), cfg, 2)
+		if err := w.resume(format(at)); err != nil {
+			t.Fatal(err)
+		}
+		after, _ := w.run(46) // the second pass would begin next
+		missing := map[int]bool{}
+		for _, id := range c.ids {
+			missing[id] = true
+		}
+		for _, token := range flat(slices.Concat(before, after)) {
+			delete(missing, token/100)
+		}
+		if len(missing) >= lanes*window || !w.warned("at most one window for each of 4 lanes") {
+			t.Errorf("%v are missing, and the warnings are %q", slices.Sorted(maps.Keys(missing)), w.warnings)
+		}
+	}
+}
+
+func TestAllowChangesWithoutAChange(t *testing.T) {
+	d := newCorpus(t, 1, 200, 200, 200, 200).stream(pipeline.Streaming{Window: 30}, once).Pack(pipeline.Packing{Length: 64})
+	cfg := pipeline.Config{GlobalBatch: 4, AllowChanges: true}
+	unbroken := newWorld(t, d, cfg, 2)
+	_, at := unbroken.run(15)
+	want, wantAt := unbroken.run(20)
+	w := newWorld(t, d, cfg, 2)
+	if err := w.resume(at); err != nil {
+		t.Fatal(err)
+	}
+	if got, at := w.run(20); !reflect.DeepEqual(got, want) || at != wantAt || len(w.warnings) > 0 {
+		t.Errorf("the run goes on with other rows, the cursor %v in place of %v, or the warnings %q", at, wantAt, w.warnings)
+	}
+}
+
+// One blocked document shows in only one lane, but every rank learns of the change.
+func TestChangeNeedsAllRanks(t *testing.T) {
+	c := newCorpus(t, 1, 200, 200, 200, 200)
+	s, packing := pipeline.Streaming{Window: 30}, pipeline.Packing{Length: 64}
+	cfg := pipeline.Config{GlobalBatch: 4}
+	steps, cursors, err := newWorld(t, c.stream(s, once).Pack(packing), cfg, 2).try(15)
+	if err != nil {
+		t.Fatal(err)
+	}
+	blocked := steps[14][3][0] / 100 // rank 1 has it
+	d := c.stream(s, func(id int) int { return min(1, max(id-blocked, blocked-id)) }).Pack(packing)
+	joined, _ := pipeline.JoinCursors(cursors...)
+	goOn := func(d pipeline.Dataset, at sampler.Cursor, rank int) (sampler.Cursor, error) {
+		w := newWorld(t, d, cfg, 2)
+		w.ranks = w.ranks[rank : rank+1]
+		if err := w.resume(at); err != nil {
+			return at, err
+		}
+		_, cursors, err := w.try(30)
+		if err != nil {
+			return at, err
+		}
+		return cursors[0], nil
+	}
+	_, err = goOn(d, joined, 1)
+	wantText(t, err, "other rows than before", "Config.AllowChanges")
+
+	cfg.AllowChanges = true
+	for rank := range 2 {
+		_, err := goOn(d, cursors[1], rank)
+		wantText(t, err, "saved positions of all ranks")
+		_, err = goOn(c.stream(s, once).Pack(pipeline.Packing{Length: 32}), cursors[rank], rank)
+		wantText(t, err, "saved positions of all ranks")
+
+		changed, err := goOn(d, joined, rank)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = goOn(d, changed, rank)
+		wantText(t, err, "saved positions of all ranks")
+		if _, err = goOn(d, changed.WithBookmarks("own"), rank); err != nil {
+			t.Errorf("a rank that continues itself: %v", err)
+		}
+	}
+
+	w := newWorld(t, d, cfg, 1)
+	if err := w.resume(joined); err != nil {
+		t.Fatal(err)
+	}
+	w.run(1)
+	w.skip = 0
+	_, _, err = w.try(1)
+	wantText(t, err, "can't go back")
+}
+
+func TestTransformThatRemembersIsNoChange(t *testing.T) {
+	c := newCorpus(t, 1, 200)
+	s, packing := pipeline.Streaming{Window: 30}, pipeline.Packing{Length: 64}
+	cfg := pipeline.Config{GlobalBatch: 2, AllowChanges: true}
+	_, at := newWorld(t, c.stream(s, once).Pack(packing), cfg, 1).run(9)
+	var rows atomic.Int64
+	w := newWorld(t, c.stream(s, func(int) int { return min(1, int(rows.Add(1)%7)) }).Pack(packing), cfg, 1)
+	if err := w.resume(at); err != nil {
+		t.Fatal(err)
+	}
+	_, _, err := w.try(1)
+	wantText(t, err, "must not remember rows")
+}
+
+func TestRepairedFileMovesNoOther(t *testing.T) {
+	c := newCorpus(t, 1, 300, 300, 300, 300, 300, 300)
+	whole, err := os.ReadFile(c.file(2))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var half []byte
+	for id := 601; id <= 750; id++ {
+		half = fmt.Appendf(half, "{\"id\": %7d, \"text\": \"%07d\"}\n", id, id)
+	}
+	c.put(t, 2, half)
+	d := c.stream(pipeline.Streaming{Window: 30, Lanes: 3}, once)
+	cfg := pipeline.Config{GlobalBatch: 6}
+	before, at := newWorld(t, d, cfg, 2).run(40)
+	if err := os.WriteFile(c.file(2), whole, 0o666); err != nil {
+		t.Fatal(err)
+	}
+	wantText(t, newWorld(t, d, cfg, 1).resume(at), "part-002.jsonl.gz had", "Config.AllowChanges")
+
+	for _, cfg.AllowChanges = range []bool{true, false} {
+		w := newWorld(t, d, cfg, 3)
+		if err := w.resume(at); err != nil {
+			t.Fatal(err)
+		}
+		var after [][][]int
+		after, at = w.run(130)
+		before = append(before, after...)
+	}
+	if got := slices.Sorted(slices.Values(flat(before))); !slices.Equal(got, c.ids) {
+		t.Errorf("the pass has given %v", got)
+	}
+}
+
+func TestFileReplacedByAShorterOne(t *testing.T) {
+	c := newCorpus(t, 1, 100, 100)
+	d := c.stream(pipeline.Streaming{Window: 10}, once)
+	cfg := pipeline.Config{GlobalBatch: 5, Order: "sequential", AllowChanges: true}
+	_, at := newWorld(t, d, cfg, 1).run(11)
+	c.put(t, 0, []byte(`{"id": 1, "text": "1"}`))
+	for _, at := range []sampler.Cursor{at, inFirstFormat(at)} {
+		w := newWorld(t, d, cfg, 1)
+		if err := w.resume(at); err != nil {
+			t.Fatal(err)
+		}
+		if steps, _ := w.run(1); !slices.Equal(flat(steps), []int{101, 102, 103, 104, 105}) {
+			t.Errorf("the run goes on with %v", steps)
+		}
+	}
+}

@@ -1,0 +1,105 @@
+"""A Stream goes on with another transform, another packed length or a repaired file, and its rows are full under any filter."""
+
+import json
+import pickle
+from collections import Counter
+
+import pytest
+
+from shardfeed import Stream, consumed
+from stream_data import flat, load, on_ranks, take, together, tokens_of, write_files
+
+pytestmark = pytest.mark.filterwarnings("ignore:.*gives other rows than before, since")
+
+
+class Blocking:
+    """Drop each n-th row."""
+
+    def __init__(self, n=10**9):
+        self.n = n
+
+    def __call__(self, row):
+        return None if row["id"] % self.n == 1 else {"input_ids": tokens_of(row["id"])}
+
+
+@pytest.fixture(scope="module")
+def web(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("web")
+    write_files(folder, 0, [600] * 4)
+    return folder
+
+
+def packed(web, blocked=10**9, width=32, **options):
+    return Stream(web, Blocking(blocked), window=40, **options).pack(width)
+
+
+def documents(steps):
+    return [token - 1000 for token in flat(flat(steps)) if token >= 1000]
+
+
+def states_of(loaders):
+    return json.loads(json.dumps([loader.state_dict() for loader in loaders]))
+
+
+def resumed(data, world, states, **options):
+    loaders = on_ranks(data, world, 4, **options)
+    for loader in loaders:
+        loader.load_state_dict(states)
+    return loaders
+
+
+@pytest.mark.parametrize("length", [None, 40])
+@pytest.mark.parametrize("change", [{"blocked": 5}, {"width": 64}])
+def test_a_change_repeats_no_document(web, length, change):
+    first = on_ranks(packed(web, length=length), 2, 4)
+    before = together(first, 7, "input_ids")
+    changed = packed(web, length=length, **change)
+    with pytest.raises(ValueError, match="allow_changes"):
+        together(resumed(changed, 2, states_of(first)), 1, "input_ids")
+
+    with pytest.warns(UserWarning, match="at most one window for each of 4 lanes"):
+        want = together(resumed(changed, 1, states_of(first), allow_changes=True), 45, "input_ids")
+    second = resumed(changed, 2, states_of(first), allow_changes=True)
+    after = together(second, 25, "input_ids")
+    with pytest.raises(ValueError, match="all ranks"):
+        resumed(changed, 2, states_of(second)[0])
+    third = resumed(changed, 4, states_of(second))
+    after += together(third, 20, "input_ids")
+
+    assert after == want
+    assert max(Counter(documents(before + after)).values()) == 1
+    assert "blocked" not in change or all(number % 5 != 1 for number in documents(after))
+    assert consumed(states_of(third))[0]["tokens"] == sum(token > 0 for token in flat(flat(before + after)))
+
+
+def test_a_rank_continues_itself_after_a_change(web):
+    first = on_ranks(packed(web), 2, 4)
+    together(first, 7, "input_ids")
+    changed = packed(web, blocked=3)
+    want = take(resumed(changed, 2, states_of(first), allow_changes=True)[1], 40, "input_ids")
+
+    loader = resumed(changed, 2, states_of(first), allow_changes=True)[1]
+    assert take(loader, 5, "input_ids") == want[:5]
+    assert take(loader, 5, "input_ids") == want[5:10]
+    loader.skip(10)
+    assert take(loader, 5, "input_ids") == want[20:25]
+    assert take(pickle.loads(pickle.dumps(loader)), 5, "input_ids") == want[25:30]
+
+
+def test_a_truncated_file_is_copied_again(tmp_path):
+    write_files(tmp_path, 0, [30_000, 30_000])
+    file = tmp_path / "part-1.jsonl.gz"
+    whole = file.read_bytes()
+    file.write_bytes(whole[: len(whole) * 9 // 10])
+    loader = load(Stream(tmp_path, window=500), 1000)
+    ids = []
+    with pytest.raises(OSError, match="copy it again"):
+        for batch in loader:
+            ids += batch["id"].tolist()
+    file.write_bytes(whole)
+    with pytest.raises(ValueError, match="part-1.jsonl.gz had .*allow_changes"):
+        load(Stream(tmp_path, window=500), 1000).load_state_dict(loader.state_dict())
+    repaired = load(Stream(tmp_path, window=500), 1000, allow_changes=True)
+    repaired.load_state_dict(loader.state_dict())
+    ids += flat(take(repaired, 60 - len(ids) // 1000))
+    assert sorted(ids) == list(range(60_000))
