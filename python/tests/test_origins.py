@@ -7,8 +7,10 @@ import os
 import pickle
 import subprocess
 import tarfile
+import threading
 import warnings
-from functools import cache
+from functools import cache, partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from itertools import islice
 
 import numpy
@@ -138,6 +140,31 @@ def test_an_index_leads_to_its_files(tmp_path, command, kind, suffix):
     folder, index = write(tmp_path / "data", suffix, damaged=True), str(tmp_path / "data.index")
     subprocess.run([command, "index", "--skip-bad=20", "--out", index, folder], check=True, capture_output=True)
     check(load(kind(index, columns=["id"], skip_bad=20)))
+
+
+def test_a_cache_entry_of_an_earlier_version_gets_its_layout(tmp_path, monkeypatch):
+    monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
+    folder = write(tmp_path / "data", "jsonl", damaged=True)
+    check(load(folder, columns=["id"], skip_bad=20))
+    [about] = (tmp_path / "cache").glob("*/about.json")
+    older = about.read_text().replace('"layout"', '"unknown"')
+    about.write_text(older)
+    check(load(folder, columns=["id"], skip_bad=20))
+    assert '"layout"' in about.read_text()
+
+
+@pytest.mark.parametrize("kind", [Dataset, Stream])
+def test_a_url_has_no_signature(tmp_path, kind):
+    write(tmp_path, "jsonl", damaged=True)
+    with ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=str(tmp_path))) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        url = f"http://127.0.0.1:{server.server_port}/0.jsonl"
+        try:
+            with load(kind(url + "?sig=secret", columns=["id"], skip_bad=20)) as loader:
+                for batch in islice(loader, 6):
+                    assert batch.origins == [[(0, url, n - 1)] for n in batch["id"]]
+        finally:
+            server.shutdown()
 
 
 def test_written_shards_have_absolute_paths(tmp_path, monkeypatch):

@@ -67,7 +67,8 @@ def _decode(encoded: bytes, kind: type[Origin] = Origin) -> list[list[Origin]]:
         listed = set()  # calls, whose candidates come once in a row
         for file, index in entries:
             if file != _CALL:
-                origins.append(kind(*files[file], index))
+                source, name = files[file]
+                origins.append(kind(source, name, index))
             elif index not in listed:
                 listed.add(index)
                 origins += candidates[index]
