@@ -3,6 +3,7 @@ package pipeline
 import (
 	"fmt"
 
+	"github.com/shardfeed/shardfeed/pipeline/internal/lanes"
 	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
 )
@@ -23,9 +24,8 @@ func (p *Pipeline) Seek(epoch, skip int) {
 		}
 		lanes := passed[part.ID]
 		p.warnOfFewFiles(s, part, len(lanes))
-		if s.ByClass() && p.cfg.Order != "sequential" {
-			p.cfg.Warn(fmt.Sprintf("%s has a folder for each class, and a stream shuffles only neighboring files, so a batch may have few classes: to train on it, use a Dataset (in Go, pipeline.Files), which shuffles all rows", part.Label()))
-		}
+		p.warnOfSorting(plan, s, part)
+		s.CompareBookmarks()
 		first, end := plan.rank.Lanes(len(lanes))
 		for lane := first; lane < end; lane++ {
 			replayed += s.Replay(lane, lanes[lane])
@@ -49,6 +49,24 @@ func (p *Pipeline) warnOfFewFiles(s *stream.Stream, part streamstate.Part, lanes
 	if even := stream.Evenness(part.Files, lanes); even < 80 {
 		p.cfg.Warn(fmt.Sprintf("the %s of %s are too few or too uneven for %d lanes: rows begin to repeat when about %d %% of all have come. Use fewer Streaming.Lanes, or smaller files", files, part.Label(), lanes, even))
 	}
+}
+
+// warnOfSorting warns if the files of a stream are sorted, and it reads too few of them at a time.
+func (p *Pipeline) warnOfSorting(plan *streamPlan, s *stream.Stream, part streamstate.Part) {
+	if p.cfg.Order == "sequential" {
+		return
+	}
+	if s.ByClass() {
+		p.cfg.Warn(fmt.Sprintf("%s has a folder for each class, and a stream shuffles only neighboring files, so a batch may have few classes: to train on it, use a Dataset (in Go, pipeline.Files), which shuffles all rows", part.Label()))
+		return
+	}
+	count, global := plan.Sources[part.ID].Lanes, p.plan().sampler.Global
+	if !lanes.TooFew(count*plan.weights()/part.Weight, global) {
+		return
+	}
+	s.WatchSorting(func(column string) {
+		p.cfg.Warn(fmt.Sprintf("%s seems to be sorted by %q, and has only %s for a global batch of %d, so a batch has few of that column's values: that spoils training. Make smaller, shuffled shards once with shardfeed convert --shuffle, or use a Dataset (in Go, pipeline.Files), which shuffles all rows", part.Label(), column, counted(count, "lane"), global))
+	})
 }
 
 // warnOfSharedLanes warns if the rank repeats much work of others. It names the source that costs most.

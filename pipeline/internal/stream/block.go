@@ -20,6 +20,7 @@ type block struct {
 	before int     // the rows of the lane before it
 	hash   int     // changes with its rows
 	inputs int     // the rows that were read for it
+	size   int64   // their decoded bytes
 	file   string  // in which its window begins, for messages
 	until  fileRow // the row after its last window
 	claims int     // how many of its run's pending blocks it is: 1, or 0 if it has waited for more windows
@@ -68,6 +69,7 @@ func (s *Stream) makeBlock(ctx context.Context, w *window, first, end int, until
 	}
 	b := &block{place: w.place, inputs: end - first, file: s.files.Path(w.names[0]), hash: s.hash(results), until: until, claims: 1}
 	b.offset = first
+	b.size = w.Size * int64(end-first) / int64(len(w.rows))
 	for _, r := range results {
 		for row := range r.rows() {
 			b.cuts = append(b.cuts, cut{result: r, row: row})
@@ -102,7 +104,7 @@ func (s *Stream) transformAll(ctx context.Context, w *window, chunks [][]int) ([
 	_ = group.Wait() // errs has it
 	for _, err := range errs {
 		if err != nil {
-			return nil, err
+			return nil, s.blameOmitted(w, err)
 		}
 	}
 	return results, nil

@@ -33,6 +33,7 @@ func (s *Stream) padding(tokens, rows int) float64 {
 func (b *block) extend(next *block) {
 	b.cuts = append(b.cuts, next.cuts...)
 	b.inputs += next.inputs
+	b.size += next.size
 	b.tokens += next.tokens
 	b.until = next.until
 	both := binary.LittleEndian.AppendUint64(nil, uint64(b.hash)<<32|uint64(next.hash))

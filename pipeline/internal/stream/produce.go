@@ -35,6 +35,7 @@ type producer struct {
 	pass     int    // of the last block
 	unfilled *block // a packed block that waits for more windows, or nil
 	yield    yield
+	counted  tally
 }
 
 // produce makes blocks from a bookmark on, as they are needed, until that fails or ctx ends.
@@ -129,7 +130,7 @@ func (p *producer) packRows(b *block, rows [][]groups.Cut, passEnded bool) {
 // addBlock gives the lane its next block.
 func (p *producer) addBlock(b *block, gaps bool) error {
 	b.before = p.run.end // which only this goroutine changes
-	p.order.firstPass.note(p.pass, b, p.stream.warnOfRepeats)
+	p.count(&p.counted, b)
 	p.pass = b.pass
 	return p.add(p.run, b, gaps)
 }
@@ -189,6 +190,7 @@ func (p *producer) readPass(ctx context.Context, from place) (windows int, err e
 	}
 	scanner := s.files.Scan(ctx, files[from.file:], from.row, s.windowLimit(s.length()))
 	defer scanner.Close()
+	var opening classes
 	for ; ; windows++ {
 		if err := p.claim(ctx); err != nil {
 			return windows, err
@@ -204,6 +206,7 @@ func (p *producer) readPass(ctx context.Context, from place) (windows int, err e
 			return windows, err
 		}
 		p.gaps = p.gaps || read.Gaps
+		opening = s.watchSorting(ctx, opening, read)
 		w := newWindow(p.order, read, files[from.file:], from.pass)
 		w.place.file += from.file
 		if w.place.file == from.file && w.place.row == from.row {

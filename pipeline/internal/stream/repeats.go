@@ -2,39 +2,176 @@ package stream
 
 import (
 	"fmt"
+	"strings"
 	"sync"
 )
 
-// firstPass compares how many rows the lanes of a rank get from their first pass. Files are dealt by
-// bytes, so only reading tells if a filter or the sizes of rows make the lanes uneven.
-type firstPass struct {
-	mu       sync.Mutex
-	shortest int // the fewest rows with which a lane has ended it, or 0
-	longest  int // the most rows that a lane has got in it so far
-	warned   bool
+// Files are dealt to groups by their bytes, so only reading tells if a filter or the sizes of rows make
+// the groups uneven. A lane whose group gives few rows begins its next pass early, and repeats rows that
+// another lane has given. A lane reads another group in each pass, so a rank can compare groups even if
+// it has only one lane.
+
+const (
+	// unevenCounts is the ratio between the rows of two groups at which the smaller has 80 % of their mean.
+	unevenCounts = 1.5
+	// unevenEstimates takes its place while the rows are estimated from a part of the files.
+	unevenEstimates = 2
+	// telling is the number of rows from which a difference is more than chance.
+	telling = 100
+	// typicalPart says that one in so many bytes of a file stand for all of it.
+	typicalPart = 8
+)
+
+// output is what a run has got from a group of files in one pass.
+type output struct {
+	stored int64 // the bytes of the group's files
+
+	rows  int     // of the blocks that the run has made
+	size  int64   // the decoded bytes that were read for them
+	share float64 // the part of the group for which they stand, up to 1
+
+	least    int  // rows that the group has at least
+	complete bool // whether it has no more than these
 }
 
-// note records a block that a lane gets after one of a pass. It calls warn, once, if the shortest lane
-// has less than half the rows of the longest.
-func (f *firstPass) note(passBefore int, b *block, warn func()) {
-	if passBefore > 0 {
+// isFarBelow reports whether y gives far fewer rows than another group, for the same bytes.
+func (y output) isFarBelow(other output) bool {
+	if y.complete && other.least >= telling {
+		expected := float64(y.least) * float64(other.stored) / float64(y.stored)
+		if float64(other.least) >= unevenCounts*expected+telling/4 {
+			return true
+		}
+	}
+	if y.size == 0 || other.size == 0 || other.rows < telling/3 {
+		return false
+	}
+	low := float64(y.rows) / float64(y.size)
+	high := float64(other.rows) / float64(other.size)
+	if high*float64(y.size) < telling {
+		return false
+	}
+	mean := (y.share*low + other.share*high) / (y.share + other.share) // is assumed for the rest of each group
+	low = mean + y.share*(low-mean)
+	high = mean + other.share*(high-mean)
+	return high >= unevenEstimates*low
+}
+
+// outputs compares the groups that the lanes of a rank have read.
+type outputs struct {
+	mu     sync.Mutex
+	groups map[int]output // the latest, unless an earlier one is complete
+	warned bool
+
+	listing sync.Once
+	bytes   map[string]int64 // of each file
+}
+
+// record takes note of a group. It reports whether that shows for the first time that the groups are uneven.
+func (all *outputs) record(group int, y output) bool {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if all.warned || all.groups[group].complete {
+		return false
+	}
+	if all.groups == nil {
+		all.groups = map[int]output{}
+	}
+	all.groups[group] = y
+	for number, other := range all.groups {
+		if number != group && (y.isFarBelow(other) || other.isFarBelow(y)) {
+			all.warned = true
+		}
+	}
+	return all.warned
+}
+
+// starts returns the stored bytes before each file of a lane's pass, and then those of all its files.
+func (o *order) starts(lane, pass int) []int64 {
+	o.outputs.listing.Do(func() {
+		o.outputs.bytes = make(map[string]int64, len(o.Files))
+		for _, f := range o.Files {
+			o.outputs.bytes[f.Name] = max(1, f.Bytes)
+		}
+	})
+	starts := []int64{0}
+	for i, name := range o.filesOf(lane, pass) {
+		starts = append(starts, starts[i]+o.outputs.bytes[strings.TrimPrefix(name, o.Folder)])
+	}
+	return starts
+}
+
+// tally counts the rows of the pass that a run is in. The zero value has had no block.
+type tally struct {
+	output
+	from      place   // of the first block
+	before    int     // the rows of the lane before that block
+	starts    []int64 // see order.starts
+	fromStart bool    // whether least counts from the start of the pass
+	recorded  int64   // the size at the last comparison
+}
+
+// count adds the next block of a run to its tally, and warns if the groups are uneven.
+func (l *lane) count(t *tally, b *block) {
+	if l.order.Lanes == 1 {
 		return
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if b.pass == 0 {
-		f.longest = max(f.longest, b.end())
-	} else if f.shortest == 0 || b.before < f.shortest {
-		f.shortest = max(1, b.before)
+	if running := t.starts != nil; !running || b.pass != t.from.pass {
+		if running {
+			t.complete = t.fromStart
+			l.compareGroups(t)
+		}
+		*t = tally{from: b.place, before: b.before, starts: l.order.starts(l.number, b.pass)}
+		t.stored = t.starts[len(t.starts)-1]
+		t.fromStart = running
+		if b.pass == 0 && !l.order.changed.Load() { // so the rows before a resume count too
+			t.fromStart = true
+			t.before = 0
+		}
 	}
-	const few = 100 // rows, which don't tell
-	if f.warned || f.shortest == 0 || f.longest < max(few, 2*f.shortest) {
-		return
+	t.rows += b.rows()
+	t.size += b.size
+	t.least = b.end() - t.before
+	opened := t.starts[b.until.file+1] - t.starts[t.from.file]
+	t.share = float64(min(opened, typicalPart*t.size)) / float64(t.stored)
+	if t.size > t.recorded+t.recorded/16 { // a comparison takes a step for each group
+		l.compareGroups(t)
 	}
-	f.warned = true
-	warn()
+}
+
+func (l *lane) compareGroups(t *tally) {
+	t.recorded = t.size
+	if l.order.outputs.record((l.number+t.from.pass)%l.order.Lanes, t.output) {
+		l.stream.warnOfRepeats()
+	}
+}
+
+// CompareBookmarks warns if the bookmarks show that a lane has got through its files far sooner than
+// another. After a resume from the states of all ranks, they cover the lanes of the other ranks too.
+func (s *Stream) CompareBookmarks() {
+	o := s.order.Load()
+	var all outputs
+	for _, l := range o.lanes {
+		l.mu.Lock()
+		mark, ok := l.marks.at(Samples)
+		l.mu.Unlock()
+		if !ok {
+			continue
+		}
+		starts := o.starts(l.number, mark.pass)
+		if mark.file+1 >= len(starts) {
+			continue
+		}
+		// The bookmark lies somewhere in its file, so each end of the file gives a bound.
+		passed := int64(mark.pass) * starts[len(starts)-1]
+		atLeast := output{stored: passed + starts[mark.file+1], least: mark.before + mark.rows}
+		atMost := output{stored: passed + starts[mark.file], least: mark.before, complete: true}
+		if all.record(2*l.number, atLeast) || atMost.stored > 0 && all.record(2*l.number+1, atMost) {
+			s.warnOfRepeats()
+			return
+		}
+	}
 }
 
 func (s *Stream) warnOfRepeats() {
-	s.Options.Warn(fmt.Sprintf("%s: one lane has ended its first pass with less than half the rows of another, so some rows come again long before all have come: files of one size differ much in their rows. In the long run all rows come equally often. To even that out sooner, use fewer Streaming.Lanes", s.name))
+	s.Options.Warn(fmt.Sprintf("%s: one lane gets far fewer rows from a pass than another, so some rows come again long before all have come: files of one size differ much in their rows. In the long run all rows come equally often. To even that out sooner in a new run, use fewer Streaming.Lanes", s.name))
 }

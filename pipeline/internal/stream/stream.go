@@ -62,6 +62,7 @@ type Stream struct {
 	packing *Packing        // or nil
 	columns []shards.Column // of the rows; nil before Describe
 	stall   stall
+	sorting sortWatch
 
 	warningOfPadding sync.Once
 
@@ -84,6 +85,8 @@ func Open(cfg Config) (*Stream, error) {
 	s.ctx, s.cancel = context.WithCancel(cfg.Options.Context)
 	if cfg.Transform == nil {
 		s.columns = files.Head().Columns()
+	} else {
+		files.OmitOddColumns()
 	}
 	return s, nil
 }
@@ -91,6 +94,7 @@ func Open(cfg Config) (*Stream, error) {
 // Pack makes the rows packed ones. Call it before Describe.
 func (s *Stream) Pack(p Packing) {
 	s.packing = &p
+	s.files.OmitOddColumns()
 	s.columns = nil
 }
 
@@ -149,10 +153,10 @@ type Pace struct {
 // order is an Order with its lanes.
 type order struct {
 	Order
-	groups    [][]string // the names of the files that each lane has in pass 0
-	lanes     []*lane
-	pace      atomic.Pointer[Pace]
-	firstPass firstPass
+	groups  [][]string // the names of the files that each lane has in pass 0
+	lanes   []*lane
+	pace    atomic.Pointer[Pace]
+	outputs outputs
 
 	changed  atomic.Bool           // see Start
 	check    atomic.Pointer[check] // nil unless the lanes may differ from their bookmarks

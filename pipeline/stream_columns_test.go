@@ -1,0 +1,45 @@
+package pipeline_test
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+)
+
+// The second file differs in the column y. That stops only a transform that uses it.
+func TestTransformOfFilesWithOtherColumns(t *testing.T) {
+	for _, later := range []string{`{"x": 2}`, `{"x": 2, "y": "a"}`} {
+		dir := t.TempDir()
+		for name, text := range map[string]string{"a.jsonl": `{"x": 1, "y": 1}`, "b.jsonl": later} {
+			if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, column := range []string{"x", "y"} {
+			choose := func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
+				return []batch.Column{rows.Column(column)}, nil
+			}
+			data := pipeline.Stream(dir, pipeline.Streaming{Transform: choose, Length: 2, Window: 1})
+			p := openSet(t, data, pipeline.Config{GlobalBatch: 2, Order: "sequential"})
+			var got []int64
+			var failure error
+			for b, err := range p.Epoch(t.Context(), 0, 0) {
+				if failure = err; err == nil {
+					got = batch.Append(got, b.Column(column))
+				}
+			}
+			if column == "x" && !slices.Equal(got, []int64{1, 2}) {
+				t.Errorf("%s: x is %v, with the error %v", later, got, failure)
+			}
+			if column == "y" && (failure == nil || !strings.Contains(failure.Error(), "b.jsonl") || !strings.Contains(failure.Error(), "Options.Types") && !strings.Contains(failure.Error(), "Options.Columns")) {
+				t.Errorf("%s: y is %v, with the error %v", later, got, failure)
+			}
+		}
+	}
+}

@@ -1,0 +1,171 @@
+"""What a Stream says of uneven lanes and sorted files, and what it does with files whose columns differ."""
+
+import json
+import random
+import warnings
+from contextlib import contextmanager
+from datetime import datetime
+from itertools import islice
+
+import pyarrow as pa
+import pyarrow.csv
+import pyarrow.parquet
+import pytest
+from stream_data import load
+
+from shardfeed import Stream
+
+REPEATS = "come again long before"
+
+
+@contextmanager
+def hearing(text):
+    """Give a list that has, after the block, the warnings with some text."""
+    heard = []
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        yield heard
+    heard += [str(each.message) for each in caught if text in str(each.message)]
+
+
+def write(path, rows):
+    if path.suffix == ".jsonl":
+        path.write_text("".join(json.dumps(row) + "\n" for row in rows))
+    elif path.suffix == ".csv":
+        pyarrow.csv.write_csv(pa.Table.from_pylist(rows), path)
+    else:
+        pyarrow.parquet.write_table(pa.Table.from_pylist(rows), path)
+
+
+def run(data, world, steps, states=None, size=8, **options):
+    """Return the states of all ranks after some steps."""
+    saved = []
+    for rank in range(world):
+        with load(data, size, rank=rank, world_size=world, **options) as loader:
+            if states:
+                loader.load_state_dict(states)
+            assert len(list(islice(loader, steps))) == steps
+            saved.append(loader.state_dict())
+    return saved
+
+
+def two_files(folder, kept):
+    """Return two equal files of 1,000 rows, of which a filter keeps some shares."""
+    for file in range(2):
+        write(folder / f"{file}.jsonl", [{"id": 10_000 + 1000 * file + i} for i in range(1000)])
+    return Stream(str(folder), lambda row: row if random.random() < kept[row["id"] // 11_000] else None, window=100)
+
+
+@pytest.mark.parametrize(("kept", "steps", "warns"), [((0.2, 1), 50, True), ((0.55, 1), 200, True), ((0.2, 0.2), 80, False), ((1, 1), 150, False)])
+def test_early_repeats_with_one_lane_for_each_rank(tmp_path, kept, steps, warns):
+    with hearing(REPEATS) as heard:
+        run(two_files(tmp_path, kept), 2, steps)
+    assert bool(heard) == warns
+
+
+def test_early_repeats_after_a_resume(tmp_path):
+    data = two_files(tmp_path, (0.2, 1))
+    states = run(data, 2, 10)
+    with hearing(REPEATS) as heard:
+        run(data, 2, 40, states)
+    assert heard
+
+
+def test_bookmarks_tell_of_early_repeats_at_once(tmp_path):
+    for file in range(16):
+        write(tmp_path / f"{file:02}.jsonl", [{"id": 10_000 + 100 * file + i} for i in range(100)])
+    with load(Stream(str(tmp_path), lanes=2), 800, rank=0, world_size=2) as loader:
+        thinned = set(next(iter(loader))["id"].tolist())  # the first pass of lane 0
+    data = Stream(str(tmp_path), lambda row: None if row["id"] in thinned and row["id"] % 4 else row, lanes=2, window=50)
+    states = run(data, 2, 20)
+    with hearing(REPEATS) as heard:
+        run(data, 2, 1, states)
+    assert heard
+
+
+SORTED = [number // 2000 for number in range(10_000)]
+
+
+@pytest.mark.parametrize(
+    ("name", "values", "options", "warns"),
+    [
+        ("label", SORTED, {}, True),
+        ("label", SORTED, {"collate_rows": list}, True),
+        ("topic", [f"topic {number}" for number in SORTED], {}, True),
+        ("label", SORTED, {"shuffle": False}, False),
+        ("label", random.Random(0).sample(SORTED, len(SORTED)), {}, False),
+        ("label", [int(number % 997 == 0) for number in range(10_000)], {}, False),
+        ("label", [1] * 10_000, {}, False),
+        ("number", range(10_000), {}, False),
+        ("doc_id", SORTED, {}, False),
+    ],
+)
+def test_sorted_files_in_few_lanes(tmp_path, name, values, options, warns):
+    write(tmp_path / "0.parquet", [{name: value} for value in values])
+    with hearing("sorted by") as heard:
+        run(Stream(str(tmp_path), window=1000), 1, 1, **options)
+    assert [repr(name)[1:-1] in message for message in heard] == [True] * warns
+
+
+def test_sorting_that_the_first_rows_dont_show(tmp_path):
+    for label in range(2):
+        write(tmp_path / f"{label}.jsonl", [{"label": label}] * 200)
+    for lanes, warns in (1, True), (2, False):
+        with hearing("sorted by") as heard:
+            run(Stream(str(tmp_path), lanes=lanes, window=100), 1, 20, size=32)
+        assert bool(heard) == warns
+
+
+def differing(folder, ending, first, later):
+    for file, extra in enumerate((first, later)):
+        write(folder / f"{file}.{ending}", [{"text": f"row {4 * file + i}", **extra} for i in range(4)])
+    return str(folder)
+
+
+def rows_of(data):
+    with load(data, 8, shuffle=False, collate_rows=list) as loader:
+        return next(iter(loader))
+
+
+@pytest.mark.parametrize("ending", ["jsonl", "csv", "parquet"])
+class TestOtherColumns:
+    def test_one_more_is_left_out(self, tmp_path, ending):
+        data = Stream(differing(tmp_path, ending, {}, {"made": 1}), lambda row: row)
+        with pytest.warns(UserWarning, match=rf'1\.{ending}: column "made" is left out'):
+            assert rows_of(data) == [{"text": f"row {i}"} for i in range(8)]
+
+    def test_one_less_is_missing(self, tmp_path, ending):
+        data = Stream(differing(tmp_path, ending, {"made": 1}, {}), lambda row: {"made": row["made"]})
+        assert [row["made"] for row in rows_of(data)] == [1] * 4 + [None] * 4
+
+    def test_a_batch_makes_up_no_value(self, tmp_path, ending):
+        with load(Stream(differing(tmp_path, ending, {"made": 1}, {})), 8, shuffle=False) as loader:
+            with pytest.raises(ValueError, match=rf"1\.{ending}"):
+                next(iter(loader))
+
+    def test_another_type_keeps_its_values(self, tmp_path, ending):
+        data = Stream(differing(tmp_path, ending, {"made": 1}, {"made": "today"}), lambda row: {"made": row["made"]})
+        with hearing(""):
+            assert [row["made"] for row in rows_of(data)] == [1] * 4 + ["today"] * 4
+
+
+@pytest.mark.parametrize("values", [(datetime(2020, 1, 2), "today"), ("today", datetime(2020, 1, 2)), ("a", [1, 2]), ({"a": 1}, "a"), (1.5, True)])
+def test_other_types_of_parquet(tmp_path, values):
+    data = Stream(differing(tmp_path, "parquet", *({"made": value} for value in values)), lambda row: {"made": row["made"]})
+    assert [row["made"] for row in rows_of(data)] == [values[0]] * 4 + [values[1]] * 4
+
+
+@pytest.mark.parametrize("ending", ["jsonl", "parquet"])
+@pytest.mark.parametrize("later", [{}, {"made": "today"}, {"made": 1, "more": 2}])
+def test_packing_needs_only_its_columns(tmp_path, ending, later):
+    for file, extra in enumerate(({"made": 1}, later)):
+        write(tmp_path / f"{file}.{ending}", [{"input_ids": [file + 1] * 4, **extra}] * 3)
+    with hearing(""), load(Stream(str(tmp_path)).pack(4), 6, shuffle=False) as loader:
+        assert sorted(next(iter(loader))["input_ids"].tolist()) == [[1] * 4] * 3 + [[2] * 4] * 3
+
+
+def test_packing_names_a_file_without_tokens(tmp_path):
+    write(tmp_path / "0.jsonl", [{"input_ids": [1, 2], "made": 1}])
+    write(tmp_path / "1.jsonl", [{"made": 1}])
+    with pytest.raises(ValueError, match=r'1\.jsonl lacks the column "input_ids"'), load(Stream(str(tmp_path)).pack(2), 2, shuffle=False) as loader:
+        next(iter(loader))
