@@ -142,13 +142,23 @@ def test_an_index_leads_to_its_files(tmp_path, command, kind, suffix):
     check(load(kind(index, columns=["id"], skip_bad=20)))
 
 
+def crc32c(data):
+    crc = 0xFFFFFFFF
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ 0x82F63B78 * (crc & 1)
+    return crc ^ 0xFFFFFFFF
+
+
+@pytest.mark.filterwarnings("error:.*cache entry")
 def test_a_cache_entry_of_an_earlier_version_gets_its_layout(tmp_path, monkeypatch):
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
     folder = write(tmp_path / "data", "jsonl", damaged=True)
     check(load(folder, columns=["id"], skip_bad=20))
     [about] = (tmp_path / "cache").glob("*/about.json")
-    older = about.read_text().replace('"layout"', '"unknown"')
-    about.write_text(older)
+    rest = about.read_bytes().split(b",", 1)[1].replace(b'"layout"', b'"unknown"')
+    about.write_bytes(b'{"crc32c":"%08x",%s' % (crc32c(rest), rest))
     check(load(folder, columns=["id"], skip_bad=20))
     assert '"layout"' in about.read_text()
 
