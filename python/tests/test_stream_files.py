@@ -95,8 +95,8 @@ def test_a_late_object_or_list(tmp_path, heard, transform, value):
 
 def test_a_late_object_in_batches(tmp_path):
     write(tmp_path, [{"id": 0}], [{"id": 1}, {"id": 2, "rare": {"x": 1}}])
-    with pytest.raises(ValueError, match="json for objects and lists"):
-        take(load(Stream(tmp_path)), 1)
+    with pytest.warns(UserWarning, match="json for objects and lists"):
+        assert take(load(Stream(tmp_path), 3, shuffle=False), 1) == [[0, 1, 2]]
     with pytest.raises(ValueError, match="one value for all nulls"):
         take(load(Stream(tmp_path, types={"rare": "json"})), 1)
     batch = next(iter(load(Stream(tmp_path, types={"rare": "json"}, fill=0), 3, shuffle=False)))
@@ -104,11 +104,12 @@ def test_a_late_object_in_batches(tmp_path):
 
 
 @pytest.mark.parametrize("transform, collate", [(None, None), (None, list), (dict, None)])
-@pytest.mark.parametrize("later", [{"id": 1, "body": 2}, {"id": 1}, {"id": 1, "x": 2, "more": 3}])
-def test_other_columns_are_an_error(tmp_path, transform, collate, later):
+@pytest.mark.parametrize("later, columns", [({"id": 1, "body": 2}, None), ({"id": 1}, ["id", "x"])])
+@pytest.mark.filterwarnings("ignore:.*different tables")
+def test_another_table_or_a_lacking_named_column_is_an_error(tmp_path, transform, collate, later, columns):
     write(tmp_path, [{"id": 0, "x": 1}] * 3, [later] * 3)
     with pytest.raises(ValueError, match="1.jsonl (has|lacks) the column"):
-        take(load(Stream(tmp_path, transform), collate_rows=collate), 3)
+        take(load(Stream(tmp_path, transform, columns=columns), collate_rows=collate), 3)
 
 
 def test_an_error_of_the_files_has_no_traceback(tmp_path):

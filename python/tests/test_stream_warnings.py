@@ -83,6 +83,15 @@ def test_bookmarks_tell_of_early_repeats_at_once(tmp_path):
     assert heard
 
 
+def test_bookmarks_of_windows_that_span_files_give_no_warning(tmp_path):
+    for file in range(16):
+        write(tmp_path / f"{file:02}.jsonl", [{"id": 10_000 + 100 * file + i} for i in range(100)])
+    data = Stream(str(tmp_path), lanes=2)
+    with hearing(REPEATS) as heard:
+        run(data, 2, 1, run(data, 2, 9, size=100), size=100)
+    assert not heard
+
+
 SORTED = [number // 2000 for number in range(10_000)]
 
 

@@ -154,16 +154,16 @@ func (s *Stream) CompareBookmarks() {
 		l.mu.Lock()
 		mark, ok := l.marks.at(Samples)
 		l.mu.Unlock()
-		if !ok {
+		if !ok || mark.until == (fileRow{}) {
 			continue
 		}
 		starts := o.starts(l.number, mark.pass)
-		if mark.file+1 >= len(starts) {
+		if max(mark.file, mark.until.file)+1 >= len(starts) {
 			continue
 		}
-		// The bookmark lies somewhere in its file, so each end of the file gives a bound.
+		// The first and the last file of the bookmark's window bound the bytes that the lane has read.
 		passed := int64(mark.pass) * starts[len(starts)-1]
-		atLeast := output{stored: passed + starts[mark.file+1], least: mark.before + mark.rows}
+		atLeast := output{stored: passed + starts[mark.until.file+1], least: mark.before + mark.rows}
 		atMost := output{stored: passed + starts[mark.file], least: mark.before, complete: true}
 		if all.record(2*l.number, atLeast) || atMost.stored > 0 && all.record(2*l.number+1, atMost) {
 			s.warnOfRepeats()
