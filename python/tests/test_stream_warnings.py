@@ -56,7 +56,9 @@ def two_files(folder, kept):
     return Stream(str(folder), lambda row: row if random.random() < kept[row["id"] // 11_000] else None, window=100)
 
 
-@pytest.mark.parametrize(("kept", "steps", "warns"), [((0.2, 1), 50, True), ((0.55, 1), 200, True), ((0.2, 0.2), 80, False), ((1, 1), 150, False)])
+@pytest.mark.parametrize(
+    ("kept", "steps", "warns"), [((0.2, 1), 50, True), ((0.55, 1), 200, True), ((0.2, 0.2), 80, False), ((1, 1), 150, False)]
+)
 def test_early_repeats_with_one_lane_for_each_rank(tmp_path, kept, steps, warns):
     with hearing(REPEATS) as heard:
         run(two_files(tmp_path, kept), 2, steps)
@@ -158,7 +160,9 @@ class TestOtherColumns:
             assert [row["made"] for row in rows_of(data)] == [1] * 4 + ["today"] * 4
 
 
-@pytest.mark.parametrize("values", [(datetime(2020, 1, 2), "today"), ("today", datetime(2020, 1, 2)), ("a", [1, 2]), ({"a": 1}, "a"), (1.5, True)])
+@pytest.mark.parametrize(
+    "values", [(datetime(2020, 1, 2), "today"), ("today", datetime(2020, 1, 2)), ("a", [1, 2]), ({"a": 1}, "a"), (1.5, True)]
+)
 def test_other_types_of_parquet(tmp_path, values):
     data = Stream(differing(tmp_path, "parquet", *({"made": value} for value in values)), lambda row: {"made": row["made"]})
     assert [row["made"] for row in rows_of(data)] == [values[0]] * 4 + [values[1]] * 4
@@ -176,5 +180,8 @@ def test_packing_needs_only_its_columns(tmp_path, ending, later):
 def test_packing_names_a_file_without_tokens(tmp_path):
     write(tmp_path / "0.jsonl", [{"input_ids": [1, 2], "made": 1}])
     write(tmp_path / "1.jsonl", [{"made": 1}])
-    with pytest.raises(ValueError, match=r'1\.jsonl lacks the column "input_ids"'), load(Stream(str(tmp_path)).pack(2), 2, shuffle=False) as loader:
+    with (
+        pytest.raises(ValueError, match=r'1\.jsonl lacks the column "input_ids"'),
+        load(Stream(str(tmp_path)).pack(2), 2, shuffle=False) as loader,
+    ):
         next(iter(loader))
