@@ -55,6 +55,9 @@ type Config struct {
 	Select []int
 	// AllowChanges lets [Pipeline.Resume] go on although the mixture has other weights, another
 	// length or other sources, or files were appended between epochs. Each source keeps its position.
+	//
+	// A [Stream] may also have another transform, another packed length or a replaced file. That needs
+	// the cursors of all ranks, and each lane leaves out at most the rest of its window.
 	AllowChanges bool
 	// Origins gives each batch its batch.Batch.Origins: where the documents of each row are stored.
 	Origins bool

@@ -98,11 +98,11 @@ func consumedStreams(c sampler.Cursor) ([]Consumption, error) {
 		return nil, err
 	}
 	all := run.rows()
-	reached := run.rank.Reached(run.optimizer.Epoch, run.optimizer.Step)
+	passed := run.rank.Passed(run.optimizer.Epoch, run.optimizer.Step)
 	for id, source := range run.Sources {
 		all[id].Name = source.Name
 		if source.Lanes > 0 {
-			all[id].Passes = slowestPass(id, reached[id], marks.Marks)
+			all[id].Passes = slowestPass(id, passed[id], marks.Marks)
 		} else if rows := datasetRows(source); rows > 0 && all[id].Rows != unknown {
 			all[id].Passes = all[id].Rows / rows
 		} else {

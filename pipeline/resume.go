@@ -18,7 +18,8 @@ func (p *Pipeline) Cursor(after batch.Step) sampler.Cursor {
 	plan := p.plan()
 	c := plan.cursor(after.Epoch, after.Index+1)
 	if plan.stream != nil {
-		c.Bookmarks = plan.stream.bookmarks(c.Epoch, plan.finishedSteps(c.Step))
+		steps, within := plan.cutter.Steps(c.Step)
+		c.Bookmarks = plan.stream.bookmarks(c.Epoch, steps, within > 0)
 		c.Bookmarks = p.withCounts(c, after)
 	}
 	return c

@@ -372,3 +372,28 @@ func TestFileReplacedByAShorterOne(t *testing.T) {
 		}
 	}
 }
+
+// After a loss spike, a run skips some steps and blocks documents.
+func TestChangeAfterSkipping(t *testing.T) {
+	c := newCorpus(t, 1, 600, 600, 600)
+	s, packing := pipeline.Streaming{Window: 30}, pipeline.Packing{Length: 64}
+	cfg := pipeline.Config{GlobalBatch: 6, AllowChanges: true}
+	before, at := newWorld(t, c.stream(s, once).Pack(packing), cfg, 2).run(13)
+	at.Step += 20
+	var results [][][][]int
+	for ranks := range 2 {
+		w := newWorld(t, c.stream(s, without(5)).Pack(packing), cfg, 1+ranks)
+		if err := w.resume(at); err != nil {
+			t.Fatal(err)
+		}
+		after, _ := w.run(10)
+		checkNoRepeats(t, slices.Concat(before, after))
+		results = append(results, after)
+	}
+	if !reflect.DeepEqual(results[0], results[1]) {
+		t.Errorf("one rank has %v, and two have %v", results[0], results[1])
+	}
+	if first := (slices.Min(flat(results[0]))/100 - 1) % 600; first < 180 {
+		t.Errorf("row %d of a file has come, although it is among the skipped steps", first)
+	}
+}

@@ -11,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/course"
 	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
+	"github.com/shardfeed/shardfeed/pipeline/internal/tally"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -112,11 +113,15 @@ func (p *Pipeline) hasForeign() bool {
 	return slices.ContainsFunc(p.set.AllStreams(), func(s *stream.Stream) bool { return s.Foreign })
 }
 
-// bookmarks returns sampler.Cursor.Bookmarks for the position before a step.
-func (s *streamPlan) bookmarks(epoch, step int) string {
+// bookmarks returns sampler.Cursor.Bookmarks for the position before a step. begun says that
+// some batches of that step have come.
+func (s *streamPlan) bookmarks(epoch, step int, begun bool) string {
 	words := streamstate.Bookmarks{Changed: slices.Clone(s.loaded.Changed)}
 	passed := s.rank.Passed(epoch, step)
 	reached := s.rank.Reached(epoch, step)
+	if begun {
+		reached = s.rank.Reached(epoch, step+1)
+	}
 	read := map[int]bool{}
 	for source, part := range s.streams() {
 		read[part.ID] = true
@@ -143,7 +148,7 @@ func (s *streamPlan) bookmarks(epoch, step int) string {
 
 // load gives the plan the bookmarks of a cursor, from which it goes on at a step. It fails if a
 // stream has changed, and some are missing.
-func (s *streamPlan) load(words streamstate.Bookmarks, at sampler.Cursor, allowChanges bool) error {
+func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.Words, at sampler.Cursor, allowChanges bool) error {
 	s.loaded = words
 	s.starts = map[int]stream.Start{}
 	passed := s.rank.Passed(at.Epoch, at.Step)
@@ -152,6 +157,8 @@ func (s *streamPlan) load(words streamstate.Bookmarks, at sampler.Cursor, allowC
 		id := part.ID
 		start := stream.Start{Marks: words.Of(id), Passed: passed[id], Reached: reached[id], OwnOnly: words.OwnOnly, AllowChanges: allowChanges}
 		start.First, start.End = s.rank.Lanes(len(start.Passed))
+		start.Partial = len(counts) > 0 && counts.Conflict() == nil && counts.Missing() != nil
+		start.Exact = isExact(counts, id)
 		changedBefore := slices.Contains(words.Changed, id)
 		start.Changed = changedBefore || s.Sources[id].HasChanged()
 		s.starts[id] = start
@@ -174,9 +181,16 @@ func (s *streamPlan) load(words streamstate.Bookmarks, at sampler.Cursor, allowC
 	return nil
 }
 
+// isExact reports whether the counts of a cursor show that all ranks have followed a source up to it.
+func isExact(counts tally.Words, id int) bool {
+	lacks := func(w tally.Word) bool { return w.Since != nil || id < len(w.Counts) && w.Counts[id].Lost }
+	return len(counts) > 0 && counts.Conflict() == nil && counts.Missing() == nil && !slices.ContainsFunc(counts, lacks)
+}
+
 // JoinCursors returns a cursor with the bookmarks of several, which all ranks have saved after the
 // same step. From it, each lane of a [Stream] goes on with its current window. From one rank's cursor,
 // the rows are the same, but the lanes of the other ranks transform all their earlier rows again.
+// A stream that has changed needs the cursors of all ranks.
 func JoinCursors(cursors ...sampler.Cursor) (sampler.Cursor, error) {
 	if len(cursors) == 0 {
 		return sampler.Cursor{}, errors.New("pipeline: there are no cursors to join: give one of each rank")
@@ -222,5 +236,9 @@ func (p *Pipeline) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error
 	if err != nil {
 		return nil, c, err
 	}
-	return plan, at, plan.stream.load(marks, at, p.cfg.AllowChanges)
+	counts, err := tally.Parse(c.Bookmarks, len(saved.Sources))
+	if err != nil {
+		return nil, c, err
+	}
+	return plan, at, plan.stream.load(marks, counts, at, p.cfg.AllowChanges)
 }

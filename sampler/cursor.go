@@ -25,8 +25,8 @@ type Cursor struct {
 	Global int    `json:"global"` // size of the global batch
 	Epoch  int    `json:"epoch"`
 	Step   int    `json:"step"`
-	// Bookmarks say where the lanes of one rank are in the files of a pipeline.Stream. They only
-	// save work, and are the only field that differs between ranks: see pipeline.JoinCursors.
+	// Bookmarks say where the lanes of one rank are in the files of a pipeline.Stream, and what it
+	// has consumed. They are the only field that differs between ranks: see pipeline.JoinCursors.
 	Bookmarks string `json:"bookmarks,omitempty"`
 }
 

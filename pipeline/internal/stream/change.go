@@ -32,9 +32,12 @@ type Start struct {
 	Marks []Bookmark
 	// All rows of a lane before Passed have come, and none from Reached on.
 	Passed, Reached []int
-	// Slack is the number of rows that may have come without a bookmark. The rows between Passed and
-	// Reached of a cut get new documents, also those that won't come again.
+	// Exact says that each row that has come is in a block of Marks, or before it. The others up to
+	// Reached were skipped. Otherwise, Slack rows may have come without a bookmark: those between
+	// Passed and Reached of a cut, which get new documents although they won't come again.
+	Exact        bool
 	Slack        int
+	Partial      bool // the cursor is known to lack a rank
 	First, End   int  // of the rank's own lanes
 	OwnOnly      bool // the rank continues itself, so it needs no bookmarks of other lanes
 	AllowChanges bool
@@ -62,11 +65,26 @@ func (st Start) byLane(lanes int) []bookmarks {
 	return all
 }
 
+// given returns Passed and Reached of a lane, without rows that were skipped after its bookmarks.
+func (st Start) given(lane int, marks bookmarks) (passed, reached int) {
+	if !st.Exact || len(marks) == 0 {
+		return st.Passed[lane], st.Reached[lane]
+	}
+	last := marks[len(marks)-1]
+	return min(st.Passed[lane], last.before+last.rows), min(st.Reached[lane], last.before+last.rows)
+}
+
 // CanChange fails unless the bookmarks tell which window each lane has reached.
 func (st Start) CanChange() error {
+	if st.Exact {
+		return nil
+	}
+	if st.Partial && !st.OwnOnly {
+		return errNeedsAllRanks
+	}
 	for lane, marks := range st.byLane(len(st.Passed)) {
 		if st.needs(lane) && !marks.cover(st.Passed[lane], st.Slack) {
-			return needsAllRanks(lane)
+			return errNeedsAllRanks
 		}
 	}
 	return nil
@@ -74,17 +92,18 @@ func (st Start) CanChange() error {
 
 // CanGoOn fails unless each lane that was read has a bookmark, as a changed stream needs.
 func (st Start) CanGoOn() error {
+	if st.Partial && !st.OwnOnly {
+		return errNeedsAllRanks
+	}
 	for lane, marks := range st.byLane(len(st.Passed)) {
-		if st.needs(lane) && len(marks) == 0 && st.Reached[lane] > 0 {
-			return needsAllRanks(lane)
+		if st.needs(lane) && len(marks) == 0 && st.Reached[lane] > 0 && !st.Exact {
+			return errNeedsAllRanks
 		}
 	}
 	return nil
 }
 
-func needsAllRanks(lane int) error {
-	return fault.Optionf("its earlier rows can't be made again after a change, and the saved position doesn't tell where lane %d is: resume from the saved positions of all ranks, as they were saved. To skip steps, first take one with the change", lane)
-}
+var errNeedsAllRanks = fault.Optionf("its earlier rows can't be made again after a change, and the saved position doesn't tell where each lane is: resume from the saved positions of all ranks, as they were saved")
 
 // check is the search for a change after a resume. Readers wait for it.
 type check struct {
@@ -175,7 +194,7 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 	var probed []int
 	group, comparing := errgroup.WithContext(ctx)
 	for number, l := range o.lanes {
-		isProbe := len(probed) < probedLanes && st.Passed[number] > 0 && marks[number].cover(st.Passed[number], st.Slack)
+		isProbe := len(probed) < probedLanes && len(marks[number]) > 0 && (st.Exact || marks[number].cover(st.Passed[number], st.Slack))
 		if isProbe {
 			probed = append(probed, number)
 		}
@@ -206,7 +225,7 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 	}
 
 	// A block that was begun but has no bookmark can't be compared. All ranks know what the probes show.
-	cutUnknown := slices.ContainsFunc(probed, differs)
+	cutUnknown := !st.Exact && slices.ContainsFunc(probed, differs)
 	cuts := make([]*Bookmark, o.Lanes)
 	group, reading := errgroup.WithContext(ctx)
 	for number := st.First; number < st.End; number++ {
@@ -214,8 +233,9 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 			continue
 		}
 		group.Go(func() error {
-			next, err := o.lanes[number].placeAfter(reading, marks[number], st.Reached[number])
-			cuts[number] = &Bookmark{lane: number, place: next, before: st.Passed[number]}
+			passed, reached := st.given(number, marks[number])
+			next, err := o.lanes[number].placeAfter(reading, marks[number], reached)
+			cuts[number] = &Bookmark{lane: number, place: next, before: passed}
 			return err
 		})
 	}

@@ -114,7 +114,8 @@ class Loader:
         images: A shardfeed.Images, or a dict of them by column: crop, layout, dtype,
             normalization and masks. image_size, image_crop and image_flip are shorthand.
         allow_changes: Let load_state_dict go on although the mixture has other weights, another
-            length or other sources, or files were appended between epochs.
+            length or other sources, or files were appended between epochs. With the states of all ranks, a
+            Stream may also have another transform, another packed length or a replaced file.
         native: Run the torchvision transforms in transform={"image": Compose(...)} in Go, with the
             same results. stats()["native"] says what runs there, and what has stopped it.
         origins: Give each batch its origins: for each row, the source, file and row of its documents.
