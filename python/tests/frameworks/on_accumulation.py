@@ -1,7 +1,9 @@
-"""A run on 2 ranks × 2 rows × 3 goes on with another shape, and has the same optimizer steps in each framework."""
+"""A run on 2 ranks × 2 rows × 3 goes on with another shape, and has the same optimizer steps in each framework.
+
+on_long_run.py does that with Trainer.
+"""
 
 import itertools
-import json
 import logging
 from pathlib import Path
 
@@ -19,29 +21,6 @@ from trainer_run import by_trainer
 logging.getLogger("lightning.pytorch").setLevel(logging.ERROR)
 
 STOP, END = 3, 7  # optimizer steps. After an odd number, the old count of batches is no multiple of 2.
-
-
-def tokenize(row):
-    return {"input_ids": [1 + (row["id"] * k) % 31 for k in range(3 + row["id"] % 9)]}
-
-
-def losses_of(folder, size, accumulation, start, end):
-    """Train a tiny language model on a packed Stream, and return the losses since the run began."""
-    loader = Loader(Stream("data", tokenize, window=16).pack(16), size, accumulation=accumulation, num_workers=0)
-
-    class Trainer(transformers.Trainer):
-        def get_train_dataloader(self):
-            return loader
-
-    torch.manual_seed(0)
-    sizes = dict(vocab_size=32, hidden_size=8, intermediate_size=8, num_hidden_layers=1, num_attention_heads=1)
-    model = transformers.LlamaForCausalLM(transformers.LlamaConfig(use_cache=False, **sizes))
-    quiet = dict(use_cpu=True, report_to="none", disable_tqdm=True, ddp_find_unused_parameters=False)
-    steps = dict(max_steps=end, save_steps=end, logging_steps=1, gradient_accumulation_steps=accumulation)
-    rate = dict(learning_rate=0.03, lr_scheduler_type="constant", average_tokens_across_devices=True)
-    trainer = Trainer(model, transformers.TrainingArguments(folder, per_device_train_batch_size=size, **quiet, **steps, **rate))
-    trainer.train(resume_from_checkpoint=f"{folder}/checkpoint-{start}" if start else None)
-    return [entry["loss"] for entry in trainer.state.log_history if "loss" in entry]
 
 
 def load(length, accumulation, size=2):
@@ -93,17 +72,12 @@ def by_lightning(name, loader, accumulation, start, end):
 def part(rank, world, start, end):
     """Run some steps on 2 or 3 ranks."""
     accumulation, share = 6 // world, 12 // world
-    losses = losses_of("moved", 2, accumulation, start, end)
-    assert losses == pytest.approx(json.loads(Path("losses.json").read_text())[:end], abs=2e-3)
     for length in None, 60:
         got = by_accelerate(f"accelerate-{length}", load(length, accumulation), accumulation, start, end)
         assert got == [step[rank * share :][:share] for step in WANT[start:end]], length
 
 
 def alone(rank, world):
-    losses = losses_of("whole", 12, 1, 0, END)
-    assert len(losses) == END and losses[0] - losses[-1] > 0.05
-    Path("losses.json").write_text(json.dumps(losses))
     for length in None, 41:
         first = by_lightning(f"lightning-{length}", load(length, 3, 4), 3, 0, STOP)
         assert first + by_lightning(f"lightning-{length}", load(length, 2, 6), 2, STOP, END) == ids(load(length, None, 12), END), length
