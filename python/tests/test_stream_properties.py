@@ -7,6 +7,8 @@ So a token that comes twice is a repeat within a pass, and counting tells what w
 SHARDFEED_TEST_HISTORIES=100:400 runs these seeds in place of the usual few.
 """
 
+from __future__ import annotations
+
 import json
 import os
 import random
@@ -15,7 +17,6 @@ from dataclasses import dataclass, field
 from functools import lru_cache, partial
 from itertools import groupby, islice, product
 from pathlib import Path
-from typing import Optional
 
 import numpy as np
 import pytest
@@ -65,7 +66,7 @@ def parsed(path, size):
 class Source:
     folder: Path
     lanes: int
-    window: Optional[int]
+    window: int | None
     blocked: tuple
     weight: int
     tail: str = field(default="", repr=False)  # the lines that its first file lacks until it is repaired

@@ -44,7 +44,10 @@ type TypeError struct {
 	Err    error
 }
 
-func (e *TypeError) Error() string   { return e.Err.Error() }
+// Error implements error.
+func (e *TypeError) Error() string { return e.Err.Error() }
+
+// Unwrap returns Err and ErrType.
 func (e *TypeError) Unwrap() []error { return []error{e.Err, ErrType} }
 
 // marked is an error that also matches another one.
