@@ -260,7 +260,7 @@ func (s *Stream) cut(o *order, c *check, cuts []*Bookmark) {
 	}
 	o.checking.Unlock()
 	if current {
-		s.Options.Warn(fmt.Sprintf("%s gives other rows than before, since its transform, its packed length or a file has changed. So that no document repeats, a lane leaves out the rest of its current window: at most one window for each of %d lanes. From now on, a resume needs the saved positions of all ranks", s.name, o.Lanes))
+		s.Options.Warn(fmt.Sprintf("%s gives other rows than before, since its transform, its packed length or a file has changed. So that no document repeats, a lane leaves out the rest of its current window: at most one window for each of %d lanes. If that window ends its pass, the next pass begins. From now on, a resume needs the saved positions of all ranks", s.name, o.Lanes))
 	}
 }
 

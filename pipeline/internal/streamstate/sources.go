@@ -179,7 +179,7 @@ func (n *Next) keepFacts(source view.Source, saved *Source, facts string) error 
 	then, othersThen := cutLength(saved.Facts)
 	now, othersNow := cutLength(facts)
 	if then == 0 || now == 0 || othersThen != othersNow {
-		return fmt.Errorf("%s was [%s], and is [%s]: make it as before. %s", source.Label(), saved.Facts, facts, asNewSource)
+		return fault.Optionf("%s was [%s], and is [%s]: make it as before. %s", source.Label(), saved.Facts, facts, asNewSource)
 	}
 	n.Changes = append(n.Changes, fmt.Sprintf("%s was packed to length %d, and is packed to %d", source.Label(), then, now))
 	saved.FirstLength = saved.firstLength()
@@ -200,7 +200,7 @@ func (n *Next) keepFiles(source view.Source, saved *Source, files []shards.Strea
 	}
 	changed := saved.Listing.compare(files)
 	if len(changed.others) > 0 {
-		return nil, fmt.Errorf("the listing of %s has changed: %v: restore the old files, or name only them with a pattern. To read new files too, give a mixture a source that has only them, and set Config.AllowChanges", source.Label(), changed)
+		return nil, fault.Optionf("the listing of %s has changed: %v: restore the old files, or name only them with a pattern. To read new files too, give a mixture a source that has only them, and set Config.AllowChanges", source.Label(), changed)
 	}
 	if len(changed.removed) > source.Stream().Options.SkipBad {
 		return nil, fault.Optionf("the listing of %s has changed: %v: restore the files, or go on without them by setting Options.SkipBad", source.Label(), changed)
