@@ -92,6 +92,9 @@ class History:
         self.sources = {name: self.write(folder / str(name), 1 + 1000 * i) for i, name in enumerate(self.names)}
         self.states = None
         self.seen = set()  # all tokens of the run, also those that it has skipped
+        self.skipped = set()
+        self.may_return = set()  # skipped tokens: after a change, a lane may skip as many rows, but other ones
+        self.slots = self.global_batch()  # at most. They take a lane's rows in turn, and may be a few turns apart.
         self.events = [f"length {self.length} {self.strategy}", *map(repr, self.sources.values())]
         for source in self.sources.values():
             source.always = set(source.documents())
@@ -149,6 +152,8 @@ class History:
                 file.write(source.tail)
             source.tail = ""
             cut = [source]
+        if cut:
+            self.may_return |= self.skipped
         for each in cut:
             each.cuts += 1
             each.always &= set(each.documents())
@@ -179,7 +184,9 @@ class History:
         for name, values in rows:
             for value in filter(None, values):
                 assert document_of(value) in kept[name], f"the blocked document {document_of(value)} has come"
-                assert value not in self.seen, f"document {document_of(value)} has come twice in one pass"
+                assert value not in self.seen or value in self.may_return, f"document {document_of(value)} has come twice in one pass"
+                self.may_return.discard(value)
+                self.skipped.discard(value)
                 self.seen.add(value)
                 self.sources[name].fresh.add(document_of(value))
 
@@ -211,6 +218,7 @@ class History:
         with self.loader((1, self.global_batch(), 1), 0, self.states, allow_changes) as alone:
             expected = [self.rows(batch) for batch in islice(alone, steps)]
         self.note([row for rows in expected for row in rows])
+        self.skipped.update(value for step in skipped for _, values in expected[step] for value in values)
 
         got = {i // accumulation: [] for i in batches}
         loaders = []
@@ -258,10 +266,12 @@ class History:
             passes = consumed[name]["passes"]
             lost = sum(max(0, passes - times[document]) for document in source.always)
             window = source.window or FULL_WINDOW * max(LENGTHS) // 8  # a document has 10 tokens on average
-            assert lost <= source.cuts * source.lanes * window, f"{passes} passes of {name} lack {lost} documents"
+            apart = 2 * self.slots  # rows
+            assert lost <= source.cuts * (source.lanes * window + apart), f"{passes} passes of {name} lack {lost} documents"
             if source.lanes == 1 and not source.cuts:
-                assert passes >= min(times[document] for document in source.always) - 1
-                assert max(times.values()) <= passes + 1
+                lag = 1 + apart * (passes + 1) // source.counts["rows"]  # passes
+                assert passes >= min(times[document] for document in source.always) - lag
+                assert max(times.values()) <= passes + 1 + lag
 
 
 @pytest.mark.parametrize("seed", SEEDS)
