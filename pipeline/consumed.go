@@ -98,11 +98,11 @@ func consumedStreams(c sampler.Cursor) ([]Consumption, error) {
 		return nil, err
 	}
 	all := run.rows()
-	given := run.laneRows()
+	passed := run.rank.Passed(run.optimizer.Epoch, run.optimizer.Step)
 	for id, source := range run.Sources {
 		all[id].Name = source.Name
 		if source.Lanes > 0 {
-			all[id].Passes = slowestPass(id, given[id], marks.Marks)
+			all[id].Passes = slowestPass(id, passed[id], marks.Marks)
 		} else if rows := datasetRows(source); rows > 0 && all[id].Rows != unknown {
 			all[id].Passes = all[id].Rows / rows
 		} else {
@@ -114,19 +114,6 @@ func consumedStreams(c sampler.Cursor) ([]Consumption, error) {
 		}
 	}
 	return all, nil
-}
-
-// laneRows returns about how many rows each lane of each source has given. The last ones may have
-// come out of turn.
-func (r savedRun) laneRows() [][]int {
-	epoch, step := r.optimizer.Epoch, r.optimizer.Step
-	rows, reached, taken := r.rank.Passed(epoch, step), r.rank.Reached(epoch, step), r.rank.Taken(epoch, step)
-	for id, lanes := range rows {
-		for lane, passed := range lanes {
-			lanes[lane] = min(max(passed, taken[id]/len(lanes)), reached[id][lane])
-		}
-	}
-	return rows
 }
 
 // checkRanks fails unless each rank has one word of counts, or none has any.

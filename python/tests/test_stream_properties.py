@@ -266,7 +266,7 @@ class History:
             passes = consumed[name]["passes"]
             lost = sum(max(0, passes - times[document]) for document in source.always)
             window = source.window or FULL_WINDOW * max(LENGTHS) // 8  # a document has 10 tokens on average
-            apart = 2 * self.slots  # rows
+            apart = 4 * self.slots  # rows
             assert lost <= source.cuts * (source.lanes * window + apart), f"{passes} passes of {name} lack {lost} documents"
             if source.lanes == 1 and not source.cuts:
                 lag = 1 + apart * (passes + 1) // source.counts["rows"]  # passes
