@@ -379,21 +379,22 @@ func TestChangeAfterSkipping(t *testing.T) {
 	s, packing := pipeline.Streaming{Window: 30}, pipeline.Packing{Length: 64}
 	cfg := pipeline.Config{GlobalBatch: 6, AllowChanges: true}
 	before, at := newWorld(t, c.stream(s, once).Pack(packing), cfg, 2).run(13)
-	at.Step += 20
-	var results [][][][]int
-	for ranks := range 2 {
-		w := newWorld(t, c.stream(s, without(5)).Pack(packing), cfg, 1+ranks)
-		if err := w.resume(at); err != nil {
+	d := c.stream(s, without(5)).Pack(packing)
+	w := newWorld(t, d, cfg, 1)
+	if err := w.resume(at); err != nil {
+		t.Fatal(err)
+	}
+	want, _ := w.run(30)
+	checkNoRepeats(t, slices.Concat(before, want))
+	for ranks, skipped := range []int{1, 20} {
+		later := at
+		later.Step += skipped
+		w := newWorld(t, d, cfg, 1+ranks)
+		if err := w.resume(later); err != nil {
 			t.Fatal(err)
 		}
-		after, _ := w.run(10)
-		checkNoRepeats(t, slices.Concat(before, after))
-		results = append(results, after)
-	}
-	if !reflect.DeepEqual(results[0], results[1]) {
-		t.Errorf("one rank has %v, and two have %v", results[0], results[1])
-	}
-	if first := (slices.Min(flat(results[0]))/100 - 1) % 600; first < 180 {
-		t.Errorf("row %d of a file has come, although it is among the skipped steps", first)
+		if got, _ := w.run(10); !reflect.DeepEqual(got, want[skipped:][:10]) {
+			t.Errorf("after %d skipped steps, the run goes on with %v", skipped, got)
+		}
 	}
 }

@@ -159,6 +159,9 @@ func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.Words, at sa
 		start.First, start.End = s.rank.Lanes(len(start.Passed))
 		start.Partial = len(counts) > 0 && counts.Conflict() == nil && counts.Missing() != nil
 		start.Exact = isExact(counts, id)
+		if !slices.ContainsFunc(counts, func(w tally.Word) bool { return w.Since != nil }) { // otherwise those steps have come
+			start = start.BeforeSkip()
+		}
 		changedBefore := slices.Contains(words.Changed, id)
 		start.Changed = changedBefore || s.Sources[id].HasChanged()
 		s.starts[id] = start

@@ -28,16 +28,17 @@ type Bookmark struct {
 	rows   int // of the block
 	hash   int // of the block
 
-	// The first format lacks these.
+	// The first format lacks these, and until is zero only there and in a cut.
 	until  fileRow // the row after its last window
 	length int     // of its rows, if they are packed
+	passed int     // Start.Passed of the lane when a state got the bookmark; a skip leaves it behind
 }
 
 // firstFields is the number of fields in the first format.
 const firstFields = 8
 
 func (b *Bookmark) fields() []*int {
-	return []*int{&b.lane, &b.pass, &b.file, &b.row, &b.offset, &b.before, &b.rows, &b.hash, &b.until.file, &b.until.row, &b.length}
+	return []*int{&b.lane, &b.pass, &b.file, &b.row, &b.offset, &b.before, &b.rows, &b.hash, &b.until.file, &b.until.row, &b.length, &b.passed}
 }
 
 // String returns a short word.
@@ -78,7 +79,7 @@ func (b Bookmark) agrees(other Bookmark) bool {
 	if form != otherForm && min(form, otherForm) == storedRows {
 		other.hash = b.hash
 	}
-	other.until = b.until
+	other.until, other.passed = b.until, b.passed
 	return b == other
 }
 
@@ -161,6 +162,9 @@ func (s *Stream) Bookmarks(lane, passed, reached int) []Bookmark {
 	marks := l.marks.current(passed, reached, o.changed.Load())
 	if len(marks) == 0 && passed == 0 && o.changed.Load() {
 		return []Bookmark{{lane: lane}}
+	}
+	for i := range marks {
+		marks[i].passed = passed
 	}
 	return marks
 }

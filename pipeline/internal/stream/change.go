@@ -65,6 +65,23 @@ func (st Start) byLane(lanes int) []bookmarks {
 	return all
 }
 
+// BeforeSkip returns the Start as it was when the bookmarks were saved. A cut belongs there, so that
+// steps which were skipped since then leave out new rows.
+func (st Start) BeforeSkip() Start {
+	st.Passed, st.Reached = slices.Clone(st.Passed), slices.Clone(st.Reached)
+	for lane, marks := range st.byLane(len(st.Passed)) {
+		if len(marks) == 0 {
+			continue
+		}
+		last := marks[len(marks)-1]
+		if last.until != (fileRow{}) && last.passed < st.Passed[lane] {
+			st.Passed[lane] = last.passed
+			st.Reached[lane] = min(st.Reached[lane], max(last.passed, last.before+last.rows))
+		}
+	}
+	return st
+}
+
 // given returns Passed and Reached of a lane, without rows that were skipped after its bookmarks.
 func (st Start) given(lane int, marks bookmarks) (passed, reached int) {
 	if !st.Exact || len(marks) == 0 {

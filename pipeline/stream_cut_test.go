@@ -1,0 +1,51 @@
+package pipeline_test
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// Under a selective filter, a block spans several windows. A change must go on after the last of them.
+func TestChangeLeavesAllWindowsOfABlock(t *testing.T) {
+	c := longTexts(t, 1, 10_000)
+	data := func(length int) pipeline.Dataset {
+		return c.stream(pipeline.Streaming{}, oneIn(10)).Pack(pipeline.Packing{Length: length, Strategy: "concat"})
+	}
+	cfg := pipeline.Config{GlobalBatch: 2, AllowChanges: true}
+	before, at := newWorld(t, data(256), cfg, 1).run(4)
+	w := newWorld(t, data(128), cfg, 1)
+	if err := w.resume(at); err != nil {
+		t.Fatal(err)
+	}
+	after, _ := w.run(4)
+	checkNoRepeats(t, slices.Concat(before, after))
+}
+
+// The first format has one bookmark for a lane, although some of its slots may be in the next block.
+func TestChangeLeavesTheBegunBlockOfTheFirstFormat(t *testing.T) {
+	a := newCorpus(t, 1, 400, 400)
+	b := newCorpus(t, 10_001, 400, 400)
+	data := func(length int) pipeline.Dataset {
+		s, packing := pipeline.Streaming{Lanes: 1, Window: 30}, pipeline.Packing{Length: length}
+		sets := []pipeline.Dataset{a.stream(s, once).Pack(packing), b.stream(s, once).Pack(packing)}
+		return pipeline.Mix(sets, []float64{0.7, 0.3}, 0)
+	}
+	cfg := pipeline.Config{GlobalBatch: 4, AllowChanges: true}
+	old := newWorld(t, data(64), cfg, 1)
+	var before [][][]int
+	for range 12 {
+		var step [][][]int
+		var at sampler.Cursor
+		step, at = old.run(1)
+		before = append(before, step...)
+		w := newWorld(t, data(96), cfg, 1)
+		if err := w.resume(inFirstFormat(at)); err != nil {
+			t.Fatal(err)
+		}
+		after, _ := w.run(8)
+		checkNoRepeats(t, slices.Concat(before, after))
+	}
+}
