@@ -398,3 +398,23 @@ func TestChangeAfterSkipping(t *testing.T) {
 		}
 	}
 }
+
+// Rank 0 doesn't check the lane of a blocked document. Its state alone must not serve rank 1 later.
+func TestChangeInAnUncheckedLane(t *testing.T) {
+	c := newCorpus(t, 1, slices.Repeat([]int{100}, 16)...)
+	s, packing := pipeline.Streaming{Window: 30}, pipeline.Packing{Length: 64}
+	cfg := pipeline.Config{GlobalBatch: 16, AllowChanges: true}
+	steps, at := newWorld(t, c.stream(s, once).Pack(packing), cfg, 2).run(3)
+	blocked := steps[2][15][0] / 100
+	d := c.stream(s, func(id int) int { return min(1, max(id-blocked, blocked-id)) }).Pack(packing)
+	w := newWorld(t, d, cfg, 2)
+	if err := w.resume(at); err != nil {
+		t.Fatal(err)
+	}
+	_, cursors, err := w.try(3)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cfg.AllowChanges = false
+	wantText(t, newWorld(t, d, cfg, 2).resume(cursors[0]), "may have changed", "all ranks")
+}

@@ -46,12 +46,10 @@ func (s *streamPlan) weights() (sum int) {
 
 // slack returns how far the slots of a stream may be apart, in rows of a lane. That is a few turns,
 // and more after many changes of the global batch.
-func (s *streamPlan) slack(id int) int {
+func (s *streamPlan) slack(id int, start stream.Start) int {
 	apart := 0
-	if start, ok := s.starts[id]; ok {
-		for lane, passed := range start.Passed {
-			apart = max(apart, start.Reached[lane]-passed)
-		}
+	for lane, passed := range start.Passed {
+		apart = max(apart, start.Reached[lane]-passed)
 	}
 	return apart + 4*s.Slots/s.Sources[id].Lanes + 2
 }
@@ -100,7 +98,7 @@ func (p *Pipeline) arrange(to *plan) {
 		lanes := to.stream.Sources[part.ID].Lanes
 		seed := sampler.Rand(p.cfg.Seed, 0, part.ID).Uint64()
 		rows := steps * to.sampler.Global * part.Weight / to.stream.weights()
-		slack := rows/lanes + to.stream.slack(part.ID)
+		slack := rows/lanes + to.stream.slack(part.ID, to.stream.starts[part.ID])
 		order := stream.Order{Seed: seed, Lanes: lanes, Sequential: p.cfg.Order == "sequential", Files: part.Files, Folder: part.Folder}
 		order.FullRows = to.stream.Sources[part.ID].FullRows
 		s.Arrange(order, stream.Pace{Slack: slack, Workers: p.transforms, Blocks: max(2, workers)})
@@ -116,7 +114,7 @@ func (p *Pipeline) hasForeign() bool {
 // bookmarks returns sampler.Cursor.Bookmarks for the position before a step. begun says that
 // some batches of that step have come.
 func (s *streamPlan) bookmarks(epoch, step int, begun bool) string {
-	words := streamstate.Bookmarks{Changed: slices.Clone(s.loaded.Changed)}
+	words := streamstate.Bookmarks{Changed: slices.Clone(s.loaded.Changed), Allowed: s.loaded.Allowed}
 	passed := s.rank.Passed(epoch, step)
 	reached := s.rank.Reached(epoch, step)
 	if begun {
@@ -141,8 +139,6 @@ func (s *streamPlan) bookmarks(epoch, step int, begun bool) string {
 			words.Marks = append(words.Marks, mark)
 		}
 	}
-	slices.Sort(words.Changed)
-	words.Changed = slices.Compact(words.Changed)
 	return words.String()
 }
 
@@ -159,27 +155,42 @@ func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.Words, at sa
 		start.First, start.End = s.rank.Lanes(len(start.Passed))
 		start.Partial = len(counts) > 0 && counts.Conflict() == nil && counts.Missing() != nil
 		start.Exact = isExact(counts, id)
-		if !slices.ContainsFunc(counts, func(w tally.Word) bool { return w.Since != nil }) { // otherwise those steps have come
-			start = start.BeforeSkip()
-		}
+		start.Stale = slices.ContainsFunc(counts, func(w tally.Word) bool { return w.Since != nil })
+		start = start.BeforeSkip()
 		changedBefore := slices.Contains(words.Changed, id)
 		start.Changed = changedBefore || s.Sources[id].HasChanged()
-		s.starts[id] = start
 		if changedBefore {
-			start.Slack = s.slack(id)
-		}
-		var err error
-		switch {
-		case words.OwnOnly:
-		case changedBefore:
-			err = start.CanGoOn()
-		case start.Changed:
-			err = start.CanChange()
-		}
-		if err != nil {
-			return fmt.Errorf("sampler: %s has changed in this run: %w", part.Label(), err)
+			start.Slack = s.slack(id, start)
 		}
 		s.starts[id] = start
+		if err := checkStart(start, changedBefore, slices.Contains(words.Allowed, id)); err != nil {
+			return fmt.Errorf("sampler: %s %w", part.Label(), err)
+		}
+		if start.LeavesUnchecked() {
+			s.loaded.Allowed = append(s.loaded.Allowed, id)
+		}
+	}
+	return nil
+}
+
+// checkStart fails if a stream lacks bookmarks that it needs, because it has changed at an earlier
+// resume, may have, or changes now.
+func checkStart(start stream.Start, changedBefore, allowedBefore bool) error {
+	what := "has changed in this run"
+	var err error
+	switch {
+	case start.OwnOnly:
+	case changedBefore:
+		err = start.CanGoOn()
+	case start.Changed:
+		err = start.CanChange()
+	case allowedBefore: // the bookmarks of its own lanes suffice
+		what = "may have changed at an earlier resume"
+		start.OwnOnly = true
+		err = start.CanGoOn()
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", what, err)
 	}
 	return nil
 }

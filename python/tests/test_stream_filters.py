@@ -86,6 +86,19 @@ def test_a_rank_continues_itself_after_a_change(web):
     assert take(pickle.loads(pickle.dumps(loader)), 5, "input_ids") == want[25:30]
 
 
+def test_the_go_process_dies_right_after_a_change(web):
+    first = load(packed(web), 4)
+    take(first, 7, "input_ids")
+    changed = packed(web, blocked=3)
+    want = take(resumed(changed, 1, states_of([first]), allow_changes=True)[0], 20, "input_ids")
+
+    [loader] = resumed(changed, 1, states_of([first]), allow_changes=True)
+    assert take(loader, 1, "input_ids") == want[:1]
+    loader._reader.feed.process.kill()
+    loader._reader.feed.process.wait()
+    assert together(resumed(changed, 2, states_of([loader])), 19, "input_ids") == want[1:]
+
+
 def test_a_truncated_file_is_copied_again(tmp_path):
     write_files(tmp_path, 0, [30_000, 30_000])
     file = tmp_path / "part-1.jsonl.gz"

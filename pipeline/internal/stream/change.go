@@ -22,7 +22,8 @@ import (
 //
 // Replaying a changed stream from its start would give other rows than the run has had. So from then on
 // each lane needs a bookmark, and the state says so. A rank also checks a few lanes that it doesn't
-// read, so that it learns of a change that its own lanes don't show.
+// read, so that it learns of a change that its own lanes don't show. If there are more lanes, its state
+// says that one may have been cut.
 
 // probedLanes is the number of lanes that every rank checks.
 const probedLanes = 8
@@ -38,6 +39,7 @@ type Start struct {
 	Exact        bool
 	Slack        int
 	Partial      bool // the cursor is known to lack a rank
+	Stale        bool // the bookmarks are older than the cursor, since their process has ended
 	First, End   int  // of the rank's own lanes
 	OwnOnly      bool // the rank continues itself, so it needs no bookmarks of other lanes
 	AllowChanges bool
@@ -68,6 +70,9 @@ func (st Start) byLane(lanes int) []bookmarks {
 // BeforeSkip returns the Start as it was when the bookmarks were saved. A cut belongs there, so that
 // steps which were skipped since then leave out new rows.
 func (st Start) BeforeSkip() Start {
+	if st.Stale {
+		return st
+	}
 	st.Passed, st.Reached = slices.Clone(st.Passed), slices.Clone(st.Reached)
 	for lane, marks := range st.byLane(len(st.Passed)) {
 		if len(marks) == 0 {
@@ -99,6 +104,9 @@ func (st Start) CanChange() error {
 	if st.Partial && !st.OwnOnly {
 		return errNeedsAllRanks
 	}
+	if st.Stale {
+		return errors.New("its saved position has the bookmarks of an earlier step, since their process had ended: go on without the change, and make it from a later position")
+	}
 	for lane, marks := range st.byLane(len(st.Passed)) {
 		if st.needs(lane) && !marks.cover(st.Passed[lane], st.Slack) {
 			return errNeedsAllRanks
@@ -120,7 +128,13 @@ func (st Start) CanGoOn() error {
 	return nil
 }
 
-var errNeedsAllRanks = fault.Optionf("its earlier rows can't be made again after a change, and the saved position doesn't tell where each lane is: resume from the saved positions of all ranks, as they were saved")
+var errNeedsAllRanks = fault.Optionf("its earlier rows can't be made again after a change, and the saved position doesn't tell where each lane is: resume from the saved positions of all ranks, as they were saved. If they are, take a step with the change before you skip any")
+
+// LeavesUnchecked reports whether another rank may cut a lane without this rank learning of it.
+func (st Start) LeavesUnchecked() bool {
+	others := len(st.Passed) - (st.End - st.First)
+	return st.AllowChanges && len(st.Marks) > 0 && others > 0 && len(st.Passed) > probedLanes && !st.Partial
+}
 
 // check is the search for a change after a resume. Readers wait for it.
 type check struct {

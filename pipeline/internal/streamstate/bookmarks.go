@@ -2,6 +2,7 @@ package streamstate
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -18,6 +19,7 @@ type Bookmark struct {
 type Bookmarks struct {
 	Marks   []Bookmark
 	Changed []int // the IDs of the sources that are known to have changed
+	Allowed []int // of those that may have changed in lanes that the rank has not checked
 	// OwnOnly says that a rank continues itself in a new process. No saved state needs it.
 	OwnOnly bool
 }
@@ -25,6 +27,7 @@ type Bookmarks struct {
 // The words that are no bookmarks. Counts have a prefix.
 const (
 	changedWord = "changed" // follows an ID
+	allowedWord = "allowed" // likewise
 	ownWord     = "own"
 	countPrefix = "#"
 )
@@ -35,8 +38,11 @@ func (b Bookmarks) String() string {
 	for _, m := range b.Marks {
 		words = append(words, fmt.Sprintf("%d:%v", m.ID, m.Bookmark))
 	}
-	for _, id := range b.Changed {
+	for _, id := range slices.Compact(slices.Sorted(slices.Values(b.Changed))) {
 		words = append(words, fmt.Sprintf("%d:%s", id, changedWord))
+	}
+	for _, id := range slices.Compact(slices.Sorted(slices.Values(b.Allowed))) {
+		words = append(words, fmt.Sprintf("%d:%s", id, allowedWord))
 	}
 	return strings.Join(words, " ")
 }
@@ -66,6 +72,10 @@ func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 		}
 		if rest == changedWord {
 			b.Changed = append(b.Changed, id)
+			continue
+		}
+		if rest == allowedWord {
+			b.Allowed = append(b.Allowed, id)
 			continue
 		}
 		mark, err := stream.ParseBookmark(rest, s.Sources[id].firstLength())

@@ -89,7 +89,7 @@ def offer_states(folder: str, rank: int, loaders: list[Any], accumulation: int =
     others = []
     is_own = file == own and saved.get("world_size") == _world_size()
     bookmarks = [record["state"]["bookmarks"] for record in saved.get("loaders", []) if record and "bookmarks" in record["state"]]
-    may_change = any(loader._reader.request.get("AllowChanges") for loader in loaders) or any(":changed" in words for words in bookmarks)
+    may_change = any(loader._reader.request.get("AllowChanges") for loader in loaders) or any(":changed" in words or ":allowed" in words for words in bookmarks)
     if bookmarks and (may_change or not is_own):
         others = [_read(_file(folder, other)) for other in range(saved["world_size"])]
     theirs = [record for other in others for record in other.get("loaders", []) if record]

@@ -28,6 +28,7 @@ class Bookmarks:
     """The bookmarks of the latest state that was loaded, and those of some batches since."""
 
     _reached = (0, 0)  # the epoch and batch after the last one that the loop got, or of the state that was loaded since
+    _is_unchecked = False  # whether no batch has come since bookmarks were loaded
 
     def __init__(self) -> None:
         self._loaded = ""
@@ -46,6 +47,7 @@ class Bookmarks:
         """Keep the bookmarks of a state that goes on with a batch."""
         self._reached = epoch, batch
         self._due = 0.0
+        self._is_unchecked = bool(text)
         if text:
             self._loaded = text
             self._seen.clear()
@@ -59,6 +61,9 @@ class Bookmarks:
             self._reached = epoch, batch
             self.ask(feed, epoch, batch)
         self._reached = epoch, batch + 1
+        if self._is_unchecked:  # a change takes effect before the first batch, and the loaded bookmarks lack it
+            self._is_unchecked = False
+            self.ask(feed, epoch, batch + 1)
 
     def limit(self, epoch: int, batch: int) -> tuple[int, int]:
         """Return a place, or the one that the loop has reached if that is earlier. The loop has got no batch between them."""

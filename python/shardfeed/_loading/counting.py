@@ -17,6 +17,8 @@ from . import accumulation as accumulating
 from .position import Position, has_streams
 from .reader import Reader
 
+_READ_AHEAD = 2  # batches by which the count of a loop with a prefetcher may be behind the state
+
 
 def record(position: Position, reader: Reader, count: Count | None, accumulation: int) -> dict[str, Any]:
     """Return what a checkpoint keeps of a Loader. accumulation is the number of batches in a step of the program."""
@@ -95,6 +97,11 @@ class Count:
         counted = self.epoch * length + min(self.skip, length)
         if self._holds(saved, position, reader):
             epoch, batch = divmod(max(0, counted + saved["shift"]), length) if saved["shift"] else (self.epoch, self.skip)
+            if has_streams(reader) and (state["epoch"] - epoch) * length + state["batch"] - batch > _READ_AHEAD:
+                warn(
+                    f"the program goes on after {batch} batches of epoch {epoch}, but its Stream was saved after {state['batch']} of epoch "
+                    f"{state['epoch']}, so rows come again: give skip_first_batches the number of batches, not of optimizer steps"
+                )
             self._load_state({**state, "epoch": epoch, "batch": batch}, position, reader)
             return int(saved["shift"])
         if not self._load_state(state, position, reader):
