@@ -41,7 +41,7 @@ type StreamFile struct {
 //
 // These rows, the head, decide the columns and their types. Later numbers are converted if that
 // changes no value. A column that the head lacks is left out, with a warning. One that a later file lacks
-// is null there with Options.Nulls, and with Options.Whole a value keeps its own type. Other differences
+// is null there with Options.Nulls, also with a warning. With Options.Whole a value keeps its own type. Other differences
 // are errors, unless [Stream.OmitOddColumns] covers them. So are all in the columns that Options.Columns names.
 // In any format, Options.Types declares a column that the head lacks, or that needs another type of
 // number. The type json takes any value of a key of JSON. If path names an index, that has the

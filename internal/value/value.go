@@ -16,7 +16,7 @@ type Tag byte
 
 // The bodies of these tags are bytes.
 const (
-	Null    Tag = '0' // what is missing, if that is known: a batch.Type, Text, Bytes or List
+	Null    Tag = '0' // what is missing, if that is known: a batch.Type, Text, Bytes or List; or see Absent
 	Number  Tag = 'n' // a batch.Type and a number
 	Numbers Tag = 'N' // a batch.Type and a list of numbers
 	Text    Tag = 's'
@@ -91,6 +91,17 @@ func (b *Buffer) Typed(tag Tag, t batch.Type, data []byte) {
 	begin := b.Begin(tag)
 	*b = append(append(*b, byte(t)), data...)
 	b.End(begin)
+}
+
+// absent is the body of the Null that Absent adds.
+const absent = "?"
+
+// Absent adds a Null for a column that the row's file doesn't have. Only the windows of streams have it.
+func (b *Buffer) Absent() { b.Add(Null, []byte(absent)) }
+
+// IsAbsent reports whether Absent has made a value.
+func IsAbsent(v []byte) bool {
+	return len(v) == header+len(absent) && Tag(v[0]) == Null && string(v[header:]) == absent
 }
 
 // Text adds a Text.

@@ -2,6 +2,7 @@
 
 import json
 import random
+import traceback
 import warnings
 from contextlib import contextmanager
 from datetime import datetime
@@ -146,8 +147,22 @@ class TestOtherColumns:
             assert rows_of(data) == [{"text": f"row {i}"} for i in range(8)]
 
     def test_one_less_is_missing(self, tmp_path, ending):
-        data = Stream(differing(tmp_path, ending, {"made": 1}, {}), lambda row: {"made": row["made"]})
-        assert [row["made"] for row in rows_of(data)] == [1] * 4 + [None] * 4
+        data = Stream(differing(tmp_path, ending, {"made": 1}, {}), lambda row: {"made": row.get("made", "absent")})
+        with hearing(f'1.{ending} lacks the column "made"') as heard:
+            assert [row["made"] for row in rows_of(data)] == [1] * 4 + ["absent"] * 4
+        assert len(heard) == 1
+
+    def test_one_less_without_a_transform(self, tmp_path, ending):
+        with hearing(""):
+            rows = rows_of(Stream(differing(tmp_path, ending, {"made": 1}, {})))
+        assert ["made" in row for row in rows] == [True] * 4 + [False] * 4
+
+    @pytest.mark.parametrize("skip_bad", [0, 2])
+    def test_one_less_fails_if_it_is_used(self, tmp_path, ending, skip_bad):
+        data = Stream(differing(tmp_path, ending, {"made": 1}, {}), lambda row: {"made": f"{row['made']}"}, skip_bad=skip_bad)
+        with hearing(""), pytest.raises(Exception, match="made") as caught:
+            rows_of(data)
+        assert f"1.{ending}" in "".join(traceback.format_exception_only(caught.type, caught.value))
 
     def test_a_batch_makes_up_no_value(self, tmp_path, ending):
         with load(Stream(differing(tmp_path, ending, {"made": 1}, {})), 8, shuffle=False) as loader:
@@ -158,6 +173,12 @@ class TestOtherColumns:
         data = Stream(differing(tmp_path, ending, {"made": 1}, {"made": "today"}), lambda row: {"made": row["made"]})
         with hearing(""):
             assert [row["made"] for row in rows_of(data)] == [1] * 4 + ["today"] * 4
+
+
+def test_a_key_that_some_rows_lack_is_none(tmp_path):
+    write(tmp_path / "0.jsonl", [{"id": 1, "made": 1}] * 4)
+    write(tmp_path / "1.jsonl", [{"id": 1}, {"id": 1, "made": 2}] * 2)
+    assert [row["made"] for row in rows_of(Stream(str(tmp_path), lambda row: row))] == [1] * 4 + [None, 2] * 2
 
 
 @pytest.mark.parametrize(

@@ -14,6 +14,9 @@ import (
 
 // Table is a table in one or more shards. It may be used by several goroutines.
 type Table struct {
+	// Absent is nil, or reports whether the file of a row lacks a column. Whole rows then say so.
+	Absent func(column string, row int) bool
+
 	opts   Options
 	fields []batch.Field
 	about  []schema.Column

@@ -81,8 +81,9 @@ func (r *reader) encode(flat *batch.Batch) (*batch.Batch, error) {
 			if err := r.at(sample, &r.place); err != nil {
 				return nil, err
 			}
-			err := ipcfile.Guard(func() error { return r.addValue(&values, i, from, k) })
-			if err != nil {
+			if r.Absent != nil && r.Absent(from.Name, sample) {
+				values.Absent()
+			} else if err := ipcfile.Guard(func() error { return r.addValue(&values, i, from, k) }); err != nil {
 				return nil, r.fail(fmt.Errorf("column %q: %w", from.Name, err))
 			}
 			if offsets[k+1] = int32(len(values)); int(offsets[k+1]) != len(values) {

@@ -33,6 +33,7 @@ type columns struct {
 	omits   atomic.Bool // see Stream.OmitOddColumns
 	warn    func(string)
 	leftOut once.Keys // the names of the columns that have had a warning
+	lacking once.Keys // the same for those that a file lacks
 
 	warnOfUnrelated sync.Once
 }
@@ -54,14 +55,14 @@ func (h *columns) isUnrelated(b block) bool {
 }
 
 // choose returns the columns of a block in the order of the head. It checks that the file has them.
-func (h *columns) choose(b block) ([]format.Column, error) {
-	mayDiffer := !h.isUnrelated(b) && h.mayDiffer()
+func (h *columns) choose(b *block) ([]format.Column, error) {
+	mayDiffer := !h.isUnrelated(*b) && h.mayDiffer()
 	chosen := make([]format.Column, len(h.types))
 	has := make([]bool, len(h.types))
 	for _, c := range b.columns {
 		i, known := h.numbers[c.Name]
 		if !known {
-			if err := h.checkNew(c, b, mayDiffer); err != nil {
+			if err := h.checkNew(c, *b, mayDiffer); err != nil {
 				return nil, err
 			}
 			continue
@@ -92,6 +93,9 @@ func (h *columns) choose(b block) ([]format.Column, error) {
 			chosen[i].Fault = lacks.Error()
 		case b.row == 0 && (!mayDiffer || !h.reading.Nulls):
 			return nil, lacks
+		case mayDiffer && h.reading.Nulls:
+			b.lacks = append(b.lacks, t.Name)
+			h.warnOfLack(b.path, t.Name)
 		}
 	}
 	return chosen, nil

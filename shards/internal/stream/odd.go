@@ -14,7 +14,7 @@ import (
 // The files of a corpus often differ in a column that the program never looks at, and that must not end
 // a long run. A column of the head is odd in a file that lacks it, or has it with another type.
 //
-// Whole rows tell the truth about such a column: it is null, or each value has its own type. Batches have
+// Whole rows tell the truth about such a column: it is absent, or each value has its own type. Batches have
 // one type for each column, so a window omits it, if the reader can tell whether it is needed.
 
 // mayDiffer reports whether files may have other columns than the head. A program that names its
@@ -28,6 +28,32 @@ func (h *columns) omitsOdd() bool { return h.omits.Load() && !h.whole && h.mayDi
 
 // tellsItsType reports whether the values of a column keep their meaning among values of other types.
 func tellsItsType(c format.Column) bool { return c.Unit == 0 && len(c.Classes) == 0 }
+
+// warnOfLack warns of the first file that lacks a column.
+func (h *columns) warnOfLack(path, column string) {
+	result := "it is null in the rows of such a file"
+	if h.whole {
+		result = "the rows of such a file don't have that key"
+	}
+	h.lacking.Do(column, func() {
+		h.warn(fmt.Sprintf("%s lacks the column %q, which %s has, so %s: name the columns that you need in Options.Columns, or make it optional by giving its type in Options.Types", path, column, h.first, result))
+	})
+}
+
+// absences says for some columns which rows of a window come from a file without them. Later rows don't.
+type absences map[string][]bool
+
+func (a absences) has(column string, row int) bool { return row < len(a[column]) && a[column][row] }
+
+// noteAbsent records that the next rows of the window lack some columns.
+func (b *builder) noteAbsent(columns []string, rows int) {
+	for _, name := range columns {
+		if b.absent == nil {
+			b.absent = absences{}
+		}
+		b.absent[name] = appendFlags(b.absent[name], b.rows, slices.Repeat([]bool{true}, rows), rows)
+	}
+}
 
 // noteOdd makes the window omit a column that has a fault.
 func (b *builder) noteOdd(c *format.Column) {

@@ -16,6 +16,7 @@ type block struct {
 	row     int // the number of columns' first row in the unit
 	path    string
 	opening []string // the names of the columns in the first block of the unit that was decoded
+	lacks   []string // the columns of the head that its file lacks; choose sets them
 
 	folder bool // whether each row has its own file
 	part   *format.Part

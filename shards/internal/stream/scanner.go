@@ -141,7 +141,7 @@ func (c *Scanner) scan() error {
 
 // add adds a block of unit i, and delivers the windows that it fills.
 func (c *Scanner) add(i int, b block) error {
-	columns, err := c.stream.columns.choose(b)
+	columns, err := c.stream.columns.choose(&b)
 	if err != nil {
 		return err
 	}

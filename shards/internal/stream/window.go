@@ -66,6 +66,7 @@ type builder struct {
 	spans   []Span
 	origins []origin
 	odd     map[string]string // why each of the columns that the window omits can't be read
+	absent  absences
 }
 
 // run is rows that have the same types. It becomes a record batch.
@@ -109,6 +110,7 @@ func (b *builder) add(rows []format.Column, size int64, unit int, from block) {
 	}
 	r.size += size
 	b.size += size
+	b.noteAbsent(from.lacks, rows[0].Rows)
 	b.rows += rows[0].Rows
 	if n := len(b.spans); n == 0 || b.spans[n-1].File != unit {
 		b.spans = append(b.spans, Span{File: unit, Row: from.row + from.from})
@@ -162,6 +164,9 @@ func (b *builder) finish(s *Stream) (*Window, error) {
 	var err error
 	if w.Table, err = mapped.OpenRecords(records, s.columns.reading); err != nil {
 		return nil, w.explain(err)
+	}
+	if b.absent != nil {
+		w.Absent = b.absent.has
 	}
 	return w, nil
 }

@@ -37,8 +37,12 @@ func keysOf(columns []shards.Column, paths map[string][]string) (keys []key) {
 	return keys
 }
 
-// key adds a key and its value in the current row. _feed/rows.py puts structs together.
+// key adds a key and its value in the current row. _feed/rows.py puts structs together. It
+// leaves out what the row's file lacks, since Python code would take None for a value.
 func (e *encoder) key(k key) error {
+	if !slices.ContainsFunc(k.columns, e.has) {
+		return nil
+	}
 	e.text(k.name)
 	if k.paths == nil {
 		if t := e.narrowFloats(k); t != 0 {
@@ -50,6 +54,9 @@ func (e *encoder) key(k key) error {
 	}
 	e.object("struct")
 	for i, path := range k.paths {
+		if !e.has(k.columns[i]) {
+			continue
+		}
 		most := e.cfg.MaxLength
 		if slices.Contains(path, "") {
 			most = 0
@@ -66,6 +73,9 @@ func (e *encoder) key(k key) error {
 	e.endObject()
 	return nil
 }
+
+// has reports whether the file of the current row has column i.
+func (e *encoder) has(i int) bool { return !value.IsAbsent(e.columns[i].Row(e.k).Data) }
 
 // narrowFloats returns the type of a fixed-size list of float16 or float32 in the current row, if
 // the user's code doesn't get it. Otherwise it returns 0.
