@@ -20,6 +20,7 @@ import (
 type counter struct {
 	*tally.Ledger
 	plan   *plan
+	inUse  atomic.Pointer[plan] // has the same steps, and is the one that the loader asks
 	latest atomic.Pointer[epochSteps]
 
 	owed   atomic.Pointer[[2]tally.Place] // from and to: steps that a process has delivered before it ended
@@ -31,7 +32,9 @@ func newCounter(of *plan, prefetch int) *counter {
 	k := max(1, of.cutter.Batches)
 	taken := func(at tally.Place) []int { return of.stream.rank.Taken(at.Epoch, divideUp(at.Step, k)) }
 	ledger := tally.New(tally.Plan{Steps: of.steps, Accumulation: k, Taken: taken, Ahead: 2*prefetch + inPython})
-	return &counter{Ledger: ledger, plan: of}
+	c := &counter{Ledger: ledger, plan: of}
+	c.inUse.Store(of)
+	return c
 }
 
 // counter returns the pipeline's counter, or nil if it has no streams.
@@ -66,8 +69,29 @@ type epochSteps struct {
 	at    func(index int) batch.Step
 }
 
-// step returns the step that the plan has at a place.
+// recentSteps has the steps that a plan has given last, so that counting them needn't plan them again.
+type recentSteps [256]atomic.Pointer[batch.Step]
+
+// keeping returns a function like at that keeps a copy of each step, since its caller may change it.
+func (r *recentSteps) keeping(at func(index int) batch.Step) func(index int) batch.Step {
+	return func(index int) batch.Step {
+		step := at(index)
+		kept := step
+		kept.Samples = slices.Clone(step.Samples)
+		r.slot(index).Store(&kept)
+		return step
+	}
+}
+
+func (r *recentSteps) slot(index int) *atomic.Pointer[batch.Step] {
+	return &r[uint(index)%uint(len(r))]
+}
+
+// step returns the step that the plan has at a place. The caller must not change it.
 func (c *counter) step(at tally.Place) batch.Step {
+	if kept := c.inUse.Load().recent.slot(at.Step).Load(); kept != nil && kept.Epoch == at.Epoch && kept.Index == at.Step {
+		return *kept
+	}
 	steps := c.latest.Load()
 	if steps == nil || steps.epoch != at.Epoch {
 		steps = &epochSteps{epoch: at.Epoch}
@@ -106,20 +130,32 @@ func (p *Pipeline) record(ctx context.Context, c *counter, step batch.Step) erro
 			return err
 		}
 	}
+	share, err := p.shareOf(ctx, c, step)
+	if err == nil {
+		c.Record(tally.Place{Epoch: step.Epoch, Step: step.Index}, share)
+	}
+	return err
+}
+
+// shareOf returns what a step has of each source.
+func (p *Pipeline) shareOf(ctx context.Context, c *counter, step batch.Step) (tally.Counts, error) {
 	run := c.plan.stream
 	share := make(tally.Counts, len(run.Sources))
-	for _, sample := range step.Samples[:len(step.Samples)-step.Padded] {
+	if len(run.Parts) == 1 && !p.set.Packed() {
+		share[run.Parts[0].ID].Rows = step.Rows()
+		return share, nil
+	}
+	for _, sample := range step.Samples[:step.Rows()] {
 		source, tokens, padding, err := p.set.Fill(ctx, sample)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		count := &share[run.Parts[source].ID]
 		count.Rows++
 		count.Tokens += tokens
 		count.Padding += padding
 	}
-	c.Record(tally.Place{Epoch: step.Epoch, Step: step.Index}, share)
-	return nil
+	return share, nil
 }
 
 // withCounts returns the bookmarks of a cursor with the rank's counts after a step.
@@ -162,6 +198,7 @@ func (p *Pipeline) resumeCounts(saved sampler.Cursor, next *plan, epoch, step in
 	return func() {
 		c.Resume(at, counts)
 		c.owed.Store(owed)
+		c.inUse.Store(next)
 		p.counting.Store(c)
 	}, nil
 }

@@ -16,6 +16,8 @@ import (
 
 // plan lists the steps of this rank. It is never changed.
 type plan struct {
+	recent recentSteps // only with streams
+
 	course  course.Course
 	sampler sampler.Distributed
 	batches batch.Plan
@@ -109,6 +111,9 @@ func (p *plan) Indexed(epoch int) (steps int, at func(index int) batch.Step) {
 	}
 	if p.cutter.accumulates() {
 		at = p.cutter.batchesAt(at)
+	}
+	if p.stream != nil {
+		at = p.recent.keeping(at)
 	}
 	return p.steps, at
 }
