@@ -11,5 +11,6 @@ func (s *Stream) Fill(ctx context.Context, sample int) (tokens, padding int, err
 	return tokens, s.packing.Length - tokens, err
 }
 
-// Pass returns the pass of the bookmark's block, and whether that begins within so many rows of its lane.
-func (b Bookmark) Pass(rows int) (pass int, reached bool) { return b.pass, b.before < rows }
+// Pass returns the pass of the bookmark's block, and whether that begins within so many rows of its lane,
+// or right after them, as for a lane that has given nothing since a change.
+func (b Bookmark) Pass(rows int) (pass int, reached bool) { return b.pass, b.before <= rows }
