@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/shardfeed/shardfeed/pipeline/internal/course"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
@@ -103,12 +101,12 @@ func consumedStreams(c sampler.Cursor) ([]Consumption, error) {
 		all[id].Name = source.Name
 		if source.Lanes > 0 {
 			all[id].Passes = slowestPass(id, passed[id], marks.Marks)
-		} else if rows := datasetRows(source); rows > 0 && all[id].Rows != unknown {
+		} else if rows := source.Rows(); rows > 0 && all[id].Rows != unknown {
 			all[id].Passes = all[id].Rows / rows
 		} else {
 			all[id].Passes = unknown
 		}
-		all[id].Packed = source.Lanes > 0 && strings.Contains(source.Facts, "packing to length")
+		all[id].Packed = source.PackedLength() > 0
 		if !all[id].Packed {
 			all[id].Tokens, all[id].Padding = 0, 0
 		}
@@ -164,11 +162,4 @@ func slowestPass(id int, rows []int, marks []streamstate.Bookmark) int {
 		}
 	}
 	return slices.Min(passes)
-}
-
-// datasetRows returns the rows of a data set beside streams, with which its facts begin.
-func datasetRows(source streamstate.Source) int {
-	number, _, _ := strings.Cut(source.Facts, " ")
-	rows, _ := strconv.Atoi(number)
-	return rows
 }

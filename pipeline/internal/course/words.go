@@ -1,6 +1,7 @@
 package course
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 
@@ -15,7 +16,7 @@ type Fact struct {
 	text   string
 	source string // the prefix that names a part of a part, such as "source 1: source 0: ", or ""
 	kind   kind
-	count  int    // of a table or an epochLength
+	count  int    // of a table, orderedRows, an epochLength or a packedLength
 	shares string // of mixtureWeights
 	rule   string // the text without what follows from the rows
 }
@@ -30,7 +31,11 @@ const (
 	epochLength
 	packedRows
 	buckets
+	packedLength
+	orderedRows // all facts of a data set beside streams, as its rows and a checksum
 )
+
+const packingTo = "packing to length "
 
 func parseFacts(texts []string) (facts []Fact) {
 	for _, text := range texts {
@@ -47,7 +52,13 @@ func parseFact(text string) Fact {
 	f := Fact{text: text, source: strings.TrimSuffix(text, words), rule: text}
 	count, unit := cutNumber(words, " ")
 	length, isLength := strings.CutPrefix(words, "an epoch length of ")
+	packing, isPacking := strings.CutPrefix(words, packingTo)
+	packed, _ := cutNumber(packing, " ")
 	switch {
+	case isPacking && packed >= 0:
+		f.kind, f.count = packedLength, packed
+	case count >= 0 && strings.HasPrefix(unit, "rows in the order "):
+		f.kind, f.count = orderedRows, count
 	case count >= 0 && unit == "rows":
 		f.kind, f.count = table, count
 	case count >= 0 && strings.HasPrefix(unit, "tokens in "):
@@ -64,6 +75,38 @@ func parseFact(text string) Fact {
 		f.shares, _, _ = strings.Cut(strings.TrimPrefix(words, "mixture weights ["), "]")
 	}
 	return f
+}
+
+// Facts are those of one source of a run with streams.
+type Facts []Fact
+
+// SplitFacts parses facts that are stored as one text, with commas between them.
+func SplitFacts(text string) Facts { return parseFacts(strings.Split(text, ", ")) }
+
+// PackedLength returns the length of a stream's packed rows, or 0.
+func (all Facts) PackedLength() int { return all.count(packedLength) }
+
+// Rows returns the rows of a data set, or 0.
+func (all Facts) Rows() int { return all.count(orderedRows) }
+
+func (all Facts) count(k kind) int {
+	for _, f := range all {
+		if f.is(k) {
+			return f.count
+		}
+	}
+	return 0
+}
+
+// DifferInLength reports whether two packed streams differ in no more than their length.
+func (all Facts) DifferInLength(others Facts) bool {
+	return all.PackedLength() > 0 && others.PackedLength() > 0 && slices.EqualFunc(all, others, func(a, b Fact) bool {
+		return a.withoutLength() == b.withoutLength()
+	})
+}
+
+func (f Fact) withoutLength() string {
+	return strings.Replace(f.text, packingTo+strconv.Itoa(f.count), packingTo, 1)
 }
 
 // is reports whether the fact has a kind, and is about the whole set.

@@ -12,7 +12,7 @@ func TestFacts(t *testing.T) {
 		"a selection of 5 (0123456789abcdef)":             {kind: selection},
 		"source 2: 90 tokens in 3 packed rows (0a1b2c3d)": {kind: packedRows, source: "source 2: ", rule: "source 2: packed rows"},
 		"4 buckets of 64 tokens (0a1b2c3d)":               {kind: buckets, rule: "buckets of 64 tokens"},
-		"packing to length 8 by concat":                   {},
+		"packing to length 8 by concat":                   {kind: packedLength, count: 8},
 		"source x: -3 rows":                               {},
 		"12":                                              {},
 	} {
@@ -22,6 +22,23 @@ func TestFacts(t *testing.T) {
 		}
 		if got := parseFact(text); got != want {
 			t.Errorf("got %+v, want %+v", got, want)
+		}
+	}
+}
+
+func TestSplitFacts(t *testing.T) {
+	packed := SplitFacts("a stream, packing to length 8 by concat, not shuffled")
+	if length, rows := packed.PackedLength(), SplitFacts("70 rows in the order 0a1b2c3d").Rows(); length != 8 || rows != 70 || packed.Rows() != 0 {
+		t.Errorf("got the length %d, and %d and %d rows", length, rows, packed.Rows())
+	}
+	for text, want := range map[string]bool{
+		"a stream, packing to length 16 by concat, not shuffled": true,
+		"a stream, packing to length 16 by fit, not shuffled":    false,
+		"a stream, packing to length 16 by concat":               false,
+		"a stream, not shuffled":                                 false,
+	} {
+		if got := packed.DifferInLength(SplitFacts(text)); got != want {
+			t.Errorf("%s: got %v", text, got)
 		}
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
@@ -42,18 +41,13 @@ func (s Source) hasNewRules() bool { return s.FullRows || s.HasChanged() }
 func (s Source) HasChanged() bool { return s.FirstLength > 0 || len(s.Resized) > 0 }
 
 // firstLength returns the packed length with which a stream began, or 0.
-func (s Source) firstLength() int {
-	length, _ := cutLength(s.Facts)
-	return cmp.Or(s.FirstLength, length)
-}
+func (s Source) firstLength() int { return cmp.Or(s.FirstLength, s.PackedLength()) }
 
-// cutLength returns the packed length in the facts of a stream, or 0, and the other facts.
-func cutLength(facts string) (length int, others string) {
-	before, after, _ := strings.Cut(facts, "packing to length ")
-	number, after, _ := strings.Cut(after, " ")
-	length, _ = strconv.Atoi(number)
-	return length, before + after
-}
+// PackedLength returns the length of a stream's packed rows, or 0.
+func (s Source) PackedLength() int { return course.SplitFacts(s.Facts).PackedLength() }
+
+// Rows returns the rows of a data set, or 0 for a stream.
+func (s Source) Rows() int { return course.SplitFacts(s.Facts).Rows() }
 
 // add adds a source that the run hasn't had.
 func (r *Run) add(d Data, source view.Source) (err error) {
@@ -176,12 +170,11 @@ func (n *Next) keepFacts(source view.Source, saved *Source, facts string) error 
 	if facts == saved.Facts {
 		return nil
 	}
-	then, othersThen := cutLength(saved.Facts)
-	now, othersNow := cutLength(facts)
-	if then == 0 || now == 0 || othersThen != othersNow {
+	then, now := course.SplitFacts(saved.Facts), course.SplitFacts(facts)
+	if !then.DifferInLength(now) {
 		return fault.Optionf("%s was [%s], and is [%s]: make it as before. %s", source.Label(), saved.Facts, facts, asNewSource)
 	}
-	n.Changes = append(n.Changes, fmt.Sprintf("%s was packed to length %d, and is packed to %d", source.Label(), then, now))
+	n.Changes = append(n.Changes, fmt.Sprintf("%s was packed to length %d, and is packed to %d", source.Label(), then.PackedLength(), now.PackedLength()))
 	saved.FirstLength = saved.firstLength()
 	saved.Facts = facts
 	return nil
