@@ -18,8 +18,10 @@ import (
 type block struct {
 	Rows    int      `json:"rows"`
 	Columns []column `json:"columns"`
-	// Dropped has the rows of the source that gave no row, counted from the block's first.
+	// Dropped has the rows of the source that gave no row, as places among the block's rows and themselves.
 	Dropped []int `json:"dropped,omitempty"`
+	// Continued has the rows after which the same row of the source gave another.
+	Continued []int `json:"continued,omitempty"`
 	// Probe replaces the part's probe: see status.Probes.
 	Probe json.RawMessage `json:"probe,omitempty"`
 
@@ -80,19 +82,6 @@ func (b block) appendTo(out []byte) ([]byte, error) {
 	return out, err
 }
 
-// used returns how many rows of the source the block stands for.
-func (b block) used() int { return b.Rows + len(b.Dropped) }
-
-// sourceRow returns the row of the source that gave a row, counted from the block's first.
-func (b block) sourceRow(row int) int {
-	for _, dropped := range b.Dropped {
-		if dropped <= row {
-			row++
-		}
-	}
-	return row
-}
-
 // bytes returns the size of the values in the first rows.
 func (b block) bytes(rows int) (n int) {
 	for _, c := range b.Data {
@@ -113,9 +102,9 @@ func (b block) cut(n int) (head, tail block) {
 	if n == b.Rows {
 		return b, block{}
 	}
-	used := b.sourceRow(n)
-	head = block{Rows: n, Columns: b.Columns, Dropped: b.Dropped[:used-n]}
-	tail = block{Rows: b.Rows - n, Columns: b.Columns, Dropped: minus(b.Dropped[used-n:], used)}
+	place, continued := b.place(n), b.continuedBefore(n)
+	head = block{Rows: n, Columns: b.Columns, Dropped: b.Dropped[:place-n], Continued: b.Continued[:continued]}
+	tail = block{Rows: b.Rows - n, Columns: b.Columns, Dropped: minus(b.Dropped[place-n:], place), Continued: minus(b.Continued[continued:], n)}
 	for _, c := range b.Data {
 		at := bytesBefore(c, n)
 		h, t := batch.Column{Field: c.Field, Rows: n, Data: c.Data[:at]}, batch.Column{Field: c.Field, Rows: tail.Rows, Data: c.Data[at:]}

@@ -67,7 +67,8 @@ func (w *storeWork) tableDir(table int) string {
 }
 
 func (w *storeWork) keep(dir string, t tally, probe json.RawMessage) error {
-	w.kept = tally{w.kept.Rows + t.Rows, w.kept.Used + t.Used, w.kept.Bytes + t.Bytes, t.Columns}
+	w.kept.count(t)
+	w.kept.Columns = t.Columns
 	text, err := json.Marshal(note{w.kept, probe})
 	if err != nil {
 		return err

@@ -26,18 +26,29 @@ type tally struct {
 	Used    int      `json:"used"` // rows of the source
 	Bytes   int      `json:"bytes"`
 	Columns []column `json:"columns"`
+	// Begun counts the last rows, if the row of the source that gave them has more. That one isn't in Used.
+	Begun int `json:"begun,omitempty"`
 }
 
-func (t *tally) add(more tally) (err error) {
+// count adds all but the columns.
+func (t *tally) count(more tally) {
 	t.Rows += more.Rows
 	t.Used += more.Used
 	t.Bytes += more.Bytes
+	if more.Used > 0 {
+		t.Begun = 0
+	}
+	t.Begun += more.Begun
+}
+
+func (t *tally) add(more tally) (err error) {
+	t.count(more)
 	t.Columns, err = merge(t.Columns, more.Columns)
 	return err
 }
 
 func (t *tally) addBlock(b block) error {
-	return t.add(tally{b.Rows, b.used(), b.bytes(b.Rows), b.Columns})
+	return t.add(b.tally())
 }
 
 // table is a table that is being written. Its columns may become ragged or wider with any block.
@@ -96,7 +107,7 @@ func (p *part) receiveBlocks(ctx context.Context) error {
 			err = p.setProbe(b.Probe)
 		case ctx.Err() != nil:
 			err = context.Cause(ctx)
-		case b.used() > 0:
+		case !b.empty():
 			err = p.append(ctx, b, finish)
 			if err == nil && !p.temporary && time.Since(p.saved) > progressInterval {
 				err = p.save()
@@ -119,11 +130,15 @@ func (p *part) receiveBlocks(ctx context.Context) error {
 
 // append writes and logs a new block, and calls finish whenever the open table is full.
 func (p *part) append(ctx context.Context, b block, finish func()) error {
+	b, err := p.withoutStored(b)
+	if err != nil {
+		return err
+	}
 	row := p.First + p.all.Used + b.sourceRow(0)
 	if err := p.all.addBlock(b); err != nil {
 		return refuse("row %d: %v", row, err)
 	}
-	for b.used() > 0 {
+	for !b.empty() {
 		t := &p.open
 		head, tail := b.cut(sort.Search(b.Rows, func(n int) bool { return p.full(t.Rows+n, t.Bytes+b.bytes(n)) }))
 		err := p.put(ctx, head)
@@ -145,9 +160,7 @@ func (p *part) append(ctx context.Context, b block, finish func()) error {
 func (p *part) put(ctx context.Context, b block) error {
 	t := &p.open
 	t.dir = p.work.tableDir(p.state.Tables)
-	t.Rows += b.Rows
-	t.Used += b.used()
-	t.Bytes += b.bytes(b.Rows)
+	t.count(b.tally())
 	if b.Rows == 0 {
 		return nil
 	}
