@@ -32,6 +32,7 @@ from .reader import Reader
 from .runner import Runner
 from .starting import Workers
 from .stats import Stats, Times, are_shown, show
+from .stepper import Stepper
 
 _Self = TypeVar("_Self", bound="Loader")
 
@@ -629,6 +630,11 @@ class Loader:
             self._device_after_collate = device
         else:
             self._mover = mover(self.pin_memory, device)
+
+    def _stepper(self) -> Stepper:
+        """Return what write uses in place of passes. The Loader must have a collator."""
+        assert self._runner is not None
+        return Stepper(self._reader, self._runner, self._times)
 
     def _in_fixed_order(self) -> Loader:
         """Return a copy that reads the same batches in each epoch."""

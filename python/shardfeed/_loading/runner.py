@@ -107,6 +107,11 @@ class Runner:
             errors = [explained(failure, feed)]
         raise errors.pop()  # outside the handler and from no variable, so that it has no context and makes no cycle
 
+    @property
+    def skipped(self) -> int:
+        """The number of bad rows so far."""
+        return len(self._skipped)
+
     def has_batch(self) -> bool:
         """Report whether the workers have the next batch ready. Without workers, they never do."""
         pool = self._latest() if self._latest else None

@@ -17,11 +17,12 @@ from . import job, target
 from .division import Division, divide
 from .executors import Engine, Lost, died, unsendable
 from .fingerprint import spread
+from .paths import lists_paths
 from .probes import Record, warn_of
 from .program import BLOCK
 from .progress import Progress
 from .protocols import Executor
-from .rows import Rows, lists_paths
+from .rows import Rows
 from .stream import NO_END
 from .tasks import TOKEN, Check, Outcome, Settings, Task, process
 

@@ -89,7 +89,8 @@ def write(
     """
     # Most programs don't write, and needn't import these.
     from . import driver, job, target
-    from .rows import Rows, urls_of
+    from .paths import urls_of
+    from .rows import Rows
 
     _check_executor(executor, tasks, part)
     path = target.check(with_home(os.fsdecode(path)), bool(resume) or part is not None, urls_of(data, transform, names))

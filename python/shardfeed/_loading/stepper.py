@@ -1,0 +1,58 @@
+"""Run chosen steps of a Loader, for write."""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator
+from contextlib import closing
+from itertools import islice
+from typing import Any
+
+from .._batches.step import Step
+from .reader import Reader
+from .runner import Runner
+from .stats import Times
+
+
+class Stepper:
+    """Runs the steps that its caller names, in place of a Loader's passes. The collator gets None for a dropped or bad row."""
+
+    def __init__(self, reader: Reader, runner: Runner, times: Times) -> None:
+        self._reader, self._runner, self._times = reader, runner, times
+        self.table: dict[str, Any] = reader.table  # see Go's feed.Table
+        self.options = reader.source.files.options if reader.source.files else {}
+        self.skip_bad = reader.source.skip_bad
+        runner.drops = True
+
+    @property
+    def remembers(self) -> bool | None:
+        """Whether the transform remembers rows, once that is known."""
+        return self._runner.remembers
+
+    @property
+    def skipped(self) -> int:
+        """The number of rows that skip_bad has left out."""
+        return self._runner.skipped
+
+    def stamp(self) -> str:
+        """Return a hash that changes if a file is replaced or touched."""
+        return str(self._reader.calls().call({"Stamp": True}))
+
+    def steps(self, span: range) -> Generator[Step, None, None]:
+        """Yield the Loader's own steps, for which Go reads ahead, without the rows outside a range."""
+        size = self._reader.request["BatchSize"]
+        first, end = span.start, span.stop
+        for step in islice(self._reader.steps(0, first // size, False), -(-end // size) - first // size):
+            within = slice(max(0, first - step.positions[0]), end - step.positions[0])
+            if step.samples[within]:
+                yield step._replace(samples=step.samples[within], positions=step.positions[within])
+
+    def run(self, steps: Iterator[Step], notes_memory: bool, seed_warning: str) -> Generator[tuple[Step, Any], None, None]:
+        """Yield what the collator makes of each step. Runner explains the other arguments."""
+        self._runner.notes_memory = notes_memory
+        self._runner.seed_warning = seed_warning
+        with closing(self._runner.batches(self._reader, 0, steps, self._times)) as batches:
+            yield from batches
+
+    def close(self) -> None:
+        """End the Loader's process."""
+        self._reader._close()

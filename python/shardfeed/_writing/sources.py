@@ -1,0 +1,403 @@
+"""The kinds of data that write takes. Each says how its rows are read, and what identifies them."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence, Sized
+from functools import partial
+from itertools import islice
+from typing import Any, NamedTuple
+
+from .._batches.step import Step
+from .._data import stream as streams
+from .._data.dataset import Dataset, concat, is_plain
+from .._loading.loader import Loader
+from .._loading.stepper import Stepper
+from .._workers.copying import copy_row
+from . import excerpts, fingerprint
+from .columns import is_arrow
+from .division import Division, divide, files_of_stream
+from .paths import lists_paths
+from .program import BLOCK
+from .scanning import FileRow, Share
+from .stream import Stream
+
+Blocks = Iterator[tuple[range, list[Any]]]  # some rows at a time, with their numbers
+
+
+class Use(NamedTuple):
+    """What a write does with its data."""
+
+    names: Sequence[str] | None
+    transform: Any
+    seed: int | None
+    keeps_progress: bool  # whether it has parts, resume or a transform
+
+
+def source_of(data: Any, use: Use) -> Source:
+    """Return the Source for the data of write, or for that of a task."""
+    if not isinstance(data, excerpts.Excerpt):
+        return _of_kind(_unwrapped(data, use), use)
+    source = _of_kind(data.data, use)
+    if data.first:
+        source.begin_at(data.first)
+    return source
+
+
+def _unwrapped(data: Any, use: Use) -> Any:
+    """Return paths as a Dataset, uncounted files of a Stream as a Division, and other kinds of columns as a dict or tuple."""
+    if isinstance(data, (str, bytes, os.PathLike)):
+        return Dataset(data)
+    if isinstance(data, streams.Stream):
+        return divide(data, use.transform, use.seed) or Dataset(Dataset._of(files_of_stream(data), {}))
+    if lists_paths(data, use.transform, use.names):
+        return concat(data) if len(data) > 1 else Dataset(data[0])
+    if type(data).__name__ == "TensorDataset":
+        return data.tensors
+    if isinstance(data, Mapping) and not isinstance(data, dict) and all(isinstance(name, str) for name in data):
+        return dict(data)
+    return data
+
+
+def _of_kind(data: Any, use: Use) -> Source:
+    if is_plain(data):
+        return CountedFiles(data)
+    if isinstance(data, Division):
+        return UncountedFiles(data.share(range(len(data))), data)
+    if isinstance(data, Share):
+        return UncountedFiles(data, None)
+    if _has_columns(data):
+        return Arrays(data, use)
+    if is_arrow(data) or _is_of_datasets(data):
+        _refuse_names(use)
+        return HuggingFace(data, use) if _is_of_datasets(data) else Table(data, use)
+    if isinstance(data, (list, tuple, range)):
+        return Listed(data)
+    length = len(data) if isinstance(data, Sized) and not isinstance(data, Iterator) else None
+    iterables = (Loader, *(getattr(sys.modules.get(module), "IterableDataset", ()) for module in ("torch.utils.data", "datasets")))
+    if length is not None and not isinstance(data, iterables) and (use.keeps_progress or not _has_own_iter(data)):
+        if _has_getitem(data):
+            return MapStyle(data, data, length)
+        if hasattr(data, "__getitems__"):
+            return MapStyle(data, _Indexed(partial(_row_of_batch, data), length), length)
+    if isinstance(data, Iterable):
+        return Iterated(data, length)
+    raise TypeError(f"can't write a {type(data).__name__}: give a Dataset, an iterable of dicts or tuples, a dict of arrays, or a table")
+
+
+class Source:
+    """The data of a write. indexed is what a Loader reads it through."""
+
+    is_files = False  # whether Go reads it
+    in_memory = False  # whether it holds its rows
+    has_code = False  # whether the user's code may compute its rows
+    may_hold_file = False  # whether it may have an open file, which workers would share
+    first = 0  # the rows before an excerpt
+    skip_bad = 0  # how often the transform may fail
+    stream: Stream | None = None  # if the rows come only in turn
+    arrow: Any = None  # the data, if Go can copy it
+    arrays: dict[Any, Any] | None = None  # the columns, if they needn't become rows
+
+    def __init__(self, data: Any, indexed: Any, length: int | None) -> None:
+        self.data, self.indexed, self.length = data, indexed, length
+        self.options: dict[str, str] = {}  # of files, for the plan
+        self.stored: list[dict[str, Any]] = []  # the columns of files: see Go's feed.Table
+        self.classes: dict[str, list[str]] = {}  # of files
+
+    def begin_at(self, first: int) -> None:
+        """Number the rows from first on."""
+        self.first = first
+        self.length = first + (self.length or 0)
+        self.indexed = _Indexed(partial(_row_after, self.indexed, first), self.length)
+
+    def sample(self) -> Any:
+        """Return what identifies the data in the plan."""
+        return self.data
+
+    def stamp(self) -> str | None:
+        """Return a hash that changes if a file is replaced or touched, or None if there are no files."""
+        return None
+
+    def head(self) -> Sequence[Any]:
+        """Return the first rows, if they may be the names of files."""
+        return ()
+
+    def excerpt(self, span: range) -> excerpts.Excerpt:
+        """Return the data for a task, which reads only these rows."""
+        if not self.in_memory or self.has_code:
+            return excerpts.Excerpt(self.data, 0)
+        return excerpts.of(self.data, range(self.length or 0)[span.start : span.stop], _has_columns(self.data))
+
+    def read(self, spans: Sequence[range]) -> Blocks | None:
+        """Return the rows of some ranges, or None if that takes a Loader."""
+        return None
+
+    def steps(self, span: range, stepper: Stepper) -> Generator[Step, None, None]:
+        """Yield the steps in which a Loader reads a range."""
+        return stepper.steps(span)
+
+    def numbers(self, step: Step) -> Sequence[int]:
+        """Return the rows of a step as errors name them."""
+        return step.positions
+
+    def undecodable(self) -> int:
+        """Return how many rows skip_bad has left out before they got a number."""
+        return 0
+
+    def close(self) -> None:
+        """Let go of an iterable."""
+        if self.stream is not None:
+            self.stream.close()
+
+
+class CountedFiles(Source):
+    """A shardfeed.Dataset. Call learn first."""
+
+    is_files = True
+
+    def __init__(self, data: Dataset) -> None:
+        super().__init__(data, data, len(data))
+
+    def learn(self, stepper: Stepper) -> None:
+        """Take what the Loader has found out about the files."""
+        if stepper.table["buckets"]:
+            raise ValueError("write stores rows, and this Dataset has buckets of rows: write it before bucket")
+        self._stepper = stepper
+        self.options = {f"the source's option {name}": repr(value) for name, value in stepper.options.items()}
+        self.skip_bad = stepper.skip_bad
+        self.stored, self.classes = stepper.table["stored"], self.data.categories
+
+    def sample(self) -> Any:
+        return self._stepper.table["version"], self._stepper.table["order"]
+
+    def stamp(self) -> str:
+        return self._stepper.stamp()
+
+
+class UncountedFiles(Source):
+    """Files that are read from first row to last: all of a division, or the share of a task, which has no division."""
+
+    is_files = True
+    stream: Stream
+
+    def __init__(self, share: Share, division: Division | None) -> None:
+        super().__init__(share, _Indexed(FileRow.unpack, 1), None)
+        self._division = division
+        self.stream = Stream(share, None)
+        self.skip_bad = share.skip_bad
+        self.stored, self.classes = share.columns.stored, share.columns.classes
+        if division is not None:
+            self.options = {"the division of the source": "by file"}
+            for number, options in enumerate(division.options):
+                self.options.update({f"source {number}'s option {name}": repr(value) for name, value in options.items()})
+
+    def sample(self) -> Any:
+        return self._division and self._division.version
+
+    def stamp(self) -> str | None:
+        return None if self._division is None else self._division.stamp
+
+    def steps(self, span: range, stepper: Stepper) -> Generator[Step, None, None]:
+        for number, (_, rows) in enumerate(self.stream.read(span)):
+            yield Step(0, number, rows, 0, False, list(map(int, rows)))  # its rows are their own numbers, which the parts don't change
+
+    def numbers(self, step: Step) -> Sequence[int]:
+        return list(step.samples)
+
+    def undecodable(self) -> int:
+        return int(self.data.bad)
+
+
+class Arrays(Source):
+    """An array, or a dict or tuple of columns."""
+
+    in_memory = True
+
+    def __init__(self, data: Any, use: Use) -> None:
+        columns = data if isinstance(data, dict) else dict(enumerate(data if isinstance(data, tuple) else [data]))
+        for name, values in columns.items():
+            if isinstance(values, (str, bytes)) or not isinstance(values, Sized):
+                raise TypeError(f"column {name!r} is a {type(values).__name__}: give a dict of lists or arrays, or a list of rows, or one path")
+        lengths = {name: len(values) for name, values in columns.items()}
+        if len(set(lengths.values())) > 1:
+            raise ValueError(f"the columns differ in length: {lengths}")
+        length = max(lengths.values(), default=0)
+        super().__init__(data, _Indexed(partial(_row_of_arrays, data), length), length)
+        self.has_code = _computes_rows(data)
+        if columns is data:
+            _refuse_names(use)
+        if use.transform is None and not (use.names and len(use.names) != len(columns)):  # or a row shows the mistake
+            self.arrays = dict(zip(use.names or columns, columns.values()))
+
+    def head(self) -> Sequence[Any]:
+        return list(islice(self.data, BLOCK)) if _is_array(self.data) and len(self.data.shape) == 1 else ()
+
+
+class Table(Source):
+    """Data in memory that exports Arrow."""
+
+    in_memory = True
+    may_hold_file = True
+
+    def __init__(self, data: Any, use: Use) -> None:
+        import pyarrow  # type: ignore[import-untyped, unused-ignore]
+
+        table = pyarrow.table(data)
+        super().__init__(table, _Indexed(partial(_row_of_table, table), len(table)), len(table))
+        self.arrow = table if use.transform is None else None
+
+    def sample(self) -> Any:
+        return [_row_of_table(self.data, row) for row in fingerprint.spread(len(self.data), 256)]
+
+
+class HuggingFace(Source):
+    """A datasets.Dataset."""
+
+    has_code = True
+    may_hold_file = True
+
+    def __init__(self, data: Any, use: Use) -> None:
+        super().__init__(data, _Indexed(data.__getitem__, len(data)), len(data))
+        self.arrow = data if use.transform is None and is_arrow(data) else None
+
+    def sample(self) -> Any:
+        return self.data._fingerprint
+
+
+class Listed(Source):
+    """A list, tuple or range of rows."""
+
+    in_memory = True
+
+    def __init__(self, data: Sequence[Any]) -> None:
+        super().__init__(data, _Indexed(data.__getitem__, len(data)), len(data))
+        self.has_code = _computes_rows(data)
+
+    def head(self) -> Sequence[Any]:
+        return list(islice(self.data, BLOCK))
+
+    def read(self, spans: Sequence[range]) -> Blocks | None:
+        if type(self.data) not in (list, tuple, range):
+            return None
+        blocks = (range(first, min(first + BLOCK, span.stop)) for span in spans for first in span[::BLOCK])
+        return ((block, list(self.data[block.start - self.first : block.stop - self.first])) for block in blocks)
+
+
+class MapStyle(Source):
+    """A Dataset of the user's, with __len__, and __getitem__ or __getitems__."""
+
+    has_code = True
+    may_hold_file = True
+
+
+class Iterated(Source):
+    """Any other iterable. Its length may be an estimate."""
+
+    has_code = True
+    stream: Stream
+
+    def __init__(self, data: Iterable[Any], length: int | None) -> None:
+        super().__init__(data, _Indexed(_Sent.unpack, 1), length)
+        self.stream = Stream(data, length)
+
+    def sample(self) -> Any:
+        return self.stream.head
+
+    def head(self) -> Sequence[Any]:
+        return self.stream.head
+
+    def read(self, spans: Sequence[range]) -> Blocks:
+        return (block for span in spans for block in self.stream.read(span))
+
+    def steps(self, span: range, stepper: Stepper) -> Generator[Step, None, None]:
+        for number, (positions, rows) in enumerate(self.stream.read(span)):
+            yield Step(0, number, list(map(_Sent, positions, rows)), 0, False, positions)
+
+
+def _refuse_names(use: Use) -> None:
+    if use.names and use.transform is None:
+        raise ValueError("names are for rows that are tuples: this data names its columns itself")
+
+
+def _has_own_iter(data: Any) -> bool:
+    """Report whether the data has an __iter__ that may give other rows than its __getitem__."""
+    method = getattr(type(data), "__iter__", None)
+    return method is not None and method is not Sequence.__iter__
+
+
+def _computes_rows(data: Any) -> bool:
+    """Report whether a subclass of list or tuple computes its rows."""
+    return isinstance(data, (list, tuple)) and type(data).__getitem__ not in (list.__getitem__, tuple.__getitem__)
+
+
+def _has_getitem(data: Any) -> bool:
+    """Report whether the data has a __getitem__, other than that of torch's base class, which only fails."""
+    base = getattr(sys.modules.get("torch.utils.data"), "Dataset", None)
+    method = getattr(type(data), "__getitem__", None)
+    return method is not None and method is not getattr(base, "__getitem__", None)
+
+
+def _is_array(data: Any) -> bool:
+    return hasattr(type(data), "dtype") and hasattr(data, "shape")
+
+
+def _is_tuple_of_arrays(data: Any) -> bool:
+    return isinstance(data, tuple) and bool(data) and all(map(_is_array, data))
+
+
+def _has_columns(data: Any) -> bool:
+    return isinstance(data, dict) or _is_array(data) or _is_tuple_of_arrays(data)
+
+
+def _is_of_datasets(data: Any) -> bool:
+    return type(data).__module__ == "datasets.arrow_dataset"
+
+
+def _row_after(data: Any, first: int, row: int) -> Any:
+    return data[row - first]
+
+
+def _row_of_table(table: Any, row: int) -> Any:
+    return table.slice(row, 1).to_pylist()[0]
+
+
+def _row_of_batch(data: Any, row: int) -> Any:
+    for item in data.__getitems__([row]):
+        return item
+    raise IndexError("__getitems__ has returned no row: its code may have raised StopIteration")
+
+
+def _row_of_arrays(data: Any, row: int) -> Any:
+    def of(values: Any) -> Any:
+        return getattr(values, "iloc", values)[row]
+
+    if isinstance(data, Mapping):
+        return {name: of(values) for name, values in data.items()}
+    return tuple([of(values) for values in data]) if isinstance(data, tuple) else of(data)
+
+
+class _Indexed:
+    """A map-style Dataset. A transform may change its rows, and the source stays the same."""
+
+    def __init__(self, get: Callable[[Any], Any], length: int) -> None:
+        self._get, self._length = get, length
+
+    def __len__(self) -> int:
+        return self._length
+
+    def __getitem__(self, index: Any) -> Any:
+        return copy_row(self._get(index))
+
+
+class _Sent:
+    """A row of an iterable. It goes to a worker in place of its index, and prints as that."""
+
+    def __init__(self, number: int, row: Any) -> None:
+        self._number, self._row = number, row
+
+    def __repr__(self) -> str:
+        return str(self._number)
+
+    def unpack(self) -> Any:
+        return self._row
