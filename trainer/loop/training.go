@@ -102,8 +102,9 @@ func (t *training) config(start Start) trainer.Config {
 		fmt.Sprintf("order %v with fingerprint %016x", t.Order.Order, t.Order.Fingerprint(0)),
 		fmt.Sprintf("DropLast %t", t.DropLast),
 		found,
-		fmt.Sprintf("Run.Epochs and Run.MaxUpdates for %d updates", t.stop),
 	}, cfg.MustMatch...)
+	// This comes after the program's own settings, which name a cause in its user's words.
+	cfg.MustMatch = append(cfg.MustMatch, fmt.Sprintf("Run.Epochs and Run.MaxUpdates for %d updates", t.stop))
 	if hasStreams(t.Data) { // saving gathers their bookmarks
 		cfg.MustMatch = append(cfg.MustMatch, fmt.Sprintf("Run.Checkpoint is set: %t; Run.SaveEvery is %d", t.Checkpoint != "", t.SaveEvery))
 	}

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"runtime"
-	"sync"
 	"weak"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -23,7 +22,7 @@ func (s *server) origins(ctx context.Context, samples []int) ([]byte, error) {
 	if err != nil {
 		return nil, s.readingError(ctx, err)
 	}
-	return appendOrigins(nil, origins), nil
+	return s.appendOrigins(nil, origins), nil
 }
 
 // appendOrigins appends the origins of some rows, for python/shardfeed/_batches/origins.py. Numbers are int64:
@@ -34,8 +33,8 @@ func (s *server) origins(ctx context.Context, samples []int) ([]byte, error) {
 //	JSON with the source and the name of each file
 //
 // A document has the index of a file and the row there, or -1 and the index of a call.
-func appendOrigins(to []byte, rows [][]batch.Origin) []byte {
-	e := originEncoder{data: encode(to, int64(len(rows)), 0), fileNumbers: map[sourceFile]int{}, callNumbers: map[*batch.Origin]int{}}
+func (s *server) appendOrigins(to []byte, rows [][]batch.Origin) []byte {
+	e := originEncoder{server: s, data: encode(to, int64(len(rows)), 0), fileNumbers: map[sourceFile]int{}, callNumbers: map[*batch.Origin]int{}}
 	for _, row := range rows {
 		e.addRow(row)
 	}
@@ -47,19 +46,16 @@ func appendOrigins(to []byte, rows [][]batch.Origin) []byte {
 	return append(e.data, files...)
 }
 
-// encodedCalls has the encoded candidates of each call, by a weak pointer to the first one.
-var encodedCalls sync.Map
-
 // encodeCall encodes the candidates of a call. It keeps the result while the stream keeps them, since
 // the documents of one call are spread over many batches.
-func encodeCall(candidates []batch.Origin) []byte {
+func (s *server) encodeCall(candidates []batch.Origin) []byte {
 	key := weak.Make(&candidates[0])
-	if encoded, ok := encodedCalls.Load(key); ok {
+	if encoded, ok := s.encodedCalls.Load(key); ok {
 		return encoded.([]byte)
 	}
-	encoded := appendOrigins(make([]byte, 0, 16*len(candidates)+512), [][]batch.Origin{candidates})
-	encodedCalls.Store(key, encoded)
-	runtime.AddCleanup(&candidates[0], encodedCalls.Delete, any(key))
+	encoded := s.appendOrigins(make([]byte, 0, 16*len(candidates)+512), [][]batch.Origin{candidates})
+	s.encodedCalls.Store(key, encoded)
+	runtime.AddCleanup(&candidates[0], s.encodedCalls.Delete, any(key))
 	return encoded
 }
 
@@ -70,6 +66,7 @@ type sourceFile struct {
 }
 
 type originEncoder struct {
+	server      *server
 	data        []byte
 	files       [][2]any // the name or number of the source, and the name as bytes, since it needn't be UTF-8
 	fileNumbers map[sourceFile]int
@@ -114,6 +111,6 @@ func (e *originEncoder) callNumber(candidates []batch.Origin) int {
 		return number
 	}
 	e.callNumbers[&candidates[0]] = len(e.calls)
-	e.calls = append(e.calls, encodeCall(candidates))
+	e.calls = append(e.calls, e.server.encodeCall(candidates))
 	return len(e.calls) - 1
 }

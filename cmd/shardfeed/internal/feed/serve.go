@@ -34,10 +34,12 @@ type server struct {
 	rows     *rows.Reader // nil without Request.AsRows
 	scan     *scan        // nil without Request.Scan
 	warnings warnings
-	waits    waits
-	jobs     jobs.Queue
-	arena    *arena
-	streams  map[int64]*stream // used by handle only
+	// encodedCalls has the encoded candidates of each call of a transform, by a weak pointer to the first.
+	encodedCalls sync.Map
+	waits        waits
+	jobs         jobs.Queue
+	arena        *arena
+	streams      map[int64]*stream // used by handle only
 
 	describing sync.Mutex // is held while the columns of streams are set
 	described  bool

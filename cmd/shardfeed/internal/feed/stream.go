@@ -160,7 +160,7 @@ func (s *server) read(ctx context.Context, step batch.Step) (b *batch.Batch, err
 	if s.table.Origins {
 		size += 8
 		room := b.Slab[min(size, cap(b.Slab)):cap(b.Slab)]
-		origins = appendOrigins(room[:0], b.Origins) // in their place, if they fit
+		origins = s.appendOrigins(room[:0], b.Origins) // in their place, if they fit
 		size += len(origins)
 	}
 	if size > cap(b.Slab) { // a bucket or a step of Python's sampler has any size
