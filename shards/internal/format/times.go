@@ -1,0 +1,14 @@
+package format
+
+import "time"
+
+// TimeUnits returns the unit of each column that has times.
+func TimeUnits(columns []Column) map[string]time.Duration {
+	units := map[string]time.Duration{}
+	for _, c := range columns {
+		if c.Unit != 0 {
+			units[c.Name] = c.Unit
+		}
+	}
+	return units
+}
