@@ -31,22 +31,25 @@ func (r *Reader) match(skip func(t *table, name string) bool) error {
 	differ := func(a *table, has string, b *table, other string) error {
 		return fault.Optionf("pipeline: the columns of the sources differ: source %d (%s) has %s, and source %d (%s) has %s: choose the same with Options.Columns, or convert one", a.number, a.name, has, b.number, b.name, other)
 	}
+	labelled := map[string]*table{} // the first table with classes, by column
+	headPaths := head.Paths()
 	for _, t := range tables {
+		paths := t.Paths()
 		others := map[string]int{}
-		for i, c := range t.Columns() {
+		for i, c := range t.offered() {
 			if !skip(t, c.Name) {
 				others[c.Name] = i
 			}
 		}
-		for _, want := range head.Columns() {
+		for _, want := range head.offered() {
 			if skip(head, want.Name) {
 				continue
 			}
 			i, ok := others[want.Name]
 			if !ok {
-				return differ(t, fmt.Sprintf("no column %q among %q", want.Name, names(t.Columns())), head, "one")
+				return clash{differ(t, fmt.Sprintf("no column %q among %q", want.Name, names(t.offered())), head, "one"), want.Name}
 			}
-			c, at := t.Columns()[i], len(t.columns)
+			c, at := t.offered()[i], len(t.columns)
 			if r.set.packing != nil {
 				c = asNumbers(c)
 			}
@@ -61,16 +64,25 @@ func (r *Reader) match(skip func(t *table, name string) bool) error {
 				both, ok = r.adoptType(t, c, at)
 			}
 			if !ok {
-				return differ(t, describe(c), head, describe(want))
+				return clash{differ(t, describe(c), head, describe(want)), c.Name}
 			}
 			r.Columns[at] = both
-			if c.Classes != nil && want.Classes != nil && !slices.Equal(c.Classes, want.Classes) {
-				return differ(t, fmt.Sprintf("the classes %q in %q", c.Classes[:min(20, len(c.Classes))], c.Name), head, fmt.Sprintf("%q", want.Classes[:min(20, len(want.Classes))]))
+			if first := labelled[c.Name]; first == nil && c.Classes != nil {
+				labelled[c.Name] = t
+			} else if c.Classes != nil {
+				classes := first.offered()[first.columns[at]].Classes
+				if conflict(c.Classes, classes) {
+					return differ(t, fmt.Sprintf("the classes %q in %q", c.Classes[:min(20, len(c.Classes))], c.Name), first, fmt.Sprintf("%q", classes[:min(20, len(classes))]))
+				}
+			}
+			if r.whole && r.set.packing == nil && conflict(paths[c.Name], headPaths[c.Name]) { // rows would get the head's structs
+				return clash{differ(t, fmt.Sprintf("%s at %q", c.Name, paths[c.Name]), head, fmt.Sprintf("it at %q", headPaths[c.Name])), c.Name}
 			}
 			delete(others, want.Name)
 		}
 		if len(others) > 0 {
-			return differ(t, fmt.Sprintf("the columns %q", slices.Sorted(maps.Keys(others))), head, "none of them")
+			extra := slices.Sorted(maps.Keys(others))
+			return clash{differ(t, fmt.Sprintf("the columns %q", extra), head, "none of them"), extra[0]}
 		}
 		if r.set.packing == nil && !maps.EqualFunc(t.Categories(), head.Categories(), slices.Equal) {
 			return fault.Optionf("pipeline: source %d (%s) has other categories than source 0 (%s): give both the same list in Options.Types", t.number, t.name, head.name)
@@ -89,8 +101,7 @@ func names(columns []shards.Column) (all []string) {
 // common returns a column that can hold the rows of two. Formats store integers in different
 // widths, and some fix the length of lists.
 func (r *Reader) common(a, b shards.Column) (_ shards.Column, ok bool) {
-	nested := func(c shards.Column) bool { return c.Kind == "value" || c.Kind == "json" }
-	if r.whole && nested(a) && nested(b) { // each value has its own type
+	if r.whole && isNested(a) && isNested(b) { // each value has its own type
 		return a, true
 	}
 	packed := r.set.packing != nil

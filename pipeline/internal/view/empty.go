@@ -71,7 +71,7 @@ func (r *Reader) retypeEmpty(g *gather, i int, from []cells) error {
 			continue
 		}
 		for _, p := range g.places {
-			if p.table == t.number && !isEmptyList(&from[p.table], t.Columns()[t.columns[i]], p.k) {
+			if p.table == t.number && !isEmptyList(&from[p.table], t.offered()[t.columns[i]], p.k) {
 				return g.errorAt(&p, "column %q has a list of another type than the other sources: convert one, or leave the column out with Options.Columns", r.Columns[i].Name)
 			}
 		}

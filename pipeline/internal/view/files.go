@@ -48,8 +48,13 @@ type table struct {
 	padding  *paddingCheck // or nil
 
 	number  int   // among those of the Reader
-	columns []int // the index of each column of the Reader, or -1
+	columns []int // the index of each column of the Reader in offered, or -1
 	empty   []int // the columns of the Reader in which it has only empty lists
+
+	scales  map[string]int64       // the factor for each column of times that needs a finer unit
+	nested  map[string][]flatField // the columns that it nests again
+	adapted []shards.Column        // its columns after both, or nil if they change none
+	firsts  []int                  // for each of these, the first column that it is made of
 }
 
 // Files opens a table. The caller closes the topmost set.

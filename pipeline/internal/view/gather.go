@@ -17,13 +17,14 @@ type gather struct {
 	places  []place
 	rows    [][]int // by table, like batches
 	batches []*batch.Batch
+	adapted [][]batch.Column // by table, or nil: see table.adapted
 }
 
 // place is row k of the batch of a table, which a sample needs.
 type place struct{ table, k, sample int }
 
 func (r *Reader) newGather(rows int) *gather {
-	return &gather{r.tables, make([]place, 0, rows), make([][]int, len(r.tables)), make([]*batch.Batch, len(r.tables))}
+	return &gather{r.tables, make([]place, 0, rows), make([][]int, len(r.tables)), make([]*batch.Batch, len(r.tables)), nil}
 }
 
 // add asks for a row of a set.
@@ -78,7 +79,9 @@ func (g *gather) readTable(ctx context.Context, step batch.Step, i int) (err err
 func (g *gather) column(i int) []cells {
 	columns := make([]cells, len(g.tables))
 	for k, b := range g.batches {
-		if b != nil {
+		if g.adapted != nil && g.adapted[k] != nil {
+			columns[k] = cellsOf(g.adapted[k][g.tables[k].columns[i]])
+		} else if b != nil {
 			columns[k] = cellsOf(b.Layout.At(b.Slab, g.tables[k].columns[i]))
 		}
 	}

@@ -13,7 +13,7 @@ const ignored = -100
 
 // describeRows sets the columns of batches that merge makes.
 func (r *Reader) describeRows() error {
-	if err := r.match(func(*table, string) bool { return false }); err != nil {
+	if err := r.matchRows(); err != nil {
 		return err
 	}
 	pad := map[string]float64{}
@@ -40,7 +40,7 @@ func (r *Reader) describeBuckets(pad map[string]float64) {
 	if masked != givenLengths && index(r.Columns, attentionMask) < 0 {
 		r.Columns = append(r.Columns, shards.Column{Field: batch.Field{Name: attentionMask, Type: batch.Int64, Shape: []int{-1}}, Kind: "number"})
 		for _, t := range r.tables {
-			t.columns = append(t.columns, index(t.Columns(), masked))
+			t.columns = append(t.columns, index(t.offered(), masked))
 		}
 		r.masks = true
 	}
@@ -58,6 +58,9 @@ func (r *Reader) describeBuckets(pad map[string]float64) {
 
 // merge copies the rows of several tables into one batch, and pads them.
 func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
+	if err := g.adapt(r.whole); err != nil {
+		return nil, err
+	}
 	fields, from := make([]batch.Field, len(r.Columns)), make([][]cells, len(r.Columns))
 	var items []int
 	for i, c := range r.Columns {
@@ -91,7 +94,9 @@ func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
 	}
 	for k, p := range g.places {
 		for column, nulls := range g.batches[p.table].Nulls {
-			b.SetNull(column, k, nulls[p.k])
+			if t := r.tables[p.table]; t.adapted == nil || index(t.adapted, column) >= 0 && t.nested[column] == nil { // else the JSON has them
+				b.SetNull(column, k, nulls[p.k])
+			}
 		}
 	}
 	return b, nil

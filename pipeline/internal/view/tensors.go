@@ -44,7 +44,7 @@ func (r *Reader) retypeFixedLists(g *gather, i int, from []cells) {
 		return
 	}
 	for _, t := range r.tables {
-		if len(g.rows[t.number]) == 0 || t.Columns()[t.columns[i]].Kind != "value" {
+		if len(g.rows[t.number]) == 0 || t.offered()[t.columns[i]].Kind != "value" {
 			continue
 		}
 		rows := make([][]byte, len(g.rows[t.number]))

@@ -1,0 +1,183 @@
+package value
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+var (
+	errLengths = errors.New("the fields of its structs have lists of different lengths")
+	errShapes  = errors.New("one of its fields has both a value and fields")
+)
+
+// Joined is a nested value that is put together from the flat columns of its fields.
+// The zero Joined is null.
+type Joined struct {
+	tag   Tag      // List or Struct, or 0 for a leaf
+	leaf  []byte   // a value, or nil for null
+	names []string // of the parts of a Struct
+	parts []Joined
+}
+
+// Set adds the value of a flat column. path has the names down to its field, and "" for each list
+// between them. The caller must not change v afterwards.
+func (j *Joined) Set(path []string, v []byte) error {
+	tag, body, _, err := Next(v)
+	switch {
+	case err != nil:
+		return err
+	case len(path) > 0 && path[0] != "":
+		return j.setField(path, v)
+	case tag == Null || tag == JSON && len(body) == 0: // a fill leaves JSON empty
+		return nil
+	case len(path) > 0 && tag != Bad:
+		return j.setItems(path[1:], v)
+	case tag != Bad && (j.tag != 0 || j.leaf != nil):
+		return errShapes
+	}
+	*j = Joined{leaf: v}
+	return nil
+}
+
+func (j *Joined) setField(path []string, v []byte) error {
+	if j.leaf != nil || j.tag == List {
+		return j.keepAgainst(v)
+	}
+	j.tag = Struct
+	i := slices.Index(j.names, path[0])
+	if i < 0 {
+		i = len(j.names)
+		j.names = append(j.names, path[0])
+		j.parts = append(j.parts, Joined{})
+	}
+	return j.parts[i].Set(path[1:], v)
+}
+
+func (j *Joined) setItems(path []string, list []byte) error {
+	items, err := itemsOf(list)
+	if err != nil {
+		return err
+	}
+	if j.leaf != nil || j.tag == Struct {
+		return j.keepAgainst(list)
+	}
+	j.tag = List
+	if len(j.parts) == 0 {
+		j.parts = make([]Joined, len(items))
+	}
+	if len(items) > 0 && len(items) != len(j.parts) { // a field that the row's file lacks is empty
+		return errLengths
+	}
+	for i, item := range items {
+		if err := j.parts[i].Set(path, item); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// keepAgainst fails unless j can stay as it is, though v belongs to a value of another shape.
+func (j *Joined) keepAgainst(v []byte) error {
+	if Tag(v[0]) == Null || j.leaf != nil && Tag(j.leaf[0]) == Bad {
+		return nil
+	}
+	return errShapes
+}
+
+// itemsOf returns the items of a list in any of its encodings.
+func itemsOf(list []byte) ([][]byte, error) {
+	tag, body, _, err := Next(list)
+	var other Buffer // the same list in another encoding
+	switch {
+	case err != nil:
+		return nil, err
+	case tag == List:
+		return split(body)
+	case tag == Fixed:
+		return itemsOf(body)
+	case tag == Numbers && len(body) > 0:
+		t := batch.Type(body[0])
+		for number := range slices.Chunk(body[1:], max(1, t.Size())) {
+			other.Typed(Number, t, number)
+		}
+		return split(other)
+	case tag == JSON:
+		err = other.Parse(body)
+	case tag == Tensor:
+		err = other.tensorAsList(list)
+	case tag == Null:
+		return nil, nil
+	default:
+		return nil, errShapes
+	}
+	if err != nil {
+		return nil, err
+	}
+	return itemsOf(other)
+}
+
+// tensorAsList adds a Tensor as nested lists.
+func (b *Buffer) tensorAsList(tensor []byte) error {
+	c, err := Array(tensor)
+	if err != nil {
+		return err
+	}
+	t := c.Type
+	if _, name, _, _ := Next(tensor[header:]); string(name) == "bool" {
+		t = Bool
+	}
+	b.list(c.Row(0), t, 0, nil)
+	return nil
+}
+
+// split returns each of some values.
+func split(values []byte) (all [][]byte, err error) {
+	for len(values) > 0 {
+		_, _, rest, err := Next(values)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, values[:len(values)-len(rest)])
+		values = rest
+	}
+	return all, nil
+}
+
+// Join adds a value that was put together.
+func (b *Buffer) Join(j *Joined) {
+	switch {
+	case j.leaf != nil:
+		*b = append(*b, j.leaf...)
+	case j.tag == 0:
+		b.Add(Null, nil)
+	default:
+		defer b.End(b.Begin(j.tag))
+		for i := range j.parts {
+			if j.tag == Struct {
+				b.Text(j.names[i])
+			}
+			b.Join(&j.parts[i])
+		}
+	}
+}
+
+// Keys calls found with the path of each field in a struct, and in the structs that it has. Lists are
+// not searched. The path is valid during the call.
+func Keys(v []byte, path []string, found func(path []string)) {
+	tag, body, _, _ := Next(v) // a malformed value has no tag
+	var parsed Buffer
+	if tag == JSON && parsed.Parse(body) == nil {
+		tag, body, _, _ = Next(parsed)
+	}
+	if tag != Struct {
+		return
+	}
+	parts, _ := split(body)
+	for i := 0; i+1 < len(parts); i += 2 {
+		field := append(path, string(parts[i][header:]))
+		found(field)
+		Keys(parts[i+1], field, found)
+	}
+}

@@ -1,0 +1,114 @@
+package value
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/binary"
+	"fmt"
+	"math"
+	"strconv"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/float16"
+)
+
+// AppendJSON appends the JSON text of a value that was made of the columns of batches. Bytes become
+// base64. Like Python, it writes NaN and Infinity, and keeps 1.0 apart from 1.
+func AppendJSON(to, v []byte) ([]byte, error) {
+	tag, body, _, err := Next(v)
+	if err != nil {
+		return nil, err
+	}
+	switch tag {
+	case Null:
+		return append(to, "null"...), nil
+	case JSON:
+		return append(to, body...), nil
+	case Integer:
+		return append(to, body[header:]...), nil
+	case Number:
+		return appendNumber(to, batch.Type(body[0]), body[1:]), nil
+	case Text:
+		return appendText(to, body), nil
+	case Bytes:
+		to = base64.StdEncoding.AppendEncode(append(to, '"'), body)
+		return append(to, '"'), nil
+	case Struct:
+		parts, err := split(body)
+		if err != nil {
+			return nil, err
+		}
+		return appendParts(to, parts, "{:,}")
+	}
+	items, err := itemsOf(v)
+	if err != nil {
+		return nil, err
+	}
+	return appendParts(to, items, "[,,]")
+}
+
+// appendParts appends an object or an array. marks has its opening, the two separators that
+// alternate, and its end.
+func appendParts(to []byte, parts [][]byte, marks string) (_ []byte, err error) {
+	to = append(to, marks[0])
+	for i, part := range parts {
+		if i > 0 {
+			to = append(to, marks[2-i%2])
+		}
+		if to, err = AppendJSON(to, part); err != nil {
+			return nil, err
+		}
+	}
+	return append(to, marks[3]), nil
+}
+
+func appendText(to, text []byte) []byte {
+	to = append(to, '"')
+	for _, c := range text {
+		switch {
+		case c == '"' || c == '\\':
+			to = append(to, '\\', c)
+		case c < ' ':
+			to = fmt.Appendf(to, `\u%04x`, c)
+		default:
+			to = append(to, c)
+		}
+	}
+	return append(to, '"')
+}
+
+func appendNumber(to []byte, t batch.Type, data []byte) []byte {
+	number := batch.Column{Field: batch.Field{Type: t}, Rows: 1, Data: bytes.Clone(data)} // aligned
+	switch {
+	case t == Bool:
+		return strconv.AppendBool(to, data[0] != 0)
+	case t == batch.Uint64:
+		return strconv.AppendUint(to, binary.NativeEndian.Uint64(data), 10)
+	case t < batch.Uint64:
+		return strconv.AppendInt(to, batch.Append([]int64(nil), number)[0], 10)
+	}
+	f := floatOf(number)
+	switch {
+	case math.IsInf(f, 1):
+		return append(to, "Infinity"...)
+	case math.IsInf(f, -1):
+		return append(to, "-Infinity"...)
+	}
+	start := len(to)
+	to = strconv.AppendFloat(to, f, 'g', -1, 64)
+	if !bytes.ContainsAny(to[start:], ".eN") {
+		to = append(to, ".0"...)
+	}
+	return to
+}
+
+// floatOf returns the only number of a column of floats.
+func floatOf(c batch.Column) float64 {
+	switch c.Type {
+	case batch.Float16:
+		return float64(float16.Float32(binary.NativeEndian.Uint16(c.Data)))
+	case batch.BFloat16:
+		return float64(math.Float32frombits(uint32(binary.NativeEndian.Uint16(c.Data)) << 16))
+	}
+	return batch.Append([]float64(nil), c)[0]
+}

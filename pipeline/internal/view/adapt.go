@@ -1,0 +1,117 @@
+package view
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// clash is the error for a column that sources have in different forms.
+type clash struct {
+	error
+	column string
+}
+
+func (c clash) Unwrap() error { return c.error }
+
+// matchRows is match for all columns. It first gives times one unit, and nests the columns that
+// don't match otherwise.
+func (r *Reader) matchRows() error {
+	for _, t := range r.tables {
+		t.scales, t.nested = map[string]int64{}, map[string][]flatField{}
+	}
+	if err := r.matchTimes(); err != nil {
+		return err
+	}
+	for {
+		r.Columns = nil
+		for _, t := range r.tables {
+			t.columns, t.empty = nil, nil
+		}
+		for _, t := range r.typed() {
+			t.adapt(r.whole)
+		}
+		err := r.match(func(*table, string) bool { return false })
+		if c, ok := errors.AsType[clash](err); !ok || !r.nest(c.column) {
+			return err
+		}
+	}
+}
+
+// adapt sets t.adapted and t.firsts from its scales and nested columns.
+func (t *table) adapt(whole bool) {
+	t.adapted, t.firsts = nil, nil
+	if len(t.scales)+len(t.nested) == 0 {
+		return
+	}
+	tops := map[int]string{}
+	for top, fields := range t.nested {
+		for _, f := range fields {
+			tops[f.column] = top
+		}
+	}
+	for i, c := range t.Columns() {
+		if top, ok := tops[i]; ok {
+			if i != t.nested[top][0].column {
+				continue
+			}
+			c = shards.Column{Field: encodedField(top), Kind: "json"}
+			if whole {
+				c.Kind = "value"
+			}
+		} else if t.scales[c.Name] != 0 {
+			c.Type = batch.Int64
+		}
+		t.adapted = append(t.adapted, c)
+		t.firsts = append(t.firsts, i)
+	}
+}
+
+// offered returns the columns that a Reader takes from the table.
+func (t *table) offered() []shards.Column {
+	if t.adapted != nil {
+		return t.adapted
+	}
+	return t.Columns()
+}
+
+// adapt makes the columns that the tables offer from those that they have read.
+func (g *gather) adapt(whole bool) error {
+	for i, t := range g.tables {
+		if t.adapted == nil || g.batches[i] == nil {
+			continue
+		}
+		columns, row, err := t.adaptBatch(g.batches[i], whole)
+		if err != nil {
+			at := slices.IndexFunc(g.places, func(p place) bool { return p.table == i && p.k == row })
+			return g.errorAt(&g.places[at], "%v", err)
+		}
+		if g.adapted == nil {
+			g.adapted = make([][]batch.Column, len(g.tables))
+		}
+		g.adapted[i] = columns
+	}
+	return nil
+}
+
+// adaptBatch returns the columns that the table offers. If that fails, it also returns the row.
+func (t *table) adaptBatch(b *batch.Batch, whole bool) (columns []batch.Column, row int, err error) {
+	flat := make([]batch.Column, len(t.Columns()))
+	for i := range flat {
+		if flat[i], row, err = t.scale(b.Layout.At(b.Slab, i)); err != nil {
+			return nil, row, err
+		}
+	}
+	for i, c := range t.adapted {
+		column := flat[t.firsts[i]]
+		if t.nested[c.Name] != nil {
+			if column, row, err = t.join(c.Name, flat, b.Nulls, whole); err != nil {
+				return nil, row, err
+			}
+		}
+		columns = append(columns, column)
+	}
+	return columns, 0, nil
+}

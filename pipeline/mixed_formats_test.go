@@ -1,0 +1,70 @@
+package pipeline_test
+
+import (
+	"encoding/binary"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// concatOf returns the first rows of the concatenation of some files, which it writes.
+func concatOf(t *testing.T, opts shards.Options, rows []int, base string, contents ...string) *batch.Batch {
+	t.Helper()
+	opts.Cache = t.TempDir()
+	var sets []pipeline.Dataset
+	for _, content := range contents {
+		name := filepath.Join(t.TempDir(), base)
+		if err := os.WriteFile(name, []byte(content), 0o666); err != nil {
+			t.Fatal(err)
+		}
+		sets = append(sets, pipeline.Files(name, shards.Options{}))
+	}
+	p, err := pipeline.Concat(sets...).Open(t.Context(), pipeline.Config{BatchSize: len(rows), Options: opts})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { p.Close() })
+	b, err := p.Read(t.Context(), batch.Step{Samples: rows})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(b.Release)
+	return b
+}
+
+func TestNestedColumnsKeepTheirNulls(t *testing.T) {
+	b := concatOf(t, shards.Options{Nulls: true}, []int{0, 1, 2}, "rows.jsonl",
+		`{"n":1,"m":{"a":1,"b":[1,null]}}`+"\n"+`{"n":null,"m":{"a":null,"b":[]}}`,
+		`{"n":3,"m":{"c":"x"}}`)
+	for k, want := range []string{`{"a":1,"b":[1,null]}`, `{"a":null,"b":[]}`, `{"c":"x"}`} {
+		if got := string(b.Column("m").Row(k).Data); got != want {
+			t.Errorf("row %d has %s, want %s", k, got, want)
+		}
+		if got := b.Null("n", k).Row; got != (k == 1) {
+			t.Errorf("row %d: Null is %v", k, got)
+		}
+	}
+}
+
+func TestTimesBesideNumbersWarn(t *testing.T) {
+	npy := func(descr string) string {
+		header := fmt.Sprintf("%-117s\n", "{'descr': '"+descr+"', 'fortran_order': False, 'shape': (1,), }")
+		return string(binary.LittleEndian.AppendUint64([]byte("\x93NUMPY\x01\x00\x76\x00"+header), 5))
+	}
+	var warnings []string
+	opts := shards.Options{Warn: func(message string) { warnings = append(warnings, message) }}
+	b := concatOf(t, opts, []int{0, 1, 2}, "at.npy", npy("<M8[s]"), npy("<M8[ms]"), npy("<i8"))
+	if got := batch.Append([]int64(nil), b.Layout.At(b.Slab, 0)); !slices.Equal(got, []int64{5000, 5, 5}) {
+		t.Errorf("the times are %v", got)
+	}
+	if len(warnings) != 1 || !strings.Contains(warnings[0], "plain numbers in source 2") {
+		t.Errorf("the warnings are %q", warnings)
+	}
+}
