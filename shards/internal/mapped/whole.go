@@ -43,16 +43,20 @@ func (t *Table) Paths() ipcfile.Paths {
 	return paths
 }
 
-// selection returns the user's selection. With Whole, a struct that is stored flat stands for its fields.
+// selection returns the user's selection. A struct that is stored flat stands for its fields.
 func (t *Table) selection(file *ipcfile.File) schema.Selection {
 	s := t.opts.Selection
-	if !s.Whole || len(file.Paths()) == 0 {
-		return s
+	fieldsIn := file.Within
+	if s.Whole { // rows put only those together that have paths
+		fieldsIn = file.Fields
 	}
 	s.Columns = nil
 	for _, name := range t.opts.Columns {
-		_, matrix := s.Matrices[name]
-		if fields := file.Fields(name); fields != nil && !matrix && !file.Has(name) {
+		var fields []string
+		if _, matrix := s.Matrices[name]; !matrix && !file.Has(name) {
+			fields = fieldsIn(name)
+		}
+		if fields != nil {
 			s.Columns = append(s.Columns, fields...)
 		} else {
 			s.Columns = append(s.Columns, name)
