@@ -68,7 +68,7 @@ def test_wrong_data_fails_at_once(web, stream):
         (lambda stream: concat([stream, stream]), "shardfeed.mix"),
         (lambda stream: mix(stream, [1]), "a list"),
         (Dataset, "shardfeed.Loader"),
-        (lambda stream: shardfeed.write("nowhere", mix([stream, stream], [1, 1])), "give write the path"),
+        (lambda stream: shardfeed.write("nowhere", mix([stream, stream], [1, 1])), "give write one Stream"),
         (lambda stream: load(stream, sampler=[0]), "shards by itself"),
         (lambda stream: load(stream, 1, batch_sampler=[[0]]), "shards by itself"),
         (lambda stream: load(stream, None), "batch_size=1"),

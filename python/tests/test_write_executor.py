@@ -281,8 +281,8 @@ def test_options_of_datasets_and_streams():
     assert written(shardfeed.Dataset(path, types={"c": "category"}, **options), executor=Serial()) == expected
     assert written(shardfeed.Stream(path, types={"c": ["a", "b"]}, **options), executor=Serial()) == expected
     assert written(shardfeed.Stream(parquet()))[2] == [{"n": n} for n in range(150)]
-    with pytest.raises(TypeError, match="this Stream has a transform"):
-        written(shardfeed.Stream(path, shown), executor=Serial())
+    with pytest.raises(TypeError, match="this Stream has a length"):
+        written(shardfeed.Stream(path, shown, length=5), executor=Serial())
 
 
 def test_a_list_of_paths():
@@ -622,7 +622,6 @@ def test_bad_arguments():
         ([1], {"executor": Serial(), "part": (0, 2)}, ValueError, "leave out part"),
         ([1], {"executor": Serial(), "tasks": 0}, ValueError, "tasks"),
         ([1], {"executor": ThreadPoolExecutor}, TypeError, "method submit"),
-        ([{"n": 1}], {"transform": lambda row: [row, row], "num_workers": 0}, ValueError, "a list of rows.*return one row"),
         ([1], {"tasks": 2}, ValueError, "there is none"),
         ([threading.Lock()], {"executor": Serial()}, TypeError, "can't pickle the rows of the list"),
     ]:

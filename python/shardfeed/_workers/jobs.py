@@ -7,14 +7,12 @@ import os
 import pickle
 import sys
 from base64 import b64encode
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import cycle
 from time import perf_counter
 from typing import Any, Protocol
-
-import numpy
 
 from .._data.blame import as_exception, is_bad_row
 from .._data.streamed import StreamTransform
@@ -23,7 +21,6 @@ from .._feed.calls import Calls, Ended
 from .._native.report import Settings, is_enabled
 from .._native.runner import Runner
 from . import generators
-from .copying import copy_row
 from .draws import Draws
 from .errors import Failure
 from .inputs import inputs_of, without_input
@@ -31,6 +28,7 @@ from .memory import Watch
 from .photos import PhotoDecoder
 from .pickled import Pickled
 from .process import flush_output
+from .results import drained, rows_of, rows_of_batch
 from .seat import Seat, pose_as_torch_worker
 from .seeds import sample_seed, seeder
 from .shared import OwnMemory
@@ -232,11 +230,11 @@ class _Run:
                 if draws is None:
                     result = function(row)
                     if type(result) is not dict and isinstance(result, Iterator):
-                        result = self._drain(result)
+                        result = drained(result)
                 else:
                     _SEED(seeds[k])
                     with draws.watching():
-                        result = self._drain(function(row))
+                        result = drained(function(row))
             except BaseException as error:
                 if self._skip(k, error):
                     continue
@@ -245,13 +243,8 @@ class _Run:
                 if type(result) is dict:
                     add(result)
                     made = 1
-                elif isinstance(result, list):
-                    made = self._add_each(result)
-                elif result is None:
-                    continue
                 else:
-                    add(result)
-                    made = 1
+                    made = self._add_each(rows_of(result))
             except Exception as error:
                 self.bad.append((k, error, True))
                 return
@@ -284,7 +277,7 @@ class _Run:
 
     def _call(self, batch: dict[int, Any]) -> Any:
         _SEED(self._job.seeds[next(iter(batch))])
-        return self._drain(self._transform.function(list(batch.values())))
+        return drained(self._transform.function(list(batch.values())))
 
     def _retry(self, error: Exception) -> None:
         if not is_bad_row(error):
@@ -310,38 +303,21 @@ class _Run:
     def _add_batch(self, k: int, given: list[int], result: Any) -> None:
         """Add the result of a call that has got some rows. An error counts for row k."""
         try:
-            if isinstance(result, Mapping):
-                raise TypeError(
-                    f"a batched transform returns a list of rows, and this one has returned a {type(result).__name__} with the keys {list(result)}: "
-                    'return one dict for each row, as in [{"input_ids": ids} for ids in result["input_ids"]]'
-                )
-            if not isinstance(result, (list, tuple)):
-                raise TypeError(f"a batched transform returns a list of rows, and this one has returned a {type(result).__name__}")
-            made = [row for row in result if row is not None]
+            made = rows_of_batch(result)
             self.output.add_all(made if self._job.packed else list(map(without_input, made)))  # pack takes only lists
             if self._job.origins:
                 self.inputs += inputs_of(made, given)
         except Exception as error:
             self.bad.append((k, error, True))
 
-    def _add_each(self, results: Iterable[Any]) -> int:
+    def _add_each(self, made: list[Any]) -> int:
         """Add the rows that a transform has made of one, and return their number."""
-        made = 0
-        for row in results:
-            if isinstance(row, (int, numpy.integer)):
-                raise TypeError('the transform has returned a list of integers, and a list means several rows: return a row, as in {"input_ids": ids}')
-            if row is not None:
-                self.output.add(row)
-                made += 1
-        return made
+        for row in made:
+            self.output.add(row)
+        return len(made)
 
     def _skip(self, k: int, raised: BaseException) -> bool:
         """Note that a row has failed, and report whether the job goes on."""
         error = as_exception(raised)
         self.bad.append((k, error, not (self._transform.skip_bad and is_bad_row(error))))
         return not self.has_failed()
-
-    @staticmethod
-    def _drain(result: Any) -> Any:
-        """Return the rows of a generator as a list, and any other result as it is. A generator may yield one dict many times."""
-        return [copy_row(row) for row in result] if isinstance(result, Iterator) else result

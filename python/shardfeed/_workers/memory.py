@@ -33,6 +33,7 @@ from .copying import copy_row
 from .generators import is_own
 from .pickled import digest
 from .reach import _referents, functions_in, is_concurrent, names_in, reachable, variables_of
+from .results import Stages
 from .trial import Trial, end_at_errors, try_once
 
 _CALLS = 16  # to keep, of those that return rows and of those that don't
@@ -42,7 +43,7 @@ _EMPTY_ROUNDS = 64  # after which it is no chance that a random filter drops all
 _SLOW = 0.5  # seconds of CPU time for the kept calls, which may have loaded a model. If they took more, they get no other order.
 _MOST_BYTES = 4 << 20  # of an array whose values are compared
 _CLOCKS = frozenset({"time", "now", "utcnow", "today", "strftime"})  # two forks may see the same time, and the first call another
-_STATELESS = (FunctionType, BuiltinFunctionType, CellType, tuple, frozenset, type, re.Pattern)
+_STATELESS = (FunctionType, BuiltinFunctionType, CellType, tuple, frozenset, type, re.Pattern, Stages)
 _CONTAINERS = (dict, list, set, deque, bytearray, array, numpy.ndarray, Iterator)
 _ROWS = None  # the key of their number in a summary
 

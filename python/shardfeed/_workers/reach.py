@@ -12,6 +12,7 @@ from typing import Any
 
 from .._data.source import Source
 from .origin import origin, origin_of
+from .results import Stages
 
 _MOST_OBJECTS = 5000
 _MOST_ITEMS = 64  # of a container: a long one has data
@@ -72,6 +73,8 @@ def _referents(value: Any) -> Iterable[Any]:
         return itertools.islice(value.values(), 4 * _MOST_ITEMS)  # it may be an object's attributes
     if kind in (list, tuple, set, frozenset, deque):
         return itertools.islice(value, _MOST_ITEMS)
+    if kind is Stages:
+        return list(value.functions)
     if issubclass(kind, ModuleType) or str(kind.__module__).startswith("shardfeed."):
         return ()
     return gc.get_referents(value)[: 4 * _MOST_ITEMS]

@@ -30,6 +30,7 @@ from .memory import Watch
 from .native import NativeColumns
 from .photos import NotDecoded, PhotoDecoder
 from .reach import code_of
+from .results import Stages, call_together
 from .seat import NO_ROW, Seat, pose_as_torch_worker
 from .seeds import sample_seed, seeder, torch_seeder
 
@@ -106,7 +107,9 @@ class Maker:
         self._native = NativeColumns(self._source, self._runner, seat.stacker) if self._source.native_columns else None
         self._last_step: tuple[int, int] | None = None  # its epoch and number
         transform = self._source.transform
-        self._watch = Watch(partial(_transformed, transform, drops=recipe.drops), transform) if recipe.notes_memory else None
+        self._is_batched = isinstance(transform, Stages) and transform.batched
+        self._call = transform if self._is_batched else partial(_transformed, transform, drops=recipe.drops)
+        self._watch = Watch(self._call, transform, self._is_batched) if recipe.notes_memory else None
 
     def close(self) -> None:
         """End the Go process that decodes and transforms images."""
@@ -170,11 +173,25 @@ class Maker:
     def _batch(self, step: Step, rows: list[Any]) -> Any:
         """Return the batch. The samples end with this call, or their deferred images would be computed a second time."""
         with self._holdout:
-            samples = self._samples(step, rows)
+            samples = self._made_together(step, rows) if self._is_batched else self._samples(step, rows)
         self._current[0] = NO_ROW
         seeder("collate", self._recipe.seed, step.epoch, self._recipe.rank)(step.number)
         self._recorder.begin_collating()
         return self._join(samples)
+
+    def _made_together(self, step: Step, rows: list[Any]) -> list[Any]:
+        """Return the results of a batched transform of write. A call is seeded by its first row."""
+        seed = seeder("call", self._recipe.seed)
+
+        def call(k: int, samples: list[Any]) -> Any:
+            self._current[0] = NO_ROW
+            seed(step.positions[k])
+            return self._call(samples) if self._watch is None else self._watch.call(samples)
+
+        def skip(k: int, error: BaseException) -> None:
+            self._skipped[int(rows[k])] = self._skippable(rows[k], error)
+
+        return call_together(partial(self._samples, step, rows), call, skip)
 
     def _remembers(self) -> bool | None:
         remembers = None if self._watch is None else self._watch.remembers()
@@ -192,7 +209,7 @@ class Maker:
     def _samples(self, step: Step, rows: list[Any]) -> Any:
         """Return the transformed samples. Replacements take the place of bad rows in rows."""
         recipe, current, stacker = self._recipe, self._current, self._stacker
-        data, transform = self._source.data, self._source.transform
+        data, transform = self._source.data, None if self._is_batched else self._source.transform
         key = "sample", recipe.seed, step.epoch, recipe.rank if recipe.own_sampler else "all"
         if self._native is not None:
             together = self._read_natively(self._native, step, rows, torch_seeder(*key))
@@ -218,7 +235,7 @@ class Maker:
                 sample = data[row] if together is None else self._item_or_error(step, row, together, k)
                 if self._native is not None:
                     sample = self._native.transformed(sample, k, partial(self._read_one, step, row))
-                elif self._watch is not None:
+                elif self._watch is not None and transform is not None:
                     sample = self._watch.call(sample)
                 elif transform is not None:
                     sample = _transformed(transform, sample, recipe.drops)

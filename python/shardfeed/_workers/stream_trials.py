@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
 from .._data.streamed import StreamTransform
 from .._feed.jobs import Job
-from .copying import copy_row
 from .memory import Watch, may_remember
 from .reach import is_concurrent
+from .results import drained
 from .trial import Trial
 
 _MOST_FRUITLESS = 8  # jobs, or about 1,000 rows
@@ -76,5 +76,4 @@ class StreamTrials:
 
 
 def _drained(function: Callable[[Any], Any], argument: Any) -> Any:
-    result = function(argument)
-    return [copy_row(row) for row in result] if isinstance(result, Iterator) else result
+    return drained(function(argument))

@@ -28,12 +28,12 @@ class _Unit(NamedTuple):
 
 
 def files_of_stream(stream: Stream) -> Files:
-    """Return the files and the reading options of a Stream that is nothing more."""
+    """Return the files and the reading options of a Stream. transforms.joined takes its transform."""
     files = stream._files
-    if not isinstance(files, Streamed) or files.function is not None or files.length:
+    if not isinstance(files, Streamed) or files.length:
         raise TypeError(
-            "write stores each row once, and this Stream has a transform, a length, packing or several sources: "
-            "give write the path or a plain Stream, and the function as transform"
+            "write stores each row once, and this Stream has a length, packing or several sources: "
+            "give write one Stream without them, and pack or mix what it has written"
         )
     return Files.changed(files)
 

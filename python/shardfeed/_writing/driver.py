@@ -86,9 +86,10 @@ def _count(rows: Rows, division: Division | None, rows_per_shard: int, tasks: in
         return min(len(division), tasks or min(_MOST_TASKS, max(_USUAL_TASKS, division.size // _TASK_BYTES)))
     if not rows.length:
         raise ValueError("the data has no rows: there is nothing to write")
+    most = -(-rows.length // BLOCK) if rows.is_batched else rows.length
     if tasks is not None:
-        return min(rows.length, tasks)
-    return min(-(-rows.length // (rows_per_shard or BLOCK)), _MOST_TASKS, max(_USUAL_TASKS, rows.length // _TASK_ROWS))
+        return min(most, tasks)
+    return min(most, -(-rows.length // (rows_per_shard or BLOCK)), _MOST_TASKS, max(_USUAL_TASKS, rows.length // _TASK_ROWS))
 
 
 class _Driver:
@@ -218,4 +219,4 @@ class _Driver:
         prefix = f"{sum(part.done for part in parts)} / {self._settings.parts} tasks, "
         if target.is_url(self._settings.path):  # the count moves by whole shards
             prefix += "uploaded "
-        progress.show(used, used - sum(part.rows for part in parts), prefix)
+        progress.show(used, max(0, used - sum(part.rows for part in parts)), prefix)

@@ -113,7 +113,7 @@ def unsendable(lost: Lost, data: Any) -> Exception:
 
 def _code_of(transform: Any, data: Any) -> list[str]:
     """Name the user's code that a task has."""
-    functions = transform.values() if isinstance(transform, Mapping) else [transform]
+    functions = transform.values() if isinstance(transform, Mapping) else getattr(transform, "functions", [transform])
     names = [f"the transform {_name_of(function)}" for function in functions if function is not None]
     if type(data).__module__.partition(".")[0] not in ("builtins", "shardfeed", "numpy", "pathlib"):
         names.append(f"the data {type(data).__qualname__}")

@@ -11,7 +11,7 @@ from .._options.checks import integer
 from .._options.warning import warn
 from .blocks import Block
 from .probes import REMEMBERS, Record, check_other_parts, check_own, warn_of
-from .program import Overtaken, Program
+from .program import BLOCK, Overtaken, Program
 from .progress import Progress
 from .rows import Rows
 from .stream import NO_END
@@ -111,7 +111,7 @@ class _Attempt:
                 if rows.memory.remembers and (rows.is_partial or number > 0):  # one worker transforms a whole block
                     stored.warn_of_memory()
                 stored.add(self._span.start + stored.used, block)
-                show(stored.used, stored.used - stored.rows)
+                show(stored.used, max(0, stored.used - stored.rows))
 
 
 def _show_nothing(done: int, dropped: int = 0) -> None:
@@ -137,6 +137,8 @@ def _span(number: int, parts: int, rows: Rows, rows_per_shard: int) -> range:
             raise ValueError("part needs data with a len(), to divide its rows: give a Dataset or a list")
         return range(NO_END)
     unit = rows_per_shard if rows_per_shard and length > rows_per_shard * (parts - 1) else 1  # whole shards, if each part gets one
+    if rows.is_batched:  # each call gets the same rows, however many parts there are
+        unit = BLOCK
     first, end = (-(-length // unit) * k // parts * unit for k in (number, number + 1))
     return range(first, end if number + 1 < parts else NO_END)
 

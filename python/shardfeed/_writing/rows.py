@@ -14,12 +14,14 @@ from .._forks import cached_property
 from .._loading.loader import Loader
 from .._loading.stepper import Stepper
 from .._options.warning import warn
+from .._workers.results import Stages
 from . import excerpts, fingerprint, portable
 from .blocks import Block, Encoder, encode
 from .columns import RowError, from_arrays
 from .digest import CodeDigest, DataDigest
 from .program import BLOCK
 from .sources import CountedFiles, UncountedFiles, Use, source_of
+from .transforms import ResultEncoder, users_code
 
 _HAS_LOADER = sys.platform == "linux"
 _SEED_WARNING = (
@@ -44,7 +46,7 @@ class Memory:
 
 
 class Rows:
-    """The source of write, and the user's code. keep says that the write has parts, resume or a transform."""
+    """The source of write, and the user's code. transform is a result of transforms.joined. keep says that the write has parts, resume or a transform."""
 
     turn: AbstractContextManager[Any] = nullcontext()  # is held while the user's code may run in this process
     is_partial = False  # whether other processes or calls transform some of the rows
@@ -58,8 +60,11 @@ class Rows:
         self.memory = Memory()
         if identity is not None:
             self.identify()
-        source = self._source = source_of(data, Use(names, transform, seed, keep))
-        self._encoder = Encoder(names, transform is not None or source.is_files)
+        self.is_batched = isinstance(transform, Stages) and transform.batched  # then a part must begin where a block does
+        source = self._source = source_of(data, Use(names, transform, seed, keep, self.is_batched))
+        self._encoder = (ResultEncoder if isinstance(transform, Stages) else Encoder)(names, transform is not None or source.is_files)
+        if isinstance(self._encoder, ResultEncoder):
+            self._encoder.batched, self._encoder.is_named = self.is_batched, bool(names)
         self.keeps_progress = keep or source.is_files  # whether the stored rows survive a kill
         if isinstance(source, CountedFiles):
             source.learn(self._stepper)
@@ -108,7 +113,7 @@ class Rows:
             return
         source = self._source
         whole = DataDigest(source.data if source.in_memory else None)
-        program = CodeDigest([self._transform, whole.objects if source.in_memory or source.is_files else source.data])
+        program = CodeDigest([users_code(self._transform), whole.objects if source.in_memory or source.is_files else source.data])
         # If the plan or a check differs, the job is refused. If a fingerprint does, more rows are compared.
         self.checks = {"the source's data": whole.hash}
         self.fingerprints = {"code": program.code, "settings": program.hash}
@@ -121,11 +126,12 @@ class Rows:
             "the hash of the source's " + ("files and selection" if source.is_files else "data"): fingerprint.of_data(source.sample()),
             **source.options,
             **({"seed": str(self._seed)} if self._seed else {}),
+            **({"batched": "True"} if self.is_batched else {}),
         }
 
     def hash_code(self) -> str:
         """Return a hash of the user's code and settings, as this process has them."""
-        program = CodeDigest([self._transform, self._source.data if self._source.has_code else None])
+        program = CodeDigest([users_code(self._transform), self._source.data if self._source.has_code else None])
         return program.code + program.hash
 
     def identity(self) -> Identity:
@@ -169,6 +175,8 @@ class Rows:
                     positions, block = next(blocks, ((), None))
                 if block is None:
                     return
+                if isinstance(block, RowError) and self.is_batched:
+                    raise ValueError(f"rows {positions[0]} to {positions[-1]}, item {block.row} of the transform's result: {block.problem}")
                 if isinstance(block, RowError):
                     raise ValueError(f"row {positions[block.row]}: {block.problem}")
                 yield block
@@ -183,7 +191,8 @@ class Rows:
         elif self._transform is None and not isinstance(source, CountedFiles) and not _HAS_LOADER:
             yield from portable.blocks(source.indexed, spans, self._encoder, self._workers, self._seed or 0)
         else:
-            yield from self._from_loader(spans)
+            with closing(self._from_loader(spans)) as steps:
+                yield from self._encoder.finished(steps) if isinstance(self._encoder, ResultEncoder) else steps
 
     def _from_loader(self, spans: Sequence[range]) -> Generator[tuple[Sequence[int], Any], None, None]:
         stepper = self._stepper

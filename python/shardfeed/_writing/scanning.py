@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from itertools import chain, groupby, islice
 from typing import Any, NamedTuple
 
 from .._data.bad_rows import samples_in
 from .._data.files import Files
 from .._feed.rows import decode
 from .._feed.tables import Table
+from .program import BLOCK
 
 _ROW_BITS = 36  # of a sample. The number of the file is above them.
 _SAMPLE_BITS = 64  # of a FileRow. The number of the path is above them.
@@ -85,6 +87,13 @@ class FileRow(int):
         if isinstance(row, OSError):
             raise row
         return row if self.names is None else {name: row[name] for name in self.names}
+
+
+def within_files(blocks: Iterable[list[FileRow]]) -> Iterator[list[FileRow]]:
+    """Yield the same rows in blocks that begin anew with each file, and so don't depend on the files of a task."""
+    for _, rows in groupby(chain.from_iterable(blocks), lambda row: row >> _ROW_BITS):
+        while block := list(islice(rows, BLOCK)):
+            yield block
 
 
 @dataclass

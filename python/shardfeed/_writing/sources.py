@@ -20,7 +20,7 @@ from .columns import is_arrow
 from .division import Division, divide, files_of_stream
 from .paths import lists_paths
 from .program import BLOCK
-from .scanning import FileRow, Share
+from .scanning import FileRow, Share, within_files
 from .stream import Stream
 
 Blocks = Iterator[tuple[range, list[Any]]]  # some rows at a time, with their numbers
@@ -33,6 +33,7 @@ class Use(NamedTuple):
     transform: Any
     seed: int | None
     keeps_progress: bool  # whether it has parts, resume or a transform
+    is_batched: bool
 
 
 def source_of(data: Any, use: Use) -> Source:
@@ -64,9 +65,9 @@ def _of_kind(data: Any, use: Use) -> Source:
     if is_plain(data):
         return CountedFiles(data)
     if isinstance(data, Division):
-        return UncountedFiles(data.share(range(len(data))), data)
+        return UncountedFiles(data.share(range(len(data))), data, use)
     if isinstance(data, Share):
-        return UncountedFiles(data, None)
+        return UncountedFiles(data, None, use)
     if _has_columns(data):
         return Arrays(data, use)
     if is_arrow(data) or _is_of_datasets(data):
@@ -139,7 +140,7 @@ class Source:
 
     def numbers(self, step: Step) -> Sequence[int]:
         """Return the rows of a step as errors name them."""
-        return step.positions
+        return step.positions[: len(step.samples)]
 
     def undecodable(self) -> int:
         """Return how many rows skip_bad has left out before they got a number."""
@@ -181,9 +182,10 @@ class UncountedFiles(Source):
     is_files = True
     stream: Stream
 
-    def __init__(self, share: Share, division: Division | None) -> None:
+    def __init__(self, share: Share, division: Division | None, use: Use) -> None:
         super().__init__(share, _Indexed(FileRow.unpack, 1), None)
         self._division = division
+        self._is_batched = use.is_batched
         self.stream = Stream(share, None)
         self.skip_bad = share.skip_bad
         self.stored, self.classes = share.columns.stored, share.columns.classes
@@ -199,7 +201,8 @@ class UncountedFiles(Source):
         return None if self._division is None else self._division.stamp
 
     def steps(self, span: range, stepper: Stepper) -> Generator[Step, None, None]:
-        for number, (_, rows) in enumerate(self.stream.read(span)):
+        blocks: Iterator[list[FileRow]] = (rows for _, rows in self.stream.read(span))
+        for number, rows in enumerate(within_files(blocks) if self._is_batched else blocks):
             yield Step(0, number, rows, 0, False, list(map(int, rows)))  # its rows are their own numbers, which the parts don't change
 
     def numbers(self, step: Step) -> Sequence[int]:

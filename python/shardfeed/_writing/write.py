@@ -23,6 +23,7 @@ def write(
     rows_per_shard: Optional[int] = None,
     num_workers: Optional[int] = None,
     transform: Union[Callable[[Any], Any], Mapping[str, Callable[[Any], Any]], None] = None,
+    batched: bool = False,
     part: Optional[tuple[int, int]] = None,
     resume: bool = False,
     seed: Optional[int] = None,
@@ -35,7 +36,7 @@ def write(
 
     - a path or URL that shardfeed.Dataset reads, or a list of the paths of tables;
     - a shardfeed.Dataset, or a map-style Dataset of PyTorch. Worker processes read each row once;
-    - a shardfeed.Stream without a transform, which gives files options and doesn't count their rows;
+    - a shardfeed.Stream, whose rows are read once, in stored order, and go through its transform;
     - an iterable of rows. A row is a dict, or a tuple;
     - a dict of arrays or lists, one for each column, or a tuple of arrays;
     - a pyarrow.Table, a datasets.Dataset, or anything else that exports Arrow.
@@ -61,9 +62,12 @@ def write(
         num_workers: Processes that read a map-style Dataset and run the transform; 0
             uses this process. The default is one for each core. With an executor, this
             is for each task, and the default is 0.
-        transform: A function from a row to the row to store, or to None to drop it. Or a
-            dict of functions by column. The global generators of random, numpy and torch
-            are seeded with the number of the row, as they are for a map-style Dataset.
+        transform: A function from a row to a row, to None to drop it, or to a list or
+            generator of rows. A list of numbers or arrays is the value of a single column,
+            unless names has several. Or a dict of functions by column. The global generators
+            of random, numpy and torch are seeded with the number of the row.
+        batched: The transform maps a list of up to 64 rows to a list of any length. It is
+            seeded once for each call.
         part: (i, n) writes part i of n, and returns its number of rows. The folder appears
             when the last part is done.
         resume: Go on where an earlier call was killed or has failed. The source and the
@@ -88,11 +92,12 @@ def write(
             or a transform that gave other rows.
     """
     # Most programs don't write, and needn't import these.
-    from . import driver, job, target
+    from . import driver, job, target, transforms
     from .paths import urls_of
     from .rows import Rows
 
     _check_executor(executor, tasks, part)
+    transform = transforms.joined(data, transform, batched, names)
     path = target.check(with_home(os.fsdecode(path)), bool(resume) or part is not None, urls_of(data, transform, names))
     one_split(data)
     if rows_per_shard is not None and rows_per_shard < 1:

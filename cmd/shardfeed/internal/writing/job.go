@@ -193,7 +193,7 @@ func (p *part) write(ctx context.Context) (err error) {
 	if err := p.work.begin(ctx, p); err != nil {
 		return err
 	}
-	stored := progress{Rows: p.all.Rows, Used: p.all.Used}
+	stored := progress{Rows: p.all.Rows - p.all.Begun, Used: p.all.Used} // Python sends the begun rows again
 	if p.state.Done {
 		stored = progress{Rows: p.state.Rows, Done: true}
 	}

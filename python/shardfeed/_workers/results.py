@@ -1,0 +1,115 @@
+"""Say which rows the result of a transform stands for. It means the same in a Stream and in write."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+import numpy
+
+from .._data.blame import as_exception, is_bad_row
+from .copying import copy_row
+from .inputs import without_input
+
+
+def drained(result: Any) -> Any:
+    """Return the rows of a generator as a list, and any other result as it is. A generator may yield one dict many times."""
+    return [copy_row(row) for row in result] if isinstance(result, Iterator) else result
+
+
+def rows_of(result: Any) -> list[Any]:
+    """Return the rows that a transform has made of one row. The result must be drained."""
+    if not isinstance(result, list):
+        return [] if result is None else [result]
+    if any(isinstance(row, (int, numpy.integer)) for row in result):
+        raise TypeError('the transform has returned a list of integers, and a list means several rows: return a row, as in {"input_ids": ids}')
+    return [row for row in result if row is not None]
+
+
+def rows_of_batch(result: Any) -> list[Any]:
+    """Return the rows that a batched transform has made. The result must be drained."""
+    if isinstance(result, Mapping):
+        raise TypeError(
+            f"a batched transform returns a list of rows, and this one has returned a {type(result).__name__} with the keys {list(result)}: "
+            'return one dict for each row, as in [{"input_ids": ids} for ids in result["input_ids"]]'
+        )
+    if not isinstance(result, (list, tuple)):
+        raise TypeError(f"a batched transform returns a list of rows, and this one has returned a {type(result).__name__}")
+    return [row for row in result if row is not None]
+
+
+class Stage(NamedTuple):
+    """One of the transforms of a write."""
+
+    function: Callable[[Any], Any]
+    batched: bool
+    has_one_column: bool = False  # whether a list of numbers is the value of a row's only column, and no list of rows
+
+    def of_row(self, row: Any) -> Any:
+        """Return a row, None or a list of rows. The list is empty only if the function's was."""
+        result = self.function(row)
+        if type(result) is dict or not isinstance(result, (list, Iterator)):
+            return result
+        if self.has_one_column and isinstance(result, list):
+            if not result:
+                return []
+            if _is_numeric(next((item for item in result if item is not None), None)):
+                return (result,)
+        return rows_of(drained(result)) or None
+
+    def of_rows(self, rows: list[Any]) -> list[Any]:
+        """Return copies of the rows that some rows give."""
+        if not self.batched:
+            return [copy_row(made) for row in rows for made in rows_of(self.of_row(row))]
+        return [copy_row(without_input(made)) for made in rows_of_batch(drained(self.function(rows)))] if rows else []
+
+
+def _is_numeric(item: Any) -> bool:
+    """Report whether an item of a list may be part of a tensor. Only types decide, so that all results of a transform mean the same."""
+    if isinstance(item, tuple):
+        return all(map(_is_numeric, item)) and len({isinstance(part, (list, tuple)) or bool(getattr(part, "ndim", 0)) for part in item}) <= 1
+    return not (item is None or isinstance(item, (Mapping, str, bytes)))
+
+
+class Stages:
+    """The transforms of a write as one: that of its Stream, and then its own. If one is batched, this is too."""
+
+    def __init__(self, stages: Sequence[Stage]) -> None:
+        self._stages = stages
+        self.functions = [stage.function for stage in stages]
+        self.batched = any(stage.batched for stage in stages)
+        self._only = stages[0] if len(stages) == 1 else None
+
+    def __call__(self, given: Any) -> Any:
+        """Return a list of rows for a list if this is batched, and otherwise what Stage.of_row does."""
+        if self._only is not None and not self.batched:
+            return self._only.of_row(given)
+        rows = given if self.batched else [given]
+        for stage in self._stages:
+            rows = stage.of_rows(rows)
+        return rows if rows or self.batched else None
+
+
+def call_together(read: Callable[[], list[Any]], call: Callable[[int, list[Any]], list[Any]], skip: Callable[[int, BaseException], Any]) -> list[Any]:
+    """Call batched Stages for the rows of a step, and return a result for each. If that fails, call them for each row to find the bad ones.
+
+    All rows that are made count as the first one's, so that a resume begins with a whole call.
+    read gives None for a bad row. call and skip get the index of a row, and skip raises unless skip_bad covers the error.
+    """
+    rows = read()
+    good = {k: row for k, row in enumerate(rows) if row is not None}
+    try:
+        made = call(min(good), list(good.values())) if good else []
+    except BaseException as error:
+        if not is_bad_row(as_exception(error)):
+            raise
+        made, has_bad_row = [], False
+        for k, row in enumerate(read()):  # the transform may have changed the rows
+            try:
+                made += [] if row is None else call(k, [row])
+            except BaseException as own:
+                skip(k, own)
+                has_bad_row = True
+        if not has_bad_row:
+            raise
+    return [made or None] + [None] * (len(rows) - 1)

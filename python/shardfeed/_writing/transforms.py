@@ -1,0 +1,126 @@
+"""Join the transforms of a write, and encode their results, which may be several rows for one."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Generator, Iterable, Mapping, Sequence
+from functools import partial
+from typing import Any, NamedTuple
+
+import numpy
+
+from .._data.stream import Stream
+from .._data.streamed import Streamed
+from .._workers.results import Stage, Stages
+from .blocks import Block, Encoder
+from .columns import RowError
+
+
+def joined(data: Any, transform: Any, batched: bool, names: Sequence[str] | None) -> Any:
+    """Return the transform of a Stream and that of write as Stages. Without a function, return transform: None, or a dict by column."""
+    if not isinstance(batched, bool):
+        raise TypeError(f"batched is {batched!r}: use True or False")
+    if batched and not callable(transform):
+        raise ValueError("batched=True says that write's transform is a function that takes a list of rows: give one, or leave out batched")
+    stages = []
+    if isinstance(data, Stream) and isinstance(data._files, Streamed) and data._files.function is not None:
+        for name in data._files.options.keys() & {"pad", "max_length"}:
+            raise ValueError(f"{name} applies to a Loader's batches after the Stream's transform, and write stores rows: give it to the Loader")
+        stages.append(Stage(data._files.function, data._files.batched))
+    if callable(transform):
+        stages.append(Stage(transform, batched, len(names or ()) <= 1))
+    elif stages and isinstance(transform, Mapping):
+        stages.append(Stage(partial(_by_column, transform), False))
+    elif transform is not None:
+        return transform  # the Loader checks it
+    return Stages(stages) if stages else None
+
+
+def _by_column(functions: Mapping[str, Any], row: Any) -> dict[str, Any]:
+    return {**row, **{name: function(row[name]) for name, function in functions.items()}}
+
+
+def users_code(transform: Any) -> Any:
+    """Return what the user has given for a result of joined."""
+    if not isinstance(transform, Stages):
+        return transform
+    return transform.functions[0] if len(transform.functions) == 1 else transform.functions
+
+
+class _Encoded(NamedTuple):
+    """The results of Stages for some rows of the source."""
+
+    block: Block | RowError | None  # None if they are only None and empty lists, which other results have to explain
+    lists_are_values: bool | None  # None if they don't tell
+    results: list[Any]  # if there is no block
+
+
+class ResultEncoder(Encoder):
+    """The collator for the results of Stages.
+
+    A transform that returns the tokens of its only column, as a list, means a row without tokens by an empty list.
+    One that returns a list of rows means no rows. So its other results decide.
+    """
+
+    batched = False  # then a RowError has the number of a row in the result of the call
+    is_named = False  # whether names has the only column
+    _lists_are_values: bool | None = None  # as the blocks have shown so far
+
+    def __call__(self, results: list[Any]) -> Any:
+        made = next((result for result in results if result is not None and not _is_empty(result)), None)
+        if made is None and any(map(_is_empty, results)):
+            return _Encoded(None, None, results)
+        are_values = None if made is None else _is_one_list(made)
+        return _Encoded(self._block(results, bool(are_values)), are_values, [])
+
+    def finished(self, steps: Iterable[tuple[Sequence[int], _Encoded]]) -> Generator[tuple[Sequence[int], Any], None, None]:
+        """Yield a Block or RowError for each result of the collator, in this process."""
+        waiting: list[tuple[Sequence[int], _Encoded]] = []
+        for step in steps:
+            waiting.append(step)
+            if step[1].lists_are_values is not None:
+                self._lists_are_values = step[1].lists_are_values
+            if self._lists_are_values is not None or waiting[0][1].block is not None:
+                yield from self._explained(waiting)
+                waiting = []
+        yield from self._explained(waiting)
+
+    def _explained(self, steps: list[tuple[Sequence[int], _Encoded]]) -> Generator[tuple[Sequence[int], Any], None, None]:
+        are_values = self.is_named if self._lists_are_values is None else self._lists_are_values
+        for numbers, encoded in steps:
+            yield numbers, self._block(encoded.results, are_values) if encoded.block is None else encoded.block
+
+    def _block(self, results: list[Any], lists_are_values: bool) -> Any:
+        if list not in map(type, results):
+            return super().__call__(results)
+        rows: list[Any] = []  # with None for a row of the source that has given none
+        inputs: list[int] = []  # the index of the result that has each
+        continued: list[int] = []  # see Go's writing.block
+        count = 0
+        for k, result in enumerate(results):
+            made = result if type(result) is list else [result]
+            if not made:
+                made = [([],) if lists_are_values else None]
+            rows += made
+            inputs += [k] * len(made)
+            if made[0] is not None:
+                continued += range(count, count + len(made) - 1)
+                count += len(made)
+        block: Any = super().__call__(rows)
+        if isinstance(block, RowError):
+            return block if self.batched else RowError(inputs[block.row], block.problem)
+        if not continued:
+            return block
+        start = b'{"continued": %s, ' % json.dumps(continued).encode()  # in place of the brace that opens its line
+        return block._replace(used=len(results), data=numpy.concatenate([numpy.frombuffer(start, numpy.uint8), block.data[1:]]))
+
+
+def _is_empty(result: Any) -> bool:
+    return type(result) is list and not result
+
+
+def _is_one_list(result: Any) -> bool:
+    """Report whether a result is a row whose only column has a list or an array."""
+    if type(result) is tuple and len(result) == 1:
+        return isinstance(result[0], list) or hasattr(result[0], "shape")
+    return hasattr(result, "shape")
