@@ -48,6 +48,12 @@ def unknown_version() -> str:
     return ""
 
 
+@functools.cache
+def knows_version() -> bool:
+    """Report whether images may be lazy. Pillow must be imported."""
+    return not unknown_version()
+
+
 def make_lazy(image: Any, promise: Any) -> None:
     """Replace the core of an image by a promise."""
     members = vars(image)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
@@ -12,29 +12,11 @@ import numpy
 
 from .batch import Batch
 from .dense import final_type
+from .stored import StoredList, stored_type
 
 Stack = Callable[..., Any]  # stacks tensors or arrays
 
 _NUMBERS = (int, float, numpy.number, numpy.bool_)
-
-
-class Floats(list[Any]):
-    """A fixed-size list that no code of the user's has seen, with the type that its floats were stored with."""
-
-    def __init__(self, values: Iterable[Any], stored: str) -> None:
-        super().__init__(values)
-        self.stored = stored
-
-    def __deepcopy__(self, memo: Any) -> Floats:
-        return Floats(self, self.stored)  # nothing changes its items, and a deep copy is slow
-
-
-def stored_type(values: Sequence[Any]) -> str | None:
-    """Return the type of a column's values if all are Floats of one type, or else None."""
-    if not values or type(values[0]) is not Floats:
-        return None
-    stored = values[0].stored
-    return stored if all(type(value) is Floats and value.stored == stored for value in values) else None
 
 
 def like_torch(samples: Sequence[Any], stack: Stack) -> Any:
@@ -128,7 +110,7 @@ class Columns:
             values = [v[: self.max_length] if isinstance(v, list) and _begins_with_number(v) else v for v in values]
         array = _numbers(values, dtype) if _begins_with_number(first) else None
         if array is None:
-            return [list(value) if type(value) is Floats else value for value in values]
+            return [list(value) if type(value) is StoredList else value for value in values]
         return self._convert(array)
 
     def _padded(self, name: str, values: list[Any]) -> dict[str, Any]:

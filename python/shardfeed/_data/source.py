@@ -117,8 +117,10 @@ class Source:
         if self.files is None:
             return {"Length": len(self.data)}
         request = {**self.files.request(), "AsRows": self.has_code}
-        if not callable(self.transform) and not self.makes_rows and (self.collator is None or hasattr(self.collator, "_takes_floats")):
-            request["Transformed"] = [str(name) for name in self.transform or ()]
+        if self.collator is not None:
+            request["Keep"] = getattr(self.collator, "_keeps", "")  # see Go's rows.Keep
+        elif self.files.groups != "pack" or not self.transforms:
+            request["Keep"] = "floats"
         return request
 
     def opened(self, table: dict[str, Any]) -> None:

@@ -66,7 +66,7 @@ def photo(data: Any, mode: str, size: tuple[int, int]) -> NoReturn:
 def lazy(content: Content) -> Any:
     """Return an image that becomes an ordinary one when it is used."""
     empty = pillow().Image.Image()
-    if not _may_be_lazy():
+    if not _cores.knows_version():
         return content.image()
     image = empty._new(content)
     _cores.make_lazy(image, content)
@@ -89,8 +89,3 @@ def reduced(value: Any) -> Any:
     if content.pixels is None:
         return photo, (content.photo, content.mode, content.size)
     return ordinary, (pickle.PickleBuffer(content.pixels), content.mode, content.size)
-
-
-@cache
-def _may_be_lazy() -> bool:
-    return not _cores.unknown_version()

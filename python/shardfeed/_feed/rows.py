@@ -13,10 +13,10 @@ from zoneinfo import ZoneInfo
 
 import numpy
 
-from .._batches.collate import Floats
+from .._batches.stored import StoredList
 from .._options import images as image_options
 from .._options.warning import warn
-from . import pictures
+from . import originals, pictures
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 
@@ -141,7 +141,7 @@ class _Unpickler(pickle.Unpickler):
             return self.photo(self.payload[first[0] : first[1]], *others)
         if kind == "unchecked":
             return self.photo(first, *others)
-        if kind in ("pixels", "file", "undecoded", "array"):
+        if kind in ("pixels", "file", "original", "undecoded", "array"):
             first = self.payload[first[0] : first[1]]
         try:
             return _OBJECTS[kind](first, *others)
@@ -209,19 +209,7 @@ def _file(
     If shorter is set, resize the shorter side to it instead, and cut out the center.
     """
     pil = pictures.pillow()
-    try:
-        image = pil.Image.open(io.BytesIO(data))
-        if image.format == "EPS":  # Pillow would run it with Ghostscript
-            raise pil.UnidentifiedImageError
-        image.load()
-        if image.getexif().get(0x112, 1) != 1:  # the orientation
-            image = pil.ImageOps.exif_transpose(image)
-    except pil.UnidentifiedImageError:
-        raise OSError(f"{where}: the file is damaged, or no image of a known format") from None
-    except Exception as error:  # Pillow's decoders raise many types
-        raise OSError(f"{where}: {error}") from error
-    if rgb and image.mode != "RGB":
-        image = image.convert("RGB")
+    image = originals.decoded(data, where, rgb)
     if size != (0, 0):
         # Interpolation would invent class numbers.
         resample = pil.Image.NEAREST if len(image.getbands()) == 1 or image.mode == "PA" else pil.Image.BILINEAR
@@ -242,9 +230,10 @@ _OBJECTS: dict[str, Callable[..., Any]] = {
     "pixels": pictures.ordinary,
     "array": image_options.array,
     "file": _file,
+    "original": originals.image_of,
     "undecoded": Undecoded,
     "tensor": lambda dtype, data, *shape: numpy.frombuffer(data, dtype).reshape(shape).copy(),
-    "floats": lambda stored, values: Floats(values, stored),
+    "list": lambda stored, values: StoredList(values, stored),
     "struct": _struct,
     "decimal": Decimal,
     "integer": int,

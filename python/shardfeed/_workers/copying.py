@@ -11,9 +11,10 @@ from typing import Any
 
 import numpy
 
-from .._feed import pictures
+from .._batches.stored import Code, StoredFloat, StoredInt, StoredList
+from .._feed import originals, pictures
 
-_IMMUTABLE = frozenset({int, float, bool, str, bytes, type(None)})
+_IMMUTABLE = frozenset({int, float, bool, str, bytes, type(None), Code, StoredInt, StoredFloat})
 
 
 def copy_row(value: Any) -> Any:
@@ -37,6 +38,8 @@ def copy_row(value: Any) -> Any:
 
 
 def _of_other(value: Any) -> Any:
+    if type(value) is StoredList:
+        return StoredList(copy_row(list(value)), value.stored, value.column)
     if isinstance(value, numpy.generic):
         return value.copy() if isinstance(value, numpy.void) else value
     if _is_instance(value, "torch", "Tensor"):
@@ -66,6 +69,9 @@ def _is_instance(value: Any, module: str, name: str) -> bool:
 
 
 def _of_image(image: Any) -> Any:
+    original = originals.undecoded_original(image)
+    if original is not None:
+        return original.image()
     if getattr(image, "tile", None) and not getattr(image, "is_animated", False):
         return image  # its pixels are still in its file
     content = pictures.content_of(image)

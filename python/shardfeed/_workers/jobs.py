@@ -10,6 +10,7 @@ from base64 import b64encode
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from itertools import cycle
 from time import perf_counter
 from typing import Any, Protocol
@@ -20,7 +21,7 @@ from .._feed import jobs, rows
 from .._feed.calls import Calls, Ended
 from .._native.report import Settings, is_enabled
 from .._native.runner import Runner
-from . import generators
+from . import generators, passing
 from .draws import Draws
 from .errors import Failure
 from .inputs import inputs_of, without_input
@@ -190,6 +191,8 @@ class Transformer:
 
     def _new_run(self, job: jobs.Job, transform: StreamTransform) -> _Run:
         output = Tokens(job.keep, job.tokens, self._keys[job.transform]) if job.packed else Pickled()
+        if not job.packed:
+            transform = transform._replace(function=partial(passing.call_batched if transform.batched else passing.call, transform.function))
         return _Run(transform, job, output, self._current, self._photos[job.transform])
 
     def _describe(self, row: int, error: Exception, fatal: bool) -> dict[str, Any]:

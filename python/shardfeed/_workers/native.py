@@ -14,6 +14,7 @@ from .._native.plan import Plan
 from .._native.report import Report, is_enabled
 from .._native.runner import Runner
 from .._states import torch_state
+from . import passing
 from .stack import Stacker
 
 Row = Mapping[str, Any]
@@ -79,7 +80,7 @@ class NativeColumns:
         decoded = None
         for name, function in self._transforms.items():
             if not isinstance(row[name], Undecoded):
-                result[name] = function(row[name])
+                result.update(passing.call_by_column({name: function}, {name: row[name]}))
             elif not self._is_made(name, k, seeded):
                 decoded = decoded or read_again()
                 result[name] = function(decoded[name])

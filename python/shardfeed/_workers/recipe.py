@@ -23,6 +23,7 @@ from .._feed.rows import decode
 from .._native.report import Report, Settings
 from .._native.runner import Runner
 from .._states import get_states
+from . import passing
 from .copying import copy_row
 from .errors import Failure
 from .generators import Generators
@@ -108,7 +109,10 @@ class Maker:
         self._last_step: tuple[int, int] | None = None  # its epoch and number
         transform = self._source.transform
         self._is_batched = isinstance(transform, Stages) and transform.batched
-        self._call = transform if self._is_batched else partial(_transformed, transform, drops=recipe.drops)
+        known = getattr(self._source.collator, "_known", passing.NOTHING) if recipe.drops else passing.NOTHING
+        self._call = partial(passing.call_batched, transform, known=known)
+        if not self._is_batched:
+            self._call = partial(_transformed, transform, drops=recipe.drops, known=known)
         self._watch = Watch(self._call, transform, self._is_batched) if recipe.notes_memory else None
 
     def close(self) -> None:
@@ -238,7 +242,7 @@ class Maker:
                 elif self._watch is not None and transform is not None:
                     sample = self._watch.call(sample)
                 elif transform is not None:
-                    sample = _transformed(transform, sample, recipe.drops)
+                    sample = self._call(sample)
                 if recipe.drops and (transform is not None or data is not None):
                     sample = copy_row(sample)
             except BaseException as error:
@@ -392,15 +396,15 @@ class Maker:
         return str(json.loads(self._calls.exchange({"Origin": row}, self._warnings.append)))
 
 
-def _transformed(transform: Any, row: Any, drops: bool = False) -> Any:
+def _transformed(transform: Any, row: Any, drops: bool = False, known: passing.Known = passing.NOTHING) -> Any:
     if callable(transform):
-        row = transform(row)
+        row = passing.call(transform, row, known)
         if row is None and not drops:
             raise TypeError("transform has returned None: return the row")
         return row
     if not isinstance(row, Mapping):
         raise TypeError(f"transform names columns, and the sample is a {type(row).__name__}: use one function for the whole sample")
-    return {**row, **{name: function(row[name]) for name, function in transform.items()}}
+    return passing.call_by_column(transform, row, known)
 
 
 def _reads_batches(data: Any) -> bool:

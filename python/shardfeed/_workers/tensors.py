@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any
 
 from .._batches.dense import is_dense
-from .._feed import pictures
+from .._feed import originals, pictures
 from .errors import Failure
 
 
@@ -30,7 +30,8 @@ def dumps(value: Any, in_band: Callable[[pickle.PickleBuffer], bool] | None) -> 
 class _Pickler(pickle.Pickler):
     def reducer_override(self, value: Any) -> Any:
         if not is_dense(value):
-            return pictures.reduced(value)
+            original = originals.undecoded_original(value) if type(value).__module__.startswith("PIL.") else None
+            return pictures.reduced(value) if original is None else (originals.Original.image, (original,))
         import torch
 
         subclass = None if type(value) is torch.Tensor else type(value)  # such as torchvision's BoundingBoxes

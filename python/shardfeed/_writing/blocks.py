@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import functools
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 import numpy
 
-from .._batches.collate import stored_type
+from .._workers.passing import Known
 from .columns import Column, FromRows, RowError
+from .images import LOSSLESS
+from .kept import taken_from
 
 
 class Block(NamedTuple):
@@ -26,42 +28,39 @@ def _name(dtype: Any) -> str:
     return str(dtype.name)  # which numpy computes slowly
 
 
-def encode(columns: list[Column], dropped: Sequence[int] = ()) -> Block:
+def encode(columns: list[Column], dropped: Sequence[int] = (), classes_of: Mapping[str, str] | None = None) -> Block:
     """Return columns as a Block. dropped says where among their rows the source had others."""
     rows = columns[0].rows if columns else 0
     fields = [{"name": c.name, "type": _name(c.data.dtype), "shape": c.shape, "kind": c.feature and c.feature.get("dtype", "image")} for c in columns]
+    for field in fields:
+        if classes_of and field["name"] in classes_of:
+            field["classes_of"] = classes_of[str(field["name"])]
     line = json.dumps({"rows": rows, "columns": fields, "dropped": dropped}).encode() + b"\n"
     arrays = [numpy.ravel(array).data for c in columns for array in (c.offsets, c.data) if array is not None]
     return Block(rows, rows + len(dropped), numpy.frombuffer(b"".join([line, *arrays]), numpy.uint8))
 
 
-def _stored_types(rows: list[Any]) -> dict[str, str]:
-    """Return the types of the columns that have Floats."""
-    names = [name for name, value in rows[0].items() if stored_type([value])]
-    types = {name: stored_type([row[name] for row in rows]) for name in names}
-    return {name: stored for name, stored in types.items() if stored}
-
-
 class Encoder:
     """The collator of write."""
 
-    _takes_floats = True  # see collate.Floats
+    _keeps = "all"  # see Go's rows.Keep
 
     def __init__(self, names: Sequence[str] | None, drops: bool) -> None:
         self._convert, self._drops = FromRows(names), drops
         self.types: dict[str, str] = {}  # of columns whose numbers were stored with another type than Python's
+        self._known = Known()  # for the transform
+        self.image_format = LOSSLESS
 
     def __call__(self, rows: list[Any]) -> Block | RowError:
         """Return the rows as a Block."""
         dropped = [k for k, row in enumerate(rows) if row is None] if self._drops else []
         kept = [k for k, row in enumerate(rows) if row is not None] if dropped else range(len(rows))
-        columns = self._convert([rows[k] for k in kept] if dropped else rows)
+        rows, stays = taken_from([rows[k] for k in kept] if dropped else rows, self._convert.names, self.types)
+        with self.image_format.in_use():
+            columns = self._convert(rows)
         if isinstance(columns, RowError):
             return RowError(kept[columns.row], columns.problem)
         if kept and not columns:
             return RowError(kept[0], "it has no columns: a transform returns None to drop a row")
-        types = self.types
-        if kept and isinstance(rows[kept[0]], dict):
-            types = {**types, **_stored_types([rows[k] for k in kept])}
-        columns = [c._replace(data=c.data.astype(types[c.name])) if c.name in types else c for c in columns]
-        return encode(columns, dropped)
+        columns = [c._replace(data=stays.typed(c.name, c.data)) if c.name in stays.types else c for c in columns]
+        return encode(columns, dropped, stays.classes_of)

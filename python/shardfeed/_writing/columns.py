@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import sys
 from collections.abc import Mapping
 from contextlib import suppress
@@ -10,6 +9,7 @@ from typing import Any, Iterator, NamedTuple, Optional, Sequence, Union
 
 import numpy as np
 
+from .images import image_file
 from .widening import check_exact, may_be_rounded, widened, wider
 
 # What columns of bytes hold, in the words of Hugging Face's datasets.
@@ -194,44 +194,6 @@ def numbers(value: Any) -> np.ndarray:
         if not {float}.issuperset(map(type, value)) and may_be_rounded(array):
             check_exact(value)
     return array.astype(array.dtype.newbyteorder("="), copy=False)
-
-
-def image_file(image: Any) -> bytes:
-    """Return the JPEG or PNG file that the image was read from, or else a new PNG file."""
-    from PIL import Image
-
-    if image.format in ("JPEG", "MPO", "PNG"):
-        original = original_file(image)
-        if original:
-            # The program may have changed the pixels after it read them.
-            with Image.open(io.BytesIO(original)) as same:
-                unread = bool(getattr(image, "tile", None))
-                if (same.format, same.size, same.mode) == (image.format, image.size, image.mode) and (unread or same.tobytes() == image.tobytes()):
-                    return original
-    file = io.BytesIO()
-    try:
-        image.save(file, "PNG")
-    except OSError as error:
-        raise ValueError(f"{error}: convert the image with .convert('RGB')") from None
-    return file.getvalue()
-
-
-def original_file(image: Any) -> Optional[bytes]:
-    """Return the file that the image was read from, if it is still there."""
-    stream = getattr(image, "fp", None)
-    try:
-        if stream is not None:
-            place = stream.tell()
-            stream.seek(0)
-            data: bytes = stream.read()
-            stream.seek(place)
-            return data
-        if getattr(image, "filename", ""):
-            with open(image.filename, "rb") as file:
-                return file.read()
-    except (OSError, ValueError):  # closed, or moved
-        pass
-    return None
 
 
 def is_arrow(data: Any) -> bool:

@@ -78,9 +78,7 @@ class Division:
         self.version = fingerprint.of_data([" ".join(listing["Version"] for listing in listings[k : k + 64]) for k in range(0, len(paths), 64)])
         self.stamp = fingerprint.of_data([listing["Stamp"] for listing in listings])
         self.options = [dict(files.options) for files in paths]
-        self._request: dict[str, Any] = {"Seed": seed or 0}
-        if not callable(transform):
-            self._request["Transformed"] = [str(name) for name in transform or ()]
+        self._request: dict[str, Any] = {"Seed": seed or 0, "Keep": "all"}
         self._paths = paths if counted is None else [_with_types(files, counted) for files in paths]
         self._known: dict[int, str] = {}
         self._units: list[_Unit] = []

@@ -17,6 +17,7 @@ from . import job, target
 from .division import Division, divide
 from .executors import Engine, Lost, died, unsendable
 from .fingerprint import spread
+from .images import ImageFormat
 from .paths import lists_paths
 from .probes import Record, warn_of
 from .program import BLOCK
@@ -37,7 +38,8 @@ _Task = TypeVar("_Task", bound=Task)
 
 
 def write(
-    path: str, data: Any, names: Any, rows_per_shard: int, workers: int, transform: Any, resume: bool, seed: int | None, executor: Executor, tasks: int | None
+    path: str, data: Any, names: Any, rows_per_shard: int, workers: int, transform: Any, resume: bool, seed: int | None, executor: Executor, tasks: int | None,
+    image_format: ImageFormat,
 ) -> int:
     """Write to a path that target.check has returned, and return the number of rows."""
     division = None
@@ -45,7 +47,7 @@ def write(
         division = divide(data, transform, seed)
     if isinstance(data, Iterator):
         raise _indivisible(data)
-    with closing(Rows(data if division is None else division, names, transform, 0, seed, True)) as rows:
+    with closing(Rows(data if division is None else division, names, transform, 0, seed, True, image_format=image_format)) as rows:
         if rows.is_stream and division is None:
             raise _indivisible(data)
         if rows.is_table_copy:  # sending it would take longer than writing it
@@ -56,7 +58,7 @@ def write(
         parts = earlier.parts or _count(rows, division, rows_per_shard, tasks)
         if not earlier.parts or TOKEN in earlier.plan:
             rows.plan[TOKEN] = earlier.plan.get(TOKEN) or f"given (write {uuid.uuid4().hex})"
-        settings = Settings(path, parts, rows_per_shard, names, transform, workers, seed, rows.identity(), process(), __version__)
+        settings = Settings(path, parts, rows_per_shard, names, transform, workers, seed, rows.identity(), process(), __version__, image_format)
         target.begin(path, job.describe(rows, rows_per_shard, parts, resume))
         driver = _Driver(settings, rows, division, Engine(executor), watch)
         try:

@@ -39,7 +39,7 @@ def run(path: str, rows: Rows, rows_per_shard: int, part: Any, resume: bool, *, 
 def describe(rows: Rows, rows_per_shard: int, parts: int, resume: bool) -> dict[str, Any]:
     """Return what all parts have in Go's writing.Job. Call rows.identify first."""
     plan = {**rows.plan, "rows_per_shard": str(rows_per_shard or None)}
-    return {"Parts": parts, "Resume": resume, "Plan": plan, "Checks": rows.checks, "Classes": rows.classes}
+    return {"Parts": parts, "Resume": resume, "Plan": plan, "Checks": rows.checks, "Classes": rows.classes, "SourceClasses": rows.source_classes}
 
 
 class _Attempt:

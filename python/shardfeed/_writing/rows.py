@@ -15,10 +15,11 @@ from .._loading.loader import Loader
 from .._loading.stepper import Stepper
 from .._options.warning import warn
 from .._workers.results import Stages
-from . import excerpts, fingerprint, portable
+from . import excerpts, fingerprint, kept, portable
 from .blocks import Block, Encoder, encode
 from .columns import RowError, from_arrays
 from .digest import CodeDigest, DataDigest
+from .images import LOSSLESS, ImageFormat
 from .program import BLOCK
 from .sources import CountedFiles, UncountedFiles, Use, source_of
 from .transforms import ResultEncoder, users_code
@@ -52,7 +53,8 @@ class Rows:
     is_partial = False  # whether other processes or calls transform some of the rows
 
     def __init__(
-        self, data: Any, names: Sequence[str] | None, transform: Any, workers: int | None, seed: int | None, keep: bool, identity: Identity | None = None
+        self, data: Any, names: Sequence[str] | None, transform: Any, workers: int | None, seed: int | None, keep: bool, identity: Identity | None = None,
+        image_format: ImageFormat = LOSSLESS,
     ) -> None:
         self._names, self._transform, self._workers, self._seed = names, transform, workers, seed
         self._identity = identity
@@ -69,7 +71,7 @@ class Rows:
         if isinstance(source, CountedFiles):
             source.learn(self._stepper)
         self.length, self.skip_bad, self.arrow = source.length, source.skip_bad, source.arrow
-        self.classes: dict[str, list[str]] = {}
+        self._encoder.image_format = image_format
         self._keep_types(source.stored, source.classes)
         if source.may_hold_file:
             self._prefer_this_process()
@@ -77,11 +79,11 @@ class Rows:
             _warn_of_paths(source.head())
 
     def _keep_types(self, stored: list[dict[str, Any]], categories: dict[str, list[str]]) -> None:
-        """Give the columns of files their stored types and classes, if it is known that they stay as they are."""
-        if not callable(self._transform):
-            kept = [c for c in stored if c["kind"] == "number" and c["name"] not in (self._transform or ())]
-            self._encoder.types = {c["name"]: c["type"] for c in kept if c["type"] != "bfloat16"}
-            self.classes = {name: classes for name, classes in categories.items() if name in self._encoder.types}
+        """Let the columns that the transform doesn't touch keep their stored types and their classes."""
+        self.source_classes = {name: classes for name, classes in categories.items() if any(column["name"] == name for column in stored)}
+        self.classes = kept.untouched(self.source_classes, self._transform)
+        self._encoder._known = kept.known_of(stored, self.source_classes)
+        self._encoder.types = kept.untouched(self._encoder._known.types, self._transform)
 
     def _prefer_this_process(self) -> None:
         """Start no workers by default, unless the data looks made for those of torch."""
@@ -125,6 +127,7 @@ class Rows:
             "the source's number of rows": str(self.length),
             "the hash of the source's " + ("files and selection" if source.is_files else "data"): fingerprint.of_data(source.sample()),
             **source.options,
+            **self._encoder.image_format.plan(),
             **({"seed": str(self._seed)} if self._seed else {}),
             **({"batched": "True"} if self.is_batched else {}),
         }
@@ -166,7 +169,8 @@ class Rows:
             spans = [range(self.length or 0)[span.start : span.stop] for span in spans]
         if source.arrays is not None:
             for span in spans:
-                for columns in from_arrays(source.arrays, BLOCK, span.start - source.first, span.stop - source.first, source.first):
+                blocks_of_span = from_arrays(source.arrays, BLOCK, span.start - source.first, span.stop - source.first, source.first)
+                for columns in self._encoder.image_format.during(blocks_of_span):
                     yield encode(columns)
             return
         with closing(self._encoded(spans)) as blocks:

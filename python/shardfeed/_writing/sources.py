@@ -246,8 +246,12 @@ class Table(Source):
     def __init__(self, data: Any, use: Use) -> None:
         import pyarrow  # type: ignore[import-untyped, unused-ignore]
 
+        from . import arrow_rows
+
         table = pyarrow.table(data)
-        super().__init__(table, _Indexed(partial(_row_of_table, table), len(table)), len(table))
+        rows = arrow_rows.of_table(table, partial(_row_of_table, table))
+        super().__init__(table, _Indexed(rows, len(table)), len(table))
+        self.stored, self.classes = rows.stored, rows.classes
         self.arrow = table if use.transform is None else None
 
     def sample(self) -> Any:
@@ -261,8 +265,12 @@ class HuggingFace(Source):
     may_hold_file = True
 
     def __init__(self, data: Any, use: Use) -> None:
-        super().__init__(data, _Indexed(data.__getitem__, len(data)), len(data))
+        from . import arrow_rows
+
         self.arrow = data if use.transform is None and is_arrow(data) else None
+        rows = arrow_rows.of_dataset(data)
+        super().__init__(data, _Indexed(rows, len(data)), len(data))
+        self.stored, self.classes = rows.stored, rows.classes
 
     def sample(self) -> Any:
         return self.data._fingerprint

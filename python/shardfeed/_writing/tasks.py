@@ -18,6 +18,7 @@ from .._threads import claiming_generators
 from .._version import __version__
 from .._workers.errors import Failure
 from . import generators, job
+from .images import ImageFormat
 from .probes import Record, check_own, is_repeatable
 from .program import Overtaken
 from .rows import Identity, Memory, Rows
@@ -44,6 +45,7 @@ class Settings(NamedTuple):
     identity: Identity
     driver: tuple[str, int]  # see process
     version: str
+    image_format: ImageFormat
 
 
 class Outcome:
@@ -76,7 +78,7 @@ class Task:
 
     def _rows(self) -> Rows:
         settings = self.settings
-        rows = Rows(self.data, settings.names, settings.transform, settings.workers, settings.seed, True, settings.identity)
+        rows = Rows(self.data, settings.names, settings.transform, settings.workers, settings.seed, True, settings.identity, settings.image_format)
         rows.turn = generators.reserve()
         token = settings.identity.plan.get(TOKEN, "")
         with rows.turn:

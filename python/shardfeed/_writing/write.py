@@ -29,6 +29,8 @@ def write(
     seed: Optional[int] = None,
     executor: Optional[Executor] = None,
     tasks: Optional[int] = None,
+    image_format: Optional[str] = None,
+    image_quality: Optional[int] = None,
 ) -> int:
     """Write data to a new folder of shards, and return the number of rows.
 
@@ -43,8 +45,8 @@ def write(
 
     Tensors, arrays and numbers keep their type and shape; booleans become uint8.
     Integers beside floats become float64, and integers of several types int64. The
-    first dimension may differ between rows. A PIL image is stored as PNG, or
-    as the JPEG file it was read from.
+    first dimension may differ between rows. What the transform passes on stays as it
+    was: the file of an image, class names, and the types of numbers.
 
     Arrow data may have every type that Loader reads in an Arrow file, and nulls. It
     reads back like that file, except in top-level columns without nulls: booleans become
@@ -81,6 +83,9 @@ def write(
             generators. Other data is divided by rows.
         tasks: How many tasks the executor gets, at most one for each uncounted file. The default
             depends only on the data. A resume keeps the number of the first call.
+        image_format: "png", "jpeg" or "webp", for new and changed PIL images. By default,
+            and if the format lacks an image's mode, they are stored without loss.
+        image_quality: From 1 to 100, for "jpeg" and "webp". The default is 90.
 
     Raises:
         FileExistsError: The folder has files already.
@@ -93,10 +98,12 @@ def write(
     """
     # Most programs don't write, and needn't import these.
     from . import driver, job, target, transforms
+    from .images import ImageFormat
     from .paths import urls_of
     from .rows import Rows
 
     _check_executor(executor, tasks, part)
+    images = ImageFormat.of(image_format, image_quality)
     transform = transforms.joined(data, transform, batched, names)
     path = target.check(with_home(os.fsdecode(path)), bool(resume) or part is not None, urls_of(data, transform, names))
     one_split(data)
@@ -108,8 +115,8 @@ def write(
         if executor is not None:
             tasks = None if tasks is None else integer("tasks", tasks, 1)
             workers = 0 if num_workers is None else integer("num_workers", num_workers, 0)
-            return driver.write(path, data, names, rows_per_shard or 0, workers, transform, bool(resume), seed, executor, tasks)
-        rows = Rows(data, names, transform, num_workers, seed, transform is not None or part is not None or bool(resume))
+            return driver.write(path, data, names, rows_per_shard or 0, workers, transform, bool(resume), seed, executor, tasks, images)
+        rows = Rows(data, names, transform, num_workers, seed, transform is not None or part is not None or bool(resume), image_format=images)
         return job.run(path, rows, rows_per_shard or 0, part, bool(resume))
 
 

@@ -108,7 +108,7 @@ func (s *server) open(ctx context.Context) error {
 		s.pipeline, err = pipeline.New(noColumns{*r.Length, s.arena}, cfg)
 	case r.AsRows:
 		if s.rows, err = rows.Open(ctx, data, cfg); err == nil {
-			s.rows.Transformed = r.Transformed
+			s.rows.Keep = r.Keep
 			s.pipeline = s.rows.Pipeline
 		}
 	default:

@@ -44,6 +44,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
 	"github.com/shardfeed/shardfeed/internal/skipping"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -81,8 +82,8 @@ type Request struct {
 	AsRows bool
 	// OnlyListing is set if Python won't read the streams. A later process reports their bad rows.
 	OnlyListing bool
-	// Transformed names the columns that the user's code gets from the rows. If it is nil, that may be all.
-	Transformed []string
+	// Keep is for the rows, and for those that the transforms of streams get.
+	Keep rows.Keep
 	// OwnSampler is set if Python says which samples to read.
 	OwnSampler bool
 

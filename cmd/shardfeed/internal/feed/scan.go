@@ -83,7 +83,7 @@ func (s *server) readLike(ctx context.Context, t *shards.Table) (err error) {
 	if s.rows, err = rows.Open(ctx, pipeline.Borrowed(t, s.request.Path), s.scan.cfg); err != nil {
 		return err
 	}
-	s.rows.Transformed = s.request.Transformed
+	s.rows.Keep = s.request.Keep
 	s.pipeline = s.rows.Pipeline
 	return s.setColumns()
 }

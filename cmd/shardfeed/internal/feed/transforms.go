@@ -23,6 +23,7 @@ func (s *server) streamedData(r Request, cfg pipeline.Config, tokens string) pip
 		t := &jobs.Transform{Queue: &s.jobs, Index: st.Transform, Name: st.Name, Tokens: tokens, Origins: s.request.Origins}
 		t.Config = pipeline.Config{Options: cfg.Options, Images: cfg.Images, Seed: s.request.Seed}
 		t.Config.Warn = s.request.Warn
+		t.Keep = s.request.Keep
 		streaming.Transform = t.Run
 		streaming.Foreign = true
 	}

@@ -17,10 +17,13 @@ type column struct {
 	Empty bool   `json:"empty,omitempty"` // whether all rows are empty lists, which fit any type
 	// Large is an integer of these rows that float64 would round, or "".
 	Large string `json:"large,omitempty"`
+	classNames
 }
 
 // equal reports whether both columns are stored alike.
-func (c column) equal(d column) bool { return c.Field.Equal(d.Field) && c.Kind == d.Kind }
+func (c column) equal(d column) bool {
+	return c.Field.Equal(d.Field) && c.Kind == d.Kind && c.ClassesOf == d.ClassesOf
+}
 
 func (c column) holds() string {
 	return cmp.Or(map[string]string{"string": "text", "binary": "bytes", "image": "an image"}[c.Kind], c.Type.String())
@@ -61,6 +64,7 @@ func merge(before, now []column) ([]column, error) {
 			if err != nil {
 				return nil, err
 			}
+			merged[i].classNames = old.classNames.with(c.classNames)
 		}
 		switch {
 		case typed && slices.Equal(c.Shape, old.Shape):

@@ -25,6 +25,8 @@ type Job struct {
 	Resume      bool // whether to resume an unfinished part, instead of starting it again
 	Driven      bool // whether a driver calls Join, so that the part needn't look at others
 	Classes     map[string][]string
+	// SourceClasses has the class names for column.ClassesOf, and Classes those of columns that no code has got.
+	SourceClasses map[string][]string
 	job.Fingerprint
 
 	rowsPerShard int

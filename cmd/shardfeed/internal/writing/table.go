@@ -81,7 +81,7 @@ func (j Job) shardRows() int {
 
 // create returns a writer of a table with these columns.
 func (j Job) create(dir string, columns []column) (*shards.Writer, error) {
-	cfg := shards.WriterConfig{RowsPerShard: j.shardRows(), Kinds: map[string]string{}, Classes: j.Classes}
+	cfg := shards.WriterConfig{RowsPerShard: j.shardRows(), Kinds: map[string]string{}, Classes: j.classesOf(columns)}
 	for _, c := range columns {
 		if c.Kind != "" {
 			cfg.Kinds[c.Name] = c.Kind

@@ -32,6 +32,7 @@ type Transform struct {
 	Name    string
 	Tokens  string
 	Origins bool // see Job
+	Keep    rows.Keep
 	// Config says how to read the rows. Its Warn also gets the warnings of the workers.
 	Config pipeline.Config
 
@@ -137,6 +138,9 @@ func (t *Transform) open(ctx context.Context, in pipeline.Rows) (_ *rows.Reader,
 	defer t.mu.Unlock()
 	if t.reader == nil {
 		t.reader, err = rows.Open(context.WithoutCancel(ctx), in.Head(), t.Config)
+		if err == nil {
+			t.reader.Keep = t.Keep
+		}
 	}
 	return t.reader, err
 }

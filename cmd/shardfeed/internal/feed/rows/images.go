@@ -77,6 +77,9 @@ func (e *encoder) image(file []byte, column string, rgb bool) error {
 	if d.Mode == images.Labels || d.Planar || d.Type.Size() > 1 {
 		return e.array(batch.Ragged(d.Column, [][]byte{file}))
 	}
+	if e.Keep == KeepAll && e.original(file, column, rgb) {
+		return nil
+	}
 	if !rgb && d.Mode == "" {
 		return e.file(file, column, false)
 	}
@@ -100,6 +103,33 @@ func (e *encoder) image(file []byte, column string, rgb bool) error {
 	e.ints(d.Width, d.Height)
 	e.endObject()
 	return d.Decode(pixels, file, e.epoch, e.sample())
+}
+
+// original adds a file that Python decodes if its pixels are needed, and reports whether it has. It
+// doesn't if the options change the image.
+func (e *encoder) original(file []byte, column string, rgb bool) bool {
+	d := e.decoder
+	keepsMode := d.Mode == "" || d.Mode == images.RGB && isJPEG(file)
+	if !keepsMode || d.Height > 0 || d.Flip != nil || len(d.Augment) > 0 {
+		return false
+	}
+	var size image.Point // stays zero if image would have left the file to Pillow
+	if rgb {
+		var err error
+		if size, err = d.Size(file); err != nil || isPNG(file) && !has8Bits(file) { // Pillow would clip it
+			return false
+		}
+		if size.X*size.Y > maxPixels && has8Bits(file) {
+			size = image.Point{}
+		}
+	}
+	copy(e.attach("original", len(file)), file)
+	e.text(e.where(column))
+	e.bool(rgb)
+	e.ints(size.X, size.Y)
+	e.bool(e.cfg.SkipBad > 0) // which leaves out damaged files, so they must be found
+	e.endObject()
+	return true
 }
 
 func (e *encoder) addDecoding(began time.Time) { e.decoding.Add(int64(time.Since(began))) }

@@ -45,8 +45,8 @@ func (e *encoder) key(k key) error {
 	}
 	e.text(k.name)
 	if k.paths == nil {
-		if t := e.narrowFloats(k); t != 0 {
-			e.object("floats")
+		if t := e.listType(k); t != 0 {
+			e.object("list")
 			e.text(t.String())
 			defer e.endObject()
 		}
@@ -77,15 +77,18 @@ func (e *encoder) key(k key) error {
 // has reports whether the file of the current row has column i.
 func (e *encoder) has(i int) bool { return !value.IsAbsent(e.columns[i].Row(e.k).Data) }
 
-// narrowFloats returns the type of a fixed-size list of float16 or float32 in the current row, if
-// the user's code doesn't get it. Otherwise it returns 0.
-func (e *encoder) narrowFloats(k key) batch.Type {
+// listType returns the type of a list of numbers in the current row, if e.Keep asks for it and Python
+// has none like it. Otherwise it returns 0.
+func (e *encoder) listType(k key) batch.Type {
+	if e.Keep == "" {
+		return 0
+	}
 	i := k.columns[0]
-	if e.Transformed == nil || e.Columns()[i].Kind != "value" || slices.Contains(e.Transformed, k.name) {
+	if _, isMask := e.cfg.Images.Columns[k.name]; isMask {
 		return 0
 	}
 	tag, body, _, _ := value.Next(e.columns[i].Row(e.k).Data) // a malformed value has no tag
-	if tag != value.Fixed {
+	if e.Keep == KeepFloats && (tag != value.Fixed || e.Columns()[i].Kind != "value") {
 		return 0
 	}
 	for tag == value.Fixed || tag == value.List {
@@ -94,8 +97,13 @@ func (e *encoder) narrowFloats(k key) batch.Type {
 	if tag != value.Numbers || len(body) == 0 {
 		return 0
 	}
-	if t := batch.Type(body[0]); t == batch.Float16 || t == batch.Float32 {
+	switch t := batch.Type(body[0]); t {
+	case batch.Float16, batch.Float32:
 		return t
+	case batch.Int8, batch.Int16, batch.Int32, batch.Uint8, batch.Uint16, batch.Uint32, batch.Uint64:
+		if e.Keep == KeepAll {
+			return t
+		}
 	}
 	return 0
 }

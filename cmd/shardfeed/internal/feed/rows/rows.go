@@ -26,12 +26,20 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
+// Keep says what rows have beyond their values, so that Python can restore how these were stored.
+type Keep string
+
+const (
+	// KeepFloats gives fixed-size lists of narrow floats their type, which Python's floats don't have.
+	KeepFloats Keep = "floats"
+	// KeepAll does so for all lists of numbers. It also gives an image its file, unless the options change it.
+	KeepAll Keep = "all"
+)
+
 // Reader reads rows. Several goroutines may use it at once.
 type Reader struct {
 	*pipeline.Pipeline
-	// Transformed names the columns that the user's code gets, or is nil for all. In the others,
-	// fixed-size lists of narrow floats come with their type, which Python's floats don't have.
-	Transformed []string
+	Keep Keep
 
 	cfg      pipeline.Config
 	keys     []key

@@ -1,0 +1,61 @@
+"""Values that know the type that they were stored with, which Python's numbers don't. See _workers/passing.py."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+
+class StoredList(list[Any]):
+    """A list of numbers, or of such lists. No code of the user's gets one."""
+
+    def __init__(self, values: Iterable[Any], stored: str, column: str | None = None) -> None:
+        super().__init__(values)
+        self.stored = stored
+        self.column = column  # as in Code, if it has the numbers of classes
+
+
+class StoredFloat(float):
+    """A float that a transform of write has passed on."""
+
+    stored: str
+
+    @classmethod
+    def of(cls, value: float, stored: str) -> StoredFloat:
+        number = cls(value)
+        number.stored = stored
+        return number
+
+
+class StoredInt(int):
+    """An integer that a transform of write has passed on."""
+
+    stored: str
+
+    @classmethod
+    def of(cls, value: int, stored: str) -> StoredInt:
+        number = cls(value)
+        number.stored = stored
+        return number
+
+
+class Code(int):
+    """The number of a class or category, as a transform of write gets it. Arithmetic gives plain integers."""
+
+    stored: str
+    column: str  # of the source, which has the names
+
+    @classmethod
+    def of(cls, value: int, stored: str, column: str) -> Code:
+        code = cls(value)
+        code.stored = stored
+        code.column = column
+        return code
+
+
+def stored_type(values: Sequence[Any]) -> str | None:
+    """Return the type of a column's values if all are StoredLists of one type, or else None."""
+    if not values or type(values[0]) is not StoredList:
+        return None
+    stored = values[0].stored
+    return stored if all(type(value) is StoredList and value.stored == stored for value in values) else None

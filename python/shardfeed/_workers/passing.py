@@ -1,0 +1,127 @@
+"""Keep what is known about the values that a transform passes on.
+
+A row has Python's numbers, which have lost the type that they were stored with, and the names of their classes. So a
+row from Go has StoredLists, and write knows the types of single numbers by their columns. A transform gets plain lists
+in their place. In its result, each value that it has passed on gets its type again, under whichever key.
+
+Python shares small integers, so their identity doesn't tell where one is from. That can only give a number a narrower
+type that holds it, but it would give a column wrong class names. So the transform gets the number of a class as a Code.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from .._batches.stored import Code, StoredFloat, StoredInt, StoredList
+from .copying import copy_row
+
+
+@dataclass
+class Known:
+    """What write knows about the columns of its source."""
+
+    types: Mapping[str, str] = field(default_factory=dict)  # of those that don't have Python's
+    classes: Collection[str] = ()  # those that have class names
+
+
+NOTHING = Known()
+
+
+def call(function: Callable[[Any], Any], row: Any, known: Known = NOTHING) -> Any:
+    """Call a transform that takes a row."""
+    if type(row) is not dict or not (known.types or known.classes or StoredList in map(type, row.values())):
+        return function(row)
+    given = _Given(known, is_one_row=True)
+    return given.restored(function(given.plain(row)))
+
+
+def call_batched(function: Callable[[Any], Any], rows: list[Any], known: Known = NOTHING) -> Any:
+    """Call a transform that takes a list of rows."""
+    if not (known.types or known.classes or any(type(row) is dict and StoredList in map(type, row.values()) for row in rows)):
+        return function(rows)
+    given = _Given(known, is_one_row=len(rows) == 1)
+    result = function([given.plain(row) if type(row) is dict else row for row in rows])
+    return given.restored(list(result) if type(result) is tuple else result)
+
+
+def call_by_column(functions: Mapping[Any, Callable[[Any], Any]], row: Mapping[Any, Any], known: Known = NOTHING) -> dict[Any, Any]:
+    """Call a dict of transforms."""
+
+    def transformed(named: dict[Any, Any]) -> dict[Any, Any]:
+        return {name: function(named[name]) for name, function in functions.items()}
+
+    return {**row, **call(transformed, {name: row[name] for name in functions}, known)}
+
+
+class _Given:
+    """The values that one call has got. It keeps the numbers alive, so that their ids stay theirs."""
+
+    def __init__(self, known: Known, is_one_row: bool) -> None:
+        self._known = known
+        self._is_one_row = is_one_row
+        self._last: dict[Any, Any] = {}  # a row, with its StoredLists and Codes
+        self._lists: dict[Any, list[tuple[Any, StoredList]]] = {}  # by _key, with their columns
+        self._numbers: dict[int, dict[str, Any]] = {}  # by id and column
+
+    def plain(self, row: dict[Any, Any]) -> dict[Any, Any]:
+        """Return the row for the transform."""
+        row = row.copy()
+        for name in self._known.classes:
+            if type(row.get(name)) is int:
+                row[name] = Code.of(row[name], self._known.types.get(name, "int64"), name)
+            elif isinstance(row.get(name), list):
+                row[name] = StoredList(row[name], getattr(row[name], "stored", "int64"), name)
+        self._last = row.copy()
+        for name, value in self._last.items():
+            kind = type(value)
+            if kind is StoredList:
+                row[name] = copy_row(list(value)) if value and type(value[0]) is list else list(value)
+                self._lists.setdefault(_key(value), []).append((name, value))
+            elif (kind is int or kind is float) and name in self._known.types:
+                self._numbers.setdefault(id(value), {})[name] = value
+        return row
+
+    def restored(self, result: Any) -> Any:
+        """Return the result of the transform with the types. It doesn't change the result, which the transform may have kept."""
+        if type(result) is dict:
+            return {name: self._restored_value(name, value, result) for name, value in result.items()}
+        if type(result) is tuple:
+            return tuple([self._restored_value(None, value, ()) for value in result])
+        if type(result) is list:
+            return [self.restored(row) for row in result]
+        if isinstance(result, Iterator):
+            return (self.restored(row) for row in result)
+        return result
+
+    def _restored_value(self, name: Any, value: Any, names: Collection[Any]) -> Any:
+        kind = type(value)
+        before = self._last.get(name) if self._is_one_row else None
+        if kind is list:
+            for column, stored in self._lists.get(_key(value), ()) if self._lists else ():
+                if (column == name or name not in self._last) and _are_equal(value, stored):
+                    return StoredList(value, stored.stored, stored.column)
+        if kind is int and type(before) is Code and value == before:  # as after int(label)
+            return before
+        if kind is int or kind is float:
+            for column in self._numbers.get(id(value), ()):
+                is_renamed = name not in self._last and column not in names
+                if column == name or is_renamed:
+                    return (StoredInt if kind is int else StoredFloat).of(value, self._known.types[column])
+        return value
+
+
+def _key(values: list[Any]) -> Any:
+    """Return what equal lists of numbers have in common."""
+    first: Any = values
+    while isinstance(first, list) and first:
+        first = first[0]
+    return len(values), type(first), first if type(first) in (int, float) else None
+
+
+def _are_equal(value: list[Any], stored: StoredList) -> bool:
+    try:
+        return value == stored
+    except (ValueError, RuntimeError):  # it has got an array or a tensor
+        return False

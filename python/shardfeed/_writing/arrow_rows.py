@@ -1,0 +1,83 @@
+"""Read the rows of a pyarrow.Table or a datasets.Dataset as Go reads those of files: with their types, and the files of images."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from pyarrow import types  # type: ignore[import-untyped, unused-ignore]
+
+from .._batches.stored import StoredList
+from .._feed import originals
+from .kept import is_narrow
+
+
+class ArrowRows:
+    """Gives a row for its number. stored and classes describe the columns, as for files."""
+
+    def __init__(self, get: Callable[[int], dict[str, Any]], schema: Any, classes: dict[str, list[str]], images: dict[str, Any]) -> None:
+        self.classes = classes
+        self.stored: list[dict[str, Any]] = []
+        self._get = get
+        self._images = images  # the features of the columns in which get leaves images undecoded
+        self._lists: dict[str, str] = {}  # the types of their numbers
+        for field in schema:
+            item = field.type
+            while types.is_list(item) or types.is_large_list(item) or types.is_fixed_size_list(item):
+                item = item.value_type
+            name = {"halffloat": "float16", "float": "float32"}.get(str(item), str(item))
+            if types.is_integer(item) or types.is_floating(item):
+                self.stored.append({"name": field.name, "kind": "number", "type": name})
+            if is_narrow(name) and item != field.type:
+                self._lists[field.name] = name
+
+    def __call__(self, number: int) -> dict[str, Any]:
+        row = self._get(number)
+        for name, stored in self._lists.items():
+            if type(row.get(name)) is list:
+                row[name] = StoredList(row[name], stored)
+        for name, feature in self._images.items():
+            if row.get(name) is not None:
+                row[name] = _image(row[name], feature, f"column {name!r}")
+        return row
+
+
+def of_table(table: Any, get: Callable[[int], dict[str, Any]]) -> ArrowRows:
+    """Return the rows that get reads from a pyarrow.Table."""
+    features = json.loads((table.schema.metadata or {}).get(b"huggingface", "{}")).get("info", {}).get("features") or {}
+    labels = {name: feature for name, feature in features.items() if isinstance(feature, dict) and feature.get("_type") == "ClassLabel"}
+    classes = {name: feature["names"] for name, feature in labels.items() if name in table.column_names and feature.get("names")}
+    return ArrowRows(get, table.schema, classes, {})
+
+
+def of_dataset(data: Any) -> ArrowRows:
+    """Return the rows of a datasets.Dataset. If it has a format or a transform, nothing is known about them."""
+    import datasets  # type: ignore[import-untyped, import-not-found, unused-ignore]
+
+    if data._format_type is not None or data._format_kwargs:
+        return ArrowRows(data.__getitem__, (), {}, {})
+    features = data.features
+    classes = {name: list(feature.names) for name, feature in features.items() if isinstance(feature, datasets.ClassLabel)}
+    images = {name: feature for name, feature in features.items() if isinstance(feature, datasets.Image) and feature.decode}
+    for name in images:
+        data = data.cast_column(name, datasets.Image(decode=False))
+    return ArrowRows(data.__getitem__, data.data.schema, classes, images)
+
+
+def _image(value: dict[str, Any], feature: Any, where: str) -> Any:
+    """Return the image that the feature would decode."""
+    file = value["bytes"]
+    if file is None and os.path.isfile(value["path"] or ""):
+        file = Path(value["path"]).read_bytes()
+    if file is None:
+        return feature.decode_example(value)
+    image = originals.image_of(file, where, False)
+    mode = getattr(feature, "mode", None)
+    if mode and mode != image.mode:
+        return image.convert(mode)
+    if value["bytes"] is None:
+        image.filename = value["path"]
+    return image

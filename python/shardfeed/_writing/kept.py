@@ -1,0 +1,78 @@
+"""Give the columns that a transform hasn't touched their stored types and their class names."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from itertools import chain
+from typing import Any, NamedTuple, TypeVar
+
+import numpy
+
+from .._batches.stored import Code, StoredFloat, StoredInt, StoredList
+from .._workers.passing import Known
+
+_Fact = TypeVar("_Fact")
+
+_PLAIN = {Code: int, StoredInt: int, StoredFloat: float, StoredList: list}
+_NARROW = ("int8", "int16", "int32", "uint8", "uint16", "uint32", "uint64", "float16", "float32")
+
+
+def is_narrow(type_name: str) -> bool:
+    """Report whether numbers of a type would be stored with another after they have been Python's."""
+    return type_name in _NARROW
+
+
+def known_of(stored: Sequence[Mapping[str, Any]], classes: Collection[str]) -> Known:
+    """Return what is known about some columns, which are described as in Go's feed.Table."""
+    types = {column["name"]: column["type"] for column in stored if column["kind"] == "number" and is_narrow(column["type"])}
+    return Known(types, list(classes))
+
+
+class Kept(NamedTuple):
+    """What some rows have kept, by column."""
+
+    types: dict[str, str]
+    classes_of: dict[str, str]  # the column of the source that has the names
+
+    def typed(self, name: str, numbers: Any) -> Any:
+        """Return the numbers of a column with their stored type, if that holds them."""
+        if name not in self.types or numbers.dtype == self.types[name] or numbers.dtype not in ("int64", "uint64", "float64"):
+            return numbers
+        with numpy.errstate(all="ignore"):
+            narrow = numbers.astype(self.types[name])
+        return narrow if numpy.array_equal(narrow, numbers, equal_nan=numbers.dtype.kind == "f") else numbers
+
+
+def untouched(columns: Mapping[str, _Fact], transform: Any) -> dict[str, _Fact]:
+    """Return the entries of the columns that no code gets."""
+    return {} if callable(transform) else {name: fact for name, fact in columns.items() if name not in (transform or ())}
+
+
+def taken_from(rows: list[Any], names: Sequence[str] | None, types: dict[str, str]) -> tuple[list[Any], Kept]:
+    """Return rows with plain values, and what they have kept. names are for the items of tuples, and types for untouched columns."""
+    kept = Kept(dict(types), {})
+    values = chain.from_iterable(row.values() if type(row) is dict else row if type(row) is tuple else () for row in rows)
+    if _PLAIN.keys().isdisjoint(map(type, values)):
+        return rows, kept
+    columns: dict[Any, list[Any]] = {}
+    for row in rows:
+        for key, value in row.items() if type(row) is dict else enumerate(row) if type(row) is tuple else ():
+            columns.setdefault(key, []).append(value)
+    for key, column in columns.items():
+        name = str(names[key] if names and type(key) is int and key < len(names) else key)
+        present = [value for value in column if value is not None and (type(value) is not list or value)]
+        if not _PLAIN.keys() >= set(map(type, present)):
+            continue
+        if len(stored := {value.stored for value in present}) == 1:
+            kept.types[name] = stored.pop()
+        if len(sources := {getattr(value, "column", None) for value in present}) == 1 and None not in sources:
+            kept.classes_of[name] = str(sources.pop())
+    return [_plain(row) for row in rows], kept
+
+
+def _plain(row: Any) -> Any:
+    if type(row) is dict:
+        return {name: _PLAIN[type(value)](value) if type(value) in _PLAIN else value for name, value in row.items()}
+    if type(row) is tuple:
+        return tuple([_PLAIN[type(value)](value) if type(value) in _PLAIN else value for value in row])
+    return row
