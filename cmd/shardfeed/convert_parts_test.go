@@ -2,6 +2,7 @@ package main
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -32,9 +33,14 @@ func TestConvertParts(t *testing.T) {
 
 		mustRun(t, append(args, "--out", many, "--part", "2/5")...)
 		// This is what part 2 leaves if it is killed while it writes its last shard.
-		tables := filepath.Join(dir, "."+name+"-many.parts", ".tables", map[string]string{"split": "train"}[name])
-		killed := filepath.Join(tables, ".2.tmp-0000abcd")
-		if err := os.Rename(filepath.Join(tables, "2"), killed); err != nil {
+		part := filepath.Join(dir, "."+name+"-many.parts", "2")
+		killed := filepath.Join(part, "0", ".table.tmp-0000abcd")
+		err := errors.Join(
+			os.Rename(filepath.Join(part, "0", "table"), killed),
+			os.Remove(filepath.Join(part, "0", "shard.json")),
+			os.Remove(filepath.Join(part, "part.json")),
+		)
+		if err != nil {
 			t.Fatal(err)
 		}
 		for file, content := range map[string]string{"part-00003.arrow": "ARROW1", ".lock": ""} {

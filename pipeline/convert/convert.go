@@ -8,15 +8,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/job/output"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
@@ -67,27 +66,29 @@ func (o Options) Validate() error {
 // Check returns the errors of [Write] that don't depend on the table: invalid options, a
 // directory that has files, or an object store that takes none. Call it first if opening the table takes long.
 func Check(dir string, opts Options) error {
-	return check(upload.WithSession(context.Background(), opts.Warn), dir, opts)
+	_, err := prepare(upload.WithSession(context.Background(), opts.Warn), dir, opts)
+	return err
 }
 
-func check(ctx context.Context, dir string, opts Options) error {
+// prepare is Check. It returns the job for dir.
+func prepare(ctx context.Context, dir string, opts Options) (j output.Job, err error) {
 	if err := disk.CheckTarget(dir); err != nil {
-		return fmt.Errorf("convert: %w", err)
+		return j, fmt.Errorf("convert: %w", err)
 	}
 	if dir == "" {
-		return errors.New("convert: name the output directory")
+		return j, errors.New("convert: name the output directory")
 	}
 	if err := opts.Validate(); err != nil {
-		return err
+		return j, err
 	}
 	if upload.IsURL(dir) {
-		return checkURL(ctx, dir, opts)
+		dir = strings.TrimSuffix(dir, "/")
+	} else if dir, err = filepath.Abs(dir); err != nil {
+		return j, err
 	}
-	err := checkFree(dir)
-	if opts.Parts > 1 && exists(filepath.Join(dir, planName)) {
-		return nil // other processes may have finished this conversion
-	}
-	return err
+	j = newJob(dir, opts)
+	_, err = j.Target().Check(ctx) // other processes may have finished this conversion
+	return j, err
 }
 
 // Write writes the rows of table to dir, which must be empty or not exist. It returns the
@@ -105,60 +106,35 @@ func check(ctx context.Context, dir string, opts Options) error {
 // shared disk, and a failed part resumes after its last shard: see package upload.
 func Write(ctx context.Context, table *shards.Table, dir string, opts Options) (dirs []string, err error) {
 	ctx = upload.WithSession(ctx, opts.Warn)
-	if err := check(ctx, dir, opts); err != nil {
+	c := conversion{table: table, progress: opts.Progress}
+	if c.job, err = prepare(ctx, dir, opts); err != nil {
 		return nil, err
 	}
-	c := conversion{table: table, part: opts.Part, parts: max(1, opts.Parts), progress: opts.Progress}
 	if c.progress == nil {
 		c.progress = func(int, int) {}
 	}
 	remote := upload.IsURL(dir)
-	if remote {
-		c.out = strings.TrimSuffix(dir, "/")
-	} else if c.out, err = filepath.Abs(dir); err != nil {
-		return nil, err
-	}
 	if c.splits, err = splitRows(table.Len(), opts.Split, opts.Shuffle, opts.Seed); err != nil {
 		return nil, err
 	}
 	if err := c.measure(ctx, opts.Rows, cmp.Or(opts.Size, 128e6)); err != nil {
 		return nil, err
 	}
-	if c.parts > 1 || remote {
+	if c.job.Parts > 1 || remote {
 		if err := c.identify(ctx, opts); err != nil {
 			return nil, err
 		}
 	}
-	complete := false
-	if remote {
-		complete, err = c.upload(ctx, uploadConfig(opts))
-	} else {
-		complete, err = c.run(ctx)
-	}
+	complete, err := c.run(ctx)
 	if err != nil || !complete {
 		return nil, err
 	}
 	for _, s := range c.splits {
 		if remote {
-			dirs = append(dirs, strings.TrimSuffix(c.out+"/"+s.name, "/"))
+			dirs = append(dirs, strings.TrimSuffix(c.job.Out+"/"+s.name, "/"))
 		} else {
 			dirs = append(dirs, filepath.Join(dir, s.name))
 		}
 	}
 	return dirs, nil
-}
-
-// checkFree returns an error if the output directory has files.
-func checkFree(dir string) error {
-	info, err := os.Lstat(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err == nil && info.IsDir() {
-		files, err := os.ReadDir(dir)
-		if err != nil || len(files) == 0 {
-			return err
-		}
-	}
-	return fmt.Errorf("%s exists already: name another directory, or remove it", dir)
 }

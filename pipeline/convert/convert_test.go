@@ -107,7 +107,7 @@ func TestSplitsAndParts(t *testing.T) {
 // An interrupted conversion leaves no shards behind.
 func TestInterrupted(t *testing.T) {
 	table, _ := numbers(t, 20_000)
-	for parts, want := range map[int][]string{1: nil, 2: {planName}} {
+	for parts, want := range map[int][]string{1: nil, 2: {"job.json"}} {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		dir := t.TempDir()

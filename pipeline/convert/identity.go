@@ -3,13 +3,10 @@ package convert
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 
-	"github.com/shardfeed/shardfeed/internal/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/job"
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
@@ -35,67 +32,68 @@ func (c *conversion) identify(ctx context.Context, opts Options) (err error) {
 	c.plan.Layout = hashOf(c.plan.Layout, c.table.Categories())
 	c.plan.Listing = listingOf(origin.Files)
 	c.plan.Stamp, err = origin.Stamp()
-	if err != nil || c.parts == 1 { // which compares only with its own run that was killed
+	if err != nil || c.job.Temporary { // which compares only with its own run that was killed
 		return err
 	}
 
 	first, notes, err := c.firstPlan(ctx)
 	switch {
-	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		return err
+	case first == identity{}: // this part is the first
 	case first.Listing != c.plan.Listing:
 		return nil // without Files, the plan is refused
 	case first.Stamp == c.plan.Stamp:
 		c.plan.Files = first.Files
 		return nil
 	}
-	contents, err := checksum(ctx, origin.Files, notes, c.part, c.parts)
+	contents, err := checksum(ctx, origin.Files, notes, c.job.Part, c.job.Parts)
 	c.plan.Files = hashOf(c.plan.Listing, contents)
 	return err
 }
 
-// firstPlan returns the plan that another part has stored, and the directory for the notes of
-// checksum. If there is no plan, the error wraps fs.ErrNotExist.
+// firstPlan returns the plan that another part has stored, if there is one, and the directory for
+// the notes of checksum.
 func (c *conversion) firstPlan(ctx context.Context) (first identity, notes string, err error) {
-	if upload.IsURL(c.out) {
-		first, err = uploadedIdentity(ctx, c.out)
+	target := c.job.Target()
+	status, err := target.Status(ctx)
+	if err != nil {
 		return first, "", err
 	}
-	first, err = readIdentity(c.out)
-	if !errors.Is(err, fs.ErrNotExist) {
+	if status.Receipt != nil {
+		first, err = parseIdentity(status.Receipt, c.job.Out)
 		return first, "", err
 	}
-	first, err = readIdentity(c.partsDir())
-	return first, filepath.Join(c.partsDir(), ".tables", ".sums"), err
+	dir := target.Name()
+	if !upload.IsURL(dir) {
+		if exists(filepath.Join(dir, planName)) {
+			return first, "", fmt.Errorf("%s has parts that an earlier version of shardfeed wrote: finish them with that version, or remove it and run all parts again", dir)
+		}
+		notes = filepath.Join(dir, ".sums")
+	}
+	if status.Plan != nil {
+		first, err = parseIdentity(status.Plan, dir)
+	}
+	return first, notes, err
 }
 
-func readIdentity(dir string) (id identity, err error) {
-	text, err := os.ReadFile(filepath.Join(dir, planName))
-	if err != nil {
-		return id, err
+// parseIdentity parses a plan that is stored in dir.
+func parseIdentity(text []byte, dir string) (id identity, err error) {
+	if len(text) > 0 && !json.Valid(text) { // only a receipt may be that
+		return id, fmt.Errorf("%s is complete, but an earlier version of shardfeed wrote it without a record of its files and options: use it as it is, or name another directory", dir)
 	}
-	if json.Unmarshal(text, &id) != nil {
-		if !exists(filepath.Join(dir, ".tables")) {
-			return id, fmt.Errorf("%s is complete, but an earlier version of shardfeed wrote it without a record of its files and options: use it as it is, or name another directory", dir)
-		}
-		return id, fmt.Errorf("%s has parts that an earlier version of shardfeed wrote, without a record of their files and options: finish them with that version, or remove it and run all parts again", dir)
+	if json.Unmarshal(text, &id) != nil || id.Layout == "" {
+		return id, fmt.Errorf("%s has parts that convert didn't write: name another output, or remove it", dir)
 	}
 	return id, nil
 }
 
-// check returns an error unless dir has the plan of the same conversion. If it has none, the
-// error wraps fs.ErrNotExist.
-func (id identity) check(dir string) error {
-	first, err := readIdentity(dir)
+// check returns an error unless a plan that is stored in dir is that of the same conversion.
+func (id identity) check(stored []byte, dir string) error {
+	first, err := parseIdentity(stored, dir)
 	if err != nil {
 		return err
 	}
-	return id.compare(first, dir)
-}
-
-// compare returns an error unless first, which is stored in dir, is the plan of the same conversion.
-func (id identity) compare(first identity, dir string) error {
 	changes := id.fingerprint().Changes(first.fingerprint(), "empty")
 	if changes == nil {
 		return nil
@@ -110,11 +108,7 @@ func (id identity) fingerprint() job.Fingerprint {
 	}
 }
 
-// store writes the plan to dir, unless another process is faster.
-func (id identity) store(dir string) error {
-	text, err := json.Marshal(id)
-	if err != nil {
-		return err
-	}
-	return atomicdir.WriteFile(filepath.Join(dir, planName), text, atomicdir.FileOptions{TempDir: filepath.Join(dir, ".tables"), KeepOld: true})
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
 }

@@ -5,10 +5,9 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"iter"
-	"path/filepath"
-	"strconv"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
 // measure sets the sizes of shards and steps, and the plan's layout. It reads some rows to learn
@@ -51,7 +50,7 @@ func (c *conversion) measure(ctx context.Context, rowsPerShard int, bytesPerShar
 		c.rows = max(1, int(bytesPerShard)/row)
 	}
 	c.step = min(max(1, 4<<20/row), 4096)
-	fmt.Fprintln(sum, c.table.Columns(), c.table.Len(), c.rows, c.parts)
+	fmt.Fprintln(sum, c.table.Columns(), c.table.Len(), c.rows, c.job.Parts)
 	for _, s := range c.splits {
 		fmt.Fprintln(sum, s.name, s.rows, s.at(0), s.at(s.rows/2))
 	}
@@ -78,22 +77,27 @@ func once(steps iter.Seq[batch.Step]) func(epoch, skip int) iter.Seq[batch.Step]
 // target is a table that one process writes. It has some rows of a split.
 type target struct {
 	split      *split
-	dir        string // in the hidden directory
+	step       int // of the job's part
 	first, end int
 }
 
-// targets returns the tables that a process writes. Each shard belongs to one of them.
-func (c *conversion) targets(part int) (all []target) {
+// targets returns the tables that this process writes. In a store, each has one shard. In a folder,
+// each has all its shards of a split, which takes fewer syncs.
+func (c *conversion) targets() (all []target) {
 	total := 0
 	for _, s := range c.splits {
 		total += c.shards(s)
 	}
-	first, end := total*part/c.parts, total*(part+1)/c.parts // of the shards of all splits
+	first, end := total*c.job.Part/c.job.Parts, total*(c.job.Part+1)/c.job.Parts // of the shards of all splits
 	for i := range c.splits {
 		s := &c.splits[i]
 		n := c.shards(*s)
-		if a, b := max(first, 0), min(end, n); a < b {
-			all = append(all, target{s, filepath.Join(".tables", s.name, strconv.Itoa(part)), a * c.rows, min(b*c.rows, s.rows)})
+		most := n // shards in a table
+		if upload.IsURL(c.job.Out) {
+			most = 1
+		}
+		for a, b := max(first, 0), min(end, n); a < b; a += most {
+			all = append(all, target{s, len(all), a * c.rows, min(min(a+most, b)*c.rows, s.rows)})
 		}
 		first, end = first-n, end-n
 	}

@@ -7,6 +7,7 @@ import (
 	"io"
 
 	"github.com/shardfeed/shardfeed/internal/job"
+	"github.com/shardfeed/shardfeed/internal/job/output"
 )
 
 // overview describes a job to the driver, which is the process that starts its parts.
@@ -23,6 +24,37 @@ type overview struct {
 type partOverview struct {
 	progress
 	Probe json.RawMessage `json:"probe,omitempty"`
+}
+
+// look returns an overview of the job for out.
+func look(ctx context.Context, out string, target output.Target) (overview, error) {
+	status, err := target.Status(ctx)
+	if err != nil {
+		return overview{}, err
+	}
+	if status.Receipt != nil {
+		var states []state
+		err := decode(out, status.Receipt, &states)
+		o := overview{Finished: true, dir: out}
+		for i, s := range states {
+			o.add(i, s)
+		}
+		return o, err
+	}
+	o := overview{dir: target.Name()}
+	var plan state
+	if err := decode(o.dir, status.Plan, &plan); err != nil || status.Plan == nil {
+		return o, err
+	}
+	o.describe(plan)
+	for i, recorded := range status.Parts {
+		s, _, err := stateOf(plan, recorded)
+		if err != nil {
+			return o, err
+		}
+		o.add(i, s)
+	}
+	return o, nil
 }
 
 // describe takes the job from a state, unless it is known.
@@ -50,24 +82,21 @@ func (o overview) dropProbes() {
 	}
 }
 
-func finishedOverview(out string, states []state) overview {
-	o := overview{Finished: true, dir: out}
-	for i, s := range states {
-		o.add(i, s)
-	}
-	return o
-}
-
 // Check fails if out can't be written, or has files. With again, a finished job is no error. It
 // leaves nothing.
 func Check(ctx context.Context, out string, again bool) error {
-	return outputAt(out).check(ctx, again)
+	finished, err := Job{}.outputJob(out, caller{}).Target().Check(ctx)
+	if err == nil && finished && !again {
+		return output.Occupied(out)
+	}
+	return err
 }
 
 // Watch answers each line of its input with an overview of the job, as a line of JSON. That has
 // the probes of the parts if the line has "probes".
 func Watch(ctx context.Context, out string, input io.Reader, answers io.Writer) error {
-	c, watched := newCaller(input, answers), outputAt(out)
+	c := newCaller(input, answers)
+	target := Job{}.outputJob(out, c).Target()
 	for {
 		var request struct{ Probes bool }
 		err := readLine(c.in, &request)
@@ -77,7 +106,7 @@ func Watch(ctx context.Context, out string, input io.Reader, answers io.Writer) 
 		if err != nil {
 			return err
 		}
-		o, err := watched.look(ctx)
+		o, err := look(ctx, out, target)
 		if err != nil {
 			return err
 		}
@@ -93,41 +122,42 @@ func Watch(ctx context.Context, out string, input io.Reader, answers io.Writer) 
 // Begin prepares out for the Driven parts of the Job in the first line of its input. With Resume,
 // an earlier job must be the same. Otherwise Begin discards that first.
 func Begin(ctx context.Context, out string, input io.Reader, answers io.Writer) error {
-	c, target := newCaller(input, answers), outputAt(out)
+	c := newCaller(input, answers)
 	var j Job
 	if err := readLine(c.in, &j); err != nil {
 		return err
 	}
 	j.Fingerprint = withoutSecrets(j.Fingerprint)
-	if err := target.check(ctx, j.Resume); err != nil {
+	if err := Check(ctx, out, j.Resume); err != nil {
 		return err
 	}
+	target := j.outputJob(out, c).Target()
 	if !j.Resume {
-		if err := target.discard(ctx, c); err != nil {
+		if err := target.Discard(ctx); err != nil {
 			return err
 		}
-		return target.announce(ctx, j)
+		return target.Announce(ctx)
 	}
-	o, err := target.look(ctx)
+	o, err := look(ctx, out, target)
 	if err == nil && o.Parts > 0 {
 		err = j.check(o.job(), o.dir)
 	}
 	if err != nil || o.Finished {
 		return err
 	}
-	return target.announce(ctx, j)
+	return target.Announce(ctx)
 }
 
 // Discard removes the unfinished job for out, if there is one. While it waits for another
 // process, it asks for consent as Write does.
 func Discard(ctx context.Context, out string, input io.Reader, answers io.Writer) error {
-	return outputAt(out).discard(ctx, newCaller(input, answers))
+	return Job{}.outputJob(out, newCaller(input, answers)).Target().Discard(ctx)
 }
 
 // Join makes the output of a job whose parts are Driven and done. It answers with an overview.
-func Join(ctx context.Context, out string, answers io.Writer) (err error) {
-	target := outputAt(out)
-	o, err := target.look(ctx)
+func Join(ctx context.Context, out string, answers io.Writer) error {
+	target := Job{}.outputJob(out, caller{}).Target()
+	o, err := look(ctx, out, target)
 	if err != nil {
 		return err
 	}
@@ -136,28 +166,17 @@ func Join(ctx context.Context, out string, answers io.Writer) (err error) {
 		return incomplete
 	}
 	p := &part{Job: Job{Parts: o.Parts, Resume: true, Driven: true, Fingerprint: o.Fingerprint}, out: out, asked: true}
-	p.work, err = target.open(ctx, &p.Job)
-	if err != nil {
-		return err
-	}
-	defer func() { p.work.close(err) }()
-	complete, err := job.Run(job.Steps{
-		Finished: p.finished,
-		Work:     func() error { return nil },
-		Join:     func() (bool, error) { return p.join(ctx) },
-		Clean:    p.work.clean,
-	})
+	complete, err := p.run(ctx, output.Writer{}, true)
 	if err != nil {
 		return err
 	}
 	if !complete {
 		return incomplete
 	}
-	states, err := p.work.written()
+	o, err = look(ctx, out, target)
 	if err != nil {
 		return err
 	}
-	o = finishedOverview(out, states)
 	o.dropProbes()
 	return json.NewEncoder(answers).Encode(o)
 }

@@ -1,8 +1,8 @@
 // Package writing stores the rows that Python's shardfeed.write sends.
 //
-// Every write is a job of one or more parts. A part writes its rows to tables of one shard, and
-// the last part, or a driver, joins all tables. Until then they are kept in a directory beside the
-// output, or in the object store that has the output: see the interfaces output and work.
+// Every write is a job of package output, with one or more parts. A part writes its rows to tables of
+// one shard, and the last part, or a driver, gives all tables the same columns and joins them. In a
+// folder, the blocks of an unfinished table are also logged, so that a resume goes on after the last row.
 package writing
 
 import (
@@ -12,10 +12,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
+	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/job"
+	"github.com/shardfeed/shardfeed/internal/job/output"
+	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
 // Job describes one part of a write.
@@ -33,7 +36,7 @@ type Job struct {
 	arrow        bool // whether the input has Arrow streams instead of blocks
 	temporary    bool // whether a failure leaves nothing
 
-	// The output sets these.
+	// These depend on the kind of output.
 	logs     bool // whether the blocks of an unfinished table are kept
 	oneTable bool // whether all shards go into one table, which can't be resumed
 }
@@ -68,7 +71,7 @@ var ErrOvertaken = errors.New("another process is writing the same rows")
 //
 // Unless the part is done, its rows follow: blocks up to an empty one, or Arrow streams if the
 // first line has "arrow".
-func Write(ctx context.Context, out string, rowsPerShard int, input io.Reader, answers io.Writer) (err error) {
+func Write(ctx context.Context, out string, rowsPerShard int, input io.Reader, answers io.Writer) error {
 	p := &part{caller: newCaller(input, answers), out: out}
 	var request struct {
 		Job   *Job
@@ -83,26 +86,41 @@ func Write(ctx context.Context, out string, rowsPerShard int, input io.Reader, a
 		p.Fingerprint = withoutSecrets(p.Fingerprint)
 	}
 	p.rowsPerShard, p.arrow = rowsPerShard, request.Arrow
-	p.work, err = outputAt(out).open(ctx, &p.Job)
-	if err != nil {
-		return err
-	}
-	defer func() { p.work.close(err) }()
-	_, err = job.Run(job.Steps{
-		Finished: p.finished,
-		Work:     func() error { return p.write(ctx) },
-		Join: func() (bool, error) {
-			if p.Driven {
-				return false, nil
-			}
-			return p.join(ctx)
-		},
-		Clean: p.work.clean,
-	})
+	w := output.Writer{Write: func(a output.Attempt, recorded output.Part) error { return p.write(ctx, a, recorded) }}
+	_, err := p.run(ctx, w, !p.Driven)
 	if err == nil && p.interrupted {
 		return fmt.Errorf("%s: %w, and has finished", out, ErrOvertaken)
 	}
 	return err
+}
+
+// run runs the part with w.Write, and reports whether the output is complete.
+func (p *part) run(ctx context.Context, w output.Writer, joins bool) (complete bool, err error) {
+	j := p.outputJob(p.out, p.caller)
+	p.work = work{dir: j.Target().Name(), inStore: upload.IsURL(p.out)}
+	p.logs = !p.work.inStore && !p.temporary
+	p.oneTable = !p.work.inStore && (p.temporary || p.arrow)
+	if !p.Driven && !p.temporary {
+		j.Compare = p.takeProbe
+	}
+	if joins {
+		w.Join = func(a output.Attempt, parts []output.Part) ([]byte, error) { return p.join(ctx, a, parts) }
+	}
+	w.Accept, w.GivesUp = p.accept, p.givesUp
+	complete, err = j.Run(ctx, w)
+	if errors.Is(err, upload.ErrOvertaken) && !p.temporary { // the part can resume
+		err = fmt.Errorf("%s: %w: wait until it ends, or write again with resume=True", p.out, ErrOvertaken)
+	}
+	return complete, err
+}
+
+// givesUp reports whether nobody will resume after err. A kill of Python only ends the input.
+func (p *part) givesUp(err error) bool {
+	if _, missing := os.Stat(p.giveUp); missing == nil {
+		return true
+	}
+	begun := p.interrupted || p.state.Done
+	return err != nil && begun && !p.Resume && !errors.Is(err, errIncomplete) && !errors.Is(err, upload.ErrOvertaken)
 }
 
 // part is a Job that runs.
@@ -111,9 +129,10 @@ type part struct {
 	caller
 	out         string
 	work        work
-	asked       bool   // whether Python has got a status
-	interrupted bool   // whether Python has sent rows, and not all were stored
-	giveUp      string // see status.GiveUp
+	asked       bool            // whether Python has got a status
+	interrupted bool            // whether Python has sent rows, and not all were stored
+	giveUp      string          // see status.GiveUp
+	other       json.RawMessage // the probe of another part, or nil
 	state       state
 	saved       time.Time // when the state was last saved
 	probed      bool      // whether this process has saved a probe
@@ -153,53 +172,46 @@ func (p *part) ask(s status) error {
 	return p.tell(s)
 }
 
-// finished reports whether the output is complete, and tells Python if that waits for a status.
-func (p *part) finished() (bool, error) {
-	if p.temporary {
-		return false, nil
-	}
-	states, err := p.work.written()
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
-	}
-	if err != nil {
-		return false, err
+// accept checks the receipt of a finished output, and tells Python if that waits for a status.
+func (p *part) accept(receipt []byte) error {
+	var states []state
+	if err := decode(p.out, receipt, &states); err != nil {
+		return err
 	}
 	var s state
 	if len(states) > 0 {
 		s = states[min(p.Part, len(states)-1)]
 	}
-	err = p.check(s, p.out)
+	err := p.check(s, p.out)
 	if err == nil && !p.asked {
 		err = p.ask(status{progress: progress{Rows: s.Rows, Done: true}, Probes: []json.RawMessage{s.Probe}, Dir: p.out})
 	}
-	return err == nil, err
+	return err
+}
+
+// takeProbe keeps the probe in the note of another part, and reports whether there is one.
+func (p *part) takeProbe(text json.RawMessage) (bool, error) {
+	var n note
+	err := decode(p.work.name(), text, &n)
+	p.other = n.Probe
+	return p.other != nil, err
 }
 
 // write completes the part.
-func (p *part) write(ctx context.Context) (err error) {
-	defer func() {
-		p.open.abort()
-		p.work.release(p, err)
-	}()
-	if err := p.work.take(ctx, p); err != nil {
-		return err
+func (p *part) write(ctx context.Context, a output.Attempt, recorded output.Part) (err error) {
+	defer p.open.abort()
+	p.work.Attempt = a
+	if p.work.inStore {
+		p.giveUp = filepath.Join(filepath.Dir(a.Dir(0)), "given-up")
 	}
-	var other json.RawMessage
-	if !p.Driven && !p.temporary {
-		other, err = p.work.otherProbe()
-		if err != nil {
-			return err
-		}
-	}
-	if err := p.work.begin(ctx, p); err != nil {
+	if err := p.restore(ctx, recorded); err != nil {
 		return err
 	}
 	stored := progress{Rows: p.all.Rows - p.all.Begun, Used: p.all.Used} // Python sends the begun rows again
 	if p.state.Done {
 		stored = progress{Rows: p.state.Rows, Done: true}
 	}
-	err = p.ask(status{stored, []json.RawMessage{p.state.Probe, other}, p.work.name(), p.giveUp})
+	err = p.ask(status{stored, []json.RawMessage{p.state.Probe, p.other}, p.work.name(), p.giveUp})
 	if err != nil || stored.Done {
 		return err
 	}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/job"
+	"github.com/shardfeed/shardfeed/internal/job/output"
 	"github.com/shardfeed/shardfeed/internal/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/upload"
@@ -280,23 +281,24 @@ func TestResume(t *testing.T) {
 	})
 }
 
-// Parts 2 and 3 have no rows, and the column becomes ragged in part 4.
-// savedProbes is a work that only notes the probes that are saved.
+// savedProbes is an attempt that only notes the probes that are saved.
 type savedProbes struct {
-	work
+	output.Attempt
 	probes []string
 }
 
-func (w *savedProbes) save(s state) error {
-	w.probes = append(w.probes, string(s.Probe))
-	return nil
+func (w *savedProbes) Save(text json.RawMessage) error {
+	var n note
+	err := json.Unmarshal(text, &n)
+	w.probes = append(w.probes, string(n.Probe))
+	return err
 }
 
 // After a kill, the rows of a resume must not be taken for those of the code that began the part.
 func TestFirstProbeOfAResumeIsSavedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &savedProbes{}
-		p := &part{work: w, all: tally{Rows: 5}, saved: time.Now()}
+		p := &part{work: work{Attempt: w}, all: tally{Rows: 5}, saved: time.Now()}
 		err := errors.Join(p.setProbe([]byte("1")), p.setProbe([]byte("2")))
 		if err != nil || !slices.Equal(w.probes, []string{"1"}) {
 			t.Errorf("saved %q: %v", w.probes, err)
@@ -304,6 +306,7 @@ func TestFirstProbeOfAResumeIsSavedAtOnce(t *testing.T) {
 	})
 }
 
+// Parts 2 and 3 have no rows, and the column becomes ragged in part 4.
 func TestPartsAtOnce(t *testing.T) {
 	inBoth(t, func(t *testing.T, newPlace func(*testing.T) place) {
 		for range 3 {

@@ -6,50 +6,44 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/job/output"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// join makes the output if all parts are done, and reports whether they are. It may be repeated
-// after a kill, and run in several processes at once, of which one succeeds.
-func (p *part) join(ctx context.Context) (bool, error) {
-	parts, err := p.work.parts()
-	if parts == nil || err != nil {
-		return false, err
+// join checks the parts, gives their tables the same columns, and returns the receipt. It may be
+// repeated after a kill, and run in several processes at once.
+func (p *part) join(ctx context.Context, a output.Attempt, parts []output.Part) (receipt []byte, err error) {
+	states := make([]state, len(parts))
+	for i, recorded := range parts {
+		states[i], _, err = stateOf(p.newState(), recorded)
+		if err != nil {
+			return nil, err
+		}
 	}
-	if err := p.compare(parts); err != nil {
-		return false, err
+	if err := p.compare(states); err != nil {
+		return nil, err
 	}
-	hasRows := slices.ContainsFunc(parts, func(d donePart) bool { return len(d.tables) > 0 })
+	hasRows := slices.ContainsFunc(states, func(s state) bool { return s.Tables > 0 })
 	if !hasRows && p.temporary { // it has no transform
-		return false, refuse("the data has no rows: there is nothing to write")
+		return nil, refuse("the data has no rows: there is nothing to write")
 	}
 	if !hasRows {
-		return false, errors.Join(refuse("the data has no rows, or the transform has returned None for all: there is nothing to write"), p.work.clean())
+		return nil, errors.Join(refuse("the data has no rows, or the transform has returned None for all: there is nothing to write"), a.Clean())
 	}
-	if err := p.fitTables(ctx, parts); err != nil {
-		return false, err
+	if err := fitTables(ctx, a, parts); err != nil {
+		return nil, err
 	}
-	if p.temporary {
-		return true, p.work.join(nil)
-	}
-	var states []state
-	for _, d := range parts {
-		states = append(states, d.state)
-	}
-	written, err := json.Marshal(states)
-	if err != nil {
-		return false, err
-	}
-	return true, p.work.join(append(written, '\n'))
+	receipt, err = json.Marshal(states)
+	return append(receipt, '\n'), err
 }
 
 // compare lets Python check the probes of the other parts. Parts that began together had none to
 // compare then.
-func (p *part) compare(parts []donePart) error {
+func (p *part) compare(states []state) error {
 	probes := []json.RawMessage{nil}
-	for i, d := range parts {
-		if i != p.Part && d.Probe != nil {
-			probes = append(probes, d.Probe)
+	for i, s := range states {
+		if i != p.Part && s.Probe != nil {
+			probes = append(probes, s.Probe)
 		}
 	}
 	if len(probes) == 1 || p.arrow || p.Driven {
@@ -59,22 +53,28 @@ func (p *part) compare(parts []donePart) error {
 }
 
 // fitTables gives the tables of all parts the same columns.
-func (p *part) fitTables(ctx context.Context, parts []donePart) (err error) {
+func fitTables(ctx context.Context, a output.Attempt, parts []output.Part) (err error) {
 	var all []column
-	for i, d := range parts {
-		for _, columns := range d.tables {
-			all, err = merge(all, columns)
+	tables := make([][][]column, len(parts))
+	for i, recorded := range parts {
+		for _, text := range recorded.Steps {
+			var t tally
+			if err := decode(recorded.Name, text, &t); err != nil {
+				return err
+			}
+			tables[i] = append(tables[i], t.Columns)
+			all, err = merge(all, t.Columns)
 			if err != nil {
-				return refuse("part %d: %v. To write that part again, remove %s", i, err, d.name)
+				return refuse("part %d: %v. To write that part again, remove %s", i, err, recorded.Name)
 			}
 		}
 	}
-	for i, d := range parts {
-		for k, columns := range d.tables {
+	for i := range tables {
+		for k, columns := range tables[i] {
 			if slices.EqualFunc(columns, all, column.equal) {
 				continue
 			}
-			err := p.work.rewrite(i, k, func(from, to string) error { return writeFittedCopy(ctx, from, to, all) })
+			err := a.Rewrite(i, k, func(from, to string) error { return writeFittedCopy(ctx, from, to, all) })
 			if err != nil {
 				return err
 			}

@@ -2,39 +2,52 @@ package writing
 
 import (
 	"context"
-	"errors"
 	"os"
 	"path/filepath"
-	"strconv"
+
+	"github.com/shardfeed/shardfeed/internal/job/output"
 )
 
-// restore finds the tables of earlier runs, and writes the unfinished ones again from their logs.
-// It removes what comes after a damaged block.
-func (w *folderWork) restore(ctx context.Context, p *part) error {
-	p.state.Tables = 0
-	for {
-		dir := w.tableDir(p.state.Tables)
-		var err error
-		switch {
-		case exists(filepath.Join(dir, tallyName)):
-			var t tally
-			err = readJSON(filepath.Join(dir, tallyName), &t)
-			if err == nil {
-				err = p.all.add(t)
-			}
-			p.state.Tables++
-		case !exists(filepath.Join(dir, logName)):
-			return w.removeTables(p.state.Tables)
-		default:
-			if err := p.reopen(ctx, dir); err != nil {
-				return err
-			}
-			if !p.full(p.open.Rows, p.open.Bytes) {
-				return w.removeTables(p.state.Tables + 1)
-			}
-			err = p.finish(p.nextTable(), nil)
+// restore sets the part to where earlier attempts have left it.
+func (p *part) restore(ctx context.Context, recorded output.Part) (err error) {
+	p.state, p.work.kept, err = stateOf(p.newState(), recorded)
+	p.work.tables = p.state.Tables
+	switch {
+	case err != nil || p.state.Done:
+		return err
+	case p.work.inStore:
+		p.all = p.work.kept
+		return nil
+	case p.oneTable:
+		p.state, p.work.tables = p.newState(), 0
+		return p.work.Truncate(0)
+	}
+	for _, text := range recorded.Steps {
+		var t tally
+		if err := decode(recorded.Name, text, &t); err != nil {
+			return err
 		}
-		if err != nil {
+		if err := p.all.add(t); err != nil {
+			return err
+		}
+	}
+	return p.replayLogs(ctx)
+}
+
+// replayLogs writes the unfinished tables of a folder again. It removes what comes after a damaged block.
+func (p *part) replayLogs(ctx context.Context) error {
+	for {
+		dir := p.work.tableDir(p.state.Tables)
+		if _, err := os.Lstat(filepath.Join(dir, logName)); os.IsNotExist(err) {
+			return p.work.Truncate(p.state.Tables)
+		}
+		if err := p.reopen(ctx, dir); err != nil {
+			return err
+		}
+		if !p.full(p.open.Rows, p.open.Bytes) {
+			return p.work.Truncate(p.state.Tables + 1)
+		}
+		if err := p.finish(p.nextTable(), nil); err != nil {
 			return err
 		}
 	}
@@ -42,7 +55,7 @@ func (w *folderWork) restore(ctx context.Context, p *part) error {
 
 // reopen writes the blocks of the log in dir to the open table.
 func (p *part) reopen(ctx context.Context, dir string) error {
-	for _, left := range []string{tableName, oldName} { // by a killed run
+	for _, left := range []string{output.StepName, tableName, oldName} { // by a killed run
 		if err := os.RemoveAll(filepath.Join(dir, left)); err != nil {
 			return err
 		}
@@ -58,15 +71,4 @@ func (p *part) reopen(ctx context.Context, dir string) error {
 		return err
 	}
 	return os.Truncate(name, end)
-}
-
-// removeTables removes the part's tables from first on.
-func (w *folderWork) removeTables(first int) error {
-	entries, err := os.ReadDir(w.partDir(w.Part))
-	for _, e := range entries {
-		if number, other := strconv.Atoi(e.Name()); other == nil && number >= first {
-			err = errors.Join(err, os.RemoveAll(w.tableDir(number)))
-		}
-	}
-	return err
 }

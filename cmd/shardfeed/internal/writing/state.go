@@ -44,8 +44,14 @@ func (j Job) newState() state {
 
 func (p *part) save() error {
 	p.saved = time.Now()
-	p.state.Rows, p.state.Used = p.all.Rows, p.all.Used
-	return p.work.save(p.state)
+	text, err := json.Marshal(note{p.all, p.state.Probe})
+	if err != nil {
+		return err
+	}
+	if p.state.Done {
+		return p.work.Done(text)
+	}
+	return p.work.Save(text)
 }
 
 // setProbe replaces the probe. Saving it takes a sync, so a later probe may have to wait. The first

@@ -1,0 +1,100 @@
+package writing
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/shardfeed/shardfeed/internal/job/output"
+)
+
+// Each table of a part is a step of package output. Its directory has these files.
+const (
+	tableName = output.TableName
+	logName   = "log" // the blocks of the table, until that is full
+	oldName   = "old" // the rows so far, while they are copied to wider columns
+)
+
+// writtenName is the receipt of a finished output. It has the states of all parts.
+const writtenName = ".written"
+
+// outputJob returns the job for package output. Its plan is the state of a part without rows.
+func (j Job) outputJob(out string, c caller) output.Job {
+	o := output.Job{Out: out, Suffix: ".writing", Receipt: writtenName, Waiting: c.waiting}
+	o.Part, o.Parts, o.Resume, o.Announced, o.Temporary = j.Part, j.Parts, j.Resume, j.Driven, j.temporary
+	if j.temporary {
+		return o
+	}
+	dir := o.Target().Name()
+	o.Plan, _ = json.Marshal(j.newState()) // it has only numbers and text
+	o.Agree = func(plan json.RawMessage) error {
+		var stored state
+		if err := decode(dir, plan, &stored); err != nil {
+			return err
+		}
+		return j.check(stored, dir)
+	}
+	return o
+}
+
+// note is recorded with each table and with each part. That of a table in a folder counts only
+// the table's rows. All others have the totals of the part so far.
+type note struct {
+	tally
+	Probe json.RawMessage `json:"probe,omitempty"`
+}
+
+// decode reads JSON that was stored in dir. It leaves v as it is if there is none.
+func decode(dir string, text []byte, v any) error {
+	if len(text) == 0 {
+		return nil
+	}
+	if err := json.Unmarshal(text, v); err != nil {
+		return fmt.Errorf("%s has damaged records of a write: remove it to start again: %w", dir, err)
+	}
+	return nil
+}
+
+// stateOf returns the state and the totals of a recorded part. blank has the job.
+func stateOf(blank state, p output.Part) (state, tally, error) {
+	var n note
+	err := decode(p.Name, p.Note, &n)
+	blank.Probe, blank.Tables = n.Probe, len(p.Steps)
+	blank.progress = progress{Rows: n.Rows, Used: n.Used, Done: p.Done}
+	return blank, n.tally, err
+}
+
+// work records the tables of a part.
+type work struct {
+	output.Attempt
+	dir     string // or URL, that has the unfinished work
+	inStore bool
+	tables  int   // that are recorded
+	kept    tally // of those, in a store
+}
+
+func (w *work) name() string { return w.dir }
+
+func (w *work) tableDir(table int) string { return w.Dir(table) }
+
+// keep records the finished table in dir. It may run beside part.save, unless the part is done.
+func (w *work) keep(dir string, t tally, probe json.RawMessage) error {
+	if dir != w.Dir(w.tables) { // a resume would take its rows for those of the missing table
+		return fmt.Errorf("%s: the shard before %s has failed", w.dir, dir)
+	}
+	if w.inStore {
+		w.kept.count(t)
+		w.kept.Columns = t.Columns
+		t = w.kept
+	}
+	text, err := json.Marshal(note{t, probe})
+	if err != nil {
+		return err
+	}
+	if err := w.Add(w.tables, "", text); err != nil {
+		return err
+	}
+	w.tables++
+	return os.RemoveAll(filepath.Join(dir, logName))
+}

@@ -1,0 +1,263 @@
+package output
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+
+	"github.com/shardfeed/shardfeed/internal/atomicdir"
+)
+
+// The hidden directory of a folder has these files until all parts are done:
+//
+//	job.json        the plan, if the job is announced or repeatable
+//	3/part.json     the record of part 3, which also has the keys of the plan
+//	3/0/table/      the table of its step 0
+//	3/0/shard.json  the record of that step
+//	3/0/fitted/     the table again, after Rewrite
+//	joined/         becomes the output
+const (
+	planName   = "job.json"
+	partName   = "part.json"
+	fittedName = "fitted"
+	joinedName = "joined"
+
+	// StepName is the name of a step's record in the step's directory.
+	StepName = "shard.json"
+)
+
+// record is a file of a part or of a step. Its own keys are in one object with those of the note.
+type record struct {
+	Parts int    `json:"parts,omitempty"`
+	Done  bool   `json:"done,omitempty"`
+	Steps int    `json:"shards,omitempty"` // of a part that is done
+	Table string `json:"table,omitempty"`  // of a step
+
+	text json.RawMessage // the whole object; nil if the file is missing
+	file fs.FileInfo     // set by Status
+}
+
+func readRecord(name string) (r record, err error) {
+	r.text, err = optional(os.ReadFile(name))
+	if r.text == nil || err != nil {
+		return record{}, err
+	}
+	if err := json.Unmarshal(r.text, &r); err != nil {
+		return record{}, fmt.Errorf("%s is damaged: remove %s to write its rows again: %w", name, filepath.Dir(name), err)
+	}
+	return r, nil
+}
+
+// folder is a Target on a file system.
+type folder struct {
+	Job
+	dir  string         // the hidden directory
+	seen map[int]record // by Status
+}
+
+// writeRecord replaces a file atomically. Of equal keys in objects and r, the last one counts.
+func (f *folder) writeRecord(name string, r record, objects ...json.RawMessage) error {
+	own, err := json.Marshal(r)
+	all := map[string]json.RawMessage{}
+	for _, object := range append(objects, own) {
+		if err == nil && object != nil {
+			err = json.Unmarshal(object, &all)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	text, err := json.Marshal(all)
+	if err != nil {
+		return err
+	}
+	return atomicdir.WriteFile(name, append(text, '\n'), atomicdir.FileOptions{Volatile: f.Temporary})
+}
+
+func (f *folder) Name() string { return f.dir }
+
+func (f *folder) partDir(part int) string { return filepath.Join(f.dir, strconv.Itoa(part)) }
+
+func (f *folder) partFile(part int) string { return filepath.Join(f.partDir(part), partName) }
+
+func (f *folder) stepDir(part, step int) string {
+	return filepath.Join(f.partDir(part), strconv.Itoa(step))
+}
+
+// receipt returns nil unless the output is finished.
+func (f *folder) receipt() ([]byte, error) {
+	if f.Temporary {
+		return nil, nil
+	}
+	return optional(os.ReadFile(filepath.Join(f.Out, f.Receipt)))
+}
+
+func (f *folder) Check(context.Context) (finished bool, err error) {
+	if info, err := os.Lstat(f.Out); err == nil {
+		entries, err := os.ReadDir(f.Out)
+		if errors.Is(err, fs.ErrPermission) {
+			return false, err
+		}
+		if receipt, _ := f.receipt(); receipt != nil {
+			return true, nil
+		}
+		if !info.IsDir() || len(entries) > 0 {
+			return false, Occupied(f.Out)
+		}
+	}
+	first := f.Out // the first directory that the job creates
+	for !exists(filepath.Dir(first)) && filepath.Dir(first) != first {
+		first = filepath.Dir(first)
+	}
+	trial, err := atomicdir.New(first)
+	if err != nil {
+		return false, fmt.Errorf("can't write to %s: %w: name another folder", f.Out, err)
+	}
+	_ = trial.Remove() // or the next job does
+	return false, atomicdir.Check(first)
+}
+
+func (f *folder) Status(context.Context) (Status, error) {
+	numbers, err := numbersIn(f.dir)
+	if err != nil {
+		return Status{}, err
+	}
+	plan, err := readRecord(filepath.Join(f.dir, planName))
+	if err != nil {
+		return Status{}, err
+	}
+	status, seen := Status{Plan: plan.text, Parts: map[int]Part{}}, map[int]record{}
+	for _, i := range numbers {
+		seen[i], err = f.latest(i)
+		if err != nil {
+			return Status{}, err
+		}
+		if r := seen[i]; r.text != nil {
+			status.Parts[i] = Part{Name: f.partDir(i), Done: r.Done, Note: r.text}
+		}
+		if status.Plan == nil {
+			status.Plan = seen[i].text
+		}
+	}
+	f.seen = seen
+	status.Receipt, err = f.receipt() // last, since a join removes the records after it has written this
+	return status, err
+}
+
+// latest reads the record of a part, unless that is done and its file is the one that Status has seen.
+func (f *folder) latest(part int) (record, error) {
+	file, _ := os.Stat(f.partFile(part)) // readRecord reports the error
+	if old := f.seen[part]; old.Done && os.SameFile(old.file, file) && old.file.ModTime().Equal(file.ModTime()) {
+		return old, nil
+	}
+	r, err := readRecord(f.partFile(part))
+	r.file = file
+	return r, err
+}
+
+func (f *folder) Announce(context.Context) error {
+	if err := os.MkdirAll(f.dir, 0o777); err != nil {
+		return err
+	}
+	if name := filepath.Join(f.dir, planName); !exists(name) {
+		if err := atomicdir.WriteFile(name, f.Plan, atomicdir.FileOptions{KeepOld: true}); err != nil {
+			return err
+		}
+	}
+	return f.checkPlan()
+}
+
+// checkPlan fails unless the job's plan is the stored one.
+func (f *folder) checkPlan() error {
+	plan, err := readRecord(filepath.Join(f.dir, planName))
+	if err != nil {
+		return err
+	}
+	if plan.text == nil {
+		return fmt.Errorf("this task can't find %s: the write was given up, or its machine doesn't share that folder: write to a shared file system, or to a URL such as s3://bucket/data", f.dir)
+	}
+	return f.Agree(plan.text)
+}
+
+func (f *folder) Discard(context.Context) error {
+	if err := os.RemoveAll(filepath.Join(f.dir, planName)); err != nil { // so no more parts begin
+		return err
+	}
+	numbers, err := numbersIn(f.dir)
+	if err != nil {
+		return err
+	}
+	for _, i := range numbers {
+		if err := f.lock(i, f.Waiting); err != nil {
+			return err
+		}
+		if err := f.empty(i); err != nil {
+			return errors.Join(err, atomicdir.Unlock(f.partDir(i)))
+		}
+		_ = atomicdir.RemoveLocked(f.partDir(i)) // RemoveAll takes what is left
+	}
+	return os.RemoveAll(f.dir)
+}
+
+// lock locks a part. While another process has it, lock calls waiting until that fails.
+func (f *folder) lock(part int, waiting func(why error) error) error {
+	for {
+		err := os.MkdirAll(f.partDir(part), 0o777)
+		if err == nil {
+			err = atomicdir.Lock(f.partDir(part))
+		}
+		switch {
+		case err == nil, errors.Is(err, errors.ErrUnsupported):
+			return nil
+		case errors.Is(err, atomicdir.ErrBusy):
+			err = waiting(err)
+		case errors.Is(err, fs.ErrNotExist) && exists(filepath.Dir(f.dir)): // the other process has removed it
+			err = nil
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// empty removes the record and the steps of a part. The record goes first, in case of a kill.
+func (f *folder) empty(part int) error {
+	if err := os.RemoveAll(f.partFile(part)); err != nil {
+		return err
+	}
+	return f.removeSteps(part, 0)
+}
+
+func (f *folder) removeSteps(part, first int) error {
+	steps, err := numbersIn(f.partDir(part))
+	for _, step := range steps {
+		if step >= first {
+			err = errors.Join(err, os.RemoveAll(f.stepDir(part, step)))
+		}
+	}
+	return err
+}
+
+// numbersIn returns the names in dir that are numbers. dir may be missing.
+func numbersIn(dir string) (numbers []int, err error) {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	for _, e := range entries {
+		if i, err := strconv.Atoi(e.Name()); err == nil {
+			numbers = append(numbers, i)
+		}
+	}
+	return numbers, err
+}
+
+func exists(name string) bool {
+	_, err := os.Lstat(name)
+	return !errors.Is(err, fs.ErrNotExist)
+}

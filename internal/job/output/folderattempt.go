@@ -1,0 +1,256 @@
+package output
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/shardfeed/shardfeed/internal/atomicdir"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// folderAttempt writes its steps where they stay until the join.
+type folderAttempt struct {
+	*folder
+	ctx    context.Context
+	temp   *atomicdir.Dir // is the hidden directory, if the job is temporary
+	done   bool           // whether the part's record says so
+	steps  int            // how many are recorded
+	joined [][]joinedStep // by part
+}
+
+// joinedStep is the directory of a step's table, and the one of Job.Tables that gets its shards.
+type joinedStep struct{ dir, table string }
+
+func (f *folder) begin(ctx context.Context) (_ attempt, err error) {
+	if err := atomicdir.Check(f.Out); err != nil {
+		return nil, err
+	}
+	a := &folderAttempt{folder: f, ctx: ctx}
+	if f.Temporary {
+		a.temp, err = atomicdir.New(f.Out)
+		if err != nil {
+			return nil, err
+		}
+		f.dir = a.temp.Name
+	}
+	return a, nil
+}
+
+func (a *folderAttempt) finished() (bool, []byte, error) {
+	receipt, err := a.receipt()
+	return receipt != nil && err == nil, receipt, err
+}
+
+func (a *folderAttempt) work(write func(Part) error) (err error) {
+	dir := a.partDir(a.Part)
+	switch {
+	case a.Temporary:
+	case a.Repeatable:
+		err = a.Announce(a.ctx)
+	default:
+		if err := a.claim(); err != nil {
+			return err
+		}
+		defer func() {
+			if err != nil && !a.done && !exists(a.Dir(0)) { // there is nothing to keep
+				_ = errors.Join(os.Remove(a.partFile(a.Part)), atomicdir.RemoveLocked(dir), os.Remove(a.dir))
+			}
+			_ = atomicdir.Unlock(dir) // so does the end of the process
+		}()
+	}
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(dir, 0o777); err != nil {
+		return err
+	}
+	part, err := a.resume()
+	if err != nil {
+		return err
+	}
+	return write(part)
+}
+
+// claim locks the part.
+func (a *folderAttempt) claim() error {
+	if a.Announced {
+		if err := a.checkPlan(); err != nil {
+			return err
+		}
+	}
+	return a.lock(a.Part, func(why error) error {
+		if a.Parts == 1 && !a.Announced {
+			return fmt.Errorf("%s is being written: wait, or give each process its own part: %w", a.Out, why)
+		}
+		return a.Waiting(why)
+	})
+}
+
+// resume returns what the part keeps of earlier attempts, and removes it if the part starts again.
+func (a *folderAttempt) resume() (Part, error) {
+	r, err := readRecord(a.partFile(a.Part))
+	a.done = r.Done
+	if err == nil {
+		err = a.admit(r)
+	}
+	if err != nil {
+		return Part{}, err
+	}
+	part := Part{Name: a.partDir(a.Part), Done: r.Done, Note: r.text}
+	if r.Done && (a.Resume || a.Parts > 1) { // others may be joining it
+		return part, nil
+	}
+	if a.Repeatable || a.Resume && r.text != nil {
+		for ; ; a.steps++ {
+			step, err := readRecord(filepath.Join(a.Dir(a.steps), StepName))
+			if step.text == nil {
+				return part, err
+			}
+			part.Steps = append(part.Steps, step.text)
+		}
+	}
+	a.done = false
+	err = a.empty(a.Part)
+	if a.Parts == 1 {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(a.dir, joinedName)))
+	}
+	if err != nil {
+		return Part{}, err
+	}
+	return Part{Name: part.Name}, a.Save(nil)
+}
+
+// admit fails if the part, whose record is r, or another part belongs to another job.
+func (a *folderAttempt) admit(r record) error {
+	if a.Announced { // again, since a driver may have started over while this attempt waited
+		if err := a.checkPlan(); err != nil {
+			return err
+		}
+	}
+	if finished, _, _ := a.finished(); finished && r.text == nil { // by the process that had the lock
+		return Occupied(a.Out)
+	}
+	replaces := a.Parts == 1 && r.Parts == 1 && !a.Resume
+	if r.text != nil && !replaces {
+		if err := a.Agree(r.text); err != nil {
+			return err
+		}
+	}
+	if a.Compare == nil {
+		return nil
+	}
+	numbers, err := numbersIn(a.dir)
+	for _, i := range numbers {
+		other, _ := readRecord(a.partFile(i)) // parts checks all
+		if i == a.Part || other.text == nil {
+			continue
+		}
+		if err := a.Agree(other.text); err != nil {
+			return err
+		}
+		if enough, err := a.Compare(other.text); enough || err != nil {
+			return err
+		}
+	}
+	return err
+}
+
+func (a *folderAttempt) Dir(step int) string { return a.stepDir(a.Part, step) }
+
+func (a *folderAttempt) Add(step int, table string, note json.RawMessage) error {
+	a.steps = step + 1
+	return a.writeRecord(filepath.Join(a.Dir(step), StepName), record{Table: table}, note)
+}
+
+func (a *folderAttempt) Save(note json.RawMessage) error {
+	return a.writeRecord(a.partFile(a.Part), record{Parts: a.Parts}, a.Plan, note)
+}
+
+func (a *folderAttempt) Done(note json.RawMessage) error {
+	if a.done {
+		return nil
+	}
+	a.done = true
+	return a.writeRecord(a.partFile(a.Part), record{Parts: a.Parts, Done: true, Steps: a.steps}, a.Plan, note)
+}
+
+func (a *folderAttempt) Truncate(step int) error {
+	a.steps = min(a.steps, step)
+	return a.removeSteps(a.Part, step)
+}
+
+func (a *folderAttempt) parts() ([]Part, error) {
+	parts := make([]Part, a.Parts)
+	for i := range parts {
+		r, err := readRecord(a.partFile(i))
+		if r.text != nil && !a.Temporary {
+			err = a.Agree(r.text)
+		}
+		if err != nil || !r.Done {
+			return nil, err
+		}
+		parts[i] = Part{Name: a.partDir(i), Done: true, Note: r.text, Steps: make([]json.RawMessage, r.Steps)}
+	}
+	a.joined = make([][]joinedStep, a.Parts)
+	for i, part := range parts {
+		for k := range part.Steps {
+			r, err := readRecord(filepath.Join(a.stepDir(i, k), StepName))
+			if err != nil {
+				return nil, err
+			}
+			if r.text == nil {
+				return nil, fmt.Errorf("%s lacks its %s: remove %s to write its rows again", a.stepDir(i, k), StepName, part.Name)
+			}
+			part.Steps[k] = r.text
+			a.joined[i] = append(a.joined[i], joinedStep{filepath.Join(a.stepDir(i, k), TableName), r.Table})
+		}
+	}
+	return parts, nil
+}
+
+func (a *folderAttempt) Rewrite(part, step int, write func(from, to string) error) error {
+	from, to := a.joined[part][step].dir, filepath.Join(a.stepDir(part, step), fittedName)
+	err := write(from, to)
+	if err != nil && !exists(to) { // or else another attempt has written it
+		return err
+	}
+	a.joined[part][step].dir = to
+	_ = os.RemoveAll(from) // only to make room
+	return nil
+}
+
+func (a *folderAttempt) join(receipt []byte) error {
+	tables := map[string][]string{}
+	for _, steps := range a.joined {
+		for _, step := range steps {
+			tables[step.table] = append(tables[step.table], step.dir)
+		}
+	}
+	joined := atomicdir.Dir{Name: filepath.Join(a.dir, joinedName)}
+	for table, dirs := range tables {
+		if err := shards.Join(filepath.Join(joined.Name, table), dirs...); err != nil {
+			return err
+		}
+	}
+	if !a.Temporary {
+		if err := atomicdir.WriteFile(filepath.Join(joined.Name, a.Receipt), receipt, atomicdir.FileOptions{TempDir: a.dir}); err != nil {
+			return err
+		}
+	}
+	return joined.Rename(a.Out)
+}
+
+func (a *folderAttempt) Clean() error {
+	_ = os.RemoveAll(a.dir) // if another attempt still adds files, it removes them
+	return nil
+}
+
+func (a *folderAttempt) close(err error, _ bool) {
+	if a.temp != nil {
+		_ = a.temp.End(err) // if this fails, the next job removes it
+	}
+}

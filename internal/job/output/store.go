@@ -1,0 +1,176 @@
+package output
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strconv"
+
+	"github.com/shardfeed/shardfeed/shards/upload"
+)
+
+// store is a Target in an object store. Package upload keeps its plan and its records.
+type store struct {
+	Job
+	watcher upload.Watcher
+}
+
+func (s *store) Name() string { return s.Out }
+
+// receipt returns that of an output that is known to be finished.
+func (s *store) receipt(ctx context.Context) ([]byte, error) {
+	text, err := upload.ReadFile(ctx, s.Out, s.Receipt)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, Occupied(s.Out)
+	}
+	return text, err
+}
+
+func (s *store) Check(ctx context.Context) (bool, error) {
+	finished, err := upload.Check(ctx, s.Out, s.Config)
+	if err == nil && finished && !s.Temporary {
+		_, err = s.receipt(ctx)
+	}
+	return finished, err
+}
+
+func (s *store) Status(ctx context.Context) (Status, error) {
+	plan, parts, err := s.watcher.Status(ctx)
+	if err != nil {
+		return Status{}, err
+	}
+	status := Status{Plan: plan, Parts: map[int]Part{}}
+	for i, p := range parts {
+		if p.Note != nil {
+			status.Parts[i] = s.partOf(p)
+		}
+	}
+	first := "" // the table whose index.json decides
+	if len(s.Tables) > 0 {
+		first = slices.Min(s.Tables)
+	}
+	// This comes last, since a join removes the records after it has written the index.
+	index, err := optional(upload.ReadFile(ctx, s.Out, path.Join(first, "index.json")))
+	if index != nil {
+		status.Receipt, err = s.receipt(ctx)
+	}
+	return status, err
+}
+
+func (s *store) partOf(p upload.Part) Part {
+	part := Part{Name: s.Out, Done: p.Done, Note: p.Note}
+	for _, shard := range p.Shards {
+		part.Steps = append(part.Steps, shard.Note)
+	}
+	return part
+}
+
+func (s *store) Announce(ctx context.Context) error { return upload.Announce(ctx, s.Out, s.Config) }
+
+func (s *store) Discard(ctx context.Context) error { return upload.Discard(ctx, s.Out) }
+
+func (s *store) begin(ctx context.Context) (attempt, error) {
+	a, err := upload.Begin(ctx, s.Out, s.Config)
+	if errors.Is(err, fs.ErrExist) && !s.Temporary { // if the job has other parts, say so as for a folder
+		if plan, _, _ := s.watcher.Status(ctx); plan != nil {
+			err = cmp.Or(s.Agree(plan), err)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &storeAttempt{store: s, ctx: ctx, upload: a}, nil
+}
+
+// storeAttempt has only a few steps on the local disk at a time.
+type storeAttempt struct {
+	*store
+	ctx    context.Context
+	upload *upload.Attempt
+	joined []upload.Part
+}
+
+func (a *storeAttempt) finished() (bool, []byte, error) {
+	finished, err := a.upload.Finished()
+	if !finished || a.Temporary {
+		return finished, nil, err
+	}
+	receipt, err := a.receipt(a.ctx)
+	return err == nil, receipt, err
+}
+
+func (a *storeAttempt) work(write func(Part) error) error {
+	if a.Compare != nil {
+		note, err := a.upload.OtherNote()
+		if err == nil {
+			_, err = a.Compare(note)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return write(a.partOf(a.upload.Part()))
+}
+
+func (a *storeAttempt) Dir(step int) string { return filepath.Join(a.upload.Dir(), strconv.Itoa(step)) }
+
+func (a *storeAttempt) Add(step int, table string, note json.RawMessage) error {
+	moved := a.Dir(step) + "." + TableName // the upload removes it, so that no directory stays for each step
+	if err := os.Rename(filepath.Join(a.Dir(step), TableName), moved); err != nil {
+		return err
+	}
+	if err := os.Remove(a.Dir(step)); err != nil {
+		return err
+	}
+	return a.upload.Add(table, moved, note)
+}
+
+func (a *storeAttempt) Save(json.RawMessage) error { return nil }
+
+func (a *storeAttempt) Done(note json.RawMessage) error { return a.upload.Done(note) }
+
+func (a *storeAttempt) Truncate(int) error { return errors.ErrUnsupported }
+
+func (a *storeAttempt) parts() (parts []Part, err error) {
+	a.joined, err = a.upload.Parts()
+	for _, p := range a.joined {
+		parts = append(parts, a.partOf(p))
+	}
+	return parts, err
+}
+
+func (a *storeAttempt) Rewrite(part, step int, write func(from, to string) error) error {
+	return a.upload.Rewrite(&a.joined[part].Shards[step], write)
+}
+
+func (a *storeAttempt) join(receipt []byte) error {
+	if a.Temporary {
+		return a.upload.Join(a.joined, nil)
+	}
+	return a.upload.Join(a.joined, map[string][]byte{a.Receipt: receipt})
+}
+
+func (a *storeAttempt) Clean() error {
+	finished, err := a.upload.Finished()
+	if err != nil {
+		return err
+	}
+	if !finished {
+		return a.Discard(a.ctx)
+	}
+	return a.upload.Clean()
+}
+
+func (a *storeAttempt) close(_ error, abort bool) {
+	if abort {
+		_ = a.upload.Abort() // the next attempt takes what is left
+		return
+	}
+	_ = a.upload.Close() // as above
+}
