@@ -24,7 +24,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Job writes an index. Its processes keep their notes in a hidden directory beside it.
+// Job writes an index, with the steps of package job. Each process logs what its share of the files
+// has in local notes, and publishes them. The last one makes the index from all notes.
 type Job struct {
 	Path, Out   string
 	Part, Parts int
@@ -41,6 +42,24 @@ type Job struct {
 
 	listing string // the digest of Files
 	stamp   string // the disk.Stamp of those that are local
+	made    string // a hash of the files and the options, which the index stores
+	place   place
+}
+
+// place is a folder or an object store. It has the index, and the notes that parts have published.
+type place interface {
+	// current reports whether this job has made the index. It fails if another kind of file has its name.
+	current(ctx context.Context) (bool, error)
+	// publish makes the local notes of this part available to the others.
+	publish(ctx context.Context) error
+	// published returns the Job.shareName of each part that has done so, also in another job.
+	published(ctx context.Context) (map[string]bool, error)
+	// fetch brings the notes of all parts to the local directory.
+	fetch(ctx context.Context) error
+	// write creates or replaces the index.
+	write(ctx context.Context, content []byte) error
+	// clean removes all notes.
+	clean(ctx context.Context) error
 }
 
 var workLayout = owned.Match(`\d+-of-\d+\.(notes|stamp|done)|index-\d+|` + atomicdir.TempFile)
@@ -49,6 +68,11 @@ func (j *Job) work() string { return cmp.Or(j.Work, job.Dir(j.Out, ".parts")) }
 
 func (j *Job) file(part int, extension string) string {
 	return filepath.Join(j.work(), fmt.Sprintf("%d-of-%d%s", part, j.Parts, extension))
+}
+
+// shareName names the notes of a part, for the files and the options whose hash is made.
+func (j *Job) shareName(part int, made string) string {
+	return fmt.Sprintf("%d-of-%d-%s", part, j.Parts, made)
 }
 
 // Run does its share, and writes the index if the other shares are done. It reports whether the
@@ -66,16 +90,17 @@ func (j *Job) Run(ctx context.Context) (complete bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	made := scanlog.Key(listing, fmt.Sprintf("%#v %#v %d %q", j.Options.Format, j.Options.Retype, j.Options.SkipBad, j.Lengths))
+	j.made = scanlog.Key(listing, fmt.Sprintf("%#v %#v %d %q", j.Options.Format, j.Options.Retype, j.Options.SkipBad, j.Lengths))
 	defer os.Remove(j.work()) // if it is empty
+	j.place = folderPlace{j}
 	if source.IsRemote(j.Out) {
-		return (&remoteJob{Job: j, made: made}).run(ctx)
+		j.place = storePlace{j}
 	}
 	return job.Run(job.Steps{
-		Finished: func() (bool, error) { return j.current(ctx, made) },
-		Work:     func() error { return j.scanShare(ctx, made) },
-		Join:     func() (bool, error) { return j.join(ctx, made) },
-		Clean:    func() error { return workLayout.List(j.work()).Remove() },
+		Finished: func() (bool, error) { return j.finished(ctx) },
+		Work:     func() error { return j.scanShare(ctx) },
+		Join:     func() (bool, error) { return j.join(ctx) },
+		Clean:    func() error { return j.place.clean(ctx) },
 	})
 }
 
@@ -90,56 +115,50 @@ func (j *Job) localFiles() (names []string) {
 
 func (j *Job) create() error { return os.MkdirAll(j.work(), 0o777) }
 
-// current reports whether the parts of this job have written the index. It fails if another kind
-// of file has its name.
-func (j *Job) current(ctx context.Context, made string) (bool, error) {
-	info, err := os.Stat(j.Out)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && info.Mode().IsRegular() && info.Size() == 0 {
-		return false, nil
-	} else if err != nil {
-		return false, err
-	}
-	if info.Mode().IsRegular() {
-		content, err := index.ReadFile(j.Out)
-		if !errors.Is(err, index.ErrOther) {
-			return err == nil && j.Parts > 1 && content.Made == made, context.Cause(ctx)
-		}
-	}
-	return false, errNoIndex(j.Out)
+// finished reports whether the parts of this job have written the index. A single part writes it again.
+func (j *Job) finished(ctx context.Context) (bool, error) {
+	current, err := j.place.current(ctx)
+	return current && j.Parts > 1, err
 }
 
 func errNoIndex(name string) error {
 	return fmt.Errorf("%s: %w, and it is no index: name another file, or remove it", name, fs.ErrExist)
 }
 
-// scanShare logs what this process's share of the files has, and marks the share as done.
-func (j *Job) scanShare(ctx context.Context, made string) error {
+// scanShare publishes what this process's share of the files has, unless an earlier run has.
+func (j *Job) scanShare(ctx context.Context) error {
 	if j.Parts == 1 { // join reads all that no log has
 		return nil
+	}
+	shares, err := j.place.published(ctx)
+	if err != nil || shares[j.shareName(j.Part, j.made)] {
+		return err
 	}
 	if _, err := j.build(ctx, j.Part, j.Parts); err != nil {
 		return err
 	}
-	return atomicdir.WriteFile(j.file(j.Part, ".done"), []byte(made), atomicdir.FileOptions{Volatile: true})
+	return j.place.publish(ctx)
 }
 
-// allDone reports whether all shares are done, for the same files and options.
-func (j *Job) allDone(made string) bool {
-	for part := range j.Parts {
-		text, err := os.ReadFile(j.file(part, ".done"))
-		if err != nil {
-			return false
-		}
-		if string(text) != made {
-			j.warnOfOther(part)
-			return false
-		}
+// allDone reports whether all shares are published, for the same files and options.
+func (j *Job) allDone(ctx context.Context) (bool, error) {
+	shares, err := j.place.published(ctx)
+	if err != nil {
+		return false, err
 	}
-	return true
-}
-
-func (j *Job) warnOfOther(part int) {
-	j.Options.Warn(fmt.Sprintf("%s: part %d/%d saw other files or options than part %d: run it again", j.Out, part, j.Parts, j.Part))
+	for part := range j.Parts {
+		if shares[j.shareName(part, j.made)] {
+			continue
+		}
+		for name := range shares {
+			if strings.HasPrefix(name, j.shareName(part, "")) {
+				j.Options.Warn(fmt.Sprintf("%s: part %d/%d saw other files or options than part %d: run it again", j.Out, part, j.Parts, j.Part))
+				break
+			}
+		}
+		return false, nil
+	}
+	return true, nil
 }
 
 func (j *Job) build(ctx context.Context, part, parts int) (*index.Index, error) {
@@ -188,42 +207,80 @@ func (j *Job) dropStaleNotes(names ...string) error {
 	return nil
 }
 
-// lock waits until no other process with the same directory of notes joins.
-func (j *Job) lock(ctx context.Context) (unlock func(), err error) {
+// join writes the index from the notes of all shares, if they are done. It reads what the notes lack.
+func (j *Job) join(ctx context.Context) (complete bool, err error) {
+	if j.Parts > 1 {
+		if done, err := j.allDone(ctx); !done {
+			return false, err
+		}
+	}
 	waiting := func(why string) { j.Options.Progress(progress.Report{Source: j.Path, Waiting: why}) }
-	return cachedir.Lock{Dir: filepath.Join(j.work(), "lock"), CreateParent: j.create, Waiting: waiting}.Acquire(ctx)
-}
-
-// encode returns the content of the index.
-func (j *Job) encode(ctx context.Context, made string) ([]byte, error) {
-	x, err := j.build(ctx, 0, 1)
-	if err != nil {
-		return nil, err
-	}
-	x.Made = made
-	content, err := x.Encode()
-	if err != nil {
-		return nil, fmt.Errorf("%s can't be indexed: %w", j.Path, err)
-	}
-	return content, nil
-}
-
-// join writes the index from the logs of all shares, if they are done. It reads what the logs lack.
-func (j *Job) join(ctx context.Context, made string) (complete bool, err error) {
-	unlock, err := j.lock(ctx)
+	unlock, err := cachedir.Lock{Dir: filepath.Join(j.work(), "lock"), CreateParent: j.create, Waiting: waiting}.Acquire(ctx)
 	if err != nil {
 		return false, err
 	}
 	defer unlock()
-	if current, _ := j.current(ctx, made); current || j.Parts > 1 && !j.allDone(made) {
-		return current, nil
+	if j.Parts > 1 {
+		if finished, err := j.finished(ctx); finished || err != nil { // by the process that had the lock
+			return finished, err
+		}
+		if err := j.place.fetch(ctx); err != nil {
+			return false, err
+		}
 	}
-	content, err := j.encode(ctx, made)
+	x, err := j.build(ctx, 0, 1)
 	if err != nil {
 		return false, err
 	}
-	if err := atomicdir.WriteFile(j.Out, content, atomicdir.FileOptions{TempDir: j.work()}); err != nil {
+	x.Made = j.made
+	content, err := x.Encode()
+	if err != nil {
+		return false, fmt.Errorf("%s can't be indexed: %w", j.Path, err)
+	}
+	return true, j.place.write(ctx, content)
+}
+
+// folderPlace is a file system that the processes share. They read each other's notes where these
+// are logged, in a hidden directory beside the index.
+type folderPlace struct{ *Job }
+
+func (j folderPlace) current(ctx context.Context) (bool, error) {
+	info, err := os.Stat(j.Out)
+	if errors.Is(err, fs.ErrNotExist) || err == nil && info.Mode().IsRegular() && info.Size() == 0 {
+		return false, nil
+	} else if err != nil {
 		return false, err
 	}
-	return true, atomicdir.SyncDir(filepath.Dir(j.Out))
+	if info.Mode().IsRegular() {
+		content, err := index.ReadFile(j.Out)
+		if !errors.Is(err, index.ErrOther) {
+			return err == nil && content.Made == j.made, context.Cause(ctx)
+		}
+	}
+	return false, errNoIndex(j.Out)
 }
+
+func (j folderPlace) publish(context.Context) error {
+	return atomicdir.WriteFile(j.file(j.Part, ".done"), []byte(j.made), atomicdir.FileOptions{Volatile: true})
+}
+
+func (j folderPlace) published(context.Context) (map[string]bool, error) {
+	shares := map[string]bool{}
+	for part := range j.Parts {
+		if made, err := os.ReadFile(j.file(part, ".done")); err == nil {
+			shares[j.shareName(part, string(made))] = true
+		}
+	}
+	return shares, nil
+}
+
+func (j folderPlace) fetch(context.Context) error { return nil }
+
+func (j folderPlace) write(_ context.Context, content []byte) error {
+	if err := atomicdir.WriteFile(j.Out, content, atomicdir.FileOptions{TempDir: j.work()}); err != nil {
+		return err
+	}
+	return atomicdir.SyncDir(filepath.Dir(j.Out))
+}
+
+func (j folderPlace) clean(context.Context) error { return workLayout.List(j.work()).Remove() }

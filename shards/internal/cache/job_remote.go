@@ -10,11 +10,9 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
-	"github.com/shardfeed/shardfeed/internal/job"
 	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
@@ -23,13 +21,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/target"
 )
 
-// remoteJob is a Job whose index is an object of a store. Its processes share no disk. Each keeps
-// its notes in the cache, and uploads them to a hidden prefix beside the index when its share is done.
-type remoteJob struct {
-	*Job
-	made string
-	old  *source.File // the index to replace, or nil
-}
+// storePlace is an object store. The processes share no disk. Each keeps its notes in the cache, and
+// uploads them to a hidden prefix beside the index.
+type storePlace struct{ *Job }
 
 // sharesOf returns the hidden prefix of an index.
 func sharesOf(url string) string {
@@ -37,13 +31,11 @@ func sharesOf(url string) string {
 	return dir + "." + name + ".parts/"
 }
 
-var shareName = lazy.Regexp(`^(\d+-of-\d+-[0-9a-f]{32}\.notes|probe-` + manifest.Token + `)$`)
+var ownObject = lazy.Regexp(`^(\d+-of-\d+-[0-9a-f]{32}\.notes|probe-` + manifest.Token + `)$`)
 
-func (j *remoteJob) sharePrefix(part int) string {
-	return fmt.Sprintf("%s%d-of-%d-", sharesOf(j.Out), part, j.Parts)
+func (j storePlace) share(part int) string {
+	return sharesOf(j.Out) + j.shareName(part, j.made) + ".notes"
 }
-
-func (j *remoteJob) share(part int) string { return j.sharePrefix(part) + j.made + ".notes" }
 
 // CheckURL returns an error unless an index can be written to url.
 func CheckURL(ctx context.Context, url string) error {
@@ -94,36 +86,24 @@ func olderIndex(ctx context.Context, url string) (*source.File, error) {
 	return &f, nil
 }
 
-func (j *remoteJob) run(ctx context.Context) (bool, error) {
-	return job.Run(job.Steps{
-		Finished: func() (bool, error) { return j.current(ctx, j.Parts > 1) },
-		Work:     func() error { return j.scanShare(ctx) },
-		Join:     func() (bool, error) { return j.join(ctx) },
-		Clean:    func() error { return j.clean(ctx) },
-	})
-}
-
-// current sets j.old. If compare is set, it reports whether this job has written that.
-func (j *remoteJob) current(ctx context.Context, compare bool) (ours bool, err error) {
-	j.old, err = olderIndex(ctx, j.Out)
-	if j.old == nil || !compare {
+func (j storePlace) current(ctx context.Context) (bool, error) {
+	old, err := olderIndex(ctx, j.Out)
+	if err != nil {
 		return false, err
 	}
-	x, err := index.Read(ctx, *j.old)
-	return err == nil && x.Made == j.made, context.Cause(ctx)
+	return j.hasMade(ctx, old), context.Cause(ctx)
 }
 
-// scanShare uploads what this process's share of the files has, unless an earlier run has.
-func (j *remoteJob) scanShare(ctx context.Context) error {
-	if j.Parts == 1 { // join reads all that no log has
-		return nil
+// hasMade reports whether an index, which may be nil, is of this job.
+func (j storePlace) hasMade(ctx context.Context, f *source.File) bool {
+	if f == nil {
+		return false
 	}
-	if done, err := source.Objects(ctx, j.share(j.Part)); err != nil || len(done) > 0 {
-		return err
-	}
-	if _, err := j.build(ctx, j.Part, j.Parts); err != nil {
-		return err
-	}
+	x, err := index.Read(ctx, *f)
+	return err == nil && x.Made == j.made
+}
+
+func (j storePlace) publish(ctx context.Context) error {
 	notes, _ := os.ReadFile(j.file(j.Part, ".notes")) // an empty share has none, and join reads what is missing
 	content := append([]byte(j.listing+" "+j.stamp+"\n"), notes...)
 	if err := source.Create(ctx, j.share(j.Part), sectionOf(content)); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -136,34 +116,16 @@ func sectionOf(content []byte) *io.SectionReader {
 	return io.NewSectionReader(bytes.NewReader(content), 0, int64(len(content)))
 }
 
-// allDone reports whether all shares are uploaded, for the same files and options.
-func (j *remoteJob) allDone(ctx context.Context) (bool, error) {
+func (j storePlace) published(ctx context.Context) (map[string]bool, error) {
 	files, err := source.Objects(ctx, sharesOf(j.Out))
-	if err != nil {
-		return false, err
-	}
-	names := map[string]bool{}
+	shares := map[string]bool{}
 	for _, f := range files {
-		names[f.Name] = true
+		shares[strings.TrimSuffix(path.Base(f.Name), ".notes")] = true
 	}
-	for part := range j.Parts {
-		if names[j.share(part)] {
-			continue
-		}
-		prefix := j.sharePrefix(part)
-		if slices.ContainsFunc(files, func(f source.File) bool { return strings.HasPrefix(f.Name, prefix) }) {
-			j.warnOfOther(part)
-		}
-		return false, nil
-	}
-	return true, nil
+	return shares, err
 }
 
-// download copies the notes of all shares to the local directory that build reads.
-func (j *remoteJob) download(ctx context.Context) error {
-	if err := j.create(); err != nil {
-		return err
-	}
+func (j storePlace) fetch(ctx context.Context) error {
 	return parallel.For(ctx, j.Parts, parallel.Requests, func(ctx context.Context, part int) error {
 		content, _, err := source.Get(ctx, j.share(part))
 		if err != nil {
@@ -175,53 +137,33 @@ func (j *remoteJob) download(ctx context.Context) error {
 	})
 }
 
-// join writes the index from the notes of all shares, if they are done.
-func (j *remoteJob) join(ctx context.Context) (complete bool, err error) {
-	if j.Parts > 1 {
-		if done, err := j.allDone(ctx); !done {
-			return false, err
-		}
+func (j storePlace) write(ctx context.Context, content []byte) error {
+	old, err := olderIndex(ctx, j.Out)
+	if err != nil || j.Parts > 1 && j.hasMade(ctx, old) { // on another machine
+		return err
 	}
-	unlock, err := j.lock(ctx)
-	if err != nil {
-		return false, err
-	}
-	defer unlock()
-	if j.Parts > 1 {
-		if err := j.download(ctx); err != nil {
-			return false, err
-		}
-	}
-	content, err := j.encode(ctx, j.made)
-	if err != nil {
-		return false, err
-	}
-	if ours, err := j.current(ctx, j.Parts > 1); ours || err != nil {
-		return ours, err
-	}
-	if j.old == nil {
+	if old == nil {
 		err = source.Create(ctx, j.Out, sectionOf(content))
 	} else {
-		err = source.Replace(ctx, *j.old, sectionOf(content))
+		err = source.Replace(ctx, *old, sectionOf(content))
 	}
 	if !errors.Is(err, fs.ErrExist) {
-		return err == nil, err
+		return err
 	}
-	if ours, err := j.current(ctx, true); ours || err != nil {
-		return ours, err
+	if ours, err := j.current(ctx); ours || err != nil {
+		return err
 	}
-	return false, fmt.Errorf("%s: another process has written another index meanwhile: run this one again to replace it", j.Out)
+	return fmt.Errorf("%s: another process has written another index meanwhile: run this one again to replace it", j.Out)
 }
 
-// clean removes the notes, here and in the store.
-func (j *remoteJob) clean(ctx context.Context) error {
+func (j storePlace) clean(ctx context.Context) error {
 	_ = workLayout.List(j.work()).Remove() // other processes may be using or removing them
 	files, err := source.Objects(ctx, sharesOf(j.Out))
 	if err != nil {
 		return err
 	}
 	return parallel.For(ctx, len(files), parallel.Requests, func(ctx context.Context, i int) error {
-		if !shareName().MatchString(strings.TrimPrefix(files[i].Name, sharesOf(j.Out))) {
+		if !ownObject().MatchString(strings.TrimPrefix(files[i].Name, sharesOf(j.Out))) {
 			return nil
 		}
 		return source.Remove(ctx, files[i].Name)
