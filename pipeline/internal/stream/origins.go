@@ -52,9 +52,17 @@ func (s *Stream) Origins(ctx context.Context, sample int, at func(file string, r
 	}
 	locate := func(o origin) batch.Origin { return at(s.files.Locate(o.file, o.row)) }
 	origins := make([]batch.Origin, len(cuts))
+	// The documents of a row are scattered. In a loop without calls, their cache misses overlap.
 	for i, c := range cuts {
+		origins[i].Row = unknownInput
 		if input := s.inputOf(c.result, c.row); input != unknownInput {
-			origins[i] = locate(c.origins[input])
+			origins[i].File = c.origins[input].file
+			origins[i].Row = c.origins[input].row
+		}
+	}
+	for i, c := range cuts {
+		if o := origins[i]; o.Row != unknownInput {
+			origins[i] = locate(origin{file: o.File, row: o.Row})
 			continue
 		}
 		origins[i] = at("", -1)

@@ -6,6 +6,7 @@ import gc
 import os
 import pickle
 import sys
+from array import array
 from base64 import b64encode
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
@@ -140,7 +141,7 @@ class Transformer:
         columns = [] if run.has_failed() else run.output.columns()
         description = {"Bad": [self._describe(*bad) for bad in run.bad], "Seconds": perf_counter() - began}
         if job.origins:
-            description["Inputs"] = run.inputs
+            description["Inputs"] = b64encode(array("i", run.inputs)).decode()
         description["Defer"] = self._defers(job)
         if self.generators.unseeded:
             description["Warning"] = generators.WARNING % self.generators.unseeded

@@ -36,12 +36,24 @@ type Job struct {
 // Result describes what a worker has made of a job.
 type Result struct {
 	Columns []batch.Field // without a shape: all are ragged
-	Inputs  []int         // for pipeline.Rows.SetInputs, or nil
+	Inputs  []byte        // int32 for pipeline.Rows.SetInputs, or nil; a list of JSON takes long to parse
 	Bad     []Bad
 	Seconds float64 // that the job has taken
 	Warning string
 	// Defer asks for undecoded photos in later jobs. It is false if the transform needs their pixels.
 	Defer bool
+}
+
+// inputs decodes Inputs.
+func (r Result) inputs() []int {
+	if r.Inputs == nil {
+		return nil
+	}
+	inputs := make([]int, len(r.Inputs)/4)
+	for i := range inputs {
+		inputs[i] = int(int32(binary.NativeEndian.Uint32(r.Inputs[4*i:])))
+	}
+	return inputs
 }
 
 // Bad is an exception for a row of a job.

@@ -76,7 +76,7 @@ func (t *Transform) Run(ctx context.Context, in pipeline.Rows) ([]batch.Column, 
 			return nil, err
 		}
 	}
-	in.SetInputs(result.Inputs)
+	in.SetInputs(result.inputs())
 	if in.Packed {
 		t.widen(columns, in.Keep == nil)
 	}
