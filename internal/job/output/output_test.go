@@ -1,0 +1,109 @@
+package output
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testserver"
+	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/shards/upload"
+)
+
+var (
+	errKilled   = errors.New("killed")
+	errOtherJob = errors.New("another job")
+)
+
+const stepsOfPart = 3
+
+// runPart runs one of two parts, whose steps have one row each. It is killed before the step
+// killedAt. It returns the values that it has written.
+func runPart(t *testing.T, j Job, seed, part, killedAt int) (written []int64, complete bool, err error) {
+	j.Suffix, j.Receipt = ".parts", ".receipt"
+	j.Config = upload.Config{Part: part, Parts: 2, Resume: true, Plan: fmt.Appendf(nil, `{"seed":%d}`, seed)}
+	j.Agree = func(stored json.RawMessage) error {
+		var plan struct{ Seed int }
+		if json.Unmarshal(stored, &plan) != nil || plan.Seed != seed {
+			return errOtherJob
+		}
+		return nil
+	}
+	write := func(a Attempt, recorded Part) error {
+		for step := len(recorded.Steps); step < stepsOfPart && !recorded.Done; step++ {
+			if step == killedAt {
+				return errKilled
+			}
+			w, err := shards.Create(filepath.Join(a.Dir(step), TableName), shards.WriterConfig{})
+			if err != nil {
+				return err
+			}
+			value := int64(10*part + step)
+			written = append(written, value)
+			if err := errors.Join(w.Write(batch.Values("n", []int64{value})), w.Close(), a.Add(step, "", nil)); err != nil {
+				return err
+			}
+		}
+		return a.Done(nil)
+	}
+	complete, err = j.Run(t.Context(), Writer{
+		Write:  write,
+		Join:   func(Attempt, []Part) ([]byte, error) { return j.Plan, nil },
+		Accept: func(receipt []byte) error { return j.Agree(receipt) },
+	})
+	return written, complete, err
+}
+
+// This is the example of the package comment, with repeated parts and another job in between.
+func TestTargetsBehaveAlike(t *testing.T) {
+	t.Setenv("SHARDFEED_CACHE", t.TempDir())
+	bucket := &testserver.Bucket{}
+	testserver.StartS3(t, bucket)
+	parent := t.TempDir()
+	for name, j := range map[string]Job{
+		"folder":               {Out: filepath.Join(parent, "locked")},
+		"folder without locks": {Out: filepath.Join(parent, "repeatable"), Repeatable: true},
+		"store":                {Out: "s3://" + bucket.Name + "/out"},
+	} {
+		for i, c := range []struct {
+			seed, part, killedAt int
+			written              []int64
+			complete             bool
+			err                  error
+		}{
+			{seed: 1, part: 0, killedAt: -1, written: []int64{0, 1, 2}},
+			{seed: 1, part: 0, killedAt: -1},
+			{seed: 1, part: 1, killedAt: 1, written: []int64{10}, err: errKilled},
+			{seed: 2, part: 1, killedAt: -1, err: errOtherJob},
+			{seed: 1, part: 1, killedAt: -1, written: []int64{11, 12}, complete: true},
+			{seed: 1, part: 0, killedAt: -1, complete: true},
+			{seed: 2, part: 0, killedAt: -1, err: errOtherJob},
+		} {
+			written, complete, err := runPart(t, j, c.seed, c.part, c.killedAt)
+			if !slices.Equal(written, c.written) || complete != c.complete || !errors.Is(err, c.err) {
+				t.Fatalf("%s, run %d: wrote %v, complete %t, error %v", name, i, written, complete, err)
+			}
+		}
+		table, err := shards.Open(j.Out, shards.Options{Checksums: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer table.Close()
+		b, err := table.Read(t.Context(), batch.Step{Samples: []int{0, 1, 2, 3, 4, 5}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer b.Release()
+		if got := batch.View[int64](b.Column("n")); table.Len() != 6 || !slices.Equal(got, []int64{0, 1, 2, 10, 11, 12}) {
+			t.Errorf("%s has %d rows, the first %v", name, table.Len(), got)
+		}
+	}
+	if left, _ := os.ReadDir(parent); len(left) != 2 {
+		t.Errorf("%v are left", left)
+	}
+}

@@ -1,0 +1,38 @@
+package convert
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+)
+
+// Earlier versions kept the plan and the tables of unfinished parts under other names.
+func TestUnfinishedPartsOfAnEarlierVersion(t *testing.T) {
+	table, want := numbers(t, 10)
+	parent := t.TempDir()
+	out, hidden := filepath.Join(parent, "out"), filepath.Join(parent, ".out.parts")
+	oldTable := filepath.Join(hidden, ".tables", "0")
+	plan := []byte(`{"options":"","files":"01","layout":"02","stamp":"03","listing":"04"}`)
+	if err := errors.Join(os.MkdirAll(oldTable, 0o777), os.WriteFile(filepath.Join(hidden, ".plan"), plan, 0o666)); err != nil {
+		t.Fatal(err)
+	}
+	_, err := Write(t.Context(), table, out, Options{Rows: 3, Part: 1, Parts: 2})
+	wantError(t, err, hidden+" has parts that an earlier version of shardfeed wrote: finish them with that version, or remove it")
+	if !exists(oldTable) {
+		t.Error("the earlier table was removed")
+	}
+
+	if err := os.RemoveAll(hidden); err != nil {
+		t.Fatal(err)
+	}
+	for part := range 2 {
+		if _, err := Write(t.Context(), table, out, Options{Rows: 3, Part: part, Parts: 2}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := valuesIn(t, out); !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
