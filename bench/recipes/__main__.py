@@ -18,6 +18,7 @@ from . import (
     contest,
     drop_in,
     images,
+    preparing,
     remote,
     remote_streams,
     report,
@@ -32,7 +33,7 @@ from . import (
 )
 from .recipe import Job
 
-MODULES = (shapes, unchanged, images, remote, tokens, streams, remote_streams, tables, user_code, drop_in, stored)
+MODULES = (shapes, unchanged, images, remote, tokens, streams, remote_streams, tables, user_code, drop_in, stored, preparing)
 RECIPES = {recipe.name: recipe for module in MODULES for recipe in module.RECIPES}
 GROUPS = {"shapes": [recipe.name for recipe in shapes.TEN]}  # names that stand for several recipes
 INCOMPLETE = 3  # the exit status if shardfeed itself has no result in a recipe

@@ -1,0 +1,194 @@
+"""Recipes that prepare data: they read rows, drop or cut some, and store the others as they are."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import tempfile
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from .meter import Meter, memory
+from .photos import CLASSES, photos
+from .recipe import CORES, Figure, Job, Recipe, System, Turn, ours, require
+from .store import kept
+from .texts import MIN_SCORE, document, vocabulary
+
+FILES = 8
+DROPPED_CLASS = 3
+PIECE = 1000  # characters
+GROWTH = 10  # of the rows, for the recipe that measures memory
+
+Row = dict[str, Any]
+
+
+@kept
+def photo_parquet(job: Job, folder: Path) -> None:
+    """Write the photos with their class names, as datasets uploads them."""
+    import pyarrow as pa
+    import pyarrow.parquet as pq
+
+    features = {"image": {"_type": "Image"}, "label": {"names": [f"class {k}" for k in range(CLASSES)], "_type": "ClassLabel"}}
+    files = sorted(photos(job).glob("*/*"), key=lambda file: file.name)
+    for i in range(FILES):
+        share = files[i * len(files) // FILES : (i + 1) * len(files) // FILES]
+        table = pa.table({"image": [{"bytes": file.read_bytes(), "path": file.name} for file in share], "label": [int(file.parent.name) for file in share]})
+        pq.write_table(table.replace_schema_metadata({"huggingface": json.dumps({"info": {"features": features}})}), folder / f"{i}.parquet", 100)
+
+
+@kept
+def web_text(job: Job, folder: Path) -> None:
+    """Write JSON lines whose metadata is an object."""
+    rng, words, each = np.random.default_rng(0), vocabulary(), job.size(12_000, 200)
+    for i in range(FILES):
+        with open(folder / f"{i}.jsonl", "w") as file:
+            for number in range(i * each, (i + 1) * each):
+                row = document(rng, words, number)
+                row["metadata"] = {"url": f"https://example.org/{number}", "language": "en", "score": row.pop("score"), "tags": ["web", words[number % 999]]}
+                print(json.dumps(row), file=file)
+
+
+def by_label(row: Row) -> Row | None:
+    return None if row["label"] == DROPPED_CLASS else row
+
+
+def pieces(row: Row) -> list[Row]:
+    if row["metadata"]["score"] < MIN_SCORE:
+        return []
+    text = row["text"]
+    return [{**row, "text": text[at : at + PIECE]} for at in range(0, len(text), PIECE)]
+
+
+def pieces_of_rows(rows: list[Row]) -> list[Row]:
+    return [piece for row in rows for piece in pieces(row)]
+
+
+def pieces_of_columns(batch: dict[str, list[Any]]) -> dict[str, list[Any]]:
+    """Do the work of pieces in the form that datasets is fastest with."""
+    ids, texts, metadata = [], [], []
+    for number, text, about in zip(batch["id"], batch["text"], batch["metadata"]):
+        if about["score"] >= MIN_SCORE:
+            for at in range(0, len(text), PIECE):
+                ids.append(number)
+                texts.append(text[at : at + PIECE])
+                metadata.append(about)
+    return {"id": ids, "text": texts, "metadata": metadata}
+
+
+def photos_shardfeed(job: Job, folder: Path, workers: int) -> int:
+    import shardfeed
+
+    return shardfeed.write(folder / "out", photo_parquet(job), transform=by_label, num_workers=workers)
+
+
+def photos_datasets(job: Job, folder: Path, workers: int) -> int:
+    data = loaded("parquet", photo_parquet(job), folder, workers)
+    data = data.filter(lambda labels: [label != DROPPED_CLASS for label in labels], input_columns="label", batched=True)
+    data.save_to_disk(folder / "out", num_proc=workers or None)
+    return len(data)
+
+
+def text_shardfeed(job: Job, folder: Path, workers: int, batched: bool = True) -> int:
+    import shardfeed
+
+    stream = shardfeed.Stream(web_text(job), pieces_of_rows if batched else pieces, batched=batched)
+    return shardfeed.write(folder / "out", stream, num_workers=workers)
+
+
+def text_datasets(job: Job, folder: Path, workers: int) -> int:
+    """The result stays in the files that map has written."""
+    return len(loaded("json", web_text(job), folder, workers).map(pieces_of_columns, batched=True, num_proc=workers or None))
+
+
+def loaded(kind: str, source: Path, folder: Path, workers: int) -> Any:
+    import datasets
+
+    datasets.disable_progress_bars()
+    files = sorted(map(str, source.iterdir()))
+    return datasets.load_dataset(kind, data_files=files, split="train", cache_dir=str(folder / "cache"), num_proc=workers or None)
+
+
+def size_of(files: Iterator[Path]) -> int:
+    return sum(file.stat().st_size for file in files)
+
+
+def photo_turns(write: Callable[..., int], job: Job, workers: int) -> Iterator[Turn]:
+    files = list(photos(job).glob("*/*"))
+    wanted = [file for file in files if int(file.parent.name) != DROPPED_CLASS]
+    with tempfile.TemporaryDirectory(dir=job.scratch) as folder:
+        meter = Meter()
+        rows = write(job, Path(folder), workers)
+        speed = meter.rate(len(files), "photos")
+        require(rows == len(wanted), "the photos are not filtered")
+        growth = size_of(Path(folder, "out").iterdir()) / size_of(iter(wanted))
+    yield {"": speed, "output over the kept bytes": Figure(100 * growth, "%")}
+
+
+def text_turns(write: Callable[..., int], job: Job, workers: int) -> Iterator[Turn]:
+    with tempfile.TemporaryDirectory(dir=job.scratch) as folder:
+        meter = Meter()
+        rows = write(job, Path(folder), workers)
+        speed = meter.rate(FILES * job.size(12_000, 200), "documents")
+    require(rows == int(piece_count(job).joinpath("count").read_text()), "the documents are not filtered and cut")
+    yield {"": speed}
+
+
+@kept
+def piece_count(job: Job, folder: Path) -> None:
+    lines = (line for file in web_text(job).iterdir() for line in file.read_text().splitlines())
+    (folder / "count").write_text(str(sum(len(pieces(json.loads(line))) for line in lines)))
+
+
+def peak_memory(source: Path, copies: int, transform: Callable[[Row], Any], job: Job) -> Figure:
+    """Return the most memory that a write takes, if the source has so many links to each of its files."""
+    import shardfeed
+
+    folder = Path(tempfile.mkdtemp(dir=job.scratch))
+    (folder / "in").mkdir()
+    for copy in range(copies):
+        for file in source.iterdir():
+            (folder / "in" / f"{copy}-{file.name}").symlink_to(file)
+    samples, done = [memory()], threading.Event()
+
+    def watch() -> None:
+        while not done.wait(0.1):
+            samples.append(memory())
+
+    watcher = threading.Thread(target=watch)
+    watcher.start()
+    try:
+        shardfeed.write(folder / "out", shardfeed.Stream(folder / "in"), transform=transform)
+    finally:
+        done.set()
+        watcher.join()
+        shutil.rmtree(folder)
+    return max(samples, key=lambda figure: figure.value)
+
+
+def memory_turns(job: Job) -> Iterator[Turn]:
+    works = {"photos": (photo_parquet(job), by_label), "text": (web_text(job), pieces)}
+    yield {f"{name} ×{copies}": peak_memory(source, copies, transform, job) for name, (source, transform) in works.items() for copies in (1, GROWTH)}
+
+
+def system(name: str, turns: Callable[..., Iterator[Turn]], write: Callable[..., int], workers: Sequence[int] = (0, CORES)) -> System:
+    package = name.split()[0]
+    return System(name, package, partial(turns, write), [{"workers": count} for count in workers], package)
+
+
+PHOTOS = [system("shardfeed", photo_turns, photos_shardfeed), system("datasets", photo_turns, photos_datasets)]
+TEXT = [
+    system("shardfeed", text_turns, text_shardfeed, [CORES]),
+    system("shardfeed by rows", text_turns, partial(text_shardfeed, batched=False), [CORES]),
+    system("datasets on all cores", text_turns, text_datasets, [CORES]),
+    system("datasets in one process", text_turns, text_datasets, [0]),
+]
+RECIPES = [
+    Recipe("write-photos", "filter Parquet with photos by label", PHOTOS, photo_parquet, cold=True),
+    Recipe("write-text", "filter and cut JSON lines with metadata", TEXT, piece_count, cold=True),
+    Recipe("write-memory", "memory of write", [ours(memory_turns)], lambda job: (photo_parquet(job), web_text(job)), cold=True, spawn=True),
+]
