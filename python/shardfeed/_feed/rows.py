@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import io
 import pickle
+from array import array
 from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
-from itertools import zip_longest
+from itertools import repeat, zip_longest
 from typing import Any, NamedTuple, NoReturn
 from zoneinfo import ZoneInfo
 
@@ -37,6 +38,17 @@ def decode(payload: bytearray, streams: bool = False, photo: pictures.Make = pic
     For an unchecked photo, it gets the place in the payload, and not the bytes.
     """
     return (_StreamRows if streams else _Rows)(memoryview(payload), _Unpickler, photo)
+
+
+def in_pieces(payload: bytearray, size: int) -> Iterator[tuple[Sequence[dict[str, Any]], int]]:
+    """Yield for each row of a payload some rows that have it, and its index there. They can be pickled, and are at most size unless they have images."""
+    whole = _Rows(memoryview(payload), _Unpickler)
+    for first in range(0, len(whole), size):
+        end = min(first + size, len(whole))
+        if whole.has_attachments():  # which the rows name by their places
+            yield from zip(repeat(whole), range(first, end))
+        else:
+            yield from zip(repeat(whole.piece(first, end)), range(end - first))
 
 
 def each(payload: memoryview, photo: pictures.Make = pictures.photo) -> Iterator[Any]:
@@ -86,6 +98,10 @@ class _Rows(Sequence[dict[str, Any]]):
         self._rows = range(payload[-8:].cast("q")[0])
         self._offsets = payload[-8 * (len(self._rows) + 2) : -8].cast("q")
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Pickle the payload, so that the process that needs a row makes it."""
+        return _unpickled, (type(self), self._payload.obj, self._unpickler, self._photo)
+
     def __len__(self) -> int:
         return len(self._rows)
 
@@ -98,12 +114,26 @@ class _Rows(Sequence[dict[str, Any]]):
         row.photo = self._photo
         return row.load()
 
+    def has_attachments(self) -> bool:
+        """Report whether the payload has images before its pickles."""
+        return self._offsets[0] > 0
+
+    def piece(self, first: int, end: int) -> _Rows:
+        """Return a copy of some rows. They must have no attachments."""
+        offsets = self._offsets[first : end + 1]
+        numbers = array("q", [*(offset - offsets[0] for offset in offsets), end - first])
+        return _Rows(memoryview(b"".join([self._payload[offsets[0] : offsets[-1]], numbers])), self._unpickler, self._photo)
+
     def loader(self, first: int) -> Callable[[], Any]:
         """Return a function that makes the next row at each call, until one fails."""
         rows = self._unpickler(io.BytesIO(self._payload[self._offsets[first] : self._offsets[-1]]))
         rows.payload = self._payload
         rows.photo = self._photo
         return rows.load
+
+
+def _unpickled(kind: type[_Rows], payload: bytearray, unpickler: type[_Unpickler], photo: pictures.Make) -> _Rows:
+    return kind(memoryview(payload), unpickler, photo)
 
 
 class _StreamRows(_Rows):

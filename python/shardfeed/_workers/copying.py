@@ -38,6 +38,8 @@ def copy_row(value: Any) -> Any:
 
 
 def _of_other(value: Any) -> Any:
+    if isinstance(value, int):
+        return value
     if type(value) is StoredList:
         return StoredList(copy_row(list(value)), value.stored, value.column)
     if isinstance(value, numpy.generic):

@@ -224,6 +224,7 @@ class Maker:
         if self._in_batches and transform is None:
             return together  # which only the collator may understand
         seed = seeder(*key)
+        runs_code = transform is not None or not (data is None or hasattr(data, "_makes_new_rows"))  # of the user's
         samples: list[Any] = []
         staging = self._source.collator is None and not (self._native and self._native.has_stack())
         for k, (row, position) in enumerate(zip(rows, step.positions)):
@@ -233,7 +234,8 @@ class Maker:
                 samples.append(None)
                 continue
             current[0] = row if type(row) is int and 0 <= row < 2**63 else NO_ROW
-            seed(position)
+            if runs_code or not recipe.drops:
+                seed(position)
             before = get_states() if recipe.notes_draws and position == 0 else None
             try:
                 sample = data[row] if together is None else self._item_or_error(step, row, together, k)
@@ -243,7 +245,7 @@ class Maker:
                     sample = self._watch.call(sample)
                 elif transform is not None:
                     sample = self._call(sample)
-                if recipe.drops and (transform is not None or data is not None):
+                if recipe.drops and runs_code:
                     sample = copy_row(sample)
             except BaseException as error:
                 rows[k], sample = self._replace(step, row, error, lambda: seed(position))  # noqa: B023

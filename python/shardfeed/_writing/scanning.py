@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from .._data.bad_rows import samples_in
 from .._data.files import Files
-from .._feed.rows import decode
+from .._feed.rows import in_pieces
 from .._feed.tables import Table
 from .program import BLOCK
 
@@ -75,18 +75,21 @@ class FileRow(int):
     def __repr__(self) -> str:
         return f"{self & (1 << _ROW_BITS) - 1} of {self.file}"
 
-    def __getstate__(self) -> dict[str, Any]:
-        try:
-            row = self.rows[self.index]
-        except OSError as error:
-            row = error
-        return {**vars(self), "rows": [row], "index": 0}
-
     def unpack(self) -> Any:
         row = self.rows[self.index]
-        if isinstance(row, OSError):
-            raise row
         return row if self.names is None else {name: row[name] for name in self.names}
+
+
+class FileRows:
+    """What a Loader reads FileRows through."""
+
+    _makes_new_rows = True  # without the user's code, so they need no seeds and no copies
+
+    def __len__(self) -> int:
+        return 1
+
+    def __getitem__(self, row: FileRow) -> Any:
+        return row.unpack()
 
 
 def within_files(blocks: Iterable[list[FileRow]]) -> Iterator[list[FileRow]]:
@@ -128,9 +131,8 @@ class Share:
             self.bad = before + described["bad"]
             if not payload:
                 return
-            rows = decode(payload)
             names = None if described["names"] == self.columns.names else self.columns.names
-            for index, sample in enumerate(samples_in(payload)):
+            for sample, (rows, index) in zip(samples_in(payload), in_pieces(payload, BLOCK // 2)):
                 row = FileRow(number << _SAMPLE_BITS | sample)
                 row.file, row.names, row.rows, row.index = described["file"], names, rows, index
                 yield row

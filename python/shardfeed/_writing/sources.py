@@ -20,7 +20,7 @@ from .columns import is_arrow
 from .division import Division, divide, files_of_stream
 from .paths import lists_paths
 from .program import BLOCK
-from .scanning import FileRow, Share, within_files
+from .scanning import FileRow, FileRows, Share, within_files
 from .stream import Stream
 
 Blocks = Iterator[tuple[range, list[Any]]]  # some rows at a time, with their numbers
@@ -183,7 +183,7 @@ class UncountedFiles(Source):
     stream: Stream
 
     def __init__(self, share: Share, division: Division | None, use: Use) -> None:
-        super().__init__(share, _Indexed(FileRow.unpack, 1), None)
+        super().__init__(share, FileRows(), None)
         self._division = division
         self._is_batched = use.is_batched
         self.stream = Stream(share, None)
