@@ -35,6 +35,7 @@ import (
 // Open doesn't read the rows of Arrow files, unless Options.Checksums is set. It reads the
 // lengths of lists in lists, which must be the same.
 func Open(path string, opts Options) (*Table, error) {
+	given := opts
 	defer opts.monitor(path)()
 	pinned := cachedir.Pin(path)
 	var rows mapped.Reader
@@ -60,6 +61,7 @@ func Open(path string, opts Options) (*Table, error) {
 	for _, c := range rows.Columns() {
 		t.columns = append(t.columns, Column(c))
 	}
+	t.exact = exactRowsOf(t, path, found, given)
 	return t, nil
 }
 
@@ -129,10 +131,8 @@ func openRows(path string, found *discover.Found, opts Options) (mapped.Reader, 
 	local := mapped.Files{Names: left, Indexes: found.Indexes}
 	if opts.Whole {
 		local.Prepare = func(file *ipcfile.File) error {
-			if index, _ := found.Indexes.Beside(file.Name); index != nil { // this package writes flat columns
-				return nil
-			}
-			return arrow.KeepWhole(file, opts.reading().WholeColumns())
+			index, _ := found.Indexes.Beside(file.Name)
+			return arrow.KeepWhole(file, opts.reading().WholeColumns(), index != nil)
 		}
 	}
 	t, err := mapped.Open(local, opts.reading())
@@ -147,7 +147,7 @@ func openRows(path string, found *discover.Found, opts Options) (mapped.Reader, 
 	}
 	// Some files are compressed, or have types that can't be read in place. Those with a
 	// checksum were written by this package, so they must be damaged.
-	if index, _ := found.Indexes.Beside(names[0]); index != nil {
+	if index, _ := found.Indexes.Beside(names[0]); index != nil && !errors.Is(err, mapped.ErrMeaning) {
 		return nil, err
 	}
 	f, files, err := discover.Format(opts.Context, path, found.Files, opts.decoding().Format)

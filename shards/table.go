@@ -16,6 +16,7 @@ package shards
 
 import (
 	"context"
+	"errors"
 	"iter"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -46,6 +47,7 @@ type Table struct {
 	unpin   func() // see cachedir.Pin
 	oldRows string
 	remote  bool
+	exact   *exactRows // may be nil
 
 	version    string
 	origin     func() Origin
@@ -105,6 +107,11 @@ func (t *Table) OldRows() string {
 // Follow does nothing for Arrow files and data that was decoded before. It fails if the
 // cache has no room for the shards that this order needs at the same time.
 func (t *Table) Follow(epoch func(epoch, skip int) iter.Seq[batch.Step]) error {
+	if t.exact != nil {
+		if err := t.exact.follow(epoch); err != nil {
+			return err
+		}
+	}
 	if lazy, ok := t.rows.(*cache.Lazy); ok {
 		return lazy.Follow(epoch)
 	}
@@ -156,5 +163,8 @@ func (t *Table) Verify(ctx context.Context) error { return t.rows.Verify(ctx) }
 // twice.
 func (t *Table) Close() error {
 	defer t.unpin()
+	if t.exact != nil {
+		return errors.Join(t.exact.close(), t.rows.Close())
+	}
 	return t.rows.Close()
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
@@ -21,6 +22,9 @@ type WriterConfig struct {
 	// bytes: see Column. Python's datasets finds classes in columns of type int64 only.
 	Kinds   map[string]string
 	Classes map[string][]string
+	// Meanings is for the Python package. It has the metadata shardfeed:kind of columns, which says
+	// what rows make of them: see docs/reference/stored-formats.md.
+	Meanings map[string]string
 }
 
 // Writer writes a table to a directory: shards part-00000.arrow, part-00001.arrow
@@ -47,7 +51,7 @@ func Create(dir string, cfg WriterConfig) (*Writer, error) {
 	if err := disk.CheckTarget(dir); err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
-	local := mapped.WriterConfig{RowsPerShard: cfg.RowsPerShard, RowsPerBatch: cfg.RowsPerBatch, Kinds: cfg.Kinds, Classes: cfg.Classes}
+	local := mapped.WriterConfig{RowsPerShard: cfg.RowsPerShard, RowsPerBatch: cfg.RowsPerBatch, Kinds: cfg.Kinds, Classes: cfg.Classes, Meanings: cfg.Meanings}
 	if !upload.IsURL(dir) {
 		w, err := mapped.Create(dir, local)
 		if err != nil {
@@ -75,10 +79,32 @@ func Create(dir string, cfg WriterConfig) (*Writer, error) {
 // any other error the Writer is unusable.
 func (w *Writer) Write(columns ...batch.Column) error { return w.shards.Write(columns, nil) }
 
+// WriteNulls is like Write. null has an entry for each column, which is nil, or says for each row
+// whether it is null. Such a row must be zero, or empty if the column is ragged.
+func (w *Writer) WriteNulls(columns []batch.Column, null [][]bool) error {
+	if len(null) != len(columns) {
+		return fmt.Errorf("shards: WriteNulls got nulls for %d of %d columns", len(null), len(columns))
+	}
+	masks := make([]ipcfile.Null, len(columns))
+	for i, rows := range null {
+		if rows != nil && len(rows) != columns[i].Rows {
+			return fmt.Errorf("shards: column %s has %d rows, and nulls for %d", columns[i].Name, columns[i].Rows, len(rows))
+		}
+		masks[i].Rows = rows
+	}
+	return w.shards.Write(columns, masks)
+}
+
 // Copy appends rows of another table: step.Samples, in that order. They keep what their
 // columns hold, such as classes, and their nulls if the table was opened with
 // Options.Nulls. Nulls that have a value in Options.Fill get that value.
+//
+// They also keep what only Python's rows have, such as times, exact decimals and objects, unless the
+// table fills, pads or cuts its values. For that, the first Copy opens the table's files once more.
 func (w *Writer) Copy(ctx context.Context, from *Table, step batch.Step) error {
+	if from.exact != nil {
+		return from.exact.copy(ctx, w.shards, from, step)
+	}
 	return w.shards.Copy(ctx, from.rows, step)
 }
 

@@ -12,9 +12,15 @@ import (
 // Parse adds the value of a JSON text. Unlike encoding/json, it keeps the order of members, and
 // accepts NaN and Infinity, which Python writes.
 func (b *Buffer) Parse(text []byte) error {
-	p := parser{b, text}
+	p := parser{to: b, text: text}
+	return p.all()
+}
+
+// all reads the only value of the text.
+func (p *parser) all() error {
+	size := len(p.text)
 	if !p.value(0) || len(bytes.TrimSpace(p.text)) > 0 {
-		return fmt.Errorf("the text isn't JSON at byte %d", len(text)-len(p.text))
+		return fmt.Errorf("the text isn't JSON at byte %d", size-len(p.text))
 	}
 	return nil
 }
@@ -23,6 +29,10 @@ func (b *Buffer) Parse(text []byte) error {
 type parser struct {
 	to   *Buffer
 	text []byte // the rest
+
+	tagged bool // see ParseTagged
+	fields Fields
+	leaves map[string][][]byte // of the fields that were needed
 }
 
 func (p *parser) skip(c byte) bool {
@@ -45,6 +55,10 @@ func (p *parser) value(depth int) bool {
 	case p.skip('['):
 		return p.items(List, ']', depth)
 	case p.skip('{'):
+		if rest, ok := bytes.CutPrefix(p.text, []byte(`"`+tagPrefix)); ok && p.tagged {
+			p.text = rest
+			return p.tag(depth)
+		}
 		return p.items(Struct, '}', depth)
 	}
 	return p.word()

@@ -33,6 +33,7 @@ const (
 	Fixed     Tag = '=' // one list, whose length is part of its type
 	Struct    Tag = '{' // a Text and a value for each field
 	Pair      Tag = '(' // a key and a value of a map
+	Map       Tag = 'M' // a key and a value for each entry; keys may have any type
 	Tensor    Tag = 'A' // the name of a type, the Bytes, and each dimension
 	Decimal   Tag = 'D' // a Text
 	Integer   Tag = 'I' // a Text, for those that int64 lacks

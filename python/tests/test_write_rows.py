@@ -134,8 +134,6 @@ def test_no_integer_is_rounded(tmp_path, mode, values):
 @pytest.mark.parametrize(
     "values, problem",
     [
-        ([[[0.5], [2**53 + 1]]], "row 0.*round the integer 9007199254740993"),
-        ([[-1, 2**63 + 1]], "round the integer 9223372036854775809"),
         ([np.array([2**64 - 1], np.uint64), [0.5]], "row 0.*round the integer 18446744073709551615"),
         ([np.uint64(1), -1], "int64, and uint64 before"),
         ([np.uint64(1)] * 64 + [-1], "int64, and uint64 before"),
@@ -293,11 +291,11 @@ def test_a_failure_ends_the_iterator(tmp_path):
     class Rows:
         def __iter__(self):
             try:
-                yield from [None] * 1000
+                yield from [set()] * 1000
             finally:
                 ended.append(True)
 
-    with pytest.raises(ValueError, match="row 0: column '0': it is None"):
+    with pytest.raises(ValueError, match="row 0: column '0': it is a set"):
         shardfeed.write(tmp_path / "a", Rows())
     assert ended
 
@@ -312,7 +310,7 @@ def test_a_failure_does_not_wait_for_forks_of_the_source(tmp_path, mode):
     def rows():
         yield from range(100)
         child.start()
-        yield None
+        yield set()
 
     with pytest.raises(ValueError, match="row 100"):
         write(tmp_path / "a", rows(), mode)

@@ -152,7 +152,7 @@ def test_resume_says_what_has_changed(tmp_path, kind):
     [
         ({"transform": lambda n: None}, "None for all"),
         ({"transform": lambda n: {}}, "row 0: it has no columns"),
-        ({"transform": lambda n: {"x": None if n == 71 else n} if n % 2 else None}, "row 71: column 'x': it is None"),
+        ({"transform": lambda n: {"x": {n} if n == 71 else n} if n % 2 else None}, "row 71: column 'x': it is a set"),
         ({"transform": lambda n: n if n < 64 else None if n < 70 else "a"}, 'row 70: column "0" is text, and int64 before'),
         ({"part": (2, 2)}, "the part is 2"),
     ],

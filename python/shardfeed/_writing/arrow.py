@@ -72,7 +72,7 @@ class Stream:
             if field.name in self.files:
                 block = block.set_column(i, field.name, _embedded(field.name, block[i], first))
             elif cast is not None:
-                block = block.set_column(i, field.name, _plain(block[i]).cast(cast))
+                block = block.set_column(i, pa.field(field.name, cast, metadata=_meaning(field.type)), _plain(block[i]).cast(cast))
             elif "path: string" in str(field.type) and not isinstance(self.data, pa.Table):
                 from datasets.table import embed_array_storage  # for files in lists and structs
 
@@ -153,6 +153,19 @@ def _numbers(kind: Any) -> Any:
     if types.is_boolean(kind):
         return pa.uint8()
     return kind if types.is_integer(kind) or types.is_floating(kind) else None
+
+
+def _meaning(kind: Any) -> dict[str, str] | None:
+    """Return the metadata that tells rows what a column of this type was before its cast: see Go's value.Meaning."""
+    meaning = {"json": getattr(kind, "extension_name", "") == "arrow.json", "list": False}
+    while True:
+        kind = getattr(kind, "storage_type", kind)
+        if not (is_list(kind) or types.is_dictionary(kind)):
+            break
+        meaning["list"] |= is_list(kind) and not types.is_fixed_size_list(kind)
+        kind = kind.value_type
+    meaning["bool"] = types.is_boolean(kind)
+    return {"shardfeed:kind": json.dumps(meaning)} if any(meaning.values()) else None
 
 
 def _plain(column: Any) -> Any:

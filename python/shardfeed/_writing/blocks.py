@@ -21,11 +21,19 @@ class Block(NamedTuple):
     rows: int
     used: int  # rows of the source
     data: Any  # an array of bytes
+    traits: int = 0  # the size of its first line, which the hashes of probes leave out, as those of earlier releases do
 
 
 @functools.cache
 def _name(dtype: Any) -> str:
     return str(dtype.name)  # which numpy computes slowly
+
+
+def _traits(column: Column) -> dict[str, Any]:
+    nulls = column.null is not None
+    none = column.null is not None and bool(column.null.all())
+    traits = {"key": column.key, "holds": column.holds, "bool": column.is_bool, "mixed": column.mixed, "nulls": nulls, "none": none}
+    return {name: trait for name, trait in traits.items() if trait}
 
 
 def encode(columns: list[Column], dropped: Sequence[int] = (), classes_of: Mapping[str, str] | None = None) -> Block:
@@ -36,8 +44,9 @@ def encode(columns: list[Column], dropped: Sequence[int] = (), classes_of: Mappi
         if classes_of and field["name"] in classes_of:
             field["classes_of"] = classes_of[str(field["name"])]
     line = json.dumps({"rows": rows, "columns": fields, "dropped": dropped}).encode() + b"\n"
-    arrays = [numpy.ravel(array).data for c in columns for array in (c.offsets, c.data) if array is not None]
-    return Block(rows, rows + len(dropped), numpy.frombuffer(b"".join([line, *arrays]), numpy.uint8))
+    traits = json.dumps({"traits": list(map(_traits, columns))}).encode() + b"\n"
+    arrays = [numpy.ravel(array).data for c in columns for array in (c.null, c.offsets, c.data) if array is not None]
+    return Block(rows, rows + len(dropped), numpy.frombuffer(b"".join([traits, line, *arrays]), numpy.uint8), len(traits))
 
 
 class Encoder:
@@ -51,6 +60,10 @@ class Encoder:
         self._known = Known()  # for the transform
         self.image_format = LOSSLESS
 
+    def allow_any_type(self, stored: list[dict[str, Any]]) -> None:
+        """Let the values differ in type in those columns of files that do so in the files."""
+        self._convert.mixed = {column["name"] for column in stored if column["kind"] in ("json", "value")}
+
     def __call__(self, rows: list[Any]) -> Block | RowError:
         """Return the rows as a Block."""
         dropped = [k for k, row in enumerate(rows) if row is None] if self._drops else []
@@ -62,5 +75,5 @@ class Encoder:
             return RowError(kept[columns.row], columns.problem)
         if kept and not columns:
             return RowError(kept[0], "it has no columns: a transform returns None to drop a row")
-        columns = [c._replace(data=stays.typed(c.name, c.data)) if c.name in stays.types else c for c in columns]
+        columns = [c._replace(data=stays.typed(c.name, c.data)) if c.name in stays.types and c.feature is None else c for c in columns]
         return encode(columns, dropped, stays.classes_of)

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import functools
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
 from typing import Any, Iterator, NamedTuple, Optional, Sequence, Union
 
 import numpy as np
 
+from . import tagged
 from .images import image_file
 from .widening import check_exact, may_be_rounded, widened, wider
 
@@ -16,6 +20,15 @@ from .widening import check_exact, may_be_rounded, widened, wider
 TEXT = {"dtype": "string", "_type": "Value"}
 BINARY = {"dtype": "binary", "_type": "Value"}
 IMAGE = {"_type": "Image"}
+# These have other names there.
+BOOL = {"dtype": "bool"}
+JSON = {"dtype": "json"}
+EXACT = {"dtype": "exact"}
+
+_EXACT_SUFFIX = ".__exact__"
+_MOST_FIELDS = 256  # of a dict that becomes flat columns, as in Go
+_LONG_TEXT = 32  # from here on, an exact column refers to the text in a flat one
+_BAD_VALUE = (TypeError, ValueError, OverflowError, OSError, RecursionError)
 
 
 class Column(NamedTuple):
@@ -27,6 +40,12 @@ class Column(NamedTuple):
     data: np.ndarray  # the values of all rows
     offsets: Optional[np.ndarray] = None  # of the rows, and the end, if their length varies
     feature: Optional[dict[str, Any]] = None  # what the values mean, if they are more than numbers
+    # Go's writing/keys.go describes how a key of the rows is stored, and these traits.
+    null: Optional[np.ndarray] = None  # which rows are None
+    key: str = ""
+    holds: str = ""
+    is_bool: bool = False
+    mixed: bool = False
 
 
 class RowError(ValueError):
@@ -42,14 +61,15 @@ class FromRows:
 
     def __init__(self, names: Optional[Sequence[str]]) -> None:
         self.names = names
+        self.mixed: Collection[str] = ()  # the keys in which the source has values of any type
 
     def __call__(self, rows: list[Any]) -> Union[list[Column], RowError]:
         try:
             if set(map(type, rows)) == {tuple} and len(set(map(len, rows))) == 1:  # the loop below is slower
                 by_name = self.named(0, tuple(zip(*rows)))
-                return [from_values(str(name), values) for name, values in by_name.items()]
+                return self.columns(by_name)
             if set(map(type, rows)) == {dict} and len(set(map(tuple, rows))) == 1 and not self.names:  # the same keys, in one order
-                return [from_values(str(name), values) for name, values in zip(rows[0], zip(*map(dict.values, rows)))]
+                return self.columns(dict(zip(rows[0], zip(*map(dict.values, rows)))))
             columns: dict[Any, list[Any]] = {}
             for i, row in enumerate(rows):
                 named = self.named(i, row)
@@ -59,9 +79,12 @@ class FromRows:
                     raise RowError(i, f"its columns are {list(named)}, and {list(columns)} before: give all rows the same columns")
                 for name, values in columns.items():
                     values.append(named[name])
-            return [from_values(str(name), values) for name, values in columns.items()]
+            return self.columns(columns)
         except RowError as error:
             return error
+
+    def columns(self, by_key: Mapping[Any, Sequence[Any]]) -> list[Column]:
+        return [column for key, values in by_key.items() for column in of_key(str(key), values, key in self.mixed, by_key)]
 
     def named(self, i: int, row: Any) -> Mapping[Any, Any]:
         if type(row) is dict or isinstance(row, Mapping):
@@ -78,6 +101,189 @@ class FromRows:
         if len(names) != len(row):
             raise RowError(i, f"it has {len(row)} values, and there are {len(names)} names: {list(names)}")
         return dict(zip(names, row))
+
+
+def of_key(name: str, values: Sequence[Any], mixed: bool = False, taken: Collection[Any] = ()) -> list[Column]:
+    """Return the columns for a key of the rows. With mixed, its values may have any types. taken has the other keys."""
+    types = set(map(type, values))
+    if type(None) not in types:
+        columns = _of_values(name, values, types, mixed, taken)
+        return [column._replace(mixed=True) for column in columns] if mixed else columns
+    rows = [i for i, value in enumerate(values) if value is not None]
+    if not rows:
+        return [_nulls(name, len(values))]
+    try:
+        return [_spread(column, rows, len(values)) for column in of_key(name, [values[i] for i in rows], mixed, taken)]
+    except RowError as error:
+        raise RowError(rows[error.row], error.problem) from None
+
+
+@functools.cache
+def _holds(kind: type) -> str:
+    """Return the trait holds for values of a type."""
+    if issubclass(kind, (list, tuple)):
+        return "list"
+    if issubclass(kind, Mapping):
+        return "dict"
+    return next((known.__name__ for known in (int, datetime, date, time, timedelta, Decimal) if issubclass(kind, known)), "")
+
+
+def _of_values(name: str, values: Sequence[Any], types: set[type], mixed: bool, taken: Collection[Any]) -> list[Column]:
+    """Return the columns for values that aren't None."""
+    kinds = {_holds(kind) for kind in types}
+    holds = min(kinds)
+    if mixed and (len(kinds) > 1 or len(_item_types(values) & {bool, int, float}) > 1):
+        return [_json(name, values, JSON, holds)]
+    if kinds <= {"", "int", "list"}:
+        try:
+            return _plain(name, values, holds if len(kinds) == 1 else "")
+        except RowError:
+            if not mixed:
+                raise
+    elif kinds == {"dict"}:
+        return _fields(name, values, taken) or [_json(name, values, JSON, holds)]
+    elif len(kinds) == 1:
+        count: Any = float if holds == "Decimal" else tagged.count_of
+        dtype = {"Decimal": np.float64, "date": np.int32}.get(holds, np.int64)
+        exact = _json(name + _EXACT_SUFFIX, values, EXACT, holds, name)
+        return [Column(name, len(values), (), np.array(_each(name, values, lambda value: dtype(count(value)))), holds=holds), exact]
+    elif kinds != {"dict", "list"}:
+        first = _holds(type(values[0]))
+        alike = next((group for group in ({"", "int"}, {"dict", "list"}) if first in group), {first})
+        row = next(i for i, value in enumerate(values) if _holds(type(value)) not in alike)
+        raise RowError(row, f"column {name!r} is a {type(values[row]).__name__}, and a {type(values[0]).__name__} before: convert one of them")
+    return [_json(name, values, JSON, holds)]
+
+
+def _plain(name: str, values: Sequence[Any], holds: str) -> list[Column]:
+    """Return the columns for numbers, arrays, lists, text, bytes or images."""
+    firsts = values  # the first number of each value that has one
+    if holds == "list":
+        firsts = [item for item in map(_first_item, values) if not isinstance(item, (list, tuple))]
+        if any(getattr(item, "ndim", 0) for item in firsts):  # lists of arrays are arrays
+            holds = ""
+        elif not all(isinstance(item, (int, float)) or hasattr(item, "dtype") for item in firsts):
+            return [_json(name, values, JSON, holds)]
+    try:
+        column = from_values(name, values)
+    except RowError:
+        if not holds:
+            raise
+        if holds == "list" or not 0 <= min(values) <= max(values) < 2**64:
+            return [_json(name, values, JSON, holds)]
+        column = Column(name, len(values), (), np.array(values, np.uint64))
+    if holds and 0 in column.shape:
+        return [_json(name, values, JSON, holds)]
+    is_bool = column.feature is None and column.data.dtype == np.uint8 and all(map(_is_bool, firsts))
+    columns = [column._replace(holds=holds, is_bool=is_bool)]
+    if holds == "list" and len(column.shape) > 1 and any(value and type(value[0]) is tuple for value in values):  # the pairs of a map
+        columns.append(_json(name + _EXACT_SUFFIX, values, EXACT, holds, name))
+    return columns
+
+
+def _first_item(value: Any) -> Any:
+    for _ in range(64):  # a list may contain itself
+        if not (isinstance(value, (list, tuple)) and value):
+            break
+        value = value[0]
+    return value
+
+
+def _item_types(values: Sequence[Any]) -> set[type]:
+    """Return the types of what lists have, at the depth at which that isn't only lists."""
+    types = set(map(type, values))
+    return _item_types([item for value in values for item in value]) if types == {list} else types
+
+
+def _is_bool(value: Any) -> bool:
+    return type(value) is bool or str(getattr(value, "dtype", "")).endswith("bool")
+
+
+def _each(name: str, values: Sequence[Any], convert: Callable[[Any], Any]) -> list[Any]:
+    """Convert each value of a column."""
+    converted = []
+    try:
+        for value in values:
+            converted.append(convert(value))  # noqa: PERF401, since its length is the row of an error
+    except _BAD_VALUE as error:
+        raise RowError(len(converted), f"column {name!r}: {error}") from None
+    return converted
+
+
+def _json(name: str, values: Sequence[Any], feature: dict[str, Any], holds: str, key: str = "") -> Column:
+    """Return a column of tagged JSON."""
+    texts = _each(key or name, values, lambda value: tagged.dumps(tagged.to_plain(value)))
+    return _texts(name, texts, feature)._replace(key=key, holds=holds)
+
+
+def _texts(name: str, texts: list[bytes], feature: dict[str, Any]) -> Column:
+    return Column(name, len(texts), (-1,), np.frombuffer(b"".join(texts), np.uint8), offsets(list(map(len, texts))), feature)
+
+
+def _fields(name: str, values: Sequence[Any], taken: Collection[Any]) -> list[Column]:
+    """Return a flat column for each field of some dicts, and their exact column. Return none if they must stay whole."""
+    fields: dict[str, dict[int, Any]] = {}  # the values of each column, by row
+    texts: list[bytes] = []
+
+    def take(prefix: str, value: Mapping[str, Any]) -> dict[str, Any]:
+        """Add the fields of the next row, and return what the exact column has for them."""
+        plain = {}
+        is_file = len(value) == 2 and "path" in value and isinstance(value.get("bytes"), bytes)  # batches have only its bytes
+        for key, item in value.items():
+            column, kind = prefix if is_file else f"{prefix}.{key}", type(item)
+            if kind is dict and tagged.is_object(item):
+                plain[key] = take(f"{prefix}.{key}", item)
+            elif item is None or (is_file and key == "path"):
+                plain[key] = tagged.to_plain(item)
+            elif fields.setdefault(column, {}).setdefault(len(texts), item) is not item:
+                raise ValueError("two fields have the same column")
+            elif kind is bytes or (kind is str and len(item) >= _LONG_TEXT) or (kind not in tagged.AS_THEY_ARE and tagged.is_image(item)):
+                plain[key] = tagged.tag("field", column, 0)
+            else:
+                plain[key] = item if kind in tagged.AS_THEY_ARE else tagged.to_plain(item)
+        return plain
+
+    if not name or not all(map(tagged.is_object, values)):
+        return []
+    try:
+        for value in values:
+            texts.append(tagged.dumps(take(name, value)))  # noqa: PERF401, since take needs its length
+        if len(fields) > _MOST_FIELDS or name + _EXACT_SUFFIX in fields or any(column != name and column in taken for column in fields):
+            return []
+        columns = [_spread(_field(column, list(items.values())), list(items), len(values)) for column, items in fields.items()]
+    except _BAD_VALUE:  # as JSON, a bad value gets its error
+        return []
+    columns = [*(columns or [_nulls(name, len(values))]), _texts(name + _EXACT_SUFFIX, texts, EXACT)]
+    return [column._replace(key=name, holds="dict") for column in columns]
+
+
+def _field(name: str, values: list[Any]) -> Column:
+    """Return the column that batches have for a field of dicts."""
+    with suppress(RowError):
+        if not any(isinstance(value, Mapping) for value in values if type(value) not in tagged.AS_THEY_ARE):
+            column = of_key(name, values)[0]
+            if column.feature is None or not any(isinstance(value, (list, tuple)) for value in values):
+                return column._replace(feature=BOOL, is_bool=False) if column.is_bool and column.data.size else column._replace(is_bool=False)
+    return _json(name, values, JSON, "")
+
+
+def _nulls(name: str, rows: int) -> Column:
+    return Column(name, rows, (), np.zeros(rows), null=np.ones(rows, bool))
+
+
+def _spread(column: Column, rows: list[int], count: int) -> Column:
+    """Return a column of count rows, which has these rows from another and None in the others."""
+    if len(rows) == count:
+        return column
+    null = np.ones(count, bool)
+    null[rows] = False if column.null is None else column.null
+    if column.offsets is not None:
+        lengths = np.zeros(count, np.int64)
+        lengths[rows] = np.diff(column.offsets)
+        return column._replace(rows=count, null=null, offsets=offsets(lengths))
+    data = np.zeros((count, *column.shape), column.data.dtype)
+    data[rows] = column.data
+    return column._replace(rows=count, null=null, data=data)
 
 
 def from_values(name: str, values: Sequence[Any]) -> Column:
@@ -161,8 +367,6 @@ def offsets(lengths: Any) -> np.ndarray:
 
 def to_array(value: Any) -> tuple[np.ndarray, Optional[dict[str, Any]]]:
     """Return a value as an array of numbers, and what they mean."""
-    if value is None:
-        raise TypeError("it is None: put a value there, or leave out the row")
     if isinstance(value, str):
         return np.frombuffer(value.encode(), np.uint8), TEXT
     if isinstance(value, (bytes, bytearray, memoryview)):
@@ -189,7 +393,7 @@ def numbers(value: Any) -> np.ndarray:
         return array.astype(np.uint8)
     if array.dtype.kind not in "iuf" or array.dtype.itemsize > 8:
         what = f"an array of {array.dtype}" if isinstance(value, np.ndarray) else f"a {type(value).__name__}"
-        raise TypeError(f"it is {what}: convert it to numbers, text, bytes or a PIL image. If its parts are columns, return a tuple or a dict")
+        raise TypeError(f"it is {what}: convert it to numbers, text, bytes, a list, a dict or a PIL image. If its parts are columns, return a tuple or a dict")
     if array.dtype.kind == "f" and array.ndim and not hasattr(value, "dtype"):  # numpy has chosen the type
         if not {float}.issuperset(map(type, value)) and may_be_rounded(array):
             check_exact(value)
@@ -219,13 +423,13 @@ def from_arrays(data: Mapping[str, Any], few: int, start: int = 0, end: Optional
             part = values[first : min(first + step, rows)]
             try:
                 if name in arrays and 0 not in part.shape:
-                    part = numbers(part)
-                    block.append(Column(str(name), len(part), part.shape[1:], np.ascontiguousarray(part)))
+                    is_bool, part = _is_bool(part), numbers(part)
+                    block.append(Column(str(name), len(part), part.shape[1:], np.ascontiguousarray(part), is_bool=is_bool))
                     continue
             except TypeError:
                 pass  # an array of objects or text
             try:
-                block.append(from_values(str(name), list(part)))
+                block += of_key(str(name), list(part), taken=data)
             except RowError as error:
                 raise ValueError(f"row {before + first + error.row}: {error.problem}") from None
         yield block

@@ -192,4 +192,4 @@ def _hashes(rows: Rows, probes: Sequence[Probe]) -> list[str]:
 
 
 def _hash(block: Block) -> str:
-    return blake2b(block.data.data, digest_size=8).hexdigest()
+    return blake2b(block.data[block.traits :].data, digest_size=8).hexdigest()

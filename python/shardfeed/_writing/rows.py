@@ -73,6 +73,7 @@ class Rows:
         self.length, self.skip_bad, self.arrow = source.length, source.skip_bad, source.arrow
         self._encoder.image_format = image_format
         self._keep_types(source.stored, source.classes)
+        self._encoder.allow_any_type(source.stored)
         if source.may_hold_file:
             self._prefer_this_process()
         if transform is None and not names and identity is None:

@@ -112,7 +112,7 @@ class ResultEncoder(Encoder):
         if not continued:
             return block
         start = b'{"continued": %s, ' % json.dumps(continued).encode()  # in place of the brace that opens its line
-        return block._replace(used=len(results), data=numpy.concatenate([numpy.frombuffer(start, numpy.uint8), block.data[1:]]))
+        return block._replace(used=len(results), traits=0, data=numpy.concatenate([numpy.frombuffer(start, numpy.uint8), block.data[1:]]))
 
 
 def _is_empty(result: Any) -> bool:

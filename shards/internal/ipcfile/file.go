@@ -17,6 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/mmap"
+	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -57,6 +58,7 @@ type File struct {
 	fields   []field
 	index    []string // see Index
 	paths    Paths
+	meanings map[string]value.Meaning
 	tops     []top
 	total    counts // of all columns, if unknown is nil
 	blocks   []block

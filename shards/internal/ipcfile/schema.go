@@ -98,7 +98,7 @@ func (f *File) readSchema(t table) error {
 	f.readPaths(t)
 	for i := range n {
 		f.tops = append(f.tops, top{len(f.fields), s.counts})
-		if err := s.add(fieldAt(i), partial{}); err != nil {
+		if err := s.add(fieldAt(i), partial{extra: f.readMeaning(fieldAt(i)).Exact}); err != nil {
 			return fmt.Errorf("malformed schema: %w", err)
 		}
 		if kind := valueOf(fieldAt(i), metaOf, refsKey); kind != nil {
@@ -114,7 +114,9 @@ func (f *File) readSchema(t table) error {
 }
 
 // ForgetSchema frees the description of the columns. Values that were returned stay valid.
-func (f *File) ForgetSchema() { f.fields, f.tops, f.paths, f.index = nil, nil, nil, nil }
+func (f *File) ForgetSchema() {
+	f.fields, f.tops, f.paths, f.index, f.meanings = nil, nil, nil, nil, nil
+}
 
 // partial is a column whose outer types have been read.
 type partial struct {

@@ -41,8 +41,11 @@ type AddRow func(to *value.Buffer, row int)
 type Tree struct {
 	Name string
 	Read func(*Nodes) (AddRow, error) // finds the field in a record batch
+	// Joined says that the tree of an earlier field reads this one too, so it gives no column.
+	Joined bool
 
-	before counts
+	index int // among the top-level fields
+	tops  []top
 }
 
 // SetTrees takes a tree for each top-level field, and replaces the columns of those whose Read
@@ -54,7 +57,10 @@ func (f *File) SetTrees(trees []Tree) error {
 	end := len(f.fields)
 	for i, t := range slices.Backward(trees) {
 		begin := min(f.tops[i].field, end)
-		if t.before = f.tops[i].before; t.Read != nil && begin < end && f.fields[begin].column.rows == nil {
+		t.index, t.tops = i, f.tops
+		if t.Joined {
+			f.fields = slices.Delete(f.fields, begin, end)
+		} else if t.Read != nil && begin < end && f.fields[begin].column.rows == nil {
 			c := Column{Field: batch.Field{Name: t.Name, Type: batch.Uint8, Shape: []int{-1}}, Kind: Value, tree: &t}
 			f.fields = slices.Replace(f.fields, begin, end, field{name: t.Name, column: c})
 		}
@@ -66,11 +72,8 @@ func (f *File) SetTrees(trees []Tree) error {
 
 // values finds the field in a record batch.
 func (t *Tree) values(r record) (v Values, err error) {
-	nodes := Nodes{r, t.before}
-	if _, _, err = r.node(t.before.nodes, r.rows); err != nil {
-		return v, err
-	}
-	if nodes.at.buffers, err = r.buffersOf(t.before); err != nil {
+	nodes := Nodes{record: r, tops: t.tops}
+	if err := nodes.MoveTo(t.index); err != nil {
 		return v, err
 	}
 	v.convert().whole, err = t.Read(&nodes)
@@ -81,6 +84,17 @@ func (t *Tree) values(r record) (v Values, err error) {
 type Nodes struct {
 	record record
 	at     counts
+	tops   []top
+}
+
+// MoveTo goes to the first array of a top-level field.
+func (s *Nodes) MoveTo(field int) (err error) {
+	s.at = s.tops[field].before
+	if _, _, err = s.record.node(s.at.nodes, s.record.rows); err != nil {
+		return err
+	}
+	s.at.buffers, err = s.record.buffersOf(s.at)
+	return err
 }
 
 // Next returns the next array, which has n buffers. The first is its validity bitmap.

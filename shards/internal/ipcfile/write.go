@@ -69,6 +69,8 @@ type Options struct {
 	Classes map[string][]string
 	Index   []string // see File.Index
 	Paths   Paths
+	// Meanings has the stored form of each value.Meaning.
+	Meanings map[string]string
 	// Volatile files can be made again: Close doesn't sync them to disk.
 	Volatile bool
 	// Pack stores small columns side by side.
@@ -157,6 +159,7 @@ func (w *Writer) setSchema(fields []batch.Field, opts Options) error {
 				column.Metadata = arrow.NewMetadata([]string{Extension, "ARROW:extension:metadata"}, []string{JSONType, ""})
 			}
 		}
+		column.Metadata = withMeaning(column.Metadata, opts.Meanings[f.Name])
 		columns = append(columns, column)
 	}
 	if w.packing.Size > 0 {

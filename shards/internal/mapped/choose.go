@@ -9,6 +9,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
+// ErrMeaning says that only some shards need an encoder for the rows of a column. Decoding joins them.
+var ErrMeaning = fmt.Errorf("%w", ipcfile.ErrEncoding)
+
 // choose returns the columns to read from a file. Column i of a batch is column i of
 // these, or a matrix that begins with it. The other columns of matrices follow, and then
 // the rows of packed columns. The first file sets the table's columns.
@@ -52,6 +55,11 @@ func (t *Table) choose(file *ipcfile.File, files Files) ([]ipcfile.Column, error
 	}
 	if len(t.shards) > 1 {
 		n := len(slices.Concat(t.members...)) // without packed rows
+		for i, c := range columns[:min(n, len(columns))] {
+			if first := t.columns[i]; c.Field.Name == first.Field.Name && (c.Kind == ipcfile.Value) != (first.Kind == ipcfile.Value) {
+				return nil, file.Err(fmt.Errorf("column %q: %w: it has another meaning than in %s", c.Field.Name, ErrMeaning, t.shards[0].Name))
+			}
+		}
 		if err := schema.SameFields(t.shards[0].Name, fieldsOf(t.columns[:n]), file.Name, fieldsOf(columns)); err != nil {
 			return nil, err
 		}

@@ -7,6 +7,7 @@ import (
 	"math"
 	"path/filepath"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -149,7 +150,11 @@ func (t *Table) add(name string, files Files) error {
 	if len(t.shards) > 1 { // the first shard describes all
 		defer file.ForgetSchema()
 	}
+	stored := sync.OnceValues(func() ([]ipcfile.Column, error) { return file.Columns(nil) })
 	if files.Prepare != nil {
+		if len(file.Meanings()) > 0 {
+			_, _ = stored() // before Prepare replaces some; compare reports the error
+		}
 		if err := files.Prepare(file); err != nil {
 			return err
 		}
@@ -174,7 +179,7 @@ func (t *Table) add(name string, files Files) error {
 	case entry != nil:
 		s.sum = checksum{entry.CRC32C, index.Path()}
 		if files.Originals == nil { // decoded shards were compared, and may have references
-			err = fault.MarkUnreadable(compare(file, index, entry))
+			err = fault.MarkUnreadable(compare(file, stored, index, entry))
 		}
 		if err == nil && t.opts.Checksums {
 			err = s.sum.check(context.Background(), name)
@@ -230,11 +235,11 @@ func (t *Table) add(name string, files Files) error {
 }
 
 // compare compares a file's size and columns with its manifest.
-func compare(f *ipcfile.File, index *manifest.Manifest, entry *manifest.Shard) error {
+func compare(f *ipcfile.File, stored func() ([]ipcfile.Column, error), index *manifest.Manifest, entry *manifest.Shard) error {
 	if entry.Bytes != int64(len(f.Data)) {
 		return f.Err(fmt.Errorf("it has %d bytes, but %d in %s: it was truncated or replaced", len(f.Data), entry.Bytes, index.Path()))
 	}
-	columns, err := f.Columns(nil)
+	columns, err := stored()
 	if err != nil {
 		return err
 	}

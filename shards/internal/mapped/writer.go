@@ -13,6 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
@@ -24,6 +25,7 @@ type WriterConfig struct {
 	RowsPerShard, RowsPerBatch int
 	Kinds                      map[string]string
 	Classes                    map[string][]string
+	Meanings                   map[string]string
 
 	Volatile bool     // whether the table can be made again, so that nothing is synced to disk
 	Pack     bool     // whether small columns are stored side by side
@@ -205,6 +207,11 @@ func (w *Writer) write(columns []batch.Column, null []ipcfile.Null) error {
 
 // Copy appends the rows step.Samples of another table, with their nulls.
 func (w *Writer) Copy(ctx context.Context, from Reader, step batch.Step) error {
+	return w.CopyWith(ctx, from, step, nil, nil)
+}
+
+// CopyWith is Copy with Config.Meanings, and with the exact columns that a function returns for the others.
+func (w *Writer) CopyWith(ctx context.Context, from Reader, step batch.Step, meanings map[string]string, exact func([]batch.Column) ([]batch.Column, error)) error {
 	b, null, err := from.ReadNulls(ctx, step)
 	if err != nil {
 		return err
@@ -221,7 +228,28 @@ func (w *Writer) Copy(ctx context.Context, from Reader, step batch.Step) error {
 	for i := range columns {
 		columns[i] = b.Layout.At(b.Slab, i)
 	}
-	return w.Write(columns, null)
+	if exact == nil {
+		return w.Write(columns, null)
+	}
+	more, err := exact(columns)
+	if err != nil {
+		return err
+	}
+	if w.index.Schema == nil {
+		w.Config.Meanings = meanings
+		for _, c := range more {
+			w.Config.Kinds[c.Name] = string(ipcfile.Text)
+		}
+	}
+	if null != nil {
+		null = append(null, make([]ipcfile.Null, len(more))...)
+	}
+	return w.Write(append(columns, more...), null)
+}
+
+// listed returns the columns that index.json lists: all but the exact ones, which batches don't have.
+func (w *Writer) listed(fields []batch.Field) []batch.Field {
+	return slices.DeleteFunc(slices.Clone(fields), func(f batch.Field) bool { return value.ParseMeaning(w.Config.Meanings[f.Name]).Exact })
 }
 
 // writeBatch writes the rows, which have the given size, as a record batch, without
@@ -296,7 +324,7 @@ func appendRows(dst, src *batch.Column, size, first, n int) int {
 // flush writes the pending record batch to the current shard.
 func (w *Writer) flush() (err error) {
 	if w.file == nil {
-		opts := ipcfile.Options{Kinds: map[string]ipcfile.Kind{}, Classes: w.Config.Classes, Volatile: w.Config.Volatile, Pack: w.Config.Pack, Refs: w.Config.Refs, Index: w.Config.Index, Paths: w.Config.Paths}
+		opts := ipcfile.Options{Kinds: map[string]ipcfile.Kind{}, Classes: w.Config.Classes, Volatile: w.Config.Volatile, Pack: w.Config.Pack, Refs: w.Config.Refs, Index: w.Config.Index, Paths: w.Config.Paths, Meanings: w.Config.Meanings}
 		for name, kind := range w.Config.Kinds {
 			opts.Kinds[name] = ipcfile.Kind(kind)
 		}
@@ -361,7 +389,7 @@ func (w *Writer) handOver(i int) error {
 	if err := os.Rename(filepath.Join(w.temp.Name, name), filepath.Join(dir, name)); err != nil {
 		return err
 	}
-	index := manifest.Manifest{Schema: w.index.Schema, Shards: w.index.Shards[i:]}
+	index := manifest.Manifest{Schema: w.listed(w.index.Schema), Shards: w.index.Shards[i:]}
 	if err := errors.Join(index.Write(dir, false), histogram.Write(dir, w.lengths.done[i:])); err != nil {
 		return err
 	}
@@ -385,7 +413,7 @@ func (w *Writer) Close() error {
 	if w.err != nil {
 		return w.err
 	}
-	w.index.Schema = elementsAt(w.index.Schema, w.stored())
+	w.index.Schema = w.listed(elementsAt(w.index.Schema, w.stored()))
 	err := errors.Join(w.index.Write(w.temp.Name, !w.Config.Volatile), histogram.Write(w.temp.Name, w.lengths.done))
 	if err == nil && w.Config.Finish != nil {
 		err = w.Config.Finish(w.temp.Name, w.index.Shards)

@@ -11,10 +11,12 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
 )
 
 // A block is some rows. It is sent as a line of JSON, and then the data of its columns. In a
-// ragged column the offsets come before the values, as in a batch.Column.
+// ragged column the offsets come before the values, as in a batch.Column. Python sends the
+// traits of the columns in a line before, which the hashes of its probes leave out.
 type block struct {
 	Rows    int      `json:"rows"`
 	Columns []column `json:"columns"`
@@ -25,7 +27,8 @@ type block struct {
 	// Probe replaces the part's probe: see status.Probes.
 	Probe json.RawMessage `json:"probe,omitempty"`
 
-	Data []batch.Column `json:"-"`
+	Data []batch.Column    `json:"-"`
+	null map[string][]bool // of the columns that have None
 }
 
 // errIncomplete says that Python has failed, or was killed.
@@ -42,11 +45,30 @@ func readLine(in *bufio.Reader, v any) error {
 
 // readBlock reads the next block.
 func readBlock(in *bufio.Reader) (b block, err error) {
-	if err := readLine(in, &b); err != nil {
+	var first struct {
+		*block
+		Traits []traits `json:"traits"`
+	}
+	first.block = &b
+	err = readLine(in, &first)
+	if err == nil && first.Traits != nil {
+		err = readLine(in, &b)
+	}
+	if err != nil {
 		return b, err
 	}
+	for i := range min(len(first.Traits), len(b.Columns)) {
+		b.Columns[i].traits = first.Traits[i]
+	}
+	b.null = map[string][]bool{}
 	for i, f := range b.Columns {
 		c := batch.Column{Field: f.Field, Rows: b.Rows}
+		if f.Nulls {
+			b.null[f.Name] = make([]bool, b.Rows)
+			if err := binary.Read(in, binary.NativeEndian, b.null[f.Name]); err != nil {
+				return b, fmt.Errorf("%w: %w", errIncomplete, err)
+			}
+		}
 		size := b.Rows * f.RowBytes()
 		if f.Ragged() {
 			c.Offsets = make([]int32, b.Rows+1)
@@ -65,6 +87,7 @@ func readBlock(in *bufio.Reader) (b block, err error) {
 		b.Data = append(b.Data, c)
 		b.Columns[i].Empty = size == 0 && f.Kind == ""
 		b.Columns[i].Large = firstLarge(c)
+		b.Columns[i].Negative = f.Holds != "" && hasNegative(c)
 	}
 	return b, nil
 }
@@ -74,6 +97,9 @@ func (b block) appendTo(out []byte) ([]byte, error) {
 	line, err := json.Marshal(b)
 	out = append(append(out, line...), '\n')
 	for _, c := range b.Data {
+		if null := b.null[c.Name]; null != nil {
+			out, _ = binary.Append(out, binary.NativeEndian, null) // booleans can't fail
+		}
 		for _, offset := range c.Offsets {
 			out = binary.NativeEndian.AppendUint32(out, uint32(offset))
 		}
@@ -88,6 +114,15 @@ func (b block) bytes(rows int) (n int) {
 		n += bytesBefore(c, rows)
 	}
 	return n
+}
+
+// firstValue returns the first row in which a key isn't None.
+func (b block) firstValue(key string) int {
+	null, ok := b.null[key+value.ExactSuffix]
+	if !ok {
+		null = b.null[key]
+	}
+	return max(0, slices.Index(null, false))
 }
 
 func bytesBefore(c batch.Column, row int) int {
@@ -105,6 +140,10 @@ func (b block) cut(n int) (head, tail block) {
 	place, continued := b.place(n), b.continuedBefore(n)
 	head = block{Rows: n, Columns: b.Columns, Dropped: b.Dropped[:place-n], Continued: b.Continued[:continued]}
 	tail = block{Rows: b.Rows - n, Columns: b.Columns, Dropped: minus(b.Dropped[place-n:], place), Continued: minus(b.Continued[continued:], n)}
+	head.null, tail.null = map[string][]bool{}, map[string][]bool{}
+	for name, null := range b.null {
+		head.null[name], tail.null[name] = null[:n], null[n:]
+	}
 	for _, c := range b.Data {
 		at := bytesBefore(c, n)
 		h, t := batch.Column{Field: c.Field, Rows: n, Data: c.Data[:at]}, batch.Column{Field: c.Field, Rows: tail.Rows, Data: c.Data[at:]}

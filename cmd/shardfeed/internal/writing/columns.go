@@ -2,12 +2,10 @@ package writing
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/shards"
 )
 
 // A column describes a column of some rows.
@@ -16,17 +14,32 @@ type column struct {
 	Kind  string `json:"kind,omitempty"`  // as in shards.Column, but "" for numbers
 	Empty bool   `json:"empty,omitempty"` // whether all rows are empty lists, which fit any type
 	// Large is an integer of these rows that float64 would round, or "".
-	Large string `json:"large,omitempty"`
+	Large    string `json:"large,omitempty"`
+	Negative bool   `json:"negative,omitempty"` // whether it has an int64 below 0
+	traits
 	classNames
 }
 
 // equal reports whether both columns are stored alike.
 func (c column) equal(d column) bool {
-	return c.Field.Equal(d.Field) && c.Kind == d.Kind && c.ClassesOf == d.ClassesOf
+	a, b := c.meaning(), d.meaning()
+	return c.Field.Equal(d.Field) && c.Kind == d.Kind && a.Bool == b.Bool && a.List == b.List && c.ClassesOf == d.ClassesOf
 }
 
+// holds names the values of a column's key for errors.
 func (c column) holds() string {
-	return cmp.Or(map[string]string{"string": "text", "binary": "bytes", "image": "an image"}[c.Kind], c.Type.String())
+	if c.isPlain() {
+		return c.stores()
+	}
+	if c.Holds == "int" {
+		return "an integer beyond 64 bits"
+	}
+	return "a " + c.Holds
+}
+
+// stores names the values of a flat column.
+func (c column) stores() string {
+	return cmp.Or(map[string]string{"string": "text", "binary": "bytes", "image": "an image", "bool": "bool", jsonKind: "JSON"}[c.Kind], c.Type.String())
 }
 
 func names(columns []column) (all []string) {
@@ -36,106 +49,61 @@ func names(columns []column) (all []string) {
 	return all
 }
 
-// merge returns the columns that hold the rows of both, in the order of before. Lists become
-// ragged if their lengths differ, and numbers of different types are widened.
+// merge returns the columns that hold the rows of both, with the keys in the order of before.
 func merge(before, now []column) ([]column, error) {
-	if len(before) == 0 {
-		return now, nil
-	}
 	if len(now) == 0 {
 		return before, nil
 	}
-	merged := slices.Clone(before)
-	for i, old := range before {
+	more, moreNames := byKey(now)
+	if len(before) == 0 {
+		return withoutClashes(more), nil
+	}
+	keys, keyNames := byKey(before)
+	for i, name := range keyNames {
 		k := i
-		if len(now) != len(before) {
+		if len(more) != len(keys) {
 			k = -1
-		} else if now[k].Name != old.Name {
-			k = slices.Index(names(now), old.Name)
+		} else if moreNames[k] != name {
+			k = slices.Index(moreNames, name)
 		}
 		if k < 0 {
-			return nil, fmt.Errorf("its columns are %q, and %q before: give all rows the same columns", names(now), names(before))
+			return nil, fmt.Errorf("its columns are %q, and %q before: give all rows the same columns", moreNames, keyNames)
 		}
-		c := now[k]
-		typed := !old.Empty && !c.Empty
-		if typed {
-			var err error
-			merged[i], err = widen(old, c)
-			if err != nil {
-				return nil, err
-			}
-			merged[i].classNames = old.classNames.with(c.classNames)
+		var err error
+		if keys[i], err = mergeKey(keys[i], more[k]); err != nil {
+			return nil, err
 		}
-		switch {
-		case typed && slices.Equal(c.Shape, old.Shape):
-			continue
-		case len(c.Shape) == 0 || len(old.Shape) == 0 || typed && !slices.Equal(c.Shape[1:], old.Shape[1:]):
-			return nil, fmt.Errorf("column %q has the shape %v, and %v before: only the first dimension may differ. Make the others equal, or return PIL images", c.Name, c.Shape, old.Shape)
-		case old.Empty && !c.Empty:
-			merged[i] = c
-		}
-		merged[i].Shape = append([]int{-1}, merged[i].Shape[1:]...)
 	}
+	return withoutClashes(keys), nil
+}
+
+// mergeColumn returns the flat column that holds the rows of both. Lists become ragged if their
+// lengths differ, and numbers of different types are widened.
+func mergeColumn(old, now column) (merged column, err error) {
+	merged = old
+	typed := !old.Empty && !now.Empty
+	if typed {
+		if merged, err = widen(old, now); err != nil {
+			return old, err
+		}
+		merged.classNames = old.classNames.with(now.classNames)
+	}
+	switch {
+	case typed && slices.Equal(now.Shape, old.Shape):
+		return merged, nil
+	case len(now.Shape) == 0 || len(old.Shape) == 0 || typed && !slices.Equal(now.Shape[1:], old.Shape[1:]):
+		return old, fmt.Errorf("column %q has the shape %v, and %v before: only the first dimension may differ. Make the others equal, or return PIL images", now.Name, now.Shape, old.Shape)
+	case !typed && (old.isBytes() || now.isBytes()):
+		return old, fmt.Errorf("column %q has lists, and text, bytes or images: convert one of them", now.Name)
+	case old.Empty && !now.Empty:
+		merged = now
+	}
+	merged.Shape = append([]int{-1}, merged.Shape[1:]...)
 	return merged, nil
 }
 
-// fit returns data with the columns that merge has made of its own and others.
-func fit(data []batch.Column, columns []column) (fitted []batch.Column, err error) {
-	for i, want := range columns {
-		if data[i].Name != want.Name {
-			i = slices.IndexFunc(data, func(c batch.Column) bool { return c.Name == want.Name })
-		}
-		c := data[i]
-		if want.Ragged() && !c.Ragged() {
-			c.Offsets = make([]int32, c.Rows+1)
-			for i := range c.Offsets {
-				c.Offsets[i] = int32(i * c.Shape[0])
-			}
-		}
-		c.Data, err = valuesAs(c, want.Type)
-		if err != nil {
-			return nil, err
-		}
-		c.Field = want.Field
-		fitted = append(fitted, c)
-	}
-	return fitted, nil
-}
-
-// writeFitted writes data to w with these columns.
-func writeFitted(w *shards.Writer, data []batch.Column, columns []column) error {
-	fitted, err := fit(data, columns)
-	if err != nil {
-		return err
-	}
-	return w.Write(fitted...)
-}
-
-// copyTable writes the table in dir to w with these columns, which may be ragged or wider.
-func copyTable(ctx context.Context, w *shards.Writer, dir string, columns []column) error {
-	table, err := shards.Open(dir, shards.Options{})
-	if err != nil {
-		return err
-	}
-	defer table.Close()
-	const rows = 64
-	for first := 0; first < table.Len(); first += rows {
-		b, err := table.Read(ctx, stepOf(first, min(first+rows, table.Len())))
-		if err != nil {
-			return err
-		}
-		var data []batch.Column
-		for i := range columns {
-			data = append(data, b.Layout.At(b.Slab, i))
-		}
-		err = writeFitted(w, data, columns)
-		b.Release()
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
+// isBytes reports whether the rows are text, bytes or images.
+func (c column) isBytes() bool { return c.Kind == "string" || c.Kind == "binary" || c.Kind == "image" }
 
 // stepOf returns a step with the rows from first up to end.
 func stepOf(first, end int) batch.Step {

@@ -85,7 +85,7 @@ func fitTables(ctx context.Context, a output.Attempt, parts []output.Part) (err 
 
 // writeFittedCopy copies the table in from to a new one in to, with these columns.
 func writeFittedCopy(ctx context.Context, from, to string, columns []column) error {
-	table, err := shards.Open(from, shards.Options{})
+	table, err := shards.Open(from, shards.Options{Nulls: true})
 	if err != nil {
 		return err
 	}

@@ -81,9 +81,11 @@ func (j Job) shardRows() int {
 
 // create returns a writer of a table with these columns.
 func (j Job) create(dir string, columns []column) (*shards.Writer, error) {
-	cfg := shards.WriterConfig{RowsPerShard: j.shardRows(), Kinds: map[string]string{}, Classes: j.classesOf(columns)}
+	cfg := shards.WriterConfig{RowsPerShard: j.shardRows(), Kinds: map[string]string{}, Classes: j.classesOf(columns), Meanings: meanings(columns)}
 	for _, c := range columns {
-		if c.Kind != "" {
+		if c.Kind == exactKind {
+			cfg.Kinds[c.Name] = "string"
+		} else if c.Kind != "" {
 			cfg.Kinds[c.Name] = c.Kind
 		}
 	}
@@ -134,9 +136,13 @@ func (p *part) append(ctx context.Context, b block, finish func()) error {
 	if err != nil {
 		return err
 	}
-	row := p.First + p.all.Used + b.sourceRow(0)
+	first := p.First + p.all.Used
 	if err := p.all.addBlock(b); err != nil {
-		return refuse("row %d: %v", row, err)
+		row := 0
+		if c, ok := errors.AsType[clash](err); ok {
+			row = b.firstValue(c.key)
+		}
+		return refuse("row %d: %v", first+b.sourceRow(row), err)
 	}
 	for !b.empty() {
 		t := &p.open
@@ -174,7 +180,7 @@ func (p *part) put(ctx context.Context, b block) error {
 		return err
 	}
 	t.Columns = p.all.Columns
-	return writeFitted(t.writer, b.Data, t.Columns)
+	return b.rows().write(t.writer, t.Columns)
 }
 
 // rewrite writes the rows of the open table again, since the columns have changed.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math/bits"
+	"slices"
 	"strconv"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -15,20 +16,34 @@ import (
 // Python's _writing/widening.py has the same rule for the rows of one block.
 func widen(old, now column) (column, error) {
 	old.Large = cmp.Or(old.Large, now.Large)
+	old.Negative = old.Negative || now.Negative
+	old.Bool = old.Bool && now.Bool
+	if old.Holds != now.Holds {
+		old.Holds = ""
+	}
 	numbers := old.Kind == "" && now.Kind == ""
 	switch {
-	case old.holds() == now.holds():
+	case old.stores() == now.stores():
 	case numbers && (isFloat(old.Type) || isFloat(now.Type)):
 		old.Type = batch.Float64
 	case numbers && old.Type != batch.Uint64 && now.Type != batch.Uint64:
 		old.Type = batch.Int64
+	case numbers && old.Holds != "" && !old.Negative && isWord(old.Type) && isWord(now.Type): // Python's integers have no type
+		old.Type = batch.Uint64
 	default:
-		return old, fmt.Errorf("column %q is %s, and %s before: convert one of them", now.Name, now.holds(), old.holds())
+		return old, fmt.Errorf("column %q is %s, and %s before: convert one of them", now.Name, now.stores(), old.stores())
 	}
 	if old.Type == batch.Float64 && old.Large != "" {
 		return old, tooLarge(old.Name, old.Large)
 	}
 	return old, nil
+}
+
+func isWord(t batch.Type) bool { return t == batch.Int64 || t == batch.Uint64 }
+
+// hasNegative reports whether a column has an int64 below 0.
+func hasNegative(c batch.Column) bool {
+	return c.Type == batch.Int64 && slices.ContainsFunc(batch.View[int64](c), func(v int64) bool { return v < 0 })
 }
 
 func isFloat(t batch.Type) bool {
@@ -61,7 +76,7 @@ func firstLarge(c batch.Column) string {
 
 // valuesAs returns the data of a column with a type that widen has chosen.
 func valuesAs(c batch.Column, t batch.Type) ([]byte, error) {
-	if c.Type == t || len(c.Data) == 0 {
+	if c.Type == t || len(c.Data) == 0 || t == batch.Uint64 { // int64 without a sign have the same bits
 		return c.Data, nil
 	}
 	if t == batch.Int64 {

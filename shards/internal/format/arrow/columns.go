@@ -22,6 +22,7 @@ type flat struct {
 	path          []int // of a column of the record, and then of fields in structs
 
 	encoder *encoder // of a column of the kind Value
+	key     *key     // instead of encoder, if our shards have stored it
 	whole   bool     // whether an image without bytes is empty instead of null
 }
 
@@ -69,7 +70,17 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 		keep(c)
 		return nil
 	}
+	keys, err := keysOf(hints, schema, n.Whole)
+	if err != nil {
+		return nil, err
+	}
 	for i, field := range schema.Fields() {
+		if k := keys[i]; k != nil && i == k.members[0].index {
+			keep(flat{Column: format.BytesColumn(k.name, ipcfile.Value).Empty(), path: []int{i}, key: k})
+		}
+		if keys[i] != nil || hints.Meanings()[field.Name].Exact {
+			continue
+		}
 		c, whole, err := n.wholeColumn(i, field, hints)
 		if err == nil && whole {
 			keep(c)
@@ -213,6 +224,10 @@ func (f *flat) read(columns []arrow.Array) (format.Column, error) {
 	a, null := f.find(columns)
 	c := f.Empty()
 	c.Rows = a.Len()
+	if f.key != nil {
+		members := f.key.among(columns)
+		return format.Encode(c, func(to *value.Buffer, row int) { f.key.add(to, members, row) }), nil
+	}
 	if f.encoder != nil {
 		return format.Encode(c, func(to *value.Buffer, row int) { f.encoder.add(to, a, row) }), nil
 	}

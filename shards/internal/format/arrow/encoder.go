@@ -158,7 +158,11 @@ func (e *encoder) add(to *value.Buffer, a arrow.Array, i int) {
 	case interface{ Value(int) string }:
 		to.Add(e.tag, []byte(a.Value(i)))
 	case interface{ Value(int) []byte }:
-		to.Add(e.tag, e.need(a.Value(i)))
+		if e.tag == value.Numbers {
+			to.Typed(e.tag, e.number, e.need(a.Value(i)))
+		} else {
+			to.Add(e.tag, e.need(a.Value(i)))
+		}
 	case *arrays.Decimal128:
 		addDecimal(to, a.Value(i).BigInt(), a.DataType())
 	case *arrays.Decimal256:
@@ -172,6 +176,8 @@ func (e *encoder) addNull(to *value.Buffer) {
 	switch e.tag {
 	case value.Number:
 		to.Typed(value.Null, e.number, nil)
+	case value.Numbers:
+		to.Add(value.Null, []byte{byte(value.List)})
 	case value.Text, value.Bytes, value.List:
 		to.Add(value.Null, []byte{byte(e.tag)})
 	default:
@@ -247,7 +253,7 @@ func (e *encoder) numbersIn(a arrow.Array, begin, end int) []byte {
 	if begin == end {
 		return nil
 	}
-	d, size := a.Data(), e.number.Size()
+	d, size := a.Data(), max(1, e.number.Size())
 	return e.need(d.Buffers()[1].Bytes()[(d.Offset()+begin)*size : (d.Offset()+end)*size])
 }
 

@@ -81,10 +81,15 @@ func (n *File) Parts(ctx context.Context, schema *arrow.Schema, hints *ipcfile.F
 func (n *File) choose(test func(flat) bool) ipcfile.Choice {
 	chosen, all := ipcfile.Choice{}, true
 	for _, c := range n.columns {
-		if test(c) {
-			chosen.Add(c.path)
-		} else {
+		switch {
+		case !test(c):
 			all = false
+		case c.key != nil:
+			for _, m := range c.key.members {
+				chosen.Add([]int{m.index})
+			}
+		default:
+			chosen.Add(c.path)
 		}
 	}
 	if all {

@@ -68,7 +68,11 @@ func isTensor(t arrow.DataType) bool {
 }
 
 // KeepWhole applies format.Mode.Whole to a memory-mapped file, whose columns are then read in place.
-func KeepWhole(file *ipcfile.File, w ipcfile.Whole) error {
+// own says that it is one of our shards, whose columns are flat unless they have a meaning.
+func KeepWhole(file *ipcfile.File, w ipcfile.Whole, own bool) error {
+	if own && len(file.Meanings()) == 0 {
+		return nil
+	}
 	err := ipcfile.Guard(func() error {
 		stream := bytes.TrimLeft(bytes.TrimPrefix(file.Data, []byte("ARROW1")), "\x00")
 		if _, err := ipcfile.ReadSchema(stream, nil); err != nil { // Polars leaves out its length
@@ -78,9 +82,17 @@ func KeepWhole(file *ipcfile.File, w ipcfile.Whole) error {
 		if err != nil { // see ipcfile.WithOldTypes
 			return fmt.Errorf("%w: %v", ipcfile.ErrEncoding, err)
 		}
+		keys, err := keysOf(file, schema, w)
+		if err != nil {
+			return err
+		}
 		trees := make([]ipcfile.Tree, schema.NumFields())
 		for i, field := range schema.Fields() {
-			if !w.Keeps(field.Name) {
+			if k := keys[i]; k != nil {
+				trees[i] = ipcfile.Tree{Name: k.name, Read: k.inRecord, Joined: i != k.members[0].index}
+				continue
+			}
+			if own || !w.Keeps(field.Name) {
 				continue
 			}
 			if e, err := wholeEncoder(file, field, field.Type); err != nil {

@@ -68,6 +68,11 @@ func (e *encoder) value(values []byte, at place) (rest []byte, err error) {
 		e.op(opMark)
 		err = e.items(body, at)
 		e.op(opTuple)
+	case value.Map:
+		at.most = 0
+		e.op(opMark)
+		err = e.items(body, at)
+		e.op(opDict)
 	case value.Struct:
 		err = e.fields(body, at)
 	default:

@@ -1,0 +1,204 @@
+package writing
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// stored is a column of some rows, before it is fitted to wider columns.
+type stored struct {
+	batch.Column
+	about column
+	null  []bool // nil if no row is
+	// isWhole says that it is known to have all of its key's values as tagged JSON.
+	isWhole bool
+}
+
+// value returns a row. Lists don't become tensors.
+func (s stored) value(row int) (v value.Buffer) {
+	kind := s.about.Kind
+	if s.about.Bool {
+		kind = "bool"
+	}
+	switch {
+	case s.null != nil && s.null[row]:
+		v.Add(value.Null, nil)
+	case kind == jsonKind:
+		v.ParseTagged(s.Row(row).Data, nil)
+	case s.about.isNested():
+		v.Row(s.Column, kind, row, func(int, int) bool { return false })
+	default:
+		v.Row(s.Column, kind, row, nil)
+	}
+	return v
+}
+
+// someRows are the rows of a block, or some of a table.
+type someRows struct {
+	count   int
+	columns map[string]stored
+	value   func(key string, row int) []byte
+}
+
+// rows returns the rows of a block.
+func (b block) rows() someRows {
+	r := someRows{count: b.Rows, columns: make(map[string]stored, len(b.Data))}
+	for i, c := range b.Data {
+		r.columns[c.Name] = stored{c, b.Columns[i], b.null[c.Name], b.Columns[i].Kind == jsonKind && b.Columns[i].Key == ""}
+	}
+	r.value = func(key string, row int) []byte {
+		var v value.Buffer
+		if exact, ok := r.columns[key+value.ExactSuffix]; ok && len(exact.Row(row).Data) > 0 {
+			v.ParseTagged(exact.Row(row).Data, func(name string) []byte { return r.columns[name].value(row) })
+		} else if own, ok := r.columns[key]; ok {
+			v = own.value(row)
+		} else {
+			v.Add(value.Null, nil)
+		}
+		return v
+	}
+	return r
+}
+
+// write writes the rows to w with the columns that merge has made of their own and others.
+func (r someRows) write(w *shards.Writer, columns []column) (err error) {
+	data, null := make([]batch.Column, len(columns)), make([][]bool, len(columns))
+	for i, want := range columns {
+		own, has := r.columns[want.Name]
+		switch {
+		case want.Kind == exactKind && !has:
+			data[i], _, err = r.tagged(want, func(row int) ([]byte, value.References) {
+				return r.value(want.Key, row), r.references(columns, want.Key, row)
+			})
+		case want.Kind == jsonKind && want.Key == "" && !own.isWhole:
+			data[i], null[i], err = r.tagged(want, func(row int) ([]byte, value.References) { return r.value(want.Name, row), nil })
+		case !has || own.null != nil && !slices.Contains(own.null, false):
+			data[i], null[i] = zeros(want.Field, r.count), slices.Repeat([]bool{true}, r.count)
+		case want.Kind == jsonKind && own.about.Kind != jsonKind:
+			data[i], null[i], err = r.tagged(want, func(row int) ([]byte, value.References) { return own.value(row), nil })
+		default:
+			data[i], err = own.widened(want.Field)
+			null[i] = own.null
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return w.WriteNulls(data, null)
+}
+
+// references returns the text, bytes and images that the flat columns of a key have in a row.
+func (r someRows) references(columns []column, key string, row int) value.References {
+	known := value.References{}
+	for _, c := range columns {
+		if own, ok := r.columns[c.Name]; ok && c.Key == key && own.about.isBytes() {
+			known.Add(c.Name, own.value(row))
+		}
+	}
+	return known
+}
+
+// tagged returns a column of tagged JSON, and its nulls.
+func (r someRows) tagged(want column, at func(row int) ([]byte, value.References)) (c batch.Column, null []bool, err error) {
+	c, null = zeros(want.Field, r.count), make([]bool, r.count)
+	for row := range r.count {
+		v, known := at(row)
+		if null[row] = value.Tag(v[0]) == value.Null; !null[row] {
+			if c.Data, err = value.AppendTagged(c.Data, v, known); err != nil {
+				return c, nil, fmt.Errorf("column %q: %w", want.key(), err)
+			}
+		}
+		if len(c.Data) > math.MaxInt32 {
+			return c, nil, refuse("column %q has more than 2 GiB of JSON in %d rows: give its values one type", want.key(), r.count)
+		}
+		c.Offsets[row+1] = int32(len(c.Data))
+	}
+	return c, null, nil
+}
+
+// zeros returns rows that are zero or empty.
+func zeros(f batch.Field, rows int) batch.Column {
+	if f.Ragged() {
+		return batch.Column{Field: f, Rows: rows, Offsets: make([]int32, rows+1)}
+	}
+	return batch.Column{Field: f, Rows: rows, Data: make([]byte, rows*f.RowBytes())}
+}
+
+// widened returns the column with a wider type, or with ragged rows.
+func (s stored) widened(want batch.Field) (c batch.Column, err error) {
+	c = s.Column
+	if want.Ragged() && !c.Ragged() {
+		c.Offsets = make([]int32, c.Rows+1)
+		if s.null != nil {
+			c.Data = nil
+		}
+		for i := range c.Rows {
+			c.Offsets[i+1] = c.Offsets[i]
+			if s.null != nil && s.null[i] {
+				continue
+			}
+			c.Offsets[i+1] += int32(c.Shape[0])
+			if s.null != nil {
+				c.Data = append(c.Data, s.Row(i).Data...)
+			}
+		}
+	}
+	c.Data, err = valuesAs(c, want.Type)
+	c.Field = want
+	return c, err
+}
+
+// copyTable writes the table in dir to w with these columns, which may be ragged or wider.
+func copyTable(ctx context.Context, w *shards.Writer, dir string, columns []column) error {
+	flat, err := shards.Open(dir, shards.Options{Nulls: true})
+	if err != nil {
+		return err
+	}
+	defer flat.Close()
+	var whole *shards.Table
+	if slices.ContainsFunc(columns, func(c column) bool { return c.Kind == jsonKind || c.Kind == exactKind }) {
+		if whole, err = shards.Open(dir, shards.Options{Nulls: true, Whole: true}); err != nil {
+			return err
+		}
+		defer whole.Close()
+	}
+	const rows = 64
+	for first := 0; first < flat.Len(); first += rows {
+		if err := copyRows(ctx, w, flat, whole, stepOf(first, min(first+rows, flat.Len())), columns); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// copyRows copies a step of a table. whole has its values, and is nil if no column needs them.
+func copyRows(ctx context.Context, w *shards.Writer, flat, whole *shards.Table, step batch.Step, columns []column) error {
+	b, err := flat.Read(ctx, step)
+	if err != nil {
+		return err
+	}
+	defer b.Release()
+	r := someRows{count: len(step.Samples), columns: map[string]stored{}}
+	for i, c := range flat.Columns() {
+		s := stored{Column: b.Layout.At(b.Slab, i), about: column{Kind: c.Kind, traits: traits{Holds: "list"}}}
+		for _, null := range b.Nulls[c.Name] {
+			s.null = append(s.null, null.Row)
+		}
+		r.columns[c.Name] = s
+	}
+	if whole != nil {
+		values, err := whole.Read(ctx, step)
+		if err != nil {
+			return err
+		}
+		defer values.Release()
+		r.value = func(key string, row int) []byte { return values.Column(key).Row(row).Data }
+	}
+	return r.write(w, columns)
+}

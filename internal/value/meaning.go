@@ -1,0 +1,83 @@
+package value
+
+import (
+	"encoding/json"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// ExactSuffix follows the name of a key of the rows in the name of its exact column.
+const ExactSuffix = ".__exact__"
+
+// Meaning says what rows make of a column of our shards, beyond what its type says. It is stored
+// as JSON in the metadata of the column's field: see docs/reference/stored-formats.md.
+type Meaning struct {
+	Bool   bool `json:"bool,omitempty"`   // its uint8 are booleans
+	List   bool `json:"list,omitempty"`   // its rows are lists of numbers, not tensors or bytes
+	JSON   bool `json:"json,omitempty"`   // its text is JSON
+	Tagged bool `json:"tagged,omitempty"` // its text is tagged JSON: see AppendTagged
+
+	// Key is set in an exact column, which batches don't have. It has the values of this key as
+	// tagged JSON, and stands in rows for the Columns that batches have instead. Where it is
+	// empty, the value is that of the column with the key's name, or else null.
+	Key     string   `json:"key,omitempty"`
+	Columns []string `json:"columns,omitempty"`
+	Exact   bool     `json:"exact,omitempty"`
+}
+
+// String returns the stored form, which is "" for the zero Meaning.
+func (m Meaning) String() string {
+	text, _ := json.Marshal(m) // booleans and strings can't fail
+	if string(text) == "{}" {
+		return ""
+	}
+	return string(text)
+}
+
+// ParseMeaning reads the stored form. Malformed text means nothing.
+func ParseMeaning(text string) (m Meaning) {
+	if text == "" || json.Unmarshal([]byte(text), &m) != nil {
+		return Meaning{}
+	}
+	return m
+}
+
+// Leaves returns the values in some values that have no others in them, in order. It looks into JSON.
+func Leaves(values []byte) [][]byte { return appendLeaves(nil, values, 0) }
+
+func appendLeaves(leaves [][]byte, values []byte, depth int) [][]byte {
+	for len(values) > 0 && depth < MaxDepth {
+		tag, body, rest, _ := Next(values) // a malformed value has no rest
+		switch tag {
+		case List, Fixed, Struct, Pair, Map:
+			leaves = appendLeaves(leaves, body, depth+1)
+		case JSON:
+			var parsed Buffer
+			if parsed.Parse(body) == nil {
+				leaves = appendLeaves(leaves, parsed, depth+1)
+			}
+		default:
+			leaves = append(leaves, values[:len(values)-len(rest)])
+		}
+		values = rest
+	}
+	return leaves
+}
+
+// NumberType returns the type of the numbers in a value that has only numbers and nulls, perhaps in
+// lists. found is false if it has none, and only is false if it has anything else.
+func NumberType(v []byte) (t batch.Type, found, only bool) {
+	for len(v) > 0 {
+		tag, body, rest, _ := Next(v) // a malformed value has no tag
+		switch {
+		case tag == List || tag == Fixed:
+			rest = v[header:] // its items come next
+		case (tag == Number || tag == Numbers) && len(body) > 0:
+			t, found = batch.Type(body[0]), true
+		case tag != Null:
+			return 0, false, false
+		}
+		v = rest
+	}
+	return t, found, true
+}

@@ -1,0 +1,117 @@
+"""Write any value of a row as tagged JSON, which Go's package value describes and reads."""
+
+from __future__ import annotations
+
+import base64
+import json
+import sys
+from collections.abc import Mapping
+from datetime import date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from typing import Any
+
+import numpy
+
+from .images import image_file
+
+AS_THEY_ARE = frozenset({str, int, float, bool, type(None)})
+
+_PREFIX = "$$"
+_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_MICROSECOND = timedelta(microseconds=1)
+_DAY = 86_400 * 10**9  # nanoseconds
+_encode = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":")).encode
+
+
+def dumps(plain: Any) -> bytes:
+    """Return the text for a result of to_plain."""
+    return _encode(plain).encode()
+
+
+def tag(name: str, *body: Any) -> dict[str, Any]:
+    return {_PREFIX + name: body}
+
+
+def is_object(value: Mapping[Any, Any]) -> bool:
+    """Report whether a dict is an object in tagged JSON: its keys are text, and look like no tag."""
+    try:
+        return _PREFIX not in "".join(value) or not any(key.startswith(_PREFIX) for key in value)
+    except TypeError:
+        return False
+
+
+def is_image(value: Any) -> bool:
+    return isinstance(value, getattr(sys.modules.get("PIL.Image"), "Image", ()))
+
+
+def to_plain(value: Any) -> Any:
+    """Return a value with tags in place of what JSON lacks. Raise TypeError if there is none for it."""
+    if type(value) in AS_THEY_ARE:
+        return value
+    if isinstance(value, (list, tuple)):
+        items = value if AS_THEY_ARE.issuperset(map(type, value)) else [to_plain(item) for item in value]
+        return tag("tuple", *items) if isinstance(value, tuple) else items
+    if type(value) is dict or isinstance(value, Mapping):
+        if not is_object(value):
+            return tag("dict", *(to_plain(part) for entry in value.items() for part in entry))
+        if type(value) is dict and AS_THEY_ARE.issuperset(map(type, value.values())):
+            return value
+        return {key: to_plain(item) for key, item in value.items()}
+    if isinstance(value, (bytes, bytearray, memoryview)):
+        return tag("bytes", base64.b64encode(value).decode())
+    if isinstance(value, (str, int, float)):
+        return value
+    if isinstance(value, Decimal):
+        return tag("decimal", str(value))
+    if isinstance(value, (date, time, timedelta)):
+        return _time(value)
+    if is_image(value):
+        return tag("image", base64.b64encode(image_file(value)).decode())
+    return _array(value)
+
+
+def count_of(value: date | time | timedelta) -> int:
+    """Return the days of a date since 1970, or the microseconds of another time."""
+    if isinstance(value, datetime):
+        return ((value if value.utcoffset() is not None else value.replace(tzinfo=timezone.utc)) - _EPOCH) // _MICROSECOND
+    if isinstance(value, date):
+        return (value - _EPOCH.date()).days
+    if isinstance(value, timedelta):
+        return value // _MICROSECOND
+    if value.tzinfo is not None:
+        raise TypeError("it has a time of day with a zone: remove the zone with .replace(tzinfo=None), or use a datetime")
+    return ((value.hour * 60 + value.minute) * 60 + value.second) * 10**6 + value.microsecond
+
+
+def _time(value: date | time | timedelta) -> dict[str, Any]:
+    if value != value:  # noqa: PLR0124
+        raise TypeError("it has pandas' NaT: use None")
+    count, unit = count_of(value), 1000
+    nanoseconds = getattr(value, "nanosecond", 0) or getattr(value, "nanoseconds", 0)  # of pandas
+    if nanoseconds:
+        count, unit = count * 1000 + nanoseconds, 1
+    if isinstance(value, datetime):
+        return tag("timestamp", count, unit, _zone(value))
+    if isinstance(value, date):
+        return tag("date", count, _DAY)
+    return tag("time" if isinstance(value, time) else "duration", count, unit)
+
+
+def _zone(moment: datetime) -> str:
+    """Return the name of a time's zone, or else its offset. A naive time has neither."""
+    if moment.tzinfo is timezone.utc:
+        return "UTC"
+    return getattr(moment.tzinfo, "key", None) or getattr(moment.tzinfo, "zone", None) or moment.strftime("%z")
+
+
+def _array(value: Any) -> Any:
+    if hasattr(value, "detach") and hasattr(value, "numpy"):
+        value = value.detach().cpu().numpy()
+    if isinstance(value, (numpy.ndarray, numpy.generic)) and getattr(value, "_mask", None) is None:
+        array = numpy.asarray(value)
+        if array.dtype.kind in "OU":
+            return to_plain(array.tolist())
+        if array.dtype.kind in "biuf" and array.dtype.itemsize <= 8:
+            data = array.astype(array.dtype.newbyteorder("=")).tobytes()
+            return tag("tensor", array.dtype.name, to_plain(data), *array.shape) if array.ndim else array.item()
+    raise TypeError(f"it has a {type(value).__name__}, which no column holds: convert it to numbers, text, bytes, a list or a dict")

@@ -1,0 +1,235 @@
+package shards
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/shards/internal/discover"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+)
+
+// exactRows lets a copy of a table keep what its rows have and its batches lack, such as the
+// digits of decimals, time zones, and which keys an object has. It opens the same files again with
+// Options.Whole, and gives the copy an exact column for each such key: see value.Meaning.
+type exactRows struct {
+	path string
+	opts Options
+
+	mu       sync.Mutex
+	known    bool
+	whole    *Table // has the keys, or is nil if there are none
+	keys     []exactKey
+	meanings map[string]string
+	epoch    func(epoch, skip int) iter.Seq[batch.Step] // of the last Follow
+}
+
+// exactKey is a key of the rows, and the columns that batches have for it.
+type exactKey struct {
+	name    string
+	columns []int
+}
+
+// exactRowsOf returns nil if batches have all that rows have, or if options have changed their values.
+func exactRowsOf(t *Table, path string, found *discover.Found, opts Options) *exactRows {
+	typed := found.Shards != nil || found.Index != nil || found.Format != nil && (found.Format.Name == "arrow" || found.Format.Name == "parquet")
+	nested := slices.ContainsFunc(t.columns, func(c Column) bool { return strings.Contains(c.Name, ".") })
+	changed := len(opts.Fill)+len(opts.FillText)+len(opts.Pad) > 0 || opts.MaxLength > 0
+	if !typed && !nested || changed || opts.Whole {
+		return nil
+	}
+	opts.Whole, opts.Nulls, opts.Checksums = true, true, false
+	opts.Snapshot = t.snapshot
+	opts.Alloc, opts.Unread, opts.Progress, opts.Skipped = nil, nil, nil, nil
+	opts.Warn = func(string) {} // the table has given them
+	return &exactRows{path: path, opts: opts}
+}
+
+// open finds the keys of a table, once.
+func (x *exactRows) open(ctx context.Context, flat *Table) error {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.known {
+		return nil
+	}
+	all, err := Open(x.path, x.opts)
+	if err != nil {
+		return err
+	}
+	defer all.Close()
+	x.keys, x.meanings = nil, map[string]string{}
+	if all.Len() != flat.Len() { // SkipBad has left out other rows
+		x.known = true
+		return nil
+	}
+	opts := x.opts
+	opts.Columns, opts.Matrices = nil, nil
+	for i, c := range all.columns {
+		key := exactKey{c.Name, columnsOfKey(c.Name, flat.columns, all.columns)}
+		alone := len(key.columns) == 1 && flat.columns[key.columns[0]].Name == c.Name
+		if c.Kind != "value" && (c.Kind != "json" || alone) {
+			continue
+		}
+		if alone && flat.columns[key.columns[0]].Kind != "json" {
+			own := flat.columns[key.columns[0]]
+			t, numbers, err := firstNumberType(ctx, all, i)
+			if err != nil {
+				return err
+			}
+			isList := len(own.Shape) > 0 && (numbers || own.Kind == "number" || own.Kind == "bool")
+			isBool := numbers && t == value.Bool && own.Kind != "bool"
+			if own.Ragged() && own.Type != batch.Uint8 && numbers { // its rows are lists anyway
+				continue
+			}
+			x.meanings[c.Name] = value.Meaning{List: isList, Bool: isBool}.String()
+			if numbers {
+				continue
+			}
+		}
+		exact := value.Meaning{Exact: true, Key: c.Name}
+		for _, k := range key.columns {
+			exact.Columns = append(exact.Columns, flat.columns[k].Name)
+		}
+		x.meanings[c.Name+value.ExactSuffix] = exact.String()
+		x.keys, opts.Columns = append(x.keys, key), append(opts.Columns, c.Name)
+	}
+	if len(x.keys) > 0 {
+		if len(x.opts.Matrices)+len(opts.Types)+len(opts.Categories) > 0 { // they name other columns
+			opts = x.opts
+		}
+		if x.whole, err = Open(x.path, opts); err != nil {
+			return err
+		}
+	}
+	x.known = true
+	if x.whole == nil || x.epoch == nil {
+		return nil
+	}
+	return x.whole.Follow(x.epoch)
+}
+
+// columnsOfKey returns the flat columns that stand for a whole one.
+func columnsOfKey(key string, flat, whole []Column) (columns []int) {
+	for i, c := range flat {
+		within := strings.HasPrefix(c.Name, key+".") && !slices.ContainsFunc(whole, func(w Column) bool { return w.Name == c.Name })
+		if c.Name == key || within {
+			columns = append(columns, i)
+		}
+	}
+	return columns
+}
+
+// firstNumberType reports whether the first rows of a whole column show that it has plain numbers,
+// and not times or decimals. It returns their type.
+func firstNumberType(ctx context.Context, whole *Table, column int) (t batch.Type, numbers bool, err error) {
+	for row := range min(whole.Len(), 64) {
+		b, err := whole.Read(ctx, batch.Step{Index: row, Samples: []int{row}})
+		if err != nil {
+			return 0, false, err
+		}
+		t, found, only := value.NumberType(b.Layout.At(b.Slab, column).Data)
+		b.Release()
+		if found || !only {
+			return t, found, nil
+		}
+	}
+	return 0, false, nil
+}
+
+// follow is Table.Follow.
+func (x *exactRows) follow(epoch func(epoch, skip int) iter.Seq[batch.Step]) error {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.epoch = epoch
+	if x.whole == nil {
+		return nil
+	}
+	return x.whole.Follow(epoch)
+}
+
+func (x *exactRows) close() error {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.whole == nil {
+		return nil
+	}
+	return x.whole.Close()
+}
+
+// copy is Writer.Copy for a table whose rows have more than its batches.
+func (x *exactRows) copy(ctx context.Context, w *mapped.Writer, from *Table, step batch.Step) error {
+	if err := x.open(ctx, from); err != nil {
+		return err
+	}
+	return w.CopyWith(ctx, from.rows, step, x.meanings, func(flat []batch.Column) (exact []batch.Column, err error) {
+		if x.whole == nil {
+			return nil, nil
+		}
+		b, err := x.whole.Read(ctx, step)
+		if err != nil {
+			return nil, err
+		}
+		defer b.Release()
+		for _, key := range x.keys {
+			i := slices.IndexFunc(x.whole.columns, func(c Column) bool { return c.Name == key.name })
+			c, err := key.column(b.Layout.At(b.Slab, i), flat, from.columns)
+			if err != nil {
+				return nil, fmt.Errorf("shards: column %q: %w", key.name, err)
+			}
+			exact = append(exact, c)
+		}
+		return exact, nil
+	})
+}
+
+// column returns the exact column for the whole values of some rows.
+func (k exactKey) column(whole batch.Column, flat []batch.Column, about []Column) (c batch.Column, err error) {
+	c = batch.Column{Field: batch.Field{Name: k.name + value.ExactSuffix, Type: batch.Uint8, Shape: []int{-1}}, Rows: whole.Rows, Offsets: []int32{0}}
+	for row := range whole.Rows {
+		if v := whole.Row(row).Data; !k.flatSuffices(v, flat, about, row) {
+			known := value.References{}
+			for _, i := range k.columns {
+				if kind := about[i].Kind; kind != "number" && kind != "bool" {
+					var own value.Buffer
+					own.Row(flat[i], kind, row, nil)
+					known.Add(flat[i].Name, own)
+				}
+			}
+			if c.Data, err = value.AppendTagged(c.Data, v, known); err != nil {
+				return c, err
+			}
+		}
+		if len(c.Data) > math.MaxInt32 {
+			return c, errors.New("some rows have more than 2 GiB: copy fewer at a time")
+		}
+		c.Offsets = append(c.Offsets, int32(len(c.Data)))
+	}
+	return c, nil
+}
+
+// flatSuffices reports whether rows have a value without the exact column.
+func (k exactKey) flatSuffices(v []byte, flat []batch.Column, about []Column, row int) bool {
+	if tag, _, _, _ := value.Next(v); tag == value.Null {
+		return true
+	}
+	if len(k.columns) != 1 || about[k.columns[0]].Name != k.name {
+		return false
+	}
+	switch i := k.columns[0]; about[i].Kind {
+	case "number":
+		t, found, only := value.NumberType(v)
+		return only && (!found || t == flat[i].Type)
+	case "json":
+		text, err := value.AppendTagged(nil, v, nil)
+		return err == nil && bytes.Equal(text, flat[i].Row(row).Data) && !bytes.Contains(text, []byte(`{"$$`))
+	}
+	return false
+}
