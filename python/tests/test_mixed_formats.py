@@ -9,7 +9,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from shardfeed import Dataset, Loader, Stream, concat, mix
+from shardfeed import Dataset, Loader, Stream, concat, mix, write
 
 CALL = {"id": "c1", "function": {"name": "add", "arguments": '{"a": "\\n"}'}}
 TEXT = [
@@ -85,6 +85,14 @@ def test_converted_chats_beside_their_sources(chats, command, tmp_path):
     assert first(both, 4)["messages"] == PARTS + OTHER
 
 
+def test_written_chats_beside_their_sources(chats, tmp_path):
+    write(tmp_path / "shards", concat(chats), num_workers=0)
+    want = (TEXT + OTHER + PARTS) * 2
+    both = concat([tmp_path / "shards", *chats])
+    assert [row["messages"] for row in both] == want
+    assert first(both, 12)["messages"] == want
+
+
 def test_a_directory_with_both_kinds_of_content(chats, tmp_path):
     store(tmp_path / "both/a.parquet", n=[0, 1], messages=TEXT)
     store(tmp_path / "both/b.parquet", n=[0, 1], messages=PARTS)
@@ -133,6 +141,14 @@ def test_times_get_the_finest_unit(tmp_path, source):
     ]
     times = first(mix([source(path) for path in paths], [1] * 4), 4)["at"]
     assert sorted(times.tolist()) == [MICROSECONDS - 12 * 3600 * 10**6] + [MICROSECONDS] * 3
+
+
+def test_written_times_are_plain_numbers_in_batches(tmp_path):
+    write(tmp_path / "shards", Dataset(store(tmp_path / "ms.parquet", at=pa.array([NOON], pa.timestamp("ms")))), num_workers=0)
+    both = concat([tmp_path / "shards", store(tmp_path / "ns.parquet", at=pa.array([NOON], pa.timestamp("ns")))])
+    with pytest.warns(UserWarning, match="plain numbers in source 0"):
+        first(both, 2)
+    assert list(both) == [{"at": NOON}] * 2
 
 
 def test_times_in_nested_columns(tmp_path):
