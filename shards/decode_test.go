@@ -197,7 +197,7 @@ func TestNullRow(t *testing.T) {
 	defer w.Abort()
 	null := make([]bool, 200)
 	null[170] = true
-	if err := errors.Join(w.WriteNulls([][]bool{null}, batch.Values("x", make([]int64, 200))), w.Close()); err != nil {
+	if err := errors.Join(w.WriteMasked([][]bool{null}, batch.Values("x", make([]int64, 200))), w.Close()); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := shards.Open(dir, shards.Options{}); err == nil || !strings.Contains(err.Error(), `part-00000.arrow: column "x": it has 1 null, the first in row 170`) {

@@ -53,8 +53,8 @@ func (w *Writer) WritePacked(null [][]bool, columns ...batch.Column) error {
 	return w.shards.Write(columns, nullRows(null))
 }
 
-// WriteNulls writes rows of which some are null.
-func (w *Writer) WriteNulls(null [][]bool, columns ...batch.Column) error {
+// WriteMasked writes rows of which some are null.
+func (w *Writer) WriteMasked(null [][]bool, columns ...batch.Column) error {
 	return w.shards.Write(columns, nullRows(null))
 }
 

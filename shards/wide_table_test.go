@@ -46,7 +46,7 @@ func writeTwins(t *testing.T, want table, nulls bool) (packed, plain string) {
 		}
 	}
 	var dirs []string
-	for _, write := range []func(*shards.Writer, [][]bool, ...batch.Column) error{(*shards.Writer).WritePacked, (*shards.Writer).WriteNulls} {
+	for _, write := range []func(*shards.Writer, [][]bool, ...batch.Column) error{(*shards.Writer).WritePacked, (*shards.Writer).WriteMasked} {
 		dir := filepath.Join(t.TempDir(), "shards")
 		w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: 130, RowsPerBatch: 50})
 		if err != nil {
