@@ -6,12 +6,17 @@ from typing import Any, NamedTuple
 
 import numpy
 
+from .opened import for_pickle
+
 
 class Excerpt(NamedTuple):
     """The rows of a source from some row on, as data of the same kind."""
 
     data: Any
     first: int
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Excerpt, (for_pickle(self.data), self.first)
 
 
 def of(data: Any, span: range, has_columns: bool) -> Excerpt:

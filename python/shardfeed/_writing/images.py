@@ -67,10 +67,10 @@ _format = ContextVar("image_format", default=LOSSLESS)
 
 def image_file(image: Any) -> bytes:
     """Return the file that the image was read from if it is unchanged, or else a new file."""
-    return originals.file_of(image) or _opened_file(image) or _new_file(image, _format.get())
+    return originals.file_of(image) or opened_file(image) or _new_file(image, _format.get())
 
 
-def _opened_file(image: Any) -> bytes | None:
+def opened_file(image: Any) -> bytes | None:
     """Return the file of an image that the program has opened, unless it has changed the pixels."""
     file = _read_again(image) if image.format in _KEPT_FORMATS else None
     if not file:

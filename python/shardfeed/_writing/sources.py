@@ -18,6 +18,7 @@ from .._workers.copying import copy_row
 from . import excerpts, fingerprint
 from .columns import is_arrow
 from .division import Division, divide, files_of_stream
+from .opened import for_pickle
 from .paths import lists_paths
 from .program import BLOCK
 from .scanning import FileRow, FileRows, Share, within_files
@@ -409,6 +410,9 @@ class _Sent:
 
     def __repr__(self) -> str:
         return str(self._number)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _Sent, (self._number, for_pickle(self._row))
 
     def unpack(self) -> Any:
         return self._row

@@ -1,0 +1,151 @@
+"""What Dataset gives, write and convert store, and Dataset gives it back. Plain Python says what the rows must be.
+
+SHARDFEED_TEST_WRITES=FIRST:END runs other seeds.
+"""
+
+import json
+import multiprocessing
+import os
+import random
+import subprocess
+from concurrent.futures import ProcessPoolExecutor
+from contextlib import ExitStack
+from datetime import datetime
+
+import numpy as np
+import pytest
+
+import shardfeed
+
+pa = pytest.importorskip("pyarrow")
+Image = pytest.importorskip("PIL.Image")
+
+from random_tables import CLASSES, FORMATS, TYPED, WRITERS, Photo, arrow_table, draw_files, kinds_in  # noqa: E402
+
+pytestmark = pytest.mark.filterwarnings("error::UserWarning")
+
+SEEDS = range(*map(int, os.environ.get("SHARDFEED_TEST_WRITES", "0:1").split(":")))
+PLACES = ("alone", "workers", "executor")
+
+
+def identity(row):
+    return row
+
+
+def some(row):
+    return row if row["id"] % 3 else None
+
+
+def pieces(row):
+    return [{**row, "piece": k} for k in range(row["id"] % 3)]
+
+
+def yielded_pieces(row):
+    yield from pieces(row)
+
+
+def batched_pieces(rows):
+    return [piece for row in rows for piece in pieces(row)]
+
+
+SPLITTING = (pieces, yielded_pieces, batched_pieces)
+
+
+def in_plain_python(transform, rows):
+    if transform in SPLITTING:
+        return batched_pieces(rows)
+    return [row for row in map(transform or identity, rows) if row is not None]
+
+
+def described(value):
+    """Return a value in a form that is equal only if the types are. Shards may give an array for a list."""
+    if isinstance(value, Photo):
+        value = value.open()
+    if isinstance(value, Image.Image):
+        return "image", value.size
+    if isinstance(value, np.ndarray):
+        value = value.tolist()
+    if type(value) is list:
+        return [described(item) for item in value]
+    if type(value) is dict:
+        return {name: described(item) for name, item in value.items()}
+    return type(value).__name__, value.isoformat() if isinstance(value, datetime) else repr(value)
+
+
+def number_type(kind):
+    """Return the type of the numbers in an Arrow type, however they are nested in lists, or None."""
+    kind = getattr(kind, "storage_type", kind)
+    if pa.types.is_integer(kind) or pa.types.is_floating(kind):
+        return kind
+    return number_type(kind.value_type) if hasattr(kind, "value_field") else None
+
+
+def faults(out, expected, kinds, format):
+    """Yield the first difference in each column."""
+    dataset = shardfeed.Dataset(out)
+    rows = dataset.__getitems__(range(len(dataset)))
+    if [row["id"] for row in rows] != [row["id"] for row in expected] or any(row.keys() != expected[0].keys() for row in rows):
+        yield f"the rows have the keys {list(rows[0])} and the ids {[row['id'] for row in rows]}"
+        return
+    stored = pa.concat_tables(pa.ipc.open_file(out / shard["name"]).read_all() for shard in json.loads((out / "index.json").read_text())["shards"])
+    for name in expected[0]:
+        values = [row[name] for row in expected]
+        for k, (row, value) in enumerate(zip(rows, values)):
+            if described(row[name]) != described(value):
+                yield f"{name} in row {k} is {row[name]!r:.200}, not {value!r:.200}"
+                break
+        if any(isinstance(value, Photo) for value in values):
+            files = [file["bytes"] if isinstance(file, dict) else file for file in stored[name].to_pylist()]
+            if any(value is not None and file != value.content for file, value in zip(files, values)):
+                yield f"{name} has other bytes"
+        if format in TYPED and name in kinds and name not in ("gaps", "spans") and (number := number_type(kinds[name].arrow)):  # those two may be JSON
+            if number_type(stored[name].type) != number:
+                yield f"{name} is stored as {stored[name].type}, not as {number}"
+    if format in TYPED and "label" in kinds and dataset.categories != {"label": CLASSES}:
+        yield f"the classes are {dataset.categories}"
+
+
+def source(folder, files, kinds, format):
+    """Return a function that gives the data for a write in some place."""
+    rows = [row for file in files for row in file]
+    if format == "datasets":
+        data = pytest.importorskip("datasets").Dataset(arrow_table(rows, kinds))
+        return lambda place: data
+    if format == "generator":
+        return lambda place: list(opened(rows)) if place == "executor" else opened(rows)  # an executor can't divide a generator
+    folder.mkdir()
+    for number, file in enumerate(files):
+        WRITERS[format](folder / f"{number}.{format}", file, kinds)
+    return lambda place: folder
+
+
+def opened(rows):
+    for row in rows:
+        yield {name: value.open() if isinstance(value, Photo) else value for name, value in row.items()}
+
+
+def write(out, data, transform, place, r):
+    with ExitStack() as stack:
+        options = {"num_workers": 2 * (place == "workers"), "rows_per_shard": r.choice([None, 60])}
+        if place == "executor":
+            options.update(executor=stack.enter_context(ProcessPoolExecutor(2, multiprocessing.get_context("fork"))), tasks=r.randint(2, 3))
+        return shardfeed.write(out, data, transform=transform, batched=transform is batched_pieces, **options)
+
+
+@pytest.mark.parametrize("format", FORMATS)
+@pytest.mark.parametrize("seed", SEEDS)
+def test_the_rows_are_those_of_plain_python(seed, format, tmp_path, command):
+    r, kinds = random.Random(f"{seed} {format}"), kinds_in(format)
+    files = draw_files(r, kinds, format)
+    rows = [row for file in files for row in file]
+    data = source(tmp_path / "source", files, kinds, format)
+    found = []
+    for number, transform in enumerate([None, identity, some, r.choice(SPLITTING)]):
+        place = PLACES[(seed + FORMATS.index(format) + number) % len(PLACES)]  # three seeds give all pairs
+        out, expected = tmp_path / f"out-{number}", in_plain_python(transform, rows)
+        assert write(out, data(place), transform, place, r) == len(expected)
+        found += [f"{getattr(transform, '__name__', 'no transform')}, {place}: {fault}" for fault in faults(out, expected, kinds, format)]
+    if format in WRITERS:
+        subprocess.run([command, "convert", tmp_path / "source", "--out", tmp_path / "converted", "--rows", "60"], check=True)
+        found += [f"convert: {fault}" for fault in faults(tmp_path / "converted", rows, kinds, format)]
+    assert not found, "\n".join(found)
