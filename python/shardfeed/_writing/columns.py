@@ -157,8 +157,8 @@ def _of_values(name: str, values: Sequence[Any], types: set[type], mixed: bool, 
 
 def _plain(name: str, values: Sequence[Any], holds: str) -> list[Column]:
     """Return the columns for numbers, arrays, lists, text, bytes or images."""
-    firsts = values  # the first number of each value that has one
-    if holds == "list":
+    firsts = values  # what tells whether they are booleans
+    if holds == "list" and not {type(value[0]) for value in values if value} <= {int, float}:  # tokens skip this
         firsts = [item for item in map(_first_item, values) if not isinstance(item, (list, tuple))]
         if any(getattr(item, "ndim", 0) for item in firsts):  # lists of arrays are arrays
             holds = ""
@@ -175,6 +175,8 @@ def _plain(name: str, values: Sequence[Any], holds: str) -> list[Column]:
     if holds and 0 in column.shape:
         return [_json(name, values, JSON, holds)]
     is_bool = column.feature is None and column.data.dtype == np.uint8 and all(map(_is_bool, firsts))
+    if not holds and not is_bool:
+        return [column]
     columns = [column._replace(holds=holds, is_bool=is_bool)]
     if holds == "list" and len(column.shape) > 1 and any(value and type(value[0]) is tuple for value in values):  # the pairs of a map
         columns.append(_json(name + _EXACT_SUFFIX, values, EXACT, holds, name))
