@@ -22,6 +22,7 @@ from .texts import MIN_SCORE, document, vocabulary
 FILES = 8
 DROPPED_CLASS = 3
 PIECE = 1000  # characters
+MEMORY_FILES = 2
 GROWTH = 10  # of the rows, for the recipe that measures memory
 
 Row = dict[str, Any]
@@ -145,13 +146,13 @@ def piece_count(job: Job, folder: Path) -> None:
 
 
 def peak_memory(source: Path, copies: int, transform: Callable[[Row], Any], job: Job) -> Figure:
-    """Return the most memory that a write takes, if the source has so many links to each of its files."""
+    """Return the most memory that a write takes, if the source has so many links to some of its files."""
     import shardfeed
 
     folder = Path(tempfile.mkdtemp(dir=job.scratch))
     (folder / "in").mkdir()
     for copy in range(copies):
-        for file in source.iterdir():
+        for file in sorted(source.iterdir())[:MEMORY_FILES]:
             (folder / "in" / f"{copy}-{file.name}").symlink_to(file)
     samples, done = [memory()], threading.Event()
 

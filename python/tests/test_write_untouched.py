@@ -233,3 +233,22 @@ def test_only_changed_floats_become_float64(tmp_path, kind):
         batch = next(iter(loader))
     assert {name: str(values.dtype) for name, values in batch.items()} == {"fixed": "float64", "v": "float16", "score": "float64"}
     assert (batch["fixed"][:, 0] == 0.1).all()
+
+
+def nests(row):
+    return {"label": row["label"] if row["label"] else None, "about": {"label": row["label"]}, "photos": [row["image"]]}
+
+
+def test_passed_values_within_others_and_beside_nulls(tmp_path):
+    shardfeed.write(tmp_path / "out", photos(tmp_path, FILES[:2]), transform=nests, num_workers=0)
+    data = Dataset(tmp_path / "out")
+    assert [(row["label"], row["about"], row["photos"][0].size) for row in data] == [(None, {"label": 0}, (40, 24)), (1, {"label": 1}, (40, 24))]
+    assert data.categories == {"label": NAMES}
+    [shard] = (tmp_path / "out").glob("*.arrow")
+    assert shard.stat().st_size < 3 * sum(map(len, FILES[:2])) + 4000
+
+
+def test_a_block_of_nulls_keeps_the_class_names(tmp_path):
+    (tmp_path / "a.csv").write_text("id,pet\n" + "".join(f"{k},{NAMES[k % 2] if 64 <= k < 128 else ''}\n" for k in range(200)))
+    shardfeed.write(tmp_path / "out", Dataset(tmp_path / "a.csv", types={"pet": "category"}), transform=same, rows_per_shard=50, num_workers=0)
+    assert Dataset(tmp_path / "out").categories == {"pet": NAMES}

@@ -139,7 +139,10 @@ def has_original(image: Any) -> bool:
 
 def _original_of(image: Any) -> Original | None:
     info = getattr(image, "info", None)
-    if not isinstance(info, dict) or not isinstance(entry := info.get(_KEY), _Entry):
+    if not isinstance(info, dict):
+        return None
+    entry: _Entry | None = info.get(_KEY)
+    if not isinstance(entry, _Entry):
         return None
     is_stripped = any(then is not None and now != then for now, then in zip(_metadata(info), entry.metadata))
     return None if is_stripped else entry.original
