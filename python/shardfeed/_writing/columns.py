@@ -264,7 +264,7 @@ def _field(name: str, values: list[Any]) -> Column:
     with suppress(RowError):
         if not any(isinstance(value, Mapping) for value in values if type(value) not in tagged.AS_THEY_ARE):
             column = of_key(name, values)[0]
-            if column.feature is None or not any(isinstance(value, (list, tuple)) for value in values):
+            if column.feature in (None, JSON) or not any(isinstance(value, (list, tuple)) for value in values):
                 return column._replace(feature=BOOL, is_bool=False) if column.is_bool and column.data.size else column._replace(is_bool=False)
     return _json(name, values, JSON, "")
 

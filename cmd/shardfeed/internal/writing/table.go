@@ -213,6 +213,7 @@ func (p *part) finish(t table, probe json.RawMessage) error {
 	if err := errors.Join(t.log.close(), t.writer.Close()); err != nil {
 		return err
 	}
+	t.Columns = p.withClassNames(t.Columns)
 	return p.work.keep(t.dir, t.tally, probe)
 }
 
