@@ -64,6 +64,7 @@ def test_the_rows_dont_depend_on_the_division(form):
     assert rows_of(iter(ROWS), **options) == CUT
     assert rows_of(path, num_workers=2, rows_per_shard=100, **options) == CUT
     assert rows_of(ROWS, executor=Serial(), tasks=3, **options) == CUT
+    assert rows_of(shardfeed.Dataset(path), executor=Serial(), tasks=2, **options) == CUT  # which checks the count of the source's rows
     assert rows_of(shardfeed.Stream(path, **options)) == CUT
     with pool() as executor:
         assert rows_of(shardfeed.Stream(path, **options), executor=executor, tasks=3) == CUT

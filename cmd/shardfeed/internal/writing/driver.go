@@ -67,7 +67,9 @@ func (o *overview) describe(s state) {
 
 func (o *overview) add(part int, s state) {
 	o.describe(s)
-	s.Used = max(s.Used, s.Rows) // earlier versions didn't store it
+	if s.Used == 0 { // earlier versions didn't store it
+		s.Used = s.Rows
+	}
 	o.Progress[part] = partOverview{s.progress, s.Probe}
 }
 
