@@ -133,10 +133,13 @@ class Dataset(_Base):
             raise ValueError(f"column is for the rows of files: call it before {self._files.groups}")
         stored = [c for c in self._table["stored"] if _within(c["name"], name)]
         files = _only(self._files, name, stored)
-        if [(c["name"], _is_number(c), _is_list(c)) for c in stored] == [(name, True, False)] and "images" not in files.options:
-            with suppress(ValueError, OSError):  # it has nulls
-                return _array(files, name)
         rows, numbers = Dataset._of(files, self._table), range(self._table["rows"])
+        if [c["name"] for c in stored] == [name] and "images" not in files.options:
+            with suppress(ValueError, OSError):  # it has nulls, or lists that differ in length
+                if _is_number(stored[0]) and not _is_list(stored[0]):
+                    return _array(files, name)
+                if stored[0]["kind"] == "value" and numbers and _begins_with_number(rows._read(numbers[:1])[0][name]):
+                    return _array(files, name)
         values = [row[name] for at in numbers[::1024] for row in rows._read(numbers[at : at + 1024])]
         _refuse_lost(rows._open(), name)
         return values
@@ -441,6 +444,12 @@ def _is_number(column: dict[str, Any]) -> bool:
     return column["kind"] in ("number", "bool")
 
 
+def _begins_with_number(value: Any) -> bool:
+    while isinstance(value, list) and value:
+        value = value[0]
+    return isinstance(value, (int, float, numpy.ndarray))
+
+
 def _is_list(column: dict[str, Any]) -> bool:
     return _is_number(column) and -1 in column.get("shape", ())
 
@@ -468,6 +477,8 @@ def _only(files: Files, name: str, stored: list[dict[str, Any]]) -> Files:
 def _array(files: Files, name: str) -> Any:
     """Read a column of numbers of one shape."""
     with closing(Feed({**files.request(), "Order": "sequential", "BatchSize": 4096}, files.folder, files.timeout, files.warned)) as feed:
+        if not any(column["name"] == name and _is_number(column) and not _is_list(column) for column in feed.table["columns"]):
+            raise ValueError(f"column {name!r} has no numbers of one shape")
         layout, stream = Layout(feed.table["columns"], numpy.array, False), feed.start(0, 0, 1)
         values = numpy.concatenate([layout.batch(*feed.take(stream))[name] for _ in range(feed.table["batches"])])
         _refuse_lost(feed.calls(), name)
