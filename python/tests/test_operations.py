@@ -176,7 +176,7 @@ def test_fixed_size_lists_of_parquet_keep_their_floats(tmp_path, shape):
         shardfeed.write(tmp_path / name, path, transform=transform, num_workers=0)
         [batch] = Loader(tmp_path / name, 4, shuffle=False, as_="numpy")
         np.testing.assert_array_equal(batch["v"], values, strict=True)
-        assert Dataset(tmp_path / name).column("v") == values.tolist()
+        np.testing.assert_array_equal(Dataset(tmp_path / name).column("v"), values, strict=True)
     [batch] = Loader(path, 4, transform={"v": lambda v: type(v) is list}, as_="numpy", num_workers=0)
     assert batch["v"].all() and type(Dataset(path)[0]["v"]) is list
     for both in concat([path, path, tmp_path / "plain"]), concat([tmp_path / "plain", path, path]):
