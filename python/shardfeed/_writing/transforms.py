@@ -11,6 +11,7 @@ import numpy
 
 from .._data.stream import Stream
 from .._data.streamed import Streamed
+from .._workers.passing import call_by_column
 from .._workers.results import Stage, Stages
 from .blocks import Block, Encoder
 from .columns import RowError
@@ -30,14 +31,10 @@ def joined(data: Any, transform: Any, batched: bool, names: Sequence[str] | None
     if callable(transform):
         stages.append(Stage(transform, batched, len(names or ()) <= 1))
     elif stages and isinstance(transform, Mapping):
-        stages.append(Stage(partial(_by_column, transform), False))
+        stages.append(Stage(partial(call_by_column, transform), False))
     elif transform is not None:
         return transform  # the Loader checks it
     return Stages(stages) if stages else None
-
-
-def _by_column(functions: Mapping[str, Any], row: Any) -> dict[str, Any]:
-    return {**row, **{name: function(row[name]) for name, function in functions.items()}}
 
 
 def users_code(transform: Any) -> Any:

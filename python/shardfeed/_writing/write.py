@@ -43,14 +43,13 @@ def write(
     - a dict of arrays or lists, one for each column, or a tuple of arrays;
     - a pyarrow.Table, a datasets.Dataset, or anything else that exports Arrow.
 
-    Tensors, arrays and numbers keep their type and shape; booleans become uint8.
-    Integers beside floats become float64, and integers of several types int64. The
-    first dimension may differ between rows. What the transform passes on stays as it
-    was: the file of an image, class names, and the types of numbers.
+    A Dataset of the output gives the same rows: also objects, nulls, times and decimals.
+    Tensors and arrays keep their type and shape, and their first dimension may differ
+    between rows. Integers beside floats become float64, and integers of several types
+    int64. What the transform passes on stays as it was: the file of an image, class
+    names, and the types of numbers.
 
-    Arrow data may have every type that Loader reads in an Arrow file, and nulls. It
-    reads back like that file, except in top-level columns without nulls: booleans become
-    uint8, pyarrow.json_ becomes text, and lists of numbers of one length become tensors.
+    Arrow data may have every type that Loader reads in an Arrow file.
     Until write returns, up to two temporary copies of the data lie beside the folder.
 
     The folder appears when it is complete. If anything fails, nothing is left, unless
