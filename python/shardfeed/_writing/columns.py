@@ -158,7 +158,9 @@ def _of_values(name: str, values: Sequence[Any], types: set[type], mixed: bool, 
 def _plain(name: str, values: Sequence[Any], holds: str) -> list[Column]:
     """Return the columns for numbers, arrays, lists, text, bytes or images."""
     firsts = values  # what tells whether they are booleans
-    if holds == "list" and not {type(value[0]) for value in values if value} <= {int, float}:  # tokens skip this
+    if holds == "list" and not (heads := {type(value[0]) for value in values if value}) <= {int, float}:  # tokens skip this
+        if heads <= {str, dict}:
+            return [_json(name, values, JSON, holds)]
         firsts = [item for item in map(_first_item, values) if not isinstance(item, (list, tuple))]
         if any(getattr(item, "ndim", 0) for item in firsts):  # lists of arrays are arrays
             holds = ""
@@ -214,7 +216,10 @@ def _each(name: str, values: Sequence[Any], convert: Callable[[Any], Any]) -> li
 
 def _json(name: str, values: Sequence[Any], feature: dict[str, Any], holds: str, key: str = "") -> Column:
     """Return a column of tagged JSON."""
-    texts = _each(key or name, values, lambda value: tagged.dumps(tagged.to_plain(value)))
+    try:
+        texts = tagged.dumps_each(tagged.each_to_plain(values))
+    except _BAD_VALUE:  # this finds the row
+        texts = _each(key or name, values, lambda value: tagged.dumps(tagged.to_plain(value)))
     return _texts(name, texts, feature)._replace(key=key, holds=holds)
 
 
@@ -224,8 +229,31 @@ def _texts(name: str, texts: list[bytes], feature: dict[str, Any]) -> Column:
 
 def _fields(name: str, values: Sequence[Any], taken: Collection[Any]) -> list[Column]:
     """Return a flat column for each field of some dicts, and their exact column. Return none if they must stay whole."""
-    fields: dict[str, dict[int, Any]] = {}  # the values of each column, by row
-    texts: list[bytes] = []
+    if not name:
+        return []
+    try:
+        fields, plains = _split_by_field(name, values) or _split_by_row(name, values)
+        if len(fields) > _MOST_FIELDS or name + _EXACT_SUFFIX in fields or any(column != name and column in taken for column in fields):
+            return []
+        texts = tagged.dumps_each(plains)
+        columns = [_spread(_field(column, list(items.values())), list(items), len(values)) for column, items in fields.items()]
+    except _BAD_VALUE:  # as JSON, a bad value gets its error
+        return []
+    columns = [*(columns or [_nulls(name, len(values))]), _texts(name + _EXACT_SUFFIX, texts, EXACT)]
+    return [column._replace(key=name, holds="dict") for column in columns]
+
+
+class _Split(NamedTuple):
+    """Some dicts, split into flat columns and their exact column."""
+
+    fields: dict[str, dict[int, Any]]  # the values of each flat column, by row
+    plains: Sequence[Any]  # what the exact column has for each row
+
+
+def _split_by_row(name: str, values: Sequence[Any]) -> _Split:
+    """Split any dicts. Raise ValueError if they must stay whole."""
+    fields: dict[str, dict[int, Any]] = {}
+    plains: list[Any] = []
 
     def take(prefix: str, value: Mapping[str, Any]) -> dict[str, Any]:
         """Add the fields of the next row, and return what the exact column has for them."""
@@ -237,7 +265,7 @@ def _fields(name: str, values: Sequence[Any], taken: Collection[Any]) -> list[Co
                 plain[key] = take(f"{prefix}.{key}", item)
             elif item is None or (is_file and key == "path"):
                 plain[key] = tagged.to_plain(item)
-            elif fields.setdefault(column, {}).setdefault(len(texts), item) is not item:
+            elif fields.setdefault(column, {}).setdefault(len(plains), item) is not item:
                 raise ValueError("two fields have the same column")
             elif kind is bytes or (kind is str and len(item) >= _LONG_TEXT) or (kind not in tagged.AS_THEY_ARE and tagged.is_image(item)):
                 plain[key] = tagged.tag("field", column, 0)
@@ -245,24 +273,47 @@ def _fields(name: str, values: Sequence[Any], taken: Collection[Any]) -> list[Co
                 plain[key] = item if kind in tagged.AS_THEY_ARE else tagged.to_plain(item)
         return plain
 
-    if not name or not all(map(tagged.is_object, values)):
-        return []
-    try:
-        for value in values:
-            texts.append(tagged.dumps(take(name, value)))  # noqa: PERF401, since take needs its length
-        if len(fields) > _MOST_FIELDS or name + _EXACT_SUFFIX in fields or any(column != name and column in taken for column in fields):
-            return []
-        columns = [_spread(_field(column, list(items.values())), list(items), len(values)) for column, items in fields.items()]
-    except _BAD_VALUE:  # as JSON, a bad value gets its error
-        return []
-    columns = [*(columns or [_nulls(name, len(values))]), _texts(name + _EXACT_SUFFIX, texts, EXACT)]
-    return [column._replace(key=name, holds="dict") for column in columns]
+    if not all(map(tagged.is_object, values)):
+        raise ValueError("a key can't name a column")
+    for value in values:
+        plains.append(take(name, value))  # noqa: PERF401, since take needs its length
+    return _Split(fields, plains)
+
+
+def _split_by_field(name: str, values: Sequence[Any]) -> Optional[_Split]:
+    """Return what _split_by_row does, in less time, if the dicts have the same keys and JSON's types. Otherwise return None."""
+    if set(map(type, values)) != {dict} or len(set(map(tuple, values))) > 1 or not tagged.is_object(values[0]):
+        return None
+    fields: dict[str, dict[int, Any]] = {}
+    plains = list(map(dict.copy, values))
+    for key, items in zip(values[0], zip(*map(dict.values, values))):
+        split = _split_items(f"{name}.{key}", items)
+        if split is None or not fields.keys().isdisjoint(split.fields):
+            return None
+        fields.update(split.fields)
+        if split.plains is not items:
+            for plain, item in zip(plains, split.plains):
+                plain[key] = item
+    return _Split(dict(sorted(fields.items(), key=lambda field: next(iter(field[1])))), plains)  # by their first rows
+
+
+def _split_items(column: str, items: Sequence[Any]) -> Optional[_Split]:
+    """Do the work of _split_by_field for the values of one key."""
+    types = set(map(type, items))
+    if not types - {list} <= tagged.AS_THEY_ARE:
+        return _split_by_field(column, items)
+    by_row = {row: item for row, item in enumerate(items) if item is not None} if type(None) in types else dict(enumerate(items))
+    plains = tagged.each_to_plain(items) if list in types else items
+    if str in types:
+        reference = tagged.tag("field", column, 0)
+        plains = [reference if type(item) is str and len(item) >= _LONG_TEXT else item for item in plains]
+    return _Split({column: by_row} if by_row else {}, plains)
 
 
 def _field(name: str, values: list[Any]) -> Column:
     """Return the column that batches have for a field of dicts."""
     with suppress(RowError):
-        if not any(isinstance(value, Mapping) for value in values if type(value) not in tagged.AS_THEY_ARE):
+        if not any(issubclass(kind, Mapping) for kind in set(map(type, values))):
             column = of_key(name, values)[0]
             if column.feature in (None, JSON) or not any(isinstance(value, (list, tuple)) for value in values):
                 return column._replace(feature=BOOL, is_bool=False) if column.is_bool and column.data.size else column._replace(is_bool=False)

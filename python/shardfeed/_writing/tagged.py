@@ -5,9 +5,10 @@ from __future__ import annotations
 import base64
 import json
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
+from itertools import chain
 from typing import Any
 
 import numpy
@@ -26,6 +27,14 @@ _encode = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=
 def dumps(plain: Any) -> bytes:
     """Return the text for a result of to_plain."""
     return _encode(plain).encode()
+
+
+def dumps_each(plains: Sequence[Any]) -> list[bytes]:
+    """Return the text for each result of to_plain. One call of the encoder takes much less time than one for each."""
+    border = tag("border")  # no result has this tag, and quotes in text are escaped
+    items = [border] * (2 * len(plains) - 1)
+    items[::2] = plains
+    return dumps(items)[1:-1].split(b",%s," % dumps(border)) if plains else []
 
 
 def tag(name: str, *body: Any) -> dict[str, Any]:
@@ -68,6 +77,13 @@ def to_plain(value: Any) -> Any:
     if is_image(value):
         return tag("image", base64.b64encode(image_file(value)).decode())
     return _array(value)
+
+
+def each_to_plain(values: Sequence[Any]) -> Sequence[Any]:
+    """Return to_plain of each value."""
+    if set(map(type, values)) == {list} and AS_THEY_ARE.issuperset(map(type, chain.from_iterable(values))):
+        return values
+    return list(map(to_plain, values))
 
 
 def count_of(value: date | time | timedelta) -> int:
