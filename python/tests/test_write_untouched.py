@@ -252,3 +252,13 @@ def test_a_block_of_nulls_keeps_the_class_names(tmp_path):
     (tmp_path / "a.csv").write_text("id,pet\n" + "".join(f"{k},{NAMES[k % 2] if 64 <= k < 128 else ''}\n" for k in range(200)))
     shardfeed.write(tmp_path / "out", Dataset(tmp_path / "a.csv", types={"pet": "category"}), transform=same, rows_per_shard=50, num_workers=0)
     assert Dataset(tmp_path / "out").categories == {"pet": NAMES}
+
+
+def test_pngs_that_a_folder_gives_as_rgb_stay_rgb(tmp_path):
+    (tmp_path / "photos/a").mkdir(parents=True)
+    photo = Image.fromarray(np.random.default_rng(0).integers(0, 255, (8, 12, 3), "uint8"))
+    for mode in "L", "P", "RGBA":
+        photo.convert(mode).save(tmp_path / f"photos/a/{mode}.png")
+    shardfeed.write(tmp_path / "out", tmp_path / "photos", transform=lambda row: {"image": row["image"].convert("RGB")}, num_workers=0)
+    got, want = ([(row["image"].mode, row["image"].tobytes()) for row in Dataset(tmp_path / name)] for name in ("out", "photos"))
+    assert got == want

@@ -70,10 +70,17 @@ class Original:
     def image(self) -> Any:
         """Return a new image, which is undecoded if possible."""
         image = self._from_header() if self._has_info else self._lazy({})
+        if self._is_converted():
+            return image
         entry = image.info[_KEY] = _Entry("original")
         entry.original = self
         entry.metadata = _metadata(image.info)
+        entry.tags = len(getattr(image, "_exif", None) or ())
         return image
+
+    def _is_converted(self) -> bool:
+        """Report whether a shard with the file would give another mode. Rows have each JPEG file as RGB."""
+        return self._rgb and not self.file.startswith(b"\xff\xd8") and _opened(self.file, self._where).mode != "RGB"
 
     def decoded(self) -> Any:
         """Return the image as it was read. It must not be changed."""
@@ -117,6 +124,7 @@ class _Entry(str):
 
     original: Original
     metadata: list[Any]  # as it was read
+    tags: int  # of its EXIF data, if that was parsed
 
 
 def _metadata(info: dict[Any, Any]) -> list[Any]:
@@ -145,6 +153,8 @@ def _original_of(image: Any) -> Original | None:
     if not isinstance(entry, _Entry):
         return None
     is_stripped = any(then is not None and now != then for now, then in zip(_metadata(info), entry.metadata))
+    exif = getattr(image, "_exif", None)  # which getexif returns, for editing
+    is_stripped = is_stripped or (exif is not None and len(exif) < entry.tags)
     return None if is_stripped else entry.original
 
 

@@ -1,0 +1,59 @@
+"""What a transform has changed is stored as it is now, however much it resembles the source."""
+
+import io
+
+import numpy
+import pyarrow
+import pyarrow.parquet
+from PIL import Image
+
+import shardfeed
+
+
+def written(path, data, **options):
+    shardfeed.write(path, data, num_workers=0, **options)
+    return shardfeed.Dataset(path)
+
+
+def png(image):
+    file = io.BytesIO()
+    image.save(file, "PNG")
+    return file
+
+
+def test_a_new_palette_is_stored(tmp_path):
+    image = Image.new("P", (2, 2))
+    image.putpalette([255, 0, 0])
+
+    def recolor(row):
+        row["image"].putpalette([0, 0, 255])
+        return row
+
+    data = written(tmp_path / "out", written(tmp_path / "source", [{"image": image}]), transform=recolor)
+    assert data[0]["image"].convert("RGB").getpixel((0, 0)) == (0, 0, 255)
+
+
+def test_an_opened_image_that_was_painted_is_stored_with_the_paint(tmp_path):
+    png_file = tmp_path / "black.png"
+    png_file.write_bytes(png(Image.new("RGB", (2, 2))).getvalue())
+    with Image.open(png_file) as image:
+        image.putpixel((0, 0), (1, 2, 3))
+        assert written(tmp_path / "out", [{"image": image}])[0]["image"].getpixel((0, 0)) == (1, 2, 3)
+
+
+def test_a_list_that_only_begins_alike_loses_its_type(tmp_path):
+    column = pyarrow.array([[1.0, 2.0]], pyarrow.list_(pyarrow.float32(), 2))
+    pyarrow.parquet.write_table(pyarrow.table({"v": column}), tmp_path / "a.parquet")
+    loader = shardfeed.Loader(tmp_path / "a.parquet", 1, as_="numpy", num_workers=0, transform=lambda row: {"v": [row["v"][0], 0.1]})
+    assert next(iter(loader))["v"].tolist() == [[1.0, 0.1]]
+
+
+def test_an_untouched_column_keeps_values_that_its_stored_type_lacks(tmp_path):
+    from shardfeed._writing.kept import Kept
+
+    assert Kept({"n": "uint8"}, {}).typed("n", numpy.array([1, -1])).tolist() == [1, -1]
+
+
+def test_keys_that_look_like_tags_are_data(tmp_path):
+    row = {"object": {"$$decimal": ["1"]}, "list": [{"$$bytes": ["AA=="]}]}
+    assert written(tmp_path / "out", [row])[0] == row
