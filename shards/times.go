@@ -2,8 +2,11 @@ package shards
 
 import (
 	"fmt"
+	"maps"
 	"time"
 
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 )
 
@@ -16,6 +19,27 @@ func (t *Table) TimeUnits() (map[string]time.Duration, error) {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
 	return units, nil
+}
+
+// meaningsOfCopy returns WriterConfig.Meanings for a copy of the table: those that its rows need, and
+// the units of its times. t.exact must be open.
+func (t *Table) meaningsOfCopy() (map[string]string, error) {
+	units, err := t.TimeUnits()
+	if err != nil {
+		return nil, err
+	}
+	meanings := map[string]string{}
+	if t.exact != nil {
+		maps.Copy(meanings, t.exact.meanings)
+	}
+	for _, c := range t.columns {
+		if units[c.Name] != 0 && c.Kind == "number" && (c.Type == batch.Int32 || c.Type == batch.Int64) {
+			m := value.ParseMeaning(meanings[c.Name])
+			m.Unit = units[c.Name]
+			meanings[c.Name] = m.String()
+		}
+	}
+	return meanings, nil
 }
 
 // TimeUnits is like [Table.TimeUnits].

@@ -2,6 +2,7 @@ package value
 
 import (
 	"encoding/json"
+	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
 )
@@ -17,6 +18,9 @@ type Meaning struct {
 	JSON   bool `json:"json,omitempty"`   // its text is JSON
 	Tagged bool `json:"tagged,omitempty"` // its text is tagged JSON: see AppendTagged
 
+	// Unit is set if its integers count times. It is for batches: rows have the exact column.
+	Unit time.Duration `json:"unit,omitempty"`
+
 	// Key is set in an exact column, which batches don't have. It has the values of this key as
 	// tagged JSON, and stands in rows for the Columns that batches have instead. Where it is
 	// empty, the value is that of the column with the key's name, or else null.
@@ -27,7 +31,7 @@ type Meaning struct {
 
 // String returns the stored form, which is "" for the zero Meaning.
 func (m Meaning) String() string {
-	text, _ := json.Marshal(m) // booleans and strings can't fail
+	text, _ := json.Marshal(m) // its types can't fail
 	if string(text) == "{}" {
 		return ""
 	}

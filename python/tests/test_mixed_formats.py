@@ -143,11 +143,11 @@ def test_times_get_the_finest_unit(tmp_path, source):
     assert sorted(times.tolist()) == [MICROSECONDS - 12 * 3600 * 10**6] + [MICROSECONDS] * 3
 
 
-def test_written_times_are_plain_numbers_in_batches(tmp_path):
+@pytest.mark.filterwarnings("error")
+def test_written_times_get_the_finest_unit(tmp_path):
     write(tmp_path / "shards", Dataset(store(tmp_path / "ms.parquet", at=pa.array([NOON], pa.timestamp("ms")))), num_workers=0)
     both = concat([tmp_path / "shards", store(tmp_path / "ns.parquet", at=pa.array([NOON], pa.timestamp("ns")))])
-    with pytest.warns(UserWarning, match="plain numbers in source 0"):
-        first(both, 2)
+    assert first(both, 2)["at"].tolist() == [MICROSECONDS * 1000] * 2
     assert list(both) == [{"at": NOON}] * 2
 
 

@@ -31,6 +31,8 @@ class ArrowRows:
             name = {"halffloat": "float16", "float": "float32"}.get(str(item), str(item))
             if types.is_integer(item) or types.is_floating(item):
                 self.stored.append({"name": field.name, "kind": "number", "type": name})
+            elif types.is_temporal(field.type):
+                self.stored.append({"name": field.name, "kind": "time", "unit": _unit_of(field.type)})
             if is_narrow(name) and item != field.type:
                 self._lists[field.name] = name
 
@@ -43,6 +45,13 @@ class ArrowRows:
             if row.get(name) is not None:
                 row[name] = _image(row[name], feature, f"column {name!r}")
         return row
+
+
+def _unit_of(kind: Any) -> int:
+    """Return the nanoseconds in the unit of a type of times, or 0 if it has none."""
+    if types.is_date(kind):
+        return 86400 * 10**9 if types.is_date32(kind) else 10**6
+    return {"s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}.get(getattr(kind, "unit", ""), 0)
 
 
 def of_table(table: Any, get: Callable[[int], dict[str, Any]]) -> ArrowRows:

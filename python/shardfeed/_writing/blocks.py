@@ -12,7 +12,7 @@ import numpy
 from .._workers.passing import Known
 from .columns import Column, FromRows, RowError
 from .images import LOSSLESS
-from .kept import taken_from
+from .kept import in_source_unit, taken_from
 
 
 class Block(NamedTuple):
@@ -32,7 +32,8 @@ def _name(dtype: Any) -> str:
 def _traits(column: Column) -> dict[str, Any]:
     nulls = column.null is not None
     none = column.null is not None and bool(column.null.all())
-    traits = {"key": column.key, "holds": column.holds, "bool": column.is_bool, "mixed": column.mixed, "nulls": nulls, "none": none}
+    traits: dict[str, Any] = {"key": column.key, "holds": column.holds, "bool": column.is_bool, "mixed": column.mixed, "nulls": nulls, "none": none}
+    traits.update(unit=column.unit, source_unit=column.source_unit)
     return {name: trait for name, trait in traits.items() if trait}
 
 
@@ -57,6 +58,7 @@ class Encoder:
     def __init__(self, names: Sequence[str] | None, drops: bool) -> None:
         self._convert, self._drops = FromRows(names), drops
         self.types: dict[str, str] = {}  # of columns whose numbers were stored with another type than Python's
+        self.units: dict[str, int] = {}  # of the source's times, in nanoseconds
         self._known = Known()  # for the transform
         self.image_format = LOSSLESS
 
@@ -76,4 +78,5 @@ class Encoder:
         if kept and not columns:
             return RowError(kept[0], "it has no columns: a transform returns None to drop a row")
         columns = [c._replace(data=stays.typed(c.name, c.data)) if c.name in stays.types and c.feature is None else c for c in columns]
+        columns = [in_source_unit(column, self.units) for column in columns]
         return encode(columns, dropped, stays.classes_of)

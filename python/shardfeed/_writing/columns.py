@@ -28,6 +28,7 @@ EXACT = {"dtype": "exact"}
 _EXACT_SUFFIX = ".__exact__"
 _MOST_FIELDS = 256  # of a dict that becomes flat columns, as in Go
 _LONG_TEXT = 32  # from here on, an exact column refers to the text in a flat one
+_UNITS = {"date": 86400 * 10**9, "datetime": 1000, "time": 1000, "timedelta": 1000}  # of tagged.count_of, in nanoseconds
 _BAD_VALUE = (TypeError, ValueError, OverflowError, OSError, RecursionError)
 
 
@@ -46,6 +47,8 @@ class Column(NamedTuple):
     holds: str = ""
     is_bool: bool = False
     mixed: bool = False
+    unit: int = 0  # of times, in nanoseconds: see Go's writing/times.go
+    source_unit: int = 0
 
 
 class RowError(ValueError):
@@ -146,7 +149,7 @@ def _of_values(name: str, values: Sequence[Any], types: set[type], mixed: bool, 
         count: Any = float if holds == "Decimal" else tagged.count_of
         dtype = {"Decimal": np.float64, "date": np.int32}.get(holds, np.int64)
         exact = _json(name + _EXACT_SUFFIX, values, EXACT, holds, name)
-        return [Column(name, len(values), (), np.array(_each(name, values, lambda value: dtype(count(value)))), holds=holds), exact]
+        return [Column(name, len(values), (), np.array(_each(name, values, lambda value: dtype(count(value)))), holds=holds, unit=_UNITS.get(holds, 0)), exact]
     elif kinds != {"dict", "list"}:
         first = _holds(type(values[0]))
         alike = next((group for group in ({"", "int"}, {"dict", "list"}) if first in group), {first})

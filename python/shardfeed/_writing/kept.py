@@ -1,4 +1,4 @@
-"""Give the columns that a transform hasn't touched their stored types and their class names."""
+"""Give the columns that a transform hasn't touched their stored types, units and class names."""
 
 from __future__ import annotations
 
@@ -10,11 +10,14 @@ import numpy
 
 from .._batches.stored import Code, StoredFloat, StoredInt, StoredList
 from .._workers.passing import Known
+from .columns import Column
 
 _Fact = TypeVar("_Fact")
 
 _PLAIN = {Code: int, StoredInt: int, StoredFloat: float, StoredList: list}
 _NARROW = ("int8", "int16", "int32", "uint8", "uint16", "uint32", "uint64", "float16", "float32")
+_MILLISECOND = 10**6  # in nanoseconds, like all units
+_DAY = 86400 * 10**9
 
 
 def is_narrow(type_name: str) -> bool:
@@ -41,6 +44,19 @@ class Kept(NamedTuple):
         with numpy.errstate(all="ignore"):
             narrow = numbers.astype(self.types[name])
         return narrow if numpy.array_equal(narrow, numbers, equal_nan=numbers.dtype.kind == "f") else numbers
+
+
+def in_source_unit(column: Column, units: Mapping[str, int]) -> Column:
+    """Return a top-level column of times in the unit of the source's column of its name, if that holds them all."""
+    unit = units.get(column.name)
+    if not unit or not column.unit or column.key or unit == column.unit:
+        return column
+    up, down = max(1, column.unit // unit), max(1, unit // column.unit)
+    counts = column.data.astype(numpy.int64)
+    if (counts % down).any() or (abs(counts) > (2**63 - 1) // up).any():
+        return column
+    is_short = unit == _DAY or (column.holds == "time" and unit >= _MILLISECOND)  # Arrow's date32 and time32
+    return column._replace(data=(counts * up // down).astype(numpy.int32 if is_short else numpy.int64), source_unit=unit)
 
 
 def untouched(columns: Mapping[str, _Fact], transform: Any) -> dict[str, _Fact]:

@@ -13,6 +13,7 @@ import (
 	"os"
 	"runtime/debug"
 	"sync/atomic"
+	"time"
 
 	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/internal/fault"
@@ -59,6 +60,7 @@ type File struct {
 	index    []string // see Index
 	paths    Paths
 	meanings map[string]value.Meaning
+	units    map[string]time.Duration
 	tops     []top
 	total    counts // of all columns, if unknown is nil
 	blocks   []block

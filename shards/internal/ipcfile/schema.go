@@ -25,6 +25,8 @@ type Column struct {
 	Field batch.Field
 	Kind  Kind
 	Unit  time.Duration // of times, or 0
+	// Recorded says that Unit is from the metadata of our shards, and not from the type.
+	Recorded bool
 	// Fill is the value that replaces nulls. Without it, nulls are an error. Null
 	// rows of ragged columns become empty.
 	Fill []byte
@@ -115,7 +117,7 @@ func (f *File) readSchema(t table) error {
 
 // ForgetSchema frees the description of the columns. Values that were returned stay valid.
 func (f *File) ForgetSchema() {
-	f.fields, f.tops, f.paths, f.index, f.meanings = nil, nil, nil, nil, nil
+	f.fields, f.tops, f.paths, f.index, f.meanings, f.units = nil, nil, nil, nil, nil, nil
 }
 
 // partial is a column whose outer types have been read.
@@ -238,6 +240,10 @@ func (s *schema) addValues(t table, p partial, last level) {
 		column.Kind = Number
 	}
 	column.Field.Type, column.Unit = typ, unitOf(t)
+	if column.Unit == 0 && column.Kind == Number {
+		column.Unit = s.Unit(p.name)
+		column.Recorded = column.Unit != 0
+	}
 	var err error
 	if typ == 0 {
 		err = unsupported(p.levels, typeName)

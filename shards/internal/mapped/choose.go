@@ -9,7 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
-// ErrMeaning says that only some shards need an encoder for the rows of a column. Decoding joins them.
+// ErrMeaning says that only some shards need an encoder for the rows of a column, or that they
+// have recorded different units. Decoding joins them.
 var ErrMeaning = fmt.Errorf("%w", ipcfile.ErrEncoding)
 
 // choose returns the columns to read from a file. Column i of a batch is column i of
@@ -63,8 +64,11 @@ func (t *Table) choose(file *ipcfile.File, files Files) ([]ipcfile.Column, error
 		if err := schema.SameFields(t.shards[0].Name, fieldsOf(t.columns[:n]), file.Name, fieldsOf(columns)); err != nil {
 			return nil, err
 		}
-		for i, c := range columns {
-			if first := t.columns[i]; c.Kind != first.Kind || c.Unit != first.Unit {
+		for i := range columns {
+			shareUnit(&t.columns[i], &columns[i])
+			if first, c := t.columns[i], columns[i]; c.Unit != first.Unit && c.Recorded && first.Recorded {
+				return nil, file.Err(fmt.Errorf("column %q: %w: it has another unit than in %s", c.Field.Name, ErrMeaning, t.shards[0].Name))
+			} else if c.Kind != first.Kind || c.Unit != first.Unit {
 				return nil, file.Err(fmt.Errorf("column %q: %w: it has another meaning or unit than in %s", c.Field.Name, ipcfile.ErrEncoding, t.shards[0].Name))
 			}
 		}

@@ -220,6 +220,9 @@ func (w *Writer) CopyWith(ctx context.Context, from Reader, step batch.Step, mea
 	if w.index.Schema == nil {
 		w.Config.Kinds, w.Config.Classes = map[string]string{}, map[string][]string{}
 		w.Config.Index, w.Config.Paths = from.Index(), from.Paths()
+		if meanings != nil {
+			w.Config.Meanings = meanings
+		}
 		for _, c := range from.Columns() {
 			w.Config.Kinds[c.Name], w.Config.Classes[c.Name] = c.Kind, c.Classes
 		}
@@ -236,7 +239,6 @@ func (w *Writer) CopyWith(ctx context.Context, from Reader, step batch.Step, mea
 		return err
 	}
 	if w.index.Schema == nil {
-		w.Config.Meanings = meanings
 		for _, c := range more {
 			w.Config.Kinds[c.Name] = string(ipcfile.Text)
 		}

@@ -139,7 +139,11 @@ func (s *server) open(ctx context.Context) error {
 		t.Window = 64 // steps take hardly any memory
 	}
 	s.arena.Spare = 2*max(t.Prefetch, t.Window) + 8
-	return s.setColumns()
+	if err := s.setColumns(); err != nil {
+		return err
+	}
+	s.setTimeUnits(ctx)
+	return nil
 }
 
 // setColumns sets the fields of s.table that depend on the pipeline's columns.
@@ -224,7 +228,7 @@ func (r Request) describe(p *pipeline.Pipeline) (all []Column, err error) {
 		case r.Fill[c.Name] != nil && (c.Kind == "string" || c.Kind == "binary"):
 			return nil, fmt.Errorf("fill has a number for column %q, which has text: use text, as in fill={%q: \"\"}", c.Name, c.Name)
 		}
-		all = append(all, Column{c.Field, c.Kind, value != nil})
+		all = append(all, Column{Field: c.Field, Kind: c.Kind, Pad: value != nil})
 	}
 	for name := range r.Pad {
 		if !slices.ContainsFunc(all, func(c Column) bool { return c.Name == name }) {
@@ -242,7 +246,7 @@ func (r Request) describeGroups(columns []shards.Column) (all []Column, err erro
 		}
 	}
 	for _, c := range columns {
-		all = append(all, Column{c.Field, c.Kind, c.Ragged() && (c.Kind == "number" || c.Kind == "bool")})
+		all = append(all, Column{Field: c.Field, Kind: c.Kind, Pad: c.Ragged() && (c.Kind == "number" || c.Kind == "bool")})
 	}
 	return all, nil
 }

@@ -154,6 +154,8 @@ type Column struct {
 	batch.Field
 	Kind string `json:"kind"` // as in pipeline.Pipeline.Columns
 	Pad  bool   `json:"pad"`  // rows are padded to the length of the longest in the batch
+
+	Unit time.Duration `json:"unit,omitempty"` // of times: see setTimeUnits
 }
 
 // Call asks for one thing.

@@ -85,7 +85,11 @@ func (s *server) readLike(ctx context.Context, t *shards.Table) (err error) {
 	}
 	s.rows.Keep = s.request.Keep
 	s.pipeline = s.rows.Pipeline
-	return s.setColumns()
+	if err := s.setColumns(); err != nil {
+		return err
+	}
+	s.setTimeUnits(ctx)
+	return nil
 }
 
 // nextRows returns the result of Call.Next: the size of a scanned in JSON as an int64, that JSON, and

@@ -23,7 +23,7 @@ type column struct {
 // equal reports whether both columns are stored alike.
 func (c column) equal(d column) bool {
 	a, b := c.meaning(), d.meaning()
-	return c.Field.Equal(d.Field) && c.Kind == d.Kind && a.Bool == b.Bool && a.List == b.List && c.ClassesOf == d.ClassesOf
+	return c.Field.Equal(d.Field) && c.Kind == d.Kind && a.Bool == b.Bool && a.List == b.List && a.Unit == b.Unit && c.ClassesOf == d.ClassesOf
 }
 
 // holds names the values of a column's key for errors.
@@ -83,10 +83,16 @@ func mergeColumn(old, now column) (merged column, err error) {
 	merged = old
 	typed := !old.Empty && !now.Empty
 	if typed {
+		if old.Unit != now.Unit {
+			return old, fmt.Errorf("column %q has times, and values of another type: convert one of them", now.Name)
+		}
 		if merged, err = widen(old, now); err != nil {
 			return old, err
 		}
 		merged.classNames = old.classNames.with(now.classNames)
+		if old.SourceUnit != now.SourceUnit {
+			merged.SourceUnit = 0
+		}
 	}
 	switch {
 	case typed && slices.Equal(now.Shape, old.Shape):

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/value"
@@ -84,6 +85,7 @@ func (r someRows) write(w *shards.Writer, columns []column) (err error) {
 			data[i], null[i], err = r.tagged(want, func(row int) ([]byte, value.References) { return own.value(row), nil })
 		default:
 			data[i], err = own.widened(want.Field)
+			data[i] = inUnit(data[i], own.about.unit(), want.unit())
 			null[i] = own.null
 		}
 		if err != nil {
@@ -161,6 +163,10 @@ func copyTable(ctx context.Context, w *shards.Writer, dir string, columns []colu
 		return err
 	}
 	defer flat.Close()
+	units, err := flat.TimeUnits()
+	if err != nil {
+		return err
+	}
 	var whole *shards.Table
 	if slices.ContainsFunc(columns, func(c column) bool { return c.Kind == jsonKind || c.Kind == exactKind }) {
 		if whole, err = shards.Open(dir, shards.Options{Nulls: true, Whole: true}); err != nil {
@@ -170,7 +176,7 @@ func copyTable(ctx context.Context, w *shards.Writer, dir string, columns []colu
 	}
 	const rows = 64
 	for first := 0; first < flat.Len(); first += rows {
-		if err := copyRows(ctx, w, flat, whole, stepOf(first, min(first+rows, flat.Len())), columns); err != nil {
+		if err := copyRows(ctx, w, flat, whole, units, stepOf(first, min(first+rows, flat.Len())), columns); err != nil {
 			return err
 		}
 	}
@@ -178,7 +184,7 @@ func copyTable(ctx context.Context, w *shards.Writer, dir string, columns []colu
 }
 
 // copyRows copies a step of a table. whole has its values, and is nil if no column needs them.
-func copyRows(ctx context.Context, w *shards.Writer, flat, whole *shards.Table, step batch.Step, columns []column) error {
+func copyRows(ctx context.Context, w *shards.Writer, flat, whole *shards.Table, units map[string]time.Duration, step batch.Step, columns []column) error {
 	b, err := flat.Read(ctx, step)
 	if err != nil {
 		return err
@@ -187,6 +193,7 @@ func copyRows(ctx context.Context, w *shards.Writer, flat, whole *shards.Table, 
 	r := someRows{count: len(step.Samples), columns: map[string]stored{}}
 	for i, c := range flat.Columns() {
 		s := stored{Column: b.Layout.At(b.Slab, i), about: column{Kind: c.Kind, traits: traits{Holds: "list"}}}
+		s.about.Unit = units[c.Name]
 		for _, null := range b.Nulls[c.Name] {
 			s.null = append(s.null, null.Row)
 		}

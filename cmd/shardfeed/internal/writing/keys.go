@@ -32,6 +32,7 @@ type traits struct {
 	Mixed bool   `json:"mixed,omitempty"` // whether the source gives the key values of any type
 	Nulls bool   `json:"nulls,omitempty"` // in a block: a byte for each row precedes the data, 1 for None
 	None  bool   `json:"none,omitempty"`  // whether all rows are None, which fits any type
+	timeUnits
 }
 
 func (c column) key() string { return cmp.Or(c.Key, c.Name) }
@@ -67,7 +68,7 @@ func (c column) meaning() value.Meaning {
 		return value.Meaning{Exact: true, Key: c.Key}
 	}
 	isList := c.Holds == "list" && c.Kind == "" && (!c.Ragged() || c.Type == batch.Uint8) // other ragged rows are lists anyway
-	return value.Meaning{Tagged: c.Kind == jsonKind, Bool: c.Bool, List: isList}
+	return value.Meaning{Tagged: c.Kind == jsonKind, Bool: c.Bool, List: isList, Unit: c.unit()}
 }
 
 // meanings returns WriterConfig.Meanings.

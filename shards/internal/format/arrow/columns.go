@@ -67,6 +67,9 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 		c := flat{path: path, whole: n.Whole.Keeps(schema.Field(path[0]).Name)}
 		c.Name, c.Classes = name, h.Classes
 		c.setType(field, h)
+		if c.Unit == 0 && c.Kind == ipcfile.Number {
+			c.Unit = hints.Unit(name)
+		}
 		keep(c)
 		return nil
 	}

@@ -2,6 +2,7 @@ package arrow
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"math"
@@ -55,7 +56,7 @@ func readValues(c format.Column, a arrow.Array, null []bool) (format.Column, err
 		width := a.DataType().(*arrow.FixedSizeBinaryType).ByteWidth
 		return readBytes(c, fixed(a, width), func(i int) int64 { return int64(i * width) })
 	default:
-		c.Data, c.Unit = fixed(a, c.Type.Size()), unitOf(a.DataType()) // INT96's unit varies
+		c.Data, c.Unit = fixed(a, c.Type.Size()), cmp.Or(unitOf(a.DataType()), c.Unit) // INT96's unit varies, and our shards have integers
 	}
 	if null != nil {
 		c.Data = zeroed(c.Data, null, c.Type.Size())

@@ -1,0 +1,84 @@
+"""The units that times have in the batches of what write and convert have stored."""
+
+import datetime
+import os
+import subprocess
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from shardfeed import Dataset, Loader, Stream, concat, write
+
+pytestmark = pytest.mark.filterwarnings("error")
+
+NOON = datetime.datetime(2020, 1, 1, 12)
+SECONDS = 1577880000
+TIMES = pa.table({
+    "ms": pa.array([NOON, None], pa.timestamp("ms")),
+    "ns": pa.array([NOON, NOON], pa.timestamp("ns", "UTC")),
+    "day": pa.array([NOON.date()] * 2, pa.date32()),
+    "clock": pa.array([NOON.time()] * 2, pa.time32("ms")),
+    "span": pa.array([datetime.timedelta(seconds=-3)] * 2, pa.duration("s")),
+})
+
+
+def batch(data):
+    with Loader(data, 1000, shuffle=False, as_="numpy", fill=0) as loader:
+        return {name: (values.dtype.name, values.tolist()) for name, values in next(iter(loader)).items()}
+
+
+def noon(path, unit, rows=1):
+    pq.write_table(pa.table({"at": pa.array([NOON] * rows, pa.timestamp(unit)), "n": range(rows)}), path)
+    return path
+
+
+def same(row):
+    return row
+
+
+@pytest.mark.parametrize("source", [Dataset, Stream, os.fspath, lambda path: TIMES], ids=["Dataset", "Stream", "path", "table"])
+def test_write_keeps_units(tmp_path, source):
+    with pa.ipc.new_file(tmp_path / "a.arrow", TIMES.schema) as file:
+        file.write(TIMES)
+    write(tmp_path / "out", source(tmp_path / "a.arrow"), transform=same, num_workers=0)
+    assert batch(tmp_path / "out") == batch(tmp_path / "a.arrow")
+    write(tmp_path / "again", Dataset(tmp_path / "out"), num_workers=1)
+    assert batch(tmp_path / "again") == batch(tmp_path / "a.arrow")
+    assert list(Dataset(tmp_path / "again")) == list(Dataset(tmp_path / "a.arrow"))
+
+
+@pytest.mark.parametrize("rows_per_shard", [None, 100])
+@pytest.mark.parametrize(("unit", "odd"), [("ms", NOON.replace(microsecond=1)), ("ns", datetime.datetime(9999, 1, 1))])
+def test_a_late_time_that_doesnt_fit(tmp_path, unit, odd, rows_per_shard):
+    def change(row):
+        return {"at": odd if row["n"] == 400 else row["at"]}
+
+    write(tmp_path / "out", Dataset(noon(tmp_path / "a.parquet", unit, 800)), transform=change, num_workers=0, rows_per_shard=rows_per_shard)
+    want = [SECONDS * 10**6] * 800
+    want[400] = (odd - datetime.datetime(1970, 1, 1)) // datetime.timedelta(microseconds=1)
+    assert batch(tmp_path / "out") == {"at": ("int64", want)}
+
+
+def test_sources_with_several_units(tmp_path):
+    (tmp_path / "in").mkdir()
+    paths = [noon(tmp_path / "in/a.parquet", "ms"), noon(tmp_path / "in/b.parquet", "ns")]
+    for name, source in {"folder": Dataset(tmp_path / "in"), "concat": concat(paths)}.items():
+        write(tmp_path / name, source, num_workers=0)
+        assert batch(tmp_path / name)["at"] == ("int64", [SECONDS * 10**9] * 2)
+
+
+def test_copies_with_different_units_are_converted(tmp_path):
+    command = [os.environ.get("SHARDFEED_COMMAND", "shardfeed"), "convert"]
+    subprocess.run([*command, noon(tmp_path / "ms.parquet", "ms"), "--out", tmp_path / "out-a"], check=True)
+    write(tmp_path / "out-b", pq.read_table(noon(tmp_path / "ns.parquet", "ns")))
+    write(tmp_path / "out-c", [{"at": NOON, "n": 0}])
+    for data in concat([tmp_path / f"out-{name}" for name in "abc"]), tmp_path / "out-*/*.arrow":
+        assert batch(data)["at"] == ("int64", [SECONDS * 10**9] * 3)
+    assert batch(concat([tmp_path / "out-a", tmp_path / "ms.parquet"]))["at"] == ("int64", [SECONDS * 1000] * 2)
+
+
+def test_shards_without_a_unit_open_beside_new_ones(tmp_path):
+    write(tmp_path / "out-a", [{"at": SECONDS * 10**6}])  # as earlier releases have stored a time
+    write(tmp_path / "out-b", [{"at": NOON}])
+    assert batch(tmp_path / "out-*/*.arrow") == {"at": ("int64", [SECONDS * 10**6] * 2)}
