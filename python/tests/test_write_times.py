@@ -82,3 +82,14 @@ def test_shards_without_a_unit_open_beside_new_ones(tmp_path):
     write(tmp_path / "out-a", [{"at": SECONDS * 10**6}])  # as earlier releases have stored a time
     write(tmp_path / "out-b", [{"at": NOON}])
     assert batch(tmp_path / "out-*/*.arrow") == {"at": ("int64", [SECONDS * 10**6] * 2)}
+
+
+def test_copied_lists_and_fields_record_their_units(tmp_path):
+    for unit in "ms", "us":
+        at = pa.timestamp(unit)
+        write(tmp_path / f"out-{unit}", pa.table({"all": pa.array([[NOON]], pa.list_(at)), "log": pa.array([{"at": NOON}], pa.struct({"at": at}))}))
+    for data in concat([tmp_path / "out-ms", tmp_path / "out-us"]), tmp_path / "out-*/*.arrow":
+        with Loader(data, 2, as_="numpy", pad={"all": 0}) as loader:
+            both = next(iter(loader))
+        assert both["all"].tolist() == [[SECONDS * 10**6]] * 2
+        assert both["log.at"].tolist() == [SECONDS * 10**6] * 2

@@ -281,7 +281,7 @@ func (f *flat) read(columns []arrow.Array) (format.Column, error) {
 			}
 		}
 	}
-	values, err := readValues(format.Column{Column: batch.Column{Field: batch.Field{Name: c.Name, Type: c.Type}, Rows: items.Len()}, Kind: c.Kind}, items, at)
+	values, err := readValues(format.Column{Column: batch.Column{Field: batch.Field{Name: c.Name, Type: c.Type}, Rows: items.Len()}, Kind: c.Kind, Unit: c.Unit}, items, at)
 	c.Data = values.Data
 	c.Null = null
 	c.Type = values.Type
