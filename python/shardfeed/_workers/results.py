@@ -11,6 +11,11 @@ from .._data.blame import as_exception, is_bad_row
 from .copying import copy_row
 from .inputs import without_input
 
+BOOLEANS_WARNING = (
+    "the transform returns True or False, which write stores in place of the row: return the row to keep it, or None to drop it. "
+    'To store the booleans, name their column, as in names=["keep"]'
+)
+
 
 def drained(result: Any) -> Any:
     """Return the rows of a generator as a list, and any other result as it is. A generator may yield one dict many times."""
@@ -36,6 +41,12 @@ def rows_of_batch(result: Any) -> list[Any]:
     if not isinstance(result, (list, tuple)):
         raise TypeError(f"a batched transform returns a list of rows, and this one has returned a {type(result).__name__}")
     return [row for row in result if row is not None]
+
+
+def is_boolean(result: Any) -> bool:
+    """Report whether a result, or the first of its rows, is what a predicate returns."""
+    row = result[0] if type(result) is list and result else result
+    return type(row) is bool or (str(getattr(row, "dtype", "")) in ("bool", "torch.bool") and getattr(row, "ndim", None) == 0)
 
 
 class Stage(NamedTuple):

@@ -11,8 +11,9 @@ import numpy
 
 from .._data.stream import Stream
 from .._data.streamed import Streamed
+from .._options.warning import warn
 from .._workers.passing import call_by_column
-from .._workers.results import Stage, Stages
+from .._workers.results import BOOLEANS_WARNING, Stage, Stages, is_boolean
 from .blocks import Block, Encoder
 from .columns import RowError
 
@@ -50,6 +51,7 @@ class _Encoded(NamedTuple):
     block: Block | RowError | None  # None if they are only None and empty lists, which other results have to explain
     lists_are_values: bool | None  # None if they don't tell
     results: list[Any]  # if there is no block
+    are_booleans: bool = False
 
 
 class ResultEncoder(Encoder):
@@ -62,18 +64,22 @@ class ResultEncoder(Encoder):
     batched = False  # then a RowError has the number of a row in the result of the call
     is_named = False  # whether names has the only column
     _lists_are_values: bool | None = None  # as the blocks have shown so far
+    _has_warned = False
 
     def __call__(self, results: list[Any]) -> Any:
         made = next((result for result in results if result is not None and not _is_empty(result)), None)
         if made is None and any(map(_is_empty, results)):
             return _Encoded(None, None, results)
         are_values = None if made is None else _is_one_list(made)
-        return _Encoded(self._block(results, bool(are_values)), are_values, [])
+        return _Encoded(self._block(results, bool(are_values)), are_values, [], is_boolean(made))
 
     def finished(self, steps: Iterable[tuple[Sequence[int], _Encoded]]) -> Generator[tuple[Sequence[int], Any], None, None]:
         """Yield a Block or RowError for each result of the collator, in this process."""
         waiting: list[tuple[Sequence[int], _Encoded]] = []
         for step in steps:
+            if step[1].are_booleans and not self.is_named and not self._has_warned:
+                self._has_warned = True
+                warn(BOOLEANS_WARNING)
             waiting.append(step)
             if step[1].lists_are_values is not None:
                 self._lists_are_values = step[1].lists_are_values
