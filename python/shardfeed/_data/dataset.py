@@ -96,8 +96,11 @@ class Dataset(_Base):
 
     @property
     def classes(self) -> list[str] | None:
-        """The names of the classes in the column "label", or else in the first column that has some."""
+        """The names of the classes in the column "label", or else in the first column that has some. None if "label" has integers without names."""
         classes = self.categories
+        for column in self._table["stored"]:
+            if column["name"] == "label" and column["kind"] == "number" and "int" in column["type"] and not column.get("shape"):
+                return classes.get("label") or None
         first = next((column["name"] for column in self._table["stored"] if column["name"] in classes), "")
         return classes.get("label") or classes.get(first)
 
