@@ -53,6 +53,20 @@ class Code(int):
         return code
 
 
+class ConvertedCode(Code):
+    """A Code that a transform has returned as a number of numpy or torch."""
+
+    converted: Any
+
+    @classmethod
+    def around(cls, converted: Any, column: str) -> ConvertedCode:
+        code = cls(converted)
+        code.stored = str(converted.dtype).removeprefix("torch.")
+        code.column = column
+        code.converted = converted
+        return code
+
+
 def stored_type(values: Sequence[Any]) -> str | None:
     """Return the type of a column's values if all are StoredLists of one type, or else None."""
     if not values or type(values[0]) is not StoredList:

@@ -14,7 +14,9 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from .._batches.stored import Code, StoredFloat, StoredInt, StoredList
+import numpy
+
+from .._batches.stored import Code, ConvertedCode, StoredFloat, StoredInt, StoredList
 from .copying import copy_row
 
 
@@ -104,12 +106,20 @@ class _Given:
                     return StoredList(value, stored.stored, stored.column)
         if kind is int and type(before) is Code and value == before:  # as after int(label)
             return before
+        if type(before) is Code and _is_integer_scalar(value) and int(value) == before:  # as after torch.tensor(label)
+            return ConvertedCode.around(value, before.column)
         if kind is int or kind is float:
             for column in self._numbers.get(id(value), ()):
                 is_renamed = name not in self._last and column not in names
                 if column == name or is_renamed:
                     return (StoredInt if kind is int else StoredFloat).of(value, self._known.types[column])
         return value
+
+
+def _is_integer_scalar(value: Any) -> bool:
+    """Report whether a value is a single integer of numpy or torch."""
+    is_known = isinstance(value, numpy.integer) or type(value) is numpy.ndarray or type(value).__module__ == "torch"
+    return is_known and getattr(value, "ndim", None) == 0 and str(value.dtype).removeprefix("torch.").startswith(("int", "uint"))
 
 
 def _key(values: list[Any]) -> Any:

@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import chain
+from operator import attrgetter
 from typing import Any, NamedTuple, TypeVar
 
 import numpy
 
-from .._batches.stored import Code, StoredFloat, StoredInt, StoredList
+from .._batches.stored import Code, ConvertedCode, StoredFloat, StoredInt, StoredList
 from .._workers.passing import Known
 from .columns import Column
 
 _Fact = TypeVar("_Fact")
 
-_PLAIN = {Code: int, StoredInt: int, StoredFloat: float, StoredList: list}
+_PLAIN: dict[type, Callable[[Any], Any]] = {Code: int, ConvertedCode: attrgetter("converted"), StoredInt: int, StoredFloat: float, StoredList: list}
 _NARROW = ("int8", "int16", "int32", "uint8", "uint16", "uint32", "uint64", "float16", "float32")
 _MILLISECOND = 10**6  # in nanoseconds, like all units
 _DAY = 86400 * 10**9
