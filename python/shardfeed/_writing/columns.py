@@ -369,7 +369,7 @@ def from_values(name: str, values: Sequence[Any]) -> Column:
         try:
             array, meaning = to_array(value)
         except (TypeError, ValueError, OverflowError, OSError) as error:
-            raise RowError(i, f"column {name!r}: {error}") from None
+            raise _list_beside_text(name, values, i) or RowError(i, f"column {name!r}: {error}") from None
         arrays.append(array)
         if meaning is None and array.shape[:1] == (0,):  # an empty list has no type
             continue
@@ -397,6 +397,15 @@ def from_values(name: str, values: Sequence[Any]) -> Column:
     lengths = [len(a) for a in arrays]
     data = np.concatenate([a for a in arrays if len(a)] or [like[:0]])
     return Column(name, len(arrays), (-1, *like.shape[1:]), data, offsets(lengths), feature)
+
+
+def _list_beside_text(name: str, values: Sequence[Any], row: int) -> Optional[RowError]:
+    """Return the error for a row that has a list, in a column that also has text. Otherwise return None."""
+    text_row = next((i for i, value in enumerate(values) if isinstance(value, str)), None)
+    if text_row is None or not isinstance(values[row], list):
+        return None
+    now, before = ("a list", "text") if text_row < row else ("text", "a list")
+    return RowError(max(row, text_row), f"column {name!r} is {now}, and {before} before: convert one of them")
 
 
 def stack(values: Sequence[Any]) -> Optional[np.ndarray]:
