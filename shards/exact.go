@@ -164,9 +164,12 @@ func (x *exactRows) close() error {
 	return x.whole.Close()
 }
 
-// copy is Writer.Copy for a table whose rows have more than its batches. Call open first.
-func (x *exactRows) copy(ctx context.Context, w *mapped.Writer, from *Table, step batch.Step, meanings map[string]string) error {
-	return w.CopyWith(ctx, from.rows, step, meanings, func(flat []batch.Column) (exact []batch.Column, err error) {
+// copy is Writer.Copy for a table whose rows have more than its batches.
+func (x *exactRows) copy(ctx context.Context, w *mapped.Writer, from *Table, step batch.Step) error {
+	if err := x.open(ctx, from); err != nil {
+		return err
+	}
+	return w.CopyWith(ctx, from.rows, step, from.meaningsOfCopy, func(flat []batch.Column) (exact []batch.Column, err error) {
 		if x.whole == nil {
 			return nil, nil
 		}

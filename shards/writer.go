@@ -35,8 +35,6 @@ type Writer struct {
 	shards *mapped.Writer
 	upload *upload.Attempt // nil for a local table, and after Close or Abort
 	err    error           // of Close
-
-	meanings map[string]string // from the first Copy
 }
 
 // Create returns a Writer of a new table. The directory dir must not exist, or be
@@ -105,21 +103,9 @@ func (w *Writer) WriteNulls(columns []batch.Column, null [][]bool) error {
 // table fills, pads or cuts its values. For that, the first Copy opens the table's files once more.
 func (w *Writer) Copy(ctx context.Context, from *Table, step batch.Step) error {
 	if from.exact != nil {
-		if err := from.exact.open(ctx, from); err != nil {
-			return err
-		}
+		return from.exact.copy(ctx, w.shards, from, step)
 	}
-	if w.meanings == nil {
-		meanings, err := from.meaningsOfCopy()
-		if err != nil {
-			return err
-		}
-		w.meanings = meanings
-	}
-	if from.exact != nil {
-		return from.exact.copy(ctx, w.shards, from, step, w.meanings)
-	}
-	return w.shards.CopyWith(ctx, from.rows, step, w.meanings, nil)
+	return w.shards.CopyWith(ctx, from.rows, step, from.meaningsOfCopy, nil)
 }
 
 // Close writes the remaining rows and index.json, syncs all files to disk, and

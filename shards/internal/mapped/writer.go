@@ -211,7 +211,7 @@ func (w *Writer) Copy(ctx context.Context, from Reader, step batch.Step) error {
 }
 
 // CopyWith is Copy with Config.Meanings, and with the exact columns that a function returns for the others.
-func (w *Writer) CopyWith(ctx context.Context, from Reader, step batch.Step, meanings map[string]string, exact func([]batch.Column) ([]batch.Column, error)) error {
+func (w *Writer) CopyWith(ctx context.Context, from Reader, step batch.Step, meanings func() (map[string]string, error), exact func([]batch.Column) ([]batch.Column, error)) error {
 	b, null, err := from.ReadNulls(ctx, step)
 	if err != nil {
 		return err
@@ -221,7 +221,9 @@ func (w *Writer) CopyWith(ctx context.Context, from Reader, step batch.Step, mea
 		w.Config.Kinds, w.Config.Classes = map[string]string{}, map[string][]string{}
 		w.Config.Index, w.Config.Paths = from.Index(), from.Paths()
 		if meanings != nil {
-			w.Config.Meanings = meanings
+			if w.Config.Meanings, err = meanings(); err != nil {
+				return err
+			}
 		}
 		for _, c := range from.Columns() {
 			w.Config.Kinds[c.Name], w.Config.Classes[c.Name] = c.Kind, c.Classes
