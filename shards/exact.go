@@ -6,12 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"log/slog"
 	"math"
 	"slices"
 	"strings"
 	"sync"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
@@ -22,7 +24,8 @@ import (
 // Options.Whole, and gives the copy an exact column for each such key: see value.Meaning.
 type exactRows struct {
 	path string
-	opts Options
+	opts Options // for the whole values, which are neither filled, padded nor cut
+	flat Options // of the table
 
 	mu       sync.Mutex
 	known    bool
@@ -36,21 +39,29 @@ type exactRows struct {
 type exactKey struct {
 	name    string
 	columns []int
+	fills   map[string]fill // by column
 }
 
-// exactRowsOf returns nil if batches have all that rows have, or if options have changed their values.
+// fill says that the table fills the nulls of a flat column.
+type fill struct {
+	column int
+	named  bool // or else by "*"
+}
+
+// exactRowsOf returns nil if batches have all that rows have.
 func exactRowsOf(t *Table, path string, found *discover.Found, opts Options) *exactRows {
 	typed := found.Shards != nil || found.Index != nil || found.Format != nil && (found.Format.Name == "arrow" || found.Format.Name == "parquet")
 	nested := slices.ContainsFunc(t.columns, func(c Column) bool { return strings.Contains(c.Name, ".") })
-	changed := len(opts.Fill)+len(opts.FillText)+len(opts.Pad) > 0 || opts.MaxLength > 0
-	if !typed && !nested || changed || opts.Whole {
+	if !typed && !nested || opts.Whole {
 		return nil
 	}
+	flat := opts
+	opts.Fill, opts.FillText, opts.Pad, opts.MaxLength = nil, nil, nil, 0
 	opts.Whole, opts.Nulls, opts.Checksums = true, true, false
 	opts.Snapshot = t.snapshot
 	opts.Alloc, opts.Unread, opts.Progress, opts.Skipped = nil, nil, nil, nil
 	opts.Warn = func(string) {} // the table has given them
-	return &exactRows{path: path, opts: opts}
+	return &exactRows{path: path, opts: opts, flat: flat}
 }
 
 // open finds the keys of a table, once.
@@ -67,15 +78,20 @@ func (x *exactRows) open(ctx context.Context, flat *Table) error {
 	defer all.Close()
 	x.keys, x.meanings = nil, map[string]string{}
 	if all.Len() != flat.Len() { // SkipBad has left out other rows
+		x.warnOfLoss(all)
 		x.known = true
 		return nil
 	}
 	opts := x.opts
 	opts.Columns, opts.Matrices = nil, nil
 	for i, c := range all.columns {
-		key := exactKey{c.Name, columnsOfKey(c.Name, flat.columns, all.columns)}
+		key := exactKey{name: c.Name, columns: columnsOfKey(c.Name, flat.columns, all.columns)}
+		if slices.ContainsFunc(key.columns, func(k int) bool { return x.padsOrCuts(flat.columns[k]) }) {
+			continue
+		}
+		key.fills = x.fillsOf(key.columns, flat.columns)
 		alone := len(key.columns) == 1 && flat.columns[key.columns[0]].Name == c.Name
-		if c.Kind != "value" && (c.Kind != "json" || alone) {
+		if c.Kind != "value" && (c.Kind != "json" || alone && len(key.fills) == 0) {
 			continue
 		}
 		if alone && flat.columns[key.columns[0]].Kind != "json" {
@@ -95,8 +111,16 @@ func (x *exactRows) open(ctx context.Context, flat *Table) error {
 			}
 		}
 		exact := value.Meaning{Exact: true, Key: c.Name}
+		nulls, err := nullsOfFields(ctx, all, i)
+		if err != nil {
+			return err
+		}
 		for _, k := range key.columns {
-			exact.Columns = append(exact.Columns, flat.columns[k].Name)
+			name := flat.columns[k].Name
+			exact.Columns = append(exact.Columns, name)
+			member := value.ParseMeaning(x.meanings[name])
+			member.Member, member.Nulls = true, nulls(name)
+			x.meanings[name] = member.String()
 		}
 		x.meanings[c.Name+value.ExactSuffix] = exact.String()
 		x.keys, opts.Columns = append(x.keys, key), append(opts.Columns, c.Name)
@@ -114,6 +138,85 @@ func (x *exactRows) open(ctx context.Context, flat *Table) error {
 		return nil
 	}
 	return x.whole.Follow(x.epoch)
+}
+
+// warnOfLoss tells the user that the copy has no exact columns, if the whole table could need some.
+func (x *exactRows) warnOfLoss(whole *Table) {
+	if !slices.ContainsFunc(whole.columns, func(c Column) bool { return c.Kind == "value" || c.Kind == "json" }) {
+		return
+	}
+	message := redact.Path(x.path) + ": some rows are bad only in batches, so the copy keeps what batches have: " +
+		"times and decimals become numbers, and objects flat columns. To keep them, repair or remove the bad rows"
+	if x.flat.Warn == nil {
+		slog.Warn(message)
+	} else {
+		x.flat.Warn(message)
+	}
+}
+
+// padsOrCuts reports whether the table may change the lengths of a column's lists.
+func (x *exactRows) padsOrCuts(c Column) bool {
+	_, padded := x.flat.Pad[c.Name]
+	_, allPadded := x.flat.Pad["*"]
+	isList := c.Ragged() && (c.Kind == "number" || c.Kind == "bool")
+	return padded || isList && (allPadded || x.flat.MaxLength > 0)
+}
+
+// fillsOf returns those of some columns whose nulls the table fills.
+func (x *exactRows) fillsOf(columns []int, about []Column) map[string]fill {
+	has := func(name string) bool {
+		_, number := x.flat.Fill[name]
+		_, text := x.flat.FillText[name]
+		return number || text
+	}
+	fills := map[string]fill{}
+	for _, i := range columns {
+		if name := about[i].Name; has(name) || has("*") {
+			fills[name] = fill{column: i, named: has(name)}
+		}
+	}
+	return fills
+}
+
+// nullsOfFields returns a function that gives value.Meaning.Nulls for the flat columns of a whole one,
+// as its first rows show.
+func nullsOfFields(ctx context.Context, whole *Table, column int) (func(name string) string, error) {
+	nulls := map[string]string{}
+	isJSON := false
+	note := func(name string, v []byte) []byte {
+		tag, body, _, _ := value.Next(v) // a malformed value has no tag
+		if tag == value.Null && len(body) > 0 {
+			tag = value.Tag(body[0]) // what is missing
+		}
+		switch tag {
+		case value.JSON:
+			isJSON = isJSON || name == whole.columns[column].Name
+			nulls[name] = value.NullsStay
+		case value.Null, value.Struct, value.Image, value.Decimal, value.Timestamp, value.Date, value.Time, value.Duration:
+			nulls[name] = value.NullsStay
+		case value.List, value.Fixed, value.Numbers:
+			nulls[name] = value.NullsAreList
+		}
+		return nil
+	}
+	for row := range min(whole.Len(), 64) {
+		b, err := whole.Read(ctx, batch.Step{Index: row, Samples: []int{row}})
+		if err != nil {
+			return nil, err
+		}
+		if whole.columns[column].Kind == "json" {
+			isJSON = true
+		} else {
+			new(value.Buffer).ReplaceFields(b.Layout.At(b.Slab, column).Data, whole.columns[column].Name, note)
+		}
+		b.Release()
+	}
+	return func(name string) string {
+		if isJSON { // its nulls have no types
+			return value.NullsStay
+		}
+		return nulls[name]
+	}, nil
 }
 
 // columnsOfKey returns the flat columns that stand for a whole one.
@@ -194,7 +297,7 @@ func (x *exactRows) copy(ctx context.Context, w *mapped.Writer, from *Table, ste
 func (k exactKey) column(whole batch.Column, flat []batch.Column, about []Column) (c batch.Column, err error) {
 	c = batch.Column{Field: batch.Field{Name: k.name + value.ExactSuffix, Type: batch.Uint8, Shape: []int{-1}}, Rows: whole.Rows, Offsets: []int32{0}}
 	for row := range whole.Rows {
-		if v := whole.Row(row).Data; !k.flatSuffices(v, flat, about, row) {
+		if v := k.filled(whole.Row(row).Data, flat, about, row); !k.flatSuffices(v, flat, about, row) {
 			known := value.References{}
 			for _, i := range k.columns {
 				if kind := about[i].Kind; kind != "number" && kind != "bool" {
@@ -215,10 +318,35 @@ func (k exactKey) column(whole batch.Column, flat []batch.Column, about []Column
 	return c, nil
 }
 
+// filled returns a whole value whose nulls are filled as Python's rows fill them.
+func (k exactKey) filled(v []byte, flat []batch.Column, about []Column, row int) []byte {
+	if len(k.fills) == 0 {
+		return v
+	}
+	var filled value.Buffer
+	filled.ReplaceFields(v, k.name, func(name string, v []byte) []byte {
+		var own value.Buffer
+		null, typed := value.IsNull(v)
+		f, ok := k.fills[name]
+		switch {
+		case !ok || !null || !typed && !f.named:
+		case typed && batch.Type(v[len(v)-1]) == value.Bool: // its column may have become float64
+			own.Bool(slices.ContainsFunc(flat[f.column].Row(row).Data, func(b byte) bool { return b != 0 }))
+		case about[f.column].Kind == "json" && len(flat[f.column].Row(row).Data) == 0:
+			own.Add(value.List, nil)
+		default:
+			own.Row(flat[f.column], about[f.column].Kind, row, nil)
+		}
+		return own
+	})
+	return filled
+}
+
 // flatSuffices reports whether rows have a value without the exact column.
 func (k exactKey) flatSuffices(v []byte, flat []batch.Column, about []Column, row int) bool {
-	if tag, _, _, _ := value.Next(v); tag == value.Null {
-		return true
+	if null, _ := value.IsNull(v); null {
+		_, isFilled := k.fills[k.name]
+		return !isFilled
 	}
 	if len(k.columns) != 1 || about[k.columns[0]].Name != k.name {
 		return false

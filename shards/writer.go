@@ -100,7 +100,7 @@ func (w *Writer) WriteNulls(columns []batch.Column, null [][]bool) error {
 // Options.Nulls. Nulls that have a value in Options.Fill get that value.
 //
 // They also keep what only Python's rows have, such as times, exact decimals and objects, unless the
-// table fills, pads or cuts its values. For that, the first Copy opens the table's files once more.
+// table pads or cuts lists in them. For that, the first Copy opens the table's files once more.
 func (w *Writer) Copy(ctx context.Context, from *Table, step batch.Step) error {
 	if from.exact != nil {
 		return from.exact.copy(ctx, w.shards, from, step)

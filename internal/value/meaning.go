@@ -27,7 +27,19 @@ type Meaning struct {
 	Key     string   `json:"key,omitempty"`
 	Columns []string `json:"columns,omitempty"`
 	Exact   bool     `json:"exact,omitempty"`
+
+	// Member marks the Columns of an exact column. Other programs drop the mark when they replace
+	// a column, and the exact one is then out of date.
+	Member bool `json:"member,omitempty"`
+	// Nulls says what one number for all columns makes of its nulls in rows, if its type doesn't.
+	Nulls string `json:"nulls,omitempty"`
 }
+
+// The values of Meaning.Nulls.
+const (
+	NullsStay    = "none" // as those of times, decimals and objects do
+	NullsAreList = "list" // an empty one
+)
 
 // String returns the stored form, which is "" for the zero Meaning.
 func (m Meaning) String() string {

@@ -69,10 +69,12 @@ class Stream:
     def _stored(self, block: Any, casts: list[Any], first: int) -> Any:
         """Return the rows from row first on as they are sent."""
         for i, (field, cast) in enumerate(zip(self.schema, casts)):
+            stored = block.schema.field(i)  # one of our shards has metadata there
             if field.name in self.files:
-                block = block.set_column(i, field.name, _embedded(field.name, block[i], first))
+                files = _embedded(field.name, block[i], first)
+                block = block.set_column(i, stored.with_type(files.type), files)
             elif cast is not None:
-                block = block.set_column(i, pa.field(field.name, cast, metadata=_meaning(field.type)), _plain(block[i]).cast(cast))
+                block = block.set_column(i, pa.field(field.name, cast, metadata=_meaning(field.type, stored.metadata or {})), _plain(block[i]).cast(cast))
             elif "path: string" in str(field.type) and not isinstance(self.data, pa.Table):
                 from datasets.table import embed_array_storage  # for files in lists and structs
 
@@ -155,7 +157,7 @@ def _numbers(kind: Any) -> Any:
     return kind if types.is_integer(kind) or types.is_floating(kind) else None
 
 
-def _meaning(kind: Any) -> dict[str, str] | None:
+def _meaning(kind: Any, stored: dict[bytes, bytes]) -> dict[str, str] | None:
     """Return the metadata that tells rows what a column of this type was before its cast: see Go's value.Meaning."""
     meaning = {"json": getattr(kind, "extension_name", "") == "arrow.json", "list": False}
     while True:
@@ -165,6 +167,7 @@ def _meaning(kind: Any) -> dict[str, str] | None:
         meaning["list"] |= is_list(kind) and not types.is_fixed_size_list(kind)
         kind = kind.value_type
     meaning["bool"] = types.is_boolean(kind)
+    meaning.update(json.loads(stored.get(b"shardfeed:kind", b"{}")))
     return {"shardfeed:kind": json.dumps(meaning)} if any(meaning.values()) else None
 
 

@@ -34,6 +34,7 @@ def _traits(column: Column) -> dict[str, Any]:
     none = column.null is not None and bool(column.null.all())
     traits: dict[str, Any] = {"key": column.key, "holds": column.holds, "bool": column.is_bool, "mixed": column.mixed, "nulls": nulls, "none": none}
     traits.update(unit=column.unit, source_unit=column.source_unit)
+    traits["own"] = column.own
     return {name: trait for name, trait in traits.items() if trait}
 
 

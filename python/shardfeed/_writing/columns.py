@@ -45,6 +45,7 @@ class Column(NamedTuple):
     null: Optional[np.ndarray] = None  # which rows are None
     key: str = ""
     holds: str = ""
+    own: str = ""  # like holds, for a field of a dict
     is_bool: bool = False
     mixed: bool = False
     unit: int = 0  # of times, in nanoseconds: see Go's writing/times.go
@@ -243,7 +244,7 @@ def _fields(name: str, values: Sequence[Any], taken: Collection[Any]) -> list[Co
     except _BAD_VALUE:  # as JSON, a bad value gets its error
         return []
     columns = [*(columns or [_nulls(name, len(values))]), _texts(name + _EXACT_SUFFIX, texts, EXACT)]
-    return [column._replace(key=name, holds="dict") for column in columns]
+    return [column._replace(key=name, holds="dict", own=column.holds) for column in columns]
 
 
 class _Split(NamedTuple):

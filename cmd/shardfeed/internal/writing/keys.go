@@ -28,6 +28,7 @@ const maxFields = 256
 type traits struct {
 	Key   string `json:"key,omitempty"`   // of the rows, if that isn't the column's name
 	Holds string `json:"holds,omitempty"` // the key's type: int, list, dict, Decimal or one of datetime's; "" for others
+	Own   string `json:"own,omitempty"`   // like Holds, for a field of a dict
 	Bool  bool   `json:"bool,omitempty"`  // whether its uint8 are booleans
 	Mixed bool   `json:"mixed,omitempty"` // whether the source gives the key values of any type
 	Nulls bool   `json:"nulls,omitempty"` // in a block: a byte for each row precedes the data, 1 for None
@@ -71,6 +72,18 @@ func (c column) meaning() value.Meaning {
 	return value.Meaning{Tagged: c.Kind == jsonKind, Bool: c.Bool, List: isList, Unit: c.unit()}
 }
 
+// nulls returns value.Meaning.Nulls.
+func (c column) nulls(member bool) string {
+	holds := cmp.Or(c.Own, c.Holds)
+	switch {
+	case c.Kind == jsonKind && holds == "list":
+		return value.NullsAreList
+	case member && c.Name == c.key() && holds != "list", c.Own != "" && c.Own != "int" && c.Own != "list": // a time, a decimal or a dict
+		return value.NullsStay
+	}
+	return ""
+}
+
 // meanings returns WriterConfig.Meanings.
 func meanings(columns []column) map[string]string {
 	all := map[string]string{}
@@ -81,6 +94,8 @@ func meanings(columns []column) map[string]string {
 			if m.Exact {
 				m.Columns = names(k[:len(k)-1])
 			}
+			m.Member = len(k) > 1 && !m.Exact
+			m.Nulls = c.nulls(m.Member)
 			all[c.Name] = m.String()
 		}
 	}

@@ -1,6 +1,7 @@
 package arrow
 
 import (
+	"bytes"
 	"maps"
 	"slices"
 	"sync"
@@ -32,12 +33,13 @@ func keysOf(f *ipcfile.File, schema *arrow.Schema, w ipcfile.Whole) (map[int]*ke
 	meanings := f.Meanings()
 	owners := map[string]string{} // the key of each column
 	for name, m := range meanings {
-		if !m.Exact {
+		if m.Bool || m.List || m.JSON || m.Tagged {
 			owners[name] = name
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(meanings)) {
-		if m := meanings[name]; m.Exact {
+		isReplaced := func(column string) bool { return !meanings[column].Member }
+		if m := meanings[name]; m.Exact && !slices.ContainsFunc(m.Columns, isReplaced) {
 			owners[name] = m.Key
 			for _, column := range m.Columns {
 				owners[column] = m.Key
@@ -91,7 +93,13 @@ func (k *key) add(to *value.Buffer, columns []arrow.Array, row int) {
 			continue
 		}
 		if text := textOf(columns[i], row); len(text) > 0 {
+			begin := len(*to)
 			to.ParseTagged(text, func(name string) []byte { return k.column(name, columns, row) })
+			if bytes.Contains(text, []byte(":null")) {
+				parsed := slices.Clone((*to)[begin:])
+				*to = (*to)[:begin]
+				to.ReplaceFields(parsed, k.name, k.typedNull)
+			}
 			return
 		}
 	}
@@ -102,9 +110,38 @@ func (k *key) add(to *value.Buffer, columns []arrow.Array, row int) {
 	}
 }
 
+// typedNull gives a null field the type of its column, which tagged JSON lacks, so that it can be
+// filled. It returns nil for other values.
+func (k *key) typedNull(name string, v []byte) []byte {
+	if null, _ := value.IsNull(v); !null {
+		return nil
+	}
+	var typed value.Buffer
+	if i := slices.IndexFunc(k.members, func(m member) bool { return m.Name == name }); i >= 0 {
+		k.members[i].addNull(&typed)
+	}
+	return typed
+}
+
+// addNull adds a null of the member's type.
+func (m member) addNull(to *value.Buffer) {
+	switch {
+	case m.meaning.Nulls == value.NullsAreList:
+		to.Add(value.Null, []byte{byte(value.List)})
+	case m.meaning.Nulls == value.NullsStay || m.meaning.Tagged:
+		to.Add(value.Null, nil)
+	default:
+		m.encoder.addNull(to)
+	}
+}
+
 // add adds a row of the member's array.
 func (m member) add(to *value.Buffer, a arrow.Array, row int) {
-	if m.meaning.Tagged && a.IsValid(row) {
+	if a.IsNull(row) {
+		m.addNull(to)
+		return
+	}
+	if m.meaning.Tagged {
 		to.ParseTagged(textOf(a, row), nil)
 		return
 	}
