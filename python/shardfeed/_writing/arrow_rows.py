@@ -25,14 +25,13 @@ class ArrowRows:
         self._images = images  # the features of the columns in which get leaves images undecoded
         self._lists: dict[str, str] = {}  # the types of their numbers
         for field in schema:
-            item = field.type
-            while types.is_list(item) or types.is_large_list(item) or types.is_fixed_size_list(item):
-                item = item.value_type
-            name = {"halffloat": "float16", "float": "float32"}.get(str(item), str(item))
+            item, name = _item_of(field.type)
             if types.is_integer(item) or types.is_floating(item):
                 self.stored.append({"name": field.name, "kind": "number", "type": name})
             elif types.is_temporal(field.type):
                 self.stored.append({"name": field.name, "kind": "time", "unit": _unit_of(field.type)})
+            elif types.is_struct(field.type):
+                self.stored.append({"name": field.name, "kind": "object", "fields": _flat_types(field)})
             if is_narrow(name) and item != field.type:
                 self._lists[field.name] = name
 
@@ -45,6 +44,20 @@ class ArrowRows:
             if row.get(name) is not None:
                 row[name] = _image(row[name], feature, f"column {name!r}")
         return row
+
+
+def _item_of(kind: Any) -> tuple[Any, str]:
+    """Return a type without the lists around it, and numpy's name for it if it is one of numbers."""
+    while types.is_list(kind) or types.is_large_list(kind) or types.is_fixed_size_list(kind):
+        kind = kind.value_type
+    return kind, {"halffloat": "float16", "float": "float32"}.get(str(kind), str(kind))
+
+
+def _flat_types(field: Any) -> dict[str, str]:
+    """Return the types of a field's flat columns, by name."""
+    if not types.is_struct(field.type):
+        return {field.name: _item_of(field.type)[1]}
+    return {name: kind for inner in field.flatten() for name, kind in _flat_types(inner).items()}
 
 
 def _unit_of(kind: Any) -> int:

@@ -12,7 +12,7 @@ import numpy
 from .._workers.passing import Known
 from .columns import Column, FromRows, RowError
 from .images import LOSSLESS
-from .kept import in_source_unit, taken_from
+from .kept import in_source_type, in_source_unit, taken_from
 
 
 class Block(NamedTuple):
@@ -59,6 +59,7 @@ class Encoder:
     def __init__(self, names: Sequence[str] | None, drops: bool) -> None:
         self._convert, self._drops = FromRows(names), drops
         self.types: dict[str, str] = {}  # of columns whose numbers were stored with another type than Python's
+        self.field_types: dict[str, str] = {}  # the same for the fields of objects
         self.units: dict[str, int] = {}  # of the source's times, in nanoseconds
         self._known = Known()  # for the transform
         self.image_format = LOSSLESS
@@ -79,5 +80,5 @@ class Encoder:
         if kept and not columns:
             return RowError(kept[0], "it has no columns: a transform returns None to drop a row")
         columns = [c._replace(data=stays.typed(c.name, c.data)) if c.name in stays.types and c.feature is None else c for c in columns]
-        columns = [in_source_unit(column, self.units) for column in columns]
+        columns = [in_source_type(in_source_unit(column, self.units), self.field_types) for column in columns]
         return encode(columns, dropped, stays.classes_of)

@@ -40,11 +40,15 @@ class Kept(NamedTuple):
 
     def typed(self, name: str, numbers: Any) -> Any:
         """Return the numbers of a column with their stored type, if that holds them."""
-        if name not in self.types or numbers.dtype == self.types[name] or numbers.dtype not in ("int64", "uint64", "float64"):
-            return numbers
-        with numpy.errstate(all="ignore"):
-            narrow = numbers.astype(self.types[name])
-        return narrow if numpy.array_equal(narrow, numbers, equal_nan=numbers.dtype.kind == "f") else numbers
+        return _narrowed(numbers, self.types[name]) if name in self.types else numbers
+
+
+def _narrowed(numbers: Any, stored: str) -> Any:
+    if numbers.dtype == stored or numbers.dtype not in ("int64", "uint64", "float64"):
+        return numbers
+    with numpy.errstate(all="ignore"):
+        narrow = numbers.astype(stored)
+    return narrow if numpy.array_equal(narrow, numbers, equal_nan=numbers.dtype.kind == "f") else numbers
 
 
 def in_source_unit(column: Column, units: Mapping[str, int]) -> Column:
@@ -58,6 +62,22 @@ def in_source_unit(column: Column, units: Mapping[str, int]) -> Column:
         return column
     is_short = unit == _DAY or (column.holds == "time" and unit >= _MILLISECOND)  # Arrow's date32 and time32
     return column._replace(data=(counts * up // down).astype(numpy.int32 if is_short else numpy.int64), source_unit=unit)
+
+
+def field_types(stored: Sequence[Mapping[str, Any]], transform: Any) -> dict[str, str]:
+    """Return the narrow types of the numbers in the source's objects, by flat name."""
+    fields = {column["name"]: column.get("fields", {}) for column in stored}
+    safe = untouched(fields, transform)
+    # A transform may give negative numbers in a later block, and no type holds both those and uint64.
+    return {name: kind for key, types in fields.items() for name, kind in types.items() if is_narrow(kind) and (kind != "uint64" or key in safe)}
+
+
+def in_source_type(column: Column, types: Mapping[str, str]) -> Column:
+    """Return a field of objects with the type of the source's field of its name, if that holds all its numbers. Floats stay floats."""
+    stored = types.get(column.name)
+    if not stored or not column.key or column.feature or column.unit or stored.startswith("float") != (column.data.dtype.kind == "f"):
+        return column
+    return column._replace(data=_narrowed(column.data, stored))
 
 
 def untouched(columns: Mapping[str, _Fact], transform: Any) -> dict[str, _Fact]:

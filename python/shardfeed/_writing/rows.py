@@ -85,6 +85,7 @@ class Rows:
         self.classes = kept.untouched(self.source_classes, self._transform)
         self._encoder._known = kept.known_of(stored, self.source_classes)
         self._encoder.types = kept.untouched(self._encoder._known.types, self._transform)
+        self._encoder.field_types = kept.field_types(stored, self._transform)
         self._encoder.units = {column["name"]: column["unit"] for column in stored if "unit" in column}
 
     def _prefer_this_process(self) -> None:

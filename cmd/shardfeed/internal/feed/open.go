@@ -142,7 +142,7 @@ func (s *server) open(ctx context.Context) error {
 	if err := s.setColumns(); err != nil {
 		return err
 	}
-	s.setTimeUnits(ctx)
+	s.describeWhole(ctx)
 	return nil
 }
 

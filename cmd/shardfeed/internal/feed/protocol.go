@@ -155,7 +155,9 @@ type Column struct {
 	Kind string `json:"kind"` // as in pipeline.Pipeline.Columns
 	Pad  bool   `json:"pad"`  // rows are padded to the length of the longest in the batch
 
-	Unit time.Duration `json:"unit,omitempty"` // of times: see setTimeUnits
+	// See describeWhole for these.
+	Unit   time.Duration         `json:"unit,omitempty"`   // of times
+	Fields map[string]batch.Type `json:"fields,omitempty"` // of the numbers in objects, by flat name
 }
 
 // Call asks for one thing.

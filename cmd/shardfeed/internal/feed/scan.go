@@ -88,7 +88,7 @@ func (s *server) readLike(ctx context.Context, t *shards.Table) (err error) {
 	if err := s.setColumns(); err != nil {
 		return err
 	}
-	s.setTimeUnits(ctx)
+	s.describeWhole(ctx)
 	return nil
 }
 

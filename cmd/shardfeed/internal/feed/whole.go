@@ -1,0 +1,104 @@
+package feed
+
+import (
+	"cmp"
+	"context"
+	"io/fs"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// describeWhole tells shardfeed.write what its source has in batches: the units of times, and the
+// types of the numbers in objects. The whole columns of rows don't tell, so it opens those columns
+// again as flat ones.
+func (s *server) describeWhole(ctx context.Context) {
+	r := s.request
+	if r.Keep != rows.KeepAll || r.Scan != nil && r.Scan.Known != nil { // an earlier process has told
+		return
+	}
+	var whole []string
+	for _, c := range s.table.Stored {
+		if c.Kind == "value" {
+			whole = append(whole, c.Name)
+		}
+	}
+	if whole == nil {
+		return
+	}
+	units, flat := r.flatColumns(ctx, whole)
+	for i, c := range s.table.Stored {
+		s.table.Stored[i].Unit = units[c.Name]
+		if c.Kind == "value" {
+			s.table.Stored[i].Fields = fieldTypes(c.Name, flat)
+		}
+	}
+}
+
+// fieldTypes returns the types of the numbers in a column of objects. It leaves out fields whose
+// type differs between sources.
+func fieldTypes(column string, flat []shards.Column) map[string]batch.Type {
+	types, differs := map[string]batch.Type{}, map[string]bool{}
+	for _, c := range flat {
+		if c.Kind != "number" || !strings.HasPrefix(c.Name, column+".") || differs[c.Name] {
+			continue
+		}
+		if before, ok := types[c.Name]; ok && before != c.Type {
+			differs[c.Name] = true
+			delete(types, c.Name)
+			continue
+		}
+		types[c.Name] = c.Type
+	}
+	return types
+}
+
+// flatColumns returns the finest unit that some columns have in the paths of a request, and their
+// flat columns in each path. It leaves out files that give no batches, and pipes, which can be read
+// only once.
+func (r Request) flatColumns(ctx context.Context, columns []string) (units map[string]time.Duration, flat []shards.Column) {
+	if r.Operation != nil {
+		finest := map[string]time.Duration{}
+		for _, source := range r.Operation.Of {
+			own, more := source.flatColumns(ctx, columns)
+			flat = append(flat, more...)
+			for name, unit := range own {
+				finest[name] = min(unit, cmp.Or(finest[name], unit))
+			}
+		}
+		return finest, flat
+	}
+	if info, err := os.Stat(r.Path); err == nil && info.Mode().Type()&^fs.ModeDir != 0 {
+		return nil, nil
+	}
+	opts := r.Options
+	opts.Context, opts.Columns, opts.Whole, opts.Nulls = ctx, columns, false, true
+	opts.Matrices, opts.Fill, opts.FillText, opts.Pad, opts.Types, opts.Categories = nil, nil, nil, nil, nil, nil
+	opts.Alloc, opts.Unread, opts.Progress, opts.Skipped, opts.Warn = nil, nil, nil, nil, func(string) {}
+	opts.MaxLength, opts.Checksums = 0, false
+	stream, err := shards.OpenStream(r.Path, opts) // which reads only the first rows
+	if err != nil {
+		return nil, nil
+	}
+	defer stream.Close()
+	if head := stream.Head(); head != nil {
+		flat = head.Columns()
+	}
+	units = stream.TimeUnits()
+	if len(units) == 0 || len(stream.Files()) == 1 || r.Scan != nil || r.Stream != nil {
+		return units, flat
+	}
+	table, err := shards.Open(r.Path, opts) // later files may have finer units
+	if err != nil {
+		return units, flat
+	}
+	defer table.Close()
+	if all, err := table.TimeUnits(); err == nil {
+		return all, flat
+	}
+	return units, flat
+}
