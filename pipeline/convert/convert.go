@@ -81,6 +81,7 @@ func prepare(ctx context.Context, dir string, opts Options) (j output.Job, err e
 	if err := opts.Validate(); err != nil {
 		return j, err
 	}
+	given := dir
 	if upload.IsURL(dir) {
 		dir = strings.TrimSuffix(dir, "/")
 	} else if dir, err = filepath.Abs(dir); err != nil {
@@ -88,6 +89,9 @@ func prepare(ctx context.Context, dir string, opts Options) (j output.Job, err e
 	}
 	j = newJob(dir, opts)
 	_, err = j.Target().Check(ctx) // other processes may have finished this conversion
+	if _, occupied := errors.AsType[output.Occupied](err); occupied && !upload.IsURL(dir) {
+		return j, fmt.Errorf("%s exists already: name another directory, or remove it", given)
+	}
 	return j, err
 }
 
