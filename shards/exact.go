@@ -50,7 +50,7 @@ type fill struct {
 
 // exactRowsOf returns nil if batches have all that rows have.
 func exactRowsOf(t *Table, path string, found *discover.Found, opts Options) *exactRows {
-	typed := found.Shards != nil || found.Index != nil || found.Format != nil && (found.Format.Name == "arrow" || found.Format.Name == "parquet")
+	typed := found.Shards != nil || found.Index != nil || found.Format != nil && found.Format.RichTypes
 	nested := slices.ContainsFunc(t.columns, func(c Column) bool { return strings.Contains(c.Name, ".") })
 	if !typed && !nested || opts.Whole {
 		return nil

@@ -40,6 +40,9 @@ type Format struct {
 	// file can be read alone. Otherwise the files are always opened together.
 	Open func(ctx context.Context, set *Set) ([]Part, error)
 
+	// RichTypes says that rows may have values that batches turn into plain numbers, such as times.
+	RichTypes bool
+
 	// The next fields choose the files.
 
 	// Sidecars are the names of files that describe the others. They are passed to Open, too.

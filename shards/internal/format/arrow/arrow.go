@@ -31,9 +31,10 @@ var Format = &format.Format{
 	Sniff: func(head []byte) bool {
 		return bytes.HasPrefix(head, []byte("ARROW1")) || bytes.HasPrefix(head, []byte("\xff\xff\xff\xff"))
 	},
-	Open:    format.EachFile(open),
-	Footers: true,
-	Native:  true,
+	Open:      format.EachFile(open),
+	Footers:   true,
+	RichTypes: true,
+	Native:    true,
 }
 
 func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part, error) {

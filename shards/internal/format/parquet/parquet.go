@@ -29,6 +29,7 @@ var Format = &format.Format{
 	Open:      format.EachFile(open),
 	Footers:   true,
 	TableLogs: true,
+	RichTypes: true,
 }
 
 func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part, error) {
