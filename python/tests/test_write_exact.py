@@ -1,7 +1,6 @@
 """Exact columns agree with fill, with convert's options, and with the columns beside them."""
 
 import json
-import os
 import subprocess
 from datetime import datetime, timezone
 from decimal import Decimal
@@ -12,7 +11,7 @@ import pyarrow.parquet as pq
 import pytest
 
 import shardfeed
-from shardfeed import Dataset
+from shardfeed import Dataset, _command
 
 NOON = datetime(2020, 1, 1, 12, tzinfo=timezone.utc)
 ROWS = [
@@ -29,7 +28,7 @@ def rows(path, **options):
 
 def convert(source, *flags):
     out = source.with_name("converted")
-    subprocess.run([os.environ["SHARDFEED_COMMAND"], "convert", source, "--out", out, *flags], check=True)
+    subprocess.run([_command.path(), "convert", source, "--out", out, *flags], check=True)
     return out
 
 

@@ -8,7 +8,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from shardfeed import Dataset, Loader, Stream, concat, write
+from shardfeed import Dataset, Loader, Stream, _command, concat, write
 
 pytestmark = pytest.mark.filterwarnings("error")
 
@@ -69,7 +69,7 @@ def test_sources_with_several_units(tmp_path):
 
 
 def test_copies_with_different_units_are_converted(tmp_path):
-    command = [os.environ.get("SHARDFEED_COMMAND", "shardfeed"), "convert"]
+    command = [_command.path(), "convert"]
     subprocess.run([*command, noon(tmp_path / "ms.parquet", "ms"), "--out", tmp_path / "out-a"], check=True)
     write(tmp_path / "out-b", pq.read_table(noon(tmp_path / "ns.parquet", "ns")))
     write(tmp_path / "out-c", [{"at": NOON, "n": 0}])

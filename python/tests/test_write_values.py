@@ -2,7 +2,6 @@
 
 import itertools
 import json
-import os
 import subprocess
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
@@ -14,7 +13,7 @@ import pyarrow.parquet as pq
 import pytest
 
 import shardfeed
-from shardfeed import Dataset, Loader, Stream
+from shardfeed import Dataset, Loader, Stream, _command
 
 ROWS = 200
 SOUND = bytes(range(256)) * 8
@@ -118,7 +117,7 @@ def test_arrays_and_images(tmp_path):
 
 
 def convert(source, out):
-    subprocess.run([os.environ["SHARDFEED_COMMAND"], "convert", source, "--out", out, "--rows", "64"], check=True)
+    subprocess.run([_command.path(), "convert", source, "--out", out, "--rows", "64"], check=True)
 
 
 def table():
