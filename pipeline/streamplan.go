@@ -116,10 +116,11 @@ func (p *Pipeline) hasForeign() bool {
 func (s *streamPlan) bookmarks(epoch, step int, begun bool) string {
 	words := streamstate.Bookmarks{Changed: slices.Clone(s.loaded.Changed), Allowed: s.loaded.Allowed}
 	passed := s.rank.Passed(epoch, step)
-	reached := s.rank.Reached(epoch, step)
+	next := step // the first step of which no row has come
 	if begun {
-		reached = s.rank.Reached(epoch, step+1)
+		next++
 	}
+	reached := s.rank.Reached(epoch, next)
 	read := map[int]bool{}
 	for source, part := range s.streams() {
 		read[part.ID] = true
@@ -149,13 +150,16 @@ func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.Words, at sa
 	s.starts = map[int]stream.Start{}
 	passed := s.rank.Passed(at.Epoch, at.Step)
 	reached := s.rank.Reached(at.Epoch, at.Step)
+	counted := len(counts) > 0 && counts.Conflict() == nil
+	partial := counted && counts.Missing() != nil
+	stale := slices.ContainsFunc(counts, func(w tally.Word) bool { return w.Since != nil })
 	for _, part := range s.streams() {
 		id := part.ID
 		start := stream.Start{Marks: words.Of(id), Passed: passed[id], Reached: reached[id], OwnOnly: words.OwnOnly, AllowChanges: allowChanges}
 		start.First, start.End = s.rank.Lanes(len(start.Passed))
-		start.Partial = len(counts) > 0 && counts.Conflict() == nil && counts.Missing() != nil
-		start.Exact = isExact(counts, id)
-		start.Stale = slices.ContainsFunc(counts, func(w tally.Word) bool { return w.Since != nil })
+		start.Partial = partial
+		start.Stale = stale
+		start.Exact = counted && !partial && !stale && !hasLostShare(counts, id)
 		start = start.BeforeSkip()
 		changedBefore := slices.Contains(words.Changed, id)
 		start.Changed = changedBefore || s.Sources[id].HasChanged()
@@ -195,10 +199,9 @@ func checkStart(start stream.Start, changedBefore, allowedBefore bool) error {
 	return nil
 }
 
-// isExact reports whether the counts of a cursor show that all ranks have followed a source up to it.
-func isExact(counts tally.Words, id int) bool {
-	lacks := func(w tally.Word) bool { return w.Since != nil || id < len(w.Counts) && w.Counts[id].Lost }
-	return len(counts) > 0 && counts.Conflict() == nil && counts.Missing() == nil && !slices.ContainsFunc(counts, lacks)
+// hasLostShare reports whether a rank has lost its counts of a source.
+func hasLostShare(counts tally.Words, id int) bool {
+	return slices.ContainsFunc(counts, func(w tally.Word) bool { return id < len(w.Counts) && w.Counts[id].Lost })
 }
 
 // JoinCursors returns a cursor with the bookmarks of several, which all ranks have saved after the

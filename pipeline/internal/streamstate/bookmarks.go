@@ -65,10 +65,9 @@ func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 			continue
 		}
 		source, rest, _ := strings.Cut(word, ":")
-		noLane := fmt.Errorf("sampler: the cursor is damaged: the bookmark %q is of no lane of the run", word)
 		id, err := strconv.Atoi(source)
 		if err != nil || id < 0 || id >= len(s.Sources) {
-			return b, noLane
+			return b, noLane(word)
 		}
 		if rest == changedWord {
 			b.Changed = append(b.Changed, id)
@@ -83,9 +82,13 @@ func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 			return b, fmt.Errorf("sampler: the cursor is damaged: %w", err)
 		}
 		if mark.Lane() >= s.Sources[id].Lanes {
-			return b, noLane
+			return b, noLane(word)
 		}
 		b.Marks = append(b.Marks, Bookmark{id, mark})
 	}
 	return b, nil
+}
+
+func noLane(word string) error {
+	return fmt.Errorf("sampler: the cursor is damaged: the bookmark %q is of no lane of the run", word)
 }
