@@ -1,28 +1,53 @@
-// Package deferred describes images whose operations Python has recorded instead of running them.
+// Package deferred defines how a deferred image is described to Go. A deferred image is one whose Pillow
+// calls Python has recorded instead of running them. python/shardfeed/_deferred/__init__.py explains when
+// that happens, and when the pixels are computed. This package has only the types.
 //
-// An image is a [Source] and a list of steps, each of which stands for one function of Pillow. The
-// command receives these descriptions, and images.Replayer computes them. It gives Pillow's pixels bit
-// for bit, or refuses the result. A refusal only costs time: Python then runs the steps in Pillow.
+// An [Input] is an image file, or pixels that Pillow has already decoded. It lists each [Result] that is
+// made from it, so that a file is decoded once for all its views. A Result has the recorded calls, each
+// as an [Operation], the layout that Python wants, and the memory to write to.
+//
+// For example, a program opens a JPEG file of 640×480 pixels as RGB, crops it, resizes the crop with
+// the bilinear filter, flips it, and makes a tensor of float32:
+//
+//	Input{Data: file, Depth: File, Width: 640, Height: 480, Results: []Result{{
+//		Operations: []Operation{
+//			{Op: "crop", Args: []float64{100, 40, 500, 440}},
+//			{Op: "resize", Args: []float64{224, 224, 2}},
+//			{Op: "transpose", Args: []float64{0}},
+//		},
+//		Channels: 3,
+//		Form:     Planes,
+//		Table:    table,  // 3×256 float32 values, or 3,072 bytes
+//		Output:   output, // 3×224×224 float32 values, or 602,112 bytes
+//	}}}
+//
+// Conversion to floats and normalization aren't operations. They map each byte of a channel to one value,
+// so Python computes those 256 values, and sends them as the table.
+//
+// The command receives these descriptions in JSON, with ranges of shared memory in place of the byte
+// slices: see DeferredImages in cmd/shardfeed/internal/feed. images.Replayer computes them. For each
+// Result, it either writes exactly the pixels that Pillow would, or sets [Result.Refusal]. A refusal
+// only costs time, because Python then runs the recorded calls in Pillow.
 package deferred
 
-// The values of [Source.Depth].
+// The values of [Input.Depth]. For pixels, the value is the number of bytes in one.
 const (
-	File = 0 // an image file, which is read as by Image.open(file).convert("RGB")
-	Gray = 1 // a byte for each pixel
-	RGB  = 4 // red, green, blue, and a byte of any value
+	File = 0 // an image file, which is decoded as by Image.open(file).convert("RGB")
+	Gray = 1 // one byte for each pixel
+	RGB  = 4 // red, green, blue, and an unused byte
 )
 
-// Source is an image, and all that is made of it.
-type Source struct {
-	Data          []byte // is never changed. Lines of pixels have no gaps.
+// Input is an image, with all results that are made from it.
+type Input struct {
+	Data          []byte // read-only; lines of pixels have no padding
 	Depth         int
-	Width, Height int
+	Width, Height int // for a file, the size that Pillow has read from its header
 	Results       []Result
 }
 
-// Step is one operation. These are its names and arguments:
+// Operation is one recorded call of Pillow. These are the values of Op, and their Args:
 //
-//	crop           left, top, right, bottom; outside the image is black
+//	crop           left, top, right, bottom; pixels outside the image are black
 //	resize         width, height, filter, and optionally the box x0, y0, x1, y1
 //	transpose      Pillow's method
 //	affine         width, height, a, b, c, d, e, f, filter, red, green, blue
@@ -32,37 +57,37 @@ type Source struct {
 //	brightness, contrast, color, sharpness: a factor
 //	point, gray, autocontrast, equalize: none
 //
-// Filters have Pillow's numbers. A gray image has three equal channels.
-type Step struct {
+// Filters and methods have Pillow's numbers. Operations treat a gray image as three equal channels.
+type Operation struct {
 	Op    string
 	Args  []float64
 	Table []byte // for point: 256 values each for red, green and blue
 }
 
-// Form is the order of the values in [Result.Output].
+// Form is the layout of the values in [Result.Output].
 type Form string
 
 // The forms.
 const (
-	Image       Form = "image"       // as in Pillow: a byte for gray, or red, green, blue and 255
+	Image       Form = "image"       // as in Pillow's memory: a byte for gray, or red, green, blue and 255
 	Planes      Form = "planes"      // channels×height×width
 	Interleaved Form = "interleaved" // height×width×channels
 )
 
-// Result is an image to compute.
+// Result is an image to compute from an [Input].
 type Result struct {
-	Steps    []Step
-	Channels int // 1 or 3
-	Form     Form
-	// Table replaces each byte of Planes or Interleaved, unless it is empty. It has 256 values for
-	// each channel, of 1, 2, 4 or 8 bytes.
+	Operations []Operation
+	Channels   int // 1 or 3
+	Form       Form
+	// Table is an optional lookup table for Planes and Interleaved. It has 256 values for each channel,
+	// of 1, 2, 4 or 8 bytes each. Output gets these values instead of the image's bytes.
 	Table  []byte
 	Output []byte
-	// Prepare is called just before Output is written, unless it is nil.
+	// Prepare, if not nil, is called just before Output is written.
 	Prepare func()
-	// Refusal is set if the result wasn't computed.
+	// Refusal is set if the result wasn't computed, and says why.
 	Refusal error
 }
 
-// ValueSize returns the bytes of a value in the table, or 1 if there is none.
+// ValueSize returns the size of a value in Output, in bytes.
 func (r *Result) ValueSize() int { return max(len(r.Table)/(256*r.Channels), 1) }

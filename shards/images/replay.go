@@ -46,7 +46,7 @@ const (
 )
 
 // Replay writes the output of each result, or sets its refusal. widthFirst is as in [augment.Resize].
-func (r *Replayer) Replay(sources []deferred.Source, widthFirst bool) {
+func (r *Replayer) Replay(sources []deferred.Input, widthFirst bool) {
 	replay := func(_ context.Context, i int) error {
 		w := r.take()
 		w.widthFirst = widthFirst
@@ -111,11 +111,11 @@ type decodedFile struct {
 
 // A branch is some results, and the steps that all of them take next.
 type branch struct {
-	steps   []deferred.Step
+	steps   []deferred.Operation
 	results []*deferred.Result
 }
 
-func (w *replayWorker) replay(s *deferred.Source) {
+func (w *replayWorker) replay(s *deferred.Input) {
 	results := make([]*deferred.Result, len(s.Results))
 	for i := range results {
 		results[i] = &s.Results[i]
@@ -129,7 +129,9 @@ func (w *replayWorker) replay(s *deferred.Source) {
 			refuse(results, fmt.Errorf("panic: %v", cause))
 		}
 	}()
-	slices.SortFunc(results, func(a, b *deferred.Result) int { return slices.CompareFunc(a.Steps, b.Steps, compareSteps) })
+	slices.SortFunc(results, func(a, b *deferred.Result) int {
+		return slices.CompareFunc(a.Operations, b.Operations, compareOperations)
+	})
 	branches := branchesOf(results, 0, true)
 	read, err := w.open(s, branches)
 	if err != nil {
@@ -147,7 +149,7 @@ func refuse(results []*deferred.Result, err error) {
 	}
 }
 
-func compareSteps(a, b deferred.Step) int {
+func compareOperations(a, b deferred.Operation) int {
 	return cmp.Or(cmp.Compare(a.Op, b.Op), slices.Compare(a.Args, b.Args), bytes.Compare(a.Table, b.Table))
 }
 
@@ -156,10 +158,10 @@ func compareSteps(a, b deferred.Step) int {
 func branchesOf(results []*deferred.Result, done int, share bool) []branch {
 	var branches []branch
 	for len(results) > 0 {
-		common, n := results[0].Steps[done:], 1
+		common, n := results[0].Operations[done:], 1
 		for ; share && n < len(results); n++ {
-			other, same := results[n].Steps[done:], 0
-			for same < min(len(common), len(other)) && compareSteps(common[same], other[same]) == 0 {
+			other, same := results[n].Operations[done:], 0
+			for same < min(len(common), len(other)) && compareOperations(common[same], other[same]) == 0 {
 				same++
 			}
 			if same == 0 {
@@ -187,7 +189,7 @@ func (w *replayWorker) follow(b branch, read readLine, size image.Point, done, f
 	}
 	done += len(b.steps)
 	rest := b.results
-	for ; len(rest) > 0 && len(rest[0].Steps) == done; rest = rest[1:] {
+	for ; len(rest) > 0 && len(rest[0].Operations) == done; rest = rest[1:] {
 		rest[0].Refusal = steps.Store(rest[0], m)
 	}
 	if len(rest) == 0 {
@@ -202,7 +204,7 @@ func (w *replayWorker) follow(b branch, read readLine, size image.Point, done, f
 }
 
 // apply returns the result of steps. It is valid until the next call.
-func (w *replayWorker) apply(s canvas.Scaler, size image.Point, list []deferred.Step) (*pixels.Image, error) {
+func (w *replayWorker) apply(s canvas.Scaler, size image.Point, list []deferred.Operation) (*pixels.Image, error) {
 	w.canvas.Begin(s, size)
 	if err := steps.Apply(&w.canvas, list, w.widthFirst); err != nil {
 		return nil, err
@@ -227,7 +229,7 @@ func linesOf(pix []byte, width int) readLine {
 }
 
 // open returns the pixels of a source. Only the part that the branches need is valid.
-func (w *replayWorker) open(s *deferred.Source, branches []branch) (readLine, error) {
+func (w *replayWorker) open(s *deferred.Input, branches []branch) (readLine, error) {
 	size := image.Pt(s.Width, s.Height)
 	if err := steps.CheckSize(size); err != nil {
 		return nil, err

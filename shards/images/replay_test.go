@@ -22,7 +22,7 @@ type replayCase struct {
 	File             string
 	Size             [2]int
 	Results          []struct {
-		Steps    []deferred.Step
+		Steps    []deferred.Operation
 		Channels int
 		Size     [2]int
 		CRC      uint32
@@ -51,8 +51,8 @@ func replayCases(t testing.TB) (cases []replayCase) {
 	return cases
 }
 
-func (c *replayCase) source(t testing.TB) deferred.Source {
-	s := deferred.Source{Width: c.Size[0], Height: c.Size[1]}
+func (c *replayCase) source(t testing.TB) deferred.Input {
+	s := deferred.Input{Width: c.Size[0], Height: c.Size[1]}
 	switch m := noise(s.Width, s.Height); {
 	case c.File != "":
 		s.Data = read(t, c.File)
@@ -66,7 +66,7 @@ func (c *replayCase) source(t testing.TB) deferred.Source {
 	}
 	for _, r := range c.Results {
 		output := make([]byte, r.Channels*r.Size[0]*r.Size[1])
-		s.Results = append(s.Results, deferred.Result{Steps: r.Steps, Channels: r.Channels, Form: deferred.Interleaved, Output: output})
+		s.Results = append(s.Results, deferred.Result{Operations: r.Steps, Channels: r.Channels, Form: deferred.Interleaved, Output: output})
 	}
 	return s
 }
@@ -80,7 +80,7 @@ func TestReplayGivesPillowsPixels(t *testing.T) {
 		}
 		s := c.source(t)
 		before := bytes.Clone(s.Data)
-		replayer.Replay([]deferred.Source{s}, c.WidthFirst)
+		replayer.Replay([]deferred.Input{s}, c.WidthFirst)
 		if !bytes.Equal(s.Data, before) {
 			t.Fatalf("the source has changed: %+v", c)
 		}
@@ -90,7 +90,7 @@ func TestReplayGivesPillowsPixels(t *testing.T) {
 			case why != nil && (strings.Contains(why.Error(), "very narrow") || strings.Contains(why.Error(), "sine")):
 				doubts++
 			case why != nil || crc32.ChecksumIEEE(r.Output) != c.Results[i].CRC:
-				t.Errorf("wrong pixels (refusal: %v) of %q %v, gray %v, for %v", why, c.File, c.Size, c.Gray, r.Steps)
+				t.Errorf("wrong pixels (refusal: %v) of %q %v, gray %v, for %v", why, c.File, c.Size, c.Gray, r.Operations)
 			}
 		}
 	}
@@ -100,16 +100,18 @@ func TestReplayGivesPillowsPixels(t *testing.T) {
 	}
 }
 
-func step(op string, args ...float64) deferred.Step { return deferred.Step{Op: op, Args: args} }
+func step(op string, args ...float64) deferred.Operation {
+	return deferred.Operation{Op: op, Args: args}
+}
 
 // fileSource returns a source with one result of width×height pixels.
-func fileSource(t testing.TB, file []byte, width, height int, steps ...deferred.Step) deferred.Source {
+func fileSource(t testing.TB, file []byte, width, height int, steps ...deferred.Operation) deferred.Input {
 	s, err := open(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	result := deferred.Result{Steps: steps, Channels: 3, Form: deferred.Planes, Output: make([]byte, 3*width*height)}
-	return deferred.Source{Data: file, Width: s.size.X, Height: s.size.Y, Results: []deferred.Result{result}}
+	result := deferred.Result{Operations: steps, Channels: 3, Form: deferred.Planes, Output: make([]byte, 3*width*height)}
+	return deferred.Input{Data: file, Width: s.size.X, Height: s.size.Y, Results: []deferred.Result{result}}
 }
 
 func TestReplayKeepsTheLastFile(t *testing.T) {
@@ -131,8 +133,8 @@ func TestReplayKeepsTheLastFile(t *testing.T) {
 	} {
 		file := read(t, "baseline/"+c.name+".jpeg")
 		got, want := fileSource(t, file, 4, 4, step("crop", c.left, 0, c.left+4, 4)), fileSource(t, file, 4, 4, step("crop", c.left, 0, c.left+4, 4))
-		replayer.Replay([]deferred.Source{got}, false)
-		new(Replayer).Replay([]deferred.Source{want}, false)
+		replayer.Replay([]deferred.Input{got}, false)
+		new(Replayer).Replay([]deferred.Input{want}, false)
 		if r := got.Results[0]; r.Refusal != nil || !bytes.Equal(r.Output, want.Results[0].Output) {
 			t.Errorf("call %d has wrong pixels: %v", i, r.Refusal)
 		}
@@ -148,7 +150,7 @@ func TestReplayTellsFilesOfOneLengthApart(t *testing.T) {
 	}
 	pixelsOf := func(r *Replayer, file []byte) []byte {
 		s := fileSource(t, file, 4, 4, step("resize", 4, 4, 2))
-		r.Replay([]deferred.Source{s}, false)
+		r.Replay([]deferred.Input{s}, false)
 		if why := s.Results[0].Refusal; why != nil {
 			t.Fatal(why)
 		}
@@ -174,8 +176,8 @@ func TestReplayRefuses(t *testing.T) {
 	cut, wider := fileSource(t, file, 4, 4, small), fileSource(t, file, 4, 4, small)
 	cut.Data = file[:len(file)-40]
 	wider.Width++
-	sources := []deferred.Source{cut, wider}
-	for _, s := range []deferred.Step{
+	sources := []deferred.Input{cut, wider}
+	for _, s := range []deferred.Operation{
 		step("emboss"), step("resize", 4, 4), step("resize", 4, 4, 6), step("resize", 4, 4, 2, 0, 0, 9999, 1), step("resize", 60000, 60000, 2),
 		step("crop", 2, 2, 2, 3), step("crop", 0, 0, 1.5, 2), step("point"), step("brightness", 1e39), step("gaussian_blur", -1, 1),
 		step("affine", 4, 4, 1, 0, 0, 0, 1, 0, 1, 0, 0, 0),
@@ -186,15 +188,15 @@ func TestReplayRefuses(t *testing.T) {
 	new(Replayer).Replay(sources, false)
 	for i, s := range sources {
 		if why := s.Results[0].Refusal; why == nil || strings.Contains(why.Error(), "panic") {
-			t.Errorf("source %d with %v has the refusal %v", i, s.Results[0].Steps, why)
+			t.Errorf("source %d with %v has the refusal %v", i, s.Results[0].Operations, why)
 		}
 	}
 }
 
 func TestReplayForgetsHugeImages(t *testing.T) {
 	var replayer Replayer
-	result := deferred.Result{Steps: []deferred.Step{step("pad", 0, 0, 4100, 4100, 0, 0, 0), step("crop", 0, 0, 1, 1)}, Channels: 1, Form: deferred.Image, Output: []byte{0}}
-	replayer.Replay([]deferred.Source{{Data: []byte{7}, Depth: deferred.Gray, Width: 1, Height: 1, Results: []deferred.Result{result}}}, false)
+	result := deferred.Result{Operations: []deferred.Operation{step("pad", 0, 0, 4100, 4100, 0, 0, 0), step("crop", 0, 0, 1, 1)}, Channels: 1, Form: deferred.Image, Output: []byte{0}}
+	replayer.Replay([]deferred.Input{{Data: []byte{7}, Depth: deferred.Gray, Width: 1, Height: 1, Results: []deferred.Result{result}}}, false)
 	if kept := replayer.idle[0].canvas.Capacity(); result.Output[0] != 7 || kept > 0 {
 		t.Errorf("the pixel is %d, and memory for %d pixels is left", result.Output[0], kept)
 	}
@@ -209,12 +211,12 @@ func FuzzReplay(f *testing.F) {
 	var replayer Replayer
 	f.Fuzz(func(t *testing.T, text []byte, width, height uint8) {
 		r := deferred.Result{Channels: 3, Form: deferred.Image}
-		if json.Unmarshal(text, &r.Steps) != nil {
+		if json.Unmarshal(text, &r.Operations) != nil {
 			return
 		}
 		m := noise(int(width), int(height))
-		s := deferred.Source{Data: m.Pix, Depth: deferred.RGB, Width: m.Width, Height: m.Height, Results: []deferred.Result{r}}
-		replayer.Replay([]deferred.Source{s}, false)
+		s := deferred.Input{Data: m.Pix, Depth: deferred.RGB, Width: m.Width, Height: m.Height, Results: []deferred.Result{r}}
+		replayer.Replay([]deferred.Input{s}, false)
 		if why := s.Results[0].Refusal; why == nil || strings.HasPrefix(why.Error(), "panic") { // the output is empty
 			t.Fatalf("the refusal is %v", why)
 		}
@@ -227,15 +229,15 @@ func BenchmarkReplay(b *testing.B) {
 	whole := fileSource(b, file, 0, 0)
 	r := rand.New(rand.NewPCG(1, 2))
 	crop := Random(func(_, _ int) *rand.Rand { return r })
-	result := func(width, height int, steps ...deferred.Step) deferred.Result {
-		return deferred.Result{Steps: steps, Channels: 3, Form: deferred.Planes, Table: make([]byte, 3*256*4), Output: make([]byte, 12*width*height)}
+	result := func(width, height int, steps ...deferred.Operation) deferred.Result {
+		return deferred.Result{Operations: steps, Channels: 3, Form: deferred.Planes, Table: make([]byte, 3*256*4), Output: make([]byte, 12*width*height)}
 	}
-	view := func(side int, more ...deferred.Step) deferred.Result {
+	view := func(side int, more ...deferred.Operation) deferred.Result {
 		p := crop(0, 0, image.Pt(whole.Width, whole.Height), image.Pt(side, side))
-		steps := []deferred.Step{step("crop", float64(p.Min.X), float64(p.Min.Y), float64(p.Max.X), float64(p.Max.Y)), step("resize", float64(side), float64(side), 3), step("transpose", 0)}
+		steps := []deferred.Operation{step("crop", float64(p.Min.X), float64(p.Min.Y), float64(p.Max.X), float64(p.Max.Y)), step("resize", float64(side), float64(side), 3), step("transpose", 0)}
 		return result(side, side, append(steps, more...)...)
 	}
-	colors := []deferred.Step{step("brightness", 1.2), step("contrast", 0.8), step("color", 1.1), step("hue", 9), step("gaussian_blur", 1.1, 1.1)}
+	colors := []deferred.Operation{step("brightness", 1.2), step("contrast", 0.8), step("color", 1.1), step("hue", 9), step("gaussian_blur", 1.1, 1.1)}
 	views := []deferred.Result{view(224, colors...), view(224, colors...)}
 	for range 8 {
 		views = append(views, view(96, colors...))
@@ -243,7 +245,7 @@ func BenchmarkReplay(b *testing.B) {
 	run := func(name string, results ...deferred.Result) {
 		b.Run(name, func(b *testing.B) {
 			var replayer Replayer
-			sources := []deferred.Source{whole}
+			sources := []deferred.Input{whole}
 			sources[0].Results = results
 			for b.Loop() {
 				replayer.Replay(sources, false)

@@ -43,7 +43,7 @@ class Output:
 
 
 class Request:
-    """The fields of Go's feed.Deferred, and the shared memory that they name."""
+    """The fields of Go's feed.DeferredImages, and the shared memory that they name."""
 
     def __init__(self, runner: Runner, by_source: dict[Source, list[Output]]) -> None:
         files = {source: source.data for source in by_source if isinstance(source.data, bytes)}

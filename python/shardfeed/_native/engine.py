@@ -1,4 +1,4 @@
-"""The Go process that decodes and augments images for one reader. Go's side is feed.ServeRecipes."""
+"""The Go process that decodes and augments images for one reader. Go's side is feed.ServeImages."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ class Buffer(NamedTuple):
         return Buffer(self.array[start : start + size], place)
 
     def block(self) -> dict[str, int]:
-        """Return Go's feed.Block."""
+        """Return Go's feed.ByteRange."""
         assert self.place is not None
         return _block(self.place, self.array)
 
@@ -122,7 +122,7 @@ class Rows:
 class Series(NamedTuple):
     """Images in shared memory that draw from one generator, one after the other."""
 
-    request: dict[str, Any]  # a feed.Series
+    request: dict[str, Any]  # a feed.RawImages
     places: list[Place]
     inputs: list[Any]  # which keep their memory
     generator: Any  # memory for its state
@@ -241,7 +241,7 @@ class Engine:
         return parts
 
     def compute(self, deferred: dict[str, Any], buffers: Sequence[Buffer]) -> list[dict[str, Any]]:
-        """Compute a feed.Deferred, which names these buffers. Return Go's refusals."""
+        """Compute a feed.DeferredImages, which names these buffers. Return Go's refusals."""
         refusals: list[dict[str, Any]] = json.loads(self._exchange({"Compute": deferred}, _places(buffers)))
         return refusals
 
@@ -344,7 +344,7 @@ def _block(place: Place, data: Any) -> dict[str, int]:
 
 
 def _outcomes(answer: bytearray, forms: Sequence[str]) -> list[Outcome]:
-    """Read the result that feed.Jobs describes."""
+    """Read the result that feed.FileImages describes."""
     numbers = numpy.frombuffer(answer, "int64", 5 * len(forms)).reshape(-1, 5)
     end = numbers.nbytes
     outcomes = []

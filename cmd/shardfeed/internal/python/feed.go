@@ -13,7 +13,7 @@ import (
 
 // newFeed returns the command that Python's Loader starts, and that its Datasets share.
 func newFeed() *cobra.Command {
-	var tablesOf, recipesOf int
+	var tablesOf, imagesOf int
 	cmd := &cobra.Command{
 		Use:    "feed SOCKET",
 		Short:  "Give batches to Python's Loader",
@@ -28,8 +28,8 @@ func newFeed() *cobra.Command {
 			// With a tiny heap, the samples of the steps would start a garbage collection every
 			// few milliseconds. The pages of this ballast are never touched.
 			defer runtime.KeepAlive(make([]byte, 24<<20))
-			if recipesOf != 0 {
-				return feed.ServeRecipes(socket, recipesOf)
+			if imagesOf != 0 {
+				return feed.ServeImages(socket, imagesOf)
 			}
 			show := func(opts *shards.Options) func() { return cli.ShowProgress(cmd, opts) }
 			if tablesOf != 0 {
@@ -39,6 +39,6 @@ func newFeed() *cobra.Command {
 		},
 	}
 	cmd.Flags().IntVar(&tablesOf, "tables-of", 0, "read rows for all Datasets of the process with this `pid`")
-	cmd.Flags().IntVar(&recipesOf, "recipes-of", 0, "decode and augment images for the process with this `pid`")
+	cmd.Flags().IntVar(&imagesOf, "recipes-of", 0, "decode and augment images for the process with this `pid`")
 	return cmd
 }

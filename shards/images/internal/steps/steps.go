@@ -65,7 +65,7 @@ func CheckSize(size image.Point) error {
 }
 
 // Apply applies steps in their order. widthFirst is as in pixels.Resizing.
-func Apply(c *canvas.Canvas, steps []deferred.Step, widthFirst bool) error {
+func Apply(c *canvas.Canvas, steps []deferred.Operation, widthFirst bool) error {
 	for i := range steps {
 		if err := apply(c, &steps[i], widthFirst); err != nil {
 			return fmt.Errorf("%s: %w", steps[i].Op, err)
@@ -74,7 +74,7 @@ func Apply(c *canvas.Canvas, steps []deferred.Step, widthFirst bool) error {
 	return nil
 }
 
-func apply(c *canvas.Canvas, s *deferred.Step, widthFirst bool) error {
+func apply(c *canvas.Canvas, s *deferred.Operation, widthFirst bool) error {
 	switch op, a := s.Op, s.Args; {
 	case op == "crop" && match(a, coordinate, coordinate, coordinate, coordinate):
 		return crop(c, image.Rectangle{pointOf(a), pointOf(a[2:])}, pixels.Color{})

@@ -12,19 +12,19 @@ import (
 
 // Photo has the arguments of rows.DecodePhoto.
 type Photo struct {
-	Input, Output Block
+	Input, Output ByteRange
 	Fresh         bool // whether Output has no pages yet
 }
 
 // decodePhotos returns the error of each photo, or "", as a list in JSON.
-func (s *recipeServer) decodePhotos(photos []Photo) (_ [][]byte, err error) {
+func (s *imageServer) decodePhotos(photos []Photo) (_ [][]byte, err error) {
 	inputs := make([][]byte, len(photos))
 	outputs := make([][]byte, len(photos))
 	for i, p := range photos {
-		if inputs[i], err = s.block(p.Input); err != nil {
+		if inputs[i], err = s.bytesOf(p.Input); err != nil {
 			return nil, err
 		}
-		if outputs[i], err = s.block(p.Output); err != nil {
+		if outputs[i], err = s.bytesOf(p.Output); err != nil {
 			return nil, err
 		}
 	}

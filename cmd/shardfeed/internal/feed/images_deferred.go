@@ -12,14 +12,14 @@ import (
 
 // Deferred describes images whose operations Python has recorded. Package deferred explains the
 // fields. The result is a list of each [Refused], in JSON.
-type Deferred struct {
+type DeferredImages struct {
 	WidthFirst bool // whether Pillow is older than version 13, as in augment.Resize
-	Sources    []DeferredSource
+	Sources    []DeferredInput
 }
 
-// DeferredSource is a deferred.Source in Python's memory.
-type DeferredSource struct {
-	Data          Block
+// DeferredInput is a deferred.Input in Python's memory.
+type DeferredInput struct {
+	Data          ByteRange
 	Depth         int
 	Width, Height int
 	Results       []DeferredResult
@@ -27,12 +27,12 @@ type DeferredSource struct {
 
 // DeferredResult is a deferred.Result in Python's memory.
 type DeferredResult struct {
-	Steps    []deferred.Step
-	Channels int
-	Form     deferred.Form
-	Table    Block
-	Output   Block
-	Fresh    bool // whether Output has no pages yet
+	Operations []deferred.Operation `json:"Steps"`
+	Channels   int
+	Form       deferred.Form
+	Table      ByteRange
+	Output     ByteRange
+	Fresh      bool // whether Output has no pages yet
 }
 
 // Refused names a result that Python must compute.
@@ -41,14 +41,14 @@ type Refused struct {
 	Error          string
 }
 
-// deferredState is what a recipeServer keeps from one Compute to the next.
+// deferredState is what a imageServer keeps from one Compute to the next.
 type deferredState = images.Replayer
 
-func (s *recipeServer) compute(d *Deferred) ([][]byte, error) {
-	sources := make([]deferred.Source, len(d.Sources))
+func (s *imageServer) compute(d *DeferredImages) ([][]byte, error) {
+	sources := make([]deferred.Input, len(d.Sources))
 	for i := range sources {
 		var err error
-		if sources[i], err = s.deferredSource(&d.Sources[i]); err != nil {
+		if sources[i], err = s.deferredInput(&d.Sources[i]); err != nil {
 			return nil, fmt.Errorf("source %d of the deferred images: %w", i, err)
 		}
 	}
@@ -65,10 +65,10 @@ func (s *recipeServer) compute(d *Deferred) ([][]byte, error) {
 	return [][]byte{text}, err
 }
 
-// deferredSource checks a source, and finds its memory.
-func (s *recipeServer) deferredSource(d *DeferredSource) (source deferred.Source, err error) {
-	source = deferred.Source{Depth: d.Depth, Width: d.Width, Height: d.Height}
-	if source.Data, err = s.block(d.Data); err != nil {
+// deferredInput checks a source, and finds its memory.
+func (s *imageServer) deferredInput(d *DeferredInput) (source deferred.Input, err error) {
+	source = deferred.Input{Depth: d.Depth, Width: d.Width, Height: d.Height}
+	if source.Data, err = s.bytesOf(d.Data); err != nil {
 		return source, err
 	}
 	switch size := len(source.Data); {
@@ -89,12 +89,12 @@ func (s *recipeServer) deferredSource(d *DeferredSource) (source deferred.Source
 }
 
 // deferredResult checks a result, and finds its memory.
-func (s *recipeServer) deferredResult(d *DeferredResult) (r deferred.Result, err error) {
-	r = deferred.Result{Steps: d.Steps, Channels: d.Channels, Form: d.Form}
-	if r.Table, err = s.block(d.Table); err != nil {
+func (s *imageServer) deferredResult(d *DeferredResult) (r deferred.Result, err error) {
+	r = deferred.Result{Operations: d.Operations, Channels: d.Channels, Form: d.Form}
+	if r.Table, err = s.bytesOf(d.Table); err != nil {
 		return r, err
 	}
-	if r.Output, err = s.block(d.Output); err != nil {
+	if r.Output, err = s.bytesOf(d.Output); err != nil {
 		return r, err
 	}
 	switch {

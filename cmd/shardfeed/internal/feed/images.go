@@ -20,18 +20,18 @@ import (
 // shareMessage comes with the descriptor of Python's memory, and has a number for that.
 const shareMessage = 7
 
-// RecipeCall asks [ServeRecipes] for one thing.
-type RecipeCall struct {
+// ImageCall asks [ServeImages] for one thing.
+type ImageCall struct {
 	// Share says how many processes share the cores. It is the first call.
 	Share *Share
 	// Plan asks how many of these operations can run. The result is a [Plan].
 	Plan *augment.List
 	// Run asks to run recipes on files.
-	Run *Jobs
+	Run *FileImages
 	// Series asks to run recipes on pixels.
-	Series *Series
+	Series *RawImages
 	// Compute asks for the pixels of deferred images.
-	Compute *Deferred
+	Compute *DeferredImages
 	// Photos asks for the pixels of photos that rows have brought undecoded.
 	Photos []Photo
 }
@@ -50,32 +50,32 @@ type Plan struct {
 	Shape  augment.Shape // of their result
 }
 
-// Jobs are files, each with a recipe and a seed. The lists have a value for each job.
+// FileImages are files, each with a recipe and a seed. The lists have a value for each job.
 //
 // The result has five int64 for each job: channels, height, width, the number of words drawn, and
 // the length of its attachment. The attachments follow, each padded to a multiple of 64 bytes, as
 // the numbers are. If the job has failed, the words are -1, and the attachment is the error.
 // Otherwise it has the pixels, unless those are in the job's row of Output.
-type Jobs struct {
+type FileImages struct {
 	Recipes []images.Recipe
 	Recipe  []int // indices in Recipes
 	Seeds   []uint64
 
-	Input Block  // has the files, one after the other
-	Sizes []int  // of the files in Input
-	Paths []bool // whether Input has the path of a file instead of its content
+	Input ByteRange // has the files, one after the other
+	Sizes []int     // of the files in Input
+	Paths []bool    // whether Input has the path of a file instead of its content
 
-	Output Block         // has rows of one Shape, and may be empty
+	Output ByteRange     // has rows of one Shape, and may be empty
 	Shape  augment.Shape // results of other shapes are attached
 	Rows   []int
 	Fresh  bool // whether Output has no pages yet
 }
 
-// Block is a part of the memory that Python has shared.
-type Block struct{ Memory, Offset, Size int }
+// ByteRange is a part of the memory that Python has shared.
+type ByteRange struct{ Memory, Offset, Size int }
 
-// recipeServer holds the state of ServeRecipes.
-type recipeServer struct {
+// imageServer holds the state of ServeImages.
+type imageServer struct {
 	next     func() (message, error, bool)
 	memories map[int][]byte             // by the number that Python has given
 	files    sync.Pool                  // of *bytes.Buffer
@@ -83,11 +83,11 @@ type recipeServer struct {
 	deferred deferredState
 }
 
-// ServeRecipes decodes and augments images for one reader in Python, until that closes the socket
+// ServeImages decodes and augments images for one reader in Python, until that closes the socket
 // for calls or ends. It takes ownership of the socket.
 //
-// The first message brings the socket for each [RecipeCall]. All others are a shareMessage.
-func ServeRecipes(socket, parent int) error {
+// The first message brings the socket for each [ImageCall]. All others are a shareMessage.
+func ServeImages(socket, parent int) error {
 	conn, err := unixConn(socket)
 	if err != nil {
 		return err
@@ -106,9 +106,9 @@ func ServeRecipes(socket, parent int) error {
 	if err != nil {
 		return err
 	}
-	s := &recipeServer{next: next, memories: map[int][]byte{}}
+	s := &imageServer{next: next, memories: map[int][]byte{}}
 	s.files.New = func() any { return new(bytes.Buffer) }
-	answerCalls(context.Background(), c, func(call RecipeCall) {
+	answerCalls(context.Background(), c, func(call ImageCall) {
 		if result, err := s.call(call); err != nil {
 			c.fail(Failure{Error: short(err.Error()), Kind: "value"})
 		} else {
@@ -119,7 +119,7 @@ func ServeRecipes(socket, parent int) error {
 }
 
 // call returns the parts of a result.
-func (s *recipeServer) call(c RecipeCall) ([][]byte, error) {
+func (s *imageServer) call(c ImageCall) ([][]byte, error) {
 	switch {
 	case c.Share != nil:
 		runtime.GOMAXPROCS(c.Share.cores(runtime.NumCPU()))
@@ -151,7 +151,7 @@ func (s Share) cores(cpus int) int {
 	return 1 + (r.cores(cpus)-1)/max(1, s.Readers)
 }
 
-// job is one of the Jobs, and its result.
+// job is one of the FileImages, and its result.
 type job struct {
 	recipe images.Recipe
 	seed   uint64
@@ -164,7 +164,7 @@ type job struct {
 	attached []byte
 }
 
-func (s *recipeServer) run(all *Jobs) ([][]byte, error) {
+func (s *imageServer) run(all *FileImages) ([][]byte, error) {
 	jobs, err := s.split(all)
 	if err != nil {
 		return nil, err
@@ -196,16 +196,16 @@ func appendPadded(parts [][]byte, part []byte) [][]byte {
 }
 
 // split checks the lists of the jobs, and finds their memory.
-func (s *recipeServer) split(all *Jobs) ([]job, error) {
+func (s *imageServer) split(all *FileImages) ([]job, error) {
 	n := len(all.Seeds)
 	if len(all.Recipe) != n || len(all.Sizes) != n || len(all.Paths) != n || len(all.Rows) != n {
 		return nil, errors.New("feed: the lists of the jobs have different lengths")
 	}
-	input, err := s.block(all.Input)
+	input, err := s.bytesOf(all.Input)
 	if err != nil {
 		return nil, err
 	}
-	output, err := s.block(all.Output)
+	output, err := s.bytesOf(all.Output)
 	if err != nil {
 		return nil, err
 	}
@@ -233,7 +233,7 @@ func (s *recipeServer) split(all *Jobs) ([]job, error) {
 }
 
 // block returns the bytes of a block. Python shares a memory before the first call that names it.
-func (s *recipeServer) block(b Block) ([]byte, error) {
+func (s *imageServer) bytesOf(b ByteRange) ([]byte, error) {
 	if b.Size == 0 {
 		return nil, nil
 	}
@@ -261,7 +261,7 @@ func (s *recipeServer) block(b Block) ([]byte, error) {
 }
 
 // do runs a job. A panic is an error too: Python can still make that sample.
-func (s *recipeServer) do(j *job, ofRows augment.Shape) (err error) {
+func (s *imageServer) do(j *job, ofRows augment.Shape) (err error) {
 	defer func() {
 		if cause := recover(); cause != nil {
 			err = fmt.Errorf("panic: %v", cause)

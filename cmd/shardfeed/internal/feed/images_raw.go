@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	maxParsedRecipes = 256     // a schedule may change the recipe for each batch
-	minParallelRow   = 1 << 16 // bytes. For smaller results, waking threads costs more than it saves.
+	maxParsedTransforms = 256     // a schedule may change the recipe for each batch
+	minParallelRow      = 1 << 16 // bytes. For smaller results, waking threads costs more than it saves.
 )
 
 // Series is images in memory that draw from one generator, one after the other. So an image that
@@ -21,37 +21,37 @@ const (
 //
 // The result has int64 values: the number of images that were made, and for each the number of
 // words that it has drawn. If an image has failed, its error follows.
-type Series struct {
-	Sources []SeriesSource
+type RawImages struct {
+	Sources []RawImageGroup
 	Order   []int // for each image, an index in Sources. It may be empty if there is one source.
 	Start   int   // the first image to make
 
-	Generator Block // has the result of torch.Generator.get_state. It is empty if no recipe draws.
-	Output    Block // has a row for each image
-	Count     int   // of the images
-	Fresh     bool  // whether Output has no pages yet
+	Generator ByteRange // has the result of torch.Generator.get_state. It is empty if no recipe draws.
+	Output    ByteRange // has a row for each image
+	Count     int       // of the images
+	Fresh     bool      // whether Output has no pages yet
 }
 
-// SeriesSource is the images of a [Series] that have one layout and one recipe.
-type SeriesSource struct {
+// RawImageGroup is the images of a [Series] that have one layout and one recipe.
+type RawImageGroup struct {
 	Ops    string // the JSON of an augment.List
 	Layout rawimage.Layout
-	Input  Block // has the images, one after the other
+	Input  ByteRange // has the images, one after the other
 }
 
-// seriesImage is an image of a Series, and the memory for its result.
-type seriesImage struct {
+// rawImage is an image of a Series, and the memory for its result.
+type rawImage struct {
 	recipe     rawimage.Recipe
 	layout     *rawimage.Layout
 	input, row []byte
 }
 
-func (s *recipeServer) series(all *Series) ([][]byte, error) {
+func (s *imageServer) series(all *RawImages) ([][]byte, error) {
 	images, err := s.imagesOf(all)
 	if err != nil {
 		return nil, err
 	}
-	state, err := s.block(all.Generator)
+	state, err := s.bytesOf(all.Generator)
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +83,7 @@ func (s *recipeServer) series(all *Series) ([][]byte, error) {
 }
 
 // run makes the image. A panic is an error too: Python can still make that sample.
-func (m seriesImage) run(rand *torchrand.MT19937) (err error) {
+func (m rawImage) run(rand *torchrand.MT19937) (err error) {
 	defer func() {
 		if cause := recover(); cause != nil {
 			err = fmt.Errorf("panic: %v", cause)
@@ -93,15 +93,15 @@ func (m seriesImage) run(rand *torchrand.MT19937) (err error) {
 }
 
 // imagesOf checks a series, and returns its images from Start.
-func (s *recipeServer) imagesOf(all *Series) ([]seriesImage, error) {
-	output, err := s.block(all.Output)
+func (s *imageServer) imagesOf(all *RawImages) ([]rawImage, error) {
+	output, err := s.bytesOf(all.Output)
 	if err != nil {
 		return nil, err
 	}
 	if all.Start < 0 || all.Start >= all.Count || all.Count > len(output) || len(all.Order) != 0 && len(all.Order) != all.Count {
 		return nil, errors.New("feed: the series has no images, or its lengths differ")
 	}
-	sources := make([]seriesImage, len(all.Sources)) // each with the input that is left
+	sources := make([]rawImage, len(all.Sources)) // each with the input that is left
 	for i := range all.Sources {
 		source := &all.Sources[i]
 		if !source.Layout.IsValid() {
@@ -111,11 +111,11 @@ func (s *recipeServer) imagesOf(all *Series) ([]seriesImage, error) {
 		if sources[i].recipe, err = s.parsed(source.Ops); err != nil {
 			return nil, err
 		}
-		if sources[i].input, err = s.block(source.Input); err != nil {
+		if sources[i].input, err = s.bytesOf(source.Input); err != nil {
 			return nil, err
 		}
 	}
-	images := make([]seriesImage, all.Count)
+	images := make([]rawImage, all.Count)
 	rowSize := len(output) / all.Count
 	for i := range images {
 		number := 0
@@ -127,7 +127,7 @@ func (s *recipeServer) imagesOf(all *Series) ([]seriesImage, error) {
 		}
 		source := &sources[number]
 		size := source.layout.Len()
-		images[i] = seriesImage{source.recipe, source.layout, source.input[:size], output[i*rowSize:][:rowSize]}
+		images[i] = rawImage{source.recipe, source.layout, source.input[:size], output[i*rowSize:][:rowSize]}
 		source.input = source.input[size:]
 	}
 	if all.Fresh {
@@ -137,7 +137,7 @@ func (s *recipeServer) imagesOf(all *Series) ([]seriesImage, error) {
 }
 
 // parsed returns the recipe for some operations. Parsing takes as long as dozens of small images.
-func (s *recipeServer) parsed(ops string) (rawimage.Recipe, error) {
+func (s *imageServer) parsed(ops string) (rawimage.Recipe, error) {
 	if recipe, ok := s.recipes[ops]; ok {
 		return recipe, nil
 	}
@@ -145,7 +145,7 @@ func (s *recipeServer) parsed(ops string) (rawimage.Recipe, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.recipes == nil || len(s.recipes) == maxParsedRecipes {
+	if s.recipes == nil || len(s.recipes) == maxParsedTransforms {
 		s.recipes = map[string]rawimage.Recipe{}
 	}
 	s.recipes[ops] = recipe

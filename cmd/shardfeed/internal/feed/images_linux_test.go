@@ -21,14 +21,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/augment"
 )
 
-// recipeClient is a reader in Python, with a memory of two pages: one for input, and one for output.
-type recipeClient struct {
+// imageClient is a reader in Python, with a memory of two pages: one for input, and one for output.
+type imageClient struct {
 	*testing.T
 	calls         *os.File
 	input, output []byte
 }
 
-func dialRecipes(t *testing.T) *recipeClient {
+func dialImages(t *testing.T) *imageClient {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -49,9 +49,9 @@ func dialRecipes(t *testing.T) *recipeClient {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &recipeClient{t, os.NewFile(uintptr(calls[0]), "calls"), memory[:page], memory[page:]}
+	c := &imageClient{t, os.NewFile(uintptr(calls[0]), "calls"), memory[:page], memory[page:]}
 	served := make(chan error, 1)
-	go func() { served <- ServeRecipes(pair[1], 0) }()
+	go func() { served <- ServeImages(pair[1], 0) }()
 	t.Cleanup(func() {
 		if err := errors.Join(c.calls.Close(), <-served, unix.Munmap(memory)); err != nil {
 			t.Error(err)
@@ -60,7 +60,7 @@ func dialRecipes(t *testing.T) *recipeClient {
 	return c
 }
 
-func (c *recipeClient) call(call RecipeCall) (kind int64, answer []byte) {
+func (c *imageClient) call(call ImageCall) (kind int64, answer []byte) {
 	var head [2]int64
 	if err := errors.Join(json.NewEncoder(c.calls).Encode(call), binary.Read(c.calls, binary.NativeEndian, &head)); err != nil {
 		c.Fatal(err)
@@ -73,11 +73,11 @@ func (c *recipeClient) call(call RecipeCall) (kind int64, answer []byte) {
 }
 
 // jobs returns jobs that turn files into bytes. The rows of the output are for 3×2 pixels.
-func (c *recipeClient) jobs(files ...any) *Jobs {
-	all := &Jobs{
+func (c *imageClient) jobs(files ...any) *FileImages {
+	all := &FileImages{
 		Recipes: []images.Recipe{{Ops: augment.List{augment.RandomHorizontalFlip{}, augment.ToBytes{}}, Strict: true}},
-		Input:   Block{1, 0, len(c.input)},
-		Output:  Block{1, len(c.input), len(c.output)},
+		Input:   ByteRange{1, 0, len(c.input)},
+		Output:  ByteRange{1, len(c.input), len(c.output)},
 		Shape:   augment.Shape{Form: augment.Bytes, Channels: 3, Height: 2, Width: 3},
 		Fresh:   true,
 	}
@@ -107,13 +107,13 @@ func grayFile(t *testing.T, width, height int, value byte) []byte {
 	return file.Bytes()
 }
 
-func TestRecipesWriteRowsAndAttachTheRest(t *testing.T) {
-	c := dialRecipes(t)
+func TestFileImagesWriteRowsAndAttachTheRest(t *testing.T) {
+	c := dialImages(t)
 	path, pipe := filepath.Join(t.TempDir(), "a.png"), filepath.Join(t.TempDir(), "pipe.png")
 	if err := errors.Join(os.WriteFile(path, grayFile(t, 3, 2, 7), 0o600), unix.Mkfifo(pipe, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	kind, answer := c.call(RecipeCall{Run: c.jobs(path, grayFile(t, 2, 2, 8), pipe, grayFile(t, 3, 2, 9))})
+	kind, answer := c.call(ImageCall{Run: c.jobs(path, grayFile(t, 2, 2, 8), pipe, grayFile(t, 3, 2, 9))})
 	if kind != resultAnswer {
 		t.Fatalf("%s", answer)
 	}
@@ -131,19 +131,19 @@ func TestRecipesWriteRowsAndAttachTheRest(t *testing.T) {
 	}
 }
 
-func TestRecipesRefuseWrongJobs(t *testing.T) {
-	c := dialRecipes(t)
-	for want, change := range map[string]func(*Jobs){
-		"different lengths":  func(j *Jobs) { j.Rows = nil },
-		"no recipe":          func(j *Jobs) { j.Recipe[0] = 1 },
-		"no file":            func(j *Jobs) { j.Sizes[0] = 1 << 30 },
-		"outside the output": func(j *Jobs) { j.Rows[0] = 1 << 30 },
-		"outside memory 1":   func(j *Jobs) { j.Output.Size++ },
-		"wasn't shared":      func(j *Jobs) { j.Input.Memory = 2 },
+func TestFileImagesRefuseWrongJobs(t *testing.T) {
+	c := dialImages(t)
+	for want, change := range map[string]func(*FileImages){
+		"different lengths":  func(j *FileImages) { j.Rows = nil },
+		"no recipe":          func(j *FileImages) { j.Recipe[0] = 1 },
+		"no file":            func(j *FileImages) { j.Sizes[0] = 1 << 30 },
+		"outside the output": func(j *FileImages) { j.Rows[0] = 1 << 30 },
+		"outside memory 1":   func(j *FileImages) { j.Output.Size++ },
+		"wasn't shared":      func(j *FileImages) { j.Input.Memory = 2 },
 	} {
 		all := c.jobs(grayFile(t, 3, 2, 1))
 		change(all)
-		if kind, answer := c.call(RecipeCall{Run: all}); kind != failureAnswer || !strings.Contains(string(answer), want) {
+		if kind, answer := c.call(ImageCall{Run: all}); kind != failureAnswer || !strings.Contains(string(answer), want) {
 			t.Errorf("got %q, want an error with %q", answer, want)
 		}
 	}
