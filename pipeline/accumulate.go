@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Config.Accumulation is a layer over a plan. The plan's sampler, course and streams know only the
+// Config.Accumulation is a layer over a plan. The plan's sampler, run state and streams know only the
 // optimizer's steps. This file cuts a rank's share of such a step into the batches that the loop gets,
 // and converts between the two ways to count.
 

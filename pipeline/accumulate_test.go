@@ -107,7 +107,7 @@ func TestAccumulationResumes(t *testing.T) {
 	}
 }
 
-// Earlier releases ignore the name of the order if the first " over " is followed by a course.
+// Earlier releases ignore the name of the order if the first " over " is followed by a run state.
 func TestAccumulationStandsBeforeTheFirstOver(t *testing.T) {
 	plain := accumulating(t, 41, pipeline.Config{Order: pipeline.StreamingAuto}, [3]int{2, 6, 1})[0].Cursor(batch.Step{})
 	got := accumulating(t, 41, pipeline.Config{Order: pipeline.StreamingAuto}, [3]int{2, 2, 3})[0].Cursor(batch.Step{})

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/pipeline/internal/course"
+	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -12,7 +12,7 @@ import (
 // StreamingAuto is the Config.Order for remote data. It is "streaming" with as many lanes as let the
 // first batch need at most a quarter of a machine's share of the data, and at most 2 GB a rank. The
 // cursor records them.
-const StreamingAuto = course.Auto
+const StreamingAuto = runstate.Auto
 
 // Config describes a Pipeline. The zero Config gives one rank all rows, shuffled, one at a time.
 type Config struct {

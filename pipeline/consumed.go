@@ -6,7 +6,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/pipeline/internal/course"
+	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/tally"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -54,24 +54,24 @@ func Consumed(cursors ...sampler.Cursor) ([]Consumption, error) {
 	case streamstate.Describes(optimizer.Order):
 		return consumedStreams(c)
 	case within > 0 && c.Global%(shape.Batches*shape.Ranks) != 0: // the batches differ in size
-		return consumedCourse(optimizer, unknown)
+		return consumedCounted(optimizer, unknown)
 	}
-	return consumedCourse(optimizer, c.Global/shape.Batches*within)
+	return consumedCounted(optimizer, c.Global/shape.Batches*within)
 }
 
-// consumedCourse is Consumed for a run without streams. within is the rows after the optimizer's cursor.
-func consumedCourse(c sampler.Cursor, within int) ([]Consumption, error) {
-	if err := course.CheckVersion(c.Order); err != nil {
+// consumedCounted is Consumed for a run without streams. within is the rows after the optimizer's cursor.
+func consumedCounted(c sampler.Cursor, within int) ([]Consumption, error) {
+	if err := runstate.CheckVersion(c.Order); err != nil {
 		return nil, err
 	}
-	saved, err := course.Parse(c.Order)
-	if errors.Is(err, course.ErrUnknown) {
+	saved, err := runstate.Parse(c.Order)
+	if errors.Is(err, runstate.ErrUnknown) {
 		return nil, fmt.Errorf("pipeline: the order %.80q doesn't tell its rows, as with a sampler of your own, or weighted rows within a concatenation: count them in the loop", c.Order)
 	}
 	if err != nil {
 		return nil, err
 	}
-	reads, err := saved.Read(c.Seed, c.Global, course.Place{Epoch: c.Epoch, Position: c.Step * c.Global}, within)
+	reads, err := saved.Read(c.Seed, c.Global, runstate.EpochPosition{Epoch: c.Epoch, Position: c.Step * c.Global}, within)
 	if err != nil {
 		return nil, fmt.Errorf("sampler: the cursor is damaged: %w", err)
 	}

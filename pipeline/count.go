@@ -9,7 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/accumulation"
-	"github.com/shardfeed/shardfeed/pipeline/internal/course"
+	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/tally"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -222,7 +222,7 @@ func readRun(c sampler.Cursor) (r savedRun, err error) {
 	if r.State, err = streamstate.Parse(r.optimizer.Order); err != nil {
 		return r, err
 	}
-	order, err := streamstate.Run{State: r.State}.Order(streamstate.Data{Data: course.Data{Global: c.Global}})
+	order, err := streamstate.Run{State: r.State}.Order(streamstate.Data{Data: runstate.Data{Global: c.Global}})
 	if err != nil {
 		return r, err
 	}

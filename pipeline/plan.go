@@ -9,7 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/loader"
-	"github.com/shardfeed/shardfeed/pipeline/internal/course"
+	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -18,12 +18,12 @@ import (
 type plan struct {
 	recent recentSteps // only with streams
 
-	course  course.Course
-	sampler sampler.Distributed
-	batches batch.Plan
-	steps   int         // of an epoch: DropLast may omit the last of batches
-	cutter  cutter      // for Config.Accumulation
-	stream  *streamPlan // is set in place of course if there are streams
+	runState runstate.State
+	sampler  sampler.Distributed
+	batches  batch.Plan
+	steps    int         // of an epoch: DropLast may omit the last of batches
+	cutter   cutter      // for Config.Accumulation
+	stream   *streamPlan // is set instead of runState if there are streams
 }
 
 // newPlan returns the plan of a run that begins.
@@ -40,17 +40,17 @@ func newPlan(c Config, s *view.Set) (*plan, error) {
 	if s.HasStreams() {
 		return newStreamPlan(c, data)
 	}
-	return planOf(c, data, course.New(data))
+	return planOf(c, data, runstate.New(data))
 }
 
 // data returns a set with the options that order it.
-func (c Config) data(s *view.Set) course.Data {
+func (c Config) data(s *view.Set) runstate.Data {
 	global := cmp.Or(c.GlobalBatch, max(1, c.BatchSize)*max(1, c.World)*c.accumulation())
-	return course.Data{Set: s, Order: c.Order, Sampler: c.Sampler, Global: global, World: c.World, Selected: c.Select != nil, Accumulates: c.Accumulation > 1}
+	return runstate.Data{Set: s, Order: c.Order, Sampler: c.Sampler, Global: global, World: c.World, Selected: c.Select != nil, Accumulates: c.Accumulation > 1}
 }
 
-// planOf returns the plan for a course.
-func planOf(c Config, data course.Data, run course.Course) (*plan, error) {
+// planOf returns the plan for a run state.
+func planOf(c Config, data runstate.Data, run runstate.State) (*plan, error) {
 	order, err := run.Build(data)
 	if err != nil {
 		return nil, err
@@ -59,7 +59,7 @@ func planOf(c Config, data course.Data, run course.Course) (*plan, error) {
 	if err := d.Validate(); err != nil {
 		return nil, err
 	}
-	p := &plan{course: run, sampler: d, batches: d.Batches()}
+	p := &plan{runState: run, sampler: d, batches: d.Batches()}
 	if p.steps = p.batches.Steps(); c.DropLast {
 		p.steps = wholeSteps(d)
 	}

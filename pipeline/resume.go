@@ -7,7 +7,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/fault"
-	"github.com/shardfeed/shardfeed/pipeline/internal/course"
+	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -77,18 +77,18 @@ func (p *Pipeline) continuation(c sampler.Cursor) (*plan, sampler.Cursor, error)
 	if streamstate.Describes(c.Order) {
 		return nil, c, errors.New("sampler: the cursor is from another data set: that had a stream, and this one has none: make it as before, or keep the stream in the mixture with the weight 0")
 	}
-	if err := course.CheckVersion(c.Order); err != nil {
+	if err := runstate.CheckVersion(c.Order); err != nil {
 		return nil, c, err
 	}
-	if course.IsRecorded(c.Order) || course.IsRecorded(p.fresh.sampler.Cursor(0, 0).Order) {
-		return p.resumeCourse(c)
+	if runstate.IsRecorded(c.Order) || runstate.IsRecorded(p.fresh.sampler.Cursor(0, 0).Order) {
+		return p.resumeRunState(c)
 	}
 	at, refusal := p.resumeSame(c)
 	if refusal == nil || p.cfg.Sampler != nil || p.cfg.Select != nil {
 		return p.fresh, at, refusal
 	}
-	next, at, err := p.resumeCourse(c)
-	if errors.Is(err, course.ErrUnknown) || errors.Is(err, course.ErrOther) && !p.fresh.course.Mixes() {
+	next, at, err := p.resumeRunState(c)
+	if errors.Is(err, runstate.ErrUnknown) || errors.Is(err, runstate.ErrOther) && !p.fresh.runState.Mixes() {
 		err = refusal // it says more
 	}
 	return next, at, err
@@ -113,16 +113,16 @@ func (p *Pipeline) resumeSame(c sampler.Cursor) (_ sampler.Cursor, err error) {
 	return c, err
 }
 
-// resumeCourse is continuation for a run that has a recorded course, or whose data has changed.
-func (p *Pipeline) resumeCourse(c sampler.Cursor) (*plan, sampler.Cursor, error) {
-	saved, err := course.Parse(c.Order)
+// resumeRunState is continuation for a run that has a recorded run state, or whose data has changed.
+func (p *Pipeline) resumeRunState(c sampler.Cursor) (*plan, sampler.Cursor, error) {
+	saved, err := runstate.Parse(c.Order)
 	if err != nil {
 		return nil, c, err
 	}
 	if err := p.checkSettings(c); err != nil {
 		return nil, c, err
 	}
-	at := p.placeOf(c, saved.Length())
+	at := p.positionOf(c, saved.Length())
 	data := p.cfg.data(p.set)
 	next, err := saved.Continue(data, at)
 	if err == nil {
@@ -134,7 +134,7 @@ func (p *Pipeline) resumeCourse(c sampler.Cursor) (*plan, sampler.Cursor, error)
 		}
 		return nil, c, fmt.Errorf("sampler: the cursor is from another data set: %w", err)
 	}
-	plan, err := planOf(p.cfg, data, next.Course)
+	plan, err := planOf(p.cfg, data, next.State)
 	if err != nil {
 		return nil, c, fmt.Errorf("sampler: the cursor doesn't fit the data: %w", err)
 	}
@@ -149,11 +149,11 @@ func (p *Pipeline) checkChanges(changes []string) error {
 	return fault.Optionf("%s: to go on with that, set Config.AllowChanges", strings.Join(changes, "; "))
 }
 
-// resumeAt returns the results of continuation, once the plan and the place in it are known. It fails
-// if the place isn't a step of the new global batch. Otherwise it gives the warnings.
-func (p *Pipeline) resumeAt(next *plan, c sampler.Cursor, at course.Place, warnings []string) (*plan, sampler.Cursor, error) {
+// resumeAt returns the results of continuation, once the plan and the position in it are known. It fails
+// if the position isn't a step of the new global batch. Otherwise it gives the warnings.
+func (p *Pipeline) resumeAt(next *plan, c sampler.Cursor, at runstate.EpochPosition, warnings []string) (*plan, sampler.Cursor, error) {
 	c.Order = next.sampler.Cursor(0, 0).Order
-	if next.stream != nil { // its place is a step of the new batch already
+	if next.stream != nil { // its position is a step of the new batch already
 		c.Global = next.sampler.Global
 	}
 	c.Epoch = at.Epoch
@@ -183,14 +183,14 @@ func (p *Pipeline) checkSettings(c sampler.Cursor) error {
 	return err
 }
 
-// placeOf returns the place of a cursor in a run whose epochs have a length.
-func (p *Pipeline) placeOf(c sampler.Cursor, length int) course.Place {
+// positionOf returns the position of a cursor in a run whose epochs have a length.
+func (p *Pipeline) positionOf(c sampler.Cursor, length int) runstate.EpochPosition {
 	whole, rest := length/c.Global, length%c.Global
 	dropsRest := p.dropsShortStep(c, length) || c.Tail == sampler.Drop && rest < max(1, p.cfg.World)
 	if c.Step > whole || c.Step == whole && (rest == 0 || dropsRest && whole > 0) {
-		return course.Place{Epoch: c.Epoch + 1}
+		return runstate.EpochPosition{Epoch: c.Epoch + 1}
 	}
-	return course.Place{Epoch: c.Epoch, Position: c.Step * c.Global}
+	return runstate.EpochPosition{Epoch: c.Epoch, Position: c.Step * c.Global}
 }
 
 // dropsShortStep reports whether Config.DropLast omits the rows after the last multiple of a cursor's

@@ -424,7 +424,7 @@ func TestMovedSource(t *testing.T) {
 	}
 }
 
-// A pipeline reads the course of the cursor that it got last, and its first one after the zero Cursor.
+// A pipeline reads the run state of the cursor that it got last, and its first one after the zero Cursor.
 func TestResumeAgain(t *testing.T) {
 	web, code := newFolder(t, "web", 0, 50), newFolder(t, "code", 1, 50)
 	cfg := pipeline.Config{BatchSize: 4, AllowChanges: true}

@@ -13,24 +13,24 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-var recordCourses = flag.Bool("record-courses", false, "write "+coursesFile+", which must not change after a release")
+var recordRunStates = flag.Bool("record-run-states", false, "write "+runStatesFile+", which must not change after a release")
 
-const coursesFile = "testdata/courses.jsonl"
+const runStatesFile = "testdata/runstates.jsonl"
 
-// storedCourse is a cursor with a course, and the steps that follow it.
-type storedCourse struct {
+// storedRunState is a cursor with a run state, and the steps that follow it.
+type storedRunState struct {
 	Order  string
 	Cursor sampler.Cursor
 	Steps  [][]int
 }
 
-func storedCourses(t testing.TB) (all []storedCourse) {
-	text, err := os.ReadFile(coursesFile)
+func storedRunStates(t testing.TB) (all []storedRunState) {
+	text, err := os.ReadFile(runStatesFile)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for line := range strings.Lines(string(text)) {
-		all = append(all, storedCourse{})
+		all = append(all, storedRunState{})
 		if err := json.Unmarshal([]byte(line), &all[len(all)-1]); err != nil {
 			t.Fatal(err)
 		}
@@ -39,7 +39,7 @@ func storedCourses(t testing.TB) (all []storedCourse) {
 }
 
 // A stored cursor of a run that began without a mixture, and has changed three times, goes on with the same rows.
-func TestStoredCourses(t *testing.T) {
+func TestStoredRunStates(t *testing.T) {
 	var recorded []byte
 	for i, order := range []string{"shuffled", "streaming", "streaming:auto"} {
 		web := newFolder(t, "web", 0, slices.Repeat([]int{3, 5}, 8)...)
@@ -52,15 +52,15 @@ func TestStoredCourses(t *testing.T) {
 		}
 		code.add(t, "9.arrow", 6)
 		last := named(50, code.at(3), web.at(5), math.at(1))
-		if *recordCourses {
+		if *recordRunStates {
 			steps, cursors := train(t, last, cfg, at, 30)
-			line, _ := json.Marshal(storedCourse{order, cursors[1], steps[2:]})
+			line, _ := json.Marshal(storedRunState{order, cursors[1], steps[2:]})
 			recorded = append(append(recorded, line...), '\n')
-			if err := os.WriteFile(coursesFile, recorded, 0o644); err != nil {
+			if err := os.WriteFile(runStatesFile, recorded, 0o644); err != nil {
 				t.Fatal(err)
 			}
 		}
-		stored := storedCourses(t)[i]
+		stored := storedRunStates(t)[i]
 		cfg.World, cfg.AllowChanges = 2, false
 		if steps, _ := train(t, last, cfg, stored.Cursor, len(stored.Steps)); !reflect.DeepEqual(steps, stored.Steps) {
 			t.Errorf("%s: the steps are\n%v, want\n%v", order, steps, stored.Steps)
@@ -73,7 +73,7 @@ func FuzzResume(f *testing.F) {
 	web := newFolder(f, "web", 0, slices.Repeat([]int{3, 5}, 8)...)
 	code, math := newFolder(f, "code", 1, 9, 4, 7, 6), newFolder(f, "math", 2, 5)
 	var pipelines []*pipeline.Pipeline
-	for i, stored := range storedCourses(f) {
+	for i, stored := range storedRunStates(f) {
 		cfg := pipeline.Config{Order: stored.Order, GlobalBatch: 6, Seed: 7, AllowChanges: true}
 		pipelines = append(pipelines, openSet(f, named(50, code.at(3), web.at(5), math.at(1)), cfg))
 		f.Add(uint8(i), stored.Cursor.Order, stored.Cursor.Epoch, stored.Cursor.Step)

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"github.com/shardfeed/shardfeed/pipeline/internal/course"
+	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/tally"
@@ -55,7 +55,7 @@ func (s *streamPlan) slack(id int, start stream.Start) int {
 }
 
 // newStreamPlan is newPlan for data with streams.
-func newStreamPlan(c Config, data course.Data) (*plan, error) {
+func newStreamPlan(c Config, data runstate.Data) (*plan, error) {
 	run, err := streamstate.New(streamstate.Data{Data: data, DropLast: c.DropLast})
 	if err != nil {
 		return nil, err
@@ -63,7 +63,7 @@ func newStreamPlan(c Config, data course.Data) (*plan, error) {
 	return streamPlanOf(c, data, run)
 }
 
-func streamPlanOf(c Config, data course.Data, run streamstate.Run) (*plan, error) {
+func streamPlanOf(c Config, data runstate.Data, run streamstate.Run) (*plan, error) {
 	order, err := run.Order(streamstate.Data{Data: data, DropLast: c.DropLast})
 	if err != nil {
 		return nil, err
@@ -249,7 +249,7 @@ func (p *Pipeline) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error
 	if err != nil {
 		return nil, c, fmt.Errorf("sampler: the cursor doesn't fit the data: %w", err)
 	}
-	plan, at, err := p.resumeAt(plan, c, course.Place{Epoch: next.At[0], Position: next.At[1]}, next.Warnings)
+	plan, at, err := p.resumeAt(plan, c, runstate.EpochPosition{Epoch: next.At[0], Position: next.At[1]}, next.Warnings)
 	if err != nil {
 		return nil, c, err
 	}

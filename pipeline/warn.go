@@ -54,13 +54,13 @@ func (p *Pipeline) warnOfLanes() {
 	if p.set.HasStreams() {
 		return
 	}
-	chosen, global := p.fresh.course.Lanes(), p.fresh.sampler.Global
+	chosen, global := p.fresh.runState.Lanes(), p.fresh.sampler.Global
 	if chosen == 0 || p.set.Len() == 0 {
 		return
 	}
 	what := "the data"
 	if !lanes.TooFew(chosen, global) {
-		what, chosen = p.fresh.course.Starved(global)
+		what, chosen = p.fresh.runState.Starved(global)
 	}
 	if what != "" {
 		p.cfg.Warn(fmt.Sprintf("the order %s reads only %s of %s at a time, for a global batch of %d, since its shards are few or large: that spoils training if it is sorted, such as by class. If so, make smaller, shuffled shards once with shardfeed convert --shuffle", StreamingAuto, counted(chosen, "shard"), what, global))

@@ -2,7 +2,7 @@
 //
 // A run that accumulates has the order and the global batch of its optimizer, and its cursors count
 // batches. Their Order begins with the run's Shape. A release without accumulation takes all before
-// the first " over " for the name of an order, so it refuses them, also if a recorded course follows.
+// the first " over " for the name of an order, so it refuses them, also if a recorded run state follows.
 package accumulation
 
 import (

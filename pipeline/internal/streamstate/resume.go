@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/pipeline/internal/course"
+	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -59,8 +59,8 @@ func (s State) position(c sampler.Cursor) ([2]int, error) {
 }
 
 // mix returns the choices of a stage, which had a State.Length.
-func (s State) mix(stage sampler.EndlessStage, length int) course.Mix {
-	m := course.Mix{Weights: s.weights(stage), Length: cmp.Or(length, -1)}
+func (s State) mix(stage sampler.EndlessStage, length int) runstate.Mix {
+	m := runstate.Mix{Weights: s.weights(stage), Length: cmp.Or(length, -1)}
 	for id, source := range s.Sources {
 		m.Names = append(m.Names, cmp.Or(source.Name, fmt.Sprint(id)))
 	}

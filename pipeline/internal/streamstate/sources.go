@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
-	"github.com/shardfeed/shardfeed/pipeline/internal/course"
+	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -30,7 +30,7 @@ type Source struct {
 	// are dealt by the first, so that no other file moves.
 	Resized map[string][2]int64 `json:"resized,omitempty"`
 
-	AutoLanes []int `json:"auto,omitempty"` // of a data set: see course.Data.OrderWith
+	AutoLanes []int `json:"auto,omitempty"` // of a data set: see runstate.Data.OrderWith
 }
 
 // hasNewRules reports whether format 1 would give the source other rows.
@@ -44,10 +44,10 @@ func (s Source) HasChanged() bool { return s.FirstLength > 0 || len(s.Resized) >
 func (s Source) firstLength() int { return cmp.Or(s.FirstLength, s.PackedLength()) }
 
 // PackedLength returns the length of a stream's packed rows, or 0.
-func (s Source) PackedLength() int { return course.SplitFacts(s.Facts).PackedLength() }
+func (s Source) PackedLength() int { return runstate.SplitFacts(s.Facts).PackedLength() }
 
 // Rows returns the rows of a data set, or 0 for a stream.
-func (s Source) Rows() int { return course.SplitFacts(s.Facts).Rows() }
+func (s Source) Rows() int { return runstate.SplitFacts(s.Facts).Rows() }
 
 // add adds a source that the run hasn't had.
 func (r *Run) add(d Data, source view.Source) (err error) {
@@ -74,8 +74,8 @@ func (r *Run) add(d Data, source view.Source) (err error) {
 func pathOf(source view.Source) string { return source.Paths()[0] }
 
 // alone returns a data set of the mixture, with the options that order it.
-func (d Data) alone(source view.Source, slots int) course.Data {
-	return course.Data{Set: source.Set, Order: d.Order, Global: slots, World: min(d.World, slots)}
+func (d Data) alone(source view.Source, slots int) runstate.Data {
+	return runstate.Data{Set: source.Set, Order: d.Order, Global: slots, World: min(d.World, slots)}
 }
 
 // facts returns Source.Facts.
@@ -170,7 +170,7 @@ func (n *Next) keepFacts(source view.Source, saved *Source, facts string) error 
 	if facts == saved.Facts {
 		return nil
 	}
-	then, now := course.SplitFacts(saved.Facts), course.SplitFacts(facts)
+	then, now := runstate.SplitFacts(saved.Facts), runstate.SplitFacts(facts)
 	if !then.DifferInLength(now) {
 		return fault.Optionf("%s was [%s], and is [%s]: make it as before. %s", source.Label(), saved.Facts, facts, asNewSource)
 	}

@@ -1,6 +1,6 @@
 // Package streamstate records what a run with streams has chosen, and how it has changed: its
 // slots, the lanes and the files of each source, and its stages. With the seed, that gives the order.
-// It is to such runs what package course is to those whose rows are all counted.
+// It is to such runs what package runstate is to those whose rows are all counted.
 package streamstate
 
 import (
@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shardfeed/shardfeed/pipeline/internal/course"
+	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -47,7 +47,7 @@ func (s State) last() sampler.EndlessStage { return s.Stages[len(s.Stages)-1] }
 
 // Data is what a pipeline reads.
 type Data struct {
-	course.Data
+	runstate.Data
 	DropLast bool
 }
 

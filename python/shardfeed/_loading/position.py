@@ -380,8 +380,8 @@ def _continued(state: dict[str, Any]) -> dict[str, Any]:
 
 def _has_stages(order: str) -> bool:
     """Report whether the order of a state has several stages."""
-    course = order.partition(" over course/1")[2]
-    return bool(course) and len(json.loads(course).get("stages", ())) > 1
+    run_state = order.partition(" over course/1")[2]
+    return bool(run_state) and len(json.loads(run_state).get("stages", ())) > 1
 
 
 def _repeat(epoch: int, told: int | None) -> int:

@@ -1,4 +1,4 @@
-package course
+package runstate
 
 import (
 	"encoding/json"
@@ -16,8 +16,8 @@ const (
 	record     = recordName + "1 " // JSON follows
 )
 
-// Text returns sampler.Distributed.Data for the course of a set.
-func (c Course) Text(set *view.Set) string {
+// Text returns sampler.Distributed.Data for the run state of a set.
+func (c State) Text(set *view.Set) string {
 	if !c.needsRecord() {
 		return set.Describe()
 	}
@@ -25,7 +25,7 @@ func (c Course) Text(set *view.Set) string {
 	return record + string(text)
 }
 
-// IsRecorded reports whether a sampler.Cursor.Order has a course as JSON. Other cursors have only the
+// IsRecorded reports whether a sampler.Cursor.Order has a run state as JSON. Other cursors have only the
 // name of their order and a view.Set.Describe.
 func IsRecorded(cursorOrder string) bool {
 	_, data, _ := strings.Cut(cursorOrder, " over ")
@@ -60,8 +60,8 @@ func tooNew(what string) error {
 // ErrUnknown is the error of Parse for a cursor that no pipeline has made.
 var ErrUnknown = errors.New("the cursor has an unknown order")
 
-// Parse returns the course of a sampler.Cursor.Order.
-func Parse(cursorOrder string) (c Course, err error) {
+// Parse returns the run state of a sampler.Cursor.Order.
+func Parse(cursorOrder string) (c State, err error) {
 	order, data, _ := strings.Cut(cursorOrder, " over ")
 	if !IsRecorded(cursorOrder) {
 		return parseDescription(order, data)
@@ -72,13 +72,13 @@ func Parse(cursorOrder string) (c Course, err error) {
 		err = c.check()
 	}
 	if err != nil {
-		return Course{}, fmt.Errorf("sampler: the cursor is damaged, or from a later version of shardfeed: %w", err)
+		return State{}, fmt.Errorf("sampler: the cursor is damaged, or from a later version of shardfeed: %w", err)
 	}
 	return c, nil
 }
 
-// check fails if the course refers to what it doesn't have. Package sampler checks the rest.
-func (c Course) check() error {
+// check fails if the run state refers to what it doesn't have. Package sampler checks the rest.
+func (c State) check() error {
 	if len(c.Stages) == 0 {
 		return errors.New("it has no stage")
 	}

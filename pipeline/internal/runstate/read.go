@@ -1,4 +1,4 @@
-package course
+package runstate
 
 import (
 	"slices"
@@ -7,16 +7,16 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Read is how much of a source a run has read. A number is -1 if the course can't tell it.
+// Read is how much of a source a run has read. A number is -1 if the run state can't tell it.
 type Read struct{ Rows, Passes int }
 
 // Read returns how much the run has read of each source before a place. Its position may lie beyond the
 // end of the epoch. within is the rows of an optimizer step there that were read too, or -1 if that is
-// unknown. Rows that were skipped or dropped count, since no course records them.
-func (c Course) Read(seed uint64, global int, at Place, within int) ([]Read, error) {
+// unknown. Rows that were skipped or dropped count, since no run state records them.
+func (c State) Read(seed uint64, global int, at EpochPosition, within int) ([]Read, error) {
 	at.Position += max(0, within)
 	if at.Position >= c.Length() {
-		at = Place{Epoch: at.Epoch + 1}
+		at = EpochPosition{Epoch: at.Epoch + 1}
 	}
 	c = c.upTo(at)
 	slots := 0
@@ -38,7 +38,7 @@ func (c Course) Read(seed uint64, global int, at Place, within int) ([]Read, err
 }
 
 // readsIn reports whether the last stage reads a source in some kind of order.
-func (c Course) readsIn(is func(Order) bool) bool {
+func (c State) readsIn(is func(Order) bool) bool {
 	return slices.ContainsFunc(c.last().Parts, func(p Part) bool { return p.Weight > 0 && is(c.Sources[p.ID].Order) })
 }
 
@@ -46,7 +46,7 @@ func (o Order) streams() bool       { return o.Global > 0 }
 func (o Order) streamsEvenly() bool { return strings.Contains(o.text, "-evenly/") }
 
 // drawn returns the samples of each source in each stage, up to a place.
-func (c Course) drawn(seed uint64, slots int, at Place) ([]map[int]int, error) {
+func (c State) drawn(seed uint64, slots int, at EpochPosition) ([]map[int]int, error) {
 	if c.Length() == 0 {
 		return nil, nil
 	}

@@ -1,9 +1,9 @@
-// Package course records what a run has read, beyond what its options say: the names of its sources,
+// Package runstate records what a run has read, beyond what its options say: the names of its sources,
 // the lanes of "streaming:auto", and the stages of a mixture that has changed. A cursor carries the
-// course, and a pipeline that resumes from it takes it over.
+// run state, and a pipeline that resumes from it takes it over.
 //
 // A run that reads no mixture has one source and one stage.
-package course
+package runstate
 
 import (
 	"math"
@@ -12,8 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/lanes"
 )
 
-// Course is the sources and stages of a run. It is a stored format.
-type Course struct {
+// State is the sources and stages of a run. It is a stored format.
+type State struct {
 	Sources []Source `json:"sources"` // all that the run has had; the index is the ID
 	Stages  []Stage  `json:"stages"`
 }
@@ -49,8 +49,8 @@ type Part struct {
 	Lanes      []int // for each of its view.Set.Streams, if the order is "streaming:auto"
 }
 
-// New returns the course of a run that begins. [Course.Build] completes it.
-func New(data Data) (c Course) {
+// New returns the run state of a run that begins. [State.Build] completes it.
+func New(data Data) (c State) {
 	stage := Stage{Length: data.Set.Len(), Alone: data.Set.Sources() == nil}
 	chosen := data.chooseLanes()
 	for id, source := range data.Sources() {
@@ -66,16 +66,16 @@ func New(data Data) (c Course) {
 	return c
 }
 
-func (c Course) last() Stage { return c.Stages[len(c.Stages)-1] }
+func (c State) last() Stage { return c.Stages[len(c.Stages)-1] }
 
 // Length returns the number of samples in an epoch of the last stage.
-func (c Course) Length() int { return c.last().Length }
+func (c State) Length() int { return c.last().Length }
 
 // Mixes reports whether the run reads a mixture.
-func (c Course) Mixes() bool { return !c.last().Alone }
+func (c State) Mixes() bool { return !c.last().Alone }
 
 // Lanes returns how many lanes "streaming:auto" has chosen for all sources that are read, or 0.
-func (c Course) Lanes() (sum int) {
+func (c State) Lanes() (sum int) {
 	for _, part := range c.last().Parts {
 		for _, n := range part.Lanes {
 			if part.Weight > 0 {
@@ -88,7 +88,7 @@ func (c Course) Lanes() (sum int) {
 
 // Starved returns the label and the lanes of a source that has far fewer lanes than its share of the
 // batch needs, or "".
-func (c Course) Starved(global int) (label string, chosen int) {
+func (c State) Starved(global int) (label string, chosen int) {
 	shares := c.last().mix().shares()
 	for i, part := range c.last().Parts {
 		if len(part.Lanes) == 1 && lanes.TooFew(int(2*float64(part.Lanes[0])/max(shares[i], 1e-6)), global) {
@@ -98,8 +98,8 @@ func (c Course) Starved(global int) (label string, chosen int) {
 	return "", 0
 }
 
-// needsRecord reports whether the course has more than the description of its data says.
-func (c Course) needsRecord() bool {
+// needsRecord reports whether the run state has more than the description of its data says.
+func (c State) needsRecord() bool {
 	return len(c.Stages) > 1 || c.Lanes() > 0 || slices.ContainsFunc(c.Sources, func(s Source) bool { return s.Name != "" })
 }
 
@@ -114,7 +114,7 @@ func (s Source) rowsIn(stage, now int) int {
 }
 
 // latestPart returns the part of a source in the last stage that had it.
-func (c Course) latestPart(id int) Part {
+func (c State) latestPart(id int) Part {
 	for _, stage := range slices.Backward(c.Stages) {
 		if i := stage.index(id); i >= 0 {
 			return stage.Parts[i]

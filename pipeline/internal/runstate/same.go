@@ -1,4 +1,4 @@
-package course
+package runstate
 
 import (
 	"errors"
@@ -12,7 +12,7 @@ import (
 const asNewSource = "keep it to its old files, and add the new ones to a mixture as a new source"
 
 // keep fails unless today's source i is the saved source with an ID, which may have grown. It
-// updates the course.
+// updates the run state.
 func (m *change) keep(i, id int) error {
 	then, now, set := m.Sources[id], m.now.Sources[i], m.sources[i].Set
 	if now.Name != "" {
@@ -87,7 +87,7 @@ func (m *change) checkPaths(id int, then, now Source) error {
 }
 
 // firstPaths lists the paths of the first few sources.
-func (c Course) firstPaths() string {
+func (c State) firstPaths() string {
 	var paths []string
 	for _, source := range c.Sources {
 		paths = append(paths, source.Paths...)

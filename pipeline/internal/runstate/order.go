@@ -1,4 +1,4 @@
-package course
+package runstate
 
 import (
 	"cmp"
@@ -108,8 +108,8 @@ func (d Data) orderOf(source *view.Set, rows int, lanes []int) (Order, error) {
 	return parseOrder(order.String()), nil
 }
 
-// Build returns the order of the course, and sets Source.Order. The last stage must describe data.
-func (c *Course) Build(data Data) (sampler.Order, error) {
+// Build returns the order of the run state, and sets Source.Order. The last stage must describe data.
+func (c *State) Build(data Data) (sampler.Order, error) {
 	if !c.Mixes() {
 		order, err := data.order(data.Set, c.last().Parts[0].Lanes)
 		if err == nil {

@@ -1,4 +1,4 @@
-package course
+package runstate
 
 import (
 	"cmp"
@@ -11,12 +11,12 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
-// Place is the position of a run. Between epochs, Position is 0.
-type Place struct{ Epoch, Position int }
+// EpochPosition is the position of a run. Between epochs, Position is 0.
+type EpochPosition struct{ Epoch, Position int }
 
 // Next is how a run goes on with today's data.
 type Next struct {
-	Course
+	State
 	Changes  []string // that need the user's consent
 	Warnings []string
 }
@@ -24,9 +24,9 @@ type Next struct {
 // ErrOther marks an error of Continue that says only that the data or the order differs.
 var ErrOther = errors.New("make it as before, or start a new run")
 
-// Continue returns the course of a run that goes on from a place with some data. It fails if the
+// Continue returns the run state of a run that goes on from a place with some data. It fails if the
 // data differs in a way that would repeat or lose rows. It doesn't change c.
-func (c Course) Continue(data Data, at Place) (Next, error) {
+func (c State) Continue(data Data, at EpochPosition) (Next, error) {
 	m := &change{saved: c, now: New(data), data: data, sources: data.Sources(), at: at}
 	var err error
 	switch {
@@ -40,12 +40,12 @@ func (c Course) Continue(data Data, at Place) (Next, error) {
 	return m.Next, err
 }
 
-// change compares a saved course with the one that a new run would have.
+// change compares a saved run state with the one that a new run would have.
 type change struct {
-	saved, now Course
+	saved, now State
 	data       Data
 	sources    []view.Source // of data
-	at         Place
+	at         EpochPosition
 	Next
 }
 
@@ -60,7 +60,7 @@ func (m *change) warn(format string, args ...any) {
 // alone continues a run that reads no mixture. Its epochs don't depend on each other.
 func (m *change) alone() error {
 	then, now := m.saved.Sources[0], m.now.Sources[0]
-	m.Course = m.now
+	m.State = m.now
 	if !slices.Equal(then.Facts, now.Facts) {
 		if err := m.checkGrowth("the data", then, now, m.at.Position > 0); err != nil {
 			return err
@@ -92,7 +92,7 @@ func (m *change) mixture() error {
 	if err != nil {
 		return err
 	}
-	m.Course = m.saved.upTo(m.at)
+	m.State = m.saved.upTo(m.at)
 	stage := m.now.last()
 	stage.Epoch, stage.Position = m.at.Epoch, m.at.Position
 	stage.Parts = slices.Clone(stage.Parts)
@@ -117,27 +117,27 @@ func (m *change) mixture() error {
 		for id, source := range m.saved.Sources {
 			m.Sources[id].Grown = source.Grown
 		}
-		if m.at == (Place{}) && m.otherBatch() {
-			m.Course = m.now
+		if m.at == (EpochPosition{}) && m.otherBatch() {
+			m.State = m.now
 		}
-	case m.at == (Place{}):
-		m.Course = m.now
+	case m.at == (EpochPosition{}):
+		m.State = m.now
 	default:
 		m.Stages = append(m.Stages, stage)
 		for i, source := range m.sources {
 			m.Sources[ids[i]].Files = listing(source.Set, math.MaxInt)
 		}
 	}
-	if m.at != (Place{}) && m.otherBatch() {
+	if m.at != (EpochPosition{}) && m.otherBatch() {
 		m.warn("the global batch has changed, so the lanes of the mixture's sources move, and some rows may come again early")
 	}
 	return m.checkSlots()
 }
 
-// upTo returns a copy of the course as the run has read it. A run that was set back to before its
+// upTo returns a copy of the run state as the run has read it. A run that was set back to before its
 // last stage reads as if it had no other.
-func (c Course) upTo(at Place) Course {
-	c = Course{slices.Clone(c.Sources), slices.Clone(c.Stages)}
+func (c State) upTo(at EpochPosition) State {
+	c = State{slices.Clone(c.Sources), slices.Clone(c.Stages)}
 	last := c.last()
 	if cmp.Or(cmp.Compare(at.Epoch, last.Epoch), cmp.Compare(at.Position, last.Position)) >= 0 {
 		return c
@@ -150,7 +150,7 @@ func (c Course) upTo(at Place) Course {
 	return c
 }
 
-// add adds today's source i to the course.
+// add adds today's source i to the run state.
 func (m *change) add(i int) {
 	source := m.now.Sources[i]
 	m.Sources = append(m.Sources, source)

@@ -1,4 +1,4 @@
-package course
+package runstate
 
 import (
 	"strconv"
@@ -7,8 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
-// parseDescription returns the course of a run that has recorded none.
-func parseDescription(order, description string) (Course, error) {
+// parseDescription returns the run state of a run that has recorded none.
+func parseDescription(order, description string) (State, error) {
 	texts, paths := view.SplitDescription(description)
 	source := Source{Facts: parseFacts(texts), Paths: paths, Order: parseOrder(order)}
 	if inner, mixes := strings.CutPrefix(order, "mixture/1("); mixes {
@@ -19,33 +19,33 @@ func parseDescription(order, description string) (Course, error) {
 		length = last.count
 	}
 	if length < 0 {
-		return Course{}, ErrUnknown
+		return State{}, ErrUnknown
 	}
 	if description == "" {
 		source.Facts = []Fact{parseFact(strconv.Itoa(length) + " rows")}
 	}
 	stage := Stage{Length: length, Alone: true, Parts: []Part{{Weight: 1}}}
-	return Course{[]Source{source}, []Stage{stage}}, nil
+	return State{[]Source{source}, []Stage{stage}}, nil
 }
 
-// parseMixture returns the course of a mixture. Its last two facts are its weights and its length.
+// parseMixture returns the run state of a mixture. Its last two facts are its weights and its length.
 // parts has WEIGHT×ORDER at OFFSET for each source whose weight isn't 0.
-func parseMixture(parts []string, facts []Fact, paths []string) (Course, error) {
+func parseMixture(parts []string, facts []Fact, paths []string) (State, error) {
 	n := len(facts) - 2
 	if n < 1 || !facts[n].is(mixtureWeights) || !facts[n+1].is(epochLength) {
-		return Course{}, ErrUnknown
+		return State{}, ErrUnknown
 	}
-	c := Course{Stages: []Stage{{Length: facts[n+1].count}}}
+	c := State{Stages: []Stage{{Length: facts[n+1].count}}}
 	for id, share := range strings.Fields(facts[n].shares) {
 		source, part := Source{}, Part{ID: id}
 		if share != "0" {
 			if len(parts) == 0 {
-				return Course{}, ErrUnknown
+				return State{}, ErrUnknown
 			}
 			weight, rest := cutNumber(parts[0], "×")
 			end := strings.LastIndex(rest, " at ")
 			if weight < 0 || end < 0 {
-				return Course{}, ErrUnknown
+				return State{}, ErrUnknown
 			}
 			part.Weight, source.Order = weight, parseOrder(rest[:end])
 			parts = parts[1:]
@@ -56,7 +56,7 @@ func parseMixture(parts []string, facts []Fact, paths []string) (Course, error) 
 	for _, fact := range facts[:n] {
 		id, text := cutSource(fact.text)
 		if id < 0 || id >= len(c.Sources) {
-			return Course{}, ErrUnknown
+			return State{}, ErrUnknown
 		}
 		source := &c.Sources[id]
 		source.Facts = append(source.Facts, parseFact(text))
