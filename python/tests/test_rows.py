@@ -14,7 +14,7 @@ import numpy
 import pytest
 
 import shardfeed
-from shardfeed._feed.pictures import pillow
+from shardfeed._feed.lazy_images import pillow
 from shardfeed._feed.rows import decode
 
 datasets = pytest.importorskip("datasets")

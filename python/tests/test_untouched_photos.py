@@ -12,7 +12,7 @@ import numpy
 import pytest
 
 from shardfeed import Dataset, Images, Loader, Stream, write
-from shardfeed._feed.pictures import content_of
+from shardfeed._feed.lazy_images import content_of
 
 Image = pytest.importorskip("PIL.Image")
 

@@ -11,7 +11,6 @@ from typing import Any
 import numpy
 
 from .batch import Batch
-from .dense import final_type
 from .stored import StoredList, stored_type
 
 Stack = Callable[..., Any]  # stacks tensors or arrays
@@ -101,8 +100,8 @@ class Columns:
     def _stacked(self, name: str, values: list[Any], stack: Stack) -> Any:
         first = values[0]
         if _is_array(first):
-            kind, shape = final_type(first), first.shape
-            if all(final_type(value) is kind and value.shape == shape for value in values):
+            kind, shape = _final_type(first), first.shape
+            if all(_final_type(value) is kind and value.shape == shape for value in values):
                 return self._convert(stack(values))
             return [self._convert(value) if _is_array(value) else value for value in values]
         dtype = self.types.get(name) or stored_type(values)
@@ -170,6 +169,11 @@ def flattened(join: Columns, rows: Sequence[Any], stack: Stack) -> Batch:
     lengths = numpy.diff(numpy.asarray(batch["cu_seq_lens_q"]))
     batch["seq_idx"] = join._convert(numpy.arange(len(lengths), dtype="int32").repeat(lengths)[None])
     return batch
+
+
+def _final_type(value: Any) -> type:
+    """Return the type of a value. For a pending tensor of _deferred, return the type that it will have once it is computed."""
+    return getattr(type(value), "_shardfeed_ordinary", type(value))
 
 
 def _is_array(value: Any) -> bool:

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any, Callable, Iterator, Optional, Tuple
 
 from .ahead import ahead
 from .batch import apply
-from .blocks import Gathered, is_plain, size_class
 from .containers import map_leaves
+from .memory import Gathered, is_plain, size_class
 from .step import Step
 
 if TYPE_CHECKING:

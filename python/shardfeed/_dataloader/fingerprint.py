@@ -15,7 +15,7 @@ import numpy
 import torch
 from torch.utils.data import ConcatDataset, Subset
 
-from .._batches.dense import is_dense
+from .._batches.memory import is_dense
 
 _MOST_NUMBERS = 128  # of an array
 _MOST_ITEMS = 8  # of a list

@@ -8,7 +8,7 @@ import numpy
 import torch
 from torch.utils.data import Subset, TensorDataset
 
-from .._batches.dense import is_dense
+from .._batches.memory import is_dense
 from .._native import originals
 from .._workers.seat import Seat
 from .._workers.shared import LARGE

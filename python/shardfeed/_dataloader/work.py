@@ -12,7 +12,7 @@ import torch
 from torch.utils.data import IterDataPipe, MapDataPipe, dataloader, graph_settings
 from torch.utils.data._utils import collate, worker
 
-from .._batches.dense import is_dense
+from .._batches.memory import is_dense
 from .._data.bad_rows import ALL
 from .._deferred import is_pending
 from .._native import Report, Settings

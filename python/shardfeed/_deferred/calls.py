@@ -20,7 +20,7 @@ from typing import Any
 
 import numpy
 
-from .._cores import has_core
+from .._lazy_pixels import has_core
 from .._native import originals
 from .._native.interception import Diversion, Handler
 from . import images, jpeg

@@ -1,10 +1,10 @@
-"""Give a Pillow image a recipe in place of its pixels. Such an image is a lazy one, as _cores explains."""
+"""Give a Pillow image a recipe in place of its pixels. Such an image is a lazy one, as _lazy_pixels explains."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from .. import _cores
+from .. import _lazy_pixels
 from .recipes import DEPTHS, Recipe, Source, pillow
 from .recording import Deferred, Recording
 from .request import Output
@@ -64,7 +64,7 @@ class PixelAccess:
 
 def pixels_of(image: Any) -> Pixels | None:
     """Return the core of an image that is deferred, or None."""
-    pixels = _cores.promise_of(image)
+    pixels = _lazy_pixels.promise_of(image)
     return pixels if type(pixels) is Pixels and pixels.value is None else None
 
 
@@ -86,5 +86,5 @@ def defer_file(recording: Recording, image: Any, file: bytes) -> Pixels:
 
 
 def _defer(image: Any, pixels: Pixels) -> None:
-    _cores.make_lazy(image, pixels)
-    pixels.recording.watch(image, pixels_of, _cores.make_ordinary)
+    _lazy_pixels.make_lazy(image, pixels)
+    pixels.recording.watch(image, pixels_of, _lazy_pixels.make_ordinary)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any
 
-from .._cores import unknown_version
+from .._lazy_pixels import unknown_version
 from .._native.interception import Diversion, diverting, recording_into, thread
 from .._native.report import Report, Verdict
 from .._native.runner import Runner

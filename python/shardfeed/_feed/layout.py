@@ -12,7 +12,7 @@ from numpy import dtype, ndarray
 
 from .._batches.batch import Batch
 from .._batches.origins import Origins
-from .._batches.sizes import LARGE, is_minor
+from .._batches.memory import LARGE, is_minor
 from .._options import images as image_options
 
 

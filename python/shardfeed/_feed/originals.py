@@ -10,8 +10,8 @@ from __future__ import annotations
 import io
 from typing import Any
 
-from .. import _cores
-from .pictures import pillow
+from .. import _lazy_pixels
+from .lazy_images import pillow
 
 ORIENTATION = 0x112  # the tag in EXIF
 
@@ -48,7 +48,7 @@ def _opened(file: Any, where: str) -> Any:
 
 
 class Original:
-    """An image file. It is also the promise of its lazy images, as _cores explains."""
+    """An image file. It is also the promise of its lazy images, as _lazy_pixels explains."""
 
     mode = "RGB"  # of a lazy image
 
@@ -110,9 +110,9 @@ class Original:
         return self._lazy(pillow().ImageOps.exif_transpose(pixel).info)  # which has lost the orientation
 
     def _lazy(self, info: dict[Any, Any]) -> Any:
-        if _cores.knows_version():
+        if _lazy_pixels.knows_version():
             image = pillow().Image.Image()._new(self)
-            _cores.make_lazy(image, self)
+            _lazy_pixels.make_lazy(image, self)
         else:
             image = self.decoded().copy()
         image.info = info
@@ -163,10 +163,10 @@ def undecoded_original(image: Any) -> Original | None:
     original = _original_of(image)
     if original is None:
         return None
-    is_promised = _cores.promise_of(image) is original
+    is_promised = _lazy_pixels.promise_of(image) is original
     if is_promised:
         return original
-    is_as_opened = not _cores.has_core(image) and image.tell() == 0 and not getattr(image, "decoderconfig", ())  # see Image.draft
+    is_as_opened = not _lazy_pixels.has_core(image) and image.tell() == 0 and not getattr(image, "decoderconfig", ())  # see Image.draft
     return original if is_as_opened and image.mode != "P" and "transparency" not in image.info else None
 
 

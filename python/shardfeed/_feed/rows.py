@@ -17,7 +17,7 @@ import numpy
 from .._batches.stored import StoredList
 from .._options import images as image_options
 from .._options.warning import warn
-from . import originals, pictures
+from . import lazy_images, originals
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 
@@ -30,14 +30,14 @@ class Undecoded(NamedTuple):
     has_info: bool  # whether the decoded image would have the file's metadata, which it has if Pillow decodes it
 
 
-def decode(payload: bytearray, streams: bool = False, photo: pictures.Make = pictures.photo) -> Sequence[dict[str, Any]]:
+def decode(payload: bytearray, streams: bool = False, make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> Sequence[dict[str, Any]]:
     """Return the rows of a payload. Each is made when it is asked for, and owns its memory.
 
     A row with a bad value, such as a damaged image, raises OSError. streams says that the payload is for a step
     of data with streams, whose transforms may have made rows of any type. photo makes the images that these have left undecoded.
     For an unchecked photo, it gets the place in the payload, and not the bytes.
     """
-    return (_StreamRows if streams else _Rows)(memoryview(payload), _Unpickler, photo)
+    return (_StreamRows if streams else _Rows)(memoryview(payload), _Unpickler, make_image)
 
 
 def in_pieces(payload: bytearray, size: int) -> Iterator[tuple[Sequence[dict[str, Any]], int]]:
@@ -51,9 +51,9 @@ def in_pieces(payload: bytearray, size: int) -> Iterator[tuple[Sequence[dict[str
             yield from zip(repeat(whole.piece(first, end)), range(end - first))
 
 
-def each(payload: memoryview, photo: pictures.Make = pictures.photo) -> Iterator[Any]:
+def each(payload: memoryview, make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> Iterator[Any]:
     """Yield the rows of a payload in turn, or the exception of a bad row. This takes less time than decode."""
-    rows = _Rows(payload, _Unpickler, photo)
+    rows = _Rows(payload, _Unpickler, make_image)
     load = rows.loader(0)
     for k in range(len(rows)):
         try:
@@ -63,9 +63,9 @@ def each(payload: memoryview, photo: pictures.Make = pictures.photo) -> Iterator
         yield row
 
 
-def all_good(payload: memoryview, photo: pictures.Make = pictures.photo) -> list[Any] | None:
+def all_good(payload: memoryview, make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> list[Any] | None:
     """Return the rows of a payload, or None if one is bad. This takes less time than each."""
-    rows = _Rows(payload, _Unpickler, photo)
+    rows = _Rows(payload, _Unpickler, make_image)
     load = rows.loader(0)
     try:
         return [load() for _ in range(len(rows))]
@@ -91,8 +91,8 @@ def unchecked(payload: bytearray) -> dict[tuple[int, int], tuple[memoryview, str
 
 
 class _Rows(Sequence[dict[str, Any]]):
-    def __init__(self, payload: memoryview, unpickler: type[_Unpickler], photo: pictures.Make = pictures.photo) -> None:
-        self._photo = photo
+    def __init__(self, payload: memoryview, unpickler: type[_Unpickler], make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> None:
+        self._make_image = make_image
         self._payload = payload
         self._unpickler = unpickler
         self._rows = range(payload[-8:].cast("q")[0])
@@ -100,7 +100,7 @@ class _Rows(Sequence[dict[str, Any]]):
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Pickle the payload, so that the process that needs a row makes it."""
-        return _unpickled, (type(self), self._payload.obj, self._unpickler, self._photo)
+        return _unpickled, (type(self), self._payload.obj, self._unpickler, self._make_image)
 
     def __len__(self) -> int:
         return len(self._rows)
@@ -111,7 +111,7 @@ class _Rows(Sequence[dict[str, Any]]):
         k = self._rows[index]
         row = self._unpickler(io.BytesIO(self._payload[self._offsets[k] : self._offsets[k + 1]]))
         row.payload = self._payload
-        row.photo = self._photo
+        row.make_image = self._make_image
         return row.load()
 
     def has_attachments(self) -> bool:
@@ -122,18 +122,18 @@ class _Rows(Sequence[dict[str, Any]]):
         """Return a copy of some rows. They must have no attachments."""
         offsets = self._offsets[first : end + 1]
         numbers = array("q", [*(offset - offsets[0] for offset in offsets), end - first])
-        return _Rows(memoryview(b"".join([self._payload[offsets[0] : offsets[-1]], numbers])), self._unpickler, self._photo)
+        return _Rows(memoryview(b"".join([self._payload[offsets[0] : offsets[-1]], numbers])), self._unpickler, self._make_image)
 
     def loader(self, first: int) -> Callable[[], Any]:
         """Return a function that makes the next row at each call, until one fails."""
         rows = self._unpickler(io.BytesIO(self._payload[self._offsets[first] : self._offsets[-1]]))
         rows.payload = self._payload
-        rows.photo = self._photo
+        rows.make_image = self._make_image
         return rows.load
 
 
-def _unpickled(kind: type[_Rows], payload: bytearray, unpickler: type[_Unpickler], photo: pictures.Make) -> _Rows:
-    return kind(memoryview(payload), unpickler, photo)
+def _unpickled(kind: type[_Rows], payload: bytearray, unpickler: type[_Unpickler], make_image: lazy_images.MakeImage) -> _Rows:
+    return kind(memoryview(payload), unpickler, make_image)
 
 
 class _StreamRows(_Rows):
@@ -142,25 +142,25 @@ class _StreamRows(_Rows):
             return super().__getitem__(index)
         k = self._rows[index]  # one of our own workers has pickled it
         row = _StreamUnpickler(io.BytesIO(self._payload[self._offsets[k] : self._offsets[k + 1]]))
-        row.photo = self._photo
+        row.make_image = self._make_image
         return row.load()
 
 
 class _StreamUnpickler(pickle.Unpickler):
     """Reads a row that the transform of a Stream has returned."""
 
-    photo: pictures.Make
+    make_image: lazy_images.MakeImage
 
     def find_class(self, module: str, name: str) -> Any:
         found = super().find_class(module, name)
-        return self.photo if found is pictures.photo else found
+        return self.make_image if found is lazy_images.encoded_image else found
 
 
 class _Unpickler(pickle.Unpickler):
     """Reads plain data, and the objects of this module. It imports nothing."""
 
     payload: memoryview
-    photo: pictures.Make
+    make_image: lazy_images.MakeImage
 
     def find_class(self, module: str, name: str) -> NoReturn:
         raise pickle.UnpicklingError(f"a row can't contain {module}.{name}")
@@ -168,9 +168,9 @@ class _Unpickler(pickle.Unpickler):
     def persistent_load(self, pid: Any) -> Any:
         kind, first, *others = pid
         if kind == "photo":
-            return self.photo(self.payload[first[0] : first[1]], *others)
+            return self.make_image(self.payload[first[0] : first[1]], *others)
         if kind == "unchecked":
-            return self.photo(first, *others)
+            return self.make_image(first, *others)
         if kind in ("pixels", "file", "original", "undecoded", "array"):
             first = self.payload[first[0] : first[1]]
         try:
@@ -238,7 +238,7 @@ def _file(
 
     If shorter is set, resize the shorter side to it instead, and cut out the center.
     """
-    pil = pictures.pillow()
+    pil = lazy_images.pillow()
     image = originals.decoded(data, where, rgb)
     if size != (0, 0):
         # Interpolation would invent class numbers.
@@ -257,7 +257,7 @@ def _file(
 
 _OBJECTS: dict[str, Callable[..., Any]] = {
     "error": _error,
-    "pixels": pictures.ordinary,
+    "pixels": lazy_images.ordinary,
     "array": image_options.array,
     "file": _file,
     "original": originals.image_of,

@@ -12,7 +12,7 @@ from typing import Any
 import numpy
 
 from .._batches.stored import Code, StoredFloat, StoredInt, StoredList
-from .._feed import originals, pictures
+from .._feed import lazy_images, originals
 
 _IMMUTABLE = frozenset({int, float, bool, str, bytes, type(None), Code, StoredInt, StoredFloat})
 
@@ -76,8 +76,8 @@ def _of_image(image: Any) -> Any:
         return original.image()
     if getattr(image, "tile", None) and not getattr(image, "is_animated", False):
         return image  # its pixels are still in its file
-    content = pictures.content_of(image)
-    other = image.copy() if content is None else pictures.lazy(content)
+    content = lazy_images.content_of(image)
+    other = image.copy() if content is None else lazy_images.lazy(content)
     other.copy_of = getattr(image, "copy_of", type(image))  # the plan of a write has this type
     if not getattr(image, "is_animated", False):  # write stores its file, if that has the same pixels
         other.format = image.format

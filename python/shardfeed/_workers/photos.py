@@ -13,9 +13,9 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any
 
-from .. import _cores
-from .._feed import pictures, rows
-from .._feed.pictures import Content
+from .. import _lazy_pixels
+from .._feed import lazy_images, rows
+from .._feed.lazy_images import Content
 from .._native.runner import Runner
 
 
@@ -35,7 +35,7 @@ class PhotoDecoder:
 
     def undecoded(self, photo: Any, mode: str, size: tuple[int, int]) -> Any:
         """Return an image for a Stream's transform, which is decoded if it is used."""
-        return pictures.lazy(Content(bytes(photo), mode, size, self._decode_one))
+        return lazy_images.lazy(Content(bytes(photo), mode, size, self._decode_one))
 
     def stream_rows(self, payload: bytearray) -> Sequence[Any]:
         """Return the rows of a payload with streams. Call finish after the batch."""
@@ -43,7 +43,7 @@ class PhotoDecoder:
 
         def image(photo: Any, mode: str, size: tuple[int, int]) -> Any:
             new.append(Content(photo, mode, size, self._decode_one))
-            made = pictures.lazy(new[-1])
+            made = lazy_images.lazy(new[-1])
             if not self._stays_lazy:
                 self._images.append(weakref.ref(made))
             return made
@@ -55,24 +55,24 @@ class PhotoDecoder:
         images, self._images = self._images, []
         for reference in images:
             image = reference()
-            content = _cores.promise_of(image)
+            content = _lazy_pixels.promise_of(image)
             if content is not None and content.pixels is not None:
-                _cores.make_ordinary(image)
+                _lazy_pixels.make_ordinary(image)
 
     def counted_rows(self, payload: bytearray) -> Sequence[Any]:
         """Decode the unchecked photos of a payload, and return its rows. A row may raise NotDecoded."""
         contents = {place: Content(*photo, self._decode_one) for place, photo in rows.unchecked(payload).items()}
         self._try(list(contents.values()))
         for content in contents.values():
-            content.photo = None  # or a kept image would keep the payload
+            content.encoded = None  # or a kept image would keep the payload
 
         def image(place: tuple[int, int], mode: str, size: tuple[int, int]) -> Any:
             content = contents[place]
             if content.pixels is None:
                 raise NotDecoded
-            return pictures.lazy(content) if self._stays_lazy else content.image()
+            return lazy_images.lazy(content) if self._stays_lazy else content.image()
 
-        return rows.decode(payload, photo=image)
+        return rows.decode(payload, make_image=image)
 
     def _decode_one(self, content: Content) -> None:
         self._decode([content])
@@ -89,7 +89,7 @@ class PhotoDecoder:
         sizes = [len(content.mode) * content.size[0] * content.size[1] for content in contents]
         with self._lock:
             self.decoded += len(contents)
-            arrays, error = self._runner.decode_photos([content.photo for content in contents], sizes)
+            arrays, error = self._runner.decode_photos([content.encoded for content in contents], sizes)
         for content, array in zip(contents, arrays):
             content.pixels = array
         return error

@@ -11,7 +11,7 @@ from zlib import crc32
 
 import numpy
 
-from .._batches.dense import is_dense
+from .._batches.memory import is_dense
 from .._feed.jobs import Column
 from .errors import Failure
 from .tensors import dumps

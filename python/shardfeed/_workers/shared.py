@@ -20,7 +20,7 @@ from typing import Any
 
 import numpy
 
-from .._batches.sizes import is_minor
+from .._batches.memory import is_minor
 from .._feed.leases import Leases, free_pages
 from .._native import Place
 from .tensors import dumps

@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy
 
-from .._batches.dense import is_dense
+from .._batches.memory import is_dense
 from .shared import LARGE
 from .tensors import explain_numpy
 

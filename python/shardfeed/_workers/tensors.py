@@ -7,8 +7,8 @@ import pickle
 from collections.abc import Callable
 from typing import Any
 
-from .._batches.dense import is_dense
-from .._feed import originals, pictures
+from .._batches.memory import is_dense
+from .._feed import lazy_images, originals
 from .errors import Failure
 
 
@@ -31,7 +31,7 @@ class _Pickler(pickle.Pickler):
     def reducer_override(self, value: Any) -> Any:
         if not is_dense(value):
             original = originals.undecoded_original(value) if type(value).__module__.startswith("PIL.") else None
-            return pictures.reduced(value) if original is None else (originals.Original.image, (original,))
+            return lazy_images.reduced(value) if original is None else (originals.Original.image, (original,))
         import torch
 
         subclass = None if type(value) is torch.Tensor else type(value)  # such as torchvision's BoundingBoxes

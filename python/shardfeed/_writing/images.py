@@ -9,7 +9,7 @@ from contextvars import ContextVar
 from typing import Any, NamedTuple
 
 from .._feed import originals
-from .._feed.pictures import pillow
+from .._feed.lazy_images import pillow
 from .._options.checks import integer
 
 _DEFAULT_QUALITY = 90

@@ -6,7 +6,7 @@ import io
 import sys
 from typing import Any
 
-from .._feed.pictures import pillow
+from .._feed.lazy_images import pillow
 from .images import opened_file
 
 _SCALARS = frozenset({int, float, bool, str, bytes, type(None)})

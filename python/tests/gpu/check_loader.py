@@ -16,7 +16,7 @@ import pytest
 import torch
 
 from shardfeed import Batch, Loader
-from shardfeed._batches import blocks
+from shardfeed._batches import memory
 
 from .common import KINDS, PATIENCE, RUNTIME, FailsAtThree, Gated, Numbers, describe, numbers, pin_threads, wrong_batches
 
@@ -208,7 +208,7 @@ def test_ctrl_c_while_pinning(move):
 
 @pytest.mark.parametrize("source", ["files", "workers"])
 def test_the_next_batch_is_copied_while_the_loop_has_one(files, monkeypatch, source):
-    loader, moved, move = loader_of(source, files, device="cuda"), threading.Semaphore(0), blocks.Block.move
+    loader, moved, move = loader_of(source, files, device="cuda"), threading.Semaphore(0), memory.Allocation.move
 
     def count(block, device):
         move(block, device)
@@ -216,7 +216,7 @@ def test_the_next_batch_is_copied_while_the_loop_has_one(files, monkeypatch, sou
             moved.release()
 
     monkeypatch.setattr(loader._runner or loader._reader, "has_batch", lambda: True)
-    monkeypatch.setattr(blocks.Block, "move", count)
+    monkeypatch.setattr(memory.Allocation, "move", count)
     batches = iter(loader)
     next(batches)
     assert moved.acquire(timeout=PATIENCE) and moved.acquire(timeout=PATIENCE)

@@ -1,6 +1,6 @@
 """Pass the image of a row along as bytes, until the user's code needs its pixels.
 
-Such an image is a lazy one, as in _cores, that has bytes in place of Pillow's pixels. In a Stream's
+Such an image is a lazy one, as in _lazy_pixels, that has bytes in place of Pillow's pixels. In a Stream's
 transform, they are a photo: an intact file, and how to crop it. The row keeps that small form while it
 waits in Go. The worker that makes its batch has Go decode the photos into shared memory, where the
 loop finds the pixels and makes ordinary images. So Pillow converts an untouched image only once.
@@ -16,16 +16,16 @@ from dataclasses import dataclass
 from functools import cache
 from typing import Any, NoReturn
 
-from .. import _cores
+from .. import _lazy_pixels
 
-Make = Callable[[Any, str, tuple[int, int]], Any]  # takes bytes, a mode and a size
+MakeImage = Callable[[Any, str, tuple[int, int]], Any]  # takes bytes, a mode and a size
 
 
 @dataclass(eq=False)
 class Content:
     """What lazy images have. Copies share it, and each gets a core of its own."""
 
-    photo: Any
+    encoded: Any  # an image file, and how to crop it
     mode: str
     size: tuple[int, int]
     decode: Callable[[Content], None]  # sets pixels
@@ -58,7 +58,7 @@ def ordinary(pixels: Any, mode: str, size: tuple[int, int]) -> Any:
     return pillow().Image.frombytes(mode, size, pixels)
 
 
-def photo(data: Any, mode: str, size: tuple[int, int]) -> NoReturn:
+def encoded_image(data: Any, mode: str, size: tuple[int, int]) -> NoReturn:
     """Stand for a photo in the pickle of a row. Its reader puts a decoder in this place."""
     raise RuntimeError("a Stream's row has an undecoded photo, and its reader has no decoder: set SHARDFEED_NATIVE=0")
 
@@ -66,16 +66,16 @@ def photo(data: Any, mode: str, size: tuple[int, int]) -> NoReturn:
 def lazy(content: Content) -> Any:
     """Return an image that becomes an ordinary one when it is used."""
     empty = pillow().Image.Image()
-    if not _cores.knows_version():
+    if not _lazy_pixels.knows_version():
         return content.image()
     image = empty._new(content)
-    _cores.make_lazy(image, content)
+    _lazy_pixels.make_lazy(image, content)
     return image
 
 
 def content_of(value: Any) -> Content | None:
     """Return the content of a lazy image that nothing has changed, or None for any other value."""
-    content = _cores.promise_of(value) if type(value).__module__ == "PIL.Image" else None
+    content = _lazy_pixels.promise_of(value) if type(value).__module__ == "PIL.Image" else None
     if type(content) is not Content or value.info != {} or value.palette is not None:
         return None
     return content if (value.mode, value.size) == (content.mode, content.size) else None
@@ -87,5 +87,5 @@ def reduced(value: Any) -> Any:
     if content is None:
         return NotImplemented
     if content.pixels is None:
-        return photo, (content.photo, content.mode, content.size)
+        return encoded_image, (content.encoded, content.mode, content.size)
     return ordinary, (pickle.PickleBuffer(content.pixels), content.mode, content.size)

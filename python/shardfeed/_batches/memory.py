@@ -6,14 +6,24 @@ The memory is PyTorch's, since it reuses that only after the copies from it are 
 from __future__ import annotations
 
 import math
+import sys
 from collections.abc import Callable, Hashable, Sequence
 from typing import Any
 
 from .containers import leaves, map_leaves
-from .dense import is_dense
+
+LARGE = 1 << 16  # bytes from which a column may have minor ones beside it
 
 _ALIGNMENT = 256  # as CUDA aligns allocations
 _SMALL = 1 << 14  # bytes
+
+
+def is_dense(value: Any) -> bool:
+    """Report whether a value is a tensor that is no more than an array in this machine's memory."""
+    torch = sys.modules.get("torch")
+    if torch is None or not isinstance(value, torch.Tensor) or type(value).__torch_dispatch__ is not torch.Tensor.__torch_dispatch__:
+        return False
+    return bool(value.is_cpu and value.layout == torch.strided) and not (value.requires_grad or value.is_quantized or value.is_nested)
 
 
 def is_plain(value: Any) -> bool:
@@ -21,6 +31,11 @@ def is_plain(value: Any) -> bool:
     import torch
 
     return type(value) is torch.Tensor and is_dense(value) and value.numel() > 0
+
+
+def is_minor(size: int, largest: int) -> bool:
+    """Report whether a column is so much smaller than the largest of its batch that a copy of it costs little."""
+    return largest >= LARGE and size * 8 <= largest
 
 
 def size_class(tensor: Any) -> int:
@@ -32,19 +47,19 @@ def size_class(tensor: Any) -> int:
     return math.ceil(math.log2(max(size, _SMALL)) / 2)
 
 
-class Block:
+class Allocation:
     """Copies of some tensors, in one allocation that has a region for each type."""
 
     def __init__(self, tensors: list[Any]) -> None:
         import torch
 
         sizes: dict[Any, int] = {}  # in bytes, by type
-        self._places = []  # in the regions
+        self._layouts = []  # in the regions
         for tensor in tensors:
             start = sizes.get(tensor.dtype, 0)
             # empty_like keeps a layout such as channels_last, and gives a dense one to slices and expanded tensors.
             strides = tensor.stride() if tensor.is_contiguous() else torch.empty_like(tensor).stride()
-            self._places.append((tensor.dtype, start // tensor.element_size(), tensor.shape, strides))
+            self._layouts.append((tensor.dtype, start // tensor.element_size(), tensor.shape, strides))
             end = start + tensor.numel() * tensor.element_size()
             sizes[tensor.dtype] = end + -end % _ALIGNMENT
         self._sizes = sizes
@@ -66,7 +81,7 @@ class Block:
         typed = {dtype: region.view(dtype) for dtype, region in zip(self._sizes, regions)}
         self.tensors = [
             typed[dtype].new_empty(0).set_(typed[dtype].untyped_storage(), typed[dtype].storage_offset() + start, shape, strides)
-            for dtype, start, shape, strides in self._places
+            for dtype, start, shape, strides in self._layouts
         ]
 
 
@@ -84,7 +99,7 @@ class Gathered:
         for key, leaf in zip(self._keys, found):
             groups.setdefault(key, []).append(leaf)
         self.outside = groups.pop(None, [])
-        self.blocks = {key: Block(tensors) for key, tensors in groups.items()}
+        self.blocks = {key: Allocation(tensors) for key, tensors in groups.items()}
 
     def batch(self, convert: Callable[[Any], Any] = lambda leaf: leaf) -> Any:
         """Return the batch with the tensors of the blocks, and with the other leaves converted."""
