@@ -160,7 +160,7 @@ func TestStreamGoesOnAfterChanges(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			// The first format has no bookmark for a block that has just begun, so one blocked document there goes unseen.
+			// The first format has no bookmark for a section that has just begun, so one blocked document there goes unseen.
 			rare := 50
 			if random.IntN(2) == 0 && s.Lanes <= cfg.GlobalBatch {
 				rare = 7

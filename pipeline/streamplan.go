@@ -101,7 +101,7 @@ func (p *Pipeline) arrange(to *plan) {
 		slack := rows/lanes + to.stream.slack(part.ID, to.stream.starts[part.ID])
 		order := stream.Order{Seed: seed, Lanes: lanes, Sequential: p.cfg.Order == "sequential", Files: part.Files, Folder: part.Folder}
 		order.FullRows = to.stream.Sources[part.ID].FullRows
-		s.Arrange(order, stream.Pace{Slack: slack, Workers: p.transforms, Blocks: max(2, workers)})
+		s.Arrange(order, stream.Pace{Slack: slack, Workers: p.transforms, Sections: max(2, workers)})
 		s.Resume(to.stream.starts[part.ID])
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// place is where a block begins.
-type place struct {
+// readPosition is where a section begins.
+type readPosition struct {
 	pass   int
 	file   int // the first of its window, among those of the lane in that pass
 	row    int // the first of its window in that file
@@ -19,16 +19,16 @@ type place struct {
 // fileRow is a row of one of the files that a lane has in a pass.
 type fileRow struct{ file, row int }
 
-// Bookmark says where some rows of a lane come from. One without rows is a cut: it says only where
+// Bookmark says where some rows of a lane come from. One without rows is a jump: it says only where
 // the lane goes on.
 type Bookmark struct {
 	lane int
-	place
-	before int // the rows of the lane before the block
-	rows   int // of the block
-	hash   int // of the block
+	readPosition
+	before int // the rows of the lane before the section
+	rows   int // of the section
+	hash   int // of the section
 
-	// The first format lacks these, and until is zero only there and in a cut.
+	// The first format lacks these, and until is zero only there and in a jump.
 	until  fileRow // the row after its last window
 	length int     // of its rows, if they are packed
 	passed int     // Start.Passed of the lane when a state got the bookmark; a skip leaves it behind
@@ -67,12 +67,12 @@ func ParseBookmark(word string, length int) (b Bookmark, err error) {
 	return b, nil
 }
 
-func (b Bookmark) isCut() bool { return b.rows == 0 }
+func (b Bookmark) isJump() bool { return b.rows == 0 }
 
 // Lane returns the number of the bookmark's lane.
 func (b Bookmark) Lane() int { return b.lane }
 
-// agrees reports whether two bookmarks describe the same block. The hashes of the two forms of stored
+// agrees reports whether two bookmarks describe the same section. The hashes of the two forms of stored
 // rows don't compare, so that a Python program may add a collator to a run.
 func (b Bookmark) agrees(other Bookmark) bool {
 	form, otherForm := b.hash%forms, other.hash%forms
@@ -119,7 +119,7 @@ func (all bookmarks) from(row int) bookmarks {
 	return slices.Delete(all, 0, max(0, i-keptBookmarks))
 }
 
-// contradict reports whether a bookmark says something else of the same block or the same rows.
+// contradict reports whether a bookmark says something else of the same section or the same rows.
 func (all bookmarks) contradict(b Bookmark) bool {
 	i, found := all.search(b.before)
 	return found && !all[i].agrees(b)
@@ -137,8 +137,8 @@ func (all bookmarks) cover(rows, slack int) bool {
 // mostCurrent limits the bookmarks that a state has for a lane.
 const mostCurrent = 6
 
-// current returns the bookmarks of the rows from passed-1 to reached-1: see Start. A later block may
-// or may not have been made yet. Only a lane that has given nothing since a cut needs that one.
+// current returns the bookmarks of the rows from passed-1 to reached-1: see Start. A later section may
+// or may not have been made yet. Only a lane that has given nothing since a jump needs that one.
 func (all bookmarks) current(passed, reached int, afterChange bool) bookmarks {
 	first, _ := all.search(passed)
 	end, _ := all.search(reached)
@@ -169,7 +169,7 @@ func (s *Stream) Bookmarks(lane, passed, reached int) []Bookmark {
 	return marks
 }
 
-// Replay returns how many rows a lane has to make and discard before a row. The block of a
+// Replay returns how many rows a lane has to make and discard before a row. The section of a
 // bookmark doesn't count.
 func (s *Stream) Replay(lane, row int) int {
 	l := s.order.Load().lanes[lane]

@@ -13,17 +13,17 @@ import (
 )
 
 // A run may go on with another transform, another packed length or a replaced file. Nothing tells of
-// a new transform but its results, so a resume that allows changes first makes the bookmarked blocks
-// again. A lane whose blocks agree with their bookmarks goes on exactly.
+// a new transform but its results, so a resume that allows changes first makes the bookmarked sections
+// again. A lane whose sections agree with their bookmarks goes on exactly.
 //
 // In any other lane, nobody can tell which documents of the current window have come. So the lane is
-// cut: it leaves out the rest of that window, and its next row is the first of the next window. The
-// cut depends only on the bookmarks, so ranks that share a lane agree on it.
+// jump: it leaves out the rest of that window, and its next row is the first of the next window. The
+// jump depends only on the bookmarks, so ranks that share a lane agree on it.
 //
 // Replaying a changed stream from its start would give other rows than the run has had. So from then on
 // each lane needs a bookmark, and the state says so. A rank also checks a few lanes that it doesn't
 // read, so that it learns of a change that its own lanes don't show. If there are more lanes, its state
-// says that one may have been cut.
+// says that one may have been jump.
 
 // probedLanes is the number of lanes that every rank checks.
 const probedLanes = 8
@@ -33,9 +33,9 @@ type Start struct {
 	Marks []Bookmark
 	// All rows of a lane before Passed have come, and none from Reached on.
 	Passed, Reached []int
-	// Exact says that each row that has come is in a block of Marks, or before it. The others up to
+	// Exact says that each row that has come is in a section of Marks, or before it. The others up to
 	// Reached were skipped. Otherwise, Slack rows may have come without a bookmark: those between
-	// Passed and Reached of a cut, which get new documents although they won't come again.
+	// Passed and Reached of a jump, which get new documents although they won't come again.
 	Exact        bool
 	Slack        int
 	Partial      bool // the cursor is known to lack a rank
@@ -51,23 +51,23 @@ func (st Start) needs(lane int) bool { return !st.OwnOnly || st.owns(lane) }
 
 func (st Start) owns(lane int) bool { return st.First <= lane && lane < st.End }
 
-// byLane returns the bookmarks of each lane. A cut replaces those before it.
+// byLane returns the bookmarks of each lane. A jump replaces those before it.
 func (st Start) byLane(lanes int) []bookmarks {
 	all := make([]bookmarks, lanes)
 	for _, mark := range st.Marks {
-		if _, taken := all[mark.lane].search(mark.before); !taken || !mark.isCut() {
+		if _, taken := all[mark.lane].search(mark.before); !taken || !mark.isJump() {
 			all[mark.lane] = all[mark.lane].with(mark)
 		}
 	}
 	for _, mark := range st.Marks {
-		if mark.isCut() {
+		if mark.isJump() {
 			all[mark.lane] = slices.DeleteFunc(all[mark.lane], func(m Bookmark) bool { return m.before < mark.before })
 		}
 	}
 	return all
 }
 
-// BeforeSkip returns the Start as it was when the bookmarks were saved. A cut belongs there, so that
+// BeforeSkip returns the Start as it was when the bookmarks were saved. A jump belongs there, so that
 // steps which were skipped since then leave out new rows.
 func (st Start) BeforeSkip() Start {
 	if st.Stale {
@@ -130,7 +130,7 @@ func (st Start) CanGoOn() error {
 
 var errNeedsAllRanks = fault.Optionf("its earlier rows can't be made again after a change, and the saved position doesn't tell where each lane is: resume from the saved positions of all ranks, as they were saved. If they are, take a step with the change before you skip any")
 
-// LeavesUnchecked reports whether another rank may cut a lane without this rank learning of it.
+// LeavesUnchecked reports whether another rank may jump a lane without this rank learning of it.
 func (st Start) LeavesUnchecked() bool {
 	others := len(st.Passed) - (st.End - st.First)
 	return st.AllowChanges && len(st.Marks) > 0 && others > 0 && len(st.Passed) > probedLanes && !st.Partial
@@ -187,7 +187,7 @@ func (s *Stream) beginCheck() *check {
 	return c
 }
 
-// AwaitCheck waits until the lanes are known to go on, or are cut. Call it for all streams before a
+// AwaitCheck waits until the lanes are known to go on, or are jump. Call it for all streams before a
 // step, so that no later state has bookmarks from before a change.
 func (s *Stream) AwaitCheck(ctx context.Context) error {
 	for c := s.beginCheck(); c != nil; c = s.beginCheck() {
@@ -217,7 +217,7 @@ func (o *order) retryCheck() {
 	}
 }
 
-// findChanges makes the bookmarked blocks again, and cuts the rank's lanes where they differ.
+// findChanges makes the bookmarked sections again, and jumps the rank's lanes where they differ.
 func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 	st := c.start
 	marks := st.byLane(o.Lanes)
@@ -255,35 +255,35 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 		return err
 	}
 
-	// A block that was begun but has no bookmark can't be compared. All ranks know what the probes show.
-	cutUnknown := !st.Exact && slices.ContainsFunc(probed, differs)
-	cuts := make([]*Bookmark, o.Lanes)
+	// A section that was begun but has no bookmark can't be compared. All ranks know what the probes show.
+	jumpUnknown := !st.Exact && slices.ContainsFunc(probed, differs)
+	jumps := make([]*Bookmark, o.Lanes)
 	group, reading := errgroup.WithContext(ctx)
 	for number := st.First; number < st.End; number++ {
-		if !differs(number) && (!cutUnknown || marks[number].cover(st.Reached[number], 0)) {
+		if !differs(number) && (!jumpUnknown || marks[number].cover(st.Reached[number], 0)) {
 			continue
 		}
 		group.Go(func() error {
 			passed, reached := st.given(number, marks[number])
-			next, err := o.lanes[number].placeAfter(reading, marks[number], reached)
-			cuts[number] = &Bookmark{lane: number, place: next, before: passed}
+			next, err := o.lanes[number].nextWindowStart(reading, marks[number], reached)
+			jumps[number] = &Bookmark{lane: number, readPosition: next, before: passed}
 			return err
 		})
 	}
 	if err := group.Wait(); err != nil {
 		return err
 	}
-	s.cut(o, c, cuts)
+	s.applyJumps(o, c, jumps)
 	return nil
 }
 
-// cut lets some lanes go on from other places, unless another Resume has come since the check began.
-func (s *Stream) cut(o *order, c *check, cuts []*Bookmark) {
+// jump lets some lanes go on from other places, unless another Resume has come since the check began.
+func (s *Stream) applyJumps(o *order, c *check, jumps []*Bookmark) {
 	o.checking.Lock()
 	current := o.check.Load() == c
 	if current {
 		o.changed.Store(true)
-		for number, mark := range cuts {
+		for number, mark := range jumps {
 			if mark != nil {
 				o.lanes[number].remember(bookmarks{*mark}, true)
 			}
@@ -295,16 +295,16 @@ func (s *Stream) cut(o *order, c *check, cuts []*Bookmark) {
 	}
 }
 
-// compare makes the blocks of some bookmarks again. It returns the first difference, or nil.
+// compare makes the sections of some bookmarks again. It returns the first difference, or nil.
 func (l *lane) compare(ctx context.Context, marks bookmarks) (*otherRowsError, error) {
-	if !slices.ContainsFunc(marks, func(b Bookmark) bool { return !b.isCut() }) {
+	if !slices.ContainsFunc(marks, func(b Bookmark) bool { return !b.isJump() }) {
 		return nil, nil
 	}
 	if slices.ContainsFunc(marks, l.stream.hasOtherLength) {
 		return &otherRowsError{}, nil
 	}
 	for row := marks[0].before; row <= marks[len(marks)-1].before; {
-		b, err := l.block(ctx, row)
+		sec, err := l.awaitSection(ctx, row)
 		if other, ok := errors.AsType[*otherRowsError](err); ok {
 			return other, nil
 		}
@@ -314,24 +314,24 @@ func (l *lane) compare(ctx context.Context, marks bookmarks) (*otherRowsError, e
 		if err != nil {
 			return nil, err
 		}
-		row = b.end()
-		if mark, _ := marks.at(row - 1); mark.before > b.before { // a block without a bookmark has another number of rows
+		row = sec.end()
+		if mark, _ := marks.at(row - 1); mark.before > sec.before { // a section without a bookmark has another number of rows
 			return &otherRowsError{}, nil
 		}
 	}
 	return nil, nil
 }
 
-func (s *Stream) hasOtherLength(b Bookmark) bool { return !b.isCut() && b.length != s.length() }
+func (s *Stream) hasOtherLength(b Bookmark) bool { return !b.isJump() && b.length != s.length() }
 
-// checkRepeatable makes a block that differs from its bookmark once more. If it differs from itself
+// checkRepeatable makes a section that differs from its bookmark once more. If it differs from itself
 // too, that is no change, but a transform that remembers rows or draws other random numbers.
 func (l *lane) checkRepeatable(ctx context.Context, first *otherRowsError) error {
 	if first.made == (Bookmark{}) {
 		return nil
 	}
 	l.forgetFailure()
-	_, err := l.block(ctx, first.made.before)
+	_, err := l.awaitSection(ctx, first.made.before)
 	second, ok := errors.AsType[*otherRowsError](err)
 	if !ok && err != nil {
 		return err
@@ -342,30 +342,30 @@ func (l *lane) checkRepeatable(ctx context.Context, first *otherRowsError) error
 	return fault.Optionf("pipeline: the transform %s gives other rows each time that it gets the same ones from %s, so the run can't go on exactly: it must not remember rows, and must draw random numbers only from the seed of a row", l.stream.Name, l.stream.name)
 }
 
-// placeAfter returns where the window begins that follows the first reached rows of the lane.
-func (l *lane) placeAfter(ctx context.Context, marks bookmarks, reached int) (place, error) {
+// nextWindowStart returns where the window begins that follows the first reached rows of the lane.
+func (l *lane) nextWindowStart(ctx context.Context, marks bookmarks, reached int) (readPosition, error) {
 	last, ok := marks.at(reached - 1)
-	if !ok && len(marks) > 0 { // nothing has come since a cut
-		return marks[0].place, nil
+	if !ok && len(marks) > 0 { // nothing has come since a jump
+		return marks[0].readPosition, nil
 	}
 	if !ok {
-		return l.skipWindow(ctx, place{}, l.stream.length(), 0)
+		return l.skipWindow(ctx, readPosition{}, l.stream.length(), 0)
 	}
-	if last.isCut() {
-		return last.place, nil
+	if last.isJump() {
+		return last.readPosition, nil
 	}
-	// States of the first format don't say where a window ends, nor from which blocks the rows beyond
-	// their bookmark have come. Those blocks have about as many rows as that one.
+	// States of the first format don't say where a window ends, nor from which sections the rows beyond
+	// their bookmark have come. Those sections have about as many rows as that one.
 	windows, needed := 0, 0
 	if beyond := reached - last.before - last.rows; beyond > 0 && last.length > 0 {
 		windows = 1 + beyond*5/4/last.rows
 	} else if beyond > 0 {
-		needed = last.offset + 1024 // an unpacked window has many blocks
+		needed = last.offset + 1024 // an unpacked window has many sections
 	}
-	next := place{pass: last.pass, file: last.until.file, row: last.until.row}
+	next := readPosition{pass: last.pass, file: last.until.file, row: last.until.row}
 	var err error
 	if last.until == (fileRow{}) || needed > 0 {
-		next, err = l.skipWindow(ctx, last.place, last.length, needed)
+		next, err = l.skipWindow(ctx, last.readPosition, last.length, needed)
 	}
 	for ; windows > 0 && err == nil; windows-- {
 		next, err = l.skipWindow(ctx, next, last.length, 0)
@@ -375,8 +375,8 @@ func (l *lane) placeAfter(ctx context.Context, marks bookmarks, reached int) (pl
 
 // skipWindow returns the place after the window that begins at one, as it was for a packed length.
 // If that has fewer rows than needed, it skips the next one too.
-func (l *lane) skipWindow(ctx context.Context, from place, length, needed int) (place, error) {
-	for lastPass := from.pass + l.order.Lanes; from.pass <= lastPass; from = (place{pass: from.pass + 1}) {
+func (l *lane) skipWindow(ctx context.Context, from readPosition, length, needed int) (readPosition, error) {
+	for lastPass := from.pass + l.order.Lanes; from.pass <= lastPass; from = (readPosition{pass: from.pass + 1}) {
 		files := l.order.filesOf(l.number, from.pass)
 		scanner := l.stream.files.Scan(ctx, files[min(from.file, len(files)):], from.row, l.stream.windowLimit(length))
 		read, err := scanner.Next()
@@ -385,13 +385,13 @@ func (l *lane) skipWindow(ctx context.Context, from place, length, needed int) (
 		case err == io.EOF:
 			continue
 		case errors.Is(err, fault.ErrShortened):
-			return place{pass: from.pass, file: from.file + 1}, nil
+			return readPosition{pass: from.pass, file: from.file + 1}, nil
 		case err != nil:
 			return from, err
 		}
 		until, rows := endOf(read, from.file), read.Len()
 		_ = read.Close() // it was only read
-		next := place{pass: from.pass, file: until.file, row: until.row}
+		next := readPosition{pass: from.pass, file: until.file, row: until.row}
 		if rows < needed {
 			return l.skipWindow(ctx, next, length, 0)
 		}
@@ -400,19 +400,19 @@ func (l *lane) skipWindow(ctx context.Context, from place, length, needed int) (
 	return from, nil
 }
 
-// otherRowsError reports a block that differs from its bookmark.
+// otherRowsError reports a section that differs from its bookmark.
 type otherRowsError struct {
-	made Bookmark // of the new block; zero if none was needed to tell
+	made Bookmark // of the new section; zero if none was needed to tell
 	err  error
 }
 
 func (e *otherRowsError) Error() string { return e.err.Error() }
 func (e *otherRowsError) Unwrap() error { return e.err }
 
-// otherRows returns the error for a block that differs from its bookmark.
-func (s *Stream) otherRows(b *block, made Bookmark) error {
+// otherRows returns the error for a section that differs from its bookmark.
+func (s *Stream) otherRows(sec *laneSection, made Bookmark) error {
 	const goOn = "To go on with a change, resume from the saved positions of all ranks, with Config.AllowChanges"
-	where := fmt.Sprintf("the window from row %d of %s", b.row, b.file)
+	where := fmt.Sprintf("the window from row %d of %s", sec.row, sec.file)
 	if s.Transform == nil {
 		return &otherRowsError{made, fault.Optionf("pipeline: %s has other rows than before: restore the file and the options for reading it. %s", where, goOn)}
 	}

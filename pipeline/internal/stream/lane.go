@@ -11,32 +11,32 @@ import (
 	"github.com/shardfeed/shardfeed/internal/fault"
 )
 
-// lane has the blocks around the rows that are being read. A run makes them.
+// lane has the sections around the rows that are being read. A production makes them.
 type lane struct {
 	stream *Stream
 	order  *order
 	number int
 
-	mu      sync.Mutex
-	marks   bookmarks
-	run     *run          // or nil
-	waiting []int         // the rows that readers wait for
-	changed chan struct{} // is closed and replaced when they should look again
-	retired bool          // whether the stream has another order
+	mu         sync.Mutex
+	marks      bookmarks
+	production *production   // or nil
+	waiting    []int         // the rows that readers wait for
+	changed    chan struct{} // is closed and replaced when they should look again
+	retired    bool          // whether the stream has another order
 }
 
-// run is one reading of a lane, from a bookmark on. The lane's mutex guards it.
-type run struct {
+// production is one reading of a lane, from a bookmark on. The lane's mutex guards it.
+type production struct {
 	cancel context.CancelFunc
 	wake   chan struct{} // tells it that more may be needed
 
-	blocks     []*block // that have the rows from first to end-1
+	sections   []*laneSection // that have the rows from first to end-1
 	first, end int
-	err        error // why no block follows
+	err        error // why no section follows
 
 	began, wanted int // the first and the highest row that was asked for
-	pending       int // blocks that are being made
-	made, rows    int // all blocks so far, and their rows
+	pending       int // sections that are being made
+	made, rows    int // all sections so far, and their rows
 }
 
 var errRetired = errors.New("pipeline: Resume has changed the order while a loop was reading: start the loop again")
@@ -45,59 +45,59 @@ func newLane(s *Stream, o *order, number int) *lane {
 	return &lane{stream: s, order: o, number: number, changed: make(chan struct{})}
 }
 
-// want starts the work for a row. It returns its block, or nil if that isn't there yet.
-func (l *lane) want(row int) *block {
+// want starts the work for a row. It returns its section, or nil if that isn't there yet.
+func (l *lane) want(row int) *laneSection {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if r := l.request(row); row < r.end {
-		return r.blockWith(row)
+	if prod := l.request(row); row < prod.end {
+		return prod.sectionWith(row)
 	}
 	return nil
 }
 
-// request returns a run that has a row, or is on its way there.
-func (l *lane) request(row int) *run {
-	r := l.run
-	if r == nil || row < r.first || row >= r.end && l.shouldJump(row) {
-		r = l.restart(row)
+// request returns a production that has a row, or is on its way there.
+func (l *lane) request(row int) *production {
+	prod := l.production
+	if prod == nil || row < prod.first || row >= prod.end && l.shouldSeek(row) {
+		prod = l.restart(row)
 	}
-	if row > r.wanted {
-		r.wanted = row
+	if row > prod.wanted {
+		prod.wanted = row
 		l.evict()
 		l.nudge()
 	}
-	return r
+	return prod
 }
 
-// shouldJump reports whether a bookmark is closer to a row than the run. An earlier row that a
+// shouldSeek reports whether a bookmark is closer to a row than the production. An earlier row that a
 // reader waits for comes first.
-func (l *lane) shouldJump(row int) bool {
+func (l *lane) shouldSeek(row int) bool {
 	mark, _ := l.marks.at(row)
-	return mark.before > l.run.end && !slices.ContainsFunc(l.waiting, func(other int) bool { return other < mark.before })
+	return mark.before > l.production.end && !slices.ContainsFunc(l.waiting, func(other int) bool { return other < mark.before })
 }
 
-func (l *lane) restart(row int) *run {
+func (l *lane) restart(row int) *production {
 	l.stop()
 	from, known := l.marks.at(row)
 	ctx, cancel := context.WithCancel(l.stream.ctx)
-	r := &run{cancel: cancel, wake: make(chan struct{}, 1), first: from.before, end: from.before, began: row, wanted: row}
-	l.run = r
+	prod := &production{cancel: cancel, wake: make(chan struct{}, 1), first: from.before, end: from.before, began: row, wanted: row}
+	l.production = prod
 	if l.retired {
-		r.err = errRetired
-		return r
+		prod.err = errRetired
+		return prod
 	}
 	if !known && len(l.marks) > 0 && l.order.changed.Load() && l.marks[0].before > 0 {
-		r.err = fault.Optionf("pipeline: %s has changed in this run, so it can't go back before the saved position: load an earlier one, with the transform and the files of that time", l.stream.name)
-		return r
+		prod.err = fault.Optionf("pipeline: %s has changed in this run, so it can't go back before the saved position: load an earlier one, with the transform and the files of that time", l.stream.name)
+		return prod
 	}
-	l.stream.start(func() { l.produce(ctx, r, from) })
-	return r
+	l.stream.start(func() { l.produce(ctx, prod, from) })
+	return prod
 }
 
 func (l *lane) stop() {
-	if l.run != nil {
-		l.run.cancel()
-		l.run = nil
+	if l.production != nil {
+		l.production.cancel()
+		l.production = nil
 		l.notify()
 	}
 }
@@ -124,45 +124,45 @@ func (l *lane) pause() {
 func (l *lane) forgetFailure() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.run != nil && l.run.err != nil {
+	if l.production != nil && l.production.err != nil {
 		l.stop()
 	}
 }
 
-// block waits for the block that has a row.
-func (l *lane) block(ctx context.Context, row int) (*block, error) {
+// awaitSection waits for the section that has a row.
+func (l *lane) awaitSection(ctx context.Context, row int) (*laneSection, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	r := l.request(row)
-	if row >= r.end {
+	prod := l.request(row)
+	if row >= prod.end {
 		l.waiting = append(l.waiting, row)
 		defer l.leave(row)
 	}
-	for row >= r.end {
-		if r.err != nil {
-			return nil, r.err
+	for row >= prod.end {
+		if prod.err != nil {
+			return nil, prod.err
 		}
 		if err := l.wait(ctx); err != nil {
 			return nil, err
 		}
-		r = l.request(row)
+		prod = l.request(row)
 	}
-	return r.blockWith(row), nil
+	return prod.sectionWith(row), nil
 }
 
-// held returns the block that has a row, or nil if it isn't in memory.
-func (l *lane) held(row int) *block {
+// held returns the section that has a row, or nil if it isn't in memory.
+func (l *lane) held(row int) *laneSection {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if r := l.run; r != nil && r.first <= row && row < r.end {
-		return r.blockWith(row)
+	if prod := l.production; prod != nil && prod.first <= row && row < prod.end {
+		return prod.sectionWith(row)
 	}
 	return nil
 }
 
-func (r *run) blockWith(row int) *block {
-	next := sort.Search(len(r.blocks), func(i int) bool { return r.blocks[i].before > row })
-	return r.blocks[next-1]
+func (prod *production) sectionWith(row int) *laneSection {
+	next := sort.Search(len(prod.sections), func(i int) bool { return prod.sections[i].before > row })
+	return prod.sections[next-1]
 }
 
 // wait releases the mutex until something changes.
@@ -193,112 +193,112 @@ func (l *lane) leave(row int) {
 	}
 }
 
-// evict drops the blocks that no reader needs any more.
+// evict drops the sections that no reader needs any more.
 func (l *lane) evict() {
-	r := l.run
+	prod := l.production
 	slack := l.order.pace.Load().Slack
-	oldest := r.wanted - slack
+	oldest := prod.wanted - slack
 	for _, row := range l.waiting {
 		oldest = min(oldest, row)
 	}
-	for len(r.blocks) > 0 && r.blocks[0].end() <= oldest {
-		r.first = r.blocks[0].end()
-		r.blocks[0] = nil
-		r.blocks = r.blocks[1:]
-		l.marks = l.marks.from(r.first - 8*slack) // a program may save an earlier position than the latest
+	for len(prod.sections) > 0 && prod.sections[0].end() <= oldest {
+		prod.first = prod.sections[0].end()
+		prod.sections[0] = nil
+		prod.sections = prod.sections[1:]
+		l.marks = l.marks.from(prod.first - 8*slack) // a program may save an earlier position than the latest
 	}
 }
 
-// needsBlock reports whether a run should begin another block. It stays a block ahead of the readers,
-// except at its start: each lane should first get the block that it needs.
-func (l *lane) needsBlock(r *run) bool {
+// needsSection reports whether a production should begin another section. It stays a section ahead of the readers,
+// except at its start: each lane should first get the section that it needs.
+func (l *lane) needsSection(prod *production) bool {
 	pace := l.order.pace.Load()
-	mean := r.rows / max(1, r.made)
-	missing := r.wanted + 1 - r.end
-	if 4*(r.wanted-r.began) >= max(1, mean) {
+	mean := prod.rows / max(1, prod.made)
+	missing := prod.wanted + 1 - prod.end
+	if 4*(prod.wanted-prod.began) >= max(1, mean) {
 		missing += max(mean, pace.Slack/4)
 	}
-	if r.made == 0 && r.pending > 0 {
+	if prod.made == 0 && prod.pending > 0 {
 		return false
 	}
-	return r.pending < pace.Blocks && r.pending*mean < missing
+	return prod.pending < pace.Sections && prod.pending*mean < missing
 }
 
 func (l *lane) nudge() {
-	if r := l.run; l.needsBlock(r) {
+	if prod := l.production; l.needsSection(prod) {
 		select {
-		case r.wake <- struct{}{}:
+		case prod.wake <- struct{}{}:
 		default:
 		}
 	}
 }
 
-// awaitNeed waits until the run should begin another block, which then counts as pending.
-func (l *lane) awaitNeed(ctx context.Context, r *run) error {
+// awaitNeed waits until the production should begin another section, which then counts as pending.
+func (l *lane) awaitNeed(ctx context.Context, prod *production) error {
 	for {
 		l.mu.Lock()
-		needed := l.needsBlock(r)
+		needed := l.needsSection(prod)
 		if needed {
-			r.pending++
+			prod.pending++
 		}
 		l.mu.Unlock()
 		if needed {
 			return ctx.Err()
 		}
 		select {
-		case <-r.wake:
+		case <-prod.wake:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 }
 
-// add adds the next block of a run. afterGap says that the run has skipped a lost file, so that its
+// add adds the next section of a production. afterGap says that the production has skipped a lost file, so that its
 // bookmarks no longer hold.
-func (l *lane) add(r *run, b *block, afterGap bool) error {
+func (l *lane) add(prod *production, sec *laneSection, afterGap bool) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.run != r {
+	if l.production != prod {
 		return context.Canceled
 	}
-	mark := Bookmark{lane: l.number, place: b.place, before: b.before, rows: b.rows(), hash: b.hash, until: b.until, length: l.stream.length()}
-	known, isKnown := l.marks.at(b.before)
-	isKnown = isKnown && !known.isCut() && known.before == b.before && (b.rows() > 0 || known.place == b.place)
+	mark := Bookmark{lane: l.number, readPosition: sec.readPosition, before: sec.before, rows: sec.rows(), hash: sec.hash, until: sec.until, length: l.stream.length()}
+	known, isKnown := l.marks.at(sec.before)
+	isKnown = isKnown && !known.isJump() && known.before == sec.before && (sec.rows() > 0 || known.readPosition == sec.readPosition)
 	if isKnown && !known.agrees(mark) {
 		if !afterGap {
-			return l.stream.otherRows(b, mark)
+			return l.stream.otherRows(sec, mark)
 		}
-		l.marks = slices.DeleteFunc(l.marks, func(m Bookmark) bool { return m.before >= b.before })
+		l.marks = slices.DeleteFunc(l.marks, func(m Bookmark) bool { return m.before >= sec.before })
 	}
-	if b.rows() > 0 {
+	if sec.rows() > 0 {
 		l.marks = l.marks.with(mark)
-		r.blocks = append(r.blocks, b)
+		prod.sections = append(prod.sections, sec)
 	}
-	r.end = b.end()
-	r.pending -= b.claims
-	r.made++
-	r.rows += b.rows()
+	prod.end = sec.end()
+	prod.pending -= sec.claims
+	prod.made++
+	prod.rows += sec.rows()
 	l.evict()
 	l.nudge()
 	l.notify()
 	return nil
 }
 
-// release lets a run begin another window, since that of a pending block hasn't filled it.
-func (l *lane) release(r *run) {
+// release lets a production begin another window, since that of a pending section hasn't filled it.
+func (l *lane) release(prod *production) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.run == r {
-		r.pending--
+	if l.production == prod {
+		prod.pending--
 		l.nudge()
 	}
 }
 
-// fail ends a run.
-func (l *lane) fail(r *run, err error) {
+// fail ends a production.
+func (l *lane) fail(prod *production, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	r.err = err
-	r.cancel()
+	prod.err = err
+	prod.cancel()
 	l.notify()
 }

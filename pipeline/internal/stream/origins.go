@@ -46,21 +46,21 @@ func (s *Stream) inputOf(r *result, row int) int {
 // Origins waits for a sample, and returns the origins of its documents. at makes the origin of a row
 // of a file, and must be the same in each call.
 func (s *Stream) Origins(ctx context.Context, sample int, at func(file string, row int) batch.Origin) ([]batch.Origin, error) {
-	cuts, err := s.cuts(ctx, sample)
+	pieces, err := s.awaitPieces(ctx, sample)
 	if err != nil {
 		return nil, err
 	}
 	locate := func(o origin) batch.Origin { return at(s.files.Locate(o.file, o.row)) }
-	origins := make([]batch.Origin, len(cuts))
+	origins := make([]batch.Origin, len(pieces))
 	// The documents of a row are scattered. In a loop without calls, their cache misses overlap.
-	for i, c := range cuts {
+	for i, c := range pieces {
 		origins[i].Row = unknownInput
 		if input := s.inputOf(c.result, c.row); input != unknownInput {
 			origins[i].File = c.origins[input].file
 			origins[i].Row = c.origins[input].row
 		}
 	}
-	for i, c := range cuts {
+	for i, c := range pieces {
 		if o := origins[i]; o.Row != unknownInput {
 			origins[i] = locate(origin{file: o.File, row: o.Row})
 			continue

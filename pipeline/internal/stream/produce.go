@@ -13,54 +13,54 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// task is a block that is being made. One without a channel marks the end of a pass.
+// task is a section that is being made. One without a channel marks the end of a pass.
 type task struct {
-	done  chan struct{} // is closed when block or err is set
-	block *block
-	err   error
-	gaps  bool // whether the run has skipped a lost file before it
+	done    chan struct{} // is closed when section or err is set
+	section *laneSection
+	err     error
+	gaps    bool // whether the production has skipped a lost file before it
 }
 
-// producer makes the blocks of a run. One goroutine reads windows and starts tasks, and another adds
-// their blocks to the lane in order.
+// producer makes the sections of a production. One goroutine reads windows and starts tasks, and another adds
+// their sections to the lane in order.
 type producer struct {
 	*lane
-	run     *run
-	tasks   chan *task
-	working sync.WaitGroup
-	claimed bool // whether the run counts a block as pending that has no task yet
-	gaps    bool // for the next task
+	production *production
+	tasks      chan *task
+	working    sync.WaitGroup
+	claimed    bool // whether the production counts a section as pending that has no task yet
+	gaps       bool // for the next task
 
-	// These belong to the goroutine that adds blocks.
-	pass     int    // of the last block
-	unfilled *block // a packed block that waits for more windows, or nil
-	yield    yield
-	counted  tally
+	// These belong to the goroutine that adds sections.
+	pass     int          // of the last section
+	unfilled *laneSection // a packed section that waits for more windows, or nil
+	packed   packingStats
+	counted  passCounter
 }
 
-// produce makes blocks from a bookmark on, as they are needed, until that fails or ctx ends.
-func (l *lane) produce(ctx context.Context, r *run, from Bookmark) {
-	p := &producer{lane: l, run: r, tasks: make(chan *task, l.order.pace.Load().Blocks)}
+// produce makes sections from a bookmark on, as they are needed, until that fails or ctx ends.
+func (l *lane) produce(ctx context.Context, prod *production, from Bookmark) {
+	p := &producer{lane: l, production: prod, tasks: make(chan *task, l.order.pace.Load().Sections)}
 	p.pass = from.pass
-	p.yield.fromStart = from.file == 0 && from.row == 0
+	p.packed.fromStart = from.file == 0 && from.row == 0
 	defer p.working.Wait()
 	var readErr error
 	p.working.Go(func() {
 		defer close(p.tasks)
 		readErr = p.readPasses(ctx, from)
 	})
-	err := p.addBlocks()
+	err := p.addSections()
 	if err == nil {
 		err = readErr
 	}
-	l.fail(r, err)
+	l.fail(prod, err)
 	for range p.tasks { // so that the reading goroutine can end
 	}
 }
 
-// addBlocks adds the block of each task. It returns nil after the last one.
-func (p *producer) addBlocks() error {
-	dry := drought{since: p.pass}
+// addSections adds the section of each task. It returns nil after the last one.
+func (p *producer) addSections() error {
+	empty := emptySections{since: p.pass}
 	for t := range p.tasks {
 		if t.done == nil {
 			if err := p.endPass(t.gaps); err != nil {
@@ -72,71 +72,71 @@ func (p *producer) addBlocks() error {
 		if t.err != nil {
 			return t.err
 		}
-		if err := p.watch(&dry, t.block); err != nil {
+		if err := p.watch(&empty, t.section); err != nil {
 			return err
 		}
-		if err := p.fill(t.block, t.gaps); err != nil {
+		if err := p.fill(t.section, t.gaps); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// fill packs a block and adds it, unless it has to wait for more windows: see isFull.
-func (p *producer) fill(b *block, gaps bool) error {
+// fill packs a section and adds it, unless it has to wait for more windows: see isFull.
+func (p *producer) fill(sec *laneSection, gaps bool) error {
 	s := p.stream
 	if s.packing == nil {
-		return p.addBlock(b, gaps)
+		return p.addSection(sec, gaps)
 	}
-	p.yield.inputs += b.inputs
-	p.yield.documents += len(b.cuts)
+	p.packed.inputs += sec.inputs
+	p.packed.documents += len(sec.pieces)
 	if p.unfilled != nil {
-		p.unfilled.extend(b)
-		b, p.unfilled = p.unfilled, nil
+		p.unfilled.extend(sec)
+		sec, p.unfilled = p.unfilled, nil
 	}
-	rows := s.group(b)
-	if p.order.FullRows && !s.isFull(b, len(rows)) {
-		p.unfilled = b
-		p.release(p.run)
+	rows := s.group(sec)
+	if p.order.FullRows && !s.isFull(sec, len(rows)) {
+		p.unfilled = sec
+		p.release(p.production)
 		return nil
 	}
-	p.packRows(b, rows, false)
-	return p.addBlock(b, gaps)
+	p.packRows(sec, rows, false)
+	return p.addSection(sec, gaps)
 }
 
-// endPass adds the block that waits for more windows, if there is one.
+// endPass adds the section that waits for more windows, if there is one.
 func (p *producer) endPass(gaps bool) error {
-	defer func() { p.yield = yield{fromStart: true} }()
-	b := p.unfilled
-	if b == nil {
-		p.stream.warnOfPadding(p.order, p.yield, true)
+	defer func() { p.packed = packingStats{fromStart: true} }()
+	sec := p.unfilled
+	if sec == nil {
+		p.stream.warnOfPadding(p.order, p.packed, true)
 		return nil
 	}
 	p.unfilled = nil
-	b.claims = 0
-	p.packRows(b, p.stream.group(b), true)
-	return p.addBlock(b, gaps)
+	sec.claims = 0
+	p.packRows(sec, p.stream.group(sec), true)
+	return p.addSection(sec, gaps)
 }
 
-// packRows packs a block, and warns if the lane's rows have much padding.
-func (p *producer) packRows(b *block, rows [][]groups.Cut, passEnded bool) {
-	b.pack(rows)
-	p.yield.blocks += min(1, len(rows))
-	p.yield.rows += len(rows)
-	p.yield.tokens += b.tokens
-	p.stream.warnOfPadding(p.order, p.yield, passEnded)
+// packRows packs a section, and warns if the lane's rows have much padding.
+func (p *producer) packRows(sec *laneSection, rows [][]groups.Cut, passEnded bool) {
+	sec.pack(rows)
+	p.packed.sections += min(1, len(rows))
+	p.packed.rows += len(rows)
+	p.packed.tokens += sec.tokens
+	p.stream.warnOfPadding(p.order, p.packed, passEnded)
 }
 
-// addBlock gives the lane its next block.
-func (p *producer) addBlock(b *block, gaps bool) error {
-	b.before = p.run.end // which only this goroutine changes
-	p.count(&p.counted, b)
-	p.pass = b.pass
-	return p.add(p.run, b, gaps)
+// addSection gives the lane its next section.
+func (p *producer) addSection(sec *laneSection, gaps bool) error {
+	sec.before = p.production.end // which only this goroutine changes
+	p.count(&p.counted, sec)
+	p.pass = sec.pass
+	return p.add(p.production, sec, gaps)
 }
 
-// drought is a run of blocks without rows.
-type drought struct {
+// emptySections is a production of sections without rows.
+type emptySections struct {
 	since   int // the pass in which it began
 	dropped int // rows
 }
@@ -145,29 +145,29 @@ type drought struct {
 const manyDropped = 1_000_000
 
 // watch fails if a lane has read all files without getting a row, and warns long before that.
-func (p *producer) watch(dry *drought, b *block) error {
+func (p *producer) watch(empty *emptySections, sec *laneSection) error {
 	s := p.stream
-	if len(b.cuts) > 0 && (s.packing == nil || b.tokens > 0) {
-		*dry = drought{since: b.pass}
+	if len(sec.pieces) > 0 && (s.packing == nil || sec.tokens > 0) {
+		*empty = emptySections{since: sec.pass}
 		return nil
 	}
-	if b.pass > dry.since+p.order.Lanes+1 {
+	if sec.pass > empty.since+p.order.Lanes+1 {
 		return s.nothingLeft("its files")
 	}
-	if dry.dropped < manyDropped && dry.dropped+b.inputs >= manyDropped {
-		s.Options.Warn(fmt.Sprintf("%s: a lane has got nothing from its last %d rows, up to %s, and the batches wait for it: leave out files whose rows are all dropped", s.name, manyDropped, b.file))
+	if empty.dropped < manyDropped && empty.dropped+sec.inputs >= manyDropped {
+		s.Options.Warn(fmt.Sprintf("%s: a lane has got nothing from its last %d rows, up to %s, and the batches wait for it: leave out files whose rows are all dropped", s.name, manyDropped, sec.file))
 	}
-	dry.dropped += b.inputs
+	empty.dropped += sec.inputs
 	return nil
 }
 
-// readPasses starts a task for each block. It returns only with an error.
+// readPasses starts a task for each section. It returns only with an error.
 func (p *producer) readPasses(ctx context.Context, start Bookmark) error {
-	from := start.place
-	for empty := 0; empty <= p.order.Lanes+1; from = (place{pass: from.pass + 1}) {
+	from := start.readPosition
+	for empty := 0; empty <= p.order.Lanes+1; from = (readPosition{pass: from.pass + 1}) {
 		windows, err := p.readPass(ctx, from)
-		if start.isCut() && errors.Is(err, fault.ErrShortened) { // the file was replaced
-			windows, err = p.readPass(ctx, place{pass: from.pass, file: from.file + 1})
+		if start.isJump() && errors.Is(err, fault.ErrShortened) { // the file was replaced
+			windows, err = p.readPass(ctx, readPosition{pass: from.pass, file: from.file + 1})
 		}
 		if err != nil {
 			return err
@@ -182,7 +182,7 @@ func (p *producer) readPasses(ctx context.Context, start Bookmark) error {
 }
 
 // readPass starts the tasks for the rest of a pass, and returns the number of its windows.
-func (p *producer) readPass(ctx context.Context, from place) (windows int, err error) {
+func (p *producer) readPass(ctx context.Context, from readPosition) (windows int, err error) {
 	s := p.stream
 	files := p.order.filesOf(p.number, from.pass)
 	if from.file >= len(files) {
@@ -208,9 +208,9 @@ func (p *producer) readPass(ctx context.Context, from place) (windows int, err e
 		p.gaps = p.gaps || read.Gaps
 		opening = s.watchSorting(ctx, opening, read)
 		w := newWindow(p.order, read, files[from.file:], from.pass)
-		w.place.file += from.file
-		if w.place.file == from.file && w.place.row == from.row {
-			w.place.offset = min(from.offset, len(w.rows)-1)
+		w.start.file += from.file
+		if w.start.file == from.file && w.start.row == from.row {
+			w.start.offset = min(from.offset, len(w.rows)-1)
 		}
 		if err := p.startTasks(ctx, w, endOf(read, from.file)); err != nil {
 			return windows, err
@@ -224,24 +224,24 @@ func endOf(w *shards.Window, first int) fileRow {
 	return fileRow{file: first + last.File, row: last.Row + last.Rows}
 }
 
-// claim waits until another block is needed.
+// claim waits until another section is needed.
 func (p *producer) claim(ctx context.Context) error {
 	if p.claimed {
 		return nil
 	}
 	p.claimed = true
-	return p.awaitNeed(ctx, p.run)
+	return p.awaitNeed(ctx, p.production)
 }
 
-// startTasks starts the tasks for the blocks of a window, which it closes after the last one.
+// startTasks starts the tasks for the sections of a window, which it closes after the last one.
 func (p *producer) startTasks(ctx context.Context, w *window, until fileRow) error {
 	var using sync.WaitGroup
 	defer p.working.Go(func() {
 		using.Wait()
 		_ = w.Close() // it was only read
 	})
-	size := p.stream.blockRows(w)
-	for offset := w.place.offset; offset < len(w.rows); offset += size {
+	size := p.stream.sectionRows(w)
+	for offset := w.start.offset; offset < len(w.rows); offset += size {
 		if err := p.claim(ctx); err != nil {
 			return err
 		}
@@ -249,7 +249,7 @@ func (p *producer) startTasks(ctx context.Context, w *window, until fileRow) err
 		t := &task{done: make(chan struct{}), gaps: p.gaps}
 		using.Go(func() {
 			defer close(t.done)
-			t.block, t.err = p.stream.makeBlock(ctx, w, offset, min(offset+size, len(w.rows)), until)
+			t.section, t.err = p.stream.makeSection(ctx, w, offset, min(offset+size, len(w.rows)), until)
 		})
 		p.tasks <- t
 	}

@@ -6,8 +6,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// cuts waits for what a sample consists of.
-func (s *Stream) cuts(ctx context.Context, sample int) ([]cut, error) {
+// awaitPieces waits for what a sample consists of.
+func (s *Stream) awaitPieces(ctx context.Context, sample int) ([]piece, error) {
 	if err := s.AwaitCheck(ctx); err != nil {
 		return nil, err
 	}
@@ -15,31 +15,31 @@ func (s *Stream) cuts(ctx context.Context, sample int) ([]cut, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := l.want(row)
-	if b == nil {
+	sec := l.want(row)
+	if sec == nil {
 		s.stall.begin()
 		defer s.stall.end()
-		b, err = l.block(ctx, row)
+		sec, err = l.awaitSection(ctx, row)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return b.cutsOf(row), nil
+	return sec.piecesOf(row), nil
 }
 
 // Pieces returns how many documents, or parts of them, a packed row has.
 func (s *Stream) Pieces(ctx context.Context, sample int) (int, error) {
-	cuts, err := s.cuts(ctx, sample)
-	return len(cuts), err
+	pieces, err := s.awaitPieces(ctx, sample)
+	return len(pieces), err
 }
 
 // Bytes returns a row of an Opaque stream. The caller must not change it.
 func (s *Stream) Bytes(ctx context.Context, sample int) ([]byte, error) {
-	cuts, err := s.cuts(ctx, sample)
+	pieces, err := s.awaitPieces(ctx, sample)
 	if err != nil {
 		return nil, err
 	}
-	return cuts[0].columns[0].Row(cuts[0].row).Data, nil
+	return pieces[0].columns[0].Row(pieces[0].row).Data, nil
 }
 
 // File returns the name of the file that has a sample, for errors. If [Stream.Origin] can't tell, it
@@ -65,24 +65,24 @@ func (s *Stream) originOf(sample int) (origin, bool) {
 	if err != nil || s.Transform != nil || s.packing != nil {
 		return origin{}, false
 	}
-	b := l.held(row)
-	if b == nil {
+	sec := l.held(row)
+	if sec == nil {
 		return origin{}, false
 	}
-	c := b.cutsOf(row)[0]
+	c := sec.piecesOf(row)[0]
 	return c.origins[c.row], true
 }
 
 // Read returns the rows of a step, on the heap. For a packed row, the step has its sample once for
 // each of its Pieces, and the batch has a row for each piece.
 func (s *Stream) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	all := make([]cut, 0, len(step.Samples))
+	all := make([]piece, 0, len(step.Samples))
 	for len(all) < len(step.Samples) {
-		cuts, err := s.cuts(ctx, step.Samples[len(all)])
+		pieces, err := s.awaitPieces(ctx, step.Samples[len(all)])
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, cuts...)
+		all = append(all, pieces...)
 	}
 	fields := s.fieldsOf(all)
 	var items []int
@@ -113,16 +113,16 @@ func (s *Stream) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 	return b, nil
 }
 
-// fieldsOf returns the columns of a batch with some cuts. Pieces keep their type if all have the same.
-func (s *Stream) fieldsOf(cuts []cut) []batch.Field {
+// fieldsOf returns the columns of a batch with some pieces. Pieces keep their type if all have the same.
+func (s *Stream) fieldsOf(pieces []piece) []batch.Field {
 	fields := make([]batch.Field, len(s.columns))
 	for i := range fields {
-		fields[i] = cuts[0].columns[i].Field
+		fields[i] = pieces[0].columns[i].Field
 		if s.packing == nil {
 			continue
 		}
 		fields[i].Shape = s.columns[i].Shape
-		for _, c := range cuts {
+		for _, c := range pieces {
 			if c.columns[i].Type != fields[i].Type {
 				fields[i].Type = s.columns[i].Type
 			}
@@ -131,8 +131,8 @@ func (s *Stream) fieldsOf(cuts []cut) []batch.Field {
 	return fields
 }
 
-// rangeOf returns the first item that a cut has in column i, and the number of its items.
-func (s *Stream) rangeOf(c cut, i int) (first, n int) {
+// rangeOf returns the first item that a piece has in column i, and the number of its items.
+func (s *Stream) rangeOf(c piece, i int) (first, n int) {
 	first, n = itemsOf(&c.columns[i], c.row)
 	if s.packing != nil {
 		return first + c.offset, c.length
@@ -140,8 +140,8 @@ func (s *Stream) rangeOf(c cut, i int) (first, n int) {
 	return first, n
 }
 
-func (s *Stream) countItems(cuts []cut, i int) (sum int) {
-	for _, c := range cuts {
+func (s *Stream) countItems(pieces []piece, i int) (sum int) {
+	for _, c := range pieces {
 		_, n := s.rangeOf(c, i)
 		sum += n
 	}
@@ -149,12 +149,12 @@ func (s *Stream) countItems(cuts []cut, i int) (sum int) {
 }
 
 // copyColumn fills column i of a batch.
-func (s *Stream) copyColumn(to batch.Column, cuts []cut, i int) {
+func (s *Stream) copyColumn(to batch.Column, pieces []piece, i int) {
 	if to.Ragged() {
 		to.Offsets[0] = 0
 	}
 	rest, values := to.Data, to.Item().Values() // in an item
-	for k, c := range cuts {
+	for k, c := range pieces {
 		from := &c.columns[i]
 		first, n := s.rangeOf(c, i)
 		size := values * from.Type.Size()

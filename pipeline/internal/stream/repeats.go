@@ -16,17 +16,17 @@ const (
 	unevenCounts = 1.5
 	// unevenEstimates takes its place while the rows are estimated from a part of the files.
 	unevenEstimates = 2
-	// telling is the number of rows from which a difference is more than chance.
-	telling = 100
+	// significantRows is the number of rows from which a difference is more than chance.
+	significantRows = 100
 	// typicalPart says that one in so many bytes of a file stand for all of it.
 	typicalPart = 8
 )
 
-// output is what a run has got from a group of files in one pass.
-type output struct {
+// groupYield is what a run has got from a group of files in one pass.
+type groupYield struct {
 	stored int64 // the bytes of the group's files
 
-	rows  int     // of the blocks that the run has made
+	rows  int     // of the sections that the run has made
 	size  int64   // the decoded bytes that were read for them
 	share float64 // the part of the group for which they stand, up to 1
 
@@ -35,19 +35,19 @@ type output struct {
 }
 
 // isFarBelow reports whether y gives far fewer rows than another group, for the same bytes.
-func (y output) isFarBelow(other output) bool {
-	if y.complete && other.least >= telling {
+func (y groupYield) isFarBelow(other groupYield) bool {
+	if y.complete && other.least >= significantRows {
 		expected := float64(y.least) * float64(other.stored) / float64(y.stored)
-		if float64(other.least) >= unevenCounts*expected+telling/4 {
+		if float64(other.least) >= unevenCounts*expected+significantRows/4 {
 			return true
 		}
 	}
-	if y.size == 0 || other.size == 0 || other.rows < telling/3 {
+	if y.size == 0 || other.size == 0 || other.rows < significantRows/3 {
 		return false
 	}
 	low := float64(y.rows) / float64(y.size)
 	high := float64(other.rows) / float64(other.size)
-	if high*float64(y.size) < telling {
+	if high*float64(y.size) < significantRows {
 		return false
 	}
 	mean := (y.share*low + other.share*high) / (y.share + other.share) // is assumed for the rest of each group
@@ -56,10 +56,10 @@ func (y output) isFarBelow(other output) bool {
 	return high >= unevenEstimates*low
 }
 
-// outputs compares the groups that the lanes of a rank have read.
-type outputs struct {
+// groupYields compares the groups that the lanes of a rank have read.
+type groupYields struct {
 	mu     sync.Mutex
-	groups map[int]output // the latest, unless an earlier one is complete
+	groups map[int]groupYield // the latest, unless an earlier one is complete
 	warned bool
 
 	listing sync.Once
@@ -67,14 +67,14 @@ type outputs struct {
 }
 
 // record takes note of a group. It reports whether that shows for the first time that the groups are uneven.
-func (all *outputs) record(group int, y output) bool {
+func (all *groupYields) record(group int, y groupYield) bool {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	if all.warned || all.groups[group].complete {
 		return false
 	}
 	if all.groups == nil {
-		all.groups = map[int]output{}
+		all.groups = map[int]groupYield{}
 	}
 	all.groups[group] = y
 	for number, other := range all.groups {
@@ -87,60 +87,60 @@ func (all *outputs) record(group int, y output) bool {
 
 // starts returns the stored bytes before each file of a lane's pass, and then those of all its files.
 func (o *order) starts(lane, pass int) []int64 {
-	o.outputs.listing.Do(func() {
-		o.outputs.bytes = make(map[string]int64, len(o.Files))
+	o.groupYields.listing.Do(func() {
+		o.groupYields.bytes = make(map[string]int64, len(o.Files))
 		for _, f := range o.Files {
-			o.outputs.bytes[f.Name] = max(1, f.Bytes)
+			o.groupYields.bytes[f.Name] = max(1, f.Bytes)
 		}
 	})
 	starts := []int64{0}
 	for i, name := range o.filesOf(lane, pass) {
-		starts = append(starts, starts[i]+o.outputs.bytes[strings.TrimPrefix(name, o.Folder)])
+		starts = append(starts, starts[i]+o.groupYields.bytes[strings.TrimPrefix(name, o.Folder)])
 	}
 	return starts
 }
 
-// tally counts the rows of the pass that a run is in. The zero value has had no block.
-type tally struct {
-	output
-	from      place   // of the first block
-	before    int     // the rows of the lane before that block
-	starts    []int64 // see order.starts
-	fromStart bool    // whether least counts from the start of the pass
-	recorded  int64   // the size at the last comparison
+// passCounter counts the rows of the pass that a run is in. The zero value has had no section.
+type passCounter struct {
+	groupYield
+	from      readPosition // of the first section
+	before    int          // the rows of the lane before that section
+	starts    []int64      // see order.starts
+	fromStart bool         // whether least counts from the start of the pass
+	recorded  int64        // the size at the last comparison
 }
 
-// count adds the next block of a run to its tally, and warns if the groups are uneven.
-func (l *lane) count(t *tally, b *block) {
+// count adds the next section of a run to its passCounter, and warns if the groups are uneven.
+func (l *lane) count(t *passCounter, sec *laneSection) {
 	if l.order.Lanes == 1 {
 		return
 	}
-	if running := t.starts != nil; !running || b.pass != t.from.pass {
+	if running := t.starts != nil; !running || sec.pass != t.from.pass {
 		if running {
 			t.complete = t.fromStart
 			l.compareGroups(t)
 		}
-		*t = tally{from: b.place, before: b.before, starts: l.order.starts(l.number, b.pass)}
+		*t = passCounter{from: sec.readPosition, before: sec.before, starts: l.order.starts(l.number, sec.pass)}
 		t.stored = t.starts[len(t.starts)-1]
 		t.fromStart = running
-		if b.pass == 0 && !l.order.changed.Load() { // so the rows before a resume count too
+		if sec.pass == 0 && !l.order.changed.Load() { // so the rows before a resume count too
 			t.fromStart = true
 			t.before = 0
 		}
 	}
-	t.rows += b.rows()
-	t.size += b.size
-	t.least = b.end() - t.before
-	opened := t.starts[b.until.file+1] - t.starts[t.from.file]
+	t.rows += sec.rows()
+	t.size += sec.size
+	t.least = sec.end() - t.before
+	opened := t.starts[sec.until.file+1] - t.starts[t.from.file]
 	t.share = float64(min(opened, typicalPart*t.size)) / float64(t.stored)
 	if t.size > t.recorded+t.recorded/16 { // a comparison takes a step for each group
 		l.compareGroups(t)
 	}
 }
 
-func (l *lane) compareGroups(t *tally) {
+func (l *lane) compareGroups(t *passCounter) {
 	t.recorded = t.size
-	if l.order.outputs.record((l.number+t.from.pass)%l.order.Lanes, t.output) {
+	if l.order.groupYields.record((l.number+t.from.pass)%l.order.Lanes, t.groupYield) {
 		l.stream.warnOfRepeats()
 	}
 }
@@ -149,7 +149,7 @@ func (l *lane) compareGroups(t *tally) {
 // another. After a resume from the states of all ranks, they cover the lanes of the other ranks too.
 func (s *Stream) CompareBookmarks() {
 	o := s.order.Load()
-	var all outputs
+	var all groupYields
 	for _, l := range o.lanes {
 		l.mu.Lock()
 		mark, ok := l.marks.at(Samples)
@@ -163,8 +163,8 @@ func (s *Stream) CompareBookmarks() {
 		}
 		// The first and the last file of the bookmark's window bound the bytes that the lane has read.
 		passed := int64(mark.pass) * starts[len(starts)-1]
-		atLeast := output{stored: passed + starts[mark.until.file+1], least: mark.before + mark.rows}
-		atMost := output{stored: passed + starts[mark.file], least: mark.before, complete: true}
+		atLeast := groupYield{stored: passed + starts[mark.until.file+1], least: mark.before + mark.rows}
+		atMost := groupYield{stored: passed + starts[mark.file], least: mark.before, complete: true}
 		if all.record(2*l.number, atLeast) || atMost.stored > 0 && all.record(2*l.number+1, atMost) {
 			s.warnOfRepeats()
 			return

@@ -1,9 +1,9 @@
 // Package stream gives numbers to the rows of files that were never counted.
 //
 // The files are dealt to lanes. A lane reads its files pass after pass, and cuts them into windows.
-// It shuffles a window, transforms it in chunks, and makes blocks of the result: one of each chunk,
-// or if it is packed, one of as many windows as fill their rows. Nothing carries over from one block to the next, so row r of a
-// lane depends only on the files, the transform and the [Order]. A [Bookmark] says where a block
+// It shuffles a window, transforms it in chunks, and makes sections of the result: one of each chunk,
+// or if it is packed, one of as many windows as fill their rows. Nothing carries over from one section to the next, so row r of a
+// lane depends only on the files, the transform and the [Order]. A [Bookmark] says where a section
 // begins. Without one, a lane starts at its first row.
 //
 // Saved positions rely on the deal, the windows, the chunks and the seeds. A change of these needs
@@ -146,17 +146,17 @@ type Pace struct {
 	Slack int
 	// Workers has a unit for each chunk that may be transformed at a time. Streams share it.
 	Workers *semaphore.Weighted
-	// Blocks is the most blocks that a lane makes at a time.
-	Blocks int
+	// Sections is the most sections that a lane makes at a time.
+	Sections int
 }
 
 // order is an Order with its lanes.
 type order struct {
 	Order
-	groups  [][]string // the names of the files that each lane has in pass 0
-	lanes   []*lane
-	pace    atomic.Pointer[Pace]
-	outputs outputs
+	groups      [][]string // the names of the files that each lane has in pass 0
+	lanes       []*lane
+	pace        atomic.Pointer[Pace]
+	groupYields groupYields
 
 	changed  atomic.Bool           // see Start
 	check    atomic.Pointer[check] // nil unless the lanes may differ from their bookmarks
@@ -213,7 +213,7 @@ func (s *Stream) Want(sample int) {
 
 // Await waits until a sample is in memory.
 func (s *Stream) Await(ctx context.Context, sample int) error {
-	_, err := s.cuts(ctx, sample)
+	_, err := s.awaitPieces(ctx, sample)
 	return err
 }
 

@@ -17,17 +17,17 @@ import (
 type window struct {
 	*shards.Window
 	order *order
-	place place    // of its first block
-	rows  []int    // shuffled
-	names []string // of the file of each span
-	seeds []uint64 // of each span
-	ends  []int    // of each span
+	start readPosition // of its first section
+	rows  []int        // shuffled
+	names []string     // of the file of each span
+	seeds []uint64     // of each span
+	ends  []int        // of each span
 }
 
 // newWindow shuffles a window that was read from some files.
 func newWindow(o *order, read *shards.Window, files []string, pass int) *window {
 	first := read.Spans[0]
-	w := &window{Window: read, order: o, place: place{pass: pass, file: first.File, row: first.Row}}
+	w := &window{Window: read, order: o, start: readPosition{pass: pass, file: first.File, row: first.Row}}
 	end := 0
 	for _, span := range read.Spans {
 		end += span.Rows
@@ -41,7 +41,7 @@ func newWindow(o *order, read *shards.Window, files []string, pass int) *window 
 
 // shuffle returns the numbers below n in an order that is the window's own.
 func (w *window) shuffle(n int, purpose string) []int {
-	return w.order.shuffle(n, purpose, w.seeds[0], w.place.row)
+	return w.order.shuffle(n, purpose, w.seeds[0], w.start.row)
 }
 
 // origin says where a row is stored.
@@ -76,8 +76,8 @@ func (s *Stream) chunkRows(w *window) int {
 	return min(most, 1<<(bits.Len64(uint64(max(1, fit)))-1))
 }
 
-// blockRows returns how many rows of a window make a block.
-func (s *Stream) blockRows(w *window) int {
+// sectionRows returns how many rows of a window make a section.
+func (s *Stream) sectionRows(w *window) int {
 	if s.packing != nil {
 		return len(w.rows)
 	}
@@ -89,7 +89,7 @@ func (s *Stream) blockRows(w *window) int {
 func (s *Stream) readComplete(ctx context.Context, w *window, rows []int) (*batch.Batch, error) {
 	rows = slices.Clone(rows)
 	for {
-		b, err := w.Read(ctx, batch.Step{Epoch: w.place.pass, Samples: rows})
+		b, err := w.Read(ctx, batch.Step{Epoch: w.start.pass, Samples: rows})
 		bad, ok := errors.AsType[*batch.SampleError](err)
 		if !ok {
 			return b, err

@@ -14,72 +14,72 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
 )
 
-// block is some consecutive rows of a lane. It doesn't change once the lane has it.
-type block struct {
-	place
+// laneSection is some consecutive rows of a lane. It doesn't change once the lane has it.
+type laneSection struct {
+	readPosition
 	before int     // the rows of the lane before it
 	hash   int     // changes with its rows
 	inputs int     // the rows that were read for it
 	size   int64   // their decoded bytes
 	file   string  // in which its window begins, for messages
 	until  fileRow // the row after its last window
-	claims int     // how many of its run's pending blocks it is: 1, or 0 if it has waited for more windows
+	claims int     // how many of its run's pending sections it is: 1, or 0 if it has waited for more windows
 
 	// These are set if it is packed.
 	tokens  int
 	shuffle func(n int, purpose string) []int // of its first window
 
-	cuts []cut // of all rows, in order
-	ends []int // of each packed row in cuts; nil if each cut is a row
+	pieces []piece // of all rows, in order
+	ends   []int   // of each packed row in pieces; nil if each piece is a row
 }
 
-// cut is a row of a result, or some items of it if it is packed.
-type cut struct {
+// piece is a row of a result, or some items of it if it is packed.
+type piece struct {
 	*result
 	row, offset, length int
 }
 
-func (b *block) rows() int {
-	if b.ends != nil {
-		return len(b.ends)
+func (sec *laneSection) rows() int {
+	if sec.ends != nil {
+		return len(sec.ends)
 	}
-	return len(b.cuts)
+	return len(sec.pieces)
 }
 
-func (b *block) end() int { return b.before + b.rows() }
+func (sec *laneSection) end() int { return sec.before + sec.rows() }
 
-// cutsOf returns what a row of the lane consists of.
-func (b *block) cutsOf(row int) []cut {
-	i := row - b.before
+// piecesOf returns what a row of the lane consists of.
+func (sec *laneSection) piecesOf(row int) []piece {
+	i := row - sec.before
 	switch {
-	case b.ends == nil:
-		return b.cuts[i : i+1]
+	case sec.ends == nil:
+		return sec.pieces[i : i+1]
 	case i == 0:
-		return b.cuts[:b.ends[0]]
+		return sec.pieces[:sec.ends[0]]
 	}
-	return b.cuts[b.ends[i-1]:b.ends[i]]
+	return sec.pieces[sec.ends[i-1]:sec.ends[i]]
 }
 
-// makeBlock makes the block of the rows from first to end-1 of a shuffled window, which ends before
-// until. It doesn't pack the block yet.
-func (s *Stream) makeBlock(ctx context.Context, w *window, first, end int, until fileRow) (*block, error) {
+// makeSection makes the section of the rows from first to end-1 of a shuffled window, which ends before
+// until. It doesn't pack the section yet.
+func (s *Stream) makeSection(ctx context.Context, w *window, first, end int, until fileRow) (*laneSection, error) {
 	results, err := s.transformAll(ctx, w, slices.Collect(slices.Chunk(w.rows[first:end], s.chunkRows(w))))
 	if err != nil {
 		return nil, err
 	}
-	b := &block{place: w.place, inputs: end - first, file: s.files.Path(w.names[0]), hash: s.hash(results), until: until, claims: 1}
-	b.offset = first
-	b.size = w.Size * int64(end-first) / int64(len(w.rows))
+	sec := &laneSection{readPosition: w.start, inputs: end - first, file: s.files.Path(w.names[0]), hash: s.hash(results), until: until, claims: 1}
+	sec.offset = first
+	sec.size = w.Size * int64(end-first) / int64(len(w.rows))
 	for _, r := range results {
 		for row := range r.rows() {
-			b.cuts = append(b.cuts, cut{result: r, row: row})
+			sec.pieces = append(sec.pieces, piece{result: r, row: row})
 		}
 	}
 	if s.packing == nil {
-		return b, nil
+		return sec, nil
 	}
-	b.shuffle = w.shuffle
-	return b, s.measure(b)
+	sec.shuffle = w.shuffle
+	return sec, s.measure(sec)
 }
 
 // transformAll transforms some chunks in parallel. Of several errors, it returns the earliest chunk's.
@@ -110,46 +110,46 @@ func (s *Stream) transformAll(ctx context.Context, w *window, chunks [][]int) ([
 	return results, nil
 }
 
-// measure gives the documents of a block their lengths.
-func (s *Stream) measure(b *block) error {
-	for i, d := range b.cuts {
+// measure gives the documents of a section their lengths.
+func (s *Stream) measure(sec *laneSection) error {
+	for i, d := range sec.pieces {
 		_, length := itemsOf(&d.columns[0], d.row)
 		for _, c := range d.columns[1:] {
 			if _, n := itemsOf(&c, d.row); n != length {
 				return fault.Optionf("pipeline: %s: column %q has %d values for %d tokens: give it one for each, or leave it out", s.documentName(d), c.Name, n, length)
 			}
 		}
-		b.cuts[i].length = length
-		b.tokens += length
+		sec.pieces[i].length = length
+		sec.tokens += length
 	}
 	return nil
 }
 
-// group returns the packed rows for the documents of a block.
-func (s *Stream) group(b *block) [][]groups.Cut {
-	lengths := make([]int, len(b.cuts))
-	for i, d := range b.cuts {
+// group returns the packed rows for the documents of a section.
+func (s *Stream) group(sec *laneSection) [][]groups.Cut {
+	lengths := make([]int, len(sec.pieces))
+	for i, d := range sec.pieces {
 		lengths[i] = d.length
 	}
 	return s.packing.Strategy.Rows(lengths, s.packing.Length)
 }
 
-// pack replaces the documents of a block by packed rows, in a random order.
-func (b *block) pack(rows [][]groups.Cut) {
-	documents := b.cuts
-	b.cuts = make([]cut, 0, len(documents)+len(rows))
-	for _, i := range b.shuffle(len(rows), "packed") {
-		for _, piece := range rows[i] {
-			d := documents[piece.Document]
-			b.cuts = append(b.cuts, cut{result: d.result, row: d.row, offset: piece.Offset, length: piece.Length})
+// pack replaces the documents of a section by packed rows, in a random order.
+func (sec *laneSection) pack(rows [][]groups.Cut) {
+	documents := sec.pieces
+	sec.pieces = make([]piece, 0, len(documents)+len(rows))
+	for _, i := range sec.shuffle(len(rows), "packed") {
+		for _, p := range rows[i] {
+			d := documents[p.Document]
+			sec.pieces = append(sec.pieces, piece{result: d.result, row: d.row, offset: p.Offset, length: p.Length})
 		}
-		b.ends = append(b.ends, len(b.cuts))
+		sec.ends = append(sec.ends, len(sec.pieces))
 	}
-	b.shuffle = nil // which frees the window
+	sec.shuffle = nil // which frees the window
 }
 
 // documentName names a row of a result in a message.
-func (s *Stream) documentName(d cut) string {
+func (s *Stream) documentName(d piece) string {
 	if s.Transform == nil {
 		return s.where(d.origins[d.row])
 	}
@@ -197,7 +197,7 @@ func (s *Stream) hash(results []*result) int {
 	return int(h.Sum32())/forms*forms + s.form()
 }
 
-// The forms of the rows in a block.
+// The forms of the rows in a section.
 const (
 	transformedRows = iota
 	packedRows

@@ -8,8 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Under a selective filter, a block spans several windows. A change must go on after the last of them.
-func TestChangeLeavesAllWindowsOfABlock(t *testing.T) {
+// Under a selective filter, a section spans several windows. A change must go on after the last of them.
+func TestChangeLeavesAllWindowsOfASection(t *testing.T) {
 	c := longTexts(t, 1, 10_000)
 	data := func(length int) pipeline.Dataset {
 		return c.stream(pipeline.Streaming{}, oneIn(10)).Pack(pipeline.Packing{Length: length, Strategy: "concat"})
@@ -24,8 +24,8 @@ func TestChangeLeavesAllWindowsOfABlock(t *testing.T) {
 	checkNoRepeats(t, slices.Concat(before, after))
 }
 
-// The first format has one bookmark for a lane, although some of its slots may be in the next block.
-func TestChangeLeavesTheBegunBlockOfTheFirstFormat(t *testing.T) {
+// The first format has one bookmark for a lane, although some of its slots may be in the next section.
+func TestChangeLeavesTheBegunSectionOfTheFirstFormat(t *testing.T) {
 	a := newCorpus(t, 1, 400, 400)
 	b := newCorpus(t, 10_001, 400, 400)
 	data := func(length int) pipeline.Dataset {

@@ -6,8 +6,8 @@ import (
 	"hash/crc32"
 )
 
-// A packed block ends with a row that is half empty on average. That hardly matters if the block has
-// many rows, but a selective filter leaves only a few of a window. So with Order.FullRows, a block
+// A packed section ends with a row that is half empty on average. That hardly matters if the section has
+// many rows, but a selective filter leaves only a few of a window. So with Order.FullRows, a section
 // takes in the following windows until it has little padding or many rows. It always ends with its
 // pass, so that no document of the next one comes early.
 const (
@@ -16,9 +16,9 @@ const (
 	manyTokens    = 1 << 25 // limits the memory if rows are very long
 )
 
-// isFull reports whether a packed block that has so many rows needs no further window.
-func (s *Stream) isFull(b *block, rows int) bool {
-	return rows >= manyRows || b.tokens >= manyTokens || s.padding(b.tokens, rows) <= littlePadding
+// isFull reports whether a packed section that has so many rows needs no further window.
+func (s *Stream) isFull(sec *laneSection, rows int) bool {
+	return rows >= manyRows || sec.tokens >= manyTokens || s.padding(sec.tokens, rows) <= littlePadding
 }
 
 // padding returns the share of some packed rows that their tokens leave empty.
@@ -29,32 +29,32 @@ func (s *Stream) padding(tokens, rows int) float64 {
 	return 1 - float64(tokens)/float64(rows*s.packing.Length)
 }
 
-// extend adds the documents of the next window to a block that isn't packed yet.
-func (b *block) extend(next *block) {
-	b.cuts = append(b.cuts, next.cuts...)
-	b.inputs += next.inputs
-	b.size += next.size
-	b.tokens += next.tokens
-	b.until = next.until
-	both := binary.LittleEndian.AppendUint64(nil, uint64(b.hash)<<32|uint64(next.hash))
-	b.hash = int(crc32.Checksum(both, castagnoli))/forms*forms + b.hash%forms
+// extend adds the documents of the next window to a section that isn't packed yet.
+func (sec *laneSection) extend(next *laneSection) {
+	sec.pieces = append(sec.pieces, next.pieces...)
+	sec.inputs += next.inputs
+	sec.size += next.size
+	sec.tokens += next.tokens
+	sec.until = next.until
+	both := binary.LittleEndian.AppendUint64(nil, uint64(sec.hash)<<32|uint64(next.hash))
+	sec.hash = int(crc32.Checksum(both, castagnoli))/forms*forms + sec.hash%forms
 }
 
-// yield sums up what a lane has got from its pass so far.
-type yield struct {
+// packingStats sums up what a lane has got from its pass so far.
+type packingStats struct {
 	fromStart         bool // whether the run has read all of the pass
 	inputs, documents int
-	blocks, rows      int
+	sections, rows    int
 	tokens            int
 }
 
 // warnOfPadding warns, once, if a filter leaves so little that rows are over 2 % padding.
 // passEnded says that the yield is that of a whole pass.
-func (s *Stream) warnOfPadding(o *order, y yield, passEnded bool) {
+func (s *Stream) warnOfPadding(o *order, y packingStats, passEnded bool) {
 	const enoughRows = 50 // for one half-empty row
 	known := passEnded && y.fromStart || !o.FullRows && y.rows >= enoughRows/2
 	padding := s.padding(y.tokens, y.rows)
-	if !known || padding <= 0.02 || y.rows >= enoughRows*y.blocks || 2*y.documents >= y.inputs {
+	if !known || padding <= 0.02 || y.rows >= enoughRows*y.sections || 2*y.documents >= y.inputs {
 		return
 	}
 	advice := "use fewer Streaming.Lanes or more data, or filter once with shardfeed.write"
