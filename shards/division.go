@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/shards/internal/scan"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
-	"github.com/shardfeed/shardfeed/shards/internal/stream"
 )
 
 // This file lets the processes of Python's write divide uncounted files among them.
@@ -49,7 +49,7 @@ func List(path string, opts Options) (Listing, error) {
 // known is nil, or the result of [Stream.Known] for the same uncounted files and options. Then no rows
 // are read before a scan, and Head returns nil.
 func OpenExact(path string, opts Options, known []byte) (*Stream, error) {
-	cfg := stream.Config{Exact: true}
+	cfg := scan.Config{Exact: true}
 	if known != nil {
 		if err := json.Unmarshal(known, &cfg.Known); err != nil {
 			return nil, fault.Optionf("shards: the description of the columns is damaged: %w", err)

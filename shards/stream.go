@@ -13,14 +13,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/arrow"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/scan"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
-	"github.com/shardfeed/shardfeed/shards/internal/stream"
 )
 
 // Stream is a data set that is read from first row to last, without counting or storing its rows.
 // It may be used by several goroutines.
 type Stream struct {
-	inner   *stream.Stream
+	inner   *scan.Stream
 	files   []StreamFile
 	head    *Table
 	model   Table // what all windows have in common
@@ -52,11 +52,11 @@ type StreamFile struct {
 // A missing file that braces name counts at once, and isn't in Files. One that Options.Snapshot
 // has from an earlier Stream stays in Files, and counts when a scan reaches it.
 func OpenStream(path string, opts Options) (*Stream, error) {
-	return newStream(path, opts, forStream, stream.Config{})
+	return newStream(path, opts, forStream, scan.Config{})
 }
 
 // newStream is OpenStream. It completes cfg.
-func newStream(path string, opts Options, use purpose, cfg stream.Config) (_ *Stream, err error) {
+func newStream(path string, opts Options, use purpose, cfg scan.Config) (_ *Stream, err error) {
 	if opts.Checksums {
 		return nil, fault.Optionf("shards: a stream can't use Options.Checksums, which reads all files first: run shardfeed verify")
 	}
@@ -90,7 +90,7 @@ func newStream(path string, opts Options, use purpose, cfg stream.Config) (_ *St
 }
 
 // openStream is openTyped for a stream.
-func openStream(path string, found *discover.Found, opts Options, cfg stream.Config) (_ *stream.Stream, err error) {
+func openStream(path string, found *discover.Found, opts Options, cfg scan.Config) (_ *scan.Stream, err error) {
 	cfg.Path = path
 	cfg.Format = found.Format
 	cfg.Files = found.Files
@@ -116,11 +116,11 @@ func openStream(path string, found *discover.Found, opts Options, cfg stream.Con
 	default:
 		cfg.Options = retypedOptions(found, opts, opts.retyping())
 	}
-	s, err := stream.Open(opts.Context, cfg)
+	s, err := scan.Open(opts.Context, cfg)
 	if need, ok := errors.AsType[*mapped.NeedsFloat](err); ok {
 		cfg.Options.Retype.Floats = need.Columns
 		opts.Warn(becomeFloat(need.Columns))
-		return stream.Open(opts.Context, cfg)
+		return scan.Open(opts.Context, cfg)
 	}
 	return s, err
 }
@@ -134,7 +134,7 @@ func inOrderOf(names []string, files []source.File) []source.File {
 	return slices.SortedStableFunc(slices.Values(files), func(a, b source.File) int { return places[a.Name] - places[b.Name] })
 }
 
-func (s *Stream) table(w *stream.Window) *Table {
+func (s *Stream) table(w *scan.Window) *Table {
 	t := s.model
 	t.rows = w
 	for _, c := range w.Columns() {
@@ -176,7 +176,7 @@ type WindowLimit struct {
 // window and the following ones again. It decodes the skipped rows, unless the file says how many rows
 // its parts have, as Parquet does.
 func (s *Stream) Scan(ctx context.Context, files []string, skip int, limit WindowLimit) *Scanner {
-	return &Scanner{s, s.inner.Scan(ctx, files, skip, stream.Limit(limit))}
+	return &Scanner{s, s.inner.Scan(ctx, files, skip, scan.Limit(limit))}
 }
 
 // Skip counts a row that the caller can't use for Options.SkipBad, and calls Options.Skipped. A row
@@ -198,7 +198,7 @@ func (s *Stream) Close() error {
 // connection, so a process can have hundreds.
 type Scanner struct {
 	stream *Stream
-	inner  *stream.Scanner
+	inner  *scan.Scanner
 }
 
 // Next returns the next window, which has at least one row. After the last one, it returns io.EOF.

@@ -215,7 +215,7 @@ index     < histogram source ipcfile format
 discover  < histogram source ipcfile manifest format index
 mapped    < histogram source schema ipcfile manifest cpucache strips
 cache     < histogram source schema ipcfile manifest format index mapped residency retype scanlog progress decode target
-stream    < source ipcfile format index mapped retype decode discover cache
+scan      < source ipcfile format index mapped retype decode discover cache
 `
 
 func TestLayersOfShards(t *testing.T) {
@@ -230,7 +230,7 @@ func TestLayersOfShards(t *testing.T) {
 		return layer
 	}
 	for _, s := range sources(t) {
-		if s.test || !strings.HasPrefix(s.pkg, "shards/internal/") || s.pkg == "shards/internal/format/formattest" || s.pkg == "shards/internal/stream/streamtest" {
+		if s.test || !strings.HasPrefix(s.pkg, "shards/internal/") || s.pkg == "shards/internal/format/formattest" || s.pkg == "shards/internal/scan/streamtest" {
 			continue
 		}
 		for _, p := range s.imports() {

@@ -3,7 +3,7 @@ package formattest
 import (
 	"testing"
 
-	"github.com/shardfeed/shardfeed/shards/internal/stream/streamtest"
+	"github.com/shardfeed/shardfeed/shards/internal/scan/streamtest"
 )
 
 func (d *dataSet) testStream(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/internal/format/internal/parttest"
-	"github.com/shardfeed/shardfeed/shards/internal/stream/streamtest"
+	"github.com/shardfeed/shardfeed/shards/internal/scan/streamtest"
 )
 
 // The first file of a stream has the text x. Another file follows.

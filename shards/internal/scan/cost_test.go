@@ -1,4 +1,4 @@
-package stream_test
+package scan_test
 
 import (
 	"context"
@@ -20,7 +20,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/testserver"
 	"github.com/shardfeed/shardfeed/shards"
-	"github.com/shardfeed/shardfeed/shards/internal/stream/streamtest"
+	"github.com/shardfeed/shardfeed/shards/internal/scan/streamtest"
 )
 
 // repeated is a large file that takes no memory: a header, and then the same text again and again.

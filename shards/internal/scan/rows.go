@@ -1,4 +1,4 @@
-package stream
+package scan
 
 import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"

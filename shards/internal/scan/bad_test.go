@@ -1,4 +1,4 @@
-package stream_test
+package scan_test
 
 import (
 	"errors"
@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/testserver"
 	"github.com/shardfeed/shardfeed/shards"
-	"github.com/shardfeed/shardfeed/shards/internal/stream/streamtest"
+	"github.com/shardfeed/shardfeed/shards/internal/scan/streamtest"
 )
 
 func TestBadRowsCountOnce(t *testing.T) {

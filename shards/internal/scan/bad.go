@@ -1,4 +1,4 @@
-package stream
+package scan
 
 import (
 	"context"

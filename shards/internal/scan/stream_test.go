@@ -1,4 +1,4 @@
-package stream_test
+package scan_test
 
 import (
 	"encoding/json"
@@ -15,7 +15,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards"
-	"github.com/shardfeed/shardfeed/shards/internal/stream/streamtest"
+	"github.com/shardfeed/shardfeed/shards/internal/scan/streamtest"
 )
 
 // parquetOf returns a Parquet file with JSON lines as rows of the type T, in row groups of so many.

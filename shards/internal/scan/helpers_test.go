@@ -1,4 +1,4 @@
-package stream_test
+package scan_test
 
 import (
 	"archive/tar"
@@ -19,7 +19,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards"
-	"github.com/shardfeed/shardfeed/shards/internal/stream/streamtest"
+	"github.com/shardfeed/shardfeed/shards/internal/scan/streamtest"
 )
 
 // write returns a directory with files, whose names and contents come in turn. It compresses those that

@@ -1,10 +1,10 @@
-// Package stream reads a data set from first row to last, in windows. It needs only the listing of the
+// Package scan reads a data set from first row to last, in windows. It needs only the listing of the
 // files, and stores nothing.
 //
 // A unit is what can be read alone: most often a file. The first rows of the first unit, the head,
 // decide the columns. A [Scanner] cuts the blocks of some units into windows, which are tables in
 // memory.
-package stream
+package scan
 
 import (
 	"context"
