@@ -35,8 +35,8 @@ func (c Config) checkAccumulation() error {
 	return nil
 }
 
-// cutter cuts the optimizer steps of a rank into batches. Its zero value leaves them whole.
-type cutter struct {
+// stepSplitter cuts the optimizer steps of a rank into batches. Its zero value leaves them whole.
+type stepSplitter struct {
 	accumulation.Shape
 	whole   int // the optimizer steps of an epoch that aren't short
 	last    int // the batches of the short one after them, or 0
@@ -44,26 +44,26 @@ type cutter struct {
 	sampler sampler.Distributed
 }
 
-// cut makes a new plan give batches in place of optimizer steps.
-func (p *plan) cut(c Config, endless bool) {
+// splitSteps makes a new plan give batches in place of optimizer steps.
+func (p *plan) splitSteps(c Config, endless bool) {
 	if c.Accumulation <= 1 {
 		return
 	}
 	d, k, world := p.sampler, c.Accumulation, max(1, c.World)
 	rest := d.Order.Len() % d.Global
-	p.cutter = cutter{whole: d.Order.Len() / d.Global, size: divideUp(p.batches.Size, k), sampler: d}
-	if !c.DropLast || p.steps > p.cutter.whole { // padding may fill the last step
+	p.splitter = stepSplitter{whole: d.Order.Len() / d.Global, size: divideUp(p.batches.Size, k), sampler: d}
+	if !c.DropLast || p.steps > p.splitter.whole { // padding may fill the last step
 		smallest := divideUp(sampler.PerRank(d.Global, world, world-1), k) // of the ranks' batches
-		p.cutter.last = min(k, divideUp(p.mostRows(rest), smallest))
+		p.splitter.last = min(k, divideUp(p.mostRows(rest), smallest))
 	}
-	if d.Tail == sampler.Uneven && p.steps == p.cutter.whole { // the rank has no row in the short step
-		p.cutter.sampler.Tail = sampler.Pad
+	if d.Tail == sampler.Uneven && p.steps == p.splitter.whole { // the rank has no row in the short step
+		p.splitter.sampler.Tail = sampler.Pad
 	}
-	p.steps = p.cutter.whole*k + p.cutter.last
-	p.batches.Size = p.cutter.size
-	p.cutter.Shape = accumulation.Shape{Batches: k, Ranks: world}
+	p.steps = p.splitter.whole*k + p.splitter.last
+	p.batches.Size = p.splitter.size
+	p.splitter.Shape = accumulation.Shape{Batches: k, Ranks: world}
 	if !endless {
-		p.cutter.Epoch = p.steps
+		p.splitter.Epoch = p.steps
 	}
 }
 
@@ -82,13 +82,13 @@ func (p *plan) mostRows(rows int) int {
 func divideUp(a, b int) int { return (a + b - 1) / b }
 
 // accumulates reports whether an optimizer step has several batches.
-func (c cutter) accumulates() bool { return c.Batches > 1 }
+func (c stepSplitter) accumulates() bool { return c.Batches > 1 }
 
 // stepOf returns the optimizer step that has a batch.
-func (c cutter) stepOf(index int) int { return index / max(1, c.Batches) }
+func (c stepSplitter) stepOf(index int) int { return index / max(1, c.Batches) }
 
 // stepsOf returns the most optimizer steps that some batches in a row belong to.
-func (c cutter) stepsOf(batches int) int {
+func (c stepSplitter) stepsOf(batches int) int {
 	if !c.accumulates() {
 		return batches
 	}
@@ -97,7 +97,7 @@ func (c cutter) stepsOf(batches int) int {
 
 // batchesAt returns the batches of an epoch by their index, from its optimizer steps. It keeps the
 // latest steps, since all their batches are asked for at about the same time.
-func (c cutter) batchesAt(stepAt func(int) batch.Step) func(index int) batch.Step {
+func (c stepSplitter) batchesAt(stepAt func(int) batch.Step) func(index int) batch.Step {
 	var recent [2]atomic.Pointer[batch.Step]
 	return func(index int) batch.Step {
 		number := c.stepOf(index)
@@ -107,12 +107,12 @@ func (c cutter) batchesAt(stepAt func(int) batch.Step) func(index int) batch.Ste
 			step = new(stepAt(number))
 			kept.Store(step)
 		}
-		return c.part(*step, index)
+		return c.batchOf(*step, index)
 	}
 }
 
-// part returns the batch with an index in the epoch, from its optimizer step.
-func (c cutter) part(step batch.Step, index int) batch.Step {
+// batchOf returns the batch with an index in the epoch, from its optimizer step.
+func (c stepSplitter) batchOf(step batch.Step, index int) batch.Step {
 	samples, j := step.Samples, index%c.Batches
 	start := func(j int) int { return j * len(samples) / c.Batches }
 	if step.Index >= c.whole {
@@ -134,7 +134,7 @@ func (c cutter) part(step batch.Step, index int) batch.Step {
 // cursor returns the position after some batches of an epoch, without bookmarks.
 func (p *plan) cursor(epoch, done int) sampler.Cursor {
 	c := p.sampler.Cursor(epoch, done)
-	c.Order = p.cutter.Order(c.Order)
+	c.Order = p.splitter.Order(c.Order)
 	return c
 }
 
@@ -153,7 +153,7 @@ func splitCursor(c sampler.Cursor) (optimizer sampler.Cursor, within int, shape 
 
 // finishedSteps returns how many optimizer steps are over after some batches of an epoch.
 func (p *plan) finishedSteps(done int) int {
-	steps, _ := p.cutter.Steps(done)
+	steps, _ := p.splitter.Steps(done)
 	return steps
 }
 
@@ -171,13 +171,13 @@ func (p *Pipeline) continueBatches(c sampler.Cursor) (next *plan, at sampler.Cur
 	if err != nil && within == 0 && shape.Batches > 1 && saved.Global != p.fresh.sampler.Global {
 		err = fmt.Errorf("%w (steps are those of the optimizer, which had %d batches each)", err, shape.Batches)
 	}
-	if err != nil || !next.cutter.accumulates() {
+	if err != nil || !next.splitter.accumulates() {
 		return next, at, err
 	}
 	if at.Epoch != saved.Epoch {
 		within = 0
 	}
-	at.Step = min(at.Step*next.cutter.Batches+within, next.steps)
+	at.Step = min(at.Step*next.splitter.Batches+within, next.steps)
 	return next, at, nil
 }
 
@@ -194,8 +194,8 @@ func (p *Pipeline) continueStep(c, saved sampler.Cursor, shape accumulation.Shap
 	world, global := max(1, p.cfg.World), p.fresh.sampler.Global
 	if shape.Batches != p.cfg.accumulation() || shape.Ranks != world || c.Global != global {
 		const text = "%s, an accumulation of %d and %d rows in an optimizer step"
-		then := fmt.Sprintf(text, counted(shape.Ranks, "rank"), shape.Batches, c.Global)
-		now := fmt.Sprintf(text, counted(world, "rank"), p.cfg.accumulation(), global)
+		then := fmt.Sprintf(text, plural(shape.Ranks, "rank"), shape.Batches, c.Global)
+		now := fmt.Sprintf(text, plural(world, "rank"), p.cfg.accumulation(), global)
 		return nil, c, fmt.Errorf("%s. It had %s, and this run has %s: keep those, or %s", where, then, now, nearest)
 	}
 	if !p.cfg.AllowChanges {

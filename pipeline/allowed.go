@@ -39,9 +39,9 @@ type allowedRows struct {
 
 // allowedEpoch has the rows that a sampler allows in an epoch.
 type allowedEpoch struct {
-	foreign *skipping.Sampler // nil for the pipeline's own
-	epoch   int
-	rows    *view.Allowed
+	external *skipping.Sampler // nil for the pipeline's own
+	epoch    int
+	rows     *view.Allowed
 }
 
 // keptEpochs is enough for the loop, and for the loader and the cache, which are ahead of it.
@@ -50,10 +50,10 @@ const keptEpochs = 4
 // of returns the allowed rows for a step.
 func (a *allowedRows) of(ctx context.Context, step batch.Step) (_ *view.Allowed, err error) {
 	p := a.pipeline
-	key := allowedEpoch{foreign: skipping.SamplerOf(ctx)}
+	key := allowedEpoch{external: skipping.SamplerOf(ctx)}
 	var bits skipping.Bits
-	if key.foreign != nil {
-		if bits, err = key.foreign.Allowed(ctx, step.Index); err != nil {
+	if key.external != nil {
+		if bits, err = key.external.Allowed(ctx, step.Index); err != nil {
 			return nil, err
 		}
 	}
@@ -63,16 +63,16 @@ func (a *allowedRows) of(ctx context.Context, step batch.Step) (_ *view.Allowed,
 		key.epoch = step.Epoch
 	}
 	if len(bits) == 0 {
-		key.foreign = nil
+		key.external = nil
 	}
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if i := slices.IndexFunc(a.recent, func(e allowedEpoch) bool { return e.foreign == key.foreign && e.epoch == key.epoch }); i >= 0 {
+	if i := slices.IndexFunc(a.recent, func(e allowedEpoch) bool { return e.external == key.external && e.epoch == key.epoch }); i >= 0 {
 		return a.recent[i].rows, nil
 	}
 	var sampled *view.Allowed
-	if key.foreign != nil {
+	if key.external != nil {
 		sampled = p.sampled(bits.Has, skipping.From(bits.From).After)
 	} else if hasSampler {
 		own := p.Sampler().Allowed()
@@ -89,11 +89,11 @@ func (a *allowedRows) of(ctx context.Context, step batch.Step) (_ *view.Allowed,
 // sampled returns the samples of the program's own sampler, without those that the data lacks.
 func (p *Pipeline) sampled(has func(int) bool, after func(int) iter.Seq[int]) *view.Allowed {
 	exists := func(sample int) bool { return sample < p.Len() }
-	return &view.Allowed{Has: has, After: func(sample int) iter.Seq[int] { return only(after(sample), exists) }}
+	return &view.Allowed{Has: has, After: func(sample int) iter.Seq[int] { return filterSamples(after(sample), exists) }}
 }
 
-// only yields the samples that keep reports.
-func only(samples iter.Seq[int], keep func(int) bool) iter.Seq[int] {
+// filterSamples yields the samples that keep reports.
+func filterSamples(samples iter.Seq[int], keep func(int) bool) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		for sample := range samples {
 			if keep(sample) && !yield(sample) {

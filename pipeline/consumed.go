@@ -116,24 +116,24 @@ func consumedStreams(c sampler.Cursor) ([]Consumption, error) {
 
 // checkRanks fails unless each rank has one word of counts, or none has any.
 func (r savedRun) checkRanks() error {
-	if len(r.words) == 0 {
+	if len(r.counts) == 0 {
 		return nil
 	}
-	if err := r.words.Conflict(); err != nil {
+	if err := r.counts.Conflict(); err != nil {
 		return fmt.Errorf("pipeline: the cursors are from different runs: %w: give those that all ranks have saved together", err)
 	}
-	if missing := r.words.Missing(); missing != nil {
-		return fmt.Errorf("pipeline: the run has %d ranks, and the cursors lack %d of them, first rank %d: each counts only its own rows, so give those of all ranks", r.words[0].World, len(missing), missing[0])
+	if missing := r.counts.MissingRanks(); missing != nil {
+		return fmt.Errorf("pipeline: the run has %d ranks, and the cursors lack %d of them, first rank %d: each counts only its own rows, so give those of all ranks", r.counts[0].World, len(missing), missing[0])
 	}
 	return nil
 }
 
 // rows returns the rows, the tokens and the padding of each source.
 func (r savedRun) rows() []Consumption {
-	counts := tally.Untold(r.taken(r.at))
-	if len(r.words) > 0 {
-		r.words.CatchUp(r.at, r.taken)
-		counts = r.words.Share(0, 1)
+	counts := tally.Unrecorded(r.taken(r.at))
+	if len(r.counts) > 0 {
+		r.counts.CatchUp(r.at, r.taken)
+		counts = r.counts.ShareOf(0, 1)
 	}
 	all := make([]Consumption, len(counts))
 	for id, count := range counts {

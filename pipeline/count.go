@@ -18,21 +18,21 @@ import (
 // counter counts what a pipeline with streams delivers, for [Consumed]. It outlasts a Resume that
 // changes no step, since the steps that were read ahead aren't read again.
 type counter struct {
-	*tally.Ledger
+	*tally.History
 	plan   *plan
 	inUse  atomic.Pointer[plan] // has the same steps, and is the one that the loader asks
 	latest atomic.Pointer[epochSteps]
 
-	owed   atomic.Pointer[[2]tally.Place] // from and to: steps that a process has delivered before it ended
-	paying sync.Mutex
+	uncounted  atomic.Pointer[[2]tally.Position] // from and to: steps that a process has delivered before it ended
+	recounting sync.Mutex
 }
 
 func newCounter(of *plan, prefetch int) *counter {
 	const inPython = 256 // steps that its workers may hold
-	k := max(1, of.cutter.Batches)
-	taken := func(at tally.Place) []int { return of.stream.rank.Taken(at.Epoch, divideUp(at.Step, k)) }
+	k := max(1, of.splitter.Batches)
+	taken := func(at tally.Position) []int { return of.stream.rank.Taken(at.Epoch, divideUp(at.Step, k)) }
 	ledger := tally.New(tally.Plan{Steps: of.steps, Accumulation: k, Taken: taken, Ahead: 2*prefetch + inPython})
-	c := &counter{Ledger: ledger, plan: of}
+	c := &counter{History: ledger, plan: of}
 	c.inUse.Store(of)
 	return c
 }
@@ -53,10 +53,10 @@ func (p *Pipeline) count(ctx context.Context, step batch.Step) error {
 	if c == nil || step.Epoch < 0 || step.Index < 0 || step.Index >= c.Steps || step.Epoch > 0 && p.Endless() {
 		return nil
 	}
-	if err := p.countOwed(ctx, c); err != nil {
+	if err := p.recount(ctx, c); err != nil {
 		return err
 	}
-	planned := c.step(tally.Place{Epoch: step.Epoch, Step: step.Index})
+	planned := c.step(tally.Position{Epoch: step.Epoch, Step: step.Index})
 	if !slices.Equal(planned.Samples, step.Samples) {
 		return nil
 	}
@@ -78,18 +78,18 @@ func (r *recentSteps) keeping(at func(index int) batch.Step) func(index int) bat
 		step := at(index)
 		kept := step
 		kept.Samples = slices.Clone(step.Samples)
-		r.slot(index).Store(&kept)
+		r.cell(index).Store(&kept)
 		return step
 	}
 }
 
-func (r *recentSteps) slot(index int) *atomic.Pointer[batch.Step] {
+func (r *recentSteps) cell(index int) *atomic.Pointer[batch.Step] {
 	return &r[uint(index)%uint(len(r))]
 }
 
 // step returns the step that the plan has at a place. The caller must not change it.
-func (c *counter) step(at tally.Place) batch.Step {
-	if kept := c.inUse.Load().recent.slot(at.Step).Load(); kept != nil && kept.Epoch == at.Epoch && kept.Index == at.Step {
+func (c *counter) step(at tally.Position) batch.Step {
+	if kept := c.inUse.Load().recent.cell(at.Step).Load(); kept != nil && kept.Epoch == at.Epoch && kept.Index == at.Step {
 		return *kept
 	}
 	steps := c.latest.Load()
@@ -101,14 +101,14 @@ func (c *counter) step(at tally.Place) batch.Step {
 	return steps.at(at.Step)
 }
 
-// countOwed counts the steps whose counts have ended with a process. The lanes pass their rows anyway.
-func (p *Pipeline) countOwed(ctx context.Context, c *counter) error {
-	if c.owed.Load() == nil {
+// recount counts the steps whose counts have ended with a process. The lanes pass their rows anyway.
+func (p *Pipeline) recount(ctx context.Context, c *counter) error {
+	if c.uncounted.Load() == nil {
 		return nil
 	}
-	c.paying.Lock()
-	defer c.paying.Unlock()
-	owed := c.owed.Load()
+	c.recounting.Lock()
+	defer c.recounting.Unlock()
+	owed := c.uncounted.Load()
 	if owed == nil {
 		return nil
 	}
@@ -117,7 +117,7 @@ func (p *Pipeline) countOwed(ctx context.Context, c *counter) error {
 			return err
 		}
 	}
-	c.owed.CompareAndSwap(owed, nil)
+	c.uncounted.CompareAndSwap(owed, nil)
 	return nil
 }
 
@@ -132,7 +132,7 @@ func (p *Pipeline) record(ctx context.Context, c *counter, step batch.Step) erro
 	}
 	share, err := p.shareOf(ctx, c, step)
 	if err == nil {
-		c.Record(tally.Place{Epoch: step.Epoch, Step: step.Index}, share)
+		c.Record(tally.Position{Epoch: step.Epoch, Step: step.Index}, share)
 	}
 	return err
 }
@@ -146,7 +146,7 @@ func (p *Pipeline) shareOf(ctx context.Context, c *counter, step batch.Step) (ta
 		return share, nil
 	}
 	for _, sample := range step.Samples[:step.Rows()] {
-		source, tokens, padding, err := p.set.Fill(ctx, sample)
+		source, tokens, padding, err := p.set.TokenCounts(ctx, sample)
 		if err != nil {
 			return nil, err
 		}
@@ -161,8 +161,8 @@ func (p *Pipeline) shareOf(ctx context.Context, c *counter, step batch.Step) (ta
 // withCounts returns the bookmarks of a cursor with the rank's counts after a step.
 func (p *Pipeline) withCounts(c sampler.Cursor, after batch.Step) string {
 	counter := p.counter()
-	word := tally.Word{Rank: p.cfg.Rank, World: max(1, p.cfg.World)}
-	word.Counts = counter.At(counter.Place(after.Epoch, after.Index+1))
+	word := tally.RankCounts{Rank: p.cfg.Rank, World: max(1, p.cfg.World)}
+	word.Counts = counter.At(counter.Position(after.Epoch, after.Index+1))
 	return c.WithBookmarks(word.String()).Bookmarks
 }
 
@@ -177,27 +177,27 @@ func (p *Pipeline) resumeCounts(saved sampler.Cursor, next *plan, epoch, step in
 	if c.plan.cursor(0, 0) != now {
 		c = newCounter(next, p.cfg.Prefetch)
 	}
-	at, world := c.Place(epoch, step), max(1, p.cfg.World)
+	at, world := c.Position(epoch, step), max(1, p.cfg.World)
 	var counts tally.Counts
-	var owed *[2]tally.Place
+	var owed *[2]tally.Position
 	if saved == (sampler.Cursor{}) {
 		counts = tally.Counts{}
 	} else if run, err := readRun(saved); err != nil {
 		return nil, err
-	} else if len(run.words) > 0 {
-		own := run.words[0]
-		isOwn := len(run.words) == 1 && own.Rank == p.cfg.Rank && own.World == world
+	} else if len(run.counts) > 0 {
+		own := run.counts[0]
+		isOwn := len(run.counts) == 1 && own.Rank == p.cfg.Rank && own.World == world
 		if own.Since != nil && isOwn && saved.Order == now.Order && saved.Global == now.Global {
-			owed = &[2]tally.Place{c.Place(own.Since.Epoch, own.Since.Step), at}
+			owed = &[2]tally.Position{c.Position(own.Since.Epoch, own.Since.Step), at}
 			at = owed[0]
 		} else {
-			run.words.CatchUp(run.at, run.taken)
+			run.counts.CatchUp(run.at, run.taken)
 		}
-		counts = run.words.Share(p.cfg.Rank, world)
+		counts = run.counts.ShareOf(p.cfg.Rank, world)
 	}
 	return func() {
 		c.Resume(at, counts)
-		c.owed.Store(owed)
+		c.uncounted.Store(owed)
 		c.inUse.Store(next)
 		p.counting.Store(c)
 	}, nil
@@ -206,9 +206,9 @@ func (p *Pipeline) resumeCounts(saved sampler.Cursor, next *plan, epoch, step in
 // savedRun is what a cursor says of a run with streams.
 type savedRun struct {
 	streamstate.State
-	rank  *sampler.EndlessRank // knows the rows of each source and lane, but no samples
-	at    tally.Place
-	words tally.Words
+	rank   *sampler.EndlessRank // knows the rows of each source and lane, but no samples
+	at     tally.Position
+	counts tally.RunCounts
 
 	optimizer sampler.Cursor // see splitCursor
 	within    int
@@ -227,13 +227,13 @@ func readRun(c sampler.Cursor) (r savedRun, err error) {
 		return r, err
 	}
 	r.rank = order.Deal(c.Seed, 0, 1, sampler.Uneven)
-	r.at = tally.Place{Epoch: c.Epoch, Step: c.Step}
-	r.words, err = tally.Parse(c.Bookmarks, len(r.Sources))
+	r.at = tally.Position{Epoch: c.Epoch, Step: c.Step}
+	r.counts, err = tally.Parse(c.Bookmarks, len(r.Sources))
 	return r, err
 }
 
 // taken is tally.Plan.Taken.
-func (r savedRun) taken(at tally.Place) []int {
+func (r savedRun) taken(at tally.Position) []int {
 	return r.rank.Taken(at.Epoch, divideUp(at.Step, r.shape.Batches))
 }
 
@@ -246,7 +246,7 @@ func (p *Pipeline) delivering(batches iter.Seq2[*batch.Batch, error]) iter.Seq2[
 	return func(yield func(*batch.Batch, error) bool) {
 		for b, err := range batches {
 			if err == nil {
-				c.Deliver(c.Place(b.Epoch, b.Index))
+				c.Deliver(c.Position(b.Epoch, b.Index))
 			}
 			if !yield(b, err) {
 				return
@@ -260,6 +260,6 @@ func (p *Pipeline) delivering(batches iter.Seq2[*batch.Batch, error]) iter.Seq2[
 // own calls it: Epochs and Resume notice that themselves.
 func (p *Pipeline) Jump(after, next batch.Step) {
 	if c := p.counter(); c != nil {
-		c.Jump(c.Place(after.Epoch, after.Index+1), c.Place(next.Epoch, next.Index))
+		c.Jump(c.Position(after.Epoch, after.Index+1), c.Position(next.Epoch, next.Index))
 	}
 }

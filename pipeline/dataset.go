@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/shardfeed/shardfeed/pipeline/internal/turns"
+	"github.com/shardfeed/shardfeed/pipeline/internal/orderedopen"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -28,14 +28,14 @@ type Dataset struct {
 // Select returns the samples with these numbers, in this order. Keep them ascending for the
 // orders "streaming" and "interleaved". The caller must not change rows afterwards.
 func (d Dataset) Select(rows []int) Dataset {
-	d = freeze(d).counted("select", "drop rows in its transform, or name fewer files")
+	d = freeze(d).refusingStreams("select", "drop rows in its transform, or name fewer files")
 	return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Select(rows) })
 }
 
 // Split returns a random fraction of the samples, and the rest. Both keep their order. If classes
 // isn't nil, it has the class of each sample, and each class is split by the fraction.
 func (d Dataset) Split(fraction float64, seed uint64, classes []int) (some, rest Dataset) {
-	d = freeze(d).counted("split", splitStreams) // frozen once, for both sides
+	d = freeze(d).refusingStreams("split", splitStreams) // frozen once, for both sides
 	side := func(rest bool) Dataset {
 		return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Split(fraction, seed, classes, rest) })
 	}
@@ -49,7 +49,7 @@ func (d Dataset) Split(fraction float64, seed uint64, classes []int) (some, rest
 // If sizes isn't nil, it has the number of samples in each run of neighbours that stays whole, such
 // as an episode, in place of the shards.
 func (d Dataset) SplitShards(fraction float64, seed uint64, sizes []int) (some, rest Dataset) {
-	d = freeze(d).counted("split", splitStreams)
+	d = freeze(d).refusingStreams("split", splitStreams)
 	// Options can change how tiny files are joined. Both sides use the shards of the first Open, or
 	// they could overlap.
 	var kept atomic.Pointer[[]int]
@@ -74,7 +74,7 @@ func (d Dataset) SplitShards(fraction float64, seed uint64, sizes []int) (some, 
 // Weighted draws length samples in each epoch, with replacement, as sampler.Weighted does. A length
 // of 0 means as many as d has. The samples of a batch keep the numbers that they have in d.
 func (d Dataset) Weighted(weights []float64, length int) Dataset {
-	d = freeze(d).counted("weighted", "mix streams by weight, or drop and repeat rows in the transform")
+	d = freeze(d).refusingStreams("weighted", "mix streams by weight, or drop and repeat rows in the transform")
 	return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s.Weighted(weights, length) })
 }
 
@@ -160,14 +160,14 @@ type Bucketing struct {
 // BucketBy is [Dataset.Bucket] for lengths in any unit. A length that is null, NaN, negative or
 // above Size is an error. Batches get an attention_mask only if they have the column input_ids.
 func (d Dataset) BucketBy(b Bucketing) Dataset {
-	d = d.counted("bucket", "pack it, or pad its batches")
+	d = d.refusingStreams("bucket", "pack it, or pad its batches")
 	return d.then(view.Copied, func(s *view.Set) (*view.Set, error) { return s.Bucket(view.Bucketing(b)) })
 }
 
 const splitStreams = "make a stream of the files for each part"
 
-// counted returns a data set that fails to open if it has streams, which an operation can't take.
-func (d Dataset) counted(operation, instead string) Dataset {
+// refusingStreams returns a data set that fails to open if it has streams, which an operation can't take.
+func (d Dataset) refusingStreams(operation, instead string) Dataset {
 	return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s, s.RefuseStreams(operation, instead) })
 }
 
@@ -194,7 +194,7 @@ func compose(sets []Dataset, need view.Use, operation func([]*view.Set) (*view.S
 	}
 	open := func(common shards.Options, use view.Use) (*view.Set, error) {
 		parts := make([]*view.Set, len(sets))
-		err := turns.Each(common.Context, len(sets), func(ctx context.Context, i int) (err error) {
+		err := orderedopen.Each(common.Context, len(sets), func(ctx context.Context, i int) (err error) {
 			if sets[i].open == nil {
 				return errors.New("pipeline: a Dataset is zero: start with Files")
 			}

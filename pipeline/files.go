@@ -4,7 +4,7 @@ import (
 	"reflect"
 	"sync/atomic"
 
-	"github.com/shardfeed/shardfeed/pipeline/internal/turns"
+	"github.com/shardfeed/shardfeed/pipeline/internal/orderedopen"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -76,7 +76,7 @@ func (f files) options(common shards.Options) shards.Options {
 		}
 	}
 	all.Context, all.Alloc = common.Context, common.Alloc
-	return turns.Hooks(all)
+	return orderedopen.Hooks(all)
 }
 
 // Snapshots returns shards.Table.Snapshot for each [Files] of the Dataset, from left to right. With

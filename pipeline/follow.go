@@ -15,7 +15,7 @@ import (
 // goes on without looking ahead. A cache that is too small for all sources and ranks gets a warning.
 func (p *Pipeline) follow() error {
 	p.warnOfOrder()
-	room := newRoom(p)
+	room := newCacheAdvisor(p)
 	err := p.reader.Follow(p.plan().lookAhead())
 	if refusal, ok := errors.AsType[*footprint.Refusal](err); ok {
 		needed := room.measure(footprint.NewMeter(room.tables), p.localRanks())

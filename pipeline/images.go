@@ -17,7 +17,7 @@ import (
 
 // addImages adds the stage that decodes images and masks, and describes the resulting columns.
 // last is the table's allocator.
-func (p *Pipeline) addImages(last *allocator) error {
+func (p *Pipeline) addImages(last *switchableAllocator) error {
 	columns := p.reader.Columns
 	decoders, err := p.cfg.Images.Decoders(p.cfg.Seed, columns)
 	if err != nil {
@@ -69,7 +69,7 @@ func (p *Pipeline) addImages(last *allocator) error {
 	for _, d := range slices.Concat(masks, photos) { // masks need the files of their photos
 		// Only the last decoder writes to the program's memory, which may be pinned or shared.
 		last.Allocator = batch.Heap
-		last = &allocator{p.cfg.Alloc}
+		last = &switchableAllocator{p.cfg.Alloc}
 		d.Alloc = last
 		d.Warn = func(loss string) {
 			advice := "set Images.Type to uint16 or float32 in Config.Images"
@@ -109,7 +109,7 @@ func (p *Pipeline) ImageEpoch(step batch.Step) int {
 	if !p.reader.Draws() {
 		return step.Epoch
 	}
-	return int(sampler.Rand(p.cfg.Seed, step.Epoch, p.plan().cutter.stepOf(step.Index)).Int32())
+	return int(sampler.Rand(p.cfg.Seed, step.Epoch, p.plan().splitter.stepOf(step.Index)).Int32())
 }
 
 // imageFileName matches the names of image files.

@@ -30,7 +30,7 @@ func (p *Pipeline) setOrigins(ctx context.Context, b *batch.Batch, samples []int
 	if slices.Equal(b.Samples, samples) {
 		b.Origins = origins
 	} else { // the program's Data has dropped or moved rows
-		inherit(b, rowLabels{Origins: origins}, samples)
+		inheritMetadata(b, rowMetadata{Origins: origins}, samples)
 	}
 	return nil
 }

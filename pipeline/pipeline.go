@@ -57,7 +57,7 @@ type Pipeline struct {
 	aligner *aligner // nil unless images are cropped or flipped
 	skipper *skipper
 	loader  *loader.Loader[*batch.Batch]
-	times   times
+	times   stageTimes
 	cancel  context.CancelFunc // frees the contexts of the sources; nil after New
 
 	fresh    *plan                // of a run that begins
@@ -70,7 +70,7 @@ type Pipeline struct {
 	transforms  *semaphore.Weighted // see stream.Pace
 	describing  sync.Mutex
 	counting    atomic.Pointer[counter]
-	undescribed *allocator // the argument of addImages, until Describe has called it
+	undescribed *switchableAllocator // the argument of addImages, until Describe has called it
 }
 
 // Open returns a pipeline for a file, directory, pattern or URL: see shards.Open. The caller
@@ -86,7 +86,7 @@ func (d Dataset) Open(ctx context.Context, cfg Config) (_ *Pipeline, err error) 
 	}
 	p := &Pipeline{cfg: cfg}
 	ctx, p.cancel = context.WithCancel(ctx)
-	opts, first := cfg.Options, &allocator{cfg.Alloc}
+	opts, first := cfg.Options, &switchableAllocator{cfg.Alloc}
 	opts.Context, opts.Alloc = timing.With(ctx, &p.times.below), first
 	if p.set, err = d.then(view.Direct, cfg.restrict).open(opts, view.Direct); err != nil {
 		p.cancel()
@@ -109,7 +109,7 @@ func (d Dataset) Open(ctx context.Context, cfg Config) (_ *Pipeline, err error) 
 
 // addColumns describes the batches, unless that has to wait for Describe. first is the allocator of
 // the tables.
-func (p *Pipeline) addColumns(ctx context.Context, first *allocator) error {
+func (p *Pipeline) addColumns(ctx context.Context, first *switchableAllocator) error {
 	if !p.set.HasStreams() {
 		return p.addImages(first)
 	}

@@ -21,9 +21,9 @@ type plan struct {
 	runState runstate.State
 	sampler  sampler.Distributed
 	batches  batch.Plan
-	steps    int         // of an epoch: DropLast may omit the last of batches
-	cutter   cutter      // for Config.Accumulation
-	stream   *streamPlan // is set instead of runState if there are streams
+	steps    int          // of an epoch: DropLast may omit the last of batches
+	splitter stepSplitter // for Config.Accumulation
+	stream   *streamPlan  // is set instead of runState if there are streams
 }
 
 // newPlan returns the plan of a run that begins.
@@ -36,15 +36,15 @@ func newPlan(c Config, s *view.Set) (*plan, error) {
 	case c.GlobalBatch < 0:
 		return nil, fault.Optionf("pipeline: Config.GlobalBatch is %d: use 1 or more", c.GlobalBatch)
 	}
-	data := c.data(s)
+	data := c.runData(s)
 	if s.HasStreams() {
 		return newStreamPlan(c, data)
 	}
 	return planOf(c, data, runstate.New(data))
 }
 
-// data returns a set with the options that order it.
-func (c Config) data(s *view.Set) runstate.Data {
+// runData returns a set with the options that order it.
+func (c Config) runData(s *view.Set) runstate.Data {
 	global := cmp.Or(c.GlobalBatch, max(1, c.BatchSize)*max(1, c.World)*c.accumulation())
 	return runstate.Data{Set: s, Order: c.Order, Sampler: c.Sampler, Global: global, World: c.World, Selected: c.Select != nil, Accumulates: c.Accumulation > 1}
 }
@@ -63,7 +63,7 @@ func planOf(c Config, data runstate.Data, run runstate.State) (*plan, error) {
 	if p.steps = p.batches.Steps(); c.DropLast {
 		p.steps = wholeSteps(d)
 	}
-	p.cut(c, false)
+	p.splitSteps(c, false)
 	return p, nil
 }
 
@@ -82,7 +82,7 @@ func wholeSteps(d sampler.Distributed) int {
 // Epoch yields the steps of the epoch without the first skip.
 func (p *plan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 	return func(yield func(batch.Step) bool) {
-		if p.stream != nil || p.cutter.accumulates() {
+		if p.stream != nil || p.splitter.accumulates() {
 			steps, at := p.Indexed(epoch)
 			for index := skip; index < steps && yield(at(index)); index++ {
 			}
@@ -104,13 +104,13 @@ func (p *plan) Indexed(epoch int) (steps int, at func(index int) batch.Step) {
 	switch {
 	case p.stream != nil:
 		at = func(index int) batch.Step { return p.stream.rank.Step(epoch, index) }
-	case p.cutter.accumulates():
-		at = p.cutter.sampler.StepAt(epoch)
+	case p.splitter.accumulates():
+		at = p.splitter.sampler.StepAt(epoch)
 	default:
 		at = p.sampler.StepAt(epoch)
 	}
-	if p.cutter.accumulates() {
-		at = p.cutter.batchesAt(at)
+	if p.splitter.accumulates() {
+		at = p.splitter.batchesAt(at)
 	}
 	if p.stream != nil {
 		at = p.recent.keeping(at)

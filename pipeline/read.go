@@ -17,8 +17,8 @@ type stage struct {
 	spent *atomic.Int64
 }
 
-// allocator is an allocator that can be exchanged until the first batch is read.
-type allocator struct{ batch.Allocator }
+// switchableAllocator is an allocator that can be exchanged until the first batch is read.
+type switchableAllocator struct{ batch.Allocator }
 
 // Read returns the batch of any step, without prefetching. The caller releases it. If a sample
 // can't be read, the error is a *batch.SampleError. If its file is lost, it is a *shards.LostError.

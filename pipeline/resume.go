@@ -18,7 +18,7 @@ func (p *Pipeline) Cursor(after batch.Step) sampler.Cursor {
 	plan := p.plan()
 	c := plan.cursor(after.Epoch, after.Index+1)
 	if plan.stream != nil {
-		steps, within := plan.cutter.Steps(c.Step)
+		steps, within := plan.splitter.Steps(c.Step)
 		c.Bookmarks = plan.stream.bookmarks(c.Epoch, steps, within > 0)
 		c.Bookmarks = p.withCounts(c, after)
 	}
@@ -123,7 +123,7 @@ func (p *Pipeline) resumeRunState(c sampler.Cursor) (*plan, sampler.Cursor, erro
 		return nil, c, err
 	}
 	at := p.positionOf(c, saved.Length())
-	data := p.cfg.data(p.set)
+	data := p.cfg.runData(p.set)
 	next, err := saved.Continue(data, at)
 	if err == nil {
 		err = p.checkChanges(next.Changes)

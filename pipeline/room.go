@@ -20,31 +20,31 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// room compares the cache with what all sources and local ranks read at the same time, and says
+// cacheAdvisor compares the cache with what all sources and local ranks read at the same time, and says
 // what to do if it is too small.
-type room struct {
+type cacheAdvisor struct {
 	p       *Pipeline
 	sampler sampler.Distributed
 	tables  []footprint.Table // as in view.Set.Tables; nil for those that need no room
 	fetched []footprint.Table // those that aren't nil
 
 	warnedPeak atomic.Int64 // that check has warned of, or 0
-	// later measures and explains the first shortage. By then the true sizes of some shards are
+	// firstShortage measures and explains the first shortage. By then the true sizes of some shards are
 	// known, and the other ranks have opened the data.
-	later func() (need, string)
+	firstShortage func() (cacheDemand, string)
 }
 
-// need is what some ranks need of the cache.
-type need struct {
+// cacheDemand is what some ranks need of the cache.
+type cacheDemand struct {
 	ranks  int
 	meter  *footprint.Meter
 	peak   int64 // bytes that are read at the same time
 	budget cachedir.Budget
 }
 
-// newRoom returns the room of a pipeline. It takes over the tables' warnings about a small cache.
-func newRoom(p *Pipeline) *room {
-	r := &room{p: p, sampler: p.plan().sampler}
+// newCacheAdvisor returns the room of a pipeline. It takes over the tables' warnings about a small cache.
+func newCacheAdvisor(p *Pipeline) *cacheAdvisor {
+	r := &cacheAdvisor{p: p, sampler: p.plan().sampler}
 	for _, t := range p.set.Tables() {
 		table := t.Footprint()
 		r.tables = append(r.tables, table)
@@ -52,7 +52,7 @@ func newRoom(p *Pipeline) *room {
 			r.fetched = append(r.fetched, table)
 		}
 	}
-	r.later = sync.OnceValues(func() (need, string) {
+	r.firstShortage = sync.OnceValues(func() (cacheDemand, string) {
 		ranks := max(p.localRanks(), min(1+r.fetched[0].Peers(), p.cfg.World))
 		n := r.measure(footprint.NewMeter(r.tables), ranks)
 		return n, r.explain(n)
@@ -64,8 +64,8 @@ func newRoom(p *Pipeline) *room {
 }
 
 // warn reports a problem that a table has met, unless the warning of check has said as much.
-func (r *room) warn(problem string) {
-	n, explanation := r.later()
+func (r *cacheAdvisor) warn(problem string) {
+	n, explanation := r.firstShortage()
 	if warned := r.warnedPeak.Load(); problem != footprint.Slow || n.peak > warned+warned/4 {
 		r.p.cfg.Warn(problem + ": " + explanation)
 	}
@@ -78,7 +78,7 @@ func (p *Pipeline) localRanks() int {
 }
 
 // check warns if the cache is too small.
-func (r *room) check() {
+func (r *cacheAdvisor) check() {
 	if !slices.ContainsFunc(r.fetched, func(t footprint.Table) bool { return !t.Complete() }) {
 		return
 	}
@@ -93,8 +93,8 @@ func (r *room) check() {
 }
 
 // measure returns what so many ranks need.
-func (r *room) measure(meter *footprint.Meter, ranks int) need {
-	n := need{ranks: ranks, meter: meter}
+func (r *cacheAdvisor) measure(meter *footprint.Meter, ranks int) cacheDemand {
+	n := cacheDemand{ranks: ranks, meter: meter}
 	n.peak = n.meter.Peak(machineSteps(r.sampler, ranks), r.p.reader.Needs)
 	n.budget = r.fetched[0].Budget(n.meter.Total)
 	return n
@@ -126,15 +126,15 @@ func machineSteps(d sampler.Distributed, ranks int) iter.Seq[[]int] {
 }
 
 // enough returns a cache size that suits a peak: it also has room for the shards that come next.
-func (n need) enough(peak int64) int64 { return min(2*peak, n.meter.Total+n.meter.Total/4) }
+func (n cacheDemand) enough(peak int64) int64 { return min(2*peak, n.meter.Total+n.meter.Total/4) }
 
 // explain gives the sizes and the advice that follow a problem.
-func (r *room) explain(n need) string {
+func (r *cacheAdvisor) explain(n cacheDemand) string {
 	return fmt.Sprintf("for %s and %s they take about %s, and the cache has room for %v: %s",
-		counted(n.ranks, "rank"), counted(len(r.fetched), "source"), disk.FormatSize(n.peak), n.budget, r.advice(n))
+		plural(n.ranks, "rank"), plural(len(r.fetched), "source"), disk.FormatSize(n.peak), n.budget, r.advice(n))
 }
 
-func counted(n int, noun string) string {
+func plural(n int, noun string) string {
 	if n == 1 {
 		return "1 " + noun
 	}
@@ -142,7 +142,7 @@ func counted(n int, noun string) string {
 }
 
 // advice names a cache size that fits, and an order that fits the present one if there is any.
-func (r *room) advice(n need) string {
+func (r *cacheAdvisor) advice(n cacheDemand) string {
 	size := n.enough(n.peak)
 	if size <= n.budget.Bytes {
 		return "other data takes room too, so " + r.largerCache(n.budget.Bytes+size)
@@ -153,7 +153,7 @@ func (r *room) advice(n need) string {
 	return r.largerCache(size)
 }
 
-func (r *room) largerCache(bytes int64) string {
+func (r *cacheAdvisor) largerCache(bytes int64) string {
 	if r.p.cfg.CacheSize != 0 {
 		return fmt.Sprintf("use a larger cache (Options.CacheSize=%d, which is %s)", bytes, disk.FormatSize(bytes))
 	}
@@ -163,7 +163,7 @@ func (r *room) largerCache(bytes int64) string {
 
 // fittingOrder returns streaming:auto or the streaming order with the most lanes that fits the
 // budget, or "" if none does.
-func (r *room) fittingOrder(n need) string {
+func (r *cacheAdvisor) fittingOrder(n cacheDemand) string {
 	if r.p.cfg.Sampler != nil {
 		return ""
 	}

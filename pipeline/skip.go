@@ -87,28 +87,28 @@ func (s *skipper) readGood(ctx context.Context, step batch.Step, lost *view.Loss
 			return b, err
 		}
 		if s.pipeline.reader.Loss(err) != nil || bad.Sample >= s.pipeline.Samples() || fault.IsPassing(err) {
-			return nil, hidden{err}
+			return nil, notBadSample{err}
 		}
 		var failure error
 		if allowed, failure = s.allowed.of(ctx, step); failure != nil {
-			return nil, hidden{failure}
+			return nil, notBadSample{failure}
 		}
 		return nil, err
 	}
 	others := func(_, sample int) iter.Seq[int] {
-		return only(allowed.After(sample), func(other int) bool { return !lost.Has(other) && s.whyBad(other) == nil })
+		return filterSamples(allowed.After(sample), func(other int) bool { return !lost.Has(other) && s.whyBad(other) == nil })
 	}
 	b, err := batch.ReplaceBadFrom(read, others, s.addBad)(ctx, step)
-	if h, ok := err.(hidden); ok {
+	if h, ok := err.(notBadSample); ok {
 		err = h.err
 	}
 	return b, err
 }
 
-// hidden wraps an error so that batch.ReplaceBadFrom doesn't treat it as a bad sample.
-type hidden struct{ err error }
+// notBadSample wraps an error so that batch.ReplaceBadFrom doesn't treat it as a bad sample.
+type notBadSample struct{ err error }
 
-func (h hidden) Error() string { return h.err.Error() }
+func (h notBadSample) Error() string { return h.err.Error() }
 
 var errCounted = errors.New("the sample is lost, and was counted with its file")
 

@@ -76,8 +76,8 @@ func libraryAdvice(libraries []imageLibrary) string {
 	return "; if you read such files, install " + strings.Join(missing, " and ") + " (see shardfeed doctor)"
 }
 
-// times has the nanoseconds spent in the stages.
-type times struct {
+// stageTimes has the nanoseconds spent in the stages.
+type stageTimes struct {
 	gather, images, transform atomic.Int64
 	below                     timing.Meter
 }

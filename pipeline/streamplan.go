@@ -77,7 +77,7 @@ func streamPlanOf(c Config, data runstate.Data, run streamstate.Run) (*plan, err
 	if c.DropLast {
 		p.steps = order.Len() / d.Global
 	}
-	p.cut(c, data.Set.Endless())
+	p.splitSteps(c, data.Set.Endless())
 	return p, nil
 }
 
@@ -93,7 +93,7 @@ func (p *Pipeline) arrange(to *plan) {
 	if p.transforms == nil {
 		p.transforms = semaphore.NewWeighted(int64(workers))
 	}
-	steps := to.cutter.stepsOf(p.cfg.Prefetch + p.cfg.Prefetch/2 + 4) // that are read at the same time
+	steps := to.splitter.stepsOf(p.cfg.Prefetch + p.cfg.Prefetch/2 + 4) // that are read at the same time
 	for s, part := range to.stream.streams() {
 		lanes := to.stream.Sources[part.ID].Lanes
 		seed := sampler.Rand(p.cfg.Seed, 0, part.ID).Uint64()
@@ -145,14 +145,14 @@ func (s *streamPlan) bookmarks(epoch, step int, begun bool) string {
 
 // load gives the plan the bookmarks of a cursor, from which it goes on at a step. It fails if a
 // stream has changed, and some are missing.
-func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.Words, at sampler.Cursor, allowChanges bool) error {
+func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.RunCounts, at sampler.Cursor, allowChanges bool) error {
 	s.loaded = words
 	s.starts = map[int]stream.Start{}
 	passed := s.rank.Passed(at.Epoch, at.Step)
 	reached := s.rank.Reached(at.Epoch, at.Step)
 	counted := len(counts) > 0 && counts.Conflict() == nil
-	partial := counted && counts.Missing() != nil
-	stale := slices.ContainsFunc(counts, func(w tally.Word) bool { return w.Since != nil })
+	partial := counted && counts.MissingRanks() != nil
+	stale := slices.ContainsFunc(counts, func(w tally.RankCounts) bool { return w.Since != nil })
 	for _, part := range s.streams() {
 		id := part.ID
 		start := stream.Start{Marks: words.Of(id), Passed: passed[id], Reached: reached[id], OwnOnly: words.OwnOnly, AllowChanges: allowChanges}
@@ -200,8 +200,8 @@ func checkStart(start stream.Start, changedBefore, allowedBefore bool) error {
 }
 
 // hasLostShare reports whether a rank has lost its counts of a source.
-func hasLostShare(counts tally.Words, id int) bool {
-	return slices.ContainsFunc(counts, func(w tally.Word) bool { return id < len(w.Counts) && w.Counts[id].Lost })
+func hasLostShare(counts tally.RunCounts, id int) bool {
+	return slices.ContainsFunc(counts, func(w tally.RankCounts) bool { return id < len(w.Counts) && w.Counts[id].Lost })
 }
 
 // JoinCursors returns a cursor with the bookmarks of several, which all ranks have saved after the
@@ -237,7 +237,7 @@ func (p *Pipeline) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error
 	if err := p.checkSettings(c); err != nil {
 		return nil, c, err
 	}
-	data := p.cfg.data(p.set)
+	data := p.cfg.runData(p.set)
 	next, err := saved.Continue(streamstate.Data{Data: data, DropLast: p.cfg.DropLast}, c)
 	if err == nil {
 		err = p.checkChanges(next.Changes)

@@ -42,9 +42,9 @@ const longReplay = 16
 
 // warnOfFewFiles warns if the files of a stream don't suffice for its lanes.
 func (p *Pipeline) warnOfFewFiles(s *stream.Stream, part streamstate.Part, lanes int) {
-	files := counted(len(part.Files), "file")
+	files := plural(len(part.Files), "file")
 	if s.Lanes > lanes && lanes == len(part.Files) {
-		p.cfg.Warn(fmt.Sprintf("%s has only %s, so it has %s in place of %d, and shuffles less", part.Label(), files, counted(lanes, "lane"), s.Lanes))
+		p.cfg.Warn(fmt.Sprintf("%s has only %s, so it has %s in place of %d, and shuffles less", part.Label(), files, plural(lanes, "lane"), s.Lanes))
 	}
 	if even := stream.Evenness(part.Files, lanes); even < 80 {
 		p.cfg.Warn(fmt.Sprintf("the %s of %s are too few or too uneven for %d lanes: rows begin to repeat when about %d %% of all have come. Use fewer Streaming.Lanes, or smaller files", files, part.Label(), lanes, even))
@@ -65,7 +65,7 @@ func (p *Pipeline) warnOfSorting(plan *streamPlan, s *stream.Stream, part stream
 		return
 	}
 	s.WatchSorting(func(column string) {
-		p.cfg.Warn(fmt.Sprintf("%s seems to be sorted by %q, and has only %s for a global batch of %d, so a batch has few of that column's values: that spoils training. Make smaller, shuffled shards once with shardfeed convert --shuffle, or use a Dataset (in Go, pipeline.Files), which shuffles all rows", part.Label(), column, counted(count, "lane"), global))
+		p.cfg.Warn(fmt.Sprintf("%s seems to be sorted by %q, and has only %s for a global batch of %d, so a batch has few of that column's values: that spoils training. Make smaller, shuffled shards once with shardfeed convert --shuffle, or use a Dataset (in Go, pipeline.Files), which shuffles all rows", part.Label(), column, plural(count, "lane"), global))
 	})
 }
 
@@ -100,6 +100,6 @@ func (p *Pipeline) warnOfSharedLanes(plan *streamPlan) {
 	if len(plan.Parts) > 1 {
 		cost += fmt.Sprintf(" of it, and %.0f %% more rows in all", 100*waste)
 	}
-	lanes := counted(plan.Sources[worst.ID].Lanes, "lane")
-	p.cfg.Warn(fmt.Sprintf("%d ranks share the %s of %s, which has %s, so this rank reads and transforms %s. The rows are right. To avoid the cost in a new run, %s", world, lanes, worst.Label(), counted(len(worst.Files), "file"), cost, advice))
+	lanes := plural(plan.Sources[worst.ID].Lanes, "lane")
+	p.cfg.Warn(fmt.Sprintf("%d ranks share the %s of %s, which has %s, so this rank reads and transforms %s. The rows are right. To avoid the cost in a new run, %s", world, lanes, worst.Label(), plural(len(worst.Files), "file"), cost, advice))
 }

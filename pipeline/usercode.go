@@ -24,40 +24,40 @@ func (d ownData) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 	if err != nil {
 		return nil, err
 	}
-	return d.cfg.placed(b, step, "Data.Read")
+	return d.cfg.adoptBatch(b, step, "Data.Read")
 }
 
 // transform runs Config.Transform.
 func (p *Pipeline) transform(ctx context.Context, in *batch.Batch) (*batch.Batch, error) {
 	step := in.Step
 	step.Samples = slices.Clone(in.Samples) // Transform may change them in place
-	before := labelsOf(in)
+	before := metadataOf(in)
 	out, err := p.cfg.Transform(ctx, in)
 	if err != nil {
 		return nil, err
 	}
 	if out == in {
-		p.cfg.place(out, step, "Config.Transform")
-		if !slices.Equal(out.Samples, step.Samples) && reflect.DeepEqual(labelsOf(out), before) { // they are still in the old order
+		p.cfg.setStep(out, step, "Config.Transform")
+		if !slices.Equal(out.Samples, step.Samples) && reflect.DeepEqual(metadataOf(out), before) { // they are still in the old order
 			out.Sources, out.Origins, out.Nulls = nil, nil, nil
-			inherit(out, before, step.Samples)
+			inheritMetadata(out, before, step.Samples)
 		}
 		if err := checkNulls(out, "Config.Transform"); err != nil {
 			return nil, err
 		}
 		return out, nil
 	}
-	out, err = p.cfg.placed(out, step, "Config.Transform")
+	out, err = p.cfg.adoptBatch(out, step, "Config.Transform")
 	if err != nil {
 		return nil, err
 	}
-	inherit(out, before, step.Samples)
+	inheritMetadata(out, before, step.Samples)
 	return out, nil
 }
 
-// placed returns a batch of the program's in memory from Alloc, with the position of a step. It takes
+// adoptBatch returns a batch of the program's in memory from Alloc, with the position of a step. It takes
 // the reference of b.
-func (c Config) placed(b *batch.Batch, step batch.Step, from string) (*batch.Batch, error) {
+func (c Config) adoptBatch(b *batch.Batch, step batch.Step, from string) (*batch.Batch, error) {
 	if b == nil {
 		return nil, fmt.Errorf("pipeline: %s returned no batch and no error", from)
 	}
@@ -73,7 +73,7 @@ func (c Config) placed(b *batch.Batch, step batch.Step, from string) (*batch.Bat
 		b.Release()
 		return nil, err
 	}
-	c.place(b, step, from)
+	c.setStep(b, step, from)
 	return b, nil
 }
 
@@ -87,30 +87,30 @@ func checkNulls(b *batch.Batch, from string) error {
 	return nil
 }
 
-func (c Config) place(b *batch.Batch, step batch.Step, from string) {
+func (c Config) setStep(b *batch.Batch, step batch.Step, from string) {
 	if !b.Place(step) {
 		c.Warn(from + " has moved padding among the other rows, so it counts as data: keep the last Padded rows last, or drop them")
 	}
 }
 
-// rowLabels is a copy of what a batch says about its rows, besides their values.
-type rowLabels struct {
+// rowMetadata is a copy of what a batch says about its rows, besides their values.
+type rowMetadata struct {
 	Sources []int
 	Origins [][]batch.Origin
 	Nulls   map[string][]batch.Null
 }
 
-func labelsOf(b *batch.Batch) rowLabels {
-	labels := rowLabels{slices.Clone(b.Sources), slices.Clone(b.Origins), maps.Clone(b.Nulls)}
+func metadataOf(b *batch.Batch) rowMetadata {
+	labels := rowMetadata{slices.Clone(b.Sources), slices.Clone(b.Origins), maps.Clone(b.Nulls)}
 	for column, nulls := range labels.Nulls {
 		labels.Nulls[column] = slices.Clone(nulls)
 	}
 	return labels
 }
 
-// inherit gives a batch the sources, origins and nulls that its samples have in another, unless it has
+// inheritMetadata gives a batch the sources, origins and nulls that its samples have in another, unless it has
 // its own. samples are those of the other batch.
-func inherit(out *batch.Batch, in rowLabels, samples []int) {
+func inheritMetadata(out *batch.Batch, in rowMetadata, samples []int) {
 	if in.Sources == nil && in.Origins == nil && in.Nulls == nil {
 		return
 	}

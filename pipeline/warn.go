@@ -63,7 +63,7 @@ func (p *Pipeline) warnOfLanes() {
 		what, chosen = p.fresh.runState.Starved(global)
 	}
 	if what != "" {
-		p.cfg.Warn(fmt.Sprintf("the order %s reads only %s of %s at a time, for a global batch of %d, since its shards are few or large: that spoils training if it is sorted, such as by class. If so, make smaller, shuffled shards once with shardfeed convert --shuffle", StreamingAuto, counted(chosen, "shard"), what, global))
+		p.cfg.Warn(fmt.Sprintf("the order %s reads only %s of %s at a time, for a global batch of %d, since its shards are few or large: that spoils training if it is sorted, such as by class. If so, make smaller, shuffled shards once with shardfeed convert --shuffle", StreamingAuto, plural(chosen, "shard"), what, global))
 	}
 }
 

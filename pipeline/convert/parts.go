@@ -19,13 +19,13 @@ import (
 // conversion writes the rows of a table to shards, as a job of package output. Which rows a shard
 // has depends only on the table and the options, so all attempts at a part write the same.
 type conversion struct {
-	job      output.Job
-	table    *shards.Table
-	splits   []split
-	rows     int // of a shard
-	step     int // rows that are copied at once
-	plan     identity
-	progress func(done, total int)
+	job       output.Job
+	table     *shards.Table
+	splits    []split
+	shardRows int // of a shard
+	stepRows  int // rows that are copied at once
+	plan      identity
+	progress  func(done, total int)
 }
 
 // planName is the receipt of a conversion with several parts. It has the plan.
@@ -63,7 +63,7 @@ func (c *conversion) run(ctx context.Context) (complete bool, err error) {
 
 // write writes the tables of this process that have no record yet.
 func (c *conversion) write(ctx context.Context, a output.Attempt, recorded output.Part) error {
-	tables := c.targets()
+	tables := c.outputTables()
 	if recorded.Done {
 		tables = nil
 	}
@@ -74,12 +74,12 @@ func (c *conversion) write(ctx context.Context, a output.Attempt, recorded outpu
 }
 
 // copy writes tables, and adds each to the attempt.
-func (c *conversion) copy(ctx context.Context, a output.Attempt, tables []target) error {
+func (c *conversion) copy(ctx context.Context, a output.Attempt, tables []outputTable) error {
 	total, done := 0, 0
 	for _, t := range tables {
 		total += t.end - t.first
 	}
-	err := c.table.Follow(once(func(yield func(batch.Step) bool) {
+	err := c.table.Follow(singleEpoch(func(yield func(batch.Step) bool) {
 		for _, step := range c.steps(tables) {
 			if !yield(step) {
 				return
@@ -108,7 +108,7 @@ func (c *conversion) copy(ctx context.Context, a output.Attempt, tables []target
 			if err := next(); err != nil {
 				return err
 			}
-			if w, err = shards.Create(filepath.Join(a.Dir(tables[i].step), output.TableName), shards.WriterConfig{RowsPerShard: c.rows}); errors.Is(err, fs.ErrExist) {
+			if w, err = shards.Create(filepath.Join(a.Dir(tables[i].step), output.TableName), shards.WriterConfig{RowsPerShard: c.shardRows}); errors.Is(err, fs.ErrExist) {
 				w = nil // another process has just written it
 			} else if err != nil {
 				return err

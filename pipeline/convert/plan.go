@@ -20,7 +20,7 @@ func (c *conversion) measure(ctx context.Context, rowsPerShard int, bytesPerShar
 			rows = append(rows, first+i)
 		}
 	}
-	err := c.table.Follow(once(func(yield func(batch.Step) bool) {
+	err := c.table.Follow(singleEpoch(func(yield func(batch.Step) bool) {
 		for i := range rows {
 			if !yield(batch.Step{Index: i, Samples: rows[i : i+1]}) {
 				return
@@ -46,11 +46,11 @@ func (c *conversion) measure(ctx context.Context, rowsPerShard int, bytesPerShar
 		b.Release()
 	}
 	row := max(1, bytes/max(1, len(rows)))
-	if c.rows = rowsPerShard; c.rows == 0 {
-		c.rows = max(1, int(bytesPerShard)/row)
+	if c.shardRows = rowsPerShard; c.shardRows == 0 {
+		c.shardRows = max(1, int(bytesPerShard)/row)
 	}
-	c.step = min(max(1, 4<<20/row), 4096)
-	fmt.Fprintln(sum, c.table.Columns(), c.table.Len(), c.rows, c.job.Parts)
+	c.stepRows = min(max(1, 4<<20/row), 4096)
+	fmt.Fprintln(sum, c.table.Columns(), c.table.Len(), c.shardRows, c.job.Parts)
 	for _, s := range c.splits {
 		fmt.Fprintln(sum, s.name, s.rows, s.at(0), s.at(s.rows/2))
 	}
@@ -58,8 +58,8 @@ func (c *conversion) measure(ctx context.Context, rowsPerShard int, bytesPerShar
 	return nil
 }
 
-// once returns a plan that has these steps in its first epoch, and no others.
-func once(steps iter.Seq[batch.Step]) func(epoch, skip int) iter.Seq[batch.Step] {
+// singleEpoch returns a plan that has these steps in its first epoch, and no others.
+func singleEpoch(steps iter.Seq[batch.Step]) func(epoch, skip int) iter.Seq[batch.Step] {
 	return func(epoch, skip int) iter.Seq[batch.Step] {
 		return func(yield func(batch.Step) bool) {
 			if epoch > 0 {
@@ -74,47 +74,47 @@ func once(steps iter.Seq[batch.Step]) func(epoch, skip int) iter.Seq[batch.Step]
 	}
 }
 
-// target is a table that one process writes. It has some rows of a split.
-type target struct {
+// outputTable is a table that one process writes. It has some rows of a split.
+type outputTable struct {
 	split      *split
 	step       int // of the job's part
 	first, end int
 }
 
-// targets returns the tables that this process writes. In a store, each has one shard. In a folder,
+// outputTables returns the tables that this process writes. In a store, each has one shard. In a folder,
 // each has all its shards of a split, which takes fewer syncs.
-func (c *conversion) targets() (all []target) {
+func (c *conversion) outputTables() (all []outputTable) {
 	total := 0
 	for _, s := range c.splits {
-		total += c.shards(s)
+		total += c.shardCount(s)
 	}
 	first, end := total*c.job.Part/c.job.Parts, total*(c.job.Part+1)/c.job.Parts // of the shards of all splits
 	for i := range c.splits {
 		s := &c.splits[i]
-		n := c.shards(*s)
+		n := c.shardCount(*s)
 		most := n // shards in a table
 		if upload.IsURL(c.job.Out) {
 			most = 1
 		}
 		for a, b := max(first, 0), min(end, n); a < b; a += most {
-			all = append(all, target{s, len(all), a * c.rows, min(min(a+most, b)*c.rows, s.rows)})
+			all = append(all, outputTable{s, len(all), a * c.shardRows, min(min(a+most, b)*c.shardRows, s.rows)})
 		}
 		first, end = first-n, end-n
 	}
 	return all
 }
 
-// shards returns the number of shards of a split. Even an empty table has one.
-func (c *conversion) shards(s split) int { return max(1, (s.rows+c.rows-1)/c.rows) }
+// shardCount returns the number of shards of a split. Even an empty table has one.
+func (c *conversion) shardCount(s split) int { return max(1, (s.rows+c.shardRows-1)/c.shardRows) }
 
 // steps returns which rows of the source are copied to each table, some at a time.
-func (c *conversion) steps(tables []target) iter.Seq2[int, batch.Step] {
+func (c *conversion) steps(tables []outputTable) iter.Seq2[int, batch.Step] {
 	return func(yield func(int, batch.Step) bool) {
 		index := 0
 		for i, t := range tables {
-			for first := t.first; first == t.first || first < t.end; first += c.step {
+			for first := t.first; first == t.first || first < t.end; first += c.stepRows {
 				step := batch.Step{Index: index}
-				for row := first; row < min(first+c.step, t.end); row++ {
+				for row := first; row < min(first+c.stepRows, t.end); row++ {
 					step.Samples = append(step.Samples, t.split.at(row))
 				}
 				if !yield(i, step) {

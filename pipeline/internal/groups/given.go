@@ -20,7 +20,7 @@ func (c Config) groupGiven(ctx context.Context) (g grouping, checksum int, err e
 	}
 	least := 1.0 // a length of 0 counts as this, or a bucket could have any number of rows
 	for row, length := range lengths {
-		if err := checkLength(row, length, c.Budget); err != nil {
+		if err := checkLength(row, length, c.GivenSize); err != nil {
 			return g, 0, fmt.Errorf("pipeline: %s: %w", c.Name, err)
 		}
 		if length > 0 {
@@ -32,7 +32,7 @@ func (c Config) groupGiven(ctx context.Context) (g grouping, checksum int, err e
 	for i, p := range g.pieces {
 		rows := i - first + 1
 		longest = max(longest, lengths[p.document])
-		if rows > 1 && (float64(rows)*longest > c.Budget || rows > MaxSize) {
+		if rows > 1 && (float64(rows)*longest > c.GivenSize || rows > MaxSize) {
 			g.ends = append(g.ends, i)
 			first, longest = i, max(least, lengths[p.document])
 		}

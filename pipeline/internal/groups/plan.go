@@ -36,8 +36,8 @@ type Config struct {
 
 	// GivenLengths has Budget in place of Size, and Given in place of Lengths and Stored. Given
 	// returns the lengths of all documents.
-	Budget float64
-	Given  func(ctx context.Context) ([]float64, error)
+	GivenSize float64
+	Given     func(ctx context.Context) ([]float64, error)
 
 	Options shards.Options // for Cache, CacheSize and Progress
 }
@@ -62,7 +62,7 @@ type window struct {
 	first, end int   // its documents
 	shards     []int // that it has whole
 	starts     []int // its first document in each shard
-	group      int   // its first
+	firstGroup int   // its first
 	planning   sync.Mutex
 }
 
@@ -77,7 +77,7 @@ func Open(ctx context.Context, cfg Config) (_ *Plan, err error) {
 		return nil, err
 	}
 	for i := 1; i < len(p.windows); i++ {
-		p.windows[i].group = p.windows[i-1].group + p.Groups[i-1]
+		p.windows[i].firstGroup = p.windows[i-1].firstGroup + p.Groups[i-1]
 	}
 	return p, nil
 }
@@ -155,7 +155,7 @@ func (p *Plan) count(ctx context.Context) (err error) {
 			p.Groups[i], p.Tokens[i], err = p.countStored(w, stored)
 		} else {
 			var g grouping
-			g, p.Tokens[i], err = p.plan(ctx, i)
+			g, p.Tokens[i], err = p.planWindow(ctx, i)
 			p.Groups[i] = len(g.ends)
 		}
 		p.report(shards.Progress{Done: int(done.Add(1)), Parts: len(p.windows), Rows: int(documents.Add(int64(w.end - w.first)))})
@@ -178,8 +178,8 @@ func (p *Plan) countStored(w *window, stored func(shard int) (map[int]int, error
 	return groups, tokens, nil
 }
 
-// plan groups the documents of a window, and stores the result.
-func (p *Plan) plan(ctx context.Context, i int) (g grouping, tokens int, err error) {
+// planWindow groups the documents of a window, and stores the result.
+func (p *Plan) planWindow(ctx context.Context, i int) (g grouping, tokens int, err error) {
 	w := p.windows[i]
 	if g, tokens, err = p.cfg.group(ctx, w); err != nil {
 		return g, 0, err
@@ -220,16 +220,16 @@ func (p *Plan) Units(units []int) []int {
 }
 
 func (p *Plan) windowOf(group int) int {
-	return sort.Search(len(p.windows), func(i int) bool { return p.windows[i].group > group }) - 1
+	return sort.Search(len(p.windows), func(i int) bool { return p.windows[i].firstGroup > group }) - 1
 }
 
-// Near returns a document of each shard that a group may need. It reads nothing.
-func (p *Plan) Near(group int) []int { return p.windows[p.windowOf(group)].starts }
+// WindowShards returns a document of each shard that a group may need. It reads nothing.
+func (p *Plan) WindowShards(group int) []int { return p.windows[p.windowOf(group)].starts }
 
 // Planned returns the pieces of a group, or none if its window has to be planned first.
 func (p *Plan) Planned(group int) []Piece {
 	i := p.windowOf(group)
-	return p.windows[i].numbered(p.store.load(i, group-p.windows[i].group))
+	return p.windows[i].absolute(p.store.load(i, group-p.windows[i].firstGroup))
 }
 
 // Group returns the pieces of a group.
@@ -244,18 +244,18 @@ func (p *Plan) Group(ctx context.Context, group int) ([]Piece, error) {
 	if pieces := p.Planned(group); len(pieces) > 0 { // by another goroutine
 		return pieces, nil
 	}
-	g, _, err := p.plan(ctx, i)
+	g, _, err := p.planWindow(ctx, i)
 	if err != nil {
 		return nil, err
 	}
-	first, k := 0, group-w.group
+	first, k := 0, group-w.firstGroup
 	if k > 0 {
 		first = g.ends[k-1]
 	}
-	return w.numbered(g.pieces[first:g.ends[k]]), nil
+	return w.absolute(g.pieces[first:g.ends[k]]), nil
 }
 
-func (w *window) numbered(pieces []piece) []Piece {
+func (w *window) absolute(pieces []piece) []Piece {
 	all := make([]Piece, len(pieces))
 	for k, x := range pieces {
 		all[k] = Piece{w.first + int(x.document), int(x.offset)}

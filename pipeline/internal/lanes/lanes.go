@@ -15,9 +15,9 @@ import (
 const RankBytes = 2_000_000_000
 
 const (
-	firstPart = 4    // the first batch needs at most one in this many rows and bytes
-	most      = 1024 // lanes, unless there are more ranks
-	enough    = 64   // lanes to train well on sorted data
+	firstBatchDivisor = 4    // the first batch needs at most one in this many rows and bytes
+	maxLanes          = 1024 // lanes, unless there are more ranks
+	enoughLanes       = 64   // lanes to train well on sorted data
 )
 
 // Source is data that gets lanes of its own.
@@ -33,8 +33,8 @@ func Choose(sources []Source, global, world int) []int {
 	var all []*choice
 	var limit cost
 	for _, s := range sources {
-		c := &choice{Source: s, lanes: 1, rows: largest(s.Rows), bytes: largest(s.Bytes)}
-		c.wanted = min(global, max(world, int(math.Ceil(s.Share*float64(min(global, most))))))
+		c := &choice{Source: s, lanes: 1, rows: sumsOfLargest(s.Rows), bytes: sumsOfLargest(s.Bytes)}
+		c.wanted = min(global, max(world, int(math.Ceil(s.Share*float64(min(global, maxLanes))))))
 		if s.Share == 0 {
 			c.wanted = 1
 		} else {
@@ -42,7 +42,7 @@ func Choose(sources []Source, global, world int) []int {
 		}
 		all = append(all, c)
 	}
-	limit = cost{rows: limit.rows / firstPart, bytes: limit.bytes / firstPart, ofRank: RankBytes}
+	limit = cost{rows: limit.rows / firstBatchDivisor, bytes: limit.bytes / firstBatchDivisor, rankBytes: RankBytes}
 	if limit.bytes > 0 && len(sources) > 1 {
 		limit.rows = math.MaxInt64 // the rows of different sources don't compare
 	}
@@ -51,7 +51,7 @@ func Choose(sources []Source, global, world int) []int {
 		spent = spent.plus(c.cost(1, world), 1)
 	}
 	for c := neediest(all); c != nil; c = neediest(all) {
-		next := min(global, after(c.lanes, world))
+		next := min(global, nextLaneCount(c.lanes, world))
 		then := spent.plus(c.cost(c.lanes, world), -1).plus(c.cost(next, world), 1)
 		if then.exceeds(limit, spent) {
 			c.wanted = c.lanes
@@ -68,7 +68,7 @@ func Choose(sources []Source, global, world int) []int {
 }
 
 // TooFew reports whether this many lanes in all spoil training on sorted data.
-func TooFew(lanes, global int) bool { return lanes < min(enough, global) }
+func TooFew(lanes, global int) bool { return lanes < min(enoughLanes, global) }
 
 // choice is the lanes of a source.
 type choice struct {
@@ -87,9 +87,9 @@ func neediest(all []*choice) (best *choice) {
 	return best
 }
 
-// after returns the next larger number of lanes that divides evenly among the ranks, or among which
+// nextLaneCount returns the next larger number of lanes that divides evenly among the ranks, or among which
 // the ranks do. If that is more than twice as many, it returns twice as many.
-func after(lanes, world int) int {
+func nextLaneCount(lanes, world int) int {
 	if lanes >= world {
 		return lanes + world
 	}
@@ -103,7 +103,7 @@ func after(lanes, world int) int {
 // cost is what the first batch needs.
 type cost struct {
 	rows, bytes int64 // of the units of all ranks
-	ofRank      int64 // bytes of one rank
+	rankBytes   int64 // bytes of one rank
 }
 
 func (c *choice) cost(lanes, world int) cost {
@@ -114,20 +114,20 @@ func (c *choice) cost(lanes, world int) cost {
 	if lanes%world != 0 && world%lanes != 0 {
 		ofRank++ // its slots begin within a lane
 	}
-	return cost{first(c.rows, lanes), first(c.bytes, lanes), first(c.bytes, ofRank)}
+	return cost{sumOfFirst(c.rows, lanes), sumOfFirst(c.bytes, lanes), sumOfFirst(c.bytes, ofRank)}
 }
 
 func (c cost) plus(d cost, times int64) cost {
-	return cost{c.rows + times*d.rows, c.bytes + times*d.bytes, c.ofRank + times*d.ofRank}
+	return cost{c.rows + times*d.rows, c.bytes + times*d.bytes, c.rankBytes + times*d.rankBytes}
 }
 
 // exceeds reports whether a cost has grown beyond a limit. The first lanes may be beyond it already.
 func (c cost) exceeds(limit, before cost) bool {
-	return c.rows > max(limit.rows, before.rows) || c.bytes > max(limit.bytes, before.bytes) || c.ofRank > max(limit.ofRank, before.ofRank)
+	return c.rows > max(limit.rows, before.rows) || c.bytes > max(limit.bytes, before.bytes) || c.rankBytes > max(limit.rankBytes, before.rankBytes)
 }
 
-// largest returns the sums of the largest 0, 1, 2… sizes.
-func largest[T int | int64](sizes []T) []int64 {
+// sumsOfLargest returns the sums of the largest 0, 1, 2… sizes.
+func sumsOfLargest[T int | int64](sizes []T) []int64 {
 	sums := []int64{0}
 	for _, size := range slices.SortedFunc(slices.Values(sizes), func(a, b T) int { return cmp.Compare(b, a) }) {
 		sums = append(sums, sums[len(sums)-1]+int64(size))
@@ -135,4 +135,4 @@ func largest[T int | int64](sizes []T) []int64 {
 	return sums
 }
 
-func first(sums []int64, n int) int64 { return sums[min(n, len(sums)-1)] }
+func sumOfFirst(sums []int64, n int) int64 { return sums[min(n, len(sums)-1)] }

@@ -217,7 +217,7 @@ func (m *change) otherBatch() bool { return m.savedBatch() > 0 && m.savedBatch()
 func (m *change) checkSlots() error {
 	streams := false
 	for _, source := range m.sources {
-		streams = streams || source.Weight > 0 && len(source.Streams()) > 0 && strings.HasPrefix(m.data.Order, "streaming")
+		streams = streams || source.Weight > 0 && len(source.OrderedSets()) > 0 && strings.HasPrefix(m.data.Order, "streaming")
 	}
 	if len(m.Stages) > 1 && streams != (m.savedBatch() > 0) {
 		return fmt.Errorf("only one of the two mixtures has a source that streams: %w", ErrOther)

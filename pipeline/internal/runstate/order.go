@@ -46,12 +46,12 @@ func (d Data) chooseLanes() [][]int {
 		return bySource
 	}
 	var streams []lanes.Source
-	for _, s := range d.Set.Streams() {
+	for _, s := range d.Set.OrderedSets() {
 		streams = append(streams, lanes.Source{Share: s.Share, Rows: s.Sizes().Units, Bytes: s.UnitBytes()})
 	}
 	chosen := lanes.Choose(streams, d.Global, max(1, d.World))
 	for i, source := range sources {
-		n := len(source.Streams())
+		n := len(source.OrderedSets())
 		bySource[i], chosen = chosen[:n:n], chosen[n:]
 	}
 	return bySource
@@ -69,7 +69,7 @@ func (d Data) order(source *view.Set, chosen []int) (sampler.Order, error) {
 		return view.Neighbours{N: source.Len(), Global: d.Global}, nil
 	}
 	lanesOf := map[*view.Set]int{}
-	for i, s := range source.Streams() {
+	for i, s := range source.OrderedSets() {
 		if i < len(chosen) {
 			lanesOf[s.Set] = chosen[i]
 		}

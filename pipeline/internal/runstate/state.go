@@ -46,7 +46,7 @@ type Stage struct {
 // Part is a source in a stage.
 type Part struct {
 	ID, Weight int
-	Lanes      []int // for each of its view.Set.Streams, if the order is "streaming:auto"
+	Lanes      []int // for each of its view.Set.OrderedSets, if the order is "streaming:auto"
 }
 
 // New returns the run state of a run that begins. [State.Build] completes it.

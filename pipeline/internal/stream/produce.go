@@ -119,7 +119,7 @@ func (p *producer) endPass(gaps bool) error {
 }
 
 // packRows packs a section, and warns if the lane's rows have much padding.
-func (p *producer) packRows(sec *laneSection, rows [][]groups.Cut, passEnded bool) {
+func (p *producer) packRows(sec *laneSection, rows [][]groups.Segment, passEnded bool) {
 	sec.pack(rows)
 	p.packed.sections += min(1, len(rows))
 	p.packed.rows += len(rows)

@@ -126,7 +126,7 @@ func (s *Stream) measure(sec *laneSection) error {
 }
 
 // group returns the packed rows for the documents of a section.
-func (s *Stream) group(sec *laneSection) [][]groups.Cut {
+func (s *Stream) group(sec *laneSection) [][]groups.Segment {
 	lengths := make([]int, len(sec.pieces))
 	for i, d := range sec.pieces {
 		lengths[i] = d.length
@@ -135,7 +135,7 @@ func (s *Stream) group(sec *laneSection) [][]groups.Cut {
 }
 
 // pack replaces the documents of a section by packed rows, in a random order.
-func (sec *laneSection) pack(rows [][]groups.Cut) {
+func (sec *laneSection) pack(rows [][]groups.Segment) {
 	documents := sec.pieces
 	sec.pieces = make([]piece, 0, len(documents)+len(rows))
 	for _, i := range sec.shuffle(len(rows), "packed") {

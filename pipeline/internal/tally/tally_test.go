@@ -6,14 +6,14 @@ import (
 )
 
 // newLedger returns a ledger whose epochs have 100 steps of 2 rows.
-func newLedger() *Ledger {
-	return New(Plan{Steps: 100, Accumulation: 1, Ahead: 8, Taken: func(at Place) []int { return []int{2 * (100*at.Epoch + at.Step)} }})
+func newLedger() *History {
+	return New(Plan{Steps: 100, Accumulation: 1, Ahead: 8, Taken: func(at Position) []int { return []int{2 * (100*at.Epoch + at.Step)} }})
 }
 
 func TestLedgerStaysSmallAndExact(t *testing.T) {
 	l := newLedger()
 	step := Counts{{Rows: 1, Tokens: 7, Padding: 1}}
-	at, ahead := Place{}, Place{}
+	at, ahead := Position{}, Position{}
 	for range 5 {
 		l.Record(ahead, step)
 		ahead = l.After(ahead)
@@ -39,7 +39,7 @@ func TestLedgerStaysSmallAndExact(t *testing.T) {
 }
 
 func TestStepsThatWereNotReadLoseTheShare(t *testing.T) {
-	if got, want := newLedger().At(Place{1, 5}), (Counts{{All: 210, Lost: true}}); !reflect.DeepEqual(got, want) {
+	if got, want := newLedger().At(Position{1, 5}), (Counts{{All: 210, Lost: true}}); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
@@ -51,11 +51,11 @@ func TestEachShareIsTakenOverOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	for rank, want := range []string{"#0/2:10.o.5k.8,3.2,0.0", "#1/2:10.c.2s.4,3,0.0"} {
-		if got := (Word{Rank: rank, World: 2, Counts: words.Share(rank, 2)}).String(); got != want {
+		if got := (RankCounts{Rank: rank, World: 2, Counts: words.ShareOf(rank, 2)}).String(); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
-	if share := words[:2].Share(0, 2); !share[0].Lost || share[0].All != 36 || share[2].Lost {
+	if share := words[:2].ShareOf(0, 2); !share[0].Lost || share[0].All != 36 || share[2].Lost {
 		t.Errorf("without the word of rank 2, rank 0 has %v", share)
 	}
 	for _, damaged := range []string{"#", "#1/1:0", "#0/1:1.2.3", "#0/1:-1", "#0/1:1,1,1,1", "#0/1:1@2"} {

@@ -8,13 +8,13 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// clash is the error for a column that sources have in different forms.
-type clash struct {
+// columnMismatch is the error for a column that sources have in different forms.
+type columnMismatch struct {
 	error
 	column string
 }
 
-func (c clash) Unwrap() error { return c.error }
+func (c columnMismatch) Unwrap() error { return c.error }
 
 // matchRows is match for all columns. It first gives times one unit, and nests the columns that
 // don't match otherwise.
@@ -30,11 +30,11 @@ func (r *Reader) matchRows() error {
 		for _, t := range r.tables {
 			t.columns, t.empty = nil, nil
 		}
-		for _, t := range r.typed() {
+		for _, t := range r.typedTables() {
 			t.adapt(r.whole)
 		}
-		err := r.match(func(*table, string) bool { return false })
-		if c, ok := errors.AsType[clash](err); !ok || !r.nest(c.column) {
+		err := r.matchColumns(func(*table, string) bool { return false })
+		if c, ok := errors.AsType[columnMismatch](err); !ok || !r.nest(c.column) {
 			return err
 		}
 	}
@@ -42,7 +42,7 @@ func (r *Reader) matchRows() error {
 
 // adapt sets t.adapted and t.firsts from its scales and nested columns.
 func (t *table) adapt(whole bool) {
-	t.adapted, t.firsts = nil, nil
+	t.adapted, t.firstColumns = nil, nil
 	if len(t.scales)+len(t.nested) == 0 {
 		return
 	}
@@ -65,7 +65,7 @@ func (t *table) adapt(whole bool) {
 			c.Type = batch.Int64
 		}
 		t.adapted = append(t.adapted, c)
-		t.firsts = append(t.firsts, i)
+		t.firstColumns = append(t.firstColumns, i)
 	}
 }
 
@@ -85,8 +85,8 @@ func (g *gather) adapt(whole bool) error {
 		}
 		columns, row, err := t.adaptBatch(g.batches[i], whole)
 		if err != nil {
-			at := slices.IndexFunc(g.places, func(p place) bool { return p.table == i && p.k == row })
-			return g.errorAt(&g.places[at], "%v", err)
+			at := slices.IndexFunc(g.refs, func(p rowRef) bool { return p.table == i && p.row == row })
+			return g.errorAt(&g.refs[at], "%v", err)
 		}
 		if g.adapted == nil {
 			g.adapted = make([][]batch.Column, len(g.tables))
@@ -105,9 +105,9 @@ func (t *table) adaptBatch(b *batch.Batch, whole bool) (columns []batch.Column, 
 		}
 	}
 	for i, c := range t.adapted {
-		column := flat[t.firsts[i]]
+		column := flat[t.firstColumns[i]]
 		if t.nested[c.Name] != nil {
-			if column, row, err = t.join(c.Name, flat, b.Nulls, whole); err != nil {
+			if column, row, err = t.nestColumn(c.Name, flat, b.Nulls, whole); err != nil {
 				return nil, row, err
 			}
 		}

@@ -50,23 +50,23 @@ func (s *Set) allowedFrom(sample int) int {
 	switch {
 	case sample >= s.n:
 		return skipping.None
-	case s.weighed != nil:
-		for other := range s.weighed.After(0, sample-1) {
+	case s.rowWeights != nil:
+		for other := range s.rowWeights.After(0, sample-1) {
 			if other >= sample {
 				return other
 			}
 			break
 		}
 		return skipping.None
-	case s.parts == nil: // a selection numbers only its own samples
+	case s.children == nil: // a selection numbers only its own samples
 		return sample
 	}
-	for i := interval(s.first, sample); i < len(s.parts); i++ {
+	for i := interval(s.childStarts, sample); i < len(s.children); i++ {
 		if s.weights != nil && s.weights[i] == 0 {
 			continue
 		}
-		if own := s.parts[i].allowedFrom(max(0, sample-s.first[i])); own != skipping.None {
-			return s.first[i] + own
+		if own := s.children[i].allowedFrom(max(0, sample-s.childStarts[i])); own != skipping.None {
+			return s.childStarts[i] + own
 		}
 	}
 	return skipping.None

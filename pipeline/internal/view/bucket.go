@@ -23,8 +23,8 @@ type Bucketing struct {
 // Bucket returns groups of rows of similar length, with up to b.Size after padding.
 func (s *Set) Bucket(b Bucketing) (buckets *Set, err error) {
 	switch {
-	case s.unit() != "rows":
-		return nil, s.errorf("bucket needs rows, and the data has %s: pack or bucket only once", s.unit())
+	case s.sampleKind() != "rows":
+		return nil, s.errorf("bucket needs rows, and the data has %s: pack or bucket only once", s.sampleKind())
 	case s.Len() == 0:
 		return nil, s.errorf("there are no rows to put into buckets")
 	case !(b.Size > 0) || math.IsInf(b.Size, 1):
@@ -35,8 +35,8 @@ func (s *Set) Bucket(b Bucketing) (buckets *Set, err error) {
 		return nil, s.errorf("weighted and mix draw their rows, so an array of lengths doesn't fit them: name a column of lengths, or bucket first")
 	case b.Lengths != nil && len(b.Lengths) != s.Len():
 		return nil, s.errorf("there are %d lengths for %d rows: give one for each", len(b.Lengths), s.Len())
-	case s.parts != nil && s.draw != nil:
-		return s.eachPart(func(part *Set) (*Set, error) { return part.Bucket(b) })
+	case s.children != nil && s.draw != nil:
+		return s.mapChildren(func(part *Set) (*Set, error) { return part.Bucket(b) })
 	case b.Lengths != nil || b.Column != "" && s.tables()[0].hasNumbers(b.Column):
 		buckets, err = s.bucketByLengths(b)
 	default:
@@ -64,7 +64,7 @@ func (s *Set) bucketByTokens(b Bucketing) (*Set, error) {
 	if err != nil {
 		return nil, err
 	}
-	buckets.traits = buckets.with("%d buckets of %d tokens (%08x)", buckets.n, tokens, buckets.plan.Checksum())
+	buckets.traits = buckets.withFact("%d buckets of %d tokens (%08x)", buckets.n, tokens, buckets.plan.Checksum())
 	return buckets, nil
 }
 
@@ -75,7 +75,7 @@ func (t *table) openLengths(column string) error {
 		fits = isRagged
 	}
 	err := t.chooseTokens(column, t.Columns(), fits)
-	i := index(t.Columns(), column)
+	i := columnIndex(t.Columns(), column)
 	isText := i >= 0 && (t.Columns()[i].Kind == "string" || t.Columns()[i].Kind == "image")
 	if err != nil && t.opts.Whole && column != "" && !isText { // it may be a list only in batches
 		var flat *shards.Table
@@ -118,8 +118,8 @@ func (o Neighbours) Epoch(seed uint64, epoch int) func(pos int) int {
 	}
 }
 
-// expand replaces the buckets of a step by their rows.
-func (r *Reader) expand(ctx context.Context, step batch.Step) (batch.Step, error) {
+// expandBuckets replaces the buckets of a step by their rows.
+func (r *Reader) expandBuckets(ctx context.Context, step batch.Step) (batch.Step, error) {
 	rows := batch.Step{Epoch: step.Epoch, Index: step.Index, Groups: []int{0}}
 	for k, sample := range step.Samples {
 		all, err := r.appendRows(ctx, rows.Samples, sample)
@@ -142,7 +142,7 @@ func (r *Reader) appendRows(ctx context.Context, rows []int, bucket int) ([]int,
 	if err != nil {
 		return nil, err
 	}
-	first := r.rows.first[slices.Index(r.rows.parts, leaf.of)]
+	first := r.rows.childStarts[slices.Index(r.rows.children, leaf.child)]
 	for _, p := range pieces {
 		rows = append(rows, first+p.Document)
 	}

@@ -12,21 +12,21 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-func describe(c shards.Column) string {
+func describeColumn(c shards.Column) string {
 	if c.Kind == "number" {
 		return c.Field.String()
 	}
 	return c.Name + " " + c.Kind
 }
 
-func index(columns []shards.Column, name string) int {
+func columnIndex(columns []shards.Column, name string) int {
 	return slices.IndexFunc(columns, func(c shards.Column) bool { return c.Name == name })
 }
 
-// match adds the columns that all tables have, and fails if they differ. It leaves out those for
+// matchColumns adds the columns that all tables have, and fails if they differ. It leaves out those for
 // which skip is true.
-func (r *Reader) match(skip func(t *table, name string) bool) error {
-	tables := r.typed()
+func (r *Reader) matchColumns(skip func(t *table, name string) bool) error {
+	tables := r.typedTables()
 	head := tables[0]
 	differ := func(a *table, has string, b *table, other string) error {
 		return fault.Optionf("pipeline: the columns of the sources differ: source %d (%s) has %s, and source %d (%s) has %s: choose the same with Options.Columns, or convert one", a.number, a.name, has, b.number, b.name, other)
@@ -47,7 +47,7 @@ func (r *Reader) match(skip func(t *table, name string) bool) error {
 			}
 			i, ok := others[want.Name]
 			if !ok {
-				return clash{differ(t, fmt.Sprintf("no column %q among %q", want.Name, names(t.offered())), head, "one"), want.Name}
+				return columnMismatch{differ(t, fmt.Sprintf("no column %q among %q", want.Name, columnNames(t.offered())), head, "one"), want.Name}
 			}
 			c, at := t.offered()[i], len(t.columns)
 			if r.set.packing != nil {
@@ -56,7 +56,7 @@ func (r *Reader) match(skip func(t *table, name string) bool) error {
 			if t.columns = append(t.columns, i); t == head {
 				r.Columns = append(r.Columns, c)
 			}
-			both, ok := r.common(r.Columns[at], c)
+			both, ok := r.commonColumn(r.Columns[at], c)
 			if !ok {
 				both, ok = r.adoptTensor(t, c, at)
 			}
@@ -64,7 +64,7 @@ func (r *Reader) match(skip func(t *table, name string) bool) error {
 				both, ok = r.adoptType(t, c, at)
 			}
 			if !ok {
-				return clash{differ(t, describe(c), head, describe(want)), c.Name}
+				return columnMismatch{differ(t, describeColumn(c), head, describeColumn(want)), c.Name}
 			}
 			r.Columns[at] = both
 			if first := labelled[c.Name]; first == nil && c.Classes != nil {
@@ -76,13 +76,13 @@ func (r *Reader) match(skip func(t *table, name string) bool) error {
 				}
 			}
 			if r.whole && r.set.packing == nil && conflict(paths[c.Name], headPaths[c.Name]) { // rows would get the head's structs
-				return clash{differ(t, fmt.Sprintf("%s at %q", c.Name, paths[c.Name]), head, fmt.Sprintf("it at %q", headPaths[c.Name])), c.Name}
+				return columnMismatch{differ(t, fmt.Sprintf("%s at %q", c.Name, paths[c.Name]), head, fmt.Sprintf("it at %q", headPaths[c.Name])), c.Name}
 			}
 			delete(others, want.Name)
 		}
 		if len(others) > 0 {
 			extra := slices.Sorted(maps.Keys(others))
-			return clash{differ(t, fmt.Sprintf("the columns %q", extra), head, "none of them"), extra[0]}
+			return columnMismatch{differ(t, fmt.Sprintf("the columns %q", extra), head, "none of them"), extra[0]}
 		}
 		if r.set.packing == nil && !maps.EqualFunc(t.Categories(), head.Categories(), slices.Equal) {
 			return fault.Optionf("pipeline: source %d (%s) has other categories than source 0 (%s): give both the same list in Options.Types", t.number, t.name, head.name)
@@ -91,16 +91,16 @@ func (r *Reader) match(skip func(t *table, name string) bool) error {
 	return nil
 }
 
-func names(columns []shards.Column) (all []string) {
+func columnNames(columns []shards.Column) (all []string) {
 	for _, c := range columns {
 		all = append(all, c.Name)
 	}
 	return all
 }
 
-// common returns a column that can hold the rows of two. Formats store integers in different
+// commonColumn returns a column that can hold the rows of two. Formats store integers in different
 // widths, and some fix the length of lists.
-func (r *Reader) common(a, b shards.Column) (_ shards.Column, ok bool) {
+func (r *Reader) commonColumn(a, b shards.Column) (_ shards.Column, ok bool) {
 	if r.whole && isNested(a) && isNested(b) { // each value has its own type
 		return a, true
 	}
@@ -119,8 +119,8 @@ func (r *Reader) common(a, b shards.Column) (_ shards.Column, ok bool) {
 	return a, ok
 }
 
-// padding adds the tables' Options.Pad to some defaults, and sets r.pads. Columns need to fit.
-func (r *Reader) padding(pad map[string]float64, fits func(shards.Column) bool) error {
+// setPads adds the tables' Options.Pad to some defaults, and sets r.pads. Columns need to fit.
+func (r *Reader) setPads(pad map[string]float64, fits func(shards.Column) bool) error {
 	given := map[string]float64{}
 	for _, t := range r.tables {
 		for name, v := range t.opts.Pad {
@@ -135,7 +135,7 @@ func (r *Reader) padding(pad map[string]float64, fits func(shards.Column) bool) 
 	}
 	r.pads = make([][]byte, len(r.Columns))
 	for _, name := range slices.Sorted(maps.Keys(pad)) {
-		i := index(r.Columns, name)
+		i := columnIndex(r.Columns, name)
 		if i < 0 || !fits(r.Columns[i]) {
 			return fault.Optionf("pipeline: Options.Pad names column %q, which is no column of lists in the batches: leave it out", name)
 		}

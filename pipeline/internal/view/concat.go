@@ -24,7 +24,7 @@ func Concat(parts []*Set) (*Set, error) {
 	}
 	s.tokens /= float64(max(1, s.length))
 	if slices.ContainsFunc(parts, func(part *Set) bool { return part.draw != nil }) {
-		s.draw, s.scattered = s.chain, "concat after weighted or mix"
+		s.draw, s.scattered = s.newConcatOrder, "concat after weighted or mix"
 	}
 	return s, nil
 }
@@ -35,15 +35,15 @@ func join(parts []*Set) (*Set, error) {
 		return nil, errors.New("pipeline: the list of data sets is empty: give at least one")
 	}
 	head := parts[0]
-	s := &Set{parts: parts, traits: traits{name: head.name, packing: head.packing, buckets: head.buckets}}
+	s := &Set{children: parts, traits: traits{name: head.name, packing: head.packing, buckets: head.buckets}}
 	if len(parts) > 1 {
 		s.name += fmt.Sprintf(" and %d more", len(parts)-1)
 	}
 	for i, part := range parts {
-		if part.unit() != head.unit() {
-			return nil, fmt.Errorf("pipeline: source %d (%s) has %s, and source 0 (%s) has %s: pack or bucket all sources alike", i, part.name, part.unit(), head.name, head.unit())
+		if part.sampleKind() != head.sampleKind() {
+			return nil, fmt.Errorf("pipeline: source %d (%s) has %s, and source 0 (%s) has %s: pack or bucket all sources alike", i, part.name, part.sampleKind(), head.name, head.sampleKind())
 		}
-		s.first, s.n = append(s.first, s.n), s.n+part.n
+		s.childStarts, s.n = append(s.childStarts, s.n), s.n+part.n
 		s.sizes = Sizes{append(s.sizes.Shards, part.sizes.Shards...), append(s.sizes.Units, part.sizes.Units...)}
 		s.streams = s.streams || part.streams
 		s.scattered = cmp.Or(s.scattered, part.scattered)
@@ -54,17 +54,17 @@ func join(parts []*Set) (*Set, error) {
 	return s, nil
 }
 
-// chain is the order of a concatenation in which some parts draw their samples.
-type chain struct {
+// concatOrder is the order of a concatenation in which some parts draw their samples.
+type concatOrder struct {
 	sampler.Order // of the parts' epochs, end to end
 	set           *Set
 	starts        []int           // of those epochs
 	draws         []sampler.Order // nil for a part that doesn't draw
 }
 
-func (s *Set) chain(by Orderer) (_ sampler.Order, err error) {
-	c, lengths := chain{set: s, draws: make([]sampler.Order, len(s.parts))}, make([]int, len(s.parts))
-	for i, part := range s.parts {
+func (s *Set) newConcatOrder(by Orderer) (_ sampler.Order, err error) {
+	c, lengths := concatOrder{set: s, draws: make([]sampler.Order, len(s.children))}, make([]int, len(s.children))
+	for i, part := range s.children {
 		if lengths[i] = part.Len(); part.draw != nil {
 			if c.draws[i], err = part.draw(by); err != nil {
 				return nil, err
@@ -76,9 +76,9 @@ func (s *Set) chain(by Orderer) (_ sampler.Order, err error) {
 	return c, err
 }
 
-func (c chain) String() string { return fmt.Sprintf("concat/1(%v of %v)", c.Order, c.draws) }
+func (c concatOrder) String() string { return fmt.Sprintf("concat/1(%v of %v)", c.Order, c.draws) }
 
-func (c chain) Epoch(seed uint64, epoch int) func(pos int) int {
+func (c concatOrder) Epoch(seed uint64, epoch int) func(pos int) int {
 	at, drawn := c.Order.Epoch(seed, epoch), make([]func(int) int, len(c.draws))
 	for i, draw := range c.draws {
 		if draw != nil {
@@ -91,6 +91,6 @@ func (c chain) Epoch(seed uint64, epoch int) func(pos int) int {
 		if pos -= c.starts[i]; drawn[i] != nil {
 			pos = drawn[i](pos)
 		}
-		return c.set.first[i] + pos
+		return c.set.childStarts[i] + pos
 	}
 }

@@ -26,13 +26,13 @@ func (s *Set) Describe() string {
 	return strings.Join(s.facts, "; ") + namesFact + strings.Join(names, ", ")
 }
 
-// generic matches the parts of a path that don't tell one source from another.
-var generic = lazy.Regexp(`^(|data|train|index(\..*)?)$|[*?\[{]|[0-9a-f]{16}`)
+// genericName matches the parts of a path that don't tell one source from another.
+var genericName = lazy.Regexp(`^(|data|train|index(\..*)?)$|[*?\[{]|[0-9a-f]{16}`)
 
 // shortName returns a name that stays if the data moves to another directory or bucket.
 func shortName(path string) string {
 	for _, name := range slices.Backward(strings.Split(strings.ToValidUTF8(path, "_"), "/")) {
-		if !generic().MatchString(name) {
+		if !genericName().MatchString(name) {
 			return name
 		}
 	}
@@ -49,7 +49,7 @@ func (s *Set) Compare(saved string, warn func(string)) error {
 	case thenNames != nowNames && slices.Equal(sorted(thenNames), sorted(nowNames)):
 		then, now = "the sources "+thenNames, "them in the order "+nowNames
 	case then != now:
-		if then, now = without(then, now), without(now, then); thenNames != nowNames && thenNames != "" && nowNames != "" {
+		if then, now = factsMissingFrom(then, now), factsMissingFrom(now, then); thenNames != nowNames && thenNames != "" && nowNames != "" {
 			then, now = then+namesFact+thenNames, now+namesFact+nowNames
 		}
 	case thenNames != nowNames:
@@ -61,8 +61,8 @@ func (s *Set) Compare(saved string, warn func(string)) error {
 	return fmt.Errorf("sampler: the cursor is from another data set: that had [%s], and this one has [%s]: make it as before, or start a new run", then, now)
 }
 
-// without returns the facts that other lacks, or all if it lacks none.
-func without(facts, other string) string {
+// factsMissingFrom returns the facts that other lacks, or all if it lacks none.
+func factsMissingFrom(facts, other string) string {
 	if facts == "" {
 		return "all rows of one source"
 	}

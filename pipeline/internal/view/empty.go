@@ -43,7 +43,7 @@ func (t *table) startsEmpty(column string) bool {
 		return false
 	}
 	defer flat.Close()
-	if index(flat.Columns(), column) != 0 || !holdsLists(flat.Columns()[0]) {
+	if columnIndex(flat.Columns(), column) != 0 || !holdsLists(flat.Columns()[0]) {
 		return false
 	}
 	rows := make([]int, min(flat.Len(), 1024))
@@ -70,8 +70,8 @@ func (r *Reader) retypeEmpty(g *gather, i int, from []cells) error {
 		if r.whole || !slices.Contains(t.empty, i) { // whole values have their own types
 			continue
 		}
-		for _, p := range g.places {
-			if p.table == t.number && !isEmptyList(&from[p.table], t.offered()[t.columns[i]], p.k) {
+		for _, p := range g.refs {
+			if p.table == t.number && !isEmptyList(&from[p.table], t.offered()[t.columns[i]], p.row) {
 				return g.errorAt(&p, "column %q has a list of another type than the other sources: convert one, or leave the column out with Options.Columns", r.Columns[i].Name)
 			}
 		}

@@ -51,10 +51,10 @@ type table struct {
 	columns []int // the index of each column of the Reader in offered, or -1
 	empty   []int // the columns of the Reader in which it has only empty lists
 
-	scales  map[string]int64       // the factor for each column of times that needs a finer unit
-	nested  map[string][]flatField // the columns that it nests again
-	adapted []shards.Column        // its columns after both, or nil if they change none
-	firsts  []int                  // for each of these, the first column that it is made of
+	scales       map[string]int64       // the factor for each column of times that needs a finer unit
+	nested       map[string][]flatField // the columns that it nests again
+	adapted      []shards.Column        // its columns after both, or nil if they change none
+	firstColumns []int                  // for each of these, the first column that it is made of
 }
 
 // Files opens a table. The caller closes the topmost set.
@@ -79,7 +79,7 @@ func Files(path string, opts shards.Options, use Use) (_ *Set, err error) {
 }
 
 func (t *table) set() *Set {
-	return &Set{table: t, n: t.Len(), sizes: Sizes{t.Rows(), t.Units()}, traits: traits{name: t.name}.with("%d rows", t.Len())}
+	return &Set{table: t, n: t.Len(), sizes: Sizes{t.Rows(), t.Units()}, traits: traits{name: t.name}.withFact("%d rows", t.Len())}
 }
 
 // Own returns a set of the program's own data.
@@ -140,7 +140,7 @@ func openLazily(path string, opts shards.Options) (*shards.Table, error) {
 
 // Close closes the tables and plans of the set. It may be called twice.
 func (s *Set) Close() (err error) {
-	for _, grouped := range s.below(hasPlan) {
+	for _, grouped := range s.collect(hasPlan) {
 		grouped.plan.Close()
 	}
 	for _, t := range s.tables() {

@@ -37,10 +37,10 @@ func (s *Set) needs(samples []int, visit func(table, row int)) {
 		case leaf.table != nil:
 			visit(leaf.table.number, i)
 		case leaf.scattered == "":
-			leaf.of.needs(leaf.plan.Near(i), visit)
+			leaf.child.needs(leaf.plan.WindowShards(i), visit)
 		default:
 			for _, p := range leaf.plan.Planned(i) {
-				leaf.of.needs([]int{p.Document}, visit)
+				leaf.child.needs([]int{p.Document}, visit)
 			}
 		}
 	}
@@ -52,29 +52,29 @@ type forecast struct {
 	reader *Reader
 	steps  func(epoch, skip int) iter.Seq[batch.Step]
 
-	mu     sync.Mutex
-	blocks []*block // the least recently used first
-	rows   int      // in blocks
+	mu    sync.Mutex
+	spans []*forecastSpan // the least recently used first
+	rows  int             // in blocks
 }
 
 const (
 	// A block ends after this many steps, or with the step that exceeds this many rows.
-	blockSteps, blockRows = 64, 1 << 16
+	spanSteps, spanRows = 64, 1 << 16
 	// A forecast keeps a little more than the steps that a table prefetches for, if they are small.
-	keptBlocks, keptRows = 300, 1 << 22
+	keptSpans, keptRows = 300, 1 << 22
 )
 
-// block has the rows that some consecutive steps need.
-type block struct {
+// forecastSpan has the rows that some consecutive steps need.
+type forecastSpan struct {
 	epoch      int
 	first, end int  // its steps
 	last       bool // whether the epoch ends with it
-	tables     []blockPart
+	tables     []tableRows
 	rows       int
 }
 
-// blockPart has the rows of one table in a block.
-type blockPart struct {
+// tableRows has the rows of one table in a block.
+type tableRows struct {
 	rows  []int
 	steps []uint8 // for each row, counted from the first of the block
 }
@@ -84,7 +84,7 @@ func (f *forecast) stepsOf(t *table) func(epoch, skip int) iter.Seq[batch.Step] 
 	return func(epoch, skip int) iter.Seq[batch.Step] {
 		return func(yield func(batch.Step) bool) {
 			for index := skip; ; {
-				b := f.blockWith(epoch, index)
+				b := f.spanWith(epoch, index)
 				part := b.tables[t.number]
 				for ; index < b.end; index++ {
 					from, _ := slices.BinarySearch(part.steps, uint8(index-b.first))
@@ -101,30 +101,30 @@ func (f *forecast) stepsOf(t *table) func(epoch, skip int) iter.Seq[batch.Step] 
 	}
 }
 
-// blockWith returns a block that has a step. If there is no such step, it is the last of the epoch.
-func (f *forecast) blockWith(epoch, index int) *block {
+// spanWith returns a block that has a step. If there is no such step, it is the last of the epoch.
+func (f *forecast) spanWith(epoch, index int) *forecastSpan {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for i, b := range slices.Backward(f.blocks) {
+	for i, b := range slices.Backward(f.spans) {
 		if b.epoch == epoch && b.first <= index && (index < b.end || b.last) {
-			f.blocks = append(slices.Delete(f.blocks, i, i+1), b)
+			f.spans = append(slices.Delete(f.spans, i, i+1), b)
 			return b
 		}
 	}
-	b := f.newBlock(epoch, index)
-	f.blocks = append(f.blocks, b)
+	b := f.newSpan(epoch, index)
+	f.spans = append(f.spans, b)
 	f.rows += b.rows
 	alone := len(f.reader.tables) == 1
-	for len(f.blocks) > 1 && (alone || len(f.blocks) > keptBlocks || f.rows > keptRows) {
-		f.rows -= f.blocks[0].rows
-		f.blocks = slices.Delete(f.blocks, 0, 1)
+	for len(f.spans) > 1 && (alone || len(f.spans) > keptSpans || f.rows > keptRows) {
+		f.rows -= f.spans[0].rows
+		f.spans = slices.Delete(f.spans, 0, 1)
 	}
 	return b
 }
 
-// newBlock computes the block that begins with a step.
-func (f *forecast) newBlock(epoch, first int) *block {
-	b := &block{epoch: epoch, first: first, end: first, tables: make([]blockPart, len(f.reader.tables))}
+// newSpan computes the block that begins with a step.
+func (f *forecast) newSpan(epoch, first int) *forecastSpan {
+	b := &forecastSpan{epoch: epoch, first: first, end: first, tables: make([]tableRows, len(f.reader.tables))}
 	add := func(table, row int) {
 		part := &b.tables[table]
 		part.rows = append(part.rows, row)
@@ -134,7 +134,7 @@ func (f *forecast) newBlock(epoch, first int) *block {
 	for step := range f.steps(epoch, first) {
 		f.reader.Needs(step.Samples, add)
 		b.end++
-		if b.end%blockSteps == 0 || b.rows > blockRows { // tables that start at other steps soon share blocks
+		if b.end%spanSteps == 0 || b.rows > spanRows { // tables that start at other steps soon share blocks
 			return b
 		}
 	}

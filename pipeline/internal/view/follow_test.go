@@ -13,16 +13,16 @@ import (
 // about once.
 func TestForecast(t *testing.T) {
 	const sources, rows = 20, 100
-	r := &Reader{set: &Set{n: sources * rows, first: starts(slices.Repeat([]int{rows}, sources))}}
+	r := &Reader{set: &Set{n: sources * rows, childStarts: starts(slices.Repeat([]int{rows}, sources))}}
 	for i := range sources {
 		r.tables = append(r.tables, &table{number: i})
-		r.set.parts = append(r.set.parts, &Set{table: r.tables[i], n: rows})
+		r.set.children = append(r.set.children, &Set{table: r.tables[i], n: rows})
 	}
 	samplesOf := func(epoch, index int) []int {
 		random := rand.New(rand.NewPCG(uint64(epoch), uint64(index)))
 		return []int{random.IntN(r.set.n), random.IntN(r.set.n), random.IntN(r.set.n)}
 	}
-	for _, steps := range []int{0, 1, 2 * blockSteps, 1000} {
+	for _, steps := range []int{0, 1, 2 * spanSteps, 1000} {
 		computed := 0
 		f := &forecast{reader: r, steps: func(epoch, skip int) iter.Seq[batch.Step] {
 			return func(yield func(batch.Step) bool) {
@@ -51,7 +51,7 @@ func TestForecast(t *testing.T) {
 				}
 			}
 		}
-		if computed > 2*(steps+sources*blockSteps) {
+		if computed > 2*(steps+sources*spanSteps) {
 			t.Errorf("2 epochs of %d steps were computed as %d steps", steps, computed)
 		}
 	}

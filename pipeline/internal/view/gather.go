@@ -14,17 +14,17 @@ import (
 // gather reads rows from several tables.
 type gather struct {
 	tables  []*table
-	places  []place
+	refs    []rowRef
 	rows    [][]int // by table, like batches
 	batches []*batch.Batch
 	adapted [][]batch.Column // by table, or nil: see table.adapted
 }
 
-// place is row k of the batch of a table, which a sample needs.
-type place struct{ table, k, sample int }
+// rowRef is row k of the batch of a table, which a sample needs.
+type rowRef struct{ table, row, sample int }
 
 func (r *Reader) newGather(rows int) *gather {
-	return &gather{r.tables, make([]place, 0, rows), make([][]int, len(r.tables)), make([]*batch.Batch, len(r.tables)), nil}
+	return &gather{r.tables, make([]rowRef, 0, rows), make([][]int, len(r.tables)), make([]*batch.Batch, len(r.tables)), nil}
 }
 
 // add asks for a row of a set.
@@ -32,9 +32,9 @@ func (g *gather) add(s *Set, row, sample int) {
 	leaf, row := s.find(row)
 	i := leaf.table.number
 	if g.rows[i] == nil {
-		g.rows[i] = make([]int, 0, cap(g.places)/len(g.tables))
+		g.rows[i] = make([]int, 0, cap(g.refs)/len(g.tables))
 	}
-	g.places = append(g.places, place{i, len(g.rows[i]), sample})
+	g.refs = append(g.refs, rowRef{i, len(g.rows[i]), sample})
 	g.rows[i] = append(g.rows[i], row)
 }
 
@@ -66,8 +66,8 @@ func (g *gather) readTable(ctx context.Context, step batch.Step, i int) (err err
 	}
 	g.batches[i], err = g.tables[i].read(ctx, step)
 	if bad, ok := errors.AsType[*batch.SampleError](err); ok && !isLost(err) {
-		if at := slices.IndexFunc(g.places, func(p place) bool { return p.table == i && g.rows[i][p.k] == bad.Sample }); at >= 0 {
-			err = &batch.SampleError{Sample: g.places[at].sample, Err: bad.Err}
+		if at := slices.IndexFunc(g.refs, func(p rowRef) bool { return p.table == i && g.rows[i][p.row] == bad.Sample }); at >= 0 {
+			err = &batch.SampleError{Sample: g.refs[at].sample, Err: bad.Err}
 		} else { // as a SampleError, it would mark the wrong sample as bad
 			err = fmt.Errorf("the error names a sample that wasn't asked for: %v", err)
 		}

@@ -24,7 +24,7 @@ func (s *Set) bucketByLengths(b Bucketing) (*Set, error) {
 	}
 	tables := s.tables()
 	opts := tables[0].opts
-	cfg := groups.Config{Strategy: groups.GivenLengths, Budget: b.Size, Name: s.name, Shards: s.sizes.Shards, Options: opts}
+	cfg := groups.Config{Strategy: groups.GivenLengths, GivenSize: b.Size, Name: s.name, Shards: s.sizes.Shards, Options: opts}
 	if b.Lengths != nil {
 		cfg.Version = fmt.Sprint(b.Size, " ", digest(b.Lengths))
 		cfg.Given = func(context.Context) ([]float64, error) { return b.Lengths, nil }
@@ -39,7 +39,7 @@ func (s *Set) bucketByLengths(b Bucketing) (*Set, error) {
 	if err != nil {
 		return nil, err
 	}
-	buckets.traits = buckets.with("%d buckets of size %v by given lengths (%08x)", buckets.n, b.Size, buckets.plan.Checksum())
+	buckets.traits = buckets.withFact("%d buckets of size %v by given lengths (%08x)", buckets.n, b.Size, buckets.plan.Checksum())
 	return buckets, nil
 }
 
@@ -48,7 +48,7 @@ func isNumber(c shards.Column) bool { return c.Kind == "number" && len(c.Shape) 
 // hasNumbers reports whether the files have a column with one number for each row. That may be a
 // field of a struct, or a column that batches leave out.
 func (t *table) hasNumbers(column string) bool {
-	if i := index(t.Columns(), column); i >= 0 && t.Columns()[i].Kind != "value" {
+	if i := columnIndex(t.Columns(), column); i >= 0 && t.Columns()[i].Kind != "value" {
 		return isNumber(t.Columns()[i])
 	}
 	flat, err := t.openNumbers(column)

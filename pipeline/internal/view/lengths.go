@@ -8,7 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
-	"github.com/shardfeed/shardfeed/pipeline/internal/turns"
+	"github.com/shardfeed/shardfeed/pipeline/internal/orderedopen"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -21,16 +21,16 @@ func CloseAll(sets []*Set) {
 	}
 }
 
-// eachPart applies pack or bucket to the parts of a mixture or concatenation, in parallel.
-func (s *Set) eachPart(operation func(*Set) (*Set, error)) (*Set, error) {
-	parts := make([]*Set, len(s.parts))
-	opening := turns.Hooked(s.tables()[0].opts.Context)
-	err := turns.Each(opening, len(parts), func(ctx context.Context, i int) (err error) {
-		for _, t := range s.parts[i].tables() {
+// mapChildren applies pack or bucket to the parts of a mixture or concatenation, in parallel.
+func (s *Set) mapChildren(operation func(*Set) (*Set, error)) (*Set, error) {
+	parts := make([]*Set, len(s.children))
+	opening := orderedopen.WithoutTurn(s.tables()[0].opts.Context)
+	err := orderedopen.Each(opening, len(parts), func(ctx context.Context, i int) (err error) {
+		for _, t := range s.children[i].tables() {
 			t.opts.Context = ctx
-			t.opts = turns.Hooks(t.opts)
+			t.opts = orderedopen.Hooks(t.opts)
 		}
-		parts[i], err = operation(s.parts[i])
+		parts[i], err = operation(s.children[i])
 		return err
 	})
 	if err != nil {
@@ -51,8 +51,8 @@ func (s *Set) group(strategy groups.Strategy, size int) (*Set, error) {
 	}
 	opts := tables[0].opts
 	cfg := groups.Config{
-		Strategy: strategy, Size: size, Name: tables[0].name, Version: version, Shards: s.sizes.Shards, Options: opts, Lengths: s.lengths(),
-		Stored: func() (func(int) (map[int]int, error), error) { return s.stored(strategy) },
+		Strategy: strategy, Size: size, Name: tables[0].name, Version: version, Shards: s.sizes.Shards, Options: opts, Lengths: s.lengthsFunc(),
+		Stored: func() (func(int) (map[int]int, error), error) { return s.storedLengths(strategy) },
 	}
 	if len(s.sizes.Units) > len(cfg.Shards) && len(tables) == 1 { // slices of arrays, whose rows have one length
 		cfg.Shards, cfg.Stored = s.sizes.Units, func() (func(int) (map[int]int, error), error) { return nil, nil }
@@ -66,12 +66,12 @@ func (s *Set) planned(cfg groups.Config) (*Set, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Set{of: s, plan: plan, n: starts(plan.Groups)[len(plan.Groups)], sizes: Sizes{plan.Groups, plan.Units(s.sizes.Units)}, traits: s.traits}, nil
+	return &Set{child: s, plan: plan, n: starts(plan.Groups)[len(plan.Groups)], sizes: Sizes{plan.Groups, plan.Units(s.sizes.Units)}, traits: s.traits}, nil
 }
 
-// stored returns the stored lengths if a plan should be made from them. A few large local shards are
+// storedLengths returns the stored lengths if a plan should be made from them. A few large local shards are
 // better planned at once, than by the first batches of each run.
-func (s *Set) stored(strategy groups.Strategy) (counts func(shard int) (map[int]int, error), err error) {
+func (s *Set) storedLengths(strategy groups.Strategy) (counts func(shard int) (map[int]int, error), err error) {
 	const many, large = 1 << 27, 1 << 17
 	t, remote := s.tables()[0], slices.ContainsFunc(s.Tables(), (*shards.Table).Remote)
 	advice := "to avoid that, pack first and select afterwards, or write the selected rows once"
@@ -87,10 +87,10 @@ func (s *Set) stored(strategy groups.Strategy) (counts func(shard int) (map[int]
 	return counts, err
 }
 
-// lengths returns groups.Config.Lengths.
-func (s *Set) lengths() func(ctx context.Context, first, end int) ([]int, error) {
+// lengthsFunc returns groups.Config.Lengths.
+func (s *Set) lengthsFunc() func(ctx context.Context, first, end int) ([]int, error) {
 	units := map[*Set][]int{}
-	for _, leaf := range s.below(func(s *Set) bool { return s.table != nil }) {
+	for _, leaf := range s.collect(func(s *Set) bool { return s.table != nil }) {
 		units[leaf] = starts(leaf.sizes.Units)
 	}
 	return func(ctx context.Context, first, end int) ([]int, error) { return s.lengthsIn(ctx, first, end, units) }
@@ -155,7 +155,7 @@ func hasTokens(c shards.Column) bool {
 func (t *table) chooseTokens(name string, columns []shards.Column, fits func(shards.Column) bool) error {
 	var lists, likely, all []string
 	for _, c := range columns {
-		if all = append(all, describe(c)); fits(c) {
+		if all = append(all, describeColumn(c)); fits(c) {
 			lists = append(lists, c.Name)
 			if c.Name != labels && c.Name != attentionMask && c.Name != positionIDs {
 				likely = append(likely, c.Name)

@@ -19,13 +19,13 @@ type lossMask struct {
 
 // checkLossMask fails if a column can't be Packing.LossMask.
 func (t *table) checkLossMask(name string, columns []shards.Column) error {
-	i := index(columns, name)
+	i := columnIndex(columns, name)
 	if i < 0 {
-		return fault.Optionf("pipeline: Packing.LossMask names column %q, and %s has %q: name one of these", name, t.name, names(columns))
+		return fault.Optionf("pipeline: Packing.LossMask names column %q, and %s has %q: name one of these", name, t.name, columnNames(columns))
 	}
 	c := asNumbers(columns[i])
 	if !isList(c) || len(c.Shape) != 1 || slices.Contains([]string{t.tokens, inputIDs, labels, positionIDs}, name) {
-		return fault.Optionf("pipeline: Packing.LossMask names the column %s of %s: it needs a list with 0 or 1 for each token, in JSON not true or false", describe(c), t.name)
+		return fault.Optionf("pipeline: Packing.LossMask names the column %s of %s: it needs a list with 0 or 1 for each token, in JSON not true or false", describeColumn(c), t.name)
 	}
 	return nil
 }
@@ -51,7 +51,7 @@ func looksLikeLossMask(c shards.Column) bool {
 // onlyFolded reports whether a table's column serves the labels, and isn't in the batches. A model
 // must not get an attention mask, and a batch can't have a column that some sources lack.
 func (r *Reader) onlyFolded(t *table, name string) bool {
-	lacks := func(other *table) bool { return index(other.Columns(), name) < 0 }
+	lacks := func(other *table) bool { return columnIndex(other.Columns(), name) < 0 }
 	return name == t.lossMask && (name == attentionMask || slices.ContainsFunc(r.tables, lacks))
 }
 
@@ -60,7 +60,7 @@ func (r *Reader) maskLabels(targets []int64, g *gather, segments []segment) erro
 	for _, s := range segments {
 		own := targets[:s.length]
 		targets = targets[s.length:]
-		if s.place == nil {
+		if s.rowRef == nil {
 			continue
 		}
 		for _, mask := range g.tables[s.table].masks {
@@ -85,17 +85,17 @@ func (r *Reader) applyMask(m lossMask, targets []int64, g *gather, s segment) er
 	included, excluded := false, false // whether it has such a label
 	for k, target := range targets {
 		switch {
-		case target == ignored:
+		case target == ignoredLabel:
 		case !isZero(values[k*column.item:][:column.item]):
 			included = true
 		case m.folded:
-			targets[k] = ignored
+			targets[k] = ignoredLabel
 		default:
 			excluded = true
 		}
 	}
 	// A mask that excludes all stored labels has another meaning.
-	if t := g.tables[s.table]; excluded && (included || index(t.Columns(), labels) < 0) {
+	if t := g.tables[s.table]; excluded && (included || columnIndex(t.Columns(), labels) < 0) {
 		r.warnOfCountedTokens(t, column.Name)
 	}
 	return nil

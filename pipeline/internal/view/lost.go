@@ -22,8 +22,8 @@ type Losses struct {
 	windows sync.Map // whether each window has a lost document
 }
 
-// window identifies the documents that some packed rows are made from.
-type window struct {
+// windowKey identifies the documents that some packed rows are made from.
+type windowKey struct {
 	packed *Set
 	first  int
 }
@@ -95,16 +95,16 @@ func (l *Losses) has(s *Set, sample int) bool {
 	// A packed row needs the lengths of its whole window, unless this machine has planned that.
 	// All of its rows count as lost, so that machines agree.
 	first, end := leaf.plan.Window(i)
-	if t := leaf.of.table; t != nil {
+	if t := leaf.child.table; t != nil {
 		return l.overlaps(t, first, end)
 	}
-	key := window{leaf, first}
+	key := windowKey{leaf, first}
 	if lost, ok := l.windows.Load(key); ok {
 		return lost.(bool)
 	}
 	lost := false
 	for document := first; document < end && !lost; document++ {
-		lost = l.has(leaf.of, document)
+		lost = l.has(leaf.child, document)
 	}
 	l.windows.Store(key, lost)
 	return lost

@@ -8,8 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// ignored is the label that the loss leaves out.
-const ignored = -100
+// ignoredLabel is the label that the loss leaves out.
+const ignoredLabel = -100
 
 // describeRows sets the columns of batches that merge makes.
 func (r *Reader) describeRows() error {
@@ -28,21 +28,21 @@ func (r *Reader) describeRows() error {
 	if r.set.buckets && !r.whole {
 		r.describeBuckets(pad)
 	}
-	return r.padding(pad, isRagged)
+	return r.setPads(pad, isRagged)
 }
 
 // describeBuckets gives the batches what a model of transformers takes, and adds to pad.
 func (r *Reader) describeBuckets(pad map[string]float64) {
 	masked := r.Tokens
-	if i := index(r.Columns, inputIDs); masked == givenLengths && i >= 0 && isList(r.Columns[i]) {
+	if i := columnIndex(r.Columns, inputIDs); masked == givenLengths && i >= 0 && isList(r.Columns[i]) {
 		masked = inputIDs
 	}
-	if masked != givenLengths && index(r.Columns, attentionMask) < 0 {
+	if masked != givenLengths && columnIndex(r.Columns, attentionMask) < 0 {
 		r.Columns = append(r.Columns, shards.Column{Field: batch.Field{Name: attentionMask, Type: batch.Int64, Shape: []int{-1}}, Kind: "number"})
 		for _, t := range r.tables {
-			t.columns = append(t.columns, index(t.offered(), masked))
+			t.columns = append(t.columns, columnIndex(t.offered(), masked))
 		}
-		r.masks = true
+		r.addsMask = true
 	}
 	for i, c := range r.Columns {
 		if hasTokens(c) && slices.Contains([]string{inputIDs, "tokens", labels, attentionMask}, c.Name) {
@@ -50,7 +50,7 @@ func (r *Reader) describeBuckets(pad map[string]float64) {
 		}
 		if isRagged(c) {
 			if pad[c.Name] = 0; c.Name == labels && hasTokens(c) {
-				pad[labels] = ignored
+				pad[labels] = ignoredLabel
 			}
 		}
 	}
@@ -75,8 +75,8 @@ func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
 		}
 		r.retypeFixedLists(g, i, from[i])
 		sum, longest := 0, 1
-		for _, p := range g.places {
-			_, n := from[i][p.table].row(p.k)
+		for _, p := range g.refs {
+			_, n := from[i][p.table].row(p.row)
 			sum, longest = sum+n, max(longest, n)
 		}
 		if r.pads[i] == nil {
@@ -90,12 +90,12 @@ func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
 		return nil, err
 	}
 	for i := range fields {
-		copyRows(cellsOf(b.Layout.At(b.Slab, i)), from[i], g.places, r.pads[i], r.masks && i == len(fields)-1)
+		copyRows(cellsOf(b.Layout.At(b.Slab, i)), from[i], g.refs, r.pads[i], r.addsMask && i == len(fields)-1)
 	}
-	for k, p := range g.places {
+	for k, p := range g.refs {
 		for column, nulls := range g.batches[p.table].Nulls {
-			if t := r.tables[p.table]; t.adapted == nil || index(t.adapted, column) >= 0 && t.nested[column] == nil { // else the JSON has them
-				b.SetNull(column, k, nulls[p.k])
+			if t := r.tables[p.table]; t.adapted == nil || columnIndex(t.adapted, column) >= 0 && t.nested[column] == nil { // else the JSON has them
+				b.SetNull(column, k, nulls[p.row])
 			}
 		}
 	}
@@ -103,26 +103,26 @@ func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
 }
 
 // copyRows fills a column. A mask gets a 1 for each item of the rows.
-func copyRows(to cells, from []cells, places []place, pad []byte, mask bool) {
+func copyRows(to cells, from []cells, places []rowRef, pad []byte, mask bool) {
 	if to.Offsets != nil {
 		to.Offsets[0] = 0
 	}
 	for k, p := range places {
-		values, n := from[p.table].row(p.k)
+		values, n := from[p.table].row(p.row)
 		if to.Offsets != nil {
 			to.Offsets[k+1] = to.Offsets[k] + int32(n)
 		}
 		row, _ := to.row(k)
 		if mask {
-			repeat(row[:n*to.item], one)
+			repeat(row[:n*to.item], int64One)
 		} else {
-			convert(row[:n*to.item], to.Type, values, from[p.table].Type)
+			copyAs(row[:n*to.item], to.Type, values, from[p.table].Type)
 		}
 		repeat(row[n*to.item:], pad)
 	}
 }
 
-var one = batch.Values("", []int64{1}).Data
+var int64One = batch.Values("", []int64{1}).Data
 
 // encodedField is a column as shards.Options.Whole describes it.
 func encodedField(name string) batch.Field {

@@ -38,7 +38,7 @@ func Mix(parts []*Set, names []string, weights []float64, length int) (*Set, err
 	}
 	s.names = names
 	shares := normalized(weights)
-	if s.traits = s.with("mixture weights %.6g", shares); s.packing != nil {
+	if s.traits = s.withFact("mixture weights %.6g", shares); s.packing != nil {
 		shares = rowShares(parts, shares)
 	}
 	if s.streams {
@@ -52,8 +52,8 @@ func (s *Set) mix(shares []float64, length int) error {
 	weights := wholeNumbers(shares)
 	s.warnOfRounding(shares, weights)
 	s.draw = func(by Orderer) (sampler.Order, error) {
-		sets := make([]sampler.Dataset, len(s.parts))
-		for i, part := range s.parts {
+		sets := make([]sampler.Dataset, len(s.children))
+		for i, part := range s.children {
 			order, err := part.Order(by)
 			if err != nil {
 				return nil, err
@@ -68,8 +68,8 @@ func (s *Set) mix(shares []float64, length int) error {
 	}
 	s.shares, s.weights = shares, weights
 	s.givenLength, s.length = length, order.Len()
-	s.traits = s.with("an epoch length of %d", s.length)
-	for i, part := range s.parts {
+	s.traits = s.withFact("an epoch length of %d", s.length)
+	for i, part := range s.children {
 		s.tokens += float64(shares[i] * part.tokens) // the conversion forbids a fused operation, which some CPUs lack
 	}
 	return nil
@@ -81,7 +81,7 @@ func (s *Set) warnOfRounding(shares []float64, weights []int) {
 	for i, share := range shares {
 		drawn := float64(weights[i]) / sum
 		if math.Abs(drawn-share) > share/10 {
-			s.warn(fmt.Sprintf("the weight of source %d (%s) is rounded from %.3g to %.3g of the mixture: for so small a share, mix it with a small source first, and then mix the result with the others", i, s.parts[i].name, share, drawn))
+			s.warn(fmt.Sprintf("the weight of source %d (%s) is rounded from %.3g to %.3g of the mixture: for so small a share, mix it with a small source first, and then mix the result with the others", i, s.children[i].name, share, drawn))
 			return
 		}
 	}
@@ -91,7 +91,7 @@ func (s *Set) warnOfRounding(shares []float64, weights []int) {
 func (s *Set) remix(parts []*Set) (*Set, error) {
 	groups, sum := make([]float64, len(parts)), 0.0 // for a document of the mixture
 	for i, part := range parts {
-		groups[i] = s.shares[i] * float64(part.Len()) / float64(s.parts[i].Len())
+		groups[i] = s.shares[i] * float64(part.Len()) / float64(s.children[i].Len())
 		sum += groups[i]
 	}
 	mixed, err := join(parts)
@@ -99,7 +99,7 @@ func (s *Set) remix(parts []*Set) (*Set, error) {
 		return nil, err
 	}
 	mixed.names = s.names
-	mixed.traits = mixed.with("mixture weights %.6g of documents", s.shares)
+	mixed.traits = mixed.withFact("mixture weights %.6g of documents", s.shares)
 	return mixed, mixed.mix(normalized(groups), max(1, int(math.Round(sum*float64(s.length)))))
 }
 

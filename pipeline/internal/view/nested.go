@@ -25,7 +25,7 @@ type flatField struct {
 // nest makes one column of the flat columns that lie in the same top-level column as this one. It
 // reports whether a table has changed.
 func (r *Reader) nest(column string) (changed bool) {
-	tables, top := r.typed(), topOf(r.typed(), column)
+	tables, top := r.typedTables(), topOf(r.typedTables(), column)
 	fields := make([][]flatField, len(tables))
 	classes := map[string][]string{}
 	someNested := false
@@ -115,7 +115,7 @@ func (t *table) keysOf(top string) map[string][]string {
 	}
 	defer files.Close()
 	head := files.Head()
-	if index(head.Columns(), top) < 0 {
+	if columnIndex(head.Columns(), top) < 0 {
 		return keys
 	}
 	rows := make([]int, head.Len())
@@ -150,12 +150,12 @@ func pathIn(keys map[string][]string, column string) []string {
 	return path
 }
 
-// join returns a nested column of a batch of the table. flat has the batch's columns. If that fails,
+// nestColumn returns a nested column of a batch of the table. flat has the batch's columns. If that fails,
 // it also returns the row.
-func (t *table) join(top string, flat []batch.Column, nulls map[string][]batch.Null, whole bool) (_ batch.Column, row int, err error) {
+func (t *table) nestColumn(top string, flat []batch.Column, nulls map[string][]batch.Null, whole bool) (_ batch.Column, row int, err error) {
 	joined := batch.Column{Field: encodedField(top), Rows: flat[0].Rows, Offsets: []int32{0}}
 	for k := range joined.Rows {
-		v, err := t.joinRow(t.nested[top], flat, nulls, k, whole)
+		v, err := t.nestRow(t.nested[top], flat, nulls, k, whole)
 		if err == nil && whole {
 			joined.Data = append(joined.Data, v...)
 		} else if err == nil {
@@ -172,8 +172,8 @@ func (t *table) join(top string, flat []batch.Column, nulls map[string][]batch.N
 	return joined, 0, nil
 }
 
-// joinRow returns the nested value in row k.
-func (t *table) joinRow(fields []flatField, flat []batch.Column, nulls map[string][]batch.Null, k int, whole bool) (v value.Buffer, err error) {
+// nestRow returns the nested value in row k.
+func (t *table) nestRow(fields []flatField, flat []batch.Column, nulls map[string][]batch.Null, k int, whole bool) (v value.Buffer, err error) {
 	var joined value.Joined
 	absent := true
 	for _, f := range fields {

@@ -39,7 +39,7 @@ func (r *Reader) originsOf(ctx context.Context, sample int) ([]batch.Origin, err
 	}
 	origins := make([]batch.Origin, len(pieces))
 	for i, p := range pieces {
-		if origins[i], err = r.locate(leaf.of.find(p.Document)); err != nil {
+		if origins[i], err = r.locate(leaf.child.find(p.Document)); err != nil {
 			return nil, err
 		}
 	}
@@ -66,8 +66,8 @@ func (r *Reader) originAt(leaf *Set, file string, row int) batch.Origin {
 
 // sourceNames returns the names of the parts that markSources has numbered, or nil.
 func (s *Set) sourceNames() []string {
-	for s.parts == nil && s.of != nil {
-		s = s.of
+	for s.children == nil && s.child != nil {
+		s = s.child
 	}
 	return s.names
 }

@@ -28,16 +28,16 @@ const inputIDs, labels, positionIDs, attentionMask = "input_ids", "labels", "pos
 func (s *Set) Pack(p Packing) (*Set, error) {
 	strategy := cmp.Or(groups.Strategy(p.Strategy), groups.BestFit)
 	switch {
-	case s.unit() != "rows":
-		return nil, s.errorf("pack needs rows, and the data has %s: pack or bucket only once", s.unit())
+	case s.sampleKind() != "rows":
+		return nil, s.errorf("pack needs rows, and the data has %s: pack or bucket only once", s.sampleKind())
 	case p.Length < 1 || p.Length > groups.MaxSize:
 		return nil, s.errorf("the length of packed rows is %d: use 1 to %d", p.Length, groups.MaxSize)
 	case strategy != groups.BestFit && strategy != groups.Concat:
 		return nil, s.errorf("the strategy of packing is %q: use %q or %q", p.Strategy, groups.BestFit, groups.Concat)
 	case s.streams:
 		return s.packStream(p, strategy)
-	case s.parts != nil:
-		return s.eachPart(func(part *Set) (*Set, error) { return part.Pack(p) })
+	case s.children != nil:
+		return s.mapChildren(func(part *Set) (*Set, error) { return part.Pack(p) })
 	}
 	for _, t := range s.tables() {
 		t.lossMask = p.LossMask
@@ -45,7 +45,7 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 			return nil, err
 		}
 		if t.opts.Documents && t.opts.Tokens == 0 && t.tokens == "tokens" {
-			s = s.cutAt(t, p.Length)
+			s = s.splitDocumentsAt(t, p.Length)
 		}
 	}
 	packed, err := s.fixedFor("pack").group(strategy, p.Length)
@@ -57,7 +57,7 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 		return nil, s.errorf("there are no tokens to pack: all %d rows are empty", s.Len())
 	}
 	tokens := starts(packed.plan.Tokens)[len(packed.plan.Tokens)]
-	packed.traits = packed.with("packing to length %d by %s", p.Length, strategy).with("%d tokens in %d packed rows (%08x)", tokens, packed.n, packed.plan.Checksum())
+	packed.traits = packed.withFact("packing to length %d by %s", p.Length, strategy).withFact("%d tokens in %d packed rows (%08x)", tokens, packed.n, packed.plan.Checksum())
 	packed.packing, packed.tokens = &p, float64(tokens)/float64(packed.n)
 	return packed, nil
 }
@@ -65,10 +65,10 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 // Packed reports whether the samples are packed rows.
 func (s *Set) Packed() bool { return s.packing != nil }
 
-// cutAt makes a table of token files cut long documents at the packed length, not at its default.
+// splitDocumentsAt makes a table of token files cut long documents at the packed length, not at its default.
 // That changes its rows, which a selection or an index forbids.
-func (s *Set) cutAt(t *table, length int) *Set {
-	if t.opts.Tokens = length; s.table == t && t.narrow(names(t.Columns())) == nil {
+func (s *Set) splitDocumentsAt(t *table, length int) *Set {
+	if t.opts.Tokens = length; s.table == t && t.reopenWith(columnNames(t.Columns())) == nil {
 		return t.set()
 	}
 	t.opts.Tokens = 0
@@ -85,11 +85,11 @@ func (t *table) keepTokens(column string) error {
 	t.padding = newPaddingCheck(t)
 	nulls := t.opts.Nulls
 	t.opts.Nulls = nulls || len(others) > 0 // they do no harm in a column that is left out
-	if err := t.narrow(slices.Concat(kept, others)); err != nil || len(others) == 0 {
+	if err := t.reopenWith(slices.Concat(kept, others)); err != nil || len(others) == 0 {
 		return err
 	}
 	for _, name := range others {
-		if alike, err := t.likeTokens(name); err != nil {
+		if alike, err := t.hasValuePerToken(name); err != nil {
 			return err
 		} else if alike {
 			kept = append(kept, name)
@@ -98,7 +98,7 @@ func (t *table) keepTokens(column string) error {
 		}
 	}
 	t.opts.Nulls = nulls
-	return t.narrow(kept)
+	return t.reopenWith(kept)
 }
 
 // chooseKept returns the columns that packing needs, the tokens first, and the other lists, which
@@ -134,8 +134,8 @@ func (t *table) warnOfLengths(column string) {
 	}
 }
 
-// vote says whether the length of a list speaks for a value for each token, or against that.
-func vote(length, tokens int) int {
+// lengthVote says whether the length of a list speaks for a value for each token, or against that.
+func lengthVote(length, tokens int) int {
 	if length != tokens {
 		return -1
 	}
@@ -147,7 +147,7 @@ func (t *table) warnOfMask(column, why string) {
 	t.opts.Warn(fmt.Sprintf("%s: pack leaves out column %q, which %s", t.name, column, why))
 }
 
-func (t *table) narrow(columns []string) error {
+func (t *table) reopenWith(columns []string) error {
 	fewer, err := t.openLists(columns...)
 	if err == nil {
 		err = t.Table.Close()
@@ -156,9 +156,9 @@ func (t *table) narrow(columns []string) error {
 	return err
 }
 
-// likeTokens reports whether a column has the lengths of the tokens in most of the first rows.
+// hasValuePerToken reports whether a column has the lengths of the tokens in most of the first rows.
 // A row in which it hasn't is an error when it is read.
-func (t *table) likeTokens(column string) (bool, error) {
+func (t *table) hasValuePerToken(column string) (bool, error) {
 	ctx, rows := t.opts.Context, t.Rows()
 	shard := slices.IndexFunc(rows, func(n int) bool { return n > 0 })
 	stored := func(column string) (counts map[int]int) { // without them, the rows tell
@@ -183,14 +183,14 @@ func (t *table) likeTokens(column string) (bool, error) {
 	lengths, err := t.lengthsFrom(column, first, n)
 	votes := 0
 	for i, length := range lengths {
-		votes += vote(length, tokens[i])
+		votes += lengthVote(length, tokens[i])
 	}
 	return votes >= 0, err
 }
 
 // lengthsFrom returns the lengths of n rows from first on. Bytes have to be read, so it takes fewer.
 func (t *table) lengthsFrom(column string, first, n int) ([]int, error) {
-	if isList(t.Columns()[index(t.Columns(), column)]) {
+	if isList(t.Columns()[columnIndex(t.Columns(), column)]) {
 		return t.LengthsIn(t.opts.Context, column, first, first+n)
 	}
 	lengths := make([]int, min(n, 16))

@@ -36,9 +36,9 @@ func (r *Reader) describePacked() error {
 		r.Columns = append(r.Columns, shards.Column{Field: batch.Field{Name: name, Type: batch.Int64, Shape: []int{-1}}, Kind: "number"})
 	}
 	for _, t := range r.tables {
-		given := index(t.Columns(), labels)
+		given := columnIndex(t.Columns(), labels)
 		if given >= 0 && !hasTokens(t.Columns()[given]) {
-			return fault.Optionf("pipeline: %s has the column %s, and packed labels are integers: give it another name, or leave it out with Options.Columns", t.name, describe(t.Columns()[given]))
+			return fault.Optionf("pipeline: %s has the column %s, and packed labels are integers: give it another name, or leave it out with Options.Columns", t.name, describeColumn(t.Columns()[given]))
 		}
 		t.columns = []int{0, max(0, given), -1} // the tokens come first
 		t.findLossMasks()
@@ -46,20 +46,20 @@ func (r *Reader) describePacked() error {
 	skip := func(t *table, name string) bool {
 		return name == t.tokens || name == labels || r.onlyFolded(t, name) || r.set.packing.Flatten && name == sequenceIndex
 	}
-	if err := r.match(skip); err != nil {
+	if err := r.matchColumns(skip); err != nil {
 		return err
 	}
 	pad := map[string]float64{}
 	for i, c := range r.Columns {
 		r.Columns[i].Shape, pad[c.Name] = append([]int{r.set.packing.Length}, c.Shape[1:]...), 0
 	}
-	pad[inputIDs], pad[labels] = float64(r.set.packing.Pad), ignored
-	for _, s := range r.set.below(isPacked) {
+	pad[inputIDs], pad[labels] = float64(r.set.packing.Pad), ignoredLabel
+	for _, s := range r.set.collect(isPacked) {
 		if s.packing.Pad != r.set.packing.Pad {
 			return s.errorf("its rows are padded with %d, and those of source 0 with %d: use the same", s.packing.Pad, r.set.packing.Pad)
 		}
 	}
-	err := r.padding(pad, isList)
+	err := r.setPads(pad, isList)
 	if !r.whole {
 		r.Columns = append(r.Columns, attentionColumns...)
 	}
@@ -75,9 +75,9 @@ func isPacked(s *Set) bool { return s.plan != nil || s.table != nil && s.packing
 
 // segment is a part of a packed row: some tokens of a document, or padding.
 type segment struct {
-	*place         // nil for padding
+	*rowRef        // nil for padding
 	offset, length int
-	of             int // the length of the document
+	documentLength int // the length of the document
 }
 
 // readPacked returns a batch of packed rows.
@@ -124,7 +124,7 @@ func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch,
 
 // segments reads the documents of a step, and returns all its rows end to end.
 func (r *Reader) segments(ctx context.Context, step batch.Step, g *gather) ([]segment, error) {
-	offsets, ends := make([]int, 0, cap(g.places)), make([]int, len(step.Samples))
+	offsets, ends := make([]int, 0, cap(g.refs)), make([]int, len(step.Samples))
 	for k, sample := range step.Samples {
 		leaf, group := r.set.find(sample)
 		documents, pieces, err := leaf.piecesOf(ctx, group)
@@ -144,8 +144,8 @@ func (r *Reader) segments(ctx context.Context, step batch.Step, g *gather) ([]se
 	for _, end := range ends {
 		free := r.set.packing.Length
 		for ; i < end; i++ {
-			p := &g.places[i]
-			_, n := tokens[p.table].row(p.k)
+			p := &g.refs[i]
+			_, n := tokens[p.table].row(p.row)
 			s := segment{p, offsets[i], min(free, n-offsets[i]), n}
 			if s.length <= 0 {
 				return nil, g.errorAt(p, "its length has changed since it was packed: open the data again")
@@ -167,11 +167,11 @@ func (s *Set) piecesOf(ctx context.Context, row int) (*Set, []groups.Piece, erro
 		return s, slices.Repeat([]groups.Piece{{Document: row}}, n), err
 	}
 	pieces, err := s.plan.Group(ctx, row)
-	return s.of, pieces, err
+	return s.child, pieces, err
 }
 
-func (g *gather) errorAt(p *place, format string, args ...any) error {
-	t, row := g.tables[p.table], g.rows[p.table][p.k]
+func (g *gather) errorAt(p *rowRef, format string, args ...any) error {
+	t, row := g.tables[p.table], g.rows[p.table][p.row]
 	return &batch.SampleError{Sample: p.sample, Err: fmt.Errorf("%s: row %d of %s: %s", t.File(row), row, t.name, fmt.Sprintf(format, args...))}
 }
 
@@ -180,7 +180,7 @@ func copySegments(to cells, g *gather, i int, segments []segment, pad []byte) er
 	from, rest := g.column(i), to.Data
 	for _, s := range segments {
 		part := rest[:s.length*to.item]
-		if rest = rest[len(part):]; s.place == nil {
+		if rest = rest[len(part):]; s.rowRef == nil {
 			repeat(part, pad)
 			continue
 		}
@@ -189,16 +189,16 @@ func copySegments(to cells, g *gather, i int, segments []segment, pad []byte) er
 		if err != nil {
 			return err
 		}
-		convert(part, to.Type, values, c.Type)
+		copyAs(part, to.Type, values, c.Type)
 	}
 	return nil
 }
 
 // valuesOf returns the values that a column has for the tokens of a segment.
 func (g *gather) valuesOf(c *cells, s segment) ([]byte, error) {
-	values, n := c.row(s.k)
-	if n != s.of {
-		return nil, g.errorAt(s.place, "column %q has %d values for %d tokens: mend the row, or leave the column out with Options.Columns", c.Name, n, s.of)
+	values, n := c.row(s.row)
+	if n != s.documentLength {
+		return nil, g.errorAt(s.rowRef, "column %q has %d values for %d tokens: mend the row, or leave the column out with Options.Columns", c.Name, n, s.documentLength)
 	}
 	return values[s.offset*c.item:][:s.length*c.item], nil
 }
@@ -220,7 +220,7 @@ func (r *Reader) markDocuments(b *batch.Batch, segments []segment) {
 			longest = own
 		}
 		ends = append(ends, int32(at+s.length))
-		targets[at], rows[1+at/r.set.packing.Length] = ignored, int32(len(ends))
+		targets[at], rows[1+at/r.set.packing.Length] = ignoredLabel, int32(len(ends))
 		at += s.length
 	}
 	for i := len(r.pads); i < len(r.Columns); i++ {

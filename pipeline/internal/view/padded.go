@@ -26,7 +26,7 @@ const paddingAdvice = `as the zeros in their attention_mask show, and pack takes
 
 // newPaddingCheck returns nil if the table has no attention mask.
 func newPaddingCheck(t *table) *paddingCheck {
-	i := index(t.Columns(), attentionMask)
+	i := columnIndex(t.Columns(), attentionMask)
 	switch {
 	case i < 0 || !isList(asNumbers(t.Columns()[i])) || t.lossMask == attentionMask:
 		return nil
@@ -42,13 +42,13 @@ func (r *Reader) warnOfPadding(ctx context.Context, g *gather) {
 		return
 	}
 	tokens := g.column(idsColumn)
-	for _, p := range g.places {
+	for _, p := range g.refs {
 		t := g.tables[p.table]
 		if t.padding == nil {
 			continue
 		}
-		document, _ := tokens[p.table].row(p.k)
-		row := g.rows[p.table][p.k]
+		document, _ := tokens[p.table].row(p.row)
+		row := g.rows[p.table][p.row]
 		if !t.padding.suspects(document, tokens[p.table].item) || !t.isPadded(ctx, row) {
 			continue
 		}

@@ -25,7 +25,7 @@ type Reader struct {
 	hasSources bool
 	whole      bool     // shards.Options.Whole
 	pads       [][]byte // one value for each column, or nil
-	masks      bool     // whether the last column is an attention mask that no table has
+	addsMask   bool     // whether the last column is an attention mask that no table has
 
 	warned once.Keys // of "mask" and "padding": once is enough for all sources
 }
@@ -41,8 +41,8 @@ func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 	head := r.tables[0]
 	if r.whole = head.opts.Whole; s.buckets {
 		var parts []*Set
-		for _, buckets := range s.below(hasPlan) {
-			parts = append(parts, buckets.of)
+		for _, buckets := range s.collect(hasPlan) {
+			parts = append(parts, buckets.child)
 		}
 		r.rows, _ = join(parts) // all have rows
 		r.Tokens = head.tokens
@@ -56,7 +56,7 @@ func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 // describe sets the columns of the batches.
 func (r *Reader) describe() error {
 	switch head := r.tables[0]; {
-	case head.own != nil || len(r.typed()) == 0:
+	case head.own != nil || len(r.typedTables()) == 0:
 		return nil
 	case head.use == Direct:
 		r.Columns = head.Columns()
@@ -88,7 +88,7 @@ func (r *Reader) File(sample int) string {
 func (s *Set) check(samples []int) error {
 	for _, sample := range samples {
 		if sample < 0 || sample >= s.n {
-			return &batch.SampleError{Sample: sample, Err: fmt.Errorf("out of range: there are %d %s", s.n, s.unit())}
+			return &batch.SampleError{Sample: sample, Err: fmt.Errorf("out of range: there are %d %s", s.n, s.sampleKind())}
 		}
 	}
 	return nil
@@ -101,7 +101,7 @@ func (r *Reader) Resolve(ctx context.Context, step batch.Step) (batch.Step, erro
 	} else if err := r.set.check(step.Samples); err != nil {
 		return step, err
 	}
-	return r.expand(ctx, step)
+	return r.expandBuckets(ctx, step)
 }
 
 // Sources returns the source of each row in the topmost mixture or concatenation, or nil if there
@@ -120,7 +120,7 @@ func (r *Reader) Sources(ctx context.Context, samples []int) ([]int, error) {
 			if err != nil {
 				return nil, err
 			}
-			leaf, _ = leaf.of.find(pieces[0].Document)
+			leaf, _ = leaf.child.find(pieces[0].Document)
 		}
 		sources[k] = leaf.source
 	}

@@ -58,9 +58,9 @@ func (r *Replacer) Replace(step batch.Step, lost *Losses, allowed func() (*Allow
 
 func (r *Replacer) replacement(sample, epoch int, lost *Losses, among *Allowed) (int, error) {
 	part, offset := lost.reader.rows, 0
-	for part.parts != nil {
-		i := interval(part.first, sample-offset)
-		part, offset = part.parts[i], offset+part.first[i]
+	for part.children != nil {
+		i := interval(part.childStarts, sample-offset)
+		part, offset = part.children[i], offset+part.childStarts[i]
 	}
 	source := part.sourceOf(sample - offset)
 	for other := range r.candidates(part, sample-offset, epoch) {
@@ -77,22 +77,22 @@ func (s *Set) sourceOf(sample int) *Set {
 	leaf, i := s.find(sample)
 	if leaf.plan != nil && leaf.source < 0 && len(leaf.tables()) > 1 {
 		if pieces := leaf.plan.Planned(i); len(pieces) > 0 {
-			leaf, _ = leaf.of.find(pieces[0].Document)
+			leaf, _ = leaf.child.find(pieces[0].Document)
 		}
 	}
 	return leaf
 }
 
-// pool has what a Replacer keeps of a set.
-type pool struct {
+// candidatePool has what a Replacer keeps of a set.
+type candidatePool struct {
 	units []int // the first sample of each unit that has some, and then the number of samples
 
 	drawn func(pos int) int // one draw of a weighted set, or nil
 	draws int
 }
 
-func (r *Replacer) poolOf(s *Set) pool {
-	get, _ := r.pools.LoadOrStore(s, sync.OnceValue(func() (p pool) {
+func (r *Replacer) poolOf(s *Set) candidatePool {
+	get, _ := r.pools.LoadOrStore(s, sync.OnceValue(func() (p candidatePool) {
 		p.units = slices.Compact(starts(s.sizes.Units))
 		if s.draw != nil {
 			order, _ := s.draw(sequential) // the operation has tried it
@@ -100,7 +100,7 @@ func (r *Replacer) poolOf(s *Set) pool {
 		}
 		return p
 	}))
-	return get.(func() pool)()
+	return get.(func() candidatePool)()
 }
 
 // candidates yields the samples of a set that may replace one, the best first.

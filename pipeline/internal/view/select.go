@@ -10,13 +10,13 @@ import (
 // Select returns the samples with these numbers, in this order. It keeps rows.
 func (s *Set) Select(rows []int) (*Set, error) {
 	if len(rows) == 0 {
-		return nil, s.errorf("the selection is empty: select at least one of the %d %s", s.Len(), s.unit())
+		return nil, s.errorf("the selection is empty: select at least one of the %d %s", s.Len(), s.sampleKind())
 	}
 	if i := slices.IndexFunc(rows, func(row int) bool { return row < 0 || row >= s.Len() }); i >= 0 {
-		return nil, s.errorf("index %d of the selection is out of range: there are %d %s", rows[i], s.Len(), s.unit())
+		return nil, s.errorf("index %d of the selection is out of range: there are %d %s", rows[i], s.Len(), s.sampleKind())
 	}
 	some := s.fixedFor("select").Pick(rows)
-	some.traits = some.with("a selection of %d (%s)", len(rows), digest(rows))
+	some.traits = some.withFact("a selection of %d (%s)", len(rows), digest(rows))
 	return some, nil
 }
 
@@ -25,7 +25,7 @@ func (s *Set) Pick(rows []int) *Set { return pickRows(s, rows) }
 
 func pickRows[T int | int32](s *Set, rows []T) *Set {
 	s = s.Fixed()
-	some := &Set{of: s, pick: func(i int) int { return int(rows[i]) }, n: len(rows), traits: s.traits}
+	some := &Set{child: s, pick: func(i int) int { return int(rows[i]) }, n: len(rows), traits: s.traits}
 	if !slices.IsSorted(rows) {
 		some.sizes, some.sorted, some.scattered = oneShard(len(rows)), false, "a selection that isn't ascending"
 		return some
@@ -50,7 +50,7 @@ func (s *Set) Fixed() *Set {
 		return s
 	}
 	order, _ := s.draw(sequential) // the operation has tried it
-	fixed := &Set{of: s, pick: order.Epoch(0, 0), n: s.length, sizes: oneShard(s.length), traits: s.traits}
+	fixed := &Set{child: s, pick: order.Epoch(0, 0), n: s.length, sizes: oneShard(s.length), traits: s.traits}
 	fixed.scattered = "an operation after weighted or mix"
 	return fixed
 }

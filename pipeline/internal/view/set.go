@@ -16,12 +16,12 @@ import (
 
 // Set is samples that are numbered from 0. Exactly one of table, plan, pick and parts is set.
 type Set struct {
-	table *table
-	plan  *groups.Plan  // groups the rows of another set
-	pick  func(int) int // selects samples of another set
-	of    *Set          // that other set
-	parts []*Set        // lie end to end
-	first []int         // the first sample of each part
+	table       *table
+	plan        *groups.Plan  // groups the rows of another set
+	pick        func(int) int // selects samples of another set
+	child       *Set          // that other set
+	children    []*Set        // lie end to end
+	childStarts []int         // the first sample of each part
 
 	source int // the part of the topmost set with parts that this one lies in, or -1
 
@@ -31,8 +31,8 @@ type Set struct {
 	// If draw is set, an epoch doesn't read each sample once: it draws length of them.
 	draw   func(Orderer) (sampler.Order, error)
 	length int
-	// weighed is set if they are drawn by a weight for each sample.
-	weighed *sampler.Allowed
+	// rowWeights is set if they are drawn by a weight for each sample.
+	rowWeights *sampler.Allowed
 
 	// A mixture has these.
 	shares      []float64 // of the parts
@@ -60,13 +60,13 @@ type traits struct {
 	scattered string   // names an operation that ignores the shards
 }
 
-func (t traits) with(fact string, args ...any) traits {
+func (t traits) withFact(fact string, args ...any) traits {
 	t.facts = append(slices.Clip(t.facts), fmt.Sprintf(fact, args...))
 	return t
 }
 
-// unit says what the samples are.
-func (t traits) unit() string {
+// sampleKind says what the samples are.
+func (t traits) sampleKind() string {
 	if t.packing != nil && t.packing.Flatten {
 		return fmt.Sprintf("flattened packed rows of %d tokens", t.packing.Length)
 	}
@@ -109,10 +109,10 @@ func (s *Set) find(sample int) (*Set, int) {
 	for {
 		switch {
 		case s.pick != nil:
-			s, sample = s.of, s.pick(sample)
-		case s.parts != nil:
-			i := interval(s.first, sample)
-			s, sample = s.parts[i], sample-s.first[i]
+			s, sample = s.child, s.pick(sample)
+		case s.children != nil:
+			i := interval(s.childStarts, sample)
+			s, sample = s.children[i], sample-s.childStarts[i]
 		default:
 			return s, sample
 		}
@@ -122,30 +122,30 @@ func (s *Set) find(sample int) (*Set, int) {
 // markSources sets source in this set and those below it. It reports whether any has parts.
 func (s *Set) markSources(source int) bool {
 	s.source = source
-	for i, part := range s.parts {
+	for i, part := range s.children {
 		if source >= 0 {
 			i = source
 		}
 		part.markSources(i)
 	}
-	return s.parts != nil || s.of != nil && s.of.markSources(source)
+	return s.children != nil || s.child != nil && s.child.markSources(source)
 }
 
-// below returns the sets that keep reports, among this one and those below it.
-func (s *Set) below(keep func(*Set) bool) (sets []*Set) {
+// collect returns the sets that keep reports, among this one and those below it.
+func (s *Set) collect(keep func(*Set) bool) (sets []*Set) {
 	if keep(s) {
 		return []*Set{s}
-	} else if s.of != nil {
-		return s.of.below(keep)
+	} else if s.child != nil {
+		return s.child.collect(keep)
 	}
-	for _, part := range s.parts {
-		sets = append(sets, part.below(keep)...)
+	for _, part := range s.children {
+		sets = append(sets, part.collect(keep)...)
 	}
 	return sets
 }
 
 func (s *Set) tables() (tables []*table) {
-	for _, leaf := range s.below(func(s *Set) bool { return s.table != nil }) {
+	for _, leaf := range s.collect(func(s *Set) bool { return s.table != nil }) {
 		tables = append(tables, leaf.table)
 	}
 	return tables

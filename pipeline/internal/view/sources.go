@@ -24,7 +24,7 @@ func (s Source) Label() string {
 // Sources returns the parts of a mixture, or nil if the set is none.
 func (s *Set) Sources() (sources []Source) {
 	for i, weight := range s.weights {
-		sources = append(sources, Source{Set: s.parts[i], Weight: weight})
+		sources = append(sources, Source{Set: s.children[i], Weight: weight})
 		if s.names != nil {
 			sources[i].Name = s.names[i]
 		}
@@ -89,21 +89,21 @@ func between(shards []int, first, end int) []int {
 	return counts
 }
 
-// Stream is a set that gets an order of its own.
-type Stream struct {
+// OrderedSet is a set that gets an order of its own.
+type OrderedSet struct {
 	*Set
 	Share float64 // of all samples
 }
 
-// Streams returns the sets that Order gives to its Orderer: this one, or those that it mixes. It
+// OrderedSets returns the sets that Order gives to its Orderer: this one, or those that it mixes. It
 // leaves out what Weighted draws, and a Concat of drawn samples, which ignore the shards.
-func (s *Set) Streams() (streams []Stream) {
+func (s *Set) OrderedSets() (streams []OrderedSet) {
 	if s.draw == nil {
-		return []Stream{{s, 1}}
+		return []OrderedSet{{s, 1}}
 	}
 	for i, share := range s.shares {
-		for _, inner := range s.parts[i].Streams() {
-			streams = append(streams, Stream{inner.Set, inner.Share * share})
+		for _, inner := range s.children[i].OrderedSets() {
+			streams = append(streams, OrderedSet{inner.Set, inner.Share * share})
 		}
 	}
 	return streams

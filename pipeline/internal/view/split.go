@@ -19,9 +19,9 @@ func (s *Set) Split(fraction float64, seed uint64, classes []int, rest bool) (*S
 	case err != nil:
 		return nil, err
 	case want == 0 || want == n:
-		return nil, s.errorf("the fraction %v of %d %s leaves one side of the split empty: use another", fraction, n, s.unit())
+		return nil, s.errorf("the fraction %v of %d %s leaves one side of the split empty: use another", fraction, n, s.sampleKind())
 	case classes != nil && len(classes) != n:
-		return nil, s.errorf("the split is stratified by %d values, and there are %d %s: give one for each", len(classes), n, s.unit())
+		return nil, s.errorf("the split is stratified by %d values, and there are %d %s: give one for each", len(classes), n, s.sampleKind())
 	}
 	chosen, quota, left := make([]bool, n), quotas(classes, want), want
 	for sample := range (sampler.Distributed{Order: sampler.Shuffled(n), Seed: seed}).Epoch(math.MaxInt32, 0) { // unlike any epoch of training
@@ -44,7 +44,7 @@ func (s *Set) Split(fraction float64, seed uint64, classes []int, rest bool) (*S
 	}
 	some, hash := pickSide(s.fixedFor("split"), chosen, !rest, want)
 	s.warnOfDownloads(some)
-	some.traits = some.with("a selection of %d by a split with seed %d (%s)", want, seed, hash)
+	some.traits = some.withFact("a selection of %d by a split with seed %d (%s)", want, seed, hash)
 	return some, nil
 }
 

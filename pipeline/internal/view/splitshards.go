@@ -33,7 +33,7 @@ func (s *Set) SplitShards(fraction float64, seed uint64, units []int, rest bool)
 	want := max(1, int(math.Round(share*float64(n))))
 	held, got := holdOut(units, want, seed)
 	if 4*distance(got, want) > want {
-		s.warn(fmt.Sprintf("%s: the smaller part of the split has %.3g %% of the %s instead of %.3g %%, since it takes whole shards of the %d: split by rows, or make smaller shards with shardfeed convert", s.name, 100*float64(got)/float64(n), s.unit(), 100*share, len(units)))
+		s.warn(fmt.Sprintf("%s: the smaller part of the split has %.3g %% of the %s instead of %.3g %%, since it takes whole shards of the %d: split by rows, or make smaller shards with shardfeed convert", s.name, 100*float64(got)/float64(n), s.sampleKind(), 100*share, len(units)))
 	}
 	wantsHeld := rest == (fraction > 0.5)
 	var firsts, counts []int // of the runs of samples on this side
@@ -47,7 +47,7 @@ func (s *Set) SplitShards(fraction float64, seed uint64, units []int, rest bool)
 		counts[len(counts)-1] += units[i]
 	}
 	some := s.fixedFor("split").pickRuns(firsts, counts)
-	some.traits = some.with("a selection of %d by a split of shards with seed %d (%s)", some.n, seed, digest(slices.Concat(firsts, counts)))
+	some.traits = some.withFact("a selection of %d by a split of shards with seed %d (%s)", some.n, seed, digest(slices.Concat(firsts, counts)))
 	return some, nil
 }
 
@@ -59,7 +59,7 @@ func (s *Set) checkShardSplit(fraction float64, units []int) error {
 		return s.errorf("shard %d of the split has the size %d: use 1 to %d", i, units[i], s.Len())
 	}
 	if sum := starts(units)[len(units)]; sum != s.Len() {
-		return s.errorf("the shards of the split have %d %s, and the data has %d: split the data as it is read now", sum, s.unit(), s.Len())
+		return s.errorf("the shards of the split have %d %s, and the data has %d: split the data as it is read now", sum, s.sampleKind(), s.Len())
 	}
 	if len(units) < 2 {
 		return s.errorf("a split by shards needs at least 2, and the data has %d: split by rows, or make smaller shards with shardfeed convert", len(units))
@@ -130,7 +130,7 @@ func (s *Set) pickRuns(firsts, counts []int) *Set {
 		}
 		return picked
 	}
-	return &Set{of: s, pick: pick, n: before[len(counts)], sizes: Sizes{pickedIn(s.sizes.Shards), pickedIn(s.sizes.Units)}, traits: s.traits}
+	return &Set{child: s, pick: pick, n: before[len(counts)], sizes: Sizes{pickedIn(s.sizes.Shards), pickedIn(s.sizes.Units)}, traits: s.traits}
 }
 
 // warnOfDownloads warns if one side of a split by rows downloads over five times what it reads, and
@@ -162,6 +162,6 @@ func (s *Set) warnOfDownloads(side *Set) {
 		small = min(small, limit)
 	}
 	if remote > small {
-		s.warn(fmt.Sprintf(`%s: the smaller part of the split has %.2g %% of the %s, and reading it downloads %.0f %% of the data, which has about %s: hold out whole shards with by="shard" (SplitShards in Go)`, s.name, 100*float64(side.n)/float64(s.n), s.unit(), 100*float64(touched)/float64(s.n), disk.FormatSize(remote)))
+		s.warn(fmt.Sprintf(`%s: the smaller part of the split has %.2g %% of the %s, and reading it downloads %.0f %% of the data, which has about %s: hold out whole shards with by="shard" (SplitShards in Go)`, s.name, 100*float64(side.n)/float64(s.n), s.sampleKind(), 100*float64(touched)/float64(s.n), disk.FormatSize(remote)))
 	}
 }

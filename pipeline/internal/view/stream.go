@@ -36,9 +36,9 @@ func OpenStream(cfg stream.Config, length int, use Use) (*Set, error) {
 		return nil, err
 	}
 	t.Table = t.stream.Head()
-	s := &Set{table: t, n: stream.Samples, length: cmp.Or(length, sampler.LaneRows), traits: traits{name: t.name, streams: true}.with("a stream")}
+	s := &Set{table: t, n: stream.Samples, length: cmp.Or(length, sampler.LaneRows), traits: traits{name: t.name, streams: true}.withFact("a stream")}
 	if cfg.Window > 0 {
-		s.traits = s.with("windows of %d rows", cfg.Window)
+		s.traits = s.withFact("windows of %d rows", cfg.Window)
 	}
 	return s, nil
 }
@@ -85,12 +85,12 @@ func (s *Set) RefuseStreams(operation, instead string) error {
 
 // mixStreams completes a mixture that has streams. Its order comes from package streamstate.
 func (s *Set) mixStreams(shares []float64, length int) error {
-	if most := math.MaxInt / stream.Samples; len(s.parts) >= most {
-		return s.errorf("a mixture with streams has %d sources: use fewer than %d", len(s.parts), most)
+	if most := math.MaxInt / stream.Samples; len(s.children) >= most {
+		return s.errorf("a mixture with streams has %d sources: use fewer than %d", len(s.children), most)
 	}
 	sum := 0
-	for i, part := range s.parts {
-		if part.streams && part.parts != nil {
+	for i, part := range s.children {
+		if part.streams && part.children != nil {
 			return s.errorf("source %d is a mixture with streams: give all their sources to one mixture", i)
 		}
 		sum = min(sum+part.Len(), sampler.LaneRows)
@@ -112,7 +112,7 @@ func (s *Set) packStream(p Packing, strategy groups.Strategy) (*Set, error) {
 	t.stream.Pack(stream.Packing{Length: p.Length, Strategy: strategy, Choose: func(columns []shards.Column, rows []batch.Column) ([]string, error) {
 		return t.chooseLists(p.Column, columns, rows)
 	}})
-	s.traits = s.with("packing to length %d by %s", p.Length, strategy)
+	s.traits = s.withFact("packing to length %d by %s", p.Length, strategy)
 	s.packing = &p
 	s.tokens = float64(p.Length)
 	return s, nil
@@ -124,13 +124,13 @@ func (t *table) chooseLists(column string, columns []shards.Column, rows []batch
 	if err != nil {
 		return nil, err
 	}
-	tokens := cellsOf(rows[index(columns, t.tokens)])
+	tokens := cellsOf(rows[columnIndex(columns, t.tokens)])
 	for _, name := range others {
-		lists, votes := cellsOf(rows[index(columns, name)]), 0
+		lists, votes := cellsOf(rows[columnIndex(columns, name)]), 0
 		for k := range lists.Rows {
 			_, length := lists.row(k)
 			_, want := tokens.row(k)
-			votes += vote(length, want)
+			votes += lengthVote(length, want)
 		}
 		if votes >= 0 {
 			kept = append(kept, name)
@@ -138,7 +138,7 @@ func (t *table) chooseLists(column string, columns []shards.Column, rows []batch
 			t.warnOfLengths(name)
 		}
 	}
-	if i := index(columns, attentionMask); i >= 0 && isList(columns[i]) && t.lossMask != attentionMask && hasZero(rows[i]) {
+	if i := columnIndex(columns, attentionMask); i >= 0 && isList(columns[i]) && t.lossMask != attentionMask && hasZero(rows[i]) {
 		t.opts.Warn(fmt.Sprintf("%s: its rows are padded, %s", t.name, paddingAdvice))
 	}
 	return kept, nil
@@ -163,8 +163,8 @@ func (r *Reader) Describe(ctx context.Context) error {
 	return r.describe()
 }
 
-// typed returns the tables that have columns, unlike opaque streams.
-func (r *Reader) typed() []*table {
+// typedTables returns the tables that have columns, unlike opaque streams.
+func (r *Reader) typedTables() []*table {
 	return slices.DeleteFunc(slices.Clone(r.tables), (*table).isOpaque)
 }
 

@@ -26,7 +26,7 @@ func (r *Reader) adoptTensor(t *table, c shards.Column, at int) (_ shards.Column
 
 // hasFixedLists reports whether a column of whole values is this field in batches.
 func (t *table) hasFixedLists(field batch.Field) bool {
-	if i := index(t.Columns(), field.Name); i < 0 || t.Columns()[i].Kind != "value" {
+	if i := columnIndex(t.Columns(), field.Name); i < 0 || t.Columns()[i].Kind != "value" {
 		return false
 	}
 	flat, err := t.openLists(field.Name)

@@ -16,7 +16,7 @@ import (
 
 // matchTimes sets the scales of the tables. Whole values have their own units.
 func (r *Reader) matchTimes() error {
-	tables := slices.DeleteFunc(r.typed(), (*table).isTransformed) // a transform chooses its own units
+	tables := slices.DeleteFunc(r.typedTables(), (*table).isTransformed) // a transform chooses its own units
 	if r.whole || len(tables) < 2 {
 		return nil
 	}
@@ -62,12 +62,12 @@ func (t *table) timeUnits() (map[string]time.Duration, error) {
 
 // reads reports whether batches have a column of the files.
 func (t *table) reads(column string) bool {
-	return index(t.Columns(), column) >= 0 || t.inMatrix(column)
+	return columnIndex(t.Columns(), column) >= 0 || t.inMatrix(column)
 }
 
 func (t *table) inMatrix(column string) bool {
 	for _, members := range t.opts.Matrices {
-		if slices.Contains(members, column) || len(members) == 0 && index(t.Columns(), column) < 0 {
+		if slices.Contains(members, column) || len(members) == 0 && columnIndex(t.Columns(), column) < 0 {
 			return true
 		}
 	}
@@ -78,7 +78,7 @@ func (t *table) canScale(column string) bool {
 	if t.inMatrix(column) {
 		return false
 	}
-	c := t.Columns()[index(t.Columns(), column)]
+	c := t.Columns()[columnIndex(t.Columns(), column)]
 	return c.Kind == "number" && c.Type < batch.Uint64
 }
 

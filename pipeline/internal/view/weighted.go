@@ -10,7 +10,7 @@ import (
 // Weighted returns a set that draws length samples by weight in each epoch.
 func (s *Set) Weighted(weights []float64, length int) (*Set, error) {
 	if len(weights) != s.Len() {
-		return nil, s.errorf("there are %d weights for %d %s: give one for each", len(weights), s.Len(), s.unit())
+		return nil, s.errorf("there are %d weights for %d %s: give one for each", len(weights), s.Len(), s.sampleKind())
 	}
 	if length = cmp.Or(length, s.Len()); length < 0 || length > math.MaxInt32 {
 		return nil, s.errorf("the length of weighted is %d: use 1 to %d", length, math.MaxInt32)
@@ -20,10 +20,10 @@ func (s *Set) Weighted(weights []float64, length int) (*Set, error) {
 		return nil, s.errorf("%w", err)
 	}
 	s = s.fixedFor("weighted")
-	drawn := Set{of: s, pick: func(i int) int { return i }, n: s.n, sizes: s.sizes, traits: s.traits}
+	drawn := Set{child: s, pick: func(i int) int { return i }, n: s.n, sizes: s.sizes, traits: s.traits}
 	drawn.draw = func(Orderer) (sampler.Order, error) { return order, nil }
-	drawn.weighed = sampler.Distributed{Order: order}.Allowed()
-	drawn.traits = drawn.with("row weights (%s)", digest(weights)).with("an epoch length of %d", length)
+	drawn.rowWeights = sampler.Distributed{Order: order}.Allowed()
+	drawn.traits = drawn.withFact("row weights (%s)", digest(weights)).withFact("an epoch length of %d", length)
 	drawn.length, drawn.sorted, drawn.scattered = length, false, "weighted"
 	return &drawn, nil
 }

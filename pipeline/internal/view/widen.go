@@ -2,8 +2,8 @@ package view
 
 import "github.com/shardfeed/shardfeed/batch"
 
-// convert copies values. If the types differ, the new one is int64.
-func convert(to []byte, as batch.Type, values []byte, of batch.Type) {
+// copyAs copies values. If the types differ, the new one is int64.
+func copyAs(to []byte, as batch.Type, values []byte, of batch.Type) {
 	if as == of {
 		copy(to, values)
 	} else if !widenVectors(to, values, of) {

@@ -14,7 +14,7 @@ func TestConvertIsAppend(t *testing.T) {
 	for of := batch.Int8; of < batch.Float16; of++ {
 		for n := range 40 {
 			from, got := batch.Column{Field: batch.Field{Type: of}, Data: values[:n*of.Size()]}, make([]int64, n+1)
-			convert(batch.Values("", got).Data[:8*n], batch.Int64, from.Data, of)
+			copyAs(batch.Values("", got).Data[:8*n], batch.Int64, from.Data, of)
 			if want := append(batch.Append[int64](nil, from), 0); !slices.Equal(got, want) {
 				t.Errorf("%v: %v, want %v", of, got, want)
 			}

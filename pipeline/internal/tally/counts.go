@@ -25,13 +25,13 @@ type Count struct {
 // Counts has a Count for each source, by its ID. Those of sources that came later may be missing.
 type Counts []Count
 
-// Untold returns the counts of a run that has none, and has given so many rows of each source.
-func Untold(rows []int) Counts {
+// Unrecorded returns the counts of a run that has none, and has given so many rows of each source.
+func Unrecorded(rows []int) Counts {
 	c := make(Counts, len(rows))
 	for id := range c {
 		c[id].All = rows[id]
 	}
-	c.lose()
+	c.markLost()
 	return c
 }
 
@@ -50,24 +50,24 @@ func (c Counts) add(other Counts) {
 	}
 }
 
-// lose notes that a share is missing.
-func (c Counts) lose() {
+// markLost notes that a share is missing.
+func (c Counts) markLost() {
 	for id := range c {
 		c[id].Lost = c[id].All > 0
 	}
 }
 
-// Word is the counts of a rank. Its text is a stored format.
-type Word struct {
+// RankCounts is the counts of a rank. Its text is a stored format.
+type RankCounts struct {
 	Rank, World int
 	Counts
 	// Since is set if the counts are older than their cursor, because the process that counted has
 	// ended. The steps from there to the cursor were delivered too.
-	Since *Place
+	Since *Position
 }
 
 // String returns the word without Since, which only Python adds.
-func (w Word) String() string {
+func (w RankCounts) String() string {
 	sources := make([]string, len(w.Counts))
 	for id, c := range w.Counts {
 		numbers := []int{c.All, c.Rows, c.Tokens, c.Padding}
@@ -85,17 +85,17 @@ func (w Word) String() string {
 	return fmt.Sprintf("#%d/%d:%s", w.Rank, w.World, strings.Join(sources, ","))
 }
 
-// Words are those of the ranks, after one step.
-type Words []Word
+// RunCounts are those of the ranks, after one step.
+type RunCounts []RankCounts
 
 // Parse returns the different words among the bookmarks of a run with so many sources.
-func Parse(bookmarks string, sources int) (words Words, err error) {
+func Parse(bookmarks string, sources int) (words RunCounts, err error) {
 	for _, text := range slices.Compact(slices.Sorted(strings.FieldsSeq(bookmarks))) {
 		rest, isCount := strings.CutPrefix(text, "#")
 		if !isCount {
 			continue
 		}
-		w, ok := parseWord(rest)
+		w, ok := parseRankCounts(rest)
 		if !ok || len(w.Counts) > sources {
 			return nil, fmt.Errorf("sampler: the cursor is damaged: its bookmarks have the counts %.80q: load the state as it was saved", text)
 		}
@@ -105,23 +105,23 @@ func Parse(bookmarks string, sources int) (words Words, err error) {
 	return words, nil
 }
 
-func parseWord(text string) (w Word, ok bool) {
+func parseRankCounts(text string) (w RankCounts, ok bool) {
 	text, since, isOld := strings.Cut(text, "@")
 	if isOld {
-		n := numbers(since, ".", 10)
+		n := parseNumbers(since, ".", 10)
 		if len(n) != 2 {
 			return w, false
 		}
-		w.Since = &Place{n[0], n[1]}
+		w.Since = &Position{n[0], n[1]}
 	}
 	rank, sources, _ := strings.Cut(text, ":")
-	n := numbers(rank, "/", 10)
+	n := parseNumbers(rank, "/", 10)
 	if len(n) != 2 || n[0] >= n[1] || n[1] > maxWorld {
 		return w, false
 	}
 	w.Rank, w.World = n[0], n[1]
 	for source := range strings.SplitSeq(sources, ",") {
-		n := numbers(source, ".", 36)
+		n := parseNumbers(source, ".", 36)
 		if len(n) != 1 && len(n) != 2 && len(n) != 4 {
 			return w, false
 		}
@@ -135,8 +135,8 @@ func parseWord(text string) (w Word, ok bool) {
 // maxWorld is more ranks than any run has.
 const maxWorld = 1 << 22
 
-// numbers returns the numbers in a text, or nil if it has anything else.
-func numbers(text, separator string, base int) (all []int) {
+// parseNumbers returns the numbers in a text, or nil if it has anything else.
+func parseNumbers(text, separator string, base int) (all []int) {
 	for part := range strings.SplitSeq(text, separator) {
 		n, err := strconv.ParseUint(part, base, strconv.IntSize-2)
 		if err != nil {
@@ -148,7 +148,7 @@ func numbers(text, separator string, base int) (all []int) {
 }
 
 // CatchUp makes the words that have Since as new as their cursor. Their shares are lost by that.
-func (words Words) CatchUp(cursor Place, taken func(Place) []int) {
+func (words RunCounts) CatchUp(cursor Position, taken func(Position) []int) {
 	for i := range words {
 		w := &words[i]
 		if w.Since == nil {
@@ -158,13 +158,13 @@ func (words Words) CatchUp(cursor Place, taken func(Place) []int) {
 		for id := range now {
 			w.Counts[id].All += max(0, now[id]-then[id])
 		}
-		w.lose()
+		w.markLost()
 		w.Since = nil
 	}
 }
 
 // Conflict returns an error unless the words can be from the same step of one run.
-func (words Words) Conflict() error {
+func (words RunCounts) Conflict() error {
 	seen := map[int]bool{}
 	for _, w := range words {
 		first := words[0]
@@ -179,8 +179,8 @@ func (words Words) Conflict() error {
 	return nil
 }
 
-// Missing returns the ranks that have no word. There must be a word, and no Conflict.
-func (words Words) Missing() (ranks []int) {
+// MissingRanks returns the ranks that have no word. There must be a word, and no Conflict.
+func (words RunCounts) MissingRanks() (ranks []int) {
 	seen := make([]bool, words[0].World)
 	for _, w := range words {
 		seen[w.Rank] = true
@@ -193,16 +193,16 @@ func (words Words) Missing() (ranks []int) {
 	return ranks
 }
 
-// Share returns the counts that a rank takes over: those of each rank whose number leaves its own as
+// ShareOf returns the counts that a rank takes over: those of each rank whose number leaves its own as
 // the remainder. A world of one rank gets the counts of the run. There must be a word.
-func (words Words) Share(rank, world int) Counts {
+func (words RunCounts) ShareOf(rank, world int) Counts {
 	sum := make(Counts, len(words[0].Counts))
 	for id := range sum {
 		sum[id].All = words[0].Counts[id].All
 	}
 	isMine := func(other int) bool { return other%world == rank }
-	if words.Conflict() != nil || slices.ContainsFunc(words.Missing(), isMine) {
-		sum.lose()
+	if words.Conflict() != nil || slices.ContainsFunc(words.MissingRanks(), isMine) {
+		sum.markLost()
 		return sum
 	}
 	for _, w := range words {

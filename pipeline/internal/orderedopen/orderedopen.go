@@ -1,9 +1,9 @@
-// Package turns opens sources in parallel, and reports as if it opened one after another.
+// Package orderedopen opens sources in parallel, and reports as if it opened one after another.
 //
 // Each source has a turn, which begins when all sources before it are open. Until then, its calls
 // of the user's hooks are held back. So warnings keep their order, and a hook that several sources
 // share needs no more locking than for one source.
-package turns
+package orderedopen
 
 import (
 	"context"
@@ -18,8 +18,8 @@ const Limit = 16
 
 // group is the sources of one call of Each.
 type group struct {
-	parent *turn         // of the source that has them as its parts, or nil
-	slots  chan struct{} // has a value for each extra goroutine; nested groups share it
+	parent     *turn         // of the source that has them as its parts, or nil
+	goroutines chan struct{} // has a value for each extra goroutine; nested groups share it
 
 	mu      sync.Mutex // is held while a hook runs
 	turns   []*turn
@@ -45,7 +45,7 @@ type call struct {
 
 type turnKey struct{}
 
-type slotsKey struct{}
+type goroutinesKey struct{}
 
 // Each calls open for each i from 0 to n-1, and waits for all calls. It returns the error with the
 // lowest i. An error cancels the contexts of the later calls, and their hooks aren't called.
@@ -56,9 +56,9 @@ func Each(ctx context.Context, n int, open func(ctx context.Context, i int) erro
 	}
 	g := new(group)
 	g.parent, _ = ctx.Value(turnKey{}).(*turn)
-	if g.slots, _ = ctx.Value(slotsKey{}).(chan struct{}); g.slots == nil {
-		g.slots = make(chan struct{}, Limit-1)
-		ctx = context.WithValue(ctx, slotsKey{}, g.slots)
+	if g.goroutines, _ = ctx.Value(goroutinesKey{}).(chan struct{}); g.goroutines == nil {
+		g.goroutines = make(chan struct{}, Limit-1)
+		ctx = context.WithValue(ctx, goroutinesKey{}, g.goroutines)
 	}
 	contexts, next := make([]context.Context, n), make(chan int, n)
 	for i := range n {
@@ -68,7 +68,7 @@ func Each(ctx context.Context, n int, open func(ctx context.Context, i int) erro
 		next <- i
 	}
 	close(next)
-	g.spread(n, func() {
+	g.runParallel(n, func() {
 		for i := range next {
 			err := context.Cause(contexts[i])
 			if err == nil {
@@ -83,16 +83,16 @@ func Each(ctx context.Context, n int, open func(ctx context.Context, i int) erro
 	return nil
 }
 
-// spread runs work in up to n goroutines, and waits for them. The caller's goroutine is one of
+// runParallel runs work in up to n goroutines, and waits for them. The caller's goroutine is one of
 // them, so nested groups never wait for a slot.
-func (g *group) spread(n int, work func()) {
+func (g *group) runParallel(n int, work func()) {
 	var running sync.WaitGroup
 	for range n - 1 {
 		select {
-		case g.slots <- struct{}{}:
+		case g.goroutines <- struct{}{}:
 			running.Go(func() {
 				work()
-				<-g.slots
+				<-g.goroutines
 			})
 		default:
 		}
@@ -167,5 +167,5 @@ func inTurn[T any](t *turn, hook func(T), progress bool) func(T) {
 	return func(argument T) { t.report(call{func() { hook(argument) }, progress}) }
 }
 
-// Hooked returns a context without its turn. Pass it to Each if the hooks wait for that turn already.
-func Hooked(ctx context.Context) context.Context { return context.WithValue(ctx, turnKey{}, nil) }
+// WithoutTurn returns a context without its turn. Pass it to Each if the hooks wait for that turn already.
+func WithoutTurn(ctx context.Context) context.Context { return context.WithValue(ctx, turnKey{}, nil) }

@@ -1,4 +1,4 @@
-package turns_test
+package orderedopen_test
 
 import (
 	"context"
@@ -9,7 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/shardfeed/shardfeed/pipeline/internal/turns"
+	"github.com/shardfeed/shardfeed/pipeline/internal/orderedopen"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -35,11 +35,11 @@ func TestHooksKeepTheOrderOfTheSources(t *testing.T) {
 		Skipped:  func(err error) { calls = append(calls, err.Error()) },
 		Progress: func(p shards.Progress) { calls = append(calls, fmt.Sprint(p.Source, p.Done)) },
 	}
-	err := turns.Each(t.Context(), 2, inReverse(2, func(ctx context.Context, i int) error {
-		return turns.Each(ctx, 2, inReverse(2, func(ctx context.Context, k int) error {
+	err := orderedopen.Each(t.Context(), 2, inReverse(2, func(ctx context.Context, i int) error {
+		return orderedopen.Each(ctx, 2, inReverse(2, func(ctx context.Context, k int) error {
 			opts, name := hooks, "abcd"[2*i+k:][:1]
 			opts.Context = ctx
-			opts = turns.Hooks(opts)
+			opts = orderedopen.Hooks(opts)
 			opts.Warn(name)
 			opts.Progress(shards.Progress{Source: name, Done: 1})
 			opts.Progress(shards.Progress{Source: name, Done: 2})
@@ -61,13 +61,13 @@ func TestTheFirstSourceWithAnErrorWins(t *testing.T) {
 	var warnings []string
 	warn := func(message string) { warnings = append(warnings, message) }
 	failing := inReverse(3, func(ctx context.Context, i int) error {
-		turns.Hooks(shards.Options{Context: ctx, Warn: warn}).Warn(fmt.Sprint(i))
+		orderedopen.Hooks(shards.Options{Context: ctx, Warn: warn}).Warn(fmt.Sprint(i))
 		if i == 0 {
 			return ctx.Err()
 		}
 		return fmt.Errorf("source %d", i)
 	})
-	err := turns.Each(t.Context(), 4, func(ctx context.Context, i int) error {
+	err := orderedopen.Each(t.Context(), 4, func(ctx context.Context, i int) error {
 		if i == 3 { // a long download
 			<-ctx.Done()
 			return ctx.Err()
@@ -83,8 +83,8 @@ func TestNestedSourcesShareTheLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var begun atomic.Int64
 		release := make(chan struct{})
-		go turns.Each(t.Context(), 10, func(ctx context.Context, _ int) error {
-			return turns.Each(ctx, 10, func(context.Context, int) error {
+		go orderedopen.Each(t.Context(), 10, func(ctx context.Context, _ int) error {
+			return orderedopen.Each(ctx, 10, func(context.Context, int) error {
 				begun.Add(1)
 				<-release
 				return nil
@@ -94,7 +94,7 @@ func TestNestedSourcesShareTheLimit(t *testing.T) {
 		atOnce := begun.Load()
 		close(release)
 		synctest.Wait()
-		if atOnce != turns.Limit || begun.Load() != 100 {
+		if atOnce != orderedopen.Limit || begun.Load() != 100 {
 			t.Errorf("%d sources were opened at once, and %d in all", atOnce, begun.Load())
 		}
 	})
