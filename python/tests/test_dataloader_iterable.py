@@ -15,8 +15,8 @@ from test_dataloader_resume import as_rank, state_after, stored, with_state  # n
 from torch.utils.data import IterableDataset, get_worker_info  # noqa: E402
 
 from shardfeed import DataLoader  # noqa: E402
-from shardfeed._dataloader import plain  # noqa: E402
-from shardfeed._dataloader.own_state import OwnState  # noqa: E402
+from shardfeed._dataloader import typed_json  # noqa: E402
+from shardfeed._dataloader.dataset_state import DatasetState  # noqa: E402
 
 
 class Stateful(IterableDataset):
@@ -405,7 +405,7 @@ def test_rollback_to_the_start_warns_if_own_state_is_ignored():
 @pytest.mark.parametrize("stop", [0, 1])
 def test_rollback_to_a_state_without_an_opening_state(stop, monkeypatch):
     with monkeypatch.context() as patch:  # as earlier releases saved it
-        patch.setattr(OwnState, "take_opening", lambda self: None)
+        patch.setattr(DatasetState, "take_opening", lambda self: None)
         loader = DataLoader(Counted(), 2)
         batches = iter(loader)
         lists(batches, stop)
@@ -551,7 +551,7 @@ def test_values_of_a_state_keep_their_types():
         2: collections.OrderedDict(b=collections.deque([1], 3), a=numpy.float32(0.1)),
         "arrays": [numpy.arange(6, dtype=">i2").reshape(2, 3).T, numpy.zeros((0, 2)), numpy.array(["ab"]), torch.tensor([1.5]), torch.tensor(2)],
     }
-    assert repr(plain.loads(plain.dumps(state))) == repr(state)
+    assert repr(typed_json.loads(typed_json.dumps(state))) == repr(state)
     for value in object(), numpy.array([None]), collections.Counter():
         with pytest.raises(TypeError, match="can't be stored"):
-            plain.dumps([value])
+            typed_json.dumps([value])

@@ -9,7 +9,7 @@ torch = pytest.importorskip("torch")
 from torch.utils.data import DataLoader, Subset, TensorDataset  # noqa: E402
 
 import shardfeed  # noqa: E402
-from shardfeed._dataloader import samples  # noqa: E402
+from shardfeed._dataloader import map_reader  # noqa: E402
 
 ROWS = 40
 
@@ -25,14 +25,14 @@ def plain():
 @pytest.fixture
 def gathered(monkeypatch):
     """Note for each batch of the loop's process whether it was gathered."""
-    notes, gather = [], samples.gather
+    notes, gather = [], map_reader.gather
 
     def spy(*arguments):
         batch = gather(*arguments)
         notes.append(batch is not None)
         return batch
 
-    monkeypatch.setattr(samples, "gather", spy)
+    monkeypatch.setattr(map_reader, "gather", spy)
     return notes
 
 

@@ -15,7 +15,7 @@ import pytest
 
 import shardfeed
 from shardfeed import Images, Loader
-from shardfeed._native.made import Made
+from shardfeed._native.batch import NativeBatch
 from shardfeed._workers.stack import Stacker
 
 torch = pytest.importorskip("torch")
@@ -190,10 +190,10 @@ def test_pixels_are_written_once(tmp_path, monkeypatch, steps):
     data = write_folder(tmp_path, [encoded(0), encoded(1, mode="CMYK"), encoded(2), encoded(3, "PNG", "I;16")])
     transform = {"image": T.Compose([T.Resize((128, 128)), *steps])}
     want = epoch(Loader(data, 4, transform=transform, num_workers=0))
-    for name in "stage", "stack":  # which copy
+    for name in "stack_early", "stack":  # which copy
         monkeypatch.delattr(Stacker, name)
-    put, left_to_python = Made.put, []
-    monkeypatch.setattr(Made, "put", lambda made, k, value: left_to_python.append(k) or put(made, k, value))
+    put, left_to_python = NativeBatch.put, []
+    monkeypatch.setattr(NativeBatch, "put", lambda made, k, value: left_to_python.append(k) or put(made, k, value))
     assert epoch(Loader(data, 4, transform=transform, native=True, num_workers=0)) == want
     assert left_to_python
 

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 import shardfeed
-from shardfeed._workers.origin import origin
+from shardfeed._workers.reach import origin
 
 ROOT = Path(shardfeed.__file__).parent
 # Each may import only those before it.

@@ -23,7 +23,7 @@ from PIL import Image
 
 import shardfeed
 from shardfeed import Loader, Stream
-from shardfeed._workers import draws
+from shardfeed._workers.jobs import DrawWatch
 from shardfeed._workers.pickled import digest
 from shardfeed._workers.tokens import Tokens
 from test_loader_bad import left
@@ -245,7 +245,7 @@ def test_seeds_are_the_same_if_the_first_rows_draw_nothing(corpus, monkeypatch, 
     rows = rows_of(in_order(corpus, transform), 10)
     assert before == (random.getstate(), torch.get_rng_state().tolist())
     assert len({value for _, value in rows}) == 11
-    monkeypatch.setattr(draws.Draws, "are_ruled_out", lambda self: False)
+    monkeypatch.setattr(DrawWatch, "are_ruled_out", lambda self: False)
     assert rows == rows_of(in_order(corpus, transform, 2 if name == "torch" else 0), 10)
     assert name != "random" or rows != rows_of(in_order(corpus, transform, seed=1), 10)
 

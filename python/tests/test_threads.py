@@ -285,8 +285,8 @@ def test_native_transforms_keep_their_seeds_in_a_thread(photos):
 def test_the_comparison_with_python_ignores_other_threads(photos, monkeypatch):
     from shardfeed._native import check
 
-    drawn, advance = [], check.advance
-    monkeypatch.setattr(check, "advance", lambda words: (drawn.extend(in_thread(draws)), advance(words)))
+    drawn, skip_draws = [], check.skip_draws
+    monkeypatch.setattr(check, "skip_draws", lambda words: (drawn.extend(in_thread(draws)), skip_draws(words)))
     loader = DataLoader(photos, 4)
     with ThreadPoolExecutor(1) as other:
         other.submit(int)  # the thread exists before the comparison, as a program's does

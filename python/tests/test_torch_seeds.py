@@ -22,7 +22,7 @@ from torch.utils import data  # noqa: E402
 
 import shardfeed  # noqa: E402
 from shardfeed import DataLoader  # noqa: E402
-from shardfeed._dataloader import differences  # noqa: E402
+from shardfeed._dataloader import seed_warnings  # noqa: E402
 
 PROGRAMS = int(os.environ.get("SHARDFEED_DATALOADERS", "30"))
 DRAWS = {
@@ -37,7 +37,7 @@ pytestmark = pytest.mark.filterwarnings("error::UserWarning", "ignore:This DataL
 @pytest.fixture(autouse=True)
 def new_program(monkeypatch):
     """Forget the passes of earlier tests."""
-    monkeypatch.setattr(differences, "_passes", [])
+    monkeypatch.setattr(seed_warnings, "_seen", [])
 
 
 @pytest.fixture

@@ -17,13 +17,13 @@ from .._batches.device import pin, pin_thread
 from .._workers.errors import Failure
 from .._workers.pool import Pool
 from .._workers.seeds import ThreadWarning
-from .portable import TorchPool
+from .map_reader import may_draw
+from .reader_spec import ReaderSpec, Result
 from .record import Record
-from .samples import may_draw
-from .work import Result, Work
+from .torch_pool import TorchPool
 
 
-class Pass(Protocol):
+class Iteration(Protocol):
     """The source of tasks. Without workers, the loop's process is worker 0."""
 
     record: Record
@@ -38,38 +38,38 @@ class Pass(Protocol):
         """Note the result of a task in the record. Report whether it is for the loop: a batch or an error."""
 
 
-class InLoop:
+class InLoopFetcher:
     """Reads each batch when the loop asks for it. warning is None if the reader seeds nothing."""
 
     processes = ()
 
-    def __init__(self, work: Work, pins: bool, warning: ThreadWarning | None) -> None:
-        self._read = work.start_in_loop()
-        self._watching = warning.watching if warning is not None and may_draw(work) else nullcontext
+    def __init__(self, spec: ReaderSpec, pins: bool, warning: ThreadWarning | None) -> None:
+        self._read = spec.start_in_loop()
+        self._watching = warning.watching if warning is not None and may_draw(spec) else nullcontext
         self._pins = pins
-        self._pass: Any = None
+        self._iteration: Any = None
         self._task: Any = None  # which Ctrl-C may have interrupted
 
     def call_each(self, tasks: Sequence[Any]) -> list[Result]:
         """Do a task for each copy of the Dataset."""
         return [self._read(task) for task in tasks]
 
-    def begin(self, this: Pass) -> None:
+    def begin(self, iteration: Iteration) -> None:
         """Take the tasks of a pass from now on."""
-        self._pass = this
+        self._iteration = iteration
         self._task = None
 
     def next(self) -> Result | None:
         """Return the next batch or error, or None at the end."""
-        if not self._pass.is_live(0):
+        if not self._iteration.is_live(0):
             return None
-        task = self._task = self._task or self._pass.task()
+        task = self._task = self._task or self._iteration.task()
         if task is None:
             return None
         with self._watching():
             result = self._read(task)
         self._task = None
-        return result if self._pass.note(task, 0, result) else None
+        return result if self._iteration.note(task, 0, result) else None
 
     def batch(self, result: Result) -> Any:
         """Return the batch of a result, or raise its error."""
@@ -91,18 +91,18 @@ class InLoop:
         """Do nothing: the loop runs the user's code, and waits for no worker."""
 
 
-class InWorkers:
+class WorkerFetcher:
     """Keeps each worker some batches ahead. The workers end with it."""
 
-    def __init__(self, loader: Any, work: Work, pins: bool) -> None:
+    def __init__(self, loader: Any, spec: ReaderSpec, pins: bool) -> None:
         self._count, self._in_order, self._timeout = loader.num_workers, getattr(loader, "in_order", True), loader.timeout
         self._ahead = loader.prefetch_factor * loader.num_workers
-        self._pass: Any = None
+        self._iteration: Any = None
         self._turn = 0  # the worker that gets the next task
         self._worker = 0  # that made the last result
         self._waiting: dict[int, tuple[Any, int]] = {}  # tasks and their workers, by ticket
         self._arrived: dict[int, Result] = {}
-        self._pool = _start(loader, work) if sys.platform.startswith("linux") else TorchPool(loader, work)
+        self._pool = _start(loader, spec) if sys.platform.startswith("linux") else TorchPool(loader, spec)
         self.processes = self._pool.processes()
         self._pinning = pin_thread() if pins else None
         self.close = weakref.finalize(self, _stop, self._pool, self._pinning)
@@ -117,11 +117,11 @@ class InWorkers:
             results.append(_as_result(self._pool.take(ticket)))
         return results
 
-    def begin(self, this: Pass) -> None:
+    def begin(self, iteration: Iteration) -> None:
         """Give the workers the first tasks of a pass."""
         self._forget()
-        self._pass = this
-        self._turn = this.record.progress.turn
+        self._iteration = iteration
+        self._turn = iteration.record.progress.turn
         for _ in range(self._ahead):
             self._submit()
 
@@ -131,7 +131,7 @@ class InWorkers:
             ticket = self._next_ticket()
             task, self._worker = self._waiting.pop(ticket)
             result = self._arrived.pop(ticket)
-            counts = self._pass.note(task, self._worker, result)
+            counts = self._iteration.note(task, self._worker, result)
             self._submit()
             if counts:
                 return result
@@ -171,8 +171,8 @@ class InWorkers:
 
     def _submit(self) -> None:
         workers = [(self._turn + k) % self._count for k in range(self._count)]
-        live = [worker for worker in workers if self._pass.is_live(worker)]
-        task = self._pass.task() if live else None
+        live = [worker for worker in workers if self._iteration.is_live(worker)]
+        task = self._iteration.task() if live else None
         if task is None:
             return
         worker = live[0] if self._in_order else min(live, key=self._tasks_of)
@@ -219,14 +219,14 @@ class InWorkers:
         self._arrived.clear()
 
 
-Fetcher = Union[InLoop, InWorkers]
+Fetcher = Union[InLoopFetcher, WorkerFetcher]
 
 
-def _start(loader: Any, work: Work) -> Pool:
+def _start(loader: Any, spec: ReaderSpec) -> Pool:
     pool = Pool(loader.timeout)
     try:
         for _ in range(loader.num_workers):
-            pool.start(loader.multiprocessing_context or multiprocessing, work, loader.num_workers)
+            pool.start(loader.multiprocessing_context or multiprocessing, spec, loader.num_workers)
     except BaseException:
         pool.abort()
         raise

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import weakref
+from hashlib import blake2b
 from time import perf_counter
 from typing import Any
 
@@ -15,24 +17,23 @@ from .._loading.stats import are_shown, show
 from .._native import describe
 from .._options.warning import warn
 from .._workers import generators
-from . import refusals
-from .chain import Chain, Snapshot
-from .differences import Setup, root_of
-from .fetching import InLoop, InWorkers, Pass
-from .indexed import IndexedPass
-from .iterable import IterablePass, can_bring_back
+from . import resume_checks
+from .fetching import InLoopFetcher, Iteration, WorkerFetcher
+from .iterable_iteration import IterableIteration, can_restore_workers
+from .iterable_reader import IterableReader
+from .map_iteration import MapIteration
+from .map_reader import MapReader, native_settings, sampled_rows
 from .position import Position, rank_and_world_size
+from .reader_spec import ReaderSpec
 from .record import Record
-from .samples import SampleReader, native_settings, sampled_rows
-from .seeding import seed_of_resumed_workers, wants_torch_seeds
-from .streams import StreamReader
-from .work import Work
+from .sampler_stack import SamplerStack, Snapshot
+from .seed_warnings import LoaderSetup, root_of
 
 
 class Iterator(_BaseDataLoaderIter):
     """Gives the batches of one pass, or with persistent workers of each."""
 
-    _pass: Pass
+    _iteration: Iteration
     _given_at: float | None  # when the loop got its last batch of this pass
 
     def __init__(self, loader: Any, position: Position) -> None:
@@ -43,7 +44,7 @@ class Iterator(_BaseDataLoaderIter):
         self._loader = weakref.ref(loader)  # with persistent workers, the loader holds its iterator
         self._position = position
         self._fetcher: Any = None
-        self._torch_seeds = wants_torch_seeds()
+        self._torch_seeds = _wants_torch_seeds()
         self._shows_stats = are_shown()
         position.lifetime.run(lambda: self._begin(loader))
 
@@ -68,7 +69,7 @@ class Iterator(_BaseDataLoaderIter):
             self._take_loaded_state()
         else:
             position.times.work += asked - self._given_at
-        record = self._pass.record
+        record = self._iteration.record
         before = record.progress
         try:
             result = self._fetcher.next()
@@ -84,7 +85,7 @@ class Iterator(_BaseDataLoaderIter):
             position.count(self, record, before)
             position.times.batches += 1
             position.times.user += result.seconds
-            position.times.native.add(result.native, begins_pass=self._given_at is None)
+            position.times.native.add(result.native, begins_iteration=self._given_at is None)
             if self._shows_stats and position.times.batches == 1 and (native := position.times.native.summary()):
                 self._show("its first batch", describe(native))
             if result.unseeded and not position.has_warned:
@@ -121,7 +122,7 @@ class Iterator(_BaseDataLoaderIter):
 
     def _show(self, after: str, stats: object) -> None:
         """Print statistics, for a program that can't ask for them."""
-        if self._pass.record.rank == 0:
+        if self._iteration.record.rank == 0:
             show(f"DataLoader of {self._dataset_name()}", after, stats)
 
     def _take_loaded_state(self) -> None:
@@ -130,7 +131,7 @@ class Iterator(_BaseDataLoaderIter):
         if position.loaded is not None and position.loaded is not self._loaded and loader is not None and position.iterator() is self:
             self._begin(loader)
         if position.loaded is self._loaded:
-            position.use_loaded(self._pass.record)
+            position.use_loaded(self._iteration.record)
 
     def _go_on_after_load(self, loaded: Record, record: Record, given: int) -> None:
         """Raise RuntimeError, since a state was loaded in the middle of this pass, unless that is the pass's own position."""
@@ -139,85 +140,85 @@ class Iterator(_BaseDataLoaderIter):
         self._position.loaded = None
 
     def _begin(self, loader: Any) -> None:
-        began, position, chain = perf_counter(), self._position, Chain.of(loader)
+        began, position, samplers = perf_counter(), self._position, SamplerStack.of(loader)
         self._loaded = position.loaded
-        self._setup = Setup(loader, chain)
-        position.leave(chain, self)
+        self._setup = LoaderSetup(loader, samplers)
+        position.leave(samplers, self)
         if self._loaded is not None:
-            self._begin_at(loader, chain, self._loaded)
+            self._begin_at(loader, samplers, self._loaded)
         elif self._has_workers():
-            self._begin_epoch(loader, chain, self._pass.record.passes + 1)
+            self._begin_epoch(loader, samplers, self._iteration.record.passes + 1)
         else:
-            self._begin_epoch(loader, chain, 0)
+            self._begin_epoch(loader, samplers, 0)
         self._given_at = None
-        position.begin(self._pass.record, self)
+        position.begin(self._iteration.record, self)
         position.times.wait += perf_counter() - began
 
-    def _begin_epoch(self, loader: Any, chain: Chain, passes: int) -> None:
+    def _begin_epoch(self, loader: Any, samplers: SamplerStack, passes: int) -> None:
         """Begin a whole pass. passes is the number of earlier ones that had the same workers."""
         position = self._position
-        behind = position.shuffling.begin()
-        with position.shuffling.drawing(behind):
-            start = self._draw_as_torch(loader, chain, passes)
-        record = self._record(loader, chain, passes, start)
+        unrestored_generators = position.shuffling.begin()
+        with position.shuffling.drawing(unrestored_generators):
+            start = self._draw_as_torch(loader, samplers, passes)
+        record = self._record(loader, samplers, passes, start)
         self._start_fetcher(loader, record)
         if record.iterable:
-            self._pass = stream = IterablePass(loader, chain, record)
-            stream.begin(self._fetcher, position.current, self._loaded)
+            self._iteration = iterable = IterableIteration(loader, samplers, record)
+            iterable.begin(self._fetcher, position.current, self._loaded)
         else:
-            self._pass = indexed = IndexedPass(loader, chain, position, record, behind)
+            self._iteration = indexed = MapIteration(loader, samplers, position, record, unrestored_generators)
             indexed.begin(self._fetcher, self._sampler_iter)
 
-    def _draw_as_torch(self, loader: Any, chain: Chain, passes: int) -> Snapshot:
+    def _draw_as_torch(self, loader: Any, samplers: SamplerStack, passes: int) -> Snapshot:
         """Call iter(sampler), draw the base seed, and with workers call iter(sampler) again. Return the generators before the last call."""
         if loader.num_workers == 0:
-            start = chain.snapshot()
+            start = samplers.snapshot()
             super().__init__(loader)
             return start
         if passes == 0:
             super().__init__(loader)
-        start, shared_seed = chain.snapshot(), self._shared_seed
+        start, shared_seed = samplers.snapshot(), self._shared_seed
         super()._reset(loader)
         if passes == 0:  # new workers get the first of the two seeds that a DataPipe draws
             self._shared_seed = shared_seed
         return start
 
-    def _begin_at(self, loader: Any, chain: Chain, saved: Record) -> None:
+    def _begin_at(self, loader: Any, samplers: SamplerStack, saved: Record) -> None:
         """Go on with a saved pass, or begin the next if nothing is left of it."""
-        refusals.check_kind(saved, isinstance(loader.dataset, IterableDataset))
+        resume_checks.check_kind(saved, isinstance(loader.dataset, IterableDataset))
         self._shutdown_workers()  # which have another base seed
-        with chain.keeping():
+        with samplers.undoing_draws():
             super().__init__(loader)
         self._base_seed = saved.base_seed
         self._shared_seed = saved.shared_seed
-        record = self._record(loader, chain, saved.passes, saved.start)
-        wants_rest = chain.skip >= max(1, saved.given)  # of that epoch, even if it is empty
-        if (wants_rest or not saved.ended) and self._resume(loader, chain, saved, record, wants_rest):
+        record = self._record(loader, samplers, saved.passes, saved.start)
+        wants_rest = samplers.skip >= max(1, saved.given)  # of that epoch, even if it is empty
+        if (wants_rest or not saved.ended) and self._resume(loader, samplers, saved, record, wants_rest):
             return
-        refusals.warn_of_next_epoch(saved, record, chain, self._position.has_generators_of(saved, chain))
-        persists = saved.persistent and record.persistent and (not saved.iterable or can_bring_back(saved, record))
-        self._begin_epoch(loader, chain, saved.passes + 1 if persists else 0)
+        resume_checks.warn_of_next_epoch(saved, record, samplers, self._position.has_generators_of(saved, samplers))
+        persists = saved.persistent and record.persistent and (not saved.iterable or can_restore_workers(saved, record))
+        self._begin_epoch(loader, samplers, saved.passes + 1 if persists else 0)
 
-    def _resume(self, loader: Any, chain: Chain, saved: Record, record: Record, may_be_empty: bool) -> bool:
+    def _resume(self, loader: Any, samplers: SamplerStack, saved: Record, record: Record, may_be_empty: bool) -> bool:
         """Go on with a saved pass. Report False if the next epoch is to begin instead."""
         if saved.iterable:
-            if refusals.has_moved_on(saved, chain.epoch()):
+            if resume_checks.has_moved_on(saved, samplers.epoch()):
                 return False
-            refusals.check_iterable(saved, record, loader.dataset)
-            chain.set_epoch(saved.epoch)
+            resume_checks.check_iterable(saved, record, loader.dataset)
+            samplers.set_epoch(saved.epoch)
             self._start_fetcher(loader, record)
-            self._pass = stream = IterablePass(loader, chain, record)
-            stream.resume(self._fetcher, saved)
+            self._iteration = iterable = IterableIteration(loader, samplers, record)
+            iterable.resume(self._fetcher, saved)
             return True
-        indexed = IndexedPass(loader, chain, self._position, record, self._position.shuffling.behind())
+        indexed = MapIteration(loader, samplers, self._position, record, self._position.shuffling.unrestored_generators())
         if not indexed.resume(saved, may_be_empty):
             return False
         self._start_fetcher(loader, record)
-        self._pass = indexed
+        self._iteration = indexed
         self._fetcher.begin(indexed)
         return True
 
-    def _record(self, loader: Any, chain: Chain, passes: int, start: Snapshot) -> Record:
+    def _record(self, loader: Any, samplers: SamplerStack, passes: int, start: Snapshot) -> Record:
         rank, world_size = rank_and_world_size()
         return Record(
             iterable=isinstance(loader.dataset, IterableDataset),
@@ -225,7 +226,7 @@ class Iterator(_BaseDataLoaderIter):
             world_size=world_size,
             workers=loader.num_workers,
             persistent=bool(loader.persistent_workers),
-            seeds=self._position.seeds(chain),
+            seeds=self._position.seeds(samplers),
             base_seed=int(self._base_seed),
             shared_seed=self._shared_seed,
             passes=passes,
@@ -233,7 +234,7 @@ class Iterator(_BaseDataLoaderIter):
         )
 
     def _has_workers(self) -> bool:
-        return isinstance(self._fetcher, InWorkers) and self._fetcher.close.alive
+        return isinstance(self._fetcher, WorkerFetcher) and self._fetcher.close.alive
 
     def _start_fetcher(self, loader: Any, record: Record) -> None:
         """Start workers, or a reader in this process, unless the workers of the last pass go on."""
@@ -242,9 +243,9 @@ class Iterator(_BaseDataLoaderIter):
         position, base_seed = self._position, record.base_seed
         has_our_seeds = not record.iterable and not self._torch_seeds
         if self._torch_seeds and not record.iterable and (record.given or record.passes):
-            base_seed = seed_of_resumed_workers(record, position.root(Chain.of(loader)))
-        work = Work(
-            reader=StreamReader if record.iterable else SampleReader,
+            base_seed = _seed_of_resumed_workers(record, position.root(SamplerStack.of(loader)))
+        spec = ReaderSpec(
+            reader=IterableReader if record.iterable else MapReader,
             dataset=loader.dataset,
             collate_fn=loader.collate_fn,
             batched=loader._auto_collation,
@@ -261,7 +262,21 @@ class Iterator(_BaseDataLoaderIter):
             compares=has_our_seeds and self._loaded is None and not position.comparer.has_warned,
         )
         if record.workers:
-            self._fetcher = InWorkers(loader, work, self._pin_memory)
+            self._fetcher = WorkerFetcher(loader, spec, self._pin_memory)
         else:
-            self._fetcher = InLoop(work, self._pin_memory, position.thread_warning if has_our_seeds else None)
+            self._fetcher = InLoopFetcher(spec, self._pin_memory, position.thread_warning if has_our_seeds else None)
         position.lifetime.own(self, Iterator._release, Iterator._wake)
+
+
+def _wants_torch_seeds() -> bool:
+    """Report whether SHARDFEED_SEEDS asks for PyTorch's seeds."""
+    choice = os.environ.get("SHARDFEED_SEEDS", "")
+    if choice not in ("", "shardfeed", "pytorch"):
+        raise ValueError(f"SHARDFEED_SEEDS is {choice!r}: set it to pytorch, or to shardfeed, which is the default")
+    return choice == "pytorch"
+
+
+def _seed_of_resumed_workers(record: Record, root: int) -> int:
+    """Return the base seed for workers that join a run which had others. With the saved seed, they would repeat its first draws."""
+    text = f"{record.base_seed} {root} {record.passes} {record.given}"
+    return int.from_bytes(blake2b(text.encode(), digest_size=8).digest(), "little") >> 2

@@ -13,10 +13,10 @@ from .._data.dataset import end_process_of
 from .._data.summary import counted, name_of, summary
 from .._loading.stats import Stats
 from .._options.checks import integer
-from .chain import Chain
 from .identity import ByIdentity
 from .iterator import Iterator
 from .position import Position, rank_and_world_size
+from .sampler_stack import SamplerStack
 
 _T_co = TypeVar("_T_co", covariant=True)
 _Self = TypeVar("_Self", bound="DataLoader[Any]")
@@ -44,12 +44,12 @@ class DataLoader(torch.utils.data.DataLoader[_T_co]):
         A loop that reads one batch ahead passes back=1.
         """
         loader = _running(self)
-        return loader._position().state(Chain.of(loader), integer("back", back, 0))
+        return loader._position().state(SamplerStack.of(loader), integer("back", back, 0))
 
     def load_state_dict(self, state_dict: Mapping[str, Any]) -> None:
         """Start the next pass at the position of a state. After the last batch of an epoch, that is the next epoch."""
         loader = _running(self)
-        loader._position().load(state_dict, Chain.of(loader))
+        loader._position().load(state_dict, SamplerStack.of(loader))
 
     def stats(self) -> Stats:
         """Return where the time of all passes has gone, and what would help."""

@@ -15,12 +15,12 @@ from .._loading.lifetime import Lifetime
 from .._loading.stats import Times
 from .._options.warning import warn
 from .._workers.seeds import ThreadWarning
-from .chain import Chain, Snapshot
-from .differences import Comparer
+from .dataset_state import DatasetState
 from .fingerprint import fingerprint, of_dataset
 from .identity import ByIdentity
-from .own_state import OwnState
 from .record import Progress, Record, from_state, to_state
+from .sampler_stack import SamplerStack, Snapshot
+from .seed_warnings import SeedComparer
 from .shuffling import Shuffling
 
 _MOST_BACK = 16
@@ -35,11 +35,11 @@ def rank_and_world_size() -> tuple[int, int]:
     return rank, world_size
 
 
-def count_repeat(chain: Chain, epoch: int) -> int:
+def count_repeat(samplers: SamplerStack, epoch: int) -> int:
     """Note a pass with an epoch, and return how many passes in a row had it before."""
-    last, repeats = _repeats.get(chain.told) or (None, 0)
+    last, repeats = _repeats.get(samplers.epoch_sampler) or (None, 0)
     repeats = repeats + 1 if last == epoch else 0
-    _repeats.set(chain.told, (epoch, repeats))
+    _repeats.set(samplers.epoch_sampler, (epoch, repeats))
     return repeats
 
 
@@ -56,7 +56,7 @@ class Position:
         self.lifetime = Lifetime("DataLoader")
         self.has_warned = False  # of a generator that we don't seed
         self.thread_warning = ThreadWarning()
-        self.comparer = Comparer()
+        self.comparer = SeedComparer()
         self.shuffling = Shuffling()
         self._before: deque[tuple[Record, Progress]] = deque()  # each of the last calls of next
         self._at_end = False  # whether the last of them has ended a pass
@@ -76,13 +76,13 @@ class Position:
         self.ahead = 0
         self._before = deque(self._before, _MOST_BACK + 2 * record.world_size)  # Accelerate may read two batches ahead for each rank
 
-    def leave(self, chain: Chain, iterator: Any) -> None:
+    def leave(self, samplers: SamplerStack, iterator: Any) -> None:
         """Keep the generators as the current pass leaves them, before an iterator begins another."""
         self._forget_peek()
         record = self.current
         if record is None:
             return
-        record.now = self._snapshot(chain)
+        record.now = self._snapshot(samplers)
         resumed, given = self._resumed or (None, 0)
         if resumed is record and record.given == given + 1 and not record.over and self.iterator() in (None, iterator):
             warn(
@@ -105,7 +105,7 @@ class Position:
             self.current = record
             self.iterator = weakref.ref(iterator)
 
-    def state(self, chain: Chain, back: int) -> dict[str, Any]:
+    def state(self, samplers: SamplerStack, back: int) -> dict[str, Any]:
         """Return the state_dict from before the last calls of next."""
         self._forget_peek()
         if self.loaded is not None or self.current is None:
@@ -117,15 +117,15 @@ class Position:
                 raise ValueError(f"back is too large: the loader remembers only its last {len(self._before)} batches")
             record, progress = self._before[-back]
         if record.data is None and not record.iterable:
-            record.length = chain.length(record.start)
-            record.data = of_dataset(chain.dataset)
-        now = self._snapshot(chain) if record is self.current or record.now is None else record.now
+            record.length = samplers.length(record.start)
+            record.data = of_dataset(samplers.dataset)
+        now = self._snapshot(samplers) if record is self.current or record.now is None else record.now
         return to_state(replace(record, progress=progress, now=now, origins=self.shuffling.origins))
 
-    def load(self, state: Mapping[str, Any], chain: Chain) -> None:
+    def load(self, state: Mapping[str, Any], samplers: SamplerStack) -> None:
         """Set the sampler's epoch and generators as a state has them. The program may change them again before the next pass."""
         saved = from_state(state)
-        if saved is None and self._has_moved_a_dataset(chain):
+        if saved is None and self._has_moved_a_dataset(samplers):
             warn(
                 "the state is from before the loader's first pass, and doesn't say where the IterableDataset was then, so it goes on "
                 "where it is now: load the state into a loader with a new Dataset, or save it after iter(loader)"
@@ -138,14 +138,14 @@ class Position:
         if saved is None:
             return
         assert saved.now is not None
-        chain.set_epoch(_epoch_after(saved, chain.epoch()))
-        if self.has_generators_of(saved, chain):
-            chain.set_own_states(saved.now.own)
-        if saved.key is not None and chain.told is not None:
-            _repeats.set(chain.told, saved.key[1:])
+        samplers.set_epoch(_epoch_after(saved, samplers.epoch()))
+        if self.has_generators_of(saved, samplers):
+            samplers.set_own_states(saved.now.own)
+        if saved.key is not None and samplers.epoch_sampler is not None:
+            _repeats.set(samplers.epoch_sampler, saved.key[1:])
         rank, world_size = rank_and_world_size()
         self.shuffling.load(saved, world_size)
-        if saved.rank == rank and saved.key is not None and chain.told is not None and chain.generator is None:
+        if saved.rank == rank and saved.key is not None and samplers.epoch_sampler is not None and samplers.generator is None:
             self._roots = dict.fromkeys([torch.initial_seed(), saved.seeds[0]], saved.key[0])
 
     def end_loaded(self) -> None:
@@ -153,31 +153,31 @@ class Position:
         if self.loaded is not None:
             self.loaded = replace(self.loaded, left=True)
 
-    def root(self, chain: Chain) -> int:
+    def root(self, samplers: SamplerStack) -> int:
         """Return the program's seed. A program that has none goes on with that of the run that it has resumed."""
-        seed: int = (chain.generator or torch).initial_seed()
+        seed: int = (samplers.generator or torch).initial_seed()
         return self._roots.get(seed, seed)
 
-    def seeds(self, chain: Chain) -> list[int]:
+    def seeds(self, samplers: SamplerStack) -> list[int]:
         """Return a number for torch's generator and each of the chain's, which doesn't change when they draw."""
         seeds = [torch.initial_seed()]
-        for place, (generator, state) in enumerate(zip(chain.generators(), chain.own_states())):
+        for number, (generator, state) in enumerate(zip(samplers.generators(), samplers.own_states())):
             if isinstance(generator, torch.Generator):
                 seeds.append(generator.initial_seed())
             else:
-                seeds.append(self._first_states.setdefault(place, fingerprint(state)))
+                seeds.append(self._first_states.setdefault(number, fingerprint(state)))
         return seeds
 
-    def has_generators_of(self, saved: Record, chain: Chain) -> bool:
+    def has_generators_of(self, saved: Record, samplers: SamplerStack) -> bool:
         """Report whether the generators in a state are this rank's too."""
-        return saved.seeds == self.seeds(chain) or saved.rank == rank_and_world_size()[0] or chain.is_synchronized()
+        return saved.seeds == self.seeds(samplers) or saved.rank == rank_and_world_size()[0] or samplers.is_synchronized()
 
-    def _has_moved_a_dataset(self, chain: Chain) -> bool:
+    def _has_moved_a_dataset(self, samplers: SamplerStack) -> bool:
         """Report whether the loop has read an IterableDataset that keeps its own position, in a copy that the next pass uses too."""
         record = self.current
         if record is None or not record.iterable or not record.given:
             return False
-        return (record.persistent or not record.workers) and OwnState(chain.outer).is_usable
+        return (record.persistent or not record.workers) and DatasetState(samplers.outer).is_usable
 
     def _forget_peek(self) -> None:
         """Go back to the pass of a running loop, if the newest pass was only a next(iter(loader)) within it."""
@@ -190,9 +190,9 @@ class Position:
             self.iterator, self.current, self.ahead = iterator, record, ahead
             self._outer = None
 
-    def _snapshot(self, chain: Chain) -> Snapshot:
-        with self.shuffling.drawing(self.shuffling.behind()):
-            return chain.snapshot()
+    def _snapshot(self, samplers: SamplerStack) -> Snapshot:
+        with self.shuffling.drawing(self.shuffling.unrestored_generators()):
+            return samplers.snapshot()
 
 
 def _epoch_after(saved: Record, epoch: int | None) -> int | None:

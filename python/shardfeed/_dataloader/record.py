@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from .._states import States
-from . import plain
-from .chain import Snapshot
+from . import typed_json
+from .sampler_stack import Snapshot
 
 _VERSION = 1
 
@@ -116,7 +116,7 @@ _CLASSES = Bookmark, Mark, Progress, Record, Snapshot, States
 
 def to_state(record: Record | None) -> dict[str, Any]:
     """Return a state_dict. One value has it all, since torch.distributed.checkpoint may take each key from another rank."""
-    text = plain.dumps(record, _CLASSES)
+    text = typed_json.dumps(record, _CLASSES)
     return {"version": _VERSION, "position": base64.b64encode(zlib.compress(text.encode(), 1)).decode()}
 
 
@@ -129,7 +129,7 @@ def from_state(state: Mapping[str, Any]) -> Record | None:
     if state["version"] != _VERSION:
         raise ValueError(f"the state has version {state['version']!r}, and this shardfeed reads {_VERSION}: upgrade it")
     try:
-        record = plain.loads(zlib.decompress(base64.b64decode(state["position"])).decode(), _CLASSES)
+        record = typed_json.loads(zlib.decompress(base64.b64decode(state["position"])).decode(), _CLASSES)
         if record is not None and not (isinstance(record, Record) and isinstance(record.now, Snapshot)):
             raise ValueError("it has no record of a pass")
     except (ValueError, TypeError, KeyError, zlib.error) as error:

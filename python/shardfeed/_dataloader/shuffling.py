@@ -43,9 +43,9 @@ class Shuffling:
             self.origins = {name: [checksum] for name, checksum in now.items()}
         elif self._copies is None:  # a generator that is at an origin again is seeded alike for each pass
             self.origins = {name: [*earlier, now[name]][:_ORIGINS] for name, earlier in self.origins.items() if now[name] not in earlier}
-        return self.behind()
+        return self.unrestored_generators()
 
-    def behind(self) -> list[str]:
+    def unrestored_generators(self) -> list[str]:
         """Return the generators that are as a new process has them, and not as they were saved."""
         if self._copies is None or self.origins is None:
             return []
@@ -54,22 +54,22 @@ class Shuffling:
         return [*names, "torch"] if torch.initial_seed() == self._other_seed else names
 
     @contextmanager
-    def drawing(self, behind: list[str]) -> Iterator[None]:
+    def drawing(self, unrestored_generators: list[str]) -> Iterator[None]:
         """Put the copies in the place of these generators."""
         if not owns_generators():
-            behind = [name for name in behind if name == "torch"]
-        if not behind or self._copies is None:
+            unrestored_generators = [name for name in unrestored_generators if name == "torch"]
+        if not unrestored_generators or self._copies is None:
             yield
             return
         with settable_torch_generator():
             loops = get_states()
-            set_states(_with(loops, behind, self._copies))
+            set_states(_with(loops, unrestored_generators, self._copies))
             try:
                 yield
             finally:
                 drawn = get_states()
-                self._copies = _with(self._copies, behind, drawn)
-                set_states(_with(drawn, behind, loops))
+                self._copies = _with(self._copies, unrestored_generators, drawn)
+                set_states(_with(drawn, unrestored_generators, loops))
 
 
 def _with(states: States, names: list[str], others: States) -> States:

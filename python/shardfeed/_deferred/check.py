@@ -10,25 +10,25 @@ from typing import Any
 import numpy
 
 from .._native.interception import recording_into
-from .._native.runner import Runner
-from . import calls
-from .recipes import ENHANCERS, pillow
+from .._native.runner import NativeRunner
+from . import handlers
 from .recording import Recording
+from .specs import ENHANCERS, pillow
 
-Trial = Callable[[Any], Any]
+Probe = Callable[[Any], Any]
 
 
-def difference(runner: Runner) -> str:
+def difference(runner: NativeRunner) -> str:
     """Name a call whose deferred result differs from its usual one, or return "". The functions must be diverted."""
-    trials = {**_trials_of_pillow(), **(_trials_of_torchvision() if calls.has_torchvision() else {})}
+    probes = {**_pillow_probes(), **(_torchvision_probes() if handlers.has_torchvision() else {})}
     with recording_into(None):
         files = _files()
-        usual = _results(trials, files)
+        usual = _results(probes, files)
     recording = Recording(runner, lambda: True)
-    recording.balance.insist()  # or the later trials would compare Pillow with itself
+    recording.cost.insist()  # or the later trials would compare Pillow with itself
     with recording_into(recording):
         try:
-            deferred = _results(trials, files)
+            deferred = _results(probes, files)
             recording.finish()
         except Exception as error:
             return f"only the deferred calls raise {type(error).__name__}: {error}"
@@ -48,9 +48,9 @@ def _files() -> list[bytes]:
     return files
 
 
-def _results(trials: dict[str, Trial], files: list[bytes]) -> list[tuple[str, Any]]:
+def _results(probes: dict[str, Probe], files: list[bytes]) -> list[tuple[str, Any]]:
     pictures = [pillow().open(io.BytesIO(file)).copy() for file in files]
-    results = [(f"{name} in mode {picture.mode}", trial(picture)) for picture in pictures for name, trial in trials.items()]
+    results = [(f"{name} in mode {picture.mode}", probe(picture)) for picture in pictures for name, probe in probes.items()]
     for picture in pictures:  # the ways out of a recipe, and into one from pixels
         ordinary = pillow().frombytes(picture.mode, picture.size, picture.copy().tobytes())
         results.append((f"tobytes and frombytes in mode {picture.mode}", ordinary.resize((90, 90))))
@@ -63,16 +63,16 @@ def _content(value: Any) -> Any:
     return type(value), value.dtype, value.shape, value.stride(), value.numpy().tobytes()
 
 
-def _trials_of_pillow() -> dict[str, Trial]:
+def _pillow_probes() -> dict[str, Probe]:
     ops = pillow("ImageOps")
 
-    def resize(size: tuple[int, int], resample: int) -> Trial:
+    def resize(size: tuple[int, int], resample: int) -> Probe:
         return lambda image: image.resize(size, resample)
 
-    def rotate(resample: int) -> Trial:
+    def rotate(resample: int) -> Probe:
         return lambda image: image.rotate(17, resample, expand=True, fillcolor=(1, 2, 3) if image.mode == "RGB" else 4)
 
-    def enhance(name: str, factor: float) -> Trial:
+    def enhance(name: str, factor: float) -> Probe:
         return lambda image: getattr(pillow("ImageEnhance"), name)(image).enhance(factor)
 
     return {
@@ -91,7 +91,7 @@ def _trials_of_pillow() -> dict[str, Trial]:
     }
 
 
-def _trials_of_torchvision() -> dict[str, Trial]:
+def _torchvision_probes() -> dict[str, Probe]:
     functions = sys.modules["torchvision.transforms.functional"]
     stack = sys.modules["torch"].stack
     return {

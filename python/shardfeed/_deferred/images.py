@@ -5,24 +5,24 @@ from __future__ import annotations
 from typing import Any
 
 from .. import _lazy_pixels
-from .recipes import DEPTHS, Recipe, Source, pillow
 from .recording import Deferred, Recording
 from .request import Output
+from .specs import DEPTHS, ImageSpec, SourceImage, pillow
 
 
 class Pixels(Deferred):
     """The core of a deferred image. It has what Image._new asks of a core."""
 
-    def __init__(self, recording: Recording, recipe: Recipe) -> None:
+    def __init__(self, recording: Recording, spec: ImageSpec) -> None:
         super().__init__(recording)
-        self.recipe = recipe
-        self.mode = recipe.mode
-        self.size = recipe.size
+        self.spec = spec
+        self.mode = spec.mode
+        self.size = spec.size
         self.was_read = False  # as Bytes. The next use computes the image, so that it isn't computed again and again.
 
     def outputs(self) -> list[Output]:
         width, height = self.size
-        return [Output(self.recipe, "image", b"", self.recording.buffer(DEPTHS[self.mode] * width * height))]
+        return [Output(self.spec, "image", b"", self.recording.buffer(DEPTHS[self.mode] * width * height))]
 
     def value_of(self, outputs: list[Output]) -> Any:
         return outputs[0].core()
@@ -31,13 +31,13 @@ class Pixels(Deferred):
 class Bytes(Deferred):
     """The result of tobytes."""
 
-    def __init__(self, recording: Recording, recipe: Recipe) -> None:
+    def __init__(self, recording: Recording, spec: ImageSpec) -> None:
         super().__init__(recording)
-        self._recipe = recipe
+        self._spec = spec
 
     def outputs(self) -> list[Output]:
-        width, height = self._recipe.size
-        return [Output(self._recipe, "interleaved", b"", self.recording.buffer(len(self._recipe.mode) * width * height))]
+        width, height = self._spec.size
+        return [Output(self._spec, "interleaved", b"", self.recording.buffer(len(self._spec.mode) * width * height))]
 
     def value_of(self, outputs: list[Output]) -> Any:
         return outputs[0].buffer.array.tobytes()
@@ -57,7 +57,7 @@ class PixelAccess:
         (self._access or self._open())[xy] = color
 
     def _open(self) -> Any:
-        self._pixels.recording.balance.give_up()  # a loop over the pixels is slower through this class
+        self._pixels.recording.cost.give_up()  # a loop over the pixels is slower through this class
         self._access = self._pixels.get().pixel_access(0)
         return self._access
 
@@ -68,10 +68,10 @@ def pixels_of(image: Any) -> Pixels | None:
     return pixels if type(pixels) is Pixels and pixels.value is None else None
 
 
-def new_image(recording: Recording, recipe: Recipe, like: Any = None) -> Any:
+def new_image(recording: Recording, spec: ImageSpec, like: Any = None) -> Any:
     """Return a deferred image. It has the info of the image like, or none."""
-    recording.balance.add_image(recipe)
-    pixels = Pixels(recording, recipe)
+    recording.cost.add_image(spec)
+    pixels = Pixels(recording, spec)
     image = (pillow().Image() if like is None else like)._new(pixels)
     _defer(image, pixels)
     return image
@@ -79,8 +79,8 @@ def new_image(recording: Recording, recipe: Recipe, like: Any = None) -> Any:
 
 def defer_file(recording: Recording, image: Any, file: bytes) -> Pixels:
     """Give an image that isn't loaded the recipe of its file."""
-    recording.balance.add_file(image.size)
-    pixels = Pixels(recording, Recipe(Source(file, image.mode, image.size), (), image.mode, image.size))
+    recording.cost.add_file(image.size)
+    pixels = Pixels(recording, ImageSpec(SourceImage(file, image.mode, image.size), (), image.mode, image.size))
     _defer(image, pixels)
     return pixels
 

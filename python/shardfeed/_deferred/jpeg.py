@@ -10,7 +10,7 @@ import functools
 
 import numpy
 
-from .recipes import Size, pillow
+from .specs import Size, pillow
 
 END = b"\xff\xd9"  # the marker
 

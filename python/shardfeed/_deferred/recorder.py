@@ -10,8 +10,8 @@ from typing import Any
 from .._lazy_pixels import unknown_version
 from .._native.interception import Diversion, diverting, recording_into, thread
 from .._native.report import Report, Verdict
-from .._native.runner import Runner
-from . import calls, check
+from .._native.runner import NativeRunner
+from . import check, handlers
 from .recording import Recording
 
 _LONGEST_PAUSE = 32  # batches
@@ -21,13 +21,13 @@ _NO_GAIN = "the images are too small, or their pixels are needed too early, for 
 
 
 class Recorder:
-    """Belongs to a reader, and shares its Runner.
+    """Belongs to a reader, and shares its NativeRunner.
 
     Recording costs time too. After a batch that hasn't gained from it, the recorder leaves out one batch, then two, and so
     on. The results are the same either way.
     """
 
-    def __init__(self, runner: Runner) -> None:
+    def __init__(self, runner: NativeRunner) -> None:
         self._runner = runner
         self._recording: Recording | None = None
         self._pause = 0  # the length of the last one
@@ -51,7 +51,7 @@ class Recorder:
         return nullcontext() if reason else self._record()
 
     def report(self, report: Report | None = None) -> Report:
-        """Return the Runner's report, with the deferred images of the last batch. Pass that report if you have taken it already."""
+        """Return the NativeRunner's report, with the deferred images of the last batch. Pass that report if you have taken it already."""
         report = report or self._runner.report()
         last, self._last = self._last, Report()
         if report.reason or not report.transforms:
@@ -107,7 +107,7 @@ class Recorder:
     def _obstacle(self) -> str:
         """Say why nothing may be deferred, or return "". The first answer of a pass takes some milliseconds."""
         runner = self._runner
-        key = f"deferred images, with torchvision: {calls.has_torchvision()}"
+        key = f"deferred images, with torchvision: {handlers.has_torchvision()}"
         with recording_into(None):
             obstacle = runner.obstacle() or runner.difference(key, "Pillow's functions", lambda: Verdict(check.difference(runner)))
         return obstacle or runner.any_difference()
@@ -115,7 +115,7 @@ class Recorder:
     def _judge(self, recording: Recording, obstacle: str) -> None:
         self._lasting_obstacle = recording.lasting_obstacle
         self._idle_reason = obstacle or self._lasting_obstacle or self._runner.known_obstacle() or (_NO_GAIN if recording.calls else _NO_IMAGES)
-        self._pause = 0 if recording.balance.has_gained() else min(max(1, 2 * self._pause), _LONGEST_PAUSE)
+        self._pause = 0 if recording.cost.has_gained() else min(max(1, 2 * self._pause), _LONGEST_PAUSE)
         self._rest = self._pause
         self._last.samples = recording.sources
         self._last.reason = "" if recording.sources and not self._pause else self._idle_reason
@@ -126,7 +126,7 @@ class Recorder:
 def _diversions() -> tuple[list[Diversion], str]:
     """Return all diversions, or none and the reason."""
     try:
-        diversions = calls.diversions(calls.has_torchvision())
+        diversions = handlers.diversions(handlers.has_torchvision())
     except LookupError as error:
         return [], f"{error.args[0]} is patched"
     return (diversions, "") if all(each.is_possible() for each in diversions) else ([], "a function of Pillow or torchvision is patched")

@@ -13,10 +13,10 @@ import numpy
 
 from .._native.engine import Buffer
 from .._native.interception import recording_into, thread
-from .._native.runner import Runner
-from .balance import Balance
-from .recipes import DEPTHS, Recipe, Source, copy_out, decode, replay
+from .._native.runner import NativeRunner
+from .cost import CostEstimate
 from .request import Output, Request
+from .specs import DEPTHS, ImageSpec, SourceImage, copy_out, decode, replay
 
 _MOST_BYTES = 1 << 26  # of copied pixels that wait for Go, and of results that wait for their copy
 
@@ -51,18 +51,18 @@ class Recording:
     permit reports whether recording is safe. It is asked late, so that Datasets without images never pay for the answer.
     """
 
-    def __init__(self, runner: Runner, permit: Callable[[], bool]) -> None:
+    def __init__(self, runner: NativeRunner, permit: Callable[[], bool]) -> None:
         self.runner = runner
         self.permit = permit
         self.is_collating = False
         self.lasting_obstacle = ""  # why the reader mustn't record again
-        self.balance = Balance()
+        self.cost = CostEstimate()
         self.calls = 0  # to Go
         self.sources = 0  # that Go has computed
         self.forced: Counter[str] = Counter()  # the calls that have needed pixels early
         self.refused = ""  # why Pillow has decoded a file or replayed a recipe
         self._watched: list[tuple[weakref.ref[Any], Callable[[Any], Deferred | None], Callable[[Any], None]]] = []
-        self._computed: weakref.WeakSet[Source] = weakref.WeakSet()
+        self._computed: weakref.WeakSet[SourceImage] = weakref.WeakSet()
         self._copied = 0  # bytes
 
     def watch(self, holder: Any, deferred_of: Callable[[Any], Deferred | None], make_ordinary: Callable[[Any], None]) -> None:
@@ -73,7 +73,7 @@ class Recording:
         """Return memory for an Output."""
         return self.runner.buffer(size) if thread.recording is self else Buffer(numpy.empty(size, "uint8"), None)
 
-    def copy_of(self, core: Any) -> Recipe:
+    def copy_of(self, core: Any) -> ImageSpec:
         """Return the recipe of a copy of an image's core."""
         width, height = core.size
         size = DEPTHS[core.mode] * width * height
@@ -81,10 +81,10 @@ class Recording:
             self._copied = 0
             self.settle(is_pending)
         self._copied += size
-        self.balance.add_copy(core.size)
+        self.cost.add_copy(core.size)
         buffer = self.buffer(size)
         copy_out(core, buffer.array)
-        return Recipe(Source(buffer, core.mode, core.size), (), core.mode, core.size)
+        return ImageSpec(SourceImage(buffer, core.mode, core.size), (), core.mode, core.size)
 
     def force(self, deferred: Deferred, call: str) -> None:
         """Compute a value that is needed now. A collator will need the other tensors too, so they share the call."""
@@ -93,7 +93,7 @@ class Recording:
             together += self._alive(lambda holder: is_pending(holder) and holder._shardfeed_values.is_like(deferred))
         elif thread.recording is self:
             self.forced[call or _library_call()] += 1
-            self.balance.add_forcing()
+            self.cost.add_forcing()
         self._compute(together)
 
     def finish(self) -> None:
@@ -130,34 +130,34 @@ class Recording:
         self._compute_group(jobs)
 
     def _compute_group(self, jobs: dict[Deferred, list[Output]]) -> None:
-        by_source: dict[Source, list[Output]] = {}
+        by_source: dict[SourceImage, list[Output]] = {}
         for outputs in jobs.values():
             for output in outputs:
-                by_source.setdefault(output.recipe.source, []).append(output)
+                by_source.setdefault(output.spec.source, []).append(output)
         left = self._ask_go(by_source) if by_source and thread.recording is self else by_source
         with recording_into(None):
             for source, outputs in left.items():
                 image = decode(source)
                 for output in outputs:
-                    output.store(replay(image, output.recipe.steps))
+                    output.store(replay(image, output.spec.operations))
             for deferred, outputs in jobs.items():
                 vars(deferred).setdefault("value", deferred.value_of(outputs))  # of two threads, the first wins
 
-    def _ask_go(self, by_source: dict[Source, list[Output]]) -> dict[Source, list[Output]]:
+    def _ask_go(self, by_source: dict[SourceImage, list[Output]]) -> dict[SourceImage, list[Output]]:
         """Have Go compute some outputs, and return those that it refuses."""
         self.calls += 1
         sources = list(by_source)
-        self.balance.add_call(sources, [source for source in sources if source in self._computed])
+        self.cost.add_call(sources, [source for source in sources if source in self._computed])
         request = Request(self.runner, by_source)
         refusals = self.runner.compute(request.fields, request.buffers)
         if refusals is None:
             return by_source
-        left: dict[Source, list[Output]] = {}
+        left: dict[SourceImage, list[Output]] = {}
         for refusal in refusals:
             source = sources[refusal["Source"]]
             output = by_source[source][refusal["Result"]]
             left.setdefault(source, []).append(output)
-            self.balance.add_refusal(output.recipe)
+            self.cost.add_refusal(output.spec)
             self.refused = refusal["Error"].removeprefix("images: ")
         for source in sources:
             if source not in left and source not in self._computed:

@@ -9,15 +9,15 @@ import numpy
 
 from .._native.engine import Buffer
 from .._native.operations import resizes_width_first
-from .._native.runner import Runner
-from .recipes import DEPTHS, Recipe, Source, Step, copy_in
+from .._native.runner import NativeRunner
+from .specs import DEPTHS, ImageSpec, Operation, SourceImage, copy_in
 
 
 class Output:
     """An image for Go to compute, and the memory for it. form and table are as in Go's deferred.Result."""
 
-    def __init__(self, recipe: Recipe, form: str, table: bytes, buffer: Buffer) -> None:
-        self.recipe = recipe
+    def __init__(self, spec: ImageSpec, form: str, table: bytes, buffer: Buffer) -> None:
+        self.spec = spec
         self.form = form
         self.table = table
         self.buffer = buffer
@@ -28,7 +28,7 @@ class Output:
         if self.form == "image":
             self._replayed = image.im
             return
-        bands = len(self.recipe.mode)
+        bands = len(self.spec.mode)
         pixels = numpy.asarray(image).reshape(image.height, image.width, bands)
         content = self.table or bytes(range(256)) * bands
         table = numpy.frombuffer(content, f"u{len(content) // (256 * bands)}").reshape(bands, 256)
@@ -39,13 +39,13 @@ class Output:
 
     def core(self) -> Any:
         """Return the core of a computed image."""
-        return copy_in(self.buffer.array, self.recipe.mode, self.recipe.size) if self._replayed is None else self._replayed
+        return copy_in(self.buffer.array, self.spec.mode, self.spec.size) if self._replayed is None else self._replayed
 
 
 class Request:
     """The fields of Go's feed.DeferredImages, and the shared memory that they name."""
 
-    def __init__(self, runner: Runner, by_source: dict[Source, list[Output]]) -> None:
+    def __init__(self, runner: NativeRunner, by_source: dict[SourceImage, list[Output]]) -> None:
         files = {source: source.data for source in by_source if isinstance(source.data, bytes)}
         tables = list({output.table: None for outputs in by_source.values() for output in outputs if output.table})
         packed = runner.pack([*files.values(), *tables])
@@ -55,22 +55,22 @@ class Request:
         sources = [self._source(source, outputs) for source, outputs in by_source.items()]
         self.fields = {"WidthFirst": resizes_width_first(), "Sources": sources}
 
-    def _source(self, source: Source, outputs: list[Output]) -> dict[str, Any]:
+    def _source(self, source: SourceImage, outputs: list[Output]) -> dict[str, Any]:
         data, depth = (source.data, DEPTHS[source.mode]) if isinstance(source.data, Buffer) else (self._files[source], 0)
         self.buffers.append(data)
         width, height = source.size
-        return {"Data": data.block(), "Depth": depth, "Width": width, "Height": height, "Results": list(map(self._result, outputs))}
+        return {"Data": data.describe(), "Depth": depth, "Width": width, "Height": height, "Results": list(map(self._result, outputs))}
 
     def _result(self, output: Output) -> dict[str, Any]:
         buffer = output.buffer
-        assert buffer.place is not None
+        assert buffer.location is not None
         self.buffers.append(buffer)
-        steps = [_step(step) for step in output.recipe.steps if step.op != "rgb"]
-        result = {"Steps": steps, "Channels": len(output.recipe.mode), "Form": output.form, "Output": buffer.block(), "Fresh": buffer.place.is_cold}
+        operations = [_operation(operation) for operation in output.spec.operations if operation.op != "rgb"]
+        result = {"Steps": operations, "Channels": len(output.spec.mode), "Form": output.form, "Output": buffer.describe(), "Fresh": buffer.location.is_cold}
         if output.table:
-            result["Table"] = self._tables[output.table].block()
+            result["Table"] = self._tables[output.table].describe()
         return result
 
 
-def _step(step: Step) -> dict[str, Any]:
-    return {"Op": step.op, "Table": b64encode(step.table).decode()} if step.table else {"Op": step.op, "Args": step.args}
+def _operation(operation: Operation) -> dict[str, Any]:
+    return {"Op": operation.op, "Table": b64encode(operation.table).decode()} if operation.table else {"Op": operation.op, "Args": operation.args}

@@ -16,20 +16,20 @@ import torch
 
 from .._forks import cached_property
 from .._native.interception import recording_into
-from .recipes import Size, pillow
+from .specs import Size, pillow
 
 _SIDE = 16
 _MOST_RESULTS = 16  # that a table remembers. Operands may be random.
 _TYPES = (torch.uint8, torch.int16, torch.int32, torch.int64, torch.float16, torch.bfloat16, torch.float32, torch.float64)
 
 
-class Table:
+class LookupTable:
     """It never changes, and remembers the results of its operations, since all samples have the same ones."""
 
     def __init__(self, tensor: torch.Tensor) -> None:
         self._tensor = tensor
         self._strides = tensor.stride()
-        self._results: dict[Any, Table | None] = {}
+        self._results: dict[Any, LookupTable | None] = {}
         self.dtype = tensor.dtype
         self.is_interleaved = self._strides[2] == 3
 
@@ -45,7 +45,7 @@ class Table:
         scaled = {1: 1, 3: 3, _SIDE: width, 3 * _SIDE: 3 * width, _SIDE * _SIDE: height * width}
         return tuple([scaled[stride] for stride in self._strides])
 
-    def after(self, function: Any, args: Sequence[Any], kwargs: dict[str, Any], in_place: bool) -> Table | None:
+    def after(self, function: Any, args: Sequence[Any], kwargs: dict[str, Any], in_place: bool) -> LookupTable | None:
         """Return the table after a function, which is this one if the function returns its input as it is. None if it fails."""
         key = function, in_place, repr([_described(value) for value in args]), repr(kwargs), torch.get_default_dtype()
         result = self._results.get(key)
@@ -55,7 +55,7 @@ class Table:
             result = self._results[key] = self._run(function, args, kwargs, in_place)
         return result
 
-    def _run(self, function: Any, args: Sequence[Any], kwargs: dict[str, Any], in_place: bool) -> Table | None:
+    def _run(self, function: Any, args: Sequence[Any], kwargs: dict[str, Any], in_place: bool) -> LookupTable | None:
         copy = torch.empty_strided(self._tensor.shape, self._strides, dtype=self.dtype, device="cpu").copy_(self._tensor)
         try:
             result = function(copy, *args, **kwargs)
@@ -63,14 +63,14 @@ class Table:
             return None
         if result is copy and not in_place:
             return self
-        return Table(result) if result.dtype in _TYPES and result.shape == copy.shape else None
+        return LookupTable(result) if result.dtype in _TYPES and result.shape == copy.shape else None
 
 
 @functools.cache
-def first_table(convert: Callable[[Any], torch.Tensor], mode: str, default_dtype: torch.dtype) -> Table:
+def first_table(convert: Callable[[Any], torch.Tensor], mode: str, default_dtype: torch.dtype) -> LookupTable:
     """Return the table of torchvision's function from an image to a tensor."""
     with recording_into(None):
-        return Table(convert(pillow().frombytes("L", (_SIDE, _SIDE), bytes(range(256))).convert(mode)))
+        return LookupTable(convert(pillow().frombytes("L", (_SIDE, _SIDE), bytes(range(256))).convert(mode)))
 
 
 def _described(value: Any) -> Any:

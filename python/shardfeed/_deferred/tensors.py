@@ -22,17 +22,17 @@ from torch.utils._pytree import tree_map
 from .._native import interception
 from .._native.engine import Buffer
 from .._native.interception import thread
-from .recipes import Recipe
 from .recording import Deferred, Recording
 from .request import Output
-from .tables import Table, first_table
+from .specs import ImageSpec
+from .tables import LookupTable, first_table
 
 _NO_MEMORY = "shardfeed hasn't computed this tensor yet, and an extension asks for its memory: set SHARDFEED_NATIVE=0"
 _CAN_DEFER = hasattr(torch._C, "_swap_tensor_impl") and hasattr(torch._C, "_set_storage_access_error_msg")  # since PyTorch 2.3
 
 _Tensor: Any = torch.Tensor
-_plainly: Any = torch._C.DisableTorchFunctionSubclass
-_QUESTIONS = frozenset({
+_without_subclass_hooks: Any = torch._C.DisableTorchFunctionSubclass
+_METADATA_CALLS = frozenset({
     *(getattr(_Tensor, name).__get__ for name in "device dtype is_cpu is_cuda is_nested is_quantized is_sparse layout ndim requires_grad shape".split()),
     *(getattr(_Tensor, name) for name in "__len__ dim is_contiguous is_floating_point ndimension numel size stride".split()),
     torch.is_floating_point,
@@ -78,15 +78,15 @@ class _Values(Deferred):
 class _Image(_Values):
     """The values of one image."""
 
-    def __init__(self, recording: Recording, recipe: Recipe, table: Table) -> None:
-        width, height = recipe.size
-        super().__init__(recording, (len(recipe.mode), height, width), table.strides(recipe.size), table.dtype)
-        self.recipe = recipe
+    def __init__(self, recording: Recording, spec: ImageSpec, table: LookupTable) -> None:
+        width, height = spec.size
+        super().__init__(recording, (len(spec.mode), height, width), table.strides(spec.size), table.dtype)
+        self.spec = spec
         self.table = table
 
     def outputs(self) -> list[Output]:
         form = "interleaved" if self.table.is_interleaved else "planes"
-        return [Output(self.recipe, form, self.table.content, self.recording.buffer(self.nbytes()))]
+        return [Output(self.spec, form, self.table.content, self.recording.buffer(self.nbytes()))]
 
     def value_of(self, outputs: list[Output]) -> torch.Tensor:
         return self.tensor_in(outputs[0].buffer.array, copies=True)
@@ -106,9 +106,9 @@ class _Stack(_Values):
         self._outputs = []
         size = self.nbytes() // len(parts)
         for row, part in enumerate(parts):
-            memory = self._buffer.part(row * size, size)
+            memory = self._buffer.slice(row * size, size)
             if (image := _image_of(part)) is not None:
-                self._outputs.append(Output(image.recipe, "planes", image.table.content, memory))
+                self._outputs.append(Output(image.spec, "planes", image.table.content, memory))
             else:
                 memory.array[:] = part.contiguous().view(-1).view(torch.uint8).numpy()
 
@@ -122,7 +122,7 @@ class _Stack(_Values):
         outputs = []
         for output in self._outputs:
             start = output.buffer.array.ctypes.data - self._buffer.array.ctypes.data
-            outputs.append(Output(output.recipe, output.form, output.table, whole.part(start, output.buffer.array.nbytes)))
+            outputs.append(Output(output.spec, output.form, output.table, whole.slice(start, output.buffer.array.nbytes)))
         return outputs
 
     def value_of(self, outputs: list[Output]) -> torch.Tensor:
@@ -131,7 +131,7 @@ class _Stack(_Values):
         return self.tensor_in(outputs[0].buffer.array.base, copies=True)
 
 
-class Pending(torch.Tensor):
+class PendingTensor(torch.Tensor):
     """A tensor without memory. ordinary is the class that it will have."""
 
     _shardfeed_values: Any = None
@@ -143,8 +143,8 @@ class Pending(torch.Tensor):
     @classmethod
     def __torch_function__(cls, function: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
         kwargs = kwargs or {}
-        if function in _QUESTIONS:
-            with _plainly():
+        if function in _METADATA_CALLS:
+            with _without_subclass_hooks():
                 return function(*args, **kwargs)
         result = _record(function, args, kwargs)
         if result is not NotImplemented:
@@ -154,11 +154,11 @@ class Pending(torch.Tensor):
 
     @classmethod
     def __torch_dispatch__(cls, function: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:  # type: ignore[override, unused-ignore]
-        if torch.Tag.inplace_view in function.tags and isinstance(args[0], Pending):  # the pending tensor would keep its shape
+        if torch.Tag.inplace_view in function.tags and isinstance(args[0], PendingTensor):  # the pending tensor would keep its shape
             raise RuntimeError(_NO_MEMORY)
 
         def ordinary(value: Any) -> Any:
-            return _value_of(value, str(function)) if isinstance(value, Pending) else value
+            return _value_of(value, str(function)) if isinstance(value, PendingTensor) else value
 
         return function(*tree_map(ordinary, args), **tree_map(ordinary, kwargs or {}))
 
@@ -172,10 +172,10 @@ class Pending(torch.Tensor):
         return self.as_subclass(ordinary)
 
 
-def of_image(recording: Recording, recipe: Recipe, convert: Callable[[Any], torch.Tensor]) -> Any:
+def of_image(recording: Recording, spec: ImageSpec, convert: Callable[[Any], torch.Tensor]) -> Any:
     """Return the tensor that torchvision's function convert makes of an image."""
-    table = first_table(convert, recipe.mode, torch.get_default_dtype())
-    values = _Image(recording, recipe, table)
+    table = first_table(convert, spec.mode, torch.get_default_dtype())
+    values = _Image(recording, spec, table)
     return _pending(values, torch.Tensor) if _may_be_pending() else values.get(f"torchvision's {convert.__name__}")
 
 
@@ -208,7 +208,7 @@ def _tv_image() -> Any:
 @functools.cache
 def _pending_class(ordinary: type) -> Any:
     """Return the class of pending tensors that will have an ordinary one. It has that one's name, for the messages of errors."""
-    bases = (Pending,) if ordinary is torch.Tensor else (Pending, ordinary)
+    bases = (PendingTensor,) if ordinary is torch.Tensor else (PendingTensor, ordinary)
     return type(ordinary)(ordinary.__name__, bases, {"__module__": ordinary.__module__, "_shardfeed_ordinary": ordinary})
 
 
@@ -223,7 +223,7 @@ def _pending(values: _Values, ordinary: type) -> Any:
 
 def values_of(tensor: Any) -> _Values | None:
     """Return the values of a tensor that is pending, or None."""
-    values: _Values | None = tensor._shardfeed_values if isinstance(tensor, Pending) else None
+    values: _Values | None = tensor._shardfeed_values if isinstance(tensor, PendingTensor) else None
     return values if values is not None and values.value is None else None
 
 
@@ -272,7 +272,7 @@ def _apply(function: Any, tensor: Any, args: Sequence[Any], kwargs: dict[str, An
     if in_place or table is image.table:
         image.table = table
         return tensor
-    return _pending(_Image(image.recording, image.recipe, table), torch.Tensor)
+    return _pending(_Image(image.recording, image.spec, table), torch.Tensor)
 
 
 def _is_by_channel(values: Any) -> bool:
@@ -322,7 +322,7 @@ def _stack(tensors: Any, dim: Any = 0, *, out: Any = None, **others: Any) -> Any
 
 def _compute_all(value: Any, function: Any) -> None:
     """Make the pending tensors among some arguments ordinary."""
-    if isinstance(value, Pending):
+    if isinstance(value, PendingTensor):
         values = _image_of(value)
         make_ordinary(value, _name_of(function))
         if values is not None:
@@ -338,8 +338,8 @@ def _settle_tv_images(computed: _Image) -> None:
     """Compute the tv_tensors.Image from which a tensor may be derived. v2 gives its results the class that their input has by then."""
 
     def is_input(holder: Any) -> bool:
-        is_tv_image = isinstance(holder, Pending) and holder._shardfeed_ordinary is not torch.Tensor
-        return is_tv_image and getattr(holder._shardfeed_values, "recipe", None) is computed.recipe
+        is_tv_image = isinstance(holder, PendingTensor) and holder._shardfeed_ordinary is not torch.Tensor
+        return is_tv_image and getattr(holder._shardfeed_values, "spec", None) is computed.spec
 
     computed.recording.settle(is_input)
 
@@ -355,19 +355,19 @@ def _value_of(tensor: Any, call: str) -> torch.Tensor:
         value: torch.Tensor = tensor._shardfeed_values.get(call)
         return value
     # It has memory. A program has made it with as_subclass(type(other)), as torchvision's wrap does.
-    with _plainly(), torch._C._DisableTorchDispatch():  # type: ignore[attr-defined, unused-ignore]
+    with _without_subclass_hooks(), torch._C._DisableTorchDispatch():  # type: ignore[attr-defined, unused-ignore]
         return _Tensor.as_subclass(tensor, torch.Tensor).detach()  # type: ignore[no-any-return]
 
 
 def make_ordinary(tensor: Any, call: str = "") -> None:
     """Compute a pending tensor, and turn it and those that share its values into ordinary ones."""
-    if not isinstance(tensor, Pending):
+    if not isinstance(tensor, PendingTensor):
         return
     values = tensor._shardfeed_values
     value = _value_of(tensor, call)
     with interception.lock, nullcontext() if values is None else values.own_mode():
         for each in [tensor] if values is None else [reference() for reference in values.tensors]:
-            if isinstance(each, Pending):
+            if isinstance(each, PendingTensor):
                 _swap(each, _Tensor._make_subclass(each._shardfeed_ordinary, value))
 
 

@@ -1,4 +1,4 @@
-"""The table of all functions of other libraries that shardfeed patches for good. _deferred/calls.py has those that it diverts for a batch.
+"""The table of all functions of other libraries that shardfeed patches for good. _deferred/handlers.py has those that it diverts for a batch.
 
 A Feature is a set of patches that work only together. installing applies all of them if all fit the installed
 library, and otherwise none, with a warning that names the loss. Only the launcher applies its entry itself,

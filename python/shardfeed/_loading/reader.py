@@ -19,7 +19,7 @@ from .._feed.calls import Calls, WorkerEnded
 from .._feed.layout import Layout
 from .._feed.process import FORKED, Feed, Stream
 from .._workers.errors import Failure
-from .._workers.jobs import Transforms
+from .._workers.jobs import TransformSpec
 from .._workers.seeds import ThreadWarning
 from .bookmarks import Bookmarks, as_own
 from .lifetime import Lifetime
@@ -141,7 +141,7 @@ class Reader:
         if not running:
             self._end_ahead()  # it has failed with them
         source = self.source
-        work = Transforms(source.transforms, self.request["Seed"], epoch, self.place.rank, self.tensors, workers.init, source.dataset)
+        work = TransformSpec(source.transforms, self.request["Seed"], epoch, self.place.rank, self.tensors, workers.init, source.dataset)
         feed.workers = None
         try:
             if workers.are_wanted() and not self._in_loop:

@@ -18,13 +18,13 @@ from .._feed.process import Feed
 from .._native import stock
 from .._options.warning import warn
 from .._workers import epochs, generators
+from .._workers.builder import BatchBuilder, BatchSpec, Result
+from .._workers.context import WorkerContext
 from .._workers.errors import Failure
-from .._workers.memory import has_own_state
 from .._workers.pool import Pool
 from .._workers.reach import code_of
-from .._workers.recipe import Maker, Recipe, Result
-from .._workers.seat import Seat
 from .._workers.seeds import like_a_worker
+from .._workers.stateful import has_own_state
 from .reader import Reader, explained
 from .starting import Workers
 from .stats import Times
@@ -38,11 +38,11 @@ _MEMORY_WARNING = (
 class Runner:
     """Owns the workers of a Loader. They start with the first pass. A copy starts its own."""
 
-    drops = False  # see Recipe
+    drops = False  # see BatchSpec
     seed_warning = ""  # is given if the first row draws random numbers
-    notes_memory = False  # see Recipe
+    notes_memory = False  # see BatchSpec
     remembers: bool | None = None  # whether the transform remembers rows, once that is known
-    _epochs: epochs.Epochs | None = None  # as the workers have copied them
+    _epochs: epochs.EpochWatch | None = None  # as the workers have copied them
     _latest: weakref.ref[Pool] | None = None  # the workers of the latest pass
     _warned: frozenset[str] = frozenset()
 
@@ -61,20 +61,20 @@ class Runner:
         """Yield the batch of each step."""
         feed, source, request = reader.ready(), reader.source, reader.request
         native = times.native.settings(request["LocalRanks"], request["RanksOnCores"])
-        recipe = Recipe(source, reader.table["samples"], request["Seed"], reader.place.rank, request["OwnSampler"], reader.tensors, native, self.drops)
-        recipe.notes_draws = bool(self.seed_warning)
+        spec = BatchSpec(source, reader.table["samples"], request["Seed"], reader.place.rank, request["OwnSampler"], reader.tensors, native, self.drops)
+        spec.notes_draws = bool(self.seed_warning)
         warns_of_memory = not self.drops and bool(source.files and source.files.streams())  # write has its own warning
-        recipe.notes_memory = self.remembers is None and (self.notes_memory or (warns_of_memory and has_own_state(source.transform)))
-        recipe.origins = request.get("Origins", False)
-        recipe.epoch = epoch
-        recipe.init = self._init
+        spec.notes_memory = self.remembers is None and (self.notes_memory or (warns_of_memory and has_own_state(source.transform)))
+        spec.origins = request.get("Origins", False)
+        spec.epoch = epoch
+        spec.init = self._init
         steps = reader.resolved(steps)
         here = not self._settings().are_wanted()
         if native.verdicts and not native.obstacle and not here:
             stock.changed()  # it reads the libraries' code once, and the forks of each pass inherit that
         begins_pass = True
         try:
-            with closing(_here(recipe, feed, steps, reader) if here else self._in_workers(recipe, feed, steps, reader)) as results:
+            with closing(_here(spec, feed, steps, reader) if here else self._in_workers(spec, feed, steps, reader)) as results:
                 for step, result in results:
                     times.user += result.user_seconds
                     times.decode += result.decode_seconds
@@ -117,20 +117,20 @@ class Runner:
         pool = self._latest() if self._latest else None
         return pool is not None and pool.has_result()
 
-    def _in_workers(self, recipe: Recipe, feed: Feed, steps: Iterator[Step], reader: Reader) -> Generator[tuple[Step, Result], None, None]:
-        pool = self._running[0] if self._running and self._running[1:] == (feed, recipe.source) else None
+    def _in_workers(self, spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader) -> Generator[tuple[Step, Result], None, None]:
+        pool = self._running[0] if self._running and self._running[1:] == (feed, spec.source) else None
         keep = False
         if pool is not None and pool.workers and self._epochs is not None and (changed := self._epochs.changed()):
             self._warn_once(epochs.WARNING, changed)
         try:
             if pool is None or not pool.workers:
                 self._running = None
-                pool = self._new_pool(recipe, feed)
+                pool = self._new_pool(spec, feed)
                 reader.lifetime.own(pool, Pool.abort, Pool.wake)
-                self._running = (pool, feed, recipe.source) if self._persistent else None
-                self._epochs = epochs.Epochs(recipe.source) if self._persistent else None
+                self._running = (pool, feed, spec.source) if self._persistent else None
+                self._epochs = epochs.EpochWatch(spec.source) if self._persistent else None
             if self._workers == 0:
-                yield from _here(recipe, feed, steps, reader)
+                yield from _here(spec, feed, steps, reader)
                 return
             self._latest = weakref.ref(pool)
             with suppress(GeneratorExit):  # a break keeps the workers
@@ -140,9 +140,9 @@ class Runner:
             if pool is not None and not keep:
                 pool.close()
 
-    def _new_pool(self, recipe: Recipe, feed: Feed) -> Pool:
+    def _new_pool(self, spec: BatchSpec, feed: Feed) -> Pool:
         """Start workers. If the program hasn't asked for any, and they can't start, go on without them."""
-        pool = self._settings().start(recipe, feed.table["workers"], lambda _: feed.connect() if recipe.source.files else None, self._timeout)
+        pool = self._settings().start(spec, feed.table["workers"], lambda _: feed.connect() if spec.source.files else None, self._timeout)
         if pool is not None:
             return pool
         self._workers = 0
@@ -166,17 +166,17 @@ class Runner:
                 warn(f"skipping {failure}")
 
 
-def _here(recipe: Recipe, feed: Feed, steps: Iterator[Step], reader: Reader) -> Generator[tuple[Step, Result], None, None]:
-    seat = Seat.alone(feed.calls() if recipe.source.files else None)
-    maker = Maker(recipe, seat, generators.Generators(code_of(recipe.source), in_loop=True))
-    with closing(maker):
+def _here(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader) -> Generator[tuple[Step, Result], None, None]:
+    context = WorkerContext.without_pool(feed.calls() if spec.source.files else None)
+    builder = BatchBuilder(spec, context, generators.GeneratorWatch(code_of(spec.source), in_loop=True))
+    with closing(builder):
         for step in steps:
             with reader.thread_warning.watching(), like_a_worker():
-                result = maker.make(step)
+                result = builder.build(step)
             if result is None:
                 again = _with_allowed(step)
                 with reader.thread_warning.watching(), like_a_worker():
-                    result = maker.make(again)
+                    result = builder.build(again)
             assert result is not None
             yield step, result
 
@@ -191,7 +191,7 @@ def _mapped(pool: Pool, steps: Iterator[Step], ahead: int, feed: Feed) -> Genera
 
 
 def _with_allowed(step: Step) -> Step:
-    """Return the step for a second try, after Maker.make has met a bad row and lacked the rows that may replace it."""
+    """Return the step for a second try, after BatchBuilder.build has met a bad row and lacked the rows that may replace it."""
     return step._replace(allowed=step.allowed.found())
 
 

@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 from .._feed.calls import Calls
 from .._options.warning import warn
 from .._workers import main_module
+from .._workers.context import WorkerSpec
 from .._workers.pool import Pool
-from .._workers.seat import Work
 
 Connect = Callable[[int], "Calls | None"]  # returns the socket of the worker with a number
 
@@ -28,7 +28,7 @@ class Workers(NamedTuple):
         """Report whether to start workers. A daemon can't have children."""
         return bool(self.count) or (self.count is None and not multiprocessing.current_process().daemon)
 
-    def start(self, work: Work, count: int, connect: Connect, timeout: float) -> Pool | None:
+    def start(self, spec: WorkerSpec, count: int, connect: Connect, timeout: float) -> Pool | None:
         """Start count workers. If the program hasn't asked for any, and they can't start, warn and return None."""
         default = multiprocessing.get_all_start_methods()[0]
         method = self.method or multiprocessing.get_start_method(allow_none=True) or default
@@ -37,22 +37,22 @@ class Workers(NamedTuple):
         try:
             if method != "fork" and (may_fork or not asked) and (obstacle := main_module.obstacle()):
                 raise TypeError(f"workers that start by {method} need {obstacle}")
-            return _start(work, count, connect, method, timeout)
+            return _start(spec, count, connect, method, timeout)
         except TypeError as error:
             if may_fork:
-                return _start(work, count, connect, "fork", timeout)
+                return _start(spec, count, connect, "fork", timeout)
             if asked:
                 raise
             warn(f"the Loader runs your code without workers: {error}")
         return None
 
 
-def _start(work: Work, count: int, connect: Connect, method: str, timeout: float) -> Pool:
+def _start(spec: WorkerSpec, count: int, connect: Connect, method: str, timeout: float) -> Pool:
     pool = Pool(timeout)
-    work = work if method == "fork" else main_module.checked(work)
+    spec = spec if method == "fork" else main_module.checked(spec)
     try:
         for number in range(count):
-            pool.start(multiprocessing.get_context(method), work, count, connect(number))
+            pool.start(multiprocessing.get_context(method), spec, count, connect(number))
     except BaseException as error:
         pool.close()
         if isinstance(error, (pickle.PicklingError, AttributeError, TypeError)):

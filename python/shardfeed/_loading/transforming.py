@@ -15,10 +15,10 @@ from .._data.streamed import StreamTransform
 from .._feed import jobs
 from .._feed.calls import Calls, Ended
 from .._feed.process import Feed
+from .._workers.context import NO_ROW
 from .._workers.errors import Failure
-from .._workers.jobs import Transformer, Transforms
+from .._workers.jobs import Transformer, TransformSpec
 from .._workers.pool import Pool
-from .._workers.seat import NO_ROW
 from .._workers.seeds import ThreadWarning, like_a_worker
 from .starting import Workers
 
@@ -43,7 +43,7 @@ class InWorkers:
         self._tickets = [pool.submit(self._task, number) for number in range(len(pool.workers))]
 
     @staticmethod
-    def start(work: Transforms, workers: Workers, feed: Feed) -> InWorkers | None:
+    def start(work: TransformSpec, workers: Workers, feed: Feed) -> InWorkers | None:
         """Start workers, which replace all earlier ones in Go. Return None if the loop has to do without."""
         pool = workers.start(work, feed.table["workers"], partial(_enlisted, feed), 0)
         return None if pool is None else InWorkers(pool, [transform.name for transform in work.transforms])

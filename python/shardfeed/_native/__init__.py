@@ -15,10 +15,10 @@
 Nothing here imports torch, torchvision or Pillow before the program has.
 """
 
-from .engine import Place
-from .made import Job, Made
+from .batch import NativeBatch, SampleJob
+from .engine import Location
 from .plan import Plan
 from .report import Report, Settings, Tally, describe, is_enabled
-from .runner import Runner
+from .runner import NativeRunner
 
-__all__ = ["Job", "Made", "Place", "Plan", "Report", "Runner", "Settings", "Tally", "describe", "is_enabled"]
+__all__ = ["Location", "NativeBatch", "NativeRunner", "Plan", "Report", "SampleJob", "Settings", "Tally", "describe", "is_enabled"]

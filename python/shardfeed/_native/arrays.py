@@ -35,7 +35,7 @@ _HOOKS = frozenset("__getattribute__ __getitems__ data targets labels compat tra
 _LARGEST = 1024  # side of an image
 
 
-class Images(NamedTuple):
+class ImageRows(NamedTuple):
     """Some rows of an array."""
 
     array: Any  # with the axes of an image in the order that they have in memory
@@ -61,7 +61,7 @@ def kind_of(dataset: Any) -> str:
     return next((name for name, kind in _KINDS.items() if isinstance(dataset, getattr(sys.modules.get(kind.module), name, ()))), "")
 
 
-def read(dataset: Any, rows: Any) -> tuple[Images, list[Any]]:
+def read(dataset: Any, rows: Any) -> tuple[ImageRows, list[Any]]:
     """Return the images and the targets of an array of rows. Raise Refusal if Python must read them."""
     name = kind_of(dataset)
     _check_code(dataset, name)
@@ -89,7 +89,7 @@ def _check_code(dataset: Any, name: str) -> None:
         raise Refusal(f"{module} is patched")
 
 
-def _images(data: Any, kind: _Kind, rows: Any) -> Images:
+def _images(data: Any, kind: _Kind, rows: Any) -> ImageRows:
     if type(data) not in ((sys.modules["torch"].Tensor,) if kind.is_tensor else (numpy.ndarray, numpy.memmap)):
         raise TypeError(f"data is a {type(data).__name__}")
     array = data.numpy() if kind.is_tensor else numpy.asarray(data)
@@ -100,7 +100,7 @@ def _images(data: Any, kind: _Kind, rows: Any) -> Images:
     axes = kind.axes[array.ndim]
     # CIFAR, SVHN and STL10 hold transposed views. Copying them in the order of their memory is many times faster.
     order = sorted(range(1, array.ndim), key=lambda axis: -array.strides[axis])
-    images = Images(array.transpose(0, *order), "".join(axes[axis - 1] for axis in order), rows)
+    images = ImageRows(array.transpose(0, *order), "".join(axes[axis - 1] for axis in order), rows)
     if ("c" in axes and images.side("c") != 3) or not all(1 <= side <= _LARGEST for side in array.shape[1:]):
         raise ValueError(f"data has the shape {array.shape}")
     return images

@@ -15,9 +15,9 @@ import numpy
 
 from .._states import get_states, set_states, torch_state
 from .._threads import private_torch_generator
-from .arrays import Images
-from .engine import Engine, Order, Outcome
-from .plan import Plan, advance, all_of
+from .arrays import ImageRows
+from .engine import Engine, FileRequest, FileResult
+from .plan import Plan, all_of, skip_draws
 from .report import Verdict
 
 _SEEDS = (11, 2**32 + 12, 2**63 - 13, 14, 15, 16)
@@ -29,18 +29,18 @@ _OTHER_NUMBERS = "they draw other random numbers"
 
 def compare(plan: Plan, engine: Engine) -> Verdict:
     """Compare Go's results with those of the transforms. The generators stay as they were."""
-    if plan.source is not None:
+    if plan.input_shape is not None:
         return _compare_arrays(plan, engine)
     crops = [max(op["Height"], op["Width"]) + 8 for op in all_of(plan.ops) if op["Op"] == "RandomCrop"]  # which must fit
     files = _files(max([_SIDE, *crops]))
-    orders = [Order(plan.recipe, plan.shape.Form, files[k % len(files)], seed, k) for k, seed in enumerate(_SEEDS)]
-    outcomes = engine.run(orders)
-    made = [(order, outcome) for order, outcome in zip(orders, outcomes) if not outcome.error]
+    requests = [FileRequest(plan.spec, plan.shape.Form, files[k % len(files)], seed, k) for k, seed in enumerate(_SEEDS)]
+    results = engine.run(requests)
+    made = [(request, result) for request, result in zip(requests, results) if not result.error]
     if not made:
-        return Verdict(f"the recipe fails on all pictures of the comparison with Python: {outcomes[0].error}", is_compared=False)
+        return Verdict(f"the recipe fails on all pictures of the comparison with Python: {results[0].error}", is_compared=False)
     before = get_states() if threading.active_count() == 1 else None  # otherwise a change may be another thread's
     with private_torch_generator() as generator:
-        verdicts = [_compare_sample(plan, order, outcome, generator) for order, outcome in made]
+        verdicts = [_compare_sample(plan, request, result, generator) for request, result in made]
     if before is not None and get_states() != before:
         set_states(before)
         return Verdict(_OTHER_NUMBERS)
@@ -51,24 +51,24 @@ def _compare_arrays(plan: Plan, engine: Engine) -> Verdict:
     """Compare the results for arrays. They must have the same bits, but other bits are no cause for a warning."""
     from PIL import Image
 
-    assert plan.source is not None
+    assert plan.input_shape is not None
     if not plan.shape.Height:
         return Verdict("the size of the images depends on the draws", is_compared=False)
-    pixels = numpy.random.RandomState(0).randint(20, 236, (_ARRAYS, *plan.source.dimensions()), "uint8")
+    pixels = numpy.random.RandomState(0).randint(20, 236, (_ARRAYS, *plan.input_shape.dimensions()), "uint8")
     verdict = Verdict("the recipe fails on all pictures of the comparison with Python", is_compared=False)
     with private_torch_generator() as generator:
         generator.manual_seed(_SEEDS[0])
         for k, picture in enumerate(pixels):
-            series = engine.series([(plan.recipe["Ops"], Images(pixels, "yxc", numpy.array([k])))], [0], plan.shape, plan.is_random)
+            series = engine.series([(plan.spec["Ops"], ImageRows(pixels, "yxc", numpy.array([k])))], [0], plan.shape, plan.is_random)
             drawn, _ = engine.run_series(series, 0, generator)
             if not drawn:
-                advance(1)
+                skip_draws(1)
                 continue
             before = generator.get_state()
-            advance(drawn[0])
+            skip_draws(drawn[0])
             after_go = torch_state(generator)
             generator.set_state(before)
-            theirs: Any = Image.fromarray(picture[..., 0] if plan.source.Channels == 1 else picture)
+            theirs: Any = Image.fromarray(picture[..., 0] if plan.input_shape.Channels == 1 else picture)
             try:
                 for transform in plan.native:
                     theirs = transform(theirs)
@@ -96,23 +96,23 @@ def _files(side: int) -> list[bytes]:
     return files
 
 
-def _compare_sample(plan: Plan, order: Order, outcome: Outcome, generator: Any) -> Verdict:
+def _compare_sample(plan: Plan, request: FileRequest, result: FileResult, generator: Any) -> Verdict:
     from PIL import Image
 
-    generator.manual_seed(order.seed)
-    advance(outcome.drawn)
+    generator.manual_seed(request.seed)
+    skip_draws(result.drawn)
     after_go = torch_state(generator)
-    generator.manual_seed(order.seed)
-    assert isinstance(order.file, bytes)
+    generator.manual_seed(request.seed)
+    assert isinstance(request.file, bytes)
     try:
-        theirs: Any = Image.open(io.BytesIO(order.file)).convert("RGB")
+        theirs: Any = Image.open(io.BytesIO(request.file)).convert("RGB")
         for transform in plan.native:
             theirs = transform(theirs)
     except Exception as error:
         return Verdict(f"only Python raises {type(error).__name__}: {error}")
     if torch_state(generator) != after_go:
         return Verdict(_OTHER_NUMBERS)
-    ours = plan.value(outcome.array, order.file)
+    ours = plan.value(result.array, request.file)
     if _kind(ours) != _kind(theirs):
         return Verdict(f"Go returns {_kind(ours)}, and Python {_kind(theirs)}")
     mean = (abs(numpy.asarray(ours).astype("float32") - numpy.asarray(theirs)) / _level(plan)).mean()

@@ -18,7 +18,7 @@ import numpy
 
 from .._feed.calls import Calls, Ended
 from .._feed.launch import connect, launch
-from .arrays import Images
+from .arrays import ImageRows
 
 _SOCKET, _SHARE = 3, 7  # the messages to the process
 _STATE_SIZE = 5056  # of torch's generator, in bytes
@@ -30,7 +30,7 @@ class Unavailable(Exception):
     """The process can't start."""
 
 
-class Place(NamedTuple):
+class Location(NamedTuple):
     """Where an array is in a Memory."""
 
     file: int  # its number
@@ -45,7 +45,7 @@ class Memory(Protocol):
     def allocate(self, size: int) -> Any:
         """Return an array of bytes, which is ours while anything refers to it."""
 
-    def locate(self, array: Any) -> Place:
+    def locate(self, array: Any) -> Location:
         """Say where the last array that was allocated is."""
 
     def end_batch(self) -> None:
@@ -56,17 +56,17 @@ class Buffer(NamedTuple):
     """An array of bytes, and its place. That is None if Go can't see it."""
 
     array: Any
-    place: Place | None
+    location: Location | None
 
-    def part(self, start: int, size: int) -> Buffer:
+    def slice(self, start: int, size: int) -> Buffer:
         """Return some of the bytes."""
-        place = self.place and Place(self.place.file, self.place.descriptor, self.place.offset + start, self.place.is_cold)
-        return Buffer(self.array[start : start + size], place)
+        location = self.location and Location(self.location.file, self.location.descriptor, self.location.offset + start, self.location.is_cold)
+        return Buffer(self.array[start : start + size], location)
 
-    def block(self) -> dict[str, int]:
+    def describe(self) -> dict[str, int]:
         """Return Go's feed.ByteRange."""
-        assert self.place is not None
-        return _block(self.place, self.array)
+        assert self.location is not None
+        return _describe(self.location, self.array)
 
 
 class Shape(NamedTuple):
@@ -91,17 +91,17 @@ class Shape(NamedTuple):
         return numpy.dtype("float32" if self.Form == "floats" else "uint8")
 
 
-class Order(NamedTuple):
+class FileRequest(NamedTuple):
     """One file for Go."""
 
-    recipe: dict[str, Any]  # an images.Recipe
+    spec: dict[str, Any]  # an images.Recipe
     form: str  # of its result
     file: File
     seed: int
     row: int
 
 
-class Outcome(NamedTuple):
+class FileResult(NamedTuple):
     """Go's answer to an Order."""
 
     drawn: int  # words taken from torch's generator
@@ -109,12 +109,12 @@ class Outcome(NamedTuple):
     error: str
 
 
-class Rows:
+class BatchArray:
     """An array in shared memory, with a row for each file of a batch."""
 
     def __init__(self, memory: Memory, count: int, shape: Shape) -> None:
         data = memory.allocate(count * shape.Channels * shape.Height * shape.Width * shape.dtype().itemsize)
-        self.place = memory.locate(data)
+        self.location = memory.locate(data)
         self.shape = shape
         self.array = data.view(shape.dtype()).reshape(count, *shape.dimensions())
 
@@ -123,10 +123,10 @@ class Series(NamedTuple):
     """Images in shared memory that draw from one generator, one after the other."""
 
     request: dict[str, Any]  # a feed.RawImages
-    places: list[Place]
+    locations: list[Location]
     inputs: list[Any]  # which keep their memory
     generator: Any  # memory for its state
-    rows: Rows
+    rows: BatchArray
     draws: bool
 
 
@@ -148,56 +148,56 @@ class Engine:
         plan = json.loads(self._exchange({"Plan": ops}, []))
         return plan["Count"], plan["Reason"], Shape(**plan["Shape"])
 
-    def rows(self, count: int, shape: Shape) -> Rows:
+    def rows(self, count: int, shape: Shape) -> BatchArray:
         """Return memory for the results of a batch."""
-        return Rows(self._own_memory(), count, shape)
+        return BatchArray(self._own_memory(), count, shape)
 
-    def run(self, orders: Sequence[Order], rows: Rows | None = None) -> list[Outcome]:
+    def run(self, requests: Sequence[FileRequest], rows: BatchArray | None = None) -> list[FileResult]:
         """Run some orders. Go writes the results that have the shape of the rows there."""
         self.end_batch()
-        recipes, forms, files, seeds, numbers = zip(*orders)
-        distinct = {id(recipe): recipe for recipe in recipes}
+        specs, forms, files, seeds, numbers = zip(*requests)
+        distinct = {id(spec): spec for spec in specs}
         indices = {key: index for index, key in enumerate(distinct)}
         contents = _contents(files)
         sizes = list(map(len, contents))
         data = self._own_memory().allocate(sum(sizes))
-        places = [self._own_memory().locate(data)]
+        locations = [self._own_memory().locate(data)]
         target = memoryview(data)
         for content, end in zip(contents, itertools.accumulate(sizes)):
             target[end - len(content) : end] = content
         jobs = {
             "Recipes": list(distinct.values()),
-            "Recipe": [indices[id(recipe)] for recipe in recipes],
+            "Recipe": [indices[id(spec)] for spec in specs],
             "Seeds": seeds,
-            "Input": _block(places[0], data),
+            "Input": _describe(locations[0], data),
             "Sizes": sizes,
             "Paths": [isinstance(file, str) for file in files],
             "Rows": numbers,
         }
         if rows is not None:
-            places.append(rows.place)
-            jobs.update(Output=_block(rows.place, rows.array), Shape=rows.shape._asdict(), Fresh=rows.place.is_cold)
-        return _outcomes(self._exchange({"Run": jobs}, places), forms)
+            locations.append(rows.location)
+            jobs.update(Output=_describe(rows.location, rows.array), Shape=rows.shape._asdict(), Fresh=rows.location.is_cold)
+        return _parse_results(self._exchange({"Run": jobs}, locations), forms)
 
-    def series(self, sources: Sequence[tuple[list[dict[str, Any]], Images]], order: list[int], shape: Shape, draws: bool) -> Series:
+    def series(self, sources: Sequence[tuple[list[dict[str, Any]], ImageRows]], order: list[int], shape: Shape, draws: bool) -> Series:
         """Copy images to shared memory. Each source has its operations, and order has the source of each image."""
         self.end_batch()
         memory = self._own_memory()
         generator = memory.allocate(_STATE_SIZE)
-        places, inputs, described = [memory.locate(generator)], [], []
+        locations, inputs, described = [memory.locate(generator)], [], []
         for ops, images in sources:
             picked = images.array[images.rows]
             inputs.append(memory.allocate(picked.nbytes))
-            places.append(memory.locate(inputs[-1]))
+            locations.append(memory.locate(inputs[-1]))
             inputs[-1].reshape(picked.shape)[...] = picked
-            described.append({"Ops": json.dumps(ops), "Layout": images.layout(), "Input": _block(places[-1], inputs[-1])})
+            described.append({"Ops": json.dumps(ops), "Layout": images.layout(), "Input": _describe(locations[-1], inputs[-1])})
         rows = self.rows(len(order), shape)
-        request = {"Sources": described, "Count": len(order), "Output": _block(rows.place, rows.array), "Fresh": rows.place.is_cold}
+        request = {"Sources": described, "Count": len(order), "Output": _describe(rows.location, rows.array), "Fresh": rows.location.is_cold}
         if len(sources) > 1:
             request["Order"] = order
         if draws:
-            request["Generator"] = _block(places[0], generator)
-        return Series(request, [*places, rows.place], inputs, generator, rows, draws)
+            request["Generator"] = _describe(locations[0], generator)
+        return Series(request, [*locations, rows.location], inputs, generator, rows, draws)
 
     def run_series(self, series: Series, start: int, generator: Any) -> tuple[list[int], str]:
         """Make the images from start, until one fails. Return the words that each has drawn, and that error. The generator stays as it is."""
@@ -206,20 +206,20 @@ class Engine:
             if len(state) != _STATE_SIZE:
                 return [], "the state of torch's generator has an unknown format"
             series.generator[:] = state
-        answer = self._exchange({"Series": {**series.request, "Start": start}}, series.places)
+        answer = self._exchange({"Series": {**series.request, "Start": start}}, series.locations)
         count = int.from_bytes(answer[:8], sys.byteorder)
         return numpy.frombuffer(answer, "int64", count, 8).tolist(), answer[8 + 8 * count :].decode()
 
-    def decode_photos(self, photos: Sequence[Any], sizes: Sequence[int]) -> tuple[list[Any], list[str]]:
+    def decode_images(self, images: Sequence[Any], sizes: Sequence[int]) -> tuple[list[Any], list[str]]:
         """Return the pixels of some photos from rows, which have so many bytes, and the error of each or ""."""
         self.end_batch()
-        inputs = self.pack(photos)
+        inputs = self.pack(images)
         outputs = [self.buffer(size) for size in sizes]  # the loop gets an array without a copy only if it has its own block
         requests = []
-        for part, output in zip(inputs, outputs):
-            assert output.place is not None
-            requests.append({"Input": part.block(), "Output": output.block(), "Fresh": output.place.is_cold})
-        errors = json.loads(self._exchange({"Photos": requests}, _places([*inputs, *outputs])))
+        for encoded, output in zip(inputs, outputs):
+            assert output.location is not None
+            requests.append({"Input": encoded.describe(), "Output": output.describe(), "Fresh": output.location.is_cold})
+        errors = json.loads(self._exchange({"Photos": requests}, _locations([*inputs, *outputs])))
         return [output.array for output in outputs], errors
 
     def buffer(self, size: int) -> Buffer:
@@ -235,14 +235,14 @@ class Engine:
         parts = []
         start = 0
         for content, size in zip(contents, sizes):
-            parts.append(whole.part(start, len(content)))
+            parts.append(whole.slice(start, len(content)))
             parts[-1].array.data[:] = content
             start += size
         return parts
 
     def compute(self, deferred: dict[str, Any], buffers: Sequence[Buffer]) -> list[dict[str, Any]]:
         """Compute a feed.DeferredImages, which names these buffers. Return Go's refusals."""
-        refusals: list[dict[str, Any]] = json.loads(self._exchange({"Compute": deferred}, _places(buffers)))
+        refusals: list[dict[str, Any]] = json.loads(self._exchange({"Compute": deferred}, _locations(buffers)))
         return refusals
 
     def end_batch(self) -> None:
@@ -267,19 +267,19 @@ class Engine:
             self._pid = os.getpid()
             self.close()
 
-    def _exchange(self, request: dict[str, Any], places: list[Place]) -> bytearray:
+    def _exchange(self, request: dict[str, Any], locations: list[Location]) -> bytearray:
         self._leave_parent()
         with suppress(Ended):
-            return self._attempt(request, places)
-        return self._attempt(request, places)
+            return self._attempt(request, locations)
+        return self._attempt(request, locations)
 
-    def _attempt(self, request: dict[str, Any], places: list[Place]) -> bytearray:
+    def _attempt(self, request: dict[str, Any], locations: list[Location]) -> bytearray:
         try:
             if self._process is None:
                 self._process = _Process()
                 self._process.calls.exchange({"Share": self._share})
-            for place in places:
-                self._process.share(place.file, place.descriptor)
+            for location in locations:
+                self._process.share(location.file, location.descriptor)
             return self._process.calls.exchange(request)
         except BaseException:
             self._end_process()  # after Ctrl-C, it would go on writing into memory that is used again
@@ -334,30 +334,30 @@ def _path(path: str, folder: str) -> bytes:
         return b""
 
 
-def _places(buffers: Sequence[Buffer]) -> list[Place]:
+def _locations(buffers: Sequence[Buffer]) -> list[Location]:
     """Return a place in each file that some buffers are in."""
-    return list({buffer.place.file: buffer.place for buffer in buffers if buffer.place is not None}.values())
+    return list({buffer.location.file: buffer.location for buffer in buffers if buffer.location is not None}.values())
 
 
-def _block(place: Place, data: Any) -> dict[str, int]:
-    return {"Memory": place.file, "Offset": place.offset, "Size": data.nbytes}
+def _describe(location: Location, data: Any) -> dict[str, int]:
+    return {"Memory": location.file, "Offset": location.offset, "Size": data.nbytes}
 
 
-def _outcomes(answer: bytearray, forms: Sequence[str]) -> list[Outcome]:
+def _parse_results(answer: bytearray, forms: Sequence[str]) -> list[FileResult]:
     """Read the result that feed.FileImages describes."""
     numbers = numpy.frombuffer(answer, "int64", 5 * len(forms)).reshape(-1, 5)
     end = numbers.nbytes
-    outcomes = []
+    results = []
     for form, (channels, height, width, drawn, size) in zip(forms, numbers.tolist()):
         if size == 0 and drawn >= 0:
-            outcomes.append(Outcome(drawn, None, ""))
+            results.append(FileResult(drawn, None, ""))
             continue
         start = end + -end % 64
         end = start + size
         if drawn < 0:
-            outcomes.append(Outcome(0, None, answer[start:end].decode() or "Go can't read it"))
+            results.append(FileResult(0, None, answer[start:end].decode() or "Go can't read it"))
             continue
         shape = Shape(form, channels, height, width)
         pixels = numpy.frombuffer(answer, "uint8", size, start)
-        outcomes.append(Outcome(drawn, pixels.view(shape.dtype()).reshape(shape.dimensions()), ""))
-    return outcomes
+        results.append(FileResult(drawn, pixels.view(shape.dtype()).reshape(shape.dimensions()), ""))
+    return results

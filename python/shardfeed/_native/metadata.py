@@ -20,9 +20,9 @@ _ENCODING = frozenset((
 def info_of(file: Any) -> Info:
     """Return Image.open(file).convert("RGB").info. file is a path, or bytes with the content."""
     pillow = sys.modules["PIL.Image"]
-    with _open(file) as stream:
-        image = pillow.open(stream)
-        added = None if "transparency" in image.info else _added_by_loading(image, stream)
+    with _open(file) as opened:
+        image = pillow.open(opened)
+        added = None if "transparency" in image.info else _added_by_loading(image, opened)
         if added is not None:
             # Pillow decides what the conversion does to the info.
             header = image
@@ -35,9 +35,9 @@ def info_of(file: Any) -> Info:
 def may_have_metadata(file: Any) -> bool:
     """Report whether the info of a file may say more than how it is encoded, as EXIF, an ICC profile or a resolution does."""
     try:
-        with _open(file) as stream:
-            image = sys.modules["PIL.Image"].open(stream)
-            return not _ENCODING.issuperset(image.info) or _added_by_loading(image, stream) is None
+        with _open(file) as opened:
+            image = sys.modules["PIL.Image"].open(opened)
+            return not _ENCODING.issuperset(image.info) or _added_by_loading(image, opened) is None
     except Exception:  # Python's turn raises the program's own error
         return True
 
@@ -46,11 +46,11 @@ def _open(file: Any) -> BinaryIO:
     return io.BytesIO(file) if isinstance(file, (bytes, bytearray, memoryview)) else open(file, "rb")
 
 
-def _added_by_loading(image: Any, stream: BinaryIO) -> Info | None:
+def _added_by_loading(image: Any, opened: BinaryIO) -> Info | None:
     """Return what loading the pixels would add to the info, or None if only loading them can tell."""
-    if image.format == "JPEG" or (image.format == "PNG" and not image.is_animated and _ends_with_pixels(stream)):
+    if image.format == "JPEG" or (image.format == "PNG" and not image.is_animated and _ends_with_pixels(opened)):
         return {}
-    if image.format == "WEBP" and not _is_animation(stream):
+    if image.format == "WEBP" and not _is_animation(opened):
         return _added_to_still_webp()
     return None
 

@@ -19,7 +19,7 @@ _POLICY = (
 )
 
 
-class State(NamedTuple):
+class ImageState(NamedTuple):
     """What is known of the image between two transforms."""
 
     form: str = PICTURE
@@ -29,16 +29,16 @@ class State(NamedTuple):
     info: str = KEPT
     exact: bool = False  # whether no bit may differ from Python's
 
-    def with_info(self, info: str) -> State:
+    def with_info(self, info: str) -> ImageState:
         """Return the state after a step that does this to the info. What was dropped doesn't come back."""
         return self if info == KEPT or self.info == DROPPED else self._replace(info=info)
 
 
 Op = dict[str, Any]
-Step = tuple[Op, State]
+Translated = tuple[Op, ImageState]
 
 
-def _resampling(transform: Any, v2: bool, state: State) -> Op:
+def _resampling(transform: Any, v2: bool, state: ImageState) -> Op:
     """Return the fields that both kinds of resize have."""
     name = arguments.interpolation(transform.interpolation, v2, state.form == PICTURE)
     if state.form != PICTURE and name != "nearest" and transform.antialias is not True:
@@ -51,20 +51,20 @@ def resizes_width_first() -> bool:
     return int(sys.modules["PIL"].__version__.partition(".")[0]) < 13
 
 
-def _fill(transform: Any, v2: bool, state: State, takes_colors: bool = True) -> list[int]:
+def _fill(transform: Any, v2: bool, state: ImageState, takes_colors: bool = True) -> list[int]:
     value = sys.modules["torchvision.transforms.v2._utils"]._get_fill(transform._fill, _type_of(state)) if v2 else transform.fill
     if not takes_colors and isinstance(value, (list, tuple)):
         raise unsupported("fill", value)
     return arguments.fill(value, state.channels, state.form == PICTURE)
 
 
-def _type_of(state: State) -> Any:
+def _type_of(state: ImageState) -> Any:
     if state.form == PICTURE:
         return sys.modules["PIL.Image"].Image
     return sys.modules["torchvision.tv_tensors"].Image if state.wrapped else sys.modules["torch"].Tensor
 
 
-def accepts(transform: Any, state: State) -> bool:
+def accepts(transform: Any, state: ImageState) -> bool:
     """Report whether a transform of v2 works on the image. If not, it passes the image on."""
     cls = _type_of(state)
     is_pure_tensor = sys.modules["torchvision.transforms.v2._utils"].is_pure_tensor
@@ -77,7 +77,7 @@ def accepts(transform: Any, state: State) -> bool:
     return False
 
 
-def _random_resized_crop(transform: Any, v2: bool, state: State) -> Step:
+def _random_resized_crop(transform: Any, v2: bool, state: ImageState) -> Translated:
     height, width = arguments.size("size", transform.size)
     op = {
         "Op": "RandomResizedCrop",
@@ -90,7 +90,7 @@ def _random_resized_crop(transform: Any, v2: bool, state: State) -> Step:
     return op, state._replace(least=(height, width))
 
 
-def _resize(transform: Any, v2: bool, state: State) -> Step:
+def _resize(transform: Any, v2: bool, state: ImageState) -> Translated:
     sides = [transform.size] if isinstance(transform.size, int) else arguments.sequence("size", transform.size, 1, 2)
     op: Op = {"Op": "Resize", "Shorter": 0, "MaxSize": 0, "Height": 0, "Width": 0, **_resampling(transform, v2, state)}
     if len(sides) == 2:
@@ -105,17 +105,17 @@ def _resize(transform: Any, v2: bool, state: State) -> Step:
     return op, state._replace(least=(1, 1))
 
 
-def _covers(state: State, height: int, width: int) -> bool:
+def _covers(state: ImageState, height: int, width: int) -> bool:
     return state.least[0] >= height and state.least[1] >= width
 
 
-def _center_crop(transform: Any, v2: bool, state: State) -> Step:
+def _center_crop(transform: Any, v2: bool, state: ImageState) -> Translated:
     height, width = arguments.size("size", transform.size)
     info = KEPT if _covers(state, height, width) else UNKNOWN  # padding drops most of it
     return {"Op": "CenterCrop", "Height": height, "Width": width}, state.with_info(info)._replace(least=(height, width))
 
 
-def _random_crop(transform: Any, v2: bool, state: State) -> Step:
+def _random_crop(transform: Any, v2: bool, state: ImageState) -> Translated:
     height, width = arguments.size("size", transform.size)
     padding = arguments.padding(transform.padding)
     if v2 and transform.padding is not None:
@@ -139,11 +139,11 @@ def _random_crop(transform: Any, v2: bool, state: State) -> Step:
     return op, state.with_info(info)._replace(least=(height, width))
 
 
-def _flip(transform: Any, v2: bool, state: State) -> Step:
+def _flip(transform: Any, v2: bool, state: ImageState) -> Translated:
     return {"Op": type(transform).__name__, "P": number("p", transform.p), "V2": v2}, state
 
 
-def _policy(transform: Any, v2: bool, state: State) -> Step:
+def _policy(transform: Any, v2: bool, state: ImageState) -> Translated:
     cls = type(transform)
     if v2:
         space = transform._AUGMENTATION_SPACE
@@ -168,7 +168,7 @@ def _policy(transform: Any, v2: bool, state: State) -> Step:
     return op, state.with_info(UNKNOWN)
 
 
-def _color_jitter(transform: Any, v2: bool, state: State) -> Step:
+def _color_jitter(transform: Any, v2: bool, state: ImageState) -> Translated:
     op: Op = {"Op": "ColorJitter", "V2": v2}
     for name in ("brightness", "contrast", "saturation", "hue"):
         value = getattr(transform, name)
@@ -176,18 +176,18 @@ def _color_jitter(transform: Any, v2: bool, state: State) -> Step:
     return op, state.with_info(DROPPED if op["Brightness"] or op["Contrast"] else UNKNOWN)
 
 
-def _grayscale(transform: Any, v2: bool, state: State) -> Step:
+def _grayscale(transform: Any, v2: bool, state: ImageState) -> Translated:
     channels = integer("num_output_channels", transform.num_output_channels)
     if channels not in (1, 3):
         raise unsupported("num_output_channels", channels)
     return {"Op": "Grayscale", "Channels": channels}, state.with_info(DROPPED if channels == 3 else UNKNOWN)._replace(channels=channels)
 
 
-def _random_grayscale(transform: Any, v2: bool, state: State) -> Step:
+def _random_grayscale(transform: Any, v2: bool, state: ImageState) -> Translated:
     return {"Op": "RandomGrayscale", "P": number("p", transform.p), "V2": v2}, state.with_info(UNKNOWN)
 
 
-def _gaussian_blur(transform: Any, v2: bool, state: State) -> Step:
+def _gaussian_blur(transform: Any, v2: bool, state: ImageState) -> Translated:
     if state.exact:
         raise Refusal("Go's values may differ from its by 1")
     width, height = arguments.size("kernel_size", transform.kernel_size)
@@ -195,35 +195,35 @@ def _gaussian_blur(transform: Any, v2: bool, state: State) -> Step:
     return op, state.with_info(DROPPED)
 
 
-def _random_solarize(transform: Any, v2: bool, state: State) -> Step:
+def _random_solarize(transform: Any, v2: bool, state: ImageState) -> Translated:
     return {"Op": "RandomSolarize", "Threshold": number("threshold", transform.threshold), "P": number("p", transform.p), "V2": v2}, state
 
 
-def _needs(state: State, *forms: str) -> None:
+def _needs(state: ImageState, *forms: str) -> None:
     if state.form not in forms:
         raise Refusal(f"its input is {_FORM_NAMES[state.form]}")
 
 
-def _to_tensor(transform: Any, v2: bool, state: State) -> Step:
+def _to_tensor(transform: Any, v2: bool, state: ImageState) -> Translated:
     _needs(state, PICTURE)
     return {"Op": "ToFloats", "Multiply": False}, state._replace(form=FLOATS, info=DROPPED)
 
 
-def _pil_to_tensor(transform: Any, v2: bool, state: State) -> Step:
+def _pil_to_tensor(transform: Any, v2: bool, state: ImageState) -> Translated:
     _needs(state, PICTURE)
     return {"Op": "ToBytes"}, state._replace(form=BYTES, info=DROPPED)
 
 
-def _to_image(transform: Any, v2: bool, state: State) -> Step:
+def _to_image(transform: Any, v2: bool, state: ImageState) -> Translated:
     op, state = _pil_to_tensor(transform, v2, state) if state.form == PICTURE else _identity(transform, v2, state)
     return op, state._replace(wrapped=True)
 
 
-def _to_pure_tensor(transform: Any, v2: bool, state: State) -> Step:
+def _to_pure_tensor(transform: Any, v2: bool, state: ImageState) -> Translated:
     return {"Op": "Identity"}, state._replace(wrapped=False)
 
 
-def _conversion(dtype: Any, scale: Any, v2: bool, state: State) -> Step:
+def _conversion(dtype: Any, scale: Any, v2: bool, state: ImageState) -> Translated:
     _needs(state, BYTES, FLOATS)
     torch = sys.modules["torch"]
     if dtype is (torch.uint8 if state.form == BYTES else torch.float32):
@@ -235,18 +235,18 @@ def _conversion(dtype: Any, scale: Any, v2: bool, state: State) -> Step:
     return {"Op": "ToFloats", "Multiply": v2}, state._replace(form=FLOATS)
 
 
-def _convert_image_dtype(transform: Any, v2: bool, state: State) -> Step:
+def _convert_image_dtype(transform: Any, v2: bool, state: ImageState) -> Translated:
     return _conversion(transform.dtype, True, v2, state)
 
 
-def _to_dtype(transform: Any, v2: bool, state: State) -> Step:
+def _to_dtype(transform: Any, v2: bool, state: ImageState) -> Translated:
     dtype = transform.dtype
     if type(dtype) is dict:
         dtype = dtype.get(_type_of(state), dtype.get("others"))
     return _conversion(dtype, transform.scale, v2, state)
 
 
-def _normalize(transform: Any, v2: bool, state: State) -> Step:
+def _normalize(transform: Any, v2: bool, state: ImageState) -> Translated:
     _needs(state, FLOATS)
     mean = arguments.per_channel("mean", transform.mean, state.channels)
     std = arguments.per_channel("std", transform.std, state.channels)
@@ -255,7 +255,7 @@ def _normalize(transform: Any, v2: bool, state: State) -> Step:
     return {"Op": "Normalize", "Mean": mean, "Std": std}, state._replace(wrapped=state.wrapped and v2)
 
 
-def _random_erasing(transform: Any, v2: bool, state: State) -> Step:
+def _random_erasing(transform: Any, v2: bool, state: ImageState) -> Translated:
     _needs(state, BYTES, FLOATS)
     value = transform.value
     is_noise = value is None if v2 else isinstance(value, str)
@@ -276,18 +276,18 @@ def _random_erasing(transform: Any, v2: bool, state: State) -> Step:
     return op, state
 
 
-def _rgb(transform: Any, v2: bool, state: State) -> Step:
+def _rgb(transform: Any, v2: bool, state: ImageState) -> Translated:
     if state.channels != 3:
         raise Refusal("its input has one channel")
     return _identity(transform, v2, state)
 
 
-def _identity(transform: Any, v2: bool, state: State) -> Step:
+def _identity(transform: Any, v2: bool, state: ImageState) -> Translated:
     return {"Op": "Identity"}, state
 
 
 # By the name of the class, in v1 or v2.
-TRANSLATORS: dict[str, Callable[[Any, bool, State], Step]] = {
+TRANSLATORS: dict[str, Callable[[Any, bool, ImageState], Translated]] = {
     "CenterCrop": _center_crop,
     "ColorJitter": _color_jitter,
     "ConvertImageDtype": _convert_image_dtype,

@@ -10,7 +10,7 @@ import numpy
 
 from .._threads import owns_generators, private_generator
 from .engine import File, Shape
-from .transforms import Steps
+from .transforms import Translation
 
 _FIXED = frozenset({"CenterCrop", "Compose", "Grayscale", "Identity", "Normalize", "Resize", "ToBytes", "ToFloats"})  # they draw nothing
 
@@ -18,34 +18,34 @@ _FIXED = frozenset({"CenterCrop", "Compose", "Grayscale", "Identity", "Normalize
 class Plan:
     """Go runs the first count of some steps, with a result of this shape. options are fields of Go's images.Recipe."""
 
-    def __init__(self, steps: Steps, count: int, shape: Shape, options: dict[str, Any]) -> None:
+    def __init__(self, translation: Translation, count: int, shape: Shape, options: dict[str, Any]) -> None:
         self.shape = shape
-        self.source = steps.source
-        self.ops = steps.ops[:count]
-        self.recipe = {"Ops": opening(steps.source) + self.ops, "Strict": True, **options}
-        self.native = steps.transforms[:count]  # the transforms that Go replaces
-        self.rest = steps.transforms[count:]
+        self.input_shape = translation.input_shape
+        self.ops = translation.ops[:count]
+        self.spec = {"Ops": opening(translation.input_shape) + self.ops, "Strict": True, **options}
+        self.native = translation.transforms[:count]  # the transforms that Go replaces
+        self.rest = translation.transforms[count:]
         self.is_random = any(op["Op"] not in _FIXED for op in all_of(self.ops))
         self.interleaves = False  # whether Python's tensors keep the channels of a pixel together, as Pillow does
-        self._steps = steps
+        self._translation = translation
 
     def admits(self, file: File) -> bool:
         """Report whether the rest gets the metadata of a file as it would in Python. If not, Python must make the sample."""
-        return self._steps.admits(len(self.native), file)
+        return self._translation.admits(len(self.native), file)
 
     def value(self, array: Any, file: File | None) -> Any:
         """Return what the native transforms return in Python, from Go's array."""
         if self.interleaves:
             array = numpy.stack(list(array), axis=-1).transpose(2, 0, 1)
-        return self._steps.value(len(self.native), array, file)
+        return self._translation.value(len(self.native), array, file)
 
 
-def opening(source: Shape | None) -> list[dict[str, Any]]:
+def opening(input_shape: Shape | None) -> list[dict[str, Any]]:
     """Return operations that change no pixel of an array, and tell Go its size and channels."""
-    if source is None:
+    if input_shape is None:
         return []
-    size = {"Op": "CenterCrop", "Height": source.Height, "Width": source.Width}
-    return [size, {"Op": "Grayscale", "Channels": 1}] if source.Channels == 1 else [size]
+    size = {"Op": "CenterCrop", "Height": input_shape.Height, "Width": input_shape.Width}
+    return [size, {"Op": "Grayscale", "Channels": 1}] if input_shape.Channels == 1 else [size]
 
 
 def all_of(ops: list[dict[str, Any]]) -> Iterator[dict[str, Any]]:
@@ -55,7 +55,7 @@ def all_of(ops: list[dict[str, Any]]) -> Iterator[dict[str, Any]]:
         yield from all_of(op.get("Then", []))
 
 
-def advance(words: int) -> None:
+def skip_draws(words: int) -> None:
     """Take so many 32-bit words from torch's generator, unless this thread can't have seeded it."""
     if words and (owns_generators() or private_generator() is not None):
         torch = sys.modules["torch"]

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from .._options.warning import warn
 
-_MOST_RECIPES = 256  # to remember. A schedule may change the transforms for each batch.
+_MOST_REMEMBERED = 256  # to remember. A schedule may change the transforms for each batch.
 
 
 def is_enabled() -> bool:
@@ -20,7 +20,7 @@ def is_enabled() -> bool:
 def remember(known: dict[str, Any], key: str, value: Any) -> None:
     """Add what is known of a recipe, and forget the oldest if there are many."""
     known[key] = value
-    if len(known) > _MOST_RECIPES:
+    if len(known) > _MOST_REMEMBERED:
         del known[next(iter(known))]
 
 
@@ -33,7 +33,7 @@ class Verdict(NamedTuple):
 
 
 class Settings(NamedTuple):
-    """The loop's settings for a Runner."""
+    """The loop's settings for a NativeRunner."""
 
     obstacle: str  # why nothing may run natively, or "". The loop decides that, since a fork server has an older environment.
     local_ranks: int
@@ -69,7 +69,7 @@ class Tally:
         """Return the settings for new readers."""
         return Settings("" if is_enabled() else "SHARDFEED_NATIVE is 0", local_ranks, ranks_on_cores, dict(self._verdicts))
 
-    def add(self, report: Report | None, begins_pass: bool = False) -> None:
+    def add(self, report: Report | None, begins_iteration: bool = False) -> None:
         """Add a report, and give its warning unless that was given before. The transforms and the reason are those of the last pass."""
         if report is None:
             return
@@ -77,8 +77,8 @@ class Tally:
         total.samples += report.samples
         total.python_samples += report.python_samples
         total.seconds += report.seconds
-        total.transforms = report.transforms if begins_pass else report.transforms or total.transforms
-        total.reason = report.reason if begins_pass else report.reason or total.reason
+        total.transforms = report.transforms if begins_iteration else report.transforms or total.transforms
+        total.reason = report.reason if begins_iteration else report.reason or total.reason
         total.refused = report.refused or total.refused
         if report.forced:
             self._forced.update(report.forced)

@@ -12,13 +12,13 @@ from typing import Any
 from .._feed.calls import Ended
 from .._handshake import Misfit
 from . import check, stock
-from .arrays import Images
-from .engine import Buffer, Engine, Memory, Order, Outcome, Rows, Series, Shape, Unavailable
+from .arrays import ImageRows
+from .batch import NativeBatch, SampleJob
+from .engine import BatchArray, Buffer, Engine, FileRequest, FileResult, Memory, Series, Shape, Unavailable
 from .interception import recording_into
-from .made import Job, Made
 from .plan import Plan, opening
 from .report import Report, Settings, Verdict, remember
-from .transforms import Steps, name_of, translate
+from .transforms import Translation, name_of, translate
 
 _DIFFERS = (
     "these transforms run in Python, which is slower, because Go's results differ from theirs: %s. Your batches are right. "
@@ -30,7 +30,7 @@ _ENDS = (
 )
 
 
-class Runner:
+class NativeRunner:
     """Belongs to a worker, or to the loop without workers. workers is their number in this rank.
 
     new_memory returns the memory for the results. The Go process starts when a plan needs it.
@@ -47,7 +47,7 @@ class Runner:
         self._last_shape: Shape | None = None  # which all results of the last call had
         self._report = Report()
 
-    def begin_pass(self) -> None:
+    def begin_iteration(self) -> None:
         """Look for patches and settings again at the next plan."""
         self._obstacle = None
 
@@ -70,7 +70,7 @@ class Runner:
         """Report whether the reader is a worker, whose memory the loop gets without a copy."""
         return self._workers > 0
 
-    def plan(self, transform: Any, upright: bool = False, only_rgb: bool = False, source: Shape | None = None) -> Plan | None:
+    def plan(self, transform: Any, upright: bool = False, only_rgb: bool = False, input_shape: Shape | None = None) -> Plan | None:
         """Divide a transform, as it is now, between Go and Python. Return None if Python must run all of it.
 
         upright applies the EXIF orientation. With only_rgb, Go refuses files that have another mode.
@@ -79,7 +79,7 @@ class Runner:
         plan, reason = None, self.obstacle()
         if not reason:
             try:
-                plan, reason = self._divide(translate(transform, not upright, source), {"Upright": upright, "OnlyRGB": only_rgb})
+                plan, reason = self._divide(translate(transform, not upright, input_shape), {"Upright": upright, "OnlyRGB": only_rgb})
             except (Unavailable, Ended) as error:
                 reason = self._obstacle = self._explain(error)
         self.note(reason)
@@ -87,7 +87,7 @@ class Runner:
             self._report.transforms = _names(plan.native)
         return plan
 
-    def run(self, jobs: Sequence[Job | None]) -> Made:
+    def run(self, jobs: Sequence[SampleJob | None]) -> NativeBatch:
         """Make the samples of a batch. The caller makes those that have no job."""
         plans = {job.plan for job in jobs if job is not None}
         self._report.python_samples += sum(job is None for job in jobs)
@@ -95,13 +95,13 @@ class Runner:
         in_loop = self._workers == 0
         shape = self._expected_shape(plans, has_rest)
         if shape is not None:
-            return Made(jobs, self._engine.rows(len(jobs), shape), len(jobs), self._run, in_loop)
+            return NativeBatch(jobs, self._engine.rows(len(jobs), shape), len(jobs), self._run, in_loop)
         # Photos may be far larger than what the rest makes of them, so only a few are in memory at once.
         readers = max(1, self._workers) * self._settings.local_ranks
         group = max(4, (os.cpu_count() or 1) // readers) if has_rest else len(jobs)
-        return Made(jobs, None, group, self._run, in_loop)
+        return NativeBatch(jobs, None, group, self._run, in_loop)
 
-    def series(self, sources: Sequence[tuple[list[dict[str, Any]], Images]], order: list[int], shape: Shape, draws: bool) -> Series:
+    def series(self, sources: Sequence[tuple[list[dict[str, Any]], ImageRows]], order: list[int], shape: Shape, draws: bool) -> Series:
         """Prepare the images of a batch, as Engine.series does."""
         return self._engine.series(sources, order, shape, draws)
 
@@ -136,13 +136,13 @@ class Runner:
             self._report.seconds += perf_counter() - began
         return None
 
-    def decode_photos(self, photos: Sequence[Any], sizes: Sequence[int]) -> tuple[list[Any], str]:
-        """Return the pixels of each photo, as Engine.decode_photos does, or None if it has failed. Also return the first error, or ""."""
+    def decode_images(self, images: Sequence[Any], sizes: Sequence[int]) -> tuple[list[Any], str]:
+        """Return the pixels of each photo, as Engine.decode_images does, or None if it has failed. Also return the first error, or ""."""
         try:
-            arrays, errors = self._engine.decode_photos(photos, sizes)
+            arrays, errors = self._engine.decode_images(images, sizes)
         except (Unavailable, Ended, ValueError) as error:
             self._obstacle = self._explain(error)
-            return [None] * len(photos), self._obstacle
+            return [None] * len(images), self._obstacle
         return [None if error else array for array, error in zip(arrays, errors)], next(filter(None, errors), "")
 
     def end_batch(self) -> None:
@@ -189,18 +189,18 @@ class Runner:
             return self._settings.obstacle
         return stock.changed() if sys.platform.startswith("linux") else "native transforms need Linux"
 
-    def _divide(self, steps: Steps, options: dict[str, Any]) -> tuple[Plan | None, str]:
+    def _divide(self, translation: Translation, options: dict[str, Any]) -> tuple[Plan | None, str]:
         """Return the plan, if there is one, and why Python runs the rest."""
-        if not steps.ops:
-            return None, steps.reason or "there is no transform"
-        count, why, shape = self._ask(opening(steps.source) + steps.ops)
-        count = max(0, count - len(opening(steps.source)))
-        reason = steps.reason if count == len(steps.ops) else _refusal(steps, count, why)
-        if all(op["Op"] == "Identity" for op in steps.ops[:count]):
+        if not translation.ops:
+            return None, translation.reason or "there is no transform"
+        count, why, shape = self._ask(opening(translation.input_shape) + translation.ops)
+        count = max(0, count - len(opening(translation.input_shape)))
+        reason = translation.reason if count == len(translation.ops) else _refusal(translation, count, why)
+        if all(op["Op"] == "Identity" for op in translation.ops[:count]):
             return None, reason or "the transform changes nothing"
         limit = sys.modules["PIL.Image"].MAX_IMAGE_PIXELS  # above which Pillow warns
-        plan = Plan(steps, count, shape, {**options, "MaxPixels": max(1, int(min(limit, 2**62))) if limit is not None else 0})
-        key = f"{[type(each) for each in plan.native]} {plan.recipe['Ops']}"
+        plan = Plan(translation, count, shape, {**options, "MaxPixels": max(1, int(min(limit, 2**62))) if limit is not None else 0})
+        key = f"{[type(each) for each in plan.native]} {plan.spec['Ops']}"
         verdict = self._verdict(key, lambda: check.compare(plan, self._engine))
         plan.interleaves = verdict.interleaves
         if not verdict.is_compared:
@@ -237,24 +237,24 @@ class Runner:
         last = self._last_shape
         return last if last is not None and last[:2] == shape[:2] and not has_rest else None
 
-    def _run(self, orders: list[Order], rows: Rows | None) -> list[Outcome]:
+    def _run(self, requests: list[FileRequest], rows: BatchArray | None) -> list[FileResult]:
         began, report = perf_counter(), self._report
         try:
-            outcomes = self._engine.run(orders, rows)
+            results = self._engine.run(requests, rows)
         except (Unavailable, Ended) as error:
-            outcomes = [Outcome(0, None, self._explain(error))] * len(orders)
+            results = [FileResult(0, None, self._explain(error))] * len(requests)
         report.seconds += perf_counter() - began
-        refused = [(order.file, outcome.error) for order, outcome in zip(orders, outcomes) if outcome.error]
-        report.samples += len(orders) - len(refused)
+        refused = [(request.file, result.error) for request, result in zip(requests, results) if result.error]
+        report.samples += len(requests) - len(refused)
         report.python_samples += len(refused)
         if refused:
             file, why = refused[0]
             why = why.removeprefix("images: ")
             report.refused = f"{file}: {why}" if isinstance(file, str) else why
-        shapes = {Shape.of(order.form, outcome.array) for order, outcome in zip(orders, outcomes) if outcome.array is not None}
+        shapes = {Shape.of(request.form, result.array) for request, result in zip(requests, results) if result.array is not None}
         if shapes:
             self._last_shape = shapes.pop() if len(shapes) == 1 else None
-        return outcomes
+        return results
 
     def _explain(self, error: Exception) -> str:
         """Return the reason for an error of the Engine. Warn if it is unexpected."""
@@ -268,9 +268,9 @@ class Runner:
         return f"the shardfeed process can't start: {error}"
 
 
-def _refusal(steps: Steps, count: int, why: str) -> str:
+def _refusal(translation: Translation, count: int, why: str) -> str:
     """Return Go's reason against a step, with the transform's name in place of the operation's."""
-    return f"{name_of(steps.transforms[count])}: {why.removeprefix(steps.ops[count]['Op'] + ': ')}"
+    return f"{name_of(translation.transforms[count])}: {why.removeprefix(translation.ops[count]['Op'] + ': ')}"
 
 
 def _names(transforms: Sequence[Any]) -> list[str]:

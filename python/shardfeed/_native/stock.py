@@ -155,7 +155,7 @@ def _changes_of_plugins(image: Any) -> Iterator[str]:
             plugin = sys.modules.get(_PLUGINS[name])
             is_own = plugin is not None and factory in vars(plugin).values() and accept is plugin._accept
         else:
-            is_own = getattr(factory, "__module__", "").startswith("PIL.") or not _takes_photos(accept)
+            is_own = getattr(factory, "__module__", "").startswith("PIL.") or not _accepts_ordinary_files(accept)
         if not is_own:
             yield f"Pillow's plug-in {name} may open JPEG, PNG or WebP files"
     for name in ("jpeg", "zip", "raw"):
@@ -163,7 +163,7 @@ def _changes_of_plugins(image: Any) -> Iterator[str]:
             yield f"Pillow's decoder {name} is replaced"
 
 
-def _takes_photos(accept: Any) -> bool:
+def _accepts_ordinary_files(accept: Any) -> bool:
     try:
         return accept is None or any(map(accept, _PREFIXES))
     except Exception:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import inspect
 import sys
+from types import CodeType, FunctionType
 from typing import Any
 
-from . import metadata, operations, originals, stock, wrappers
+from . import metadata, operations, originals, stock
 from .arguments import Refusal, number
 from .engine import Shape
-from .operations import DROPPED, KEPT, PICTURE, UNKNOWN, Op, State, Step
+from .operations import DROPPED, KEPT, PICTURE, UNKNOWN, ImageState, Op, Translated
 
 _V1, _V2, _TORCH = "v1", "v2", "torch"
 _TO_TENSORS = ("PILToTensor", "ToImage", "ToTensor")
@@ -18,11 +19,11 @@ _CONVERSIONS = (*_TO_TENSORS, "ToDtype", "ToPureTensor")
 _libraries: dict[type, str] = {}
 
 
-class Steps:
+class Translation:
     """A transform as a list of steps, the first of which Go can take."""
 
-    def __init__(self, transforms: list[Any], ops: list[Op], states: list[State], reason: str, source: Shape | None) -> None:
-        self.source = source  # the shape of the input, or None for files
+    def __init__(self, transforms: list[Any], ops: list[Op], states: list[ImageState], reason: str, input_shape: Shape | None) -> None:
+        self.input_shape = input_shape  # the shape of the input, or None for files
         self.transforms = transforms  # all of them, flattened up to the first without an op
         self.ops = ops  # one for each of the leading transforms that are proven stock
         self.reason = reason  # names the first transform without an op, and says why; "" if there is none
@@ -57,16 +58,16 @@ class Steps:
         return self._shows_info[n]
 
 
-def translate(transform: Any, keeps_info: bool = True, source: Shape | None = None) -> Steps:
+def translate(transform: Any, keeps_info: bool = True, input_shape: Shape | None = None) -> Translation:
     """Return the steps of a transform as it is now. None has no steps. Without keeps_info, the input may lack its file's info.
 
     source is the shape of the input if that is an array. Then only operations with exactly Python's bits are used.
     """
     transforms = [] if transform is None else [transform]
     ops: list[Op] = []
-    states = [State(info=KEPT if keeps_info else UNKNOWN)]
-    if source is not None:
-        states = [State(channels=source.Channels, least=(source.Height, source.Width), info=DROPPED, exact=True)]
+    states = [ImageState(info=KEPT if keeps_info else UNKNOWN)]
+    if input_shape is not None:
+        states = [ImageState(channels=input_shape.Channels, least=(input_shape.Height, input_shape.Width), info=DROPPED, exact=True)]
     reason = ""
     # Nothing is opened behind the program's own code, which may change it for each sample.
     while len(ops) < len(transforms):
@@ -75,13 +76,13 @@ def translate(transform: Any, keeps_info: bool = True, source: Shape | None = No
             transforms[len(ops) : len(ops) + 1] = parts
             continue
         try:
-            op, state = _step(each, states[-1])
+            op, state = _translate_one(each, states[-1])
         except Refusal as refusal:
             reason = f"{name_of(each)}: {refusal}"
             break
         ops.append(op)
         states.append(state)
-    return Steps(transforms, ops, states, reason, source)
+    return Translation(transforms, ops, states, reason, input_shape)
 
 
 def name_of(transform: Any) -> str:
@@ -120,8 +121,30 @@ def _parts(transform: Any) -> list[Any]:
         return _members(transform.transforms)
     if _is_stock(transform, "Sequential"):
         return list(transform)
-    inner = None if _library(type(transform)) else wrappers.inner_of(transform)
+    inner = None if _library(type(transform)) else _wrapped_transform(transform)
     return [inner] if inner is not None and _library(type(inner)) else []
+
+
+def _wrapper_pattern(self: Any, image: Any) -> Any:
+    return self.transforms(image)
+
+
+def _wrapped_transform(wrapper: Any) -> Any:
+    """Return wrapper.name if its __call__ is no more than `return self.name(image)`, and else None."""
+    cls = type(wrapper)
+    call = inspect.getattr_static(cls, "__call__", None)
+    if type(call) is not FunctionType or _behavior(call.__code__) != _behavior(_wrapper_pattern.__code__):
+        return None
+    (name,) = call.__code__.co_names
+    # A property or __getattribute__ may run any code.
+    if any(name in vars(base) or "__getattribute__" in vars(base) for base in cls.__mro__[:-1]):
+        return None
+    return getattr(wrapper, "__dict__", {}).get(name)
+
+
+def _behavior(code: CodeType) -> tuple[Any, ...]:
+    """Return what a function does, apart from its names."""
+    return code.co_code, code.co_argcount, code.co_kwonlyargcount, len(code.co_names)
 
 
 def _flatten(transforms: list[Any]) -> list[Any]:
@@ -132,7 +155,7 @@ def _flatten(transforms: list[Any]) -> list[Any]:
     return flat
 
 
-def _step(transform: Any, state: State) -> Step:
+def _translate_one(transform: Any, state: ImageState) -> Translated:
     cls = type(transform)
     library, name = _library(cls), cls.__name__
     if not library:
@@ -157,11 +180,11 @@ def _step(transform: Any, state: State) -> Step:
         raise Refusal(f"its attributes are not as expected ({error})") from error
 
 
-def _random_apply(transform: Any, v2: bool, state: State) -> Step:
+def _random_apply(transform: Any, v2: bool, state: ImageState) -> Translated:
     members = _members(transform.transforms)
     if not members:
         raise Refusal("it has no list of transforms")
-    ops, after = _steps(_flatten(members), state)
+    ops, after = _translate_all(_flatten(members), state)
     if (after.form, after.channels, after.wrapped) != (state.form, state.channels, state.wrapped):
         raise Refusal("the type of its result depends on the draws")
     least = (min(state.least[0], after.least[0]), min(state.least[1], after.least[1]))
@@ -169,7 +192,7 @@ def _random_apply(transform: Any, v2: bool, state: State) -> Step:
     return {"Op": "RandomApply", "P": number("p", transform.p), "Then": ops, "V2": v2}, state
 
 
-def _preset(preset: Any, v2: bool, state: State) -> Step:
+def _preset(preset: Any, v2: bool, state: ImageState) -> Translated:
     """Translate what weights.transforms() returns for torchvision's classifiers."""
     v1 = sys.modules["torchvision.transforms"]
     parts = [
@@ -179,19 +202,19 @@ def _preset(preset: Any, v2: bool, state: State) -> Step:
         v1.ConvertImageDtype(sys.modules["torch"].float32),
         v1.Normalize(preset.mean, preset.std),
     ]
-    ops, state = _steps(parts, state)
+    ops, state = _translate_all(parts, state)
     return {"Op": "Compose", "Then": ops}, state
 
 
 _OF_SEVERAL = {"RandomApply": _random_apply, "ImageClassification": _preset}
 
 
-def _steps(transforms: list[Any], state: State) -> tuple[list[Op], State]:
+def _translate_all(transforms: list[Any], state: ImageState) -> tuple[list[Op], ImageState]:
     """Translate the parts of a transform, or raise the Refusal of one."""
     ops = []
     for each in transforms:
         try:
-            op, state = _step(each, state)
+            op, state = _translate_one(each, state)
         except Refusal as refusal:
             raise Refusal(f"{name_of(each)}: {refusal}") from None
         ops.append(op)

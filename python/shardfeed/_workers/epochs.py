@@ -17,7 +17,7 @@ WARNING = (
 )
 
 
-class Epochs:
+class EpochWatch:
     """Remembers the attributes of the objects that have a method set_epoch."""
 
     def __init__(self, source: Source) -> None:

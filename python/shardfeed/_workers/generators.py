@@ -23,7 +23,7 @@ WARNING = (
 _NEAR = 1 << 22  # bytes of output within which a generator has gone on, and wasn't seeded
 
 
-class Generators:
+class GeneratorWatch:
     """Watches the generators that the user's code can reach. It looks during the batches 1, 2, 4, 8 and so on.
 
     in_loop says that the code runs in the loop's process, which may use the same generators between batches.

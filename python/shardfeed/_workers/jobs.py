@@ -9,7 +9,7 @@ import sys
 from array import array
 from base64 import b64encode
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import cycle
@@ -21,19 +21,19 @@ from .._data.streamed import StreamTransform
 from .._feed import jobs, rows
 from .._feed.calls import Calls, Ended
 from .._native.report import Settings, is_enabled
-from .._native.runner import Runner
+from .._native.runner import NativeRunner
+from .._states import get_states
 from . import generators, passing
-from .draws import Draws
+from .context import WorkerContext, pose_as_torch_worker
 from .errors import Failure
-from .inputs import inputs_of, without_input
-from .memory import Watch
-from .photos import PhotoDecoder
-from .pickled import Pickled
+from .image_decoder import ImageDecoder
+from .pickled import PickledRows
 from .process import flush_output
-from .results import drained, rows_of, rows_of_batch
-from .seat import Seat, pose_as_torch_worker
-from .seeds import sample_seed, seeder
-from .shared import OwnMemory
+from .reach import names_in
+from .results import drained, inputs_of, rows_of, rows_of_batch, without_input
+from .seeds import sample_seed, seed_uses, seeder
+from .shared_memory import OwnMemory
+from .stateful import StateWatch
 from .stream_trials import StreamTrials
 from .tokens import Tokens
 
@@ -42,10 +42,13 @@ _KEPT_FAILURES = 64
 _HEAP = 16 << 20  # bytes
 _YOUNG = 5000  # objects between collections. With Python's 700, each job would trigger useless ones.
 _SEED = seeder("stream")
+_FIRST_ROWS = 16  # that are seeded in any case
+# Code with these names may depend on a generator without changing it.
+_READERS = frozenset({"getstate", "get_state", "get_rng_state", "fork_rng", "initial_seed"})
 
 
 @dataclass
-class Transforms:
+class TransformSpec:
     """The transforms of a Loader's Streams and their settings. It is pickled for workers that aren't forked."""
 
     transforms: Sequence[StreamTransform]
@@ -56,31 +59,31 @@ class Transforms:
     init: Callable[[int], Any] | None  # the worker_init_fn
     dataset: Any  # for torch's get_worker_info
 
-    def start(self, seat: Seat) -> Callable[[Any], bool]:
+    def start(self, context: WorkerContext) -> Callable[[Any], bool]:
         """Prepare a worker, and return the function that does its jobs."""
-        calls = seat.calls
+        calls = context.calls
         assert calls is not None
         # Go learns of this worker's end when the socket closes, so no child may have it.
         calls.socket.set_inheritable(False)
         os.register_at_fork(after_in_child=calls.socket.close)
         try:
-            transformer = self._prepare(seat)
+            transformer = self._prepare(context)
         except BaseException:
             calls.socket.close()
             raise
         return lambda _: _serve(calls, transformer)
 
-    def _prepare(self, seat: Seat) -> Transformer:
+    def _prepare(self, context: WorkerContext) -> Transformer:
         os.environ.setdefault("TOKENIZERS_PARALLELISM", "false")  # the workers use all cores already
         bytes(_HEAP)  # after it has freed a block this large, glibc keeps the pages of smaller ones for the next job
         gc.set_threshold(max(_YOUNG, gc.get_threshold()[0]))
-        transformer = Transformer(self.transforms, seat.current, in_loop=False)
-        seeder("worker", self.seed, self.epoch, self.rank)(seat.number)
+        transformer = Transformer(self.transforms, context.status, in_loop=False)
+        seeder("worker", self.seed, self.epoch, self.rank)(context.number)
         if self.tensors or sys.modules.get("torch") is not None:
-            pose_as_torch_worker(seat, sample_seed(), self.dataset, seat.stacker.stack)
+            pose_as_torch_worker(context, sample_seed(), self.dataset, context.stacker.stack)
         if self.init is not None:
             with transformer.generators.seeding():
-                self.init(seat.number)
+                self.init(context.number)
         return transformer
 
 
@@ -112,19 +115,41 @@ class Output(Protocol):
         """Return the columns for Go."""
 
 
-class Transformer:
-    """Runs transforms in this process. current is that of a Seat."""
+class DrawWatch:
+    """Watches the calls of one function for use of the global generators, or of sample_seed."""
 
-    def __init__(self, transforms: Sequence[StreamTransform], current: Any, in_loop: bool) -> None:
-        self.generators = generators.Generators([transform.function for transform in transforms], in_loop)
+    def __init__(self, function: Any) -> None:
+        self.seen = not _READERS.isdisjoint(names_in([function]))
+        self._watched = 0
+
+    def are_ruled_out(self) -> bool:
+        """Report whether the function has had its chance to draw, and hasn't."""
+        return not self.seen and self._watched >= _FIRST_ROWS
+
+    @contextmanager
+    def watching(self) -> Iterator[None]:
+        """Set seen if the code in this context draws."""
+        before = None if self.seen else (get_states(), seed_uses())
+        try:
+            yield
+        finally:
+            self._watched += 1
+            self.seen = self.seen or before != (get_states(), seed_uses())
+
+
+class Transformer:
+    """Runs transforms in this process. current is that of a WorkerContext."""
+
+    def __init__(self, transforms: Sequence[StreamTransform], status: Any, in_loop: bool) -> None:
+        self.generators = generators.GeneratorWatch([transform.function for transform in transforms], in_loop)
         self.failures: dict[str, Failure] = {}  # the latest, by their messages, if this is the loop's process
         self._kept = _KEPT_FAILURES if in_loop else 0
-        self._transforms, self._current = transforms, current
-        self._draws = [Draws(transform.function) for transform in transforms]
+        self._transforms, self._status = transforms, status
+        self._draws = [DrawWatch(transform.function) for transform in transforms]
         self._keys: list[set[Any]] = [set() for _ in transforms]  # of the rows for pack
         self._failures = 0
         readers = os.cpu_count() or 1  # which leaves Go one core, since it gets one photo at a time
-        self._photos = [PhotoDecoder(Runner(Settings("", 1, 1, {}), OwnMemory, readers)) for _ in transforms]
+        self._decoder = [ImageDecoder(NativeRunner(Settings("", 1, 1, {}), OwnMemory, readers)) for _ in transforms]
         self._rows = [0] * len(transforms)  # that each has got
         self._trials = StreamTrials(transforms)
 
@@ -132,7 +157,7 @@ class Transformer:
         """Return the result of a job."""
         return self._trials.do(job, self._do)
 
-    def _do(self, job: jobs.Job, watch: Watch | None) -> tuple[list[Any], bool]:
+    def _do(self, job: jobs.Job, watch: StateWatch | None) -> tuple[list[Any], bool]:
         """Return the result of a job, and whether it has had bad rows."""
         began = perf_counter()
         self.generators.begin_batch()
@@ -152,9 +177,9 @@ class Transformer:
     def _defers(self, job: jobs.Job) -> bool:
         """Report whether Go should leave the next photos undecoded. If the transform uses many, that only costs time."""
         self._rows[job.transform] += len(job.seeds)
-        return is_enabled() and 16 * self._photos[job.transform].decoded <= self._rows[job.transform]
+        return is_enabled() and 16 * self._decoder[job.transform].decoded <= self._rows[job.transform]
 
-    def _watched_run(self, job: jobs.Job, watch: Watch) -> _Run:
+    def _watched_run(self, job: jobs.Job, watch: StateWatch) -> _Attempt:
         """Transform the rows of a trial through a watch, and seed each call."""
         seeds = cycle(job.seeds)
         transform = self._transforms[job.transform]
@@ -170,7 +195,7 @@ class Transformer:
             run.singly(None)
         return run
 
-    def _run(self, job: jobs.Job) -> _Run:
+    def _run(self, job: jobs.Job) -> _Attempt:
         """Transform the rows. The result is as if each call were seeded."""
         transform, draws = self._transforms[job.transform], self._draws[job.transform]
         had_torch = "torch" in sys.modules
@@ -190,11 +215,11 @@ class Transformer:
             return self._run(job)
         return run
 
-    def _new_run(self, job: jobs.Job, transform: StreamTransform) -> _Run:
-        output = Tokens(job.keep, job.tokens, self._keys[job.transform]) if job.packed else Pickled()
+    def _new_run(self, job: jobs.Job, transform: StreamTransform) -> _Attempt:
+        output = Tokens(job.keep, job.tokens, self._keys[job.transform]) if job.packed else PickledRows()
         if not job.packed:
             transform = transform._replace(function=partial(passing.call_batched if transform.batched else passing.call, transform.function))
-        return _Run(transform, job, output, self._current, self._photos[job.transform])
+        return _Attempt(transform, job, output, self._status, self._decoder[job.transform])
 
     def _describe(self, row: int, error: Exception, fatal: bool) -> dict[str, Any]:
         """Return a jobs.Bad for Go, which knows where the row is from."""
@@ -207,26 +232,26 @@ class Transformer:
         return {"Row": row, "Why": why, "Pickle": b64encode(pickle.dumps(failure)).decode(), "Fatal": fatal}
 
 
-class _Run:
+class _Attempt:
     """One attempt at a job."""
 
-    def __init__(self, transform: StreamTransform, job: jobs.Job, output: Output, current: Any, photos: PhotoDecoder) -> None:
+    def __init__(self, transform: StreamTransform, job: jobs.Job, output: Output, status: Any, decoder: ImageDecoder) -> None:
         self.output = output
         self.inputs: list[int] = []  # the row that has made each of the output's, if the job asks for that
-        self._photos = photos
+        self._decoder = decoder
         self.bad: list[tuple[int, Exception, bool]] = []  # the row, its error, and whether skip_bad doesn't cover that
-        self._transform, self._job, self._current = transform, job, current
+        self._transform, self._job, self._status = transform, job, status
 
     def has_failed(self) -> bool:
         """Report whether the job has failed. Go may still find that too many rows were skipped."""
         return bool(self.bad) and self.bad[-1][2]
 
-    def singly(self, draws: Draws | None) -> None:
+    def singly(self, draws: DrawWatch | None) -> None:
         """Call the transform for each row. With draws, seed each call."""
-        function, add, current, seeds = self._transform.function, self.output.add, self._current, self._job.seeds
+        function, add, status, seeds = self._transform.function, self.output.add, self._status, self._job.seeds
         origins = self._job.origins
-        for k, row in enumerate(rows.each(self._job.payload, self._photos.undecoded)):
-            if current[1]:
+        for k, row in enumerate(rows.each(self._job.payload, self._decoder.undecoded)):
+            if status[1]:
                 raise SystemExit
             try:
                 if type(row) is not dict:
@@ -269,10 +294,10 @@ class _Run:
 
     def _readable(self) -> dict[int, Any]:
         """Return the rows that can be decoded, by their numbers."""
-        if (decoded := rows.all_good(self._job.payload, self._photos.undecoded)) is not None:
+        if (decoded := rows.all_good(self._job.payload, self._decoder.undecoded)) is not None:
             return dict(enumerate(decoded))
         good = {}
-        for k, row in enumerate(rows.each(self._job.payload, self._photos.undecoded)):
+        for k, row in enumerate(rows.each(self._job.payload, self._decoder.undecoded)):
             if type(row) is dict:
                 good[k] = row
             elif not self._skip(k, row):
@@ -291,7 +316,7 @@ class _Run:
         good = self._readable()  # the transform may have changed the rows
         unreadable = len(self.bad)
         for k, row in good.items():
-            if self._current[1]:
+            if self._status[1]:
                 raise SystemExit
             try:
                 result = self._call({k: row})

@@ -51,9 +51,9 @@ def _is_unguarded(file: str) -> bool:
     return bool(tree.body) and not any(guard.lineno <= line <= (guard.end_lineno or 0) for guard in guards for line in lines)
 
 
-def checked(work: Any) -> Any:
+def checked(spec: Any) -> Any:
     """Return work, or a stand-in that fails to pickle if work needs a main module that new processes don't have."""
-    return _WithoutMain(work) if _file() is None else work
+    return _WithoutMain(spec) if _file() is None else spec
 
 
 class _WithoutMain:

@@ -14,13 +14,13 @@ import numpy
 from .._batches.memory import is_dense
 from .._feed.jobs import Column
 from .errors import Failure
-from .tensors import dumps
+from .tensor_pickling import dumps
 
 _MOST_DEPTH = 16  # of containers within containers
 _INTEGERS = (int, numpy.integer, numpy.bool_)
 
 
-class Pickled:
+class PickledRows:
     """Collects rows of any type, and their digests."""
 
     def __init__(self) -> None:

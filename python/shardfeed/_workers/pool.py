@@ -21,9 +21,9 @@ from .._batches.step import Step
 from .._feed.calls import Calls
 from . import process, signals
 from .channel import Channel
+from .context import NO_ROW, Task, WorkerSpec
 from .errors import Failure
-from .seat import NO_ROW, Task, Work
-from .shared import Inbox
+from .shared_memory import Inbox
 
 _EXIT_SECONDS = 2  # how long to wait for the status of a worker that has closed its socket
 
@@ -41,17 +41,17 @@ class _Worker:
         self.number, self.channel, self.lifeline, self.inbox = number, Channel(end), lifeline, Inbox()
         self.process: Any = None
         self.watched: Any = None  # its end of the lifeline, which must outlive it to kill its children
-        self.current: Any = None  # has the row that the worker reads
+        self.status: Any = None  # has the row that the worker reads
         self.tasks: dict[int, Task] = {}  # that it owes, by ticket
 
     def post(self, ticket: int, task: Task | None) -> None:
         self.channel.post((ticket, task, self.inbox.returned()))
 
     def doing(self) -> str:
-        if self.current is None:
+        if self.status is None:
             return "while it started"
-        if self.current[0] != NO_ROW:
-            return f"in row {self.current[0]}"
+        if self.status[0] != NO_ROW:
+            return f"in row {self.status[0]}"
         return f"in {next(iter(self.tasks.values())).describe()}" if self.tasks else "between rows"
 
     def has_ended(self) -> bool:
@@ -62,12 +62,12 @@ class _Worker:
 
     def died(self) -> RuntimeError:
         self.process.join(_EXIT_SECONDS)
-        status = self.process.exitcode  # None if it is still exiting
-        code = status or 0
+        exit_status = self.process.exitcode  # None if it is still exiting
+        code = exit_status or 0
         how, advice = f"ended with status {code}", "see its output above, or use num_workers=0 to debug it"
-        if status is None:
+        if exit_status is None:
             how = "has stopped working"
-        if (code > 0 or status is None) and self.current is None and self.method != "fork":
+        if (code > 0 or exit_status is None) and self.status is None and self.method != "fork":
             advice = _IMPORTS_AGAIN % self.method
         if code < 0:
             how = f"was killed by signal {-code}"
@@ -94,13 +94,13 @@ class Pool:
         self._woken = False
         _pools.add(self)
 
-    def start(self, context: Any, work: Work, count: int, calls: Calls | None = None) -> None:
+    def start(self, context: Any, spec: WorkerSpec, count: int, calls: Calls | None = None) -> None:
         """Add one of count workers, which takes over calls."""
         ours, theirs = socket.socketpair()
         watched, lifeline = multiprocessing.Pipe(duplex=False)
         worker = _Worker(len(self.workers), ours, lifeline, context.get_start_method())
         self.workers.append(worker)
-        child = context.Process(target=process.main, args=(theirs, watched, calls, work, worker.number, count), daemon=True)
+        child = context.Process(target=process.main, args=(theirs, watched, calls, spec, worker.number, count), daemon=True)
         with theirs, calls.socket if calls else ExitStack():
             try:
                 with signals.held_back(worker.method):
@@ -243,8 +243,8 @@ class Pool:
                 raise worker.died() from None
             worker.inbox.add_files(worker.channel.descriptors)
             for message in messages:
-                if worker.current is None:
-                    worker.current = worker.inbox.borrow(message).cast("q")
+                if worker.status is None:
+                    worker.status = worker.inbox.borrow(message).cast("q")
                     continue
                 result = worker.inbox.unpack(*message[1])
                 if worker.tasks.pop(message[0], None) is not None:
@@ -263,8 +263,8 @@ def _stop(workers: list[_Worker], patience: float = 3) -> None:
     # Workers may finish their samples. One that is killed may keep a lock of the loop's, such as tqdm's.
     for worker in workers:
         worker.channel.socket.close()
-        if worker.process is not None and worker.current is not None:
-            worker.current[1] = 1
+        if worker.process is not None and worker.status is not None:
+            worker.status[1] = 1
     deadline = time.monotonic() + patience
     for worker in workers:
         if worker.process is not None:
@@ -276,7 +276,7 @@ def _stop(workers: list[_Worker], patience: float = 3) -> None:
             worker.process.kill()
     while workers:
         worker = workers.pop()
-        inbox, worker.inbox, worker.current = worker.inbox, Inbox(), None  # a traceback may keep the worker
+        inbox, worker.inbox, worker.status = worker.inbox, Inbox(), None  # a traceback may keep the worker
         if worker.process is not None:
             worker.process.join()
             worker.process = None  # which closes its pipes

@@ -16,13 +16,13 @@ from typing import Any
 from .._feed.calls import Calls
 from . import signals
 from .channel import Channel
+from .context import NO_ROW, Task, WorkerContext, WorkerSpec
 from .errors import Failure
-from .seat import NO_ROW, Seat, Task, Work
-from .shared import Outbox
+from .shared_memory import Outbox
 from .stack import Stacker
 
 
-def main(end: socket.socket, lifeline: Any, calls: Calls | None, work: Work, number: int, count: int) -> None:
+def main(end: socket.socket, lifeline: Any, calls: Calls | None, spec: WorkerSpec, number: int, count: int) -> None:
     """Do tasks until the loop closes the socket.
 
     The loop sends (ticket, task or None to cancel it, ended loans). It first gets the loan of the
@@ -40,12 +40,12 @@ def main(end: socket.socket, lifeline: Any, calls: Calls | None, work: Work, num
 
     with suppress(EOFError, ConnectionError):
         shared = outbox.allocate(16)
-        current = memoryview(shared).cast("q")
-        current[0] = NO_ROW
+        status = memoryview(shared).cast("q")
+        status[0] = NO_ROW
         send(outbox.lend(shared))
         failure = None
         try:
-            do = work.start(Seat(number, count, Stacker(outbox.allocate), current, calls, lambda: outbox))
+            do = spec.start(WorkerContext(number, count, Stacker(outbox.allocate), status, calls, lambda: outbox))
         except Exception as error:
             failure = Failure(error, f"the worker_init_fn of worker {number}")
         tasks: deque[tuple[int, Task]] = deque()
@@ -65,9 +65,9 @@ def main(end: socket.socket, lifeline: Any, calls: Calls | None, work: Work, num
 
 def flush_output() -> None:
     """Write what the user's code has printed. The process may be killed once it has answered."""
-    for stream in sys.stdout, sys.stderr:
+    for output in sys.stdout, sys.stderr:
         with suppress(Exception):
-            stream.flush()
+            output.flush()
 
 
 def _answer(do: Callable[[Any], Any], outbox: Outbox, task: Task) -> Any:

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import gc
 import itertools
+import os
+import re
 import sys
+import sysconfig
 from collections import deque
 from collections.abc import Iterable, Iterator
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 from .._data.source import Source
-from .origin import origin, origin_of
 from .results import Stages
 
 _MOST_OBJECTS = 5000
@@ -22,6 +24,22 @@ _CONCURRENT = frozenset({
     "multiprocessing.queues.SimpleQueue", "multiprocessing.managers.BaseManager", "multiprocessing.managers.BaseProxy",
 })
 _PLAIN = (str, bytes, int, float, bool, type(None), ModuleType)
+_STANDARD = os.path.join(sysconfig.get_path("stdlib"), "")
+_OWN = os.path.join(os.path.dirname(os.path.dirname(__file__)), "")
+
+
+def origin(file: str) -> str:
+    """Say whose a file is: "standard" for the standard library, "package" for an installed one, or "user"."""
+    if re.search(r"[/\\](site|dist)-packages[/\\]", file) or file.startswith(_OWN):
+        return "package"
+    return "standard" if file.startswith((_STANDARD, "<frozen")) else "user"
+
+
+def origin_of(module: ModuleType | None) -> str:
+    """Say whose a module is, as origin does."""
+    if getattr(module, "__name__", "") in sys.builtin_module_names:
+        return "standard"
+    return origin(getattr(module, "__file__", None) or "")
 
 
 def code_of(source: Source) -> list[Any]:

@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+import copy
+import operator
+from collections.abc import Callable, Iterator, Mapping, MutableMapping, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 import numpy
 
 from .._data.blame import as_exception, is_bad_row
 from .copying import copy_row
-from .inputs import without_input
 
 BOOLEANS_WARNING = (
     "the transform returns True or False, which write stores in place of the row: return the row to keep it, or None to drop it. "
     'To store the booleans, name their column, as in names=["keep"]'
 )
+_INPUT_KEY = "__input__"
+_UNKNOWN_INPUT = -1  # as in Go's Rows.SetInputs
+_get_input = operator.itemgetter(_INPUT_KEY)
 
 
 def drained(result: Any) -> Any:
@@ -47,6 +52,38 @@ def is_boolean(result: Any) -> bool:
     """Report whether a result, or the first of its rows, is what a predicate returns."""
     row = result[0] if type(result) is list and result else result
     return type(row) is bool or (str(getattr(row, "dtype", "")) in ("bool", "torch.bool") and getattr(row, "ndim", None) == 0)
+
+
+def without_input(row: Any) -> Any:
+    """Return a row without the key. It doesn't change the row, which the transform may have kept."""
+    if not isinstance(row, Mapping) or _INPUT_KEY not in row:
+        return row
+    other = copy.copy(row) if isinstance(row, MutableMapping) else dict(row)
+    del other[_INPUT_KEY]
+    return other
+
+
+def inputs_of(rows: list[Any], given: list[int]) -> list[int]:
+    """Return the row of the job that has made each of some rows. given has those that the call has got."""
+    unknown = given[0] if len(given) == 1 else _UNKNOWN_INPUT
+    if set(map(type, rows)) == {dict}:  # the usual results, without a call for each row
+        if not any(_INPUT_KEY in row for row in rows):
+            return [unknown] * len(rows)
+        with suppress(KeyError, IndexError):
+            indices = list(map(_get_input, rows))
+            if set(map(type, indices)) == {int} and min(indices) >= 0:
+                return [given[index] for index in indices]
+    return [given[_index(row[_INPUT_KEY], len(given))] if isinstance(row, Mapping) and _INPUT_KEY in row else unknown for row in rows]
+
+
+def _index(value: Any, count: int) -> int:
+    advice = f"give the index of the row that it was made of, from 0 to {count - 1}, in the list that the transform has got"
+    if isinstance(value, bool) or not hasattr(value, "__index__"):
+        raise TypeError(f"a row has {value!r:.60} as {_INPUT_KEY!r}: {advice}")
+    index = operator.index(value)
+    if not 0 <= index < count:
+        raise ValueError(f"a row has {index} as {_INPUT_KEY!r}: {advice}")
+    return index
 
 
 class Stage(NamedTuple):

@@ -10,11 +10,11 @@ from typing import Any
 import numpy
 
 from .._batches.memory import is_dense
-from .shared import LARGE
-from .tensors import explain_numpy
+from .shared_memory import LARGE
+from .tensor_pickling import explain_numpy
 
 
-class _Staged:
+class _PartialStack:
     """A stacked tensor or array that is being filled."""
 
     def __init__(self, whole: Any) -> None:
@@ -42,29 +42,29 @@ class Stacker:
 
     def __init__(self, allocate: Callable[[int], Any]) -> None:
         self._allocate = allocate
-        self.staged: dict[tuple[Any, ...], _Staged] = {}  # by the place in a sample
+        self.partial_stacks: dict[tuple[Any, ...], _PartialStack] = {}  # by the place in a sample
 
-    def stage(self, value: Any, row: int, rows: int, path: tuple[Any, ...] = ()) -> Any:
+    def stack_early(self, value: Any, row: int, rows: int, path: tuple[Any, ...] = ()) -> Any:
         """Return a sample whose large arrays have moved to their row of the batch.
 
         The next sample then reuses their memory, which is several times faster than touching new pages.
         """
         kind = type(value)
         if kind is dict:
-            return {key: self.stage(item, row, rows, (*path, key)) for key, item in value.items()}
+            return {key: self.stack_early(item, row, rows, (*path, key)) for key, item in value.items()}
         if kind in (tuple, list) and len(value) <= 32:
-            return kind([self.stage(item, row, rows, (*path, i)) for i, item in enumerate(value)])
+            return kind([self.stack_early(item, row, rows, (*path, i)) for i, item in enumerate(value)])
         if row == 0 and _is_plain(value) and value.nbytes >= 2 * LARGE:
             with suppress(TypeError):  # numpy has no bfloat16
-                self.staged[path] = _Staged(self.empty(rows, value))
-        staged = self.staged.get(path)
-        return value if staged is None else staged.put(row, value)
+                self.partial_stacks[path] = _PartialStack(self.empty(rows, value))
+        partial = self.partial_stacks.get(path)
+        return value if partial is None else partial.put(row, value)
 
     def stack(self, values: Sequence[Any], collate_fn_map: Any = None) -> Any:
         """Stack tensors, or arrays. It has the signature of the functions in torch's collate_fn_map."""
-        for staged in self.staged.values():
-            if staged.rows[0] is values[0] and staged.filled == len(values):
-                return staged.whole
+        for partial in self.partial_stacks.values():
+            if partial.rows[0] is values[0] and partial.filled == len(values):
+                return partial.whole
         first = values[0]
         library = numpy if isinstance(first, numpy.ndarray) else sys.modules["torch"]
         if _is_plain(first) and first.nbytes >= LARGE and all(type(v) is type(first) and v.dtype == first.dtype for v in values):

@@ -8,19 +8,19 @@ from typing import Any
 
 from .._data.streamed import StreamTransform
 from .._feed.jobs import Job
-from .memory import Watch, may_remember
 from .reach import is_concurrent
 from .results import drained
+from .stateful import StateWatch, may_remember
 from .trial import Trial
 
-_MOST_FRUITLESS = 8  # jobs, or about 1,000 rows
+_MOST_EMPTY_JOBS = 8  # jobs, or about 1,000 rows
 _WARNING = (
     "the transform %s remembers earlier rows: it gives other results if it gets the same rows again. Each worker has its own memory, "
     "and a resume loses it, so the rows can't be repeated, and a filter for duplicates lets some through, or drops all of the second pass: "
     "let the result depend only on the row, or run that step once with shardfeed.write(..., num_workers=0), and stream its output"
 )
 
-Do = Callable[[Job, "Watch | None"], "tuple[list[Any], bool]"]  # returns the result of a job, and whether it has had bad rows
+Do = Callable[[Job, "StateWatch | None"], "tuple[list[Any], bool]"]  # returns the result of a job, and whether it has had bad rows
 
 
 class StreamTrials:
@@ -30,7 +30,7 @@ class StreamTrials:
         self.remembering: set[int] = set()  # the numbers of transforms
         self._transforms = transforms
         self._judged: set[int] = set()  # the ids of functions, since the sources of a mixture often share one
-        self._fruitless = 0  # jobs in a row that have given no rows
+        self._empty_jobs = 0  # jobs in a row that have given no rows
         self._has_timed_out = False
         self._fork: Trial[tuple[bytes, set[int]] | None] | None = None
 
@@ -50,7 +50,7 @@ class StreamTrials:
         result, self.remembering = answer
         return [result]
 
-    def warning(self, job: Job, watch: Watch) -> str:
+    def warning(self, job: Job, watch: StateWatch) -> str:
         """Return the warning for a transform that remembers rows, or ""."""
         transform = self._transforms[job.transform]
         remembers = watch.remembers()
@@ -65,14 +65,14 @@ class StreamTrials:
         """Do a trial job. Errors, and a long time without rows, may be the fault of the fork, which can't use a GPU."""
         result, has_bad_rows = do(job._replace(payload=memoryview(job.payload)), self._watch(job))
         is_judged = id(self._transforms[job.transform].function) in self._judged
-        self._fruitless = 0 if is_judged else self._fruitless + 1
-        if (has_bad_rows and job.transform not in self.remembering) or self._fruitless > _MOST_FRUITLESS:
+        self._empty_jobs = 0 if is_judged else self._empty_jobs + 1
+        if (has_bad_rows and job.transform not in self.remembering) or self._empty_jobs > _MOST_EMPTY_JOBS:
             return None
         return b"".join(result), self.remembering
 
-    def _watch(self, job: Job) -> Watch | None:
+    def _watch(self, job: Job) -> StateWatch | None:
         function, batched = self._transforms[job.transform][:2]
-        return None if id(function) in self._judged else Watch(partial(_drained, function), function, batched)
+        return None if id(function) in self._judged else StateWatch(partial(_drained, function), function, batched)
 
 
 def _drained(function: Callable[[Any], Any], argument: Any) -> Any:

@@ -18,7 +18,7 @@ from typing import Any
 
 import numpy
 
-from .._workers.origin import origin, origin_of
+from .._workers.reach import origin, origin_of
 from .fingerprint import spread
 
 # These bound the time to a few seconds. What lies beyond is sampled or left out.

@@ -32,11 +32,11 @@ MOST_PIXELS = 500_000  # of an image that a chain goes on with. A damaged header
 @pytest.fixture(autouse=True)
 def always_recording(monkeypatch):
     """Go on recording although the small images of these tests make that a loss."""
-    monkeypatch.setattr("shardfeed._deferred.balance._FORCING", 0)
-    monkeypatch.setattr("shardfeed._deferred.balance._TENSOR", 0)
-    monkeypatch.setattr("shardfeed._deferred.balance._COPY", 0)
-    monkeypatch.setattr("shardfeed._deferred.balance._MOST_LOSS", 1 << 60)
-    monkeypatch.setattr("shardfeed._deferred.calls._FEWEST_PIXELS", 1)
+    monkeypatch.setattr("shardfeed._deferred.cost._FORCING", 0)
+    monkeypatch.setattr("shardfeed._deferred.cost._TENSOR", 0)
+    monkeypatch.setattr("shardfeed._deferred.cost._COPY", 0)
+    monkeypatch.setattr("shardfeed._deferred.cost._MOST_LOSS", 1 << 60)
+    monkeypatch.setattr("shardfeed._deferred.handlers._FEWEST_PIXELS", 1)
 
 
 def digest(data):

@@ -27,8 +27,8 @@ from torchvision import tv_tensors  # noqa: E402
 from torchvision.transforms import functional, v2  # noqa: E402
 
 from shardfeed import DataLoader  # noqa: E402
-from shardfeed._deferred import check, images, is_pending, recipes, recording, tensors  # noqa: E402
-from shardfeed._native.runner import Runner  # noqa: E402
+from shardfeed._deferred import check, images, is_pending, specs, recording, tensors  # noqa: E402
+from shardfeed._native.runner import NativeRunner  # noqa: E402
 
 ROWS, BATCH = 12, 4
 SIZE = 64, 56
@@ -101,7 +101,7 @@ def compare_rows(read, workers=0, **options):
 @pytest.fixture
 def requests(monkeypatch):
     """Return a list that gets the sources of each call to Go, apart from the self-check's."""
-    calls, compute = [], Runner.compute
+    calls, compute = [], NativeRunner.compute
     width_of_check = Image.open(io.BytesIO(check._files()[0])).width
 
     def note(self, fields, buffers):
@@ -109,7 +109,7 @@ def requests(monkeypatch):
             calls.append(fields["Sources"])
         return compute(self, fields, buffers)
 
-    monkeypatch.setattr(Runner, "compute", note)
+    monkeypatch.setattr(NativeRunner, "compute", note)
     return calls
 
 
@@ -140,7 +140,7 @@ def test_caches_survive_a_loop_that_changes_its_batches(make_dataset, options):
 @pytest.mark.parametrize("make_dataset", [cached_images, cached_tensors])
 def test_cached_files_are_decoded_in_the_first_epoch_only(make_dataset, requests, monkeypatch):
     monkeypatch.setattr("shardfeed._deferred.recording.decode", None)  # Pillow replays nothing
-    monkeypatch.setattr("shardfeed._deferred.balance.Balance.has_gained", lambda _: True)
+    monkeypatch.setattr("shardfeed._deferred.cost.CostEstimate.has_gained", lambda _: True)
     with DataLoader(make_dataset(), BATCH) as loader:
         list(loader)
         assert loader.stats()["native"]["samples"] == ROWS
@@ -651,8 +651,8 @@ def test_a_failed_self_check(monkeypatch):
 
 def test_pillow_replays_if_go_is_gone(monkeypatch):
     replayed = []
-    monkeypatch.setattr(Runner, "compute", lambda *_: None)
-    monkeypatch.setattr("shardfeed._deferred.recording.decode", lambda source: replayed.append(source.size) or recipes.decode(source))
+    monkeypatch.setattr(NativeRunner, "compute", lambda *_: None)
+    monkeypatch.setattr("shardfeed._deferred.recording.decode", lambda source: replayed.append(source.size) or specs.decode(source))
     assert compare_rows(nested)["samples"] == 0
     assert (200, 160) in replayed
 

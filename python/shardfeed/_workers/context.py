@@ -9,26 +9,26 @@ from typing import Any, NamedTuple, Protocol
 import numpy
 
 from .._feed.calls import Calls
-from .shared import Outbox, OwnMemory
+from .shared_memory import Outbox, OwnMemory
 from .stack import Stacker
 
 NO_ROW = -1
 
 
-class Seat(NamedTuple):
+class WorkerContext(NamedTuple):
     """The place of a worker in its pool."""
 
     number: int
     workers: int
     stacker: Stacker  # which writes into the memory that the loop gets
-    current: Any  # current[0] is the row that is being read, or NO_ROW. current[1] tells the worker to exit.
+    status: Any  # current[0] is the row that is being read, or NO_ROW. current[1] tells the worker to exit.
     calls: Calls | None  # to the Go process
     memory: Callable[[], Outbox] = OwnMemory  # returns memory that a Go process can fill. The loop gets a worker's without a copy.
 
     @staticmethod
-    def alone(calls: Calls | None = None, number: int = 0, workers: int = 0) -> Seat:
+    def without_pool(calls: Calls | None = None, number: int = 0, workers: int = 0) -> WorkerContext:
         """Return the seat of a process that is in no Pool, such as the loop's."""
-        return Seat(number, workers, Stacker(lambda size: numpy.empty(size, "uint8")), [NO_ROW, 0], calls)
+        return WorkerContext(number, workers, Stacker(lambda size: numpy.empty(size, "uint8")), [NO_ROW, 0], calls)
 
 
 class Task(Protocol):
@@ -38,14 +38,14 @@ class Task(Protocol):
         """Name the task, for an error."""
 
 
-class Work(Protocol):
+class WorkerSpec(Protocol):
     """The user's code and its settings. It is pickled for workers that aren't forked."""
 
-    def start(self, seat: Seat) -> Callable[[Any], Any]:
+    def start(self, context: WorkerContext) -> Callable[[Any], Any]:
         """Prepare the worker, and return the function that does a task. That may raise a Failure."""
 
 
-def pose_as_torch_worker(seat: Seat, seed: int, dataset: Any, stack: Callable[..., Any]) -> None:
+def pose_as_torch_worker(context: WorkerContext, seed: int, dataset: Any, stack: Callable[..., Any]) -> None:
     """Make this process look like a worker of torch's DataLoader. default_collate then joins tensors with stack."""
     import torch
     from torch.utils.data._utils import collate, worker
@@ -53,5 +53,5 @@ def pose_as_torch_worker(seat: Seat, seed: int, dataset: Any, stack: Callable[..
     torch.set_num_threads(1)
     ExitStack().enter_context(torch.autocast("cpu", enabled=False))  # a fork inherits the loop's
     torch.default_generator.manual_seed(seed)
-    worker._worker_info = worker.WorkerInfo(id=seat.number, num_workers=seat.workers, seed=seed, dataset=dataset)
+    worker._worker_info = worker.WorkerInfo(id=context.number, num_workers=context.workers, seed=seed, dataset=dataset)
     collate.default_collate_fn_map[torch.Tensor] = stack  # in a worker, torch's function uses /dev/shm

@@ -7,13 +7,13 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from .._forks import cached_property
-from .engine import File, Order, Outcome, Rows
-from .plan import Plan, advance
+from .engine import BatchArray, File, FileRequest, FileResult
+from .plan import Plan, skip_draws
 
 _SMALL_GROUP = 1 << 22  # bytes
 
 
-class Job(NamedTuple):
+class SampleJob(NamedTuple):
     """One sample to make."""
 
     plan: Plan
@@ -21,7 +21,7 @@ class Job(NamedTuple):
     seed: int  # of torch's generator
 
 
-class Made:
+class NativeBatch:
     """The results of some jobs. For a job that is None, or that Go refuses, the caller makes the sample in Python.
 
     Go makes group of them at a time, when the first is asked for. So ask in rising order.
@@ -29,16 +29,16 @@ class Made:
     With in_loop, results are copied out of the rows. As in PyTorch, a batch without workers must not be shared with forks.
     """
 
-    def __init__(self, jobs: Sequence[Job | None], rows: Rows | None, group: int, run: Callable[..., list[Outcome]], in_loop: bool) -> None:
+    def __init__(self, jobs: Sequence[SampleJob | None], rows: BatchArray | None, group: int, run: Callable[..., list[FileResult]], in_loop: bool) -> None:
         self._jobs, self._rows, self._group, self._run = jobs, rows, group, run
         self._in_loop = in_loop
-        self._outcomes: dict[int, Outcome] = {}  # of the last group, without errors
+        self._results: dict[int, FileResult] = {}  # of the last group, without errors
         self._end = 0  # of that group
         self._make_group()
         self.is_stacked = False  # whether all samples are tensors in the rows, and need no more transforms
-        if rows is not None and rows.shape.Form != "picture" and self._outcomes:
+        if rows is not None and rows.shape.Form != "picture" and self._results:
             is_whole = not any(job.plan.rest for job in jobs if job is not None)
-            self.is_stacked = is_whole and all(outcome.array is None for outcome in self._outcomes.values())
+            self.is_stacked = is_whole and all(result.array is None for result in self._results.values())
 
     @cached_property
     def stacked(self) -> Any:
@@ -51,22 +51,22 @@ class Made:
         """Report whether Go has made sample k."""
         while k >= self._end:
             self._make_group()
-        return k in self._outcomes
+        return k in self._results
 
     def drawn(self, k: int) -> int:
         """Return the number of words that sample k has taken from torch's generator."""
-        return self._outcomes[k].drawn
+        return self._results[k].drawn
 
     def skip(self, k: int) -> None:
         """Take the words from torch's generator that Go has drawn for sample k."""
-        advance(self.drawn(k))
+        skip_draws(self.drawn(k))
 
     def finish(self, k: int) -> Any:
         """Return sample k after all transforms, and move the generators as they would. Seed those first."""
-        job, outcome = self._jobs[k], self._outcomes[k]
+        job, result = self._jobs[k], self._results[k]
         assert job is not None
         self.skip(k)
-        array = outcome.array
+        array = result.array
         if array is None and self._rows is not None:
             array = self._rows.array[k].copy() if self._in_loop else self._rows.array[k]
         value = job.plan.value(array, job.file)
@@ -89,8 +89,8 @@ class Made:
         start = self._end
         self._end += self._group
         jobs = enumerate(self._jobs[start : self._end], start)
-        orders = [Order(job.plan.recipe, job.plan.shape.Form, job.file, job.seed, k) for k, job in jobs if job is not None]
-        outcomes = self._run(orders, self._rows) if orders else []
-        self._outcomes = {order.row: outcome for order, outcome in zip(orders, outcomes) if not outcome.error}
-        if self._end < len(self._jobs) and sum(outcome.array.nbytes for outcome in outcomes if outcome.array is not None) < _SMALL_GROUP:
+        requests = [FileRequest(job.plan.spec, job.plan.shape.Form, job.file, job.seed, k) for k, job in jobs if job is not None]
+        results = self._run(requests, self._rows) if requests else []
+        self._results = {request.row: result for request, result in zip(requests, results) if not result.error}
+        if self._end < len(self._jobs) and sum(result.array.nbytes for result in results if result.array is not None) < _SMALL_GROUP:
             self._group *= 4  # for small images, the calls would take longer than the work

@@ -16,11 +16,11 @@ from .._batches.memory import is_dense
 from .._data.bad_rows import ALL
 from .._deferred import is_pending
 from .._native import Report, Settings
+from .._workers.context import WorkerContext, pose_as_torch_worker
 from .._workers.errors import Failure
-from .._workers.generators import Generators
-from .._workers.seat import Seat, pose_as_torch_worker
-from .differences import FirstBatch
+from .._workers.generators import GeneratorWatch
 from .record import Mark
+from .seed_warnings import FirstBatch
 
 
 class Result(NamedTuple):
@@ -29,7 +29,7 @@ class Result(NamedTuple):
     batch: Any = None
     failure: Failure | None = None  # in place of the batch
     seconds: float = 0
-    unseeded: str = ""  # see Generators
+    unseeded: str = ""  # see GeneratorWatch
     mark: Mark | None = None  # of an IterableDataset. If it has ended, there is no batch.
     native: Report | None = None
     first: FirstBatch | None = None  # if the batch is the first of a pass, and has drawn from our seeds
@@ -46,10 +46,10 @@ class Reader(Protocol):
 
 
 @dataclass
-class Work:
+class ReaderSpec:
     """It is pickled for workers that aren't forked."""
 
-    reader: Callable[[Work, Seat, Generators | None], Reader]
+    reader: Callable[[ReaderSpec, WorkerContext, GeneratorWatch | None], Reader]
     dataset: Any
     collate_fn: Callable[[Any], Any]
     batched: bool
@@ -65,28 +65,28 @@ class Work:
     torch_seeds: bool = False  # whether to seed only as PyTorch does
     compares: bool = False  # whether to make a FirstBatch
 
-    def start(self, seat: Seat) -> Callable[[Any], Result]:
+    def start(self, context: WorkerContext) -> Callable[[Any], Result]:
         """Prepare a worker as PyTorch does, and return its reader."""
-        seed = self.base_seed + seat.number
+        seed = self.base_seed + context.number
         random.seed(seed)
         torch.manual_seed(seed)
-        numpy.random.seed(worker._generate_state(self.base_seed, seat.number))  # type: ignore[no-untyped-call]
+        numpy.random.seed(worker._generate_state(self.base_seed, context.number))  # type: ignore[no-untyped-call]
         registered = collate.default_collate_fn_map[torch.Tensor]  # the program may have its own
-        pose_as_torch_worker(seat, seed, self.dataset, stacking(seat) if registered is collate.collate_tensor_fn else registered)
+        pose_as_torch_worker(context, seed, self.dataset, stacking(context) if registered is collate.collate_tensor_fn else registered)
         self.seed_datapipe(self.shared_seed)
         if not self.watches:
-            self._initialize(seat.number)
-            return self.reader(self, seat, None)
-        generators = Generators([self.dataset, self.collate_fn], in_loop=False)
+            self._initialize(context.number)
+            return self.reader(self, context, None)
+        generators = GeneratorWatch([self.dataset, self.collate_fn], in_loop=False)
         with generators.seeding():
-            self._initialize(seat.number)
-        return self.reader(self, seat, generators)
+            self._initialize(context.number)
+        return self.reader(self, context, generators)
 
     def start_in_loop(self) -> Reader:
         """Return a reader for the loop's own process."""
         if isinstance(self.dataset, (IterDataPipe, MapDataPipe)):
             graph_settings.apply_sharding(self.dataset, self.world_size, self.rank)
-        return self.reader(self, Seat.alone(), Generators([self.dataset, self.collate_fn], in_loop=True) if self.watches else None)
+        return self.reader(self, WorkerContext.without_pool(), GeneratorWatch([self.dataset, self.collate_fn], in_loop=True) if self.watches else None)
 
     def seed_datapipe(self, seed: int | None) -> None:
         """Give a DataPipe the seed that all ranks share."""
@@ -100,7 +100,7 @@ class Work:
             self.init(number)
 
 
-def stacking(seat: Seat) -> Callable[..., Any]:
+def stacking(context: WorkerContext) -> Callable[..., Any]:
     """Return a function that stacks into the loop's memory, and leaves to torch the tensors that it refuses or converts."""
 
     def stack(values: Any, collate_fn_map: Any = None) -> Any:
@@ -108,7 +108,7 @@ def stacking(seat: Seat) -> Callable[..., Any]:
         if is_pending(first):
             return torch.stack(values)
         if isinstance(first, numpy.ndarray) or (is_dense(first) and all(getattr(value, "dtype", None) is first.dtype for value in values)):
-            return seat.stacker.stack(values)
+            return context.stacker.stack(values)
         return collate.collate_tensor_fn(values, collate_fn_map=collate_fn_map)
 
     return stack

@@ -24,12 +24,12 @@ from .._lazy_pixels import has_core
 from .._native import originals
 from .._native.interception import Diversion, Handler
 from . import images, jpeg
-from .balance import area
-from .recipes import DEPTHS, ENHANCERS, Recipe, Step, pillow
+from .cost import area
 from .recording import Recording, is_pending
+from .specs import DEPTHS, ENHANCERS, ImageSpec, Operation, pillow
 
 _MOST_PIXELS = 1 << 26  # of an image. Pillow warns of larger ones, and may run out of memory.
-_MOST_STEPS = 64  # of a recipe. A loop that works on one image could make thousands.
+_MOST_OPERATIONS = 64  # of a recipe. A loop that works on one image could make thousands.
 _LARGEST = 1 << 15  # side, coordinate or factor
 _FEWEST_PIXELS = 80 * 80  # of an ordinary image that is worth a copy
 _REALS = frozenset({int, float, numpy.float64, numpy.int64})
@@ -40,22 +40,22 @@ _BICUBIC = 3
 _TURNING = (2, 4, 5, 6)  # the methods of transpose that exchange width and height
 
 
-def _recipe(recording: Recording, image: Any, work: int | None = 0) -> Recipe | None:
+def _spec_of(recording: Recording, image: Any, work: int | None = 0) -> ImageSpec | None:
     """Load an image, and return its recipe, or None if Pillow should do the next step.
 
     work is the number of pixels that a costly step reads and writes, or None for all of the image.
     """
     cls: Any = type(image)
-    if not _is_pillows(cls) or recording.balance.is_hopeless():
+    if not _is_pillows(cls) or recording.cost.is_hopeless():
         return None
     pixels = images.pixels_of(image)
     if pixels is None:
         image.load()
         pixels = images.pixels_of(image)
     if pixels is not None:
-        recipe = pixels.recipe
-        is_same = (image.mode, image.size) == (recipe.mode, recipe.size) and image.palette is None
-        return recipe if is_same and pixels.recording is recording and len(recipe.steps) < _MOST_STEPS else None
+        spec = pixels.spec
+        is_same = (image.mode, image.size) == (spec.mode, spec.size) and image.palette is None
+        return spec if is_same and pixels.recording is recording and len(spec.operations) < _MOST_OPERATIONS else None
     if work == 0 or image.mode not in DEPTHS or image.palette is not None:
         return None
     core = image.im
@@ -121,7 +121,7 @@ def _load_file(recording: Recording, self: Any) -> Any:
     mode, size = self.mode, self.size
     if mode not in DEPTHS or self.tile != [("jpeg", (0, 0, *size), 0, (mode, ""))] or not _is_size(size):
         return NotImplemented
-    if recording.balance.is_hopeless() or not recording.permit():
+    if recording.cost.is_hopeless() or not recording.permit():
         return NotImplemented
     self.fp.seek(0)
     file = self.fp.read()
@@ -145,27 +145,27 @@ def _load_file(recording: Recording, self: Any) -> Any:
 def _tobytes(recording: Recording, self: Any) -> Any:
     """Have Go make the bytes, which is faster than making an image first. numpy calls this."""
     pixels = images.pixels_of(self)
-    recipe = None if pixels is None or pixels.was_read else _recipe(recording, self)
-    if pixels is None or recipe is None:
+    spec = None if pixels is None or pixels.was_read else _spec_of(recording, self)
+    if pixels is None or spec is None:
         return NotImplemented
     pixels.was_read = True
-    return images.Bytes(recording, recipe).get()
+    return images.Bytes(recording, spec).get()
 
 
 def _copy(recording: Recording, self: Any) -> Any:
-    recipe = _recipe(recording, self)
-    return NotImplemented if recipe is None else images.new_image(recording, recipe, self)
+    spec = _spec_of(recording, self)
+    return NotImplemented if spec is None else images.new_image(recording, spec, self)
 
 
 def _convert(recording: Recording, self: Any, mode: Any = None) -> Any:
-    recipe = _recipe(recording, self) if type(mode) is str and mode in DEPTHS else None
-    if recipe is None or "transparency" in self.info:
+    spec = _spec_of(recording, self) if type(mode) is str and mode in DEPTHS else None
+    if spec is None or "transparency" in self.info:
         return NotImplemented
-    return images.new_image(recording, _in_mode(recipe, mode), self)
+    return images.new_image(recording, _in_mode(spec, mode), self)
 
 
-def _in_mode(recipe: Recipe, mode: str) -> Recipe:
-    return recipe if mode == recipe.mode else recipe.then(Step("gray" if mode == "L" else "rgb"), mode=mode)
+def _in_mode(spec: ImageSpec, mode: str) -> ImageSpec:
+    return spec if mode == spec.mode else spec.then(Operation("gray" if mode == "L" else "rgb"), mode=mode)
 
 
 def _crop(recording: Recording, self: Any, box: Any = None) -> Any:
@@ -174,10 +174,10 @@ def _crop(recording: Recording, self: Any, box: Any = None) -> Any:
         return NotImplemented
     left, top, right, bottom = map(round, corners)
     size = right - left, bottom - top
-    recipe = _recipe(recording, self) if _is_size(size) else None
-    if recipe is None:
+    spec = _spec_of(recording, self) if _is_size(size) else None
+    if spec is None:
         return NotImplemented
-    return images.new_image(recording, recipe.then(Step("crop", (left, top, right, bottom)), size), self)
+    return images.new_image(recording, spec.then(Operation("crop", (left, top, right, bottom)), size), self)
 
 
 def _resize(recording: Recording, self: Any, size: Any, resample: Any = None, box: Any = None, reducing_gap: Any = None) -> Any:
@@ -189,20 +189,20 @@ def _resize(recording: Recording, self: Any, size: Any, resample: Any = None, bo
     if part is None or (part and not (0 <= part[0] <= part[2] - 1 <= self.width - 1 and 0 <= part[1] <= part[3] - 1 <= self.height - 1)):
         return NotImplemented
     read = 0 if resample == _NEAREST else int((part[2] - part[0]) * (part[3] - part[1])) if part else area(self.size)
-    recipe = _recipe(recording, self, work=max(read, area(size)))
-    if recipe is None:
+    spec = _spec_of(recording, self, work=max(read, area(size)))
+    if spec is None:
         return NotImplemented
-    return images.new_image(recording, recipe.then(Step("resize", (*size, resample, *part)), size), self)
+    return images.new_image(recording, spec.then(Operation("resize", (*size, resample, *part)), size), self)
 
 
 def _transpose(recording: Recording, self: Any, method: Any) -> Any:
     method = _integer(method)
-    recipe = _recipe(recording, self) if method in range(7) else None
-    if recipe is None:
+    spec = _spec_of(recording, self) if method in range(7) else None
+    if spec is None:
         return NotImplemented
-    width, height = recipe.size
-    size = (height, width) if method in _TURNING else recipe.size
-    return images.new_image(recording, recipe.then(Step("transpose", (method,)), size), self)
+    width, height = spec.size
+    size = (height, width) if method in _TURNING else spec.size
+    return images.new_image(recording, spec.then(Operation("transpose", (method,)), size), self)
 
 
 def _transform(recording: Recording, self: Any, size: Any, method: Any, data: Any = None, resample: Any = 0, fill: Any = 1, fillcolor: Any = None) -> Any:
@@ -213,17 +213,17 @@ def _transform(recording: Recording, self: Any, size: Any, method: Any, data: An
     if size is None or not _is_size(size) or _integer(method) != 0 or matrix is None or resample not in _AFFINE_FILTERS or color is None:
         return NotImplemented
     mode = self.mode
-    recipe = _recipe(recording, self, work=area(size))
-    if recipe is None or recipe.mode != mode:
+    spec = _spec_of(recording, self, work=area(size))
+    if spec is None or spec.mode != mode:
         return NotImplemented
-    return images.new_image(recording, recipe.then(Step("affine", (*size, *matrix, resample, *color)), size), self)
+    return images.new_image(recording, spec.then(Operation("affine", (*size, *matrix, resample, *color)), size), self)
 
 
 def _point(recording: Recording, self: Any, lut: Any, mode: Any = None) -> Any:
-    recipe = _recipe(recording, self) if mode is None and not isinstance(lut, pillow().ImagePointHandler) else None
-    if recipe is None:
+    spec = _spec_of(recording, self) if mode is None and not isinstance(lut, pillow().ImagePointHandler) else None
+    if spec is None:
         return NotImplemented
-    bands = len(recipe.mode)
+    bands = len(spec.mode)
     if callable(lut):  # which must run only once for each value
         return self.point([lut(level) for level in range(256)] * bands)
     if type(lut) is not list or len(lut) != 256 * bands:
@@ -237,30 +237,30 @@ def _point(recording: Recording, self: Any, lut: Any, mode: Any = None) -> Any:
         table = bytes(lut) * (3 // bands)
     except ValueError:  # Pillow clips such values
         return NotImplemented
-    return images.new_image(recording, recipe.then(Step("point", table=table)), self)
+    return images.new_image(recording, spec.then(Operation("point", table=table)), self)
 
 
 def _filter(recording: Recording, self: Any, filter: Any) -> Any:
     if type(filter) is not pillow("ImageFilter").GaussianBlur or vars(filter).keys() != {"radius"} or type(filter.radius) not in (int, float):
         return NotImplemented
-    recipe = _recipe(recording, self, work=None) if 0 < filter.radius <= 1000 else None
-    if recipe is None:
+    spec = _spec_of(recording, self, work=None) if 0 < filter.radius <= 1000 else None
+    if spec is None:
         return NotImplemented
-    return images.new_image(recording, recipe.then(Step("gaussian_blur", (filter.radius, filter.radius))), self)
+    return images.new_image(recording, spec.then(Operation("gaussian_blur", (filter.radius, filter.radius))), self)
 
 
 def _enhancer(op: str) -> Handler:
     """Return the handler of an enhancer's __init__, which makes the image for the factor 0."""
 
     def initialize(recording: Recording, self: Any, image: Any) -> Any:
-        recipe = _recipe(recording, image) if images.pixels_of(image) is not None else None
-        if recipe is None or "transparency" in image.info or (op == "color" and recipe.mode == "L"):
+        spec = _spec_of(recording, image) if images.pixels_of(image) is not None else None
+        if spec is None or "transparency" in image.info or (op == "color" and spec.mode == "L"):
             return NotImplemented
         self.image = image
         if op == "color":
             self.intermediate_mode = "L"
         keeps_info = op in ("color", "sharpness")
-        self.degenerate = images.new_image(recording, recipe.then(Step(op, (0.0,))), image if keeps_info else None)
+        self.degenerate = images.new_image(recording, spec.then(Operation(op, (0.0,))), image if keeps_info else None)
         return None
 
     return initialize
@@ -271,17 +271,17 @@ def _blend(recording: Recording, im1: Any, im2: Any, alpha: Any) -> Any:
     factor = _reals((alpha,), 1)
     if factor is None or images.pixels_of(im1) is None or images.pixels_of(im2) is None:
         return NotImplemented
-    degenerate, recipe = _recipe(recording, im1), _recipe(recording, im2)
-    op = degenerate.steps[-1].op if degenerate is not None and degenerate.steps else ""
-    if recipe is None or op not in ENHANCERS or degenerate != recipe.then(Step(op, (0.0,))):
+    degenerate, spec = _spec_of(recording, im1), _spec_of(recording, im2)
+    op = degenerate.operations[-1].op if degenerate is not None and degenerate.operations else ""
+    if spec is None or op not in ENHANCERS or degenerate != spec.then(Operation(op, (0.0,))):
         return NotImplemented
-    return images.new_image(recording, recipe.then(Step(op, factor)), im1)
+    return images.new_image(recording, spec.then(Operation(op, factor)), im1)
 
 
 def _by_histogram(op: str) -> Handler:
     def handle(recording: Recording, image: Any) -> Any:
-        recipe = _recipe(recording, image)
-        return NotImplemented if recipe is None else images.new_image(recording, recipe.then(Step(op)), image)
+        spec = _spec_of(recording, image)
+        return NotImplemented if spec is None else images.new_image(recording, spec.then(Operation(op)), image)
 
     return handle
 
@@ -294,19 +294,19 @@ def _expand(recording: Recording, image: Any, border: Any = 0, fill: Any = 0) ->
         return NotImplemented
     size = sides[0] + image.width + sides[2], sides[1] + image.height + sides[3]
     color = _color(fill, image.mode)
-    recipe = _recipe(recording, image)
-    if recipe is None or color is None or not _is_size(size):
+    spec = _spec_of(recording, image)
+    if spec is None or color is None or not _is_size(size):
         return NotImplemented
-    return images.new_image(recording, recipe.then(Step("pad", (*sides, *color)), size))
+    return images.new_image(recording, spec.then(Operation("pad", (*sides, *color)), size))
 
 
 def _adjust_hue(recording: Recording, img: Any, hue_factor: Any) -> Any:
     if type(hue_factor) is not float or not -0.5 <= hue_factor <= 0.5 or getattr(img, "mode", None) != "RGB" or not _wraps_hue():
         return NotImplemented
-    recipe = _recipe(recording, img, work=None)
-    if recipe is None or recipe.mode != "RGB":
+    spec = _spec_of(recording, img, work=None)
+    if spec is None or spec.mode != "RGB":
         return NotImplemented
-    return images.new_image(recording, recipe.then(Step("hue", (int(hue_factor * 255) % 256,))))
+    return images.new_image(recording, spec.then(Operation("hue", (int(hue_factor * 255) % 256,))))
 
 
 @functools.cache
@@ -321,19 +321,19 @@ def _wraps_hue() -> bool:
 
 
 def _to_grayscale(recording: Recording, img: Any, num_output_channels: Any) -> Any:
-    recipe = _recipe(recording, img) if type(num_output_channels) is int and num_output_channels == 3 else None
-    if recipe is None or "transparency" in img.info:
+    spec = _spec_of(recording, img) if type(num_output_channels) is int and num_output_channels == 3 else None
+    if spec is None or "transparency" in img.info:
         return NotImplemented
-    return images.new_image(recording, _in_mode(_in_mode(recipe, "L"), "RGB"))
+    return images.new_image(recording, _in_mode(_in_mode(spec, "L"), "RGB"))
 
 
 def _to_tensor(name: str) -> Handler:
     def convert(recording: Recording, pic: Any) -> Any:
-        recipe = _recipe(recording, pic, work=None)
-        if recipe is None or min(recipe.size) < 2:  # the strides of a single line follow other rules
+        spec = _spec_of(recording, pic, work=None)
+        if spec is None or min(spec.size) < 2:  # the strides of a single line follow other rules
             return NotImplemented
-        recording.balance.add_tensor(recipe.size)
-        return _tensors().of_image(recording, recipe, _diversion("torchvision.transforms.functional", name).original)
+        recording.cost.add_tensor(spec.size)
+        return _tensors().of_image(recording, spec, _diversion("torchvision.transforms.functional", name).original)
 
     return convert
 

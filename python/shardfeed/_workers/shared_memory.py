@@ -22,14 +22,14 @@ import numpy
 
 from .._batches.memory import is_minor
 from .._feed.leases import Leases, free_pages
-from .._native import Place
-from .tensors import dumps
+from .._native import Location
+from .tensor_pickling import dumps
 
 LARGE = 1 << 14  # bytes from which an array is shared instead of copied
 _PATIENCE = 8  # batches after which a free block gives its pages back
 
-Block = tuple[int, int, int]  # file, offset, size
-Loan = tuple[int, Block, int]  # its number, the block, bytes used
+Segment = tuple[int, int, int]  # file, offset, size
+Loan = tuple[int, Segment, int]  # its number, the block, bytes used
 
 
 @functools.cache
@@ -53,8 +53,8 @@ class _Files:
         self._maps: list[mmap.mmap] = []
         self._leases = Leases()
 
-    def _buffer(self, block: Block, label: Any) -> Any:
-        file, offset, size = block
+    def _buffer(self, segment: Segment, label: Any) -> Any:
+        file, offset, size = segment
         buffer = _buffer_type(size).from_buffer(self._maps[file], offset)
         self._leases.add(buffer, label)
         return buffer
@@ -70,9 +70,9 @@ class Outbox(_Files):
         self._is_cold = True  # whether the last block that was allocated has no pages
         self._end = 0  # of the blocks in the last file
         self._batches = self._loans = 0
-        self._warm: dict[int, deque[tuple[int, Block]]] = defaultdict(deque)  # by size: since which batch each is free
-        self._cold: dict[int, list[Block]] = defaultdict(list)  # free, without pages
-        self._fresh: dict[int, tuple[weakref.ref[Any], Block]] = {}  # of this batch, by address
+        self._warm: dict[int, deque[tuple[int, Segment]]] = defaultdict(deque)  # by size: since which batch each is free
+        self._cold: dict[int, list[Segment]] = defaultdict(list)  # free, without pages
+        self._fresh: dict[int, tuple[weakref.ref[Any], Segment]] = {}  # of this batch, by address
         self._lent: dict[int, Any] = {}
 
     def allocate(self, size: int) -> Any:
@@ -81,15 +81,15 @@ class Outbox(_Files):
         rounded = 1 << (max(size, mmap.PAGESIZE) - 1).bit_length()  # only pages that are used take memory
         warm, cold = self._warm[rounded], self._cold[rounded]
         self._is_cold = not warm
-        block = warm.pop()[1] if warm else cold.pop() if cold else self._grow(rounded)
-        buffer = self._buffer(block, block)
-        self._fresh[ctypes.addressof(buffer)] = weakref.ref(buffer), block
+        segment = warm.pop()[1] if warm else cold.pop() if cold else self._grow(rounded)
+        buffer = self._buffer(segment, segment)
+        self._fresh[ctypes.addressof(buffer)] = weakref.ref(buffer), segment
         return numpy.frombuffer(buffer, numpy.uint8, size)
 
-    def locate(self, array: Any) -> Place:
+    def locate(self, array: Any) -> Location:
         """Say where the last array that was allocated is."""
         file, offset, _ = self._fresh[array.ctypes.data][1]
-        return Place(file, self._descriptors[file], offset, self._is_cold)
+        return Location(file, self._descriptors[file], offset, self._is_cold)
 
     def end_batch(self) -> None:
         """Do nothing: a worker's batch ends in pack."""
@@ -117,10 +117,10 @@ class Outbox(_Files):
         if array.ctypes.data not in self._fresh:
             original, array = array, self.allocate(array.nbytes)
             array[:] = original
-        reference, block = self._fresh.pop(array.ctypes.data)
+        reference, segment = self._fresh.pop(array.ctypes.data)
         self._loans += 1
         self._lent[self._loans] = reference()
-        return self._loans, block, array.nbytes
+        return self._loans, segment, array.nbytes
 
     def take_back(self, loans: list[int]) -> None:
         """End the loans that Inbox.returned has named."""
@@ -128,20 +128,20 @@ class Outbox(_Files):
             del self._lent[number]
 
     def _collect(self) -> None:
-        for block in self._leases.ended():
-            self._warm[block[2]].append((self._batches, block))
+        for segment in self._leases.ended():
+            self._warm[segment[2]].append((self._batches, segment))
 
     def _end_batch(self) -> None:
         self._fresh.clear()
         self._batches += 1
         for size, warm in self._warm.items():
             while warm and warm[0][0] < self._batches - _PATIENCE:
-                block = warm.popleft()[1]
+                segment = warm.popleft()[1]
                 with suppress(OSError):  # gVisor doesn't implement it
-                    self._maps[block[0]].madvise(mmap.MADV_REMOVE, block[1], size)
-                self._cold[size].append(block)
+                    self._maps[segment[0]].madvise(mmap.MADV_REMOVE, segment[1], size)
+                self._cold[size].append(segment)
 
-    def _grow(self, size: int) -> Block:
+    def _grow(self, size: int) -> Segment:
         last = len(self._maps[-1]) if self._maps else 0
         if self._end + size > last:  # files double, so that many kept batches need few descriptors
             file = _memory_file()
@@ -174,7 +174,7 @@ def _release(owner: int, descriptors: list[int], maps: list[mmap.mmap], leases: 
         _free_unused(maps, leases.labels())
 
 
-def _free_unused(maps: list[mmap.mmap], used: list[Block]) -> None:
+def _free_unused(maps: list[mmap.mmap], used: list[Segment]) -> None:
     for number, memory in enumerate(maps):
         free_pages(memory, [(offset, size) for file, offset, size in used if file == number])
 
@@ -195,9 +195,9 @@ class Inbox(_Files):
 
     def borrow(self, loan: Loan) -> memoryview:
         """Return the bytes of a loan, which lasts while anything refers to them."""
-        number, block, size = loan
+        number, segment, size = loan
         self.largest = max(self.largest, size)
-        return memoryview(self._buffer(block, (number, block))).cast("B")[:size]
+        return memoryview(self._buffer(segment, (number, segment))).cast("B")[:size]
 
     def unpack(self, data: bytes, loans: list[Loan]) -> Any:
         """Return the value that the worker has packed."""
@@ -218,4 +218,4 @@ class Inbox(_Files):
         """Free the blocks that aren't in use, once the worker has ended. A kept array would else keep all that are in its file."""
         self._closed = True
         self._leases.ended()
-        _free_unused(self._maps, [block for _, block in self._leases.labels()])
+        _free_unused(self._maps, [segment for _, segment in self._leases.labels()])

@@ -1,11 +1,11 @@
 """Notice a transform that remembers rows, as one does to drop duplicates, to number rows, or to carry tokens to its next call.
 
-A Watch keeps the first rows that the transform gets, with their seeds and results. If the objects that the transform can
+A StateWatch keeps the first rows that the transform gets, with their seeds and results. If the objects that the transform can
 reach have changed by then, a fork gives it the same rows again. A cache or a count for statistics leads to the same
 results, and a memory to others. A second fork must find those other results too, or they are chance, like a UUID.
 
 Code that numbers labels as they come gives the same results again, but they depend on the order of the rows. To see
-that, a Watch keeps a fork from before the first call. There, the transform first gets the rows in reverse order.
+that, a StateWatch keeps a fork from before the first call. There, the transform first gets the rows in reverse order.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ class _Repeat(NamedTuple):
     differences: _Differences  # in the last round
 
 
-class Watch:
+class StateWatch:
     """Calls a function in place of its user, and tells whether it remembers rows. code is what the user has given."""
 
     def __init__(self, function: Callable[[Any], Any], code: Any, batched: bool = False) -> None:
@@ -74,21 +74,21 @@ class Watch:
         self._before = _Contents(code)
         self._has_changed = False
         self._calls: list[_Call] = []
-        self._fruitful = 0  # calls that have returned rows
+        self._calls_with_rows = 0  # calls that have returned rows
         self._compares_values = True  # or only the numbers of rows
         self._is_unseeded = False  # whether a call may have drawn numbers in a thread that can't seed
         self._seconds = 0.0
-        self._untouched: Trial[bool] | None = None  # a fork from before the first call
+        self._unused_fork: Trial[bool] | None = None  # a fork from before the first call
 
     def call(self, argument: Any) -> Any:
         """Return the function's result. Seed the generators first."""
-        if self._fruitful >= _CALLS:
+        if self._calls_with_rows >= _CALLS:
             return self._function(argument)
         kept, states, sample_seed = copy_row(argument), get_states(), seeds._current.get()
         if _shares_objects(kept, argument):  # which the function may change
             self._compares_values = False
-        if not self._calls and self._untouched is None and may_remember(self._code) and not is_concurrent([self._code]):
-            self._untouched = Trial(self._depends_on_order)
+        if not self._calls and self._unused_fork is None and may_remember(self._code) and not is_concurrent([self._code]):
+            self._unused_fork = Trial(self._depends_on_order)
         began = time.process_time()
         result = self._function(argument)
         self._seconds += time.process_time() - began
@@ -98,20 +98,20 @@ class Watch:
             self._look()
         summary = self._summary(result)
         is_seeded = states.torch is not None or "torch" not in sys.modules
-        if is_seeded and (summary[_ROWS] or len(self._calls) - self._fruitful < _CALLS):
+        if is_seeded and (summary[_ROWS] or len(self._calls) - self._calls_with_rows < _CALLS):
             self._calls.append(_Call(kept, states, sample_seed, summary))
-            self._fruitful += bool(summary[_ROWS])
+            self._calls_with_rows += bool(summary[_ROWS])
         return result
 
     def remembers(self) -> bool | None:
         """Report whether the function remembers rows. Return None if it has returned none so far."""
-        if not self._fruitful:
+        if not self._calls_with_rows:
             return None
         try:
             return self._judge()
         finally:
-            if self._untouched is not None:
-                self._untouched.close()
+            if self._unused_fork is not None:
+                self._unused_fork.close()
 
     def _judge(self) -> bool:
         if not self._look() and not self._batched:  # a batch may have brought a count back to where it was
@@ -125,9 +125,9 @@ class Watch:
                 return False
             if _common(first.differences, second.differences):
                 return True
-        if self._untouched is None or not self._has_changed or self._seconds > _SLOW or not self._has_repeatable_values():
+        if self._unused_fork is None or not self._has_changed or self._seconds > _SLOW or not self._has_repeatable_values():
             return False
-        return bool(self._untouched.call(self._calls))
+        return bool(self._unused_fork.call(self._calls))
 
     def _draws_freely(self) -> bool:
         """Report whether the function may draw other random numbers when it is called again. That has its own warnings."""
@@ -233,8 +233,8 @@ def has_own_state(code: Any) -> bool:
 
 def _assigns(function: FunctionType) -> bool:
     outer = function.__code__.co_freevars
-    steps = dis.get_instructions(function)
-    return any(step.opname in ("STORE_GLOBAL", "STORE_ATTR") or (step.opname == "STORE_DEREF" and step.argval in outer) for step in steps)
+    instructions = dis.get_instructions(function)
+    return any(instruction.opname in ("STORE_GLOBAL", "STORE_ATTR") or (instruction.opname == "STORE_DEREF" and instruction.argval in outer) for instruction in instructions)
 
 
 def _objects(code: Any) -> list[Any]:

@@ -19,20 +19,20 @@ from typing import Any, NamedTuple
 from torch.utils.data._utils import fetch
 
 from .._deferred import Recorder
-from .._native import Runner
+from .._native import NativeRunner
 from .._options.warning import warn
 from .._states import States, get_states, set_states
 from .._threads import owns_generators
+from .._workers.context import WorkerContext
 from .._workers.errors import Failure
-from .._workers.generators import Generators
-from .._workers.seat import Seat
+from .._workers.generators import GeneratorWatch
 from .._workers.seeds import borrowing_generators, keeping_seeds
 from . import augmenters
-from .chain import Chain, Snapshot
+from .dataset_state import DatasetState
 from .fingerprint import extend, fingerprint
-from .own_state import OwnState
+from .reader_spec import ReaderSpec, Result
 from .record import Bookmark, Mark
-from .work import Result, Work
+from .sampler_stack import SamplerStack, Snapshot
 
 _STATE_BYTES = 1 << 16  # for each batch. A larger state of a Dataset is taken less often.
 
@@ -42,7 +42,7 @@ UNCHECKED = (
 )
 
 
-class Doubt(Enum):
+class ResumeProblem(Enum):
     """What a resume has found wrong with the Dataset's own state. It takes the place of the batch in the result of Begin."""
 
     WRONG = auto()  # it leads to another batch, and the reader waits for a Begin with from_start
@@ -50,7 +50,7 @@ class Doubt(Enum):
     UNKNOWN_START = auto()  # the mark is before the first batch, and the state doesn't reliably lead there
 
 
-class Read(NamedTuple):
+class ReadTask(NamedTuple):
     """The task of reading the next batch."""
 
     rows: Any  # a list as long as the batch, or None for one sample
@@ -61,31 +61,31 @@ class Read(NamedTuple):
         return "a batch of the IterableDataset"
 
 
-class Begin(NamedTuple):
+class BeginTask(NamedTuple):
     """The task of starting a pass. A new worker needs none to start at the beginning."""
 
-    read: Read
+    read: ReadTask
     shared_seed: int | None
     previous: Mark | None = None  # the last mark of the previous pass, which is restored first
     mark: Mark | None = None  # the position to resume from
     now: States | None = None  # without workers: the loop's generators when the state was saved
     ahead: int = 0  # batches that the loop had read after the mark by then
-    from_start: bool = False  # after Doubt.WRONG: read all batches up to the mark
+    from_start: bool = False  # after ResumeProblem.WRONG: read all batches up to the mark
 
     def describe(self) -> str:
         """Name the task, for an error."""
         return "the start of the IterableDataset"
 
 
-class StreamReader:
+class IterableReader:
     """Does tasks of the types Begin and Read. The global generators aren't seeded again, since the rows may depend on them."""
 
-    def __init__(self, work: Work, seat: Seat, generators: Generators | None) -> None:
-        self._work, self._seat = work, seat
-        self._runner = Runner(work.native, seat.memory, seat.workers)
+    def __init__(self, spec: ReaderSpec, context: WorkerContext, generators: GeneratorWatch | None) -> None:
+        self._spec, self._context = spec, context
+        self._runner = NativeRunner(spec.native, context.memory, context.workers)
         self._recorder = Recorder(self._runner)
-        self._chain = Chain(work.dataset)
-        self._state = OwnState(work.dataset)
+        self._samplers = SamplerStack(spec.dataset)
+        self._state = DatasetState(spec.dataset)
         self._fetcher: Any = None
         self._failure: Failure | None = None  # of iter(dataset)
         self._reads = self._checksum = 0
@@ -94,7 +94,7 @@ class StreamReader:
         self._bookmark: Bookmark | None = None
         self._newest: Bookmark | None = None  # which becomes the bookmark at the next read
         self._sent: Bookmark | None = None
-        self._owed: deque[Result] = deque()  # which a replay has read ahead
+        self._pending: deque[Result] = deque()  # which a replay has read ahead
         self._unread: str | None = None  # the Dataset's state before a resume loaded another
         self._missed: tuple[int, int, str | None] | None = None  # where that other state led, if not to the mark
 
@@ -102,22 +102,22 @@ class StreamReader:
         """End the Go process, if there is one."""
         self._runner.close()
 
-    def __call__(self, task: Begin | Read) -> Result:
-        if isinstance(task, Begin):
+    def __call__(self, task: BeginTask | ReadTask) -> Result:
+        if isinstance(task, BeginTask):
             drew = any(mark is not None and mark.drew for mark in (task.previous, task.mark))
             with borrowing_generators("IterableDataset") if drew and not owns_generators() else nullcontext():
                 return self._begin(task)
         if self._bookmark is None and self._failure is None:
-            self._begin(Begin(task, None))
+            self._begin(BeginTask(task, None))
             self._sent = None
         if self._failure is not None:
             return Result(failure=self._failure)
-        if not self._seat.workers and not self._has_given:
+        if not self._context.workers and not self._has_given:
             self._has_given = True
             self._state.note_read()
-        return self._owed.popleft() if self._owed else self._answer(task)
+        return self._pending.popleft() if self._pending else self._answer(task)
 
-    def _answer(self, task: Read) -> Result:
+    def _answer(self, task: ReadTask) -> Result:
         if self._ended:  # tasks that were sent ahead: a Dataset that has rewound itself would give its rows again
             return Result(mark=self._mark())
         began = perf_counter()
@@ -129,11 +129,11 @@ class StreamReader:
         self._take_own_state(failure is not None)
         return Result(batch, failure, perf_counter() - began, "", self._mark(), self._recorder.report())
 
-    def _begin(self, task: Begin) -> Result:
+    def _begin(self, task: BeginTask) -> Result:
         self._failure = self._sent = None
-        self._runner.begin_pass()
-        first = None if self._seat.workers else self._state.first()
-        if task.previous is not None or self._chain.told is not None:  # the pass may have begun in another state
+        self._runner.begin_iteration()
+        first = None if self._context.workers else self._state.first()
+        if task.previous is not None or self._samplers.epoch_sampler is not None:  # the pass may have begun in another state
             first = None
         try:
             if task.mark is None:
@@ -148,36 +148,36 @@ class StreamReader:
             return Result(failure=self._failure)
         return Result(mark=self._mark())
 
-    def _start(self, task: Begin) -> None:
+    def _start(self, task: BeginTask) -> None:
         if task.previous is not None:
-            self._leave_as(task.previous, task.read)
-        self._work.seed_datapipe(task.shared_seed)
+            self._restore_previous(task.previous, task.read)
+        self._spec.seed_datapipe(task.shared_seed)
 
     def _open(self) -> None:
         self._reads = self._checksum = 0
-        state = None if self._seat.workers else self._state.take_opening()
-        self._bookmark = Bookmark(0, 0, self._chain.snapshot(), state=state)
+        state = None if self._context.workers else self._state.take_opening()
+        self._bookmark = Bookmark(0, 0, self._samplers.snapshot(), state=state)
         self._iterate()
-        self._drew = self._chain.snapshot().has_drawn_since(self._bookmark.opening)
+        self._drew = self._samplers.snapshot().has_drawn_since(self._bookmark.opening)
 
     def _iterate(self) -> None:
-        work = self._work
+        spec = self._spec
         self._ended = False
         self._newest = None
-        self._fetcher = fetch._IterableDatasetFetcher(work.dataset, work.batched, self._recorder.collator(work.collate_fn), work.drop_last)
+        self._fetcher = fetch._IterableDatasetFetcher(spec.dataset, spec.batched, self._recorder.collator(spec.collate_fn), spec.drop_last)
 
-    def _read(self, task: Read) -> tuple[Any, Failure | None]:
+    def _read(self, task: ReadTask) -> tuple[Any, Failure | None]:
         """Return the next batch, or the error in its place. Raise StopIteration at the end."""
         assert self._bookmark is not None
         first = None
         if self._reads == 0:  # the loop may have drawn since iter
-            first = self._chain.snapshot()
+            first = self._samplers.snapshot()
             self._bookmark = self._bookmark._replace(reading=first, first_reading=first)
         if self._newest is not None:
             self._bookmark = self._newest._replace(reading=Snapshot(get_states(), [], None))
             self._newest = None
-        if augmenters.is_imported() and not self._work.torch_seeds:
-            augmenters.seed(fingerprint(f"{task.key} {self._seat.number} {self._reads}"))
+        if augmenters.is_imported() and not self._spec.torch_seeds:
+            augmenters.seed(fingerprint(f"{task.key} {self._context.number} {self._reads}"))
         batch = failure = None
         try:
             with self._recorder.batch(1 if task.rows is None else len(task.rows)):
@@ -189,7 +189,7 @@ class StreamReader:
         finally:
             augmenters.release()
             self._state.forget_used()
-        self._drew = self._drew or (first is not None and self._chain.snapshot().has_drawn_since(first))
+        self._drew = self._drew or (first is not None and self._samplers.snapshot().has_drawn_since(first))
         self._reads += 1
         self._last_batch = fingerprint(batch)
         self._checksum = extend(self._checksum, self._last_batch)
@@ -201,7 +201,7 @@ class StreamReader:
         if self._state.is_usable:
             self._bookmark = self._bookmark._replace(end_state=self._state.take(), ending=get_states())
         else:
-            self._bookmark = Bookmark(self._reads, self._checksum, self._chain.snapshot(), at_end=True)
+            self._bookmark = Bookmark(self._reads, self._checksum, self._samplers.snapshot(), at_end=True)
 
     def _mark(self) -> Mark:
         new = None if self._bookmark is self._sent else self._bookmark
@@ -212,7 +212,7 @@ class StreamReader:
         last = self._bookmark
         assert last is not None
         # After its last row, a Dataset may have set its state back for the next pass.
-        if not self._state.is_usable or self._fetcher.ended or len(_state_in_pass(last) or "") > _STATE_BYTES * (self._reads - last.reads):
+        if not self._state.is_usable or self._fetcher.ended or len(_state_after_opening(last) or "") > _STATE_BYTES * (self._reads - last.reads):
             return
         state = self._state.take()
         if state is None:
@@ -222,16 +222,16 @@ class StreamReader:
             self._bookmark = new._replace(reading=Snapshot(get_states(), [], None))
             return
         self._newest = new
-        if _state_in_pass(last) is None:  # the next pass may need a state, even if this one has only one batch
+        if _state_after_opening(last) is None:  # the next pass may need a state, even if this one has only one batch
             self._bookmark = last._replace(end_state=state)
 
-    def _resume(self, task: Begin, first: str | None) -> Doubt | None:
+    def _resume(self, task: BeginTask, first: str | None) -> ResumeProblem | None:
         """Go to the task's mark by the Dataset's own state, or from the start. first stands in for an opening state that the mark lacks."""
         mark = task.mark
         assert mark is not None and mark.bookmark is not None
         if task.from_start:
             return self._read_from_start(mark, task)
-        if _state_in_pass(mark.bookmark) is None:
+        if _state_after_opening(mark.bookmark) is None:
             self._start(task)
             return self._resume_from_opening(mark, task.read, mark.bookmark.state or first)
         self._unread = first or self._state.take()
@@ -239,15 +239,15 @@ class StreamReader:
         if self._is_at(mark) or self._unread is None:
             return None
         self._missed = self._outcome()
-        return Doubt.WRONG if mark.drew else self._try_again(mark, task.read)
+        return ResumeProblem.WRONG if mark.drew else self._try_again(mark, task.read)
 
-    def _resume_from_opening(self, mark: Mark, task: Read, opening: str | None) -> Doubt | None:
+    def _resume_from_opening(self, mark: Mark, task: ReadTask, opening: str | None) -> ResumeProblem | None:
         """Go to a mark whose bookmark is the start of the pass. opening is the Dataset's state there."""
         if opening is not None and self._state.was_read() and opening != self._state.take_opening():
             if mark.reads == 0:
-                doubt = self._rewind(mark, task, opening)
+                problem = self._rewind(mark, task, opening)
                 self._replay(mark, task)
-                return doubt
+                return problem
             self._replay(mark, task)  # first without the state, which a Dataset that starts anew by itself might keep
             if self._is_at(mark):
                 return None
@@ -259,9 +259,9 @@ class StreamReader:
         if self._is_at(mark) or mark.drew or not _has_first_state(mark):
             return None
         self._replay(_at_first_state(mark), task)  # the pass didn't begin where a new Dataset does
-        return Doubt.UNCHECKED
+        return ResumeProblem.UNCHECKED
 
-    def _rewind(self, mark: Mark, task: Read, opening: str) -> Doubt | None:
+    def _rewind(self, mark: Mark, task: ReadTask, opening: str) -> ResumeProblem | None:
         """Bring the Dataset to a mark before the first batch. No checksum vouches for that, so try what its state does."""
 
         def first_batch() -> tuple[int, int, str | None] | None:
@@ -273,24 +273,24 @@ class StreamReader:
         self._state.rewind(opening)
         loaded = first_batch()
         if starts_anew:
-            return None if loaded == unloaded else Doubt.UNKNOWN_START
+            return None if loaded == unloaded else ResumeProblem.UNKNOWN_START
         self._state.rewind(opening)
         is_repeated = loaded is not None and first_batch() == loaded
         self._state.rewind(opening)
-        return None if is_repeated else Doubt.UNKNOWN_START
+        return None if is_repeated else ResumeProblem.UNKNOWN_START
 
-    def _try_again(self, mark: Mark, task: Read) -> Doubt | None:
+    def _try_again(self, mark: Mark, task: ReadTask) -> ResumeProblem | None:
         """Tell a wrong state from batches that differ each time, as they do with a timestamp or an unseeded generator."""
         checksum, state = self._checksum, self._state.take()
         self._replay(mark, task)
         if self._is_at(mark):
             return None
         if self._checksum == checksum or self._reads != mark.reads or self._state.take() != state:
-            return Doubt.WRONG
+            return ResumeProblem.WRONG
         self._checksum = mark.checksum
-        return Doubt.UNCHECKED
+        return ResumeProblem.UNCHECKED
 
-    def _read_from_start(self, mark: Mark, task: Begin) -> Doubt | None:
+    def _read_from_start(self, mark: Mark, task: BeginTask) -> ResumeProblem | None:
         """Undo a resume that has missed the mark, and go there without the Dataset's own state.
 
         If this misses the mark in the same way, the state was right, and the values differ from those of the process that saved it.
@@ -306,7 +306,7 @@ class StreamReader:
         if self._is_at(mark) or self._reads != mark.reads or self._outcome() != self._missed:
             return None
         self._bookmark, self._checksum = mark.bookmark, mark.checksum
-        return Doubt.UNCHECKED
+        return ResumeProblem.UNCHECKED
 
     def _outcome(self) -> tuple[int, int, str | None]:
         """Return the number of batches, the fingerprint of the last one, and the Dataset's state."""
@@ -315,12 +315,12 @@ class StreamReader:
     def _is_at(self, mark: Mark) -> bool:
         return (self._reads, self._checksum) == (mark.reads, mark.checksum)
 
-    def _replay(self, mark: Mark, task: Read) -> None:
+    def _replay(self, mark: Mark, task: ReadTask) -> None:
         """Go to a mark's bookmark, and read on to the mark."""
         bookmark = self._bookmark = mark.bookmark
         assert bookmark is not None
         self._reads, self._checksum, self._drew = bookmark.reads, bookmark.checksum, mark.drew
-        state = _state_in_pass(bookmark)
+        state = _state_after_opening(bookmark)
         if state is None:
             self._restore(bookmark.opening)
         else:  # the Dataset's generators are part of its state
@@ -338,58 +338,71 @@ class StreamReader:
         if mark.ended:
             self._finish(task)
 
-    def _finish(self, task: Read) -> None:
+    def _finish(self, task: ReadTask) -> None:
         """Let the Dataset find its end, since it may prepare its next pass there."""
         assert self._bookmark is not None
-        bookmark, place = self._bookmark, (self._reads, self._checksum)
+        bookmark, reached = self._bookmark, (self._reads, self._checksum)
         with suppress(StopIteration):
             self._read(task)
             if bookmark.end_state is not None:  # the Dataset didn't stop, so load the state saved at its end
                 self._state.load(bookmark.end_state)
         if bookmark.ending is not None:
             set_states(bookmark.ending)
-        self._reads, self._checksum = place
+        self._reads, self._checksum = reached
         self._ended = True
 
-    def _resume_in_loop(self, task: Begin, first: str | None) -> Result:
+    def _resume_in_loop(self, task: BeginTask, first: str | None) -> Result:
         """Replay, and give the loop its generators back. One that only the Dataset has drawn from stays where the replay leaves it."""
         assert task.mark is not None and task.mark.bookmark is not None and task.now is not None
         loops, began = get_states(), task.mark.bookmark.opening.states
         try:
             result = Result(self._resume(task, first), mark=self._mark())
-            if result.batch is Doubt.WRONG:
+            if result.batch is ResumeProblem.WRONG:
                 return result
-            self._owed.extend(self._answer(task.read) for _ in range(task.ahead))
-            loops = States._make(new if new == saved != start else old for old, new, saved, start in zip(loops, get_states(), task.now, began))
+            self._pending.extend(self._answer(task.read) for _ in range(task.ahead))
+            loops = _states_after_replay(loops, get_states(), task.now, began)
         finally:
             set_states(loops)
         return result
 
-    def _leave_as(self, mark: Mark, task: Read) -> None:
+    def _restore_previous(self, mark: Mark, task: ReadTask) -> None:
         """Bring the Dataset, and a worker's generators, to where an earlier pass left them."""
         assert mark.bookmark is not None
-        chain, epoch = self._chain, self._chain.epoch()
-        if self._seat.workers:
+        samplers, epoch = self._samplers, self._samplers.epoch()
+        if self._context.workers:
             self._repeat_end(mark, task)
-        elif chain.told is None or epoch is not None:  # else we couldn't repeat the program's set_epoch, which the state may undo
+        elif samplers.epoch_sampler is None or epoch is not None:  # else we couldn't repeat the program's set_epoch, which the state may undo
             with keeping_seeds():
-                chain.set_epoch(mark.bookmark.opening.epoch)
+                samplers.set_epoch(mark.bookmark.opening.epoch)
                 self._repeat_end(mark, task)
             if epoch != mark.bookmark.opening.epoch:
-                chain.told.set_epoch(epoch)
+                samplers.epoch_sampler.set_epoch(epoch)
         self._state.forget_loaded()
 
-    def _repeat_end(self, mark: Mark, task: Read) -> None:
+    def _repeat_end(self, mark: Mark, task: ReadTask) -> None:
         """Read the last batch of an earlier pass again. If the loop had left that pass, only this batch vouches for the position."""
         self._replay(_at_first_state(mark) if _has_first_state(mark) else mark, task)
         if not (self._is_at(mark) or mark.ended or mark.drew):
             warn(UNCHECKED)
 
     def _restore(self, snapshot: Snapshot) -> None:
-        self._chain.restore(snapshot._replace(epoch=None))  # which is the program's to set
+        self._samplers.restore(snapshot._replace(epoch=None))  # which is the program's to set
 
 
-def _state_in_pass(bookmark: Bookmark) -> str | None:
+def _states_after_replay(of_loop: States, after_replay: States, at_save: States, at_opening: States) -> States:
+    """Return the states in which a replay without workers leaves the global generators.
+
+    If the replay alone has brought a generator to its saved state, only the Dataset draws from it, and it keeps that state.
+    Each other generator goes back to the state that the loop had.
+    """
+    states = []
+    for own, replayed, saved, initial in zip(of_loop, after_replay, at_save, at_opening):
+        only_dataset_drew = replayed == saved and saved != initial
+        states.append(replayed if only_dataset_drew else own)
+    return States._make(states)
+
+
+def _state_after_opening(bookmark: Bookmark) -> str | None:
     """Return the Dataset's state at a bookmark, unless that is the opening."""
     return bookmark.state if bookmark.reads else None
 
@@ -397,7 +410,7 @@ def _state_in_pass(bookmark: Bookmark) -> str | None:
 def _has_first_state(mark: Mark) -> bool:
     """Report whether a mark is after the first batch of a pass, and has the Dataset's state from there."""
     bookmark = mark.bookmark
-    return bookmark is not None and _state_in_pass(bookmark) is None and bookmark.end_state is not None and mark.reads == 1 and not mark.ended
+    return bookmark is not None and _state_after_opening(bookmark) is None and bookmark.end_state is not None and mark.reads == 1 and not mark.ended
 
 
 def _at_first_state(mark: Mark) -> Mark:
@@ -408,4 +421,4 @@ def _at_first_state(mark: Mark) -> Mark:
 
 def holds_state(mark: Mark | None) -> bool:
     """Report whether a mark has a state of the Dataset's own."""
-    return mark is not None and mark.bookmark is not None and (_state_in_pass(mark.bookmark) is not None or _has_first_state(mark))
+    return mark is not None and mark.bookmark is not None and (_state_after_opening(mark.bookmark) is not None or _has_first_state(mark))

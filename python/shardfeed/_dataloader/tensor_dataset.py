@@ -10,15 +10,15 @@ from torch.utils.data import Subset, TensorDataset
 
 from .._batches.memory import is_dense
 from .._native import originals
-from .._workers.seat import Seat
-from .._workers.shared import LARGE
+from .._workers.context import WorkerContext
+from .._workers.shared_memory import LARGE
 from .fingerprint import as_int64
 
 _INTEGERS = frozenset({int, numpy.int32, numpy.int64})
 _OF_NUMPY = frozenset({torch.uint8, torch.int16, torch.int32, torch.int64, torch.float16, torch.float32, torch.float64})
 
 
-def gather(dataset: Any, indices: Any, seat: Seat) -> list[torch.Tensor] | None:
+def gather(dataset: Any, indices: Any, context: WorkerContext) -> list[torch.Tensor] | None:
     """Return the batch that default_collate would make of some rows, or None if they must be read one by one.
 
     That is also the result for a row that doesn't exist, so that the error is the Dataset's own.
@@ -30,7 +30,7 @@ def gather(dataset: Any, indices: Any, seat: Seat) -> list[torch.Tensor] | None:
     if rows is None or not _is_stock(dataset, TensorDataset, "__getitem__") or hasattr(dataset, "__getitems__"):
         return None
     try:
-        return [_select(tensor, rows, seat) for tensor in dataset.tensors]
+        return [_select(tensor, rows, context) for tensor in dataset.tensors]
     except (IndexError, RuntimeError, TypeError):
         return None
 
@@ -66,16 +66,16 @@ def rows_in(subset: Any, rows: Any) -> Any:
     return None
 
 
-def _select(tensor: Any, rows: Any, seat: Seat) -> torch.Tensor:
+def _select(tensor: Any, rows: Any, context: WorkerContext) -> torch.Tensor:
     """Return some rows of a tensor. Raise TypeError if stacking them may give more than their values, in the usual layout."""
     if type(tensor) is not torch.Tensor:
         raise TypeError("a subclass may index in its own way")
-    if not seat.workers and tensor.dtype in _OF_NUMPY:  # torch would wake its threads, which is slow on busy cores
+    if not context.workers and tensor.dtype in _OF_NUMPY:  # torch would wake its threads, which is slow on busy cores
         array = tensor.numpy()  # which raises for gradients, sparse tensors and other devices
         if array.flags.c_contiguous:
             return torch.from_numpy(array.take(rows, 0))
     if not is_dense(tensor) or (tensor.dim() >= 4 and not tensor.is_contiguous()):  # a stack of images may keep their order of channels
         raise TypeError("the tensor isn't plain")
-    if seat.workers and tensor[0].nbytes * len(rows) >= LARGE:
-        return torch.index_select(tensor, 0, torch.from_numpy(rows), out=seat.stacker.empty(len(rows), tensor[0]))
+    if context.workers and tensor[0].nbytes * len(rows) >= LARGE:
+        return torch.index_select(tensor, 0, torch.from_numpy(rows), out=context.stacker.empty(len(rows), tensor[0]))
     return tensor.index_select(0, torch.from_numpy(rows))

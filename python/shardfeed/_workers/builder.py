@@ -21,23 +21,23 @@ from .._data.source import Source
 from .._deferred import Recorder
 from .._feed.rows import decode
 from .._native.report import Report, Settings
-from .._native.runner import Runner
+from .._native.runner import NativeRunner
 from .._states import get_states
 from . import passing
+from .context import NO_ROW, WorkerContext, pose_as_torch_worker
 from .copying import copy_row
 from .errors import Failure
-from .generators import Generators
-from .memory import Watch
-from .native import NativeColumns
-from .photos import NotDecoded, PhotoDecoder
+from .generators import GeneratorWatch
+from .image_decoder import ImageDecoder, NotDecoded
+from .native_columns import NativeColumns
 from .reach import code_of
 from .results import Stages, call_together
-from .seat import NO_ROW, Seat, pose_as_torch_worker
 from .seeds import sample_seed, seeder, torch_seeder
+from .stateful import StateWatch
 
 
 @dataclass
-class Recipe:
+class BatchSpec:
     """The user's code and its settings. It is pickled for workers that aren't forked."""
 
     source: Source
@@ -54,16 +54,16 @@ class Recipe:
     epoch: int = 0  # in which the workers start
     init: Callable[[int], Any] | None = None  # the worker_init_fn
 
-    def start(self, seat: Seat) -> Callable[[Step], Result | None]:
+    def start(self, context: WorkerContext) -> Callable[[Step], Result | None]:
         """Prepare a worker, and return the function that makes its batches."""
-        generators = Generators(code_of(self.source), in_loop=False)
-        seeder("worker", self.seed, self.epoch, self.rank)(seat.number)
+        generators = GeneratorWatch(code_of(self.source), in_loop=False)
+        seeder("worker", self.seed, self.epoch, self.rank)(context.number)
         if self.tensors or sys.modules.get("torch") is not None:
-            pose_as_torch_worker(seat, sample_seed(), self.source.dataset, seat.stacker.stack)
+            pose_as_torch_worker(context, sample_seed(), self.source.dataset, context.stacker.stack)
         if self.init is not None:
             with generators.seeding():
-                self.init(seat.number)
-        return Maker(self, seat, generators).make
+                self.init(context.number)
+        return BatchBuilder(self, context, generators).build
 
 
 class Result(NamedTuple):
@@ -74,7 +74,7 @@ class Result(NamedTuple):
     samples: list[Any] | None  # that the batch has, if some were replaced
     user_seconds: float
     decode_seconds: float
-    unseeded: str  # see Generators
+    unseeded: str  # see GeneratorWatch
     drew: bool  # whether the first sample of the epoch has drawn from a global generator
     warnings_wait: bool  # whether the Go process has warnings for the loop
     native: Report
@@ -86,14 +86,14 @@ class _NeedsAllowed(Exception):
     """A row has to be replaced, and the step doesn't have the rows that the user's sampler allows."""
 
 
-class Maker:
+class BatchBuilder:
     """Follows a recipe in this process."""
 
-    def __init__(self, recipe: Recipe, seat: Seat, generators: Generators) -> None:
+    def __init__(self, spec: BatchSpec, context: WorkerContext, generators: GeneratorWatch) -> None:
         self._generators = generators
-        self._recipe, self._calls, self._stacker, self._current = recipe, seat.calls, seat.stacker, seat.current
-        self._source = recipe.source
-        self._in_batches = _reads_batches(self._source.data) and not recipe.drops  # write seeds by row
+        self._spec, self._calls, self._stacker, self._status = spec, context.calls, context.stacker, context.status
+        self._source = spec.source
+        self._in_batches = _reads_batches(self._source.data) and not spec.drops  # write seeds by row
         self._has_streams = bool(self._source.files and self._source.files.streams())
         self._holdout = Holdout(self._source.data)
         self._skipped: dict[int | str, Failure] = {}
@@ -102,31 +102,31 @@ class Maker:
         self._warnings: list[str] = []
         self._waited = self._decoded = 0.0
         self._drew = False
-        self._runner = Runner(recipe.native, seat.memory, seat.workers)
+        self._runner = NativeRunner(spec.native, context.memory, context.workers)
         self._recorder = Recorder(self._runner)
-        self._photos = PhotoDecoder(self._runner, stays_lazy=seat.workers > 0 and not recipe.drops)
-        self._native = NativeColumns(self._source, self._runner, seat.stacker) if self._source.native_columns else None
+        self._decoder = ImageDecoder(self._runner, stays_lazy=context.workers > 0 and not spec.drops)
+        self._native = NativeColumns(self._source, self._runner, context.stacker) if self._source.native_columns else None
         self._last_step: tuple[int, int] | None = None  # its epoch and number
         transform = self._source.transform
         self._is_batched = isinstance(transform, Stages) and transform.batched
-        known = getattr(self._source.collator, "_known", passing.NOTHING) if recipe.drops else passing.NOTHING
+        known = getattr(self._source.collator, "_known", passing.NOTHING) if spec.drops else passing.NOTHING
         self._call = partial(passing.call_batched, transform, known=known)
         if not self._is_batched:
-            self._call = partial(_transformed, transform, drops=recipe.drops, known=known)
-        self._watch = Watch(self._call, transform, self._is_batched) if recipe.notes_memory else None
+            self._call = partial(_transformed, transform, drops=spec.drops, known=known)
+        self._watch = StateWatch(self._call, transform, self._is_batched) if spec.notes_memory else None
 
     def close(self) -> None:
         """End the Go process that decodes and transforms images."""
         self._runner.close()
 
-    def make(self, step: Step) -> Result | None:
+    def build(self, step: Step) -> Result | None:
         """Return the batch of a step, or raise a Failure. Return None if the step has to come again, with the rows in Step.allowed."""
         began, rows = perf_counter(), list(step.samples)
         self._skipped, self._waited, self._decoded = {}, 0.0, 0.0
         self._drew = self._lost = False
         self._warnings = []
         self._generators.begin_batch()
-        self._note_pass(step)
+        self._note_iteration(step)
         try:
             with self._recording(len(rows)):
                 batch = self._batch(step, rows)
@@ -140,9 +140,9 @@ class Maker:
             # The numbers of a stream's samples would tell the user nothing.
             raise Failure(error, f"batch {step.number} of epoch {step.epoch}" if self._has_streams else step.describe()) from None
         finally:
-            self._current[0] = NO_ROW
-            self._stacker.staged.clear()
-            self._photos.finish()
+            self._status[0] = NO_ROW
+            self._stacker.partial_stacks.clear()
+            self._decoder.finish()
             report = self._recorder.report(None if self._native is None else self._native.finish())
         self._decoded += report.seconds
         self._generators.look()
@@ -152,7 +152,7 @@ class Maker:
         return Result(batch, self._skipped, replaced, user, self._decoded, self._generators.unseeded, self._drew, warned, report, self._remembers(), origins)
 
     def _origins(self, rows: list[Any]) -> Origins | None:
-        if not self._recipe.origins:
+        if not self._spec.origins:
             return None
         if self._calls is None:
             return Origins(None, rows)
@@ -161,14 +161,14 @@ class Maker:
         self._waited += perf_counter() - began
         return Origins(encoded)
 
-    def _note_pass(self, step: Step) -> None:
+    def _note_iteration(self, step: Step) -> None:
         """At the first step of each pass, have patches looked for again."""
         last, self._last_step = self._last_step, (step.epoch, step.number)
         if last is None or step.epoch != last[0] or step.number <= last[1]:
-            self._runner.begin_pass()
+            self._runner.begin_iteration()
 
     def _recording(self, rows: int) -> AbstractContextManager[None]:
-        """Return the context that defers images. A Watch compares results with those of forks, so it needs ordinary ones."""
+        """Return the context that defers images. A StateWatch compares results with those of forks, so it needs ordinary ones."""
         if self._watch is None:
             return self._recorder.batch(rows)
         self._runner.count(0, rows)
@@ -178,17 +178,17 @@ class Maker:
         """Return the batch. The samples end with this call, or their deferred images would be computed a second time."""
         with self._holdout:
             samples = self._made_together(step, rows) if self._is_batched else self._samples(step, rows)
-        self._current[0] = NO_ROW
-        seeder("collate", self._recipe.seed, step.epoch, self._recipe.rank)(step.number)
+        self._status[0] = NO_ROW
+        seeder("collate", self._spec.seed, step.epoch, self._spec.rank)(step.number)
         self._recorder.begin_collating()
         return self._join(samples)
 
     def _made_together(self, step: Step, rows: list[Any]) -> list[Any]:
         """Return the results of a batched transform of write. A call is seeded by its first row."""
-        seed = seeder("call", self._recipe.seed)
+        seed = seeder("call", self._spec.seed)
 
         def call(k: int, samples: list[Any]) -> Any:
-            self._current[0] = NO_ROW
+            self._status[0] = NO_ROW
             seed(step.positions[k])
             return self._call(samples) if self._watch is None else self._watch.call(samples)
 
@@ -212,13 +212,13 @@ class Maker:
 
     def _samples(self, step: Step, rows: list[Any]) -> Any:
         """Return the transformed samples. Replacements take the place of bad rows in rows."""
-        recipe, current, stacker = self._recipe, self._current, self._stacker
+        spec, status, stacker = self._spec, self._status, self._stacker
         data, transform = self._source.data, None if self._is_batched else self._source.transform
-        key = "sample", recipe.seed, step.epoch, recipe.rank if recipe.own_sampler else "all"
+        key = "sample", spec.seed, step.epoch, spec.rank if spec.own_sampler else "all"
         if self._native is not None:
             together = self._read_natively(self._native, step, rows, torch_seeder(*key))
-        elif self._takes_photos():
-            together = self._read_with_photos(step, rows)
+        elif self._decodes_images():
+            together = self._read_with_images(step, rows)
         else:
             together = self._read_together(step, rows) if self._in_batches or data is None else None
         if self._in_batches and transform is None:
@@ -226,17 +226,17 @@ class Maker:
         seed = seeder(*key)
         runs_code = transform is not None or not (data is None or hasattr(data, "_makes_new_rows"))  # of the user's
         samples: list[Any] = []
-        staging = self._source.collator is None and not (self._native and self._native.has_stack())
+        stacks_early = self._source.collator is None and not (self._native and self._native.has_stack())
         for k, (row, position) in enumerate(zip(rows, step.positions)):
-            if current[1]:
+            if status[1]:
                 raise SystemExit
-            if self._lost and recipe.drops and row != step.samples[k]:  # write stores no row twice
+            if self._lost and spec.drops and row != step.samples[k]:  # write stores no row twice
                 samples.append(None)
                 continue
-            current[0] = row if type(row) is int and 0 <= row < 2**63 else NO_ROW
-            if runs_code or not recipe.drops:
+            status[0] = row if type(row) is int and 0 <= row < 2**63 else NO_ROW
+            if runs_code or not spec.drops:
                 seed(position)
-            before = get_states() if recipe.notes_draws and position == 0 else None
+            before = get_states() if spec.notes_draws and position == 0 else None
             try:
                 sample = data[row] if together is None else self._item_or_error(step, row, together, k)
                 if self._native is not None:
@@ -245,7 +245,7 @@ class Maker:
                     sample = self._watch.call(sample)
                 elif transform is not None:
                     sample = self._call(sample)
-                if recipe.drops and runs_code:
+                if spec.drops and runs_code:
                     sample = copy_row(sample)
             except BaseException as error:
                 rows[k], sample = self._replace(step, row, error, lambda: seed(position))  # noqa: B023
@@ -253,20 +253,20 @@ class Maker:
                 self._drew = before != get_states()
             if k < 2:  # a whole batch may draw too many numbers to follow
                 self._generators.look()
-            if staging:
-                sample = stacker.stage(sample, k, len(rows))
-                staging = bool(stacker.staged)
+            if stacks_early:
+                sample = stacker.stack_early(sample, k, len(rows))
+                stacks_early = bool(stacker.partial_stacks)
             samples.append(sample)
         return samples
 
-    def _takes_photos(self) -> bool:
+    def _decodes_images(self) -> bool:
         """Report whether to decode the photos of counted rows here, which saves copies of their pixels."""
-        return self._source.has_images and not (self._has_streams or self._recipe.drops or self._runner.known_obstacle())
+        return self._source.has_images and not (self._has_streams or self._spec.drops or self._runner.known_obstacle())
 
-    def _read_with_photos(self, step: Step, rows: list[Any]) -> Any:
+    def _read_with_images(self, step: Step, rows: list[Any]) -> Any:
         payload = self._payload(step, rows, photos=True)
         began = perf_counter()
-        together = self._photos.counted_rows(payload)
+        together = self._decoder.counted_rows(payload)
         self._decoded += perf_counter() - began
         return together
 
@@ -278,10 +278,10 @@ class Maker:
 
     def _read_together(self, step: Step, rows: list[Any]) -> Any:
         """Read rows with one call. If __getitems__ fails, find the bad rows one by one."""
-        recipe = self._recipe
+        spec = self._spec
 
         def seed() -> None:
-            seeder("read", recipe.seed, step.epoch, recipe.rank)(step.number)
+            seeder("read", spec.seed, step.epoch, spec.rank)(step.number)
 
         seed()
         try:
@@ -305,7 +305,7 @@ class Maker:
             data = self._source.data
             return data.__getitems__(list(rows)) if self._in_batches else [data[row] for row in rows]
         payload = self._payload(step, rows)
-        return self._photos.stream_rows(payload) if self._has_streams else decode(payload)
+        return self._decoder.stream_rows(payload) if self._has_streams else decode(payload)
 
     def _read_one(self, step: Step, row: int) -> Any:
         """Read a row again. Its replacement won't do, since the other columns are the row's own."""
@@ -345,7 +345,7 @@ class Maker:
         """Return the next good row that may replace a bad one, and its sample, as far as skip_bad allows."""
         first = failure = self._skippable(row, error)
         bad = int(row)
-        if self._recipe.drops:
+        if self._spec.drops:
             self._skipped[bad] = failure
             return bad, None
         for other in self._replacements(step, bad):
@@ -353,7 +353,7 @@ class Maker:
             if not may_skip(origin or bad, self._skipped, self._source.skip_bad):
                 raise Failure(failure.error, (origin or f"row {bad}") + too_many(self._source.skip_bad))
             self._skipped[origin or bad] = failure
-            self._current[0] = other
+            self._status[0] = other
             seed()
             try:
                 read = [other]
@@ -378,7 +378,7 @@ class Maker:
     def _replacements(self, step: Step, row: int) -> Iterator[int]:
         """Return the rows that may replace a bad one, the best first."""
         if self._calls is None:
-            return rows_after(row, self._recipe.length, self._allowed_in(step))
+            return rows_after(row, self._spec.length, self._allowed_in(step))
         return self._calls.replacements(step.epoch, row, self._allowed_in(step), self._warnings)
 
     def _allowed_in(self, step: Step) -> bytes:

@@ -10,8 +10,8 @@ from typing import Any
 
 from torch.utils.data import ConcatDataset, Subset
 
-from .._native import Job, Made, Plan, Runner, folders
-from .small import SmallReader, has_small_images
+from .._native import NativeBatch, NativeRunner, Plan, SampleJob, folders
+from .image_arrays import ImageArrayReader, has_image_arrays
 
 
 def has_image_folder(dataset: Any) -> bool:
@@ -23,57 +23,57 @@ def has_image_folder(dataset: Any) -> bool:
     return isinstance(dataset, getattr(sys.modules.get("torchvision.datasets"), "ImageFolder", ()))
 
 
-def is_small(dataset: Any) -> bool:
-    """Report whether a Dataset is for a SmallReader. With an ImageFolder among its parts, each sample has its own seed."""
-    return has_small_images(dataset) and not has_image_folder(dataset)
+def uses_array_reader(dataset: Any) -> bool:
+    """Report whether a Dataset is for a ImageArrayReader. With an ImageFolder among its parts, each sample has its own seed."""
+    return has_image_arrays(dataset) and not has_image_folder(dataset)
 
 
-class Photos:
+class FolderSamples:
     """The results of Go for the rows of one batch."""
 
-    def __init__(self, made: Made, labels: list[tuple[Any, Any]]) -> None:
-        self.made = made
+    def __init__(self, native: NativeBatch, labels: list[tuple[Any, Any]]) -> None:
+        self.native = native
         self._labels = labels  # for each row, its target and its target_transform
 
-    def sample(self, place: int) -> tuple[Any, Any]:
+    def sample(self, offset: int) -> tuple[Any, Any]:
         """Return what the Dataset returns for a row that Go has made. Seed the generators first."""
-        image = self.made.finish(place)
-        target, transform = self._labels[place]
+        image = self.native.finish(offset)
+        target, transform = self._labels[offset]
         return image, target if transform is None else transform(target)
 
-    def target(self, place: int, seed: Callable[[int], None]) -> Any:
+    def target(self, offset: int, seed: Callable[[int], None]) -> Any:
         """Return the target of a row whose image is in made.stacked. It calls seed with the place if any code may draw."""
-        target, transform = self._labels[place]
+        target, transform = self._labels[offset]
         if transform is None:
             return target
-        seed(place)
-        self.made.skip(place)
+        seed(offset)
+        self.native.skip(offset)
         return transform(target)
 
 
-class PhotoReader:
+class ImageFolderReader:
     """Looks at a reader's own copy of the Dataset for each batch, so it follows the changes that PyTorch would follow."""
 
-    def __init__(self, dataset: Any, runner: Runner) -> None:
+    def __init__(self, dataset: Any, runner: NativeRunner) -> None:
         self._dataset = dataset
         self._runner = runner
         self._refusal = ""
-        self.small = SmallReader(dataset, self._runner, not runner.is_worker()) if is_small(dataset) else None
+        self.array_reader = ImageArrayReader(dataset, self._runner, not runner.is_worker()) if uses_array_reader(dataset) else None
 
-    def begin_pass(self) -> None:
+    def begin_iteration(self) -> None:
         """Look for patches of the Dataset's classes."""
         refusal = folders.refusal(self._dataset)
-        if self.small is None:
+        if self.array_reader is None:
             self._refusal = refusal
         else:
-            self.small.begin_pass()
+            self.array_reader.begin_iteration()
 
-    def read(self, rows: Sequence[Any], seed_of: Callable[[int], int]) -> Photos:
+    def read(self, rows: Sequence[Any], seed_of: Callable[[int], int]) -> FolderSamples:
         """Read some rows. seed_of returns torch's seed for a place in the batch."""
         plans: dict[int, Plan | None] = {}  # by the id of a transform
-        jobs: list[Job | None] = [None] * len(rows)
+        jobs: list[SampleJob | None] = [None] * len(rows)
         labels: list[tuple[Any, Any]] = [(None, None)] * len(rows)
-        for place, row in enumerate(rows):
+        for offset, row in enumerate(rows):
             found = folders.locate(self._dataset, row)
             if found is None:
                 self._runner.note(self._refusal or "the Dataset has changed, or the sampler gives unusual indices")
@@ -91,6 +91,6 @@ class PhotoReader:
             if not plan.admits(path):
                 self._runner.refuse(path, "it may have metadata, which the transforms keep or drop by chance before your code sees it")
                 continue
-            jobs[place] = Job(plan, path, seed_of(place))
-            labels[place] = entry[1], folder.target_transform
-        return Photos(self._runner.run(jobs), labels)
+            jobs[offset] = SampleJob(plan, path, seed_of(offset))
+            labels[offset] = entry[1], folder.target_transform
+        return FolderSamples(self._runner.run(jobs), labels)

@@ -16,7 +16,7 @@ DEPTHS = {"L": 1, "RGB": 4}  # the modes that recipes have, and the bytes of the
 
 
 @dataclass(eq=False)
-class Source:
+class SourceImage:
     """The bytes of a JPEG file, or a copy of an image's pixels."""
 
     data: bytes | Buffer
@@ -24,7 +24,7 @@ class Source:
     size: Size
 
 
-class Step(NamedTuple):
+class Operation(NamedTuple):
     """An operation, as Go's package internal/deferred lists them. Only Python knows rgb, which makes a gray image RGB."""
 
     op: str
@@ -32,17 +32,17 @@ class Step(NamedTuple):
     table: bytes = b""
 
 
-class Recipe(NamedTuple):
+class ImageSpec(NamedTuple):
     """An image of this mode and size."""
 
-    source: Source
-    steps: tuple[Step, ...]
+    source: SourceImage
+    operations: tuple[Operation, ...]
     mode: str
     size: Size
 
-    def then(self, step: Step, size: Size | None = None, mode: str | None = None) -> Recipe:
+    def then(self, operation: Operation, size: Size | None = None, mode: str | None = None) -> ImageSpec:
         """Return the recipe with one more step."""
-        return Recipe(self.source, (*self.steps, step), mode or self.mode, size or self.size)
+        return ImageSpec(self.source, (*self.operations, operation), mode or self.mode, size or self.size)
 
 
 @functools.cache
@@ -67,18 +67,18 @@ def _mapped(memory: Any, mode: str, size: Size) -> Any:
     return pillow().core.map_buffer(memory, size, "raw", 0, ("RGBX" if mode == "RGB" else mode, 0, 1))
 
 
-def decode(source: Source) -> Any:
+def decode(source: SourceImage) -> Any:
     """Return the image of a source. The thread must have no recording."""
     if isinstance(source.data, bytes):
         return pillow().frombytes(source.mode, source.size, source.data, "jpeg", source.mode, "")
     return pillow().Image()._new(copy_in(source.data.array, source.mode, source.size))
 
 
-def replay(image: Any, steps: tuple[Step, ...]) -> Any:
+def replay(image: Any, operations: tuple[Operation, ...]) -> Any:
     """Return a new image after some steps. The thread must have no recording."""
-    for op, args, table in steps:
+    for op, args, table in operations:
         image = image.point(list(table[: 256 * len(image.getbands())])) if op == "point" else _IN_PILLOW[op](image, *args)
-    return image if steps else image.copy()
+    return image if operations else image.copy()
 
 
 def _resize(image: Any, width: int, height: int, resample: int, *box: float) -> Any:

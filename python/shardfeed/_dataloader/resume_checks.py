@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from .._options.warning import warn
-from .chain import Chain
-from .own_state import OwnState
+from .dataset_state import DatasetState
 from .record import Record
+from .sampler_stack import SamplerStack
 
 _OWN_STATE = "give each rank its own state"
 
@@ -35,16 +35,16 @@ def has_moved_on(saved: Record, epoch: int | None) -> bool:
     return epoch > max(epochs)
 
 
-def warn_of_next_epoch(saved: Record, record: Record, chain: Chain, has_generators: bool) -> None:
+def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, has_generators: bool) -> None:
     """Warn if the pass after a finished one is going to repeat earlier rows."""
-    if saved.key is not None and saved.key[2] == 0 and saved.epoch is not None and chain.epoch() == saved.epoch and not saved.left:
+    if saved.key is not None and saved.key[2] == 0 and saved.epoch is not None and samplers.epoch() == saved.epoch and not saved.left:
         warn(
             f"the state is from the end of epoch {saved.epoch}, and the sampler still has that epoch, so this pass repeats its rows: "
             f"start the loop at epoch {saved.epoch + 1}, and call set_epoch before each pass"
         )
-    if saved.drew and not has_generators and chain.told is None:
+    if saved.drew and not has_generators and samplers.epoch_sampler is None:
         warn(f"the state is from rank {saved.rank}, whose seeds are others, so rank {record.rank} may repeat its first shuffles: {_OWN_STATE}")
-    if saved.iterable and saved.rank != record.rank and (saved.persistent or not saved.workers) and _carries_state(chain.outer):
+    if saved.iterable and saved.rank != record.rank and (saved.persistent or not saved.workers) and _carries_state(samplers.outer):
         warn(f"the state is from rank {saved.rank}, so the IterableDataset of rank {record.rank} starts as in its first pass: {_OWN_STATE}")
 
 
@@ -108,7 +108,7 @@ def of_marks(saved: Record, replayed: Record) -> str:
 
 def _carries_state(dataset: Any) -> bool:
     """Report whether only its own state tells an IterableDataset which pass it is in."""
-    return OwnState(dataset).is_usable and Chain(dataset).told is None
+    return DatasetState(dataset).is_usable and SamplerStack(dataset).epoch_sampler is None
 
 
 def _other_world(saved: Record, record: Record) -> str:

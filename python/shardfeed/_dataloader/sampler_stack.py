@@ -30,7 +30,7 @@ class Snapshot(NamedTuple):
         return self.states != earlier.states or self.own != earlier.own
 
 
-class Chain:
+class SamplerStack:
     """A sampler or an IterableDataset, with the samplers that it wraps. generator and dataset are the loader's."""
 
     def __init__(self, outer: Any, generator: Any = None, dataset: Any = None) -> None:
@@ -42,28 +42,28 @@ class Chain:
         self.outer = outer
         self.generator = generator
         self._members = _members(outer)
-        told = [member for member in self._members if callable(_attribute(member, "set_epoch"))]
+        settable = [member for member in self._members if callable(_attribute(member, "set_epoch"))]
         # The member that the program tells the epoch. Not each shows it.
-        self.told: Any = next((member for member in told if _integer(member, "epoch") is not None), told[0] if told else None)
-        self._shows_epoch = _integer(self.told, "epoch") is not None
+        self.epoch_sampler: Any = next((member for member in settable if _integer(member, "epoch") is not None), settable[0] if settable else None)
+        self._shows_epoch = _integer(self.epoch_sampler, "epoch") is not None
 
     @staticmethod
-    def of(loader: Any) -> Chain:
+    def of(loader: Any) -> SamplerStack:
         """Return the chain of a DataLoader."""
-        return Chain(loader.dataset if isinstance(loader.dataset, IterableDataset) else loader._index_sampler, loader.generator, loader.dataset)
+        return SamplerStack(loader.dataset if isinstance(loader.dataset, IterableDataset) else loader._index_sampler, loader.generator, loader.dataset)
 
     def epoch(self) -> int | None:
         """Return the epoch that was set, or None if no member shows one."""
-        return int(self.told.epoch) if self._shows_epoch else None
+        return int(self.epoch_sampler.epoch) if self._shows_epoch else None
 
     def set_epoch(self, epoch: int | None) -> None:
         """Set the epoch, if it is another."""
         if self._shows_epoch and epoch not in (None, self.epoch()):
-            self.told.set_epoch(epoch)
+            self.epoch_sampler.set_epoch(epoch)
 
     def length(self, start: Snapshot, sized: Any = None) -> int | None:
         """Return the length of the sampler, or of sized, or None if it has none. Some samplers shuffle to find theirs."""
-        with self.keeping(), suppress(Exception):
+        with self.undoing_draws(), suppress(Exception):
             self.restore(start._replace(epoch=None))
             return len(self.outer if sized is None else sized)
         return None
@@ -103,7 +103,7 @@ class Chain:
         set_states(snapshot.states)
 
     @contextmanager
-    def keeping(self) -> Iterator[None]:
+    def undoing_draws(self) -> Iterator[None]:
         """Undo what the code in this context draws, and an epoch that it sets."""
         with settable_torch_generator():
             snapshot = self.snapshot()

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from typing import Any
 
 from .._options.warning import warn
-from . import refusals
-from .chain import Chain
+from . import resume_checks
 from .fetching import Fetcher
+from .iterable_reader import UNCHECKED, BeginTask, ReadTask, ResumeProblem, holds_state
+from .reader_spec import Result
 from .record import Mark, Progress, Record
-from .streams import UNCHECKED, Begin, Doubt, Read, holds_state
-from .work import Result
+from .sampler_stack import SamplerStack
 
 _LONG_REPLAY = 100  # batches
 _WRONG_STATE = (
@@ -25,14 +25,14 @@ _UNKNOWN_START = (
 )
 
 
-class IterablePass:
+class IterableIteration:
     """Makes tasks until all copies have ended, and keeps the mark of each."""
 
-    def __init__(self, loader: Any, chain: Chain, record: Record) -> None:
+    def __init__(self, loader: Any, samplers: SamplerStack, record: Record) -> None:
         self.record = record
-        rank = chain.rank()
+        rank = samplers.rank()
         key = f"{record.base_seed} {record.passes} {record.rank if rank is None else rank}"
-        self._read = Read(None if loader.batch_size is None else [None] * loader.batch_size, key)
+        self._read = ReadTask(None if loader.batch_size is None else [None] * loader.batch_size, key)
         self._no_marks = (None,) * max(1, record.workers)
         record.progress = Progress(marks=self._no_marks)
         record.previous = self._no_marks
@@ -50,7 +50,7 @@ class IterablePass:
             if saved is not None:
                 previous = [mark if _is_enough(mark) else None for mark in saved.progress.marks]
         # As in PyTorch, an error of iter(dataset) in a worker comes in place of its first batch.
-        self._call(fetcher, [Begin(self._read, record.shared_seed, mark) for mark in previous], raises=any(previous) or not record.workers)
+        self._call(fetcher, [BeginTask(self._read, record.shared_seed, mark) for mark in previous], raises=any(previous) or not record.workers)
         fetcher.begin(self)
 
     def resume(self, fetcher: Fetcher, saved: Record) -> None:
@@ -58,7 +58,7 @@ class IterablePass:
         assert saved.now is not None
         record = self.record
         if saved.rank != record.rank:  # of the marks of another rank, only the number of batches applies
-            self._call(fetcher, [Begin(self._read, record.shared_seed) for _ in self._no_marks], raises=True)
+            self._call(fetcher, [BeginTask(self._read, record.shared_seed) for _ in self._no_marks], raises=True)
             fetcher.begin(self)
             while record.given < saved.given and fetcher.next() is not None:
                 pass
@@ -66,48 +66,48 @@ class IterablePass:
         record.progress = saved.progress
         record.previous = saved.previous
         record.drawn = saved.drawn
-        begin = Begin(self._read, record.shared_seed)
+        begin = BeginTask(self._read, record.shared_seed)
         if not saved.workers:
             begin = begin._replace(now=saved.now.states, ahead=saved.drawn - saved.given)
         marks = zip(saved.previous, saved.progress.marks)
         tasks = [begin._replace(previous=previous, mark=mark) for previous, mark in marks]
-        doubts = self._call(fetcher, tasks, raises=True)
-        wrong = [mark for mark, doubt in zip(saved.progress.marks, doubts) if mark is not None and doubt is Doubt.WRONG]
+        problems = self._call(fetcher, tasks, raises=True)
+        wrong = [mark for mark, problem in zip(saved.progress.marks, problems) if mark is not None and problem is ResumeProblem.WRONG]
         if wrong:
-            doubts += self._read_from_start(fetcher, tasks, wrong)
-        if problem := refusals.of_marks(saved, record):
+            problems += self._read_from_start(fetcher, tasks, wrong)
+        if problem := resume_checks.of_marks(saved, record):
             fetcher.close()
             raise ValueError(_WRONG_STATE if wrong else problem)
-        if Doubt.UNCHECKED in doubts:
+        if ResumeProblem.UNCHECKED in problems:
             warn(UNCHECKED)
-        if Doubt.UNKNOWN_START in doubts:
+        if ResumeProblem.UNKNOWN_START in problems:
             warn(_UNKNOWN_START)
         fetcher.begin(self)
 
-    def _read_from_start(self, fetcher: Fetcher, tasks: list[Begin], wrong: list[Mark]) -> list[Doubt | None]:
+    def _read_from_start(self, fetcher: Fetcher, tasks: list[BeginTask], wrong: list[Mark]) -> list[ResumeProblem | None]:
         """Replay the copies that have missed their marks. A state that only lacks a shuffle is common, and gets no warning if that is quick."""
         batches = sum(mark.reads for mark in wrong)
         if batches >= _LONG_REPLAY:
             _warn_of_replay(batches)
-        doubts = self._call(fetcher, [task._replace(from_start=True) if task.mark else task for task in tasks], raises=True)
-        if batches < _LONG_REPLAY and Doubt.UNCHECKED not in doubts and not all(mark.drew for mark in wrong):
+        problems = self._call(fetcher, [task._replace(from_start=True) if task.mark else task for task in tasks], raises=True)
+        if batches < _LONG_REPLAY and ResumeProblem.UNCHECKED not in problems and not all(mark.drew for mark in wrong):
             _warn_of_replay(batches)
-        return doubts
+        return problems
 
     def is_live(self, worker: int) -> bool:
         mark = self.record.progress.marks[worker]
         return mark is None or not mark.ended
 
-    def task(self) -> Read:
+    def task(self) -> ReadTask:
         return self._read
 
-    def note(self, task: Begin | Read, worker: int, result: Result) -> bool:
+    def note(self, task: BeginTask | ReadTask, worker: int, result: Result) -> bool:
         given, early, turn, marks = self.record.progress
         last = marks[worker]
         mark = result.mark or last
         if mark is not None and mark.bookmark is None and last is not None:
             mark = mark._replace(bookmark=last.bookmark)
-        is_for_loop = isinstance(task, Read) and not (result.mark is not None and result.mark.ended)
+        is_for_loop = isinstance(task, ReadTask) and not (result.mark is not None and result.mark.ended)
         if is_for_loop:
             given += 1
             turn = worker + 1
@@ -115,7 +115,7 @@ class IterablePass:
         self.record.progress = Progress(given, early, turn, (*marks[:worker], mark, *marks[worker + 1 :]))
         return is_for_loop
 
-    def _call(self, fetcher: Fetcher, tasks: list[Begin], raises: bool) -> list[Doubt | None]:
+    def _call(self, fetcher: Fetcher, tasks: list[BeginTask], raises: bool) -> list[ResumeProblem | None]:
         results = fetcher.call_each(tasks)
         for worker, result in enumerate(results):
             if raises and result.failure is not None:
@@ -134,7 +134,7 @@ def _warn_of_replay(batches: int) -> None:
     )
 
 
-def can_bring_back(saved: Record, record: Record) -> bool:
+def can_restore_workers(saved: Record, record: Record) -> bool:
     """Report whether new workers can become what the persistent ones were after a saved pass."""
     return (saved.rank, saved.workers) == (record.rank, record.workers) and all(map(_is_enough, saved.progress.marks))
 

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 import torch
 
 from .._workers.reach import reachable
-from . import plain
+from . import typed_json
 from .identity import ByIdentity
 
 # The state that each Dataset had when a loader first used it, or "" if it had none.
@@ -17,38 +17,38 @@ _first_states: ByIdentity[str] = ByIdentity()
 _read: ByIdentity[bool] = ByIdentity()  # the Datasets from which a loop has taken batches
 
 
-class _Loaded(NamedTuple):
+class _LoadedDataset(NamedTuple):
     """A stream of datasets that may have got a state. It would start from there in all later passes too."""
 
-    stream: Any
+    dataset: Any
     start: Any  # the state that it had been given before
     progress: Any  # the object in which it counts its rows. Each pass makes a new one.
 
 
-class OwnState:
+class DatasetState:
     """Takes and loads the states of a Dataset, as text."""
 
     def __init__(self, dataset: Any) -> None:
         self._dataset = dataset
-        self._loaded: list[_Loaded] = []
+        self._loaded: list[_LoadedDataset] = []
         has_methods = all(callable(getattr(dataset, name, None)) for name in ("state_dict", "load_state_dict"))
         # A Module's state_dict holds weights, not a position. A datasets stream doesn't save its shuffle buffer.
-        loses_rows = isinstance(dataset, torch.nn.Module) or (_is_of_datasets(dataset) and _has_shuffle_buffer(dataset._ex_iterable))
+        loses_rows = isinstance(dataset, torch.nn.Module) or (_is_huggingface(dataset) and _has_shuffle_buffer(dataset._ex_iterable))
         self.is_usable = has_methods and not loses_rows
 
     def take(self) -> str | None:
         """Return the state, or None if it can't be had or stored. A replay then gives the same rows."""
         try:
-            return plain.dumps(self._dataset.state_dict())
+            return typed_json.dumps(self._dataset.state_dict())
         except Exception:
             self.is_usable = False
             return None
 
     def take_opening(self) -> str | None:
         """Return the state before iter(dataset), or None. Some Datasets have none yet, and a stream of datasets needs none."""
-        if self.is_usable and not _is_of_datasets(self._dataset):
+        if self.is_usable and not _is_huggingface(self._dataset):
             with suppress(Exception):
-                return plain.dumps(self._dataset.state_dict())
+                return typed_json.dumps(self._dataset.state_dict())
         return None
 
     def first(self) -> str | None:
@@ -74,29 +74,29 @@ class OwnState:
     def load(self, state: str) -> None:
         """Make the next iter(dataset) start at a state."""
         self.forget_loaded()
-        for stream in filter(_is_of_datasets, reachable([self._dataset]) if "datasets" in sys.modules else ()):
-            start = None if stream is self._dataset else getattr(stream, "_starting_state_dict", None)
-            self._loaded.append(_Loaded(stream, start, getattr(stream, "_state_dict", None)))
-        self._dataset.load_state_dict(plain.loads(state))
+        for dataset in filter(_is_huggingface, reachable([self._dataset]) if "datasets" in sys.modules else ()):
+            start = None if dataset is self._dataset else getattr(dataset, "_starting_state_dict", None)
+            self._loaded.append(_LoadedDataset(dataset, start, getattr(dataset, "_state_dict", None)))
+        self._dataset.load_state_dict(typed_json.loads(state))
 
     def forget_used(self) -> None:
         """After a batch, take the loaded state from the streams that have begun with it. A wrapper may begin others later."""
         waiting = []
         for loaded in self._loaded:
-            if loaded.stream is not self._dataset and getattr(loaded.stream, "_state_dict", None) is loaded.progress:
+            if loaded.dataset is not self._dataset and getattr(loaded.dataset, "_state_dict", None) is loaded.progress:
                 waiting.append(loaded)
             else:
-                loaded.stream._starting_state_dict = loaded.start
+                loaded.dataset._starting_state_dict = loaded.start
         self._loaded = waiting
 
     def forget_loaded(self) -> None:
         """Take the loaded state from all streams."""
         for loaded in self._loaded:
-            loaded.stream._starting_state_dict = loaded.start
+            loaded.dataset._starting_state_dict = loaded.start
         self._loaded = []
 
 
-def _is_of_datasets(dataset: Any) -> bool:
+def _is_huggingface(dataset: Any) -> bool:
     return issubclass(type(dataset), getattr(sys.modules.get("datasets"), "IterableDataset", ()))
 
 

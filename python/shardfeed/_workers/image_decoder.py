@@ -16,33 +16,33 @@ from typing import Any
 from .. import _lazy_pixels
 from .._feed import lazy_images, rows
 from .._feed.lazy_images import Content
-from .._native.runner import Runner
+from .._native.runner import NativeRunner
 
 
 class NotDecoded(Exception):
     """A row has an unchecked photo without pixels. Reading it again in the usual way gives its error."""
 
 
-class PhotoDecoder:
+class ImageDecoder:
     """Makes the images of photos. With stays_lazy, the batch may have lazy images, which suits a worker that pickles it."""
 
-    def __init__(self, runner: Runner, stays_lazy: bool = False) -> None:
+    def __init__(self, runner: NativeRunner, stays_lazy: bool = False) -> None:
         self.decoded = 0
         self._runner = runner
         self._stays_lazy = stays_lazy
         self._lock = threading.Lock()
         self._images: list[weakref.ref[Any]] = []  # for finish
 
-    def undecoded(self, photo: Any, mode: str, size: tuple[int, int]) -> Any:
+    def undecoded(self, encoded: Any, mode: str, size: tuple[int, int]) -> Any:
         """Return an image for a Stream's transform, which is decoded if it is used."""
-        return lazy_images.lazy(Content(bytes(photo), mode, size, self._decode_one))
+        return lazy_images.lazy(Content(bytes(encoded), mode, size, self._decode_one))
 
     def stream_rows(self, payload: bytearray) -> Sequence[Any]:
         """Return the rows of a payload with streams. Call finish after the batch."""
         new: list[Content] = []
 
-        def image(photo: Any, mode: str, size: tuple[int, int]) -> Any:
-            new.append(Content(photo, mode, size, self._decode_one))
+        def image(encoded: Any, mode: str, size: tuple[int, int]) -> Any:
+            new.append(Content(encoded, mode, size, self._decode_one))
             made = lazy_images.lazy(new[-1])
             if not self._stays_lazy:
                 self._images.append(weakref.ref(made))
@@ -61,13 +61,13 @@ class PhotoDecoder:
 
     def counted_rows(self, payload: bytearray) -> Sequence[Any]:
         """Decode the unchecked photos of a payload, and return its rows. A row may raise NotDecoded."""
-        contents = {place: Content(*photo, self._decode_one) for place, photo in rows.unchecked(payload).items()}
+        contents = {key: Content(*encoded, self._decode_one) for key, encoded in rows.unchecked(payload).items()}
         self._try(list(contents.values()))
         for content in contents.values():
             content.encoded = None  # or a kept image would keep the payload
 
-        def image(place: tuple[int, int], mode: str, size: tuple[int, int]) -> Any:
-            content = contents[place]
+        def image(key: tuple[int, int], mode: str, size: tuple[int, int]) -> Any:
+            content = contents[key]
             if content.pixels is None:
                 raise NotDecoded
             return lazy_images.lazy(content) if self._stays_lazy else content.image()
@@ -89,7 +89,7 @@ class PhotoDecoder:
         sizes = [len(content.mode) * content.size[0] * content.size[1] for content in contents]
         with self._lock:
             self.decoded += len(contents)
-            arrays, error = self._runner.decode_photos([content.encoded for content in contents], sizes)
+            arrays, error = self._runner.decode_images([content.encoded for content in contents], sizes)
         for content, array in zip(contents, arrays):
             content.pixels = array
         return error

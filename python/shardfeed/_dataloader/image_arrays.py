@@ -15,22 +15,22 @@ import numpy
 import torch
 from torch.utils.data import ConcatDataset, Subset
 
-from .._native import Plan, Runner, arrays, folders
+from .._native import NativeRunner, Plan, arrays, folders
 from .._native.arguments import Refusal
 from .._native.engine import Series, Shape
-from .._native.plan import advance
+from .._native.plan import skip_draws
 from .._states import torch_state
 from .._threads import owns_generators
-from .gathering import as_rows, rows_in
+from .tensor_dataset import as_rows, rows_in
 
 _UNUSUAL_ROWS = "the sampler or a Subset gives unusual indices"
 
 
-class _Part(NamedTuple):
+class _DatasetRows(NamedTuple):
     """The rows of a batch that are in one Dataset."""
 
     dataset: Any
-    places: Any  # in the batch
+    offsets: Any  # in the batch
     rows: Any
 
 
@@ -43,34 +43,34 @@ class _Batch(NamedTuple):
     target_transforms: list[Any]
 
 
-class Samples(NamedTuple):
+class ArraySamples(NamedTuple):
     """The samples of a batch."""
 
     stacked: Any  # the tensor of all images, or None if they are separate
     values: list[Any]  # the targets if there is a stack, and else the whole samples
 
 
-def has_small_images(dataset: Any) -> bool:
+def has_image_arrays(dataset: Any) -> bool:
     """Report whether a Dataset, or a part of it, is one of torchvision's in memory."""
     if isinstance(dataset, Subset):
-        return has_small_images(dataset.dataset)
+        return has_image_arrays(dataset.dataset)
     if isinstance(dataset, ConcatDataset):
-        return any(map(has_small_images, dataset.datasets))
+        return any(map(has_image_arrays, dataset.datasets))
     return bool(arrays.kind_of(dataset))
 
 
-class SmallReader:
+class ImageArrayReader:
     """Looks at a reader's own copy of the Dataset for each batch. With in_loop, results are copied out of shared memory."""
 
-    def __init__(self, dataset: Any, runner: Runner, in_loop: bool) -> None:
+    def __init__(self, dataset: Any, runner: NativeRunner, in_loop: bool) -> None:
         self._dataset, self._runner, self._in_loop = dataset, runner, in_loop
         self._obstacle = ""  # for the rest of the pass
 
-    def begin_pass(self) -> None:
+    def begin_iteration(self) -> None:
         """Forget what the last pass has shown."""
         self._obstacle = ""
 
-    def read(self, indices: Any, stacks: bool, begin: Callable[[int], None], item: Callable[[int], Any]) -> Samples | None:
+    def read(self, indices: Any, stacks: bool, begin: Callable[[int], None], item: Callable[[int], Any]) -> ArraySamples | None:
         """Return the samples, or None if they must be read as usual. Seed the generators first.
 
         stacks allows one tensor for all images. begin gets the place of a sample before the program's code runs for it.
@@ -84,50 +84,50 @@ class SmallReader:
         plans = set(batch.plans)
         stacks = stacks and all(plan.shape.Form != "picture" and not plan.rest for plan in plans)
         values: dict[int, Any] = {}  # whole samples
-        count, place, native = len(batch.plans), 0, 0
-        while place < count:
-            drawn = [] if self._obstacle else self._runner.run_series(batch.series, place)
+        count, offset, native = len(batch.plans), 0, 0
+        while offset < count:
+            drawn = [] if self._obstacle else self._runner.run_series(batch.series, offset)
             if stacks and all(each is None for each in batch.target_transforms):
-                advance(sum(drawn))
+                skip_draws(sum(drawn))
                 used = len(drawn)
             else:
-                used = self._finish(batch, place, drawn, begin, None if stacks else values)
+                used = self._finish(batch, offset, drawn, begin, None if stacks else values)
             native += used
-            place += used
-            if place < count:
-                begin(place)
-                values[place] = item(place)
-                place += 1
+            offset += used
+            if offset < count:
+                begin(offset)
+                values[offset] = item(offset)
+                offset += 1
         self._runner.count(native, count - native)
         if stacks and not values:
             stacked = torch.from_numpy(batch.series.rows.array)
-            return Samples(stacked.clone() if self._in_loop else stacked, batch.targets)
-        return Samples(None, [values[k] if k in values else (self._image(batch, k), batch.targets[k]) for k in range(count)])
+            return ArraySamples(stacked.clone() if self._in_loop else stacked, batch.targets)
+        return ArraySamples(None, [values[k] if k in values else (self._image(batch, k), batch.targets[k]) for k in range(count)])
 
     def _finish(self, batch: _Batch, start: int, drawn: list[int], begin: Callable[[int], None], samples: dict[int, Any] | None) -> int:
         """Run the program's code for Go's samples, and return how many of them were right."""
-        for place, words in enumerate(drawn, start):
-            begin(place)
-            advance(words)
-            rest, target_transform = batch.plans[place].rest, batch.target_transforms[place]
+        for offset, words in enumerate(drawn, start):
+            begin(offset)
+            skip_draws(words)
+            rest, target_transform = batch.plans[offset].rest, batch.target_transforms[offset]
             watches = batch.series.draws and (bool(rest) or target_transform is not None)
             before = torch_state(torch.default_generator) if watches else None
-            image = None if samples is None else self._image(batch, place)
+            image = None if samples is None else self._image(batch, offset)
             for transform in rest:
                 image = transform(image)
             if target_transform is not None:
-                batch.targets[place] = target_transform(batch.targets[place])
+                batch.targets[offset] = target_transform(batch.targets[offset])
             if samples is not None:
-                samples[place] = image, batch.targets[place]
+                samples[offset] = image, batch.targets[offset]
             if watches and torch_state(torch.default_generator) != before:
                 self._obstacle = "a transform in Python draws from torch's generator between the samples"
                 self._runner.note(self._obstacle)
-                return place + 1 - start
+                return offset + 1 - start
         return len(drawn)
 
-    def _image(self, batch: _Batch, place: int) -> Any:
-        array = batch.series.rows.array[place]
-        return batch.plans[place].value(array.copy() if self._in_loop else array, None)
+    def _image(self, batch: _Batch, offset: int) -> Any:
+        array = batch.series.rows.array[offset]
+        return batch.plans[offset].value(array.copy() if self._in_loop else array, None)
 
     def _prepare(self, indices: Any) -> _Batch:
         rows = as_rows(indices)
@@ -138,7 +138,7 @@ class SmallReader:
         for part in parts:
             images, own_targets = arrays.read(part.dataset, part.rows)
             plans.append(self._plan(part.dataset, images))
-            sources.append((plans[-1].recipe["Ops"], images))
+            sources.append((plans[-1].spec["Ops"], images))
             targets += own_targets
         if len({plan.shape for plan in plans}) > 1:
             raise Refusal("the parts of the ConcatDataset give images of different shapes")
@@ -147,16 +147,16 @@ class SmallReader:
             raise Refusal("the transforms draw, and other threads may draw from the same generator meanwhile")
         order = numpy.zeros(len(rows), numpy.int64)
         for number, part in enumerate(parts):
-            order[part.places] = number
+            order[part.offsets] = number
         numbers = order.tolist()
         if len(parts) > 1:
-            targets = [targets[k] for k in numpy.concatenate([part.places for part in parts]).argsort().tolist()]
+            targets = [targets[k] for k in numpy.concatenate([part.offsets for part in parts]).argsort().tolist()]
         target_transforms = [part.dataset.target_transform for part in parts]
         series = self._runner.series(sources, numbers, plans[0].shape, draws)
         return _Batch(series, [plans[k] for k in numbers], targets, [target_transforms[k] for k in numbers])
 
-    def _plan(self, dataset: Any, images: arrays.Images) -> Plan:
-        plan = self._runner.plan(dataset.transform, source=Shape("picture", *map(images.side, "cyx")))
+    def _plan(self, dataset: Any, images: arrays.ImageRows) -> Plan:
+        plan = self._runner.plan(dataset.transform, input_shape=Shape("picture", *map(images.side, "cyx")))
         if plan is None:
             raise Refusal("")  # the runner has noted why
         if not plan.shape.Height:
@@ -166,16 +166,16 @@ class SmallReader:
         return plan
 
 
-def _parts(dataset: Any, places: Any, rows: Any) -> list[_Part]:
+def _parts(dataset: Any, offsets: Any, rows: Any) -> list[_DatasetRows]:
     """Follow some rows through Subsets and ConcatDatasets."""
     reader = folders.reader_of(dataset)
     if reader == "Subset":
         inner = rows_in(dataset.indices, rows)
         if inner is None:
             raise Refusal(_UNUSUAL_ROWS)
-        return _parts(dataset.dataset, places, inner)
+        return _parts(dataset.dataset, offsets, inner)
     if reader != "ConcatDataset":
-        return [_Part(dataset, places, rows)]
+        return [_DatasetRows(dataset, offsets, rows)]
     starts = numpy.array([0, *dataset.cumulative_sizes])
     if rows.min() < 0 or rows.max() >= starts[-1]:
         raise Refusal(_UNUSUAL_ROWS)
@@ -183,5 +183,5 @@ def _parts(dataset: Any, places: Any, rows: Any) -> list[_Part]:
     parts = []
     for number in sorted(set(numbers.tolist())):
         chosen = numbers == number
-        parts += _parts(dataset.datasets[number], places[chosen], rows[chosen] - starts[number])
+        parts += _parts(dataset.datasets[number], offsets[chosen], rows[chosen] - starts[number])
     return parts

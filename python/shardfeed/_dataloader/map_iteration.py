@@ -13,76 +13,76 @@ from .._states import get_states, set_states
 from .._threads import owns_generators, settable_torch_generator
 from .._workers.copying import copy_row
 from .._workers.seeds import borrowing_generators, keeping_seeds
-from . import refusals
-from .chain import Chain
+from . import resume_checks
 from .fetching import Fetcher
 from .fingerprint import extend, fingerprint, of_dataset
+from .map_reader import BatchTask
 from .position import Position, count_repeat
+from .reader_spec import Result
 from .record import Progress, Record
-from .samples import Rows
-from .work import Result
+from .sampler_stack import SamplerStack
 
 _END = object()
 
 
-class IndexedPass:
+class MapIteration:
     """Makes tasks of what the sampler yields. behind is for Shuffling.drawing."""
 
-    def __init__(self, loader: Any, chain: Chain, position: Position, record: Record, behind: list[str]) -> None:
+    def __init__(self, loader: Any, samplers: SamplerStack, position: Position, record: Record, unrestored_generators: list[str]) -> None:
         self.record = record
-        self._chain, self._position, self._behind = chain, position, behind
-        self._shard = _shard(loader, chain, record.rank)
+        self._samplers, self._position, self._unrestored_generators = samplers, position, unrestored_generators
+        self._shard = _shard(loader, samplers, record.rank)
         self._indices: Iterator[Any] = iter(())
-        self._owed: deque[Rows] = deque()  # drawn by a replay, and not yet given
+        self._pending: deque[BatchTask] = deque()  # drawn by a replay, and not yet given
         self._epoch: int | None = None  # of the sampler at the last batch
-        record.progress = Progress(given=chain.skip)
+        record.progress = Progress(given=samplers.skip)
         # A subclass with a length of its own may make many epochs of one endless sampler.
-        self._per_epoch = None if type(loader).__len__ is DataLoader.__len__ else chain.length(record.start, loader)
+        self._per_epoch = None if type(loader).__len__ is DataLoader.__len__ else samplers.length(record.start, loader)
 
     def begin(self, fetcher: Fetcher, indices: Iterator[Any]) -> None:
         """Start at the first batch. indices is the iterator of the loader's sampler."""
-        self._indices = _lazily(self._chain.outer) if self._chain.skip else indices
+        self._indices = _lazily(self._samplers.outer) if self._samplers.skip else indices
         fetcher.begin(self)
 
     def resume(self, saved: Record, may_be_empty: bool) -> bool:
         """Replay a saved pass, and raise ValueError if it differs. Report False if the next epoch is to begin instead."""
         assert saved.now is not None
-        chain = self._chain
-        of_program = chain.snapshot()
-        has_generators = self._position.has_generators_of(saved, chain)
+        samplers = self._samplers
+        of_program = samplers.snapshot()
+        has_generators = self._position.has_generators_of(saved, samplers)
         try:
             drew = self._replay(saved) if owns_generators() else self._replay_in_thread(saved)
-            chain.set_own_states(saved.now.own if has_generators else of_program.own)
-            problem = refusals.of_indexed(saved, self.record, drew and not has_generators)
+            samplers.set_own_states(saved.now.own if has_generators else of_program.own)
+            problem = resume_checks.of_indexed(saved, self.record, drew and not has_generators)
             is_over = saved.over if problem else not self._has_more()
-            if (may_be_empty or not is_over) and not refusals.has_moved_on(saved, of_program.epoch):
+            if (may_be_empty or not is_over) and not resume_checks.has_moved_on(saved, of_program.epoch):
                 if problem:
                     raise ValueError(problem)
                 return True
-            if problem and is_over and chain.told is None:
-                refusals.warn_of_sampler(saved, self.record)
+            if problem and is_over and samplers.epoch_sampler is None:
+                resume_checks.warn_of_sampler(saved, self.record)
         except BaseException:
-            chain.restore(of_program)
+            samplers.restore(of_program)
             raise
         # What the program has set since it loaded the state comes after the saved pass.
         if of_program.epoch != saved.now.epoch:
-            chain.set_epoch(of_program.epoch)
+            samplers.set_epoch(of_program.epoch)
         if of_program.own != saved.now.own:
-            chain.set_own_states(of_program.own)
+            samplers.set_own_states(of_program.own)
         return False
 
     def is_live(self, worker: int) -> bool:
         return True
 
-    def task(self) -> Rows | None:
-        if self._owed:
-            return self._owed.popleft()
-        if not self._behind:
+    def task(self) -> BatchTask | None:
+        if self._pending:
+            return self._pending.popleft()
+        if not self._unrestored_generators:
             return self._draw()
-        with self._position.shuffling.drawing(self._behind):
+        with self._position.shuffling.drawing(self._unrestored_generators):
             return self._draw()
 
-    def note(self, task: Rows, worker: int, result: Result) -> bool:
+    def note(self, task: BatchTask, worker: int, result: Result) -> bool:
         given, early = self.record.progress[:2]
         if task.number != given or early:
             early |= {task.number}
@@ -104,7 +104,7 @@ class IndexedPass:
             return drew  # another rank's checksum proves nothing, but only the private generator has moved
         first_checksum = record.checksum
         record.drawn = record.checksum = 0
-        self._owed.clear()
+        self._pending.clear()
         with borrowing_generators("sampler"):
             drew = self._replay(saved)
             if record.checksum != first_checksum:  # the first attempt has drawn the sampler's numbers from the program's generators
@@ -113,22 +113,22 @@ class IndexedPass:
 
     def _replay(self, saved: Record) -> bool:
         """Draw what the saved pass had drawn, from the generators that it had. Report whether the sampler uses any."""
-        chain, record = self._chain, self.record
-        record.progress = saved.progress._replace(given=max(saved.given, chain.skip))
-        root = self._position.root(chain)  # before the generators are another rank's
+        samplers, record = self._samplers, self.record
+        record.progress = saved.progress._replace(given=max(saved.given, samplers.skip))
+        root = self._position.root(samplers)  # before the generators are another rank's
         with settable_torch_generator(), keeping_seeds():
-            chain.restore(saved.start)
-            before = chain.snapshot()
-            self._indices = iter(chain.outer)
-            drew = chain.snapshot().has_drawn_since(before)
+            samplers.restore(saved.start)
+            before = samplers.snapshot()
+            self._indices = iter(samplers.outer)
+            drew = samplers.snapshot().has_drawn_since(before)
             if saved.first is not None:
-                chain.restore(saved.first)
-                record.first = chain.snapshot()
+                samplers.restore(saved.first)
+                record.first = samplers.snapshot()
                 self._epoch = saved.epoch
-                self._draw_again(saved, None if saved.rank == record.rank or chain.told is None else root)
-                drew = drew or chain.snapshot().has_drawn_since(record.first)
-        record.length = chain.length(saved.start)
-        record.data = of_dataset(chain.dataset)
+                self._draw_again(saved, None if saved.rank == record.rank or samplers.epoch_sampler is None else root)
+                drew = drew or samplers.snapshot().has_drawn_since(record.first)
+        record.length = samplers.length(saved.start)
+        record.data = of_dataset(samplers.dataset)
         return drew
 
     def _has_more(self) -> bool:
@@ -136,14 +136,14 @@ class IndexedPass:
             return True
         task = self.task()
         if task is not None:
-            self._owed.appendleft(task)
+            self._pending.appendleft(task)
         return task is not None
 
     def _draw_again(self, saved: Record, root: int | None) -> None:
         """Draw the saved pass's batches. root is this rank's, if it may differ from the saved one."""
         record = self.record
         for number in range(saved.drawn + saved.exhausted):
-            self._chain.set_epoch(saved.epochs.get(number))
+            self._samplers.set_epoch(saved.epochs.get(number))
             indices = self._next_indices()
             if indices is _END:
                 return
@@ -151,13 +151,13 @@ class IndexedPass:
                 record.key = saved.key if root is None else (root, self._epoch_for_seeds(indices), saved.key[2])
             task = self._task(indices)
             if number >= record.progress.given and number not in record.progress.early:
-                self._owed.append(task._replace(indices=copy_row(indices)))  # the sampler may fill the same list again
+                self._pending.append(task._replace(indices=copy_row(indices)))  # the sampler may fill the same list again
 
-    def _draw(self) -> Rows | None:
+    def _draw(self) -> BatchTask | None:
         """Draw the next batch that isn't skipped."""
         record = self.record
         if record.first is None:
-            record.first = self._chain.snapshot()
+            record.first = self._samplers.snapshot()
             self._epoch = record.epoch
         while not record.exhausted and (indices := self._next_indices()) is not _END:
             task = self._task(indices)
@@ -166,32 +166,32 @@ class IndexedPass:
         return None
 
     def _next_indices(self) -> Any:
-        epoch = self._chain.epoch()
+        epoch = self._samplers.epoch()
         if epoch is not None and epoch != self._epoch:
             self.record.epochs[self.record.drawn] = self._epoch = epoch
         indices = next(self._indices, _END)
         self.record.exhausted = indices is _END
         if self.record.drawn == 0 and self.record.first is not None:
-            self.record.drew = self._chain.snapshot().has_drawn_since(self.record.first)
+            self.record.drew = self._samplers.snapshot().has_drawn_since(self.record.first)
         return indices
 
-    def _task(self, indices: Any) -> Rows:
+    def _task(self, indices: Any) -> BatchTask:
         record = self.record
         if record.key is None:
             record.key = self._new_key(indices)
         root, epoch, repeat = record.key
         later, number = divmod(record.drawn, self._per_epoch) if self._per_epoch else (0, record.drawn)
-        task = Rows(record.drawn, indices, fingerprint(indices), f"{root} {epoch + later} {repeat} {self._shard} {number}")
+        task = BatchTask(record.drawn, indices, fingerprint(indices), f"{root} {epoch + later} {repeat} {self._shard} {number}")
         record.drawn += 1
         record.checksum = extend(record.checksum, task.checksum)
         return task
 
     def _new_key(self, first_indices: Any) -> tuple[int, int, int]:
         """Return the root, epoch and repeat of the seeds. With set_epoch, they don't depend on earlier epochs."""
-        if self._chain.told is None:
+        if self._samplers.epoch_sampler is None:
             return self.record.base_seed, self.record.passes, 0
         epoch = self._epoch_for_seeds(first_indices)
-        return self._position.root(self._chain), epoch, count_repeat(self._chain, epoch)
+        return self._position.root(self._samplers), epoch, count_repeat(self._samplers, epoch)
 
     def _epoch_for_seeds(self, first_indices: Any) -> int:
         """Return the sampler's epoch. If it doesn't show that, its first batch stands for it."""
@@ -203,9 +203,9 @@ def _lazily(sampler: Any) -> Iterator[Any]:
     yield from sampler
 
 
-def _shard(loader: Any, chain: Chain, global_rank: int) -> str:
+def _shard(loader: Any, samplers: SamplerStack, global_rank: int) -> str:
     """Name this rank's part of the data. Ranks with the same part get the same seeds, as tensor parallelism needs."""
-    rank = chain.rank()
+    rank = samplers.rank()
     if rank is None:  # such a function is how programs give their ranks other seeds
         rank = global_rank if loader.num_workers and loader.worker_init_fn else 0
     if isinstance(loader.dataset, Subset):  # each rank may have its own

@@ -9,10 +9,10 @@ from typing import Any
 from .._data.source import Source
 from .._deferred import is_pending
 from .._feed.rows import Undecoded, undecoded
-from .._native.made import Job, Made
+from .._native.batch import NativeBatch, SampleJob
 from .._native.plan import Plan
 from .._native.report import Report, is_enabled
-from .._native.runner import Runner
+from .._native.runner import NativeRunner
 from .._states import torch_state
 from . import passing
 from .stack import Stacker
@@ -28,13 +28,13 @@ class NativeColumns:
     Go draws from a sample's seed. So its result is right only if it draws nothing, or if no function has drawn before.
     """
 
-    def __init__(self, source: Source, runner: Runner, stacker: Stacker) -> None:
+    def __init__(self, source: Source, runner: NativeRunner, stacker: Stacker) -> None:
         self._runner = runner
         self._transforms: Mapping[str, Callable[[Any], Any]] = source.transform
         self._columns = source.native_columns
         self._source, self._stacker = source, stacker
         self._plans: dict[str, Plan] = {}  # by column, for images that are converted to RGB
-        self._made: dict[str, Made] = {}  # by column
+        self._batches: dict[str, NativeBatch] = {}  # by column
         self._discarded = 0  # of Go's results
 
     def plan(self) -> list[str]:
@@ -57,20 +57,20 @@ class NativeColumns:
         """Hand the undecoded images of a payload to Go. seeds has torch's seed for each row."""
         for name in self._columns:
             jobs = self._jobs(name, payload, seeds) if name in self._plans else [None] * len(seeds)
-            self._made[name] = self._runner.run(jobs)
+            self._batches[name] = self._runner.run(jobs)
 
-    def _jobs(self, name: str, payload: bytearray, seeds: Sequence[int]) -> list[Job | None]:
+    def _jobs(self, name: str, payload: bytearray, seeds: Sequence[int]) -> list[SampleJob | None]:
         images = undecoded(payload, name)
         own_mode = None
         if any(image and not image.rgb for image in images):
             own_mode = self._runner.plan(self._transforms[name], upright=True, only_rgb=True)
-        jobs: list[Job | None] = []
+        jobs: list[SampleJob | None] = []
         for image, seed in zip(images, seeds):
             plan = self._plans[name] if image and image.rgb else own_mode
             if image is None or plan is None or (image.has_info and not plan.admits(image.file)):
                 jobs.append(None)
             else:
-                jobs.append(Job(plan, image.file, seed))
+                jobs.append(SampleJob(plan, image.file, seed))
         return jobs
 
     def transformed(self, row: Row, k: int, read_again: Callable[[], Row]) -> Row:
@@ -84,19 +84,19 @@ class NativeColumns:
             elif not self._is_made(name, k, seeded):
                 decoded = decoded or read_again()
                 result[name] = function(decoded[name])
-            elif self._source.collator is None and self._made[name].is_stacked:
-                self._made[name].skip(k)
+            elif self._source.collator is None and self._batches[name].is_stacked:
+                self._batches[name].skip(k)
                 result[name] = _IN_BATCH
             else:
-                result[name] = self._made[name].finish(k)
+                result[name] = self._batches[name].finish(k)
         return result
 
     def _is_made(self, name: str, k: int, seeded: bytes | None) -> bool:
         """Report whether Go has made row k of a column, with the random numbers that Python would draw now."""
-        made = self._made[name]
-        if not made.has(k):
+        native = self._batches[name]
+        if not native.has(k):
             return False
-        if seeded is not None and made.drawn(k) and seeded != _torch_state():
+        if seeded is not None and native.drawn(k) and seeded != _torch_state():
             self._runner.note(f"a function draws from torch's generator before column {name!r}, which isn't the first in transform")
             self._discarded += 1
             return False
@@ -104,14 +104,14 @@ class NativeColumns:
 
     def has_stack(self) -> bool:
         """Report whether Go has written a column into the memory of the batch."""
-        return any(made.is_stacked for made in self._made.values())
+        return any(native.is_stacked for native in self._batches.values())
 
     def join(self, rows: Sequence[dict[str, Any]]) -> Any:
         """Return the batch of the transformed rows, if the user has no collator."""
         stacks = {}  # by the id of their first row
-        for name, made in self._made.items():
-            if made.is_stacked and self._complete(name, rows):
-                stacks[id(rows[0][name])] = made.stacked
+        for name, native in self._batches.items():
+            if native.is_stacked and self._complete(name, rows):
+                stacks[id(rows[0][name])] = native.stacked
 
         def stack(values: Sequence[Any]) -> Any:
             return stacks[id(values[0])] if id(values[0]) in stacks else self._stacker.stack(values)
@@ -120,9 +120,9 @@ class NativeColumns:
 
     def _complete(self, name: str, rows: Sequence[dict[str, Any]]) -> bool:
         """Copy Python's images of a column between Go's, and report whether they fit. Either way, give each row its image."""
-        made = self._made[name]
-        fits = all(row[name] is _IN_BATCH or made.put(k, _computed(row[name])) for k, row in enumerate(rows))
-        for row, image in zip(rows, made.stacked):
+        native = self._batches[name]
+        fits = all(row[name] is _IN_BATCH or native.put(k, _computed(row[name])) for k, row in enumerate(rows))
+        for row, image in zip(rows, native.stacked):
             if fits:
                 row[name] = image
             elif row[name] is _IN_BATCH:
@@ -137,7 +137,7 @@ class NativeColumns:
         report.python_samples += self._discarded
         if not self._plans and not report.warning and is_enabled():
             report.warning = f"native=True has no effect: it can take over none of the transforms ({report.reason})"
-        self._made = {}
+        self._batches = {}
         self._discarded = 0
         return report
 

@@ -10,22 +10,22 @@ from typing import Any
 import torch
 from torch.utils.data import dataloader, get_worker_info
 
+from .._workers.context import WorkerContext
 from .._workers.errors import Failure
-from .._workers.seat import Seat
-from .work import Result, Work
+from .reader_spec import ReaderSpec, Result
 
 
 class TorchPool:
     """Has the methods of Pool that a DataLoader uses. PyTorch's iterator deals tasks to the workers in turn, and answers in order."""
 
-    def __init__(self, loader: Any, work: Work) -> None:
+    def __init__(self, loader: Any, spec: ReaderSpec) -> None:
         self._count = loader.num_workers
-        self._tasks = _Tasks()
+        self._tasks = _TaskSampler()
         self._tickets = itertools.count()
-        self._owed = 0
+        self._pending = 0
         self._results: dict[int, Any] = {}
         inner: Any = dataloader.DataLoader(
-            _Doing(work),
+            _TaskDataset(spec),
             batch_size=None,
             sampler=self._tasks,
             num_workers=loader.num_workers,
@@ -46,7 +46,7 @@ class TorchPool:
             is_turn = ticket % self._count == number
             self._tasks.waiting.append((ticket, task if is_turn else None))
             self._iterator._try_put_index()
-            self._owed += 1
+            self._pending += 1
             if is_turn:
                 return ticket
 
@@ -62,7 +62,7 @@ class TorchPool:
         return self._results.pop(ticket, None)
 
     def forget(self, tickets: Iterable[int], cancel: bool) -> None:
-        while self._owed:
+        while self._pending:
             self._receive()
         self._results.clear()
 
@@ -76,18 +76,18 @@ class TorchPool:
 
     def _receive(self) -> None:
         ticket, answer = next(self._iterator)
-        self._owed -= 1
+        self._pending -= 1
         if answer is not None:
             self._results[ticket] = answer
 
 
-class _Tasks:
+class _TaskSampler:
     """A sampler that has more after it has ended."""
 
     def __init__(self) -> None:
         self.waiting: deque[tuple[int, Any]] = deque()
 
-    def __iter__(self) -> _Tasks:
+    def __iter__(self) -> _TaskSampler:
         return self
 
     def __next__(self) -> tuple[int, Any]:
@@ -96,11 +96,11 @@ class _Tasks:
         return self.waiting.popleft()
 
 
-class _Doing(torch.utils.data.Dataset[Any]):
+class _TaskDataset(torch.utils.data.Dataset[Any]):
     """A Dataset whose indices are tasks."""
 
-    def __init__(self, work: Work) -> None:
-        self._work = work
+    def __init__(self, spec: ReaderSpec) -> None:
+        self._spec = spec
         self._do: Callable[[Any], Result] | None = None
 
     def __getitem__(self, numbered: tuple[int, Any]) -> tuple[int, Result | None]:
@@ -113,7 +113,7 @@ class _Doing(torch.utils.data.Dataset[Any]):
         info = get_worker_info()
         assert info is not None
         try:
-            return self._work.start(Seat.alone(None, info.id, info.num_workers))
+            return self._spec.start(WorkerContext.without_pool(None, info.id, info.num_workers))
         except Exception as error:
             failed = Result(failure=Failure(error, f"the worker_init_fn of worker {info.id}"))
             return lambda task: failed

@@ -28,11 +28,11 @@ from .._options.warning import warn
 from .._states import States, checksums, get_states
 from .._workers.generators import drawn_from
 from . import augmenters
-from .chain import Chain
 from .fingerprint import fingerprint, of_dataset
 from .record import Record
+from .sampler_stack import SamplerStack
 
-_MOST_PASSES = 16  # to remember
+_MOST_SEEN = 16  # to remember
 _MOST_BATCHES = 8  # in which a reader looks for draws
 _MOST_AHEAD = 1  # batches. If a loop reads two loaders together, one may be this far ahead.
 _CURE = "Set SHARDFEED_SEEDS=pytorch to seed exactly as PyTorch does"
@@ -119,11 +119,11 @@ def root_of(dataset: Any) -> str | None:
     return os.fspath(root) if isinstance(root, (str, os.PathLike)) else None
 
 
-class Setup:
+class LoaderSetup:
     """What tells whether two loaders belong to one run of a program. It keeps nothing of the program's alive but code."""
 
-    def __init__(self, loader: Any, chain: Chain) -> None:
-        self.is_sharded = chain.rank() is not None
+    def __init__(self, loader: Any, samplers: SamplerStack) -> None:
+        self.is_sharded = samplers.rank() is not None
         init = getattr(loader.worker_init_fn, "func", loader.worker_init_fn)  # of a partial
         self._init = getattr(init, "__code__", None)
         dataset = innermost(loader.dataset)
@@ -134,16 +134,16 @@ class Setup:
         with suppress(TypeError):  # a list has no weak references
             self._dataset = weakref.ref(dataset)
 
-    def is_like(self, other: Setup) -> bool:
+    def is_like(self, other: LoaderSetup) -> bool:
         """Report whether the two share their Dataset, its files, or their worker_init_fn, as the loaders that one function makes do."""
         pairs = (self._dataset(), other._dataset()), (self._init, other._init)
         return any(ours is not None and ours is theirs for ours, theirs in pairs) or (self._files is not None and self._files == other._files)
 
 
-class _Pass:
+class _SeenIteration:
     """What is remembered of a pass, to compare later ones with it."""
 
-    def __init__(self, batch: FirstBatch, record: Record, setup: Setup, iterator: Any, comparer: Comparer, is_first: bool) -> None:
+    def __init__(self, batch: FirstBatch, record: Record, setup: LoaderSetup, iterator: Any, comparer: SeedComparer, is_first: bool) -> None:
         self.batch = batch
         self.is_first = is_first  # of its loader
         self.in_loop = not record.workers
@@ -160,48 +160,48 @@ class _Pass:
         record = self._record()
         return self._iterator() is not None and record is not None and record.given <= self._given + _MOST_AHEAD and not record.ended
 
-    def is_like(self, earlier: _Pass) -> bool:
+    def is_like(self, earlier: _SeenIteration) -> bool:
         """Report whether an earlier pass began with the same rows, and its loader still exists or was set up alike."""
         if earlier.comparer() is None and not self._setup.is_like(earlier._setup):
             return False
         return (self.batch.rows, self.data, self.in_loop) == (earlier.batch.rows, earlier.data, earlier.in_loop)
 
 
-_passes: list[_Pass] = []  # the latest of each loader, in this process
+_seen: list[_SeenIteration] = []  # the latest of each loader, in this process
 
 
-class Comparer:
+class SeedComparer:
     """Compares the first batches of one loader with earlier ones, until it has warned."""
 
     def __init__(self) -> None:
         self.has_warned = False
 
-    def add(self, batch: FirstBatch, record: Record, setup: Setup, iterator: Any, is_first: bool) -> None:
+    def add(self, batch: FirstBatch, record: Record, setup: LoaderSetup, iterator: Any, is_first: bool) -> None:
         """Take the first batch of a pass. is_first says that the loader has had no other pass."""
-        this = _Pass(batch, record, setup, iterator, self, is_first)
+        this = _SeenIteration(batch, record, setup, iterator, self, is_first)
         warning = _difference_from_earlier(this)
         if warning:
             gc.collect()  # loaders and iterators that only a cycle keeps are no longer the program's
             warning = _difference_from_earlier(this)
         if is_first and record.world_size > 1 and not setup.is_sharded:
             warning = _difference_between_ranks(batch, record.rank, this.data) or warning
-        of_others = [earlier for earlier in _passes if earlier.comparer() is not self]
-        _passes[:] = [*of_others[-_MOST_PASSES:], this]
+        of_others = [earlier for earlier in _seen if earlier.comparer() is not self]
+        _seen[:] = [*of_others[-_MOST_SEEN:], this]
         if warning:
             self.has_warned = True
             warn(warning)
 
 
-def _difference_from_earlier(this: _Pass) -> str:
+def _difference_from_earlier(this: _SeenIteration) -> str:
     """Return the warning for a pass and any earlier one, or ""."""
-    alike = [earlier for earlier in _passes if this.is_like(earlier)]
+    alike = [earlier for earlier in _seen if this.is_like(earlier)]
     if any(earlier.comparer() is None and earlier.base_seed == this.base_seed for earlier in alike):
         alike = [earlier for earlier in alike if earlier.comparer() is not None]  # the program has seeded and begun again
     warnings = (_difference(this, earlier) for earlier in alike)
     return next(filter(None, warnings), "")
 
 
-def _difference(this: _Pass, earlier: _Pass) -> str:
+def _difference(this: _SeenIteration, earlier: _SeenIteration) -> str:
     """Return the warning for two passes that begin with the same rows, or ""."""
     shared = this.batch.shared_origins(earlier.batch)
     if not shared:

@@ -7,22 +7,22 @@ seconds, so that a busy machine decides alike.
 
 from __future__ import annotations
 
-from .recipes import Recipe, Size, Source
+from .specs import ImageSpec, Size, SourceImage
 
 _CALL = 20_000  # to Go
 _FORCING = 60_000  # more, for a call in the middle of a sample. Copies and cold caches take most of it.
 _TENSOR = 6_000  # to make one pending, and to describe it to Go
 _COPY = 8_000  # to get shared memory for the pixels of an ordinary image
 _MOST_LOSS = 400_000  # in one batch
-_FREE_STEPS = frozenset({"crop", "pad", "rgb", "transpose"})  # which take Pillow about as long as recording them takes
+_FREE_OPERATIONS = frozenset({"crop", "pad", "rgb", "transpose"})  # which take Pillow about as long as recording them takes
 
 
-class Balance:
+class CostEstimate:
     """The time that Go saves in one batch, less the time that we add."""
 
     def __init__(self) -> None:
         self._gain = 0
-        self._last_file: Source | None = None  # which Go keeps decoded
+        self._last_file: SourceImage | None = None  # which Go keeps decoded
 
     def has_gained(self) -> bool:
         """Report whether the next batch should be recorded."""
@@ -40,10 +40,10 @@ class Balance:
         """Leave the rest of this batch to Pillow."""
         self._gain = -(1 << 50)
 
-    def add_image(self, recipe: Recipe) -> None:
+    def add_image(self, spec: ImageSpec) -> None:
         """Count the last step of a recipe."""
-        if recipe.steps and recipe.steps[-1].op not in _FREE_STEPS:
-            self._gain += 2 * area(recipe.size)
+        if spec.operations and spec.operations[-1].op not in _FREE_OPERATIONS:
+            self._gain += 2 * area(spec.size)
 
     def add_file(self, size: Size) -> None:
         """Count a file that is deferred."""
@@ -61,16 +61,16 @@ class Balance:
         """Count a call that needs pixels in the middle of a sample."""
         self._gain -= _FORCING
 
-    def add_call(self, sources: list[Source], repeated: list[Source]) -> None:
+    def add_call(self, sources: list[SourceImage], repeated: list[SourceImage]) -> None:
         """Count a call to Go. It has had the sources in repeated before."""
         self._gain -= _CALL
         self._gain -= sum(area(each.size) for each in repeated if isinstance(each.data, bytes) and each is not self._last_file)
         if isinstance(sources[-1].data, bytes):
             self._last_file = sources[-1]
 
-    def add_refusal(self, recipe: Recipe) -> None:
+    def add_refusal(self, spec: ImageSpec) -> None:
         """Take back about what was counted for a recipe that Pillow replays."""
-        self._gain -= area(recipe.source.size) + 2 * area(recipe.size) * (len(recipe.steps) + 1)
+        self._gain -= area(spec.source.size) + 2 * area(spec.size) * (len(spec.operations) + 1)
 
 
 def area(size: Size) -> int:
