@@ -105,15 +105,15 @@ func (o *without) allowedFrom(sample int) int {
 	return skipping.Below(o.all.Len())(sample + run)
 }
 
-// allowed returns the samples of the parts. Each part has epochs of its own, so its first one decides.
+// allowed returns the samples of the components. Each component has epochs of its own, so its first one decides.
 func (o *mixture) allowed(seed uint64) skipping.From {
-	parts := make([]skipping.From, len(o.parts))
-	for i, p := range o.parts {
-		parts[i] = allowedBy(p.Order, p.seed(seed), 0)
+	components := make([]skipping.From, len(o.components))
+	for i, p := range o.components {
+		components[i] = allowedBy(p.Order, p.seed(seed), 0)
 	}
 	return func(sample int) int {
-		for i, p := range o.parts {
-			if own := parts[i](max(0, sample-p.offset)); own < p.Rows {
+		for i, p := range o.components {
+			if own := components[i](max(0, sample-p.offset)); own < p.Rows {
 				return p.offset + own
 			}
 		}

@@ -29,8 +29,8 @@ func Drawn(stages []Stage, slots int, evenly bool, seed uint64, epoch, position 
 		schedule := o.schedule(s, seed)
 		atStart, atEnd := schedule.before(s.start), schedule.before(s.end)
 		drawn[i] = map[int]int{}
-		for part, p := range s.parts {
-			drawn[i][int(p.index)] = total(atEnd(part)) - total(atStart(part))
+		for component, p := range s.components {
+			drawn[i][int(p.index)] = total(atEnd(component)) - total(atStart(component))
 		}
 	}
 	return drawn, nil

@@ -90,7 +90,7 @@ func (o *Endless) mixing(seed uint64, stage EndlessStage) (m mixing) {
 	weights := slotMixture{mixture: new(mixture), global: o.Slots}
 	for source, weight := range stage.Weights {
 		if weight > 0 {
-			weights.parts = append(weights.parts, &part{Dataset: Dataset{Weight: weight}})
+			weights.components = append(weights.components, &component{Dataset: Dataset{Weight: weight}})
 			m.sources = append(m.sources, source)
 		}
 	}
@@ -153,27 +153,27 @@ func (d *EndlessRank) sample(at [2]int, slot, i int) int {
 	return o.Sources[source].First + d.samples[source](slot, d.earlier[source][slot]+k)
 }
 
-// firstPlace returns the first of the places that a rank has in a whole step.
-func (d *EndlessRank) firstPlace(rank int) int {
+// firstRow returns the first row of the global batch that a rank has in a whole step.
+func (d *EndlessRank) firstRow(rank int) int {
 	return rank*(d.order.Global/d.world) + min(rank, d.order.Global%d.world)
 }
 
 // ownSlots returns the first slot that the rank reads, and the one after its last.
 func (d *EndlessRank) ownSlots() (first, end int) {
 	o := d.order
-	return mulDiv(d.firstPlace(d.rank), o.Slots, o.Global), mulAddDiv(d.firstPlace(d.rank+1), o.Slots, o.Global-1, o.Global)
+	return mulDiv(d.firstRow(d.rank), o.Slots, o.Global), mulAddDiv(d.firstRow(d.rank+1), o.Slots, o.Global-1, o.Global)
 }
 
-// rowsBefore returns how many rows of a step belong to the ranks before one. A row never leaves the
-// places of its slot, also in a short step.
+// rowsBefore returns how many rows of a step belong to the ranks before one. A slot's rows go to the
+// same ranks in a short step as in a whole one.
 func (d *EndlessRank) rowsBefore(g grid, rank int) int {
-	o, place := d.order, d.firstPlace(rank)
-	if o.stage().Global > 0 { // a place is Slots/Global slots wide, so this is g.before of a fraction
-		return steps(mulAddDiv(place*o.Slots, g.n, o.Global-1, o.Global)+g.turn*g.n, o.Slots) - g.edge(g.turn)
+	o, row := d.order, d.firstRow(rank)
+	if o.stage().Global > 0 { // a row is Slots/Global slots wide, so this is g.before of a fraction
+		return steps(mulAddDiv(row*o.Slots, g.n, o.Global-1, o.Global)+g.turn*g.n, o.Slots) - g.edge(g.turn)
 	}
 	width := o.Global / o.Slots
-	slot := place / width
-	return g.before(slot) + steps(place%width*g.size(slot), width)
+	slot := row / width
+	return g.before(slot) + steps(row%width*g.size(slot), width)
 }
 
 // Steps returns the number of steps in an epoch, which is the same on all ranks.

@@ -167,3 +167,56 @@ func ExampleMixture() {
 	// [266 227 1167 2971 154 244 854 314 2474 499]
 	// [618 971 4978 5005 882 24 190 1998 445 792]
 }
+
+// A run with a global batch of 6 stops after 2 steps on 2 ranks, and goes on with 3.
+func ExampleDistributed_Resume_otherRanks() {
+	order := sampler.Sequential(30)
+	saved := sampler.Distributed{Order: order, World: 2, Global: 6}.Cursor(0, 2)
+
+	for rank := range 3 {
+		d := sampler.Distributed{Order: order, Rank: rank, World: 3, Global: 6}
+		at, err := d.Resume(saved)
+		if err != nil {
+			fmt.Println(err)
+			return
+		}
+		for step := range d.Batches().Epoch(at.Epoch, at.Step) {
+			fmt.Println("rank", rank, step.Samples)
+			break
+		}
+	}
+	// Output:
+	// rank 0 [12 15]
+	// rank 1 [13 16]
+	// rank 2 [14 17]
+}
+
+// The weights of two sources change at position 60. Each goes on where it was.
+func ExampleStaged_weights() {
+	sources := func(a, b int) []sampler.Source {
+		return []sampler.Source{
+			{ID: 0, Dataset: sampler.Dataset{Rows: 100, Weight: a, Order: sampler.Sequential(100)}},
+			{ID: 1, Dataset: sampler.Dataset{Rows: 100, Weight: b, Order: sampler.Sequential(100)}},
+		}
+	}
+	order, err := sampler.Staged(
+		sampler.Stage{Length: 200, Sources: sources(1, 1)},
+		sampler.Stage{Position: 60, Sources: sources(3, 1)},
+	)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	at := order.Epoch(0, 0)
+	var rows [2][]int
+	for position := 60; position < 100; position++ {
+		sample := at(position)
+		rows[sample/100] = append(rows[sample/100], sample%100)
+	}
+	for source, read := range rows {
+		fmt.Println("source", source, "rows", slices.Min(read), "to", slices.Max(read))
+	}
+	// Output:
+	// source 0 rows 30 to 59
+	// source 1 rows 30 to 39
+}

@@ -90,10 +90,10 @@ type groups struct {
 	name    string
 	digest  uint64
 	row     int   // length of a packed row, or 0
-	samples []int // in their first places
+	samples []int // before an epoch shuffles them
 	classes []int // end of each class in samples
-	places  []int // the places in samples that belong to the groups, or nil if they are in order
-	first   []int // index in places of each group, then the number of places
+	indices []int // the indices in samples that belong to the groups, or nil if they are in order
+	first   []int // where each group begins in indices, and then the end
 }
 
 func newGroups(name string, lengths []int, tokens int) (*groups, error) {
@@ -137,10 +137,10 @@ func newGroups(name string, lengths []int, tokens int) (*groups, error) {
 // that has room.
 func (o *groups) pack(lengths []int) {
 	rowOf := make([]int, len(o.samples))
-	rows, place := bestfit.NewRows(o.row), 0
+	rows, index := bestfit.NewRows(o.row), 0
 	for _, end := range o.classes {
-		for n := max(1, lengths[o.samples[place]]); place < end; place++ {
-			rowOf[place] = rows.Add(n)
+		for n := max(1, lengths[o.samples[index]]); index < end; index++ {
+			rowOf[index] = rows.Add(n)
 		}
 	}
 	next := make([]int, rows.Len())
@@ -152,9 +152,9 @@ func (o *groups) pack(lengths []int) {
 		o.first[row+1] += o.first[row]
 		next[row] = o.first[row] // where its next sample goes
 	}
-	o.places = make([]int, len(rowOf))
-	for place, row := range rowOf {
-		o.places[next[row]] = place
+	o.indices = make([]int, len(rowOf))
+	for index, row := range rowOf {
+		o.indices[next[row]] = index
 		next[row]++
 	}
 }
@@ -164,32 +164,32 @@ func (o *groups) String() string { return o.name }
 
 // Epoch returns the group at each position.
 func (o *groups) Epoch(seed uint64, epoch int) func(pos int) int {
-	random := stream("groups/1", o.digest, seed, uint64(epoch))
+	random := newGenerator("groups/1", o.digest, seed, uint64(epoch))
 	return newPermutation(o.Len(), &random).at
 }
 
 // members returns the samples of each group.
 func (o *groups) members(seed uint64, epoch int) func(group int) []int {
-	random := stream("groups/1 samples", o.digest, seed, uint64(epoch))
+	random := newGenerator("groups/1 samples", o.digest, seed, uint64(epoch))
 	keys := newRowKeys(&random)
 	return func(group int) []int {
 		samples := make([]int, o.first[group+1]-o.first[group])
 		var begin, end int // of the class
 		var w network
 		for i := range samples {
-			place := o.first[group] + i
-			if o.places != nil {
-				place = o.places[place]
+			index := o.first[group] + i
+			if o.indices != nil {
+				index = o.indices[index]
 			}
-			if place < begin || place >= end {
-				class, _ := slices.BinarySearch(o.classes, place+1)
+			if index < begin || index >= end {
+				class, _ := slices.BinarySearch(o.classes, index+1)
 				begin, end = 0, o.classes[class]
 				if class > 0 {
 					begin = o.classes[class-1]
 				}
 				w = newNetwork(end - begin)
 			}
-			samples[i] = o.samples[begin+w.forward(&keys.keys, keys.tweak(begin), place-begin)]
+			samples[i] = o.samples[begin+w.forward(&keys.keys, keys.tweak(begin), index-begin)]
 		}
 		return samples
 	}
@@ -204,7 +204,7 @@ func (d Distributed) grouped() bool {
 // steps returns the steps of this rank. If Global is 0, a step has one sample or
 // group for each rank.
 func (d Distributed) steps(epoch, skip int) iter.Seq[batch.Step] {
-	d.Global = d.block()
+	d.Global = d.period()
 	return d.Batches().Epoch(epoch, skip)
 }
 

@@ -43,15 +43,15 @@ func Interleaved(rows []int, lanes int) Order {
 	return o
 }
 
-// interleaved is the order that Interleaved returns. A place is an index into
+// interleaved is the order that Interleaved returns. An offset is an index into
 // the shuffled shards, laid end to end.
 type interleaved struct {
 	shardList
-	laneLen, longer int   // number of places in a lane, and of lanes that have one more
-	start           []int // place at which each lane starts
+	laneLen, longer int   // number of offsets in a lane, and of lanes that have one more
+	start           []int // offset at which each lane starts
 }
 
-// lane returns the places of a lane: first to end-1.
+// lane returns the offsets of a lane: first to end-1.
 func (o *interleaved) lane(lane int) (first, end int) {
 	first = lane*o.laneLen + min(lane, o.longer)
 	end = first + o.laneLen
@@ -61,7 +61,7 @@ func (o *interleaved) lane(lane int) (first, end int) {
 	return first, end
 }
 
-// laneStarts returns the place at which each lane starts. Lanes start at
+// laneStarts returns the offset at which each lane starts. Lanes start at
 // different rows of their shards, evenly spread, so that they change shards one
 // after the other. It assumes that shards have equal lengths.
 func (o *interleaved) laneStarts(lanes int) []int {
@@ -105,29 +105,29 @@ type interleavedEpoch struct {
 	rows       rowKeys
 	order      *permutation // order of the shards
 	boundaries []boundary   // start of each shard in this order, then the end of the last
-	// lookup[i] is the index in boundaries of the shard that contains place
+	// lookup[i] is the index in boundaries of the shard that contains offset
 	// i<<step. It has about as many entries as there are shards, so a search
 	// from there is short.
 	lookup []int32
 	step   int
 }
 
-// boundary is the first place and the first sample of a shard.
-type boundary struct{ place, sample int }
+// boundary is the first offset and the first sample of a shard.
+type boundary struct{ offset, sample int }
 
 func (o *interleaved) shuffle(seed uint64, epoch int) *interleavedEpoch {
-	random := stream("lanes/1", o.digest, seed, uint64(epoch))
+	random := newGenerator("lanes/1", o.digest, seed, uint64(epoch))
 	s := &interleavedEpoch{interleaved: o, rows: newRowKeys(&random), order: newPermutation(o.shards(), &random), boundaries: make([]boundary, o.shards()+1)}
 	for i := range o.shards() {
 		shard := s.order.at(i)
 		s.boundaries[i].sample = o.first[shard]
-		s.boundaries[i+1].place = s.boundaries[i].place + o.first[shard+1] - o.first[shard]
+		s.boundaries[i+1].offset = s.boundaries[i].offset + o.first[shard+1] - o.first[shard]
 	}
 	s.step = bits.Len(uint(o.Len() / max(1, o.shards())))
 	s.lookup = make([]int32, o.Len()>>s.step+2)
 	i := 0
 	for k := range s.lookup {
-		for i+1 < o.shards() && uint(s.boundaries[i+1].place) <= uint(k)<<s.step {
+		for i+1 < o.shards() && uint(s.boundaries[i+1].offset) <= uint(k)<<s.step {
 			i++
 		}
 		s.lookup[k] = int32(i)
@@ -139,21 +139,21 @@ func (s *interleavedEpoch) at(pos int) int {
 	checkPosition(pos, s.Len())
 	lane := pos % len(s.start)
 	first, end := s.lane(lane)
-	place := s.start[lane] + pos/len(s.start)
-	if uint(place) >= uint(end) { // as int, the sum may have overflowed
-		place -= end - first
+	offset := s.start[lane] + pos/len(s.start)
+	if uint(offset) >= uint(end) { // as int, the sum may have overflowed
+		offset -= end - first
 	}
-	i, last := s.lookup[place>>s.step], s.lookup[place>>s.step+1]
+	i, last := s.lookup[offset>>s.step], s.lookup[offset>>s.step+1]
 	for i < last {
-		if middle := (i + last + 1) / 2; s.boundaries[middle].place <= place {
+		if middle := (i + last + 1) / 2; s.boundaries[middle].offset <= offset {
 			i = middle
 		} else {
 			last = middle - 1
 		}
 	}
 	begin := s.boundaries[i]
-	w := newNetwork(s.boundaries[i+1].place - begin.place)
-	return begin.sample + w.forward(&s.rows.keys, s.rows.tweak(begin.sample), place-begin.place)
+	w := newNetwork(s.boundaries[i+1].offset - begin.offset)
+	return begin.sample + w.forward(&s.rows.keys, s.rows.tweak(begin.sample), offset-begin.offset)
 }
 
 func (s *interleavedEpoch) inverse(sample int) int {
@@ -161,16 +161,16 @@ func (s *interleavedEpoch) inverse(sample int) int {
 	next, _ := slices.BinarySearch(s.first, sample+1)
 	begin := s.first[next-1]
 	w := newNetwork(s.first[next] - begin)
-	place := s.boundaries[s.order.inverse(next-1)].place + w.backward(&s.rows.keys, s.rows.tweak(begin), sample-begin)
-	lane := (place - s.longer) / s.laneLen
+	offset := s.boundaries[s.order.inverse(next-1)].offset + w.backward(&s.rows.keys, s.rows.tweak(begin), sample-begin)
+	lane := (offset - s.longer) / s.laneLen
 	if lane < s.longer {
-		lane = place / (s.laneLen + 1)
+		lane = offset / (s.laneLen + 1)
 	}
-	if place < s.start[lane] {
+	if offset < s.start[lane] {
 		first, end := s.lane(lane)
-		place += end - first
+		offset += end - first
 	}
-	return (place-s.start[lane])*len(s.start) + lane
+	return (offset-s.start[lane])*len(s.start) + lane
 }
 
 // rowKeys shuffle the rows of all shards in an epoch. The shards share the keys

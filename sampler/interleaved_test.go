@@ -22,13 +22,13 @@ func ragged(r *rand.Rand, shards, most int) []int {
 // laid is a slow reference for the order of Interleaved. It lays the shuffled
 // shards end to end, cuts them into lanes and rotates each lane to its start.
 func (s *interleavedEpoch) laid() (order []int) {
-	var places []int
+	var offsets []int
 	for i := range s.shards() {
 		shard := s.order.at(i)
 		n := s.first[shard+1] - s.first[shard]
 		w := newNetwork(n)
 		for row := range n {
-			places = append(places, s.first[shard]+w.forward(&s.rows.keys, s.rows.tweak(s.first[shard]), row))
+			offsets = append(offsets, s.first[shard]+w.forward(&s.rows.keys, s.rows.tweak(s.first[shard]), row))
 		}
 	}
 	lanes := make([][]int, len(s.start))
@@ -37,9 +37,9 @@ func (s *interleavedEpoch) laid() (order []int) {
 		if lane < s.Len()%len(lanes) {
 			n++
 		}
-		begin := s.start[lane] - (s.Len() - len(places))
-		lanes[lane] = slices.Concat(places[begin:n], places[:begin])
-		places = places[n:]
+		begin := s.start[lane] - (s.Len() - len(offsets))
+		lanes[lane] = slices.Concat(offsets[begin:n], offsets[:begin])
+		offsets = offsets[n:]
 	}
 	for i := range s.Len() {
 		for _, lane := range lanes {
@@ -88,7 +88,7 @@ func (o rowsOf) Len() int       { return o.rows }
 func (o rowsOf) String() string { return "rows" }
 
 func (o rowsOf) Epoch(shard uint64, epoch int) func(pos int) int {
-	random := stream("lanes/1", 0, 0, uint64(epoch))
+	random := newGenerator("lanes/1", 0, 0, uint64(epoch))
 	k, w := newRowKeys(&random), newNetwork(o.rows)
 	if o.pairs > 0 {
 		w.pairs = o.pairs

@@ -74,7 +74,7 @@ func newMixture(n int, sources []Source) (*mixture, error) {
 		case d.Weight > 0 && d.Order.Len() == 0:
 			return nil, fmt.Errorf("sampler: data set %d of the mixture has no samples: give it the weight 0", i)
 		case d.Weight > 0:
-			o.parts = append(o.parts, &part{Dataset: d, offset: offset, index: uint64(s.ID)})
+			o.components = append(o.components, &component{Dataset: d, offset: offset, index: uint64(s.ID)})
 			o.n += d.Order.Len()
 			names = append(names, fmt.Sprintf("%d×%v at %d", d.Weight, d.Order, offset))
 		}
@@ -92,24 +92,24 @@ func newMixture(n int, sources []Source) (*mixture, error) {
 // divide reduces the weights, and divides the epoch into rounds.
 func (o *mixture) divide() error {
 	divisor := 0
-	for _, p := range o.parts {
+	for _, p := range o.components {
 		divisor = gcd(divisor, p.Weight)
 	}
 	if divisor == 0 {
 		return errors.New("sampler: no data set of the mixture has a weight")
 	}
-	for _, p := range o.parts {
+	for _, p := range o.components {
 		if p.Weight /= divisor; p.Weight > maxWeights-o.sum {
 			return fmt.Errorf("sampler: the sum of the mixture's weights is above %d: use rounder weights, such as 70 and 30", maxWeights)
 		}
 		o.sum += p.Weight
 	}
 	o.round = (4096 + o.sum - 1) / o.sum * o.sum // long enough that the same mix doesn't come again soon
-	for _, p := range o.parts {
+	for _, p := range o.components {
 		p.round = o.round / o.sum * p.Weight
 	}
-	for _, pick := range o.deal(o.n%o.round, func(p *part) int { return p.round }, nil) {
-		o.parts[pick.part].rest++
+	for _, pick := range o.deal(o.n%o.round, func(p *component) int { return p.round }, nil) {
+		o.components[pick.component].rest++
 	}
 	return nil
 }
@@ -117,15 +117,15 @@ func (o *mixture) divide() error {
 // mixture is the order that Mixture returns. An epoch consists of equal rounds
 // and the start of another one. A round reads the data sets exactly by weight.
 type mixture struct {
-	parts []*part
-	sum   int // of the weights
-	n     int
-	name  string
-	round int // number of samples in a round: a multiple of sum
+	components []*component
+	sum        int // of the weights
+	n          int
+	name       string
+	round      int // number of samples in a round: a multiple of sum
 }
 
-// part is a data set with a weight.
-type part struct {
+// component is a data set of a mixture whose weight is above 0.
+type component struct {
 	Dataset
 	offset int    // number of its first sample in the mixture
 	index  uint64 // Source.ID
@@ -134,15 +134,15 @@ type part struct {
 }
 
 // seed returns the seed of the data set's own order.
-func (p *part) seed(ofMixture uint64) uint64 { return sourceSeed(p.index, ofMixture) }
+func (p *component) seed(ofMixture uint64) uint64 { return sourceSeed(p.index, ofMixture) }
 
 func sourceSeed(id, ofMixture uint64) uint64 {
-	own := stream("mixture/1 part", id, ofMixture, 0)
+	own := newGenerator("mixture/1 part", id, ofMixture, 0)
 	return own.Uint64()
 }
 
 // inMixture returns the number that a sample of the data set has in the mixture.
-func (p *part) inMixture(sample int) int {
+func (p *component) inMixture(sample int) int {
 	if uint(sample) >= uint(p.Rows) {
 		panic(fmt.Sprintf("sampler: data set %d of the mixture reads its sample %d, but has %d rows: use an order of its own samples", p.index, sample, p.Rows))
 	}
@@ -154,20 +154,20 @@ func (o *mixture) String() string { return o.name }
 
 func (o *mixture) Epoch(seed uint64, epoch int) func(pos int) int {
 	picks := o.picks(seed, epoch)
-	readers := make([]reader, len(o.parts))
-	for i, p := range o.parts {
+	readers := make([]reader, len(o.components))
+	for i, p := range o.components {
 		readers[i] = reader{order: p.Order, seed: p.seed(seed), first: uint64(epoch) * uint64(o.inEpoch(p))}
 	}
 	return func(pos int) int {
 		checkPosition(pos, o.n)
-		part, k := picks.at(pos)
-		r := &readers[part]
-		return o.parts[part].inMixture(r.sample(r.first + uint64(k)))
+		component, k := picks.at(pos)
+		r := &readers[component]
+		return o.components[component].inMixture(r.sample(r.first + uint64(k)))
 	}
 }
 
-// inEpoch returns the number of a part's samples in each epoch.
-func (o *mixture) inEpoch(p *part) int { return o.n/o.round*p.round + p.rest }
+// inEpoch returns the number of a component's samples in each epoch.
+func (o *mixture) inEpoch(p *component) int { return o.n/o.round*p.round + p.rest }
 
 // epochPicks is the picks of an epoch: those of each whole round, and of the rest.
 type epochPicks struct {
@@ -176,13 +176,13 @@ type epochPicks struct {
 }
 
 func (o *mixture) picks(seed uint64, epoch int) *epochPicks {
-	pcg := stream("mixture/1", uint64(o.n), seed, uint64(epoch))
+	pcg := newGenerator("mixture/1", uint64(o.n), seed, uint64(epoch))
 	random := rand.New(&pcg)
 	e := &epochPicks{mixture: o}
 	if o.n >= o.round {
-		e.whole = o.deal(o.round, func(p *part) int { return p.round }, random)
+		e.whole = o.deal(o.round, func(p *component) int { return p.round }, random)
 	}
-	e.rest = o.deal(o.n%o.round, func(p *part) int { return p.rest }, random)
+	e.rest = o.deal(o.n%o.round, func(p *component) int { return p.rest }, random)
 	return e
 }
 
@@ -194,22 +194,22 @@ func (e *epochPicks) ofRound(round int) []pick {
 	return e.whole
 }
 
-// at returns the part that a position reads, and how many of its samples the epoch had before.
-func (e *epochPicks) at(pos int) (part, k int) {
+// at returns the component that a position reads, and how many of its samples the epoch had before.
+func (e *epochPicks) at(pos int) (component, k int) {
 	round := pos / e.round
 	next := e.ofRound(round)[pos%e.round]
-	return int(next.part), round*e.parts[next.part].round + int(next.item)
+	return int(next.component), round*e.components[next.component].round + int(next.item)
 }
 
 // reader reads a data set epoch after epoch.
 type reader struct {
 	order  Order
 	seed   uint64
-	first  uint64                       // number of samples that were read in earlier epochs of the mixture
-	recent [8]atomic.Pointer[partEpoch] // epochs of the data set: positions may be read in any order
+	first  uint64                         // number of samples that were read in earlier epochs of the mixture
+	recent [8]atomic.Pointer[cachedEpoch] // epochs of the data set: positions may be read in any order
 }
 
-type partEpoch struct {
+type cachedEpoch struct {
 	epoch uint64
 	at    func(pos int) int
 }
@@ -220,20 +220,20 @@ func (r *reader) sample(k uint64) int {
 	recent := &r.recent[k/n%uint64(len(r.recent))]
 	epoch := recent.Load()
 	if epoch == nil || epoch.epoch != k/n {
-		epoch = &partEpoch{k / n, r.order.Epoch(r.seed, int(k/n))}
+		epoch = &cachedEpoch{k / n, r.order.Epoch(r.seed, int(k/n))}
 		recent.Store(epoch)
 	}
 	return epoch.at(int(k % n))
 }
 
-// pick says what is read at a position: sample number item of a part, counted
+// pick says what is read at a position: sample number item of a component, counted
 // from the start of the round.
-type pick struct{ part, item int32 }
+type pick struct{ component, item int32 }
 
-// deal chooses n samples of a round that has count(p) samples of each part p.
+// deal chooses n samples of a round that has count(p) samples of each component p.
 // If random is nil, it takes the most urgent sample each time.
 //
-// At position t, a part with the share w must have had t·w samples, rounded up
+// At position t, a component with the share w must have had t·w samples, rounded up
 // or down. So its sample j comes at j/w (rounded down) or later, and before
 // (j+1)/w (rounded up). Such a schedule always exists (Baruah et al.,
 // Proportionate Progress, 1996). To find one, it is enough to take the sample
@@ -242,26 +242,26 @@ type pick struct{ part, item int32 }
 // A random schedule aims at a random position for each sample. But there must
 // be room for all samples that are due by position d. So only room[d] others
 // may come before d.
-func (o *mixture) deal(n int, count func(p *part) int, random *rand.Rand) []pick {
+func (o *mixture) deal(n int, count func(p *component) int, random *rand.Rand) []pick {
 	end := 0
-	for _, p := range o.parts {
+	for _, p := range o.components {
 		end += count(p)
 	}
-	turns, room := make([]turn, len(o.parts)), make([]int32, end+1)
-	for i, p := range o.parts {
-		turns[i] = turn{sum: o.sum, weight: p.Weight, count: count(p), end: end}
-		for item := range turns[i].count {
-			_, due := turns[i].window(item)
+	pending, room := make([]pendingSample, len(o.components)), make([]int32, end+1)
+	for i, p := range o.components {
+		pending[i] = pendingSample{sum: o.sum, weight: p.Weight, count: count(p), end: end}
+		for item := range pending[i].count {
+			_, due := pending[i].allowedPositions(item)
 			room[due]--
 		}
-		turns[i].set(0, random)
+		pending[i].set(0, random)
 	}
 	for d := 1; d <= end; d++ {
 		room[d] += room[d-1] + 1
 	}
 	picks := make([]pick, n)
 	for pos := range picks {
-		t, i := next(turns, room, pos)
+		t, i := next(pending, room, pos)
 		picks[pos] = pick{int32(i), int32(t.item)}
 		for d := pos + 1; d < t.due; d++ {
 			room[d]--
@@ -271,14 +271,14 @@ func (o *mixture) deal(n int, count func(p *part) int, random *rand.Rand) []pick
 	return picks
 }
 
-// next returns the turn for a position: of those that may come, the one that
+// next returns the sample for a position: of those that may come, the one that
 // aims at the earliest.
-func next(turns []turn, room []int32, pos int) (best *turn, part int) {
+func next(pending []pendingSample, room []int32, pos int) (best *pendingSample, component int) {
 	for {
 		best = nil
-		for i := range turns {
-			if t := &turns[i]; t.from <= pos && (best == nil || t.aim < best.aim) {
-				best, part = t, i
+		for i := range pending {
+			if t := &pending[i]; t.from <= pos && (best == nil || t.aim < best.aim) {
+				best, component = t, i
 			}
 		}
 		d := pos + 1
@@ -286,29 +286,29 @@ func next(turns []turn, room []int32, pos int) (best *turn, part int) {
 			d++
 		}
 		if d >= best.due {
-			return best, part
+			return best, component
 		}
 		best.from = d // until then, all positions are needed by others
 	}
 }
 
-// turn is the next sample of a part.
-type turn struct {
+// pendingSample is the next sample of a component.
+type pendingSample struct {
 	sum, weight int
-	count       int // number of the part's samples in the round
+	count       int // number of the component's samples in the round
 	end         int // of the round
 	item        int
 	from, due   int     // it comes at position from or later, and before due
 	aim         float64 // where it should come
 }
 
-func (t *turn) window(item int) (from, due int) {
+func (t *pendingSample) allowedPositions(item int) (from, due int) {
 	return item * t.sum / t.weight, min(((item+1)*t.sum+t.weight-1)/t.weight, t.end)
 }
 
-func (t *turn) set(item int, random *rand.Rand) {
+func (t *pendingSample) set(item int, random *rand.Rand) {
 	t.item = item
-	if t.from, t.due = t.window(item); item == t.count {
+	if t.from, t.due = t.allowedPositions(item); item == t.count {
 		t.from = t.end // there is none
 	}
 	t.aim = float64(t.due)

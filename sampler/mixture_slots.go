@@ -15,10 +15,10 @@ type slotMixture struct {
 	global int
 }
 
-// globalBatch returns the global batch of the parts that have a slotted order, or 0 if none has.
+// globalBatch returns the global batch of the components that have a slotted order, or 0 if none has.
 func (o *mixture) globalBatch() (int, error) {
 	global := 0
-	for _, p := range o.parts {
+	for _, p := range o.components {
 		if slots := slotsOf(p.Order); global == 0 {
 			global = slots
 		} else if slots != 0 && slots != global {
@@ -42,13 +42,13 @@ func (o slotMixture) Epoch(seed uint64, epoch int) func(pos int) int {
 
 func (o slotMixture) endless(seed uint64) func(slot, k int) int {
 	tree := o.tree(seed, false)
-	samples := make([]func(slot, k int) int, len(o.parts))
-	for i, p := range o.parts {
+	samples := make([]func(slot, k int) int, len(o.components))
+	for i, p := range o.components {
 		samples[i] = endlessOf(p.Order, p.seed(seed), o.global)
 	}
 	return func(slot, k int) int {
-		part, k := tree.pick(slot, k)
-		return o.parts[part].inMixture(samples[part](slot, k))
+		component, k := tree.pick(slot, k)
+		return o.components[component].inMixture(samples[component](slot, k))
 	}
 }
 
@@ -75,29 +75,29 @@ func startOf(order Order, slots, slot, epoch int) int {
 // are evenly spread over the slots, so their errors cancel in a step, and mostly within a rank.
 type branch struct {
 	weight      int
-	height      int // 0 for a part
-	part        int // if there is no left and right
+	height      int // 0 for a component
+	component   int // if there is no left and right
 	left, right *branch
 	parent      *branch
 	phase       func(slot int) int
 	phases      func() []int32 // of all slots, which are computed once
 }
 
-// tree says which part each slot reads next.
+// tree says which component each slot reads next.
 type tree struct {
 	root   *branch
-	leaves []*branch // by part
+	leaves []*branch // by component
 }
 
 // tree joins the two lightest branches until one is left. That keeps the tree shallow, whose
-// rounding errors add up. byHeight gives the branches above a part different strides, which keeps
-// the shares of many parts closer. A slotMixture doesn't, since its order must not change.
+// rounding errors add up. byHeight gives the branches above a component different strides, which keeps
+// the shares of many components closer. A slotMixture doesn't, since its order must not change.
 func (o slotMixture) tree(seed uint64, byHeight bool) tree {
 	var leaves []*branch
-	for i, p := range o.parts {
-		leaves = append(leaves, &branch{weight: p.Weight, part: i})
+	for i, p := range o.components {
+		leaves = append(leaves, &branch{weight: p.Weight, component: i})
 	}
-	random := stream("mixture/1 slots", uint64(o.n), seed, 0)
+	random := newGenerator("mixture/1 slots", uint64(o.n), seed, 0)
 	branches := slices.Clone(leaves)
 	for len(branches) > 1 {
 		slices.SortStableFunc(branches, func(a, b *branch) int { return a.weight - b.weight })
@@ -138,8 +138,8 @@ func (o slotMixture) join(left, right *branch, fraction float64, random *rand.PC
 // fromLeft returns how many of the branch's first k samples come from left, at a slot's phase.
 func (b *branch) fromLeft(phase, k int) int { return mulAddDiv(k, b.left.weight, phase, b.weight) }
 
-// pick returns the part that gives sample k of a slot, and how many it has given that slot before.
-func (t tree) pick(slot, k int) (part, earlier int) {
+// pick returns the component that gives sample k of a slot, and how many it has given that slot before.
+func (t tree) pick(slot, k int) (component, earlier int) {
 	b := t.root
 	for b.left != nil {
 		phase := b.phase(slot)
@@ -149,7 +149,7 @@ func (t tree) pick(slot, k int) (part, earlier int) {
 			b, k = b.right, k-taken
 		}
 	}
-	return b.part, k
+	return b.component, k
 }
 
 // count replaces a number of samples of each slot by how many of them come from the branch.

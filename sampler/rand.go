@@ -11,14 +11,14 @@ import (
 // so they stay the same with another number of ranks or workers, and after a
 // resume. They are not suitable for secrets.
 func Rand(seed uint64, epoch, sample int) *rand.Rand {
-	pcg := stream("rand/1", seed, uint64(epoch), uint64(sample))
+	pcg := newGenerator("rand/1", seed, uint64(epoch), uint64(sample))
 	return rand.New(&pcg)
 }
 
-// stream returns a generator for a purpose. It is seeded with a SHA-256 hash of
+// newGenerator returns a generator for a purpose. It is seeded with a SHA-256 hash of
 // the arguments, so similar arguments give unrelated numbers. Adding seed and
 // epoch instead would give epoch 1 of seed 0 the numbers of epoch 0 of seed 1.
-func stream(purpose string, a, b, c uint64) (pcg rand.PCG) {
+func newGenerator(purpose string, a, b, c uint64) (pcg rand.PCG) {
 	text := make([]byte, 0, 64)
 	text = append(text, purpose...)
 	for _, v := range [...]uint64{a, b, c} {

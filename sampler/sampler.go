@@ -1,14 +1,3 @@
-// Package sampler decides which samples each rank reads, and in which order. Most programs need
-// only [Distributed], which is PyTorch's DistributedSampler, and an [Order] for it, such as
-// [Shuffled]. [Distributed.Batches] gives a loader its plan, and [Distributed.Cursor] and
-// [Distributed.Resume] save and continue a run.
-//
-// An Order is the order of all samples in an epoch, and Distributed deals it to the ranks. There is
-// no set_epoch: each call names its epoch.
-//
-// The result depends only on the seed, the epoch, the rank and the position.
-// Nothing is stored between epochs. Every rank can compute what the others
-// read, and a run can resume at any step, with any number of ranks.
 package sampler
 
 import (
@@ -99,7 +88,7 @@ func (d Distributed) checkGlobal() {
 // padding. For the orders Bucketed and Packed, it counts batches or rows.
 func (d Distributed) Len() int {
 	d.check()
-	h := d.hand()
+	h := d.rankPositions()
 	return h.len()
 }
 
@@ -107,7 +96,7 @@ func (d Distributed) Len() int {
 // or 1. It counts as Len does.
 func (d Distributed) Padded() int {
 	d.check()
-	return d.hand().padded
+	return d.rankPositions().padded
 }
 
 // Epoch yields the samples that this rank reads in the epoch, including
@@ -136,7 +125,7 @@ func (d Distributed) Epoch(epoch, skip int) iter.Seq[int] {
 // deal yields the samples or groups that the order gives this rank.
 func (d Distributed) deal(epoch, skip int) iter.Seq[int] {
 	return func(yield func(int) bool) {
-		h := d.hand()
+		h := d.rankPositions()
 		left := h.len() - skip
 		if left <= 0 {
 			return
@@ -185,9 +174,9 @@ func PerRank(global, world, rank int) int {
 
 func (d Distributed) world() int { return max(1, d.World) }
 
-// block returns the number of positions after which dealing starts again at
+// period returns the number of positions after which dealing starts again at
 // rank 0.
-func (d Distributed) block() int {
+func (d Distributed) period() int {
 	if d.Global > 0 {
 		return d.Global
 	}
@@ -200,7 +189,7 @@ func (d Distributed) block() int {
 // overflows.
 func (d Distributed) total() int {
 	n := d.Order.Len()
-	rest := n % d.block()
+	rest := n % d.period()
 	extra := rest % d.world() // positions in the incomplete round
 	switch {
 	case extra == 0 || d.Tail == Uneven:
@@ -208,5 +197,5 @@ func (d Distributed) total() int {
 	case d.Tail == Drop:
 		return n - extra
 	}
-	return n + min(d.world()-extra, d.block()-rest)
+	return n + min(d.world()-extra, d.period()-rest)
 }

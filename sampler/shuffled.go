@@ -49,7 +49,7 @@ func (n shuffled) Inverse(seed uint64, epoch int) func(sample int) int {
 }
 
 func (n shuffled) permutation(seed uint64, epoch int) *permutation {
-	random := stream("keyed/1", uint64(n), seed, uint64(epoch))
+	random := newGenerator("keyed/1", uint64(n), seed, uint64(epoch))
 	return newPermutation(int(n), &random)
 }
 

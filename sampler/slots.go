@@ -4,7 +4,7 @@ import "math/bits"
 
 // slotted is an order that ties its shards to the slots of a global batch.
 type slotted interface {
-	// slots returns the size of that batch, or 0 if the order has none after all.
+	// slots returns the size of that batch, or 0 for a mixture that has no streaming order in it.
 	slots() int
 	// endless returns sample k of a slot that reads epoch after epoch.
 	endless(seed uint64) func(slot, k int) int
@@ -26,9 +26,12 @@ func isEven(o Order) bool { return slotsOf(o) > 0 && o.(slotted).even() }
 // Contiguous reports whether a rank gets neighbouring positions of a step, as with [Streaming].
 func (d Distributed) Contiguous() bool { return slotsOf(d.Order) > 0 }
 
-// grid divides n samples among slots. The slots that get one more are evenly spread, so that all
-// ranks have their share of the last step. Each turn moves them by one slot: over many turns, no
-// slot gets ahead of the others.
+// grid divides n samples among slots. If they don't divide evenly, some slots get one more. These
+// are evenly spread, so that all ranks have their share of the last step.
+//
+// turn counts how often n samples were divided before, such as once in each epoch. Each turn moves
+// the larger shares by one slot, so that no slot gets ahead. 6 samples go to 4 slots as 2 1 2 1 in
+// turn 0, and as 1 2 1 2 in turn 1.
 type grid struct{ n, slots, turn int }
 
 // before returns the number of samples in the slots before one.
@@ -40,6 +43,7 @@ func (g grid) slotOfRow(i int) int { return mulDiv(g.edge(g.turn)+i, g.slots, g.
 // earlier returns the number of samples that a slot had in the turns before this one.
 func (g grid) earlier(slot int) int { return g.edge(slot+g.turn) - g.edge(slot) }
 
+// edge returns the number of samples before slot i, if the grid is repeated without end.
 func (g grid) edge(i int) int { return mulAddDiv(i, g.n, g.slots-1, g.slots) }
 
 // last returns the grid of the last step, which is short or empty.

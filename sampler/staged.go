@@ -53,7 +53,7 @@ func Staged(stages ...Stage) (Order, error) {
 	if err != nil {
 		return nil, err
 	}
-	even := slices.ContainsFunc(now.parts, func(p *part) bool { return isEven(p.Order) })
+	even := slices.ContainsFunc(now.components, func(p *component) bool { return isEven(p.Order) })
 	var fresh Order = now
 	if even {
 		fresh = &staged{stages: []stage{{mixture: now, sources: last.Sources}}, global: global, evenly: true, name: now.name}
@@ -70,17 +70,34 @@ func Staged(stages ...Stage) (Order, error) {
 	return o, nil
 }
 
-// staged is a mixture in which each part draws from a supply, which stages hand on.
+// staged is the order that Staged returns. It answers two questions for each position of the last
+// stage: which source is read there, and which of its samples.
+//
+// The stage's schedule answers the first, from the weights and the seed alone. It also counts how
+// often each source was drawn before any position.
+//
+// The source's queue answers the second. It has the samples that the source has yet to give: the
+// rest of the epochs that it has begun, and then whole epochs. A dealer hands them to the schedule's
+// draws. Queues are not stored: replay computes them, by taking from each queue what the schedules
+// of the earlier stages have drawn. So no sample is lost or repeated when a stage ends.
+//
+// For example, let A and B have 100 rows each, and equal weights. At position 60, the weights change
+// to 3 and 1. The first stage has drawn 30 samples of each, so each queue begins with the last 70
+// samples of its source's epoch 0. Of the next 40 positions, A gets 30, which are numbers 30 to 59
+// of that epoch, and B gets 10, which are numbers 30 to 39 of its own.
+//
+// With streaming orders, all this is counted by slot, so that a slot keeps reading its own shards.
+// Slots then use up an epoch at slightly different speeds, and unreadEpoch.deal evens that out.
 type staged struct {
 	stages []stage
 	global int   // of slotted orders, or 0
 	evenly bool  // whether those are StreamingEvenly
 	fresh  Order // gives the positions before the last stage
 	name   string
-	latest atomic.Pointer[taps] // for the seed that was used last
+	latest atomic.Pointer[dealers] // for the seed that was used last
 }
 
-// stage is a mixture from the time start to the time end. Its parts may have no order.
+// stage is a mixture from the time start to the time end. Its components may have no order.
 type stage struct {
 	*mixture
 	sources    []Source // that are also in the last stage
@@ -144,7 +161,7 @@ func pastMixture(s Stage) (*mixture, error) {
 	o := &mixture{n: s.Length}
 	for _, source := range s.Sources {
 		if source.Weight > 0 {
-			o.parts = append(o.parts, &part{Dataset: source.Dataset, index: uint64(source.ID)})
+			o.components = append(o.components, &component{Dataset: source.Dataset, index: uint64(source.ID)})
 		}
 	}
 	return o, o.divide()
@@ -208,10 +225,10 @@ func (o *staged) read(seed uint64) (schedule, func(draw) int) {
 		t = o.replay(seed)
 		o.latest.Store(t)
 	}
-	parts := o.last().parts
-	readers := make([]*tapReader, len(parts))
-	for i, tap := range t.byPart {
-		readers[i] = newTapReader(tap)
+	components := o.last().components
+	readers := make([]*dealerReader, len(components))
+	for i, dealer := range t.byComponent {
+		readers[i] = newDealerReader(dealer)
 	}
-	return t.byPart[0].schedule, func(d draw) int { return parts[d.part].inMixture(readers[d.part].sample(d)) }
+	return t.byComponent[0].schedule, func(d draw) int { return components[d.component].inMixture(readers[d.component].sample(d)) }
 }

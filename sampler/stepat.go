@@ -14,7 +14,7 @@ func (d Distributed) StepAt(epoch int) (at func(index int) batch.Step) {
 	if d.checkGlobal(); d.grouped() {
 		return nil
 	}
-	h, samples := d.hand(), samplesOf(d.Order, d.Seed, epoch)
+	h, samples := d.rankPositions(), samplesOf(d.Order, d.Seed, epoch)
 	return func(index int) batch.Step {
 		if n := steps(h.len(), h.share); index < 0 || index >= n {
 			panic(fmt.Sprintf("sampler: step %d is out of range: this rank has %d", index, n))

@@ -48,7 +48,7 @@ func checkLanes(global, lanes int) {
 	}
 }
 
-// streaming is the order that Streaming returns. A place is an index into the shuffled shards,
+// streaming is the order that Streaming returns. An offset is an index into the shuffled shards,
 // laid end to end.
 type streaming struct {
 	shardList
@@ -86,7 +86,7 @@ func (o *streaming) firstSlot(lane int) int {
 }
 
 func (o *streaming) Epoch(seed uint64, epoch int) func(pos int) int {
-	l, g := o.line(seed), o.grid()
+	l, g := o.shuffledShards(seed), o.grid()
 	return func(pos int) int {
 		checkPosition(pos, g.n)
 		return l.sample(epoch, g, g.slot(pos), pos/g.slots)
@@ -94,13 +94,13 @@ func (o *streaming) Epoch(seed uint64, epoch int) func(pos int) int {
 }
 
 func (o *streaming) Inverse(seed uint64, epoch int) func(sample int) int {
-	l, g := o.line(seed), o.grid()
+	l, g := o.shuffledShards(seed), o.grid()
 	return func(sample int) int {
 		checkSample(sample, g.n)
 		shard := interval(o.first, sample)
 		w := newNetwork(o.first[shard+1] - o.first[shard])
 		row := w.backward(&l.rows.keys, l.tweak(epoch, shard), sample-o.first[shard])
-		a := l.lane(epoch, g, mulDiv(l.places[l.order.inverse(shard)]+row, g.slots, g.n))
+		a := l.lane(epoch, g, mulDiv(l.offsets[l.order.inverse(shard)]+row, g.slots, g.n))
 		i := slices.IndexFunc(a.spans, func(s span) bool { return s.shard == shard })
 		k, whole := a.starts[i]+row-a.spans[i].row, g.n/g.slots
 		if k < whole*a.width {
@@ -111,37 +111,39 @@ func (o *streaming) Inverse(seed uint64, epoch int) func(sample int) int {
 }
 
 func (o *streaming) endless(seed uint64) func(slot, k int) int {
-	l := o.line(seed)
+	l := o.shuffledShards(seed)
 	return func(slot, k int) int {
 		g, step := o.grid().after(slot, k)
 		return l.sample(g.turn, g, slot, step)
 	}
 }
 
-// line is the shards in the order of a seed.
-type line struct {
+// shuffledShards is the shards in the order of a seed.
+type shuffledShards struct {
 	*streaming
-	rows   rowKeys
-	order  *permutation
-	places []int                  // the first place of each shard in this order, then the end
-	recent []atomic.Pointer[lane] // each lane in the epoch that was read last
+	rows    rowKeys
+	order   *permutation
+	offsets []int                  // the first offset of each shard in this order, then the end
+	recent  []atomic.Pointer[lane] // each lane in the epoch that was read last
 }
 
-func (o *streaming) line(seed uint64) *line {
-	random := stream("streaming/1", o.digest, seed, 0)
-	l := &line{streaming: o, rows: newRowKeys(&random), order: newPermutation(o.shards(), &random)}
-	l.places, l.recent = make([]int, o.shards()+1), make([]atomic.Pointer[lane], o.lanes)
+func (o *streaming) shuffledShards(seed uint64) *shuffledShards {
+	random := newGenerator("streaming/1", o.digest, seed, 0)
+	l := &shuffledShards{streaming: o, rows: newRowKeys(&random), order: newPermutation(o.shards(), &random)}
+	l.offsets, l.recent = make([]int, o.shards()+1), make([]atomic.Pointer[lane], o.lanes)
 	for i := range o.shards() {
 		shard := l.order.at(i)
-		l.places[i+1] = l.places[i] + o.first[shard+1] - o.first[shard]
+		l.offsets[i+1] = l.offsets[i] + o.first[shard+1] - o.first[shard]
 	}
 	return l
 }
 
-func (l *line) tweak(epoch, i int) uint64 { return l.rows.tweak(int(l.rows.tweak(epoch)) + i) }
+func (l *shuffledShards) tweak(epoch, i int) uint64 {
+	return l.rows.tweak(int(l.rows.tweak(epoch)) + i)
+}
 
 // sample returns what a slot reads in a step.
-func (l *line) sample(epoch int, g grid, slot, step int) int {
+func (l *shuffledShards) sample(epoch int, g grid, slot, step int) int {
 	a := l.lane(epoch, g, slot)
 	k := step*a.width + slot - a.slot
 	if g.n-step*g.slots < g.slots {
@@ -168,22 +170,22 @@ type span struct {
 }
 
 // lane returns the lane of a slot that has samples.
-func (l *line) lane(epoch int, g grid, slot int) *lane {
+func (l *shuffledShards) lane(epoch int, g grid, slot int) *lane {
 	number := l.laneOf(slot)
 	if a := l.recent[number].Load(); a != nil && a.epoch == epoch {
 		return a
 	}
 	a := &lane{epoch: epoch, slot: l.firstSlot(number), width: l.firstSlot(number+1) - l.firstSlot(number)}
 	begin, end := g.before(a.slot), g.before(a.slot+a.width)
-	first := interval(l.places, begin)
-	n := interval(l.places, end-1) + 1 - first
+	first := interval(l.offsets, begin)
+	n := interval(l.offsets, end-1) + 1 - first
 	order, start := newPermutation(n, rand.NewPCG(l.tweak(epoch, ^number), l.digest)), 0
 	for k := range n {
 		i := first + order.at(k)
-		shard, from := l.order.at(i), max(begin, l.places[i])
-		a.spans = append(a.spans, span{shard, from - l.places[i], newNetwork(l.places[i+1] - l.places[i]), l.tweak(epoch, shard)})
+		shard, from := l.order.at(i), max(begin, l.offsets[i])
+		a.spans = append(a.spans, span{shard, from - l.offsets[i], newNetwork(l.offsets[i+1] - l.offsets[i]), l.tweak(epoch, shard)})
 		a.starts = append(a.starts, start)
-		start += min(end, l.places[i+1]) - from
+		start += min(end, l.offsets[i+1]) - from
 	}
 	l.recent[number].Store(a)
 	return a

@@ -29,7 +29,7 @@ func (d Distributed) SampleAt(epoch, step, row int) (sample int, err error) {
 	}
 	if row < 0 || row >= len(samples) {
 		return 0, fmt.Errorf("sampler: no row %d: rank %d has %d rows in step %d, and the epoch has %d steps; both count from 0",
-			row, d.Rank, len(samples), step, steps(d.total(), d.block()))
+			row, d.Rank, len(samples), step, steps(d.total(), d.period()))
 	}
 	return samples[row], nil
 }
@@ -43,14 +43,14 @@ func (d Distributed) Visits(epoch, sample int) (visits []Visit) {
 	if d.grouped() {
 		return d.search(epoch, sample)
 	}
-	n, total, block := d.Order.Len(), d.total(), d.block()
+	n, total, period := d.Order.Len(), d.total(), d.period()
 	visit := func(pos int) {
 		if d.Contiguous() {
 			visits = append(visits, d.slotVisits(pos)...)
 			return
 		}
 		for pos < total {
-			visits = append(visits, Visit{pos / block, pos % block % d.world(), pos % block / d.world()})
+			visits = append(visits, Visit{pos / period, pos % period % d.world(), pos % period / d.world()})
 			if total-pos <= n {
 				break
 			}
@@ -76,7 +76,7 @@ func (d Distributed) Visits(epoch, sample int) (visits []Visit) {
 func (d Distributed) slotVisits(pos int) (visits []Visit) {
 	var again []Visit
 	for d.Rank = range d.world() {
-		h := d.hand()
+		h := d.rankPositions()
 		if i, found := sort.Find(h.real, func(i int) int { return pos - h.position(i) }); found {
 			visits = append(visits, Visit{i / h.share, d.Rank, i % h.share})
 		}

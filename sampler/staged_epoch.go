@@ -2,9 +2,9 @@ package sampler
 
 import "slices"
 
-// pass is the unread samples of one epoch of a source's order, dealt to the slots of a mixture.
+// unreadEpoch is the unread samples of one epoch of a source's order, dealt to the slots of a mixture.
 // It is never changed.
-type pass struct {
+type unreadEpoch struct {
 	open  func() func(slot, k int) int // returns the samples that runs refer to
 	slots [][]run                      // what each slot reads
 	n     int                          // samples in all runs
@@ -13,9 +13,9 @@ type pass struct {
 // run is n samples that follow each other in a slot of the source's order.
 type run struct{ slot, first, n int }
 
-// newPass returns a pass in which each slot reads its own samples from first to end-1.
-func newPass(slots int, open func() func(slot, k int) int, span func(slot int) (first, end int)) pass {
-	p := pass{open: open, slots: make([][]run, slots)}
+// newUnreadEpoch returns an epoch in which each slot reads its own samples from first to end-1.
+func newUnreadEpoch(slots int, open func() func(slot, k int) int, span func(slot int) (first, end int)) unreadEpoch {
+	p := unreadEpoch{open: open, slots: make([][]run, slots)}
 	runs := make([]run, slots)
 	for slot := range slots {
 		if first, end := span(slot); first < end {
@@ -27,51 +27,51 @@ func newPass(slots int, open func() func(slot, k int) int, span func(slot int) (
 	return p
 }
 
-// wholePass returns an epoch of an order, whose samples are moved by an offset.
-func wholePass(order Order, seed uint64, epoch, slots, offset int) pass {
+// wholeEpoch returns an epoch of an order, whose samples are moved by an offset.
+func wholeEpoch(order Order, seed uint64, epoch, slots, offset int) unreadEpoch {
 	open := func() func(slot, k int) int {
 		at := endlessOf(order, seed, slots)
 		return func(slot, k int) int { return offset + at(slot, k) }
 	}
-	return newPass(slots, open, func(slot int) (first, end int) {
+	return newUnreadEpoch(slots, open, func(slot int) (first, end int) {
 		return startOf(order, slots, slot, epoch), startOf(order, slots, slot, epoch+1)
 	})
 }
 
-// passFrom returns the rest of an epoch of an order that was read alone, from a position on.
-func passFrom(order Order, seed uint64, epoch, slots, pos int) pass {
+// restOfEpoch returns the rest of an epoch of an order that was read alone, from a position on.
+func restOfEpoch(order Order, seed uint64, epoch, slots, pos int) unreadEpoch {
 	g := grid{n: order.Len(), slots: slots}
 	open := func() func(slot, k int) int {
 		at := order.Epoch(seed, epoch)
 		return func(slot, k int) int { return at(g.position(slot, k)) }
 	}
-	return newPass(slots, open, func(slot int) (first, end int) { return g.count(slot, pos), g.size(slot) })
+	return newUnreadEpoch(slots, open, func(slot int) (first, end int) { return g.count(slot, pos), g.size(slot) })
 }
 
-// without returns the pass without the first samples of each slot.
-func (p pass) without(read func(slot int) int) pass {
-	rest := pass{open: p.open, slots: make([][]run, len(p.slots))}
+// without returns the epoch without the first samples of each slot.
+func (p unreadEpoch) without(read func(slot int) int) unreadEpoch {
+	rest := unreadEpoch{open: p.open, slots: make([][]run, len(p.slots))}
 	for slot, runs := range p.slots {
-		_, rest.slots[slot] = cut(runs, read(slot))
+		_, rest.slots[slot] = splitRuns(runs, read(slot))
 		rest.n += length(rest.slots[slot])
 	}
 	return rest
 }
 
-// deal returns the pass with size(slot) samples in each slot. The sizes add up to p.n. Slots with too
+// deal returns the epoch with size(slot) samples in each slot. The sizes add up to p.n. Slots with too
 // many give their last ones to those with too few, from left to right, so samples move only a little.
-func (p pass) deal(size func(slot int) int) pass {
-	dealt := pass{open: p.open, slots: make([][]run, len(p.slots)), n: p.n}
+func (p unreadEpoch) deal(size func(slot int) int) unreadEpoch {
+	dealt := unreadEpoch{open: p.open, slots: make([][]run, len(p.slots)), n: p.n}
 	var spare []run
 	for slot, runs := range p.slots {
-		kept, more := cut(runs, size(slot))
+		kept, more := splitRuns(runs, size(slot))
 		dealt.slots[slot] = kept
 		spare = append(spare, more...)
 	}
 	for slot, kept := range dealt.slots {
 		if missing := size(slot) - length(kept); missing > 0 {
 			var taken []run
-			taken, spare = cut(spare, missing)
+			taken, spare = splitRuns(spare, missing)
 			dealt.slots[slot] = slices.Concat(kept, taken)
 		}
 	}
@@ -79,7 +79,7 @@ func (p pass) deal(size func(slot int) int) pass {
 }
 
 // find returns the arguments with which the result of open gives sample i of a slot.
-func (p pass) find(slot, i int) (from, k int) {
+func (p unreadEpoch) find(slot, i int) (from, k int) {
 	runs := p.slots[slot]
 	for i >= runs[0].n {
 		i -= runs[0].n
@@ -88,8 +88,8 @@ func (p pass) find(slot, i int) (from, k int) {
 	return runs[0].slot, runs[0].first + i
 }
 
-// cut returns the first n samples of some runs, or all if they have fewer, and the rest.
-func cut(runs []run, n int) (head, tail []run) {
+// splitRuns returns the first n samples of some runs, or all if they have fewer, and the rest.
+func splitRuns(runs []run, n int) (head, tail []run) {
 	whole := 0
 	for whole < len(runs) && runs[whole].n <= n {
 		n -= runs[whole].n
