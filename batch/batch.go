@@ -95,7 +95,7 @@ func From(step Step, columns ...Column) (*Batch, error) {
 		return nil, err
 	}
 	for i, c := range columns {
-		if err := c.checkData(layout.places[i]); err != nil {
+		if err := c.checkData(layout.spans[i]); err != nil {
 			return nil, err
 		}
 	}
@@ -134,7 +134,7 @@ func (c Column) items() (int, error) {
 }
 
 // checkData fails unless the column's values fill their place in a slab exactly.
-func (c Column) checkData(p place) error {
+func (c Column) checkData(p columnSpan) error {
 	size := p.end - p.begin
 	if len(c.Data) == size {
 		return nil

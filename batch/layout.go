@@ -160,13 +160,13 @@ func (f Field) validate() error {
 type Layout struct {
 	fields []Field
 	names  map[string]int // the index of each column, if there are many; few are compared faster
-	places []place
+	spans  []columnSpan
 	rows   int
 	size   int
 }
 
-// place is the position of a column in a slab, in bytes.
-type place struct {
+// columnSpan is the position of a column in a slab, in bytes.
+type columnSpan struct {
 	offsets, begin, end int
 	items               int // number of items, if ragged
 }
@@ -178,7 +178,7 @@ type place struct {
 // It fails if a field is invalid, two fields have the same name, or a size is
 // too large.
 func NewLayout(fields []Field, rows int, items ...int) (Layout, error) {
-	l := Layout{fields: fields, places: make([]place, len(fields)), rows: rows}
+	l := Layout{fields: fields, spans: make([]columnSpan, len(fields)), rows: rows}
 	if rows < 0 {
 		return Layout{}, fmt.Errorf("batch: a layout of %d rows", rows)
 	}
@@ -196,7 +196,7 @@ func NewLayout(fields []Field, rows int, items ...int) (Layout, error) {
 			l.names[f.Name] = i
 		}
 		n, what, fits := rows, "rows", true
-		l.places[i].offsets = l.size
+		l.spans[i].offsets = l.size
 		if f.Ragged() {
 			n, what, f = 0, "items", f.Item()
 			if len(items) > 0 {
@@ -205,14 +205,14 @@ func NewLayout(fields []Field, rows int, items ...int) (Layout, error) {
 			if n < 0 || n > math.MaxInt32 {
 				return Layout{}, fmt.Errorf("batch: column %s: %d items are out of range: a batch can have up to 2³¹-1: use fewer rows", f.Name, n)
 			}
-			l.places[i].items = n
+			l.spans[i].items = n
 			fits = l.add(uint(rows)+1, 4)
 		}
-		l.places[i].begin = l.size
+		l.spans[i].begin = l.size
 		if !fits || !l.add(uint(n), f.RowBytes()) {
 			return Layout{}, fmt.Errorf("batch: column %s: no memory holds %d %s of %d bytes", f.Name, n, what, f.RowBytes())
 		}
-		l.places[i].end = l.places[i].begin + n*f.RowBytes()
+		l.spans[i].end = l.spans[i].begin + n*f.RowBytes()
 	}
 	if len(items) > 0 {
 		return Layout{}, fmt.Errorf("batch: NewLayout got items for %d columns too many: only ragged columns need them", len(items))
@@ -241,7 +241,7 @@ func (l Layout) Size() int { return l.size }
 
 // At returns column i of a slab, without a copy.
 func (l Layout) At(slab []byte, i int) Column {
-	p := l.places[i]
+	p := l.spans[i]
 	if slab == nil && l.Size() > 0 {
 		panic(fmt.Sprintf("batch: column %q is used after the batch was released, or in device memory: a batch is valid until the loop's body returns; to keep it, copy it or call Retain", l.fields[i].Name))
 	}
@@ -257,7 +257,7 @@ func (l Layout) At(slab []byte, i int) Column {
 // there is no such column.
 func (l Layout) Offset(name string) (offset int, f Field) {
 	i := l.index(name)
-	return l.places[i].begin, l.fields[i]
+	return l.spans[i].begin, l.fields[i]
 }
 
 // Offsets returns the position in a slab, in bytes, of the offsets of the named
@@ -268,7 +268,7 @@ func (l Layout) Offsets(name string) (offset, items int) {
 	if !l.fields[i].Ragged() {
 		panic(fmt.Sprintf("batch: column %v has no offsets: it isn't ragged", l.fields[i]))
 	}
-	return l.places[i].offsets, l.places[i].items
+	return l.spans[i].offsets, l.spans[i].items
 }
 
 // Column returns the named column of a slab, without a copy. It panics if there

@@ -12,10 +12,10 @@ func (h *Host) SetLock(lock func([]byte) error) { h.lock = lock }
 func (h *Host) InUse() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if len(h.blocks) == 0 {
+	if len(h.allocations) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%d pieces of memory", len(h.blocks))
+	return fmt.Sprintf("%d pieces of memory", len(h.allocations))
 }
 
 // SizeClass exports sizeClass.

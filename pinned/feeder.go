@@ -148,14 +148,14 @@ func (f *Feeder) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*ba
 			yield(nil, errors.New("pinned: the feeder is closed"))
 			return
 		}
-		p := &pass{Feeder: f, yield: yield, idle: time.Now()}
+		p := &iteration{Feeder: f, yield: yield, idle: time.Now()}
 		defer p.finish()
 		if err := f.dev.DelayCopies(); err != nil { // in case the previous loop failed to
 			p.fail(fmt.Errorf("pinned: epoch %d: delay copies: %w", first, err))
 			return
 		}
 		err := p.drain(ctx, first, skip, end)
-		for !p.over && len(p.flights) > 0 {
+		for !p.over && len(p.pending) > 0 {
 			p.deliver(ctx)
 		}
 		if err != nil && !p.over {
@@ -165,21 +165,21 @@ func (f *Feeder) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*ba
 	}
 }
 
-// pass is a range loop over a Feeder.
-type pass struct {
+// iteration is a range loop over a Feeder.
+type iteration struct {
 	*Feeder
 	yield   func(*batch.Batch, error) bool
-	flights []flight  // running copies, in order; at most one for each slot
-	slot    int       // index of the next slot to fill
-	idle    time.Time // when the loop began to wait
-	inBody  bool      // the body is running, or has panicked
-	over    bool      // the loop has ended or got its error
-	unheard error     // device errors that the loop didn't get
+	pending []pendingCopy // running copies, in order; at most one for each slot
+	slot    int           // index of the next slot to fill
+	idle    time.Time     // when the loop began to wait
+	inBody  bool          // the body is running, or has panicked
+	over    bool          // the loop has ended or got its error
+	unheard error         // device errors that the loop didn't get
 }
 
-// flight is a batch that is being copied. The host's batch is retained until
+// pendingCopy is a batch that is being copied. The host's batch is retained until
 // the copy has ended.
-type flight struct {
+type pendingCopy struct {
 	*batch.Batch
 	host  *batch.Batch
 	fence Fence
@@ -187,7 +187,7 @@ type flight struct {
 
 // drain copies all batches of the source, and passes all but the last few to
 // the loop. It returns the first error of the source or of starting a copy.
-func (p *pass) drain(ctx context.Context, first, skip, end int) (err error) {
+func (p *iteration) drain(ctx context.Context, first, skip, end int) (err error) {
 	defer func() {
 		if p.inBody {
 			return // let the panic of the body pass
@@ -206,7 +206,7 @@ func (p *pass) drain(ctx context.Context, first, skip, end int) (err error) {
 		if err := p.start(host); err != nil {
 			return err
 		}
-		if len(p.flights) == len(p.slots) {
+		if len(p.pending) == len(p.slots) {
 			p.deliver(ctx)
 			if p.over {
 				return nil
@@ -217,7 +217,7 @@ func (p *pass) drain(ctx context.Context, first, skip, end int) (err error) {
 }
 
 // start starts to copy a batch.
-func (p *pass) start(host *batch.Batch) error {
+func (p *iteration) start(host *batch.Batch) error {
 	if err := p.grow(p.slot, host.Bytes()); err != nil {
 		return at(host.Step, "allocate device memory", err)
 	}
@@ -228,7 +228,7 @@ func (p *pass) start(host *batch.Batch) error {
 		return p.unheard
 	}
 	host.Retain()
-	p.flights = append(p.flights, flight{&batch.Batch{Step: host.Step, Sources: host.Sources, Origins: host.Origins, Nulls: host.Nulls, Layout: host.Layout, Slab: mem.Bytes, Addr: mem.Addr}, host, fence})
+	p.pending = append(p.pending, pendingCopy{&batch.Batch{Step: host.Step, Sources: host.Sources, Origins: host.Origins, Nulls: host.Nulls, Layout: host.Layout, Slab: mem.Bytes, Addr: mem.Addr}, host, fence})
 	p.slot = (p.slot + 1) % len(p.slots)
 	return nil
 }
@@ -258,21 +258,21 @@ func (f *Feeder) grow(slot, bytes int) error {
 }
 
 // deliver runs the loop's body with the oldest batch.
-func (p *pass) deliver(ctx context.Context) {
-	b := p.flights[0].Batch
+func (p *iteration) deliver(ctx context.Context) {
+	b := p.pending[0].Batch
 	if ctx.Err() != nil {
 		p.fail(at(b.Step, "deliver", context.Cause(ctx)))
 		return
 	}
-	if err := p.flights[0].fence.DelayCompute(); err != nil {
+	if err := p.pending[0].fence.DelayCompute(); err != nil {
 		p.fail(at(b.Step, "delay compute", err))
 		return
 	}
-	if err := p.complete(ctx, p.flights[0]); err != nil {
+	if err := p.complete(ctx, p.pending[0]); err != nil {
 		p.fail(err)
 		return
 	}
-	if err := errors.Join(p.body(b), p.land()); err != nil {
+	if err := errors.Join(p.body(b), p.awaitCopy()); err != nil {
 		p.fail(err)
 	}
 }
@@ -283,7 +283,7 @@ func (p *pass) deliver(ctx context.Context) {
 // this body, for instance to take a result from a channel. Waiting would then
 // never end. So after a long wait the body gets the same bytes on the heap, and
 // so do later bodies if their copies are late.
-func (p *pass) complete(ctx context.Context, f flight) error {
+func (p *iteration) complete(ctx context.Context, f pendingCopy) error {
 	if f.Slab == nil {
 		return nil
 	}
@@ -301,13 +301,13 @@ func (p *pass) complete(ctx context.Context, f flight) error {
 		copy(f.Slab, f.host.Slab)
 		return err
 	}
-	_ = p.land() // its error is err
+	_ = p.awaitCopy() // its error is err
 	return at(f.Step, "copy", err)
 }
 
 // body runs the loop's body. Then it delays copies until the compute that the
 // body queued has ended, even if the body panicked.
-func (p *pass) body(b *batch.Batch) (err error) {
+func (p *iteration) body(b *batch.Batch) (err error) {
 	begin := time.Now()
 	defer func() {
 		wait := begin.Sub(p.idle)
@@ -330,7 +330,7 @@ func (p *pass) body(b *batch.Batch) (err error) {
 }
 
 // give calls the loop's body.
-func (p *pass) give(b *batch.Batch, err error) {
+func (p *iteration) give(b *batch.Batch, err error) {
 	p.inBody = true
 	more := p.yield(b, err)
 	p.inBody = false
@@ -338,7 +338,7 @@ func (p *pass) give(b *batch.Batch, err error) {
 }
 
 // fail passes an error to the loop, or to Close if the loop has ended.
-func (p *pass) fail(err error) {
+func (p *iteration) fail(err error) {
 	if p.over {
 		p.unheard = errors.Join(p.unheard, err)
 	} else {
@@ -346,10 +346,10 @@ func (p *pass) fail(err error) {
 	}
 }
 
-// land waits for the oldest copy and releases its host batch.
-func (p *pass) land() error {
-	f := p.flights[0]
-	p.flights = slices.Delete(p.flights, 0, 1)
+// awaitCopy waits for the oldest copy and releases its host batch.
+func (p *iteration) awaitCopy() error {
+	f := p.pending[0]
+	p.pending = slices.Delete(p.pending, 0, 1)
 	defer f.host.Release()
 	// The copy still reads the batch, so wait even if ctx is cancelled.
 	if err := f.fence.Wait(context.Background()); err != nil {
@@ -359,9 +359,9 @@ func (p *pass) land() error {
 }
 
 // finish waits for all copies.
-func (p *pass) finish() {
-	for len(p.flights) > 0 {
-		p.unheard = errors.Join(p.unheard, p.land())
+func (p *iteration) finish() {
+	for len(p.pending) > 0 {
+		p.unheard = errors.Join(p.unheard, p.awaitCopy())
 	}
 	p.late = errors.Join(p.late, p.unheard)
 }

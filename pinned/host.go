@@ -18,18 +18,18 @@ import (
 // and Run execute on the compute stream. These are ordered with copies only as
 // [Device] promises, and go test -race reports every missing order.
 type Host struct {
-	copies, compute *stream
+	copies, compute *workQueue
 	lock            func([]byte) error // replaced in tests
 
-	mu       sync.Mutex
-	closed   bool
-	blocks   map[*byte]block // allocated memory, by its first byte
-	unlocked error           // why memory couldn't be locked
-	failed   error           // first panic of a function passed to Queue
+	mu          sync.Mutex
+	closed      bool
+	allocations map[*byte]allocation // allocated memory, by its first byte
+	unlocked    error                // why memory couldn't be locked
+	failed      error                // first panic of a function passed to Queue
 }
 
-// block is a piece of allocated memory.
-type block struct {
+// allocation is a piece of allocated memory.
+type allocation struct {
 	mem  []byte
 	kind int
 }
@@ -41,7 +41,7 @@ const (
 
 // NewHost returns a Host. The caller closes it.
 func NewHost() *Host {
-	return &Host{copies: newStream(), compute: newStream(), lock: lock, blocks: map[*byte]block{}}
+	return &Host{copies: newWorkQueue(), compute: newWorkQueue(), lock: lock, allocations: map[*byte]allocation{}}
 }
 
 // AllocHost allocates n bytes of host memory. If the system refuses to lock it,
@@ -87,7 +87,7 @@ func (h *Host) alloc(n, kind int) ([]byte, error) {
 	if kind == onHost && h.unlocked == nil {
 		h.unlocked = h.lock(b)
 	}
-	h.blocks[unsafe.SliceData(b)] = block{b, kind}
+	h.allocations[unsafe.SliceData(b)] = allocation{b, kind}
 	return b[:n:n], nil
 }
 
@@ -95,15 +95,15 @@ func (h *Host) release(method string, b []byte, kind int) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	first := unsafe.SliceData(b)
-	block, ok := h.blocks[first]
-	if !ok || block.kind != kind {
+	allocation, ok := h.allocations[first]
+	if !ok || allocation.kind != kind {
 		return fmt.Errorf("pinned: %s of %d bytes that are not allocated: they were freed before, or come from elsewhere", method, len(b))
 	}
-	if len(b) != len(block.mem) {
-		return fmt.Errorf("pinned: %s of %d bytes of an allocation of %d: pass all of it", method, len(b), len(block.mem))
+	if len(b) != len(allocation.mem) {
+		return fmt.Errorf("pinned: %s of %d bytes of an allocation of %d: pass all of it", method, len(b), len(allocation.mem))
 	}
-	delete(h.blocks, first)
-	return free(block.mem)
+	delete(h.allocations, first)
+	return free(allocation.mem)
 }
 
 // Copy starts to copy src to the start of dst. The caller must not change src
@@ -127,7 +127,7 @@ func (h *Host) allocated(m Mem) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	at := address(m.Bytes)
-	for _, b := range h.blocks {
+	for _, b := range h.allocations {
 		if start := address(b.mem); b.kind == onDevice && m.Len == len(m.Bytes) && at >= start && at+uintptr(m.Len) <= start+uintptr(len(b.mem)) {
 			return true
 		}
@@ -218,15 +218,15 @@ func (h *Host) Close() error {
 
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	var blocks, bytes [2]int
-	for _, b := range h.blocks {
-		blocks[b.kind]++
+	var allocations, bytes [2]int
+	for _, b := range h.allocations {
+		allocations[b.kind]++
 		bytes[b.kind] += len(b.mem)
 	}
 	var leak error
-	if len(h.blocks) > 0 {
+	if len(h.allocations) > 0 {
 		leak = fmt.Errorf("pinned: memory is still allocated: %d pieces (%d bytes) on the host, %d pieces (%d bytes) on the device: free it before closing the device",
-			blocks[onHost], bytes[onHost], blocks[onDevice], bytes[onDevice])
+			allocations[onHost], bytes[onHost], allocations[onDevice], bytes[onDevice])
 	}
 	return errors.Join(h.failed, leak)
 }

@@ -2,17 +2,17 @@ package pinned
 
 import "sync"
 
-// stream runs functions one after the other on a goroutine.
+// workQueue stands in for a CUDA stream: it runs functions one after the other on a goroutine.
 //
 // Its queue is unbounded, so push never blocks. A function may only wait for
-// functions pushed before it, on any stream. So one of them can always run, and
-// streams never deadlock.
+// functions pushed before it, in any queue. So one of them can always run, and
+// queues never deadlock.
 //
 // Data flows through the queue in one direction, from push to the goroutine. So
 // a function happens before a later push only if the pusher waited for it. This
 // lets the race detector report every missing wait, even if it does no harm in
 // that run. A buffered channel would hide some of them.
-type stream struct {
+type workQueue struct {
 	mu   sync.Mutex // held by push
 	last *link      // the empty link at the end; nil after end
 	done chan struct{}
@@ -20,17 +20,17 @@ type stream struct {
 
 type link struct {
 	set  chan struct{} // closed when the fields below are set
-	do   func()        // nil ends the stream
+	do   func()        // nil ends the queue
 	next *link
 }
 
-func newStream() *stream {
-	s := &stream{last: &link{set: make(chan struct{})}, done: make(chan struct{})}
+func newWorkQueue() *workQueue {
+	s := &workQueue{last: &link{set: make(chan struct{})}, done: make(chan struct{})}
 	go s.run(s.last)
 	return s
 }
 
-func (s *stream) run(l *link) {
+func (s *workQueue) run(l *link) {
 	defer func() {
 		if l.do != nil {
 			go s.run(l.next) // the function called runtime.Goexit
@@ -48,7 +48,7 @@ func (s *stream) run(l *link) {
 }
 
 // push queues do. It returns false after end.
-func (s *stream) push(do func()) bool {
+func (s *workQueue) push(do func()) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	l := s.last
@@ -65,7 +65,7 @@ func (s *stream) push(do func()) bool {
 }
 
 // mark returns a channel that is closed when everything pushed so far has run.
-func (s *stream) mark() <-chan struct{} {
+func (s *workQueue) mark() <-chan struct{} {
 	passed := make(chan struct{})
 	if !s.push(func() { close(passed) }) {
 		return s.done
@@ -74,7 +74,7 @@ func (s *stream) mark() <-chan struct{} {
 }
 
 // end runs what is left in the queue and stops the goroutine.
-func (s *stream) end() {
+func (s *workQueue) end() {
 	s.push(nil)
 	<-s.done
 }

@@ -97,7 +97,7 @@ type Device struct {
 	own             []Stream     // copies and compute, until they are destroyed
 	fences          []*fence     // of copies that may still run, oldest first
 	spare           [][]byte     // staging buffers that no copy uses
-	lent            lent         // what the caller must free
+	allocations     allocations  // what the caller must free
 	params          launchParams // scratch memory of Launch
 
 	waits sync.WaitGroup // goroutines that wait for events
@@ -114,7 +114,7 @@ func Open(ordinal int) (*Device, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Device{info: info, turns: make(chan func()), ended: make(chan struct{}), lent: newLent()}
+	d := &Device{info: info, turns: make(chan func()), ended: make(chan struct{}), allocations: newAllocations()}
 	ready := make(chan error)
 	go func() {
 		runtime.LockOSThread() // never unlocked, so the thread ends with the goroutine
@@ -285,11 +285,11 @@ func (d *Device) Close() error {
 func (d *Device) leave() error {
 	lost := d.do(true, func(t *Thread) error {
 		err := t.freeSpare()
-		err = errors.Join(err, d.lent.err())
-		for s := range d.lent.streams {
+		err = errors.Join(err, d.allocations.err())
+		for s := range d.allocations.streams {
 			t.CloseStream(s)
 		}
-		for m := range d.lent.modules {
+		for m := range d.allocations.modules {
 			t.Unload(m)
 		}
 		return err
@@ -308,7 +308,7 @@ func (d *Device) leave() error {
 		return lost
 	case d.turns <- func() {
 		var err error
-		if len(d.lent.host)+len(d.lent.memory)+len(d.fences) == 0 { // a fence that someone waits for has an event
+		if len(d.allocations.host)+len(d.allocations.memory)+len(d.fences) == 0 { // a fence that someone waits for has an event
 			err = d.release()
 			gone = err == nil
 		}

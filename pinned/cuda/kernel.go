@@ -36,18 +36,18 @@ func (t *Thread) Load(ptx []byte) (*Module, error) {
 		return nil, err
 	}
 	mod := &Module{m}
-	t.d.lent.modules[mod] = true
+	t.d.allocations.modules[mod] = true
 	return mod, nil
 }
 
 // Unload frees a module. Its kernels must have ended.
 func (t *Thread) Unload(m *Module) error {
-	if !t.d.lent.modules[m] {
+	if !t.d.allocations.modules[m] {
 		return errors.New("cuda: Unload of a module that isn't loaded")
 	}
 	err := driver.Failed("cuModuleUnload", m.m.Unload())
 	if err == nil {
-		delete(t.d.lent.modules, m)
+		delete(t.d.allocations.modules, m)
 	}
 	return err
 }

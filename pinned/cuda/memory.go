@@ -31,20 +31,20 @@ import (
 	"github.com/shardfeed/shardfeed/pinned/cuda/internal/driver"
 )
 
-// lent is what the caller has allocated and not freed.
-type lent struct {
+// allocations is what the caller has allocated and not freed.
+type allocations struct {
 	host    map[*byte]int   // sizes of host memory, by its first byte
 	memory  map[uintptr]int // sizes of device memory, by its address
 	streams map[Stream]bool
 	modules map[*Module]bool
 }
 
-func newLent() lent {
-	return lent{map[*byte]int{}, map[uintptr]int{}, map[Stream]bool{}, map[*Module]bool{}}
+func newAllocations() allocations {
+	return allocations{map[*byte]int{}, map[uintptr]int{}, map[Stream]bool{}, map[*Module]bool{}}
 }
 
 // err returns an error that lists everything, or nil if there is nothing.
-func (l lent) err() error {
+func (l allocations) err() error {
 	if len(l.host)+len(l.memory)+len(l.streams)+len(l.modules) == 0 {
 		return nil
 	}
@@ -77,7 +77,7 @@ func (t *Thread) allocHost(n int) ([]byte, error) {
 	if err := driver.Result("cuMemHostAlloc", int(C.host_alloc(&p, C.size_t(n)))); err != nil {
 		return nil, fmt.Errorf("cuda: allocating %d bytes of page-locked host memory: %w", n, err)
 	}
-	t.d.lent.host[(*byte)(p)] = n
+	t.d.allocations.host[(*byte)(p)] = n
 	return unsafe.Slice((*byte)(p), n), nil
 }
 
@@ -85,7 +85,7 @@ func (t *Thread) allocHost(n int) ([]byte, error) {
 // also works after Close.
 func (d *Device) FreeHost(b []byte) error {
 	return d.giveBack(func(t *Thread) error {
-		n, ok := t.d.lent.host[unsafe.SliceData(b)]
+		n, ok := t.d.allocations.host[unsafe.SliceData(b)]
 		if !ok || len(b) == 0 {
 			return fmt.Errorf("cuda: FreeHost of %d bytes that are already freed or don't come from AllocHost", len(b))
 		}
@@ -100,7 +100,7 @@ func (t *Thread) freeHost(b []byte) error {
 	first := unsafe.SliceData(b)
 	err := driver.Failed("cuMemFreeHost", cu.MemFreeHost(unsafe.Pointer(first)))
 	if err == nil {
-		delete(t.d.lent.host, first)
+		delete(t.d.allocations.host, first)
 	}
 	return err
 }
@@ -123,7 +123,7 @@ func (d *Device) Alloc(n int) (m pinned.Mem, err error) {
 			return fmt.Errorf("cuda: allocating %d bytes on GPU %d: %w", n, d.info.Ordinal, err)
 		}
 		m = pinned.Mem{Addr: uintptr(at), Len: n}
-		d.lent.memory[m.Addr] = n
+		d.allocations.memory[m.Addr] = n
 		return nil
 	})
 	return m, err
@@ -133,7 +133,7 @@ func (d *Device) Alloc(n int) (m pinned.Mem, err error) {
 // also works after Close.
 func (d *Device) Free(m pinned.Mem) error {
 	return d.giveBack(func(t *Thread) error {
-		n, ok := d.lent.memory[m.Addr]
+		n, ok := d.allocations.memory[m.Addr]
 		if !ok {
 			return fmt.Errorf("cuda: Free of %d bytes that are already freed or don't come from Alloc of GPU %d", m.Len, d.info.Ordinal)
 		}
@@ -142,7 +142,7 @@ func (d *Device) Free(m pinned.Mem) error {
 		}
 		err := driver.Failed("cuMemFree", cu.MemFree(cu.DevicePtr(m.Addr)))
 		if err == nil {
-			delete(d.lent.memory, m.Addr)
+			delete(d.allocations.memory, m.Addr)
 		}
 		return err
 	})
@@ -172,13 +172,13 @@ func (d *Device) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
 	}
 	f := &fence{d: d}
 	err := d.Do(func(t *Thread) error {
-		if !d.lent.holds(dst) {
+		if !d.allocations.holds(dst) {
 			return fmt.Errorf("cuda: a copy of %d bytes to memory that doesn't come from Alloc of GPU %d", len(src), d.info.Ordinal)
 		}
 		if err := t.land(false); err != nil {
 			return err
 		}
-		if len(src) > 0 && !d.lent.locked(src) {
+		if len(src) > 0 && !d.allocations.locked(src) {
 			own, err := t.staging(len(src))
 			if err != nil {
 				return err
@@ -197,7 +197,7 @@ func (d *Device) Copy(dst pinned.Mem, src []byte) (pinned.Fence, error) {
 }
 
 // holds reports whether m lies in memory from Alloc.
-func (l lent) holds(m pinned.Mem) bool {
+func (l allocations) holds(m pinned.Mem) bool {
 	for at, n := range l.memory {
 		if m.Addr >= at && m.Addr+uintptr(m.Len) <= at+uintptr(n) {
 			return true
@@ -207,7 +207,7 @@ func (l lent) holds(m pinned.Mem) bool {
 }
 
 // locked reports whether b lies in memory from AllocHost.
-func (l lent) locked(b []byte) bool {
+func (l allocations) locked(b []byte) bool {
 	at := uintptr(unsafe.Pointer(unsafe.SliceData(b)))
 	for first, n := range l.host {
 		if start := uintptr(unsafe.Pointer(first)); at >= start && at+uintptr(len(b)) <= start+uintptr(n) {

@@ -37,7 +37,7 @@ func (t *Thread) Copies() Stream { return t.d.copies }
 func (t *Thread) NewStream() (Stream, error) {
 	s, err := newStream()
 	if err == nil {
-		t.d.lent.streams[s] = true
+		t.d.allocations.streams[s] = true
 	}
 	return s, err
 }
@@ -53,12 +53,12 @@ func (s Stream) destroy() error { return driver.Failed("cuStreamDestroy", s.s.De
 
 // CloseStream closes a stream from NewStream. What is queued on it still runs.
 func (t *Thread) CloseStream(s Stream) error {
-	if !t.d.lent.streams[s] {
+	if !t.d.allocations.streams[s] {
 		return errors.New("cuda: CloseStream of a stream that is closed or doesn't come from NewStream")
 	}
 	err := s.destroy()
 	if err == nil {
-		delete(t.d.lent.streams, s)
+		delete(t.d.allocations.streams, s)
 	}
 	return err
 }

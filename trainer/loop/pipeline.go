@@ -54,7 +54,7 @@ func (r *Run) adoptPipeline(g trainer.Group) error {
 	}
 	if dropsLast(p) {
 		r.DropLast = true
-	} else if r.DropLast && hasStreams(p) && !p.(streams).Endless() && epochSteps(own, true) < own.Steps() {
+	} else if r.DropLast && hasStreams(p) && !p.(streamPipeline).Endless() && epochSteps(own, true) < own.Steps() {
 		return errors.New("loop: with Run.DropLast, the stream in Run.Data would lose rows after each epoch: set the pipeline's Config.DropLast, which keeps them for the next")
 	}
 	return nil

@@ -89,7 +89,7 @@ func (r *Run) checkTest(g trainer.Group) error {
 	if r.Test == nil {
 		return nil
 	}
-	if test, ok := r.Test.(streams); ok && test.Endless() {
+	if test, ok := r.Test.(streamPipeline); ok && test.Endless() {
 		return errors.New("loop: the stream in Run.Test never ends: read its files with pipeline.Files, or set Streaming.Length")
 	}
 	if r.Test.Len() == 0 {

@@ -20,17 +20,17 @@ type Start struct {
 
 	dropLast bool
 	batches  int // of an epoch, if the data has Config.Accumulation
-	owed     duty
+	pending  pendingWork
 }
 
-// duty is work that follows a checkpoint, and that a kill may have prevented.
-type duty int
+// pendingWork is work that follows a checkpoint, and that a kill may have prevented.
+type pendingWork int
 
 const (
-	nothing     duty = iota
-	evaluation       // of a run that ended within an epoch
-	epochEnd         // the evaluation and OnEpoch of the epoch before Start.At
-	endIfTested      // epochEnd if the run has Test: an old checkpoint has neither notes nor a metric
+	nothing     pendingWork = iota
+	evaluation              // of a run that ended within an epoch
+	epochEnd                // the evaluation and OnEpoch of the epoch before Start.At
+	endIfTested             // epochEnd if the run has Test: an old checkpoint has neither notes nor a metric
 )
 
 // TotalUpdates returns the number of updates at the end of the last epoch,
@@ -109,7 +109,7 @@ func findStart(dir string, data Resumer, dropLast bool) (Start, error) {
 	start.Resumed = true
 	start.Updates = c.Step
 	start.Saved = saved.Cursor
-	start.owed = start.dutyAt(c)
+	start.pending = start.pendingWorkAt(c)
 	return start, nil
 }
 
@@ -124,8 +124,8 @@ func startAt(data Resumer, epoch, done int, dropLast bool) Start {
 	return start
 }
 
-// dutyAt returns what is left to do at the checkpoint of s.
-func (s Start) dutyAt(c checkpoint.Checkpoint) duty {
+// pendingWorkAt returns what is left to do at the checkpoint of s.
+func (s Start) pendingWorkAt(c checkpoint.Checkpoint) pendingWork {
 	switch {
 	case s.At.Step > 0 && c.Notes[evaluationNote] == pending:
 		return evaluation

@@ -36,7 +36,7 @@ func batchesOf(data any, order sampler.Distributed, dropLast bool) int {
 // shapeOf returns how data cuts the steps of its order into batches. Only a pipeline with
 // Config.Accumulation does.
 func shapeOf(data any) accumulation.Shape {
-	if p, ok := data.(streams); ok {
+	if p, ok := data.(streamPipeline); ok {
 		if shape, _, err := accumulation.Parse(p.Cursor(batch.Step{Index: -1}).Order); err == nil {
 			return shape
 		}

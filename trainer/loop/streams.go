@@ -8,8 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// streams is what Train needs of a pipeline.Pipeline that reads a pipeline.Stream.
-type streams interface {
+// streamPipeline is what Train needs of a pipeline.Pipeline that reads a pipeline.Stream.
+type streamPipeline interface {
 	HasStreams() bool
 	Endless() bool
 	Seek(epoch, skip int)
@@ -17,7 +17,7 @@ type streams interface {
 }
 
 func hasStreams(data any) bool {
-	s, ok := data.(streams)
+	s, ok := data.(streamPipeline)
 	return ok && s.HasStreams()
 }
 
@@ -27,7 +27,7 @@ func (t *training) cursor(ctx context.Context) (sampler.Cursor, error) {
 	if !hasStreams(t.Data) {
 		return at, nil
 	}
-	own := t.Data.(streams).Cursor(batch.Step{Epoch: at.Epoch, Index: at.Step - 1})
+	own := t.Data.(streamPipeline).Cursor(batch.Step{Epoch: at.Epoch, Index: at.Step - 1})
 	all, err := t.group.AllGather(ctx, []byte(own.Bookmarks))
 	return at.WithBookmarks(string(bytes.Join(all, []byte(" ")))), err
 }

@@ -96,7 +96,7 @@ func (t *training) config(start Start) trainer.Config {
 	found := "no checkpoint"
 	if start.Resumed {
 		cfg.KeepWeights = true // the checkpoint replaces them, so New needn't warn
-		found = fmt.Sprintf("a checkpoint after update %d (evaluated: %t)", start.Updates, t.owed(start) == nothing)
+		found = fmt.Sprintf("a checkpoint after update %d (evaluated: %t)", start.Updates, t.pending(start) == nothing)
 	}
 	cfg.MustMatch = append([]string{
 		fmt.Sprintf("order %v with fingerprint %016x", t.Order.Order, t.Order.Fingerprint(0)),
@@ -111,15 +111,15 @@ func (t *training) config(start Start) trainer.Config {
 	return cfg
 }
 
-// owed returns what the run has to do at its checkpoint before it goes on.
-func (t *training) owed(start Start) duty {
+// pending returns what the run has to do at its checkpoint before it goes on.
+func (t *training) pending(start Start) pendingWork {
 	switch {
-	case t.Test == nil && (start.owed == evaluation || start.owed == endIfTested):
+	case t.Test == nil && (start.pending == evaluation || start.pending == endIfTested):
 		return nothing
-	case start.owed == endIfTested:
+	case start.pending == endIfTested:
 		return epochEnd
 	}
-	return start.owed
+	return start.pending
 }
 
 // resume restores the checkpoint, and does what an earlier run has left undone there.
@@ -132,7 +132,7 @@ func (t *training) resume(ctx context.Context, start Start) error {
 		t.note("the checkpoint is at the end of the run, so nothing is left to train: a new stage needs a directory of its own")
 	}
 	t.result.Epoch.Epoch = max(0, t.at.Epoch-1)
-	switch t.owed(start) {
+	switch t.pending(start) {
 	case nothing:
 		return nil
 	case evaluation:
@@ -152,7 +152,7 @@ func (t *training) resume(ctx context.Context, start Start) error {
 func (t *training) run(ctx context.Context) error {
 	begun, aside := time.Now(), time.Duration(0)
 	if t.ddp.Steps() < t.stop {
-		if data, ok := t.Data.(streams); ok {
+		if data, ok := t.Data.(streamPipeline); ok {
 			data.Seek(t.at.Epoch, t.at.Step)
 		}
 		batches := t.feed(t.plan(), t.Data, nil)(ctx, t.at.Epoch, t.at.Step, t.Epochs)

@@ -286,7 +286,7 @@ func squares(x []float32) float64 {
 // cache.
 const block = 1024
 
-// piece is a block of values in host memory.
+// piece is a range of values in host memory.
 type piece struct {
 	from, to    int
 	value, grad []float32 // grad is scaled and limited

@@ -16,8 +16,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/internal/collective"
 )
 
-// flight is a collective on the GPU.
-type flight struct {
+// pendingCall is a collective on the GPU.
+type pendingCall struct {
 	name string
 	end  *cuda.Event
 	done chan struct{} // closed when it has ended, with err
@@ -69,7 +69,7 @@ func (g *Group) begin(ctx context.Context, op collective.Op, v trainer.Floats) (
 		g.ready[ready] = true
 		g.mu.Unlock()
 	}
-	var f *flight // nil if the GPU has no work
+	var f *pendingCall // nil if the GPU has no work
 	n, err := g.ranks.Start(&agreement.Call{Ctx: ctx, Op: op, Make: func(number uint64) (err error) {
 		defer g.release(ready)
 		if g.comm != nil && v.Len() > 0 {
@@ -99,8 +99,8 @@ func (g *Group) release(ready *cuda.Event) {
 }
 
 // perform gives a call to NCCL. An error ends the group.
-func (g *Group) perform(op collective.Op, v trainer.Floats, ready *cuda.Event, number uint64) (*flight, error) {
-	f := &flight{name: fmt.Sprintf("%v (call %d)", op, number), done: make(chan struct{})}
+func (g *Group) perform(op collective.Op, v trainer.Floats, ready *cuda.Event, number uint64) (*pendingCall, error) {
+	f := &pendingCall{name: fmt.Sprintf("%v (call %d)", op, number), done: make(chan struct{})}
 	if err := g.launch(op, v, ready, f); err != nil {
 		f.end.Release()
 		err = fmt.Errorf("nccl: %s: %w", f.name, err)
@@ -108,12 +108,12 @@ func (g *Group) perform(op collective.Op, v trainer.Floats, ready *cuda.Event, n
 		return nil, err
 	}
 	g.last = f
-	g.flights <- f
+	g.pending <- f
 	return f, nil
 }
 
 // launch queues a collective on the group's stream, and records its end.
-func (g *Group) launch(op collective.Op, v trainer.Floats, ready *cuda.Event, f *flight) error {
+func (g *Group) launch(op collective.Op, v trainer.Floats, ready *cuda.Event, f *pendingCall) error {
 	n, narrow := v.Len(), g.cfg.BFloat16 && op.Kind != collective.Broadcast
 	if narrow && g.sent.Len < 2*n {
 		if g.last != nil {
@@ -187,8 +187,8 @@ const grace = 200 * time.Millisecond
 // aborts them.
 func (g *Group) watch() {
 	defer close(g.watched)
-	for f := range g.flights {
-		f.err = g.land(f)
+	for f := range g.pending {
+		f.err = g.await(f)
 		f.end.Release()
 		close(f.done)
 	}
@@ -197,8 +197,8 @@ func (g *Group) watch() {
 	}
 }
 
-// land waits for a collective. Those before it have ended.
-func (g *Group) land(f *flight) error {
+// await waits for a collective. Those before it have ended.
+func (g *Group) await(f *pendingCall) error {
 	begin := time.Now()
 	ended := make(chan error, 1)
 	go func() { ended <- g.e.Device.Wait(context.Background(), f.end) }()

@@ -47,11 +47,11 @@ type Group struct {
 	cfg     Config
 	ranks   *agreement.Group
 	e       *gpu.Engine
-	comm    *comm.Comm    // nil if a single rank doesn't need NCCL
-	stream  cuda.Stream   // for collectives
-	flights chan *flight  // to watch
-	last    *flight       // only perform uses it
-	watched chan struct{} // closed when watch has ended
+	comm    *comm.Comm        // nil if a single rank doesn't need NCCL
+	stream  cuda.Stream       // for collectives
+	pending chan *pendingCall // to watch
+	last    *pendingCall      // only perform uses it
+	watched chan struct{}     // closed when watch has ended
 
 	sent, got pinned.Mem     // scratch memory of all-reduces in bfloat16
 	overflows trainer.Floats // an int32
@@ -76,7 +76,7 @@ func (c Config) Join(ctx context.Context, w rendezvous.World, e *gpu.Engine) (*G
 	if err != nil {
 		return nil, err
 	}
-	g := &Group{cfg: c, ranks: ranks, e: e, flights: make(chan *flight, 1024), watched: make(chan struct{}), ready: map[*cuda.Event]bool{}}
+	g := &Group{cfg: c, ranks: ranks, e: e, pending: make(chan *pendingCall, 1024), watched: make(chan struct{}), ready: map[*cuda.Event]bool{}}
 	go g.watch()
 	if err := g.join(ctx); err != nil {
 		g.Fail(err)
@@ -109,8 +109,8 @@ func (g *Group) join(ctx context.Context) error {
 	return err
 }
 
-// place describes a rank's GPU to the other ranks.
-type place struct {
+// gpuInfo describes a rank's GPU to the other ranks.
+type gpuInfo struct {
 	Host, GPU, UUID string
 	NCCL            string // its version
 	ID              []byte // of the communicator, from rank 0
@@ -120,7 +120,7 @@ type place struct {
 // rank 0's communicator.
 func (g *Group) agree(ctx context.Context) (id comm.ID, err error) {
 	info := g.e.Device.Info()
-	mine := place{GPU: info.Name, UUID: info.UUID}
+	mine := gpuInfo{GPU: info.Name, UUID: info.UUID}
 	mine.Host, _ = os.Hostname()
 	if mine.NCCL, err = comm.Version(); err != nil {
 		return id, err
@@ -185,7 +185,7 @@ func (g *Group) Close() (err error) {
 
 func (g *Group) close() error {
 	errs := []error{g.ranks.Leave()}
-	close(g.flights) // watch ends when the GPU has finished
+	close(g.pending) // watch ends when the GPU has finished
 	<-g.watched
 	if g.comm != nil && g.ranks.Intact() {
 		ctx, cancel := context.WithTimeout(context.Background(), cmp.Or(g.cfg.Timeout, 5*time.Second))

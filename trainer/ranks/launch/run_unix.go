@@ -150,18 +150,18 @@ func (r *run) run(ctx context.Context) error {
 	defer reports.Close()
 	r.report = report
 	r.reading.Go(func() { r.readReports(reports) })
-	place, err := r.place(ctx)
+	layout, err := r.layOut(ctx)
 	if err != nil {
 		report.Close()
 		r.reading.Wait()
 		return err
 	}
-	defer place.close()
+	defer layout.close()
 	mark := launchVariable + "=" + rand.Text()
 	r.keeper.begin(mark)
 	err = r.openOutput(fail)
 	if err == nil {
-		err = r.start(place, mark)
+		err = r.start(layout, mark)
 	}
 	var ends []Failure
 	var cause error
@@ -202,24 +202,24 @@ func (r *run) openOutput(failed func(error)) (err error) {
 	return nil
 }
 
-// place describes the ranks of this node among all.
-type place struct {
+// nodeLayout describes the ranks of this node among all.
+type nodeLayout struct {
 	addresses
 	listener     *net.TCPListener // for rank 0; nil if it runs on another node
 	world, first int              // the number of all ranks, and the first one here
 	node, nodes  int
 }
 
-func (p *place) close() {
+func (p *nodeLayout) close() {
 	if p.listener != nil {
 		p.listener.Close()
 	}
 }
 
-// place opens the listener of rank 0 on node 0, and gets the addresses from
+// layOut opens the listener of rank 0 on node 0, and gets the addresses from
 // there on others.
-func (r *run) place(ctx context.Context) (*place, error) {
-	p := &place{world: r.cfg.Nproc, nodes: 1}
+func (r *run) layOut(ctx context.Context) (*nodeLayout, error) {
+	p := &nodeLayout{world: r.cfg.Nproc, nodes: 1}
 	if r.nodes != nil {
 		p.world, p.first, p.node, p.nodes = r.nodes.world, r.nodes.first, r.cfg.Node, r.cfg.Nodes
 	}
@@ -241,7 +241,7 @@ func (r *run) place(ctx context.Context) (*place, error) {
 }
 
 // start starts the ranks of this node.
-func (r *run) start(p *place, mark string) error {
+func (r *run) start(p *nodeLayout, mark string) error {
 	defaults := map[string]string{}
 	if r.cfg.Nproc > 1 {
 		defaults["OMP_NUM_THREADS"] = "1" // like torchrun; otherwise every rank uses all cores

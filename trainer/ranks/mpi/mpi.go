@@ -39,7 +39,7 @@ type Group struct {
 	cfg      Config
 	ranks    *agreement.Group
 	machines [][]int      // the ranks of each machine
-	at       place        // of this rank
+	at       location     // of this rank
 	local    *local.Group // the ranks of this machine
 	lane     *comm.Comm   // see connect
 	started  bool         // whether this group has started MPI
@@ -47,8 +47,8 @@ type Group struct {
 	closeOnce sync.Once
 }
 
-// place says where a rank is: its machine, and its number among the ranks there.
-type place struct{ machine, number int }
+// location says where a rank is: its machine, and its number among the ranks there.
+type location struct{ machine, number int }
 
 // Join joins the group of the ranks that w describes. It returns when all ranks
 // have joined, or when ctx has ended. If a rank fails, it calls Fail before
@@ -107,7 +107,7 @@ func (g *Group) join(ctx context.Context, w rendezvous.World) error {
 			g.machines = append(g.machines, nil)
 		}
 		if rank == g.Rank() {
-			g.at = place{m, len(g.machines[m])}
+			g.at = location{m, len(g.machines[m])}
 		}
 		g.machines[m] = append(g.machines[m], rank)
 	}

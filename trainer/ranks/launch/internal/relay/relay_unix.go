@@ -34,7 +34,7 @@ type Relay struct {
 	copying sync.WaitGroup
 }
 
-var streams = [2]string{"stdout", "stderr"}
+var outputNames = [2]string{"stdout", "stderr"}
 
 // New returns a relay that writes to stdout and stderr, which the caller keeps.
 // It calls failed, perhaps several times, if it cannot write to them or to Dir.
@@ -48,7 +48,7 @@ func New(stdout, stderr *os.File, failed func(error)) (*Relay, error) {
 		file, err := duplicate(f)
 		if err != nil {
 			r.close()
-			return nil, fmt.Errorf("%s: %w", streams[i], err)
+			return nil, fmt.Errorf("%s: %w", outputNames[i], err)
 		}
 		r.outputs[i] = file
 	}
@@ -82,11 +82,11 @@ func duplicate(f *os.File) (*os.File, error) {
 // and also after an error.
 func (r *Relay) Open(rank int) (ends [2]*os.File, err error) {
 	for i, to := range r.outputs {
-		s := &stream{to: to, failed: r.failed}
+		s := &outputCopier{to: to, failed: r.failed}
 		if r.Prefix {
 			s.lines.prefix = fmt.Sprintf("[%d] ", rank)
 		}
-		if s.log, err = r.log(rank, streams[i]); err != nil {
+		if s.log, err = r.log(rank, outputNames[i]); err != nil {
 			return ends, err
 		}
 		if s.pipe, ends[i], err = os.Pipe(); err != nil {
@@ -143,8 +143,8 @@ func (r *Relay) close() {
 	r.outputs[1].Close() // returns an error if both are equal
 }
 
-// stream copies one output of one rank.
-type stream struct {
+// outputCopier copies one output of one rank.
+type outputCopier struct {
 	pipe   *os.File
 	log    *os.File // may be nil
 	to     *os.File // which writes one call at a time, so lines stay whole
@@ -152,7 +152,7 @@ type stream struct {
 	failed func(error)
 }
 
-func (s *stream) copy() {
+func (s *outputCopier) copy() {
 	defer s.pipe.Close()
 	defer s.log.Close()
 	buf := make([]byte, pipeSize)
@@ -174,7 +174,7 @@ func (s *stream) copy() {
 
 // pass writes raw to the log and lines to the output. After an error copying
 // goes on, since a full pipe would block the rank.
-func (s *stream) pass(raw, lines []byte) {
+func (s *outputCopier) pass(raw, lines []byte) {
 	for _, c := range []struct {
 		to   *os.File
 		text []byte

@@ -26,11 +26,11 @@ const BufferSize = 32 << 10
 // Barrier is one rank's view of the shared memory.
 type Barrier struct {
 	*header
-	slots   []slot // by rank
-	buffers []byte // two for each rank
+	states  []rankState // by rank
+	buffers []byte      // two for each rank
 }
 
-// header and slot fill whole cache lines.
+// header and rankState fill whole cache lines.
 type header struct {
 	state    atomic.Uint64 // complete rounds <<roundShift | broken | aborted | 1 + the rank that broke it
 	wakes    atomic.Uint32 // the number of calls of Wake
@@ -38,7 +38,7 @@ type header struct {
 	_        [48]byte
 }
 
-type slot struct {
+type rankState struct {
 	arrived atomic.Uint64 // rounds at which the rank has arrived
 	left    atomic.Uint32 // 0 while the rank is present, then leftWell or leftBroken
 	_       [4]byte
@@ -73,7 +73,7 @@ const (
 
 // Size returns the number of bytes that a barrier needs.
 func Size(ranks int) int {
-	return int(unsafe.Sizeof(header{})) + ranks*(int(unsafe.Sizeof(slot{}))+2*BufferSize)
+	return int(unsafe.Sizeof(header{})) + ranks*(int(unsafe.Sizeof(rankState{}))+2*BufferSize)
 }
 
 // New returns a barrier on the Go heap.
@@ -88,17 +88,17 @@ func New(ranks int) Barrier {
 func At(mem []byte, ranks int) Barrier {
 	b := Barrier{header: (*header)(unsafe.Pointer(&mem[0]))}
 	mem = mem[unsafe.Sizeof(header{}):]
-	b.slots = unsafe.Slice((*slot)(unsafe.Pointer(&mem[0])), ranks)
-	b.buffers = mem[uintptr(ranks)*unsafe.Sizeof(slot{}):]
+	b.states = unsafe.Slice((*rankState)(unsafe.Pointer(&mem[0])), ranks)
+	b.buffers = mem[uintptr(ranks)*unsafe.Sizeof(rankState{}):]
 	return b
 }
 
 // Op returns the operation with which a rank arrived at a round.
-func (b Barrier) Op(rank int, round uint64) collective.Op { return b.slots[rank].ops[round&1] }
+func (b Barrier) Op(rank int, round uint64) collective.Op { return b.states[rank].ops[round&1] }
 
 // Mismatch compares the operations of a round. See [collective.Mismatch].
 func (b Barrier) Mismatch(round uint64) string {
-	return collective.Mismatch(len(b.slots), func(rank int) collective.Op { return b.Op(rank, round) })
+	return collective.Mismatch(len(b.states), func(rank int) collective.Op { return b.Op(rank, round) })
 }
 
 func (b Barrier) buffer(rank int, round uint64) []byte {
@@ -116,11 +116,11 @@ func (b Barrier) Send(rank int, round uint64, data []byte, from int) {
 // lengths are those of the ranks' operations in its first round.
 func (b Barrier) NewMessages(round uint64) [][]byte {
 	total := 0
-	for rank := range b.slots {
+	for rank := range b.states {
 		total += int(b.Op(rank, round).Length)
 	}
 	mem := make([]byte, total)
-	messages := make([][]byte, len(b.slots))
+	messages := make([][]byte, len(b.states))
 	for rank := range messages {
 		n := int(b.Op(rank, round).Length)
 		messages[rank], mem = mem[:n:n], mem[n:]
@@ -141,17 +141,17 @@ func (b Barrier) Receive(round uint64, messages [][]byte, from int) (more bool) 
 // Arrive records that a rank has arrived at a round, with the operation that it
 // calls. The round is complete after a successful Complete.
 func (b Barrier) Arrive(rank int, round uint64, op collective.Op) {
-	slot := &b.slots[rank]
-	slot.ops[round&1] = op
-	slot.arrived.Store(round + 1)
+	state := &b.states[rank]
+	state.ops[round&1] = op
+	state.arrived.Store(round + 1)
 }
 
 // Complete completes a round if all ranks have arrived, and reports whether it
 // did. Any rank may call it, since the last one to arrive may be stopped before
 // it does. On a broken barrier it does nothing unless force is set.
 func (b Barrier) Complete(round uint64, force bool) bool {
-	for rank := range b.slots {
-		if b.slots[rank].arrived.Load() <= round {
+	for rank := range b.states {
+		if b.states[rank].arrived.Load() <= round {
 			return false
 		}
 	}
@@ -187,7 +187,7 @@ func (b Barrier) Break(rank int) {
 // returns false if all have arrived or the barrier was broken before. So a
 // round completes either for all ranks or for none.
 func (b Barrier) Abort(rank int, round uint64, r Reason) bool {
-	a := &b.slots[rank].abort
+	a := &b.states[rank].abort
 	for {
 		s := b.state.Load()
 		missing := b.Missing(round)
@@ -216,8 +216,8 @@ func (b Barrier) Aborted() (missing []int, op collective.Op, r Reason) {
 		return nil, op, r
 	}
 	rank := int(s&breaker) - 1
-	a := &b.slots[rank].abort
-	for m := range b.slots {
+	a := &b.states[rank].abort
+	for m := range b.states {
 		if a.missing[m/64]>>(m%64)&1 != 0 {
 			missing = append(missing, m)
 		}
@@ -232,26 +232,28 @@ func (b Barrier) Leave(rank int, well bool) {
 	if well {
 		how = leftWell
 	}
-	b.slots[rank].left.Store(how)
+	b.states[rank].left.Store(how)
 	b.Break(rank)
 }
 
 // Left returns the ranks that have left well.
 func (b Barrier) Left() []int {
-	return b.ranks(func(s *slot) bool { return s.left.Load() == leftWell })
+	return b.ranks(func(s *rankState) bool { return s.left.Load() == leftWell })
 }
 
 // Present returns the ranks that have not left.
-func (b Barrier) Present() []int { return b.ranks(func(s *slot) bool { return s.left.Load() == 0 }) }
+func (b Barrier) Present() []int {
+	return b.ranks(func(s *rankState) bool { return s.left.Load() == 0 })
+}
 
 // Missing returns the ranks that have not arrived at a round.
 func (b Barrier) Missing(round uint64) []int {
-	return b.ranks(func(s *slot) bool { return s.arrived.Load() <= round })
+	return b.ranks(func(s *rankState) bool { return s.arrived.Load() <= round })
 }
 
-func (b Barrier) ranks(is func(*slot) bool) (ranks []int) {
-	for rank := range b.slots {
-		if is(&b.slots[rank]) {
+func (b Barrier) ranks(is func(*rankState) bool) (ranks []int) {
+	for rank := range b.states {
+		if is(&b.states[rank]) {
 			ranks = append(ranks, rank)
 		}
 	}

@@ -14,8 +14,8 @@ func TestLayout(t *testing.T) {
 	if n := unsafe.Sizeof(header{}); n != 64 {
 		t.Errorf("the header has %d bytes, want 64", n)
 	}
-	if n := unsafe.Sizeof(slot{}); n != 256 {
-		t.Errorf("a slot has %d bytes, want 256", n)
+	if n := unsafe.Sizeof(rankState{}); n != 256 {
+		t.Errorf("a rankState has %d bytes, want 256", n)
 	}
 	b := New(3)
 	for rank := range 3 {
@@ -31,7 +31,7 @@ func TestLayout(t *testing.T) {
 		}
 	}
 	if b.Left() != nil || len(b.Missing(0)) != 3 {
-		t.Error("the buffers overlap the slots")
+		t.Error("the buffers overlap the states")
 	}
 }
 
@@ -151,7 +151,7 @@ func TestAbort(t *testing.T) {
 // After Break, Aborted returns nothing, although a rank had prepared an Abort.
 func TestBreak(t *testing.T) {
 	b := New(3)
-	b.slots[1].abort.missing[0] = 4
+	b.states[1].abort.missing[0] = 4
 	b.Break(1)
 	b.Break(2)
 	if missing, _, _ := b.Aborted(); missing != nil || b.Breaker() != 1 {
