@@ -1,5 +1,3 @@
-// Package discover finds the files of a data set, their format and their splits. Its warnings
-// go to format.Warn. docs/formats/files.md describes the rules.
 package discover
 
 import (

@@ -8,7 +8,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// Stored is the type of a Column in the cache and in indexes.
+// Stored is the type of a Column in the cache and in indexes. The fields mean the same as in Column:
+// Unit is the unit of times, stored in nanoseconds, Path is the column's path in a struct, and Fault says why the
+// column can't be read.
 type Stored struct {
 	Name    string        `json:"name"`
 	Type    batch.Type    `json:"type"`

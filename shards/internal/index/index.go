@@ -1,5 +1,7 @@
-// Package index reads and writes the file that shardfeed index makes. docs/reference/stored-formats.md
-// describes its fields.
+// Package index reads and writes the file that shardfeed index makes.
+//
+// The file is a stored format. docs/reference/stored-formats.md has its framing and an example. The
+// comments of [Index] and of its members' types define the JSON fields. Readers ignore unknown fields.
 package index
 
 import (
@@ -17,14 +19,16 @@ import (
 
 // Index describes a data set, so that it opens without touching its files.
 type Index struct {
-	Format   string           `json:"format"`
-	Made     string           `json:"made"` // a hash of the listing and the options
+	Format string `json:"format"`
+	// Made is a hash of the listing and the options. It tells a repeated part of the job that the
+	// index is complete.
+	Made     string           `json:"made"`
 	Options  Options          `json:"options"`
 	Files    source.Inventory `json:"files"`
 	Groups   format.Groups    `json:"groups"`
-	Flat     View             `json:"flat"`
-	Whole    *View            `json:"whole,omitempty"` // nil if it is the same
-	Warnings []string         `json:"warnings,omitempty"`
+	Flat     View             `json:"flat"`               // the table for batches
+	Whole    *View            `json:"whole,omitempty"`    // the table for Python's rows; nil if it is the same
+	Warnings []string         `json:"warnings,omitempty"` // repeated when the index is opened
 
 	// Lengths has the histograms of Flat.Shards for Encode, or is nil: see ReadLengths.
 	Lengths     []histogram.Shard `json:"-"`
@@ -36,7 +40,7 @@ type Index struct {
 	Located *source.Located `json:"-"`
 }
 
-// Options are those that decide the rows.
+// Options are the reading options that decide the rows, with the names of classes and categories.
 type Options struct {
 	format.Options
 	NoClasses  bool                `json:"no_classes,omitempty"` // whether Classes is empty, and not nil
@@ -51,16 +55,16 @@ type Options struct {
 type View struct {
 	Columns []format.Stored `json:"columns"`
 	Plan    *format.Plan    `json:"plan,omitempty"`
-	Shards  []int           `json:"shards"`
-	Units   []int           `json:"units,omitempty"` // nil if they are the shards
+	Shards  []int           `json:"shards"`          // the rows of each shard
+	Units   []int           `json:"units,omitempty"` // the rows of each unit; nil if the units are the shards
 	Parts   Parts           `json:"parts"`
 }
 
 // Parts has an element in each list for each format.Part.
 type Parts struct {
-	Groups []int   `json:"groups"`
+	Groups []int   `json:"groups"` // the number of its group in Index.Groups
 	Rows   []int   `json:"rows"`
-	Bytes  []int64 `json:"bytes"`
+	Bytes  []int64 `json:"bytes"` // an estimate of its decoded size
 }
 
 // Listed returns the number of files without those that were found beside them.

@@ -11,18 +11,22 @@ import (
 	"unicode/utf8"
 )
 
-// Inventory lists the files of an index. docs/reference/stored-formats.md describes the fields.
+// Inventory lists the files of an index. It is a stored format. Each list has an element for each file.
 type Inventory struct {
-	Base     string   `json:"base"`
-	Relative string   `json:"relative,omitempty"`
-	Commit   string   `json:"commit,omitempty"`
-	Names    []string `json:"names"`
-	Sizes    []int64  `json:"sizes"`
-	Versions []string `json:"versions"`
-	Depths   []int    `json:"depths"`
-	Sums     []uint32 `json:"crc32c,omitempty"`
-	Tails    []uint32 `json:"tail_crc32c,omitempty"`
-	Beside   int      `json:"beside,omitempty"`
+	Base     string   `json:"base"`               // the directory of the data
+	Relative string   `json:"relative,omitempty"` // the path from the index to Base, if both were local
+	Commit   string   `json:"commit,omitempty"`   // the commit on the Hub
+	Names    []string `json:"names"`              // paths below Base, without ".."
+	Sizes    []int64  `json:"sizes"`              // in bytes
+	Versions []string `json:"versions"`           // ETag, Last-Modified, or modification time in nanoseconds
+	// Depths says how many elements of a name are below the directory that the user named. It is 0 if
+	// the user named the file.
+	Depths []int `json:"depths"`
+	// For local files, Sums has the CRC-32C of all bytes, and Tails that of the last 4,096.
+	Sums  []uint32 `json:"crc32c,omitempty"`
+	Tails []uint32 `json:"tail_crc32c,omitempty"`
+	// Beside says how many of the last files were found beside others, such as Megatron's .idx files.
+	Beside int `json:"beside,omitempty"`
 }
 
 // NewInventory lists files for an index in the local directory dir. The caller adds the checksums.

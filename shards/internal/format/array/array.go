@@ -1,5 +1,19 @@
 // Package array reads files that store arrays of numbers: NumPy's .npy and .npz, IDX of MNIST, and
 // tokens. The first dimension of an array counts the rows.
+//
+// NumPy's arrays may have either byte order, and Fortran order. Numbers and booleans keep their types. The
+// others become:
+//
+//	complex64, complex128     floats, with a last dimension of 2
+//	datetime64, timedelta64   int64 in the finest unit of the files; NaT is the lowest int64
+//	str, bytes                text or bytes; lists if a row has several
+//	structured                a column for each field: x if the array is alone, else points.x
+//	object, longdouble        an error; pickles are never run
+//
+// An array without dimensions is left out, with a warning.
+//
+// A marker token is the last of its document by default. It is the first, with a warning, if the data
+// doesn't end with it, and either begins with it or is from llm.c.
 package array
 
 import (

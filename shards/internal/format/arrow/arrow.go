@@ -2,6 +2,17 @@
 // types that a table has, are memory-mapped by package mapped instead.
 //
 // [File] turns Arrow arrays into columns. Package parquet uses it, too.
+//
+// Sometimes only the values tell which type holds a column. Data of up to 256 MiB is then read once more to
+// find out:
+//
+//   - int64 beside uint64 or floats, decimals without a fraction and Int128 get the first of float64, int64
+//     and uint64 that is exact. In larger data they are float64.
+//   - Times beyond the range of their unit, such as the year 9999 in Spark's INT96, get a coarser unit,
+//     with a warning. In larger data they are an error.
+//   - Inner lists whose length changes late become JSON. In larger data they are an error.
+//
+// The types decimal32 and decimal64, and Polars' UInt128, are unsupported in Arrow files.
 package arrow
 
 import (

@@ -1,8 +1,3 @@
-// Package csv reads tables as text. It detects the separator, the quoting and the header, unless
-// Options.CSV has them.
-//
-// Empty fields are null. A column has the type that fits all its other values, unless
-// Options.Types has one.
 package csv
 
 import (

@@ -4,6 +4,15 @@
 // names. If all samples are in the named folders themselves, these are the classes, unless there is
 // only one. The rows are in the order of torchvision's ImageFolder. Samples beside the classes
 // follow, and their label is null. If there is a metadata file, that has the rows and the columns.
+//
+// A metadata file may be in each directory, and its paths are relative to that. A column of paths is
+// replaced by the files: file_name becomes image, audio or video, mask_file_name becomes mask, and
+// file_names and frames_file_names become lists. These names also work in records and in lists of records.
+// In batches, the files of a list are base64 in JSON. A missing image in file_name is an error. Any other
+// column with a missing file keeps its paths, with a warning.
+//
+// Audio, video, zip archives and images that need Pillow are read only if the folder has no other data, or
+// if the path names them.
 package folder
 
 import (

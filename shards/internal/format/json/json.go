@@ -1,8 +1,3 @@
-// Package json reads JSON lines, lists of objects, and the layouts of pandas. [Objects] also serves
-// the formats that have JSON values.
-//
-// Lists of numbers are columns, and other lists stay JSON. A member that is null in all rows has
-// no column, since it could be anything. Irregular data needs a plan: see [NewPlan].
 package json
 
 import (

@@ -1,4 +1,3 @@
-// Package mds reads the directories that MosaicML's Streaming writes.
 package mds
 
 import (

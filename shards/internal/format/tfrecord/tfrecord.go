@@ -1,4 +1,6 @@
-// Package tfrecord reads TensorFlow's files of tf.train.Example or SequenceExample.
+// Package tfrecord reads TensorFlow's files of tf.train.Example or SequenceExample, which may be
+// compressed with GZIP or ZLIB. A feature with at most one value in each record is a column of single
+// values, and others are lists. Bytes are images or text if all of them are.
 package tfrecord
 
 import (

@@ -1,4 +1,3 @@
-// Package webdataset reads the tar archives of WebDataset.
 package webdataset
 
 import (

@@ -1,0 +1,37 @@
+// Package csv reads CSV and TSV files. docs/formats/csv.md lists the settings, which override all that this
+// package detects.
+//
+// # Detection
+//
+// The first 500 rows or 64 KiB of a file decide its dialect (detect.go, head.go and header.go):
+//
+//   - The separator is a comma, tab, semicolon or vertical bar, the character in Excel's line "sep=", or
+//     the spaces between numbers. A file with semicolons may have decimal commas.
+//   - Titles, metadata and comments above the header are skipped, with a warning. Above a table of two
+//     columns, pairs such as "Station,Oslo" count as metadata only if an empty row follows them and the
+//     table's first column has numbers or dates.
+//   - The first row is the header, unless it has only numbers that don't count up like 0,1,2. If it
+//     resembles the rows below, headless.go warns. Files named like Spark's, part-00000-…-c000.csv, have no
+//     header if their first rows look like data.
+//   - A quoted field escapes a quote as "" or, as Spark does, with a backslash. A TSV file may have no
+//     quoting.
+//   - Spaces around names and numbers are removed. So are spaces before text, if one follows every
+//     separator. They all stay if an option names a column with its spaces.
+//
+// Blank lines are skipped, and so are rows of only separators, with a warning. Columns without a name are
+// f0, f1 and so on, and are left out if they are empty. A repeated name a becomes a.1.
+//
+// The text is UTF-8, or UTF-16 with a byte order mark. Other bytes are an error in the header and in the
+// columns that are read. If bad rows are skipped, such bytes make a row bad in any column.
+//
+// # Types
+//
+// A column gets the first of bool, int64, uint64, float64 and string that holds all its values, unless
+// Options.Types has one (types.go). It stays text, with a warning, if a number type would change a value:
+// for integers beyond 64 bits, 1e999, and fractions beside an integer that float64 would round. Between
+// files, only the first 32 KiB of up to 32 files are checked for such integers.
+//
+// An empty field is null. Among numbers or booleans, so are NA, N/A, n/a, #N/A, <NA>, NaN, nan, NAN, -NaN,
+// -nan, null, NULL and None. In a column of text, "" is empty text, unless all fields are quoted or there
+// is no other column.
+package csv

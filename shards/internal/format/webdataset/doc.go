@@ -1,0 +1,19 @@
+// Package webdataset reads the tar archives of WebDataset. The files 7.jpg and 7.cls are one row with the
+// columns __key__, jpg and cls. The last extension of a file tells its type:
+//
+//	those of images, .img, .image         an image
+//	.cls, .cls2, .class, .index, .inx,
+//	.id, .count                           int64; text if the first samples have other values
+//	.txt, .text, .transcript              text
+//	.json, .jsn                           a column for each field, such as json.width
+//	.npy                                  a tensor or text; records and objects stay bytes
+//	.gz                                   by the extension before it
+//	others                                bytes
+//
+// A file that can't be parsed is an error only if its column is read. If some samples have a .jpg and
+// others a .png, all images go into the first sample's column, and likewise for audio and video. The folder
+// __meta__ is left out. So are links and files without an extension, with a warning.
+//
+// The files of a sample needn't be adjacent, but the archive is then read again. Large files in a local,
+// uncompressed archive aren't copied: the cache refers to them.
+package webdataset
