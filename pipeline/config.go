@@ -12,6 +12,10 @@ import (
 // StreamingAuto is the Config.Order for remote data. It is "streaming" with as many lanes as let the
 // first batch need at most a quarter of a machine's share of the data, and at most 2 GB a rank. The
 // cursor records them.
+//
+// The choice goes by the stored size of the largest shards, and ignores the cache, so that all ranks choose
+// alike. A new run on another number of ranks may choose other lanes, and then reads in another order. A
+// mixture divides the lanes among its sources by weight, and gives each at least one.
 const StreamingAuto = runstate.Auto
 
 // Config describes a Pipeline. The zero Config gives one rank all rows, shuffled, one at a time.
@@ -56,10 +60,22 @@ type Config struct {
 	// AllowChanges lets [Pipeline.Resume] go on although the mixture has other weights, another
 	// length or other sources, or files were appended between epochs. Each source keeps its position.
 	//
+	// New weights hold from the next step on. An epoch goes on to its new length, or ends at once if it is
+	// past that. An added source begins with its first row; without names, add it at the end. Removing a
+	// source needs names, and the cursor keeps its position in case it is added again. A source with
+	// appended files first finishes its old rows. The new files must sort after the old ones, and can't be
+	// under a selection, a split or row weights, since the old rows would move. Only the outermost mixture
+	// can change. Later resumes don't need the option.
+	//
 	// A [Stream] may also have another transform, another packed length or a replaced file. That needs
-	// the cursors of all ranks, and each lane leaves out at most the rest of its window.
+	// the cursors of all ranks, and each lane leaves out at most the rest of its window. Each rank then
+	// also makes the windows of up to 8 lanes of other ranks, so set the option only if you need it. If a
+	// lane's files fit into one window, it leaves out the rest of its pass, and the next repeats documents.
 	AllowChanges bool
 	// Origins gives each batch its batch.Batch.Origins: where the documents of each row are stored.
+	//
+	// The cache doesn't record which rows were bad. So a process reads a file again when it first needs an
+	// origin in it, if that file or a small one beside it has had bad rows.
 	Origins bool
 
 	// Options say how to read the files. Open sets their Context.

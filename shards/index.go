@@ -42,6 +42,21 @@ type IndexOptions struct {
 // WriteIndex stores no rows. If it is interrupted, the next call resumes. It replaces
 // an older index, and no other file. With several parts, the last one that ends writes the file,
 // and complete is false for the others.
+//
+// It reads the headers and footers of Parquet, Arrow, numpy, IDX and token files, the listing, captions and
+// metadata of a folder, and the list and first shard of data that has an index.json or a shard list. It
+// reads all of other files, and of local ones for their checksums.
+//
+// An index of remote files reads the same URLs. An index of local files looks for them at the same relative
+// path, then beside itself, and then, unless it is remote, at their original path. It stores that path, but
+// no password or signature. Those in the URL of a remote index are also sent for its files.
+//
+// A file that differs from the index is an error, before any of its rows are delivered. Files are compared
+// by size and row count, and by these:
+//
+//   - A file that was remote: its ETag or generation, or else Last-Modified. So a copy needs its own index.
+//   - A local file: its modification time, and if that differs, its checksum.
+//   - A file that was uploaded later: its checksum, or that of its last 4 KiB until all of it is fetched.
 func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error) {
 	if err := disk.CheckTarget(file); err != nil {
 		return false, fmt.Errorf("shards: %w", err)

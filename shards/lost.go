@@ -17,6 +17,13 @@ import (
 //
 // The other rows keep their numbers, and can be read. Package pipeline replaces the lost ones, as
 // far as Options.SkipBad allows.
+//
+// Small files that are fetched together are lost together: in a remote folder of media, up to 128 MiB. With
+// the orders "shuffled" and "torch", rows of all other shards replace them. Other orders take the rows of
+// one other shard, chosen anew in each epoch, so that a machine downloads one shard in place of the lost
+// one. A replacement comes from the same source of a mixture, and obeys selections and weights. Packed rows
+// can be replaced only if the machine has packed the data before, or if the lengths are stored. Rows of
+// buckets can't be replaced.
 type LostError struct {
 	Table *Table
 	File  string

@@ -36,6 +36,8 @@ type Options struct {
 	//
 	// The name "*" stands for all other columns. If one of them has nulls, and its type doesn't
 	// hold the value, it becomes float64.
+	//
+	// In data over 256 MiB, that change of type can be an error instead. "*" doesn't fill images.
 	Fill map[string]float64
 	// FillText is like Fill for columns of text, bytes or categories.
 	FillText map[string]string
@@ -79,11 +81,18 @@ type Options struct {
 	// The other fields are for data that has to be decoded first: see Open.
 
 	// Cache is the directory for decoded data. The default is $SHARDFEED_CACHE, or
-	// shardfeed/data in the user's cache directory.
+	// shardfeed/data in the user's cache directory. If that is on a network file system or a
+	// mounted bucket, it is the private directory shardfeed-UID in the temp directory.
 	Cache string
 	// CacheSize limits the bytes of decoded data on disk. The default is
 	// $SHARDFEED_CACHE_SIZE, such as 500GB, or to leave a tenth of the disk free, or less
 	// if the disk is nearly full.
+	//
+	// The cache also leaves a reserve of the disk free: a tenth of CacheSize, and at most 1 % of the disk.
+	// The budget covers all processes that share the directory, so give them all the same one. The cache
+	// exceeds it if the shards of one batch don't fit, if a stopped process holds the room, or if processes
+	// can't share the budget's file. Packing plans and a decoded tar, CSV or JSON file are always stored
+	// whole.
 	CacheSize int64
 	// CopyFiles copies the images, audio and video of a local folder into the cache, which pays on
 	// a network file system. By default they are read in place, and must not change until Close.
@@ -112,6 +121,8 @@ type Options struct {
 	// and a test or validation split has the codes of the training split beside it.
 	Types map[string]string
 	// Categories gives columns the type category, and has the names of their first codes.
+	// Other values get the next codes, with a warning. Nulls stay null, unless Fill gives them a
+	// code or FillText a name.
 	Categories map[string][]string
 	// CSV has settings for CSV files, with the names of pandas.read_csv: sep, header,
 	// skiprows, skipfooter, skip_blank_lines, skipinitialspace, decimal, thousands, na_values,
