@@ -1,4 +1,10 @@
-"""Find the rows that the user's sampler allows. Only those may replace a bad one."""
+"""Find the rows that the user's sampler allows. Only those may replace a bad one.
+
+RandomSampler, SequentialSampler and DistributedSampler allow all rows of their data, and WeightedRandomSampler those
+with a weight above 0. Any other sampler allows the rows that it yields in this epoch. To learn those, the Loader runs
+it ahead at the epoch's first bad row, and keeps the indices for their turn. So a sampler that reacts to the loop has
+no effect on those indices.
+"""
 
 from __future__ import annotations
 

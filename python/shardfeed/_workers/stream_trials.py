@@ -1,4 +1,13 @@
-"""Keep the jobs from which Go learns a Stream's columns away from the transform's memory, and warn if it has one."""
+"""Keep the jobs from which Go learns a Stream's columns away from the transform's memory, and warn if it has one.
+
+These trial jobs run in a fork, so they leave no trace. If they change the objects that the transform can reach, the
+first rows are transformed again, also in reverse order, and the results are compared.
+
+The check doesn't see a memory in a file, in shared memory, in another process or in the globals of an installed
+package, or one that only later rows use. There is no fork, and so no check, if the transform can reach an executor, a
+thread, or a pool, queue or manager of multiprocessing. Without an answer from a fork, the real transform gets the trial
+jobs, and may remember their rows.
+"""
 
 from __future__ import annotations
 

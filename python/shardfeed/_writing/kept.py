@@ -1,4 +1,12 @@
-"""Give the columns that a transform hasn't touched their stored types, units and class names."""
+"""Give the columns that a transform hasn't touched their stored types, units and class names.
+
+A top-level column of times keeps the unit of the source's column of the same name, if all its values fit that unit.
+For a Stream, that is the unit of its first file. Times in a dict, or under a new name, count microseconds or days.
+
+The numbers in an object keep the type of the source's field of the same name, such as float32 for s.a, if that type
+holds them all exactly. This also applies to numbers that a transform has changed, but floats stay floats and integers
+stay integers. A fixed-size list of Parquet keeps the type of its floats, and its integers become int64.
+"""
 
 from __future__ import annotations
 
