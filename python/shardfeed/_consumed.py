@@ -10,8 +10,7 @@ from typing import Any
 
 from . import _command
 from ._forks import starting_child
-from ._loading import note
-from ._loading.states import BOOKMARKS, joined
+from ._loading.states import BOOKMARKS, joined, parse_note
 from ._options.checks import integer
 
 _NUMBERS = {"global": "global_batch", "step": "batch", "epoch": "epoch", "seed": "seed"}  # a state's names, by Go's
@@ -49,7 +48,7 @@ def _cursor(state: Mapping[str, Any]) -> dict[str, Any]:
     """Return a state as a sampler.Cursor."""
     if "position" in state:
         raise ValueError("the state is from a DataLoader, and doesn't tell its rows: use a Loader, or count them in the loop")
-    if note.parse(state.get("order")) is not None:
+    if parse_note(state.get("order")) is not None:
         raise ValueError("the state is from a Loader with a sampler of your own, which alone knows its rows: count them in the loop")
     for name in *_NUMBERS.values(), "order", "tail":
         if name not in state:

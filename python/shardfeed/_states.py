@@ -21,7 +21,7 @@ import numpy.random
 from ._threads import owns_generators, private_generator
 
 _WORDS = 624
-_WORDS_AND_PLACE = struct.Struct(f"<{_WORDS + 1}I")  # numpy has the place last, and random first
+_WORDS_AND_INDEX = struct.Struct(f"<{_WORDS + 1}I")  # numpy has the index last, and random first
 _RANDOM = vars(random)["_inst"]
 _NUMPY = numpy.random.mtrand._rand
 
@@ -62,12 +62,12 @@ def checksums(states: States) -> dict[str, int]:
 def copies(states: States) -> dict[str, Any]:
     """Return a new generator in each state, by the name of its field. numpy's is missing if it is no Mersenne Twister."""
     generators: dict[str, Any] = {"random": random.Random(0)}
-    place, *words = _WORDS_AND_PLACE.unpack(states.random[0])
-    generators["random"].setstate((_RANDOM.VERSION, (*words, place), None))
+    index, *words = _WORDS_AND_INDEX.unpack(states.random[0])
+    generators["random"].setstate((_RANDOM.VERSION, (*words, index), None))
     if not isinstance(states.numpy, dict):
-        *words, place = _WORDS_AND_PLACE.unpack(states.numpy[0])
+        *words, index = _WORDS_AND_INDEX.unpack(states.numpy[0])
         generators["numpy"] = numpy.random.RandomState(0)
-        generators["numpy"].set_state(("MT19937", words, place))
+        generators["numpy"].set_state(("MT19937", words, index))
     if states.torch is not None:
         generators["torch"] = sys.modules["torch"].Generator()
         set_torch_state(generators["torch"], states.torch)
@@ -102,8 +102,8 @@ def _set_random(data: bytes, normal: float | None) -> None:
     _check(data, data[:4])
     memory = _memory_of_random()
     if memory is None:
-        place, *words = _WORDS_AND_PLACE.unpack(data)
-        _RANDOM.setstate((_RANDOM.VERSION, (*words, place), normal))
+        index, *words = _WORDS_AND_INDEX.unpack(data)
+        _RANDOM.setstate((_RANDOM.VERSION, (*words, index), normal))
         return
     memory.raw = data
     _RANDOM.gauss_next = normal
@@ -129,8 +129,8 @@ def _set_numpy(data: bytes, normal: float | None) -> None:
     _check(data, data[-4:])
     memory = _memory_of_numpy(_NUMPY._bit_generator)
     if memory is None or normal is not None:
-        *words, place = _WORDS_AND_PLACE.unpack(data)
-        _NUMPY.set_state(("MT19937", words, place, normal is not None, normal or 0.0))  # type: ignore[arg-type]
+        *words, index = _WORDS_AND_INDEX.unpack(data)
+        _NUMPY.set_state(("MT19937", words, index, normal is not None, normal or 0.0))  # type: ignore[arg-type]
         return
     _take_left_normal(memory)
     memory.raw = data
@@ -146,19 +146,19 @@ def _take_left_normal(memory: Any) -> float | None:
     return None
 
 
-def _check(data: bytes, place: bytes) -> None:
-    if len(data) != _WORDS_AND_PLACE.size or int.from_bytes(place, "little") > _WORDS:
+def _check(data: bytes, index: bytes) -> None:
+    if len(data) != _WORDS_AND_INDEX.size or int.from_bytes(index, "little") > _WORDS:
         raise ValueError("the saved state of a random generator is damaged")
 
 
 def _random_as_bytes() -> bytes:
-    *words, place = _RANDOM.getstate()[1]
-    return _WORDS_AND_PLACE.pack(place, *words)
+    *words, index = _RANDOM.getstate()[1]
+    return _WORDS_AND_INDEX.pack(index, *words)
 
 
 @functools.cache
 def _memory_of_random() -> Any:
-    if sys.implementation.name != "cpython" or type(_RANDOM).__basicsize__ < object.__basicsize__ + _WORDS_AND_PLACE.size:
+    if sys.implementation.name != "cpython" or type(_RANDOM).__basicsize__ < object.__basicsize__ + _WORDS_AND_INDEX.size:
         return None
     return _memory_with(_random_as_bytes(), id(_RANDOM) + object.__basicsize__)
 
@@ -168,7 +168,7 @@ def _memory_of_numpy(generator: Any) -> Any:
     if type(generator) is not numpy.random.MT19937:
         return None
     state = generator.state["state"]
-    return _memory_with(_WORDS_AND_PLACE.pack(*state["key"], state["pos"]), generator.ctypes.state_address)
+    return _memory_with(_WORDS_AND_INDEX.pack(*state["key"], state["pos"]), generator.ctypes.state_address)
 
 
 def _memory_with(data: bytes, address: int) -> Any:

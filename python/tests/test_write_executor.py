@@ -20,7 +20,7 @@ import numpy as np
 import pytest
 
 import shardfeed
-from shardfeed._writing import probes, progress, tasks
+from shardfeed._writing import job, probes, tasks
 
 numbers = itertools.count()
 
@@ -595,7 +595,7 @@ def test_an_executor_with_nothing_but_results_shows_progress(capsys, monkeypatch
         def submit(self, function, task):
             return type("Result", (), {"result": lambda self: function(task)})()
 
-    monkeypatch.setattr(progress.Progress, "is_due", lambda self, now: True)
+    monkeypatch.setattr(job.ProgressLine, "is_due", lambda self, now: True)
     written(range(100), executor=Lazy(), tasks=2)
     assert "shardfeed.write: 1 / 2 tasks, 50 / 100 rows" in capsys.readouterr().err
 

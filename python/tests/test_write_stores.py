@@ -16,7 +16,7 @@ import pytest
 
 import shardfeed
 from shardfeed._writing import tasks
-from shardfeed._writing.target import Watch
+from shardfeed._writing.target import StatusWatcher
 from stores import SECRET, az, gs, s3, versitygw  # noqa: F401
 from test_write_executor import Serial, seeded
 
@@ -155,7 +155,7 @@ def finish(process):
 
 
 def wait_for_rows(path, rows):
-    with closing(Watch(path)) as watch:
+    with closing(StatusWatcher(path)) as watch:
         while sum(part.rows for part in watch.status().progress.values()) < rows:
             time.sleep(0.02)
 

@@ -189,6 +189,6 @@ def test_buckets_are_refused(tmp_path):
 
 
 def test_progress_in_a_log(tmp_path, monkeypatch, capsys):
-    monkeypatch.setattr("shardfeed._writing.progress.time", SimpleNamespace(monotonic=count(0, 8).__next__))
+    monkeypatch.setattr("shardfeed._writing.job.time", SimpleNamespace(monotonic=count(0, 8).__next__))
     shardfeed.write(tmp_path / "a", range(192), transform=lambda n: n or None, num_workers=0)
     assert capsys.readouterr().err == "shardfeed.write: 128 / 192 rows, 1 dropped, 8 a second, 0:00:08 left\n"

@@ -51,15 +51,15 @@ class Origins:
 
 
 def _decode(encoded: bytes, kind: type[Origin] = Origin) -> list[list[Origin]]:
-    stream = io.BytesIO(encoded)
+    reader = io.BytesIO(encoded)
 
     def number() -> int:
-        return int.from_bytes(stream.read(8), sys.byteorder)
+        return int.from_bytes(reader.read(8), sys.byteorder)
 
     rows, calls = number(), number()
-    documents = [struct.iter_unpack("=2q", stream.read(16 * number())) for _ in range(rows)]
-    candidates = [_decode(stream.read(number()), Candidate)[0] for _ in range(calls)]
-    files = [(source, os.fsdecode(b64decode(name))) for source, name in json.load(stream) or ()]
+    documents = [struct.iter_unpack("=2q", reader.read(16 * number())) for _ in range(rows)]
+    candidates = [_decode(reader.read(number()), Candidate)[0] for _ in range(calls)]
+    files = [(source, os.fsdecode(b64decode(name))) for source, name in json.load(reader) or ()]
 
     decoded = []
     for entries in documents:

@@ -18,7 +18,7 @@ from .files import Files
 from .streamed import NO_TRANSFORM
 from .summary import listed
 
-_CHUNK = 1 << 16
+_VALUES_AT_ONCE = 1 << 16
 
 
 class Operation(Files):
@@ -182,12 +182,12 @@ def class_numbers(values: Any) -> Any:
     numbers = numpy.empty(len(array), numpy.min_scalar_type(len(classes)))
     number_of = numpy.full(len(classes), -1)
     seen = 0
-    for at in range(0, len(array), _CHUNK):
-        places = numpy.searchsorted(classes, array[at : at + _CHUNK])
-        new, first = numpy.unique(places[number_of[places] < 0], return_index=True)
+    for at in range(0, len(array), _VALUES_AT_ONCE):
+        indices = numpy.searchsorted(classes, array[at : at + _VALUES_AT_ONCE])
+        new, first = numpy.unique(indices[number_of[indices] < 0], return_index=True)
         number_of[new[numpy.argsort(first)]] = numpy.arange(seen, seen + len(new))
         seen += len(new)
-        numbers[at : at + _CHUNK] = number_of[places]
+        numbers[at : at + _VALUES_AT_ONCE] = number_of[indices]
     return numbers
 
 
@@ -195,7 +195,7 @@ def describe(data: Any, options: Mapping[str, Any], copy_selection: bool = False
     """Return the files of a path or a datasets.Dataset, with the selection that the latter has made."""
     if type(data).__module__ != "datasets.arrow_dataset" or copy_selection:
         return Files(data, options)
-    from .selected import selected  # imports pyarrow
+    from .huggingface_selection import selected  # imports pyarrow
 
     found = selected(data, options)
     if found is None:

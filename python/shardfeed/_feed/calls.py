@@ -17,11 +17,13 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
+import numpy
+
 from .._options.warning import warn
-from .arrays import ARRAY, Message
 
-_RESULT, _FAILURE, _WARNING, _STUCK = 0, 1, 2, 4
+_RESULT, _FAILURE, _WARNING, _WANTS_ARRAY, _STUCK = range(5)  # the kinds of answers
 
+_ARRAY_PIECE = 1 << 16  # values of an array that are converted at once
 _MOST_PIECES = 512  # of one system call
 _PATIENCE = 300  # seconds: the default of Go's shards.Options.Timeout
 
@@ -38,6 +40,27 @@ class WorkerEnded(RuntimeError):
 
 _ERRORS = {"missing": FileNotFoundError, "value": ValueError, "data": OSError, "closed": Ended, "worker": WorkerEnded}
 _TIMED = ("Rows", "Origins", "Resolve", "Waiting", "Describe", "Bookmarks")
+
+
+class _Request:
+    """A request as JSON, in which a number and a length stand for each numpy array. Go asks for the values: see its feed.Array."""
+
+    def __init__(self, request: dict[str, Any]) -> None:
+        self._arrays: list[Any] = []
+        self.text = json.dumps(request, default=self._refer).encode()
+
+    def _refer(self, value: Any) -> dict[str, int]:
+        if not isinstance(value, numpy.ndarray):
+            raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")
+        self._arrays.append(value)
+        return {"Number": len(self._arrays) - 1, "Len": len(value)}
+
+    def send_array(self, to: socket.socket, number: int) -> None:
+        """Send the values of an array as int64 or float64."""
+        array = self._arrays[number]
+        dtype = "float64" if array.dtype.kind == "f" else "int64"
+        for at in range(0, len(array), _ARRAY_PIECE):
+            to.sendall(numpy.ascontiguousarray(array[at : at + _ARRAY_PIECE], dtype).data)
 
 
 class Caller(ABC):
@@ -116,7 +139,7 @@ class Calls(Caller):
         self._limits_all = all_calls
 
     def exchange(self, request: dict[str, Any], warn: Warn | None = None) -> bytearray:
-        message = Message(request)
+        message = _Request(request)
         may_wait = self._limits_all or not request.keys().isdisjoint(_TIMED)
         with self._lock, self._closing_on_error():
             kind, data = self._converse(message, warn or partial(warn_once, warned=self._warned), may_wait)
@@ -148,7 +171,7 @@ class Calls(Caller):
                 raise Ended("the shardfeed process that reads the data has ended: the machine may be out of memory") from None
             raise
 
-    def _converse(self, message: Message, warn: Warn, may_wait: bool) -> tuple[int, bytearray]:
+    def _converse(self, message: _Request, warn: Warn, may_wait: bool) -> tuple[int, bytearray]:
         """Send a request, and return the kind and the data of its last answer."""
         timeout = self._timeout if may_wait else 0
         end = time.monotonic() + timeout
@@ -162,7 +185,7 @@ class Calls(Caller):
                 data = self._receive(size)
                 if kind in (_RESULT, _FAILURE):
                     return kind, data
-                if kind == ARRAY:
+                if kind == _WANTS_ARRAY:
                     message.send_array(self.socket, int(data))
                 elif kind == _WARNING:
                     warn(data.decode(errors="replace"))

@@ -55,13 +55,13 @@ def send(calls: Calls, result: Sequence[Any]) -> None:
 def receive(calls: Calls) -> Job:
     """Wait for the job that send has asked for."""
     answer = memoryview(calls.receive())
-    text, rest = _cut(answer)
-    seeds, payload = _cut(rest)
+    text, rest = _split_first(answer)
+    seeds, payload = _split_first(rest)
     job = json.loads(bytes(text))
     return Job(job["Transform"], job["Packed"], job["Keep"], job["Tokens"], seeds.cast("Q").tolist(), payload, job["Trial"], job["Origins"])
 
 
-def _cut(message: memoryview) -> tuple[memoryview, memoryview]:
+def _split_first(message: memoryview) -> tuple[memoryview, memoryview]:
     """Return the first part of a message, and what follows it."""
     end = 8 + _SIZE.unpack_from(message)[0]
     return message[8:end], message[end + -end % 8 :]

@@ -17,7 +17,7 @@ from .launch import connect, died, launch, program, usable_folder
 _SOCKET, _OPEN, _CLOSE = 3, 5, 6  # the messages to the process
 
 
-class _Host:
+class _SharedProcess:
     """A process with tables. It ends with the last of them."""
 
     def __init__(self, folder: str, setting: tuple[Any, ...]) -> None:
@@ -100,12 +100,12 @@ class Table(Caller):
             self._host.remove(self._number)
 
 
-_hosts: dict[tuple[Any, ...], _Host] = {}  # of this process, by their settings
+_hosts: dict[tuple[Any, ...], _SharedProcess] = {}  # of this process, by their settings
 _numbers = itertools.count(1)
 _joining = threading.RLock()
 
 
-def _join(folder: str, number: int) -> tuple[_Host, bool]:
+def _join(folder: str, number: int) -> tuple[_SharedProcess, bool]:
     """Add a table to a process that has the folder and the environment that a new one would have. Report whether it is new."""
     directory = os.stat(usable_folder(folder) or "/proc/self/cwd")[1:3]  # inode and device: it may have been made anew
     setting = program(), folder, directory, frozenset(os.environ.items())
@@ -113,7 +113,7 @@ def _join(folder: str, number: int) -> tuple[_Host, bool]:
         host = _hosts.get(setting)
         is_new = host is None
         if host is None:
-            host = _hosts[setting] = _Host(folder, setting)
+            host = _hosts[setting] = _SharedProcess(folder, setting)
         host.tables.add(number)
     return host, is_new
 

@@ -8,8 +8,8 @@ patches lists all these functions, versions checks them, and installing wraps th
 for each framework. No framework is imported unless the program uses it.
 """
 
-from .accelerate import Pass, Rest
+from .accelerate import ActiveIteration, Rest
 from .installing import hook_dataloaders, install
 from .jax import to_jax
 
-__all__ = ["Pass", "Rest", "hook_dataloaders", "install", "to_jax"]
+__all__ = ["ActiveIteration", "Rest", "hook_dataloaders", "install", "to_jax"]

@@ -68,7 +68,7 @@ def stepping(original: Any) -> Any:
         state = scheduler.gradient_state
         current = state.active_dataloader
         for_each_process = scheduler.step_with_optimizer and not scheduler.split_batches
-        if isinstance(current, Pass) and current.told_length and for_each_process and state.sync_gradients:
+        if isinstance(current, ActiveIteration) and current.told_length and for_each_process and state.sync_gradients:
             processes = sys.modules["accelerate"].PartialState().num_processes
             if processes > 1:
                 schedule.check(scheduler, current.told_length, processes, state.num_steps)
@@ -113,7 +113,7 @@ def gathering(original: Any) -> Any:
             return gathered
         accelerate = sys.modules["accelerate"]
         current = getattr(_gradient_state(), "active_dataloader", None)
-        if not isinstance(current, Pass) or current.world_size != accelerate.PartialState().num_processes:
+        if not isinstance(current, ActiveIteration) or current.world_size != accelerate.PartialState().num_processes:
             return gathered
         if original.__name__ == "gather_object":
             return current.true_rows(gathered) if current.world_size > 1 else gathered
@@ -122,7 +122,7 @@ def gathering(original: Any) -> Any:
     return gather
 
 
-class Pass:
+class ActiveIteration:
     """A pass over a Loader. Within a with statement, it is Accelerate's active dataloader."""
 
     step: Step  # of the batch that the loop has

@@ -93,17 +93,17 @@ def offer_states(folder: str, rank: int, loaders: list[Any], accumulation: int =
     if bookmarks and (may_change or not is_own):
         others = [_read(_file(folder, other)) for other in range(saved["world_size"])]
     theirs = [record for other in others for record in other.get("loaders", []) if record]
-    for place, loader in enumerate(loaders):
-        loader._offer(_record_of(loader, saved.get("loaders", []), place), accumulation, str(file), theirs)
+    for index, loader in enumerate(loaders):
+        loader._offer(_record_of(loader, saved.get("loaders", []), index), accumulation, str(file), theirs)
 
 
-def _record_of(loader: Any, records: list[Any], place: int) -> Any:
-    """Return the record at a Loader's place, unless only another has its order: a resumed program may prepare fewer Loaders."""
-    at_place = records[place] if place < len(records) else None
-    for record in filter(None, [at_place, *records]):
+def _record_of(loader: Any, records: list[Any], index: int) -> Any:
+    """Return the record at a Loader's index, unless only another has its order: a resumed program may prepare fewer Loaders."""
+    at_index = records[index] if index < len(records) else None
+    for record in filter(None, [at_index, *records]):
         if loader._is_of_run(record["state"]):
             return record
-    return at_place
+    return at_index
 
 
 def _read(file: Path) -> dict[str, Any]:
@@ -138,9 +138,9 @@ def loading(original: Any) -> Any:
 
 def _has_other_accumulation(folder: str, loaders: list[Any]) -> bool:
     """Report whether a Loader accumulates another number of batches than in a checkpoint. It then begins an optimizer step."""
-    accumulating = [(place, loader) for place, loader in enumerate(loaders) if loader._reader.accumulation() > 1]
+    accumulating = [(index, loader) for index, loader in enumerate(loaders) if loader._reader.accumulation() > 1]
     records = _read(_file(folder, 0)).get("loaders", []) if accumulating else []
-    saved = [(loader, _record_of(loader, records, place)) for place, loader in accumulating]
+    saved = [(loader, _record_of(loader, records, index)) for index, loader in accumulating]
     return any(record and not loader._accumulates_as(record["state"]) for loader, record in saved)
 
 

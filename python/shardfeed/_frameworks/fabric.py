@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from .rebuilt import forward_state, share_stats
+from .lightning_dataloader import forward_state, share_stats
 from .wrapping import dataloader_class
 
 LOSS = "A loader from setup_dataloaders may not resume with the same rows and augmentation"

@@ -46,10 +46,10 @@ def loading_between_epochs(original: Any) -> Any:
             return
         _used[loop] = states
         stateful = [loader for loader in loop._combined_loader.flattened if _has_state(loader)]
-        for place, loader in enumerate(stateful):
+        for index, loader in enumerate(stateful):
             if not is_loader(loader) or loader._own is not None:
                 continue
-            of_ranks = _as_list(states[place]) if len(states) == len(stateful) else []
+            of_ranks = _as_list(states[index]) if len(states) == len(stateful) else []
             if of_ranks and "global_batch" in of_ranks[0]:
                 _begin_epoch(loop, loader, of_ranks)
             else:  # the checkpoint is from other loaders

@@ -16,7 +16,6 @@ from weakref import WeakKeyDictionary
 
 from .._options.oldest import is_before
 from .._options.warning import warn
-from .rebuilt import forward_state, share_stats
 from .wrapping import dataloader_class
 
 _KEY = "shardfeed"
@@ -44,6 +43,33 @@ def rebuilding(original: Any) -> Any:
         return rebuilt
 
     return update_dataloader
+
+
+def share_stats(original: Any, rebuilt: Any) -> None:
+    """Count the passes of a rebuilt loader in the stats of the original."""
+    if _are_ours(original, rebuilt):
+        rebuilt._position().times = original._position().times
+
+
+def forward_state(original: Any, rebuilt: Any) -> None:
+    """Make state_dict and load_state_dict of the original act on the rebuilt loader, and hand over a loaded state.
+
+    Lightning runs a copy with a DistributedSampler in place of the user's loader. The two can't share one position: only
+    the copy's sampler can say what a state holds, and taking a batch from the original must not move the copy.
+    """
+    if not _are_ours(original, rebuilt):
+        return
+    ours = dataloader_class(original)
+    position = original._position()
+    running = original if position.rebuilt is None else position.rebuilt  # a loader may be rebuilt many times
+    if running._position().loaded is not None:
+        ours.load_state_dict(rebuilt, ours.state_dict(running))
+        running._position().loaded = None
+    position.rebuilt = rebuilt
+
+
+def _are_ours(original: Any, rebuilt: Any) -> bool:
+    return dataloader_class(original) is not None and dataloader_class(rebuilt) is not None
 
 
 def is_ours(loader: Any) -> bool:
@@ -210,10 +236,10 @@ def _rewind(epoch_loop: Any, checkpoint: _Checkpoint) -> None:
 
 def _keep_exhausted(combined: Any) -> None:
     """Let a short loader that had ended give nothing more in this epoch. Its state would start the next pass."""
-    for place, loader in enumerate(combined.flattened):
+    for index, loader in enumerate(combined.flattened):
         loaded = loader._position().loaded if is_ours(loader) else None
         if loaded is not None and loaded.over:
-            combined._iterator.iterators[place] = iter(())
+            combined._iterator.iterators[index] = iter(())
 
 
 def _take_checkpoint(epoch_loop: Any, fetcher: Any) -> _Checkpoint | None:

@@ -16,7 +16,7 @@ _APART_SINCE = {"bloom": (sys.maxsize, 0), "gpt_oss": (5, 0), "opt": (5, 0), "fa
 _OTHERS_APART_SINCE = (4, 53)
 
 
-def calling() -> Any:
+def calling_trainer() -> Any:
     """Return the Trainer that has called this function, or None."""
     kind = getattr(sys.modules.get("transformers.trainer"), "Trainer", None)
     frame: FrameType | None = sys._getframe(1) if kind is not None else None
@@ -50,16 +50,16 @@ def lost_groups(trainer: Any) -> str:
     )
 
 
-def leak(trainer: Any, batch: Any) -> str:
+def attention_leak(trainer: Any, batch: Any) -> str:
     """Return a warning if the Trainer's model lets the documents of a packed batch see each other, or else ""."""
     config = getattr(trainer.model, "config", None)
     if not hasattr(config, "get_text_config") or not isinstance(batch, Mapping) or "position_ids" not in batch:
         return ""
-    cure = _cure(trainer, config, batch)
-    return cure and f"the packed documents of a row see each other: {cure}"
+    remedy = _remedy(trainer, config, batch)
+    return remedy and f"the packed documents of a row see each other: {remedy}"
 
 
-def _cure(trainer: Any, whole: Any, batch: Mapping[str, Any]) -> str:
+def _remedy(trainer: Any, whole: Any, batch: Mapping[str, Any]) -> str:
     config = whole.get_text_config()
     kind = config.model_type
     if _RECURRENT.intersection(getattr(config, "layer_types", None) or ()) and "seq_idx" not in batch:

@@ -46,7 +46,7 @@ def check_count(loaded: int, counted: int) -> None:
 
 def check_first_batch(loader: Any, reader: Reader, own: OwnSampler | None, prepared: bool, batch: Any) -> bool:
     """Warn of what Accelerate or a Trainer would do for a DataLoader, and doesn't for this Loader. Report whether either uses it."""
-    trainer = trainers.calling()
+    trainer = trainers.calling_trainer()
     if trainer is None and not prepared:
         return False
     problems = [] if trainer is None else list(_under_trainer(trainer, loader, reader, own, batch))
@@ -60,7 +60,7 @@ def check_first_batch(loader: Any, reader: Reader, own: OwnSampler | None, prepa
 def _under_trainer(trainer: Any, loader: Any, reader: Reader, own: OwnSampler | None, batch: Any) -> Iterator[str]:
     groups = reader.source.files.groups if reader.source.files else ""
     if groups == "pack":
-        yield trainers.leak(trainer, batch)
+        yield trainers.attention_leak(trainer, batch)
     if own is not None or not trainers.trains_on(trainer, loader):
         return
     if not groups:

@@ -7,7 +7,6 @@ from contextlib import suppress
 from time import monotonic
 
 from .._feed.process import Feed
-from . import delivered
 
 _INTERVAL = 1.0  # seconds between two looks during a pass: about the work that a new process repeats
 _KEPT = 256  # looks. The steps for workers are ahead of the loop, and a later bookmark is of no use.
@@ -56,7 +55,7 @@ class Bookmarks:
     def give(self, feed: Feed | None, epoch: int, batch: int) -> None:
         """Note that the loop gets a batch."""
         if (epoch, batch) != self._reached:
-            delivered.jump(feed, self._reached, (epoch, batch))
+            _report_jump(feed, self._reached, (epoch, batch))
             self._seen = deque((seen for seen in self._seen if seen[0] < (epoch, batch)), _KEPT)
             self._reached = epoch, batch
             self.ask(feed, epoch, batch)
@@ -66,15 +65,15 @@ class Bookmarks:
             self.ask(feed, epoch, batch + 1)
 
     def limit(self, epoch: int, batch: int) -> tuple[int, int]:
-        """Return a place, or the one that the loop has reached if that is earlier. The loop has got no batch between them."""
+        """Return a position, or the one that the loop has reached if that is earlier. The loop has got no batch between them."""
         return min((epoch, batch), self._reached)
 
     def known(self, epoch: int, batch: int) -> str:
         """Return the latest bookmarks that aren't after a batch."""
         wanted = self.limit(epoch, batch)
         earlier = [seen for seen in reversed(self._seen) if seen[0] <= wanted]
-        place, text = max(earlier, key=lambda seen: seen[0], default=(wanted, self._loaded))
-        return text if place == wanted else delivered.since(text, place)
+        position, text = max(earlier, key=lambda seen: seen[0], default=(wanted, self._loaded))
+        return text if position == wanted else _with_count_position(text, position)
 
     def for_new_process(self, epoch: int, batch: int) -> str:
         """Return the known bookmarks, marked as the rank's own unless they are those that were loaded."""
@@ -101,3 +100,17 @@ class Bookmarks:
         if monotonic() >= self._due:
             self.ask(feed, epoch, batch)
             self._due = monotonic() + _INTERVAL
+
+
+def _with_count_position(bookmarks: str, position: tuple[int, int]) -> str:
+    """Return bookmarks whose counts say that they are from an earlier epoch and batch than their state."""
+    mark = "@{}.{}".format(*position)
+    return " ".join(word + mark if word.startswith("#") and "@" not in word else word for word in bookmarks.split())
+
+
+def _report_jump(feed: Feed | None, reached: tuple[int, int], position: tuple[int, int]) -> None:
+    """Tell Go that the loop gets the batch at a position, although it had reached another."""
+    steps = {"Epoch": reached[0], "Index": reached[1] - 1}, {"Epoch": position[0], "Index": position[1]}
+    if feed is not None:
+        with suppress(RuntimeError):  # the process has ended, which the next batch reports
+            feed.calls().call({"Jump": steps})

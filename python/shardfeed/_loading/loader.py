@@ -24,7 +24,9 @@ from .._options.images import Images
 from .._options.reading import Series
 from .._options.warning import warn
 from . import accumulation as accumulating
-from . import advice, arguments, counting, ending, facts, states
+from . import advice, arguments, counting, states
+from . import status as ending
+from . import status as facts
 from .lifetime import Loop
 from .position import Position, has_streams, is_endless
 from .ranks import Ranks, warn_if_launched
@@ -374,7 +376,7 @@ class Loader:
         steps = None
         if self._own is not None:
             epoch, skip, steps = self._own.resume(epoch, skip, digest, reader.table["rows"] if reader.source.skip_bad else 0)
-        this = _frameworks.Pass(reader.request, reader.table, reader.place.world_size)
+        this = _frameworks.ActiveIteration(reader.request, reader.table, reader.place.world_size)
         this.told_length = self._length if reader.place.world_size > 1 else None
         claim = None
         if not named:

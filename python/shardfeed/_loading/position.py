@@ -16,10 +16,9 @@ from .._options.checks import integer
 from .._options.warning import warn
 from .accumulation import without_shape
 from .bookmarks import as_own, as_saved
-from .note import OWN, Note, parse
 from .ranks import Place, group_size, in_group
 from .reader import Reader
-from .states import BOOKMARKS
+from .states import BOOKMARKS, OWN_SAMPLER, SamplerNote, parse_note
 
 _HISTORY = 16  # calls of next that state_dict can go back
 _REPEAT_STRIDE = 2**40  # more than any run has epochs
@@ -90,13 +89,13 @@ class Position:
                 )
             step, state, settings, sampler_epoch, told = self._history[-back]
         if step is not None:
-            note = Note(sampler_epoch, last=step.last, repeat=_repeat(step.epoch, told))
-            return _marked(_state(step.epoch, step.number + 1, settings, step.digest, note), reader)
+            note = SamplerNote(sampler_epoch, last=step.last, repeat=_repeat(step.epoch, told))
+            return _with_bookmarks(_state(step.epoch, step.number + 1, settings, step.digest, note), reader)
         place = reader.ranks.find()
         settings = _settings(reader, place if place.known else reader.place)
-        if settings["order"] == OWN and (sampler_epoch or state["epoch"]):
-            settings["order"] = Note(sampler_epoch, repeat=_repeat(state["epoch"], told)).text()
-        return _marked({"epoch": 0, "batch": 0, **settings, **state}, reader)
+        if settings["order"] == OWN_SAMPLER and (sampler_epoch or state["epoch"]):
+            settings["order"] = SamplerNote(sampler_epoch, repeat=_repeat(state["epoch"], told)).text()
+        return _with_bookmarks({"epoch": 0, "batch": 0, **settings, **state}, reader)
 
     def epoch_and_batch(self) -> tuple[int, int]:
         """Return these two numbers of the state_dict, without a call to Go."""
@@ -104,7 +103,7 @@ class Position:
         return (state["epoch"], state["batch"]) if step is None else (step.epoch, step.number + 1)
 
     def advance(self, step: Step | None) -> None:
-        """Note that a call of next has given the loop a step, or with None has ended the pass."""
+        """SamplerNote that a call of next has given the loop a step, or with None has ended the pass."""
         self._history.append(self._now())
         self.step = step
         self.unfollowed = 0
@@ -112,7 +111,7 @@ class Position:
             self._go_to(self.epoch)
 
     def give(self, claim: Claim, step: Step) -> None:
-        """Note that a pass gives the loop a step. If several passes are running, the state follows this one."""
+        """SamplerNote that a pass gives the loop a step. If several passes are running, the state follows this one."""
         if self._claim is not claim:
             if claim.loads != self._loads:  # by another thread, while this one waited for the batch
                 raise RuntimeError(OLD_ITERATOR)
@@ -127,7 +126,7 @@ class Position:
         if claim.loads == self._loads or step is None or step.last:
             return
         state = {**claim.settings, **self._next()}
-        same_run = not self.changed and (state["order"] == claim.settings["order"] or claim.settings["order"] == OWN)
+        same_run = not self.changed and (state["order"] == claim.settings["order"] or claim.settings["order"] == OWN_SAMPLER)
         if not (self._loaded and same_run and (state["epoch"], state["batch"]) == (step.epoch, step.number + 1)):
             raise RuntimeError(OLD_ITERATOR)
         claim.loads = self._loads
@@ -137,7 +136,7 @@ class Position:
 
     @contextmanager
     def running(self, claim: Claim | None, reader: Reader) -> Iterator[None]:
-        """Note the end of a pass when this context ends. A pass of Loader.epoch has no claim."""
+        """SamplerNote the end of a pass when this context ends. A pass of Loader.epoch has no claim."""
         try:
             yield
         finally:
@@ -185,7 +184,7 @@ class Position:
         """Check a state_dict, and make it the start of the next pass. has_epoch says that the user's sampler has one."""
         loaded = self._load(state, reader)
         now = _settings(reader, reader.place)
-        self.changed = now["order"] != OWN and any(state.get(name, now[name]) != now[name] for name in ("order", "global_batch"))
+        self.changed = now["order"] != OWN_SAMPLER and any(state.get(name, now[name]) != now[name] for name in ("order", "global_batch"))
         self._history.clear()
         self._named = False
         self.has_skipped = False
@@ -217,7 +216,7 @@ class Position:
         state, length = self.state(reader), reader.table["batches"]
         if not length:
             raise ValueError("the Loader has no batches to skip: its epochs are empty")
-        state = _continued(state)
+        state = _with_own_bookmarks(state)
         epoch, batch, _ = _resume(state, reader)
         epochs, last = divmod(batch + batches - 1, length)
         if epochs and is_endless(reader):
@@ -275,7 +274,7 @@ class Position:
         if not state["batch"] or state["global_batch"] == reader.global_batch():
             return 0, state["batch"], None
         try:
-            return _resume(_continued(state), reader)
+            return _resume(_with_own_bookmarks(state), reader)
         except ValueError as error:
             raise ValueError(
                 f"the Loader has given {state['batch']} batches of its Stream with another number of ranks, and can't go on from there "
@@ -291,7 +290,7 @@ class Position:
         self.owner, self.step, self._loaded = owner, None, {}
         self.skipper = None
         self._settings = _settings(reader, reader.place)
-        note = Note(self.sampler_epoch, last=last, repeat=_repeat(epoch, self._told))
+        note = SamplerNote(self.sampler_epoch, last=last, repeat=_repeat(epoch, self._told))
         self._state = _state(epoch, skip, self._settings, digest, note)
         outer = self._claim if self._claim is not None and self._claim.is_running else None
         self._claim = Claim(owner, self._settings, self._loads, outer)
@@ -303,8 +302,8 @@ class Position:
         if has_streams(reader) and self.owner is None and not self._loaded:  # the copy chooses the lanes for its ranks
             other._go_to(self.epoch)
             return other
-        other._loaded = self.state(reader) if self.step else _marked({"order": self.state(reader)["order"], **self._state}, reader)
-        other._loaded = _continued(other._loaded)
+        other._loaded = self.state(reader) if self.step else _with_bookmarks({"order": self.state(reader)["order"], **self._state}, reader)
+        other._loaded = _with_own_bookmarks(other._loaded)
         other._told = self._told
         other.has_skipped = self.has_skipped
         other._copied = self._copied or not self._loaded
@@ -364,7 +363,7 @@ def is_endless(reader: Reader) -> bool:
     return bool(reader.table.get("endless"))
 
 
-def _marked(state: dict[str, Any], reader: Reader) -> dict[str, Any]:
+def _with_bookmarks(state: dict[str, Any], reader: Reader) -> dict[str, Any]:
     """Return a state with this rank's bookmarks, if the data is a Stream. A loaded state keeps its own."""
     if not has_streams(reader):
         return state
@@ -373,7 +372,7 @@ def _marked(state: dict[str, Any], reader: Reader) -> dict[str, Any]:
     return {**state, BOOKMARKS: reader.bookmarks(state["epoch"], state["batch"])}
 
 
-def _continued(state: dict[str, Any]) -> dict[str, Any]:
+def _with_own_bookmarks(state: dict[str, Any]) -> dict[str, Any]:
     """Return a state of this rank, for going on without those of the others."""
     return {**state, BOOKMARKS: as_own(state[BOOKMARKS])} if BOOKMARKS in state else state
 
@@ -389,9 +388,9 @@ def _repeat(epoch: int, told: int | None) -> int:
     return 0 if told is None else max(0, epoch - told)
 
 
-def _state(epoch: int, batch: int, settings: dict[str, Any], digest: str | None, note: Note) -> dict[str, Any]:
+def _state(epoch: int, batch: int, settings: dict[str, Any], digest: str | None, note: SamplerNote) -> dict[str, Any]:
     state = {"epoch": epoch, "batch": batch, **settings}
-    if settings["order"] != OWN:
+    if settings["order"] != OWN_SAMPLER:
         return state
     if digest and batch:
         state["indices"] = digest
@@ -402,15 +401,15 @@ def _state(epoch: int, batch: int, settings: dict[str, Any], digest: str | None,
     return state
 
 
-def _note(state: Mapping[str, Any]) -> Note:
-    return parse(state.get("order")) or Note()
+def _note(state: Mapping[str, Any]) -> SamplerNote:
+    return parse_note(state.get("order")) or SamplerNote()
 
 
 def _settings(reader: Reader, place: Place) -> dict[str, Any]:
     """Return the part of a state that says which run it is from."""
     request = reader.request
     if request["OwnSampler"]:
-        return {"order": OWN, "seed": request["Seed"], "rank": place.rank, "world_size": place.world_size}
+        return {"order": OWN_SAMPLER, "seed": request["Seed"], "rank": place.rank, "world_size": place.world_size}
     size = request["BatchSize"] * place.world_size * reader.accumulation()
     return {"global_batch": size, "order": reader.table["order"], "seed": request["Seed"], "tail": request["Tail"]}
 
@@ -418,7 +417,7 @@ def _settings(reader: Reader, place: Place) -> dict[str, Any]:
 def _resume(state: dict[str, Any], reader: Reader, ranks_may_follow: bool = False) -> tuple[int, int, str | None]:
     now = _settings(reader, reader.place)
     then = {**now, **state}
-    if now["order"] == OWN:
+    if now["order"] == OWN_SAMPLER:
         return _resume_own(then, now, ranks_may_follow)
     epoch, skip = _resume_in_go(then, now, reader)
     if is_endless(reader):
@@ -458,13 +457,13 @@ def _after_change(state: dict[str, Any], reader: Reader) -> dict[str, Any]:
 
 
 def _resume_own(then: dict[str, Any], now: dict[str, Any], ranks_may_follow: bool) -> tuple[int, int, str | None]:
-    note = parse(then["order"])
+    note = parse_note(then["order"])
     if note is not None:
-        then = {**then, "order": OWN}
+        then = {**then, "order": OWN_SAMPLER}
     for name in "order", "seed":
         if then[name] != now[name]:
             raise ValueError(f"the state is from another run: its {name} is {then[name]!r}, and now it is {now[name]!r}")
-    before_meshes = note == Note() and then["world_size"] == group_size()  # release 462510b counted all ranks of a mesh
+    before_meshes = note == SamplerNote() and then["world_size"] == group_size()  # release 462510b counted all ranks of a mesh
     if then["batch"] and then["world_size"] != now["world_size"] and not before_meshes and not ranks_may_follow:
         raise ValueError(
             f"the state was saved on {then['world_size']} ranks, and now world_size is {now['world_size']}: with a sampler of your "

@@ -17,7 +17,8 @@ from .._data.bad_rows import ALL
 from .._data.source import Source
 from .._feed.calls import Calls, WorkerEnded
 from .._feed.layout import Layout
-from .._feed.process import FORKED, Feed, Stream
+from .._feed.process import FORKED, Feed
+from .._feed.process import Stream as BatchQueue
 from .._workers.errors import Failure
 from .._workers.jobs import TransformSpec
 from .._workers.seeds import ThreadWarning
@@ -47,7 +48,7 @@ class Reader:
         self.place = ranks.find()
         self.feed: Feed | None = None
         self._timeout = timeout
-        self._ahead: tuple[Stream, int] | None = None  # a stream that goes on with this epoch
+        self._ahead: tuple[BatchQueue, int] | None = None  # a queue that is reading ahead, and its next epoch
         self._read = False
         self.lifetime = Lifetime("Loader")
         self.thread_warning = ThreadWarning()
@@ -180,35 +181,35 @@ class Reader:
         end = self.table["batches"]
         if skip >= end:
             return
-        feed, stream = self.ready(), None
+        feed, queue = self.ready(), None
         if go_on and self._ahead is not None:
-            (stream, expected), self._ahead = self._ahead, None
+            (queue, expected), self._ahead = self._ahead, None
             if (epoch, skip) != (expected, 0):
-                feed.end(stream)
-                stream = None
+                feed.end(queue)
+                queue = None
         go_on = go_on and skip == 0  # after a resume, the next epoch would download finished shards
-        stream = stream or feed.start(epoch, skip, _NO_END if go_on else epoch + 1)
+        queue = queue or feed.start(epoch, skip, _NO_END if go_on else epoch + 1)
         make, take, new, none = self._layout.batch, feed.take, tuple.__new__, range(0)
         if self._bookmarks is not None:
             take = partial(self._take_of_streams, feed, self._bookmarks, epoch, itertools.count(skip))
         order = self.table["order"]  # a state that is loaded meanwhile may change it
         try:
             for number in range(skip, end):
-                batch = make(*take(stream))
+                batch = make(*take(queue))
                 batch.epoch, batch.index = epoch, number
                 yield new(Step, (epoch, number, batch._samples, batch.padded, number == end - 1, none, "", None, None, batch._origins)), batch  # faster than Step()
                 del batch  # so that its memory is used again
             if go_on and self._ahead is None and self.feed is feed and self.table["order"] == order:
-                self._ahead, stream = (stream, epoch + 1), None
+                self._ahead, queue = (queue, epoch + 1), None
         finally:
-            if stream is not None:
-                feed.end(stream)
+            if queue is not None:
+                feed.end(queue)
 
-    def _take_of_streams(self, feed: Feed, bookmarks: Bookmarks, epoch: int, numbers: Iterator[int], stream: Stream) -> tuple[Any, tuple[int, ...], bool]:
+    def _take_of_streams(self, feed: Feed, bookmarks: Bookmarks, epoch: int, numbers: Iterator[int], queue: BatchQueue) -> tuple[Any, tuple[int, ...], bool]:
         """Return what feed.take does, for the next of some batches."""
         bookmarks.follow(feed, epoch, next(numbers))
         try:
-            return feed.take(stream)
+            return feed.take(queue)
         except (Failure, WorkerEnded) as error:
             errors = [explained(error, feed)]
         raise errors.pop()  # outside the handler, so that it has no context
@@ -271,24 +272,24 @@ class Reader:
     def batches_of(self, steps: Iterator[Step], epoch: int, skip: int) -> Generator[tuple[Step, Batch], None, None]:
         """Yield the batches for the steps of the user's sampler."""
         feed, steps = self.ready(), self.checked(steps)
-        stream = feed.start(epoch, skip, epoch + 1)
+        queue = feed.start(epoch, skip, epoch + 1)
         waiting: deque[Step] = deque()
         try:
             while True:
                 for step in itertools.islice(steps, self.table["prefetch"] + 1 - len(waiting)):
-                    feed.add_step(stream, step.samples)
+                    feed.add_step(queue, step.samples)
                     waiting.append(step)
                 if not waiting:
                     return
                 step = waiting.popleft()
-                if self.source.skip_bad and feed.asks(stream, step.number):
-                    feed.allow(stream, ALL if step.allowed is None else step.allowed.found().rows)
-                batch = self._layout.batch(*feed.take(stream))
+                if self.source.skip_bad and feed.asks(queue, step.number):
+                    feed.allow(queue, ALL if step.allowed is None else step.allowed.found().rows)
+                batch = self._layout.batch(*feed.take(queue))
                 batch.epoch, batch.index = epoch, step.number
                 yield step._replace(samples=batch._samples, origins=batch._origins), batch
                 del batch
         finally:
-            feed.end(stream)
+            feed.end(queue)
 
     def _running(self) -> Feed:
         """Return the process, or a new one if it has ended."""

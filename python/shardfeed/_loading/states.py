@@ -2,12 +2,48 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
-from typing import Any
-
-from .note import parse
+from typing import Any, NamedTuple
 
 BOOKMARKS = "bookmarks"  # the key in which the states of a Stream's ranks differ
+OWN_SAMPLER = "sampler"
+
+_NUMBER = "([0-9]{1,20})"
+_NOTE = re.compile(f"{OWN_SAMPLER}(?: epoch={_NUMBER})?(?: repeat={_NUMBER})?(?: rank={_NUMBER} batch={_NUMBER} indices=([0-9a-f]+))?( last)?")
+
+
+class SamplerNote(NamedTuple):
+    """What a state says about the user's sampler. The states of release 462510b say nothing."""
+
+    epoch: int | None = None  # the sampler's own, if the Loader follows it
+    rank: int = 0
+    batch: int = 0
+    indices: str | None = None  # the digest of that rank's indices before that batch
+    last: bool = False  # whether the loop has had the epoch's last batch
+    repeat: int = 0  # the passes before this one, since the program last set an epoch
+
+    def text(self) -> str:
+        """Return the value of "order"."""
+        words = [OWN_SAMPLER]
+        if self.epoch is not None:
+            words.append(f"epoch={self.epoch}")
+        if self.repeat:
+            words.append(f"repeat={self.repeat}")
+        if self.indices is not None:
+            words.append(f"rank={self.rank} batch={self.batch} indices={self.indices}")
+        if self.last:
+            words.append("last")
+        return " ".join(words)
+
+
+def parse_note(order: object) -> SamplerNote | None:
+    """Return the note in a value of "order", or None if that names another order."""
+    found = _NOTE.fullmatch(order) if isinstance(order, str) else None
+    if found is None:
+        return None
+    epoch, repeat, rank, batch, indices, last = found.groups()
+    return SamplerNote(None if epoch is None else int(epoch), int(rank or 0), int(batch or 0), indices, last is not None, int(repeat or 0))
 
 
 def joined(states: Any, rank: int) -> Mapping[str, Any]:
@@ -17,11 +53,11 @@ def joined(states: Any, rank: int) -> Mapping[str, Any]:
     if not states:
         raise ValueError("load_state_dict got an empty list: give it a state, or a list with the state of each rank")
     first = _checked(states[0])
-    for place, state in enumerate(states):
+    for index, state in enumerate(states):
         name = difference(first, _checked(state))
         if name is not None:
             raise ValueError(
-                f"state {place} of the list has {name}={state.get(name)!r}, and state 0 has {first.get(name)!r}: "
+                f"state {index} of the list has {name}={state.get(name)!r}, and state 0 has {first.get(name)!r}: "
                 "give load_state_dict the states that all ranks of one run have saved after the same step"
             )
     if any(BOOKMARKS in state for state in states):
@@ -31,7 +67,7 @@ def joined(states: Any, rank: int) -> Mapping[str, Any]:
 
 def difference(one: Mapping[str, Any], other: Mapping[str, Any]) -> str | None:
     """Return a key that shows two states to be from other runs or steps, or None."""
-    has_sampler = parse(one.get("order")) is not None and parse(other.get("order")) is not None
+    has_sampler = parse_note(one.get("order")) is not None and parse_note(other.get("order")) is not None
     of_a_rank = ("rank", "indices", "order") if has_sampler else (BOOKMARKS,)
     return next((name for name in {**one, **other} if name not in of_a_rank and one.get(name) != other.get(name)), None)
 

@@ -13,7 +13,7 @@ from pyarrow import types
 
 from .._data.huggingface import formatted
 from .._forks import cached_property
-from .deciding import deciding_rows, is_list, values_decide
+from .type_inference import deciding_rows, is_list, values_decide
 
 BLOCK_BYTES = 8 << 20
 SHARD_BYTES = 128 << 20

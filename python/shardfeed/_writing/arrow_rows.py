@@ -12,7 +12,7 @@ from pyarrow import types  # type: ignore[import-untyped, unused-ignore]
 
 from .._batches.stored import StoredList
 from .._feed import originals
-from .kept import is_narrow
+from .column_types import is_narrow
 
 
 class ArrowRows:

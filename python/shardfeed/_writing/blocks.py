@@ -12,7 +12,7 @@ import numpy
 from .._workers.passing import Known
 from .columns import Column, FromRows, RowError
 from .images import LOSSLESS
-from .kept import in_source_type, in_source_unit, taken_from
+from .column_types import in_source_type, in_source_unit, taken_from
 
 
 class Block(NamedTuple):

@@ -15,10 +15,10 @@ from .._data.operations import Operation
 from .._data.stream import Stream
 from .._data.streamed import Streamed
 from . import fingerprint
-from .scanning import Columns, Piece, Share, advising, open_files, open_like
+from .scanning import Columns, FileGroup, FileShare, advising, open_files, open_like
 
 
-class _Unit(NamedTuple):
+class _Input(NamedTuple):
     """What one task reads alone: a file, or all files of a path."""
 
     path: int
@@ -81,7 +81,7 @@ class Division:
         self._request: dict[str, Any] = {"Seed": seed or 0, "Keep": "all"}
         self._paths = paths if counted is None else [_with_types(files, counted) for files in paths]
         self._known: dict[int, str] = {}
-        self._units: list[_Unit] = []
+        self._inputs: list[_Input] = []
         columns = None if counted is None else Columns.of(counted._table, "all rows", True)
         for number, listing in enumerate(listings):
             columns = self._add(number, listing, columns)
@@ -91,7 +91,7 @@ class Division:
             raise ValueError(f"transform names column {name!r}, and the rows have {columns.names}")
 
     def _add(self, number: int, listing: dict[str, Any], columns: Columns | None) -> Columns:
-        """Add the units of a path, and return the columns of all rows. The task of a single file reads its first rows itself."""
+        """Add the inputs of a path, and return the columns of all rows. The task of a single file reads its first rows itself."""
         files = self._paths[number]
         is_divided = listing["Uncounted"] and listing["Files"] > 1
         if columns is None or number == 0 or is_divided:
@@ -103,41 +103,41 @@ class Division:
             columns = columns or Columns.of(feed.table, f"those of {files.shown_path()}", False)
         if is_divided:
             self._known[number] = feed.table["known"]
-            self._units += [_Unit(number, k, file["Bytes"], file["Name"]) for k, file in enumerate(feed.table["files"])]
+            self._inputs += [_Input(number, k, file["Bytes"], file["Name"]) for k, file in enumerate(feed.table["files"])]
         else:
-            self._units.append(_Unit(number, None, listing["Bytes"], files.shown_path()))
+            self._inputs.append(_Input(number, None, listing["Bytes"], files.shown_path()))
         return columns
 
     def __len__(self) -> int:
         """Return the most tasks that the files allow."""
-        return len(self._units)
+        return len(self._inputs)
 
     @property
     def size(self) -> int:
         """The bytes of all files."""
-        return sum(unit.size for unit in self._units)
+        return sum(each.size for each in self._inputs)
 
     def spans(self, parts: int) -> list[range]:
-        """Return the units of each part: at least one, and about equally many bytes."""
-        ends = list(accumulate(unit.size + 1 for unit in self._units))
-        middles = [end - unit.size // 2 for end, unit in zip(ends, self._units)]
+        """Return the inputs of each part: at least one, and about equally many bytes."""
+        ends = list(accumulate(each.size + 1 for each in self._inputs))
+        middles = [end - each.size // 2 for end, each in zip(ends, self._inputs)]
         starts = [0]
         for part in range(1, parts):
             even = bisect_left(middles, ends[-1] * part // parts)
             starts.append(min(max(even, starts[-1] + 1), len(ends) - (parts - part)))
         return list(map(range, starts, [*starts[1:], len(ends)]))
 
-    def share(self, span: range) -> Share:
-        """Return the rows of some units."""
-        pieces = []
-        for number, units in groupby(self._units[span.start : span.stop], lambda unit: unit.path):
-            numbers = [unit.file for unit in units if unit.file is not None]
-            pieces.append(Piece(self._paths[number], number, self._known.get(number), numbers or None))
-        return Share(pieces, self.columns, self._request, max(options.get("skip_bad", 0) for options in self.options))
+    def share(self, span: range) -> FileShare:
+        """Return the rows of some inputs."""
+        groups = []
+        for number, inputs in groupby(self._inputs[span.start : span.stop], lambda each: each.path):
+            numbers = [each.file for each in inputs if each.file is not None]
+            groups.append(FileGroup(self._paths[number], number, self._known.get(number), numbers or None))
+        return FileShare(groups, self.columns, self._request, max(options.get("skip_bad", 0) for options in self.options))
 
-    def name(self, unit: int) -> str:
-        """Name a unit for messages."""
-        return self._units[unit].name
+    def name(self, number: int) -> str:
+        """Name an input for messages."""
+        return self._inputs[number].name
 
     def check_unchanged(self) -> None:
         """List the files again. A changed or removed one is an error, and a new one gives a warning."""

@@ -13,18 +13,16 @@ from .._data.dataset import is_plain
 from .._data.stream import Stream
 from .._options.warning import warn
 from .._version import __version__
-from . import job, target
+from . import Executor, job, target
 from .division import Division, divide
-from .executors import Engine, Lost, died, unsendable
+from .executors import TaskRunner, TaskLost, died, unsendable
 from .fingerprint import spread
 from .images import ImageFormat
-from .paths import lists_paths
-from .probes import Record, warn_of
+from .iterable import NO_END
+from .probes import ProbeRecord, warn_of
 from .program import BLOCK
-from .progress import Progress
-from .protocols import Executor
 from .rows import Rows
-from .stream import NO_END
+from .sources import lists_paths
 from .tasks import TOKEN, Check, Outcome, Settings, Task, process
 
 # By default, there are _USUAL_TASKS. Small data has fewer, and large data has more.
@@ -48,19 +46,19 @@ def write(
     if isinstance(data, Iterator):
         raise _indivisible(data)
     with closing(Rows(data if division is None else division, names, transform, 0, seed, True, image_format=image_format)) as rows:
-        if rows.is_stream and division is None:
+        if rows.is_sequential and division is None:
             raise _indivisible(data)
         if rows.is_table_copy:  # sending it would take longer than writing it
             return job.run(path, rows, rows_per_shard, None, resume)
         rows.identify()
-    with closing(target.Watch(path)) as watch:
+    with closing(target.StatusWatcher(path)) as watch:
         earlier = watch.status(probes=True) if resume else target.Status(False, 0, {}, {})
         parts = earlier.parts or _count(rows, division, rows_per_shard, tasks)
         if not earlier.parts or TOKEN in earlier.plan:
             rows.plan[TOKEN] = earlier.plan.get(TOKEN) or f"given (write {uuid.uuid4().hex})"
         settings = Settings(path, parts, rows_per_shard, names, transform, workers, seed, rows.identity(), process(), __version__, image_format)
         target.begin(path, job.describe(rows, rows_per_shard, parts, resume))
-        driver = _Driver(settings, rows, division, Engine(executor), watch)
+        driver = _Driver(settings, rows, division, TaskRunner(executor), watch)
         try:
             driver.try_out(earlier, data)
         except Exception:
@@ -70,7 +68,7 @@ def write(
             raise
         try:
             driver.complete(earlier)
-        except Lost as lost:
+        except TaskLost as lost:
             raise died(lost) from lost.__cause__
     return target.join(path)
 
@@ -97,9 +95,9 @@ def _count(rows: Rows, division: Division | None, rows_per_shard: int, tasks: in
 class _Driver:
     """Runs the tasks of a job that has begun."""
 
-    def __init__(self, settings: Settings, rows: Rows, division: Division | None, engine: Engine, watch: target.Watch) -> None:
-        self._settings, self._rows, self._division, self._engine, self._watch = settings, rows, division, engine, watch
-        self._units = [] if division is None else division.spans(settings.parts)
+    def __init__(self, settings: Settings, rows: Rows, division: Division | None, runner: TaskRunner, watch: target.StatusWatcher) -> None:
+        self._settings, self._rows, self._division, self._runner, self._watch = settings, rows, division, runner, watch
+        self._spans = [] if division is None else division.spans(settings.parts)
         self._length = rows.length if division is None else division.length
         self._checked: dict[int, Any] = {}  # the probe of each changed part that _check has seen
         self._checkers: set[str] = set()  # the hashes of the code of the workers that _check has used
@@ -115,8 +113,8 @@ class _Driver:
             elif stored:
                 self._check(dict([min(stored.items())]))
             else:
-                list(self._engine.outcomes([self._task(Check, 0)], lambda: None))
-        except Lost as lost:
+                list(self._runner.outcomes([self._task(Check, 0)], lambda: None))
+        except TaskLost as lost:
             raise unsendable(lost, data) from lost.__cause__
 
     def complete(self, earlier: target.Status) -> None:
@@ -126,8 +124,8 @@ class _Driver:
         done = {number for number, part in earlier.progress.items() if part.done}
         tasks = (self._task(Task, number) for number in range(self._settings.parts) if number not in done)
         total = Outcome()
-        with closing(Progress(self._length, sum(part.used for part in earlier.progress.values()))) as progress:
-            with closing(self._engine.outcomes(tasks, lambda: self._show(progress))) as outcomes:
+        with closing(job.ProgressLine(self._length, sum(part.used for part in earlier.progress.values()))) as progress:
+            with closing(self._runner.outcomes(tasks, lambda: self._show(progress))) as outcomes:
                 for outcome in outcomes:
                     self._count_skipped(total, outcome)
         parts = self._watch.status(probes=True).progress
@@ -143,12 +141,12 @@ class _Driver:
                 "for their types: run shardfeed index, and give write the index"
             )
 
-    def _compare_workers(self, parts: dict[int, target.Progress]) -> None:
+    def _compare_workers(self, parts: dict[int, target.PartStatus]) -> None:
         """If the workers have had different code or settings, let them compute some stored rows again.
 
         The executor chooses the worker, so equal rows leave a doubt. For a changed part, the worker that has checked it counts.
         """
-        workers = {number: Record(part.probe).workers for number, part in parts.items() if self._checked.get(number) != part.probe}
+        workers = {number: ProbeRecord(part.probe).workers for number, part in parts.items() if self._checked.get(number) != part.probe}
         numbers = sorted(number for number in workers if workers[number])
         one_of_each = {worker: number for number in numbers for worker in workers[number]}
         if not numbers or len(self._checkers.union(one_of_each)) < 2:
@@ -158,13 +156,13 @@ class _Driver:
         for check in checks:
             check.is_comparison = True
         try:
-            outcomes = list(self._engine.outcomes(checks, lambda: None))
+            outcomes = list(self._runner.outcomes(checks, lambda: None))
         except ValueError as error:
             raise ValueError(f"{_WORKERS_DIFFER}: start new workers, and give all the same modules and files. {error}") from error
         found = "Some rows were compared, and are equal" if any(outcome.checker for outcome in outcomes) else "Their rows couldn't be compared"
         warn(f"{_WORKERS_DIFFER}. {found}. If the rows may depend on the worker, remove {self._settings.path}, and write it again with equal workers")
 
-    def _checks(self, numbers: list[int], parts: dict[int, target.Progress]) -> list[Check]:
+    def _checks(self, numbers: list[int], parts: dict[int, target.PartStatus]) -> list[Check]:
         checks = [self._task(Check, number) for number in numbers]
         for check in checks:
             check.stored = parts[check.number]
@@ -175,29 +173,29 @@ class _Driver:
         if self._division is None:
             span = job._span(number, settings.parts, self._rows, settings.rows_per_shard)
             return kind(settings, number, self._rows.excerpt(span), span, f"task {number}, which begins with row {span.start}")
-        units = self._units[number]
-        name = f"task {number}, whose row 0 is the first of {self._division.name(units.start)}"
-        return kind(settings, number, self._division.share(units), range(NO_END), name)
+        span = self._spans[number]
+        name = f"task {number}, whose row 0 is the first of {self._division.name(span.start)}"
+        return kind(settings, number, self._division.share(span), range(NO_END), name)
 
-    def _changed(self, parts: dict[int, target.Progress]) -> dict[int, target.Progress]:
+    def _changed(self, parts: dict[int, target.PartStatus]) -> dict[int, target.PartStatus]:
         """Return the parts that other code or settings have written, and that weren't checked."""
-        changed = {number: part for number, part in parts.items() if Record(part.probe).changes(self._rows)}
+        changed = {number: part for number, part in parts.items() if ProbeRecord(part.probe).changes(self._rows)}
         return {number: part for number, part in changed.items() if self._checked.get(number) != part.probe}
 
-    def _check(self, parts: dict[int, target.Progress]) -> None:
+    def _check(self, parts: dict[int, target.PartStatus]) -> None:
         """Let workers compute some stored rows again."""
         numbers = sorted(parts)
         checks = self._checks([numbers[k] for k in spread(len(numbers), _MOST_CHECKS)], parts)
         doubts: set[str] = set()
-        for outcome in self._engine.outcomes(checks, lambda: None):
+        for outcome in self._runner.outcomes(checks, lambda: None):
             doubts |= outcome.doubts
             self._checkers.add(outcome.checker)
         if len(checks) < len(parts):
-            doubts = doubts.union(*(Record(part.probe).changes(self._rows) for part in parts.values()))
+            doubts = doubts.union(*(ProbeRecord(part.probe).changes(self._rows) for part in parts.values()))
         if doubts:
             warn_of(doubts, f"the rows in {self._settings.path}")
 
-    def _check_changed(self, changed: dict[int, target.Progress]) -> None:
+    def _check_changed(self, changed: dict[int, target.PartStatus]) -> None:
         """Check the result of _changed, and remember that."""
         self._check(changed)
         self._checked.update({number: part.probe for number, part in changed.items()})
@@ -211,7 +209,7 @@ class _Driver:
             if count > limit:
                 raise OSError(f"more than {limit} rows can't be read (skip_bad): the warnings name them")
 
-    def _show(self, progress: Progress) -> None:
+    def _show(self, progress: job.ProgressLine) -> None:
         began = time.monotonic()
         if began < self._next_look or not progress.is_due(began):
             return

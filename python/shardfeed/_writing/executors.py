@@ -12,13 +12,13 @@ from functools import partial
 from typing import Any
 
 from .._options.warning import warn
-from .protocols import Executor
+from . import Executor
 from .tasks import Outcome, Task, run
 
 _PAUSE = 0.02  # seconds between two looks at the tasks, at least
 
 
-class Lost(Exception):
+class TaskLost(Exception):
     """The executor has no result for a task. Its own exception is the cause."""
 
     def __init__(self, task: Task) -> None:
@@ -26,7 +26,7 @@ class Lost(Exception):
         self.task = task
 
 
-class Engine:
+class TaskRunner:
     """An executor, which schedules and retries as it likes."""
 
     def __init__(self, executor: Executor) -> None:
@@ -37,14 +37,14 @@ class Engine:
         self._warned: set[str] = set()
 
     def outcomes(self, tasks: Iterable[Task], meanwhile: Callable[[], None]) -> Generator[Outcome, None, None]:
-        """Yield the outcomes as they come, or raise the first exception of a task, or Lost. Closing it cancels the others."""
+        """Yield the outcomes as they come, or raise the first exception of a task, or TaskLost. Closing it cancels the others."""
         pending: dict[Task, Any] = {}
         try:
             for task in tasks:
                 try:
                     pending[task] = future = self._submit(run, task, **self._options)
                 except Exception as error:
-                    raise Lost(task) from error
+                    raise TaskLost(task) from error
                 if hasattr(future, "done") and future.done():  # some executors run it at once
                     yield self._outcome(task, pending.pop(task))
             while pending:
@@ -56,7 +56,7 @@ class Engine:
                 for task in ready:
                     yield self._outcome(task, pending.pop(task))
                     meanwhile()
-        except Lost as lost:
+        except TaskLost as lost:
             if isinstance(lost.__cause__, BrokenExecutor):  # it is failing the others, and may hang if one is cancelled
                 pending.clear()
             raise
@@ -69,7 +69,7 @@ class Engine:
         try:
             outcome: Outcome = future.result()
         except Exception as error:
-            raise Lost(task) from error
+            raise TaskLost(task) from error
         for message, category in outcome.warnings:
             self._warn_once(message, category)
         if outcome.failure is not None:
@@ -86,7 +86,7 @@ class Engine:
             warnings.warn(message, category, stacklevel=1)
 
 
-def died(lost: Lost) -> RuntimeError:
+def died(lost: TaskLost) -> RuntimeError:
     """Return the error for a task of an executor that has run others."""
     return RuntimeError(
         f"the executor has lost {lost.task.name}, as when a worker dies ({_summary(lost)}): the stored rows are kept, so call write again "
@@ -94,7 +94,7 @@ def died(lost: Lost) -> RuntimeError:
     )
 
 
-def unsendable(lost: Lost, data: Any) -> Exception:
+def unsendable(lost: TaskLost, data: Any) -> Exception:
     """Return the error for the first task of a write, which runs none of the user's code on new rows."""
     code = " and ".join(_code_of(lost.task.settings.transform, data)) or f"the rows of the {type(data).__name__}"
     advice = (
@@ -126,7 +126,7 @@ def _name_of(function: Any) -> str:
     return str(getattr(function, "__qualname__", None) or type(function).__qualname__)
 
 
-def _summary(lost: Lost) -> str:
+def _summary(lost: TaskLost) -> str:
     """Return the start of the executor's message, or the exception of a worker that it quotes. The whole is in the traceback."""
     first, _, rest = str(lost.__cause__).strip().partition("\n")
     quoted = re.findall(r"^[\w.]+Error: .*", rest, re.MULTILINE)

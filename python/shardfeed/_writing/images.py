@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -17,6 +18,7 @@ _LOSSY_MODES = {"jpeg": ("L", "RGB"), "webp": ("RGB", "RGBA")}  # that each form
 _PNG_MODES = ("1", "L", "LA", "P", "RGB", "RGBA", "I;16")
 _TIFF_MODES = ("CMYK", "F", "I", "I;16B", "LAB", "PA")
 _KEPT_FORMATS = ("JPEG", "MPO", "PNG", "WEBP")  # of files that the program has opened
+_SCALARS = frozenset({int, float, bool, str, bytes, type(None)})
 
 
 class ImageFormat(NamedTuple):
@@ -86,13 +88,13 @@ def _read_again(image: Any) -> bytes | None:
     """Return the file that the image was opened from, if it is still there."""
     if originals.has_original(image):  # file_of has found a change
         return None
-    stream = getattr(image, "fp", None)
+    opened = getattr(image, "fp", None)
     try:
-        if stream is not None:
-            place = stream.tell()
-            stream.seek(0)
-            data: bytes = stream.read()
-            stream.seek(place)
+        if opened is not None:
+            offset = opened.tell()
+            opened.seek(0)
+            data: bytes = opened.read()
+            opened.seek(offset)
             return data
         if getattr(image, "filename", ""):
             with open(image.filename, "rb") as file:
@@ -121,3 +123,36 @@ def _new_file(image: Any, wanted: ImageFormat) -> bytes:
 def _fits_16_bits(image: Any) -> bool:
     least, most = image.getextrema() or (0, 0)
     return bool(least >= 0 and most < 1 << 16)
+
+
+def for_pickle(value: Any) -> Any:
+    """Return a value whose pickle gives this one, with the files of the images in its dicts, lists and tuples.
+
+    Pillow would pickle only the pixels, and another process would have to encode the image again.
+    """
+    kind = type(value)
+    if kind in _SCALARS or "PIL.Image" not in sys.modules:
+        return value
+    if kind is dict:
+        return {name: for_pickle(item) for name, item in value.items()}
+    if kind is list or kind is tuple:
+        return value if _SCALARS.issuperset(map(type, value)) else kind(map(for_pickle, value))
+    if isinstance(value, sys.modules["PIL.Image"].Image) and (file := opened_file(value)):
+        return _PickledFile(file, getattr(value, "filename", ""), value.info)
+    return value
+
+
+class _PickledFile:
+    """Is unpickled as an image."""
+
+    def __init__(self, *arguments: Any) -> None:
+        self._arguments = arguments
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _open, self._arguments
+
+
+def _open(file: bytes, filename: str, info: dict[Any, Any]) -> Any:
+    image = pillow().Image.open(io.BytesIO(file))
+    image.filename, image.info = filename, info
+    return image

@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
+import sys
+import time
 from collections.abc import Callable
 from contextlib import closing, suppress
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
 from .._options.checks import integer
 from .._options.warning import warn
 from .blocks import Block
-from .probes import REMEMBERS, Record, check_other_parts, check_own, warn_of
+from .iterable import NO_END
+from .probes import REMEMBERS, ProbeRecord, check_other_parts, check_own, warn_of
 from .program import BLOCK, Overtaken, Program
-from .progress import Progress
 from .rows import Rows
-from .stream import NO_END
-from .target import Watch, is_url
+from .target import StatusWatcher, is_url
 
 
 def run(path: str, rows: Rows, rows_per_shard: int, part: Any, resume: bool, *, span: range | None = None, driven: bool = False) -> int:
@@ -59,8 +61,8 @@ class _Attempt:
             except Overtaken:
                 if job is None:
                     raise
-                if self._rows.is_stream and self._rows.length is None:  # it can't be read again
-                    with closing(Watch(self._path)) as watch:
+                if self._rows.is_sequential and self._rows.length is None:  # it can't be read again
+                    with closing(StatusWatcher(self._path)) as watch:
                         status = watch.status()
                     if not status.finished or status.plan != job["Plan"]:
                         raise
@@ -76,18 +78,18 @@ class _Attempt:
     def _run(self, job: dict[str, Any] | None) -> int:
         arrow = None
         if self._rows.arrow is not None and self._expected:
-            from .arrow import Stream  # imports pyarrow
+            from .arrow import Stream as ArrowSender  # imports pyarrow
 
-            arrow = Stream(self._rows.arrow)
+            arrow = ArrowSender(self._rows.arrow)
         with Program(self._path, self._rows_per_shard) as program:
             program.line({"job": job, "arrow": arrow is not None})
-            stored = _Stored(self._rows, program)
+            stored = _StoredPart(self._rows, program)
             if job is not None:
                 stored.check(self._span.start)
             try:
                 if not stored.done:
                     self._begun = True
-                    with closing(Progress(len(self._expected), stored.used)) as progress:
+                    with closing(ProgressLine(len(self._expected), stored.used)) as progress:
                         show = _show_nothing if self._driven else progress.show
                         if arrow is not None:
                             shard = self._rows_per_shard if is_url(self._path) else None
@@ -103,7 +105,7 @@ class _Attempt:
                         Path(stored.give_up).touch()
                 raise
 
-    def _send_blocks(self, stored: _Stored, show: Callable[[int, int], None]) -> None:
+    def _send_blocks(self, stored: _StoredPart, show: Callable[[int, int], None]) -> None:
         rows = self._rows
         rows.is_partial = rows.is_partial or stored.used > 0
         with closing(rows.blocks([self._span[stored.used :]])) as blocks:
@@ -115,7 +117,7 @@ class _Attempt:
 
 
 def _show_nothing(done: int, dropped: int = 0) -> None:
-    """Stand in for Progress.show."""
+    """Stand in for ProgressLine.show."""
 
 
 def _checked(part: Any) -> tuple[int, int]:
@@ -130,20 +132,20 @@ def _checked(part: Any) -> tuple[int, int]:
 def _span(number: int, parts: int, rows: Rows, rows_per_shard: int) -> range:
     """Return the rows of a part. The last part has no end, since an iterable's len may be an estimate."""
     length = rows.length
-    if length == 0 and (parts > 1 or not rows.is_stream):
+    if length == 0 and (parts > 1 or not rows.is_sequential):
         raise ValueError("the data has no rows: there is nothing to write")
     if length is None:
         if parts > 1:
             raise ValueError("part needs data with a len(), to divide its rows: give a Dataset or a list")
         return range(NO_END)
-    unit = rows_per_shard if rows_per_shard and length > rows_per_shard * (parts - 1) else 1  # whole shards, if each part gets one
+    multiple = rows_per_shard if rows_per_shard and length > rows_per_shard * (parts - 1) else 1  # whole shards, if each part gets one
     if rows.is_batched:  # each call gets the same rows, however many parts there are
-        unit = BLOCK
-    first, end = (-(-length // unit) * k // parts * unit for k in (number, number + 1))
+        multiple = BLOCK
+    first, end = (-(-length // multiple) * k // parts * multiple for k in (number, number + 1))
     return range(first, end if number + 1 < parts else NO_END)
 
 
-class _Stored:
+class _StoredPart:
     """The rows of this part that the Go program has. Its checks compare stored rows with those of this process, and warn at most once."""
 
     def __init__(self, source: Rows, program: Program) -> None:
@@ -152,7 +154,7 @@ class _Stored:
         self.used = 0  # the rows of the source that gave them
         self.done = False
         self.give_up = ""  # a file that tells an exception from a kill
-        self._record: Record | None = None  # if progress is kept
+        self._record: ProbeRecord | None = None  # if progress is kept
         self._warned = False
         self._warned_of_memory = False
 
@@ -163,7 +165,7 @@ class _Stored:
         self.used = status["used"]
         self.done = status["done"]
         self.give_up = status.get("give_up", "")
-        own, *others = map(Record, status["probes"])
+        own, *others = map(ProbeRecord, status["probes"])
         if not self.done:
             own.truncate(first + self.used)
         doubts = check_own(self._source, own, range(first, first + self.used), status)
@@ -198,7 +200,37 @@ class _Stored:
         status = None if self._record is None else self._program.answer()
         if status is None:
             return
-        doubts = check_other_parts(self._source, [Record(probe) for probe in status["probes"]], status["dir"])
+        doubts = check_other_parts(self._source, [ProbeRecord(probe) for probe in status["probes"]], status["dir"])
         if doubts and not self._warned:
             warn_of(doubts, f"the other parts in {status['dir']}")
         self._program.line({})
+
+
+class ProgressLine:
+    """A line with the number of rows. If standard error is no terminal, it gets one now and then."""
+
+    def __init__(self, total: int | None, before: int = 0) -> None:
+        self.total, self.before = total, before
+        self.began = self.shown = time.monotonic()
+        self.visible = False
+        self.terminal = sys.stderr is not None and sys.stderr.isatty()
+
+    def is_due(self, now: float) -> bool:
+        """Report whether show would print a line at this time."""
+        return now - self.shown >= (0.1 if self.terminal else min(max(10, self.shown - self.began), 300))
+
+    def show(self, done: int, dropped: int = 0, prefix: str = "") -> None:
+        now = time.monotonic()
+        if not self.is_due(now):
+            return
+        self.shown, self.visible = now, self.terminal
+        rate = (done - self.before) / (now - self.began)
+        of = f" / {self.total:,}" if self.total else ""
+        line = f"{prefix}{done:,}{of} rows, " + (f"{dropped:,} dropped, " if dropped else "") + f"{rate:,.0f} a second"
+        if self.total and rate and done < self.total:
+            line += f", {timedelta(seconds=round((self.total - done) / rate))} left"
+        print(f"\r{line}\x1b[K" if self.terminal else f"shardfeed.write: {line}\n", end="", file=sys.stderr, flush=True)
+
+    def close(self) -> None:
+        if self.visible:
+            print("\r\x1b[K", end="", file=sys.stderr, flush=True)

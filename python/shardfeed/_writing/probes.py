@@ -33,7 +33,7 @@ class Probe(NamedTuple):
         return range(self.first, self.first + self.rows)
 
 
-class Record:
+class ProbeRecord:
     """The probes of a part, and the fingerprints of the program that computed them. Go stores it as the part's probe."""
 
     def __init__(self, stored: dict[str, Any] | None) -> None:
@@ -95,7 +95,7 @@ class Record:
         return {name for name, value in self.fingerprints.items() if rows.fingerprints.get(name) != value}
 
 
-def check_own(rows: Rows, record: Record, stored: range, status: dict[str, Any]) -> set[str]:
+def check_own(rows: Rows, record: ProbeRecord, stored: range, status: dict[str, Any]) -> set[str]:
     """Check the stored rows of this part, and return the changes that leave a doubt.
 
     Other code may give the same rows, so a fix for one bad row is no reason to start over.
@@ -104,7 +104,7 @@ def check_own(rows: Rows, record: Record, stored: range, status: dict[str, Any])
         return set()
     changes = record.changes(rows)
     others = record.others if changes else []
-    if rows.is_stream and not changes and not status["done"]:
+    if rows.is_sequential and not changes and not status["done"]:
         others = record.others[-1:]  # it shows whether the iterable has gained or lost rows
     goes_on = rows.has_transform and not status["done"]
     if not _compare(rows, record.main, others, bool(changes), status["dir"], "before", goes_on) and goes_on:
@@ -115,7 +115,7 @@ def check_own(rows: Rows, record: Record, stored: range, status: dict[str, Any])
     return changes - {"settings"} if complete else changes
 
 
-def check_other_parts(rows: Rows, records: Sequence[Record], folder: str) -> set[str]:
+def check_other_parts(rows: Rows, records: Sequence[ProbeRecord], folder: str) -> set[str]:
     """Check that this process gives the rows that other parts have stored, and return the changes that leave a doubt."""
     changed = [record for record in records if record.changes(rows)]
     most = max(2, _MOST // max(1, len(changed)))
@@ -162,13 +162,13 @@ def _compare(rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, fo
         return False
     different = main
     if equal:
-        others = [probe for probe in others if probe.first > main.first or (probe != main and not rows.is_stream)]
+        others = [probe for probe in others if probe.first > main.first or (probe != main and not rows.is_sequential)]
         hashes = _hashes(rows, others) if others else []
         wrong = [probe for k, probe in enumerate(others) if hashes[k : k + 1] != [probe.hash]]
         if not wrong:
             return True
         different = wrong[0]
-    may_remember = rows.has_transform and not rows.is_stream and not is_repeatable(rows, different)
+    may_remember = rows.has_transform and not rows.is_sequential and not is_repeatable(rows, different)
     raise ValueError(
         f"{folder} has rows of a different write: the transform or the source has changed, and rows {different.first} to "
         f"{different.span[-1]} give other values than {when}: use the same source, transform and settings, or remove {folder} to start again"

@@ -15,13 +15,13 @@ from .._loading.loader import Loader
 from .._loading.stepper import Stepper
 from .._options.warning import warn
 from .._workers.results import Stages
-from . import excerpts, fingerprint, kept, portable
+from . import column_types, fingerprint, without_loader
 from .blocks import Block, Encoder, encode
 from .columns import RowError, from_arrays
 from .digest import CodeDigest, DataDigest
 from .images import LOSSLESS, ImageFormat
 from .program import BLOCK
-from .sources import CountedFiles, UncountedFiles, Use, source_of
+from .sources import CountedFiles, Excerpt, SourceOptions, UncountedFiles, source_of
 from .transforms import ResultEncoder, users_code
 
 _HAS_LOADER = sys.platform == "linux"
@@ -40,7 +40,7 @@ class Identity(NamedTuple):
 
 
 @dataclass
-class Memory:
+class TransformMemory:
     """What is known of the transform. The tasks of a write that run in one process share it."""
 
     remembers: bool | None = None  # whether it remembers rows
@@ -49,7 +49,7 @@ class Memory:
 class Rows:
     """The source of write, and the user's code. transform is a result of transforms.joined. keep says that the write has parts, resume or a transform."""
 
-    turn: AbstractContextManager[Any] = nullcontext()  # is held while the user's code may run in this process
+    task_lock: AbstractContextManager[Any] = nullcontext()  # is held while the user's code may run in this process
     is_partial = False  # whether other processes or calls transform some of the rows
 
     def __init__(
@@ -59,11 +59,11 @@ class Rows:
         self._names, self._transform, self._workers, self._seed = names, transform, workers, seed
         self._identity = identity
         self.worker = ""  # in a task: see hash_code
-        self.memory = Memory()
+        self.memory = TransformMemory()
         if identity is not None:
             self.identify()
         self.is_batched = isinstance(transform, Stages) and transform.batched  # then a part must begin where a block does
-        source = self._source = source_of(data, Use(names, transform, seed, keep, self.is_batched))
+        source = self._source = source_of(data, SourceOptions(names, transform, seed, keep, self.is_batched))
         self._encoder = (ResultEncoder if isinstance(transform, Stages) else Encoder)(names, transform is not None or source.is_files)
         if isinstance(self._encoder, ResultEncoder):
             self._encoder.batched, self._encoder.is_named = self.is_batched, bool(names)
@@ -82,10 +82,10 @@ class Rows:
     def _keep_types(self, stored: list[dict[str, Any]], categories: dict[str, list[str]]) -> None:
         """Let the columns that the transform doesn't touch keep their stored types and their classes."""
         self.source_classes = {name: classes for name, classes in categories.items() if any(column["name"] == name for column in stored)}
-        self.classes = kept.untouched(self.source_classes, self._transform)
-        self._encoder._known = kept.known_of(stored, self.source_classes)
-        self._encoder.types = kept.untouched(self._encoder._known.types, self._transform)
-        self._encoder.field_types = kept.field_types(stored, self._transform)
+        self.classes = column_types.untouched(self.source_classes, self._transform)
+        self._encoder._known = column_types.known_of(stored, self.source_classes)
+        self._encoder.types = column_types.untouched(self._encoder._known.types, self._transform)
+        self._encoder.field_types = column_types.field_types(stored, self._transform)
         self._encoder.units = {column["name"]: column["unit"] for column in stored if "unit" in column}
 
     def _prefer_this_process(self) -> None:
@@ -94,8 +94,8 @@ class Rows:
             self._workers = 0
 
     @property
-    def is_stream(self) -> bool:
-        return self._source.stream is not None
+    def is_sequential(self) -> bool:
+        return self._source.iterable is not None
 
     @property
     def is_table_copy(self) -> bool:
@@ -144,7 +144,7 @@ class Rows:
         """Return what identify has set."""
         return Identity(self.plan, self.checks, self.fingerprints)
 
-    def excerpt(self, span: range) -> excerpts.Excerpt:
+    def excerpt(self, span: range) -> Excerpt:
         """Return the data for the Rows of a task, which reads only these rows."""
         return self._source.excerpt(span)
 
@@ -168,7 +168,7 @@ class Rows:
     def blocks(self, spans: Sequence[range]) -> Generator[Block, None, None]:
         """Yield the rows of some ranges. A range may end beyond the last row."""
         source = self._source
-        if source.stream is None:
+        if source.iterable is None:
             spans = [range(self.length or 0)[span.start : span.stop] for span in spans]
         if source.arrays is not None:
             for span in spans:
@@ -178,7 +178,7 @@ class Rows:
             return
         with closing(self._encoded(spans)) as blocks:
             while True:
-                with self.turn:
+                with self.task_lock:
                     positions, block = next(blocks, ((), None))
                 if block is None:
                     return
@@ -196,7 +196,7 @@ class Rows:
             for positions, rows in read:
                 yield positions, self._encoder(rows)
         elif self._transform is None and not isinstance(source, CountedFiles) and not _HAS_LOADER:
-            yield from portable.blocks(source.indexed, spans, self._encoder, self._workers, self._seed or 0)
+            yield from without_loader.blocks(source.indexed, spans, self._encoder, self._workers, self._seed or 0)
         else:
             with closing(self._from_loader(spans)) as steps:
                 yield from self._encoder.finished(steps) if isinstance(self._encoder, ResultEncoder) else steps

@@ -55,7 +55,7 @@ def _type_of(column: dict[str, Any], classes: list[str] | None) -> str:
     return str(column["type"]) if kind == "number" else kind
 
 
-class Piece(NamedTuple):
+class FileGroup(NamedTuple):
     """Some files of one path."""
 
     files: Files
@@ -100,10 +100,10 @@ def within_files(blocks: Iterable[list[FileRow]]) -> Iterator[list[FileRow]]:
 
 
 @dataclass
-class Share:
+class FileShare:
     """The files that one process reads. It is an iterable of FileRow."""
 
-    pieces: Sequence[Piece]
+    groups: Sequence[FileGroup]
     columns: Columns
     request: dict[str, Any]  # the fields that are the same for all paths
     skip_bad: int  # how often the transform may fail
@@ -111,16 +111,16 @@ class Share:
 
     def __iter__(self) -> Generator[FileRow, None, None]:
         self.bad = 0
-        for piece in self.pieces:
-            request = {**self.request, "Seed": (self.request["Seed"] + piece.number) % 2**64}
-            request["Scan"] = {"Rows": True, "Known": piece.known, "Files": piece.numbers}
+        for group in self.groups:
+            request = {**self.request, "Seed": (self.request["Seed"] + group.number) % 2**64}
+            request["Scan"] = {"Rows": True, "Known": group.known, "Files": group.numbers}
             with advising():
-                if piece.known is None:
-                    _, feed = open_like(piece.files, request, self.columns)
+                if group.known is None:
+                    _, feed = open_like(group.files, request, self.columns)
                 else:
-                    feed = open_files(piece.files, request)
+                    feed = open_files(group.files, request)
                 with closing(feed):
-                    yield from self._read(feed, piece.number)
+                    yield from self._read(feed, group.number)
 
     def _read(self, feed: Table, number: int) -> Generator[FileRow, None, None]:
         before = self.bad

@@ -2,32 +2,37 @@
 
 from __future__ import annotations
 
+import glob
 import os
+import re
 import sys
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence, Sized
 from functools import partial
 from itertools import islice
 from typing import Any, NamedTuple
 
+import numpy
+
 from .._batches.step import Step
-from .._data import stream as streams
 from .._data.dataset import Dataset, concat, is_plain
+from .._data.stream import Stream
 from .._loading.loader import Loader
 from .._loading.stepper import Stepper
 from .._workers.copying import copy_row
-from . import excerpts, fingerprint
+from . import fingerprint
 from .columns import is_arrow
 from .division import Division, divide, files_of_stream
-from .opened import for_pickle
-from .paths import lists_paths
+from .images import for_pickle
+from .iterable import IterableReader
 from .program import BLOCK
-from .scanning import FileRow, FileRows, Share, within_files
-from .stream import Stream
+from .scanning import FileRow, FileRows, FileShare, within_files
 
 Blocks = Iterator[tuple[range, list[Any]]]  # some rows at a time, with their numbers
 
+_TABLE_FILE = re.compile(r"[^\n?]*\.(csv|tsv|json|jsonl|ndjson|parquet|arrow|feather|tar|tfrecords?)(\.(gz|zst|bz2))?(\?.*)?", re.IGNORECASE)
 
-class Use(NamedTuple):
+
+class SourceOptions(NamedTuple):
     """What a write does with its data."""
 
     names: Sequence[str] | None
@@ -37,23 +42,54 @@ class Use(NamedTuple):
     is_batched: bool
 
 
-def source_of(data: Any, use: Use) -> Source:
+class Excerpt(NamedTuple):
+    """The rows of a source from some row on, as data of the same kind. An executor's task gets only these."""
+
+    data: Any
+    first: int
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Excerpt, (for_pickle(self.data), self.first)
+
+
+def source_of(data: Any, options: SourceOptions) -> Source:
     """Return the Source for the data of write, or for that of a task."""
-    if not isinstance(data, excerpts.Excerpt):
-        return _of_kind(_unwrapped(data, use), use)
-    source = _of_kind(data.data, use)
+    if not isinstance(data, Excerpt):
+        return _of_kind(_unwrapped(data, options), options)
+    source = _of_kind(data.data, options)
     if data.first:
         source.begin_at(data.first)
     return source
 
 
-def _unwrapped(data: Any, use: Use) -> Any:
+def lists_paths(data: Any, transform: Any, names: Sequence[str] | None) -> bool:
+    """Report whether the data stands for the rows of several files. With a transform or names, its items are the rows."""
+    return transform is None and not names and isinstance(data, (list, tuple)) and bool(data) and _are_data_paths(data)
+
+
+def urls_of(data: Any, transform: Any, names: Sequence[str] | None) -> list[str]:
+    """Return the URLs that the data is read from, if they are known."""
+    if is_plain(data) or isinstance(data, Stream):
+        paths = [files.path for files in data._files.leaves()]
+    else:
+        paths = data if lists_paths(data, transform, names) else [data]
+    return [os.fsdecode(path) for path in paths if isinstance(path, (str, bytes)) and "://" in os.fsdecode(path)]
+
+
+def _are_data_paths(items: Sequence[Any]) -> bool:
+    """Report whether a list names tables. Other text is rows, even if it has the names of photos."""
+    if not all(isinstance(item, os.PathLike) or (isinstance(item, str) and _TABLE_FILE.fullmatch(item)) for item in items):
+        return False
+    return any(not isinstance(item, str) or "://" in item or os.path.exists(item) or glob.glob(item) for item in items)
+
+
+def _unwrapped(data: Any, options: SourceOptions) -> Any:
     """Return paths as a Dataset, uncounted files of a Stream as a Division, and other kinds of columns as a dict or tuple."""
     if isinstance(data, (str, bytes, os.PathLike)):
         return Dataset(data)
-    if isinstance(data, streams.Stream):
-        return divide(data, use.transform, use.seed) or Dataset(Dataset._of(files_of_stream(data), {}))
-    if lists_paths(data, use.transform, use.names):
+    if isinstance(data, Stream):
+        return divide(data, options.transform, options.seed) or Dataset(Dataset._of(files_of_stream(data), {}))
+    if lists_paths(data, options.transform, options.names):
         return concat(data) if len(data) > 1 else Dataset(data[0])
     if type(data).__name__ == "TensorDataset":
         return data.tensors
@@ -62,23 +98,23 @@ def _unwrapped(data: Any, use: Use) -> Any:
     return data
 
 
-def _of_kind(data: Any, use: Use) -> Source:
+def _of_kind(data: Any, options: SourceOptions) -> Source:
     if is_plain(data):
         return CountedFiles(data)
     if isinstance(data, Division):
-        return UncountedFiles(data.share(range(len(data))), data, use)
-    if isinstance(data, Share):
-        return UncountedFiles(data, None, use)
+        return UncountedFiles(data.share(range(len(data))), data, options)
+    if isinstance(data, FileShare):
+        return UncountedFiles(data, None, options)
     if _has_columns(data):
-        return Arrays(data, use)
+        return Arrays(data, options)
     if is_arrow(data) or _is_of_datasets(data):
-        _refuse_names(use)
-        return HuggingFace(data, use) if _is_of_datasets(data) else Table(data, use)
+        _refuse_names(options)
+        return HuggingFace(data, options) if _is_of_datasets(data) else Table(data, options)
     if isinstance(data, (list, tuple, range)):
         return Listed(data)
     length = len(data) if isinstance(data, Sized) and not isinstance(data, Iterator) else None
     iterables = (Loader, *(getattr(sys.modules.get(module), "IterableDataset", ()) for module in ("torch.utils.data", "datasets")))
-    if length is not None and not isinstance(data, iterables) and (use.keeps_progress or not _has_own_iter(data)):
+    if length is not None and not isinstance(data, iterables) and (options.keeps_progress or not _has_own_iter(data)):
         if _has_getitem(data):
             return MapStyle(data, data, length)
         if hasattr(data, "__getitems__"):
@@ -97,7 +133,7 @@ class Source:
     may_hold_file = False  # whether it may have an open file, which workers would share
     first = 0  # the rows before an excerpt
     skip_bad = 0  # how often the transform may fail
-    stream: Stream | None = None  # if the rows come only in turn
+    iterable: IterableReader | None = None  # if the rows come only in turn
     arrow: Any = None  # the data, if Go can copy it
     arrays: dict[Any, Any] | None = None  # the columns, if they needn't become rows
 
@@ -125,11 +161,11 @@ class Source:
         """Return the first rows, if they may be the names of files."""
         return ()
 
-    def excerpt(self, span: range) -> excerpts.Excerpt:
+    def excerpt(self, span: range) -> Excerpt:
         """Return the data for a task, which reads only these rows."""
         if not self.in_memory or self.has_code:
-            return excerpts.Excerpt(self.data, 0)
-        return excerpts.of(self.data, range(self.length or 0)[span.start : span.stop], _has_columns(self.data))
+            return Excerpt(self.data, 0)
+        return _excerpt_of(self.data, range(self.length or 0)[span.start : span.stop], _has_columns(self.data))
 
     def read(self, spans: Sequence[range]) -> Blocks | None:
         """Return the rows of some ranges, or None if that takes a Loader."""
@@ -149,8 +185,8 @@ class Source:
 
     def close(self) -> None:
         """Let go of an iterable."""
-        if self.stream is not None:
-            self.stream.close()
+        if self.iterable is not None:
+            self.iterable.close()
 
 
 class CountedFiles(Source):
@@ -181,19 +217,19 @@ class UncountedFiles(Source):
     """Files that are read from first row to last: all of a division, or the share of a task, which has no division."""
 
     is_files = True
-    stream: Stream
+    iterable: IterableReader
 
-    def __init__(self, share: Share, division: Division | None, use: Use) -> None:
+    def __init__(self, share: FileShare, division: Division | None, options: SourceOptions) -> None:
         super().__init__(share, FileRows(), None)
         self._division = division
-        self._is_batched = use.is_batched
-        self.stream = Stream(share, None)
+        self._is_batched = options.is_batched
+        self.iterable = IterableReader(share, None)
         self.skip_bad = share.skip_bad
         self.stored, self.classes = share.columns.stored, share.columns.classes
         if division is not None:
             self.options = {"the division of the source": "by file"}
-            for number, options in enumerate(division.options):
-                self.options.update({f"source {number}'s option {name}": repr(value) for name, value in options.items()})
+            for number, reading in enumerate(division.options):
+                self.options.update({f"source {number}'s option {name}": repr(value) for name, value in reading.items()})
 
     def sample(self) -> Any:
         return self._division and self._division.version
@@ -202,7 +238,7 @@ class UncountedFiles(Source):
         return None if self._division is None else self._division.stamp
 
     def steps(self, span: range, stepper: Stepper) -> Generator[Step, None, None]:
-        blocks: Iterator[list[FileRow]] = (rows for _, rows in self.stream.read(span))
+        blocks: Iterator[list[FileRow]] = (rows for _, rows in self.iterable.read(span))
         for number, rows in enumerate(within_files(blocks) if self._is_batched else blocks):
             yield Step(0, number, rows, 0, False, list(map(int, rows)))  # its rows are their own numbers, which the parts don't change
 
@@ -218,7 +254,7 @@ class Arrays(Source):
 
     in_memory = True
 
-    def __init__(self, data: Any, use: Use) -> None:
+    def __init__(self, data: Any, options: SourceOptions) -> None:
         columns = data if isinstance(data, dict) else dict(enumerate(data if isinstance(data, tuple) else [data]))
         for name, values in columns.items():
             if isinstance(values, (str, bytes)) or not isinstance(values, Sized):
@@ -230,9 +266,9 @@ class Arrays(Source):
         super().__init__(data, _Indexed(partial(_row_of_arrays, data), length), length)
         self.has_code = _computes_rows(data)
         if columns is data:
-            _refuse_names(use)
-        if use.transform is None and not (use.names and len(use.names) != len(columns)):  # or a row shows the mistake
-            self.arrays = dict(zip(use.names or columns, columns.values()))
+            _refuse_names(options)
+        if options.transform is None and not (options.names and len(options.names) != len(columns)):  # or a row shows the mistake
+            self.arrays = dict(zip(options.names or columns, columns.values()))
 
     def head(self) -> Sequence[Any]:
         return list(islice(self.data, BLOCK)) if _is_array(self.data) and len(self.data.shape) == 1 else ()
@@ -244,7 +280,7 @@ class Table(Source):
     in_memory = True
     may_hold_file = True
 
-    def __init__(self, data: Any, use: Use) -> None:
+    def __init__(self, data: Any, options: SourceOptions) -> None:
         import pyarrow  # type: ignore[import-untyped, unused-ignore]
 
         from . import arrow_rows
@@ -253,7 +289,7 @@ class Table(Source):
         rows = arrow_rows.of_table(table, partial(_row_of_table, table))
         super().__init__(table, _Indexed(rows, len(table)), len(table))
         self.stored, self.classes = rows.stored, rows.classes
-        self.arrow = table if use.transform is None else None
+        self.arrow = table if options.transform is None else None
 
     def sample(self) -> Any:
         return [_row_of_table(self.data, row) for row in fingerprint.spread(len(self.data), 256)]
@@ -265,10 +301,10 @@ class HuggingFace(Source):
     has_code = True
     may_hold_file = True
 
-    def __init__(self, data: Any, use: Use) -> None:
+    def __init__(self, data: Any, options: SourceOptions) -> None:
         from . import arrow_rows
 
-        self.arrow = data if use.transform is None and is_arrow(data) else None
+        self.arrow = data if options.transform is None and is_arrow(data) else None
         rows = arrow_rows.of_dataset(data)
         super().__init__(data, _Indexed(rows, len(data)), len(data))
         self.stored, self.classes = rows.stored, rows.classes
@@ -307,28 +343,28 @@ class Iterated(Source):
     """Any other iterable. Its length may be an estimate."""
 
     has_code = True
-    stream: Stream
+    iterable: IterableReader
 
     def __init__(self, data: Iterable[Any], length: int | None) -> None:
-        super().__init__(data, _Indexed(_Sent.unpack, 1), length)
-        self.stream = Stream(data, length)
+        super().__init__(data, _Indexed(_SentRow.unpack, 1), length)
+        self.iterable = IterableReader(data, length)
 
     def sample(self) -> Any:
-        return self.stream.head
+        return self.iterable.head
 
     def head(self) -> Sequence[Any]:
-        return self.stream.head
+        return self.iterable.head
 
     def read(self, spans: Sequence[range]) -> Blocks:
-        return (block for span in spans for block in self.stream.read(span))
+        return (block for span in spans for block in self.iterable.read(span))
 
     def steps(self, span: range, stepper: Stepper) -> Generator[Step, None, None]:
-        for number, (positions, rows) in enumerate(self.stream.read(span)):
-            yield Step(0, number, list(map(_Sent, positions, rows)), 0, False, positions)
+        for number, (positions, rows) in enumerate(self.iterable.read(span)):
+            yield Step(0, number, list(map(_SentRow, positions, rows)), 0, False, positions)
 
 
-def _refuse_names(use: Use) -> None:
-    if use.names and use.transform is None:
+def _refuse_names(options: SourceOptions) -> None:
+    if options.names and options.transform is None:
         raise ValueError("names are for rows that are tuples: this data names its columns itself")
 
 
@@ -364,6 +400,24 @@ def _has_columns(data: Any) -> bool:
 
 def _is_of_datasets(data: Any) -> bool:
     return type(data).__module__ == "datasets.arrow_dataset"
+
+
+def _excerpt_of(data: Any, span: range, has_columns: bool) -> Excerpt:
+    """Return some rows of a list, a pyarrow.Table, an array, or a dict or tuple of columns."""
+    if has_columns and isinstance(data, dict):
+        return Excerpt({name: _slice(values, span) for name, values in data.items()}, span.start)
+    if has_columns and isinstance(data, tuple):
+        return Excerpt(tuple(_slice(values, span) for values in data), span.start)
+    return Excerpt(_slice(data, span), span.start)
+
+
+def _slice(values: Any, span: range) -> Any:
+    if type(values).__module__.startswith("pyarrow"):  # the pickle of a slice has all rows
+        return values.take(numpy.arange(span.start, span.stop))
+    if isinstance(values, range) or hasattr(values, "dtype"):
+        some = getattr(values, "iloc", values)[span.start : span.stop]
+        return some.detach().clone() if hasattr(some, "detach") else some  # the pickle of a tensor's slice has all rows
+    return [values[row] for row in span]
 
 
 def _row_after(data: Any, first: int, row: int) -> Any:
@@ -402,7 +456,7 @@ class _Indexed:
         return copy_row(self._get(index))
 
 
-class _Sent:
+class _SentRow:
     """A row of an iterable. It goes to a worker in place of its index, and prints as that."""
 
     def __init__(self, number: int, row: Any) -> None:
@@ -412,7 +466,7 @@ class _Sent:
         return str(self._number)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _Sent, (self._number, for_pickle(self._row))
+        return _SentRow, (self._number, for_pickle(self._row))
 
     def unpack(self) -> Any:
         return self._row

@@ -9,13 +9,13 @@ from typing import Any, NamedTuple
 from .program import Program
 
 
-class Progress(NamedTuple):
+class PartStatus(NamedTuple):
     """How far a part has come. In a store it moves by whole shards."""
 
     rows: int
     used: int  # rows of the source
     done: bool
-    probe: Any = None  # for probes.Record
+    probe: Any = None  # for probes.ProbeRecord
 
 
 class Status(NamedTuple):
@@ -24,7 +24,7 @@ class Status(NamedTuple):
     finished: bool
     parts: int  # 0 if there is no job
     plan: dict[str, str]
-    progress: dict[int, Progress]  # of the parts that have begun
+    progress: dict[int, PartStatus]  # of the parts that have begun
 
 
 def is_url(path: str) -> bool:
@@ -58,7 +58,7 @@ def join(path: str) -> int:
         return sum(part.rows for part in _status(program.expect()).progress.values())
 
 
-class Watch:
+class StatusWatcher:
     """A process that tells the status of a job, and reads only what has changed."""
 
     def __init__(self, path: str, was_reached: bool = True) -> None:
@@ -66,7 +66,7 @@ class Watch:
         self._program = self._stack.enter_context(Program(path, action="watch", was_reached=was_reached))
 
     def status(self, probes: bool = False) -> Status:
-        """Return the status. After an exception the Watch is closed."""
+        """Return the status. After an exception the StatusWatcher is closed."""
         with self._stack as running:
             self._program.line({"probes": probes})
             answer = self._program.expect()
@@ -78,5 +78,5 @@ class Watch:
 
 
 def _status(answer: dict[str, Any]) -> Status:
-    progress = {int(number): Progress(**part) for number, part in (answer["progress"] or {}).items()}
+    progress = {int(number): PartStatus(**part) for number, part in (answer["progress"] or {}).items()}
     return Status(answer["finished"], answer["parts"], answer["plan"] or {}, progress)

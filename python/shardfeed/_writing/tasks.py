@@ -17,19 +17,19 @@ from .._data.blame import as_exception, is_from_signal
 from .._threads import claiming_generators
 from .._version import __version__
 from .._workers.errors import Failure
-from . import generators, job
+from . import executor_random, job
 from .images import ImageFormat
-from .probes import Record, check_own, is_repeatable
+from .probes import ProbeRecord, check_own, is_repeatable
 from .program import Overtaken
-from .rows import Identity, Memory, Rows
-from .target import Progress, Watch
+from .rows import Identity, TransformMemory, Rows
+from .target import PartStatus, StatusWatcher
 
 TOKEN = "executor"  # in the plan. Tasks of an earlier write have another.
 
 _MOST_WARNINGS = 100  # of a task
 
 _code_hashes: dict[str, str] = {}  # of this process, by the token of a write
-_memories: dict[str, Memory] = {}  # likewise
+_memories: dict[str, TransformMemory] = {}  # likewise
 
 
 class Settings(NamedTuple):
@@ -79,13 +79,13 @@ class Task:
     def _rows(self) -> Rows:
         settings = self.settings
         rows = Rows(self.data, settings.names, settings.transform, settings.workers, settings.seed, True, settings.identity, settings.image_format)
-        rows.turn = generators.reserve()
+        rows.task_lock = executor_random.reserve()
         token = settings.identity.plan.get(TOKEN, "")
-        with rows.turn:
+        with rows.task_lock:
             if token not in _code_hashes:  # before the code runs, and fills its caches
                 _code_hashes[token] = rows.hash_code()
         rows.worker = _code_hashes[token]
-        rows.memory = _memories.setdefault(token, Memory())
+        rows.memory = _memories.setdefault(token, TransformMemory())
         rows.is_partial = settings.parts > 1 or isinstance(self, Check)
         return rows
 
@@ -93,12 +93,12 @@ class Task:
 class Check(Task):
     """Checks that a worker can do the write, and that it gives the rows that a part has stored."""
 
-    stored: Progress | None = None
+    stored: PartStatus | None = None
     is_comparison = False  # whether the workers may differ in their code
 
     def do(self, outcome: Outcome) -> None:
         path, token = self.settings.path, self.settings.identity.plan.get(TOKEN)
-        with closing(Watch(path, was_reached=token in _code_hashes)) as watch:
+        with closing(StatusWatcher(path, was_reached=token in _code_hashes)) as watch:
             status = watch.status()
         if not status.parts or status.plan.get(TOKEN) != token:
             raise FileNotFoundError(
@@ -107,7 +107,7 @@ class Check(Task):
             )
         if self.stored is None:
             return
-        record, rows = Record(self.stored.probe), range(self.span.start, self.span.start + self.stored.used)
+        record, rows = ProbeRecord(self.stored.probe), range(self.span.start, self.span.start + self.stored.used)
         with closing(self._rows()) as source:
             if self.is_comparison:
                 if not _can_compare(source, record):
@@ -117,7 +117,7 @@ class Check(Task):
             outcome.checker = source.worker
 
 
-def _can_compare(source: Rows, record: Record) -> bool:
+def _can_compare(source: Rows, record: ProbeRecord) -> bool:
     """Report whether a mismatch would prove that this worker differs from one that has stored the rows."""
     if record.main is None or record.workers == [source.worker]:
         return False
@@ -189,10 +189,10 @@ class _Warnings:
                 if not self._outcomes:
                     self._catching.__exit__(None, None, None)
 
-    def _keep(self, message: Warning | str, category: type[Warning], *place: Any, **more: Any) -> None:
+    def _keep(self, message: Warning | str, category: type[Warning], *location: Any, **more: Any) -> None:
         outcome = self._outcomes.get(threading.get_ident())
         if outcome is None or len(outcome.warnings) >= _MOST_WARNINGS:
-            self._show(message, category, *place, **more)
+            self._show(message, category, *location, **more)
         else:  # the driver may be unable to import other classes
             outcome.warnings[str(message), next(kind for kind in category.__mro__ if kind.__module__ == "builtins")] = None
 

@@ -7,7 +7,7 @@ from typing import Any, Callable, Mapping, Optional, Sequence, Union
 
 from .._options.checks import integer, one_split, with_home
 from .._threads import claiming_generators
-from .protocols import Executor
+from . import Executor
 
 _IN_THREAD = (
     "write seeds the global random generators for each row, and runs in a thread other than the main one. If another thread "
@@ -98,8 +98,8 @@ def write(
     # Most programs don't write, and needn't import these.
     from . import driver, job, target, transforms
     from .images import ImageFormat
-    from .paths import urls_of
     from .rows import Rows
+    from .sources import urls_of
 
     _check_executor(executor, tasks, part)
     images = ImageFormat.of(image_format, image_quality)

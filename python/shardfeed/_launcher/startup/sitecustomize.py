@@ -26,9 +26,9 @@ def _load(*path):  # type: (str) -> dict[str, Any]
 
 def _run_hidden():  # type: () -> None
     """Import the next sitecustomize on the path, if there is one."""
-    places = [place for place, folder in enumerate(sys.path) if os.path.abspath(folder) == _FOLDER]
-    for place in reversed(places):
-        del sys.path[place]
+    indices = [index for index, folder in enumerate(sys.path) if os.path.abspath(folder) == _FOLDER]
+    for index in reversed(indices):
+        del sys.path[index]
     this = sys.modules.pop("sitecustomize")
     try:
         __import__("sitecustomize")
@@ -37,8 +37,8 @@ def _run_hidden():  # type: () -> None
             raise
     finally:
         sys.modules.setdefault("sitecustomize", this)
-        for place in places:
-            sys.path.insert(place, _FOLDER)
+        for index in indices:
+            sys.path.insert(index, _FOLDER)
 
 
 _FOLDER = os.path.dirname(os.path.abspath(__file__))

@@ -13,20 +13,58 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import chain
 from operator import attrgetter
-from typing import Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 import numpy
 
 from .._batches.stored import Code, ConvertedCode, StoredFloat, StoredInt, StoredList
 from .._workers.passing import Known
-from .columns import Column
+
+if TYPE_CHECKING:
+    from .columns import Column
 
 _Fact = TypeVar("_Fact")
 
 _PLAIN: dict[type, Callable[[Any], Any]] = {Code: int, ConvertedCode: attrgetter("converted"), StoredInt: int, StoredFloat: float, StoredList: list}
 _NARROW = ("int8", "int16", "int32", "uint8", "uint16", "uint32", "uint64", "float16", "float32")
+_EXACT = 2**53  # float64 holds all integers up to here
 _MILLISECOND = 10**6  # in nanoseconds, like all units
 _DAY = 86400 * 10**9
+
+
+def wider(one: numpy.dtype[Any], other: numpy.dtype[Any]) -> numpy.dtype[Any] | None:
+    """Return the type for values of two types, or None if there is none."""
+    if one == other:
+        return one
+    if "f" in (one.kind, other.kind):
+        return numpy.dtype(numpy.float64)
+    if "uint64" in (one.name, other.name):
+        return None
+    return numpy.dtype(numpy.int64)
+
+
+def widened(array: Any, dtype: numpy.dtype[Any]) -> Any:
+    """Return an array with a type from wider. Raise ValueError if that would round an integer."""
+    if array.dtype.kind != "f" and dtype.kind == "f" and may_be_rounded(array):
+        check_exact(array)
+    return array.astype(dtype, copy=False)
+
+
+def may_be_rounded(array: Any) -> bool:
+    """Report whether an array has values so large that float64 may not hold integers of their size."""
+    return array.dtype.itemsize == 8 and bool((numpy.abs(array) >= _EXACT).any())
+
+
+def check_exact(value: Any) -> None:
+    """Raise ValueError if a number, an array or nested lists have an integer that float64 would round."""
+    if hasattr(value, "tolist"):
+        value = value.tolist()
+    if isinstance(value, int):
+        if float(value) != value:
+            raise ValueError(f"it needs the type float64, which would round the integer {value}: give its values one type, or convert it with float()")
+    elif not isinstance(value, float):
+        for item in value:
+            check_exact(item)
 
 
 def is_narrow(type_name: str) -> bool:

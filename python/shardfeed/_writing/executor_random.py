@@ -12,17 +12,17 @@ from importlib.util import module_from_spec
 from types import BuiltinMethodType, MethodType, ModuleType
 from typing import Any
 
-_ENGINES = ("dask", "distributed", "tornado")  # a Dask worker's event loop draws for heartbeats, sizes and compression
+_EXECUTOR_PACKAGES = ("dask", "distributed", "tornado")  # a Dask worker's event loop draws for heartbeats, sizes and compression
 
-_turn = threading.RLock()
+_task_lock = threading.RLock()
 
 
 def reserve() -> AbstractContextManager[Any]:
     """Give the engine's modules a generator of their own. Return the lock with which the tasks of this process take turns."""
     for name, module in sys.modules.copy().items():
-        if name.partition(".")[0] in _ENGINES:
+        if name.partition(".")[0] in _EXECUTOR_PACKAGES:
             _redirect(getattr(module, "__dict__", {}))
-    return _turn
+    return _task_lock
 
 
 def _redirect(variables: dict[str, Any]) -> None:
@@ -45,8 +45,8 @@ def _other_random() -> ModuleType:
 
 
 def _after_fork() -> None:
-    global _turn
-    _turn = threading.RLock()
+    global _task_lock
+    _task_lock = threading.RLock()
 
 
 if hasattr(os, "register_at_fork"):  # Windows has none

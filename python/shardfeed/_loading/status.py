@@ -1,15 +1,33 @@
-"""The steps of Loader.close."""
+"""What a Loader reports about itself: its repr, and the last answers of Go, which it keeps when it closes."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 from .._data.dataset import end_process_of
-from .position import Position, has_streams
+from .._data.summary import counted, name_of
+from .position import Position, has_streams, is_endless
 from .reader import Reader
 from .stats import Stats, Times
 
+if TYPE_CHECKING:
+    from .loader import Loader
+
 _PATIENCE = 5  # seconds
+
+
+def of_loader(loader: Loader) -> Iterator[str]:
+    """Yield the parts of a Loader's repr: its data, settings and position."""
+    reader = loader._reader
+    position = loader._position
+    yield f"{type(loader).__name__} of {name_of(reader.source.dataset)}"
+    yield "endless" if is_endless(reader) else counted(reader.table["rows"], "bucket" if reader.table["buckets"] else "row")
+    yield "batch_sampler" if "batch_sampler" in vars(loader) else f"batch_size={loader.batch_size}"
+    yield f"rank {reader.place.rank} of {reader.place.world_size}"
+    yield "at epoch {}, batch {}".format(*position.epoch_and_batch())
+    yield "closed" if reader.lifetime.closed else ""
 
 
 def last_answers(reader: Reader, position: Position, times: Times) -> Stats | None:

@@ -15,7 +15,7 @@ from .program import BLOCK
 NO_END = sys.maxsize  # the end of a range that goes to the last row
 
 
-class Stream:
+class IterableReader:
     """An iterable, which this process reads."""
 
     def __init__(self, data: Iterable[Any], length: int | None) -> None:
