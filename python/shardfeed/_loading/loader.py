@@ -10,7 +10,6 @@ from typing import Any, Callable, Dict, Generator, Iterable, Iterator, List, Map
 
 from .. import _frameworks
 from .._batches.ahead import Lookahead
-from .._batches.batch import Batch, apply
 from .._batches.device import each, mover
 from .._batches.origins import OFF, Origin
 from .._batches.step import Step
@@ -24,11 +23,11 @@ from .._options.images import Images
 from .._options.reading import Series
 from .._options.warning import warn
 from . import accumulation as accumulating
-from . import advice, arguments, counting, states
+from . import advice, arguments, counting, iteration, states
 from . import status as ending
 from . import status as facts
 from .lifetime import Loop
-from .position import Position, has_streams, is_endless
+from .position import Claim, Position, has_streams, is_endless
 from .ranks import Ranks, warn_if_launched
 from .reader import Reader
 from .runner import Runner
@@ -363,68 +362,24 @@ class Loader:
         Return True if skip has ended the pass, and the loop is to go on later in the same epoch.
         """
         asked = perf_counter()
-        self._locate()
+        epoch, skip, steps, active, claim = self._begin_pass(named)
         reader, position, times = self._reader, self._position, self._times
-        if not reader.place.known and self._own is None:
-            warn_if_launched()
-        sampler_epoch = self._sampler_epoch()  # before the first index, since some samplers count it on
-        if not named:
-            position.follow(sampler_epoch)
-        epoch, skip, digest = (*named, None) if named else position.start(reader)
-        if not named:
-            self._advise_on_start(epoch, skip)
-        steps = None
-        if self._own is not None:
-            epoch, skip, steps = self._own.resume(epoch, skip, digest, reader.table["rows"] if reader.source.skip_bad else 0)
-        this = _frameworks.ActiveIteration(reader.request, reader.table, reader.place.world_size)
-        this.told_length = self._length if reader.place.world_size > 1 else None
-        claim = None
-        if not named:
-            claim = position.begin(this, reader, epoch, skip, digest, sampler_epoch)
-            self._offered = None
-        reader.source = reader.source.with_collate_fn(self.collate_fn)
-        if has_streams(reader):
-            reader.begin(epoch, skip, self._workers)
-        seed_epoch = epoch
-        if steps is not None and not named and self._own.shown_epoch() is not None:
-            seed_epoch = position.seed_epoch(epoch)
-        if seed_epoch != epoch:  # workers and Go seed from a step's epoch
-            steps = (step._replace(epoch=seed_epoch) for step in steps)
-        lookahead = Lookahead(steps, (self._runner or reader).has_batch)
-        if steps is not None and self._mover is not None:
-            steps = lookahead
-        if self._runner is None:
-            batches = reader.batches(epoch, skip, not named) if steps is None else reader.batches_of(steps, seed_epoch, skip)
-        else:
-            batches = self._runner.batches(reader, seed_epoch, steps or reader.steps(epoch, skip, not named), times)
-        collate = self.collate_fn if reader.source.files else None
-        later, checked = self._device_after_collate, self._checked
+        seed_epoch = epoch if named else self._epoch_of_seeds(epoch)
+        batches, next_is_ready = self._batches_of_pass(epoch, skip, steps, seed_epoch, reads_ahead=not named)
+        finish = self._batch_finisher()
+        checked = self._checked
         shows_stats = are_shown() and reader.place.rank == 0
         name = f"Loader of {type(reader.source.dataset).__name__}"
-        with this, closing(batches), position.running(claim, reader):
-            for step, batch in batches if self._mover is None else self._mover(batches, lookahead.next_is_ready):
+        with active, closing(batches), position.running(claim, reader):
+            for step, batch in batches if self._mover is None else self._mover(batches, next_is_ready):
                 if seed_epoch != epoch:
-                    step = step._replace(epoch=epoch)
-                    if isinstance(batch, Batch):
-                        batch.epoch = epoch
-                if collate is not None:
-                    try:
-                        batch = times.call(collate, batch)
-                    except Exception as error:
-                        arguments.advise_collate_rows(error)
-                        raise
-                if later is not None:
-                    batch = apply(lambda value: value.to(later), batch, "to")
+                    step = iteration.relabel(step, batch, epoch)
+                if finish is not None:
+                    batch = finish(batch)
                 if not checked:
                     checked = True
                     self._checked = advice.check_first_batch(self, reader, self._own, self._prepared, batch)
-                self._step = this.step = step
-                if claim is None:
-                    position.unfollowed += 1
-                else:
-                    self.end_of_dataloader = this.end_of_dataloader = step.last
-                    position.give(claim, step)
-                    reader.give(step)
+                self._note_step(step, active, claim)
                 given = perf_counter()
                 times.wait += given - asked
                 times.batches += 1
@@ -434,15 +389,84 @@ class Loader:
                 del batch  # so that its memory is used again
                 asked = perf_counter()
                 times.work += asked - given
-                if claim is not None and position.owner is not this:
+                if claim is not None and position.owner is not active:
                     if position.skipper is claim:
                         return position.epoch == epoch
                     position.check(claim, reader)
-        if position.owner is this:
+        if position.owner is active:
             position.advance(None)
         if shows_stats:
             show(name, "all passes so far", self.stats())
         return False
+
+    def _begin_pass(self, named: Optional[Tuple[int, int]]) -> iteration.Start:
+        """Find where an iteration starts. Unless that is named, let the position follow the iteration."""
+        self._locate()
+        reader, position = self._reader, self._position
+        if not reader.place.known and self._own is None:
+            warn_if_launched()
+        sampler_epoch = self._sampler_epoch()  # before the first index, since some samplers count it on
+        if named:
+            epoch, skip = named
+            digest = None
+        else:
+            position.follow(sampler_epoch)
+            epoch, skip, digest = position.start(reader)
+            self._advise_on_start(epoch, skip)
+        steps = None
+        if self._own is not None:
+            epoch, skip, steps = self._own.resume(epoch, skip, digest, reader.table["rows"] if reader.source.skip_bad else 0)
+        active = _frameworks.ActiveIteration(reader.request, reader.table, reader.place.world_size)
+        active.told_length = self._length if reader.place.world_size > 1 else None
+        claim = None
+        if not named:
+            claim = position.begin(active, reader, epoch, skip, digest, sampler_epoch)
+            self._offered = None
+        reader.source = reader.source.with_collate_fn(self.collate_fn)
+        if has_streams(reader):
+            reader.begin(epoch, skip, self._workers)
+        return iteration.Start(epoch, skip, steps, active, claim)
+
+    def _epoch_of_seeds(self, epoch: int) -> int:
+        """Return the number that seeds the samples of an epoch: see Position.seed_epoch."""
+        if self._own is None or self._own.shown_epoch() is None:
+            return epoch
+        return self._position.seed_epoch(epoch)
+
+    def _batches_of_pass(
+        self, epoch: int, skip: int, steps: Optional[Iterator[Step]], seed_epoch: int, reads_ahead: bool
+    ) -> Tuple[Generator[Tuple[Step, Any], None, None], Callable[[], bool]]:
+        """Return the batches from Go or from the user's code, and a function that reports whether the next one is ready."""
+        reader = self._reader
+        if steps is not None and seed_epoch != epoch:  # workers and Go seed from a step's epoch
+            steps = (step._replace(epoch=seed_epoch) for step in steps)
+        lookahead = Lookahead(steps, (self._runner or reader).has_batch)
+        if steps is not None and self._mover is not None:
+            steps = lookahead
+        if self._runner is not None:
+            batches = self._runner.batches(reader, seed_epoch, steps or reader.steps(epoch, skip, reads_ahead), self._times)
+        elif steps is not None:
+            batches = reader.batches_of(steps, seed_epoch, skip)
+        else:
+            batches = reader.batches(epoch, skip, reads_ahead)
+        return batches, lookahead.next_is_ready
+
+    def _batch_finisher(self) -> Optional[Callable[[Any], Any]]:
+        """Return a function that does what is left to do to a batch in the loop's thread, or None if nothing is."""
+        collate = self.collate_fn if self._reader.source.files else None
+        if collate is None and self._device_after_collate is None:
+            return None
+        return partial(iteration.finish, collate, self._device_after_collate, self._times)
+
+    def _note_step(self, step: Step, active: _frameworks.ActiveIteration, claim: Optional[Claim]) -> None:
+        """Note that the loop gets a step. Without a claim, the position doesn't move."""
+        self._step = active.step = step
+        if claim is None:
+            self._position.unfollowed += 1
+            return
+        self.end_of_dataloader = active.end_of_dataloader = step.last
+        self._position.give(claim, step)
+        self._reader.give(step)
 
     def _advise_on_start(self, epoch: int, skip: int) -> None:
         """Warn if a resumed pass may not go on where the run was."""

@@ -1,0 +1,49 @@
+"""The parts of Loader._pass that don't need the Loader."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, NamedTuple
+
+from .._batches.batch import Batch, apply
+from .._batches.step import Step
+from .._frameworks import ActiveIteration
+from .arguments import advise_collate_rows
+from .position import Claim
+from .stats import Times
+
+if TYPE_CHECKING:
+    import torch
+
+
+class Start(NamedTuple):
+    """An iteration that is about to read its first batch."""
+
+    epoch: int
+    skip: int  # the batches of the epoch that it leaves out
+    steps: Iterator[Step] | None  # of the user's sampler, or None if Go has the sampler
+    active: ActiveIteration
+    claim: Claim | None  # None for Loader.epoch, which doesn't move the position
+
+
+def relabel(step: Step, batch: object, epoch: int) -> Step:
+    """Give a batch its true epoch in place of the number that has seeded it, and return its step with that epoch."""
+    if isinstance(batch, Batch):
+        batch.epoch = epoch
+    return step._replace(epoch=epoch)
+
+
+def finish(collate_fn: Callable[[object], object] | None, device: torch.device | None, times: Times, batch: object) -> object:
+    """Call the collate_fn of a Loader that reads files, and move the result to the device from Accelerate's prepare.
+
+    Either may be None. The move comes last because collate_fn may need the CPU.
+    """
+    if collate_fn is not None:
+        try:
+            batch = times.call(collate_fn, batch)
+        except Exception as error:
+            advise_collate_rows(error)
+            raise
+    if device is not None:
+        batch = apply(lambda value: value.to(device), batch, "to")
+    return batch
