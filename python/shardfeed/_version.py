@@ -1,6 +1,6 @@
 """The version of shardfeed: of the Go module, the command and this package.
 
-The command embeds this file. _handshake.py looks there for the last line, so keep its form.
+The command embeds this file, and python/version.go reads the last line, so keep its form.
 """
 
 __version__ = "0.2.0"

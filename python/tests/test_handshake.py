@@ -1,7 +1,6 @@
 """Python refuses a command that doesn't fit it."""
 
 import os
-import platform
 import re
 import struct
 import subprocess
@@ -39,9 +38,10 @@ def test_one_version(command):
     assert subprocess.check_output([command, "--version"], text=True).startswith(f"shardfeed v{VERSION} (")
 
 
-def test_the_right_command_is_not_started(command, tmp_path, monkeypatch):
+def test_the_right_command_is_asked_once(command, tmp_path, monkeypatch):
     (tmp_path / "link").symlink_to(command)
     monkeypatch.setenv("SHARDFEED_COMMAND", str(tmp_path / "link"))
+    assert _command.path() == str(tmp_path / "link")
     monkeypatch.delattr(subprocess, "Popen")
     assert _command.path() == str(tmp_path / "link")
 
@@ -73,8 +73,7 @@ def test_other_builds(command, tmp_path, monkeypatch):
     assert f"is v{newer}" in refusal(monkeypatch, copy)
 
     vax = program(tmp_path / "vax", content[:18] + struct.pack("<H", 75) + content[20:])  # a CPU that no emulator claims
-    own = {"x86_64": "x86-64", "aarch64": "arm64"}[platform.machine()]
-    assert f"is v{VERSION} for the CPU with ELF number 75, and this machine has {own}" in refusal(monkeypatch, vax)
+    assert "for another kind of machine" in refusal(monkeypatch, vax)
 
     refusal(monkeypatch, program(tmp_path / "short", content[:30]))
     program(copy, content).chmod(0o644)

@@ -18,6 +18,12 @@ def program() -> str:
     return os.path.abspath(_command.path())
 
 
+def check_before_forks() -> None:
+    """Check the version of the Go program now, so that forked workers inherit the answer and needn't each ask for it."""
+    with suppress(OSError):  # a worker that needs the program reports it
+        program()
+
+
 def usable_folder(folder: str) -> str | None:
     """Return a folder if a process can start there, or else None for the current one."""
     return folder if os.access(folder, os.X_OK) else None
