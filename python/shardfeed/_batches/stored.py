@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from typing import Any
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, TypeVar
+
+_Number = TypeVar("_Number", bound="_StoredNumber")
 
 
 class StoredList(list[Any]):
@@ -15,28 +17,24 @@ class StoredList(list[Any]):
         self.column = column  # as in Code, if it has the numbers of classes
 
 
-class StoredFloat(float):
+class _StoredNumber:
+    """The base of the numbers that know their stored type."""
+
+    stored: str  # numpy's name for that type
+
+    @classmethod
+    def of(cls: Callable[[float], _Number], value: float, stored: str) -> _Number:
+        number = cls(value)
+        number.stored = stored
+        return number
+
+
+class StoredFloat(float, _StoredNumber):
     """A float that a transform of write has passed on."""
 
-    stored: str
 
-    @classmethod
-    def of(cls, value: float, stored: str) -> StoredFloat:
-        number = cls(value)
-        number.stored = stored
-        return number
-
-
-class StoredInt(int):
+class StoredInt(int, _StoredNumber):
     """An integer that a transform of write has passed on."""
-
-    stored: str
-
-    @classmethod
-    def of(cls, value: int, stored: str) -> StoredInt:
-        number = cls(value)
-        number.stored = stored
-        return number
 
 
 class Code(int):
