@@ -8,7 +8,6 @@ import (
 	"net/http"
 
 	"github.com/shardfeed/shardfeed/bench/workload"
-	"github.com/shardfeed/shardfeed/internal/testserver"
 	pipe "github.com/shardfeed/shardfeed/pipeline"
 )
 
@@ -57,11 +56,12 @@ func (shape remoteShape) firstStep(ctx context.Context, c Config, target int64) 
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	tooMuch := errors.New("too many bytes were served")
-	s.server.SetFault(testserver.Hook(func(http.ResponseWriter, *http.Request) {
+	s.server.SetHook(func(_ int, w http.ResponseWriter, _ *http.Request) http.ResponseWriter {
 		if s.server.Bytes("") > 2*target {
 			cancel(tooMuch)
 		}
-	}))
+		return w
+	})
 	what := "served before step 1"
 	served, err := s.bytesUntilFirstBatch(ctx, shape.middleRank(c))
 	if err != nil && errors.Is(context.Cause(ctx), tooMuch) {

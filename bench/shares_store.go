@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/testserver"
+	"github.com/shardfeed/shardfeed/internal/loopback"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -19,7 +19,7 @@ import (
 type store struct {
 	shardFile
 	stamps  []int64 // offsets in the file
-	server  *testserver.Server
+	server  *loopback.Server
 	dir     string // for the indexes and for caches
 	copies  int    // in all sources together
 	sources int
@@ -32,7 +32,11 @@ func newStore(ctx context.Context, dir string, file shardFile, sources, shardsEa
 		return nil, err
 	}
 	s := &store{shardFile: file, stamps: findStamps(file.data), dir: dir, copies: sources * shardsEach, sources: sources}
-	s.server = testserver.Start(nil, s)
+	s.server, err = loopback.Start(s)
+	if err != nil {
+		os.RemoveAll(dir)
+		return nil, err
+	}
 	opts := shards.IndexOptions{Options: shards.Options{Context: ctx, Cache: s.cache(), Warn: func(string) {}}}
 	for source := range sources {
 		if _, err := shards.WriteIndex(s.pattern(source), filepath.Join(s.dir, path.Base(s.index(source))), opts); err != nil {

@@ -187,7 +187,7 @@ var (
 func StartS3(t T, b *Bucket) *Server {
 	b.Name = newBucketName()
 	s := Start(t, b)
-	routeS3(t, b.Name, s.serve)
+	routeS3(t, b.Name, s.ServeHTTP)
 	return s
 }
 

@@ -1,4 +1,5 @@
-// Package testserver is the HTTP server of this module's tests and benchmarks.
+// Package testserver is the HTTP server of this module's tests. The command must not import it: its
+// benchmarks use package loopback, on which this one builds.
 //
 // A [Server] runs any handler on loopback, records the requests, and injects a [Fault] on demand:
 //
@@ -16,8 +17,8 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"strings"
-	"sync"
+
+	"github.com/shardfeed/shardfeed/internal/loopback"
 )
 
 // T is the part of testing.TB that this package needs. A server closes when its test ends.
@@ -30,19 +31,11 @@ type T interface {
 // Server is a running server. Its methods are safe for concurrent use.
 type Server struct {
 	*httptest.Server
-	handler http.Handler
-
-	mu       sync.Mutex
-	fault    Fault
-	requests []*Request
+	*loopback.Recorder
 }
 
 // Request is the record of a request.
-type Request struct {
-	Method, Path string
-	Range        string // the header
-	Bytes        int64  // of the answer's body, so far
-}
+type Request = loopback.Request
 
 // Start starts a server.
 func Start(t T, h http.Handler) *Server {
@@ -74,8 +67,8 @@ func StartOn(t T, l net.Listener, h http.Handler) *Server {
 }
 
 func start(t T, h http.Handler, listen func(*httptest.Server)) *Server {
-	s := &Server{handler: h}
-	s.Server = httptest.NewUnstartedServer(http.HandlerFunc(s.serve))
+	s := &Server{Recorder: loopback.NewRecorder(h)}
+	s.Server = httptest.NewUnstartedServer(s.Recorder)
 	listen(s.Server)
 	if t != nil {
 		t.Cleanup(s.Close)
@@ -84,67 +77,4 @@ func start(t T, h http.Handler, listen func(*httptest.Server)) *Server {
 }
 
 // SetFault applies f to all later requests, and forgets the earlier ones. Nil means no fault.
-func (s *Server) SetFault(f Fault) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.fault = f
-	s.requests = nil
-}
-
-// Reset forgets the requests so far.
-func (s *Server) Reset() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.requests = nil
-}
-
-// Requests returns the requests whose paths end in suffix, in the order of their arrival.
-func (s *Server) Requests(suffix string) (found []Request) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, r := range s.requests {
-		if strings.HasSuffix(r.Path, suffix) {
-			found = append(found, *r)
-		}
-	}
-	return found
-}
-
-// Bytes returns the number of bytes sent for the paths that end in suffix.
-func (s *Server) Bytes(suffix string) (sum int64) {
-	for _, r := range s.Requests(suffix) {
-		sum += r.Bytes
-	}
-	return sum
-}
-
-func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
-	record := &Request{Method: r.Method, Path: r.URL.Path, Range: r.Header.Get("Range")}
-	s.mu.Lock()
-	fault, i := s.fault, len(s.requests)
-	s.requests = append(s.requests, record)
-	s.mu.Unlock()
-	w = counter{w, &s.mu, record}
-	if fault != nil {
-		w = fault(i, w, r)
-	}
-	if w != nil {
-		s.handler.ServeHTTP(w, r)
-	}
-}
-
-// counter adds the bytes of an answer to the request's record.
-type counter struct {
-	http.ResponseWriter
-	mu     *sync.Mutex
-	record *Request
-}
-
-func (c counter) Write(b []byte) (int, error) {
-	c.mu.Lock()
-	c.record.Bytes += int64(len(b)) // first, so that a client finds what it has received
-	c.mu.Unlock()
-	return c.ResponseWriter.Write(b)
-}
-
-func (c counter) Unwrap() http.ResponseWriter { return c.ResponseWriter }
+func (s *Server) SetFault(f Fault) { s.SetHook(loopback.Hook(f)) }

@@ -40,7 +40,7 @@ func TestFaultsAndRecords(t *testing.T) {
 		if answer.StatusCode != c.status || string(body) != c.body || (err != nil) != c.broken {
 			t.Errorf("%s: got %d, %q, %v", name, answer.StatusCode, body, err)
 		}
-		want := Request{"GET", "/b/x", "bytes=2-5", int64(len(c.body))}
+		want := Request{Method: "GET", Path: "/b/x", Range: "bytes=2-5", Bytes: int64(len(c.body))}
 		if got := s.Requests("x"); !slices.Equal(got, []Request{want}) || s.Bytes("") != want.Bytes || s.Bytes("y") != 0 {
 			t.Errorf("%s: the records are %v, want %v", name, got, want)
 		}

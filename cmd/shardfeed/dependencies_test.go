@@ -1,0 +1,32 @@
+package main
+
+import (
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// The command includes the benchmarks, which could easily bring test helpers into the user's binary.
+func TestNoTestCodeInTheCommand(t *testing.T) {
+	t.Parallel()
+	forbidden := []string{"testing", "net/http/httptest", "github.com/shardfeed/shardfeed/internal/testserver"}
+	for _, build := range []struct{ tags, cgo string }{{"", "0"}, {"cuda,mpi", "1"}} {
+		list := exec.Command("go", "list", "-buildvcs=false", "-deps", "-tags", build.tags, "-f", `{{.ImportPath}} {{join .Imports " "}}`, ".")
+		list.Env = append(os.Environ(), "CGO_ENABLED="+build.cgo) // listing needs no C compiler
+		list.Stderr = os.Stderr
+		out, err := list.Output()
+		if err != nil || !strings.Contains(string(out), "shardfeed/bench ") {
+			t.Fatalf("with the tags %q: go list: %v, or its output lacks package bench", build.tags, err)
+		}
+		for line := range strings.Lines(string(out)) {
+			names := strings.Fields(line)
+			for _, imported := range names[1:] {
+				if slices.Contains(forbidden, imported) {
+					t.Errorf("with the tags %q, %s imports %s <- move that code to a test, or use internal/loopback", build.tags, names[0], imported)
+				}
+			}
+		}
+	}
+}
