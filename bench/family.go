@@ -17,53 +17,53 @@ func needProc() error {
 	return nil
 }
 
-// family measures some processes and their descendants. A process that it has seen once stays a
-// member if its parent dies, so that what a kill leaves behind counts too.
+// A family is some children with their descendants. It reads their CPU time, memory and descriptors from
+// /proc. A process that it has seen once stays a member if its parent dies, so orphans count too.
 type family struct {
 	started map[int]int64 // the start time of each member, since process IDs are reused
 }
 
-// process has some fields of /proc/PID/stat. Times are in ticks.
-type process struct {
+// procStat has some fields of /proc/PID/stat. Times are in ticks.
+type procStat struct {
 	pid, parent  int
 	cpu, started int64
 }
 
 const ticksPerSecond = 100
 
-// readProcess returns false if the process has ended.
-func readProcess(pid int) (process, bool) {
+// readProcStat returns false if the process has ended.
+func readProcStat(pid int) (procStat, bool) {
 	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:])) // after the name
 	if len(fields) < 20 || fields[0] == "Z" {
-		return process{}, false
+		return procStat{}, false
 	}
 	field := func(number int) int64 { // as proc(5) counts them
 		n, _ := strconv.ParseInt(fields[number-3], 10, 64)
 		return n
 	}
-	return process{pid: pid, parent: int(field(4)), cpu: field(14) + field(15), started: field(22)}, true
+	return procStat{pid: pid, parent: int(field(4)), cpu: field(14) + field(15), started: field(22)}, true
 }
 
 func (f *family) add(pid int) {
 	if f.started == nil {
 		f.started = map[int]int64{}
 	}
-	if p, ok := readProcess(pid); ok {
+	if p, ok := readProcStat(pid); ok {
 		f.started[pid] = p.started
 	}
 }
 
 // members returns the processes that are alive.
-func (f *family) members() (found []process) {
-	children := map[int][]process{}
+func (f *family) members() (found []procStat) {
+	children := map[int][]procStat{}
 	entries, _ := os.ReadDir("/proc")
 	for _, entry := range entries {
 		pid, err := strconv.Atoi(entry.Name())
 		if err != nil {
 			continue
 		}
-		p, alive := readProcess(pid)
+		p, alive := readProcStat(pid)
 		if started, known := f.started[pid]; alive && known && started == p.started {
 			found = append(found, p)
 		} else if alive {

@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"syscall"
 	"time"
@@ -20,18 +19,19 @@ import (
 //go:embed peers/*.py recipes/__init__.py recipes/adapters.py recipes/meter.py recipes/recipe.py
 var scripts embed.FS
 
+// peerGrace is how long a peer may take to end: after its input has ended, and again after SIGTERM.
+const peerGrace = 5 * time.Second
+
 // peer is a process that runs another system. It reads and writes lines, as
 // peers/run.py describes.
 type peer struct {
-	answer  // the first one
-	dir     string
+	answer         // the first one
+	dir     string // has a copy of the scripts
 	timeout time.Duration
-	in      io.WriteCloser
-	out     *bufio.Reader
-	stderr  tail // read it after ended is closed
-	kill    context.CancelFunc
-	ended   chan struct{}
-	status  error // set before ended is closed
+	process *child
+	output  *io.PipeReader
+	lines   *bufio.Reader // of output
+	stderr  tail          // read it after the process has ended
 }
 
 // answer is a line that a peer writes.
@@ -51,11 +51,13 @@ func (e peerError) Unwrap() error { return e.error }
 // start starts a peer and waits until it has found its best setting. The caller
 // closes it. All errors are peerErrors.
 func (c *Peers) start(ctx context.Context, work, name string, args ...string) (*peer, error) {
-	p := &peer{timeout: cmp.Or(c.Patience, 5*time.Minute), ended: make(chan struct{})}
-	err := p.start(ctx, c.Python, append([]string{work, name}, args...))
-	if err == nil {
-		p.answer, err = p.readAnswer()
+	p := &peer{timeout: cmp.Or(c.Patience, 5*time.Minute)}
+	if err := p.start(ctx, c.Python, append([]string{work, name}, args...)); err != nil {
+		os.RemoveAll(p.dir)
+		return nil, peerError{err}
 	}
+	var err error
+	p.answer, err = p.readAnswer()
 	if err != nil {
 		p.close()
 		return nil, peerError{err}
@@ -64,69 +66,63 @@ func (c *Peers) start(ctx context.Context, work, name string, args ...string) (*
 }
 
 func (p *peer) start(ctx context.Context, python string, args []string) (err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	out, in := io.Pipe()
-	p.out, p.kill = bufio.NewReader(out), func() {
-		cancel()
-		out.Close() // so that unread output doesn't block the process
-	}
-	defer func() {
-		if err != nil {
-			close(p.ended)
-		}
-	}()
 	if p.dir, err = os.MkdirTemp("", "shardfeed-peer-"); err != nil {
 		return err
 	}
 	if err := os.CopyFS(p.dir, scripts); err != nil {
 		return err
 	}
-	cmd := exec.CommandContext(ctx, python, append([]string{filepath.Join(p.dir, "peers", "run.py")}, args...)...)
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // mpirun then ends its ranks
-	cmd.WaitDelay = 5 * time.Second
-	cmd.Stdout, cmd.Stderr = in, &p.stderr
-	if p.in, err = cmd.StdinPipe(); err != nil {
-		return err
+	output, stdout := io.Pipe()
+	p.output = output
+	p.lines = bufio.NewReader(output)
+	p.process = &child{
+		args:       append([]string{python, filepath.Join(p.dir, "peers", "run.py")}, args...),
+		stdout:     stdout,
+		stderr:     &p.stderr,
+		stopSignal: syscall.SIGTERM, // mpirun then ends its ranks
+		waitDelay:  peerGrace,
 	}
-	if err := cmd.Start(); err != nil {
+	if err := p.process.start(ctx); err != nil {
 		return err
 	}
 	go func() {
-		p.status = cmd.Wait()
-		in.Close()
-		close(p.ended)
+		<-p.process.ended
+		stdout.Close()
 	}()
 	return nil
 }
 
-// close ends the process and waits for it.
+// stop ends the process by a signal, and waits for it.
+func (p *peer) stop() {
+	p.output.Close() // so that unread output doesn't block the process
+	p.process.stop()
+}
+
+// close lets the process end by itself if it does so soon, and removes its files.
 func (p *peer) close() {
-	if p.in != nil {
-		p.in.Close() // the process ends at the end of its input
-	}
+	p.process.stdin.Close() // the process ends at the end of its input
 	select {
-	case <-p.ended:
-	case <-time.After(5 * time.Second):
+	case <-p.process.ended:
+	case <-time.After(peerGrace):
 	}
-	p.kill()
-	<-p.ended
+	p.stop()
 	os.RemoveAll(p.dir)
 }
 
 // readAnswer waits for the next answer. If there is none within the timeout, it
-// kills the peer.
+// stops the peer.
 func (p *peer) readAnswer() (a answer, err error) {
-	timer := time.AfterFunc(p.timeout, p.kill)
-	line, err := p.out.ReadSlice('\n')
+	timer := time.AfterFunc(p.timeout, p.stop)
+	line, err := p.lines.ReadSlice('\n')
 	if !timer.Stop() {
 		return a, fmt.Errorf("no answer within %v", p.timeout)
 	}
 	if err == io.EOF {
-		<-p.ended
-		return a, fmt.Errorf("the process ended (%v); its last error line is %q", p.status, p.stderr.lastLine())
+		status := p.process.wait()
+		return a, fmt.Errorf("the process ended (%v); its last error line is %q", status, p.stderr.lastLine())
 	}
 	if json.Unmarshal(line, &a) != nil || a.Error == "" && a.Seconds <= 0 {
-		p.kill()
+		p.stop()
 		return a, fmt.Errorf("invalid answer %.80q: want a JSON object with seconds", line)
 	}
 	if a.Error != "" {
@@ -154,10 +150,9 @@ func (t *tail) lastLine() []byte {
 // op has the peer repeat its work n times. The cost is the time that the peer
 // measured.
 func (p *peer) op(n int) (cost, error) {
-	if _, err := fmt.Fprintln(p.in, n); err != nil {
-		p.kill()
-		<-p.ended
-		return cost{}, peerError{fmt.Errorf("the process ended (%v)", p.status)}
+	if _, err := fmt.Fprintln(p.process.stdin, n); err != nil {
+		p.stop()
+		return cost{}, peerError{fmt.Errorf("the process ended (%v)", p.process.wait())}
 	}
 	a, err := p.readAnswer()
 	if err != nil {

@@ -1,12 +1,12 @@
 package bench
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"time"
 
 	"github.com/shardfeed/shardfeed/bench/workload"
@@ -18,14 +18,13 @@ import (
 // taskVariable is the environment variable with the task of a rank.
 const taskVariable = "SHARDFEED_BENCH"
 
-// task says what a process that calls Rank does. If File is set, it takes part
-// in all-reduces with another rank, which it finds through that file.
-// Otherwise, it loads one batch.
+// task says what a process that calls Rank does. At most one of the first four fields is set.
+// If none is, the process loads one batch of the workload.
 type task struct {
-	File    string       `json:",omitempty"`
-	First   *firstBatch  `json:",omitempty"` // replaces the workload
-	Table   *readTable   `json:",omitempty"` // replaces the workload
-	Mixture *mixtureRank `json:",omitempty"` // replaces the workload
+	File    string       `json:",omitempty"` // run all-reduces with the rank that this file leads to
+	First   *firstBatch  `json:",omitempty"` // load the first batch from a store
+	Table   *readTable   `json:",omitempty"` // read a generated table
+	Mixture *mixtureRank `json:",omitempty"` // read an epoch of a mixture
 
 	Workload, Dir string `json:",omitempty"`
 	Seed          uint64
@@ -41,11 +40,9 @@ func (t task) env() string {
 	return taskVariable + "=" + string(text)
 }
 
-// command returns a child process for the task. program must call Rank.
-func (t task) command(ctx context.Context, program []string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, program[0], program[1:]...)
-	cmd.Env, cmd.Stderr = append(os.Environ(), t.env()), os.Stderr
-	return cmd
+// child returns a process for the task, which isn't started yet. program must call Rank.
+func (t task) child(program []string) *child {
+	return &child{args: program, env: []string{t.env()}}
 }
 
 // usage is what a child process needed.
@@ -56,17 +53,21 @@ type usage struct {
 
 // runChild runs a task in a new process.
 func (c Config) runChild(ctx context.Context, t task) (usage, error) {
+	var report bytes.Buffer
+	process := t.child(c.Program)
+	process.stdout = &report
 	began := time.Now()
-	cmd := t.command(ctx, c.Program)
-	out, err := cmd.Output()
-	var at, peak int64
-	if err == nil {
-		_, err = fmt.Sscan(string(out), &at, &peak)
-	}
-	if err != nil {
+	if err := process.start(ctx); err != nil {
 		return usage{}, err
 	}
-	cpu := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+	if err := process.wait(); err != nil {
+		return usage{}, err
+	}
+	var at, peak int64
+	if _, err := fmt.Fscan(&report, &at, &peak); err != nil {
+		return usage{}, err
+	}
+	cpu := process.state.UserTime() + process.state.SystemTime()
 	return usage{time.Unix(0, at).Sub(began).Seconds(), float64(peak) / 1e6, cpu.Seconds()}, nil
 }
 

@@ -58,18 +58,16 @@ func (p *rankPool) runProcesses(ctx context.Context, program []string, setup set
 		return err
 	}
 	defer os.RemoveAll(dir)
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	t.File = filepath.Join(dir, "ranks")
-	cmd := t.command(ctx, program)
-	if err := cmd.Start(); err != nil {
+	other := t.child(program)
+	if err := other.start(ctx); err != nil {
 		return err
 	}
 	err = joinPair(ctx, t.File, 0, func(ctx context.Context, g *local.Group) error { return p.serve(ctx, g, setup) })
 	if err != nil {
-		cancel()
+		other.stop()
 	}
-	return errors.Join(err, cmd.Wait())
+	return errors.Join(err, other.wait())
 }
 
 // joinPair runs f as one of two ranks. They find each other through a file.

@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -75,25 +76,15 @@ func (run sourcesRun) measure(ctx context.Context, c Config, s *store, indexed b
 	began := time.Now()
 	for i := range run.ranks {
 		rank.Rank = i
-		cmd := task{Mixture: &rank, Seed: c.Seed}.command(ctx, program)
-		cmd.Env = append(cmd.Env, localRank(i, run.ranks)...)
-		stdin, err := cmd.StdinPipe()
-		if err != nil {
-			return nil, err
-		}
-		stdout, err := cmd.StdoutPipe()
-		if err != nil {
-			return nil, err
-		}
-		if err := cmd.Start(); err != nil {
+		process := task{Mixture: &rank, Seed: c.Seed}.child(program)
+		process.env = append(process.env, localRank(i, run.ranks)...)
+		process.family = &ranks
+		process.stdout = onWrite(sync.OnceFunc(func() { paused <- process.stdin }))
+		if err := process.start(ctx); err != nil {
 			return nil, cmp.Or(context.Cause(ctx), err) // an earlier rank may have failed
 		}
-		ranks.add(cmd.Process.Pid)
 		group.Go(func() error {
-			if _, err := stdout.Read(make([]byte, 1)); err == nil {
-				paused <- stdin
-			}
-			if err := cmd.Wait(); err != nil {
+			if err := process.wait(); err != nil {
 				return fmt.Errorf("rank %d: %w", i, err)
 			}
 			return nil
@@ -133,6 +124,14 @@ func (run sourcesRun) measure(ctx context.Context, c Config, s *store, indexed b
 		withTarget(measure, name+", fetches of a shard", s.percent(nil)/100, 1.15, "times"),
 		{Measure: measure, Workload: name + ", most fetches of a shard", Value: slices.Max(s.fetches()), Unit: "times"},
 	}, nil
+}
+
+// onWrite is a writer that calls the function, and discards the bytes.
+type onWrite func()
+
+func (f onWrite) Write(b []byte) (int, error) {
+	f()
+	return len(b), nil
 }
 
 // localRank returns the variables with which torchrun says that ranks share a machine.

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"sync/atomic"
 	"time"
@@ -44,7 +43,7 @@ type soakRank struct {
 	epochs   int            // in expected
 
 	// These belong to the current process.
-	kill    func() // sends SIGKILL and waits
+	process *child // nil before the first start
 	output  bytes.Buffer
 	steps   atomic.Int64
 	stepped chan struct{}
@@ -75,13 +74,13 @@ func (run soakRun) newRank(ctx context.Context, c Config, s *store, number int) 
 	if err != nil {
 		return nil, err
 	}
-	r := &soakRank{number: number, kill: func() {}, stepped: make(chan struct{}, 1)}
+	r := &soakRank{number: number, stepped: make(chan struct{}, 1)}
 	script := filepath.Join(s.dir, fmt.Sprintf("soak_%d.py", number))
 	if err := os.WriteFile(script, []byte(run.script), 0o666); err != nil {
 		return nil, err
 	}
 	r.args = []string{cmp.Or(c.Soak.Python, "python3"), script, string(text)}
-	r.env = append(os.Environ(), "SHARDFEED_CACHE="+s.cache(), fmt.Sprint("SHARDFEED_CACHE_SIZE=", run.cacheSize))
+	r.env = []string{"SHARDFEED_CACHE=" + s.cache(), fmt.Sprint("SHARDFEED_CACHE_SIZE=", run.cacheSize)}
 	r.env = append(r.env, localRank(number, run.ranks)...)
 	if c.Soak.Command != "" {
 		r.env = append(r.env, "SHARDFEED_COMMAND="+c.Soak.Command)
@@ -96,37 +95,25 @@ func (run soakRun) newRank(ctx context.Context, c Config, s *store, number int) 
 func (r *soakRank) start(ctx context.Context) error {
 	r.output.Reset()
 	r.steps.Store(0)
-	ctx, cancel := context.WithCancel(ctx)
-	cmd := exec.CommandContext(ctx, r.args[0], r.args[1:]...)
-	cmd.Env = r.env
-	cmd.Stdout = r
-	cmd.Stderr = os.Stderr
-	cmd.WaitDelay = time.Second // its forks have the pipe too
-	if err := cmd.Start(); err != nil {
-		cancel()
+	process := &child{args: r.args, env: r.env, stdout: r, family: r.processes}
+	process.waitDelay = time.Second // its forks have the pipe too
+	if err := process.start(ctx); err != nil {
 		return fmt.Errorf("%w: name a Python that has the package shardfeed with --python", err)
 	}
-	r.processes.add(cmd.Process.Pid)
-	ended := make(chan struct{})
+	r.process = process
 	go func() {
-		defer close(ended)
-		_ = cmd.Wait() // it never ends by itself, so any status is a failure
-		if ctx.Err() == nil {
-			r.fail(fmt.Errorf("rank %d has ended (%v): see its messages above", r.number, cmd.ProcessState))
+		<-process.ended
+		if !process.stopped { // it never ends by itself, so any status is a failure
+			r.fail(fmt.Errorf("rank %d has ended (%v): see its messages above", r.number, process.state))
 		}
 	}()
-	r.kill = func() {
-		r.processes.members() // so that its children stay members
-		cancel()
-		<-ended
-	}
 	return nil
 }
 
-// restart kills the process and starts another. It returns the seconds until that has taken a step.
+// restart kills the process and starts another. It returns the seconds until the new one has taken a step.
 func (r *soakRank) restart(ctx context.Context) (float64, error) {
 	began := time.Now()
-	r.kill()
+	r.process.stop()
 	if err := r.start(ctx); err != nil {
 		return 0, err
 	}
@@ -135,7 +122,9 @@ func (r *soakRank) restart(ctx context.Context) (float64, error) {
 }
 
 func (r *soakRank) close() {
-	r.kill()
+	if r.process != nil {
+		r.process.stop()
+	}
 	r.unbroken.Close()
 }
 
