@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/skipping"
 )
 
-// allowed receives the samples that Python's sampler allows in the epoch of a stream. Python may have
+// allowed receives the samples that Python's sampler allows in the epoch of an iteration. Python may have
 // to run its sampler to the end to know them, so it sends them only if a step asks.
 type allowed struct {
 	bits     skipping.Bits
@@ -23,7 +23,7 @@ func (a *allowed) isComplete() bool {
 	}
 }
 
-// add adds the words of a message.
+// add appends the words of an allowedMessage to the bit set.
 func (a *allowed) add(words []int64, last bool) {
 	if a.isComplete() {
 		return
@@ -34,17 +34,17 @@ func (a *allowed) add(words []int64, last bool) {
 	}
 }
 
-// askingForAllowed returns a context for the reads of a stream whose steps come from Python's sampler.
-func (s *server) askingForAllowed(ctx context.Context, st *stream) context.Context {
+// askingForAllowed returns a context for the reads of an iteration whose steps come from Python's sampler.
+func (s *server) askingForAllowed(ctx context.Context, it *iteration) context.Context {
 	ask := func(ctx context.Context, index int) (skipping.Bits, error) {
-		if !st.allowed.isComplete() {
-			if err := s.write(encode(nil, askMessage, st.id, int64(index))); err != nil {
+		if !it.allowed.isComplete() {
+			if err := s.write(encode(nil, askMessage, it.id, int64(index))); err != nil {
 				return nil, err
 			}
 		}
 		select {
-		case <-st.allowed.complete:
-			return st.allowed.bits, nil
+		case <-it.allowed.complete:
+			return it.allowed.bits, nil
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		}

@@ -7,99 +7,98 @@ import (
 	"sync"
 )
 
-// arena is a batch.Allocator. It divides shared memory into slots and uses a slot
-// again after Put. If none is free, it allocates more memory: it grows with the
-// number of batches in use.
+// arena is a batch.Allocator for shared memory. It rounds sizes up to a power of 2, and keeps a list of
+// free buffers for each size. Get never waits for a buffer: if none is free, it maps more memory.
 type arena struct {
-	// Share passes new memory to the other process: count slots of size bytes
-	// each in the file fd, which is closed afterwards. Slots are numbered from 0
-	// in the order in which they are shared.
+	// Share passes new memory to Python: the file fd has count buffers of size bytes each. It is closed
+	// afterwards. Buffers are numbered from 0, in the order in which they are shared.
 	Share func(fd, size, count int) error
-	// Extra is added to the capacity of each slab.
+	// Extra is added to the capacity of each slab, for what server.read appends.
 	Extra int
-	// Spare is the number of free slots that keep their memory.
+	// Spare is the number of free buffers of each size that keep their pages.
 	Spare int
 
-	mu     sync.Mutex
-	slots  map[*byte]*slot // all slots, by their first byte
-	groups map[int]*group  // by the size of slots, a power of 2
+	mu      sync.Mutex
+	buffers map[*byte]*buffer  // all buffers, by their first byte
+	classes map[int]*sizeClass // by the size of their buffers
 }
 
-type slot struct {
+type buffer struct {
 	memory []byte
 	number int
-	empty  bool // its memory was given back to the system
+	empty  bool // whether it has no pages
 }
 
-type group struct {
-	slots int
-	free  []*slot // the last was used most recently
+// sizeClass has the buffers of one size.
+type sizeClass struct {
+	buffers int
+	free    []*buffer // the last was used most recently
 }
 
-// limit is the size of the largest memfd with several slots. Only pages that
-// were used take memory.
-const limit = 1 << 30
+// maxFileSize limits the size of a memfd that has several buffers. Only the pages that
+// are used take memory.
+const maxFileSize = 1 << 30
 
 // Get returns a slab of n bytes.
 func (a *arena) Get(n int) ([]byte, error) {
 	size := 1 << bits.Len(uint(max(n+a.Extra, os.Getpagesize())-1))
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	g := a.groups[size]
-	if g == nil || len(g.free) == 0 {
+	c := a.classes[size]
+	if c == nil || len(c.free) == 0 {
 		var err error
-		if g, err = a.grow(size); err != nil {
+		if c, err = a.grow(size); err != nil {
 			return nil, err
 		}
 	}
-	last := len(g.free) - 1
-	s := g.free[last]
-	g.free = g.free[:last]
-	s.empty = false
-	return s.memory[:n], nil
+	last := len(c.free) - 1
+	b := c.free[last]
+	c.free = c.free[:last]
+	b.empty = false
+	return b.memory[:n], nil
 }
 
 // Put takes back a slab from Get.
 func (a *arena) Put(slab []byte) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	s := a.slots[&slab[:1][0]]
-	g := a.groups[len(s.memory)]
-	g.free = append(g.free, s)
-	// Many slots are free if the other process has kept many batches for a while.
-	if i := len(g.free) - 1 - a.Spare; i >= 0 && !g.free[i].empty {
-		g.free[i].empty = discard(g.free[i].memory) == nil
+	b := a.buffers[&slab[:1][0]]
+	c := a.classes[len(b.memory)]
+	c.free = append(c.free, b)
+	// If Python has kept many batches and then frees them, their pages go back to the system.
+	if i := len(c.free) - 1 - a.Spare; i >= 0 && !c.free[i].empty {
+		c.free[i].empty = discard(c.free[i].memory) == nil
 	}
 }
 
-// Number returns the number of the slot that holds the slab.
+// Number returns the number of the buffer that holds the slab.
 func (a *arena) Number(slab []byte) int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.slots[&slab[:1][0]].number
+	return a.buffers[&slab[:1][0]].number
 }
 
-// grow doubles the number of slots of a size, so that a million slots need few
+// grow doubles the number of buffers of a size, so that a million buffers need few
 // files.
-func (a *arena) grow(size int) (*group, error) {
-	if a.slots == nil {
-		a.slots, a.groups = map[*byte]*slot{}, map[int]*group{}
+func (a *arena) grow(size int) (*sizeClass, error) {
+	if a.buffers == nil {
+		a.buffers, a.classes = map[*byte]*buffer{}, map[int]*sizeClass{}
 	}
-	g := a.groups[size]
-	if g == nil {
-		g = &group{}
-		a.groups[size] = g
+	c := a.classes[size]
+	if c == nil {
+		c = &sizeClass{}
+		a.classes[size] = c
 	}
-	count := max(1, min(max(16, g.slots), limit/size))
+	count := max(1, min(max(16, c.buffers), maxFileSize/size))
 	memory, err := sharedMemory(size*count, func(fd int) error { return a.Share(fd, size, count) })
 	if err != nil {
 		return nil, fmt.Errorf("allocate %d bytes of shared memory: %w", size*count, err)
 	}
 	for i := range count {
-		s := &slot{memory: memory[i*size : (i+1)*size : (i+1)*size], number: len(a.slots), empty: true}
-		a.slots[&s.memory[0]] = s
-		g.free = append(g.free, s)
+		b := &buffer{memory: memory[i*size : (i+1)*size : (i+1)*size], number: len(a.buffers), empty: true}
+		a.buffers[&b.memory[0]] = b
+		c.free = append(c.free, b)
 	}
-	g.slots += count
-	return g, nil
+	c.buffers += count
+	return c, nil
 }

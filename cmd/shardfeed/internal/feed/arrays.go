@@ -10,16 +10,13 @@ import (
 	"strconv"
 )
 
-// arrayAnswer asks Python for an array of the Request. Its text is the array's number. Python
-// sends the values, with 64 bits each in the byte order of the machine, and waits for another answer.
-const arrayAnswer = 3
-
-// largeArray is the length from which an array is most of the heap. By default, the heap would then
-// grow by as much garbage again. Collecting sooner is cheap, since arrays have no pointers.
+// largeArray is the length from which an array is most of the heap. By default, Go lets the heap grow to
+// twice its live size, so the process then collects sooner. That is cheap, since arrays have no pointers.
 const largeArray = 2 << 20
 
-// Array is an argument that may have a value for each row. JSON has only its number and length,
-// since text would take several times the memory of the values.
+// Array is an argument that may have a value for each row, such as the indices of a selection. As text, it
+// would take several times the memory of its values, so the Request has only its number and length. Go asks
+// for the values with an arrayAnswer, and Python sends them with 64 bits each, in the machine's byte order.
 type Array[T int | float64] struct {
 	Number, Len int
 

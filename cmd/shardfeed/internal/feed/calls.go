@@ -13,12 +13,13 @@ import (
 
 var errUnknownCall = errors.New("feed: unknown call: the Python package may have another version than the command")
 
-// caller is a socket for calls.
+// caller is Go's end of a call socket.
 type caller struct {
 	socket *net.UnixConn
 	calls  *json.Decoder
 }
 
+// newCaller takes the call socket that came with a message.
 func newCaller(rights []byte) (c caller, err error) {
 	fd, err := descriptorIn(rights)
 	if err != nil {
@@ -48,6 +49,7 @@ func (c caller) fail(f Failure) {
 
 func (c caller) warn(text string) { c.send(warningAnswer, []byte(text)) }
 
+// send sends one answer, whose content is the concatenation of parts.
 func (c caller) send(kind int64, parts ...[]byte) {
 	size := 0
 	for _, part := range parts {
@@ -68,41 +70,42 @@ func answerCalls[C any](ctx context.Context, c caller, answer func(C)) {
 		}
 		var call C
 		if err := json.Unmarshal(text, &call); err != nil {
-			c.fail(new(Request).failure(refusal{err}))
+			c.fail(new(Request).failure(invalidRequest{err}))
 			continue
 		}
 		answer(call)
 	}
 }
 
-// answerCall sends the warnings that wait, and the result of a call.
+// answerCall answers a call, after the warnings that its caller should get.
 func (s *server) answerCall(ctx context.Context, c caller, call Call) {
 	if call.Enlist != nil {
 		s.serveJobs(ctx, c, *call.Enlist)
 		return
 	}
 	restore := func() {}
-	if call.Seek != nil || call.Describe { // the loop isn't reading batches
+	if call.Seek != nil || call.Describe { // the loop waits for this answer, and not for a batch
 		restore = s.warnings.redirect(c.warn)
 	}
 	result, err := s.call(ctx, call)
 	restore()
 	switch {
 	case call.Rows != nil || call.Replacement != nil || call.Origin != nil || call.Origins != nil: // from a worker
-		s.warnings.show(c.warn)
+		s.warnings.peek(c.warn)
 	case call.Bookmarks == nil: // state_dict must not fail if warnings are errors
 		s.warnings.flush(c.warn)
 	}
 	s.answer(c, result, err)
 }
 
+// call returns the result of a call.
 func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
 	if len(c.Allowed) > 0 {
 		ctx = withAllowed(ctx, c.Allowed)
 	}
 	switch {
 	case c.Waiting:
-		return json.Marshal(cmp.Or(short(s.jobs.Waiting()), s.waits.cause()))
+		return json.Marshal(cmp.Or(truncated(s.jobs.Waiting()), s.stall.cause()))
 	case c.Warnings:
 		return json.Marshal(nil)
 	case c.Next && s.scan != nil:
@@ -126,7 +129,7 @@ func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
 	case c.Resume != nil:
 		epoch, skip, err := s.pipeline.Resume(*c.Resume)
 		if err != nil {
-			return nil, refusal{err}
+			return nil, invalidRequest{err}
 		}
 		return json.Marshal([]any{epoch, skip, s.pipeline.Cursor(batch.Step{}).Order})
 	case c.Resolve != nil:
@@ -149,7 +152,7 @@ func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
 	case c.Units:
 		units, err := s.pipeline.Units()
 		if err != nil {
-			return nil, refusal{err}
+			return nil, invalidRequest{err}
 		}
 		return json.Marshal(units)
 	case c.Stats != nil:

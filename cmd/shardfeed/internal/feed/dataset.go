@@ -14,11 +14,11 @@ type Operation struct {
 	Name string
 	Of   []Request // with a Path and options for reading, or another Operation
 
-	pipeline.Packing          // Length and Column also serve other operations
+	pipeline.Packing          // other operations also use its Length and Column
 	Names            []string // of the sources of a mixture, or nil
 	Seed             uint64
 	Rest             bool    // chooses the second result of a split
-	Size             float64 // of a bucket, if it isn't Length
+	Size             float64 // of a bucket; 0 means Length
 	Integers         *Array[int]
 	Floats           *Array[float64]
 }
@@ -28,7 +28,8 @@ func (r Request) hasSources() bool {
 	return op != nil && (op.Name == "concat" || op.Name == "mix" || slices.ContainsFunc(op.Of, Request.hasSources))
 }
 
-// dataset returns the data that a request describes. tokens is the column that a later Pack names.
+// dataset returns the data that a request describes. tokens is the column that an enclosing pack
+// operation names, or "".
 func (s *server) dataset(r Request, tokens string) (d pipeline.Dataset, err error) {
 	op := r.Operation
 	if op == nil {

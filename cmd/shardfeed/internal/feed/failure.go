@@ -12,27 +12,29 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-// refusal is an error in a Request or a Call. Python raises ValueError for it. Once the data is
-// open, an error in reading it is an OSError, even if an option would cure it, unless it has streams.
-type refusal struct{ error }
+// invalidRequest is an error in a Request or a Call. Python raises ValueError for it. A read of open data
+// fails with OSError instead, even if another option would avoid the error. For the exception to this rule,
+// see readingError.
+type invalidRequest struct{ error }
 
-// openingError returns an error of opening the data as a refusal, unless a file is the cause.
+// openingError blames an error of opening the data on the request, unless a file is missing or unreadable.
 func openingError(err error) error {
 	if kind := fault.KindOf(err); kind == fault.Missing || kind == fault.Unreadable {
 		return err
 	}
-	return refusal{err}
+	return invalidRequest{err}
 }
 
+// failure converts an error for Python.
 func (r *Request) failure(err error) Failure {
 	if raised, ok := errors.AsType[*jobs.Exception](err); ok {
-		return Failure{Error: short(r.inPython(raised.Where)), Kind: "transform", Exception: raised.Pickle}
+		return Failure{Error: truncated(r.inPython(raised.Where)), Kind: "transform", Exception: raised.Pickle}
 	}
 	if ended, ok := errors.AsType[*jobs.EndedError](err); ok {
-		return Failure{Error: short(ended.Doing), Kind: "worker"}
+		return Failure{Error: truncated(ended.Doing), Kind: "worker"}
 	}
-	f := Failure{Error: short(r.inPython(redact.Text(err.Error()))), Kind: "data"}
-	if _, ok := errors.AsType[refusal](err); ok {
+	f := Failure{Error: truncated(r.inPython(redact.Text(err.Error()))), Kind: "data"}
+	if _, ok := errors.AsType[invalidRequest](err); ok {
 		f.Kind = "value"
 	} else if fault.KindOf(err) == fault.Missing {
 		f.Kind = "missing"
@@ -42,14 +44,15 @@ func (r *Request) failure(err error) Failure {
 	return f
 }
 
-// short truncates a text. With escapes, a message may have 16 KiB.
-func short(text string) string { return strings.ToValidUTF8(text[:min(len(text), 2<<10)], "") }
+// truncated returns the first 2 KiB of a text. Even with JSON's escapes, they fit into a message of 16 KiB.
+func truncated(text string) string { return strings.ToValidUTF8(text[:min(len(text), 2<<10)], "") }
 
 // inPython replaces Go's names of options in a message, such as Options.TokenType, by Python's.
 func (r *Request) inPython(message string) string {
 	return fault.Respell(message, r.paths(), pythonName)
 }
 
+// paths returns all paths of a request. inPython leaves them as they are.
 func (r *Request) paths() []string {
 	paths := []string{r.Path}
 	if r.Operation != nil {
@@ -69,7 +72,7 @@ var owners = map[string]reflect.Type{
 	"Packing":   reflect.TypeFor[pipeline.Packing](),
 }
 
-// otherNames has the options whose names in Python aren't their names in Go, in snake case.
+// otherNames has the options whose Python name isn't just the Go name in snake case.
 var otherNames = map[string]string{
 	"workers":             "num_workers",
 	"prefetch":            "prefetch_factor",

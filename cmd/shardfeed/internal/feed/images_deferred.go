@@ -7,14 +7,13 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/deferred"
-	"github.com/shardfeed/shardfeed/shards/images"
 )
 
-// Deferred describes images whose operations Python has recorded. Package deferred explains the
-// fields. The result is a list of each [Refused], in JSON.
+// DeferredImages describes images whose operations Python has recorded. Package deferred explains
+// the fields. The result is a list of each [Refused], in JSON.
 type DeferredImages struct {
-	WidthFirst bool // whether Pillow is older than version 13, as in augment.Resize
-	Sources    []DeferredInput
+	WidthFirst bool            // whether Pillow is older than version 13, as in augment.Resize
+	Inputs     []DeferredInput `json:"Sources"`
 }
 
 // DeferredInput is a deferred.Input in Python's memory.
@@ -37,27 +36,26 @@ type DeferredResult struct {
 
 // Refused names a result that Python must compute.
 type Refused struct {
-	Source, Result int
-	Error          string
+	Input  int `json:"Source"` // an index in DeferredImages.Inputs
+	Result int // an index in its Results
+	Error  string
 }
 
-// deferredState is what a imageServer keeps from one Compute to the next.
-type deferredState = images.Replayer
-
-func (s *imageServer) compute(d *DeferredImages) ([][]byte, error) {
-	sources := make([]deferred.Input, len(d.Sources))
-	for i := range sources {
+// runDeferred returns the result of ImageCall.Deferred.
+func (s *imageServer) runDeferred(d *DeferredImages) ([][]byte, error) {
+	inputs := make([]deferred.Input, len(d.Inputs))
+	for i := range inputs {
 		var err error
-		if sources[i], err = s.deferredInput(&d.Sources[i]); err != nil {
-			return nil, fmt.Errorf("source %d of the deferred images: %w", i, err)
+		if inputs[i], err = s.deferredInput(&d.Inputs[i]); err != nil {
+			return nil, fmt.Errorf("input %d of the deferred images: %w", i, err)
 		}
 	}
-	s.deferred.Replay(sources, d.WidthFirst)
+	s.replayer.Replay(inputs, d.WidthFirst)
 	refused := []Refused{}
-	for i, source := range sources {
-		for j, result := range source.Results {
+	for i, input := range inputs {
+		for j, result := range input.Results {
 			if result.Refusal != nil {
-				refused = append(refused, Refused{i, j, short(result.Refusal.Error())})
+				refused = append(refused, Refused{i, j, truncated(result.Refusal.Error())})
 			}
 		}
 	}
@@ -65,27 +63,27 @@ func (s *imageServer) compute(d *DeferredImages) ([][]byte, error) {
 	return [][]byte{text}, err
 }
 
-// deferredInput checks a source, and finds its memory.
-func (s *imageServer) deferredInput(d *DeferredInput) (source deferred.Input, err error) {
-	source = deferred.Input{Depth: d.Depth, Width: d.Width, Height: d.Height}
-	if source.Data, err = s.bytesOf(d.Data); err != nil {
-		return source, err
+// deferredInput checks an input, and finds its memory.
+func (s *imageServer) deferredInput(d *DeferredInput) (input deferred.Input, err error) {
+	input = deferred.Input{Depth: d.Depth, Width: d.Width, Height: d.Height}
+	if input.Data, err = s.bytesOf(d.Data); err != nil {
+		return input, err
 	}
-	switch size := len(source.Data); {
+	switch size := len(input.Data); {
 	case d.Depth != deferred.File && d.Depth != deferred.Gray && d.Depth != deferred.RGB:
-		return source, fmt.Errorf("its depth is %d, and not 0, 1 or 4", d.Depth)
+		return input, fmt.Errorf("its depth is %d, and not 0, 1 or 4", d.Depth)
 	case d.Width < 0 || d.Height < 0:
-		return source, fmt.Errorf("it has %d×%d pixels", d.Width, d.Height)
+		return input, fmt.Errorf("it has %d×%d pixels", d.Width, d.Height)
 	case d.Depth != deferred.File && float64(d.Depth)*float64(d.Width)*float64(d.Height) != float64(size): // an int could overflow
-		return source, fmt.Errorf("it has %d bytes for %d×%d pixels of depth %d", size, d.Width, d.Height, d.Depth)
+		return input, fmt.Errorf("it has %d bytes for %d×%d pixels of depth %d", size, d.Width, d.Height, d.Depth)
 	}
-	source.Results = make([]deferred.Result, len(d.Results))
+	input.Results = make([]deferred.Result, len(d.Results))
 	for j := range d.Results {
-		if source.Results[j], err = s.deferredResult(&d.Results[j]); err != nil {
-			return source, fmt.Errorf("result %d: %w", j, err)
+		if input.Results[j], err = s.deferredResult(&d.Results[j]); err != nil {
+			return input, fmt.Errorf("result %d: %w", j, err)
 		}
 	}
-	return source, nil
+	return input, nil
 }
 
 // deferredResult checks a result, and finds its memory.

@@ -15,7 +15,7 @@ func (c *imageClient) twoPixels() *DeferredImages {
 		c.input[64+2*v], c.input[64+2*v+1] = byte(v), byte(10*v)
 	}
 	mirror := []deferred.Operation{{Op: "transpose", Args: []float64{0}}}
-	return &DeferredImages{Sources: []DeferredInput{{Data: ByteRange{1, 0, 8}, Depth: 4, Width: 2, Height: 1, Results: []DeferredResult{
+	return &DeferredImages{Inputs: []DeferredInput{{Data: ByteRange{1, 0, 8}, Depth: 4, Width: 2, Height: 1, Results: []DeferredResult{
 		{Operations: mirror, Channels: 3, Form: "image", Output: ByteRange{1, len(c.input) + 4, 8}, Fresh: true},
 		{Channels: 1, Form: "planes", Table: ByteRange{1, 64, 512}, Output: ByteRange{1, len(c.input), 4}, Fresh: true},
 	}}}}
@@ -24,15 +24,15 @@ func (c *imageClient) twoPixels() *DeferredImages {
 func TestComputeWritesResultsAndListsRefusals(t *testing.T) {
 	c := dialImages(t)
 	d := c.twoPixels()
-	if kind, answer := c.call(ImageCall{Compute: d}); kind != resultAnswer || string(answer) != "[]" {
+	if kind, answer := c.call(ImageCall{Deferred: d}); kind != resultAnswer || string(answer) != "[]" {
 		t.Fatalf("the answer is %s", answer)
 	}
 	if want := []byte{1, 10, 4, 40, 4, 5, 6, 255, 1, 2, 3, 255, 0}; !bytes.HasPrefix(c.output, want) {
 		t.Errorf("the output is %v, want %v", c.output[:len(want)], want)
 	}
-	d.Sources[0].Results[1].Operations = []deferred.Operation{{Op: "emboss"}}
+	d.Inputs[0].Results[1].Operations = []deferred.Operation{{Op: "emboss"}}
 	var refused []Refused
-	_, answer := c.call(ImageCall{Compute: d})
+	_, answer := c.call(ImageCall{Deferred: d})
 	if err := json.Unmarshal(answer, &refused); err != nil || len(refused) != 1 || refused[0].Result != 1 || refused[0].Error == "" {
 		t.Errorf("the answer is %s", answer)
 	}
@@ -51,8 +51,8 @@ func TestComputeFailsForMalformedRequests(t *testing.T) {
 		"output":     func(s *DeferredInput) { s.Results[0].Output.Offset = -8 },
 	} {
 		d := c.twoPixels()
-		spoil(&d.Sources[0])
-		if kind, answer := c.call(ImageCall{Compute: d}); kind != failureAnswer {
+		spoil(&d.Inputs[0])
+		if kind, answer := c.call(ImageCall{Deferred: d}); kind != failureAnswer {
 			t.Errorf("%s: the answer is %s", name, answer)
 		}
 	}

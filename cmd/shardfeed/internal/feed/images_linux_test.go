@@ -75,11 +75,11 @@ func (c *imageClient) call(call ImageCall) (kind int64, answer []byte) {
 // jobs returns jobs that turn files into bytes. The rows of the output are for 3×2 pixels.
 func (c *imageClient) jobs(files ...any) *FileImages {
 	all := &FileImages{
-		Recipes: []images.Recipe{{Ops: augment.List{augment.RandomHorizontalFlip{}, augment.ToBytes{}}, Strict: true}},
-		Input:   ByteRange{1, 0, len(c.input)},
-		Output:  ByteRange{1, len(c.input), len(c.output)},
-		Shape:   augment.Shape{Form: augment.Bytes, Channels: 3, Height: 2, Width: 3},
-		Fresh:   true,
+		Transforms: []images.Recipe{{Ops: augment.List{augment.RandomHorizontalFlip{}, augment.ToBytes{}}, Strict: true}},
+		Input:      ByteRange{1, 0, len(c.input)},
+		Output:     ByteRange{1, len(c.input), len(c.output)},
+		Shape:      augment.Shape{Form: augment.Bytes, Channels: 3, Height: 2, Width: 3},
+		Fresh:      true,
 	}
 	input := c.input[:0]
 	for i, file := range files {
@@ -88,7 +88,7 @@ func (c *imageClient) jobs(files ...any) *FileImages {
 		input = append(append(input, content...), path...)
 		all.Sizes = append(all.Sizes, len(content)+len(path))
 		all.Paths = append(all.Paths, isPath)
-		all.Recipe = append(all.Recipe, 0)
+		all.Transform = append(all.Transform, 0)
 		all.Seeds = append(all.Seeds, uint64(i))
 		all.Rows = append(all.Rows, i)
 	}
@@ -113,7 +113,7 @@ func TestFileImagesWriteRowsAndAttachTheRest(t *testing.T) {
 	if err := errors.Join(os.WriteFile(path, grayFile(t, 3, 2, 7), 0o600), unix.Mkfifo(pipe, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	kind, answer := c.call(ImageCall{Run: c.jobs(path, grayFile(t, 2, 2, 8), pipe, grayFile(t, 3, 2, 9))})
+	kind, answer := c.call(ImageCall{Files: c.jobs(path, grayFile(t, 2, 2, 8), pipe, grayFile(t, 3, 2, 9))})
 	if kind != resultAnswer {
 		t.Fatalf("%s", answer)
 	}
@@ -135,7 +135,7 @@ func TestFileImagesRefuseWrongJobs(t *testing.T) {
 	c := dialImages(t)
 	for want, change := range map[string]func(*FileImages){
 		"different lengths":  func(j *FileImages) { j.Rows = nil },
-		"no recipe":          func(j *FileImages) { j.Recipe[0] = 1 },
+		"no transform":       func(j *FileImages) { j.Transform[0] = 1 },
 		"no file":            func(j *FileImages) { j.Sizes[0] = 1 << 30 },
 		"outside the output": func(j *FileImages) { j.Rows[0] = 1 << 30 },
 		"outside memory 1":   func(j *FileImages) { j.Output.Size++ },
@@ -143,7 +143,7 @@ func TestFileImagesRefuseWrongJobs(t *testing.T) {
 	} {
 		all := c.jobs(grayFile(t, 3, 2, 1))
 		change(all)
-		if kind, answer := c.call(ImageCall{Run: all}); kind != failureAnswer || !strings.Contains(string(answer), want) {
+		if kind, answer := c.call(ImageCall{Files: all}); kind != failureAnswer || !strings.Contains(string(answer), want) {
 			t.Errorf("got %q, want an error with %q", answer, want)
 		}
 	}

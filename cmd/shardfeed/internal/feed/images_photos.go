@@ -16,7 +16,7 @@ type Photo struct {
 	Fresh         bool // whether Output has no pages yet
 }
 
-// decodePhotos returns the error of each photo, or "", as a list in JSON.
+// decodePhotos returns the result of ImageCall.Photos: a list in JSON with the error of each photo, or "".
 func (s *imageServer) decodePhotos(photos []Photo) (_ [][]byte, err error) {
 	inputs := make([][]byte, len(photos))
 	outputs := make([][]byte, len(photos))
@@ -32,14 +32,14 @@ func (s *imageServer) decodePhotos(photos []Photo) (_ [][]byte, err error) {
 	_ = parallel.For(context.Background(), len(photos), runtime.GOMAXPROCS(0), func(_ context.Context, i int) error {
 		defer func() {
 			if cause := recover(); cause != nil {
-				failures[i] = short(fmt.Sprint("panic: ", cause))
+				failures[i] = truncated(fmt.Sprint("panic: ", cause))
 			}
 		}()
 		if photos[i].Fresh {
 			populate(outputs[i])
 		}
 		if err := rows.DecodePhoto(outputs[i], inputs[i]); err != nil {
-			failures[i] = short(err.Error())
+			failures[i] = truncated(err.Error())
 		}
 		return nil
 	})

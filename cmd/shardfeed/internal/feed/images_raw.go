@@ -12,41 +12,42 @@ import (
 )
 
 const (
-	maxParsedTransforms = 256     // a schedule may change the recipe for each batch
+	maxParsedTransforms = 256     // a schedule may change the transform for each batch
 	minParallelRow      = 1 << 16 // bytes. For smaller results, waking threads costs more than it saves.
 )
 
-// Series is images in memory that draw from one generator, one after the other. So an image that
-// fails ends the series.
+// RawImages are decoded images to transform. They draw from one random generator, one after the other, as
+// in a Python loop. So Go stops at an image that fails. Python makes that one, and calls again with a later Start.
 //
 // The result has int64 values: the number of images that were made, and for each the number of
-// words that it has drawn. If an image has failed, its error follows.
+// random words that it has drawn. If an image has failed, its error follows.
 type RawImages struct {
-	Sources []RawImageGroup
-	Order   []int // for each image, an index in Sources. It may be empty if there is one source.
-	Start   int   // the first image to make
+	Groups []RawImageGroup `json:"Sources"`
+	Order  []int           // for each image, an index in Groups. It may be empty if there is one group.
+	Start  int             // the first image to make
 
-	Generator ByteRange // has the result of torch.Generator.get_state. It is empty if no recipe draws.
+	Generator ByteRange // has the result of torch.Generator.get_state. It is empty if no transform draws.
 	Output    ByteRange // has a row for each image
 	Count     int       // of the images
 	Fresh     bool      // whether Output has no pages yet
 }
 
-// RawImageGroup is the images of a [Series] that have one layout and one recipe.
+// RawImageGroup has the images of a [RawImages] that share a layout and a transform.
 type RawImageGroup struct {
 	Ops    string // the JSON of an augment.List
 	Layout rawimage.Layout
 	Input  ByteRange // has the images, one after the other
 }
 
-// rawImage is an image of a Series, and the memory for its result.
+// rawImage is one of the RawImages, and the memory for its result.
 type rawImage struct {
-	recipe     rawimage.Recipe
+	transform  rawimage.Recipe
 	layout     *rawimage.Layout
 	input, row []byte
 }
 
-func (s *imageServer) series(all *RawImages) ([][]byte, error) {
+// runRaw returns the result of ImageCall.Raw.
+func (s *imageServer) runRaw(all *RawImages) ([][]byte, error) {
 	images, err := s.imagesOf(all)
 	if err != nil {
 		return nil, err
@@ -74,7 +75,7 @@ func (s *imageServer) series(all *RawImages) ([][]byte, error) {
 	for _, m := range images[len(drawn):] {
 		before := rand.Drawn()
 		if err := m.run(rand); err != nil {
-			failure = []byte(short(err.Error()))
+			failure = []byte(truncated(err.Error()))
 			break
 		}
 		drawn = append(drawn, int64(rand.Drawn()-before))
@@ -89,29 +90,29 @@ func (m rawImage) run(rand *torchrand.MT19937) (err error) {
 			err = fmt.Errorf("panic: %v", cause)
 		}
 	}()
-	return m.recipe(m.row, m.input, *m.layout, rand)
+	return m.transform(m.row, m.input, *m.layout, rand)
 }
 
-// imagesOf checks a series, and returns its images from Start.
+// imagesOf checks a request, and returns its images from Start.
 func (s *imageServer) imagesOf(all *RawImages) ([]rawImage, error) {
 	output, err := s.bytesOf(all.Output)
 	if err != nil {
 		return nil, err
 	}
 	if all.Start < 0 || all.Start >= all.Count || all.Count > len(output) || len(all.Order) != 0 && len(all.Order) != all.Count {
-		return nil, errors.New("feed: the series has no images, or its lengths differ")
+		return nil, errors.New("feed: there are no raw images, or their lists differ in length")
 	}
-	sources := make([]rawImage, len(all.Sources)) // each with the input that is left
-	for i := range all.Sources {
-		source := &all.Sources[i]
-		if !source.Layout.IsValid() {
-			return nil, fmt.Errorf("feed: source %d of the series has the layout %v", i, source.Layout)
+	groups := make([]rawImage, len(all.Groups)) // each with the input that is left
+	for i := range all.Groups {
+		group := &all.Groups[i]
+		if !group.Layout.IsValid() {
+			return nil, fmt.Errorf("feed: group %d of the raw images has the layout %v", i, group.Layout)
 		}
-		sources[i].layout = &source.Layout
-		if sources[i].recipe, err = s.parsed(source.Ops); err != nil {
+		groups[i].layout = &group.Layout
+		if groups[i].transform, err = s.parse(group.Ops); err != nil {
 			return nil, err
 		}
-		if sources[i].input, err = s.bytesOf(source.Input); err != nil {
+		if groups[i].input, err = s.bytesOf(group.Input); err != nil {
 			return nil, err
 		}
 	}
@@ -122,13 +123,13 @@ func (s *imageServer) imagesOf(all *RawImages) ([]rawImage, error) {
 		if len(all.Order) > 0 {
 			number = all.Order[i]
 		}
-		if number < 0 || number >= len(sources) || len(sources[number].input) < sources[number].layout.Len() {
-			return nil, fmt.Errorf("feed: image %d of the series has no pixels", i)
+		if number < 0 || number >= len(groups) || len(groups[number].input) < groups[number].layout.Len() {
+			return nil, fmt.Errorf("feed: raw image %d has no pixels", i)
 		}
-		source := &sources[number]
-		size := source.layout.Len()
-		images[i] = rawImage{source.recipe, source.layout, source.input[:size], output[i*rowSize:][:rowSize]}
-		source.input = source.input[size:]
+		group := &groups[number]
+		size := group.layout.Len()
+		images[i] = rawImage{group.transform, group.layout, group.input[:size], output[i*rowSize:][:rowSize]}
+		group.input = group.input[size:]
 	}
 	if all.Fresh {
 		populate(output)
@@ -136,18 +137,19 @@ func (s *imageServer) imagesOf(all *RawImages) ([]rawImage, error) {
 	return images[all.Start:], nil
 }
 
-// parsed returns the recipe for some operations. Parsing takes as long as dozens of small images.
-func (s *imageServer) parsed(ops string) (rawimage.Recipe, error) {
-	if recipe, ok := s.recipes[ops]; ok {
-		return recipe, nil
+// parse returns the transform for some operations. It caches the result, because parsing takes as long as
+// transforming dozens of small images.
+func (s *imageServer) parse(ops string) (rawimage.Recipe, error) {
+	if transform, ok := s.parsedOps[ops]; ok {
+		return transform, nil
 	}
-	recipe, err := rawimage.Parse([]byte(ops))
+	transform, err := rawimage.Parse([]byte(ops))
 	if err != nil {
 		return nil, err
 	}
-	if s.recipes == nil || len(s.recipes) == maxParsedTransforms {
-		s.recipes = map[string]rawimage.Recipe{}
+	if s.parsedOps == nil || len(s.parsedOps) == maxParsedTransforms {
+		s.parsedOps = map[string]rawimage.Recipe{}
 	}
-	s.recipes[ops] = recipe
-	return recipe, nil
+	s.parsedOps[ops] = transform
+	return transform, nil
 }

@@ -12,139 +12,145 @@ import (
 	"github.com/shardfeed/shardfeed/loader"
 )
 
-// stream is a loop over epochs. It sends a batch for each credit.
-type stream struct {
-	id      int64
-	credit  chan struct{}
-	ctx     context.Context
-	cancel  context.CancelFunc
-	steps   chan []int // from Python's sampler, which stays at most Table.Prefetch ahead
-	samples []int      // of a step that isn't complete yet
-	allowed allowed    // by that sampler
+// An iteration sends the batches of one or more epochs, one for each credit.
+type iteration struct {
+	id     int64
+	credit chan struct{} // has an element for each credit
+	ctx    context.Context
+	cancel context.CancelFunc
+
+	// These are for Request.OwnSampler.
+	steps   chan []int // Python sends at most Table.Prefetch steps ahead
+	samples []int      // of a step whose last message hasn't come yet
+	allowed allowed
 }
 
-// Epoch yields the steps that Python sends, until the stream ends.
-func (st *stream) Epoch(epoch, skip int) iter.Seq[batch.Step] {
+// Epoch yields the steps that Python sends, until the iteration ends.
+func (it *iteration) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 	return func(yield func(batch.Step) bool) {
 		for index := skip; ; index++ {
 			select {
-			case samples := <-st.steps:
+			case samples := <-it.steps:
 				if !yield(batch.Step{Epoch: epoch, Index: index, Samples: samples}) {
 					return
 				}
-			case <-st.ctx.Done():
+			case <-it.ctx.Done():
 				return
 			}
 		}
 	}
 }
 
-// handle carries out a message about a stream.
+// handle carries out a message about an iteration.
 func (s *server) handle(ctx context.Context, m []int64) {
 	if len(m) < 2 {
 		return
 	}
-	switch st := s.streams[m[1]]; {
+	switch it := s.iterations[m[1]]; {
 	case m[0] == startMessage && len(m) == 5:
-		st = &stream{id: m[1], credit: make(chan struct{}, s.table.Window), steps: make(chan []int, s.table.Prefetch+1)}
-		st.ctx, st.cancel = context.WithCancel(ctx)
-		st.allowed.complete = make(chan struct{})
-		st.allow(int64(s.table.Window))
-		s.streams[st.id] = st
-		s.running.Go(func() { s.run(st, int(m[2]), int(m[3]), int(m[4])) })
-	case m[0] == endMessage && st != nil:
-		st.cancel()
-		delete(s.streams, st.id)
+		it = &iteration{id: m[1], credit: make(chan struct{}, s.table.MaxAhead), steps: make(chan []int, s.table.Prefetch+1)}
+		it.ctx, it.cancel = context.WithCancel(ctx)
+		it.allowed.complete = make(chan struct{})
+		it.addCredit(int64(s.table.MaxAhead))
+		s.iterations[it.id] = it
+		s.running.Go(func() { s.run(it, int(m[2]), int(m[3]), int(m[4])) })
+	case m[0] == endMessage && it != nil:
+		it.cancel()
+		delete(s.iterations, it.id)
 	case m[0] == takenMessage && len(m) >= 3:
 		s.free(m[3:])
-		if st != nil {
-			st.allow(m[2])
+		if it != nil {
+			it.addCredit(m[2])
 		}
-	case m[0] == stepMessage && len(m) >= 3 && st != nil:
-		st.add(m[3:], m[2] == 0)
-	case m[0] == allowedMessage && len(m) >= 3 && st != nil:
-		st.allowed.add(m[3:], m[2] == 0)
+	case m[0] == stepMessage && len(m) >= 3 && it != nil:
+		it.addSamples(m[3:], m[2] == 0)
+	case m[0] == allowedMessage && len(m) >= 3 && it != nil:
+		it.allowed.add(m[3:], m[2] == 0)
 	}
 }
 
-// allow adds credit for n batches.
-func (st *stream) allow(n int64) {
-	for range min(n, int64(cap(st.credit)-len(st.credit))) {
-		st.credit <- struct{}{}
+// addCredit allows n more batches.
+func (it *iteration) addCredit(n int64) {
+	for range min(n, int64(cap(it.credit)-len(it.credit))) {
+		it.credit <- struct{}{}
 	}
 }
 
-// add adds samples to the next step.
-func (st *stream) add(samples []int64, complete bool) {
+// addSamples adds samples to the next step, and queues the step if it is complete.
+func (it *iteration) addSamples(samples []int64, complete bool) {
 	for _, sample := range samples {
-		st.samples = append(st.samples, int(sample))
+		it.samples = append(it.samples, int(sample))
 	}
 	if complete {
 		select {
-		case st.steps <- st.samples:
-		case <-st.ctx.Done():
+		case it.steps <- it.samples:
+		case <-it.ctx.Done():
 		}
-		st.samples = nil
+		it.samples = nil
 	}
 }
 
-// free releases the batches in the slots.
-func (s *server) free(slots []int64) {
+// free releases the batches in buffers that were lent to Python.
+func (s *server) free(buffers []int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, slot := range slots {
-		if b := s.given[slot]; b != nil {
-			delete(s.given, slot)
+	for _, buffer := range buffers {
+		if b := s.lent[buffer]; b != nil {
+			delete(s.lent, buffer)
 			b.Release()
 		}
 	}
 }
 
-// run sends the batches of a stream.
-func (s *server) run(st *stream, epoch, skip, end int) {
+// run sends the batches of an iteration, until they end, a read fails, or Python ends it.
+func (s *server) run(it *iteration, epoch, skip, end int) {
 	plan, cfg := s.pipeline.Plan(), s.pipeline.Prefetch()
-	cfg.Prefetch = max(1, cfg.Prefetch-s.table.Window) // the others are on their way to Python
-	ctx, stop := s.jobs.Watch(st.ctx)
+	cfg.Prefetch = max(1, cfg.Prefetch-s.table.MaxAhead) // the batches that were sent count as prefetched
+	ctx, stop := s.jobs.Watch(it.ctx)
 	defer stop()
 	if s.request.OwnSampler {
-		plan = st
-		ctx = s.askingForAllowed(ctx, st)
+		plan = it
+		ctx = s.askingForAllowed(ctx, it)
 	}
 	var message []byte
 	for b, err := range loader.New(plan, s.read, cfg).Epochs(ctx, epoch, skip, end) {
 		if err != nil {
-			s.fail(st, s.readingError(ctx, err))
+			s.fail(it, s.readingError(ctx, err))
 			return
 		}
 		select {
-		case <-st.credit:
-		case <-st.ctx.Done():
+		case <-it.credit:
+		case <-it.ctx.Done():
 			return
 		}
-		if message = s.give(message[:0], st.id, b); s.write(message) != nil {
+		if message = s.lend(message[:0], it.id, b); s.write(message) != nil {
 			return
 		}
 	}
 }
 
-// fail ends a stream with an error, unless Python has ended it.
-func (s *server) fail(st *stream, err error) {
-	if st.ctx.Err() != nil {
+// fail ends an iteration, and sends the error. It does nothing if Python has ended the iteration.
+func (s *server) fail(it *iteration, err error) {
+	if it.ctx.Err() != nil {
 		return
 	}
-	st.cancel()
+	it.cancel()
 	if _, bad := errors.AsType[*batch.SampleError](err); bad && !fault.IsPassing(err) {
 		err = fault.Optionf("%w (Options.SkipBad allows some bad rows)", err)
 	}
 	text, _ := json.Marshal(s.request.failure(err))
-	const piece = 8 << 10 // a message has a limit
+	const piece = 8 << 10 // Python receives at most 16 KiB in a message
 	for ; len(text) > piece; text = text[piece:] {
-		_ = s.write(append(encode(nil, pieceMessage, st.id), text[:piece]...))
+		_ = s.write(append(encode(nil, pieceMessage, it.id), text[:piece]...))
 	}
-	_ = s.write(append(encode(nil, failureMessage, st.id), text...)) // Python has gone if it fails
+	_ = s.write(append(encode(nil, failureMessage, it.id), text...)) // Python has gone if it fails
 }
 
-// read reads a batch and puts the numbers of its samples, their sources and their origins behind the columns.
+// read reads the batch of a step into a buffer. After the columns, in the capacity of the slab, it writes:
+//
+//	the number of each sample, as int64
+//	the source of each sample, as int64, if Table.Sources is set
+//	the size of the origins, as int64, and the origins, if Table.Origins is set: see appendOrigins
 func (s *server) read(ctx context.Context, step batch.Step) (b *batch.Batch, err error) {
 	if s.request.hasColumns() {
 		b, err = s.pipeline.Read(ctx, step)
@@ -160,10 +166,10 @@ func (s *server) read(ctx context.Context, step batch.Step) (b *batch.Batch, err
 	if s.table.Origins {
 		size += 8
 		room := b.Slab[min(size, cap(b.Slab)):cap(b.Slab)]
-		origins = s.appendOrigins(room[:0], b.Origins) // in their place, if they fit
+		origins = s.appendOrigins(room[:0], b.Origins) // directly into the buffer, if they fit
 		size += len(origins)
 	}
-	if size > cap(b.Slab) { // a bucket or a step of Python's sampler has any size
+	if size > cap(b.Slab) { // a bucket or a step of Python's sampler may have more samples than BatchSize
 		larger, err := s.arena.Get(size)
 		if err != nil {
 			b.Release()
@@ -204,14 +210,20 @@ func (s *server) resolve(ctx context.Context, step batch.Step, alloc batch.Alloc
 	return b, err
 }
 
-// give keeps a batch until Python frees its slot, and appends its message.
-func (s *server) give(message []byte, stream int64, b *batch.Batch) []byte {
-	slot := int64(s.arena.Number(b.Slab))
+// lend keeps a batch until Python frees its buffer, and appends the batch's message:
+//
+//	iteration, buffer, rows, padding rows, offset of the sample numbers, offset of each column…
+//
+// Offsets count bytes from the start of the buffer. Two more numbers follow for each column that is ragged in
+// the data: the offset of its row offsets, and its number of items. If the batch pads that column, they are
+// 0 and the length of its rows.
+func (s *server) lend(message []byte, id int64, b *batch.Batch) []byte {
+	buffer := int64(s.arena.Number(b.Slab))
 	b.Retain()
 	s.mu.Lock()
-	s.given[slot] = b
+	s.lent[buffer] = b
 	s.mu.Unlock()
-	message = encode(message, stream, slot, int64(len(b.Samples)), int64(b.Padded), int64(len(b.Slab)))
+	message = encode(message, id, buffer, int64(len(b.Samples)), int64(b.Padded), int64(len(b.Slab)))
 	for _, f := range b.Layout.Fields() {
 		at, _ := b.Layout.Offset(f.Name)
 		message = encode(message, int64(at))

@@ -19,15 +19,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// greet reads the Request, opens the pipeline and answers. It reports whether all that succeeded.
-func (s *server) greet(ctx context.Context, c caller, show Show) bool {
+// answerRequest reads the Request, opens the pipeline and answers. It reports whether all that succeeded.
+func (s *server) answerRequest(ctx context.Context, c caller, show Show) bool {
 	r := &s.request
 	if err := c.calls.Decode(r); err != nil {
-		s.answer(c, nil, refusal{err})
+		s.answer(c, nil, invalidRequest{err})
 		return false
 	}
 	if err := r.receiveArrays(c); err != nil {
-		s.answer(c, nil, refusal{err})
+		s.answer(c, nil, invalidRequest{err})
 		return false
 	}
 	if r.Parent != 0 {
@@ -36,7 +36,7 @@ func (s *server) greet(ctx context.Context, c caller, show Show) bool {
 	shown := show(&r.Options)
 	s.warnOfExceptions(&r.Options)
 	if r.Timeout != 0 {
-		s.waits.follow(&r.Options)
+		s.stall.follow(&r.Options)
 	}
 	restore := s.warnings.redirect(c.warn)
 	r.Warn = func(message string) { s.warnings.add(r.inPython(message)) }
@@ -55,28 +55,29 @@ func (s *server) greet(ctx context.Context, c caller, show Show) bool {
 	return err == nil
 }
 
-// warnWithBatches sends later warnings between the batches, if Python reads the data from those.
+// warnWithBatches sends later warnings on the message socket, if Go makes the batches.
 func (s *server) warnWithBatches() {
 	if s.request.hasColumns() {
-		s.warnings.sendTo(func(text string) { _ = s.write(append(encode(nil, warningMessage, 0), short(text)...)) })
+		s.warnings.sendTo(func(text string) { _ = s.write(append(encode(nil, warningMessage, 0), truncated(text)...)) })
 	}
 }
 
 // hasColumns reports whether the batches have more than the numbers of their samples.
 func (r *Request) hasColumns() bool { return r.Length == nil && !r.AsRows && r.Scan == nil }
 
-// exitWith ends this process when another has ended. Its forks may hold the socket open.
+// exitWith ends this process when its parent has ended. The socket may not show that, because forks of the
+// parent may keep it open.
 func exitWith(parent int) {
 	awaitExit(parent)
 	os.Exit(0)
 }
 
-// openWatched calls open, and tells the caller if that is stuck for Request.OpenTimeout.
+// openWatched calls open, and tells the caller if it makes no progress for Request.OpenTimeout.
 func (s *server) openWatched(ctx context.Context, c caller) error {
 	if s.request.OpenTimeout == 0 {
 		return s.open(ctx)
 	}
-	ctx, stop := stall.Watch(ctx, s.request.OpenTimeout, func(cause string) { c.send(stuckAnswer, []byte(short(cause))) })
+	ctx, stop := stall.Watch(ctx, s.request.OpenTimeout, func(cause string) { c.send(stuckAnswer, []byte(truncated(cause))) })
 	defer stop()
 	return s.open(ctx)
 }
@@ -125,7 +126,7 @@ func (s *server) open(ctx context.Context) error {
 	t.Samples = p.Samples()
 	t.Sources = r.hasSources()
 	t.Origins = cfg.Origins
-	t.Slots = p.Sampler().Contiguous()
+	t.Contiguous = p.Sampler().Contiguous()
 	t.Buckets = p.Buckets()
 	t.Snapshots = p.Snapshots()
 	t.Streams = p.HasStreams()
@@ -134,11 +135,11 @@ func (s *server) open(ctx context.Context) error {
 		t.Version = p.Version()
 	}
 	t.Workers, t.Prefetch = p.Prefetch().Workers, p.Prefetch().Prefetch
-	t.Window = max(2, t.Prefetch/2)
+	t.MaxAhead = max(2, t.Prefetch/2)
 	if !r.hasColumns() {
-		t.Window = 64 // steps take hardly any memory
+		t.MaxAhead = 64 // sample numbers take hardly any memory
 	}
-	s.arena.Spare = 2*max(t.Prefetch, t.Window) + 8
+	s.arena.Spare = 2*max(t.Prefetch, t.MaxAhead) + 8
 	if err := s.setColumns(); err != nil {
 		return err
 	}
@@ -171,13 +172,13 @@ func (s *server) setColumns() (err error) {
 	return nil
 }
 
-// config completes the Config with the other fields.
+// config returns the Config, with the values that follow from the other fields of the request.
 func (r Request) config() (cfg pipeline.Config, err error) {
 	if cfg = r.Config; cfg.Workers == 0 {
 		cfg.Workers = r.cores(runtime.NumCPU())
 	}
 	cfg.Prefetch = cfg.Workers * min(r.PrefetchFactor, math.MaxInt/max(1, cfg.Workers))
-	if r.OwnSampler { // there is no order to look ahead in
+	if r.OwnSampler { // Python's order isn't known in advance
 		cfg.Order, cfg.Sampler = "", func([]int) (sampler.Order, error) { return sampler.Sequential(0), nil }
 	}
 	if cfg.Fill, err = numbers(r.Fill); err == nil {
@@ -186,16 +187,17 @@ func (r Request) config() (cfg pipeline.Config, err error) {
 	return cfg, err
 }
 
-// cores returns this rank's share of the cores. The process may run on so many CPUs.
+// cores returns this rank's share of the cores. cpus is the number of CPUs that the process may run on.
 func (r Request) cores(cpus int) int {
 	usable, ranks := runtime.GOMAXPROCS(0), r.RanksOnCores
-	// A container's quota is for all its ranks, wherever they are bound.
+	// All ranks of a container share its CPU quota, even if each is bound to its own cores.
 	if quota := usable < cpus && os.Getenv("GOMAXPROCS") == ""; quota || ranks < 1 {
 		ranks = float64(max(1, r.LocalRanks))
 	}
 	return max(1, int(float64(usable)/ranks+1e-6))
 }
 
+// numbers parses Request.Fill or Request.Pad. It leaves out nil values.
 func numbers(texts map[string]*string) (values map[string]float64, err error) {
 	if len(texts) == 0 {
 		return nil, nil

@@ -10,8 +10,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// originBytes is the room that slots have for the origins of a batch. A batch with more is moved to a
-// larger slot. Pages that stay unused take no memory.
+// originBytes is the room that each buffer has for the origins of a batch. A batch with more is moved to a
+// larger buffer. Pages that stay unused take no memory.
 const originBytes = 256 << 10
 
 // origins returns the result of Call.Origins.
@@ -25,14 +25,16 @@ func (s *server) origins(ctx context.Context, samples []int) ([]byte, error) {
 	return s.appendOrigins(nil, origins), nil
 }
 
-// appendOrigins appends the origins of some rows, for python/shardfeed/_batches/origins.py. Numbers are int64:
+// appendOrigins appends the origins of some rows, for python/shardfeed/_batches/origins.py. A row has an
+// origin for each of its documents. If a stream's transform hasn't said which row has made a document, all
+// input rows of that call of the transform are its candidates. Numbers are int64:
 //
 //	the number of rows, and the number of calls that have candidates
 //	for each row: the number of its documents, and two numbers for each
 //	for each call: a size, and its candidates, encoded as the origins of one row
 //	JSON with the source and the name of each file
 //
-// A document has the index of a file and the row there, or -1 and the index of a call.
+// The two numbers of a document are the index of a file and the row in it, or -1 and the index of a call.
 func (s *server) appendOrigins(to []byte, rows [][]batch.Origin) []byte {
 	e := originEncoder{server: s, data: encode(to, int64(len(rows)), 0), fileNumbers: map[sourceFile]int{}, callNumbers: map[*batch.Origin]int{}}
 	for _, row := range rows {
@@ -46,8 +48,8 @@ func (s *server) appendOrigins(to []byte, rows [][]batch.Origin) []byte {
 	return append(e.data, files...)
 }
 
-// encodeCall encodes the candidates of a call. It keeps the result while the stream keeps them, since
-// the documents of one call are spread over many batches.
+// encodeCall encodes the candidates of a call of a transform. The documents of one call are spread over many
+// batches, so it caches the result until the candidates are garbage.
 func (s *server) encodeCall(candidates []batch.Origin) []byte {
 	key := weak.Make(&candidates[0])
 	if encoded, ok := s.encodedCalls.Load(key); ok {

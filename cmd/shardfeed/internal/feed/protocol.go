@@ -1,42 +1,3 @@
-// Package feed carries the batches of a pipeline to Python, through memory that both processes map.
-//
-// The processes talk over a Unix socket that keeps messages whole (SOCK_SEQPACKET). Its messages
-// consist of int64 in the byte order of the machine. Python sends:
-//
-//	0, stream, first epoch, batches to skip, end epoch   start a stream
-//	1, stream                                            end a stream
-//	2, stream, n, slots…                                 n more batches were taken; the slots are free
-//	3                                                    a socket for calls comes with this message
-//	4, stream, more, samples…                            the next step, if Python has the sampler
-//	7, stream, more, words…                              the bits of the samples that it allows, or none for all
-//
-// A long step or set takes several messages: more is 1 in all but the last. Python gets the batches of a
-// stream in order, at most Table.Window ahead of those it has taken:
-//
-//	stream, slot, rows, padding rows, position of the samples, position of each column…
-//	-1, size, count                                      memory for count slots follows, as a descriptor
-//	-2, stream, JSON                                     a stream has failed: a Failure
-//	-3, 0, text                                          a warning
-//	-4, stream, text                                     a piece of a long Failure, which message -2 ends
-//	-5, stream, step                                     the step has a bad sample, and waits for message 7
-//
-// Positions count bytes from the start of the slot. The numbers of the samples are int64. If the
-// data is a mixture or concatenation, as many follow with the source of each. If
-// Table.Origins is set, the size of the origins and the origins follow: see appendOrigins. After
-// the positions come two more numbers for each column that is ragged in the data: the position of
-// its offsets and its number of items, or, if it is padded, 0 and the length of its rows.
-//
-// On a socket for calls (SOCK_STREAM), Python sends JSON. An answer has two int64, its kind and its
-// length, and then that many bytes. The first call on the first socket is a [Request], and its
-// result a [Table]. Before that result, the process may ask for the values of each [Array]. Each
-// later call is a [Call]. Python's workers have a socket each.
-//
-// After [Call.Enlist], a socket carries the jobs of a Stream's transform: see package jobs.
-//
-// The Datasets of a program share a process that has many tables and no streams. It takes message 3 and:
-//
-//	5, table                                             open a table; the socket for its Request comes with this message
-//	6, table                                             close a table, or stop opening it
 package feed
 
 import (
@@ -51,21 +12,47 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// The kinds of messages and answers.
+// The messages from Python. Each begins with its kind, and the comment lists the numbers that follow. A long
+// step or set of samples takes several messages: more is 1 in all but the last.
 const (
-	startMessage, endMessage, takenMessage, socketMessage, stepMessage = 0, 1, 2, 3, 4
-	openMessage, closeMessage                                          = 5, 6
-	allowedMessage, askMessage                                         = 7, -5
-	memoryMessage, failureMessage, warningMessage, pieceMessage        = -1, -2, -3, -4
+	startMessage   = 0 // iteration, first epoch, batches to skip, end epoch: start an iteration
+	endMessage     = 1 // iteration: end it
+	takenMessage   = 2 // iteration, n, buffers…: return n credits, and free these buffers
+	socketMessage  = 3 // a call socket comes with this message
+	stepMessage    = 4 // iteration, more, samples…: the next step of Python's sampler
+	allowedMessage = 7 // iteration, more, words…: the bit set of the samples that it allows; no words mean all
 
-	resultAnswer, failureAnswer, warningAnswer = 0, 1, 2 // another answer follows a warning
-	stuckAnswer                                = 4       // and what the opening has waited for during Request.OpenTimeout
+	// Only for ServeTables:
+	openMessage  = 5 // table: open it; the call socket for its Request comes with this message
+	closeMessage = 6 // table: close it, or stop opening it
+
+	// Only for ServeImages:
+	shareMessage = 7 // number: the descriptor of the shared memory with this number comes with this message
 )
 
-// Request describes a pipeline. Python sets the fields of Config by their names.
+// The messages to Python. Their kinds are negative, because the message of a batch begins with the number of
+// its iteration: see server.lend.
+const (
+	memoryMessage  = -1 // size, count: there are count more buffers; the next message has their descriptor
+	failureMessage = -2 // iteration, and then a Failure in JSON: the iteration has failed
+	warningMessage = -3 // 0, and then the text of a warning
+	pieceMessage   = -4 // iteration, and then a piece of a long Failure; a failureMessage has the last piece
+	askMessage     = -5 // iteration, step: that step has a bad sample, and waits for an allowedMessage
+)
+
+// The kinds of answers on a call socket.
+const (
+	resultAnswer  = 0 // the result, which ends the call
+	failureAnswer = 1 // a Failure in JSON, which ends the call
+	warningAnswer = 2 // the text of a warning; another answer follows
+	arrayAnswer   = 3 // the number of an Array as text; Python sends its values, and another answer follows
+	stuckAnswer   = 4 // names what the opening has waited for during Request.OpenTimeout
+)
+
+// Request describes a pipeline to open. Python sets the fields of Config by their names.
 type Request struct {
 	pipeline.Config
-	// Fill and Pad stand for those of Config, with numbers as text, since JSON has no infinity. Pad
+	// Fill and Pad replace those of Config. Their numbers are text, because JSON has no infinity. Pad
 	// has nil for lists that stay ragged.
 	Fill, Pad map[string]*string
 
@@ -78,25 +65,26 @@ type Request struct {
 	Operation *Operation
 	// Length is set instead of Path if Python has the data. Batches then have no columns.
 	Length *int
-	// AsRows is set if Python asks for rows with calls. Batches then have no columns either.
+	// AsRows is set if Python gets rows with Call.Rows. Batches then have no columns either.
 	AsRows bool
-	// OnlyListing is set if Python won't read the streams. A later process reports their bad rows.
+	// OnlyListing is set if Python only wants the Table of streams. Their bad rows aren't reported then,
+	// because the process that reads the streams will report them.
 	OnlyListing bool
-	// Keep is for the rows, and for those that the transforms of streams get.
+	// Keep applies to the rows of Call.Rows, and to those that the transforms of streams get.
 	Keep rows.Keep
 	// OwnSampler is set if Python says which samples to read.
 	OwnSampler bool
 
-	// RanksOnCores is how many of the LocalRanks share the cores of this process, if Workers is 0.
-	// It is 1 for a rank that is bound to its own, and 0 stands for all.
+	// RanksOnCores is the number of ranks that share the cores of this process. It decides the default of
+	// Workers. It is 1 for a rank that is bound to its own cores, and 0 means all LocalRanks.
 	RanksOnCores float64
 
-	// OpenTimeout is how long the opening may wait for a store or a stopped process, unless it is 0.
-	// Python is then told, and ends the opening.
+	// OpenTimeout is how long the opening may wait for a store or a stopped process. After that, Python
+	// gets a stuckAnswer, and gives up. 0 means no limit.
 	OpenTimeout time.Duration
 
-	PrefetchFactor int // is Prefetch for each worker
-	Parent         int // is the process that Serve ends with
+	PrefetchFactor int // Config.Prefetch is this times the number of workers
+	Parent         int // the ID of Python's process; if it isn't 0, Serve exits when that process does
 }
 
 // Streaming has the fields of pipeline.Streaming that aren't options for reading.
@@ -106,12 +94,12 @@ type Streaming struct {
 	Length, Lanes, Window int
 }
 
-// Scanning says what to do with the files of a path. If no field is set, the Table has their columns,
-// Files and Known.
+// Scanning says what to do with the files of a path. If no field is set, the Table describes the files, with
+// their columns, Files and Known.
 type Scanning struct {
 	// OnlyList asks for nothing but Table.Listing.
 	OnlyList bool
-	// Rows is set if Python asks for rows with Call.Next.
+	// Rows is set if Python will read the rows, with Call.Next.
 	Rows bool
 	// Known is Table.Known of an earlier process, and Files has the numbers of the files to read. If
 	// they are nil, all files are read.
@@ -119,26 +107,26 @@ type Scanning struct {
 	Files []int
 }
 
-// Table describes the data and the batches of an epoch.
+// Table is the result of a Request. It describes the data, and the batches of an epoch.
 type Table struct {
-	Columns  []Column            `json:"columns"` // of the batches
-	Stored   []Column            `json:"stored"`  // of the pipeline, even if the batches have none
-	Names    []string            `json:"names"`   // of the values in a row, after AsRows
-	Classes  map[string][]string `json:"classes"` // by column
-	Version  string              `json:"version"` // changes with the rows, for shardfeed.write
-	Rows     int                 `json:"rows"`
-	Batches  int                 `json:"batches"` // of this rank in an epoch
-	Order    string              `json:"order"`   // as in a sampler.Cursor
-	Samples  int                 `json:"samples"` // pipeline.Pipeline.Samples
-	Sources  bool                `json:"sources"` // whether batches have them
-	Origins  bool                `json:"origins"` // the same
-	Slots    bool                `json:"slots"`   // whether a rank gets neighbouring positions
-	Buckets  string              `json:"buckets"` // pipeline.Pipeline.Buckets
-	Streams  bool                `json:"streams"` // pipeline.Pipeline.HasStreams
-	Endless  bool                `json:"endless"` // pipeline.Pipeline.Endless
-	Workers  int                 `json:"workers"`
-	Prefetch int                 `json:"prefetch"`
-	Window   int                 `json:"window"`
+	Columns    []Column            `json:"columns"` // of the batches
+	Stored     []Column            `json:"stored"`  // of the pipeline, even if the batches have none
+	Names      []string            `json:"names"`   // the keys of a row, with Request.AsRows
+	Classes    map[string][]string `json:"classes"` // class names, by column
+	Version    string              `json:"version"` // changes if the rows do; for shardfeed.write
+	Rows       int                 `json:"rows"`
+	Batches    int                 `json:"batches"` // of this rank in an epoch
+	Order      string              `json:"order"`   // as in a sampler.Cursor
+	Samples    int                 `json:"samples"` // pipeline.Pipeline.Samples
+	Sources    bool                `json:"sources"` // whether a batch has the source of each sample
+	Origins    bool                `json:"origins"` // whether a batch has the file and row of each sample
+	Contiguous bool                `json:"slots"`   // whether a rank gets consecutive rows of the global batch
+	Buckets    string              `json:"buckets"` // pipeline.Pipeline.Buckets
+	Streams    bool                `json:"streams"` // pipeline.Pipeline.HasStreams
+	Endless    bool                `json:"endless"` // pipeline.Pipeline.Endless
+	Workers    int                 `json:"workers"`
+	Prefetch   int                 `json:"prefetch"`
+	MaxAhead   int                 `json:"window"` // the most batches that Go sends before the loop takes them
 
 	// Snapshots are those of pipeline.Pipeline.Snapshots. Python sends them back in later requests.
 	Snapshots [][]byte `json:"snapshots"`
@@ -160,13 +148,13 @@ type Column struct {
 	Fields map[string]batch.Type `json:"fields,omitempty"` // of the numbers in objects, by flat name
 }
 
-// Call asks for one thing.
+// Call asks an open pipeline for one thing. Results are JSON, unless a field says otherwise.
 type Call struct {
 	// Table is the number of the table that the call is for, in [ServeTables].
 	Table int64
 
-	// Resume asks for the epoch and the number of batches to skip that continue a run, and for
-	// Table.Order from now on.
+	// Resume continues a run from a cursor. The result has the epoch, the number of batches to skip, and
+	// the new value of Table.Order.
 	Resume *sampler.Cursor
 	// Stats has the times that Python has measured. The result adds those of the pipeline, and
 	// names the bottleneck.
@@ -191,37 +179,42 @@ type Call struct {
 	Units bool
 	// Lost asks for pipeline.Pipeline.LostRows.
 	Lost bool
-	// Waiting asks what reads wait for, if Request.Timeout is set. The result is a text.
+	// Waiting asks what the reads are waiting for, for the message of a timeout. The result is a text.
 	Waiting bool
-	// Warnings asks for nothing but the warnings that wait. The loop calls it if a worker has seen one.
+	// Warnings asks only for the queued warnings. The loop calls it if a worker has seen one.
 	Warnings bool
 
-	// Seek says where a pass over streams begins. It is answered with warnings.
+	// Seek says at which step a loop over streams begins. Go warns if it takes long to get there.
 	Seek *batch.Step
 	// Jump has the arguments of pipeline.Pipeline.Jump.
 	Jump *[2]batch.Step
-	// Describe asks for the Table with the columns of packed streams. It needs a worker.
+	// Describe asks for the Table again, with the columns that the transforms of streams make. Go runs the
+	// transforms on a few rows, so a worker must have enlisted.
 	Describe bool
-	// Bookmarks asks for those of the cursor whose next step is this one.
+	// Bookmarks asks for the bookmarks of the cursor that resumes with this step.
 	Bookmarks *batch.Step
 	// Origin asks for pipeline.Pipeline.Origin of a sample.
 	Origin *int
 	// Origins asks for pipeline.Pipeline.Origins of some samples, as appendOrigins encodes them.
 	Origins []int
-	// Enlist gives the socket to the worker with this number, or with jobs.Loop to the loop.
+	// Enlist turns the socket into a job socket. The value is the worker's number, or jobs.Loop.
 	Enlist *int
 }
 
 // Replacement names one of the rows that pipeline.Pipeline.Replacements yields. Try counts from 0.
 type Replacement struct{ Epoch, Sample, Try int }
 
-// Failure is an error for the other process.
+// Failure is an error, as Python receives it.
 type Failure struct {
 	Error string `json:"error"`
-	// Kind is "missing" if there is no such file, "value" if an option is wrong,
-	// "data" if the data can't be read, and "closed" if Call.Table isn't open. It is "transform" if a
-	// Stream's transform has raised an exception, and "worker" if a worker that runs it has ended.
-	// Error then names the transform and the row.
+	// Kind chooses the exception:
+	//
+	//	missing    there is no such file
+	//	value      an option is wrong
+	//	data       the data can't be read
+	//	closed     Call.Table isn't open
+	//	transform  a Stream's transform has raised an exception; Error names the transform and the row
+	//	worker     a worker of that transform has ended; Error names its job, if it had one
 	Kind string `json:"kind"`
 	// Exception is the pickle of the transform's exception.
 	Exception []byte `json:"exception,omitempty"`
@@ -229,6 +222,7 @@ type Failure struct {
 	OfRow bool `json:"of_row,omitempty"`
 }
 
+// encode appends numbers to a message.
 func encode(to []byte, values ...int64) []byte {
 	for _, v := range values {
 		to = binary.NativeEndian.AppendUint64(to, uint64(v))
@@ -236,6 +230,7 @@ func encode(to []byte, values ...int64) []byte {
 	return to
 }
 
+// decode returns the numbers of a message.
 func decode(message []byte) (values []int64) {
 	for ; len(message) >= 8; message = message[8:] {
 		values = append(values, int64(binary.NativeEndian.Uint64(message)))

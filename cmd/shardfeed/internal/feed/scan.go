@@ -16,7 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// rowBits is the number of bits that a sample of a scan has for the row. The file's number is above them.
+// A sample number of a scan has the row in its low rowBits bits, and the file's number above them.
 const rowBits = 36
 
 // scanWindow limits the rows of one call. Decoded images are much larger than their files.
@@ -27,19 +27,19 @@ type scan struct {
 	cfg     pipeline.Config
 	stream  *shards.Stream
 	scanner *shards.Scanner
-	files   []int          // the numbers of those that it reads
-	first   *shards.Window // which stays open for the rows.Reader, or nil
+	files   []int          // the numbers of the files that are left; the first is being read
+	first   *shards.Window // stays open, because the rows.Reader uses its table; may be nil
 	bad     atomic.Int64   // rows that were left out
 }
 
 // scanned describes the result of Call.Next.
 type scanned struct {
-	File  string   `json:"file"`  // that has all the rows; "" after the last file
+	File  string   `json:"file"`  // all rows of a call are from this file; "" after the last file
 	Names []string `json:"names"` // the keys of the rows
 	Bad   int64    `json:"bad"`   // rows that were left out so far
 }
 
-// openScan is open for Request.Scan.
+// openScan opens the files of Request.Scan.
 func (s *server) openScan(ctx context.Context, cfg pipeline.Config) (err error) {
 	r, t := s.request, &s.table
 	c := &scan{cfg: cfg, files: r.Scan.Files}
@@ -52,7 +52,7 @@ func (s *server) openScan(ctx context.Context, cfg pipeline.Config) (err error) 
 		return err
 	}
 	opts.Skipped = func(err error) {
-		if r.Scan.Rows { // or else the process that reads the rows reports it
+		if r.Scan.Rows { // otherwise, the process that reads the rows will report it
 			c.bad.Add(1)
 			r.Warn("skipping a row: " + redact.Text(err.Error()))
 		}
@@ -103,7 +103,7 @@ func (s *server) nextRows(ctx context.Context) ([]byte, error) {
 		payload, err = s.encodeWindow(ctx, w)
 	}
 	if fault.KindOf(err) == fault.BadOption {
-		return nil, refusal{err}
+		return nil, invalidRequest{err}
 	}
 	if err != nil && (w != nil || err != io.EOF) {
 		return nil, err
@@ -114,13 +114,14 @@ func (s *server) nextRows(ctx context.Context) ([]byte, error) {
 	return append(append(binary.NativeEndian.AppendUint64(nil, uint64(len(text))), text...), payload...), err
 }
 
-// encodeWindow returns the payload with the rows of a window of the current file, and closes that.
+// encodeWindow returns the payload with the rows of a window of the current file, and closes the window,
+// unless it is the first.
 func (s *server) encodeWindow(ctx context.Context, w *shards.Window) ([]byte, error) {
 	c := s.scan
 	if s.rows == nil {
 		c.first = w
 		if err := s.readLike(ctx, w.Table); err != nil {
-			return nil, refusal{err}
+			return nil, invalidRequest{err}
 		}
 	} else {
 		defer w.Close()
@@ -143,7 +144,7 @@ func (s *server) encodeWindow(ctx context.Context, w *shards.Window) ([]byte, er
 // name returns the name of the current file.
 func (c *scan) name() string { return c.stream.Files()[c.files[0]].Name }
 
-// next returns the next window, or io.EOF. A window has rows of one file, so that they don't depend on
+// next returns the next window, or io.EOF. A window has rows of one file, so that its rows don't depend on
 // which other files are read.
 func (c *scan) next(ctx context.Context) (*shards.Window, error) {
 	for ; len(c.files) > 0; c.files = c.files[1:] {
@@ -154,7 +155,7 @@ func (c *scan) next(ctx context.Context) (*shards.Window, error) {
 			c.scanner = c.stream.Scan(ctx, []string{c.name()}, 0, scanWindow)
 		}
 		w, err := c.scanner.Next()
-		if err != io.EOF { // a file that is cut short may wrap it
+		if err != io.EOF { // not errors.Is: the error of a truncated file may wrap io.EOF
 			return w, err
 		}
 		c.scanner.Close()

@@ -18,7 +18,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Show sets the hooks that print progress and skipped rows. Its result is called when
+// Show sets the hooks that print progress and skipped rows. The caller calls done when
 // the data is open.
 type Show func(*shards.Options) (done func())
 
@@ -34,24 +34,24 @@ type server struct {
 	rows     *rows.Reader // nil without Request.AsRows
 	scan     *scan        // nil without Request.Scan
 	warnings warnings
-	// encodedCalls has the encoded candidates of each call of a transform, by a weak pointer to the first.
+	// encodedCalls caches the results of encodeCall. The key is a weak pointer to the first candidate.
 	encodedCalls sync.Map
-	waits        waits
+	stall        stallCause
 	jobs         jobs.Queue
 	arena        *arena
-	streams      map[int64]*stream // used by handle only
+	iterations   map[int64]*iteration // used by handle only
 
 	describing sync.Mutex // is held while the columns of streams are set
 	described  bool
 
-	mu    sync.Mutex
-	given map[int64]*batch.Batch // that Python has, by slot
+	mu   sync.Mutex
+	lent map[int64]*batch.Batch // the batches that Python has, by buffer
 }
 
-// Serve answers Python at the other end of the socket until that closes the socket or ends. It
-// takes ownership of the socket.
+// Serve runs the pipeline of a Loader, until Python closes the message socket or ends. It takes
+// ownership of the socket.
 func Serve(socket int, show Show) (err error) {
-	s := &server{streams: map[int64]*stream{}, given: map[int64]*batch.Batch{}}
+	s := &server{iterations: map[int64]*iteration{}, lent: map[int64]*batch.Batch{}}
 	if s.socket, err = unixConn(socket); err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func Serve(socket int, show Show) (err error) {
 		if err != nil {
 			return err
 		}
-		if s.pipeline == nil && !s.greet(ctx, c, show) {
+		if s.pipeline == nil && !s.answerRequest(ctx, c, show) {
 			return c.socket.Close()
 		}
 		s.running.Go(func() { answerCalls(ctx, c, func(call Call) { s.answerCall(ctx, c, call) }) })
@@ -84,13 +84,14 @@ func Serve(socket int, show Show) (err error) {
 	return nil
 }
 
-// message is a message from Python. rights is valid until the next one.
+// message is a message from Python. rights has the descriptor that came with it, and is valid until
+// the next message.
 type message struct {
 	values []int64
 	rights []byte
 }
 
-// messages yields the messages from Python, until that closes the socket.
+// messages yields the messages from Python, until Python closes the socket.
 func messages(socket *net.UnixConn) iter.Seq2[message, error] {
 	return func(yield func(message, error) bool) {
 		data, rights := make([]byte, 1<<16), make([]byte, 64)
@@ -110,8 +111,8 @@ func messages(socket *net.UnixConn) iter.Seq2[message, error] {
 	}
 }
 
-// unixConn takes ownership of a socket. Package net waits for messages without a system call,
-// which would take a core from the workers for some milliseconds.
+// unixConn takes ownership of a socket. Package net waits in the runtime's poller. A blocking system
+// call would keep a core from the pipeline's workers for some milliseconds.
 func unixConn(socket int) (*net.UnixConn, error) {
 	f := os.NewFile(uintptr(socket), "socket")
 	defer f.Close()
@@ -137,6 +138,7 @@ func (s *server) share(fd, size, count int) error {
 	return err
 }
 
+// write sends a message to Python.
 func (s *server) write(message []byte) error {
 	s.send.Lock()
 	defer s.send.Unlock()

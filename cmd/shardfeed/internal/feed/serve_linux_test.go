@@ -25,10 +25,10 @@ import (
 // client is the other end of the socket, as Python's Loader is.
 type client struct {
 	*testing.T
-	socket int
-	table  Table
-	slots  [][]byte
-	served chan error
+	socket  int
+	table   Table
+	buffers [][]byte
+	served  chan error
 
 	skipped []string
 }
@@ -134,8 +134,8 @@ func (c *client) receive() []byte {
 		}
 		unix.Close(fds[0])
 		c.Cleanup(func() { unix.Munmap(memory) })
-		for slot := range slices.Chunk(memory, size) {
-			c.slots = append(c.slots, slot)
+		for buffer := range slices.Chunk(memory, size) {
+			c.buffers = append(c.buffers, buffer)
 		}
 	}
 }
@@ -162,8 +162,8 @@ func TestServe(t *testing.T) {
 		if len(m) != 5+2+2 || m[0] != 5 || m[2] != int64(rows) || m[3] != 0 {
 			t.Fatalf("batch %d: %v", i, m)
 		}
-		slot := c.slots[m[1]]
-		samples, numbers := decode(slot[m[4]:][:8*rows]), decode(slot[m[5]:][:8*rows])
+		buffer := c.buffers[m[1]]
+		samples, numbers := decode(buffer[m[4]:][:8*rows]), decode(buffer[m[5]:][:8*rows])
 		if !slices.Equal(samples, numbers) || samples[0] != int64(first) || samples[rows-1] != int64(first+rows-1) {
 			t.Fatalf("batch %d: samples %v, numbers %v", i, samples, numbers)
 		}
@@ -171,13 +171,13 @@ func TestServe(t *testing.T) {
 		for _, n := range numbers {
 			items += int(n)
 		}
-		if m[8] != int64(items) || slot[m[6]+int64(4*items)-4] != byte(first+rows-1) {
+		if m[8] != int64(items) || buffer[m[6]+int64(4*items)-4] != byte(first+rows-1) {
 			t.Fatalf("batch %d: %d tokens, want %d", i, m[8], items)
 		}
 		c.send(2, 5, 1, m[1])
 	}
-	if len(c.slots) > 64 {
-		t.Errorf("%d slots for a loop that keeps no batch", len(c.slots))
+	if len(c.buffers) > 64 {
+		t.Errorf("%d buffers for a loop that keeps no batch", len(c.buffers))
 	}
 }
 
@@ -186,19 +186,19 @@ func TestServe(t *testing.T) {
 func TestServeKept(t *testing.T) {
 	c := connect(t, fields{"Path": write(t, 50), "BatchSize": 1, "Order": "shuffled", "Tail": "pad", "Columns": []string{"number"}})
 	c.send(0, 1, 0, 0, 1)
-	slots := map[int64]int64{} // samples by slot
+	buffers := map[int64]int64{} // samples by buffer
 	for range 50 {
 		m := decode(c.receive())
-		if _, twice := slots[m[1]]; twice {
-			t.Fatalf("slot %d was used twice", m[1])
+		if _, twice := buffers[m[1]]; twice {
+			t.Fatalf("buffer %d was used twice", m[1])
 		}
-		slots[m[1]] = decode(c.slots[m[1]][m[4]:])[0]
+		buffers[m[1]] = decode(c.buffers[m[1]][m[4]:])[0]
 		c.send(2, 1, 1)
 	}
 	c.hangUp() // the memory stays
-	for slot, sample := range slots {
-		if got := decode(c.slots[slot][:8])[0]; got != sample {
-			t.Errorf("slot %d: number %d, want %d", slot, got, sample)
+	for buffer, sample := range buffers {
+		if got := decode(c.buffers[buffer][:8])[0]; got != sample {
+			t.Errorf("buffer %d: number %d, want %d", buffer, got, sample)
 		}
 	}
 }
@@ -215,11 +215,11 @@ func TestServeStreams(t *testing.T) {
 	for step, late := int64(9), 0; step < 500; {
 		m := decode(c.receive())
 		if m[0] == 2 {
-			if first := decode(c.slots[m[1]][m[5]:][:8])[0]; first != step%10*5 {
+			if first := decode(c.buffers[m[1]][m[5]:][:8])[0]; first != step%10*5 {
 				t.Fatalf("step %d begins with row %d", step, first)
 			}
 			step++
-		} else if late++; late > c.table.Window {
+		} else if late++; late > c.table.MaxAhead {
 			t.Fatal("the first stream goes on")
 		}
 		c.send(2, m[0], 1, m[1])
@@ -236,7 +236,7 @@ func TestServeOwnSampler(t *testing.T) {
 	c.send(append([]int64{4, 1, 0}, half...)...)
 	m := decode(c.receive())
 	for _, at := range m[4:6] {
-		if got := decode(c.slots[m[1]][at:][:8*m[2]]); !slices.Equal(got, slices.Repeat(half, 2)) {
+		if got := decode(c.buffers[m[1]][at:][:8*m[2]]); !slices.Equal(got, slices.Repeat(half, 2)) {
 			t.Errorf("the batch has %v", got)
 		}
 	}
@@ -267,7 +267,7 @@ func TestServeBadImages(t *testing.T) {
 			c.send(0, int64(stream), 0, int64(skip), 1)
 			for i := skip; i < 3; i++ {
 				m := decode(c.receive())
-				if got := decode(c.slots[m[1]][m[4]:][:8*4]); !slices.Equal(got, want[4*i:][:4]) {
+				if got := decode(c.buffers[m[1]][m[4]:][:8*4]); !slices.Equal(got, want[4*i:][:4]) {
 					t.Errorf("batch %d has the samples %v, want %v", i, got, want[4*i:][:4])
 				}
 				c.send(2, int64(stream), 1, m[1])

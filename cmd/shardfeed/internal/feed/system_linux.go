@@ -25,7 +25,7 @@ func sharedMemory(size int, share func(fd int) error) ([]byte, error) {
 	return memory, share(fd)
 }
 
-// mapShared maps all the memory of a descriptor, and closes that.
+// mapShared maps all the memory of a descriptor, and closes the descriptor.
 func mapShared(fd int) ([]byte, error) {
 	defer unix.Close(fd)
 	var info unix.Stat_t
@@ -35,8 +35,8 @@ func mapShared(fd int) ([]byte, error) {
 	return unix.Mmap(fd, 0, int(info.Size), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 }
 
-// populate allocates the pages of shared memory, in a third less time than their faults would take.
-// Kernels before 5.14 refuse that, and leave it to the faults.
+// populate allocates the pages of shared memory, in a third less time than page faults would take.
+// Kernels before 5.14 refuse the call. The pages then come from faults.
 func populate(memory []byte) {
 	if len(memory) > 0 {
 		_ = unix.Madvise(memory, unix.MADV_POPULATE_WRITE)

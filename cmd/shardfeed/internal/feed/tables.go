@@ -23,7 +23,7 @@ type table struct {
 	ready bool
 }
 
-// ServeTables reads rows for all Datasets of a Python process, until that closes the socket or
+// ServeTables reads rows for all Datasets of a Python process, until Python closes the message socket or
 // ends. It takes ownership of the socket.
 func ServeTables(socket, parent int, show Show) error {
 	conn, err := unixConn(socket)
@@ -111,7 +111,7 @@ func (t *table) answerIfOpen(c caller, call Call) bool {
 func (t *table) serve(c caller, show Show) {
 	stop := context.AfterFunc(t.ctx, func() { c.socket.Close() }) // Python may have been interrupted in its Request
 	t.using.Lock()
-	t.ready = t.greet(t.ctx, c, show)
+	t.ready = t.answerRequest(t.ctx, c, show)
 	t.using.Unlock()
 	stop()
 	c.socket.Close()
@@ -125,7 +125,7 @@ func (t *table) serve(c caller, show Show) {
 	}
 	t.scan.close()
 	t.pipeline, t.rows, t.scan = nil, nil, nil
-	if t.request.Operation != nil { // which may have had a value for each row
+	if t.request.Operation != nil { // its arrays may have been large
 		debug.FreeOSMemory()
 	}
 }

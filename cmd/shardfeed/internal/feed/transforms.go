@@ -31,7 +31,7 @@ func (s *server) streamedData(r Request, cfg pipeline.Config, tokens string) pip
 }
 
 // warnOfExceptions changes the hooks of opts, so that Python warns of each row whose transform has
-// raised an exception. A lost file has a warning already, so it isn't printed too.
+// raised an exception. Other skipped rows are printed as before, unless they have had a warning.
 func (s *server) warnOfExceptions(opts *shards.Options) {
 	skipped := opts.Skipped
 	opts.Skipped = func(err error) {
@@ -55,23 +55,24 @@ func (s *server) describe(ctx context.Context) ([]byte, error) {
 	if !s.described {
 		if s.rows != nil {
 			if err := s.rows.Prepare(); err != nil {
-				return nil, refusal{err}
+				return nil, invalidRequest{err}
 			}
 		}
 		if err := s.setColumns(); err != nil {
-			return nil, refusal{err}
+			return nil, invalidRequest{err}
 		}
 		s.described = true
 	}
 	return json.Marshal(s.table)
 }
 
-// readingError returns the error for Python of a read in a context from jobs.Queue.Watch. Streams
-// find wrong options and transforms only while they read, and another try won't help.
+// readingError returns the error that Python should get for a failed read. ctx must come from
+// jobs.Queue.Watch. A stream notices a wrong option or transform only while it reads, so such an error
+// becomes an invalidRequest, as it would if the opening had found it.
 func (s *server) readingError(ctx context.Context, err error) error {
 	err = jobs.Cause(ctx, err)
 	if _, bad := errors.AsType[*batch.SampleError](err); !bad && s.table.Streams && fault.KindOf(err) == fault.BadOption {
-		return refusal{err}
+		return invalidRequest{err}
 	}
 	return err
 }

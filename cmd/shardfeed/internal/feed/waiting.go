@@ -6,13 +6,13 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// waits follows what the pipeline waits for.
-type waits struct {
+// stallCause remembers what the pipeline is waiting for, so that Python's timeout error can name it.
+type stallCause struct {
 	current atomic.Pointer[string]
 }
 
-// follow adds to the hooks of opts.
-func (w *waits) follow(opts *shards.Options) {
+// follow wraps opts.Stalled, to learn of each stall.
+func (w *stallCause) follow(opts *shards.Options) {
 	stalled := opts.Stalled
 	opts.Stalled = func(p shards.Progress, over bool) {
 		if stalled != nil {
@@ -26,8 +26,8 @@ func (w *waits) follow(opts *shards.Options) {
 	}
 }
 
-// cause says what reads wait for now, or returns "".
-func (w *waits) cause() string {
+// cause says what the reads are waiting for, or returns "".
+func (w *stallCause) cause() string {
 	if cause := w.current.Load(); cause != nil {
 		return *cause
 	}
@@ -36,7 +36,7 @@ func (w *waits) cause() string {
 
 func causeOf(p shards.Progress) string {
 	if p.Waiting != "" {
-		return short(p.Waiting)
+		return truncated(p.Waiting)
 	}
-	return short(p.Source)
+	return truncated(p.Source)
 }

@@ -2,16 +2,20 @@ package feed
 
 import "sync"
 
-// warnings carries warnings to Python, where each must arrive before the batches that it concerns.
+// warnings carries warnings to Python. Each must arrive before the batches that it concerns. There are
+// three routes:
 //
-// If Go makes the batches, a warning goes ahead of them on their socket. If Python makes them from
-// rows, it waits for the next call of the loop. Answers to workers show that it waits, since the
-// loop may take their batches in another order, or never.
+//   - While the loop waits for a call that may warn, such as the Request, warnings go to that call's socket.
+//     See redirect.
+//   - Otherwise, if Go makes the batches, they go on the message socket, ahead of the batches. See sendTo.
+//   - Otherwise they are queued, until the loop's next call takes them. See flush. A worker must not take
+//     them, because the loop may use that worker's batch late, or never. A worker's call only gets a copy
+//     of the first, which tells the loop to call. See peek.
 type warnings struct {
-	mu      sync.Mutex
-	send    func(string) // or nil
-	first   func(string) // takes the place of send, unless it is nil
-	waiting []string
+	mu       sync.Mutex
+	send     func(string) // set by sendTo, or nil
+	override func(string) // set by redirect, or nil
+	queued   []string
 }
 
 func (w *warnings) add(text string) {
@@ -20,15 +24,16 @@ func (w *warnings) add(text string) {
 	}
 }
 
-// route passes a warning to a redirection, or lets it wait, or returns the function that must send it.
+// route sends a redirected warning, or queues the warning. If it does neither, it returns the function that
+// the caller must send it with.
 func (w *warnings) route(text string) func(string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
-	case w.first != nil:
-		w.first(text)
+	case w.override != nil:
+		w.override(text)
 	case w.send == nil:
-		w.waiting = append(w.waiting, text)
+		w.queued = append(w.queued, text)
 	default:
 		return w.send
 	}
@@ -45,32 +50,32 @@ func (w *warnings) sendTo(send func(string)) {
 // redirect sends warnings to the socket of a call. When restore returns, all of them have been sent.
 // Call it before the answer, after which Python no longer reads that socket.
 func (w *warnings) redirect(send func(string)) (restore func()) {
-	set := func(first func(string)) {
+	set := func(override func(string)) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		w.first = first
+		w.override = override
 	}
 	set(send)
 	return func() { set(nil) }
 }
 
-// flush sends the warnings that wait.
+// flush sends the queued warnings, and empties the queue.
 func (w *warnings) flush(send func(string)) {
 	w.mu.Lock()
-	waiting := w.waiting
-	w.waiting = nil
+	queued := w.queued
+	w.queued = nil
 	w.mu.Unlock()
-	for _, text := range waiting {
+	for _, text := range queued {
 		send(text)
 	}
 }
 
-// show sends the first warning that waits, if there is one. It goes on waiting.
-func (w *warnings) show(send func(string)) {
+// peek sends the first queued warning, if there is one, and leaves it in the queue.
+func (w *warnings) peek(send func(string)) {
 	w.mu.Lock()
-	waiting := w.waiting
+	queued := w.queued
 	w.mu.Unlock()
-	if len(waiting) > 0 {
-		send(waiting[0])
+	if len(queued) > 0 {
+		send(queued[0])
 	}
 }

@@ -13,12 +13,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// describeWhole tells shardfeed.write what its source has in batches: the units of times, and the
-// types of the numbers in objects. The whole columns of rows don't tell, so it opens those columns
-// again as flat ones.
+// describeWhole sets Column.Unit and Column.Fields in Table.Stored. shardfeed.write needs them to store times
+// and the numbers in objects with the types that its source has. Columns that are opened for whole rows don't
+// have those types, so describeWhole opens them again as flat columns.
 func (s *server) describeWhole(ctx context.Context) {
 	r := s.request
-	if r.Keep != rows.KeepAll || r.Scan != nil && r.Scan.Known != nil { // an earlier process has told
+	if r.Keep != rows.KeepAll || r.Scan != nil && r.Scan.Known != nil { // Python has them from an earlier process
 		return
 	}
 	var whole []string
@@ -57,9 +57,9 @@ func fieldTypes(column string, flat []shards.Column) map[string]batch.Type {
 	return types
 }
 
-// flatColumns returns the finest unit that some columns have in the paths of a request, and their
-// flat columns in each path. It leaves out files that give no batches, and pipes, which can be read
-// only once.
+// flatColumns opens some columns in each path of a request. It returns the finest time unit of each, and
+// all flat columns that they consist of. It leaves out paths that can't be opened so, and pipes, which can
+// be read only once.
 func (r Request) flatColumns(ctx context.Context, columns []string) (units map[string]time.Duration, flat []shards.Column) {
 	if r.Operation != nil {
 		finest := map[string]time.Duration{}
