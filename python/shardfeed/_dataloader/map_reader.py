@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Callable
 from numbers import Integral
 from time import perf_counter
@@ -17,6 +18,7 @@ from .._batches.collate import torch_collator
 from .._data.bad_rows import ALL
 from .._data.holdout import Holdout, replaces_rows
 from .._deferred import Recorder
+from .._feed.launch import check_before_forks
 from .._loading.allowed import known_rows
 from .._loading.ranks import local_ranks, ranks_on_my_cores
 from .._native import NativeRunner, Report, Settings, Tally, stock
@@ -260,6 +262,8 @@ def native_settings(loader: Any, tally: Tally) -> Settings:
     has_images = bool(settings.verdicts) or has_image_folder(loader.dataset) or uses_array_reader(loader.dataset)
     if not settings.obstacle and loader.num_workers and has_images:
         stock.changed()  # it reads the libraries' code once, and the forks of each pass inherit that
+    if not settings.obstacle and loader.num_workers and (has_images or "PIL.Image" in sys.modules):
+        check_before_forks()
     return settings
 
 
