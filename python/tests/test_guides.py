@@ -184,6 +184,29 @@ def test_object_storage(guide, torch, tmp_path):
     torch.testing.assert_close(torch.load("checkpoint.pt")["model"], expected, rtol=0, atol=0)
 
 
+def test_from_pytorch(guide, torch):
+    page = guide("../start/pytorch.md")
+    first, second = page.lines
+    whole, _ = page.python(first)
+    assert whole.startswith("step 300: loss")
+    resumed, _ = page.python(second)
+    assert resumed == "resuming after step 280\n" + whole
+
+
+def test_streams(guide, torch):
+    page = guide("streams.md")
+    corpus, train, train_on_three = page.lines
+    page.python(corpus)
+    whole, whole_steps = page.python(train)
+    assert [line.split()[0] for line in whole.splitlines()] == [str(step) for step in range(25)]
+
+    resumed, resumed_steps = page.python(train_on_three)
+    assert resumed.splitlines() == whole.splitlines()[20:]
+    for step in range(20, 25):
+        assert len(resumed_steps[0, 0, step]) == 12
+        assert resumed_steps[0, 0, step] == whole_steps[0, 0, step]
+
+
 def test_pretraining(guide, torch):
     tokenizers = pytest.importorskip("tokenizers")
     pytest.importorskip("transformers.models.llama.modeling_llama")  # once, for all ranks

@@ -1,8 +1,7 @@
-"""The example for Streams runs, and its guide shows its code and its output."""
+"""The example for Streams runs, and its guide shows its output. test_guides.py runs the guide's own program."""
 
 import multiprocessing
 import os
-import re
 import subprocess
 import sys
 import warnings
@@ -14,17 +13,6 @@ import pytest
 ROOT = Path(__file__).parents[2]
 EXAMPLE = ROOT / "examples/python/stream.py"
 GUIDE = (ROOT / "docs/guides/streams.md").read_text(encoding="utf-8")
-
-
-def unindent(text):
-    return "\n".join(line.strip() for line in text.splitlines())
-
-
-def test_guide_has_the_code_of_the_example():
-    programs = re.findall("```python\n(.*?)```", GUIDE, re.S)
-    assert len(programs) == 3
-    for program in programs:
-        assert unindent(program) in unindent(EXAMPLE.read_text(encoding="utf-8"))
 
 
 def run_forked(command, stderr, text):
