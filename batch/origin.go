@@ -11,6 +11,8 @@ type Origin struct {
 	// program's own data, whose Row is the number that its Read has got.
 	File string
 	// Row counts from 0 in the file. Rows that were filtered or skipped as bad count too.
+	// Headers, and blank lines of JSON and CSV, aren't rows. In a tar archive, Row counts samples. In
+	// a folder of images, audio or video, File is the row's own file, or archive.zip/member, and Row is 0.
 	Row int
 
 	// Candidates is set if the transform of a stream hasn't said which of its rows has made the

@@ -37,10 +37,14 @@ type Streaming struct {
 	// Lanes is the number of files that all ranks together read at a time. The default is as many as
 	// can get equal shares of the bytes, up to the global batch, and up to about 64. Ranks that share
 	// a lane all read and transform it.
+	//
+	// With Pack, the limit is an eighth of the global batch if this is more. In a mixture, a source with
+	// under a quarter of the weight gets fewer lanes, down to 8.
 	Lanes int
 	// Window is the number of rows that a lane shuffles and packs together. The default is 8,192 rows
 	// or 8 MiB. For Pack, it is 768 bytes for each token of a packed row, from 1 to 32 MiB, or
-	// 131,072 rows.
+	// 131,072 rows. A packed default window then takes in the following ones until its rows have
+	// 0.25 % padding, it has 100 rows, or the pass ends. So rows stay full under a selective filter.
 	Window int
 
 	// Foreign is plumbing for a Transform that another process runs. That gets its rows as with

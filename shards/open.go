@@ -34,6 +34,10 @@ import (
 //
 // Open doesn't read the rows of Arrow files, unless Options.Checksums is set. It reads the
 // lengths of lists in lists, which must be the same.
+//
+// Remote data is fetched in these pieces: a row group of Parquet, with only the chosen columns; a slice of
+// 32 to 64 MiB of an uncompressed .npy file in C order, or of tokens without Options.Documents; 128 MiB of
+// the files in a folder; and otherwise a file.
 func Open(path string, opts Options) (*Table, error) {
 	given := opts
 	defer opts.monitor(path)()

@@ -1,4 +1,3 @@
-// Package source lists and reads files, wherever they lie.
 package source
 
 import (

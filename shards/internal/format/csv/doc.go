@@ -29,7 +29,8 @@
 // A column gets the first of bool, int64, uint64, float64 and string that holds all its values, unless
 // Options.Types has one (types.go). It stays text, with a warning, if a number type would change a value:
 // for integers beyond 64 bits, 1e999, and fractions beside an integer that float64 would round. Between
-// files, only the first 32 KiB of up to 32 files are checked for such integers.
+// files, only the first 32 KiB of up to 32 files are checked for such integers. One elsewhere is
+// rounded, with a warning.
 //
 // An empty field is null. Among numbers or booleans, so are NA, N/A, n/a, #N/A, <NA>, NaN, nan, NAN, -NaN,
 // -nan, null, NULL and None. In a column of text, "" is empty text, unless all fields are quoted or there
