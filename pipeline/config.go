@@ -61,11 +61,11 @@ type Config struct {
 	// length or other sources, or files were appended between epochs. Each source keeps its position.
 	//
 	// New weights hold from the next step on. An epoch goes on to its new length, or ends at once if it is
-	// past that. An added source begins with its first row; without names, add it at the end. Removing a
-	// source needs names, and the cursor keeps its position in case it is added again. A source with
-	// appended files first finishes its old rows. The new files must sort after the old ones, and can't be
-	// under a selection, a split or row weights, since the old rows would move. Only the outermost mixture
-	// can change. Later resumes don't need the option.
+	// past that. An added source begins with its first row, and a removed one keeps its position in case it
+	// is added again. Unless the mixture has names or a [Stream], sources can only be added at the end. A
+	// source with appended files first finishes its old rows. The new files must sort after the old ones,
+	// and can't be under a selection, a split or row weights, since the old rows would move. Only the
+	// outermost mixture can change. Later resumes don't need the option.
 	//
 	// A [Stream] may also have another transform, another packed length or a replaced file. That needs
 	// the cursors of all ranks, and each lane leaves out at most the rest of its window. Each rank then
