@@ -15,14 +15,15 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// streamPlan is the part of a plan that only runs with streams have.
+// streamPlan is the part of a plan that only runs with streams have. It connects the state of the
+// run (package streamstate), the rank's steps (sampler.EndlessRank) and the lanes (package stream).
 type streamPlan struct {
 	streamstate.Run
 	rank *sampler.EndlessRank
-	// loaded are the bookmarks of the cursor that the run has resumed from. The plan keeps them for the
-	// streams that it doesn't read, which a later change may add again.
+	// loaded has the bookmarks of the cursor from which the run has resumed. Later cursors pass on
+	// those of streams that were removed from the mixture, in case they are added again.
 	loaded streamstate.Bookmarks
-	starts map[int]stream.Start // by ID; nil if the run begins
+	starts map[int]stream.Start // by source ID; nil unless the run has resumed
 }
 
 // streams yields each stream of the run, with its part.
@@ -44,8 +45,9 @@ func (s *streamPlan) weights() (sum int) {
 	return sum
 }
 
-// slack returns how far the slots of a stream may be apart, in rows of a lane. That is a few turns,
-// and more after many changes of the global batch.
+// slack returns how many rows of a lane may lie between the slowest and the fastest of its slots.
+// That is the present distance, which grows with each change of the global batch, plus four rows
+// for each slot.
 func (s *streamPlan) slack(id int, start stream.Start) int {
 	apart := 0
 	for lane, passed := range start.Passed {
@@ -111,8 +113,8 @@ func (p *Pipeline) hasForeign() bool {
 	return slices.ContainsFunc(p.set.AllStreams(), func(s *stream.Stream) bool { return s.Foreign })
 }
 
-// bookmarks returns sampler.Cursor.Bookmarks for the position before a step. begun says that
-// some batches of that step have come.
+// bookmarks returns sampler.Cursor.Bookmarks for the position before a step, without the counts.
+// begun says that, with accumulation, some batches of that step were delivered.
 func (s *streamPlan) bookmarks(epoch, step int, begun bool) string {
 	words := streamstate.Bookmarks{Changed: slices.Clone(s.loaded.Changed), Allowed: s.loaded.Allowed}
 	passed := s.rank.Passed(epoch, step)
@@ -143,28 +145,30 @@ func (s *streamPlan) bookmarks(epoch, step int, begun bool) string {
 	return words.String()
 }
 
-// load gives the plan the bookmarks of a cursor, from which it goes on at a step. It fails if a
-// stream has changed, and some are missing.
+// load makes a stream.Start for each stream from the bookmarks and counts of a cursor. at is the
+// step at which the run goes on. load fails if a changed stream lacks bookmarks.
 func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.RunCounts, at sampler.Cursor, allowChanges bool) error {
 	s.loaded = words
 	s.starts = map[int]stream.Start{}
 	passed := s.rank.Passed(at.Epoch, at.Step)
 	reached := s.rank.Reached(at.Epoch, at.Step)
 	counted := len(counts) > 0 && counts.Conflict() == nil
-	partial := counted && counts.MissingRanks() != nil
-	stale := slices.ContainsFunc(counts, func(w tally.RankCounts) bool { return w.Since != nil })
+	coverage := stream.Coverage{
+		LacksRank: counted && counts.MissingRanks() != nil,
+		Stale:     slices.ContainsFunc(counts, func(w tally.RankCounts) bool { return w.Since != nil }),
+	}
+	hasAllCounts := counted && !coverage.LacksRank && !coverage.Stale
 	for _, part := range s.streams() {
 		id := part.ID
 		start := stream.Start{Marks: words.Of(id), Passed: passed[id], Reached: reached[id], OwnOnly: words.OwnOnly, AllowChanges: allowChanges}
-		start.First, start.End = s.rank.Lanes(len(start.Passed))
-		start.Partial = partial
-		start.Stale = stale
-		start.Exact = counted && !partial && !stale && !hasLostShare(counts, id)
-		start = start.BeforeSkip()
+		start.FirstLane, start.EndLane = s.rank.Lanes(len(start.Passed))
+		start.Coverage = coverage
+		start.Coverage.Exact = hasAllCounts && !hasLostShare(counts, id)
+		start = start.RewindToBookmarks()
 		changedBefore := slices.Contains(words.Changed, id)
 		start.Changed = changedBefore || s.Sources[id].HasChanged()
 		if changedBefore {
-			start.Slack = s.slack(id, start)
+			start.Coverage.Tolerance = s.slack(id, start)
 		}
 		s.starts[id] = start
 		if err := checkStart(start, changedBefore, slices.Contains(words.Allowed, id)); err != nil {
@@ -177,8 +181,10 @@ func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.RunCounts, a
 	return nil
 }
 
-// checkStart fails if a stream lacks bookmarks that it needs, because it has changed at an earlier
-// resume, may have, or changes now.
+// checkStart fails if a stream lacks bookmarks that it needs. changedBefore says that it has
+// changed at an earlier resume, and allowedBefore that it may have. Without changedBefore,
+// start.Changed means that the run state records another packed length or file, which the lanes
+// have yet to handle.
 func checkStart(start stream.Start, changedBefore, allowedBefore bool) error {
 	what := "has changed in this run"
 	var err error
@@ -199,7 +205,7 @@ func checkStart(start stream.Start, changedBefore, allowedBefore bool) error {
 	return nil
 }
 
-// hasLostShare reports whether a rank has lost its counts of a source.
+// hasLostShare reports whether some rank's counts of a source are incomplete.
 func hasLostShare(counts tally.RunCounts, id int) bool {
 	return slices.ContainsFunc(counts, func(w tally.RankCounts) bool { return id < len(w.Counts) && w.Counts[id].Lost })
 }
@@ -224,7 +230,7 @@ func JoinCursors(cursors ...sampler.Cursor) (sampler.Cursor, error) {
 	return joined.WithBookmarks(bookmarks...), nil
 }
 
-// resumeStreams is continuation for data with streams.
+// resumeStreams is continuation for data with streams. Package streamstate explains its steps.
 func (p *Pipeline) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error) {
 	saved, err := streamstate.Parse(c.Order)
 	if err != nil {
@@ -249,7 +255,7 @@ func (p *Pipeline) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error
 	if err != nil {
 		return nil, c, fmt.Errorf("sampler: the cursor doesn't fit the data: %w", err)
 	}
-	plan, at, err := p.resumeAt(plan, c, runstate.EpochPosition{Epoch: next.At[0], Position: next.At[1]}, next.Warnings)
+	plan, at, err := p.resumeAt(plan, c, next.At, next.Warnings)
 	if err != nil {
 		return nil, c, err
 	}

@@ -12,131 +12,15 @@ import (
 	"github.com/shardfeed/shardfeed/internal/fault"
 )
 
-// A run may go on with another transform, another packed length or a replaced file. Nothing tells of
-// a new transform but its results, so a resume that allows changes first makes the bookmarked sections
-// again. A lane whose sections agree with their bookmarks goes on exactly.
-//
-// In any other lane, nobody can tell which documents of the current window have come. So the lane is
-// jump: it leaves out the rest of that window, and its next row is the first of the next window. The
-// jump depends only on the bookmarks, so ranks that share a lane agree on it.
-//
-// Replaying a changed stream from its start would give other rows than the run has had. So from then on
-// each lane needs a bookmark, and the state says so. A rank also checks a few lanes that it doesn't
-// read, so that it learns of a change that its own lanes don't show. If there are more lanes, its state
-// says that one may have been jump.
+// This file finds out whether a stream has changed since its bookmarks were saved, and makes the
+// lanes jump that have. The package comment explains why.
 
-// probedLanes is the number of lanes that every rank checks.
+// probedLanes is the number of lanes that every rank checks, whether it reads them or not.
 const probedLanes = 8
 
-// Start says where a run goes on. The zero Start is the beginning.
-type Start struct {
-	Marks []Bookmark
-	// All rows of a lane before Passed have come, and none from Reached on.
-	Passed, Reached []int
-	// Exact says that each row that has come is in a section of Marks, or before it. The others up to
-	// Reached were skipped. Otherwise, Slack rows may have come without a bookmark: those between
-	// Passed and Reached of a jump, which get new documents although they won't come again.
-	Exact        bool
-	Slack        int
-	Partial      bool // the cursor is known to lack a rank
-	Stale        bool // the bookmarks are older than the cursor, since their process has ended
-	First, End   int  // of the rank's own lanes
-	OwnOnly      bool // the rank continues itself, so it needs no bookmarks of other lanes
-	AllowChanges bool
-	Changed      bool // since the run began
-}
-
-// needs reports whether the rank must have the bookmarks of a lane after a change.
-func (st Start) needs(lane int) bool { return !st.OwnOnly || st.owns(lane) }
-
-func (st Start) owns(lane int) bool { return st.First <= lane && lane < st.End }
-
-// byLane returns the bookmarks of each lane. A jump replaces those before it.
-func (st Start) byLane(lanes int) []bookmarks {
-	all := make([]bookmarks, lanes)
-	for _, mark := range st.Marks {
-		if _, taken := all[mark.lane].search(mark.before); !taken || !mark.isJump() {
-			all[mark.lane] = all[mark.lane].with(mark)
-		}
-	}
-	for _, mark := range st.Marks {
-		if mark.isJump() {
-			all[mark.lane] = slices.DeleteFunc(all[mark.lane], func(m Bookmark) bool { return m.before < mark.before })
-		}
-	}
-	return all
-}
-
-// BeforeSkip returns the Start as it was when the bookmarks were saved. A jump belongs there, so that
-// steps which were skipped since then leave out new rows.
-func (st Start) BeforeSkip() Start {
-	if st.Stale {
-		return st
-	}
-	st.Passed, st.Reached = slices.Clone(st.Passed), slices.Clone(st.Reached)
-	for lane, marks := range st.byLane(len(st.Passed)) {
-		if len(marks) == 0 {
-			continue
-		}
-		last := marks[len(marks)-1]
-		if last.until != (fileRow{}) && last.passed < st.Passed[lane] {
-			st.Passed[lane] = last.passed
-			st.Reached[lane] = min(st.Reached[lane], max(last.passed, last.before+last.rows))
-		}
-	}
-	return st
-}
-
-// given returns Passed and Reached of a lane, without rows that were skipped after its bookmarks.
-func (st Start) given(lane int, marks bookmarks) (passed, reached int) {
-	if !st.Exact || len(marks) == 0 {
-		return st.Passed[lane], st.Reached[lane]
-	}
-	last := marks[len(marks)-1]
-	return min(st.Passed[lane], last.before+last.rows), min(st.Reached[lane], last.before+last.rows)
-}
-
-// CanChange fails unless the bookmarks tell which window each lane has reached.
-func (st Start) CanChange() error {
-	if st.Exact {
-		return nil
-	}
-	if st.Partial && !st.OwnOnly {
-		return errNeedsAllRanks
-	}
-	if st.Stale {
-		return errors.New("its saved position has the bookmarks of an earlier step, since their process had ended: go on without the change, and make it from a later position")
-	}
-	for lane, marks := range st.byLane(len(st.Passed)) {
-		if st.needs(lane) && !marks.cover(st.Passed[lane], st.Slack) {
-			return errNeedsAllRanks
-		}
-	}
-	return nil
-}
-
-// CanGoOn fails unless each lane that was read has a bookmark, as a changed stream needs.
-func (st Start) CanGoOn() error {
-	if st.Partial && !st.OwnOnly {
-		return errNeedsAllRanks
-	}
-	for lane, marks := range st.byLane(len(st.Passed)) {
-		if st.needs(lane) && len(marks) == 0 && st.Reached[lane] > 0 && !st.Exact {
-			return errNeedsAllRanks
-		}
-	}
-	return nil
-}
-
-var errNeedsAllRanks = fault.Optionf("its earlier rows can't be made again after a change, and the saved position doesn't tell where each lane is: resume from the saved positions of all ranks, as they were saved. If they are, take a step with the change before you skip any")
-
-// LeavesUnchecked reports whether another rank may jump a lane without this rank learning of it.
-func (st Start) LeavesUnchecked() bool {
-	others := len(st.Passed) - (st.End - st.First)
-	return st.AllowChanges && len(st.Marks) > 0 && others > 0 && len(st.Passed) > probedLanes && !st.Partial
-}
-
-// check is the search for a change after a resume. Readers wait for it.
+// check is the search for a change after a resume. Resume creates it, the first reader begins it,
+// and all readers wait for it. If it succeeds, it removes itself from the order. If it fails, it
+// stays there with its error until Retry or Resume replaces it.
 type check struct {
 	start Start
 	begun bool
@@ -144,11 +28,12 @@ type check struct {
 	err   error // is set before done is closed
 }
 
-// Resume gives the lanes the bookmarks of a saved position. Call it after Arrange.
+// Resume gives the lanes the bookmarks of a cursor. Call it after Arrange. It reads nothing: if the
+// stream may have changed, the first request for a row begins the check.
 func (s *Stream) Resume(st Start) {
 	o := s.order.Load()
 	mayDiffer := len(st.Marks) > 0 && (st.AllowChanges || slices.ContainsFunc(st.Marks, s.hasOtherLength))
-	// What the lanes have made so far may be from the other side of a change.
+	// A change may lie between the cursor and the sections that the lanes hold.
 	wasChanged := o.changed.Swap(st.Changed)
 	forget := wasChanged || st.Changed || mayDiffer && st.CanChange() == nil
 	for number, marks := range st.byLane(o.Lanes) {
@@ -165,7 +50,8 @@ func (s *Stream) Resume(st Start) {
 // Changed reports whether the stream is known to have changed since the run began.
 func (s *Stream) Changed() bool { return s.order.Load().changed.Load() }
 
-// beginCheck returns the check that readers have to wait for, or nil.
+// beginCheck begins the check if necessary, and returns it. It returns nil if readers need not
+// wait.
 func (s *Stream) beginCheck() *check {
 	o := s.order.Load()
 	if o.check.Load() == nil {
@@ -187,8 +73,9 @@ func (s *Stream) beginCheck() *check {
 	return c
 }
 
-// AwaitCheck waits until the lanes are known to go on, or are jump. Call it for all streams before a
-// step, so that no later state has bookmarks from before a change.
+// AwaitCheck waits until each lane has either matched its bookmarks or jumped. Call it for all
+// streams before a step, even those of which the step has no row, so that no later cursor has
+// bookmarks from before a change.
 func (s *Stream) AwaitCheck(ctx context.Context) error {
 	for c := s.beginCheck(); c != nil; c = s.beginCheck() {
 		s.stall.begin()
@@ -217,7 +104,8 @@ func (o *order) retryCheck() {
 	}
 }
 
-// findChanges makes the bookmarked sections again, and jumps the rank's lanes where they differ.
+// findChanges makes the bookmarked sections of the probed lanes and of the rank's own lanes again.
+// Those of its own lanes that differ jump.
 func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 	st := c.start
 	marks := st.byLane(o.Lanes)
@@ -225,7 +113,7 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 	var probed []int
 	group, comparing := errgroup.WithContext(ctx)
 	for number, l := range o.lanes {
-		isProbe := len(probed) < probedLanes && len(marks[number]) > 0 && (st.Exact || marks[number].cover(st.Passed[number], st.Slack))
+		isProbe := len(probed) < probedLanes && len(marks[number]) > 0 && st.knowsWindow(number, marks[number])
 		if isProbe {
 			probed = append(probed, number)
 		}
@@ -255,16 +143,18 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 		return err
 	}
 
-	// A section that was begun but has no bookmark can't be compared. All ranks know what the probes show.
-	jumpUnknown := !st.Exact && slices.ContainsFunc(probed, differs)
+	// Bookmarks that aren't exact may lack a section of which some rows were delivered. That section
+	// can't be compared, so its lane jumps if a probed lane differs. All ranks probe the same lanes,
+	// so they decide alike.
+	jumpUnknown := !st.Coverage.Exact && slices.ContainsFunc(probed, differs)
 	jumps := make([]*Bookmark, o.Lanes)
 	group, reading := errgroup.WithContext(ctx)
-	for number := st.First; number < st.End; number++ {
+	for number := st.FirstLane; number < st.EndLane; number++ {
 		if !differs(number) && (!jumpUnknown || marks[number].cover(st.Reached[number], 0)) {
 			continue
 		}
 		group.Go(func() error {
-			passed, reached := st.given(number, marks[number])
+			passed, reached := st.delivered(number, marks[number])
 			next, err := o.lanes[number].nextWindowStart(reading, marks[number], reached)
 			jumps[number] = &Bookmark{lane: number, readPosition: next, before: passed}
 			return err
@@ -277,7 +167,8 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 	return nil
 }
 
-// jump lets some lanes go on from other places, unless another Resume has come since the check began.
+// applyJumps marks the stream as changed, and gives each lane its jump, if that isn't nil. It does
+// nothing if another Resume has replaced the check.
 func (s *Stream) applyJumps(o *order, c *check, jumps []*Bookmark) {
 	o.checking.Lock()
 	current := o.check.Load() == c
@@ -324,8 +215,9 @@ func (l *lane) compare(ctx context.Context, marks bookmarks) (*otherRowsError, e
 
 func (s *Stream) hasOtherLength(b Bookmark) bool { return !b.isJump() && b.length != s.length() }
 
-// checkRepeatable makes a section that differs from its bookmark once more. If it differs from itself
-// too, that is no change, but a transform that remembers rows or draws other random numbers.
+// checkRepeatable makes a section that differs from its bookmark a second time, and fails if the
+// two results differ too. The cause is then not a change, but a transform that remembers rows or
+// doesn't use their seeds.
 func (l *lane) checkRepeatable(ctx context.Context, first *otherRowsError) error {
 	if first.made == (Bookmark{}) {
 		return nil
@@ -342,7 +234,8 @@ func (l *lane) checkRepeatable(ctx context.Context, first *otherRowsError) error
 	return fault.Optionf("pipeline: the transform %s gives other rows each time that it gets the same ones from %s, so the run can't go on exactly: it must not remember rows, and must draw random numbers only from the seed of a row", l.stream.Name, l.stream.name)
 }
 
-// nextWindowStart returns where the window begins that follows the first reached rows of the lane.
+// nextWindowStart returns the target of a jump: the start of the first window from which none of
+// the lane's rows before reached has come.
 func (l *lane) nextWindowStart(ctx context.Context, marks bookmarks, reached int) (readPosition, error) {
 	last, ok := marks.at(reached - 1)
 	if !ok && len(marks) > 0 { // nothing has come since a jump
@@ -354,10 +247,11 @@ func (l *lane) nextWindowStart(ctx context.Context, marks bookmarks, reached int
 	if last.isJump() {
 		return last.readPosition, nil
 	}
-	// States of the first format don't say where a window ends, nor from which sections the rows beyond
-	// their bookmark have come. Those sections have about as many rows as that one.
+	// A bookmark in the short form doesn't say where its window ends, so that window is read again.
+	// Such a cursor may also have delivered rows beyond its only bookmark. They are assumed to come
+	// from sections with about as many rows as the bookmarked one, and their windows are left out too.
 	windows, needed := 0, 0
-	if beyond := reached - last.before - last.rows; beyond > 0 && last.length > 0 {
+	if beyond := reached - last.end(); beyond > 0 && last.length > 0 {
 		windows = 1 + beyond*5/4/last.rows
 	} else if beyond > 0 {
 		needed = last.offset + 1024 // an unpacked window has many sections
@@ -373,8 +267,9 @@ func (l *lane) nextWindowStart(ctx context.Context, marks bookmarks, reached int
 	return next, err
 }
 
-// skipWindow returns the place after the window that begins at one, as it was for a packed length.
-// If that has fewer rows than needed, it skips the next one too.
+// skipWindow reads the window that begins at a position, and returns the position after it. length
+// is the packed length before the change, on which the size of the window depends. If the window
+// has fewer rows than needed, skipWindow skips the next one too.
 func (l *lane) skipWindow(ctx context.Context, from readPosition, length, needed int) (readPosition, error) {
 	for lastPass := from.pass + l.order.Lanes; from.pass <= lastPass; from = (readPosition{pass: from.pass + 1}) {
 		files := l.order.filesOf(l.number, from.pass)
@@ -402,7 +297,7 @@ func (l *lane) skipWindow(ctx context.Context, from readPosition, length, needed
 
 // otherRowsError reports a section that differs from its bookmark.
 type otherRowsError struct {
-	made Bookmark // of the new section; zero if none was needed to tell
+	made Bookmark // of the new section; zero if the difference showed without making one
 	err  error
 }
 

@@ -11,6 +11,6 @@ func (s *Stream) Fill(ctx context.Context, sample int) (tokens, padding int, err
 	return tokens, s.packing.Length - tokens, err
 }
 
-// Pass returns the pass of the bookmark's section, and whether that begins within so many rows of its lane,
-// or right after them, as for a lane that has given nothing since a change.
+// Pass returns the pass of the bookmark's section, and whether a lane that has given so many rows
+// has reached it. A section that begins with the next row counts as reached, as after a jump.
 func (b Bookmark) Pass(rows int) (pass int, reached bool) { return b.pass, b.before <= rows }

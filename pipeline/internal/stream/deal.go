@@ -11,7 +11,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// deal divides the files into a group for each lane, by bytes.
+// deal divides the files into one group for each lane. It takes them from largest to smallest, and
+// adds each to the group with the fewest bytes. Unless the order is sequential, a hash of the name
+// breaks ties, so the order of the listing doesn't matter.
 func deal(o Order) [][]string {
 	sizes, tie := make([]int64, len(o.Files)), make([]uint64, len(o.Files))
 	byBytes := make([]int, len(o.Files))
@@ -41,7 +43,8 @@ func deal(o Order) [][]string {
 	return groups
 }
 
-// fill adds each of some descending sizes to the group that has least, and returns the sums.
+// fill assigns each size in turn to the group with the smallest sum, and returns the sums. The
+// sizes must be in descending order.
 func fill(sizes []int64, groups int, add func(i, group int)) []int64 {
 	sums := make([]int64, groups)
 	for i, size := range sizes {
@@ -52,8 +55,8 @@ func fill(sizes []int64, groups int, add func(i, group int)) []int64 {
 	return sums
 }
 
-// filesOf returns what a lane reads in a pass. It takes the next group in each, so that in the long
-// run all rows come equally often, however many each group yields.
+// filesOf returns the files that a lane reads in a pass, in their order. The lane takes the next
+// group in each pass, so that in the long run all rows come equally often.
 func (o *order) filesOf(lane, pass int) []string {
 	group := (lane + pass) % o.Lanes
 	names := o.groups[group]
@@ -64,7 +67,8 @@ func (o *order) filesOf(lane, pass int) []string {
 	return shuffled
 }
 
-// shuffle returns the numbers below n in the random order of a key.
+// shuffle returns a permutation of 0 to n-1 that depends only on the seed and a key. In a
+// sequential order, it is the identity.
 func (o *order) shuffle(n int, key ...any) []int {
 	at := func(i int) int { return i }
 	if !o.Sequential && n > 1 {
@@ -82,8 +86,8 @@ func hashOf(seed uint64, key ...any) uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// Evenness returns the bytes of the smallest lane, in percent of the mean. That many of all rows
-// have come when the first lane begins its second pass.
+// Evenness returns the bytes of the smallest group, in percent of the mean. About that share of all
+// rows has been read when the first lane begins its second pass.
 func Evenness(files []shards.StreamFile, lanes int) int { return evenness(descending(files), lanes) }
 
 func descending(files []shards.StreamFile) []int64 {
@@ -107,8 +111,9 @@ func evenness(sizes []int64, lanes int) int {
 // evenEnough is the least Evenness of the lanes that ChooseLanes chooses.
 const evenEnough = 85
 
-// ChooseLanes returns the most lanes, up to a limit, to which the files can be dealt evenly. It
-// prefers a divisor of slots, since ranks then share no lane, unless that has less than half as many.
+// ChooseLanes returns the largest number of lanes, up to a limit, among which the files can be
+// dealt evenly. It prefers a divisor of slots, so that no slot reads two lanes, unless that would
+// give less than half as many lanes.
 func ChooseLanes(files []shards.StreamFile, slots, limit int) int {
 	sizes := descending(files)
 	most := 0

@@ -13,8 +13,8 @@ import (
 
 // The search for the first transformed row has these sizes.
 const (
-	firstRows   = 16      // that the transform gets first
-	sampleFiles = 32      // whose first rows it gets next, since whole files may be dropped
+	firstRows   = 16      // the rows in the first call of the transform
+	sampleFiles = 32      // about so many files are tried first, since a filter may drop whole files
 	searchBytes = 1 << 30 // after these, or manyDropped rows, the search gives up
 )
 
@@ -126,7 +126,7 @@ func (s *Stream) learn(r *result) error {
 	return nil
 }
 
-// nothingLeft returns the error for rows that have yielded nothing.
+// nothingLeft returns the error for a stream that gives no rows. rows names what was read.
 func (s *Stream) nothingLeft(rows string) error {
 	switch {
 	case s.Transform == nil:

@@ -16,7 +16,7 @@ const (
 	manyTokens    = 1 << 25 // limits the memory if rows are very long
 )
 
-// isFull reports whether a packed section that has so many rows needs no further window.
+// isFull reports whether a section that packs into so many rows needs no further window.
 func (s *Stream) isFull(sec *laneSection, rows int) bool {
 	return rows >= manyRows || sec.tokens >= manyTokens || s.padding(sec.tokens, rows) <= littlePadding
 }
@@ -40,21 +40,21 @@ func (sec *laneSection) extend(next *laneSection) {
 	sec.hash = int(crc32.Checksum(both, castagnoli))/forms*forms + sec.hash%forms
 }
 
-// packingStats sums up what a lane has got from its pass so far.
+// packingStats sums up what a lane has read and packed in its current pass.
 type packingStats struct {
-	fromStart         bool // whether the run has read all of the pass
+	fromStart         bool // whether the production has read the pass from its start
 	inputs, documents int
 	sections, rows    int
 	tokens            int
 }
 
 // warnOfPadding warns, once, if a filter leaves so little that rows are over 2 % padding.
-// passEnded says that the yield is that of a whole pass.
-func (s *Stream) warnOfPadding(o *order, y packingStats, passEnded bool) {
-	const enoughRows = 50 // for one half-empty row
-	known := passEnded && y.fromStart || !o.FullRows && y.rows >= enoughRows/2
-	padding := s.padding(y.tokens, y.rows)
-	if !known || padding <= 0.02 || y.rows >= enoughRows*y.sections || 2*y.documents >= y.inputs {
+// passEnded says that the pass has just ended.
+func (s *Stream) warnOfPadding(o *order, stats packingStats, passEnded bool) {
+	const enoughRows = 50 // in a section, so that one partly empty row is at most 2 % of it
+	known := passEnded && stats.fromStart || !o.FullRows && stats.rows >= enoughRows/2
+	padding := s.padding(stats.tokens, stats.rows)
+	if !known || padding <= 0.02 || stats.rows >= enoughRows*stats.sections || 2*stats.documents >= stats.inputs {
 		return
 	}
 	advice := "use fewer Streaming.Lanes or more data, or filter once with shardfeed.write"
@@ -64,6 +64,6 @@ func (s *Stream) warnOfPadding(o *order, y packingStats, passEnded bool) {
 		advice = "this run keeps the windows of the release that began it, but a new run fills its rows"
 	}
 	s.warningOfPadding.Do(func() {
-		s.Options.Warn(fmt.Sprintf("%s: the transform leaves %d documents of %d, so %.0f %% of their packed rows is padding, and a mixture gets as many fewer tokens from it: %s", s.name, y.documents, y.inputs, 100*padding, advice))
+		s.Options.Warn(fmt.Sprintf("%s: the transform leaves %d documents of %d, so %.0f %% of their packed rows is padding, and a mixture gets as many fewer tokens from it: %s", s.name, stats.documents, stats.inputs, 100*padding, advice))
 	})
 }

@@ -11,7 +11,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/fault"
 )
 
-// lane has the sections around the rows that are being read. A production makes them.
+// lane serves the rows of one lane to its readers, which are the goroutines that make batches. It
+// has at most one production at a time. Its bookmarks outlast the productions.
 type lane struct {
 	stream *Stream
 	order  *order
@@ -21,22 +22,24 @@ type lane struct {
 	marks      bookmarks
 	production *production   // or nil
 	waiting    []int         // the rows that readers wait for
-	changed    chan struct{} // is closed and replaced when they should look again
-	retired    bool          // whether the stream has another order
+	changed    chan struct{} // is closed and replaced to wake those readers
+	retired    bool          // whether Arrange has replaced the lane
 }
 
-// production is one reading of a lane, from a bookmark on. The lane's mutex guards it.
+// production is one uninterrupted reading of a lane, from a bookmark on. It holds the sections
+// around the rows that are being read. A producer adds them until it fails or the lane stops it.
+// The lane's mutex guards the fields.
 type production struct {
 	cancel context.CancelFunc
-	wake   chan struct{} // tells it that more may be needed
+	wake   chan struct{} // tells the producer that another section may be needed
 
-	sections   []*laneSection // that have the rows from first to end-1
+	sections   []*laneSection // together they have the rows from first to end-1
 	first, end int
 	err        error // why no section follows
 
 	began, wanted int // the first and the highest row that was asked for
 	pending       int // sections that are being made
-	made, rows    int // all sections so far, and their rows
+	made, rows    int // the number of sections so far, and of their rows
 }
 
 var errRetired = errors.New("pipeline: Resume has changed the order while a loop was reading: start the loop again")
@@ -45,7 +48,7 @@ func newLane(s *Stream, o *order, number int) *lane {
 	return &lane{stream: s, order: o, number: number, changed: make(chan struct{})}
 }
 
-// want starts the work for a row. It returns its section, or nil if that isn't there yet.
+// want requests a row. It returns the section that has the row, or nil if that isn't ready.
 func (l *lane) want(row int) *laneSection {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -55,7 +58,8 @@ func (l *lane) want(row int) *laneSection {
 	return nil
 }
 
-// request returns a production that has a row, or is on its way there.
+// request returns a production that has a row or will reach it, and starts one if necessary. The
+// caller holds the mutex.
 func (l *lane) request(row int) *production {
 	prod := l.production
 	if prod == nil || row < prod.first || row >= prod.end && l.shouldSeek(row) {
@@ -69,13 +73,16 @@ func (l *lane) request(row int) *production {
 	return prod
 }
 
-// shouldSeek reports whether a bookmark is closer to a row than the production. An earlier row that a
-// reader waits for comes first.
+// shouldSeek reports whether a new production would reach a row sooner, because there is a bookmark
+// between the current production and the row. It is false while a reader waits for a row before
+// that bookmark, or the two readers would keep restarting each other's production.
 func (l *lane) shouldSeek(row int) bool {
 	mark, _ := l.marks.at(row)
 	return mark.before > l.production.end && !slices.ContainsFunc(l.waiting, func(other int) bool { return other < mark.before })
 }
 
+// restart replaces the production by one that begins at the last bookmark at or before a row, or
+// else at row 0. If the lane can't make the row, the new production has only an error.
 func (l *lane) restart(row int) *production {
 	l.stop()
 	from, known := l.marks.at(row)
@@ -114,7 +121,7 @@ func (l *lane) retire() {
 	l.stop()
 }
 
-// pause ends the work of a lane that nobody reads.
+// pause stops the production of a lane that this rank doesn't read.
 func (l *lane) pause() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -188,7 +195,7 @@ func (s *Stream) await(ctx context.Context, event <-chan struct{}) error {
 func (l *lane) leave(row int) {
 	i := slices.Index(l.waiting, row)
 	l.waiting = slices.Delete(l.waiting, i, i+1)
-	if len(l.waiting) > 0 { // one of them may jump now
+	if len(l.waiting) > 0 { // shouldSeek may have been false because of this row
 		l.notify()
 	}
 }
@@ -209,8 +216,10 @@ func (l *lane) evict() {
 	}
 }
 
-// needsSection reports whether a production should begin another section. It stays a section ahead of the readers,
-// except at its start: each lane should first get the section that it needs.
+// needsSection reports whether a production should begin another section. It estimates the rows of
+// pending sections by the mean so far, so it makes the first one alone. It works ahead only once
+// the readers have advanced by a quarter of a section: at the start, each lane should get the
+// section that the first batch needs before any lane gets a second.
 func (l *lane) needsSection(prod *production) bool {
 	pace := l.order.pace.Load()
 	mean := prod.rows / max(1, prod.made)
@@ -224,6 +233,7 @@ func (l *lane) needsSection(prod *production) bool {
 	return prod.pending < pace.Sections && prod.pending*mean < missing
 }
 
+// nudge wakes the producer if another section is needed.
 func (l *lane) nudge() {
 	if prod := l.production; l.needsSection(prod) {
 		select {
@@ -253,8 +263,10 @@ func (l *lane) awaitNeed(ctx context.Context, prod *production) error {
 	}
 }
 
-// add adds the next section of a production. afterGap says that the production has skipped a lost file, so that its
-// bookmarks no longer hold.
+// add appends a section to a production, records its bookmark, and wakes the readers. It fails if
+// the lane already has another bookmark for these rows. The exception is afterGap, which says that
+// the production has skipped a lost file: the rows must differ then, so the old bookmarks from here
+// on are dropped.
 func (l *lane) add(prod *production, sec *laneSection, afterGap bool) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -284,7 +296,8 @@ func (l *lane) add(prod *production, sec *laneSection, afterGap bool) error {
 	return nil
 }
 
-// release lets a production begin another window, since that of a pending section hasn't filled it.
+// release takes back a pending section whose window hasn't filled it, so that the producer reads
+// another window.
 func (l *lane) release(prod *production) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -6,8 +6,9 @@ import (
 	"fmt"
 )
 
-// blameOmitted explains the error of a window that omits columns in which its files differ. Only
-// packing and the transform can tell whether the run needs them, and they fail if it does.
+// blameOmitted adds the likely cause to an error of packing or of the transform, if the window
+// omits a column in which its files differ. That is no error by itself, since the run may not need
+// the column: see shards.Stream.OmitOddColumns.
 func (s *Stream) blameOmitted(w *window, err error) error {
 	switch {
 	case w.Omitted == nil || errors.Is(err, context.Canceled):

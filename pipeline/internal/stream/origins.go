@@ -43,8 +43,8 @@ func (s *Stream) inputOf(r *result, row int) int {
 	return r.inputs[row]
 }
 
-// Origins waits for a sample, and returns the origins of its documents. at makes the origin of a row
-// of a file, and must be the same in each call.
+// Origins waits for a sample, and returns the origins of its documents. The function at makes the
+// origin of a stored row. Its results are cached, so each call must pass an equivalent function.
 func (s *Stream) Origins(ctx context.Context, sample int, at func(file string, row int) batch.Origin) ([]batch.Origin, error) {
 	pieces, err := s.awaitPieces(ctx, sample)
 	if err != nil {
@@ -52,7 +52,8 @@ func (s *Stream) Origins(ctx context.Context, sample int, at func(file string, r
 	}
 	locate := func(o origin) batch.Origin { return at(s.files.Locate(o.file, o.row)) }
 	origins := make([]batch.Origin, len(pieces))
-	// The documents of a row are scattered. In a loop without calls, their cache misses overlap.
+	// The documents of a row are scattered in memory. This first loop only fetches their origins, so
+	// that the processor can overlap the cache misses.
 	for i, c := range pieces {
 		origins[i].Row = unknownInput
 		if input := s.inputOf(c.result, c.row); input != unknownInput {

@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// task is a section that is being made. One without a channel marks the end of a pass.
+// task is a section that is being made. A task whose done is nil marks the end of a pass.
 type task struct {
 	done    chan struct{} // is closed when section or err is set
 	section *laneSection
@@ -21,15 +21,16 @@ type task struct {
 	gaps    bool // whether the production has skipped a lost file before it
 }
 
-// producer makes the sections of a production. One goroutine reads windows and starts tasks, and another adds
-// their sections to the lane in order.
+// producer makes the sections of a production. One goroutine (readPasses) reads windows, and starts
+// a task whenever the lane needs another section. The tasks work in parallel. A second goroutine
+// (addSections) takes them in order, packs their sections, and adds them to the lane.
 type producer struct {
 	*lane
 	production *production
 	tasks      chan *task
 	working    sync.WaitGroup
-	claimed    bool // whether the production counts a section as pending that has no task yet
-	gaps       bool // for the next task
+	claimed    bool // whether claim has reserved a pending section that has no task yet
+	gaps       bool // whether a lost file was skipped so far
 
 	// These belong to the goroutine that adds sections.
 	pass     int          // of the last section
@@ -58,7 +59,8 @@ func (l *lane) produce(ctx context.Context, prod *production, from Bookmark) {
 	}
 }
 
-// addSections adds the section of each task. It returns nil after the last one.
+// addSections waits for each task in turn, and adds its section. It returns nil once tasks is
+// closed.
 func (p *producer) addSections() error {
 	empty := emptySections{since: p.pass}
 	for t := range p.tasks {
@@ -82,7 +84,8 @@ func (p *producer) addSections() error {
 	return nil
 }
 
-// fill packs a section and adds it, unless it has to wait for more windows: see isFull.
+// fill packs a section if the stream packs, and adds it to the lane. A section that isn't full
+// waits for the next window instead: see fullrows.go.
 func (p *producer) fill(sec *laneSection, gaps bool) error {
 	s := p.stream
 	if s.packing == nil {
@@ -135,16 +138,17 @@ func (p *producer) addSection(sec *laneSection, gaps bool) error {
 	return p.add(p.production, sec, gaps)
 }
 
-// emptySections is a production of sections without rows.
+// emptySections describes the sections without rows that a lane has made since its last row.
 type emptySections struct {
-	since   int // the pass in which it began
-	dropped int // rows
+	since   int // the pass of that row, or the one in which the production began
+	dropped int // the stored rows that were read for them
 }
 
 // manyDropped is the number of dropped rows from which a filter seems to drop everything.
 const manyDropped = 1_000_000
 
-// watch fails if a lane has read all files without getting a row, and warns long before that.
+// watch counts empty sections. It fails once the lane has read all groups without getting a row,
+// and warns after manyDropped stored rows.
 func (p *producer) watch(empty *emptySections, sec *laneSection) error {
 	s := p.stream
 	if len(sec.pieces) > 0 && (s.packing == nil || sec.tokens > 0) {
@@ -218,13 +222,15 @@ func (p *producer) readPass(ctx context.Context, from readPosition) (windows int
 	}
 }
 
-// endOf returns the row after a window. first is the file with which its scan has begun.
+// endOf returns the stored row after a window. first is the index of the file at which the scan
+// began.
 func endOf(w *shards.Window, first int) fileRow {
 	last := w.Spans[len(w.Spans)-1]
 	return fileRow{file: first + last.File, row: last.Row + last.Rows}
 }
 
-// claim waits until another section is needed.
+// claim waits until the lane needs another section, and reserves it. Further calls return at once
+// until startTasks has used the reservation.
 func (p *producer) claim(ctx context.Context) error {
 	if p.claimed {
 		return nil

@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// stall reports the progress of the lanes each second, while readers wait for them.
+// stall reports the progress of the lanes once a second, for as long as a reader waits for a row.
 type stall struct {
 	source string
 	report func(p shards.Progress, over bool) // shards.Options.Stalled

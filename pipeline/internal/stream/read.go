@@ -6,7 +6,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// awaitPieces waits for what a sample consists of.
+// awaitPieces waits until the row of a sample is in memory, and returns its pieces.
 func (s *Stream) awaitPieces(ctx context.Context, sample int) ([]piece, error) {
 	if err := s.AwaitCheck(ctx); err != nil {
 		return nil, err
@@ -113,7 +113,8 @@ func (s *Stream) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 	return b, nil
 }
 
-// fieldsOf returns the columns of a batch with some pieces. Pieces keep their type if all have the same.
+// fieldsOf returns the columns of a batch with some pieces. A packed column keeps the type of the
+// pieces if they all have the same, and otherwise gets the stream's wider type.
 func (s *Stream) fieldsOf(pieces []piece) []batch.Field {
 	fields := make([]batch.Field, len(s.columns))
 	for i := range fields {

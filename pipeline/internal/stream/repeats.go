@@ -6,32 +6,36 @@ import (
 	"sync"
 )
 
-// Files are dealt to groups by their bytes, so only reading tells if a filter or the sizes of rows make
-// the groups uneven. A lane whose group gives few rows begins its next pass early, and repeats rows that
-// another lane has given. A lane reads another group in each pass, so a rank can compare groups even if
-// it has only one lane.
+// This file only warns, and changes no row.
+//
+// Files are dealt by their bytes, so only reading shows whether a filter or the sizes of rows make
+// the groups uneven. A lane whose group gives few rows begins its next pass early, and repeats rows
+// that another lane has given. Each production counts the rows of its current pass in a
+// passCounter, and groupYields compares these counts. A lane reads another group in each pass, so
+// even a rank with one lane can compare groups.
 
 const (
 	// unevenCounts is the ratio between the rows of two groups at which the smaller has 80 % of their mean.
 	unevenCounts = 1.5
-	// unevenEstimates takes its place while the rows are estimated from a part of the files.
+	// unevenEstimates replaces unevenCounts while the rows are estimated from a part of the files.
 	unevenEstimates = 2
 	// significantRows is the number of rows from which a difference is more than chance.
 	significantRows = 100
-	// typicalPart says that one in so many bytes of a file stand for all of it.
+	// typicalPart limits how far an estimate extrapolates: the bytes read stand for at most so many
+	// times as many stored bytes.
 	typicalPart = 8
 )
 
-// groupYield is what a run has got from a group of files in one pass.
+// groupYield is the number of rows that a group of files has given in one pass, so far.
 type groupYield struct {
 	stored int64 // the bytes of the group's files
 
-	rows  int     // of the sections that the run has made
+	rows  int     // of the sections that the production has made
 	size  int64   // the decoded bytes that were read for them
-	share float64 // the part of the group for which they stand, up to 1
+	share float64 // the fraction of the group for which they are representative, up to 1
 
-	least    int  // rows that the group has at least
-	complete bool // whether it has no more than these
+	least    int  // a lower bound for the rows of the whole group
+	complete bool // whether least is also an upper bound
 }
 
 // isFarBelow reports whether y gives far fewer rows than another group, for the same bytes.
@@ -100,7 +104,8 @@ func (o *order) starts(lane, pass int) []int64 {
 	return starts
 }
 
-// passCounter counts the rows of the pass that a run is in. The zero value has had no section.
+// passCounter counts the rows of the pass that a production is in. The zero value has seen no
+// section.
 type passCounter struct {
 	groupYield
 	from      readPosition // of the first section
@@ -110,7 +115,7 @@ type passCounter struct {
 	recorded  int64        // the size at the last comparison
 }
 
-// count adds the next section of a run to its passCounter, and warns if the groups are uneven.
+// count adds the next section of a production to its passCounter, and warns if the groups are uneven.
 func (l *lane) count(t *passCounter, sec *laneSection) {
 	if l.order.Lanes == 1 {
 		return
@@ -133,7 +138,7 @@ func (l *lane) count(t *passCounter, sec *laneSection) {
 	t.least = sec.end() - t.before
 	opened := t.starts[sec.until.file+1] - t.starts[t.from.file]
 	t.share = float64(min(opened, typicalPart*t.size)) / float64(t.stored)
-	if t.size > t.recorded+t.recorded/16 { // a comparison takes a step for each group
+	if t.size > t.recorded+t.recorded/16 { // not for each section, since it visits all groups
 		l.compareGroups(t)
 	}
 }
@@ -163,7 +168,7 @@ func (s *Stream) CompareBookmarks() {
 		}
 		// The first and the last file of the bookmark's window bound the bytes that the lane has read.
 		passed := int64(mark.pass) * starts[len(starts)-1]
-		atLeast := groupYield{stored: passed + starts[mark.until.file+1], least: mark.before + mark.rows}
+		atLeast := groupYield{stored: passed + starts[mark.until.file+1], least: mark.end()}
 		atMost := groupYield{stored: passed + starts[mark.file], least: mark.before, complete: true}
 		if all.record(2*l.number, atLeast) || atMost.stored > 0 && all.record(2*l.number+1, atMost) {
 			s.warnOfRepeats()

@@ -14,16 +14,17 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
 )
 
-// laneSection is some consecutive rows of a lane. It doesn't change once the lane has it.
+// laneSection is the consecutive rows of a lane that are made and bookmarked as one. It doesn't
+// change once the lane has it.
 type laneSection struct {
 	readPosition
 	before int     // the rows of the lane before it
-	hash   int     // changes with its rows
-	inputs int     // the rows that were read for it
+	hash   int     // see Stream.hash
+	inputs int     // the number of stored rows that were read for it
 	size   int64   // their decoded bytes
 	file   string  // in which its window begins, for messages
 	until  fileRow // the row after its last window
-	claims int     // how many of its run's pending sections it is: 1, or 0 if it has waited for more windows
+	claims int     // what it adds to production.pending: 1, or 0 if lane.release has taken that back
 
 	// These are set if it is packed.
 	tokens  int
@@ -33,7 +34,8 @@ type laneSection struct {
 	ends   []int   // of each packed row in pieces; nil if each piece is a row
 }
 
-// piece is a row of a result, or some items of it if it is packed.
+// piece is one row of a result. With packing that row is a document, and the piece is the range of
+// its tokens that lies in one packed row.
 type piece struct {
 	*result
 	row, offset, length int
@@ -48,7 +50,7 @@ func (sec *laneSection) rows() int {
 
 func (sec *laneSection) end() int { return sec.before + sec.rows() }
 
-// piecesOf returns what a row of the lane consists of.
+// piecesOf returns the pieces of a row of the lane. Without packing, there is one.
 func (sec *laneSection) piecesOf(row int) []piece {
 	i := row - sec.before
 	switch {
@@ -60,8 +62,8 @@ func (sec *laneSection) piecesOf(row int) []piece {
 	return sec.pieces[sec.ends[i-1]:sec.ends[i]]
 }
 
-// makeSection makes the section of the rows from first to end-1 of a shuffled window, which ends before
-// until. It doesn't pack the section yet.
+// makeSection transforms the shuffled rows of a window from first to end-1, and returns them as a
+// section that isn't packed yet. until is the stored row after the window.
 func (s *Stream) makeSection(ctx context.Context, w *window, first, end int, until fileRow) (*laneSection, error) {
 	results, err := s.transformAll(ctx, w, slices.Collect(slices.Chunk(w.rows[first:end], s.chunkRows(w))))
 	if err != nil {
@@ -110,7 +112,8 @@ func (s *Stream) transformAll(ctx context.Context, w *window, chunks [][]int) ([
 	return results, nil
 }
 
-// measure gives the documents of a section their lengths.
+// measure sets the length of each document of a section. It fails if the columns of a document
+// differ in length.
 func (s *Stream) measure(sec *laneSection) error {
 	for i, d := range sec.pieces {
 		_, length := itemsOf(&d.columns[0], d.row)
@@ -125,7 +128,7 @@ func (s *Stream) measure(sec *laneSection) error {
 	return nil
 }
 
-// group returns the packed rows for the documents of a section.
+// group plans the packed rows for the documents of a section.
 func (s *Stream) group(sec *laneSection) [][]groups.Segment {
 	lengths := make([]int, len(sec.pieces))
 	for i, d := range sec.pieces {
@@ -169,8 +172,8 @@ func itemsOf(c *batch.Column, row int) (first, n int) {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// hash returns a hash of the rows that were read, and of what has become of them. It leaves out
-// floats, which other processors may round differently. Its lowest bits have the form of the rows.
+// hash returns a checksum of the seeds of the stored rows and of the results. It leaves out floats,
+// which other processors may round differently. Its lowest two bits are the result of form.
 func (s *Stream) hash(results []*result) int {
 	h := crc32.New(castagnoli)
 	var numbers []byte
@@ -197,7 +200,7 @@ func (s *Stream) hash(results []*result) int {
 	return int(h.Sum32())/forms*forms + s.form()
 }
 
-// The forms of the rows in a section.
+// The forms that the rows of a section can have. They are stored in the hash of a bookmark.
 const (
 	transformedRows = iota
 	packedRows

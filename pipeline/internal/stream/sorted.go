@@ -10,24 +10,28 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
+// This file only detects sorted files for a warning, and changes no row.
+//
 // A stream shuffles only within a window. So if its files are sorted by class, a batch has only the
-// classes of one window of each lane. That shows in a column that has few values in a window, and
-// other ones in a later window of the same pass. Ids have many values, and shuffled classes the same.
+// classes of one window of each lane. The sign is a column that has few values in one window, and
+// other values in a later window of the same pass. A column of IDs doesn't match, since it has many
+// values. Nor does one of shuffled classes, since each window has the same ones.
 
 const (
 	probedRows     = 64 // of a window, evenly spaced
-	fewestProbed   = 32 // rows of a window that tell something
+	fewestProbed   = 32 // a window with fewer rows isn't probed
 	longestClass   = 64 // bytes
-	leastRepeating = 4  // the mean number of probed rows that have the same class
+	leastRepeating = 4  // in a column of classes, a value is in at least so many probed rows on average
 )
 
 // bookkeeping matches the columns that say where or when a row was stored.
 var bookkeeping = lazy.Regexp(`[a-z]I[dD]$|(?i)(^|[-_. ])(id|idx|index|key|file|filename|path|url|shard|part|dump|date|day|month|year|time|timestamp|created|added|at)_*$`)
 
-// classID matches the names of classes among these.
+// classID matches the exceptions to bookkeeping, such as class_id.
 var classID = lazy.Regexp(`(?i)class|label|category|target`)
 
-// classes counts the values of each column that has few, in the probed rows of a window.
+// classes has the share of each value in the probed rows of a window, for each column with few
+// values.
 type classes map[string]map[string]float64
 
 // probe returns the classes of the rows from first to end-1, or nil if they are too few or can't be read.
@@ -89,7 +93,7 @@ func (c classes) changed(later classes) (column string) {
 	return column
 }
 
-// sortWatch has the function that WatchSorting has got, until a column is found.
+// sortWatch holds the callback of WatchSorting until it has been called.
 type sortWatch struct {
 	began  atomic.Bool
 	report atomic.Pointer[func(column string)]
@@ -122,8 +126,8 @@ func (s *Stream) WatchSorting(report func(column string)) {
 	}
 }
 
-// watchSorting compares a window with the first of its pass. It takes and returns the classes of that
-// one, which are nil until they are known.
+// watchSorting compares a window with the first one that the production has probed in this pass. It
+// takes and returns the classes of that first window, which are nil until they are known.
 func (s *Stream) watchSorting(ctx context.Context, first classes, w *shards.Window) classes {
 	if s.sorting.report.Load() == nil || first != nil && len(first) == 0 {
 		return first

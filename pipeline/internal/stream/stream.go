@@ -1,13 +1,3 @@
-// Package stream gives numbers to the rows of files that were never counted.
-//
-// The files are dealt to lanes. A lane reads its files pass after pass, and cuts them into windows.
-// It shuffles a window, transforms it in chunks, and makes sections of the result: one of each chunk,
-// or if it is packed, one of as many windows as fill their rows. Nothing carries over from one section to the next, so row r of a
-// lane depends only on the files, the transform and the [Order]. A [Bookmark] says where a section
-// begins. Without one, a lane starts at its first row.
-//
-// Saved positions rely on the deal, the windows, the chunks and the seeds. A change of these needs
-// another version in package streamstate.
 package stream
 
 import (
@@ -29,7 +19,7 @@ import (
 // MaxLanes is the most lanes that a stream can have.
 const MaxLanes = 1 << 12
 
-// Samples is the end of the numbers that the rows of a stream have: see sampler.LaneRows.
+// Samples is the upper bound of the sample numbers of a stream: see sampler.LaneRows.
 const Samples = MaxLanes * sampler.LaneRows
 
 // Config describes a stream. pipeline.Streaming explains its fields.
@@ -50,8 +40,8 @@ type Packing struct {
 	Choose func(columns []shards.Column, rows []batch.Column) ([]string, error)
 }
 
-// Stream is the lanes of some files. Several goroutines may use it at once, after [Stream.Describe]
-// and [Stream.Arrange].
+// Stream makes the rows of the lanes of some files. After [Stream.Describe] and [Stream.Arrange],
+// several goroutines may use it at once.
 type Stream struct {
 	Config
 	// The nanoseconds spent reading files, and in the transform.
@@ -91,7 +81,7 @@ func Open(cfg Config) (*Stream, error) {
 	return s, nil
 }
 
-// Pack makes the rows packed ones. Call it before Describe.
+// Pack makes the stream pack its documents into rows of one length. Call it before Describe.
 func (s *Stream) Pack(p Packing) {
 	s.packing = &p
 	s.files.OmitOddColumns()
@@ -101,7 +91,7 @@ func (s *Stream) Pack(p Packing) {
 // Head returns the first rows of the files.
 func (s *Stream) Head() *shards.Table { return s.files.Head() }
 
-// Files returns the listing.
+// Files returns the names and sizes of the files as Open has listed them.
 func (s *Stream) Files() []shards.StreamFile { return s.files.Files() }
 
 // ByClass reports whether the files are a folder for each class.
@@ -110,7 +100,8 @@ func (s *Stream) ByClass() bool { return s.files.ByClass() }
 // Columns describes the rows. It returns nil before Describe.
 func (s *Stream) Columns() []shards.Column { return s.columns }
 
-// Opaque reports whether only another process understands the rows.
+// Opaque reports whether the rows are bytes that only the process of a Foreign transform can
+// decode.
 func (s *Stream) Opaque() bool { return s.Foreign && s.Transform != nil && s.packing == nil }
 
 // Packed reports whether the rows are packed.
@@ -124,13 +115,14 @@ func (s *Stream) length() int {
 	return s.packing.Length
 }
 
-// Order says which rows the lanes have.
+// Order has the choices of a run that decide which rows the lanes have. It is not a sampler.Order.
 type Order struct {
 	Seed       uint64
 	Lanes      int
-	Sequential bool
-	FullRows   bool // see isFull
-	// Files may include lost ones. Their names, on which the order depends, are without Folder.
+	Sequential bool // keeps the files and rows in their stored order
+	FullRows   bool // lets a packed section take in more windows: see fullrows.go
+	// Files are the files to deal, including lost ones. Their names lack the prefix Folder, so that
+	// the order stays the same if the data moves.
 	Files  []shards.StreamFile
 	Folder string
 }
@@ -141,16 +133,16 @@ func (o Order) equal(other Order) bool {
 
 // Pace says how the lanes are read. It doesn't change their rows.
 type Pace struct {
-	// Slack is how many rows of a lane lie between the oldest and the newest step that are read at
-	// the same time. A lane keeps them, and makes as many ahead.
+	// Slack is the number of rows of a lane between the oldest and the newest step that may be read at
+	// the same time. A lane keeps that many rows behind the highest one that was requested.
 	Slack int
-	// Workers has a unit for each chunk that may be transformed at a time. Streams share it.
+	// Workers limits the chunks that are transformed at a time. The streams of a pipeline share it.
 	Workers *semaphore.Weighted
 	// Sections is the most sections that a lane makes at a time.
 	Sections int
 }
 
-// order is an Order with its lanes.
+// order is an Order with the lanes that read it. Arrange replaces it as a whole.
 type order struct {
 	Order
 	groups      [][]string // the names of the files that each lane has in pass 0
@@ -158,12 +150,13 @@ type order struct {
 	pace        atomic.Pointer[Pace]
 	groupYields groupYields
 
-	changed  atomic.Bool           // see Start
+	changed  atomic.Bool           // see Start.Changed
 	check    atomic.Pointer[check] // nil unless the lanes may differ from their bookmarks
 	checking sync.Mutex            // is held to begin, replace or apply the check
 }
 
-// Arrange sets the order. If it is the one that the stream has, the lanes keep their work.
+// Arrange sets the order and the pace. If the order stays the same, the lanes keep their sections
+// and bookmarks. Otherwise new lanes replace them.
 func (s *Stream) Arrange(to Order, pace Pace) {
 	old := s.order.Load()
 	if old != nil && old.equal(to) {
@@ -201,7 +194,7 @@ func (s *Stream) laneOf(sample int) (*lane, int, error) {
 	return lanes[number], sample % sampler.LaneRows, nil
 }
 
-// Want starts the work for a sample.
+// Want starts making the row of a sample, and doesn't wait for it.
 func (s *Stream) Want(sample int) {
 	if s.beginCheck() != nil {
 		return

@@ -38,7 +38,8 @@ func (c *Chunk) Skip(i int, why error) error {
 	return c.stream.files.Skip(c.origins[i].file, c.origins[i].row, why)
 }
 
-// result is what has become of a chunk. It owns its memory.
+// result is the rows that the transform has returned for a chunk, or the chunk's own rows if there
+// is no transform. It owns its memory.
 type result struct {
 	columns []batch.Column
 	nulls   map[string][]batch.Null // nil after a transform
@@ -150,13 +151,14 @@ func cloneColumns(columns []batch.Column) []batch.Column {
 	return clones
 }
 
-// aligned returns a copy of some values that suits every type.
+// aligned returns a copy of some bytes that is aligned for every element type.
 func aligned(data []byte) []byte {
 	clone := batch.Values("", make([]int64, (len(data)+7)/8)).Data[:len(data)]
 	copy(clone, data)
 	return clone
 }
 
+// isWhole reports whether the data and offsets of a column match its number of rows.
 func isWhole(c batch.Column) bool {
 	if !c.Ragged() {
 		return c.Rows >= 0 && len(c.Data) == c.Rows*c.RowBytes()
@@ -187,7 +189,7 @@ func (s *Stream) conform(r *result) error {
 	return nil
 }
 
-// fits reports whether a column of the stream can have the rows of another.
+// fits reports whether a column of a result, got, can be copied into the stream's column want.
 func (s *Stream) fits(got, want batch.Field) bool {
 	if s.packing == nil {
 		return got.Equal(want)

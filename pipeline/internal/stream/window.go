@@ -13,15 +13,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// window is some rows that are shuffled together.
+// window is a run of stored rows that are shuffled together. It has a span for each of its files.
 type window struct {
 	*shards.Window
 	order *order
-	start readPosition // of its first section
-	rows  []int        // shuffled
-	names []string     // of the file of each span
-	seeds []uint64     // of each span
-	ends  []int        // of each span
+	start readPosition // of the first section to make
+	rows  []int        // the rows of the table, in shuffled order
+
+	// These have an element for each span.
+	names []string // of its file
+	seeds []uint64 // from which the seeds of its rows follow
+	ends  []int    // the row of the table after its last
 }
 
 // newWindow shuffles a window that was read from some files.
@@ -39,12 +41,13 @@ func newWindow(o *order, read *shards.Window, files []string, pass int) *window 
 	return w
 }
 
-// shuffle returns the numbers below n in an order that is the window's own.
+// shuffle returns a permutation of 0 to n-1 that depends on the seed, the pass, the file and row at
+// which the window begins, and a purpose.
 func (w *window) shuffle(n int, purpose string) []int {
 	return w.order.shuffle(n, purpose, w.seeds[0], w.start.row)
 }
 
-// origin says where a row is stored.
+// origin says where a row is stored, and has the row's seed in the current pass.
 type origin struct {
 	file string
 	row  int
@@ -65,8 +68,9 @@ func scramble(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// chunkRows returns how many rows of a window are transformed together: a power of two, with at most
-// 256 KiB. Unless they are packed, the results may be far larger, as decoded images are.
+// chunkRows returns how many rows of a window are transformed together: a power of two, and about
+// 256 KiB at most. A transform without packing gets fewer rows, because its results may be far
+// larger than its input, as decoded images are.
 func (s *Stream) chunkRows(w *window) int {
 	most := 256
 	if s.Transform != nil && s.packing == nil {
@@ -84,8 +88,8 @@ func (s *Stream) sectionRows(w *window) int {
 	return s.chunkRows(w)
 }
 
-// readComplete returns the batch of some rows of a window, without the samples of an archive that
-// lack a file, as far as Options.SkipBad allows.
+// readComplete returns a batch with some rows of a window. It leaves out incomplete rows, such as a
+// sample of a tar archive that lacks a member, as far as Options.SkipBad allows.
 func (s *Stream) readComplete(ctx context.Context, w *window, rows []int) (*batch.Batch, error) {
 	rows = slices.Clone(rows)
 	for {
@@ -119,7 +123,8 @@ func (s *Stream) read(ctx context.Context, w *window, rows []int) (*Chunk, error
 	return c, nil
 }
 
-// sample returns a number for the row that is as good as unique, and that float64 holds.
+// sample returns the number that the transform sees for the row. It has 53 random bits, so it is
+// almost surely unique, and fits into a float64.
 func (o origin) sample() int { return int(o.seed >> 11) }
 
 // where names a row in a message.

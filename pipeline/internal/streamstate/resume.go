@@ -13,8 +13,8 @@ import (
 // Next is how a run goes on.
 type Next struct {
 	Run
-	At       [2]int   // the epoch, and the next step times today's global batch
-	Changes  []string // that the user has to allow
+	At       runstate.EpochPosition // its Position is the next step times the new global batch
+	Changes  []string               // that the user has to allow
 	Warnings []string
 }
 
@@ -38,7 +38,7 @@ func (s State) Continue(d Data, c sampler.Cursor) (Next, error) {
 	}
 	n.Length = d.length()
 	at = n.goOn(d, c.Tail, next, at, changed)
-	n.At = [2]int{at[0], n.last().Step(d.Global, at) * d.Global}
+	n.At = runstate.EpochPosition{Epoch: at[0], Position: n.last().Step(d.Global, at) * d.Global}
 	return n, nil
 }
 

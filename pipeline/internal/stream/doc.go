@@ -1,0 +1,116 @@
+// Package stream numbers the rows of files that were never counted, so that a sampler can order
+// them by arithmetic and a run can resume at any step.
+//
+// The files are divided among a fixed number of lanes. A lane is an endless sequence of shuffled,
+// transformed and perhaps packed rows, and row r of lane l is the stream's sample
+// l*sampler.LaneRows + r. This package makes the row that a sample stands for. sampler.Endless
+// decides which samples a step has, and package streamstate stores the choices of a run, such as
+// the number of lanes. The files are decoded by shards.Scanner.
+//
+// # Lanes, passes, windows and sections
+//
+// The function deal (deal.go) divides the files into one group for each lane, with about equal
+// bytes. A pass is one reading of a group, with its files in a random order. In pass p, lane l
+// reads group (l+p) mod lanes. The groups rotate because equal bytes need not give equal rows,
+// while all lanes are read equally fast: a lane that kept a small group would repeat it more often
+// than the others. Each lane counts its own passes, and they have no connection to epochs.
+//
+// A lane reads a pass in windows (window.go). A window is a run of stored rows that is held in
+// memory and shuffled. It may span files, but not passes. The shuffled window goes to the transform
+// in chunks, and the transform may return any number of rows for each.
+//
+// A section (section.go) is the consecutive rows of a lane that are made, kept in memory and
+// bookmarked as one. Without packing, it is the result of one chunk. With packing, it is the packed
+// rows of a whole window, or of several windows if one gives too few (fullrows.go). A packed row
+// consists of pieces, each a document or a part of one.
+//
+// Nothing carries over from one section to the next. So row r of a lane depends only on the files,
+// the [Config], the [Packing] and the [Order], and never on the rank, the timing or an earlier
+// resume. Everything below relies on that. Saved positions also rely on the exact deal, window
+// limits, chunk sizes and seeds: to change one of them, add a format version in package
+// streamstate.
+//
+// # Slots and ranks
+//
+// sampler.Endless divides the global batch into slots, whose number is fixed for the run. Each lane
+// serves neighbouring slots, which take its rows in turn, and each rank reads neighbouring slots.
+// So a step has the same rows on any number of ranks, and a rank opens only the lanes of its own
+// slots. Ranks that share a lane each make all of its rows, and use their own.
+//
+// For example, take the files a, b and c with 6, 3 and 2 rows of one size, two lanes and windows of
+// 4 rows, without shuffling or a transform. The groups are {a} and {b, c}. Each window is one
+// section, shown in brackets:
+//
+//	row      0  1  2  3    4  5    6  7  8  9    10
+//	lane 0  [a0 a1 a2 a3] [a4 a5] [b0 b1 b2 c0] [c1] ...    pass 1 begins at row 6
+//
+//	row      0  1  2  3    4    5  6  7  8    9  10
+//	lane 1  [b0 b1 b2 c0] [c1] [a0 a1 a2 a3] [a4 a5] ...    pass 1 begins at row 5
+//
+// With a global batch of 4 in 4 slots, each step takes two rows from each lane. On two ranks, rank
+// 0 reads lane 0 and rank 1 reads lane 1:
+//
+//	step 0   a0 a1 | b0 b1
+//	step 1   a2 a3 | b2 c0
+//	step 2   a4 a5 | c1 a0
+//	step 3   b0 b1 | a1 a2
+//
+// # Reading
+//
+// A pipeline calls [Open], [Stream.Pack] if it packs, [Stream.Describe], [Stream.Arrange] and
+// [Stream.Resume]. For each step, it then calls [Stream.Want] for all samples so that their lanes
+// work at once, [Stream.Await], and [Stream.Read], which copies the rows into a batch.
+//
+// A lane is idle until one of its rows is requested. It then starts a production (lane.go) at its
+// last bookmark before that row, or at row 0 if it has none. A producer (produce.go) reads windows,
+// transforms their chunks in parallel, and adds the sections in order. It stays about one section
+// ahead of the readers, and the lane evicts the sections behind them. A request for an evicted row
+// starts a new production. After an error, the lane returns that error for all later rows until
+// [Stream.Retry].
+//
+// # Bookmarks and resuming
+//
+// The step of a cursor tells which row each lane gives next, but not where in the files that row
+// is, because nobody has counted the rows and the transform may drop some. A [Bookmark]
+// (bookmark.go) tells that for one section: its pass, the file and row at which its window begins,
+// the number of the lane's rows before it, its own number of rows, and a hash of them. A lane
+// records one for each section that it makes. A rank's cursor has those of the current sections of
+// its own lanes ([Stream.Bookmarks]), and pipeline.JoinCursors joins the cursors of all ranks.
+//
+// [Stream.Resume] only hands the bookmarks to the lanes. The first request then makes the
+// bookmarked section again, and lane.add compares it with its bookmark. A lane without a bookmark
+// replays all its rows from row 0, which is slow but gives the same rows. A resume on another
+// number of ranks needs nothing more: the lanes and slots stay, and each rank uses the bookmarks of
+// the lanes that it now reads.
+//
+// In the example, the cursors after step 2 have these bookmarks:
+//
+//	lane 0: pass 0, file 0, row 4; 4 rows before it; 2 rows    [a4 a5]
+//	lane 1: pass 1, file 0, row 0; 5 rows before it; 4 rows    [a0 a1 a2 a3]
+//
+// If the run resumes on four ranks, ranks 2 and 3 share lane 1. Both make [a0 a1 a2 a3] again, and
+// in step 3 they take rows 6 and 7 of the lane, which are a1 and a2.
+//
+// # Changing the transform, the packed length or a file
+//
+// A section that differs from its bookmark is an error, unless the resume allows changes. Then,
+// before any row is read, findChanges (change.go) makes the bookmarked sections again. That is the
+// only way to detect a new transform. A lane whose sections agree with their bookmarks goes on
+// exactly.
+//
+// In a lane that differs, the old rows can't be made again, so it is unknown which documents of the
+// current window were delivered. The lane therefore jumps: it leaves out the rest of that window,
+// and its next row is the first of the next window. No document repeats, and the row numbers go on
+// without a gap. If the example resumes after step 2 with a transform that changes all rows, lane 1
+// leaves out a1, a2 and a3, and step 3 is b0 b1 | a4 a5. A jump depends only on the bookmarks and
+// the step, so ranks that share a lane agree on it. It is stored as a bookmark without rows.
+//
+// After a jump, a replay from row 0 would give other rows than the run has had. So the cursor marks
+// the stream as changed, and each later resume needs a bookmark for every lane ([Start.CanGoOn]).
+// To learn of a change that its own lanes don't show, a rank also checks the first few lanes that
+// have bookmarks, even if it doesn't read them. If lanes remain unchecked, its cursor says that
+// they may have jumped ([Start.LeavesUnchecked]).
+//
+// Changes of the listing are handled before they get here. Package streamstate refuses new files,
+// and passes a lost or replaced file in [Order] with its old size, so that the deal stays the same.
+package stream

@@ -1,0 +1,207 @@
+package stream
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// These tests follow the example of the package comment.
+
+// exampleRank is one rank of the example.
+type exampleRank struct {
+	*Stream
+	steps *sampler.EndlessRank
+}
+
+// openExample opens the example on some ranks. rename is its transform, or nil.
+func openExample(t *testing.T, world int, rename func(string) string) (ranks []exampleRank) {
+	cfg := Config{Path: writeFiles(t, 6, 3, 2), Window: 4}
+	if rename != nil {
+		cfg.Transform = renaming(rename)
+	}
+	order := &sampler.Endless{
+		Slots:   4,
+		Global:  4,
+		Sources: []sampler.EndlessSource{{Lanes: 2}},
+		Stages:  []sampler.EndlessStage{{Length: sampler.LaneRows, Weights: []int{1}}},
+	}
+	for rank := range world {
+		s := open(t, cfg, nil, Order{Lanes: 2, Sequential: true})
+		ranks = append(ranks, exampleRank{s, order.Deal(0, rank, world, sampler.Pad)})
+	}
+	return ranks
+}
+
+// readStep returns the rows of a step, with a bar between the ranks.
+func readStep(t *testing.T, ranks []exampleRank, step int) string {
+	t.Helper()
+	var batches []string
+	for _, r := range ranks {
+		batches = append(batches, read(t, r.Stream, r.steps.Step(0, step).Samples))
+	}
+	return strings.Join(batches, " | ")
+}
+
+// startAt returns the Start of the rank before a step, without bookmarks.
+func (r exampleRank) startAt(step int) Start {
+	st := Start{Passed: r.steps.Passed(0, step)[0], Reached: r.steps.Reached(0, step)[0]}
+	st.FirstLane, st.EndLane = r.steps.Lanes(2)
+	return st
+}
+
+// save returns the bookmarks that all ranks save before a step.
+func save(ranks []exampleRank, step int) (marks []Bookmark) {
+	for _, r := range ranks {
+		st := r.startAt(step)
+		for lane := st.FirstLane; lane < st.EndLane; lane++ {
+			marks = append(marks, r.Bookmarks(lane, st.Passed[lane], st.Reached[lane])...)
+		}
+	}
+	return marks
+}
+
+func resume(ranks []exampleRank, step int, marks []Bookmark, allowChanges bool) {
+	for _, r := range ranks {
+		st := r.startAt(step)
+		st.Marks = marks
+		st.AllowChanges = allowChanges
+		r.Resume(st.RewindToBookmarks())
+	}
+}
+
+// afterStep2 returns the bookmarks of two ranks that have read the steps 0 to 2.
+func afterStep2(t *testing.T, rename func(string) string) []Bookmark {
+	ranks := openExample(t, 2, rename)
+	for step := range 3 {
+		readStep(t, ranks, step)
+	}
+	return save(ranks, 3)
+}
+
+func TestLanesRotateThroughTheGroups(t *testing.T) {
+	s := openExample(t, 1, nil)[0].Stream
+	for lane, want := range []string{
+		"a0 a1 a2 a3 a4 a5 b0 b1 b2 c0 c1 a0",
+		"b0 b1 b2 c0 c1 a0 a1 a2 a3 a4 a5 b0",
+	} {
+		if got := read(t, s, laneRows(lane, 0, 12)); got != want {
+			t.Errorf("lane %d has %s, want %s", lane, got, want)
+		}
+	}
+}
+
+func TestStepsAreTheSameOnAnyRanks(t *testing.T) {
+	for world, steps := range map[int][]string{
+		1: {"a0 a1 b0 b1", "a2 a3 b2 c0", "a4 a5 c1 a0", "b0 b1 a1 a2"},
+		2: {"a0 a1 | b0 b1", "a2 a3 | b2 c0", "a4 a5 | c1 a0", "b0 b1 | a1 a2"},
+		3: {"a0 a1 | b0 | b1", "a2 a3 | b2 | c0", "a4 a5 | c1 | a0", "b0 b1 | a1 | a2"},
+	} {
+		ranks := openExample(t, world, nil)
+		for step, want := range steps {
+			if got := readStep(t, ranks, step); got != want {
+				t.Errorf("on %d ranks, step %d has %s, want %s", world, step, got, want)
+			}
+		}
+	}
+}
+
+func TestBookmarksNameTheCurrentSections(t *testing.T) {
+	got := afterStep2(t, nil)
+	for i := range got {
+		got[i].hash = 0
+	}
+	want := []Bookmark{
+		{lane: 0, readPosition: readPosition{row: 4}, before: 4, rows: 2, until: fileRow{row: 6}, passed: 6},
+		{lane: 1, readPosition: readPosition{pass: 1}, before: 5, rows: 4, until: fileRow{row: 4}, passed: 6},
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("the bookmarks are %v, want %v", got, want)
+	}
+}
+
+func TestBookmarksOnlySaveWork(t *testing.T) {
+	for _, c := range []struct {
+		marks []Bookmark
+		first string // that the transform gets on the last rank
+	}{
+		{afterStep2(t, unchanged), "a0"},
+		{nil, "b0"},
+	} {
+		ranks := openExample(t, 4, unchanged)
+		var once sync.Once
+		var first string
+		ranks[3].Transform = renaming(func(name string) string {
+			once.Do(func() { first = name })
+			return name
+		})
+		resume(ranks, 3, c.marks, false)
+		if got, want := readStep(t, ranks, 3), "b0 | b1 | a1 | a2"; got != want {
+			t.Errorf("with the bookmarks %v, step 3 has %s, want %s", c.marks, got, want)
+		}
+		if first != c.first {
+			t.Errorf("with the bookmarks %v, lane 1 starts at %s, want %s", c.marks, first, c.first)
+		}
+	}
+}
+
+func TestOnlyLanesThatDifferJump(t *testing.T) {
+	replacing := func(old string) func(string) string { return strings.NewReplacer(old, "x").Replace }
+	for _, c := range []struct {
+		name    string
+		rename  func(string) string
+		step    int
+		want    string
+		changed bool
+	}{
+		{"no change", unchanged, 3, "b0 b1 | a1 a2", false},
+		{"all rows differ", strings.ToUpper, 3, "B0 B1 | A4 A5", true},
+		{"a row of lane 1 differs", replacing("a2"), 3, "b0 b1 | a4 a5", true},
+		{"a row of lane 0 differs", replacing("a5"), 3, "b0 b1 | a1 a2", true},
+		{"no current row differs", replacing("b1"), 3, "b0 x | a1 a2", false},
+		{"a skipped step drops new rows", strings.ToUpper, 4, "B2 C0 | B0 B1", true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			ranks := openExample(t, 2, c.rename)
+			resume(ranks, c.step, afterStep2(t, unchanged), true)
+			if got := readStep(t, ranks, c.step); got != c.want {
+				t.Errorf("step %d has %s, want %s", c.step, got, c.want)
+			}
+			for rank, r := range ranks {
+				if r.Changed() != c.changed {
+					t.Errorf("on rank %d, Changed is %v", rank, r.Changed())
+				}
+			}
+		})
+	}
+}
+
+func TestRefusedChanges(t *testing.T) {
+	var calls atomic.Int64
+	numbering := func(name string) string { return fmt.Sprint(name, calls.Add(1)) }
+	marks := afterStep2(t, unchanged)
+	for _, c := range []struct {
+		rename       func(string) string
+		marks        []Bookmark
+		allowChanges bool
+		row          int // of lane 1
+		want         string
+	}{
+		{strings.ToUpper, marks, false, 6, "has given other rows than before"},
+		{strings.ToUpper, marks[1:], true, 6, "resume from the saved positions of all ranks"},
+		{strings.ToUpper, marks, true, 5, "can't go back before the saved position"},
+		{numbering, marks, true, 6, "gives other rows each time"},
+	} {
+		ranks := openExample(t, 2, c.rename)
+		resume(ranks, 3, c.marks, c.allowChanges)
+		err := ranks[1].Await(t.Context(), sampler.LaneRows+c.row)
+		if err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("got the error %v, want %q", err, c.want)
+		}
+	}
+}

@@ -1,0 +1,151 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Saved positions rely on these rows and bookmarks, so they must never change.
+func TestShuffledRowsAreAStoredFormat(t *testing.T) {
+	s := open(t, Config{Path: writeFiles(t, 3, 3, 3, 3), Window: 4}, nil, Order{Seed: 7, Lanes: 2})
+	for lane, want := range []struct{ rows, bookmarks string }{
+		{"b1 b0 a0 b2 a2 a1 c0 c2 c1 d0 d2 d1", "[0.1.1.1.0.a.2.1mnjlhi.1.3.0.c]"},
+		{"c0 d1 d2 d0 c1 c2 b0 a0 b2 b1 a2 a1", "[1.1.1.1.0.a.2.1o0zki6.1.3.0.c]"},
+	} {
+		rows := read(t, s, laneRows(lane, 0, 12))
+		bookmarks := fmt.Sprint(s.Bookmarks(lane, 12, 12))
+		if rows != want.rows || bookmarks != want.bookmarks {
+			t.Errorf("lane %d has %q and the bookmarks %q, want %q", lane, rows, bookmarks, want)
+		}
+	}
+}
+
+// In as many passes as there are lanes, each lane gives each row once. It gives the same rows if
+// they are requested in a random order, which evicts sections and makes them again.
+func TestRowsDependOnlyOnTheirNumbers(t *testing.T) {
+	for seed := range uint64(10) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		counts := make([]int, 3+random.IntN(4))
+		var want []string
+		for i := range counts {
+			counts[i] = 1 + random.IntN(20)
+			for row := 0; row < counts[i]; row += 2 {
+				want = append(want, fmt.Sprintf("%c%d", 'a'+i, row))
+			}
+		}
+		slices.Sort(want)
+		dropOdd := func(name string) string {
+			if name[len(name)-1]%2 == 1 {
+				return ""
+			}
+			return name
+		}
+		cfg := Config{Path: writeFiles(t, counts...), Window: 1 + random.IntN(8), Transform: renaming(dropOdd)}
+		order := Order{Seed: seed, Lanes: 1 + random.IntN(3)}
+		inOrder, atRandom := open(t, cfg, nil, order), open(t, cfg, nil, order)
+		for lane := range order.Lanes {
+			samples := laneRows(lane, 0, len(want))
+			rows := strings.Fields(read(t, inOrder, samples))
+			if got := slices.Sorted(slices.Values(rows)); !slices.Equal(got, want) {
+				t.Fatalf("seed %d: lane %d has %v, want %v", seed, lane, got, want)
+			}
+			for _, row := range random.Perm(len(rows)) {
+				if got := read(t, atRandom, samples[row:row+1]); got != rows[row] {
+					t.Fatalf("seed %d: row %d of lane %d is %s, and was %s", seed, row, lane, got, rows[row])
+				}
+			}
+		}
+	}
+}
+
+func TestNullsStayWithTheirRows(t *testing.T) {
+	dir := t.TempDir()
+	writeLines(t, dir, "a.jsonl", []string{
+		`{"name": "a0", "score": 1}`,
+		`{"name": "a1", "score": null}`,
+		`{"name": "a2", "score": 2}`,
+		`{"name": "a3", "score": null}`,
+	})
+	s := open(t, Config{Path: dir, Options: shards.Options{Nulls: true}}, nil, Order{Lanes: 1})
+	b, err := s.Read(t.Context(), batch.Step{Samples: laneRows(0, 0, 8)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Release()
+	for i, name := range namesIn(b) {
+		if got, want := b.Null("score", i).Row, name == "a1" || name == "a3"; got != want {
+			t.Errorf("the score of %s is null: %v, want %v", name, got, want)
+		}
+	}
+}
+
+// The documents are the names a0 to a5, with a token for each letter, and a window has two of them.
+func TestPackedRows(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		length   int
+		fullRows bool
+		want     []string // the pieces of each row
+	}{
+		{"each window is packed alone", 3, false, []string{"a0 a", "1", "a2 a", "3", "a4 a", "5", "a0 a"}},
+		{"full rows take in more windows", 3, true, []string{"a0 a", "1 a2", "a3 a", "4 a5", "a0 a"}},
+		{"but none of the next pass", 5, true, []string{"a0 a1 a", "2 a3 a4", "a5", "a0 a1 a"}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			choose := func([]shards.Column, []batch.Column) ([]string, error) { return []string{"name"}, nil }
+			packing := &Packing{Length: c.length, Strategy: groups.Concat, Choose: choose}
+			s := open(t, Config{Path: writeFiles(t, 6), Window: 2}, packing, Order{Lanes: 1, Sequential: true, FullRows: c.fullRows})
+			var got []string
+			for sample := range c.want {
+				pieces, err := s.Pieces(t.Context(), sample)
+				if err != nil {
+					t.Fatal(err)
+				}
+				got = append(got, read(t, s, slices.Repeat([]int{sample}, pieces)))
+			}
+			if !slices.Equal(got, c.want) {
+				t.Errorf("the rows are %q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+func TestLaneKeepsItsErrorUntilRetry(t *testing.T) {
+	var failing atomic.Bool
+	errTransform := errors.New("the tokenizer is gone")
+	transform := func(ctx context.Context, c *Chunk) ([]batch.Column, error) {
+		if failing.Load() {
+			return nil, errTransform
+		}
+		return renaming(unchanged)(ctx, c)
+	}
+	s := open(t, Config{Path: writeFiles(t, 2), Transform: transform}, nil, Order{Lanes: 1, Sequential: true})
+	for _, fails := range []bool{true, false} {
+		failing.Store(fails)
+		if err := s.Await(t.Context(), 0); !errors.Is(err, errTransform) {
+			t.Fatalf("got the error %v, want that of the transform", err)
+		}
+	}
+	s.Retry()
+	if got := read(t, s, laneRows(0, 0, 2)); got != "a0 a1" {
+		t.Errorf("after Retry, the rows are %s", got)
+	}
+}
+
+func TestLaneWithoutRowsFails(t *testing.T) {
+	s := open(t, Config{Path: writeFiles(t, 2, 2), Transform: renaming(unchanged)}, nil, Order{Lanes: 2})
+	s.Transform = renaming(func(string) string { return "" })
+	if err := s.Await(t.Context(), 0); err == nil || !strings.Contains(err.Error(), "drops every row") {
+		t.Errorf("got the error %v", err)
+	}
+}

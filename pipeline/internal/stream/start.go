@@ -1,0 +1,154 @@
+package stream
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/fault"
+)
+
+// Start is what a cursor tells one rank about one stream. The zero Start is the beginning of a run.
+type Start struct {
+	// Passed and Reached have a row for each lane, and follow from the cursor's step. The steps before
+	// it have all rows of the lane below Passed, and none from Reached on. The two differ if some of
+	// the lane's slots are ahead of others, as in a mixture.
+	Passed, Reached []int
+
+	Marks    []Bookmark // of all lanes, from all ranks that the cursor has
+	Coverage Coverage
+
+	// The rank reads the lanes from FirstLane to EndLane-1.
+	FirstLane, EndLane int
+	// OwnOnly says that the rank needs no bookmarks of other lanes, as when it continues from its own
+	// cursor in a new process.
+	OwnOnly bool
+
+	Changed      bool // the stream is known to have changed since the run began, so it can't be replayed
+	AllowChanges bool // a lane that differs from its bookmarks jumps instead of failing
+}
+
+// Coverage says whether the bookmarks of a cursor account for all rows that were delivered. That
+// matters only for a change: a jump that begins too early would repeat documents.
+//
+// The counts that each rank saves beside its bookmarks tell it: see package tally. If no flag is set,
+// as for a cursor without counts, the bookmarks are compared with Start.Passed instead.
+type Coverage struct {
+	// Exact says that each delivered row is in a bookmarked section or before one. So any later rows
+	// below Start.Reached belong to skipped steps. It excludes LacksRank and Stale.
+	Exact bool
+	// LacksRank says that the bookmarks of some rank are missing.
+	LacksRank bool
+	// Stale says that the bookmarks are from an earlier step than the cursor, because the process that
+	// had the later ones has ended. The steps in between were delivered.
+	Stale bool
+	// Tolerance is how far Start.Passed may lie beyond a lane's bookmarks if they aren't Exact. It is 0
+	// unless the stream has changed before. A jump begins at Passed, but some rows from there to
+	// Reached were delivered already. Nobody requests them again, so their section may have no bookmark.
+	Tolerance int
+}
+
+// needs reports whether the rank must have the bookmarks of a lane after a change.
+func (st Start) needs(lane int) bool { return !st.OwnOnly || st.owns(lane) }
+
+func (st Start) owns(lane int) bool { return st.FirstLane <= lane && lane < st.EndLane }
+
+func (st Start) lacksNeededRank() bool { return st.Coverage.LacksRank && !st.OwnOnly }
+
+// knowsWindow reports whether the bookmarks of a lane tell which window it has reached.
+func (st Start) knowsWindow(lane int, marks bookmarks) bool {
+	return st.Coverage.Exact || marks.cover(st.Passed[lane], st.Coverage.Tolerance)
+}
+
+// byLane returns the bookmarks of each lane. A jump removes the bookmarks before it, and gives way
+// to the bookmark of a section that begins at the same row.
+func (st Start) byLane(lanes int) []bookmarks {
+	all := make([]bookmarks, lanes)
+	for _, mark := range st.Marks {
+		if _, taken := all[mark.lane].search(mark.before); !taken || !mark.isJump() {
+			all[mark.lane] = all[mark.lane].with(mark)
+		}
+	}
+	for _, mark := range st.Marks {
+		if mark.isJump() {
+			all[mark.lane] = slices.DeleteFunc(all[mark.lane], func(m Bookmark) bool { return m.before < mark.before })
+		}
+	}
+	return all
+}
+
+// RewindToBookmarks returns the Start with Passed and Reached as they were when the bookmarks were
+// saved. They differ if a program has skipped steps by raising the step of a saved cursor.
+//
+// A jump must begin after the rows that were delivered, not after those that were skipped: the
+// skipped steps then drop rows of the changed stream, and the bookmarks needn't cover them. This
+// method undoes a skip after the cursor was saved, which Bookmark.passed shows in any cursor. A
+// skip before the cursor was saved shows only with exact coverage, and delivered undoes it.
+func (st Start) RewindToBookmarks() Start {
+	if st.Coverage.Stale {
+		return st
+	}
+	st.Passed, st.Reached = slices.Clone(st.Passed), slices.Clone(st.Reached)
+	for lane, marks := range st.byLane(len(st.Passed)) {
+		if len(marks) == 0 {
+			continue
+		}
+		last := marks[len(marks)-1]
+		if last.until != (fileRow{}) && last.passed < st.Passed[lane] {
+			st.Passed[lane] = last.passed
+			st.Reached[lane] = min(st.Reached[lane], max(last.passed, last.end()))
+		}
+	}
+	return st
+}
+
+// delivered returns Passed and Reached of a lane without the rows beyond its last bookmark, if
+// those are known to have been skipped. See RewindToBookmarks.
+func (st Start) delivered(lane int, marks bookmarks) (passed, reached int) {
+	if !st.Coverage.Exact || len(marks) == 0 {
+		return st.Passed[lane], st.Reached[lane]
+	}
+	last := marks[len(marks)-1]
+	return min(st.Passed[lane], last.end()), min(st.Reached[lane], last.end())
+}
+
+// CanChange fails unless lanes may jump now. For that, the bookmarks must tell which window each
+// lane has reached.
+func (st Start) CanChange() error {
+	if st.Coverage.Exact {
+		return nil
+	}
+	if st.lacksNeededRank() {
+		return errNeedsAllRanks
+	}
+	if st.Coverage.Stale {
+		return errors.New("its saved position has the bookmarks of an earlier step, since their process had ended: go on without the change, and make it from a later position")
+	}
+	for lane, marks := range st.byLane(len(st.Passed)) {
+		if st.needs(lane) && !st.knowsWindow(lane, marks) {
+			return errNeedsAllRanks
+		}
+	}
+	return nil
+}
+
+// CanGoOn fails unless a stream that has changed earlier can resume. It can't be replayed, so each
+// lane that was read needs a bookmark.
+func (st Start) CanGoOn() error {
+	if st.lacksNeededRank() {
+		return errNeedsAllRanks
+	}
+	for lane, marks := range st.byLane(len(st.Passed)) {
+		if st.needs(lane) && len(marks) == 0 && st.Reached[lane] > 0 && !st.Coverage.Exact {
+			return errNeedsAllRanks
+		}
+	}
+	return nil
+}
+
+var errNeedsAllRanks = fault.Optionf("its earlier rows can't be made again after a change, and the saved position doesn't tell where each lane is: resume from the saved positions of all ranks, as they were saved. If they are, take a step with the change before you skip any")
+
+// LeavesUnchecked reports whether a lane of another rank may jump without this rank learning of it.
+func (st Start) LeavesUnchecked() bool {
+	others := len(st.Passed) - (st.EndLane - st.FirstLane)
+	return st.AllowChanges && len(st.Marks) > 0 && others > 0 && len(st.Passed) > probedLanes && !st.Coverage.LacksRank
+}

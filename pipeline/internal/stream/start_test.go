@@ -1,0 +1,84 @@
+package stream
+
+import "testing"
+
+func TestParseBookmark(t *testing.T) {
+	short := Bookmark{lane: 1, readPosition: readPosition{pass: 2, file: 3, row: 36, offset: 5}, before: 10, rows: 7, hash: 35, length: 64}
+	long := short
+	long.until = fileRow{file: 4, row: 11}
+	long.length = 16
+	long.passed = 12
+	const longWord = "1.2.3.10.5.a.7.z.4.b.g.c"
+	if got := long.String(); got != longWord {
+		t.Errorf("the bookmark is stored as %s, want %s", got, longWord)
+	}
+	for word, want := range map[string]Bookmark{longWord: long, "1.2.3.10.5.a.7.z": short} {
+		if got, err := ParseBookmark(word, 64); got != want || err != nil {
+			t.Errorf("%s gives %v and the error %v, want %v", word, got, err, want)
+		}
+	}
+	for _, word := range []string{"", "1.2.3", longWord + ".0", "1.2.3.10.5.a.7.-1"} {
+		if _, err := ParseBookmark(word, 0); err == nil {
+			t.Errorf("%q is accepted", word)
+		}
+	}
+}
+
+// markOfRows10To19 returns a bookmark that was saved when its lane had passed so many rows.
+func markOfRows10To19(lane, passed int) Bookmark {
+	return Bookmark{lane: lane, before: 10, rows: 10, until: fileRow{row: 20}, passed: passed}
+}
+
+// The rank reads lane 0 of two.
+func TestBookmarksThatAChangeNeeds(t *testing.T) {
+	own := []Bookmark{markOfRows10To19(0, 15)}
+	both := []Bookmark{markOfRows10To19(0, 15), markOfRows10To19(1, 15)}
+	for _, c := range []struct {
+		name               string
+		start              Start
+		passed             int
+		canChange, canGoOn bool
+	}{
+		{"all lanes", Start{Marks: both}, 15, true, true},
+		{"nothing was read", Start{}, 0, true, true},
+		{"a lane is missing", Start{Marks: own}, 15, false, false},
+		{"a rank is missing", Start{Marks: both, Coverage: Coverage{LacksRank: true}}, 15, false, false},
+		{"the rank continues itself", Start{Marks: own, OwnOnly: true, Coverage: Coverage{LacksRank: true}}, 15, true, true},
+		{"stale", Start{Marks: both, Coverage: Coverage{Stale: true}}, 15, false, true},
+		{"rows beyond the bookmarks", Start{Marks: both}, 21, false, true},
+		{"within the tolerance", Start{Marks: both, Coverage: Coverage{Tolerance: 1}}, 21, true, true},
+		{"known to be skipped", Start{Marks: both, Coverage: Coverage{Exact: true}}, 50, true, true},
+	} {
+		st := c.start
+		st.EndLane = 1
+		st.Passed = []int{c.passed, c.passed}
+		st.Reached = st.Passed
+		if err := st.CanChange(); (err == nil) != c.canChange {
+			t.Errorf("%s: CanChange returns %v", c.name, err)
+		}
+		if err := st.CanGoOn(); (err == nil) != c.canGoOn {
+			t.Errorf("%s: CanGoOn returns %v", c.name, err)
+		}
+	}
+}
+
+// The cursor's step has passed 50 rows of the lane and reached 52.
+func TestJumpBeginsBeforeSkippedRows(t *testing.T) {
+	for _, c := range []struct {
+		name            string
+		savedAt         int
+		coverage        Coverage
+		passed, reached int
+	}{
+		{"a skip after saving", 15, Coverage{}, 15, 20},
+		{"a skip before saving", 50, Coverage{Exact: true}, 20, 20},
+		{"perhaps a skip before saving", 50, Coverage{}, 50, 52},
+		{"no skip, but stale bookmarks", 15, Coverage{Stale: true}, 50, 52},
+	} {
+		marks := bookmarks{markOfRows10To19(0, c.savedAt)}
+		st := Start{Marks: marks, Coverage: c.coverage, Passed: []int{50}, Reached: []int{52}}
+		if passed, reached := st.RewindToBookmarks().delivered(0, marks); passed != c.passed || reached != c.reached {
+			t.Errorf("%s: got %d and %d, want %d and %d", c.name, passed, reached, c.passed, c.reached)
+		}
+	}
+}
