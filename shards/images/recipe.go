@@ -17,7 +17,9 @@ type Recipe struct {
 	// Upright first turns images as the orientation in their EXIF data says.
 	Upright bool
 	// Strict makes it an error if Python might give another result, or raise an exception. That is
-	// the case for unusual files, and for about 1 in 10,000 random crops.
+	// the case for unusual files, and for about 1 in 10,000 random crops. Only JPEG, PNG, WebP and
+	// 8-bit PPM files can pass, and only without animations or damage. Progressive and CMYK JPEG
+	// files need libjpeg-turbo, and WebP files need libwebp.
 	Strict bool
 	// OnlyRGB refuses files that Pillow opens in another mode than RGB.
 	OnlyRGB bool

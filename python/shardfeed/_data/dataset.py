@@ -159,6 +159,8 @@ class Dataset(_Base):
         stratify is the name of a column, or has a value for each row. The rows of each value are
         then split by the fraction.
         by="shard" keeps each shard whole, so reading one part of remote data downloads nothing of the other.
+        A shard is what is fetched at once, such as a row group of Parquet, a tar file, or a few small files.
+        This works after concat, pack and an ascending select. To hold out a share of each source, split them separately.
         """
         arguments = {"Floats": operations.floats("fraction", [fraction]), "Seed": integer("seed", seed, 0, 2**64 - 1)}
         if not isinstance(by, str) or by not in ("row", "shard"):
@@ -192,7 +194,11 @@ class Dataset(_Base):
         and cuts rows. Call the model with use_cache=False, or documents attend to each other.
         loss_mask names a column such as "completion_mask": the labels are -100 where it is 0.
         flatten gives batches the shape [1, batch_size * length] and the key seq_idx, which
-        models with recurrent or convolutional layers need to keep documents apart.
+        models with recurrent or convolutional layers need to keep documents apart. Use it only with
+        flash attention or such layers' kernels, since other attention takes memory by the square of the length.
+
+        Other columns with a value for each token are packed too, and padded with 0. The first use reads the
+        lengths of all documents, and caches a plan of about 8 bytes for each.
         """
         return _apply("pack", [self], **operations.packing(length, column, strategy, pad, loss_mask, flatten))
 
@@ -201,6 +207,11 @@ class Dataset(_Base):
 
         column names a column of lists, or one with the length of each row. It may also be an array
         of lengths. Lengths can have any unit, such as seconds of audio, and tokens is then in that unit.
+        Each machine reads a column of lengths once. For remote tar or JSON files, that downloads everything,
+        so prefer an array.
+
+        Lists are padded with 0 and labels with -100, unless the Loader has pad. Batches get an attention_mask
+        if they have input_ids. dataset[i] is a list of rows.
         """
         size = operations.bucket_size(tokens)
         if column is None or isinstance(column, str):
@@ -359,6 +370,10 @@ def mix(sets: Iterable[Any] | Mapping[str, Any], weights: Any, length: int | Non
     A dict gives the sources names, and weights may then be one too. With names and the Loader's
     allow_changes, a run can remove sources, and add them anywhere. timeout is that of Dataset.
     If a source is a Stream, so is the result. It is endless, unless the mixture or each Stream has a length.
+
+    At any point, each source has its share to within one row, or with a streaming order to within a global batch.
+    Weights are relative, and are rounded to a denominator of at most 65,536. For a smaller share, mix a mixture.
+    Integers of different widths become int64, and times get the finest unit among the sources.
     """
     if isinstance(sets, Mapping):
         names = operations.source_names(sets)

@@ -3,6 +3,10 @@
 Lightning starts its first pass before it sets the epoch, and loads no state from the end of an epoch.
 So the hooks keep the states under a key of their own, load them just before the first batch, and start
 the pass again. Lightning ignores that key, so its checkpoints also load without shardfeed.
+
+On one rank, a checkpoint also has torch's CPU generator, which shuffles the later epochs. Validation draws
+from it too. So those epochs get another order if the resumed run validates less often, as after a checkpoint
+from the step before a validation.
 """
 
 from __future__ import annotations

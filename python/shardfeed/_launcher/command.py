@@ -16,7 +16,8 @@ usage: python -m shardfeed [--seeds=pytorch] SCRIPT [ARGUMENT ...]
        python -m shardfeed [--seeds=pytorch] -c CODE [ARGUMENT ...]
 
 Run a PyTorch program with shardfeed's iterator in every DataLoader, also in
-the processes that it starts.
+the processes that it starts, if they inherit PYTHONPATH. A subclass with its
+own _get_iterator, such as torchdata's StatefulDataLoader, keeps its iterator.
 
 --seeds=pytorch seeds exactly as PyTorch does, so an unbroken run trains bit
 for bit as without shardfeed. The default, --seeds=shardfeed, makes

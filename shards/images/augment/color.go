@@ -114,7 +114,8 @@ func (o RandomSolarize) apply(c *canvas.Canvas) error {
 	return c.Change(func(m *pixels.Image) { pixels.Solarize(m, o.Threshold) })
 }
 
-// GaussianBlur blurs the image with a random standard deviation.
+// GaussianBlur blurs the image with a random standard deviation. Unlike the other operations, it
+// doesn't give torchvision's exact bits: a few values differ by 1/255.
 type GaussianBlur struct {
 	KernelWidth, KernelHeight int    // odd numbers of pixels
 	Sigma                     *Range // the standard deviation in pixels, 0.1 to 2 by default
