@@ -16,35 +16,36 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Arrow data comes as IPC streams, each of which becomes a table. That is one stream with all rows
-// of the part if the job has one table, and otherwise one for each shard. A stream is sent in
-// frames, each after its size in 8 bytes, up to an empty one. A line with arrowRows follows. An
-// empty stream ends the input.
+// Arrow data comes as one or more messages in Arrow's IPC stream format, each of which becomes a table. If the
+// job has a single table, one message has all rows of the part. Otherwise there is one for each shard.
+//
+// A message is sent in frames, each with its size in 8 bytes before it, and ends with an empty frame. A line of
+// JSON with its arrowRows follows. A message with only an empty frame ends the input.
 
-// arrowRows says how many rows a stream has. Those before First aren't written: they only give
+// arrowRows says how many rows a message has. Those before First aren't written: they only give
 // all tables the same types.
 type arrowRows struct{ Rows, First int }
 
-// receiveArrow writes a table for each stream.
+// receiveArrow writes a table for each message.
 func (p *part) receiveArrow(ctx context.Context) error {
 	for {
 		dir := p.work.tableDir(p.state.Tables)
-		rows, err := p.receiveStream(ctx, dir)
+		rows, err := p.receiveArrowTable(ctx, dir)
 		if err != nil || rows == 0 {
 			return errors.Join(err, os.RemoveAll(dir))
 		}
 		p.all.Rows += rows
 		p.all.Used += rows
 		p.state.Tables++
-		if err := p.work.keep(dir, tally{Rows: rows, Used: rows}, nil); err != nil {
+		if err := p.work.keep(dir, totals{Rows: rows, Used: rows}, nil); err != nil {
 			return err
 		}
 	}
 }
 
-// receiveStream writes the next stream as a table below dir, and returns its number of rows. It
-// saves the stream and opens it, so it takes the same types as shards.Open.
-func (p *part) receiveStream(ctx context.Context, dir string) (rows int, err error) {
+// receiveArrowTable writes the next message as a table below dir, and returns its number of rows. It
+// saves the message to a file and opens that, so it accepts the same types as shards.Open.
+func (p *part) receiveArrowTable(ctx context.Context, dir string) (rows int, err error) {
 	input := filepath.Join(dir, "input")
 	if err := os.MkdirAll(input, 0o777); err != nil {
 		return 0, err
@@ -64,7 +65,7 @@ func (p *part) receiveStream(ctx context.Context, dir string) (rows int, err err
 	return a.Rows - a.First, os.RemoveAll(input)
 }
 
-// saveFrames writes the frames of a stream to a file, and returns its size.
+// saveFrames writes the frames of a message to a file, and returns its size.
 func saveFrames(name string, in io.Reader) (size int64, err error) {
 	file, err := os.Create(name)
 	if err != nil {
@@ -91,7 +92,7 @@ func saveFrames(name string, in io.Reader) (size int64, err error) {
 	}
 }
 
-// copyArrow copies rows of the stream in the file name to a new table in dir.
+// copyArrow copies rows of the Arrow file name to a new table in dir.
 func (j Job) copyArrow(ctx context.Context, name string, size int64, a arrowRows, dir string) (err error) {
 	defer func() {
 		if _, system := errors.AsType[syscall.Errno](err); err != nil && !system {

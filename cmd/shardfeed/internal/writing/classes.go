@@ -2,9 +2,10 @@ package writing
 
 import "slices"
 
-// classNames says whether the numbers of a column are still those of classes, after a transform.
+// classNames says whether a column still has the class numbers of the source after a transform. Only then
+// does it get the source's class names.
 type classNames struct {
-	// ClassesOf names the column of the source whose numbers the transform has passed on in all rows.
+	// ClassesOf names the column of the source whose numbers the transform has left unchanged in all rows.
 	ClassesOf string `json:"classes_of,omitempty"`
 	// Recoded is set if it has done so only in some rows. The names would be wrong for the others.
 	Recoded bool `json:"recoded,omitempty"`
@@ -12,7 +13,7 @@ type classNames struct {
 	Names []string `json:"class_names,omitempty"`
 }
 
-// with returns what holds for the rows of both.
+// with combines the classNames of two sets of rows.
 func (c classNames) with(other classNames) classNames {
 	if c.ClassesOf != other.ClassesOf || c.Recoded != other.Recoded {
 		return classNames{Recoded: true}

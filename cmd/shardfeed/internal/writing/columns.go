@@ -13,7 +13,7 @@ type column struct {
 	batch.Field
 	Kind  string `json:"kind,omitempty"`  // as in shards.Column, but "" for numbers
 	Empty bool   `json:"empty,omitempty"` // whether all rows are empty lists, which fit any type
-	// Large is an integer of these rows that float64 would round, or "".
+	// Large is one of the column's integers that float64 would round, or "". Such a column can't become float64.
 	Large    string `json:"large,omitempty"`
 	Negative bool   `json:"negative,omitempty"` // whether it has an int64 below 0
 	traits
@@ -26,7 +26,7 @@ func (c column) equal(d column) bool {
 	return c.Field.Equal(d.Field) && c.Kind == d.Kind && a.Bool == b.Bool && a.List == b.List && a.Unit == b.Unit && c.ClassesOf == d.ClassesOf
 }
 
-// holds names the values of a column's key for errors.
+// holds describes the values of a column's key, for errors.
 func (c column) holds() string {
 	if c.isPlain() {
 		return c.stores()
@@ -37,7 +37,7 @@ func (c column) holds() string {
 	return "a " + c.Holds
 }
 
-// stores names the values of a flat column.
+// stores describes the values of a flat column, for errors.
 func (c column) stores() string {
 	return cmp.Or(map[string]string{"string": "text", "binary": "bytes", "image": "an image", "bool": "bool", jsonKind: "JSON"}[c.Kind], c.Type.String())
 }
@@ -49,7 +49,8 @@ func names(columns []column) (all []string) {
 	return all
 }
 
-// merge returns the columns that hold the rows of both, with the keys in the order of before.
+// merge returns the columns that hold the rows of both, or an error if no columns can. The keys keep
+// their order in before.
 func merge(before, now []column) ([]column, error) {
 	if len(now) == 0 {
 		return before, nil

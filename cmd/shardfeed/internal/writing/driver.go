@@ -18,7 +18,7 @@ type overview struct {
 	Progress map[int]partOverview `json:"progress"` // of the parts that have begun
 
 	version int
-	dir     string // that has the rows
+	dir     string // the directory or URL that has the rows
 }
 
 type partOverview struct {
@@ -26,8 +26,8 @@ type partOverview struct {
 	Probe json.RawMessage `json:"probe,omitempty"`
 }
 
-// look returns an overview of the job for out.
-func look(ctx context.Context, out string, target output.Target) (overview, error) {
+// overviewOf returns an overview of the job for out.
+func overviewOf(ctx context.Context, out string, target output.Target) (overview, error) {
 	status, err := target.Status(ctx)
 	if err != nil {
 		return overview{}, err
@@ -57,7 +57,7 @@ func look(ctx context.Context, out string, target output.Target) (overview, erro
 	return o, nil
 }
 
-// describe takes the job from a state, unless it is known.
+// describe copies the job's plan from a state, unless the overview has it already.
 func (o *overview) describe(s state) {
 	if o.Parts == 0 {
 		o.Parts, o.Fingerprint, o.version = s.Parts, withoutSecrets(s.Fingerprint), s.Version
@@ -67,7 +67,7 @@ func (o *overview) describe(s state) {
 
 func (o *overview) add(part int, s state) {
 	o.describe(s)
-	if s.Used == 0 { // earlier versions didn't store it
+	if s.Used == 0 { // earlier releases didn't store it
 		s.Used = s.Rows
 	}
 	o.Progress[part] = partOverview{s.progress, s.Probe}
@@ -84,8 +84,8 @@ func (o overview) dropProbes() {
 	}
 }
 
-// Check fails if out can't be written, or has files. With again, a finished job is no error. It
-// leaves nothing.
+// Check fails if out can't be written, or has files. With again, a finished job is no error.
+// Check leaves no files behind.
 func Check(ctx context.Context, out string, again bool) error {
 	finished, err := Job{}.outputJob(out, caller{}).Target().Check(ctx)
 	if err == nil && finished && !again {
@@ -94,8 +94,8 @@ func Check(ctx context.Context, out string, again bool) error {
 	return err
 }
 
-// Watch answers each line of its input with an overview of the job, as a line of JSON. That has
-// the probes of the parts if the line has "probes".
+// Watch answers each line of its input with an overview of the job, as a line of JSON. If the input
+// line has "probes", the overview includes the probes of the parts.
 func Watch(ctx context.Context, out string, input io.Reader, answers io.Writer) error {
 	c := newCaller(input, answers)
 	target := Job{}.outputJob(out, c).Target()
@@ -108,7 +108,7 @@ func Watch(ctx context.Context, out string, input io.Reader, answers io.Writer) 
 		if err != nil {
 			return err
 		}
-		o, err := look(ctx, out, target)
+		o, err := overviewOf(ctx, out, target)
 		if err != nil {
 			return err
 		}
@@ -140,7 +140,7 @@ func Begin(ctx context.Context, out string, input io.Reader, answers io.Writer) 
 		}
 		return target.Announce(ctx)
 	}
-	o, err := look(ctx, out, target)
+	o, err := overviewOf(ctx, out, target)
 	if err == nil && o.Parts > 0 {
 		err = j.check(o.job(), o.dir)
 	}
@@ -151,7 +151,7 @@ func Begin(ctx context.Context, out string, input io.Reader, answers io.Writer) 
 }
 
 // Discard removes the unfinished job for out, if there is one. While it waits for another
-// process, it asks for consent as Write does.
+// process, it exchanges lines with Python as Write does.
 func Discard(ctx context.Context, out string, input io.Reader, answers io.Writer) error {
 	return Job{}.outputJob(out, newCaller(input, answers)).Target().Discard(ctx)
 }
@@ -159,7 +159,7 @@ func Discard(ctx context.Context, out string, input io.Reader, answers io.Writer
 // Join makes the output of a job whose parts are Driven and done. It answers with an overview.
 func Join(ctx context.Context, out string, answers io.Writer) error {
 	target := Job{}.outputJob(out, caller{}).Target()
-	o, err := look(ctx, out, target)
+	o, err := overviewOf(ctx, out, target)
 	if err != nil {
 		return err
 	}
@@ -167,7 +167,7 @@ func Join(ctx context.Context, out string, answers io.Writer) error {
 	if o.Parts == 0 {
 		return incomplete
 	}
-	p := &part{Job: Job{Parts: o.Parts, Resume: true, Driven: true, Fingerprint: o.Fingerprint}, out: out, asked: true}
+	p := &part{Job: Job{Parts: o.Parts, Resume: true, Driven: true, Fingerprint: o.Fingerprint}, out: out, offered: true}
 	complete, err := p.run(ctx, output.Writer{}, true)
 	if err != nil {
 		return err
@@ -175,7 +175,7 @@ func Join(ctx context.Context, out string, answers io.Writer) error {
 	if !complete {
 		return incomplete
 	}
-	o, err = look(ctx, out, target)
+	o, err = overviewOf(ctx, out, target)
 	if err != nil {
 		return err
 	}

@@ -16,8 +16,8 @@ import (
 type stored struct {
 	batch.Column
 	about column
-	null  []bool // nil if no row is
-	// isWhole says that it is known to have all of its key's values as tagged JSON.
+	null  []bool // which rows are null; nil if none is
+	// isWhole is set if the column is known to hold its key's complete values, as tagged JSON.
 	isWhole bool
 }
 
@@ -40,16 +40,16 @@ func (s stored) value(row int) (v value.Buffer) {
 	return v
 }
 
-// someRows are the rows of a block, or some of a table.
-type someRows struct {
+// rowSet has the rows of a rowBatch, or some rows of a table, for writing them with wider columns.
+type rowSet struct {
 	count   int
 	columns map[string]stored
 	value   func(key string, row int) []byte
 }
 
-// rows returns the rows of a block.
-func (b block) rows() someRows {
-	r := someRows{count: b.Rows, columns: make(map[string]stored, len(b.Data))}
+// rows returns the rows of a batch.
+func (b rowBatch) rows() rowSet {
+	r := rowSet{count: b.Rows, columns: make(map[string]stored, len(b.Data))}
 	for i, c := range b.Data {
 		r.columns[c.Name] = stored{c, b.Columns[i], b.null[c.Name], b.Columns[i].Kind == jsonKind && b.Columns[i].Key == ""}
 	}
@@ -67,8 +67,8 @@ func (b block) rows() someRows {
 	return r
 }
 
-// write writes the rows to w with the columns that merge has made of their own and others.
-func (r someRows) write(w *shards.Writer, columns []column) (err error) {
+// write writes the rows to w with the given columns, which must come from merging their own with others.
+func (r rowSet) write(w *shards.Writer, columns []column) (err error) {
 	data, null := make([]batch.Column, len(columns)), make([][]bool, len(columns))
 	for i, want := range columns {
 		own, has := r.columns[want.Name]
@@ -96,7 +96,7 @@ func (r someRows) write(w *shards.Writer, columns []column) (err error) {
 }
 
 // references returns the text, bytes and images that the flat columns of a key have in a row.
-func (r someRows) references(columns []column, key string, row int) value.References {
+func (r rowSet) references(columns []column, key string, row int) value.References {
 	known := value.References{}
 	for _, c := range columns {
 		if own, ok := r.columns[c.Name]; ok && c.Key == key && own.about.isBytes() {
@@ -107,7 +107,7 @@ func (r someRows) references(columns []column, key string, row int) value.Refere
 }
 
 // tagged returns a column of tagged JSON, and its nulls.
-func (r someRows) tagged(want column, at func(row int) ([]byte, value.References)) (c batch.Column, null []bool, err error) {
+func (r rowSet) tagged(want column, at func(row int) ([]byte, value.References)) (c batch.Column, null []bool, err error) {
 	c, null = zeros(want.Field, r.count), make([]bool, r.count)
 	for row := range r.count {
 		v, known := at(row)
@@ -183,14 +183,15 @@ func copyTable(ctx context.Context, w *shards.Writer, dir string, columns []colu
 	return nil
 }
 
-// copyRows copies a step of a table. whole has its values, and is nil if no column needs them.
+// copyRows copies some rows of a table. flat and whole are that table, opened for flat columns and for whole
+// values. whole is nil if no column needs it.
 func copyRows(ctx context.Context, w *shards.Writer, flat, whole *shards.Table, units map[string]time.Duration, step batch.Step, columns []column) error {
 	b, err := flat.Read(ctx, step)
 	if err != nil {
 		return err
 	}
 	defer b.Release()
-	r := someRows{count: len(step.Samples), columns: map[string]stored{}}
+	r := rowSet{count: len(step.Samples), columns: map[string]stored{}}
 	for i, c := range flat.Columns() {
 		s := stored{Column: b.Layout.At(b.Slab, i), about: column{Kind: c.Kind, traits: traits{Holds: "list"}}}
 		s.about.Unit = units[c.Name]

@@ -1,8 +1,3 @@
-// Package writing stores the rows that Python's shardfeed.write sends.
-//
-// Every write is a job of package output, with one or more parts. A part writes its rows to tables of
-// one shard, and the last part, or a driver, gives all tables the same columns and joins them. In a
-// folder, the blocks of an unfinished table are also logged, so that a resume goes on after the last row.
 package writing
 
 import (
@@ -26,30 +21,31 @@ type Job struct {
 	Part, Parts int
 	First       int  // the part's first row in the source, for errors
 	Resume      bool // whether to resume an unfinished part, instead of starting it again
-	Driven      bool // whether a driver calls Join, so that the part needn't look at others
+	Driven      bool // whether a driver calls Join; the part then ignores the other parts
 	Classes     map[string][]string
-	// SourceClasses has the class names for column.ClassesOf, and Classes those of columns that no code has got.
+	// Classes has the class names of columns that no transform has seen. SourceClasses has those of the
+	// source's columns, to which column.ClassesOf refers.
 	SourceClasses map[string][]string
 	job.Fingerprint
 
 	rowsPerShard int
-	arrow        bool // whether the input has Arrow streams instead of blocks
-	temporary    bool // whether a failure leaves nothing
+	arrow        bool // whether the input is in Arrow's IPC format, instead of rowBatches
+	temporary    bool // whether the write can't be resumed, so that a failure leaves nothing
 
 	// These depend on the kind of output.
-	logs     bool // whether the blocks of an unfinished table are kept
+	logs     bool // whether the batches of an unfinished table are kept
 	oneTable bool // whether all shards go into one table, which can't be resumed
 }
 
 // status describes the progress of a part.
 type status struct {
 	progress
-	// Probes has the last block.Probe of this part, and then of other parts. With them, Python
+	// Probes has the last rowBatch.Probe of this part, and then of other parts. With them, Python
 	// checks that its code still gives the same rows.
 	Probes []json.RawMessage `json:"probes,omitempty"`
-	Dir    string            `json:"dir"` // that has the rows
-	// GiveUp is a file that Python creates before it ends the input, if it won't resume. If it is
-	// empty, Python instead starts the part again, and sends no rows.
+	Dir    string            `json:"dir"` // the directory or URL that has the rows
+	// GiveUp is the name of a file. If Python won't resume, it creates that file before it ends the input, and
+	// Go then removes the part's work. If GiveUp is "", Python instead starts the part again, and sends no rows.
 	GiveUp string `json:"give_up,omitempty"`
 }
 
@@ -64,13 +60,12 @@ var ErrOvertaken = errors.New("another process is writing the same rows")
 
 // Write writes its input to out, a directory or a URL, which is complete when the last part is done.
 //
-// The first line of the input is a JSON object. If it has a "job", what is written survives a
-// kill, and Write answers with a line that has the status. Python checks the stored rows, and
-// consents with another line. Write asks like this again before it joins several parts, and while
-// it waits for another process.
+// The first line of the input is a JSON object. If it has a "job", the write can be resumed, and Write sends
+// a status as the package comment describes. It sends more lines before it joins several parts, and while it
+// waits for another process. Python must answer each with a line. Without a "job", it sends no status.
 //
-// Unless the part is done, its rows follow: blocks up to an empty one, or Arrow streams if the
-// first line has "arrow".
+// Unless the part is done, its rows follow: in Arrow's format if the first line has "arrow", and
+// otherwise as batches.
 func Write(ctx context.Context, out string, rowsPerShard int, input io.Reader, answers io.Writer) error {
 	p := &part{caller: newCaller(input, answers), out: out}
 	var request struct {
@@ -114,7 +109,8 @@ func (p *part) run(ctx context.Context, w output.Writer, joins bool) (complete b
 	return complete, err
 }
 
-// givesUp reports whether nobody will resume after err. A kill of Python only ends the input.
+// givesUp reports whether nobody will resume after err, so that the work can be removed. An incomplete
+// input doesn't mean that: Python may have been killed.
 func (p *part) givesUp(err error) bool {
 	if _, missing := os.Stat(p.giveUp); missing == nil {
 		return true
@@ -123,20 +119,20 @@ func (p *part) givesUp(err error) bool {
 	return err != nil && begun && !p.Resume && !errors.Is(err, errIncomplete) && !errors.Is(err, upload.ErrOvertaken)
 }
 
-// part is a Job that runs.
+// part is the state of a running Job.
 type part struct {
 	Job
 	caller
 	out         string
 	work        work
-	asked       bool            // whether Python has got a status
+	offered     bool            // whether Python has got a status
 	interrupted bool            // whether Python has sent rows, and not all were stored
 	giveUp      string          // see status.GiveUp
 	other       json.RawMessage // the probe of another part, or nil
 	state       state
 	saved       time.Time // when the state was last saved
 	probed      bool      // whether this process has saved a probe
-	all         tally     // of all rows of the part
+	all         totals    // of all rows of the part
 	open        table     // takes the next rows
 }
 
@@ -150,29 +146,29 @@ func newCaller(input io.Reader, answers io.Writer) caller {
 	return caller{bufio.NewReaderSize(input, 1<<20), json.NewEncoder(answers)}
 }
 
-// tell sends a line, and waits for Python's consent.
-func (c caller) tell(line any) error {
+// confirm sends a line, and waits until Python answers with one.
+func (c caller) confirm(line any) error {
 	if err := c.answers.Encode(line); err != nil {
 		return err
 	}
 	return readLine(c.in, new(struct{}))
 }
 
-// waiting tells Python why nothing happens. It fails if Python has given up.
+// waiting tells Python which other process this one waits for. It fails if Python has given up.
 func (c caller) waiting(why error) error {
-	return c.tell(map[string]string{"waiting": why.Error()})
+	return c.confirm(map[string]string{"waiting": why.Error()})
 }
 
-// ask sends a status to Python, and waits for its consent.
-func (p *part) ask(s status) error {
+// offer sends a status to Python, and waits until Python has checked it.
+func (p *part) offer(s status) error {
 	if p.temporary { // it has no stored rows to check
 		return nil
 	}
-	p.asked = true
-	return p.tell(s)
+	p.offered = true
+	return p.confirm(s)
 }
 
-// accept checks the receipt of a finished output, and tells Python if that waits for a status.
+// accept checks the receipt of a finished output, and sends Python a status, unless it has one already.
 func (p *part) accept(receipt []byte) error {
 	var states []state
 	if err := decode(p.out, receipt, &states); err != nil {
@@ -183,8 +179,8 @@ func (p *part) accept(receipt []byte) error {
 		s = states[min(p.Part, len(states)-1)]
 	}
 	err := p.check(s, p.out)
-	if err == nil && !p.asked {
-		err = p.ask(status{progress: progress{Rows: s.Rows, Done: true}, Probes: []json.RawMessage{s.Probe}, Dir: p.out})
+	if err == nil && !p.offered {
+		err = p.offer(status{progress: progress{Rows: s.Rows, Done: true}, Probes: []json.RawMessage{s.Probe}, Dir: p.out})
 	}
 	return err
 }
@@ -197,7 +193,7 @@ func (p *part) takeProbe(text json.RawMessage) (bool, error) {
 	return p.other != nil, err
 }
 
-// write completes the part.
+// write restores what earlier attempts have stored, and receives the rest of the part.
 func (p *part) write(ctx context.Context, a output.Attempt, recorded output.Part) (err error) {
 	defer p.open.abort()
 	p.work.Attempt = a
@@ -211,7 +207,7 @@ func (p *part) write(ctx context.Context, a output.Attempt, recorded output.Part
 	if p.state.Done {
 		stored = progress{Rows: p.state.Rows, Done: true}
 	}
-	err = p.ask(status{stored, []json.RawMessage{p.state.Probe, p.other}, p.work.name(), p.giveUp})
+	err = p.offer(status{stored, []json.RawMessage{p.state.Probe, p.other}, p.work.name(), p.giveUp})
 	if err != nil || stored.Done {
 		return err
 	}
@@ -220,7 +216,7 @@ func (p *part) write(ctx context.Context, a output.Attempt, recorded output.Part
 	if p.arrow {
 		err = p.receiveArrow(ctx)
 	} else {
-		err = p.receiveBlocks(ctx)
+		err = p.receiveBatches(ctx)
 	}
 	if err != nil {
 		return err

@@ -39,7 +39,7 @@ func tokens(row int) []int32 {
 	return slices.Repeat([]int32{int32(row)}, 1+row%3)
 }
 
-func blockOf(first, end int) (b block) {
+func blockOf(first, end int) (b rowBatch) {
 	var rows [][]int32
 	for row := first; row < end; row++ {
 		if tokens(row) == nil {
@@ -58,12 +58,12 @@ func blockOf(first, end int) (b block) {
 	return b
 }
 
-// python answers a status with the rest of a part, in blocks of some rows, and dies after some bytes.
+// python answers a status with the rest of a part, in batches of some rows, and dies after some bytes.
 type python struct {
 	Job
 	rows, bytes int
 	before      func(status) // is called before it answers, unless it is nil
-	blockOf     func(first, end int) block
+	blockOf     func(first, end int) rowBatch
 	input       bytes.Buffer
 }
 
@@ -118,16 +118,16 @@ func line(v any) io.Reader {
 	return bytes.NewReader(append(text, '\n'))
 }
 
-// place is an output, in a directory or a bucket that has nothing else.
-type place struct {
+// destination is an output, in a directory or a bucket that has nothing else.
+type destination struct {
 	out   string
 	files func() map[string]string // all of them, by their names relative to out
 }
 
-func newFolder(t *testing.T) place {
+func newFolder(t *testing.T) destination {
 	parent := t.TempDir()
 	out := filepath.Join(parent, "out")
-	return place{out, func() map[string]string {
+	return destination{out, func() map[string]string {
 		files := map[string]string{}
 		filepath.WalkDir(parent, func(name string, _ fs.DirEntry, _ error) error {
 			if name != parent && name != out {
@@ -140,12 +140,12 @@ func newFolder(t *testing.T) place {
 	}}
 }
 
-func newStore(t *testing.T) place {
+func newStore(t *testing.T) destination {
 	p, _ := newBucket(t)
 	return p
 }
 
-func newBucket(t *testing.T) (place, *testserver.Bucket) {
+func newBucket(t *testing.T) (destination, *testserver.Bucket) {
 	temp := t.TempDir()
 	t.Setenv("TMPDIR", temp)
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
@@ -157,7 +157,7 @@ func newBucket(t *testing.T) (place, *testserver.Bucket) {
 	b := new(testserver.Bucket)
 	testserver.StartS3(t, b)
 	const prefix = "a b+é%20#/out"
-	return place{"s3://" + b.Name + "/" + prefix, func() map[string]string {
+	return destination{"s3://" + b.Name + "/" + prefix, func() map[string]string {
 		files := map[string]string{}
 		for _, key := range b.Keys() {
 			data, _ := b.Get(key)
@@ -168,13 +168,13 @@ func newBucket(t *testing.T) (place, *testserver.Bucket) {
 }
 
 // inBoth runs a test with folders, and with a store.
-func inBoth(t *testing.T, test func(t *testing.T, newPlace func(*testing.T) place)) {
+func inBoth(t *testing.T, test func(t *testing.T, newPlace func(*testing.T) destination)) {
 	t.Run("folder", func(t *testing.T) { test(t, newFolder) })
 	t.Run("store", func(t *testing.T) { test(t, newStore) })
 }
 
 // checked compares the rows of an output with the source, and returns its shards in their order.
-func (p place) checked(t *testing.T) (contents []string) {
+func (p destination) checked(t *testing.T) (contents []string) {
 	t.Helper()
 	table, err := shards.Open(p.out, shards.Options{Checksums: true})
 	if err != nil {
@@ -202,14 +202,14 @@ func (p place) checked(t *testing.T) (contents []string) {
 	return contents
 }
 
-func (p place) checkEmpty(t *testing.T) {
+func (p destination) checkEmpty(t *testing.T) {
 	t.Helper()
 	if files := p.files(); len(files) > 0 {
 		t.Errorf("%q are left", slices.Sorted(maps.Keys(files)))
 	}
 }
 
-func (p place) look(t *testing.T) (o overview) {
+func (p destination) overviewOf(t *testing.T) (o overview) {
 	t.Helper()
 	var answer bytes.Buffer
 	if err := errors.Join(Watch(t.Context(), p.out, line(nil), &answer), json.Unmarshal(answer.Bytes(), &o)); err != nil {
@@ -247,7 +247,7 @@ func damageLog(t *testing.T, out string, random *rand.Rand) {
 func TestResume(t *testing.T) {
 	defer func(n int) { shardBytes = n }(shardBytes)
 	shardBytes = 100
-	inBoth(t, func(t *testing.T, newPlace func(*testing.T) place) {
+	inBoth(t, func(t *testing.T, newPlace func(*testing.T) destination) {
 		random := rand.New(rand.NewPCG(1, 2))
 		for _, rows := range []int{0, 11, 100} {
 			job := Job{Parts: 1, Resume: true, rowsPerShard: rows}
@@ -298,7 +298,7 @@ func (w *savedProbes) Save(text json.RawMessage) error {
 func TestFirstProbeOfAResumeIsSavedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &savedProbes{}
-		p := &part{work: work{Attempt: w}, all: tally{Rows: 5}, saved: time.Now()}
+		p := &part{work: work{Attempt: w}, all: totals{Rows: 5}, saved: time.Now()}
 		err := errors.Join(p.setProbe([]byte("1")), p.setProbe([]byte("2")))
 		if err != nil || !slices.Equal(w.probes, []string{"1"}) {
 			t.Errorf("saved %q: %v", w.probes, err)
@@ -308,7 +308,7 @@ func TestFirstProbeOfAResumeIsSavedAtOnce(t *testing.T) {
 
 // Parts 2 and 3 have no rows, and the column becomes ragged in part 4.
 func TestPartsAtOnce(t *testing.T) {
-	inBoth(t, func(t *testing.T, newPlace func(*testing.T) place) {
+	inBoth(t, func(t *testing.T, newPlace func(*testing.T) destination) {
 		for range 3 {
 			p := newPlace(t)
 			var group sync.WaitGroup
@@ -326,7 +326,7 @@ func TestPartsAtOnce(t *testing.T) {
 }
 
 func TestTemporary(t *testing.T) {
-	inBoth(t, func(t *testing.T, newPlace func(*testing.T) place) {
+	inBoth(t, func(t *testing.T, newPlace func(*testing.T) destination) {
 		p, job := newPlace(t), Job{Parts: 1, temporary: true, rowsPerShard: 10}
 		if err := (python{Job: job, bytes: 1000}).run(t, p.out); !errors.Is(err, errIncomplete) {
 			t.Fatal(err)
@@ -351,7 +351,7 @@ func TestTemporary(t *testing.T) {
 }
 
 func TestAnotherJob(t *testing.T) {
-	inBoth(t, func(t *testing.T, newPlace func(*testing.T) place) {
+	inBoth(t, func(t *testing.T, newPlace func(*testing.T) destination) {
 		p := newPlace(t)
 		const secret = "https://user:password@host/a.csv?sig=signature"
 		for part := range 2 {
@@ -369,9 +369,9 @@ func TestAnotherJob(t *testing.T) {
 }
 
 func TestNoRows(t *testing.T) {
-	inBoth(t, func(t *testing.T, newPlace func(*testing.T) place) {
+	inBoth(t, func(t *testing.T, newPlace func(*testing.T) destination) {
 		p := newPlace(t)
-		none := func(first, end int) block { return blockOf(30, 31) }
+		none := func(first, end int) rowBatch { return blockOf(30, 31) }
 		python{Job: Job{Parts: 2}, blockOf: none}.mustRun(t, p.out)
 		checkRefused(t, python{Job: Job{Part: 1, Parts: 2}, blockOf: none}.run(t, p.out), "nothing to write")
 		p.checkEmpty(t)
@@ -379,7 +379,7 @@ func TestNoRows(t *testing.T) {
 }
 
 func TestDriver(t *testing.T) {
-	inBoth(t, func(t *testing.T, newPlace func(*testing.T) place) {
+	inBoth(t, func(t *testing.T, newPlace func(*testing.T) destination) {
 		p, ctx := newPlace(t), t.Context()
 		begin := func(j Job) error { return Begin(ctx, p.out, line(j), io.Discard) }
 		part := func(j Job, i int) python {
@@ -391,8 +391,8 @@ func TestDriver(t *testing.T) {
 		if err := part(old, 0).run(t, p.out); err == nil {
 			t.Error("a part has run without its driver")
 		}
-		if err := Check(ctx, p.out, false); err != nil || p.look(t).Parts != 0 {
-			t.Fatal(err, p.look(t))
+		if err := Check(ctx, p.out, false); err != nil || p.overviewOf(t).Parts != 0 {
+			t.Fatal(err, p.overviewOf(t))
 		}
 		p.checkEmpty(t)
 
@@ -400,7 +400,7 @@ func TestDriver(t *testing.T) {
 			if err := begin(old); err != nil {
 				t.Fatal(err)
 			}
-			if o := p.look(t); o.Parts != 2 || o.Plan["seed"] != "1" || len(o.Progress) != 0 {
+			if o := p.overviewOf(t); o.Parts != 2 || o.Plan["seed"] != "1" || len(o.Progress) != 0 {
 				t.Errorf("before any part: %+v", o)
 			}
 			part(old, 0).mustRun(t, p.out)
@@ -426,7 +426,7 @@ func TestDriver(t *testing.T) {
 			if err := begin(job); err != nil {
 				t.Fatal(err)
 			}
-			o := p.look(t)
+			o := p.overviewOf(t)
 			if o.Finished != finished || o.Progress[0].progress != (progress{22, 30, true}) || o.Progress[1].progress != (progress{0, 30, true}) {
 				t.Errorf("finished is %v: %+v", finished, o)
 			}

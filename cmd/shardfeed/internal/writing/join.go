@@ -37,8 +37,8 @@ func (p *part) join(ctx context.Context, a output.Attempt, parts []output.Part) 
 	return append(receipt, '\n'), err
 }
 
-// compare lets Python check the probes of the other parts. Parts that began together had none to
-// compare then.
+// compare lets Python check the probes of the other parts. Parts that began at the same time couldn't
+// check each other's at their start.
 func (p *part) compare(states []state) error {
 	probes := []json.RawMessage{nil}
 	for i, s := range states {
@@ -49,7 +49,7 @@ func (p *part) compare(states []state) error {
 	if len(probes) == 1 || p.arrow || p.Driven {
 		return nil
 	}
-	return p.ask(status{progress: progress{Done: true}, Probes: probes, Dir: p.work.name()})
+	return p.offer(status{progress: progress{Done: true}, Probes: probes, Dir: p.work.name()})
 }
 
 // fitTables gives the tables of all parts the same columns.
@@ -58,7 +58,7 @@ func fitTables(ctx context.Context, a output.Attempt, parts []output.Part) (err 
 	tables := make([][][]column, len(parts))
 	for i, recorded := range parts {
 		for _, text := range recorded.Steps {
-			var t tally
+			var t totals
 			if err := decode(recorded.Name, text, &t); err != nil {
 				return err
 			}

@@ -9,10 +9,13 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// A key of the rows is stored in one of three ways. Numbers, text, bytes and images are one flat
-// column. Times, decimals and dicts are the flat columns that batches have, and an exact column
-// from which rows get the value: see value.Meaning. All else is one column of tagged JSON, which
-// is also what the others widen to.
+// A row from Python is a dict. Each of its keys is stored in one of three ways:
+//
+//   - Numbers, text, bytes and images are one flat column.
+//   - Times, decimals and dicts are the flat columns that batches need, and an additional exact column, from
+//     which a reader of rows restores the Python value: see value.Meaning.
+//   - Any other value is one column of tagged JSON, which is JSON with marks for the types that it lacks. Keys
+//     whose values fit no flat columns together may also widen to this.
 
 // The kinds of columns that have tagged JSON.
 const (
@@ -20,18 +23,18 @@ const (
 	exactKind = "exact"
 )
 
-// maxFields limits the flat columns of a dict. One with more has data as its keys, and stays JSON.
+// maxFields limits the flat columns of a dict. The keys of a larger dict are probably data, so it stays JSON.
 // Python's _writing/columns.py has the same limit.
 const maxFields = 256
 
-// traits say what a column of numbers or bytes doesn't tell about Python's values.
+// traits describe the Python values of a column, where its stored type doesn't.
 type traits struct {
 	Key   string `json:"key,omitempty"`   // of the rows, if that isn't the column's name
 	Holds string `json:"holds,omitempty"` // the key's type: int, list, dict, Decimal or one of datetime's; "" for others
 	Own   string `json:"own,omitempty"`   // like Holds, for a field of a dict
 	Bool  bool   `json:"bool,omitempty"`  // whether its uint8 are booleans
 	Mixed bool   `json:"mixed,omitempty"` // whether the source gives the key values of any type
-	Nulls bool   `json:"nulls,omitempty"` // in a block: a byte for each row precedes the data, 1 for None
+	Nulls bool   `json:"nulls,omitempty"` // in a batch: a byte for each row precedes the data, 1 for None
 	None  bool   `json:"none,omitempty"`  // whether all rows are None, which fits any type
 	timeUnits
 }
@@ -63,7 +66,7 @@ func (k keyColumns) split() (flat, exact keyColumns) {
 	return k[:n:n], k[n:]
 }
 
-// meaning returns what rows make of a column, without the Columns of an exact one.
+// meaning returns how a reader of rows interprets a column. It leaves out the Columns of an exact one.
 func (c column) meaning() value.Meaning {
 	if c.Kind == exactKind {
 		return value.Meaning{Exact: true, Key: c.Key}
@@ -113,7 +116,7 @@ func (k keyColumns) whole() keyColumns {
 	return keyColumns{asJSON(k[0].key(), traits{Holds: k[0].Holds, Mixed: k[0].Mixed})}
 }
 
-// clash is the error for a key whose values no columns hold.
+// clash is the error for a key whose values have incompatible types.
 type clash struct {
 	error
 	key string

@@ -11,8 +11,8 @@ import (
 	"slices"
 )
 
-// A log has the blocks of an unfinished table. Before each come its size in 8 bytes and its
-// CRC-32 in 4. It isn't synced to disk: what a crash damages is computed again.
+// A log has the batches of an unfinished table. Each has a header with its size in 8 bytes and its
+// CRC-32 in 4. The log isn't synced to disk: what a crash damages is computed again.
 type log struct {
 	file   *os.File // nil before the first append
 	record []byte   // memory for append
@@ -20,8 +20,8 @@ type log struct {
 
 const logHeader = 12
 
-// append adds a block to the log with this name.
-func (l *log) append(name string, b block) (err error) {
+// append adds a batch to the log with this name.
+func (l *log) append(name string, b rowBatch) (err error) {
 	if l.file == nil {
 		if err := os.MkdirAll(filepath.Dir(name), 0o777); err != nil {
 			return err
@@ -48,8 +48,9 @@ func (l *log) close() error {
 	return l.file.Close()
 }
 
-// replay calls f for the blocks of a log up to the first damaged one, and returns its offset.
-func replay(name string, f func(block) error) (end int64, err error) {
+// replay calls f for the batches of a log up to the first damaged one, and returns the offset at which
+// the intact ones end.
+func replay(name string, f func(rowBatch) error) (end int64, err error) {
 	file, err := os.Open(name)
 	if err != nil {
 		return 0, err
@@ -78,7 +79,7 @@ func replay(name string, f func(block) error) (end int64, err error) {
 			break
 		}
 		content.Reset(bytes.NewReader(record))
-		b, err := readBlock(content)
+		b, err := readRowBatch(content)
 		if err == nil {
 			err = f(b)
 		}

@@ -23,7 +23,7 @@ func (p *part) restore(ctx context.Context, recorded output.Part) (err error) {
 		return p.work.Truncate(0)
 	}
 	for _, text := range recorded.Steps {
-		var t tally
+		var t totals
 		if err := decode(recorded.Name, text, &t); err != nil {
 			return err
 		}
@@ -34,7 +34,7 @@ func (p *part) restore(ctx context.Context, recorded output.Part) (err error) {
 	return p.replayLogs(ctx)
 }
 
-// replayLogs writes the unfinished tables of a folder again. It removes what comes after a damaged block.
+// replayLogs writes the unfinished tables of a folder again. It removes what comes after a damaged batch.
 func (p *part) replayLogs(ctx context.Context) error {
 	for {
 		dir := p.work.tableDir(p.state.Tables)
@@ -53,7 +53,7 @@ func (p *part) replayLogs(ctx context.Context) error {
 	}
 }
 
-// reopen writes the blocks of the log in dir to the open table.
+// reopen writes the batches of the log in dir to the open table.
 func (p *part) reopen(ctx context.Context, dir string) error {
 	for _, left := range []string{output.StepName, tableName, oldName} { // by a killed run
 		if err := os.RemoveAll(filepath.Join(dir, left)); err != nil {
@@ -61,8 +61,8 @@ func (p *part) reopen(ctx context.Context, dir string) error {
 		}
 	}
 	name := filepath.Join(dir, logName)
-	end, err := replay(name, func(b block) error {
-		if err := p.all.addBlock(b); err != nil {
+	end, err := replay(name, func(b rowBatch) error {
+		if err := p.all.addBatch(b); err != nil {
 			return err
 		}
 		return p.put(ctx, b)

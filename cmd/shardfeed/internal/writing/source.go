@@ -2,26 +2,25 @@ package writing
 
 import "sort"
 
-// A row of the source gives no row, one, or several. Python sends all of them in one block, but a
-// table may end between them. A resume then starts with that row of the source, and leaves out
-// what is stored of it.
+// This file maps between stored rows and rows of the source. Python sends all rows that one row of the
+// source gives in the same batch, but a table may end between them. The package comment has an example.
 
-// empty reports whether the block stands for nothing.
-func (b block) empty() bool { return b.Rows == 0 && len(b.Dropped) == 0 }
+// empty reports whether the batch has no rows, not even dropped ones.
+func (b rowBatch) empty() bool { return b.Rows == 0 && len(b.Dropped) == 0 }
 
-// used returns how many rows of the source end in the block.
-func (b block) used() int { return b.Rows + len(b.Dropped) - len(b.Continued) }
+// used returns the number of rows of the source whose last row, if they have any, is in the batch.
+func (b rowBatch) used() int { return b.Rows + len(b.Dropped) - len(b.Continued) }
 
-func (b block) tally() tally {
-	t := tally{Rows: b.Rows, Used: b.used(), Bytes: b.bytes(b.Rows), Columns: b.Columns}
+func (b rowBatch) totals() totals {
+	t := totals{Rows: b.Rows, Used: b.used(), Bytes: b.bytes(b.Rows), Columns: b.Columns}
 	for i := len(b.Continued) - 1; i >= 0 && b.Continued[i] == b.Rows-1-t.Begun; i-- {
 		t.Begun++
 	}
 	return t
 }
 
-// place returns the place of a row among the block's rows and the dropped ones.
-func (b block) place(row int) int {
+// withDropped returns the index that a row has if the dropped rows are counted too.
+func (b rowBatch) withDropped(row int) int {
 	for _, dropped := range b.Dropped {
 		if dropped <= row {
 			row++
@@ -30,13 +29,13 @@ func (b block) place(row int) int {
 	return row
 }
 
-func (b block) continuedBefore(row int) int { return sort.SearchInts(b.Continued, row) }
+func (b rowBatch) continuedBefore(row int) int { return sort.SearchInts(b.Continued, row) }
 
-// sourceRow returns the row of the source that gave a row, counted from the block's first.
-func (b block) sourceRow(row int) int { return b.place(row) - b.continuedBefore(row) }
+// sourceRow returns the row of the source that gave a row, counted from the batch's first.
+func (b rowBatch) sourceRow(row int) int { return b.withDropped(row) - b.continuedBefore(row) }
 
-// withoutStored returns a new block without the rows that an earlier run has stored.
-func (p *part) withoutStored(b block) (block, error) {
+// withoutStored removes the leading rows of a batch that an earlier attempt has stored: see totals.Begun.
+func (p *part) withoutStored(b rowBatch) (rowBatch, error) {
 	stored := p.all.Begun
 	if stored == 0 {
 		return b, nil
@@ -45,6 +44,6 @@ func (p *part) withoutStored(b block) (block, error) {
 		return b, refuse("row %d gave more than %d rows before, and doesn't now: use the same source and transform, or remove %s to start again",
 			p.First+p.all.Used, stored, p.work.name())
 	}
-	_, rest := b.cut(stored)
+	_, rest := b.split(stored)
 	return rest, nil
 }

@@ -22,12 +22,12 @@ const progressInterval = 2 * time.Second
 // progress says how far a part has come.
 type progress struct {
 	Rows int  `json:"rows"` // that are written
-	Used int  `json:"used"` // rows of the source that gave them
+	Used int  `json:"used"` // rows of the source that are used up
 	Done bool `json:"done"`
 }
 
-// state describes a part. Until that is done, its counts are only for display: the tables give
-// the position of a resume.
+// state describes a part. Until the part is done, the counts are only for display. A resume takes its
+// position from the recorded tables and the log.
 type state struct {
 	Version int `json:"version"`
 	Parts   int `json:"parts"`
@@ -54,8 +54,9 @@ func (p *part) save() error {
 	return p.work.Save(text)
 }
 
-// setProbe replaces the probe. Saving it takes a sync, so a later probe may have to wait. The first
-// of this process never does: it says which code computes the next rows.
+// setProbe replaces the probe. Saving it takes a sync, so once the part has rows, that is skipped within a
+// second of the last save. The first probe of this process is always saved, because it identifies the code that
+// computes the next rows.
 func (p *part) setProbe(probe json.RawMessage) error {
 	p.state.Probe = probe
 	if p.probed && p.all.Rows > 0 && time.Since(p.saved) < time.Second {
@@ -94,7 +95,7 @@ func (j Job) check(s state, dir string) error {
 	if changes != nil { // these explain why the hashes differ
 		fingerprint.Checks = nil
 	}
-	changes = append(changes, fingerprint.Changes(withoutSecrets(s.Fingerprint), "None")...) // earlier versions stored them
+	changes = append(changes, fingerprint.Changes(withoutSecrets(s.Fingerprint), "None")...) // an earlier release stored the secrets
 	if changes == nil {
 		return nil
 	}

@@ -14,7 +14,7 @@ import (
 
 // A second attempt runs when the first has got its status. It ends early, or finishes its part.
 func TestDoubledAttempt(t *testing.T) {
-	other := func(first, end int) block {
+	other := func(first, end int) rowBatch {
 		b := blockOf(first, end)
 		if b.Rows > 0 {
 			batch.View[int32](b.Data[0])[0] = -1
@@ -55,7 +55,7 @@ func TestGivingUp(t *testing.T) {
 	}
 	p.checkEmpty(t)
 
-	renamed := func(first, end int) block {
+	renamed := func(first, end int) rowBatch {
 		b := blockOf(first, end)
 		if first > 60 {
 			b.Columns[0].Name = "y"
@@ -68,7 +68,7 @@ func TestGivingUp(t *testing.T) {
 	if err := (python{Job: job, bytes: 700}).run(t, p.out); !errors.Is(err, errIncomplete) { // as after a kill
 		t.Fatal(err)
 	}
-	if got := p.look(t).Progress[0]; got.Rows == 0 || got.Rows%5 != 0 || got.Done {
+	if got := p.overviewOf(t).Progress[0]; got.Rows == 0 || got.Rows%5 != 0 || got.Done {
 		t.Errorf("a kill has left %+v", got)
 	}
 }
@@ -78,8 +78,8 @@ func TestBadStore(t *testing.T) {
 	fails := func(out string, want error) {
 		t.Helper()
 		before := p.files()
-		asked := func(status) { t.Error("Python was asked for rows") }
-		for _, err := range []error{Check(t.Context(), out, true), python{Job: Job{Parts: 1}, before: asked}.run(t, out)} {
+		offered := func(status) { t.Error("Python was asked for rows") }
+		for _, err := range []error{Check(t.Context(), out, true), python{Job: Job{Parts: 1}, before: offered}.run(t, out)} {
 			if err == nil || want != nil && !errors.Is(err, want) || !strings.Contains(err.Error(), out) {
 				t.Errorf("got %v, want %v with %s", err, want, out)
 			}

@@ -20,18 +20,19 @@ import (
 // shardBytes is the size of the values in a full shard. Tests change it.
 var shardBytes = 128 << 20
 
-// tally describes some blocks. Each finished table has one.
-type tally struct {
+// totals describes some rows: those of a batch, a table or a part.
+type totals struct {
 	Rows    int      `json:"rows"`
-	Used    int      `json:"used"` // rows of the source
+	Used    int      `json:"used"` // rows of the source that are used up
 	Bytes   int      `json:"bytes"`
 	Columns []column `json:"columns"`
-	// Begun counts the last rows, if the row of the source that gave them has more. That one isn't in Used.
+	// Begun is set if the rows end in the middle of a row of the source. It is the number of rows that this
+	// row of the source has given so far. Used doesn't count that row yet.
 	Begun int `json:"begun,omitempty"`
 }
 
-// count adds all but the columns.
-func (t *tally) count(more tally) {
+// count adds the numbers of the following rows, and leaves Columns as it is.
+func (t *totals) count(more totals) {
 	t.Rows += more.Rows
 	t.Used += more.Used
 	t.Bytes += more.Bytes
@@ -41,25 +42,26 @@ func (t *tally) count(more tally) {
 	t.Begun += more.Begun
 }
 
-func (t *tally) add(more tally) (err error) {
+// add is like count, and also merges the columns.
+func (t *totals) add(more totals) (err error) {
 	t.count(more)
 	t.Columns, err = merge(t.Columns, more.Columns)
 	return err
 }
 
-func (t *tally) addBlock(b block) error {
-	return t.add(b.tally())
+func (t *totals) addBatch(b rowBatch) error {
+	return t.add(b.totals())
 }
 
-// table is a table that is being written. Its columns may become ragged or wider with any block.
+// table is a table that is being written. Its columns may become ragged or wider with any batch.
 type table struct {
-	tally
+	totals
 	dir    string
 	writer *shards.Writer // nil before the first row
 	log    log
 }
 
-// full reports whether a table of this size takes no more rows. Block boundaries don't matter,
+// full reports whether a table of this size takes no more rows. Batch boundaries don't matter,
 // so a resumed run has the same shards.
 func (j Job) full(rows, bytes int) bool {
 	switch {
@@ -92,9 +94,9 @@ func (j Job) create(dir string, columns []column) (*shards.Writer, error) {
 	return shards.Create(dir, cfg)
 }
 
-// receiveBlocks writes blocks until one stands for no rows. A full table is finished while the
+// receiveBatches writes batches until an empty one comes. A full table is finished while the
 // next one arrives, so that Python's workers don't wait for the disk.
-func (p *part) receiveBlocks(ctx context.Context) error {
+func (p *part) receiveBatches(ctx context.Context) error {
 	finishing, ctx := errgroup.WithContext(ctx)
 	finishing.SetLimit(1)
 	finish := func() {
@@ -102,7 +104,7 @@ func (p *part) receiveBlocks(ctx context.Context) error {
 		finishing.Go(func() error { return p.finish(t, probe) })
 	}
 	for {
-		b, err := readBlock(p.in)
+		b, err := readRowBatch(p.in)
 		switch {
 		case err != nil:
 		case b.Probe != nil:
@@ -122,7 +124,7 @@ func (p *part) receiveBlocks(ctx context.Context) error {
 		}
 		if err != nil {
 			if p.state.Probe != nil {
-				_ = p.save() // an older probe would do
+				_ = p.save() // if this fails, an older probe is good enough
 			}
 			_ = finishing.Wait() // if that fails too, its log stays
 			return err
@@ -130,14 +132,14 @@ func (p *part) receiveBlocks(ctx context.Context) error {
 	}
 }
 
-// append writes and logs a new block, and calls finish whenever the open table is full.
-func (p *part) append(ctx context.Context, b block, finish func()) error {
+// append writes and logs a new batch, and calls finish whenever the open table is full.
+func (p *part) append(ctx context.Context, b rowBatch, finish func()) error {
 	b, err := p.withoutStored(b)
 	if err != nil {
 		return err
 	}
 	first := p.First + p.all.Used
-	if err := p.all.addBlock(b); err != nil {
+	if err := p.all.addBatch(b); err != nil {
 		row := 0
 		if c, ok := errors.AsType[clash](err); ok {
 			row = b.firstValue(c.key)
@@ -146,7 +148,7 @@ func (p *part) append(ctx context.Context, b block, finish func()) error {
 	}
 	for !b.empty() {
 		t := &p.open
-		head, tail := b.cut(sort.Search(b.Rows, func(n int) bool { return p.full(t.Rows+n, t.Bytes+b.bytes(n)) }))
+		head, tail := b.split(sort.Search(b.Rows, func(n int) bool { return p.full(t.Rows+n, t.Bytes+b.bytes(n)) }))
 		err := p.put(ctx, head)
 		if err == nil && p.logs {
 			err = t.log.append(filepath.Join(t.dir, logName), head)
@@ -162,11 +164,11 @@ func (p *part) append(ctx context.Context, b block, finish func()) error {
 	return nil
 }
 
-// put writes a block to the open table, with the columns that fit all rows so far.
-func (p *part) put(ctx context.Context, b block) error {
+// put writes a batch to the open table, with the columns that fit all rows so far.
+func (p *part) put(ctx context.Context, b rowBatch) error {
 	t := &p.open
 	t.dir = p.work.tableDir(p.state.Tables)
-	t.count(b.tally())
+	t.count(b.totals())
 	if b.Rows == 0 {
 		return nil
 	}
@@ -183,7 +185,7 @@ func (p *part) put(ctx context.Context, b block) error {
 	return b.rows().write(t.writer, t.Columns)
 }
 
-// rewrite writes the rows of the open table again, since the columns have changed.
+// rewrite copies the rows of the open table to one with the new columns.
 func (p *part) rewrite(ctx context.Context) (err error) {
 	t := &p.open
 	dir, old := filepath.Join(t.dir, tableName), filepath.Join(t.dir, oldName)
@@ -208,13 +210,13 @@ func (p *part) nextTable() table {
 	return t
 }
 
-// finish closes a table, and keeps it. probe is the part's probe at its last row.
+// finish closes a table, and records it. probe is the part's probe at its last row.
 func (p *part) finish(t table, probe json.RawMessage) error {
 	if err := errors.Join(t.log.close(), t.writer.Close()); err != nil {
 		return err
 	}
 	t.Columns = p.withClassNames(t.Columns)
-	return p.work.keep(t.dir, t.tally, probe)
+	return p.work.keep(t.dir, t.totals, probe)
 }
 
 // abort removes the rows of an unfinished table. Its log stays, if it has one.

@@ -7,8 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// timeUnits says what the integers in a column of times count. They count in the unit of the
-// source's column as long as that holds all of them, and otherwise in that of Python's values.
+// timeUnits has the unit of the integers in a column of times. That is the unit of the source's column
+// if it can represent all values, and otherwise the unit of Python's values.
 type timeUnits struct {
 	Unit       time.Duration `json:"unit,omitempty"`        // of Python's values: a day or a microsecond
 	SourceUnit time.Duration `json:"source_unit,omitempty"` // 0 if they count in Unit
@@ -17,8 +17,8 @@ type timeUnits struct {
 // unit returns the unit of the stored integers, or 0 if they aren't times.
 func (u timeUnits) unit() time.Duration { return cmp.Or(u.SourceUnit, u.Unit) }
 
-// inUnit returns a column of times in the unit of the Python values that it was made of, which is
-// exact. A column whose unit changes has been widened to int64.
+// inUnit converts a column of times to another unit. That is exact, because the new unit is that of the Python
+// values from which the column was made. If the units differ, the column must be int64.
 func inUnit(c batch.Column, from, to time.Duration) batch.Column {
 	if from == to || from == 0 || to == 0 {
 		return c

@@ -13,7 +13,7 @@ import (
 
 // widen returns old with a type that also holds the values of now. Numbers of different types
 // become float64 if one is a float, and int64 otherwise, so the order of rows doesn't matter.
-// Python's _writing/widening.py has the same rule for the rows of one block.
+// Python's _writing/widening.py has the same rule for the rows of one batch.
 func widen(old, now column) (column, error) {
 	old.Large = cmp.Or(old.Large, now.Large)
 	old.Negative = old.Negative || now.Negative
@@ -76,13 +76,13 @@ func firstLarge(c batch.Column) string {
 
 // valuesAs returns the data of a column with a type that widen has chosen.
 func valuesAs(c batch.Column, t batch.Type) ([]byte, error) {
-	if c.Type == t || len(c.Data) == 0 || t == batch.Uint64 { // int64 without a sign have the same bits
+	if c.Type == t || len(c.Data) == 0 || t == batch.Uint64 { // an int64 that isn't negative has the same bits
 		return c.Data, nil
 	}
 	if t == batch.Int64 {
 		return batch.Values(c.Name, batch.Append([]int64(nil), c)).Data, nil
 	}
-	large := firstLarge(c) // the tallies of earlier versions don't tell
+	large := firstLarge(c) // the totals of an earlier release lack column.Large
 	if large != "" {
 		return nil, tooLarge(c.Name, large)
 	}

@@ -12,7 +12,7 @@ import (
 // Each table of a part is a step of package output. Its directory has these files.
 const (
 	tableName = output.TableName
-	logName   = "log" // the blocks of the table, until that is full
+	logName   = "log" // the batches of the table, until that is full
 	oldName   = "old" // the rows so far, while they are copied to wider columns
 )
 
@@ -38,10 +38,10 @@ func (j Job) outputJob(out string, c caller) output.Job {
 	return o
 }
 
-// note is recorded with each table and with each part. That of a table in a folder counts only
-// the table's rows. All others have the totals of the part so far.
+// note is recorded with each table and with each part. In a folder, a table's note counts only that
+// table's rows. All other notes have the totals of the part so far.
 type note struct {
-	tally
+	totals
 	Probe json.RawMessage `json:"probe,omitempty"`
 }
 
@@ -56,30 +56,31 @@ func decode(dir string, text []byte, v any) error {
 	return nil
 }
 
-// stateOf returns the state and the totals of a recorded part. blank has the job.
-func stateOf(blank state, p output.Part) (state, tally, error) {
+// stateOf returns the state and the totals of a recorded part. blank is the state of a part
+// without rows, which supplies the job's plan.
+func stateOf(blank state, p output.Part) (state, totals, error) {
 	var n note
 	err := decode(p.Name, p.Note, &n)
 	blank.Probe, blank.Tables = n.Probe, len(p.Steps)
 	blank.progress = progress{Rows: n.Rows, Used: n.Used, Done: p.Done}
-	return blank, n.tally, err
+	return blank, n.totals, err
 }
 
 // work records the tables of a part.
 type work struct {
 	output.Attempt
-	dir     string // or URL, that has the unfinished work
+	dir     string // the directory or URL that has the unfinished work
 	inStore bool
-	tables  int   // that are recorded
-	kept    tally // of those, in a store
+	tables  int    // the number of recorded tables
+	kept    totals // of the recorded tables; only in a store
 }
 
 func (w *work) name() string { return w.dir }
 
 func (w *work) tableDir(table int) string { return w.Dir(table) }
 
-// keep records the finished table in dir. It may run beside part.save, unless the part is done.
-func (w *work) keep(dir string, t tally, probe json.RawMessage) error {
+// keep records the finished table in dir. It may run at the same time as part.save, unless the part is done.
+func (w *work) keep(dir string, t totals, probe json.RawMessage) error {
 	if dir != w.Dir(w.tables) { // a resume would take its rows for those of the missing table
 		return fmt.Errorf("%s: the shard before %s has failed", w.dir, dir)
 	}

@@ -28,8 +28,8 @@ func (a *addedSteps) Add(step int, _ string, _ json.RawMessage) error {
 func TestNoTableIsRecordedAfterAGap(t *testing.T) {
 	a := &addedSteps{dir: t.TempDir()}
 	w := work{Attempt: a, inStore: true}
-	first := w.keep(a.Dir(0), tally{Rows: 5, Used: 5}, nil)
-	third := w.keep(a.Dir(2), tally{Rows: 5, Used: 5}, nil)
+	first := w.keep(a.Dir(0), totals{Rows: 5, Used: 5}, nil)
+	third := w.keep(a.Dir(2), totals{Rows: 5, Used: 5}, nil)
 	if first != nil || third == nil || !slices.Equal(a.steps, []int{0}) {
 		t.Errorf("the steps %v are recorded, with the errors %v and %v", a.steps, first, third)
 	}

@@ -14,21 +14,24 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// A block is some rows. It is sent as a line of JSON, and then the data of its columns. In a
-// ragged column the offsets come before the values, as in a batch.Column. Python sends the
-// traits of the columns in a line before, which the hashes of its probes leave out.
-type block struct {
+// A rowBatch is some rows from Python. It is sent as a line of JSON with these fields, and then the data of each
+// column: its null flags if it has any, its offsets if it is ragged, and its values.
+//
+// Python sends the traits of the columns in a separate line before that. It hashes the rest for its probes, and
+// those hashes must equal the ones that earlier releases have stored, which had no traits.
+type rowBatch struct {
 	Rows    int      `json:"rows"`
 	Columns []column `json:"columns"`
-	// Dropped has the rows of the source that gave no row, as places among the block's rows and themselves.
+	// Dropped has an index for each row of the source that gave no row. The indices count both the
+	// batch's rows and the dropped ones: [1] means that one was dropped between rows 0 and 1.
 	Dropped []int `json:"dropped,omitempty"`
-	// Continued has the rows after which the same row of the source gave another.
+	// Continued has the index of each row whose successor comes from the same row of the source.
 	Continued []int `json:"continued,omitempty"`
-	// Probe replaces the part's probe: see status.Probes.
+	// Probe, if set, replaces the part's probe. Such a batch has no rows.
 	Probe json.RawMessage `json:"probe,omitempty"`
 
 	Data []batch.Column    `json:"-"`
-	null map[string][]bool // of the columns that have None
+	null map[string][]bool // for each column with None values, which rows are None
 }
 
 // errIncomplete says that Python has failed, or was killed.
@@ -43,13 +46,13 @@ func readLine(in *bufio.Reader, v any) error {
 	return json.Unmarshal(line, v)
 }
 
-// readBlock reads the next block.
-func readBlock(in *bufio.Reader) (b block, err error) {
+// readRowBatch reads the next batch.
+func readRowBatch(in *bufio.Reader) (b rowBatch, err error) {
 	var first struct {
-		*block
+		*rowBatch
 		Traits []traits `json:"traits"`
 	}
-	first.block = &b
+	first.rowBatch = &b
 	err = readLine(in, &first)
 	if err == nil && first.Traits != nil {
 		err = readLine(in, &b)
@@ -78,7 +81,7 @@ func readBlock(in *bufio.Reader) (b block, err error) {
 			size = int(c.Offsets[b.Rows]) * f.Item().RowBytes()
 		}
 		if size < 0 || size > math.MaxInt32 {
-			return b, fmt.Errorf("column %s has %d bytes in a block of %d rows: rows can have 1 GiB", f.Name, size, b.Rows)
+			return b, fmt.Errorf("column %s has %d bytes in a batch of %d rows: rows can have 1 GiB", f.Name, size, b.Rows)
 		}
 		c.Data = make([]byte, size)
 		if _, err := io.ReadFull(in, c.Data); err != nil {
@@ -92,8 +95,8 @@ func readBlock(in *bufio.Reader) (b block, err error) {
 	return b, nil
 }
 
-// appendTo appends what readBlock reads.
-func (b block) appendTo(out []byte) ([]byte, error) {
+// appendTo appends what readRowBatch reads.
+func (b rowBatch) appendTo(out []byte) ([]byte, error) {
 	line, err := json.Marshal(b)
 	out = append(append(out, line...), '\n')
 	for _, c := range b.Data {
@@ -109,7 +112,7 @@ func (b block) appendTo(out []byte) ([]byte, error) {
 }
 
 // bytes returns the size of the values in the first rows.
-func (b block) bytes(rows int) (n int) {
+func (b rowBatch) bytes(rows int) (n int) {
 	for _, c := range b.Data {
 		n += bytesBefore(c, rows)
 	}
@@ -117,7 +120,7 @@ func (b block) bytes(rows int) (n int) {
 }
 
 // firstValue returns the first row in which a key isn't None.
-func (b block) firstValue(key string) int {
+func (b rowBatch) firstValue(key string) int {
 	null, ok := b.null[key+value.ExactSuffix]
 	if !ok {
 		null = b.null[key]
@@ -132,14 +135,14 @@ func bytesBefore(c batch.Column, row int) int {
 	return row * c.RowBytes()
 }
 
-// cut returns the first n rows, and the others.
-func (b block) cut(n int) (head, tail block) {
+// split returns the first n rows, and the others.
+func (b rowBatch) split(n int) (head, tail rowBatch) {
 	if n == b.Rows {
-		return b, block{}
+		return b, rowBatch{}
 	}
-	place, continued := b.place(n), b.continuedBefore(n)
-	head = block{Rows: n, Columns: b.Columns, Dropped: b.Dropped[:place-n], Continued: b.Continued[:continued]}
-	tail = block{Rows: b.Rows - n, Columns: b.Columns, Dropped: minus(b.Dropped[place-n:], place), Continued: minus(b.Continued[continued:], n)}
+	index, continued := b.withDropped(n), b.continuedBefore(n)
+	head = rowBatch{Rows: n, Columns: b.Columns, Dropped: b.Dropped[:index-n], Continued: b.Continued[:continued]}
+	tail = rowBatch{Rows: b.Rows - n, Columns: b.Columns, Dropped: minus(b.Dropped[index-n:], index), Continued: minus(b.Continued[continued:], n)}
 	head.null, tail.null = map[string][]bool{}, map[string][]bool{}
 	for name, null := range b.null {
 		head.null[name], tail.null[name] = null[:n], null[n:]
