@@ -128,9 +128,9 @@ func TestAnInterruptedLoopAndDismissedWorkersAreNoFailure(t *testing.T) {
 
 // result returns a result with the parts of some columns.
 func result(text string, columns ...batch.Column) []byte {
-	message := appendPart(nil, []byte(text))
+	message := appendSection(nil, []byte(text))
 	for _, c := range columns {
-		message = appendPart(appendPart(message, batch.Values("", c.Offsets).Data), c.Data)
+		message = appendSection(appendSection(message, batch.Values("", c.Offsets).Data), c.Data)
 	}
 	return message
 }

@@ -1,14 +1,36 @@
-// Package jobs runs the transform of a stream in Python. A job is one call of
-// pipeline.Streaming.Transform. python/shardfeed/_workers/jobs.py does the jobs.
+// Package jobs lets Python's workers run the transform of a stream, in the middle of Go's pipeline. Python's side
+// is python/shardfeed/_feed/jobs.py.
 //
-// Numbers are int64 in the byte order of the machine. A worker sends the size of its last job's
-// result, and that result. At first, it sends the size 0. The answer is the next job, framed like
-// the result of a call in package feed.
+// A job is one call of pipeline.Streaming.Transform. The pipeline calls [Transform.Run] with some raw rows. Run
+// encodes them, adds the job to the [Queue], and blocks until a worker has returned the result. The pipeline makes
+// several such calls at once, which keeps several workers busy.
 //
-// A job and a result consist of parts. Each part has its size, its bytes, and zeros up to a multiple
-// of 8. The parts of a job are a [Job] in JSON and the seed of each row. The payload of package
-// rows follows them. The parts of a result are a [Result] in JSON, and for each column its offsets
-// (int32) and its values.
+// # Workers pull jobs
+//
+// A worker joins with [Queue.Enlist], and has a socket of its own. It sends a result, and gets the oldest waiting
+// job as the answer. So it has at most one job, and a slow worker simply gets fewer. Its first result is empty. A
+// Loader without workers enlists its own process as the worker [Loop], and does jobs while it waits for a batch.
+//
+// A job is waiting, running or done. It doesn't matter which worker runs it, because the job has the seed of
+// each row. If its worker's socket closes, it goes back to the front of the queue. If the pipeline cancels the
+// call, a waiting job is dropped, and the result of a running one is ignored.
+//
+// The workers that Python starts together are a crew. When worker 0 of a new crew enlists, Go dismisses the old
+// crew by closing its sockets. If a worker ends by itself, Go dismisses the rest of its crew, and each read that
+// runs under [Queue.Watch] fails with an [EndedError], instead of waiting forever.
+//
+// For example, jobs A, B and C wait, and workers 0 and 1 take A and B. Worker 1 returns B, and gets C. Then worker
+// 0 is killed. Go dismisses worker 1, A and C wait again, and Python's loop gets an error that names the rows of A.
+// The next loop starts a new crew, which takes the jobs that are still wanted.
+//
+// # Encoding
+//
+// Numbers are int64 in the machine's byte order. A worker sends the size of its result, and then the result. A job
+// is framed like the result of a call in package feed.
+//
+// Both consist of sections. A section has its size, its bytes, and zeros up to a multiple of 8 bytes. A job has
+// two: a [Job] in JSON, and the seed of each row. The rows follow, as a payload of package rows. A result has a
+// [Result] in JSON, and then two sections for each column: its offsets, as int32, and its values.
 package jobs
 
 import (
@@ -29,18 +51,18 @@ type Job struct {
 	Packed    bool     // as in pipeline.Rows
 	Keep      []string // as in pipeline.Rows
 	Tokens    string   // pipeline.Packing.Column
-	Trial     bool     // see AsTrial
+	Trial     bool     // whether the result only shows the columns: see AsTrial
 	Origins   bool     // whether to set Result.Inputs
 }
 
 // Result describes what a worker has made of a job.
 type Result struct {
 	Columns []batch.Field // without a shape: all are ragged
-	Inputs  []byte        // int32 for pipeline.Rows.SetInputs, or nil; a list of JSON takes long to parse
+	Inputs  []byte        // the argument of pipeline.Rows.SetInputs as int32, or nil; a JSON list would be slow to parse
 	Bad     []Bad
-	Seconds float64 // that the job has taken
+	Seconds float64 // how long the job has taken
 	Warning string
-	// Defer asks for undecoded photos in later jobs. It is false if the transform needs their pixels.
+	// Defer asks Go to leave JPEG files undecoded in later jobs. It is false if the transform needs their pixels.
 	Defer bool
 }
 
@@ -61,7 +83,7 @@ type Bad struct {
 	Row    int    // or -1 if no single row causes it
 	Why    string // its type and message
 	Pickle []byte
-	Fatal  bool // whether Options.SkipBad doesn't cover it
+	Fatal  bool // if set, Options.SkipBad can't skip it
 }
 
 var errMalformed = errors.New("feed: a worker's result is malformed: the Python package may have another version than the command")
@@ -80,14 +102,14 @@ func readResult(r io.Reader) ([]byte, error) {
 	return result, err
 }
 
-func appendPart(to, part []byte) []byte {
-	to = binary.NativeEndian.AppendUint64(to, uint64(len(part)))
-	to = append(to, part...)
-	return append(to, make([]byte, -len(part)&7)...)
+func appendSection(to, section []byte) []byte {
+	to = binary.NativeEndian.AppendUint64(to, uint64(len(section)))
+	to = append(to, section...)
+	return append(to, make([]byte, -len(section)&7)...)
 }
 
-// cutPart returns the first part of a message, and what follows it.
-func cutPart(message []byte) (part, rest []byte, ok bool) {
+// nextSection returns the first section of a message, and what follows it.
+func nextSection(message []byte) (section, rest []byte, ok bool) {
 	if len(message) < 8 || len(message)%8 != 0 {
 		return nil, nil, false
 	}
@@ -98,9 +120,9 @@ func cutPart(message []byte) (part, rest []byte, ok bool) {
 	return rest[:size:size], rest[size+-size&7:], true
 }
 
-// parseResult parses the result of a job with so many rows. The columns refer to message.
+// parseResult parses the result of a job that had the given number of rows. The columns refer to message.
 func parseResult(message []byte, rows int) (r Result, columns []batch.Column, err error) {
-	text, message, ok := cutPart(message)
+	text, message, ok := nextSection(message)
 	if !ok {
 		return r, nil, errMalformed
 	}
@@ -112,7 +134,7 @@ func parseResult(message []byte, rows int) (r Result, columns []batch.Column, er
 	}
 	for _, field := range r.Columns {
 		var c batch.Column
-		if c, message, ok = cutColumn(message, field); !ok || len(columns) > 0 && c.Rows != columns[0].Rows {
+		if c, message, ok = nextColumn(message, field); !ok || len(columns) > 0 && c.Rows != columns[0].Rows {
 			return r, nil, errMalformed
 		}
 		columns = append(columns, c)
@@ -123,10 +145,10 @@ func parseResult(message []byte, rows int) (r Result, columns []batch.Column, er
 	return r, columns, nil
 }
 
-// cutColumn returns the first column of a message, and what follows it.
-func cutColumn(message []byte, field batch.Field) (c batch.Column, rest []byte, ok bool) {
-	offsets, rest, _ := cutPart(message)
-	if c.Data, rest, ok = cutPart(rest); !ok || len(offsets) < 4 || len(offsets)%4 != 0 {
+// nextColumn returns the first column of a message, and what follows it.
+func nextColumn(message []byte, field batch.Field) (c batch.Column, rest []byte, ok bool) {
+	offsets, rest, _ := nextSection(message)
+	if c.Data, rest, ok = nextSection(rest); !ok || len(offsets) < 4 || len(offsets)%4 != 0 {
 		return c, nil, false
 	}
 	c.Field = batch.Field{Name: field.Name, Type: field.Type, Shape: []int{-1}}

@@ -10,25 +10,25 @@ import (
 	"time"
 )
 
-// Loop is the number of a worker that is the loop itself.
+// Loop is the worker number of the Loader's own process, if that runs the transform.
 const Loop = -1
 
-// Queue gives jobs to workers, the oldest first. A job outlasts its worker: it waits for the next.
+// Queue gives jobs to workers, the oldest first. If a worker ends, its job waits for another.
 // The zero Queue is ready to use.
 type Queue struct {
-	spent atomic.Int64 // nanoseconds
+	spent atomic.Int64 // the sum of Result.Seconds, in nanoseconds
 
 	mu      sync.Mutex
 	waiting []*job
 	running []*job
-	added   chan struct{} // is closed when waiting grows
-	crew    context.Context
-	dismiss context.CancelFunc // ends the crew: the workers that were started together
-	healthy context.Context
+	added   chan struct{}           // is closed when waiting grows
+	crew    context.Context         // ends when the current workers are dismissed
+	dismiss context.CancelFunc      // ends crew
+	healthy context.Context         // ends when a worker ends without being dismissed
 	fail    context.CancelCauseFunc // ends healthy, with an *EndedError
 }
 
-// job is a job on its way.
+// job is a job that is waiting or running.
 type job struct {
 	ctx     context.Context
 	message [][]byte
@@ -60,7 +60,8 @@ func (q *Queue) Watch(ctx context.Context) (_ context.Context, stop func()) {
 	}
 }
 
-// Cause returns an *EndedError in place of err if that has ended a context from [Queue.Watch].
+// Cause returns an *EndedError if a worker's end has cancelled ctx, which comes from [Queue.Watch]. Otherwise, and
+// if err is nil, it returns err.
 func Cause(ctx context.Context, err error) error {
 	if ended, ok := errors.AsType[*EndedError](context.Cause(ctx)); ok && err != nil {
 		return ended
@@ -103,7 +104,7 @@ func without(jobs []*job, j *job) []*job {
 	return slices.DeleteFunc(jobs, func(other *job) bool { return other == j })
 }
 
-// add lets a job wait. One that a worker has begun before comes first.
+// add queues a job: at the end, or at the front if a worker had already begun it.
 func (q *Queue) add(j *job, again bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -164,7 +165,7 @@ func (q *Queue) Enlist(ctx context.Context, number int, socket io.ReadCloser, se
 	crew := q.crew
 	return func() {
 		left := q.serve(crew, socket, send)
-		if number != Loop { // which closes its socket if it is interrupted
+		if number != Loop { // the loop closes its socket after an interrupt, which is no failure
 			q.ended(crew, left)
 		}
 		if left != nil {
@@ -173,7 +174,7 @@ func (q *Queue) Enlist(ctx context.Context, number int, socket io.ReadCloser, se
 	}
 }
 
-// ended dismisses the other workers after one has ended, and tells those who wait.
+// ended dismisses the other workers after one has ended, and cancels the contexts from Watch.
 func (q *Queue) ended(crew context.Context, j *job) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -188,8 +189,8 @@ func (q *Queue) ended(crew context.Context, j *job) {
 	q.dismiss()
 }
 
-// serve sends a job for each result, until the socket is closed or ctx ends. It returns the job that
-// the worker has then, or nil.
+// serve sends a job for each result, until the socket is closed or ctx ends. It returns the worker's
+// unfinished job, or nil.
 func (q *Queue) serve(ctx context.Context, socket io.ReadCloser, send func(...[]byte)) (j *job) {
 	ctx, cancel := context.WithCancel(ctx)
 	context.AfterFunc(ctx, func() { socket.Close() })

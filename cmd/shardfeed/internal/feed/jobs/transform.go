@@ -22,7 +22,7 @@ type Exception struct {
 	Pickle []byte
 }
 
-// Error returns the place and the cause.
+// Error says where the exception was raised, and why.
 func (e *Exception) Error() string { return e.Where + ": " + e.Why }
 
 // Transform is the transform of one stream.
@@ -40,13 +40,13 @@ type Transform struct {
 
 	mu     sync.Mutex
 	reader *rows.Reader
-	types  map[string]batch.Type // of the columns for Pack, in the result from which the stream has learned them
+	types  map[string]batch.Type // the column types of the first result, if the rows are packed
 }
 
 type trialKey struct{}
 
-// AsTrial returns a context whose jobs only show the columns. The same rows come again in other
-// jobs, so a worker keeps them from a transform that remembers rows.
+// AsTrial returns a context whose jobs only serve to learn the columns. Their rows come again in
+// later jobs, so a worker must make sure that a transform with state doesn't count them twice.
 func AsTrial(ctx context.Context) context.Context { return context.WithValue(ctx, trialKey{}, true) }
 
 // Run is the pipeline.Streaming.Transform. It waits until a worker has transformed the rows.
@@ -83,8 +83,8 @@ func (t *Transform) Run(ctx context.Context, in pipeline.Rows) ([]batch.Column, 
 	return columns, nil
 }
 
-// widen gives columns the type of floats that they had at first. In Python, some
-// rows of such a column may have only integers. first says that the columns aren't known yet.
+// widen converts columns back to the float type that they had in the first result. Python infers types for each
+// job, so a column of floats may come as integers if a job's values all are. first is set for the first result.
 func (t *Transform) widen(columns []batch.Column, first bool) {
 	t.mu.Lock()
 	if first {
@@ -110,7 +110,7 @@ func (t *Transform) widen(columns []batch.Column, first bool) {
 	}
 }
 
-// encode returns a job in two pieces.
+// encode returns the two sections of a job, and its rows.
 func (t *Transform) encode(ctx context.Context, in pipeline.Rows) (head, payload []byte, err error) {
 	reader, err := t.open(ctx, in)
 	if err != nil {
@@ -129,7 +129,7 @@ func (t *Transform) encode(ctx context.Context, in pipeline.Rows) (head, payload
 	for i := range in.Len() {
 		seeds = binary.NativeEndian.AppendUint64(seeds, in.Seed(i))
 	}
-	return appendPart(appendPart(nil, text), seeds), payload, nil
+	return appendSection(appendSection(nil, text), seeds), payload, nil
 }
 
 // open returns the reader that encodes the stream's rows. It has no files of its own to close.
@@ -160,9 +160,9 @@ func (t *Transform) skip(in pipeline.Rows, bad Bad) error {
 // where names the transform and one of its rows, or all if i is negative.
 func (t *Transform) where(in pipeline.Rows, i int) string {
 	file, row := in.Origin(max(i, 0))
-	place := fmt.Sprintf("row %d of %s", row, redact.Text(file))
+	location := fmt.Sprintf("row %d of %s", row, redact.Text(file))
 	if i < 0 && in.Len() > 1 {
-		place += fmt.Sprintf(" and %d other rows", in.Len()-1)
+		location += fmt.Sprintf(" and %d other rows", in.Len()-1)
 	}
-	return fmt.Sprintf("the transform %s, with %s", t.Name, place)
+	return fmt.Sprintf("the transform %s, with %s", t.Name, location)
 }

@@ -44,7 +44,7 @@ func (r *Reader) setDecoders() (err error) {
 }
 
 // withImages adds the value of a column in a table that has images.
-func (e *encoder) withImages(v []byte, at place) error {
+func (e *encoder) withImages(v []byte, at valuePath) error {
 	e.decoder = e.decoders[at.name]
 	own, named := e.cfg.Images.Columns[at.name]
 	tag, file, _, _ := value.Next(v)
@@ -105,8 +105,8 @@ func (e *encoder) image(file []byte, column string, rgb bool) error {
 	return d.Decode(pixels, file, e.epoch, e.sample())
 }
 
-// original adds a file that Python decodes if its pixels are needed, and reports whether it has. It
-// doesn't if the options change the image.
+// original adds a file that Python decodes if its pixels are needed, and returns true. It adds
+// nothing, and returns false, if the options change the image.
 func (e *encoder) original(file []byte, column string, rgb bool) bool {
 	d := e.decoder
 	keepsMode := d.Mode == "" || d.Mode == images.RGB && isJPEG(file)
@@ -127,14 +127,15 @@ func (e *encoder) original(file []byte, column string, rgb bool) bool {
 	e.text(e.where(column))
 	e.bool(rgb)
 	e.ints(size.X, size.Y)
-	e.bool(e.cfg.SkipBad > 0) // which leaves out damaged files, so they must be found
+	e.bool(e.cfg.SkipBad > 0) // damaged files must then be found, to leave them out
 	e.endObject()
 	return true
 }
 
 func (e *encoder) addDecoding(began time.Time) { e.decoding.Add(int64(time.Since(began))) }
 
-// attach begins an object whose first argument is the place of n bytes, and returns these.
+// attach begins an object whose first argument is the range of a new attachment of n bytes. It returns those
+// bytes for the caller to fill.
 func (e *encoder) attach(kind string, n int) []byte {
 	begin := len(e.payload)
 	e.payload = slices.Grow(e.payload, n)[:begin+n]
@@ -168,9 +169,9 @@ func (e *encoder) file(file []byte, column string, rgb bool) (err error) {
 	return nil
 }
 
-// frame returns the size for which the crop of a file is chosen, unless it shares a random crop. That
-// is the size of the row's photo if both have the same aspect ratio, so that a mask of another
-// resolution stays aligned, or if only Pillow can read the file.
+// frame returns the image size for which a file's crop is computed, if the file shares no random crop with others.
+// That is normally the file's own size. It is the size of the row's photo if both have the same aspect ratio, so
+// that a mask of another resolution stays aligned. It is also the photo's if only Pillow can read the file.
 func (e *encoder) frame(file []byte) (image.Point, error) {
 	own, err := e.decoder.Size(file)
 	photo := e.photo()

@@ -37,8 +37,8 @@ func keysOf(columns []shards.Column, paths map[string][]string) (keys []key) {
 	return keys
 }
 
-// key adds a key and its value in the current row. _feed/rows.py puts structs together. It
-// leaves out what the row's file lacks, since Python code would take None for a value.
+// key adds a key and its value in the current row. A struct is sent as a list of its fields, which
+// _feed/rows.py nests. Columns that the row's file lacks are left out, since Python code would take None for a value.
 func (e *encoder) key(k key) error {
 	if !slices.ContainsFunc(k.columns, e.has) {
 		return nil
@@ -110,7 +110,7 @@ func (e *encoder) listType(k key) batch.Type {
 
 func (e *encoder) column(i, most int) (err error) {
 	c := &e.columns[i]
-	v, at := c.Row(e.k).Data, (place{name: c.Name, most: most})
+	v, at := c.Row(e.k).Data, (valuePath{name: c.Name, most: most})
 	if len(e.decoders) > 0 {
 		err = e.withImages(v, at)
 	} else {

@@ -11,16 +11,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
-// A ticket has all that decoding an image of a row depends on. It travels as a line of JSON before
-// the file. Python passes both on unread.
-type ticket struct {
+// A decodeSpec has all that DecodePhoto needs to make the pixels that the row would have had. It is attached as a
+// line of JSON before the file. Python doesn't read either, and sends both back to get the pixels.
+type decodeSpec struct {
 	Images        pipeline.Images
 	Seed          uint64
 	Epoch, Sample int
 	Frame, Size   image.Point
 }
 
-// firstPixel finds any damage in a JPEG file, since the decoders read all codes for any part.
+// firstPixel is a cheap check of a JPEG file. Even for one pixel, the decoders read the file's whole
+// entropy-coded data, so they find any damage.
 var firstPixel = images.Decoder{
 	Height: 1, Width: 1,
 	Crop: func(_, _ int, _, _ image.Point) image.Rectangle { return image.Rect(0, 0, 1, 1) },
@@ -33,11 +34,11 @@ const (
 	noPhotos deferral = ""
 	// intactPhotos are checked now, so DecodePhoto will succeed. A stream needs that, because a bad row changes its order.
 	intactPhotos deferral = "photo"
-	// uncheckedPhotos are all whose pixels cost more than a ticket.
+	// uncheckedPhotos are all JPEG files with at least minUnchecked bytes of pixels.
 	uncheckedPhotos deferral = "unchecked"
 )
 
-// minUnchecked is the bytes of pixels from which an unchecked photo is worth a ticket.
+// minUnchecked is the size of the pixels, in bytes, below which decoding at once is cheaper than deferring.
 const minUnchecked = 1 << 15
 
 // mayDefer reports whether e.defers covers a JPEG file.
@@ -59,7 +60,8 @@ func (e *encoder) mayDefer(d images.Decoder, file []byte, mode string) bool {
 	return firstPixel.Decode(make([]byte, 3), file, 0, 0) == nil
 }
 
-// deferPhoto adds a ticket in place of the pixels that d would make, and reports whether it has.
+// deferPhoto adds a decodeSpec and the file instead of the pixels that d would make. It returns false, and adds
+// nothing, if the file must be decoded now.
 func (e *encoder) deferPhoto(d images.Decoder, file []byte, mode string) bool {
 	if !isJPEG(file) || len(d.Augment) > 0 || !e.mayDefer(d, file, mode) {
 		return false
@@ -70,7 +72,7 @@ func (e *encoder) deferPhoto(d images.Decoder, file []byte, mode string) bool {
 	}
 	options.Columns = nil
 	options.Type = batch.Uint8 // JSON has no name for the default
-	line, err := json.Marshal(ticket{options, e.cfg.Seed, e.epoch, e.sample(), d.Frame, image.Pt(d.Width, d.Height)})
+	line, err := json.Marshal(decodeSpec{options, e.cfg.Seed, e.epoch, e.sample(), d.Frame, image.Pt(d.Width, d.Height)})
 	if err != nil {
 		return false
 	}
@@ -87,9 +89,9 @@ func (e *encoder) deferPhoto(d images.Decoder, file []byte, mode string) bool {
 // DecodePhoto writes the pixels of a photo that Encode or RowsWithPhotos has deferred into dst.
 func DecodePhoto(dst, photo []byte) error {
 	line, file, _ := bytes.Cut(photo, []byte("\n"))
-	var t ticket
+	var t decodeSpec
 	if err := json.Unmarshal(line, &t); err != nil {
-		return errors.Join(errors.New("feed: the ticket of a photo is malformed"), err)
+		return errors.Join(errors.New("feed: the description of a photo is malformed"), err)
 	}
 	d, err := t.Images.Decoder(t.Seed)
 	if err != nil {

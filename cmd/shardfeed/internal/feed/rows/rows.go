@@ -1,12 +1,44 @@
-// Package rows reads single rows for the user's Python code. python/shardfeed/_feed/rows.py decodes
-// them.
+// Package rows encodes single rows for the user's Python code, which expects a dict for each row and not a batch of
+// columns. python/shardfeed/_feed/rows.py decodes them. A [Reader] serves a Dataset, the workers of a Loader, the
+// transform of a Stream, and shardfeed.write.
 //
-// The payload of n rows has their images, a pickle for each row, the n samples that were read, the
-// n+1 offsets of the pickles, and n. These numbers are int64 in the byte order of the machine. The
-// samples are those of the step, except for the replacements of lost ones.
+// # Pickles
 //
-// If the data has streams, the payload of a step begins with a byte for each row. It is 1 if the
-// pickle comes from a stream's transform, and not from this package.
+// Each row is a Python pickle, because Python's unpickler is written in C, and builds dicts, lists and strings
+// fast. These pickles can't import or call anything (pickle.go). A value that pickle has no opcode for, such as a
+// date, a tensor or an image, is an object: a tuple of a kind and some arguments. The unpickler passes that to
+// persistent_load in rows.py, which makes the value. If a row has a bad value, its whole pickle is an object of
+// the kind "error". Python raises that when it unpickles the row, so the other rows stay usable.
+//
+// # The payload
+//
+// The rows of one call form a payload. For n rows, it has:
+//
+//	attachments   the bytes of images; their objects name them by start and end offset
+//	pickles       one for each row
+//	samples       n numbers: the samples of the step, or the replacements of lost ones
+//	offsets       n+1 numbers: where each pickle begins, and where the last ends
+//	n
+//
+// Numbers are int64 in the machine's byte order, and offsets count from the start of the payload. Python reads it
+// from the end. For example, take samples 7 and 3, each with an image of 32×32 RGB pixels, and a pickle of 100
+// bytes. The pixels fill bytes 0 to 6,144, and the first pickle has the object ("pixels", (0, 3072), "RGB",
+// (32, 32)). After the pickles come the numbers 7, 3, then 6144, 6244, 6344, and then 2.
+//
+// If the data has streams, the payload of a step begins with a byte for each row. It is 1 if the pickle was made
+// by a stream's transform, and not by this package. Such a pickle may have any Python object.
+//
+// # Images
+//
+// The kind of an image's object says who decodes it (images.go):
+//
+//	pixels     Go has decoded it, and Python wraps the pixels in a PIL image
+//	array      the same, for a mask, or for a layout or type that Pillow can't hold
+//	file       Pillow decodes it, because it keeps its own mode or is very large
+//	original   the stored file, which shardfeed.write can copy without decoding it
+//	undecoded  a file for a native transform, which Python passes to feed.ServeImages (undecoded.go)
+//	photo      a JPEG file that Go has checked, and decodes later, when Python asks (photos.go)
+//	unchecked  the same, without the check
 package rows
 
 import (
@@ -26,7 +58,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
-// Keep says what rows have beyond their values, so that Python can restore how these were stored.
+// Keep says what rows keep of the way their values were stored, so that Python can give batches or written
+// shards the same types. "" means nothing.
 type Keep string
 
 const (
@@ -51,7 +84,7 @@ type Reader struct {
 func Open(ctx context.Context, data pipeline.Dataset, cfg pipeline.Config) (*Reader, error) {
 	cfg.Options = Options(cfg.Options)
 	cfg.KeepDownloads = cfg.Sampler != nil // as for a Dataset, which a Loader may read in batches
-	p, err := data.Open(ctx, cfg)          // leaves images to Rows, which finds them in nested values too
+	p, err := data.Open(ctx, cfg)          // doesn't decode images: Rows does, since it also finds them in nested values
 	if err != nil {
 		return nil, err
 	}
@@ -71,8 +104,8 @@ func Options(opts shards.Options) shards.Options {
 	return opts
 }
 
-// Prepare takes note of the pipeline's columns. If Describe finds them, call Prepare again before
-// the first call of Rows.
+// Prepare derives the keys and the image decoders from the pipeline's columns. Open calls it. If the columns
+// are known only after Pipeline.Describe, call it again before the first call of Rows.
 func (r *Reader) Prepare() error {
 	if r.Columns() == nil {
 		return nil
@@ -125,7 +158,7 @@ func (r *Reader) RowsWithPhotos(ctx context.Context, step batch.Step) ([]byte, e
 
 func (r *Reader) payload(ctx context.Context, step batch.Step, files []string, defers deferral) ([]byte, error) {
 	if r.Buckets() != "" {
-		step.Groups = []int{0, len(step.Samples)} // it has rows already
+		step.Groups = []int{0, len(step.Samples)} // the step lists rows, not buckets
 	}
 	if r.HasStreams() {
 		return r.withStreams(ctx, step, files)
@@ -145,7 +178,7 @@ func (e *encoder) read(ctx context.Context, step batch.Step) (offsets []int, err
 	}
 	defer e.batch.Release()
 	e.epoch = e.ImageEpoch(e.step)
-	e.place = func(column string) string { return e.FileOf(e.sample(), column) }
+	e.fileOf = func(column string) string { return e.FileOf(e.sample(), column) }
 	return e.rows(ctx)
 }
 
@@ -201,10 +234,10 @@ func (e *encoder) finish(samples, offsets []int) []byte {
 type encoder struct {
 	*Reader
 	pickle
-	payload []byte // the images so far
+	payload []byte // the attachments so far
 	step    batch.Step
 	epoch   int                        // seeds the crops and flips
-	place   func(column string) string // names the file of the current row
+	fileOf  func(column string) string // names the file of the current row
 	files   []string                   // see Rows
 	defers  deferral
 	batch   *batch.Batch
@@ -218,7 +251,7 @@ func (e *encoder) sample() int { return e.step.Samples[e.k] }
 
 // where names the file of the current row, and a column.
 func (e *encoder) where(column string) string {
-	return fmt.Sprintf("%s: column %q", strings.ToValidUTF8(e.place(column), "?"), column)
+	return fmt.Sprintf("%s: column %q", strings.ToValidUTF8(e.fileOf(column), "?"), column)
 }
 
 // row adds the pickle of the current row, or of its error.

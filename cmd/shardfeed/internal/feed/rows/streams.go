@@ -28,7 +28,7 @@ func (r *Reader) EncodeBatch(ctx context.Context, rows *batch.Batch, fileOf func
 
 func (r *Reader) encode(ctx context.Context, rows *batch.Batch, defers deferral, fileOf func(row int) string) ([]byte, error) {
 	e := encoder{Reader: r, batch: rows, step: rows.Step, epoch: rows.Epoch, defers: defers}
-	e.place = func(string) string { return fileOf(e.k) }
+	e.fileOf = func(string) string { return fileOf(e.k) }
 	offsets, err := e.rows(ctx)
 	if err != nil {
 		return nil, err
@@ -36,7 +36,8 @@ func (r *Reader) encode(ctx context.Context, rows *batch.Batch, defers deferral,
 	return e.finish(rows.Samples, offsets), nil
 }
 
-// withStreams is Rows for data with streams, whose transforms have pickled their rows.
+// withStreams is Rows for data with streams. Rows that a transform has made are pickles already. It encodes
+// the other rows, and puts both kinds in the step's order.
 func (r *Reader) withStreams(ctx context.Context, step batch.Step, files []string) ([]byte, error) {
 	pickles, err := r.ForeignRows(ctx, step.Samples)
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 )
 
 // undecoded adds an image as a file that Python passes on to an images.Recipe, which must turn it
-// upright. The file decodes to the pixels that image would add. If there is no such file, or the
-// pixels aren't RGB, undecoded adds what image does.
+// upright. The file decodes to the pixels that encoder.image would add. If there is no such file, or the
+// pixels aren't RGB, undecoded calls encoder.image.
 func (e *encoder) undecoded(file []byte, column string, rgb bool) error {
 	d := e.decoder
 	rgb = rgb || d.Mode == images.RGB
@@ -44,7 +44,7 @@ func (e *encoder) undecoded(file []byte, column string, rgb bool) error {
 	return d.Decode(ppm[copy(ppm, header):], file, e.epoch, e.sample())
 }
 
-// suitsRecipe returns false for PNG files that a recipe would refuse, such as masks. Python would
+// suitsRecipe returns false for PNG files that an images.Recipe would refuse, such as masks. Python would
 // have to read their rows again. rgb says whether the row has the image as RGB in any case.
 func suitsRecipe(file []byte, rgb bool) bool {
 	const colorType, trueColor = 25, 2

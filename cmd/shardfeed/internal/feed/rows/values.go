@@ -9,21 +9,22 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// place says where in a row a value is.
-type place struct {
+// valuePath says where in a row a value is.
+type valuePath struct {
 	name  string // of the column, and of the fields around the value if nulls are filled
 	depth int
 	most  int // the length to which a list of numbers is truncated; 0 means none
 }
 
-// objects has the names by which _feed/rows.py knows the values that a pickle doesn't have.
+// objects has the kind of object for each value that pickle has no opcode for.
 var objects = map[value.Tag]string{
 	value.Tensor: "tensor", value.Decimal: "decimal", value.Integer: "integer",
 	value.Timestamp: "timestamp", value.Date: "date", value.Time: "time", value.Duration: "duration",
 }
 
-// value adds the first of some values to the pickle, and returns the others.
-func (e *encoder) value(values []byte, at place) (rest []byte, err error) {
+// value adds the first value in values to the pickle, and returns the rest. They are in the encoding of
+// package value.
+func (e *encoder) value(values []byte, at valuePath) (rest []byte, err error) {
 	tag, body, rest, err := value.Next(values)
 	at.depth++
 	if err != nil || at.depth > value.MaxDepth {
@@ -88,15 +89,15 @@ func (e *encoder) value(values []byte, at place) (rest []byte, err error) {
 }
 
 // items adds up to at.most values. Lists in them keep their length.
-func (e *encoder) items(values []byte, at place) (err error) {
+func (e *encoder) items(values []byte, at valuePath) (err error) {
 	for n := 0; len(values) > 0 && err == nil && (at.most == 0 || n < at.most); n++ {
-		values, err = e.value(values, place{name: at.name, depth: at.depth})
+		values, err = e.value(values, valuePath{name: at.name, depth: at.depth})
 	}
 	return err
 }
 
 // fields adds a struct.
-func (e *encoder) fields(values []byte, at place) error {
+func (e *encoder) fields(values []byte, at valuePath) error {
 	e.op(opMark)
 	for len(values) > 0 {
 		_, name, rest, err := value.Next(values)
