@@ -1,9 +1,18 @@
 package pipeline
 
 import (
+	"cmp"
 	"context"
+	"log/slog"
+	"math"
+	"os"
+	"runtime"
+	"strconv"
+	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/once"
 	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
@@ -101,4 +110,77 @@ type Config struct {
 	// Prefetch is the number of batches that are read ahead of the loop. 0 means two for each
 	// worker, or up to 32 small ones. Beyond 4 batches, images get at most 1 GiB.
 	Prefetch int
+}
+
+// maxPrefetch is the most batches that are read ahead. Each takes memory.
+const maxPrefetch = 4096
+
+// prepare sets defaults, and checks the options that don't concern the plan.
+func (c *Config) prepare() error {
+	if c.Workers == 0 {
+		c.Workers = runtime.GOMAXPROCS(0)
+	}
+	if c.Warn == nil {
+		c.Warn = func(message string) { slog.Warn(message) }
+	}
+	c.Warn = onceEach(c.Warn) // a table may be opened twice
+	if c.Alloc == nil {
+		c.Alloc = batch.Heap
+	}
+	if c.Workers < 0 || c.Workers > maxPrefetch {
+		return fault.Optionf("pipeline: Config.Workers is %d: use 1 to %d", c.Workers, maxPrefetch)
+	}
+	if c.Prefetch < 0 || c.Prefetch > maxPrefetch {
+		return fault.Optionf("pipeline: Config.Prefetch asks for %d batches: read at least 1 and at most %d batches ahead", c.Prefetch, maxPrefetch)
+	}
+	if _, err := c.Images.Decoder(c.Seed); err != nil {
+		return err
+	}
+	if err := c.checkAccumulation(); err != nil {
+		return err
+	}
+	if c.Sampler != nil && c.Order != "" {
+		return fault.Optionf("pipeline: Config.Order and Config.Sampler are both set: leave out one")
+	}
+	return nil
+}
+
+// accumulation returns Accumulation with its default.
+func (c Config) accumulation() int { return max(1, c.Accumulation) }
+
+// checkAccumulation fails if Accumulation doesn't fit the other options.
+func (c Config) checkAccumulation() error {
+	world := max(1, c.World)
+	switch {
+	case c.Accumulation < 0 || c.Accumulation > max(1, math.MaxInt32/world/max(1, c.BatchSize)):
+		return fault.Optionf("pipeline: Config.Accumulation is %d: use 1 or more, and at most 2 billion samples in an optimizer step", c.Accumulation)
+	case c.Accumulation <= 1:
+		return nil
+	case c.Sampler != nil:
+		return fault.Optionf("pipeline: Config.Accumulation is for the orders of Config.Order: with Config.Sampler, leave it out, and accumulate in the loop alone")
+	case c.GlobalBatch > 0 && c.GlobalBatch < world*c.Accumulation:
+		return fault.Optionf("pipeline: Config.GlobalBatch is %d, which can't fill %d batches on each of %d ranks: it counts the samples of a whole optimizer step, so enlarge it, or lower Config.Accumulation", c.GlobalBatch, c.Accumulation, world)
+	}
+	return nil
+}
+
+// orderName returns Order without its number of lanes.
+func (c Config) orderName() string {
+	name, _, _ := strings.Cut(cmp.Or(c.Order, "shuffled"), ":")
+	return name
+}
+
+// localRanks returns the number of ranks on this machine, as far as it is known.
+func (c Config) localRanks() int {
+	n, _ := strconv.Atoi(os.Getenv("LOCAL_WORLD_SIZE"))
+	return max(1, min(cmp.Or(c.LocalRanks, n), c.World))
+}
+
+// onceEach returns a function that passes each message to warn once. Several
+// goroutines may call it at once.
+func onceEach(warn func(string)) func(string) {
+	var said once.Keys
+	return func(message string) {
+		said.Do(message, func() { warn(message) })
+	}
 }

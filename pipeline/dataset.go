@@ -215,7 +215,3 @@ func compose(sets []Dataset, need view.Use, operation func([]*view.Set) (*view.S
 	}
 	return Dataset{open, frozen}
 }
-
-// Units returns the number of samples in each shard that [Dataset.SplitShards] would keep whole.
-// With these, another process makes the same split. It is plumbing.
-func (p *Pipeline) Units() ([]int, error) { return p.set.Units() }

@@ -78,13 +78,3 @@ func (f files) options(common shards.Options) shards.Options {
 	all.Context, all.Alloc = common.Context, common.Alloc
 	return orderedopen.Hooks(all)
 }
-
-// Snapshots returns shards.Table.Snapshot for each [Files] of the Dataset, from left to right. With
-// these in their options, another process reads the same files. It is plumbing: a Go program's
-// Dataset does that by itself.
-func (p *Pipeline) Snapshots() (all [][]byte) {
-	for _, t := range p.set.Tables() {
-		all = append(all, t.Snapshot())
-	}
-	return all
-}

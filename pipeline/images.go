@@ -1,177 +1,103 @@
 package pipeline
 
 import (
-	"context"
-	"errors"
-	"fmt"
 	"image"
-	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/fault"
-	"github.com/shardfeed/shardfeed/internal/lazy"
-	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/pipeline/internal/imaging"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/images"
+	"github.com/shardfeed/shardfeed/shards/images/augment"
 )
 
-// addImages adds the stage that decodes images and masks, and describes the resulting columns.
-// last is the table's allocator.
-func (p *Pipeline) addImages(last *switchableAllocator) error {
-	columns := p.reader.Columns
-	decoders, err := p.cfg.Images.Decoders(p.cfg.Seed, columns)
-	if err != nil {
-		return err
-	}
-	if p.cfg.Whole && anyAugments(decoders) {
-		return fault.Optionf("pipeline: Images.Augment is set, but with Options.Whole the program decodes the images: leave out one")
-	}
-	warn := p.cfg.Warn
-	warnOfScale(columns, decoders, warn)
-	warnings := &columnWarnings{to: warn}
-	p.aligner = newAligner(p.cfg, columns, decoders, warnings)
-	if p.aligner != nil {
-		p.aligner.warnOfColumns(columns)
-	}
-	if p.cfg.Whole { // the program decodes them
-		warnOfRows(columns, decoders, p.cfg.Images.Columns, warnings)
-		p.columns = append(p.columns, columns...)
-		return nil
-	}
-	var masks, photos []images.Decoder
-	for _, c := range columns {
-		d, ok := decoders[c.Name]
-		if !ok {
-			p.columns = append(p.columns, c)
-			continue
-		}
-		if _, ok := p.cfg.Pad[c.Name]; ok && d.Mode == images.Labels {
-			return fault.Optionf("pipeline: Options.Pad names column %q, whose masks must have the size of their photos: leave it out", c.Name)
-		}
-		fields, err := decodedFields(d, c.Field)
-		if err != nil {
-			return err
-		}
-		kinds := []string{"image", "size"}
-		if c.Kind == "bool" && d.Type == 0 && len(fields) == 1 {
-			kinds[0] = c.Kind
-		}
-		for i, f := range fields {
-			p.columns = append(p.columns, shards.Column{Field: f, Kind: kinds[i]})
-		}
-		if d.Mode == images.Labels {
-			masks = append(masks, d)
-		} else {
-			photos = append(photos, d)
-		}
-	}
-	all := decoding{pipeline: p, check: maskChecks(photos, p.cfg.Images.Columns, warnings)}
-	for _, d := range slices.Concat(masks, photos) { // masks need the files of their photos
-		// Only the last decoder writes to the program's memory, which may be pinned or shared.
-		last.Allocator = batch.Heap
-		last = &switchableAllocator{p.cfg.Alloc}
-		d.Alloc = last
-		d.Warn = func(loss string) {
-			advice := "set Images.Type to uint16 or float32 in Config.Images"
-			if augments(d) {
-				advice += ", and leave out Images.Augment"
-			}
-			warn(fmt.Sprintf("column %q: %s: to keep the values, %s", d.Column, loss, advice))
-		}
-		all.columns = append(all.columns, imageColumn{d.Column, d.FramedBatches(p.cfg.Workers)})
-	}
-	if len(all.columns) > 0 {
-		p.stages = append(p.stages, stage{all.decode, &p.times.images})
-	}
-	return nil
+// Images says how to decode image files. By default they become RGB pixels of type uint8. They are
+// turned upright as their EXIF data says. Random choices depend only on the seed, the epoch and
+// the sample, and after Weighted or Mix on the step. The images of a row that have the same random
+// crop and aspect ratio show the same part, in any resolution.
+type Images struct {
+	// Height and Width are the size of all images. If they are 0, each keeps its size: the column
+	// is ragged, and a column such as "image:size" has each height and width.
+	Height, Width int
+	// Crop chooses the part that is resized: "center" (the default), "random" as torchvision's
+	// RandomResizedCrop, or "whole". With "none", an image of another size is an error.
+	Crop string
+	// Scale and Ratio limit the share of the area and the aspect ratio of a random crop. Each is nil
+	// or has two numbers. The defaults are 0.08 to 1, and 3/4 to 4/3.
+	Scale, Ratio []float64
+	// Resize is the length to which the shorter side is resized before a center crop, such as 256.
+	Resize int
+	// Flip flips half of the images horizontally.
+	Flip bool
+
+	// Planar, Interpolation, Mode, Type, Mean and Std are those of images.Decoder.
+	Planar        bool
+	Interpolation images.Interpolation
+	Mode          images.Mode
+	Type          batch.Type
+	Mean, Std     []float64
+
+	// Augment runs after the crop and the flip, as images.Decoder.Augment does. Each column has
+	// its own random choices. Operations that move pixels, such as RandAugment, are refused if
+	// the rows also have masks, coordinates or other images.
+	Augment augment.List `json:",omitempty"`
+
+	// Encoded leaves the files in the batches, for a program that decodes them itself.
+	Encoded bool
+	// Columns replaces all other fields for the columns that it names. It may also name a column of
+	// bytes that are image files.
+	//
+	// A column in the mode images.Labels may have files or arrays. It gets the crop and the flip of
+	// the row's photo, and its size unless it has one. Of several other columns of images, the photo
+	// is the first that is resized or flipped. Names such as "depth" come last.
+	Columns map[string]Images
 }
 
-// warnOfScale warns of a mean or a standard deviation for values up to 255, as some libraries take them.
-func warnOfScale(columns []shards.Column, decoders map[string]images.Decoder, warn func(string)) {
-	for _, c := range columns {
-		mean, std := decoders[c.Name].Mean, decoders[c.Name].Std
-		if len(mean) == 0 {
-			mean = []float64{0}
-		}
-		if len(std) == 0 {
-			std = []float64{1}
-		}
-		if slices.Max(mean) > 1 || slices.Max(std) > 2 { // a std of 2 just halves the values
-			warn(fmt.Sprintf("Images.Mean is %v and Images.Std is %v, but they apply to values from 0 to 1: divide both by 255, or by 65535 if they are for 16 bits", mean, std))
-		}
-	}
+// Decoder returns the decoder that a pipeline with this seed uses for the columns that have no options
+// of their own. Only a program that decodes the files itself needs it.
+func (im Images) Decoder(seed uint64) (images.Decoder, error) { return im.options().Decoder(seed) }
+
+// Decoders returns the decoders that a pipeline with this seed uses for a table, by column. Columns of
+// the kind "value" get one too, since their values may contain images. Only a program that decodes the
+// files itself needs it.
+func (im Images) Decoders(seed uint64, columns []shards.Column) (map[string]images.Decoder, error) {
+	return im.options().Decoders(seed, columns)
 }
 
-// ImageEpoch returns the epoch that seeds the crops and flips of a step, for a program that uses
-// [Images.Decoders]. After Weighted and Mix it differs in each step, since they repeat samples.
-// It is plumbing.
-func (p *Pipeline) ImageEpoch(step batch.Step) int {
-	if !p.reader.Draws() {
-		return step.Epoch
+// options converts im for package imaging, which does all the work.
+func (im Images) options() imaging.Options {
+	o := imaging.Options{
+		Height:        im.Height,
+		Width:         im.Width,
+		Crop:          im.Crop,
+		Scale:         im.Scale,
+		Ratio:         im.Ratio,
+		Resize:        im.Resize,
+		Flip:          im.Flip,
+		Planar:        im.Planar,
+		Interpolation: im.Interpolation,
+		Mode:          im.Mode,
+		Type:          im.Type,
+		Mean:          im.Mean,
+		Std:           im.Std,
+		Augment:       im.Augment,
+		Encoded:       im.Encoded,
+		Columns:       map[string]imaging.Options{},
 	}
-	return int(sampler.Rand(p.cfg.Seed, step.Epoch, p.plan().splitter.stepOf(step.Index)).Int32())
+	for name, column := range im.Columns {
+		column.Columns = nil // they have no meaning within a column
+		o.Columns[name] = column.options()
+	}
+	return o
 }
 
-// imageFileName matches the names of image files.
-var imageFileName = lazy.Regexp(`(?i)\.(jpe?g|png|webp|gif|bmp|tiff?|p[bgp]m)$`)
+// Frames says how the images of one row share a random crop. It has nothing to do with the frames of a
+// video. The zero Frames shares nothing. Only a program that decodes the files itself needs it: see
+// [Pipeline.Frames].
+type Frames struct{ row imaging.Frames }
 
-// FileOf is like [Pipeline.File] for one column. In a media folder, a row may have a file for each.
-// It is plumbing.
-func (p *Pipeline) FileOf(sample int, column string) string {
-	name := p.reader.ValueFile(column, sample)
-	if name != "" {
-		return name
-	}
-	name = p.File(sample)
-	if column != "image" && imageFileName().MatchString(name) { // it may be the file of another column
-		return "the row of " + name
-	}
-	return name
-}
-
-// decoding is the stage that decodes all columns of images, one after the other.
-type decoding struct {
-	pipeline *Pipeline
-	check    func(files *batch.Batch)
-	columns  []imageColumn
-}
-
-type imageColumn struct {
-	name   string
-	decode func(context.Context, *batch.Batch, []image.Point) (*batch.Batch, error)
-}
-
-// decode returns the batch with the images of some files. Its errors name the file and the column.
-func (d decoding) decode(ctx context.Context, files *batch.Batch) (*batch.Batch, error) {
-	d.check(files)
-	rows := make([]Frames, len(files.Samples))
-	for row := range rows {
-		rows[row] = d.pipeline.Frames(files, row)
-	}
-	epoch := files.Epoch
-	files.Epoch = d.pipeline.ImageEpoch(files.Step)
-	defer func() { files.Epoch = epoch }()
-	in := files
-	frames := make([]image.Point, len(rows))
-	for _, c := range d.columns {
-		for row := range rows {
-			frames[row] = rows[row].Of(c.name, nil)
-		}
-		out, err := c.decode(ctx, in, frames)
-		if in != files {
-			in.Release()
-		}
-		if bad, ok := errors.AsType[*batch.SampleError](err); ok {
-			bad.Err = fmt.Errorf("%s: column %q: %w", d.pipeline.FileOf(bad.Sample, c.name), c.name, bad.Err)
-		}
-		if err != nil {
-			return nil, err
-		}
-		in = out
-	}
-	in.Epoch = epoch
-	in.Sources = files.Sources
-	in.Origins = files.Origins
-	in.Nulls = files.Nulls
-	return in, nil
-}
+// Of returns images.Decoder.Frame for an image file of a column. If file is nil, it stands for the
+// column's first image. The result is zero if the column shares no random crop.
+//
+// The frame is the size of the largest image that has the same aspect ratio and the same crop.
+// With Options.Whole, JPEG files come before others, since saved positions depend on that.
+func (f Frames) Of(column string, file []byte) image.Point { return f.row.Of(column, file) }

@@ -1,77 +1,46 @@
-// Package pipeline turns a data set into the batches of one rank. Most programs need only [Open]
-// with a [Config], and the methods Epochs, Cursor, Resume, Stats and Close of its [Pipeline].
-//
-// It assembles the other packages: shards reads rows, sampler orders them, images decodes them and
-// loader prefetches. Remote data is fetched ahead of the loop. If the cache is too small for all of
-// it, it keeps the shards that are needed next.
-//
-// A [Dataset] selects, mixes and packs samples first. A [Stream] filters, tokenizes and packs files
-// that were never counted.
-//
-// To copy batches to a GPU, pass the method Epochs to pinned.NewFeeder. To train with
-// trainer/loop, use the Pipeline as Run.Data, and leave out Run.Order.
-//
-// [New] takes the program's own data. If that is all you read, the packages sampler, batch and loader
-// do the same job in a far smaller binary: see the examples of package loader.
-//
-// Methods that say that they are plumbing serve Python's Loader and trainer/loop.
 package pipeline
 
 import (
 	"context"
 	"errors"
 	"iter"
-	"log/slog"
-	"runtime"
 	"slices"
 	"sync"
-	"sync/atomic"
-
-	"golang.org/x/sync/semaphore"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/timing"
 	"github.com/shardfeed/shardfeed/loader"
+	"github.com/shardfeed/shardfeed/pipeline/internal/imaging"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Data is a set of samples, numbered from 0: the program's own data for [New]. loop.Data is the
-// same interface, for programs that train without this package.
-type Data interface {
-	Len() int
-	// Read returns a batch with the samples of the step, such as one from batch.From. Several
-	// goroutines call it at once. The pipeline sets the batch's position and padding, and releases
-	// it. To mark a sample as bad, Read returns a *batch.SampleError with a number from step.Samples.
-	Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
-}
-
 // Pipeline reads the batches of one rank. Several goroutines and loops may use it at once.
 type Pipeline struct {
-	cfg     Config
-	set     *view.Set
-	reader  *view.Reader
-	columns []shards.Column
-	stages  []stage
-	aligner *aligner // nil unless images are cropped or flipped
-	skipper *skipper
-	loader  *loader.Loader[*batch.Batch]
-	times   stageTimes
+	// Opening sets these.
+	openData
+	columns []shards.Column    // of the batches, before Config.Transform
+	images  *imaging.Stage     // nil after New, and if only a stream's transform sees images
 	cancel  context.CancelFunc // frees the contexts of the sources; nil after New
 
-	fresh    *plan                // of a run that begins
-	current  atomic.Pointer[plan] // Resume may replace it
-	resuming sync.Mutex
+	// The plan says which samples each step has.
+	fresh    *plan // of a run that begins
+	current  currentPlan
+	resuming sync.Mutex // is held while Resume replaces current
 
-	own bool // whether New has made it
+	// The loader's workers call the skipper, which calls batches.
+	loader  *loader.Loader[*batch.Batch]
+	skipper *skipper
+	batches batchReader
 
 	// Only streams use these.
-	transforms  *semaphore.Weighted // see stream.Pace
 	describing  sync.Mutex
-	counting    atomic.Pointer[counter]
-	undescribed *switchableAllocator // the argument of addImages, until Describe has called it
+	undescribed *switchableAllocator // the tables' allocator until describeStreams has succeeded, and then nil
 }
+
+// Opening.
 
 // Open returns a pipeline for a file, directory, pattern or URL: see shards.Open. The caller
 // closes it. ctx must last until then, since it also ends the work in the background.
@@ -80,26 +49,28 @@ func Open(ctx context.Context, path string, cfg Config) (*Pipeline, error) {
 }
 
 // Open returns a pipeline for the data set, as the function [Open] does.
-func (d Dataset) Open(ctx context.Context, cfg Config) (_ *Pipeline, err error) {
-	if err := cfg.prepare(); err != nil {
+func (d Dataset) Open(ctx context.Context, cfg Config) (*Pipeline, error) {
+	p, err := newPipeline(cfg)
+	if err != nil {
 		return nil, err
 	}
-	p := &Pipeline{cfg: cfg}
 	ctx, p.cancel = context.WithCancel(ctx)
-	opts, first := cfg.Options, &switchableAllocator{cfg.Alloc}
-	opts.Context, opts.Alloc = timing.With(ctx, &p.times.below), first
-	if p.set, err = d.then(view.Direct, cfg.restrict).open(opts, view.Direct); err != nil {
+	tableAlloc := &switchableAllocator{p.cfg.Alloc}
+	opts := p.cfg.Options
+	opts.Context = timing.With(ctx, &p.batches.times.below)
+	opts.Alloc = tableAlloc
+	if p.set, err = d.then(view.Direct, p.cfg.restrict).open(opts, view.Direct); err != nil {
 		p.cancel()
 		return nil, err
 	}
-	if p.reader, err = view.NewReader(p.set, first); err == nil {
-		err = p.addColumns(ctx, first)
+	if p.reader, err = view.NewReader(p.set, tableAlloc); err == nil {
+		err = p.describe(ctx, tableAlloc)
 	}
 	if err == nil {
 		err = p.assemble()
 	}
 	if err == nil && p.Steps() > 0 {
-		err = p.follow()
+		err = p.follow(p.fresh)
 	}
 	if err != nil {
 		return nil, errors.Join(err, p.Close())
@@ -107,20 +78,45 @@ func (d Dataset) Open(ctx context.Context, cfg Config) (_ *Pipeline, err error) 
 	return p, nil
 }
 
-// addColumns describes the batches, unless that has to wait for Describe. first is the allocator of
-// the tables.
-func (p *Pipeline) addColumns(ctx context.Context, first *switchableAllocator) error {
-	if !p.set.HasStreams() {
-		return p.addImages(first)
+// New returns a pipeline for the program's own data. It refuses FillText and Images. Of
+// Config.Options, it uses only SkipBad, Skipped and Alloc.
+func New(data Data, cfg Config) (*Pipeline, error) {
+	p, err := newPipeline(cfg)
+	if err != nil {
+		return nil, err
 	}
-	p.undescribed = first
-	if p.hasForeign() {
-		return nil
+	if len(cfg.FillText) > 0 || cfg.Images.options().ChangesPixels() {
+		return nil, fault.Optionf("pipeline: Config.FillText and Config.Images are for files: leave them out, or use Open")
 	}
-	return p.Describe(ctx)
+	p.own = true
+	if p.set, err = cfg.restrict(view.Own(ownData{data, p.cfg})); err != nil {
+		return nil, err
+	}
+	if p.reader, err = view.NewReader(p.set, nil); err == nil {
+		err = p.assemble()
+	}
+	if err != nil {
+		return nil, err
+	}
+	return p, nil
 }
 
-// restrict applies Config.Select. A Config.Sampler gets the same samples in each epoch.
+// newPipeline checks the options, and returns a pipeline without data.
+func newPipeline(cfg Config) (*Pipeline, error) {
+	if err := cfg.prepare(); err != nil {
+		return nil, err
+	}
+	if err := checkPlanOptions(cfg); err != nil {
+		return nil, err
+	}
+	p := &Pipeline{openData: openData{cfg: cfg}}
+	p.batches.openData = &p.openData
+	p.batches.plan = &p.current
+	return p, nil
+}
+
+// restrict applies Config.Select. For a Config.Sampler, it fixes one draw of Weighted or Mix, so that a
+// sample number means the same row in each epoch.
 func (c Config) restrict(s *view.Set) (*view.Set, error) {
 	if c.Select != nil || c.Sampler != nil {
 		if err := s.RefuseStreams("Config.Sampler or Config.Select", "leave it out, and drop or repeat rows in the stream's transform"); err != nil {
@@ -137,96 +133,116 @@ func (c Config) restrict(s *view.Set) (*view.Set, error) {
 	return s, nil
 }
 
-// New returns a pipeline for the program's own data. It refuses FillText and Images. Of
-// Config.Options, it uses only SkipBad, Skipped and Alloc.
-func New(data Data, cfg Config) (_ *Pipeline, err error) {
-	if err := cfg.prepare(); err != nil {
-		return nil, err
+// switchableAllocator is the allocator of the tables. They need one when they are opened, but only their
+// columns tell whether their batches are the final ones. It may be switched until the first batch is read.
+type switchableAllocator struct{ batch.Allocator }
+
+// describe finds the columns of the batches. With a foreign transform, it leaves that to Describe.
+func (p *Pipeline) describe(ctx context.Context, tableAlloc *switchableAllocator) error {
+	if !p.set.HasStreams() {
+		return p.addImages(tableAlloc)
 	}
-	if len(cfg.FillText) > 0 || cfg.Images.changesPixels() {
-		return nil, fault.Optionf("pipeline: Config.FillText and Config.Images are for files: leave them out, or use Open")
+	p.undescribed = tableAlloc
+	if p.hasForeign() {
+		return nil
 	}
-	p := &Pipeline{cfg: cfg, own: true}
-	if p.set, err = cfg.restrict(view.Own(ownData{data, cfg})); err != nil {
-		return nil, err
+	return p.describeStreams(ctx)
+}
+
+// describeStreams finds the columns of data with streams. It calls their transforms for a few rows.
+func (p *Pipeline) describeStreams(ctx context.Context) error {
+	if err := p.reader.Describe(ctx); err != nil {
+		return err
 	}
-	if p.reader, err = view.NewReader(p.set, nil); err == nil {
-		err = p.assemble()
+	if p.set.Packed() || p.reader.Columns == nil { // only the transforms may see images
+		p.columns = p.reader.Columns
+	} else if err := p.addImages(p.undescribed); err != nil {
+		return err
 	}
+	p.undescribed = nil
+	return nil
+}
+
+// addImages sets the columns of the batches, and adds the stage that decodes images if they have any.
+func (p *Pipeline) addImages(tableAlloc *switchableAllocator) error {
+	c := &p.cfg
+	cfg := imaging.Config{Images: c.Images.options(), Seed: c.Seed, Whole: c.Whole, Pad: c.Pad, Workers: c.Workers, Alloc: c.Alloc, Warn: c.Warn}
+	images, err := imaging.NewStage(cfg, p.reader.Columns)
 	if err != nil {
-		return nil, err
-	}
-	return p, nil
-}
-
-// maxPrefetch is the most batches that are read ahead. Each takes memory.
-const maxPrefetch = 4096
-
-// prepare sets defaults, and reports the mistakes that show before the data is opened.
-func (c *Config) prepare() error {
-	if c.Workers == 0 {
-		c.Workers = runtime.GOMAXPROCS(0)
-	}
-	if c.Warn == nil {
-		c.Warn = func(message string) { slog.Warn(message) }
-	}
-	c.Warn = onceEach(c.Warn) // a table may be opened twice
-	if c.Alloc == nil {
-		c.Alloc = batch.Heap
-	}
-	if c.Workers < 0 || c.Workers > maxPrefetch {
-		return fault.Optionf("pipeline: Config.Workers is %d: use 1 to %d", c.Workers, maxPrefetch)
-	}
-	if c.Prefetch < 0 || c.Prefetch > maxPrefetch {
-		return fault.Optionf("pipeline: Config.Prefetch asks for %d batches: read at least 1 and at most %d batches ahead", c.Prefetch, maxPrefetch)
-	}
-	if _, err := c.Images.Decoder(c.Seed); err != nil {
 		return err
 	}
-	if err := c.checkAccumulation(); err != nil {
-		return err
+	p.images = images
+	p.columns = images.Columns
+	if images.Decodes() {
+		tableAlloc.Allocator = batch.Heap // only the pixels go to the program's memory, which may be pinned or shared
+		p.batches.addImageStage(images)
 	}
-	empty := *c
-	if c.Sampler != nil && c.Order != "" {
-		return fault.Optionf("pipeline: Config.Order and Config.Sampler are both set: leave out one")
-	}
-	empty.Sampler = nil
-	_, err := newPlan(empty, new(view.Set))
-	return err
+	return nil
 }
 
-// assemble makes the plan and the loader.
+// Close ends the work in the background and closes the files. It may be called twice.
+func (p *Pipeline) Close() error {
+	if p.cancel != nil {
+		defer p.cancel()
+	}
+	return p.set.Close()
+}
+
+// Planning.
+
+// assemble makes the plan of a run that begins, and the loader that reads its steps.
 func (p *Pipeline) assemble() (err error) {
-	if p.cfg.Accumulation > 1 && p.Buckets() != "" {
+	if p.cfg.Accumulation > 1 && p.hasBuckets() {
 		return fault.Optionf("pipeline: Config.Accumulation can't cut up buckets, which differ in size: leave it out and accumulate in the loop alone, or pack the rows")
 	}
 	if p.fresh, err = newPlan(p.cfg, p.set); err != nil {
 		return err
 	}
 	p.current.Store(p.fresh)
-	p.warnOfLanes()
+	p.warnOfLanes(p.fresh)
 	if p.cfg.Transform != nil {
-		p.stages = append(p.stages, stage{p.transform, &p.times.transform})
+		p.batches.stages = append(p.batches.stages, stage{p.cfg.transform, &p.batches.times.transform})
 	}
 	if p.cfg.Prefetch == 0 {
 		p.cfg.Prefetch = p.defaultPrefetch()
 	}
 	p.arrange(p.fresh)
-	p.skipper = newSkipper(p)
-	p.loader = loader.New(currentPlan{p}, p.Read, p.Prefetch())
+	if p.fresh.stream != nil {
+		p.batches.counter.Store(newCounter(&p.openData, p.fresh))
+	}
+	p.skipper = newSkipper(&p.batches)
+	p.loader = loader.New(&p.current, p.Read, p.Prefetch())
 	return nil
 }
 
+func (p *Pipeline) plan() *plan { return p.current.Load() }
+
+// Plan returns the steps of this rank, without reading them. It is not the plan of [Dataset.Pack].
+func (p *Pipeline) Plan() loader.Plan { return p.plan() }
+
+// Steps returns the number of batches that this rank reads in an epoch.
+func (p *Pipeline) Steps() int { return p.plan().steps }
+
+// Sampler returns the sampler of this rank. It doesn't know Config.DropLast. With
+// Config.Accumulation, its steps are those of the optimizer.
+func (p *Pipeline) Sampler() sampler.Distributed { return p.plan().sampler }
+
+// Prefetch returns Config.Workers and Config.Prefetch with their defaults. It fetches nothing. Pass it
+// to loader.New, with [Pipeline.Plan] and [Pipeline.Read], to make a loader of the program's own.
+func (p *Pipeline) Prefetch() loader.Config {
+	return loader.Config{Workers: p.cfg.Workers, Prefetch: p.cfg.Prefetch}
+}
+
 func (p *Pipeline) defaultPrefetch() int {
-	fit := func(bytes int) int { return bytes / p.rowBytes() / p.plan().batches.Size }
+	batchesIn := func(bytes int) int { return bytes / p.rowBytes() / p.plan().batches.Size }
 	// With many small batches ahead, the loop and the workers seldom wait for each other.
 	small := 8 << 20
 	if p.set.Packed() { // its batches are large, but quickly made
 		small = 32 << 20
 	}
-	n := max(2*p.cfg.Workers, min(32, fit(small)))
-	if len(p.stages) > 0 && p.cfg.Transform == nil { // the images of one batch keep all cores busy
-		n = min(n, max(4, fit(1<<30)))
+	n := max(2*p.cfg.Workers, min(32, batchesIn(small)))
+	if len(p.batches.stages) > 0 && p.cfg.Transform == nil { // the images of one batch keep all cores busy
+		n = min(n, max(4, batchesIn(1<<30)))
 	}
 	return n
 }
@@ -234,8 +250,8 @@ func (p *Pipeline) defaultPrefetch() int {
 // rowBytes estimates the size of a row in a batch.
 func (p *Pipeline) rowBytes() int {
 	const unknown = 1 << 19 // about a photo
-	table := p.Table()
-	if table == nil || p.Buckets() != "" || p.undescribed != nil {
+	table := p.firstTable()
+	if table == nil || p.hasBuckets() || p.undescribed != nil {
 		return unknown
 	}
 	bytes, ragged := 8, false
@@ -252,6 +268,8 @@ func (p *Pipeline) rowBytes() int {
 	return bytes
 }
 
+// Reading.
+
 // Epoch yields the batches of one epoch without the first skip: see [Pipeline.Epochs].
 func (p *Pipeline) Epoch(ctx context.Context, epoch, skip int) iter.Seq2[*batch.Batch, error] {
 	return p.Epochs(ctx, epoch, skip, epoch+1)
@@ -262,63 +280,74 @@ func (p *Pipeline) Epoch(ctx context.Context, epoch, skip int) iter.Seq2[*batch.
 func (p *Pipeline) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*batch.Batch, error] {
 	return func(yield func(*batch.Batch, error) bool) {
 		p.Seek(first, skip)
-		p.delivering(p.loader.Epochs(ctx, first, skip, end))(yield)
+		p.batches.counter.Load().delivering(p.loader.Epochs(ctx, first, skip, end))(yield)
 	}
 }
 
-// Prefetch returns Config.Workers and Config.Prefetch with their defaults. With [Pipeline.Plan]
-// and [Pipeline.Read], it makes a loader of the program's own.
-func (p *Pipeline) Prefetch() loader.Config {
-	return loader.Config{Workers: p.cfg.Workers, Prefetch: p.cfg.Prefetch}
+// Read returns the batch of any step, without prefetching. The caller releases it. If a sample
+// can't be read, the error is a *batch.SampleError. If its file is lost, it is a *shards.LostError.
+func (p *Pipeline) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	b, _, err := p.skipper.read(ctx, step)
+	return b, err
 }
 
-// Columns describes the columns of the batches before Config.Transform. Images that keep their
-// size are followed by a column of the kind "size". Packed batches have the kind "offsets" for one
-// list of the whole batch, and "scalar" for one number. The caller must not change the result, which
-// is nil after New.
-func (p *Pipeline) Columns() []shards.Column { return p.columns }
+// Seek tells the streams that a loop begins with a step. It warns if reaching that step is slow, and lets
+// lanes that have failed try again. Unlike io.Seeker, it sets no position: each call of Read names its
+// step. Epoch and Epochs call it, and a program with a loader of its own should.
+func (p *Pipeline) Seek(epoch, skip int) { p.seekStreams(p.plan(), epoch, skip) }
 
-// Classes returns the names of the classes, for each column that has their numbers. The caller must
-// not change the names.
-func (p *Pipeline) Classes() map[string][]string {
-	classes := map[string][]string{}
-	for _, c := range p.columns {
-		if c.Classes != nil {
-			classes[c.Name] = c.Classes
-		}
+// Resuming.
+
+// Cursor returns the position after a step. Save it with the model that was trained on the step.
+// With a [Stream], save each rank's cursor: see [JoinCursors].
+func (p *Pipeline) Cursor(after batch.Step) sampler.Cursor {
+	plan := p.plan()
+	c := plan.cursor(after.Epoch, after.Index+1)
+	if plan.stream != nil {
+		steps, within := plan.splitter.Steps(c.Step)
+		c.Bookmarks = plan.stream.bookmarks(c.Epoch, steps, within > 0)
+		c.Bookmarks = p.batches.counter.Load().withCounts(c, after)
 	}
-	return classes
+	return c
 }
 
-// Len returns the number of samples that all ranks together read in an epoch.
-func (p *Pipeline) Len() int { return p.set.Len() }
-
-// Samples returns how many different numbers the samples of batches can have. That is Len, except
-// after Weighted, Mix and Bucket.
-func (p *Pipeline) Samples() int { return p.reader.Rows() }
-
-// Buckets returns the column that [Dataset.Bucket] has sorted by, or "". It is "*" if the lengths were
-// given. It is plumbing.
-func (p *Pipeline) Buckets() string { return p.reader.Tokens }
-
-// File returns the name of the file that has a sample of a batch, for errors.
-func (p *Pipeline) File(sample int) string { return p.reader.File(sample) }
-
-// Version returns a hash that changes if the samples may have: see shards.Table.Version.
-func (p *Pipeline) Version() string { return p.set.Version() }
-
-// Table returns the first table that Open has opened, or nil after New. The pipeline closes it.
-func (p *Pipeline) Table() *shards.Table {
-	if tables := p.set.Tables(); len(tables) > 0 {
-		return tables[0]
+// Resume returns the arguments of Epochs that continue a run from a cursor. The number of ranks
+// and the global batch may have changed: see sampler.Distributed.Resume. A [Stream] goes on with any
+// global batch. With Config.AllowChanges, the data may have changed too. The zero Cursor is the start
+// of a run.
+//
+// The pipeline takes over what the cursor records: the lanes of "streaming:auto", and the stages of a
+// mixture that has changed. So call Resume before Epochs, Plan and Sampler. If it fails, nothing changes.
+func (p *Pipeline) Resume(c sampler.Cursor) (epoch, skip int, err error) {
+	p.resuming.Lock()
+	defer p.resuming.Unlock()
+	next, at, err := resumer{&p.openData, p.fresh}.continueBatches(c)
+	if err != nil {
+		return 0, 0, err
 	}
-	return nil
+	commitCounts, err := p.batches.counter.Load().prepareResume(c, next, at.Epoch, at.Step)
+	if err == nil {
+		err = p.adopt(next)
+	}
+	if err != nil {
+		return 0, 0, err
+	}
+	p.batches.counter.Store(commitCounts())
+	return at.Epoch, at.Step, nil
 }
 
-// Close ends the work in the background and closes the files. It may be called twice.
-func (p *Pipeline) Close() error {
-	if p.cancel != nil {
-		defer p.cancel()
+// adopt replaces the pipeline's plan, and tells the streams and the cache. If it fails, the old plan stays.
+func (p *Pipeline) adopt(next *plan) error {
+	p.arrange(next)
+	before := p.current.Swap(next)
+	if p.own || next.steps == 0 || next.sampler.Order.String() == before.sampler.Order.String() {
+		return nil
 	}
-	return p.set.Close()
+	err := p.follow(next)
+	if err != nil {
+		p.arrange(before)
+		p.current.Store(before)
+		_ = p.follow(before) // it has worked before
+	}
+	return err
 }

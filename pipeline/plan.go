@@ -4,24 +4,27 @@ import (
 	"cmp"
 	"iter"
 	"math"
-	"strings"
+	"slices"
+	"sync"
+	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/accumulation"
 	"github.com/shardfeed/shardfeed/internal/fault"
-	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// plan lists the steps of this rank. It is never changed.
+// plan says which samples this rank reads in each step of each epoch. It computes them from the seed,
+// and reads no rows. The steps of a plan never change: Resume replaces the whole plan.
 type plan struct {
 	recent recentSteps // only with streams
 
 	runState runstate.State
 	sampler  sampler.Distributed
 	batches  batch.Plan
-	steps    int          // of an epoch: DropLast may omit the last of batches
+	steps    int          // in an epoch, after Config.DropLast and Config.Accumulation
 	splitter stepSplitter // for Config.Accumulation
 	stream   *streamPlan  // is set instead of runState if there are streams
 }
@@ -43,7 +46,15 @@ func newPlan(c Config, s *view.Set) (*plan, error) {
 	return planOf(c, data, runstate.New(data))
 }
 
-// runData returns a set with the options that order it.
+// checkPlanOptions reports mistakes in the batch size, the ranks and the order before any data is
+// opened. It makes a plan for empty data.
+func checkPlanOptions(c Config) error {
+	c.Sampler = nil // the program's function gets only real shards
+	_, err := newPlan(c, new(view.Set))
+	return err
+}
+
+// runData returns a set together with the options that determine its order.
 func (c Config) runData(s *view.Set) runstate.Data {
 	global := cmp.Or(c.GlobalBatch, max(1, c.BatchSize)*max(1, c.World)*c.accumulation())
 	return runstate.Data{Set: s, Order: c.Order, Sampler: c.Sampler, Global: global, World: c.World, Selected: c.Select != nil, Accumulates: c.Accumulation > 1}
@@ -67,16 +78,59 @@ func planOf(c Config, data runstate.Data, run runstate.State) (*plan, error) {
 	return p, nil
 }
 
-// orderName returns Order without its number of lanes.
-func (c Config) orderName() string {
-	name, _, _ := strings.Cut(cmp.Or(c.Order, "shuffled"), ":")
-	return name
-}
-
-// wholeSteps returns the number of steps that are short on no rank.
+// wholeSteps returns the number of steps in which every rank has a full batch.
 func wholeSteps(d sampler.Distributed) int {
 	d.Rank = (d.Global - 1) % max(1, d.World) // it gets the last position of a step
 	return d.Len() / sampler.PerRank(d.Global, d.World, d.Rank)
+}
+
+// splitSteps applies Config.Accumulation to a new plan, which then gives batches instead of optimizer steps.
+func (p *plan) splitSteps(c Config, endless bool) {
+	if c.Accumulation <= 1 {
+		return
+	}
+	d, k, world := p.sampler, c.Accumulation, max(1, c.World)
+	rest := d.Order.Len() % d.Global
+	p.splitter = stepSplitter{whole: d.Order.Len() / d.Global, size: divideUp(p.batches.Size, k), sampler: d}
+	if !c.DropLast || p.steps > p.splitter.whole { // padding may fill the last step
+		smallest := divideUp(sampler.PerRank(d.Global, world, world-1), k) // of the ranks' batches
+		p.splitter.last = min(k, divideUp(p.mostRows(rest), smallest))
+	}
+	if d.Tail == sampler.Uneven && p.steps == p.splitter.whole { // the rank has no row in the short step
+		p.splitter.sampler.Tail = sampler.Pad
+	}
+	p.steps = p.splitter.whole*k + p.splitter.last
+	p.batches.Size = p.splitter.size
+	p.splitter.Shape = accumulation.Shape{Batches: k, Ranks: world}
+	if !endless {
+		p.splitter.Epoch = p.steps
+	}
+}
+
+// mostRows returns the most rows that any rank can get from a short optimizer step, in any epoch. rows is
+// the size of that step for all ranks together.
+func (p *plan) mostRows(rows int) int {
+	world := max(1, p.sampler.World)
+	if rows == 0 || p.sampler.Tail == sampler.Drop {
+		return rows / world
+	}
+	if p.stream != nil && (p.sampler.Global%world != 0 || p.stream.Slots%world != 0 && world%p.stream.Slots != 0) {
+		return min(rows, divideUp(rows, world)+1) // the rank has a larger share, or that is rounded in two slots
+	}
+	return divideUp(rows, world)
+}
+
+// cursor returns the position after some batches of an epoch, without bookmarks.
+func (p *plan) cursor(epoch, done int) sampler.Cursor {
+	c := p.sampler.Cursor(epoch, done)
+	c.Order = p.splitter.Order(c.Order)
+	return c
+}
+
+// finishedSteps returns how many optimizer steps are over after some batches of an epoch.
+func (p *plan) finishedSteps(done int) int {
+	steps, _ := p.splitter.Steps(done)
+	return steps
 }
 
 // Epoch yields the steps of the epoch without the first skip.
@@ -96,7 +150,8 @@ func (p *plan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 	}
 }
 
-// Indexed lets the loader's workers compute the steps of Epoch.
+// Indexed returns the number of steps, and a function that computes any one of them. It lets the
+// loader's workers compute steps in parallel.
 func (p *plan) Indexed(epoch int) (steps int, at func(index int) batch.Step) {
 	if p.steps == 0 {
 		return 0, nil
@@ -118,25 +173,58 @@ func (p *plan) Indexed(epoch int) (steps int, at func(index int) batch.Step) {
 	return p.steps, at
 }
 
-// currentPlan is the plan that a pipeline has when an epoch starts.
-type currentPlan struct{ pipeline *Pipeline }
-
-func (c currentPlan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
-	return c.pipeline.plan().Epoch(epoch, skip)
+// lookAhead returns a function like Epoch for the tables, which call it often, for a few steps each
+// time. It caches the latest epochs, since some orders take long to start one.
+func (p *plan) lookAhead() func(epoch, skip int) iter.Seq[batch.Step] {
+	var mu sync.Mutex
+	var recent [3]struct { // a table looks up to two epochs ahead
+		epoch, steps int
+		at           func(index int) batch.Step
+	}
+	return func(epoch, skip int) iter.Seq[batch.Step] {
+		mu.Lock()
+		defer mu.Unlock()
+		kept := &recent[uint(epoch)%uint(len(recent))]
+		if kept.at == nil || kept.epoch != epoch {
+			kept.epoch = epoch
+			kept.steps, kept.at = p.Indexed(epoch)
+		}
+		steps, at := kept.steps, kept.at
+		if at == nil {
+			return p.Epoch(epoch, skip)
+		}
+		return func(yield func(batch.Step) bool) {
+			for index := skip; index < steps; index++ {
+				if !yield(at(index)) {
+					return
+				}
+			}
+		}
+	}
 }
 
-func (c currentPlan) Indexed(epoch int) (int, func(int) batch.Step) {
-	return c.pipeline.plan().Indexed(epoch)
+// recentSteps caches the latest steps of a plan, so that the counter needn't compute them again.
+type recentSteps [256]atomic.Pointer[batch.Step]
+
+// keeping wraps at so that it caches each step. It caches a copy, since the caller may change the step.
+func (r *recentSteps) keeping(at func(index int) batch.Step) func(index int) batch.Step {
+	return func(index int) batch.Step {
+		step := at(index)
+		kept := step
+		kept.Samples = slices.Clone(step.Samples)
+		r.cell(index).Store(&kept)
+		return step
+	}
 }
 
-func (p *Pipeline) plan() *plan { return p.current.Load() }
+func (r *recentSteps) cell(index int) *atomic.Pointer[batch.Step] {
+	return &r[uint(index)%uint(len(r))]
+}
 
-// Plan returns the steps of this rank, without reading them.
-func (p *Pipeline) Plan() loader.Plan { return p.plan() }
+// currentPlan holds the plan of a pipeline, which Resume may replace. As a loader.Plan, it uses the plan
+// that it holds when an epoch starts.
+type currentPlan struct{ atomic.Pointer[plan] }
 
-// Steps returns the number of batches that this rank reads in an epoch.
-func (p *Pipeline) Steps() int { return p.plan().steps }
+func (c *currentPlan) Epoch(epoch, skip int) iter.Seq[batch.Step] { return c.Load().Epoch(epoch, skip) }
 
-// Sampler returns the sampler of this rank. It doesn't know Config.DropLast. With
-// Config.Accumulation, its steps are those of the optimizer.
-func (p *Pipeline) Sampler() sampler.Distributed { return p.plan().sampler }
+func (c *currentPlan) Indexed(epoch int) (int, func(int) batch.Step) { return c.Load().Indexed(epoch) }

@@ -4,59 +4,40 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/imaging"
+	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// stage changes a batch after its rows are gathered.
-type stage struct {
-	apply func(context.Context, *batch.Batch) (*batch.Batch, error) // as Config.Transform
-	spent *atomic.Int64
+// batchReader makes the batch of a step: it gathers the rows, and then applies the stages. It fails at
+// a bad sample, which the skipper above it replaces. Several goroutines may use it at once.
+type batchReader struct {
+	*openData
+	plan    *currentPlan
+	stages  []stage // decoding images and Config.Transform, if there are any
+	counter atomic.Pointer[counter]
+	times   stageTimes
 }
 
-// switchableAllocator is an allocator that can be exchanged until the first batch is read.
-type switchableAllocator struct{ batch.Allocator }
-
-// Read returns the batch of any step, without prefetching. The caller releases it. If a sample
-// can't be read, the error is a *batch.SampleError. If its file is lost, it is a *shards.LostError.
-func (p *Pipeline) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	b, _, err := p.ReadReplaced(ctx, step)
-	return b, err
-}
-
-// ReadReplaced is like Read. It also returns the resolved step with the replacements of lost samples,
-// but not with those of single bad ones. It is plumbing.
-func (p *Pipeline) ReadReplaced(ctx context.Context, step batch.Step) (*batch.Batch, batch.Step, error) {
-	step, err := p.Resolve(ctx, step) // bad rows are replaced, not their buckets
-	if err != nil {
-		return nil, step, err
-	}
-	return p.skipper.read(ctx, step)
-}
-
-// Resolve returns a step of the plan as its batch will have it: with rows and Groups in place of
-// buckets. Read takes both forms. It is plumbing.
-func (p *Pipeline) Resolve(ctx context.Context, step batch.Step) (batch.Step, error) {
-	if !p.set.Packed() {
-		if err := p.count(ctx, step); err != nil {
+// resolve returns a step with rows instead of buckets.
+func (r *batchReader) resolve(ctx context.Context, step batch.Step) (batch.Step, error) {
+	if !r.set.Packed() {
+		if err := r.counter.Load().count(ctx, step); err != nil {
 			return step, err
 		}
 	}
-	return p.reader.Resolve(ctx, step)
+	return r.reader.Resolve(ctx, step)
 }
 
-// Sources returns the Sources that the batch of a resolved step will have. It is plumbing.
-func (p *Pipeline) Sources(ctx context.Context, step batch.Step) ([]int, error) {
-	return p.reader.Sources(ctx, step.Samples)
-}
-
-// read is Read without replacing bad samples.
-func (p *Pipeline) read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	b, err := p.gather(ctx, step)
-	for _, s := range p.stages {
+// read returns the batch of a resolved step.
+func (r *batchReader) read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	b, err := r.gather(ctx, step)
+	for _, s := range r.stages {
 		if err != nil {
 			return nil, err
 		}
@@ -65,34 +46,71 @@ func (p *Pipeline) read(ctx context.Context, step batch.Step) (*batch.Batch, err
 	return b, err
 }
 
-// gather reads the rows of a step.
-func (p *Pipeline) gather(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	if err := p.await(ctx, step); err != nil {
+// gather copies the rows of a step into a batch, with their sources and origins.
+func (r *batchReader) gather(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	if err := r.await(ctx, step); err != nil {
 		return nil, err
 	}
-	spent := &p.times.gather
-	if p.own {
-		spent = &p.times.transform
+	spent := &r.times.gather
+	if r.own {
+		spent = &r.times.transform
 	}
 	defer addSince(spent, time.Now())
-	sources, err := p.Sources(ctx, step)
+	sources, err := r.reader.Sources(ctx, step.Samples)
 	if err != nil {
 		return nil, err
 	}
-	b, err := p.reader.Read(ctx, step)
+	b, err := r.reader.Read(ctx, step)
 	if err == nil && sources != nil {
 		b.Sources = sources
 	}
-	if err == nil && p.cfg.Origins {
-		if err := p.setOrigins(ctx, b, step.Samples); err != nil {
+	if err == nil && r.cfg.Origins {
+		if err := r.setOrigins(ctx, b, step.Samples); err != nil {
 			b.Release()
 			return nil, err
 		}
 	}
 	if bad, ok := errors.AsType[*batch.SampleError](err); ok && errors.Is(bad, fault.ErrIncomplete) {
-		bad.Err = fmt.Errorf("%s: %w", p.File(bad.Sample), bad.Err)
+		bad.Err = fmt.Errorf("%s: %w", r.reader.File(bad.Sample), bad.Err)
 	}
 	return b, err
+}
+
+// await waits until the streams have the rows of a step.
+func (r *batchReader) await(ctx context.Context, step batch.Step) error {
+	if r.set.Endless() && step.Epoch != 0 {
+		return fault.Optionf("pipeline: a stream without Streaming.Length has only epoch 0, which never ends: set a length to read epoch %d", step.Epoch)
+	}
+	if r.set.Packed() {
+		if err := r.counter.Load().count(ctx, step); err != nil {
+			return err
+		}
+	}
+	return r.reader.Await(ctx, step.Samples)
+}
+
+// setOrigins gives a batch its origins, unless the program's Data has done so. The batch was read for
+// these samples.
+func (r *batchReader) setOrigins(ctx context.Context, b *batch.Batch, samples []int) error {
+	if b.Origins != nil {
+		return nil
+	}
+	origins, err := r.reader.Origins(ctx, samples)
+	if err != nil {
+		return err
+	}
+	if slices.Equal(b.Samples, samples) {
+		b.Origins = origins
+	} else { // the program's Data has dropped or moved rows
+		inheritMetadata(b, rowMetadata{Origins: origins}, samples)
+	}
+	return nil
+}
+
+// stage changes a batch after its rows are gathered.
+type stage struct {
+	apply func(context.Context, *batch.Batch) (*batch.Batch, error) // as Config.Transform
+	spent *atomic.Int64
 }
 
 // run applies the stage. It releases in, unless it returns it.
@@ -104,4 +122,25 @@ func (s stage) run(ctx context.Context, in *batch.Batch) (out *batch.Batch, err 
 		}
 	}()
 	return s.apply(ctx, in)
+}
+
+// addImageStage appends the stage that decodes images.
+func (r *batchReader) addImageStage(images *imaging.Stage) {
+	decode := func(ctx context.Context, files *batch.Batch) (*batch.Batch, error) {
+		b, column, err := images.Decode(ctx, files, r.imageEpoch(files.Step))
+		if bad, ok := errors.AsType[*batch.SampleError](err); ok {
+			bad.Err = fmt.Errorf("%s: column %q: %w", r.fileOf(bad.Sample, column), column, bad.Err)
+		}
+		return b, err
+	}
+	r.stages = append(r.stages, stage{decode, &r.times.images})
+}
+
+// imageEpoch returns the epoch that seeds the crops and flips of a step. If an epoch may repeat a sample,
+// it is a random number for each optimizer step, so that the repeats get different crops.
+func (r *batchReader) imageEpoch(step batch.Step) int {
+	if !r.reader.Draws() {
+		return step.Epoch
+	}
+	return int(sampler.Rand(r.cfg.Seed, step.Epoch, r.plan.Load().splitter.stepOf(step.Index)).Int32())
 }

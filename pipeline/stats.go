@@ -2,13 +2,13 @@ package pipeline
 
 import (
 	"fmt"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/timing"
 	"github.com/shardfeed/shardfeed/loader"
-	"github.com/shardfeed/shardfeed/shards/images"
+	"github.com/shardfeed/shardfeed/pipeline/internal/imaging"
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
 // Stats says where the time of a Pipeline has gone.
@@ -40,7 +40,7 @@ func (s Stats) Bottleneck() (stage, advice string) {
 	case s.Download:
 		stage, advice = "download", `set Config.Order to "streaming:auto", and raise SHARDFEED_CACHE_SIZE until the data fits`
 	case s.Decode:
-		stage, advice = "decode", "raise Config.Workers if cores are idle, run shardfeed convert once, or for photos store smaller ones"+libraryAdvice(imageLibraries)
+		stage, advice = "decode", "raise Config.Workers if cores are idle, run shardfeed convert once, or for photos store smaller ones"+imaging.LibraryAdvice()
 	default:
 		stage, advice = "user code", "raise Config.Workers if cores are idle, or store the result of the steps that aren't random"
 	}
@@ -50,54 +50,28 @@ func (s Stats) Bottleneck() (stage, advice string) {
 	return stage, fmt.Sprintf("%s, mostly for %s: %s.", waited, stage, advice)
 }
 
-// An imageLibrary is an optional library that decodes some files faster.
-type imageLibrary struct {
-	name, files string
-	find        func() (string, error)
-}
-
-var imageLibraries = []imageLibrary{
-	{"libjpeg-turbo", "JPEG", images.Library},
-	{"libdeflate", "PNG", images.PNGLibrary},
-	{"libwebp", "WebP", images.WebPLibrary},
-}
-
-// libraryAdvice returns a clause that names the missing libraries, or "".
-func libraryAdvice(libraries []imageLibrary) string {
-	var missing []string
-	for _, l := range libraries {
-		if _, err := l.find(); err != nil {
-			missing = append(missing, l.name+" for "+l.files)
-		}
-	}
-	if missing == nil {
-		return ""
-	}
-	return "; if you read such files, install " + strings.Join(missing, " and ") + " (see shardfeed doctor)"
-}
-
 // stageTimes has the nanoseconds spent in the stages.
 type stageTimes struct {
 	gather, images, transform atomic.Int64
-	below                     timing.Meter
+	below                     timing.Meter // what package shards measures
 }
 
 func addSince(sum *atomic.Int64, began time.Time) { sum.Add(int64(time.Since(began))) }
 
-// Stats returns the statistics since Open. It may be called at any time.
-func (p *Pipeline) Stats() Stats {
-	below := &p.times.below
+// stats combines the times with those of the loop and of the set's streams.
+func (t *stageTimes) stats(loop loader.Stats, set *view.Set) Stats {
+	below := &t.below
 	opening, blocked := below.Sum(timing.Opening), below.Sum(timing.Blocked)
-	// The wait for the cache is divided as the work of filling it was.
+	// Divide the wait for the cache between Download and Decode, in the ratio of the work that filled it.
 	network := min(1, float64(below.Sum(timing.Downloading))/float64(max(1, below.Sum(timing.Filling))))
-	s := Stats{Stats: p.loader.Stats(), Download: time.Duration(network * float64(opening+blocked))}
+	s := Stats{Stats: loop, Download: time.Duration(network * float64(opening+blocked))}
 	s.Wait += opening
-	s.Decode = opening + blocked - s.Download + time.Duration(p.times.images.Load())
-	s.Gather = max(0, time.Duration(p.times.gather.Load())-blocked)
-	s.Transform = time.Duration(p.times.transform.Load())
-	s.streams = p.set.HasStreams()
-	for _, stream := range p.set.AllStreams() {
-		if !stream.Foreign { // or else the other process knows better
+	s.Decode = opening + blocked - s.Download + time.Duration(t.images.Load())
+	s.Gather = max(0, time.Duration(t.gather.Load())-blocked)
+	s.Transform = time.Duration(t.transform.Load())
+	s.streams = set.HasStreams()
+	for _, stream := range set.AllStreams() {
+		if !stream.Foreign { // the process that runs a foreign transform measures it
 			s.Transform += time.Duration(stream.Transforming.Load())
 		}
 		if stream.Head().Remote() {

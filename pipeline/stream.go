@@ -138,6 +138,11 @@ func (r Rows) Origin(i int) (file string, row int) { return r.chunk.Origin(i) }
 // the row out. Otherwise, the transform returns the error.
 func (r Rows) Skip(i int, why error) error { return r.chunk.Skip(i, why) }
 
+// SetInputs says which rows the result of the transform is made of: its row k comes from row
+// inputs[k] of r, or from an unknown one if that is -1. It serves batch.Batch.Origins, and changes no
+// row. Without it, each row of the result has all rows of r as its batch.Origin.Candidates.
+func (r Rows) SetInputs(inputs []int) { r.chunk.SetInputs(inputs) }
+
 // Head returns the first rows of the stream's files, which have the columns of r. It is valid until
 // the pipeline is closed. It is plumbing.
 func (r Rows) Head() Dataset {
@@ -162,29 +167,7 @@ func (p *Pipeline) Describe(ctx context.Context) error {
 	if p.undescribed == nil {
 		return nil
 	}
-	if err := p.reader.Describe(ctx); err != nil {
-		return err
-	}
-	if p.set.Packed() || p.reader.Columns == nil { // only the transforms may have images
-		p.columns = p.reader.Columns
-	} else if err := p.addImages(p.undescribed); err != nil {
-		return err
-	}
-	p.undescribed = nil
-	return nil
-}
-
-// await waits until the streams have the rows of a step.
-func (p *Pipeline) await(ctx context.Context, step batch.Step) error {
-	if p.Endless() && step.Epoch != 0 {
-		return fault.Optionf("pipeline: a stream without Streaming.Length has only epoch 0, which never ends: set a length to read epoch %d", step.Epoch)
-	}
-	if p.set.Packed() {
-		if err := p.count(ctx, step); err != nil {
-			return err
-		}
-	}
-	return p.reader.Await(ctx, step.Samples)
+	return p.describeStreams(ctx)
 }
 
 // Origin names the file and the row that a sample of a recent batch is, if it is from a stream without

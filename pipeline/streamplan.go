@@ -84,33 +84,28 @@ func streamPlanOf(c Config, data runstate.Data, run streamstate.Run) (*plan, err
 }
 
 // arrange gives the streams the order and the bookmarks of a plan.
-func (p *Pipeline) arrange(to *plan) {
+func (d *openData) arrange(to *plan) {
 	if to.stream == nil {
 		return
 	}
-	workers := p.cfg.Workers
-	if p.hasForeign() {
+	workers := d.cfg.Workers
+	if d.hasForeign() {
 		workers *= 2 // so that the other processes find their next rows ready
 	}
-	if p.transforms == nil {
-		p.transforms = semaphore.NewWeighted(int64(workers))
+	if d.transforms == nil {
+		d.transforms = semaphore.NewWeighted(int64(workers))
 	}
-	steps := to.splitter.stepsOf(p.cfg.Prefetch + p.cfg.Prefetch/2 + 4) // that are read at the same time
+	steps := to.splitter.stepsOf(d.cfg.Prefetch + d.cfg.Prefetch/2 + 4) // that are read at the same time
 	for s, part := range to.stream.streams() {
 		lanes := to.stream.Sources[part.ID].Lanes
-		seed := sampler.Rand(p.cfg.Seed, 0, part.ID).Uint64()
+		seed := sampler.Rand(d.cfg.Seed, 0, part.ID).Uint64()
 		rows := steps * to.sampler.Global * part.Weight / to.stream.weights()
 		slack := rows/lanes + to.stream.slack(part.ID, to.stream.starts[part.ID])
-		order := stream.Order{Seed: seed, Lanes: lanes, Sequential: p.cfg.Order == "sequential", Files: part.Files, Folder: part.Folder}
+		order := stream.Order{Seed: seed, Lanes: lanes, Sequential: d.cfg.Order == "sequential", Files: part.Files, Folder: part.Folder}
 		order.FullRows = to.stream.Sources[part.ID].FullRows
-		s.Arrange(order, stream.Pace{Slack: slack, Workers: p.transforms, Sections: max(2, workers)})
+		s.Arrange(order, stream.Pace{Slack: slack, Workers: d.transforms, Sections: max(2, workers)})
 		s.Resume(to.stream.starts[part.ID])
 	}
-}
-
-// hasForeign reports whether a stream has a Streaming.Foreign transform.
-func (p *Pipeline) hasForeign() bool {
-	return slices.ContainsFunc(p.set.AllStreams(), func(s *stream.Stream) bool { return s.Foreign })
 }
 
 // bookmarks returns sampler.Cursor.Bookmarks for the position before a step, without the counts.
@@ -228,40 +223,4 @@ func JoinCursors(cursors ...sampler.Cursor) (sampler.Cursor, error) {
 		}
 	}
 	return joined.WithBookmarks(bookmarks...), nil
-}
-
-// resumeStreams is continuation for data with streams. Package streamstate explains its steps.
-func (p *Pipeline) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error) {
-	saved, err := streamstate.Parse(c.Order)
-	if err != nil {
-		return nil, c, err
-	}
-	marks, err := saved.Bookmarks(c.Bookmarks)
-	if err != nil {
-		return nil, c, err
-	}
-	if err := p.checkSettings(c); err != nil {
-		return nil, c, err
-	}
-	data := p.cfg.runData(p.set)
-	next, err := saved.Continue(streamstate.Data{Data: data, DropLast: p.cfg.DropLast}, c)
-	if err == nil {
-		err = p.checkChanges(next.Changes)
-	}
-	if err != nil {
-		return nil, c, fmt.Errorf("sampler: the cursor doesn't fit the data: %w", err)
-	}
-	plan, err := streamPlanOf(p.cfg, data, next.Run)
-	if err != nil {
-		return nil, c, fmt.Errorf("sampler: the cursor doesn't fit the data: %w", err)
-	}
-	plan, at, err := p.resumeAt(plan, c, next.At, next.Warnings)
-	if err != nil {
-		return nil, c, err
-	}
-	counts, err := tally.Parse(c.Bookmarks, len(saved.Sources))
-	if err != nil {
-		return nil, c, err
-	}
-	return plan, at, plan.stream.load(marks, counts, at, p.cfg.AllowChanges)
 }

@@ -8,14 +8,13 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
 )
 
-// Seek tells the streams that a loop begins with a step. It warns if that is slow, and lets lanes that
-// have failed try again. Epoch and Epochs call it, and a program with a loader of its own should.
-func (p *Pipeline) Seek(epoch, skip int) {
-	plan := p.plan().stream
-	if plan == nil || epoch < 0 || skip < 0 || epoch > 0 && p.Endless() {
+// seekStreams is Pipeline.Seek for the pipeline's current plan.
+func (d *openData) seekStreams(current *plan, epoch, skip int) {
+	plan := current.stream
+	if plan == nil || epoch < 0 || skip < 0 || epoch > 0 && d.set.Endless() {
 		return
 	}
-	passed := plan.rank.Passed(epoch, p.plan().finishedSteps(skip))
+	passed := plan.rank.Passed(epoch, current.finishedSteps(skip))
 	replayed := 0
 	for s, part := range plan.streams() {
 		s.Retry()
@@ -23,17 +22,17 @@ func (p *Pipeline) Seek(epoch, skip int) {
 			continue
 		}
 		lanes := passed[part.ID]
-		p.warnOfFewFiles(s, part, len(lanes))
-		p.warnOfSorting(plan, s, part)
+		d.warnOfFewFiles(s, part, len(lanes))
+		d.warnOfSorting(current, s, part)
 		s.CompareBookmarks()
 		first, end := plan.rank.Lanes(len(lanes))
 		for lane := first; lane < end; lane++ {
 			replayed += s.Replay(lane, lanes[lane])
 		}
 	}
-	p.warnOfSharedLanes(plan)
-	if replayed > longReplay*p.plan().batches.Size {
-		p.cfg.Warn(fmt.Sprintf("before step %d of epoch %d, rank %d has to replay about %d earlier rows, since it lacks their bookmarks: that takes as long as loading %d of its batches, and gives the right rows. To avoid it, resume from the saved positions of all ranks, and skip no steps or epochs", skip, epoch, p.cfg.Rank, replayed, replayed/p.plan().batches.Size))
+	d.warnOfSharedLanes(plan)
+	if replayed > longReplay*current.batches.Size {
+		d.cfg.Warn(fmt.Sprintf("before step %d of epoch %d, rank %d has to replay about %d earlier rows, since it lacks their bookmarks: that takes as long as loading %d of its batches, and gives the right rows. To avoid it, resume from the saved positions of all ranks, and skip no steps or epochs", skip, epoch, d.cfg.Rank, replayed, replayed/current.batches.Size))
 	}
 }
 
@@ -41,37 +40,38 @@ func (p *Pipeline) Seek(epoch, skip int) {
 const longReplay = 16
 
 // warnOfFewFiles warns if the files of a stream don't suffice for its lanes.
-func (p *Pipeline) warnOfFewFiles(s *stream.Stream, part streamstate.Part, lanes int) {
+func (d *openData) warnOfFewFiles(s *stream.Stream, part streamstate.Part, lanes int) {
 	files := plural(len(part.Files), "file")
 	if s.Lanes > lanes && lanes == len(part.Files) {
-		p.cfg.Warn(fmt.Sprintf("%s has only %s, so it has %s in place of %d, and shuffles less", part.Label(), files, plural(lanes, "lane"), s.Lanes))
+		d.cfg.Warn(fmt.Sprintf("%s has only %s, so it has %s in place of %d, and shuffles less", part.Label(), files, plural(lanes, "lane"), s.Lanes))
 	}
 	if even := stream.Evenness(part.Files, lanes); even < 80 {
-		p.cfg.Warn(fmt.Sprintf("the %s of %s are too few or too uneven for %d lanes: rows begin to repeat when about %d %% of all have come. Use fewer Streaming.Lanes, or smaller files", files, part.Label(), lanes, even))
+		d.cfg.Warn(fmt.Sprintf("the %s of %s are too few or too uneven for %d lanes: rows begin to repeat when about %d %% of all have come. Use fewer Streaming.Lanes, or smaller files", files, part.Label(), lanes, even))
 	}
 }
 
 // warnOfSorting warns if the files of a stream are sorted, and it reads too few of them at a time.
-func (p *Pipeline) warnOfSorting(plan *streamPlan, s *stream.Stream, part streamstate.Part) {
-	if p.cfg.Order == "sequential" {
+func (d *openData) warnOfSorting(current *plan, s *stream.Stream, part streamstate.Part) {
+	if d.cfg.Order == "sequential" {
 		return
 	}
 	if s.ByClass() {
-		p.cfg.Warn(fmt.Sprintf("%s has a folder for each class, and a stream shuffles only neighboring files, so a batch may have few classes: to train on it, use a Dataset (in Go, pipeline.Files), which shuffles all rows", part.Label()))
+		d.cfg.Warn(fmt.Sprintf("%s has a folder for each class, and a stream shuffles only neighboring files, so a batch may have few classes: to train on it, use a Dataset (in Go, pipeline.Files), which shuffles all rows", part.Label()))
 		return
 	}
-	count, global := plan.Sources[part.ID].Lanes, p.plan().sampler.Global
+	plan := current.stream
+	count, global := plan.Sources[part.ID].Lanes, current.sampler.Global
 	if !lanes.TooFew(count*plan.weights()/part.Weight, global) {
 		return
 	}
 	s.WatchSorting(func(column string) {
-		p.cfg.Warn(fmt.Sprintf("%s seems to be sorted by %q, and has only %s for a global batch of %d, so a batch has few of that column's values: that spoils training. Make smaller, shuffled shards once with shardfeed convert --shuffle, or use a Dataset (in Go, pipeline.Files), which shuffles all rows", part.Label(), column, plural(count, "lane"), global))
+		d.cfg.Warn(fmt.Sprintf("%s seems to be sorted by %q, and has only %s for a global batch of %d, so a batch has few of that column's values: that spoils training. Make smaller, shuffled shards once with shardfeed convert --shuffle, or use a Dataset (in Go, pipeline.Files), which shuffles all rows", part.Label(), column, plural(count, "lane"), global))
 	})
 }
 
 // warnOfSharedLanes warns if the rank repeats much work of others. It names the source that costs most.
-func (p *Pipeline) warnOfSharedLanes(plan *streamPlan) {
-	world := max(1, p.cfg.World)
+func (d *openData) warnOfSharedLanes(plan *streamPlan) {
+	world := max(1, d.cfg.World)
 	var worst streamstate.Part
 	var worstTimes, worstWaste, waste float64 // as a share of the rank's rows
 	for _, part := range plan.streams() {
@@ -91,7 +91,7 @@ func (p *Pipeline) warnOfSharedLanes(plan *streamPlan) {
 		return
 	}
 	advice := "split the data into more files of similar size"
-	if p.cfg.Order == "sequential" {
+	if d.cfg.Order == "sequential" {
 		advice = "shuffle the data"
 	} else if stream.Evenness(worst.Files, world) >= 80 {
 		advice = fmt.Sprintf("set Streaming.Lanes to %d", world)
@@ -101,5 +101,5 @@ func (p *Pipeline) warnOfSharedLanes(plan *streamPlan) {
 		cost += fmt.Sprintf(" of it, and %.0f %% more rows in all", 100*waste)
 	}
 	lanes := plural(plan.Sources[worst.ID].Lanes, "lane")
-	p.cfg.Warn(fmt.Sprintf("%d ranks share the %s of %s, which has %s, so this rank reads and transforms %s. The rows are right. To avoid the cost in a new run, %s", world, lanes, worst.Label(), plural(len(worst.Files), "file"), cost, advice))
+	d.cfg.Warn(fmt.Sprintf("%d ranks share the %s of %s, which has %s, so this rank reads and transforms %s. The rows are right. To avoid the cost in a new run, %s", world, lanes, worst.Label(), plural(len(worst.Files), "file"), cost, advice))
 }

@@ -11,7 +11,17 @@ import (
 	"github.com/shardfeed/shardfeed/internal/match"
 )
 
-// ownData is the program's Data. Its batches get the position of their steps.
+// Data is a set of samples, numbered from 0: the program's own data for [New]. loop.Data is the
+// same interface, for programs that train without this package.
+type Data interface {
+	Len() int
+	// Read returns a batch with the samples of the step, such as one from batch.From. Several
+	// goroutines call it at once. The pipeline sets the batch's position and padding, and releases
+	// it. To mark a sample as bad, Read returns a *batch.SampleError with a number from step.Samples.
+	Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
+}
+
+// ownData wraps the program's Data, and gives each of its batches the position of its step.
 type ownData struct {
 	Data
 	cfg Config
@@ -27,18 +37,18 @@ func (d ownData) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 	return d.cfg.adoptBatch(b, step, "Data.Read")
 }
 
-// transform runs Config.Transform.
-func (p *Pipeline) transform(ctx context.Context, in *batch.Batch) (*batch.Batch, error) {
+// transform runs Config.Transform, and gives its result the position and the row metadata of in.
+func (c *Config) transform(ctx context.Context, in *batch.Batch) (*batch.Batch, error) {
 	step := in.Step
 	step.Samples = slices.Clone(in.Samples) // Transform may change them in place
 	before := metadataOf(in)
-	out, err := p.cfg.Transform(ctx, in)
+	out, err := c.Transform(ctx, in)
 	if err != nil {
 		return nil, err
 	}
 	if out == in {
-		p.cfg.setStep(out, step, "Config.Transform")
-		if !slices.Equal(out.Samples, step.Samples) && reflect.DeepEqual(metadataOf(out), before) { // they are still in the old order
+		c.setStep(out, step, "Config.Transform")
+		if !slices.Equal(out.Samples, step.Samples) && reflect.DeepEqual(metadataOf(out), before) { // Transform has moved the rows, but not their metadata
 			out.Sources, out.Origins, out.Nulls = nil, nil, nil
 			inheritMetadata(out, before, step.Samples)
 		}
@@ -47,7 +57,7 @@ func (p *Pipeline) transform(ctx context.Context, in *batch.Batch) (*batch.Batch
 		}
 		return out, nil
 	}
-	out, err = p.cfg.adoptBatch(out, step, "Config.Transform")
+	out, err = c.adoptBatch(out, step, "Config.Transform")
 	if err != nil {
 		return nil, err
 	}
@@ -55,8 +65,8 @@ func (p *Pipeline) transform(ctx context.Context, in *batch.Batch) (*batch.Batch
 	return out, nil
 }
 
-// adoptBatch returns a batch of the program's in memory from Alloc, with the position of a step. It takes
-// the reference of b.
+// adoptBatch takes over a batch that the program's code has made, and its reference. The result is in
+// memory from Alloc, and has the epoch, index and padding of the step. from names that code in errors.
 func (c Config) adoptBatch(b *batch.Batch, step batch.Step, from string) (*batch.Batch, error) {
 	if b == nil {
 		return nil, fmt.Errorf("pipeline: %s returned no batch and no error", from)
@@ -87,6 +97,7 @@ func checkNulls(b *batch.Batch, from string) error {
 	return nil
 }
 
+// setStep gives a batch the epoch, index and padding of a step.
 func (c Config) setStep(b *batch.Batch, step batch.Step, from string) {
 	if !b.Place(step) {
 		c.Warn(from + " has moved padding among the other rows, so it counts as data: keep the last Padded rows last, or drop them")
@@ -101,15 +112,15 @@ type rowMetadata struct {
 }
 
 func metadataOf(b *batch.Batch) rowMetadata {
-	labels := rowMetadata{slices.Clone(b.Sources), slices.Clone(b.Origins), maps.Clone(b.Nulls)}
-	for column, nulls := range labels.Nulls {
-		labels.Nulls[column] = slices.Clone(nulls)
+	metadata := rowMetadata{slices.Clone(b.Sources), slices.Clone(b.Origins), maps.Clone(b.Nulls)}
+	for column, nulls := range metadata.Nulls {
+		metadata.Nulls[column] = slices.Clone(nulls)
 	}
-	return labels
+	return metadata
 }
 
-// inheritMetadata gives a batch the sources, origins and nulls that its samples have in another, unless it has
-// its own. samples are those of the other batch.
+// inheritMetadata gives each row of out the source, origins and nulls that its sample had before the
+// program changed the batch. samples are the samples at that time. What the program has set stays.
 func inheritMetadata(out *batch.Batch, in rowMetadata, samples []int) {
 	if in.Sources == nil && in.Origins == nil && in.Nulls == nil {
 		return

@@ -16,10 +16,20 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// skipper replaces the samples that can't be read, as far as Options.SkipBad allows: first those
-// of lost files, and then single bad ones.
+// skipper replaces the samples that can't be read, as far as Options.SkipBad allows. Several goroutines
+// may use it at once.
+//
+// A sample is lost if its whole shard is missing or damaged (shards.LostError). All rows of the shard
+// count against SkipBad at once, and view.Replacer chooses other samples before the step is read.
+// A sample is bad if it fails by itself (batch.SampleError), such as a damaged image. It counts once, and
+// the step is read again with the next allowed sample: see [Pipeline.Replacements].
+//
+// Both choices are independent of the rank and of the order in which failures are found. For that, read
+// starts a step again if any goroutine has found a new loss meanwhile.
 type skipper struct {
-	pipeline *Pipeline
+	*openData
+	batches  *batchReader
+	plan     *currentPlan
 	replacer view.Replacer
 	allowed  allowedRows
 	losses   atomic.Pointer[view.Losses]
@@ -27,24 +37,26 @@ type skipper struct {
 	mu    sync.RWMutex  // guards the fields below, and is held while losses changes
 	bad   int           // the number of single bad samples
 	known map[int]error // why each of them is bad
-	// origins has the bad rows of streams, which come again with another number in each pass.
+	// origins has the file and row of each bad sample of a stream. Such a row has another sample
+	// number in each pass, and must count only once.
 	origins map[string]bool
 }
 
-func newSkipper(p *Pipeline) *skipper {
-	s := &skipper{pipeline: p, known: map[int]error{}, origins: map[string]bool{}}
-	s.allowed.pipeline = p
-	s.replacer.Seed = p.cfg.Seed
-	s.replacer.Everywhere = p.cfg.Sampler == nil && slices.Contains([]string{"shuffled", "torch"}, p.cfg.orderName())
-	s.losses.Store(p.reader.NoLosses())
+func newSkipper(batches *batchReader) *skipper {
+	s := &skipper{openData: batches.openData, batches: batches, plan: batches.plan, known: map[int]error{}, origins: map[string]bool{}}
+	s.allowed = allowedRows{openData: s.openData, plan: s.plan}
+	s.replacer.Seed = s.cfg.Seed
+	s.replacer.Everywhere = s.cfg.Sampler == nil && slices.Contains([]string{"shuffled", "torch"}, s.cfg.orderName())
+	s.losses.Store(s.reader.NoLosses())
 	return s
 }
 
-// LostRows returns how many rows of lost shards the pipeline has met, and replaces within Options.SkipBad.
-func (p *Pipeline) LostRows() int { return p.skipper.losses.Load().Rows }
-
-// read returns the batch of a resolved step, and the step with the replacements of its lost samples.
+// read returns the batch of a step. It also returns the resolved step, with its lost samples replaced.
 func (s *skipper) read(ctx context.Context, step batch.Step) (*batch.Batch, batch.Step, error) {
+	step, err := s.batches.resolve(ctx, step) // bad rows are replaced, not their buckets
+	if err != nil {
+		return nil, step, err
+	}
 	for {
 		known := s.losses.Load()
 		replaced, err := s.replaceLost(ctx, step, known)
@@ -52,7 +64,7 @@ func (s *skipper) read(ctx context.Context, step batch.Step) (*batch.Batch, batc
 			return nil, step, err
 		}
 		b, err := s.readGood(ctx, replaced, known)
-		if lost := s.pipeline.reader.Loss(err); lost != nil {
+		if lost := s.reader.Loss(err); lost != nil {
 			if refusal := s.addLoss(lost); refusal != nil {
 				return nil, step, fmt.Errorf("%w: %v", err, refusal)
 			}
@@ -60,7 +72,7 @@ func (s *skipper) read(ctx context.Context, step batch.Step) (*batch.Batch, batc
 		if s.losses.Load() == known {
 			return b, replaced, err
 		}
-		if err == nil { // it may have replaced a sample of the new loss as a single bad one
+		if err == nil { // the batch may have replaced a newly lost sample by the rule for bad ones
 			b.Release()
 		}
 	}
@@ -76,17 +88,17 @@ func (s *skipper) replaceLost(ctx context.Context, step batch.Step, lost *view.L
 
 // readGood reads a step, and replaces its single bad samples.
 func (s *skipper) readGood(ctx context.Context, step batch.Step, lost *view.Losses) (*batch.Batch, error) {
-	if s.pipeline.cfg.SkipBad == 0 && !slices.ContainsFunc(step.Samples, lost.Has) {
-		return s.pipeline.read(ctx, step)
+	if s.cfg.SkipBad == 0 && !slices.ContainsFunc(step.Samples, lost.Has) {
+		return s.batches.read(ctx, step)
 	}
 	var allowed *view.Allowed
 	read := func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-		b, err := s.readOrMark(ctx, step, lost)
+		b, err := s.readUnlessKnownBad(ctx, step, lost)
 		bad, ok := errors.AsType[*batch.SampleError](err)
 		if !ok {
 			return b, err
 		}
-		if s.pipeline.reader.Loss(err) != nil || bad.Sample >= s.pipeline.Samples() || fault.IsPassing(err) {
+		if s.reader.Loss(err) != nil || bad.Sample >= s.reader.Rows() || fault.IsPassing(err) {
 			return nil, notBadSample{err}
 		}
 		var failure error
@@ -105,22 +117,23 @@ func (s *skipper) readGood(ctx context.Context, step batch.Step, lost *view.Loss
 	return b, err
 }
 
-// notBadSample wraps an error so that batch.ReplaceBadFrom doesn't treat it as a bad sample.
+// notBadSample hides a batch.SampleError within an error, so that batch.ReplaceBadFrom returns the error
+// instead of replacing the sample.
 type notBadSample struct{ err error }
 
 func (h notBadSample) Error() string { return h.err.Error() }
 
 var errCounted = errors.New("the sample is lost, and was counted with its file")
 
-// readOrMark is Pipeline.read, but fails at once for a sample that is known to be bad or lost.
-func (s *skipper) readOrMark(ctx context.Context, step batch.Step, lost *view.Losses) (*batch.Batch, error) {
+// readUnlessKnownBad is batchReader.read, but fails at once for a sample that is known to be bad or lost.
+func (s *skipper) readUnlessKnownBad(ctx context.Context, step batch.Step, lost *view.Losses) (*batch.Batch, error) {
 	if k := slices.IndexFunc(step.Samples, lost.Has); k >= 0 {
 		return nil, &batch.SampleError{Sample: step.Samples[k], Err: errCounted}
 	}
 	if err := s.whyBad(step.Samples...); err != nil {
 		return nil, err
 	}
-	return s.pipeline.read(ctx, step)
+	return s.batches.read(ctx, step)
 }
 
 // whyBad returns the error of the first sample that is known to be bad, or nil.
@@ -145,12 +158,12 @@ func (s *skipper) addBad(bad *batch.SampleError) error {
 	if _, ok := s.known[bad.Sample]; ok {
 		return nil
 	}
-	origin := s.pipeline.Origin(bad.Sample)
+	origin := s.reader.Origin(bad.Sample)
 	if s.origins[origin] {
 		s.known[bad.Sample] = bad.Err
 		return nil
 	}
-	cfg, lost := &s.pipeline.cfg, s.losses.Load()
+	cfg, lost := &s.cfg, s.losses.Load()
 	if limit := max(cfg.SkipBad, lost.SkipBad); s.bad+lost.Rows >= limit {
 		return fmt.Errorf("more than %d samples can't be read: %w", limit, bad)
 	}
@@ -167,8 +180,7 @@ func (s *skipper) addBad(bad *batch.SampleError) error {
 
 // addLoss counts the rows of a lost file. If they can't be replaced, it returns what the user can do.
 func (s *skipper) addLoss(lost *shards.LostError) error {
-	p := s.pipeline
-	if p.Buckets() != "" {
+	if s.hasBuckets() {
 		return errors.New(view.BucketsNeedAll)
 	}
 	s.mu.Lock()
@@ -178,15 +190,15 @@ func (s *skipper) addLoss(lost *shards.LostError) error {
 	if after == before { // another goroutine has found it
 		return nil
 	}
-	if needed := s.bad + after.Rows; needed > max(p.cfg.SkipBad, after.SkipBad) {
-		const option = "Options.SkipBad" // the error keeps the kind of a missing file
+	if needed := s.bad + after.Rows; needed > max(s.cfg.SkipBad, after.SkipBad) {
+		const option = "Options.SkipBad" // not fault.Optionf: the error must stay that of a missing file
 		return fmt.Errorf("%d rows are lost: restore the file, or set %s to %d or more, so that other rows replace them", lost.End-lost.First, option, needed)
 	}
-	p.cfg.Warn(fmt.Sprintf("skipping the %d rows of a lost shard, which other rows replace: %v", lost.End-lost.First, lost))
+	s.cfg.Warn(fmt.Sprintf("skipping the %d rows of a lost shard, which other rows replace: %v", lost.End-lost.First, lost))
 	s.losses.Store(after) // after the warning, since other reads then replace these rows at once
-	if p.Steps() > 0 && !p.own {
+	if p := s.plan.Load(); p.steps > 0 && !s.own {
 		// The cache would evict the replacements first, since the plan doesn't have them.
-		_ = p.reader.Follow(s.replacing(p.plan().lookAhead())) // if it is too small, it goes on as before
+		_ = s.reader.Follow(s.replacing(p.lookAhead())) // on an error, it follows the old steps
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package pipeline
+package imaging
 
 import (
 	"bytes"
@@ -15,18 +15,18 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
-// aligner gives the images of a row one random crop, and warns of targets that don't follow their
-// photo. Several goroutines may use it at once.
+// aligner gives the images of a row one random crop, and warns of masks and coordinates that don't
+// follow the crop and flip of their photo. Several goroutines may use it at once.
 type aligner struct {
 	columns  []shards.Column
 	decoders map[string]images.Decoder
 	photo    string // the column that the others should follow, or ""
 	whole    bool   // whether the batches have the values of Options.Whole
-	// crops has the limits of each column's random crop, as text. Columns with equal limits share
-	// the crop. A single image, which has no other to share it with, isn't listed.
+	// crops has Scale and Ratio, as text, for each column with a random crop. Columns with equal
+	// texts share the crop. A column is left out if it has no other image to share it with.
 	crops     map[string]string
 	warnings  *columnWarnings
-	inspected atomic.Int64 // rows
+	inspected atomic.Int64 // the number of rows that frames has seen, besides the first of each batch
 }
 
 // newAligner returns nil if no image is cropped or flipped.
@@ -34,16 +34,16 @@ func newAligner(cfg Config, columns []shards.Column, decoders map[string]images.
 	if !anyMoves(decoders) {
 		return nil
 	}
-	a := &aligner{decoders: decoders, photo: cfg.Images.photo(columns), whole: cfg.Whole, crops: map[string]string{}, warnings: warnings}
+	a := &aligner{decoders: decoders, photo: cfg.Images.photoColumn(columns), whole: cfg.Whole, crops: map[string]string{}, warnings: warnings}
 	sharing := map[string]int{}
 	for _, c := range columns {
 		if c.Kind != "number" || len(c.Shape) > 1 {
 			a.columns = append(a.columns, c)
 		}
 		d, decoded := decoders[c.Name]
-		own, _ := cfg.Images.of(c.Name)
+		own, _ := cfg.Images.forColumn(c.Name)
 		if d.Mode == images.Labels {
-			own, _ = cfg.Images.of(a.photo)
+			own, _ = cfg.Images.forColumn(a.photo)
 		}
 		if !decoded || own.Crop != "random" {
 			continue
@@ -75,17 +75,13 @@ func (p picture) isJPEG() bool { return bytes.HasPrefix(p.file, []byte("\xff\xd8
 func (p picture) pixels() int { return p.size.X * p.size.Y }
 
 // Frames says how the images of one row share a random crop. The zero Frames shares nothing.
-// Only a program that decodes the files itself needs it.
 type Frames struct {
 	aligner  *aligner
 	pictures []picture
 }
 
-// Frames compares the images in a row of a batch of files, for a program that uses
-// [Images.Decoders]. It also warns of columns that don't follow their photo. The result is valid as
-// long as the batch. It is plumbing.
-func (p *Pipeline) Frames(files *batch.Batch, row int) Frames {
-	a := p.aligner
+// frames implements Stage.Frames. a may be nil.
+func (a *aligner) frames(files *batch.Batch, row int) Frames {
 	if a == nil {
 		return Frames{}
 	}
@@ -111,11 +107,7 @@ func (p *Pipeline) Frames(files *batch.Batch, row int) Frames {
 	return f
 }
 
-// Of returns images.Decoder.Frame for an image file of a column. If file is nil, it
-// is the column's first image. The result is zero if the column shares no random crop.
-//
-// Of the images with the same aspect ratio and the same crop, the frame is the size of the largest.
-// With Options.Whole, JPEG files come before others, since saved positions depend on that.
+// Of implements pipeline.Frames.Of, which has the rules.
 func (f Frames) Of(column string, file []byte) image.Point {
 	if f.aligner == nil || f.aligner.crops[column] == "" {
 		return image.Point{}
@@ -125,23 +117,23 @@ func (f Frames) Of(column string, file []byte) image.Point {
 	if file != nil && !bytes.Equal(file, own.file) {
 		size = uprightSize(file)
 	}
-	var leader picture
+	var frame picture
 	for _, p := range f.pictures {
 		if f.aligner.crops[p.column] != f.aligner.crops[column] || p.pixels() == 0 {
 			continue
 		}
-		if !sameAspect(p.size, size) { // every size suits an unknown one
+		if !sameAspect(p.size, size) { // true if size is zero, which means unknown
 			continue
 		}
-		if f.aligner.leads(p, leader) {
-			leader = p
+		if f.aligner.isBetterFrame(p, frame) {
+			frame = p
 		}
 	}
-	return leader.size
+	return frame.size
 }
 
-// leads reports whether a picture is a better frame than another.
-func (a *aligner) leads(p, other picture) bool {
+// isBetterFrame reports whether p should replace other as the frame of a crop.
+func (a *aligner) isBetterFrame(p, other picture) bool {
 	if a.whole && p.isJPEG() != other.isJPEG() {
 		return p.isJPEG()
 	}
@@ -209,10 +201,10 @@ func appendPictures(all []picture, column string, values []byte, depth int) []pi
 	return all
 }
 
-// compare warns if an image seems to belong to the photo, and shows another part or isn't flipped
-// with it. It seems so if it has the same aspect ratio, or if one has the name of a target.
+// compare warns if another image seems to belong to the photo, but gets another crop or flip. It seems
+// to belong if both have the same aspect ratio, or if one column has the name of a target.
 func (a *aligner) compare(photo, other picture, sample int) {
-	if photo.pixels() == 0 || other.column == photo.column || a.warnings.said(other.column) {
+	if photo.pixels() == 0 || other.column == photo.column || a.warnings.warned(other.column) {
 		return
 	}
 	size := cmp.Or(other.size, photo.size)
@@ -243,7 +235,7 @@ func (a *aligner) compare(photo, other picture, sample int) {
 		other.column, photo.column))
 }
 
-// samePart reports whether two decoders choose the same share of two images, up to rounding.
+// samePart reports whether two decoders crop the same relative area from two images, up to rounding.
 func samePart(first, second images.Decoder, firstSize, secondSize image.Point, sample int) bool {
 	// If Part fails because a decoder keeps the size, it returns the whole image.
 	a, _, _ := first.Part(firstSize, 0, sample)
@@ -253,4 +245,47 @@ func samePart(first, second images.Decoder, firstSize, secondSize image.Point, s
 	}
 	return near(a.Min.X, firstSize.X, b.Min.X, secondSize.X) && near(a.Max.X, firstSize.X, b.Max.X, secondSize.X) &&
 		near(a.Min.Y, firstSize.Y, b.Min.Y, secondSize.Y) && near(a.Max.Y, firstSize.Y, b.Max.Y, secondSize.Y)
+}
+
+func misalignedWarning(name string) string {
+	return fmt.Sprintf("column %q looks like masks or coordinates, but only the images beside it are cropped and flipped: for masks in the size of their photo, %s; for other arrays and for coordinates, crop and flip both in a transform", name, asLabels)
+}
+
+// warnOfColumns warns of the masks and coordinates that the names and types of the columns show, unless
+// they are in the mode labels.
+func (a *aligner) warnOfColumns(columns []shards.Column) {
+	for _, c := range columns {
+		if isSpatial(c) && a.decoders[c.Name].Mode != images.Labels {
+			a.warnings.warn(c.Name, misalignedWarning(c.Name))
+		}
+	}
+}
+
+// inspect warns of the masks and boxes that only the values of a row show. photo is the size of the
+// row's photo.
+func (a *aligner) inspect(files *batch.Batch, row int, photo image.Point) {
+	for _, c := range a.columns {
+		d, decoded := a.decoders[c.Name]
+		if d.Mode == images.Labels || a.warnings.warned(c.Name) {
+			continue
+		}
+		found := ""
+		data := files.Column(c.Name).Row(row).Data
+		switch {
+		case c.Kind == "number" || c.Kind == "bool":
+			if hasSides(c.Shape, photo) {
+				found = c.Name
+			}
+		case c.Kind == "image" || c.Kind == "binary" && decoded:
+		case c.Kind == "binary" && isCoordinates(c.Name, 2): // such as a depth map in a file of its own format
+			found = c.Name
+		case a.whole:
+			found = findCoordinates(c.Name, data, 0, 0)
+		default:
+			found = findInText(c.Name, data, 0)
+		}
+		if found != "" {
+			a.warnings.warn(c.Name, misalignedWarning(found))
+		}
+	}
 }

@@ -1,8 +1,7 @@
-package pipeline
+package imaging
 
 import (
 	"bytes"
-	"fmt"
 	"image"
 	"slices"
 
@@ -10,13 +9,16 @@ import (
 	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards"
-	"github.com/shardfeed/shardfeed/shards/images"
 )
 
-// These match the names of columns and fields, beside spatialName. A field has its path as its name,
-// such as "objects.bbox".
+// This file guesses whether a column refers to the pixels of a photo, as masks, boxes and keypoints do.
+// It goes by names, types and values.
+
+// These match the names of columns and fields. The name of a field is its path, such as "objects.bbox".
 var (
-	// One number of a box or a point. Each has one match, and so gives one warning.
+	// Names that usually refer to the pixels of a photo.
+	spatialName = lazy.Regexp(`(?i)mask|(^|[._])seg|annotation|label.?map|trimap|depth|box|keypoint|landmark`)
+	// One number of a box or a point. Only one of its numbers matches, so it gives one warning.
 	scalarName = lazy.Regexp(`(?i)(^|[._])(x_?(min|center)|(min|center)_?x|cx|y2)$|(box|point|landmark|poly|rect|vertices|eye|nose).*[._](x|left)$`)
 	// A list of coordinates.
 	listName = lazy.Regexp(`(?i)polygon|polyline|contour|heat_?map|disparity|(^|[._])(polys?|points?|kpts|kps|rois?|rects?|quads?|xyxyn?|xywhn?)($|[._])`)
@@ -24,9 +26,10 @@ var (
 	gridName = lazy.Regexp(`(?i)(^|[._])(joints|coords|coordinates|vertices|normals?|flow)($|[._])`)
 	// Images that a model is to predict.
 	targetName = lazy.Regexp(`(?i)(^|[._])(targets?|labels?|gt|alpha|matte)($|[._])`)
-	// What tokenizers give, also for several texts.
+	// The results of tokenizers, which have two dimensions if a row has several texts.
 	tokensName = lazy.Regexp(`(?i)(input|type|position|token)_ids$|tokens$|attention_mask$`)
-	// Parts of names that say nothing about pixels: the lists of tokenizers, and the parent of any labels.
+	// Text that is removed from a name before it is matched: tokenizers' masks, and the parent
+	// "annotations", which holds labels of any kind.
 	neutralName = lazy.Regexp(`(?i)(attention|loss|completion|assistant|tokens?|padding)_masks?$|segment_ids$|annotations?\.`)
 )
 
@@ -42,7 +45,7 @@ func isCoordinates(name string, dimensions int) bool {
 	return dimensions > 1 && gridName().MatchString(name)
 }
 
-// isTargetImage reports whether a column of images has the name of a photo's target.
+// isTargetImage reports whether the name of a column of images suggests that a model is to predict them.
 func isTargetImage(name string) bool { return isCoordinates(name, 2) || targetName().MatchString(name) }
 
 // isSpatial reports whether the name and the type of a column show that it refers to pixels.
@@ -62,49 +65,7 @@ func isIntegerGrid(c shards.Column) bool {
 	return len(c.Shape) > 1 && !oneList && c.Type < batch.Float16 && !tokensName().MatchString(c.Name)
 }
 
-func staysBehind(name string) string {
-	return fmt.Sprintf("column %q looks like masks or coordinates, but only the images beside it are cropped and flipped: for masks in the size of their photo, %s; for other arrays and for coordinates, crop and flip both in a transform", name, asLabels)
-}
-
-// warnOfColumns warns of masks and boxes that isSpatial finds, and that don't follow their images.
-func (a *aligner) warnOfColumns(columns []shards.Column) {
-	for _, c := range columns {
-		if isSpatial(c) && a.decoders[c.Name].Mode != images.Labels {
-			a.warnings.warn(c.Name, staysBehind(c.Name))
-		}
-	}
-}
-
-// inspect warns of the masks and boxes that only the values of a row show. photo is the size of the
-// row's photo.
-func (a *aligner) inspect(files *batch.Batch, row int, photo image.Point) {
-	for _, c := range a.columns {
-		d, decoded := a.decoders[c.Name]
-		if d.Mode == images.Labels || a.warnings.said(c.Name) {
-			continue
-		}
-		found := ""
-		data := files.Column(c.Name).Row(row).Data
-		switch {
-		case c.Kind == "number" || c.Kind == "bool":
-			if hasSides(c.Shape, photo) {
-				found = c.Name
-			}
-		case c.Kind == "image" || c.Kind == "binary" && decoded:
-		case c.Kind == "binary" && isCoordinates(c.Name, 2): // such as a depth map in a file of its own format
-			found = c.Name
-		case a.whole:
-			found = findCoordinates(c.Name, data, 0, 0)
-		default:
-			found = findInText(c.Name, data, 0)
-		}
-		if found != "" {
-			a.warnings.warn(c.Name, staysBehind(found))
-		}
-	}
-}
-
-// hasSides reports whether an array has a value for each pixel of an image.
+// hasSides reports whether the shape of an array has the height and the width of an image.
 func hasSides(shape []int, size image.Point) bool {
 	for i := 1; i < len(shape); i++ {
 		if shape[i] == size.X && slices.Contains([]int{size.Y, -1}, shape[i-1]) {
@@ -114,8 +75,9 @@ func hasSides(shape []int, size image.Point) bool {
 	return false
 }
 
-// findCoordinates returns the name of the first field with coordinates in the first of some encoded
-// values, or "". The value is inside so many lists of its field, and so many values in all.
+// findCoordinates searches the first of some values in the encoding of package value. It returns the
+// name of the first field that has coordinates, or "". lists is the number of lists around the value
+// within its field, and depth is its total nesting depth.
 func findCoordinates(name string, values []byte, lists, depth int) string {
 	tag, body, _, _ := value.Next(values) // a malformed value has no tag
 	const deepest = 16
@@ -128,7 +90,7 @@ func findCoordinates(name string, values []byte, lists, depth int) string {
 	case value.Numbers:
 		return nameIf(name, isCoordinates(name, lists+1))
 	case value.Tensor:
-		return nameIf(name, isCoordinates(name, lists+count(body)-2)) // its type and its bytes come first
+		return nameIf(name, isCoordinates(name, lists+countValues(body)-2)) // its type and its bytes come first
 	case value.JSON, value.Text, value.Bytes:
 		return findInText(name, body, depth+1)
 	case value.Fixed:
@@ -179,8 +141,8 @@ func nameIf(name string, found bool) string {
 	return ""
 }
 
-// count returns the number of some encoded values.
-func count(values []byte) (n int) {
+// countValues returns how many encoded values there are.
+func countValues(values []byte) (n int) {
 	for ; len(values) > 0; n++ {
 		_, _, values, _ = value.Next(values)
 	}

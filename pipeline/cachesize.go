@@ -1,0 +1,202 @@
+package pipeline
+
+import (
+	"errors"
+	"fmt"
+	"iter"
+	"math/bits"
+	"slices"
+	"sort"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/internal/footprint"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// follow tells the tables which rows the plan will read, so that they fetch shards ahead of the loop and
+// evict those that are needed last. It also checks the size of the cache.
+//
+// If the cache can't hold the first steps of one source, follow fails. With Config.Select or the order
+// "sequential", as for a test set, it only warns, and the tables go on without looking ahead. It also
+// warns if the cache is too small for all sources and local ranks together.
+func (d *openData) follow(p *plan) error {
+	d.warnOfOrder(p)
+	advisor := newCacheAdvisor(d, p)
+	err := d.reader.Follow(p.lookAhead())
+	if refusal, ok := errors.AsType[*footprint.Refusal](err); ok {
+		needed := advisor.measure(footprint.NewMeter(advisor.tables), d.cfg.localRanks())
+		err = fmt.Errorf("%s: %s", refusal.Problem, advisor.advice(needed))
+	}
+	if err == nil {
+		advisor.check()
+		return nil
+	}
+	if d.cfg.Select == nil && d.cfg.Order != "sequential" {
+		return err
+	}
+	d.cfg.Warn(fmt.Sprintf("reading will be slow: %v", err))
+	return nil
+}
+
+// cacheAdvisor compares the cache's budget with what all sources and local ranks read at the same time.
+// If the cache is too small, it advises a larger size or another order.
+type cacheAdvisor struct {
+	data    *openData
+	sampler sampler.Distributed
+	tables  []footprint.Table // as in view.Set.Tables; nil for those that need no room
+	fetched []footprint.Table // those that aren't nil
+
+	warnedPeak atomic.Int64 // the cacheDemand.peak that check has warned of, or 0
+	// firstShortage measures and explains the demand once, when a table first runs short. By then the
+	// true sizes of some shards are known, and the other ranks have opened the data.
+	firstShortage func() (cacheDemand, string)
+}
+
+// cacheDemand is how much of the cache some ranks need.
+type cacheDemand struct {
+	ranks  int
+	meter  *footprint.Meter
+	peak   int64 // bytes that are read at the same time
+	budget cachedir.Budget
+}
+
+// newCacheAdvisor returns the advisor for a plan. From now on, the tables report a shortage to it.
+func newCacheAdvisor(d *openData, p *plan) *cacheAdvisor {
+	a := &cacheAdvisor{data: d, sampler: p.sampler}
+	for _, t := range d.set.Tables() {
+		table := t.Footprint()
+		a.tables = append(a.tables, table)
+		if table != nil {
+			a.fetched = append(a.fetched, table)
+		}
+	}
+	a.firstShortage = sync.OnceValues(func() (cacheDemand, string) {
+		ranks := max(d.cfg.localRanks(), min(1+a.fetched[0].Peers(), d.cfg.World))
+		n := a.measure(footprint.NewMeter(a.tables), ranks)
+		return n, a.explain(n)
+	})
+	for _, t := range a.fetched {
+		t.OnShortage(a.warn)
+	}
+	return a
+}
+
+// warn reports a problem that a table has met. It doesn't repeat check's warning of slow reading, unless
+// the demand turns out over a quarter larger.
+func (a *cacheAdvisor) warn(problem string) {
+	n, explanation := a.firstShortage()
+	if warned := a.warnedPeak.Load(); problem != footprint.Slow || n.peak > warned+warned/4 {
+		a.data.cfg.Warn(problem + ": " + explanation)
+	}
+}
+
+// check warns if the cache is too small.
+func (a *cacheAdvisor) check() {
+	if !slices.ContainsFunc(a.fetched, func(t footprint.Table) bool { return !t.Complete() }) {
+		return
+	}
+	meter := footprint.NewMeter(a.tables)
+	if meter.Total <= a.fetched[0].Budget(meter.Total).Bytes {
+		return
+	}
+	if n := a.measure(meter, a.data.cfg.localRanks()); n.peak > n.budget.Bytes {
+		a.warnedPeak.Store(n.peak)
+		a.data.cfg.Warn(footprint.Slow + ": " + a.explain(n))
+	}
+}
+
+// measure returns the demand of so many ranks on this machine in the first epoch.
+func (a *cacheAdvisor) measure(meter *footprint.Meter, ranks int) cacheDemand {
+	n := cacheDemand{ranks: ranks, meter: meter}
+	n.peak = n.meter.Peak(machineSteps(a.sampler, ranks), a.data.reader.Needs)
+	n.budget = a.fetched[0].Budget(n.meter.Total)
+	return n
+}
+
+// machineSteps yields the samples that some neighbouring ranks read together in each step of the
+// first epoch. The rank of d is one of them.
+func machineSteps(d sampler.Distributed, ranks int) iter.Seq[[]int] {
+	return func(yield func([]int) bool) {
+		var nexts []func() (batch.Step, bool)
+		first := d.Rank - d.Rank%ranks
+		for d.Rank = first; d.Rank < min(first+ranks, max(1, d.World)); d.Rank++ {
+			next, stop := iter.Pull(d.Batches().Epoch(0, 0))
+			defer stop()
+			nexts = append(nexts, next)
+		}
+		var samples []int
+		for {
+			samples = samples[:0]
+			for _, next := range nexts {
+				step, _ := next() // it is empty after the end
+				samples = append(samples, step.Samples...)
+			}
+			if len(samples) == 0 || !yield(samples) {
+				return
+			}
+		}
+	}
+}
+
+// enough returns a cache size that suits a peak: it also has room for the shards that come next.
+func (n cacheDemand) enough(peak int64) int64 { return min(2*peak, n.meter.Total+n.meter.Total/4) }
+
+// explain gives the sizes and the advice that follow a problem.
+func (a *cacheAdvisor) explain(n cacheDemand) string {
+	return fmt.Sprintf("for %s and %s they take about %s, and the cache has room for %v: %s",
+		plural(n.ranks, "rank"), plural(len(a.fetched), "source"), disk.FormatSize(n.peak), n.budget, a.advice(n))
+}
+
+// advice names a cache size that is large enough. It also names an order that fits the present size,
+// if there is one.
+func (a *cacheAdvisor) advice(n cacheDemand) string {
+	size := n.enough(n.peak)
+	if size <= n.budget.Bytes {
+		return "other data takes room too, so " + a.largerCache(n.budget.Bytes+size)
+	}
+	if order := a.fittingOrder(n); order != "" {
+		return fmt.Sprintf("%s, or in a new run Config.Order=%q", a.largerCache(size), order)
+	}
+	return a.largerCache(size)
+}
+
+func (a *cacheAdvisor) largerCache(bytes int64) string {
+	if a.data.cfg.CacheSize != 0 {
+		return fmt.Sprintf("use a larger cache (Options.CacheSize=%d, which is %s)", bytes, disk.FormatSize(bytes))
+	}
+	size := strings.ReplaceAll(disk.FormatSize(bytes), " ", "")
+	return fmt.Sprintf("use a larger cache (SHARDFEED_CACHE_SIZE=%s, with SHARDFEED_CACHE on a disk that has this room)", size)
+}
+
+// fittingOrder returns streaming:auto or the streaming order with the most lanes that fits the
+// budget, or "" if none does.
+func (a *cacheAdvisor) fittingOrder(n cacheDemand) string {
+	if a.data.cfg.Sampler != nil {
+		return ""
+	}
+	fits := func(order string) bool {
+		cfg := a.data.cfg
+		cfg.Order = order
+		cfg.Warn = func(string) {}
+		other, err := newPlan(cfg, a.data.set)
+		if err != nil {
+			return false
+		}
+		peak := n.meter.Peak(machineSteps(other.sampler, n.ranks), a.data.reader.Needs)
+		return n.enough(peak) <= n.budget.Bytes
+	}
+	if a.data.cfg.Order != StreamingAuto && fits(StreamingAuto) {
+		return StreamingAuto
+	}
+	withLanes := func(exponent int) string { return fmt.Sprintf("streaming:%d", 1<<exponent) }
+	tooMany := sort.Search(bits.Len(uint(a.sampler.Global)), func(exponent int) bool { return !fits(withLanes(exponent)) })
+	if tooMany == 0 {
+		return ""
+	}
+	return withLanes(tooMany - 1)
+}

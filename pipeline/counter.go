@@ -1,0 +1,238 @@
+package pipeline
+
+import (
+	"context"
+	"iter"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/accumulation"
+	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
+	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
+	"github.com/shardfeed/shardfeed/pipeline/internal/tally"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// counter counts the rows and tokens that a pipeline with streams delivers, for [Consumed]. Package
+// tally explains the method. A pipeline without streams has a nil counter.
+//
+// If Resume changes no step, the pipeline keeps its counter, because the steps that were read ahead
+// aren't read, and so aren't recorded, again.
+type counter struct {
+	*tally.History
+	data   *openData
+	plan   *plan
+	inUse  atomic.Pointer[plan] // the loader's plan: it has the same steps, and caches the recent ones
+	latest atomic.Pointer[epochSteps]
+
+	// uncounted is the start and the end of the steps that recount must count, or nil.
+	uncounted  atomic.Pointer[[2]tally.Position]
+	recounting sync.Mutex
+}
+
+func newCounter(data *openData, of *plan) *counter {
+	const inPython = 256 // steps that Python's workers may hold
+	k := max(1, of.splitter.Batches)
+	taken := func(at tally.Position) []int { return of.stream.rank.Taken(at.Epoch, divideUp(at.Step, k)) }
+	history := tally.New(tally.Plan{Steps: of.steps, Accumulation: k, Taken: taken, Ahead: 2*data.cfg.Prefetch + inPython})
+	c := &counter{History: history, data: data, plan: of}
+	c.inUse.Store(of)
+	return c
+}
+
+// count records a step that is being read. It ignores a step that isn't the plan's, such as one with
+// replaced samples. c may be nil.
+//
+// The tokens of a packed row are known only once the stream has made it, so batchReader.await counts
+// packed steps. batchReader.resolve counts the others, since it also sees the steps that only Python's
+// workers read.
+func (c *counter) count(ctx context.Context, step batch.Step) error {
+	if c == nil || step.Epoch < 0 || step.Index < 0 || step.Index >= c.Steps || step.Epoch > 0 && c.data.set.Endless() {
+		return nil
+	}
+	if err := c.recount(ctx); err != nil {
+		return err
+	}
+	planned := c.step(tally.Position{Epoch: step.Epoch, Step: step.Index})
+	if !slices.Equal(planned.Samples, step.Samples) {
+		return nil
+	}
+	return c.record(ctx, planned)
+}
+
+// epochSteps caches plan.Indexed for one epoch, so that the batches of an optimizer step compute it once.
+type epochSteps struct {
+	epoch int
+	at    func(index int) batch.Step
+}
+
+// step returns the plan's step at a position. The caller must not change it.
+func (c *counter) step(at tally.Position) batch.Step {
+	if kept := c.inUse.Load().recent.cell(at.Step).Load(); kept != nil && kept.Epoch == at.Epoch && kept.Index == at.Step {
+		return *kept
+	}
+	steps := c.latest.Load()
+	if steps == nil || steps.epoch != at.Epoch {
+		steps = &epochSteps{epoch: at.Epoch}
+		_, steps.at = c.plan.Indexed(at.Epoch)
+		c.latest.Store(steps)
+	}
+	return steps.at(at.Step)
+}
+
+// recount counts the steps that were delivered after the saved counts and before the saved cursor: see
+// tally.RankCounts.Since. That costs little, since the lanes have to make those rows again anyway.
+func (c *counter) recount(ctx context.Context) error {
+	if c.uncounted.Load() == nil {
+		return nil
+	}
+	c.recounting.Lock()
+	defer c.recounting.Unlock()
+	uncounted := c.uncounted.Load()
+	if uncounted == nil {
+		return nil
+	}
+	for at := uncounted[0]; at.Before(uncounted[1]); at = c.After(at) {
+		if err := c.record(ctx, c.step(at)); err != nil {
+			return err
+		}
+	}
+	c.uncounted.CompareAndSwap(uncounted, nil)
+	return nil
+}
+
+func (c *counter) record(ctx context.Context, step batch.Step) error {
+	if slices.Contains(step.Samples, -1) { // it is before the last change of the run
+		return nil
+	}
+	if c.data.set.Packed() {
+		if err := c.data.reader.Await(ctx, step.Samples); err != nil {
+			return err
+		}
+	}
+	share, err := c.shareOf(ctx, step)
+	if err == nil {
+		c.Record(tally.Position{Epoch: step.Epoch, Step: step.Index}, share)
+	}
+	return err
+}
+
+// shareOf returns the rows, tokens and padding that a step has from each source.
+func (c *counter) shareOf(ctx context.Context, step batch.Step) (tally.Counts, error) {
+	run := c.plan.stream
+	share := make(tally.Counts, len(run.Sources))
+	if len(run.Parts) == 1 && !c.data.set.Packed() {
+		share[run.Parts[0].ID].Rows = step.Rows()
+		return share, nil
+	}
+	for _, sample := range step.Samples[:step.Rows()] {
+		source, tokens, padding, err := c.data.set.TokenCounts(ctx, sample)
+		if err != nil {
+			return nil, err
+		}
+		count := &share[run.Parts[source].ID]
+		count.Rows++
+		count.Tokens += tokens
+		count.Padding += padding
+	}
+	return share, nil
+}
+
+// withCounts returns the bookmarks of a cursor, with this rank's counts after a step added.
+func (c *counter) withCounts(cursor sampler.Cursor, after batch.Step) string {
+	own := tally.RankCounts{Rank: c.data.cfg.Rank, World: max(1, c.data.cfg.World)}
+	own.Counts = c.At(c.Position(after.Epoch, after.Index+1))
+	return cursor.WithBookmarks(own.String()).Bookmarks
+}
+
+// delivering wraps the batches of a loop, and notes each one that the loop gets. c may be nil.
+func (c *counter) delivering(batches iter.Seq2[*batch.Batch, error]) iter.Seq2[*batch.Batch, error] {
+	if c == nil {
+		return batches
+	}
+	return func(yield func(*batch.Batch, error) bool) {
+		for b, err := range batches {
+			if err == nil {
+				c.Deliver(c.Position(b.Epoch, b.Index))
+			}
+			if !yield(b, err) {
+				return
+			}
+		}
+	}
+}
+
+// prepareResume reads the counts of a saved cursor, and changes nothing. next is the plan that goes on
+// from the cursor, at an epoch and a step. Once the pipeline has adopted that plan, it calls commit,
+// which returns the counter to use from then on. c is nil without streams.
+func (c *counter) prepareResume(saved sampler.Cursor, next *plan, epoch, step int) (commit func() *counter, err error) {
+	if c == nil {
+		return func() *counter { return nil }, nil
+	}
+	now := next.cursor(0, 0)
+	if c.plan.cursor(0, 0) != now { // the steps differ
+		c = newCounter(c.data, next)
+	}
+	at := c.Position(epoch, step)
+	rank, world := c.data.cfg.Rank, max(1, c.data.cfg.World)
+	var counts tally.Counts // stays nil if an earlier release has saved the cursor without counts
+	var uncounted *[2]tally.Position
+	if saved == (sampler.Cursor{}) {
+		counts = tally.Counts{}
+	} else if run, err := readRun(saved); err != nil {
+		return nil, err
+	} else if len(run.counts) > 0 {
+		own := run.counts[0]
+		isOwn := len(run.counts) == 1 && own.Rank == rank && own.World == world
+		if own.Since != nil && isOwn && saved.Order == now.Order && saved.Global == now.Global {
+			// The counts are older than the cursor, but this rank can count the missing steps again.
+			uncounted = &[2]tally.Position{c.Position(own.Since.Epoch, own.Since.Step), at}
+			at = uncounted[0]
+		} else {
+			run.counts.CatchUp(run.at, run.taken)
+		}
+		counts = run.counts.ShareOf(rank, world)
+	}
+	return func() *counter {
+		c.Resume(at, counts)
+		c.uncounted.Store(uncounted)
+		c.inUse.Store(next)
+		return c
+	}, nil
+}
+
+// savedRun is what a cursor says of a run with streams.
+type savedRun struct {
+	streamstate.State
+	rank   *sampler.EndlessRank // knows the rows of each source and lane, but no samples
+	at     tally.Position
+	counts tally.RunCounts
+
+	optimizer sampler.Cursor // see splitCursor
+	within    int
+	shape     accumulation.Shape
+}
+
+func readRun(c sampler.Cursor) (r savedRun, err error) {
+	if r.optimizer, r.within, r.shape, err = splitCursor(c); err != nil {
+		return r, err
+	}
+	if r.State, err = streamstate.Parse(r.optimizer.Order); err != nil {
+		return r, err
+	}
+	order, err := streamstate.Run{State: r.State}.Order(streamstate.Data{Data: runstate.Data{Global: c.Global}})
+	if err != nil {
+		return r, err
+	}
+	r.rank = order.Deal(c.Seed, 0, 1, sampler.Uneven)
+	r.at = tally.Position{Epoch: c.Epoch, Step: c.Step}
+	r.counts, err = tally.Parse(c.Bookmarks, len(r.Sources))
+	return r, err
+}
+
+// taken is tally.Plan.Taken.
+func (r savedRun) taken(at tally.Position) []int {
+	return r.rank.Taken(at.Epoch, divideUp(at.Step, r.shape.Batches))
+}

@@ -1,0 +1,36 @@
+package imaging
+
+import (
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/images"
+)
+
+// An imageLibrary is an optional library that decodes some files faster.
+type imageLibrary struct {
+	name, files string
+	find        func() (string, error)
+}
+
+var imageLibraries = []imageLibrary{
+	{"libjpeg-turbo", "JPEG", images.Library},
+	{"libdeflate", "PNG", images.PNGLibrary},
+	{"libwebp", "WebP", images.WebPLibrary},
+}
+
+// LibraryAdvice returns a clause that names the optional decoding libraries that this machine lacks,
+// or "". It continues the advice of pipeline.Stats.Bottleneck.
+func LibraryAdvice() string { return libraryAdvice(imageLibraries) }
+
+func libraryAdvice(libraries []imageLibrary) string {
+	var missing []string
+	for _, l := range libraries {
+		if _, err := l.find(); err != nil {
+			missing = append(missing, l.name+" for "+l.files)
+		}
+	}
+	if missing == nil {
+		return ""
+	}
+	return "; if you read such files, install " + strings.Join(missing, " and ") + " (see shardfeed doctor)"
+}

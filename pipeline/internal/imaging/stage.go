@@ -1,0 +1,165 @@
+package imaging
+
+import (
+	"context"
+	"fmt"
+	"image"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/shards/images"
+)
+
+// Config has the fields of pipeline.Config that a Stage needs.
+type Config struct {
+	Images  Options
+	Seed    uint64
+	Whole   bool               // shards.Options.Whole: the program decodes the images itself
+	Pad     map[string]float64 // shards.Options.Pad, which must not name a mask
+	Workers int
+	Alloc   batch.Allocator // for the finished batches
+	Warn    func(string)
+}
+
+// Stage decodes the image columns of batches. Several goroutines may use it at once.
+type Stage struct {
+	// Columns describes the batches after Decode.
+	Columns []shards.Column
+
+	aligner    *aligner // nil unless images are resized, cropped or flipped
+	checkMasks func(files *batch.Batch)
+	decoders   []columnDecoder // in the order in which they run
+}
+
+// columnDecoder returns a copy of a batch in which one column has pixels instead of files.
+type columnDecoder struct {
+	column string
+	decode func(ctx context.Context, in *batch.Batch, frames []image.Point) (*batch.Batch, error)
+}
+
+// NewStage returns the stage for batches with these columns. It fails if the options don't fit the
+// columns, and gives the warnings that need no rows.
+func NewStage(cfg Config, columns []shards.Column) (*Stage, error) {
+	decoders, err := cfg.Images.Decoders(cfg.Seed, columns)
+	if err != nil {
+		return nil, err
+	}
+	if cfg.Whole && anyAugments(decoders) {
+		return nil, fault.Optionf("pipeline: Images.Augment is set, but with Options.Whole the program decodes the images: leave out one")
+	}
+	warnOfScale(columns, decoders, cfg.Warn)
+	warnings := &columnWarnings{to: cfg.Warn}
+	s := &Stage{aligner: newAligner(cfg, columns, decoders, warnings)}
+	if s.aligner != nil {
+		s.aligner.warnOfColumns(columns)
+	}
+	if cfg.Whole {
+		warnOfWholeRowMasks(columns, decoders, cfg.Images.Columns, warnings)
+		s.Columns = append(s.Columns, columns...)
+		return s, nil
+	}
+	var masks, photos []images.Decoder
+	for _, c := range columns {
+		d, ok := decoders[c.Name]
+		if !ok {
+			s.Columns = append(s.Columns, c)
+			continue
+		}
+		if _, ok := cfg.Pad[c.Name]; ok && d.Mode == images.Labels {
+			return nil, fault.Optionf("pipeline: Options.Pad names column %q, whose masks must have the size of their photos: leave it out", c.Name)
+		}
+		decoded, err := decodedColumns(d, c)
+		if err != nil {
+			return nil, err
+		}
+		s.Columns = append(s.Columns, decoded...)
+		if d.Mode == images.Labels {
+			masks = append(masks, d)
+		} else {
+			photos = append(photos, d)
+		}
+	}
+	s.checkMasks = newMaskCheck(photos, cfg.Images.Columns, warnings)
+	s.decoders = columnDecoders(cfg, slices.Concat(masks, photos)) // masks need the files of their photos
+	return s, nil
+}
+
+// decodedColumns returns the columns that a decoder makes from the column c.
+func decodedColumns(d images.Decoder, c shards.Column) ([]shards.Column, error) {
+	fields, err := decodedFields(d, c.Field)
+	if err != nil {
+		return nil, err
+	}
+	kinds := []string{"image", "size"}
+	if c.Kind == "bool" && d.Type == 0 && len(fields) == 1 {
+		kinds[0] = c.Kind
+	}
+	columns := make([]shards.Column, len(fields))
+	for i, f := range fields {
+		columns[i] = shards.Column{Field: f, Kind: kinds[i]}
+	}
+	return columns, nil
+}
+
+// columnDecoders prepares decoders that run one after the other. Only the last one writes to the
+// memory of cfg.Alloc, which may be pinned or shared.
+func columnDecoders(cfg Config, decoders []images.Decoder) (all []columnDecoder) {
+	for i, d := range decoders {
+		d.Alloc = batch.Heap
+		if i == len(decoders)-1 {
+			d.Alloc = cfg.Alloc
+		}
+		d.Warn = func(loss string) {
+			advice := "set Images.Type to uint16 or float32 in Config.Images"
+			if augments(d) {
+				advice += ", and leave out Images.Augment"
+			}
+			cfg.Warn(fmt.Sprintf("column %q: %s: to keep the values, %s", d.Column, loss, advice))
+		}
+		all = append(all, columnDecoder{d.Column, d.FramedBatches(cfg.Workers)})
+	}
+	return all
+}
+
+// Decodes reports whether there is any column to decode. If not, don't call Decode.
+func (s *Stage) Decodes() bool { return len(s.decoders) > 0 }
+
+// Frames compares the images in one row of a batch of files, and warns of columns that don't follow
+// their photo. The result is valid as long as the batch.
+func (s *Stage) Frames(files *batch.Batch, row int) Frames { return s.aligner.frames(files, row) }
+
+// Decode returns a new batch that has pixels instead of image files. The caller releases both batches.
+// The random choices are those for randomEpoch, which may differ from the batch's epoch. If Decode
+// fails, it also returns the name of the column.
+func (s *Stage) Decode(ctx context.Context, files *batch.Batch, randomEpoch int) (_ *batch.Batch, column string, err error) {
+	s.checkMasks(files)
+	rows := make([]Frames, len(files.Samples))
+	for row := range rows {
+		rows[row] = s.Frames(files, row)
+	}
+	epoch := files.Epoch
+	files.Epoch = randomEpoch // the decoders take it from the batch
+	defer func() { files.Epoch = epoch }()
+	in := files
+	frames := make([]image.Point, len(rows))
+	for _, d := range s.decoders {
+		for row := range rows {
+			frames[row] = rows[row].Of(d.column, nil)
+		}
+		out, err := d.decode(ctx, in, frames)
+		if in != files {
+			in.Release()
+		}
+		if err != nil {
+			return nil, d.column, err
+		}
+		in = out
+	}
+	in.Epoch = epoch
+	in.Sources = files.Sources
+	in.Origins = files.Origins
+	in.Nulls = files.Nulls
+	return in, "", nil
+}

@@ -1,0 +1,41 @@
+package imaging
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/once"
+	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/shards/images"
+)
+
+// asLabels is the advice for a column of masks.
+const asLabels = `give the column mode="labels" in Config.Images`
+
+// columnWarnings gives at most one warning for each column. Several goroutines may use it at once.
+type columnWarnings struct {
+	to      func(string)
+	columns once.Keys
+}
+
+func (w *columnWarnings) warn(column, message string) {
+	w.columns.Do(column, func() { w.to(message) })
+}
+
+func (w *columnWarnings) warned(column string) bool { return w.columns.Done(column) }
+
+// warnOfScale warns if Mean or Std seems to be meant for values from 0 to 255, as in some libraries.
+func warnOfScale(columns []shards.Column, decoders map[string]images.Decoder, warn func(string)) {
+	for _, c := range columns {
+		mean, std := decoders[c.Name].Mean, decoders[c.Name].Std
+		if len(mean) == 0 {
+			mean = []float64{0}
+		}
+		if len(std) == 0 {
+			std = []float64{1}
+		}
+		if slices.Max(mean) > 1 || slices.Max(std) > 2 { // a std of 2 just halves the values
+			warn(fmt.Sprintf("Images.Mean is %v and Images.Std is %v, but they apply to values from 0 to 1: divide both by 255, or by 65535 if they are for 16 bits", mean, std))
+		}
+	}
+}
