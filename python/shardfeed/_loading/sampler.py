@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterable, Iterator, Sized
+from collections.abc import Callable, Iterable, Iterator, Sized
 from hashlib import blake2b
 from typing import Any
 
@@ -82,13 +82,7 @@ class OwnSampler:
 
     def _nested(self) -> list[Any]:
         """Return the sampler and those that it wraps, from the outside in."""
-        found = [self._sampler]
-        for outer in found:
-            for name in "sampler", "batch_sampler":
-                inner = getattr(outer, name, None)
-                if inner is not None and len(found) < _MAX_NESTED and not any(inner is each for each in found):
-                    found.append(inner)
-        return found
+        return nested_samplers(self._sampler, _wrapped_samplers, _MAX_NESTED)
 
     def resume(self, epoch: int, skip: int, digest: str | None, rows: int = 0) -> tuple[int, int, Iterator[Step]]:
         """Skip steps, which must have the digest. Return the epoch and batch that follow, and their steps.
@@ -146,6 +140,25 @@ class OwnSampler:
         indices = map(_plain, self._sampler)
         while batch := list(itertools.islice(indices, self._size)):
             yield batch
+
+
+def nested_samplers(outer: object, wrapped_by: Callable[[Any], Iterable[object]], limit: int | None = None) -> list[Any]:
+    """Return a sampler and those that it wraps at any depth, each once, from the outside in.
+
+    wrapped_by returns the samplers that one sampler wraps directly, and may include None. Loader and DataLoader have different
+    rules for that, and their saved states depend on the result. limit ends the search if a property makes new samplers for ever.
+    """
+    found = [outer]
+    for sampler in found:
+        for inner in wrapped_by(sampler):
+            has_room = limit is None or len(found) < limit
+            if inner is not None and has_room and not any(inner is each for each in found):
+                found.append(inner)
+    return found
+
+
+def _wrapped_samplers(sampler: object) -> list[object]:
+    return [getattr(sampler, name, None) for name in ("sampler", "batch_sampler")]
 
 
 def _plain(index: Any) -> Any:
