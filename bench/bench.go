@@ -69,7 +69,7 @@ var measures = []measure{
 	{"load/gather", "rows out of the shards into page-locked memory, by one thread, beside memcpy of the same bytes in the same order", everyWorkload, measureLoad("load/gather", fromShards)},
 	{"load/loader", "the same by the loader", everyWorkload, measureLoad("load/loader", fromLoader)},
 	{"load/device", "the same, and copied to the device", everyWorkload, measureLoad("load/device", fromDevice)},
-	{"wait", "share of its time that a device waits for data, when it is the slower side", everyWorkload, onStages(measureWait)},
+	{"wait", "share of its time that a device waits for data, when it is the slower side", everyWorkload, onChain(measureWait)},
 	{"start/open", "from nothing to the first batch in the loop", everyWorkload, measureOpen},
 	{"start/launch", "the same on two processes, from the launcher's start", "mnist", measureLaunch},
 	{"ddp", "training the model 784-512-10 on 1 and 2 ranks, beside the same steps on one fixed batch", "mnist", measureDDP},
@@ -94,7 +94,8 @@ var largeMeasures = []measure{
 	{"growth", "what ten times the rows, columns, keys or files cost in JSON lines, CSV and Parquet; needs python3 with pyarrow (only if named)", noWorkload, measureGrowth},
 }
 
-// Entry describes a workload, a measure or another system.
+// Entry describes a workload, a measure or another system. It is a line of a list, and not an entry of
+// the cache.
 type Entry struct{ Name, About string }
 
 // List returns the workloads and the measures.

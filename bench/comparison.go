@@ -24,7 +24,7 @@ type comparison struct {
 	result *Result // replaces all other fields, if it was measured only once
 }
 
-// compareOnce passes results to compare that were measured only once.
+// compareOnce passes on results that were measured once, and not in turns.
 func compareOnce(compare func(comparison) error, results ...Result) error {
 	for _, r := range results {
 		if err := compare(comparison{result: &r}); err != nil {

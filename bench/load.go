@@ -20,9 +20,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// stages loads the samples of one rank, from the shards of a workload to a
-// simulated device.
-type stages struct {
+// A chain has the pipeline stages of one rank, from the shards of a workload to a
+// simulated device. Measures time it up to different stages.
+type chain struct {
 	data     *workload.Data
 	dev      *pinned.Host
 	pool     *pinned.Pool
@@ -32,9 +32,9 @@ type stages struct {
 	cleanups []func() error             // for close, which calls the last one first
 }
 
-// openStages opens the pipeline of a rank. The caller closes it.
-func openStages(c Config, d *workload.Data, rank, world int) (*stages, error) {
-	p := &stages{data: d, dev: pinned.NewHost()}
+// openChain opens the pipeline of a rank. The caller closes it.
+func openChain(c Config, d *workload.Data, rank, world int) (*chain, error) {
+	p := &chain{data: d, dev: pinned.NewHost()}
 	p.pool = pinned.NewPool(p.dev, pinned.PoolConfig{})
 	p.cleanups = []func() error{p.dev.Close, p.pool.Close}
 	var err error
@@ -53,10 +53,10 @@ func openStages(c Config, d *workload.Data, rank, world int) (*stages, error) {
 	return p, nil
 }
 
-// onStages returns a measureFunc that opens the pipeline of a single rank for f.
-func onStages(f func(context.Context, Config, *stages, func(comparison) error) error) measureFunc {
+// onChain returns a measureFunc that opens the pipeline of a single rank for f.
+func onChain(f func(context.Context, Config, *chain, func(comparison) error) error) measureFunc {
 	return func(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) (err error) {
-		p, err := openStages(c, d, 0, 1)
+		p, err := openChain(c, d, 0, 1)
 		if err != nil {
 			return err
 		}
@@ -65,7 +65,7 @@ func onStages(f func(context.Context, Config, *stages, func(comparison) error) e
 	}
 }
 
-func (p *stages) close() error {
+func (p *chain) close() error {
 	var errs []error
 	for _, end := range slices.Backward(p.cleanups) {
 		errs = append(errs, end())
@@ -74,24 +74,24 @@ func (p *stages) close() error {
 }
 
 // all returns a source of all steps, including short ones.
-func (p *stages) all() pinned.Source { return loader.New(p.plan, p.fetch, loader.Config{}).Epochs }
+func (p *chain) all() pinned.Source { return loader.New(p.plan, p.fetch, loader.Config{}).Epochs }
 
 // full returns a source of the full steps.
-func (p *stages) full() pinned.Source {
+func (p *chain) full() pinned.Source {
 	plan := p.plan
 	plan.DropLast = true
 	return loader.New(plan, p.fetch, loader.Config{}).Epochs
 }
 
 // steps returns the full steps of epoch 0.
-func (p *stages) steps() []batch.Step {
+func (p *chain) steps() []batch.Step {
 	plan := p.plan
 	plan.DropLast = true
 	return slices.Collect(plan.Epoch(0, 0))
 }
 
 // fixed returns a source that repeats the first batch forever.
-func (p *stages) fixed(ctx context.Context) (pinned.Source, error) {
+func (p *chain) fixed(ctx context.Context) (pinned.Source, error) {
 	one, err := p.fetch(ctx, p.steps()[0])
 	if err != nil {
 		return nil, err
@@ -106,7 +106,7 @@ func (p *stages) fixed(ctx context.Context) (pinned.Source, error) {
 }
 
 // device returns a source that copies the batches of another one to the device.
-func (p *stages) device(source pinned.Source) pinned.Source {
+func (p *chain) device(source pinned.Source) pinned.Source {
 	feeder := pinned.NewFeeder(source, p.dev, pinned.FeederConfig{})
 	p.cleanups = append(p.cleanups, feeder.Close)
 	return feeder.Epochs
@@ -114,7 +114,7 @@ func (p *stages) device(source pinned.Source) pinned.Source {
 
 // pull returns a function that returns the next batch of a source. It must not
 // be called concurrently.
-func (p *stages) pull(ctx context.Context, source pinned.Source) (next func() (*batch.Batch, error)) {
+func (p *chain) pull(ctx context.Context, source pinned.Source) (next func() (*batch.Batch, error)) {
 	pull, stop := iter.Pull2(source(ctx, 0, 0, math.MaxInt))
 	p.cleanups = append(p.cleanups, func() error { stop(); return nil })
 	return func() (*batch.Batch, error) {
@@ -126,7 +126,7 @@ func (p *stages) pull(ctx context.Context, source pinned.Source) (next func() (*
 // verify passes one epoch through all stages. It checks every byte that reaches
 // the device, and that each sample arrives once.
 func verify(ctx context.Context, c Config, d *workload.Data) (err error) {
-	p, err := openStages(c, d, 0, 1)
+	p, err := openChain(c, d, 0, 1)
 	if err != nil {
 		return err
 	}
@@ -152,7 +152,7 @@ func verify(ctx context.Context, c Config, d *workload.Data) (err error) {
 
 // touch reads the full steps of epoch 0, so that measurements don't include the
 // page faults of the first read.
-func (p *stages) touch(ctx context.Context) error {
+func (p *chain) touch(ctx context.Context) error {
 	for _, step := range p.steps() {
 		b, err := p.table.Read(ctx, step)
 		if err != nil {
@@ -165,8 +165,8 @@ func (p *stages) touch(ctx context.Context) error {
 
 // measureLoad returns a measure of the samples per second that a stage
 // delivers. The baseline is memcpy, or decoding if the samples are files.
-func measureLoad(measure string, stage func(ctx context.Context, p *stages) (op, error)) measureFunc {
-	return onStages(func(ctx context.Context, _ Config, p *stages, compare func(comparison) error) error {
+func measureLoad(measure string, stage func(ctx context.Context, p *chain) (op, error)) measureFunc {
+	return onChain(func(ctx context.Context, _ Config, p *chain, compare func(comparison) error) error {
 		if err := p.touch(ctx); err != nil {
 			return err
 		}
@@ -190,7 +190,7 @@ func measureLoad(measure string, stage func(ctx context.Context, p *stages) (op,
 
 // fromShards returns an op that reads batches from the shards, in one
 // goroutine.
-func fromShards(ctx context.Context, p *stages) (op, error) {
+func fromShards(ctx context.Context, p *chain) (op, error) {
 	steps, next := p.steps(), 0
 	return timed(repeat(func() error {
 		b, err := p.fetch(ctx, steps[next])
@@ -202,15 +202,15 @@ func fromShards(ctx context.Context, p *stages) (op, error) {
 	})), nil
 }
 
-func fromLoader(ctx context.Context, p *stages) (op, error) { return drain(ctx, p.full()), nil }
+func fromLoader(ctx context.Context, p *chain) (op, error) { return drain(ctx, p.full()), nil }
 
-func fromDevice(ctx context.Context, p *stages) (op, error) {
+func fromDevice(ctx context.Context, p *chain) (op, error) {
 	return drain(ctx, p.device(p.full())), nil
 }
 
 // memcpy returns an op that copies the samples of a step, one by one, from
 // ordinary memory to page-locked memory.
-func memcpy(p *stages) (op, error) {
+func memcpy(p *chain) (op, error) {
 	steps, next, largest := p.steps(), 0, 0
 	for _, step := range steps {
 		size := 0
@@ -235,7 +235,7 @@ func memcpy(p *stages) (op, error) {
 }
 
 // decode returns an op that decodes the files of a step, on all CPUs.
-func decode(p *stages) op {
+func decode(p *chain) op {
 	steps, next := p.steps(), 0
 	cpus := runtime.GOMAXPROCS(0)
 	return timed(func(n int) error {
@@ -285,7 +285,7 @@ func drain[T any](ctx context.Context, source func(ctx context.Context, first, s
 
 // measureWait measures the share of time that a device waits for data. The
 // device only simulates compute: it sleeps. The baseline uses one fixed batch.
-func measureWait(ctx context.Context, _ Config, p *stages, compare func(comparison) error) error {
+func measureWait(ctx context.Context, _ Config, p *chain, compare func(comparison) error) error {
 	load, err := fromDevice(ctx, p)
 	if err != nil {
 		return err

@@ -16,8 +16,8 @@ import (
 
 // Options configure [Measure]. The zero Options read as fast as possible.
 type Options struct {
-	// Time limits the whole measurement. 0 means 50 s. Data that is read quickly takes a
-	// third of it.
+	// Time limits the whole measurement. 0 means 50 s. If the data is read quickly, the
+	// measurement takes about a third of that.
 	Time time.Duration
 	// StepTime is how long the loop holds each batch, as a training step on an accelerator does.
 	StepTime time.Duration
@@ -29,7 +29,8 @@ type Options struct {
 type Report struct {
 	// FirstBatch is the time from the call of open to the first batch, or 0 if none came.
 	FirstBatch time.Duration
-	// FirstPass is the start of the first epoch, or all of it. It includes opening the data and
+	// FirstPass is the speed of the first epoch, or of its beginning if it is long. (It is not a pass of a
+	// stream's lane.) It includes opening the data and
 	// filling the cache, so it can't be compared with Settings.
 	FirstPass Speed
 	// Settings were measured after FirstPass. The first is that of the given Config. Some or all
@@ -68,7 +69,7 @@ type Speed struct {
 // with the first row, and must wait for the first rows of all lanes.
 //
 // If no batch comes in time, if reading fails, or if ctx ends, Measure returns an error, and a
-// Report of what it has reached. If open, Read or Transform ignore the end of their context,
+// Report of what it has measured so far. If open, Read or Transform ignore the end of their context,
 // Measure returns two seconds later, and their pipeline is closed when they return.
 func Measure(ctx context.Context, open func(context.Context, pipeline.Config) (*pipeline.Pipeline, error), cfg pipeline.Config, opts Options) (Report, error) {
 	if opts.Time < 0 {
@@ -123,7 +124,8 @@ const (
 
 // lackOfTime returns the note for settings that are missing. The caller holds m.mu.
 func (m *measurement) lackOfTime() string {
-	// Ten turns take about as long as five first batches each, and have less than half of the time.
+	// Each of ten turns takes about five times the wait for the first batch, and the turns get less than
+	// half of the time.
 	needed := (120 * m.report.FirstBatch).Truncate(time.Minute) + time.Minute
 	if !m.streams || needed <= m.Time {
 		return shortOfTime
@@ -134,10 +136,10 @@ func (m *measurement) lackOfTime() string {
 // startSooner is the advice for a stream whose first batch is late.
 const startSooner = "lower Streaming.Lanes or Streaming.Window"
 
-// Parts of Options.Time.
+// Options.Time divided by these gives the durations.
 const (
-	firstPassPart = 5  // for the first pass, after its first batch
-	turnPart      = 36 // for a turn
+	firstEpochDivisor = 5  // for the first pass, after its first batch
+	turnDivisor       = 36 // for a turn
 )
 
 // If a setting is faster in its second turn, a cache may have filled in between.
@@ -156,7 +158,7 @@ type measurement struct {
 	mu      sync.Mutex
 	warm    bool   // whether the first pass has read a whole epoch
 	streams bool   // whether the data has streams; the first pass sets it
-	report  Report // what has been reached
+	report  Report // the results so far
 }
 
 // update changes the report.
@@ -190,7 +192,7 @@ func (m *measurement) noBatch() error {
 // run makes the first pass, and compares the settings.
 func (m *measurement) run(ctx context.Context) error {
 	m.Progress("reading the first epoch")
-	first, err := m.firstPass(ctx)
+	first, err := m.readFirstEpoch(ctx)
 	if err != nil {
 		return err
 	}
@@ -204,7 +206,7 @@ func (m *measurement) run(ctx context.Context) error {
 	return err
 }
 
-// compare gives each setting two turns: the first setting has the first and the last. It
+// compare gives each setting two turns, in the order A B C C B A, so that a trend favors none. It
 // leaves out the settings for which there is no time, and reports whether the speed was steady.
 func (m *measurement) compare(ctx context.Context, all []loader.Config) (steady bool, err error) {
 	turns := make([][]turn, len(all))
@@ -239,8 +241,8 @@ func (m *measurement) compare(ctx context.Context, all []loader.Config) (steady 
 // rise returns the speed of the last turn divided by the speed of the first.
 func rise(turns []turn) float64 { return turns[len(turns)-1].rate() / turns[0].rate() }
 
-// fairTurns returns the turns of each setting, without those that make the first setting look
-// worse than it is because the caches were colder. warm says that they were full from the start.
+// fairTurns returns the turns of each setting, without those that would be unfair to the first
+// setting, because its first turn ran with colder caches. warm says that the caches were full from the start.
 func fairTurns(turns [][]turn, warm bool) [][]turn {
 	first := turns[0]
 	latest := [][]turn{first[len(first)-1:]}

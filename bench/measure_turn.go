@@ -41,8 +41,8 @@ func (t *turn) addWait(wait time.Duration) {
 	}
 }
 
-// step takes as long as a training step, unless ctx ends. Timers are late, most of all if the
-// cores are busy, so the next steps make up for that.
+// step sleeps for the length of a training step, unless ctx ends. Timers fire late, most of all if the
+// cores are busy, so later steps sleep less to make up for that.
 func (t *turn) step(ctx context.Context, length time.Duration) {
 	t.due += length
 	if t.due <= t.stepped {
@@ -56,9 +56,9 @@ func (t *turn) step(ctx context.Context, length time.Duration) {
 	t.stepped += time.Since(began)
 }
 
-// firstPass opens the data and reads the first epoch, or a part of it. It reports what it has
-// reached, also if it fails.
-func (m *measurement) firstPass(ctx context.Context) (t turn, err error) {
+// readFirstEpoch opens the data and reads the first epoch, or a part of it. It updates the
+// report even if it fails.
+func (m *measurement) readFirstEpoch(ctx context.Context) (t turn, err error) {
 	peak := watchMemory()
 	began := time.Now()
 	p, err := m.open(ctx, m.cfg)
@@ -71,12 +71,12 @@ func (m *measurement) firstPass(ctx context.Context) (t turn, err error) {
 		m.streams = p.HasStreams()
 		r.FirstPass = speedOf(t)
 	})
-	err = m.readFirst(ctx, p, &t, began)
+	err = m.firstEpochLoop(ctx, p, &t, began)
 	t.elapsed = time.Since(began)
 	t.memory = peak()
 	err = errors.Join(err, p.Close())
 	t.stats = p.Stats()                     // work in the background counts once it has ended
-	t.stats.Wait = t.elapsed - t.stats.Work // with all of open, and a wait that was cut short
+	t.stats.Wait = t.elapsed - t.stats.Work // with all of open, and a wait that was interrupted
 	m.next = t.batches + t.setting.Prefetch
 	m.update(func(r *Report) {
 		m.warm = t.batches == p.Steps()
@@ -86,8 +86,8 @@ func (m *measurement) firstPass(ctx context.Context) (t turn, err error) {
 	return t, err
 }
 
-// readFirst is the loop of the first pass.
-func (m *measurement) readFirst(ctx context.Context, p *pipeline.Pipeline, t *turn, began time.Time) error {
+// firstEpochLoop is the loop of the first pass.
+func (m *measurement) firstEpochLoop(ctx context.Context, p *pipeline.Pipeline, t *turn, began time.Time) error {
 	if p.Steps() == 0 {
 		return errors.New("bench: an epoch has no batches: the data has no samples, or too few for a step")
 	}
@@ -101,7 +101,7 @@ func (m *measurement) readFirst(ctx context.Context, p *pipeline.Pipeline, t *tu
 		now := time.Now()
 		t.addWait(now.Sub(asked))
 		if t.batches == 1 {
-			end = now.Add(m.Time / firstPassPart)
+			end = now.Add(m.Time / firstEpochDivisor)
 			t.elapsed = max(1, now.Sub(began))
 			t.stats = p.Stats()
 			m.update(func(r *Report) { // in case the loop never ends
@@ -110,7 +110,7 @@ func (m *measurement) readFirst(ctx context.Context, p *pipeline.Pipeline, t *tu
 				r.Best = r.FirstPass
 			})
 		}
-		if t.batches <= t.setting.Workers { // these have all waited for the first files
+		if t.batches <= t.setting.Workers { // these batches have all waited for the first files
 			started = p.Stats()
 		}
 		t.step(ctx, m.StepTime)
@@ -152,7 +152,7 @@ func (m *measurement) turn(ctx context.Context, setting loader.Config) (t turn, 
 // readStream is the loop of a turn over streams. It begins with the first step, since a new pipeline
 // would have to transform all rows before a later one again.
 //
-// Lanes make their rows in blocks, and tend to finish together, so batches come in bursts. The clock
+// Lanes make many rows at a time, and tend to finish together, so batches come in bursts. The clock
 // starts and stops where a burst begins, or anywhere once the long waits have ended. It leaves out the
 // first burst, during which the lanes begin to work ahead.
 func (m *measurement) readStream(ctx context.Context, p *pipeline.Pipeline, t *turn) error {
@@ -181,7 +181,7 @@ func (m *measurement) readStream(ctx context.Context, p *pipeline.Pipeline, t *t
 			before = p.Stats()
 			t.due, t.stepped = 0, 0
 		}
-		if mayClock && t.elapsed > m.Time/turnPart {
+		if mayClock && t.elapsed > m.Time/turnDivisor {
 			t.stats = addStats(p.Stats(), before, -1)
 			return nil
 		}
@@ -195,7 +195,7 @@ var errNoMoreBatches = errors.New("bench: an epoch has no batches any more: open
 
 // read is the loop of a turn. Its clock starts when the workers have settled, and the batches that
 // they read ahead meanwhile are used up. Workers tend to finish together, so the clock starts and
-// stops at the same place in such a group.
+// stops at the same position in such a group.
 func (m *measurement) read(ctx context.Context, p *pipeline.Pipeline, t *turn) error {
 	var fetched atomic.Int64
 	fetch := func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
@@ -208,9 +208,9 @@ func (m *measurement) read(ctx context.Context, p *pipeline.Pipeline, t *turn) e
 		s.Stats = batches.Stats()
 		return s
 	}
-	slots := t.setting.Prefetch + 1
-	group := min(t.setting.Workers, slots)
-	length := m.Time / turnPart
+	inFlight := t.setting.Prefetch + 1
+	group := min(t.setting.Workers, inFlight)
+	length := m.Time / turnDivisor
 	steps := max(1, p.Steps())
 
 	var began, asked time.Time
@@ -224,7 +224,7 @@ func (m *measurement) read(ctx context.Context, p *pipeline.Pipeline, t *turn) e
 		taken++
 		if began.IsZero() {
 			ready := int(fetched.Load()) - taken
-			drained := ready < group || taken > 4*slots // or the workers outrun even an empty loop
+			drained := ready < group || taken > 4*inFlight // the workers may be faster than even an empty loop, and never drain
 			if taken <= group || !drained {
 				continue
 			}
@@ -234,10 +234,10 @@ func (m *measurement) read(ctx context.Context, p *pipeline.Pipeline, t *turn) e
 			t.addWait(now.Sub(asked))
 			t.elapsed = now.Sub(began)
 		}
-		wholeGroups := t.batches%group == 0 || t.due > 2*length // long steps don't allow them
+		wholeGroups := t.batches%group == 0 || t.due > 2*length // with long steps, whole groups would take too long
 		if t.elapsed > length && wholeGroups {
 			t.stats = addStats(stats(), before, -1)
-			m.next += taken + slots // the rows that were read ahead are in the caches
+			m.next += taken + inFlight // the rows that were read ahead are in the caches
 			return nil
 		}
 		t.step(ctx, m.StepTime)

@@ -41,10 +41,10 @@ func measureIndex(_ context.Context, c Config, _ *workload.Data, compare func(co
 	stored := rand.Perm(orderLen)
 	for _, order := range orders(orderLen) {
 		if err := compare(comparison{
-			workload: order.String(), measure: "order/index", against: "rand.Perm, stored", metric: timeEach(indexBlock, "ns"),
+			workload: order.String(), measure: "order/index", against: "rand.Perm, stored", metric: timeEach(indicesPerOp, "ns"),
 			value: index(order, c.Seed),
 			baseline: timed(func(n int) error {
-				for k := range n * indexBlock {
+				for k := range n * indicesPerOp {
 					if stored[k%orderLen] < 0 {
 						return errNegative
 					}
@@ -108,14 +108,14 @@ func comparePeerOrders(ctx context.Context, c Config, _ *workload.Data, compare 
 	return nil
 }
 
-// indexBlock is the number of samples in one repetition of index.
-const indexBlock = 1000
+// indicesPerOp is the number of samples in one repetition of index.
+const indicesPerOp = 1000
 
 // index returns an op that gets the samples of an order, epoch by epoch.
 func index(order sampler.Order, seed uint64) op {
 	at, epoch, next := order.Epoch(seed, 0), 0, 0
 	return timed(func(n int) error {
-		for range n * indexBlock {
+		for range n * indicesPerOp {
 			if at(next) < 0 {
 				return errNegative
 			}

@@ -21,8 +21,8 @@ import (
 
 // peerMeasures are the measures that other systems support.
 var peerMeasures = []measure{
-	{"load/loader", "", everyWorkload, onStages(comparePeerLoaders)},
-	{"ddp", "", "mnist", onStages(comparePeerDDP)},
+	{"load/loader", "", everyWorkload, onChain(comparePeerLoaders)},
+	{"ddp", "", "mnist", onChain(comparePeerDDP)},
 	{"order/epoch", "", noWorkload, comparePeerOrders},
 	{"allreduce", "", noWorkload, comparePeerAllReduce},
 }
@@ -125,7 +125,7 @@ func digest(d *workload.Data, steps []batch.Step) string {
 
 // peerArgs returns the arguments that tell a peer which samples to deliver. It
 // writes their order to a file, which is removed when p is closed.
-func peerArgs(p *stages) (args []string, err error) {
+func peerArgs(p *chain) (args []string, err error) {
 	dir, err := os.MkdirTemp("", "shardfeed-bench-")
 	if err != nil {
 		return nil, err
@@ -155,7 +155,7 @@ func photoArgs(d *workload.Data) ([]string, error) {
 	}, nil
 }
 
-func comparePeerLoaders(ctx context.Context, c Config, p *stages, compare func(comparison) error) error {
+func comparePeerLoaders(ctx context.Context, c Config, p *chain, compare func(comparison) error) error {
 	d := p.data
 	args, err := peerArgs(p)
 	if err != nil {
@@ -184,7 +184,7 @@ func comparePeerLoaders(ctx context.Context, c Config, p *stages, compare func(c
 
 // comparePeerDDP compares training, once with a loader and once on a fixed
 // batch.
-func comparePeerDDP(ctx context.Context, c Config, p *stages, compare func(comparison) error) error {
+func comparePeerDDP(ctx context.Context, c Config, p *chain, compare func(comparison) error) error {
 	d := p.data
 	args, err := peerArgs(p)
 	if err != nil {
@@ -193,7 +193,7 @@ func comparePeerDDP(ctx context.Context, c Config, p *stages, compare func(compa
 	defer nn.SetBLAS("", 1)
 	for world, name := range []string{"1 rank", "2 ranks"} {
 		world++
-		rank0, err := openStages(c, d, 0, world)
+		rank0, err := openChain(c, d, 0, world)
 		if err != nil {
 			return err
 		}

@@ -130,7 +130,7 @@ func (t task) joinAndLoad(ctx context.Context, ready func()) (err error) {
 // loadFirst opens the pipeline of a rank, calls ready when the first batch
 // arrives, and closes the pipeline.
 func loadFirst(ctx context.Context, c Config, d *workload.Data, rank, world int, ready func()) (err error) {
-	p, err := openStages(c, d, rank, world)
+	p, err := openChain(c, d, rank, world)
 	if err != nil {
 		return err
 	}

@@ -125,7 +125,7 @@ func startTraining(ctx context.Context, c Config, d *workload.Data, ranks int) (
 // prepareTraining prepares two operations for a setupFunc: a training step on
 // the next batch of the shards, and one on a fixed batch.
 func prepareTraining(ctx context.Context, c Config, d *workload.Data, g *local.Group) (work []func(int) error, free func() error, err error) {
-	p, err := openStages(c, d, g.Rank(), g.Size())
+	p, err := openChain(c, d, g.Rank(), g.Size())
 	if err != nil {
 		return nil, nil, err
 	}

@@ -43,8 +43,8 @@ func measureRemoteStart(ctx context.Context, c Config, _ *workload.Data, compare
 }
 
 // firstStep measures the bytes that are served until a rank has its first batch. To spare the
-// disk, it gives up after twice the target.
-func (shape remoteShape) firstStep(ctx context.Context, c Config, target int64) (Result, error) {
+// disk, it gives up once twice the limit has been served.
+func (shape remoteShape) firstStep(ctx context.Context, c Config, limit int64) (Result, error) {
 	s, err := shape.newStore(ctx, c.Dir)
 	if err != nil {
 		return Result{}, err
@@ -57,7 +57,7 @@ func (shape remoteShape) firstStep(ctx context.Context, c Config, target int64) 
 	defer cancel(nil)
 	tooMuch := errors.New("too many bytes were served")
 	s.server.SetHook(func(_ int, w http.ResponseWriter, _ *http.Request) http.ResponseWriter {
-		if s.server.Bytes("") > 2*target {
+		if s.server.Bytes("") > 2*limit {
 			cancel(tooMuch)
 		}
 		return w
@@ -70,7 +70,7 @@ func (shape remoteShape) firstStep(ctx context.Context, c Config, target int64) 
 	} else if err != nil {
 		return Result{}, err
 	}
-	return withTarget("remote/start", what, float64(served)/1e9, float64(target)/1e9, "GB"), nil
+	return withTarget("remote/start", what, float64(served)/1e9, float64(limit)/1e9, "GB"), nil
 }
 
 func (s *store) bytesUntilFirstBatch(ctx context.Context, cfg pipe.Config) (int64, error) {

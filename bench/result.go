@@ -28,7 +28,8 @@ type Result struct {
 	Spread float64 `json:"-"`
 }
 
-// Target is the baseline of results whose AgainstValue is the highest acceptable Value.
+// Target is the value of Result.Against if the baseline is a fixed limit, and not a measurement.
+// AgainstValue is then the highest acceptable Value.
 const Target = "the target"
 
 func withTarget(measure, workload string, value, target float64, unit string) Result {

@@ -103,7 +103,7 @@ func measureScaleOrder(_ context.Context, c Config, _ *workload.Data, compare fu
 			op: func(n int) op { return newEpoch(order.of(n), c.Seed) },
 		}
 		samples := series{
-			name: "index, " + order.name, noun: "samples", metric: timeEach(indexBlock, "ns"),
+			name: "index, " + order.name, noun: "samples", metric: timeEach(indicesPerOp, "ns"),
 			op: func(n int) op { return index(order.of(n), c.Seed) },
 		}
 		if err := errors.Join(epochs.run("scale/order", order.sizes, compare), samples.run("scale/order", order.sizes, compare)); err != nil {
@@ -121,7 +121,7 @@ func (c Config) upTo(limit int, sizes []int) []int {
 // measureScaleShards measures the same rows in few large files and in many
 // small ones.
 func measureScaleShards(ctx context.Context, c Config, d *workload.Data, compare func(comparison) error) (err error) {
-	pipelines, gathers := map[int]*stages{}, map[int]op{}
+	pipelines, gathers := map[int]*chain{}, map[int]op{}
 	defer func() {
 		for _, p := range pipelines {
 			err = errors.Join(err, p.close())
@@ -138,7 +138,7 @@ func measureScaleShards(ctx context.Context, c Config, d *workload.Data, compare
 		if err != nil {
 			return err
 		}
-		p, err := openStages(c, data, 0, 1)
+		p, err := openChain(c, data, 0, 1)
 		if err != nil {
 			return err
 		}
@@ -225,7 +225,7 @@ func measureScaleRanks(ctx context.Context, c Config, d *workload.Data, compare 
 // prepareLoadAndReduce prepares two operations: loading a batch, and an
 // all-reduce of 1 MiB.
 func prepareLoadAndReduce(ctx context.Context, c Config, d *workload.Data, g *local.Group) (work []func(int) error, free func() error, err error) {
-	p, err := openStages(c, d, g.Rank(), g.Size())
+	p, err := openChain(c, d, g.Rank(), g.Size())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -265,7 +265,7 @@ func measureScaleCold(ctx context.Context, c Config, d *workload.Data, compare f
 }
 
 func readEpoch(ctx context.Context, c Config, d *workload.Data) (err error) {
-	p, err := openStages(c, d, 0, 1)
+	p, err := openChain(c, d, 0, 1)
 	if err != nil {
 		return err
 	}

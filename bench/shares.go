@@ -30,7 +30,7 @@ func measureShares(ctx context.Context, c Config, _ *workload.Data, compare func
 	return nil
 }
 
-// shares measures what one machine downloads, beside the most that it should.
+// shares measures what one machine downloads, for each number of machines.
 func (s *store) shares(ctx context.Context, cfg pipe.Config, machines ...int) (results []Result, err error) {
 	add := func(what string, percent, target float64) {
 		r := Result{Workload: fmt.Sprintf("%s, 1 of %d, %s", s.suffix, cfg.World, what), Measure: "shares", Value: percent, Unit: "percent"}
@@ -46,7 +46,7 @@ func (s *store) shares(ctx context.Context, cfg pipe.Config, machines ...int) (r
 			return nil, err
 		}
 		target := 115 / float64(n)
-		if s.copies/n < 14 { // the shards at both ends of a share count for more
+		if s.copies/n < 14 { // in a small share, the partly used shards at its ends weigh more
 			target = 200 / float64(n)
 		}
 		add("before the first batch", d.first, 5)

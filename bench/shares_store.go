@@ -14,7 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// store is a loopback server with many stamped copies of a shard. They are divided evenly among
+// store is a loopback server with many copies of a shard, which differ by a stamp: see shares_rows.go.
+// They are divided evenly among
 // some sources, in order, and each source has an index.
 type store struct {
 	shardFile

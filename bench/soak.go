@@ -32,7 +32,7 @@ type soakRun struct {
 	script                   string
 	cacheSize                int64
 	saveEvery, validateEvery int // steps
-	lives                    int // of rank 1
+	lives                    int // how often rank 1 is started
 	readingsPerLife          int
 }
 
@@ -124,7 +124,7 @@ func (run soakRun) measure(ctx context.Context, c Config) (_ []Result, err error
 	return append(run.judge(readings), speed, resume), nil
 }
 
-// reading is what the ranks hold at one moment.
+// reading is the resources that the ranks use at one moment.
 type reading struct {
 	memory, cache float64 // MB
 	descriptors   float64
@@ -135,7 +135,7 @@ func takeReading(processes *family, cache string) reading {
 	return reading{memory: float64(memory) / 1e6, cache: float64(diskUsage(cache)) / 1e6, descriptors: float64(descriptors)}
 }
 
-// diskUsage returns the bytes below a directory. Each entry counts as at least one block, so that
+// diskUsage returns the bytes below a directory. Each entry counts as at least 4 KiB, so that
 // a leak of empty files shows.
 func diskUsage(dir string) (bytes int64) {
 	filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
@@ -147,7 +147,8 @@ func diskUsage(dir string) (bytes int64) {
 	return bytes
 }
 
-// judge compares the medians of the second and the last sixth of the readings.
+// judge checks that nothing grows. It compares the median of the last sixth of the readings with that of
+// the second sixth. The first sixth is the warm-up.
 func (run soakRun) judge(readings []reading) []Result {
 	const tolerance = 1.05
 	sixth := len(readings) / 6
