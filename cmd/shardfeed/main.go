@@ -71,8 +71,12 @@ func run(args []string, failpoint func(name string)) int {
 func newRoot(failpoint func(name string)) *cobra.Command {
 	showVersion := false
 	root := &cobra.Command{
-		Use:           "shardfeed",
-		Short:         "Load sharded training data, and train on several ranks",
+		Use:   "shardfeed",
+		Short: "Load sharded training data, and train on several ranks",
+		Long: `Load sharded training data, and train on several ranks.
+
+Results go to standard output, and progress and warnings to standard error. The
+exit status is 0 for success, 1 for a failure, and 2 for wrong usage.`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		RunE: func(*cobra.Command, []string) error {

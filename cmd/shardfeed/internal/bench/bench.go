@@ -37,29 +37,30 @@ func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "bench",
 		Short: "Measure the speed of loading and training",
-		Long: `Measure each stage of loading and training, and compare it with a limit of this
-machine. For example, it compares copying rows with memcpy, and training with
-the same steps on a fixed batch. A ratio above 1 means better than the limit.
-Ratios depend less on the machine than absolute values.
+		Long: `Measure the speed of your own data, or of shardfeed itself.
 
-The first run writes test data below the user's cache directory, or --dir.
-Every byte of an epoch is verified before its speed is measured.
+With --data, measure a data set of yours: the time to the first batch, the speed
+with a few settings of workers and prefetch, and the bottleneck. --time limits
+the whole run, to 50s by default. --json, --plot and --seed also apply.
 
-With --against the exit status is 1 if a ratio is worse than in an earlier run,
+Without --data, measure each stage of loading and training on generated data,
+and compare it with a limit of this machine. For example, copying rows is
+compared with memcpy, and training with the same steps on a fixed batch. A ratio
+above 1 means better than the limit. Ratios depend less on the machine than
+absolute values. The first run writes the data below the user's cache directory,
+or --dir. Every byte of an epoch is verified before its speed is measured.
+
+With --against, the exit status is 1 if a ratio is worse than in an earlier run,
 beyond noise.
 
-The measures remote and soak read from a loopback server, and print each figure
-beside its target. soak trains for 30 minutes, or for --time.
+Some measures run only if --measure names them: see --list. remote counts what
+ranks download from a server on this machine. soak checks that memory, open
+files and the cache don't grow during 30 minutes of training, or during --time.
 
-With --recipes it measures whole recipes in a Python loop beside other loaders,
-which bench/peers/setup installs, and prints Markdown tables. Then --list,
---clean, --json, --plot and --draw apply to the recipes, and --time is 1s by
-default.
-
-With --data it measures your own data instead: the time to the first batch, the
-speed with a few settings of workers and prefetch, and the bottleneck. Then
---json, --plot and --seed apply to that, and --time limits the whole run, to 50s
-by default.`,
+With --recipes, measure whole Python programs beside other loaders, and print
+Markdown tables. Install those first, with bench/peers/setup in a clone of
+shardfeed. --list, --clean, --json, --plot and --draw then apply to the recipes,
+and --time is 1s by default.`,
 		Example: `  shardfeed bench --data photos --image-size 224 --step-time 50ms
   shardfeed bench --list
   shardfeed bench --workload image --measure load

@@ -33,7 +33,7 @@ type recipeOptions struct {
 func (r *recipeOptions) add(f *pflag.FlagSet) {
 	f.StringSliceVar(&r.names, "recipes", nil, "measure whole recipes in a Python loop beside other loaders; select some with --recipes=train,csv")
 	f.Lookup("recipes").NoOptDefVal = "all"
-	f.IntVar(&r.rounds, "rounds", 5, "paired runs of each recipe")
+	f.IntVar(&r.rounds, "rounds", 5, "how often each recipe runs, in turns with the other loaders")
 	cli.OutputVar(f, &r.results, "results", "JSON file that collects the results of recipes (default results.json beside their data)")
 	f.BoolVar(&r.tiny, "tiny", false, "run recipes on little data, to test the setup")
 }

@@ -12,8 +12,8 @@ import (
 // everythingBelow matches the end of a pattern such as raw/**/*. A single * also matches directories.
 var everythingBelow = lazy.Regexp(`(/\*\*?)*/?$`)
 
-// CheckApart refuses an output in a store that a source would list. Its shards appear one by one,
-// so other parts, or a run after a kill, couldn't open the source.
+// CheckApart refuses an output in an object store if it lies below one of the sources. Its shards appear
+// one by one, so other parts, or a run after a kill, would find them among the source's files.
 func CheckApart(sources []string, out string) error {
 	if !scheme.IsStore(out) {
 		return nil

@@ -53,7 +53,7 @@ type renamedError struct {
 func (e renamedError) Error() string { return e.text }
 func (e renamedError) Unwrap() error { return e.cause }
 
-// Closing calls close, and stores its error in *err unless that has one. It is for
+// Closing calls close, and stores its error in *err unless *err is already set. It is for
 // defer statements.
 func Closing(err *error, close func() error) {
 	closeErr := close()

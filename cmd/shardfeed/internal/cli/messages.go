@@ -18,7 +18,7 @@ func Say(format string, args ...any) {
 	fmt.Fprintln(os.Stderr, "shardfeed:", printable.Text(fmt.Sprintf(format, args...)))
 }
 
-// Warn prints a warning of a library, in the terms of cmd.
+// Warn prints a warning of a library, with the flags of cmd in place of Go's names: see WithFlags.
 func Warn(cmd *cobra.Command, message string) {
 	Say("warning: %s", WithFlags(cmd, message))
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// A log gets a line when work has taken this long, and then at this interval.
+// If standard error is no terminal, it gets a line when work has taken this long, and then at this interval.
 const firstLogLine, logInterval = 10 * time.Second, 30 * time.Second
 
 // ProgressBar shows progress on the last line of standard error, if that is a
@@ -24,7 +24,7 @@ type ProgressBar struct {
 	Format string // for Set, with verbs for the numbers done and total
 
 	began time.Time
-	first int       // done at the first call of Set, which an earlier run has done
+	first int       // the value of done at the first call of Set: the work of earlier runs
 	shown time.Time // zero if the line is clear
 	due   time.Time // of the next line in a log
 }
@@ -104,7 +104,7 @@ func ShowProgress(cmd *cobra.Command, opts *shards.Options) (done func()) {
 	return func() { locked(bar.Clear) }
 }
 
-// progressLine has the source last, since a terminal cuts the line.
+// progressLine formats progress. The source comes last, because a long line is truncated.
 func progressLine(doing string, p shards.Progress) string {
 	if p.Waiting != "" && p.Bytes == 0 {
 		return "waiting: " + p.Waiting

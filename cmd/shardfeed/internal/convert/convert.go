@@ -43,20 +43,20 @@ func newConvert() *cobra.Command {
 		Use:   "convert SOURCE… --out DIR",
 		Short: "Convert any data set to shards",
 		Long: `Write a data set to Arrow IPC shards with checksums. A source is a file, a
-directory, a pattern or a URL, as for inspect. Several sources make one data set.
-Its rows are in the order of the files' names, and each file is read once.
+directory, a pattern or a URL, as for inspect. Several sources make one data
+set. Its rows are in the order of the files' names, and each file is read once.
 
 The output directory appears when it is complete. A conversion that fails or is
 interrupted leaves nothing behind.
 
 With --part i/n, each of n processes writes a share of the shards, for example
 in a Slurm array: i is from 0 to n-1. The last one that ends completes the
-output, which is the same as that of one process. If a process was killed, run it
-again.
+output, which is the same as that of one process. If a process was killed, run
+it again.
 
-DIR may be an s3://, gs:// or az:// URL. Each shard is then uploaded while the next
-is written, and the parts need no shared disk. Readers refuse the shards until
-all are there.`,
+DIR may be an s3://, gs:// or az:// URL. Each shard is then uploaded while the
+next is written, and the parts need no shared disk. Readers refuse the shards
+until all are there.`,
 		Example: `  shardfeed convert s3://bucket/train/*.parquet --out data/train
   shardfeed convert corpus --out gs://bucket/train
   shardfeed convert photos --out data --split test=0.1 --shuffle
@@ -66,8 +66,8 @@ all are there.`,
 	f := cmd.Flags()
 	cli.TargetVar(f, &o.out, "out", "output directory or URL, which must be empty or not exist")
 	f.IntVar(&o.Rows, "rows", 0, "rows in a shard")
-	f.StringVar(&o.size, "size", "128MB", "about the size of a shard, if --rows isn't set")
-	f.StringToStringVar(&o.split, "split", nil, "random shares of the rows for other directories, as in test=0.1; the others go to train")
+	f.StringVar(&o.size, "size", "128MB", "approximate size of a shard, if --rows isn't set")
+	f.StringToStringVar(&o.split, "split", nil, "divide the rows at random among subdirectories, as in test=0.1; the remaining rows go to train")
 	f.BoolVar(&o.Shuffle, "shuffle", false, "shuffle the rows")
 	f.Uint64Var(&o.Seed, "seed", 0, "seed of --shuffle and --split")
 	f.StringSliceVar(&o.columns, "columns", nil, "names of the columns to write (default all)")
@@ -115,7 +115,7 @@ func (o *convertOptions) run(cmd *cobra.Command, sources []string) (err error) {
 	}
 	ctx := upload.WithSession(cmd.Context(), o.Warn)
 	if upload.IsURL(o.out) {
-		upload.AssumeReachable(ctx, o.out) // it has answered Check
+		upload.AssumeReachable(ctx, o.out) // the store has just answered Check
 	}
 	opts := shards.Options{Columns: o.columns, Nulls: true}
 	path, err := joinPaths(sources)

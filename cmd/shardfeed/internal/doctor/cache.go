@@ -37,7 +37,7 @@ func cacheChecks() []check {
 	return []check{location, budget, contents}
 }
 
-// defaultBudget describes the budget of a cache that has no limit, and has some bytes.
+// defaultBudget describes the budget of a cache whose size the user hasn't limited. used is its current size.
 func defaultBudget(root string, used int64) check {
 	budget := check{"cache", "budget", ok, "a tenth of the disk stays free", ""}
 	free, size := cachedir.DiskFree(root)

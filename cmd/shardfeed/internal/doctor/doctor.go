@@ -34,8 +34,8 @@ CPUs, memory, GPUs with their driver and libraries, what a cluster says about
 this process, and the cache.
 
 With --ranks, start it as you start the training: srun shardfeed doctor --ranks.
-Then the ranks connect as in a run, and compare their clocks and directories. One
-rank on each machine reports.
+Then the ranks connect as in a run, and compare their clocks and directories.
+One rank on each machine reports.
 
 With --need the exit status is 1 if one of the named checks is missing: gpu,
 nccl, cublas, openblas, turbojpeg, deflate or webp.`,

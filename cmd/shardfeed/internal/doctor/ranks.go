@@ -56,7 +56,7 @@ func (c cluster) connectRanks(ctx context.Context) (found []check, err error) {
 	return compareRanks(peers, s.World().Addr, c.dir, writeErr), nil
 }
 
-// ask returns what the ranks say about themselves and a file of rank 0.
+// ask collects what each rank reports about itself, and whether it sees a file of rank 0.
 func (c cluster) ask(ctx context.Context, s *rendezvous.Store, file string) ([]peer, error) {
 	asked := time.Now()
 	if err := s.Set(ctx, "file", []byte(file)); err != nil {

@@ -16,7 +16,7 @@ type check struct {
 	Name    string `json:"check"`
 	Status  string `json:"status"`
 	Found   string `json:"found"`
-	Fix     string `json:"fix,omitempty"` // what it is for, and how to install it
+	Fix     string `json:"fix,omitempty"` // what the missing thing is for, and how to install it
 }
 
 // Values of check.Status.

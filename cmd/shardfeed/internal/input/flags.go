@@ -19,7 +19,7 @@ import (
 )
 
 // LanesUsage is the help of the flag --lanes.
-const LanesUsage = "most shards that all ranks read at the same time (0 means 128 for --order interleaved, 1024 for streaming)"
+const LanesUsage = "number of lanes: all ranks together read at most this many shards at a time (0 means 128 for --order interleaved, 1024 for streaming)"
 
 // Flags has the values of the flags that say how to read data, such as --split and --fill.
 type Flags struct {
@@ -37,8 +37,8 @@ func New(cmd *cobra.Command) *Flags {
 	}}
 }
 
-// Define defines the flags in set. If the command uses the name split or config for
-// something else, it lists that in taken, and the flag becomes --data-split or --data-config.
+// Define defines the flags in set. If the command has its own flag split or config, list that
+// name in taken. The flag defined here then becomes --data-split or --data-config.
 func (f *Flags) Define(set *pflag.FlagSet, taken ...string) {
 	free := func(name string) string {
 		if slices.Contains(taken, name) {
@@ -47,8 +47,8 @@ func (f *Flags) Define(set *pflag.FlagSet, taken ...string) {
 		return name
 	}
 	set.StringVar(&f.Split, free("split"), "", "split to read, such as train, train+test or all")
-	set.StringVar(&f.Config, free("config"), "", "subset to read, among the configs of the data set card")
-	set.Var(&columnsValue{kind: "NUMBER", set: f.setFill, allowAll: true}, "fill", "numbers or text for nulls, as in age=0,city=unknown, or one for all columns")
+	set.StringVar(&f.Config, free("config"), "", "subset to read, among the configs in a Hugging Face data set card")
+	set.Var(&columnsValue{kind: "NUMBER", set: f.setFill, allowAll: true}, "fill", "replace nulls by a number or text, as in age=0,city=unknown; a value without a column applies to all")
 	set.IntVar(&f.SkipBad, "skip-bad", 0, "leave out up to this many samples that can't be read")
 	set.Var(cacheSizeValue{}, "cache-size", "disk space for decoded data, such as 500GB (default: all but a tenth of the disk)")
 	set.DurationVar(&f.Timeout, "data-timeout", 0, "how long to wait for a store that is down (default 5m)")
@@ -57,11 +57,11 @@ func (f *Flags) Define(set *pflag.FlagSet, taken ...string) {
 	set.StringVar(&f.Orient, "orient", "", "for JSON: the `LAYOUT`: records, columns, index, split, table, values or row (default: detected)")
 	set.Var(&columnsValue{kind: "TYPE", set: f.setType}, "types", "types of columns: city=category, and for CSV also zip=string and others")
 	set.Var(&csvValue{settings: f.CSV}, "csv", "for CSV: settings of pandas.read_csv, as in skiprows=2,encoding=cp1252")
-	set.IntVar(&f.Tokens, "tokens", 0, "for files of tokens: how many a row has (default 1024)")
-	set.TextVar(&f.TokenType, "token-type", batch.Type(0), "for files of tokens that don't say it: uint16, uint32 or another type")
+	set.IntVar(&f.Tokens, "tokens", 0, "for files of tokens: the number of tokens in a row (default 1024)")
+	set.TextVar(&f.TokenType, "token-type", batch.Type(0), "for files of tokens that don't store their type: uint16, uint32 or another type")
 	set.BoolVar(&f.Documents, "documents", false, "for files of tokens: end rows where documents end")
-	set.IntVar(&f.EndOfText, "end-of-text", 0, "with --documents: the token that ends each, such as 50256")
-	set.StringVar(&f.Marker, "marker", "", "with --documents: whether that token comes first or last in each (default: as the data suggests)")
+	set.IntVar(&f.EndOfText, "end-of-text", 0, "with --documents: the token that separates documents, such as 50256")
+	set.StringVar(&f.Marker, "marker", "", "with --documents: whether that token comes first or last in a document (default: detected)")
 }
 
 func (f *Flags) setFill(column, text string) error {

@@ -12,8 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Open opens a data set as the flags say, and shows the progress. From own it takes the
-// options that the command decides: Columns, Nulls, Cache, Warn, Unread, and Split if
+// Open opens a data set as the flags say, and shows the progress. own has the options that the
+// command sets itself: Columns, Nulls, Cache, Warn, Unread, and Split if
 // that is set.
 func (f *Flags) Open(ctx context.Context, path string, own shards.Options) (*shards.Table, error) {
 	opts := f.Options

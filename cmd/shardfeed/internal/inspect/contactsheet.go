@@ -32,7 +32,7 @@ const (
 )
 
 // contactSheet returns a PNG file with images from all over a table, each above its label.
-// If an image can't be decoded, its place is red.
+// If an image can't be decoded, its cell is red.
 func contactSheet(ctx context.Context, table *shards.Table) ([]byte, error) {
 	columns := table.Columns()
 	pictures := slices.IndexFunc(columns, hasImages)
@@ -62,11 +62,11 @@ func contactSheet(ctx context.Context, table *shards.Table) ([]byte, error) {
 		if labels >= 0 {
 			label = cell(b.Layout.At(b.Slab, labels).Row(0), describeColumn(columns[labels]))
 		}
-		place := image.Rectangle{corner, corner.Add(image.Pt(cellSize, cellSize))}.Inset(cellMargin)
+		area := image.Rectangle{corner, corner.Add(image.Pt(cellSize, cellSize))}.Inset(cellMargin)
 		if picture, err := pictureOf(b.Layout.At(b.Slab, pictures).Row(0), columns[pictures]); err == nil {
-			drawPicture(sheet, picture, place)
+			drawPicture(sheet, picture, area)
 		} else {
-			draw.Draw(sheet, place, image.NewUniform(color.RGBA{255, 200, 200, 255}), image.Point{}, draw.Src)
+			draw.Draw(sheet, area, image.NewUniform(color.RGBA{255, 200, 200, 255}), image.Point{}, draw.Src)
 			label = fmt.Sprintf("row %d: bad image", row)
 		}
 		b.Release()
@@ -133,15 +133,15 @@ func pictureOf(row batch.Column, c shards.Column) (image.Image, error) {
 	return picture, nil
 }
 
-// drawPicture draws an image as large as fits into a place. Small images get larger pixels.
-func drawPicture(sheet draw.Image, picture image.Image, place image.Rectangle) {
+// drawPicture draws an image as large as fits into a cell. Small images get larger pixels.
+func drawPicture(sheet draw.Image, picture image.Image, area image.Rectangle) {
 	size := picture.Bounds().Size()
-	scale := min(float64(place.Dx())/float64(size.X), float64(place.Dy())/float64(size.Y))
+	scale := min(float64(area.Dx())/float64(size.X), float64(area.Dy())/float64(size.Y))
 	scaler := draw.Interpolator(draw.BiLinear)
 	if scale > 1 {
 		scaler = draw.NearestNeighbor
 	}
 	width, height := max(1, int(scale*float64(size.X))), max(1, int(scale*float64(size.Y)))
-	corner := place.Min.Add(image.Pt((place.Dx()-width)/2, (place.Dy()-height)/2))
+	corner := area.Min.Add(image.Pt((area.Dx()-width)/2, (area.Dy()-height)/2))
 	scaler.Scale(sheet, image.Rectangle{corner, corner.Add(image.Pt(width, height))}, picture, picture.Bounds(), draw.Src, nil)
 }

@@ -31,13 +31,13 @@ func newInspect() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "inspect PATH",
 		Short: "Show the columns and first rows of a data set",
-		Long: `Show the columns of a data set and its first rows. PATH is a file, a
-directory, a pattern or a URL. Data that isn't Arrow is decoded first, and kept for
-later runs.
+		Long: `Show the columns of a data set and its first rows. PATH is a file, a directory,
+a pattern or a URL. Data that isn't Arrow is decoded first, and kept for later
+runs.
 
-With --digest, print the SHA-256 of each column's values, one row after the other:
-numbers are little-endian, text and bytes as they are, booleans one byte each, and
-images RGB pixels.`,
+With --digest, print the SHA-256 of each column's values, one row after the
+other: numbers are little-endian, text and bytes as they are, booleans one byte
+each, and images RGB pixels.`,
 		Example: `  shardfeed inspect data/train
   shardfeed inspect --json --digest mnist/train
   shardfeed inspect --columns label,image.path mnist/train

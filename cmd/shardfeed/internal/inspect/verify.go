@@ -25,9 +25,10 @@ func newVerify() *cobra.Command {
 		Use:   "verify PATH…",
 		Short: "Check data for damage",
 		Long: `Read data sets completely, decode their images, compare shards with the
-checksums in index.json, if there is one, and print a line for each bad file. Files
-that other commands can't read are bad, too. All splits and configs are read, unless
-you choose one. Files that look like data and aren't read are listed.
+checksums in index.json, if there is one, and print a line for each bad file.
+Files that other commands can't read are bad, too. All splits and configs are
+read, unless you choose one. Files that look like data and aren't read are
+listed.
 
 The exit status is 1 if a file is bad.`,
 		Example: `  shardfeed verify data/train data/test

@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// newFeed returns the command that Python's Loader starts, and that its Datasets share.
+// newFeed returns the command that runs feed.Serve, or with a flag feed.ServeTables or feed.ServeImages.
 func newFeed() *cobra.Command {
 	var tablesOf, imagesOf int
 	cmd := &cobra.Command{

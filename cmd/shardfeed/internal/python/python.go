@@ -1,5 +1,6 @@
 // Package python has the hidden commands that the Python package starts: feed for its
-// Loader and Dataset, and write and consumed for its functions of these names.
+// Loader, Dataset and image transforms (see package feed), write for shardfeed.write (see package
+// writing), and consumed for shardfeed.consumed.
 package python
 
 import "github.com/spf13/cobra"

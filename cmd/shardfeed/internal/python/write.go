@@ -75,7 +75,8 @@ func newWrite() *cobra.Command {
 	return cmd
 }
 
-// check is writing.Check for the source whose paths are in the input, as a list in JSON.
+// check checks that out can be written, and doesn't lie inside the source. The input has the source's paths,
+// as a list in JSON.
 func check(ctx context.Context, out string, again bool, input io.Reader) error {
 	var sources []string
 	if err := json.NewDecoder(input).Decode(&sources); err != nil {
@@ -88,7 +89,7 @@ func check(ctx context.Context, out string, again bool, input io.Reader) error {
 }
 
 // warnTo returns a function that prints warnings to a descriptor, or nowhere if that is 0. They can't go
-// to standard error, which Python reads at the end, and takes for the error.
+// to standard error, because Python reads that at the end, as the message of an error.
 func warnTo(descriptor int) func(string) {
 	var w io.Writer = io.Discard
 	if descriptor != 0 {

@@ -57,11 +57,19 @@ func Command() *cobra.Command {
 		Long: `Print the numbers of the samples that a rank visits in an epoch, in order, one
 per line. They include the padding that makes the ranks equal.
 
+The orders are:
+  shuffled        a full shuffle, new in each epoch
+  interleaved     shuffles within a few shards at a time, for large data
+  streaming:auto  each machine reads only its share of the shards
+  streaming       the same, with up to 1024 lanes, or up to --lanes
+  torch           the order of PyTorch's DistributedSampler
+  sequential      the stored order
+
 The order is computed, not stored, so --skip takes no time, except for
 --order torch.
 
---where STEP:ROW prints a single sample: the one in row ROW of the rank's part of
-global batch STEP. --when SAMPLE does the reverse, for all ranks. Both count
+--where STEP:ROW prints a single sample: the one in row ROW of the rank's part
+of global batch STEP. --when SAMPLE does the reverse, for all ranks. Both count
 from 0 and need the --global of the run.
 
 --report shows how well the order mixes the shards, and how many shards a rank

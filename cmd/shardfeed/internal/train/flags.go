@@ -73,7 +73,7 @@ func (o *options) dataFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.data, "data", "", "data set with the columns image and label, or a folder of images with a folder for each class (default MNIST)")
 	o.input.Define(f, "config")
 	f.IntVar(&o.classes, "classes", 10, "number of classes, if the data doesn't name them; labels start at 0")
-	f.IntVar(&o.imageSize, "image-size", 0, "scale image files to this height and width, and cut off edges (default: all have the size of the first)")
+	f.IntVar(&o.imageSize, "image-size", 0, "scale image files to this height and width, and crop the edges (default: all have the size of the first)")
 	f.IntVar(&o.globalBatch, "global-batch", 128, "samples of a step, on all ranks together")
 	f.Uint64Var(&o.seed, "seed", 0, "seed of the sample order, the initial weights and dropout")
 	f.StringVar(&o.order, "order", "keyed", "order of the samples: shuffled (or keyed), interleaved (or lanes), streaming, streaming:auto, torch or sequential")

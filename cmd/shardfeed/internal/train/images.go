@@ -23,7 +23,7 @@ type images struct {
 	*pipeline.Pipeline
 	imageSet
 	selected []int // the row of each sample, or nil for all rows
-	labels   []int // the training data's number for each class, or nil if they are the same
+	labels   []int // maps this table's class numbers to those of the training data; nil if they are equal
 	upright  bool  // whether EXIF orientation is applied
 	skipBad  int   // the value of --skip-bad
 
@@ -166,7 +166,7 @@ func (i *images) replaced() []int {
 }
 
 // checkReplaced fails on all ranks if they have replaced more than --skip-bad samples
-// together. So the result doesn't depend on their number.
+// together. So the result doesn't depend on the number of ranks.
 func (o *options) checkReplaced(ctx context.Context, group trainer.AllGatherer, sets ...*images) error {
 	if o.input.SkipBad == 0 {
 		return nil

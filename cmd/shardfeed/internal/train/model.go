@@ -101,7 +101,7 @@ func (o *options) freezeParams(net []nn.Layer) error {
 // newOptimizer returns the optimizer for a run of the given number of updates.
 func (o *options) newOptimizer(updates int) trainer.Optimizer {
 	rate := optim.Constant(o.lr)
-	after := max(1, updates-o.warmup) // the warm-up; a short run may end in it
+	after := max(1, updates-o.warmup) // updates after the warm-up; a short run may have none
 	switch o.schedule {
 	case "linear":
 		rate = optim.Linear(o.lr, after)

@@ -71,7 +71,7 @@ func (o *options) train(ctx context.Context, world rendezvous.World, b device.Ba
 	samples := samplesLog{dir: o.samplesLog, rank: world.Rank}
 	defer cli.Closing(&err, samples.Close)
 	if world.Rank == 0 && o.samplesLog != "" {
-		if err := cutSamplesLogs(o.samplesLog, begin.Saved); err != nil {
+		if err := truncateSamplesLogs(o.samplesLog, begin.Saved); err != nil {
 			return err
 		}
 	}

@@ -67,7 +67,7 @@ func (r *reporter) epoch(epoch int, loss float64, score nn.Score) error {
 	case r.json == nil:
 		r.bar.Clear()
 		trained := ""
-		if !math.IsNaN(loss) { // it is if a resumed run only had to evaluate the epoch
+		if !math.IsNaN(loss) { // it is NaN if a resumed run only had to evaluate the epoch
 			trained = fmt.Sprintf("loss %.4f, ", loss)
 		}
 		_, err := fmt.Fprintf(os.Stderr, "epoch %d of %d: %stest accuracy %.2f %%\n", epoch+1, r.epochs, trained, 100*accuracy)

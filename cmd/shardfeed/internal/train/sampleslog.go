@@ -18,17 +18,17 @@ import (
 type samplesLog struct {
 	dir  string // "" means no log
 	rank int
-	file *os.File // opened at the first step, after rank 0 has cut all logs
+	file *os.File // opened at the first step, after rank 0 has truncated all logs
 	line []byte
 }
 
 // samplesLogs matches the names of log files.
 var samplesLogs = lazy.Regexp(`^rank-\d+\.txt$`)
 
-// cutSamplesLogs removes the steps from the cursor on from all logs in dir,
-// since the run will write them again. A former run may have had more ranks.
+// truncateSamplesLogs truncates all logs in dir at the cursor, since the run
+// will write the later steps again. An earlier run may have had more ranks.
 // Rank 0 calls it before any rank writes, and locks dir.
-func cutSamplesLogs(dir string, at sampler.Cursor) error {
+func truncateSamplesLogs(dir string, at sampler.Cursor) error {
 	if err := os.MkdirAll(dir, 0o777); err != nil {
 		return fmt.Errorf("--samples-log: %w", err)
 	}

@@ -16,7 +16,7 @@ import (
 // preemption ends the training with a checkpoint when a scheduler announces with a
 // signal that it will end the job.
 type preemption struct {
-	ctx  context.Context // ends at other signals, and before save is set
+	ctx  context.Context // ends at other signals, and at a scheduler's signal while save is false
 	save atomic.Bool     // whether there is something to save
 	stop chan struct{}   // closed when the training should stop
 	end  func()

@@ -75,7 +75,7 @@ func (o *options) splitPaths(ctx context.Context) (train dataSplit, tests []data
 	}
 	train.split = cmp.Or(chosen, "train")
 	for _, name := range testSplits {
-		if ok && found.Splits[name] != "" && !splitname.Has(train.split, name) { // else it trains on that split
+		if ok && found.Splits[name] != "" && !splitname.Has(train.split, name) { // unless the run trains on that split
 			tests = append(tests, dataSplit{o.data, name})
 		}
 	}
@@ -104,7 +104,7 @@ func (o *options) testsBeside(ctx context.Context, split string) (tests []dataSp
 		}
 		return tests
 	}
-	entries, _ := os.ReadDir(o.data) // opening the folder train reports it
+	entries, _ := os.ReadDir(o.data) // if this fails, opening the folder train will fail too
 	for _, name := range testSplits {
 		var folders []string
 		others := false // whether names such as test2017 or test.csv may have the split
@@ -126,7 +126,8 @@ func (o *options) testsBeside(ctx context.Context, split string) (tests []dataSp
 	return tests
 }
 
-// folderRank orders the folders of one split as earlier data versions do, and others after these.
+// folderRank sorts the folders that may hold one split. Those that earlier data versions know come first,
+// in the same order as there.
 func folderRank(name string) int {
 	i := slices.Index(oldTestFolders, name)
 	if i < 0 {
@@ -152,7 +153,7 @@ func (o *options) findSets(ctx context.Context) (s trainSets, err error) {
 	}
 	for _, path := range tests {
 		if why := o.unlabeled(ctx, path, s.train.classes); why != "" && o.dataVersion > 1 {
-			if os.Getenv(beganVariable) == "" { // else the launcher has said it
+			if os.Getenv(beganVariable) == "" { // a rank stays quiet, since its launcher has printed this
 				cli.Say("warning: %s is not used for testing: %s", path, why)
 			}
 			continue
@@ -171,7 +172,7 @@ func (o *options) findSets(ctx context.Context) (s trainSets, err error) {
 	return s, nil
 }
 
-// unlabeled returns why the data has no labels of these classes, or else "". Public data sets
+// unlabeled returns "" if the data has labels of these classes, and otherwise says what it lacks. Public data sets
 // often withhold the labels of a split.
 func (o *options) unlabeled(ctx context.Context, data dataSplit, classes []string) string {
 	path := data.path
@@ -197,7 +198,8 @@ func (o *options) unlabeled(ctx context.Context, data dataSplit, classes []strin
 	return "it has no labels"
 }
 
-// mayHoldAnything reports whether a folder has a name such as dev or eval, which needn't mean data.
+// mayHoldAnything reports whether a folder has a name such as dev or eval. Such a folder may be a
+// split, but may also have nothing to do with the data.
 func mayHoldAnything(folder string) bool {
 	name := filepath.Base(folder)
 	return splitname.Keywords[name] != "" && !slices.Contains(testSplits, name)

@@ -50,8 +50,8 @@ It starts --nproc ranks on this machine. If torchrun, mpirun, srun or another
 launcher has started several processes, each of them is a rank.
 
 If a scheduler announces with SIGTERM or SIGUSR1 that it will end the job, the
-run saves a checkpoint (with --checkpoint) and ends with status 1. Add --resume to
-the same command to resume the run, on any number of ranks.
+run saves a checkpoint (with --checkpoint) and ends with status 1. Add --resume
+to the same command to resume the run, on any number of ranks.
 
 Each option can also be set in the environment (SHARDFEED_GLOBAL_BATCH for
 --global-batch) or in a TOML file (--config). The command line takes precedence

@@ -42,7 +42,7 @@ func (c Choice) Kind() string {
 	return "cpu"
 }
 
-// Choose chooses the device for a run of world ranks, of which here are on this machine.
+// Choose chooses the device for a run. world is its number of ranks, and here the number on this machine.
 // For auto it chooses GPUs if each rank can have one and NCCL connects them.
 func (d Flag) Choose(here, world int) (Choice, error) {
 	if d == "cpu" {

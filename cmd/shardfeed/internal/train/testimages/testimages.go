@@ -51,8 +51,8 @@ func WriteShards(t *testing.T, dir string, rows int, label batch.Type, shape ...
 	}
 }
 
-// WritePhotos writes a folder of 60 images in two classes, and returns it. The gray of an
-// image is its row. Those at bad are cut short.
+// WritePhotos writes a folder of 60 images in two classes, and returns it. An image's gray
+// value is its row number. The files of the rows in bad are truncated.
 func WritePhotos(t *testing.T, bad ...int) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
