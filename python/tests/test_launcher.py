@@ -89,7 +89,7 @@ def test_signals_reach_the_program():
         ([*LAUNCHER, "-m"], "-m needs an argument"),
         ([*LAUNCHER, "-u", "train.py"], "unknown option '-u'"),
         ([*LAUNCHER, "convert"], "can't find the script 'convert'"),
-        (["-E", *LAUNCHER, "-c", "pass"], "-E, -I and -S turn the launcher off"),
+        (["-E", *LAUNCHER, "-c", "pass"], "-E, -I and -S turn python -m shardfeed off"),
     ],
 )
 def test_errors(arguments, message):

@@ -40,10 +40,10 @@ def ahead(
 
 
 class Lookahead:
-    """The steps of the user's sampler, if there is one, for a source whose next batch may be taken early.
+    """Wraps the steps of the user's sampler, so that the sampler runs at the same moments whether or not a batch is taken early.
 
-    Whether it is taken early depends on timing. When the sampler runs must not, since it may draw from the loop's
-    generators. So each call of next_is_ready draws a step, and keeps it for the source.
+    Whether ahead takes a batch early depends on timing, and the sampler may draw from the loop's random generators. So
+    each call of next_is_ready draws a step, even if the answer is no, and keeps it until it is asked for.
     """
 
     def __init__(self, steps: Iterator[Step] | None, has_batch: Callable[[], bool]) -> None:

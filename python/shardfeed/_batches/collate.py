@@ -146,7 +146,7 @@ def bucket(join: Columns, column: str, rows: Sequence[Any], stack: Stack) -> Bat
 
 
 def packed(join: Columns, rows: Sequence[Any], stack: Stack) -> Batch:
-    """Join transformed packed rows. A document starts wherever its positions don't count on."""
+    """Join transformed packed rows, and add the boundaries of their documents. One starts wherever position_ids doesn't rise by 1."""
     batch = join(rows, stack)
     if _is_array(batch.get("position_ids")):
         positions = numpy.asarray(batch["position_ids"])

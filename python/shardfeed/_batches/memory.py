@@ -1,6 +1,9 @@
-"""Gather the tensors of a batch in blocks of pinned memory, so that one copy moves many of them.
+"""Decide which arrays of a batch share memory, and gather tensors in pinned memory, so that one copy moves many.
 
-The memory is PyTorch's, since it reuses that only after the copies from it are done. It doesn't watch the Loader's.
+An array keeps all memory alive that it is a view of. Loops collect labels, so those must not share memory with images.
+
+The pinned memory is PyTorch's, because its allocator reuses memory only after the copies from it are done. It wouldn't
+do that for the Loader's shared memory.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ _SMALL = 1 << 14  # bytes
 
 
 def is_dense(value: Any) -> bool:
-    """Report whether a value is a tensor that is no more than an array in this machine's memory."""
+    """Report whether a value is an ordinary tensor in CPU memory, so that its bytes, type and shape describe it fully."""
     torch = sys.modules.get("torch")
     if torch is None or not isinstance(value, torch.Tensor) or type(value).__torch_dispatch__ is not torch.Tensor.__torch_dispatch__:
         return False
@@ -27,7 +30,7 @@ def is_dense(value: Any) -> bool:
 
 
 def is_plain(value: Any) -> bool:
-    """Report whether a value is a tensor on the CPU that is no more than its elements and shape."""
+    """Report whether a value is a dense tensor that isn't empty and isn't of a subclass."""
     import torch
 
     return type(value) is torch.Tensor and is_dense(value) and value.numel() > 0
@@ -39,10 +42,7 @@ def is_minor(size: int, largest: int) -> bool:
 
 
 def size_class(tensor: Any) -> int:
-    """Return a number that tensors share only if both are small, or neither has four times the bytes of the other.
-
-    A tensor keeps its whole block alive, and loops collect the smaller ones, such as the labels of an evaluation.
-    """
+    """Return a number that tensors share only if both are small, or neither has four times the bytes of the other."""
     size: int = tensor.numel() * tensor.element_size()
     return math.ceil(math.log2(max(size, _SMALL)) / 2)
 
@@ -54,7 +54,7 @@ class Allocation:
         import torch
 
         sizes: dict[Any, int] = {}  # in bytes, by type
-        self._layouts = []  # in the regions
+        self._layouts = []  # of the tensors within the regions
         for tensor in tensors:
             start = sizes.get(tensor.dtype, 0)
             # empty_like keeps a layout such as channels_last, and gives a dense one to slices and expanded tensors.
@@ -69,7 +69,7 @@ class Allocation:
             view.copy_(tensor)
 
     def move(self, device: Any) -> None:
-        """Start to copy the block to a device, on the current stream. Its regions and tensors are then those on the device."""
+        """Start to copy the allocation to a device, on the current CUDA stream. regions and tensors then refer to the copy."""
         regions = self._memory.to(device, non_blocking=True).split(list(self._sizes.values()))  # type: ignore[no-untyped-call]
         # torch.save refuses tensors of different types in one storage. A copy within the device takes little time.
         self._use(regions if len(regions) == 1 else [region.clone() for region in regions])
@@ -86,15 +86,15 @@ class Allocation:
 
 
 class Gathered:
-    """A batch whose tensors are copied into blocks.
+    """A batch whose tensors are copied into pinned memory. blocks has the Allocations, by key.
 
-    block_of gives the same key to tensors that are to share a block, and None to leaves that stay outside.
+    key_of gives the same key to tensors that are to share an allocation, and None to leaves that stay outside.
     """
 
-    def __init__(self, batch: Any, is_leaf: Callable[[Any], bool], block_of: Callable[[Any], Hashable]) -> None:
+    def __init__(self, batch: Any, is_leaf: Callable[[Any], bool], key_of: Callable[[Any], Hashable]) -> None:
         self._batch, self._is_leaf = batch, is_leaf
         found = leaves(batch, is_leaf)
-        self._keys = [block_of(leaf) for leaf in found]
+        self._keys = [key_of(leaf) for leaf in found]
         groups: dict[Hashable, list[Any]] = {}
         for key, leaf in zip(self._keys, found):
             groups.setdefault(key, []).append(leaf)
@@ -102,9 +102,9 @@ class Gathered:
         self.blocks = {key: Allocation(tensors) for key, tensors in groups.items()}
 
     def batch(self, convert: Callable[[Any], Any] = lambda leaf: leaf) -> Any:
-        """Return the batch with the tensors of the blocks, and with the other leaves converted."""
+        """Return the batch with the copies of its tensors, and with the other leaves converted."""
         keys = iter(self._keys)
-        tensors = {key: iter(block.tensors) for key, block in self.blocks.items()}
+        tensors = {key: iter(allocation.tensors) for key, allocation in self.blocks.items()}
 
         def replace(leaf: Any) -> Any:
             key = next(keys)

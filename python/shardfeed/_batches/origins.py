@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 OFF = "origins are recorded only on request: make the Loader with origins=True"
 
-_CALL = -1  # in place of a file: the entry stands for the candidates of a call
+_CALL = -1  # as the number of a file: the entry stands for all rows that one call of a batched transform has got
 
 
 class Origin(NamedTuple):

@@ -28,7 +28,7 @@ class Step(NamedTuple):
 
 
 def slots(rows: int, rank: int, world: int) -> range:
-    """Return the positions of a rank in a step of so many rows, if Go gives it neighbouring ones."""
+    """Return a rank's rows of a global batch with so many rows, if each rank gets a contiguous range, as with Streams."""
     return range(-(-rank * rows // world), -(-(rank + 1) * rows // world))
 
 

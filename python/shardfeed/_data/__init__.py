@@ -1,8 +1,29 @@
-"""Describe what is to be read.
+"""Describe what is to be read: the public Dataset and Stream, and the Source of a Loader.
 
-files names a path with its options, and operations combines such paths. dataset has the public class Dataset
-for both. streamed adds a transform to a path, and stream has the public class Stream for that.
-huggingface and selected find the files of a datasets.Dataset. source joins any data with the user's code.
-bad_rows has the rules of skip_bad, and blame tells whether an exception is a row's fault.
-holdout applies a loader's sampler and Subsets to the rows that dataset[i] replaces.
+Python keeps only a description of the data. Go lists the files, and selects, mixes and packs their rows. The description
+is a tree. A leaf is a Files (files.py), which has a path and its reading options, or a Streamed (streamed.py), which adds
+the transform of a Stream. An inner node is an Operation (operations.py). For example,
+
+    mix([Dataset("web").pack(4096), Dataset("code").pack(4096)], [3, 1])
+
+is an Operation "mix" over two Operations "pack", each over one Files. The method request turns the tree into the fields
+of Go's feed.Request. Go answers with a snapshot of each leaf's files, and Files.remember keeps it. Later requests
+send it back, so a pickled Dataset or a restarted Go process reads the same files, or fails if one has changed.
+
+Dataset (dataset.py) wraps a tree whose rows are counted. It opens the tree in a Go process that all Datasets share
+(_feed/tables.py), and dataset[i] is a call to that process. Stream (stream.py) wraps a tree with at least one Streamed
+leaf. It only has Go list the files and check the options. A Loader uses neither for reading: it sends the tree to its
+own Go process. A datasets.Dataset becomes a tree over its own Arrow files, or over a copy in the cache
+(huggingface.py, huggingface_selection.py).
+
+Source (source.py) is what a Loader makes of its arguments. It decides whether Go reads the rows or the user's
+map-style Dataset does, whether any Python code has to run for a batch, and which function of _batches/collate.py joins
+the rows.
+
+With skip_bad, a good row replaces one that can't be read. Two rules keep that safe. An exception counts only if the
+row has caused it, and not if memory or the network has (blame.py). And the replacement must be a row that the loader
+may read anyway, or a validation row could enter training. bad_rows.py has such sets of rows, and holdout.py applies
+them to a Dataset within a Subset.
+
+These classes are pickled in checkpoints, so they keep their module, class and attribute names: see _pickles.py.
 """

@@ -15,7 +15,7 @@ _keys = itertools.count()
 
 
 class Allowed:
-    """The rows that the user's sampler allows in one pass. Finding them may be costly, so that waits for a bad row.
+    """The rows that the user's sampler allows in one iteration. Finding them may be costly, so that waits for a bad row.
 
     A worker gets a copy that has only the key, until it says that it needs the rows.
     """
@@ -70,7 +70,7 @@ def may_skip(row: int | str, skipped: Collection[int | str], limit: int) -> bool
 
 
 def samples_in(payload: bytearray) -> list[int]:
-    """Return the samples whose rows a payload of Go has. Others than those asked for replace the rows of a lost shard."""
+    """Return the numbers of the rows in a payload from Go. They differ from those asked for if Go has replaced the rows of a lost shard."""
     numbers = memoryview(payload)
     count = numbers[-8:].cast("q")[0]
     return numbers[-8 * (2 * count + 2) : -8 * (count + 2)].cast("q").tolist()

@@ -90,12 +90,12 @@ def _is_of_surroundings(error: BaseException) -> bool:
 
 
 def _has_class_of_machine(error: BaseException) -> bool:
-    """Look at the names of its classes, unless it is about a value, as the user's OrderCancelled(ValueError) would be."""
+    """Report whether the name of an exception's class blames the machine. A ValueError or LookupError never does, whatever its name."""
     return not isinstance(error, (ValueError, LookupError)) and any(_CLASSES.search(kind.__name__) for kind in type(error).__mro__)
 
 
 def _has_status_of_server(error: BaseException) -> bool:
-    """Look at the exceptions of urllib, aiohttp, requests, httpx and botocore."""
+    """Report whether an exception of urllib, aiohttp, requests, httpx or botocore has an HTTP status that blames the server."""
     attributes = vars(error)
     response = attributes.get("response")
     if isinstance(response, dict):
@@ -105,7 +105,7 @@ def _has_status_of_server(error: BaseException) -> bool:
 
 
 def _has_text_of_machine(error: BaseException) -> bool:
-    """Look at the message, unless it is of a class that tends to quote the row, or has a number that says more."""
+    """Report whether the message of a vague exception blames the machine. Others may quote the row, so their text doesn't count."""
     is_vague = isinstance(error, RuntimeError) or (isinstance(error, OSError) and error.errno is None)
     if is_vague or type(error).__module__ in ("cv2", "sqlite3") or not isinstance(error, Exception):
         return _TEXTS.search(str(error)) is not None
@@ -126,7 +126,7 @@ def _with_causes(error: BaseException) -> Iterator[BaseException]:
 
 
 def _has_led_to(context: BaseException | None, error: BaseException) -> bool:
-    """Report whether the context of an exception is a cause. It may just be what some handler was busy with."""
+    """Report whether the __context__ of an exception has caused it. It may only be an exception that was being handled meanwhile."""
     if context is None or context.__traceback__ is None:
         return context is not None
     handler = context.__traceback__.tb_frame

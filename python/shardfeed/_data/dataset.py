@@ -1,4 +1,4 @@
-"""Files as a map-style Dataset."""
+"""The public class Dataset, and the functions concat and mix."""
 
 from __future__ import annotations
 
@@ -54,8 +54,12 @@ else:
 class Dataset(_Base):
     """The rows of a file, a directory, a pattern or a URL, as dicts of Python values.
 
+    Its rows are counted and numbered, unlike those of a Stream. Counting may read all files, unless the path is an
+    index from the command `shardfeed index`. That is not the index.json that write and convert put beside their shards.
+
     It takes the options of Loader that say how to read, such as columns, fill and image_size.
-    A Loader reads it as fast as its path. It can be pickled, and works in torch's DataLoader.
+    shardfeed.Loader reads it in Go, as fast as its path, and shards it by itself. It also works in a DataLoader,
+    PyTorch's or shardfeed's, which reads it through Python and needs a sampler for several ranks. It can be pickled.
     select, split, weighted, pack and bucket return another Dataset, and copy no data.
     It keeps to the files that it saw first: newer ones aren't read, and a changed one is an error.
     The option timeout limits the wait for a store while it opens, and for rows. What is made from it inherits that.
@@ -191,7 +195,7 @@ class Dataset(_Base):
         """Pack the documents of a column into rows of length tokens, as transformers takes them.
 
         "best_fit" splits only documents that are longer than a row. "concat" lays all end to end
-        and cuts rows. Call the model with use_cache=False, or documents attend to each other.
+        and splits them into rows. Call the model with use_cache=False, or documents attend to each other.
         loss_mask names a column such as "completion_mask": the labels are -100 where it is 0.
         flatten gives batches the shape [1, batch_size * length] and the key seq_idx, which
         models with recurrent or convolutional layers need to keep documents apart. Use it only with
@@ -387,7 +391,8 @@ def mix(sets: Iterable[Any] | Mapping[str, Any], weights: Any, length: int | Non
 def _shard_sizes(files: Files) -> Any:
     """Return the number of rows in each shard.
 
-    A split keeps them. A Loader's options can change how tiny files are joined, and its parts would then overlap.
+    A split by shard stores these sizes. A Loader's options can change how tiny files are joined into shards, and the two
+    sides of the split would then overlap.
     """
     with closing(_row_feed(files)) as feed:
         return numpy.array(feed.call({"Units": True}) or [], "int64")
@@ -504,7 +509,7 @@ def _array(files: Files, name: str) -> Any:
 
 
 def _refuse_lost(calls: Any, name: str) -> None:
-    """Fail if a column has the values of replacements. A split or a selection by them would move."""
+    """Fail if skip_bad has replaced the rows of a lost shard in a column. A split or selection by its values would pick other rows."""
     lost = calls.call({"Lost": True})
     if lost:
         raise FileNotFoundError(

@@ -22,7 +22,7 @@ class Files:
     groups = ""  # "pack" or "bucket" after these operations
     is_streamed = False  # whether these are the files of one Stream
     flatten = False  # the option of pack
-    was_copied = False  # whether the first release read a copy of this selection, which its states don't name
+    was_copied = False  # whether an earlier release read a copy of this selection, so that its states don't name the selection
     timeout = 0.0  # in seconds, or 0 for none
     _snapshot: str | None = None  # of the files that were seen first: see Go's shards.Options.Snapshot
 
@@ -56,7 +56,7 @@ class Files:
         return f"Dataset({self.shown_path()!r})"
 
     def leaves(self) -> list[Files]:
-        """Return the Files of each path in this data, in the order of its request."""
+        """Return the leaves of this tree, in the order of its request."""
         return [self]
 
     def streams(self) -> list[Any]:
@@ -72,9 +72,9 @@ class Files:
         return other
 
     def remember(self, snapshots: Iterator[str]) -> None:
-        """Take a snapshot for each path from those of a Go process. Later processes then read the same files."""
+        """Keep the next snapshot from a Go process's list, which has one for each leaf. Later processes then read the same files."""
         self._snapshot = next(snapshots)
 
     def request(self) -> dict[str, Any]:
-        """Return their fields of the request to the Go process."""
+        """Return the fields of Go's feed.Request that describe these files."""
         return {"Path": self.path, "Snapshot": self._snapshot, **config_of(self.options)}

@@ -39,7 +39,10 @@ def allowed_in(dataset: Any) -> bytes:
 
 
 class Holdout:
-    """A context in which the Datasets within some data keep to the rows that can be reached. sampled is a set of rows of the data."""
+    """A context in which the Datasets within some data replace bad rows only by rows that the loader may read.
+
+    sampled is the set of the data's rows that the sampler may yield.
+    """
 
     def __init__(self, data: Any, sampled: bytes = ALL) -> None:
         self._data = data
@@ -77,7 +80,7 @@ def _mask(rows: bytes, length: int) -> Any:
 
 
 def _reachable(dataset: Any, data: Any, sampled: bytes) -> Iterator[bytes]:
-    """Yield the rows of a Dataset for which some rows of the data stand, once for each place that it has in the data."""
+    """Yield the set of a Dataset's rows that the sampled rows of the data lead to, once for each time that the data contains it."""
     if data is dataset:
         yield sampled
     elif _is_a(data, "Subset", "dataset"):

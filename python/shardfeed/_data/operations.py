@@ -61,12 +61,12 @@ class Operation(Files):
         return other
 
     def remember(self, snapshots: Iterator[str]) -> None:
-        """Take a snapshot for each path from those of a Go process."""
+        """Keep a snapshot for each leaf, from a Go process's list."""
         for part in self._of:
             part.remember(snapshots)
 
     def request(self) -> dict[str, Any]:
-        """Return its fields of the request to the Go process."""
+        """Return the fields of Go's feed.Request that describe this operation."""
         return {**config_of(self.options), **self._nested(self.folder, itertools.count())}
 
     def _nested(self, folder: str, transforms: Iterator[int]) -> dict[str, Any]:
@@ -81,7 +81,7 @@ class Operation(Files):
 
 
 def _common(parts: Sequence[Files]) -> dict[str, Any]:
-    """Return the options that apply to the batches of several sources."""
+    """Return the options of an operation, from those of its sources. They apply to whole batches, so some must agree."""
     common: dict[str, Any] = {}
     for name in dict.fromkeys(name for part in parts for name in part.options):
         values = [part.options.get(name) for part in parts]
@@ -174,7 +174,7 @@ def selection(indices: Any, length: int, source: str) -> Any:
 
 
 def class_numbers(values: Any) -> Any:
-    """Number the different values in the order in which they first come. It works in chunks, to save memory."""
+    """Number the distinct values in the order of their first occurrence, and return the number of each value."""
     array = vector("stratify", values)
     if array.dtype == object:
         array = array.astype(str)

@@ -21,7 +21,11 @@ from .streamed import StreamTransform, check_max_length, transforms_of
 
 
 class Source:
-    """The data and the user's code. Either files or data is set."""
+    """The data of a Loader, and the user's code.
+
+    If Go reads the rows, files describes them. Otherwise, data is the user's map-style Dataset. has_code says that Python
+    has to run for each batch. The user's collator then joins the rows, or else join does.
+    """
 
     _of_path = False
     native_columns: Sequence[str] = ()  # whose transforms may run in Go
@@ -105,7 +109,7 @@ class Source:
         return other
 
     def for_copy(self) -> Source:
-        """Return the source of a Loader's copy. That of a path lists the files anew, and its state tells whether they fit."""
+        """Return the source for a copy of the Loader. If the data is a path, the copy lists the files again, and its state checks them."""
         if self.files is None or not self._of_path:
             return self
         other = copy(self)
@@ -113,7 +117,7 @@ class Source:
         return other
 
     def request(self) -> dict[str, Any]:
-        """Return its fields of the request to the Go process."""
+        """Return the fields of Go's feed.Request that describe the data."""
         if self.files is None:
             return {"Length": len(self.data)}
         request = {**self.files.request(), "AsRows": self.has_code}
@@ -167,7 +171,7 @@ class Source:
                 f"native=True is for the transforms of images, and transform names {list(self.transform)}, while the columns with images "
                 f"are {images}: leave it out, or name a column of image files in images"
             )
-        self.native_columns = [name for name in transformed if image_options.allows_rgb_picture(image_options.of(options, name))]
+        self.native_columns = [name for name in transformed if image_options.allows_rgb_image(image_options.of(options, name))]
         if not self.native_columns:
             raise ValueError(
                 f"native=True is for transforms that get RGB images, and images gives column {transformed[0]!r} another mode, layout or dtype: "

@@ -1,4 +1,4 @@
-"""Files as a stream of rows that nobody has counted."""
+"""The public class Stream."""
 
 from __future__ import annotations
 
@@ -33,6 +33,9 @@ class Stream:
         web = Stream("s3://corpus/web/*.jsonl.zst", transform=tokenize).pack(4096)
         for batch in Loader(web, batch_size=8):
             loss = model(**batch, use_cache=False).loss
+
+    A Stream is not the Loader's order="streaming" or "streaming:auto". Those read a Dataset, whose rows are
+    counted, a few shards at a time. Nor is it an IterableDataset: shardfeed.Loader reads it, and no DataLoader does.
 
     It can be pickled. It keeps to the files that it saw first: newer ones aren't read, and a changed one is an error.
 

@@ -66,7 +66,7 @@ class Streamed(Files):
         return other
 
     def request(self) -> dict[str, Any]:
-        """Return its fields of the request to the Go process. An Operation gives the transform another number."""
+        """Return the fields of Go's feed.Request that describe this Stream. An Operation renumbers the transform."""
         stream = {"Transform": NO_TRANSFORM, "Name": "", "Length": self.length, "Lanes": self.lanes, "Window": self.window}
         transform = self.transform()
         if transform is not None:

@@ -64,7 +64,7 @@ class _Request:
 
 
 class Caller(ABC):
-    """The calls that a table answers."""
+    """The calls that open data answers, in a Loader's process or in the one that Datasets share."""
 
     @abstractmethod
     def exchange(self, request: dict[str, Any], warn: Warn | None = None) -> bytearray:
@@ -87,7 +87,7 @@ class Caller(ABC):
         """Return the rows of a step, for rows.decode. If warnings is a list, it gets them in place of the user.
 
         The images of the columns in files may come as rows.Undecoded. allowed is the set of rows that may replace lost ones.
-        With photos, JPEG files may stay undecoded: see rows.unchecked.
+        With photos, Go may send JPEG files without decoding or checking them: see rows.unchecked.
         """
         request = {"Rows": {"Epoch": epoch, "Index": index, "Samples": samples}, "Files": list(files), "Photos": photos, "Allowed": b64encode(allowed).decode()}
         return self.exchange(request, None if warnings is None else warnings.append)
@@ -131,9 +131,10 @@ class Calls(Caller):
         return self._pid == os.getpid() and self.socket.fileno() >= 0
 
     def limit(self, timeout: float, timed_out: Callable[[str], Exception], all_calls: bool = False) -> None:
-        """Make a call for rows fail after so many seconds. Other calls may take any time, unless Go says that the opening is stuck.
+        """Make the calls in _TIMED fail after so many seconds, or all calls with all_calls.
 
-        timed_out gets the cause, if Go has named one, and returns the error. all_calls limits the other calls too.
+        Other calls fail only if Go reports that opening the data is stuck. timed_out gets the cause, if Go has named one,
+        and returns the error.
         """
         self._timeout, self._timed_out = timeout, timed_out
         self._limits_all = all_calls
@@ -221,7 +222,7 @@ def timeout_fields(timeout: float) -> dict[str, int]:
 
 
 def awaited(calls: Calls, pid: int, **fields: Any) -> str:
-    """Say what a process waits for, or return "". calls is a new socket to it, which is then closed."""
+    """Ask a process what it is waiting for, for the message of a timeout, or return "". calls is a new socket, which is then closed."""
     calls.limit(5, lambda _: TimeoutError())
     with calls.socket:
         try:

@@ -1,9 +1,9 @@
-"""Pass the image of a row along as bytes, until the user's code needs its pixels.
+"""Keep the image of a row encoded until the user's code needs its pixels.
 
-Such an image is a lazy one, as in _lazy_pixels, that has bytes in place of Pillow's pixels. In a Stream's
-transform, they are a photo: an intact file, and how to crop it. The row keeps that small form while it
-waits in Go. The worker that makes its batch has Go decode the photos into shared memory, where the
-loop finds the pixels and makes ordinary images. So Pillow converts an untouched image only once.
+Such an image is a lazy one, as _lazy_pixels explains, whose promise is a Content. In a Stream's transform, the Content
+has an intact image file and its crop, which the feed's protocol calls a photo. If the transform doesn't touch the image,
+the row keeps that small form while it waits in Go. The worker that makes its batch has Go decode the files into shared
+memory, where the loop finds the pixels and makes ordinary images. So Pillow converts an untouched image only once.
 
 A lazy image keeps its bytes alive, so it stays valid for any time.
 """
@@ -23,7 +23,7 @@ MakeImage = Callable[[Any, str, tuple[int, int]], Any]  # takes bytes, a mode an
 
 @dataclass(eq=False)
 class Content:
-    """What lazy images have. Copies share it, and each gets a core of its own."""
+    """The file or the pixels of a lazy image. Copies of the image share it, and each gets a core of its own."""
 
     encoded: Any  # an image file, and how to crop it
     mode: str
@@ -59,7 +59,7 @@ def ordinary(pixels: Any, mode: str, size: tuple[int, int]) -> Any:
 
 
 def encoded_image(data: Any, mode: str, size: tuple[int, int]) -> NoReturn:
-    """Stand for a photo in the pickle of a row. Its reader puts a decoder in this place."""
+    """Stand for an encoded image in the pickle of a row. rows.decode calls its make_image instead of this function."""
     raise RuntimeError("a Stream's row has an undecoded photo, and its reader has no decoder: set SHARDFEED_NATIVE=0")
 
 

@@ -1,4 +1,4 @@
-"""Know when a piece of shared memory is free: if neither this process nor a fork of it can still see a batch there."""
+"""Know when a buffer in shared memory is free: once neither this process nor a fork of it can see a batch there."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ class Leases:
 
 
 def free_pages(memory: mmap.mmap, used: Iterable[tuple[int, int]]) -> None:
-    """Give the pages of shared memory back to the system, except for those of some blocks. Each block is a start and a size."""
+    """Give the pages of shared memory back to the system, except for the used byte ranges. Each is a start and a size."""
     start = 0
     for end, size in [*sorted(used), (len(memory), 0)]:
         if start < end:

@@ -120,7 +120,7 @@ class Original:
 
 
 class _Entry(str):
-    """What an image's info has. It is text, since programs may print or store an info."""
+    """The entry in an image's info that refers to its Original. It is a str, since programs may print or store an info."""
 
     original: Original
     metadata: list[Any]  # as it was read

@@ -33,19 +33,22 @@ class Undecoded(NamedTuple):
 def decode(payload: bytearray, streams: bool = False, make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> Sequence[dict[str, Any]]:
     """Return the rows of a payload. Each is made when it is asked for, and owns its memory.
 
-    A row with a bad value, such as a damaged image, raises OSError. streams says that the payload is for a step
-    of data with streams, whose transforms may have made rows of any type. photo makes the images that these have left undecoded.
-    For an unchecked photo, it gets the place in the payload, and not the bytes.
+    A row with a bad value, such as a damaged image, raises OSError. streams says that the payload is for a step of data
+    with Streams, whose transforms may have made rows of any type. make_image makes the images that are still encoded. It
+    gets their bytes, or for an unchecked file, its start and end in the payload.
     """
     return (_StreamRows if streams else _Rows)(memoryview(payload), _Unpickler, make_image)
 
 
 def in_pieces(payload: bytearray, size: int) -> Iterator[tuple[Sequence[dict[str, Any]], int]]:
-    """Yield for each row of a payload some rows that have it, and its index there. They can be pickled, and are at most size unless they have images."""
+    """Yield for each row of a payload a sequence that has the row, and its index there.
+
+    The sequences can be pickled for a worker. Each has at most size rows, unless the payload has images.
+    """
     whole = _Rows(memoryview(payload), _Unpickler)
     for first in range(0, len(whole), size):
         end = min(first + size, len(whole))
-        if whole.has_attachments():  # which the rows name by their places
+        if whole.has_attachments():  # the rows refer to them by their offsets
             yield from zip(repeat(whole), range(first, end))
         else:
             yield from zip(repeat(whole.piece(first, end)), range(end - first))
@@ -80,7 +83,7 @@ def undecoded(payload: bytearray, column: str) -> list[Undecoded | None]:
 
 
 def unchecked(payload: bytearray) -> dict[tuple[int, int], tuple[memoryview, str, tuple[int, int]]]:
-    """Return the bytes, mode and size of each photo that Go has left undecoded and unchecked, by its place in the payload."""
+    """Return the bytes, mode and size of each image file that Go has neither decoded nor checked, by its start and end in the payload."""
     found = {}
 
     def note(span: tuple[int, int], mode: str, size: tuple[int, int]) -> None:
@@ -91,6 +94,8 @@ def unchecked(payload: bytearray) -> dict[tuple[int, int], tuple[memoryview, str
 
 
 class _Rows(Sequence[dict[str, Any]]):
+    """The rows of a payload. The payload ends with the offsets of their pickles, and their number."""
+
     def __init__(self, payload: memoryview, unpickler: type[_Unpickler], make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> None:
         self._make_image = make_image
         self._payload = payload
@@ -137,6 +142,8 @@ def _unpickled(kind: type[_Rows], payload: bytearray, unpickler: type[_Unpickler
 
 
 class _StreamRows(_Rows):
+    """The rows of a payload with Streams. Its first bytes say for each row whether a transform has made it."""
+
     def __getitem__(self, index: int | slice) -> Any:
         if isinstance(index, slice) or not self._payload[self._rows[index]]:
             return super().__getitem__(index)
@@ -180,7 +187,7 @@ class _Unpickler(pickle.Unpickler):
 
 
 class _Skimmer(_Unpickler):
-    """Reads None in place of each object but an undecoded image or an unchecked photo."""
+    """Reads only the images that Go has left undecoded, and None in place of other objects."""
 
     def persistent_load(self, pid: Any) -> Any:
         return super().persistent_load(pid) if pid[0] in ("undecoded", "unchecked") else None
@@ -192,7 +199,7 @@ def _error(message: str) -> NoReturn:
 
 def _duration(count: int, nanoseconds: int) -> timedelta:
     if count * nanoseconds % 1000:
-        warn("rows cut nanoseconds to microseconds, as Python's times do: batches without a transform keep them")
+        warn("rows truncate nanoseconds to microseconds, as Python's times do: batches without a transform keep them")
     return timedelta(microseconds=count * nanoseconds // 1000)
 
 
@@ -234,9 +241,9 @@ def _file(
     shorter: int,
     interpolation: str,
 ) -> Any:
-    """Decode an image. Unless size is zero, resize the part that box is of an image of the size frame.
+    """Decode an image. Unless size is zero, crop it to box, which is given for an image of the size frame, and resize that.
 
-    If shorter is set, resize the shorter side to it instead, and cut out the center.
+    If shorter is set, resize the shorter side to it instead, and take a center crop.
     """
     pil = lazy_images.pillow()
     image = originals.decoded(data, where, rgb)

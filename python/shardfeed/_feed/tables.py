@@ -36,7 +36,7 @@ class _SharedProcess:
         return connect(self.socket, set(), _SOCKET)
 
     def retire(self) -> None:
-        """Take no more tables."""
+        """Let later Datasets start another process."""
         if _hosts.get(self._setting) is self:
             _hosts.pop(self._setting, None)
 
@@ -61,7 +61,7 @@ class Table(Caller):
     def __init__(self, request: dict[str, Any], folder: str, warned: set[str], timeout: float = 0) -> None:
         self._warned = warned
         self._timeout = timeout
-        self.table: dict[str, Any] = {}  # what the process says of the data
+        self.table: dict[str, Any] = {}  # the process's description of the data: see Go's feed.Table
         while True:
             self._number = next(_numbers)
             self._host, is_new = _join(folder, self._number)
@@ -106,7 +106,7 @@ _joining = threading.RLock()
 
 
 def _join(folder: str, number: int) -> tuple[_SharedProcess, bool]:
-    """Add a table to a process that has the folder and the environment that a new one would have. Report whether it is new."""
+    """Add a table to a process, and report whether that process is new. Datasets share one only if their folder and environment are the same."""
     directory = os.stat(usable_folder(folder) or "/proc/self/cwd")[1:3]  # inode and device: it may have been made anew
     setting = program(), folder, directory, frozenset(os.environ.items())
     with _joining:

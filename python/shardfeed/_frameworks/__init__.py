@@ -1,11 +1,44 @@
 """Make Loader and DataLoader work with Accelerate, the Trainer of transformers, Lightning and JAX.
 
-A framework can't be told how another loader skips batches, stops shuffling or deals rows to ranks. So
-install wraps the functions that assume a DataLoader. hook_dataloaders wraps those that would lose our
-DataLoader's iterator or state. For other loaders, the wrappers change nothing.
+These frameworks assume PyTorch's DataLoader. They rebuild it to shard it, to skip batches or to stop its shuffling, and
+they have no hook through which another loader could do that itself. So this package wraps some of their functions.
+For loaders that aren't ours, the wrappers change nothing. No framework is imported unless the program imports it.
 
-patches lists all these functions, versions checks them, and installing wraps them. The wrappers are in a module
-for each framework. No framework is imported unless the program uses it.
+The table of patches
+--------------------
+
+patches.py lists every function that is wrapped, and nothing else may wrap one. A Patch has the function's owner and
+name, its first parameters, the wrapper, the reason, and the other attributes that the wrapper needs. A Feature is a
+list of patches that work only together, with a sentence about what is lost without them.
+
+installing.py applies the table. A Loader calls install whenever it is used, which applies FOR_LOADER to the frameworks
+that are imported by then. The first use of DataLoader calls hook_dataloaders, which applies FOR_DATALOADER now, or
+right after a framework's import (importing.py). wrapping.py replaces a function, once for each wrapper.
+
+The version check
+-----------------
+
+Many of these functions are private, and any release of a framework may change them. So before installing.apply changes
+anything, versions.mismatch checks each patch of the feature against the imported library: the function must exist, it
+must take those parameters, and the needed attributes must exist. If one patch fails, none of that feature is applied,
+and the user gets one warning. The other features still apply. Version numbers matter only for a patch with `since`,
+which older versions don't need. The check can't see a function that keeps its signature and changes its behavior.
+
+For example, Accelerate's skip_first_batches(dataloader, num_batches) would build a DataLoader from a Loader. Its
+wrapper, accelerate.skipping, returns a Rest instead, which starts the Loader's next iteration at that batch. If a new
+Accelerate renamed num_batches, the function would stay as it is, and the warning would begin: "shardfeed doesn't fit
+accelerate 2.0: data_loader.skip_first_batches has other parameters."
+
+The wrappers
+------------
+
+                for Loader                     for DataLoader
+    Accelerate  accelerate.py                  accelerate_dataloader.py
+    Lightning   lightning.py, strategies.py    lightning_dataloader.py, fabric.py
+
+accelerate_checkpoints.py and trainer_checkpoints.py keep the states of both loaders in the frameworks' checkpoints.
+schedule.py and trainer.py only warn of mistakes. jax.py converts batches, and patches nothing. The wrappers get a
+Loader as Any and call its private methods, because _loading imports this package and can't be imported here.
 """
 
 from .accelerate import ActiveIteration, Rest

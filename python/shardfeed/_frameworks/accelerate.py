@@ -123,11 +123,14 @@ def gathering(original: Any) -> Any:
 
 
 class ActiveIteration:
-    """A pass over a Loader. Within a with statement, it is Accelerate's active dataloader."""
+    """One iteration over a Loader. Within a with statement, it is Accelerate's active dataloader.
+
+    Accelerate asks that object whether the epoch ends, for accumulate. The wrapper of gather asks it for the true rows.
+    """
 
     step: Step  # of the batch that the loop has
     end_of_dataloader = False  # Accelerator.accumulate steps after the last batch
-    remainder = 0  # true_rows leaves nothing for Accelerate to cut off
+    remainder = 0  # true_rows leaves nothing for Accelerate to remove
     told_length: int | None = None  # what len(loader) has returned, if that is the share of one of several ranks
 
     def __init__(self, request: Mapping[str, Any], table: Mapping[str, Any], world_size: int) -> None:

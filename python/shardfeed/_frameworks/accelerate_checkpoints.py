@@ -1,7 +1,7 @@
 """Keep the states of prepared loaders in Accelerate's checkpoints, for programs that don't register them.
 
 Such a program calls load_state and skip_first_batches, and would skip the batches of a new shuffle.
-Each rank's states go into a file that Accelerate ignores. A state from the middle of a pass is used only
+Each rank's states go into a file that Accelerate ignores. A state from the middle of an iteration is used only
 if the program skips batches: the loader may be one for evaluation, whose loop had stopped early.
 A Loader decides itself what to do with its state: see _loading/counting.py.
 """
@@ -19,7 +19,7 @@ from .._options.warning import warn
 from .accelerate_dataloader import is_a, is_hooked, is_running
 from .importing import ACCELERATE
 
-_offered: WeakKeyDictionary[Any, Any] = WeakKeyDictionary()  # by adapter, a state from the middle of a pass
+_offered: WeakKeyDictionary[Any, Any] = WeakKeyDictionary()  # by adapter, a state from the middle of an iteration
 # By Accelerator, its list of DataLoaders, which the wrapped functions get, and references to the Loaders that it has prepared.
 _kept: WeakKeyDictionary[Any, tuple[list[Any], list[Any]]] = WeakKeyDictionary()
 
@@ -98,7 +98,10 @@ def offer_states(folder: str, rank: int, loaders: list[Any], accumulation: int =
 
 
 def _record_of(loader: Any, records: list[Any], index: int) -> Any:
-    """Return the record at a Loader's index, unless only another has its order: a resumed program may prepare fewer Loaders."""
+    """Return a Loader's record from a checkpoint: the one at its index, unless only another has its order and seed.
+
+    The index alone may be wrong, since a resumed program may prepare fewer Loaders.
+    """
     at_index = records[index] if index < len(records) else None
     for record in filter(None, [at_index, *records]):
         if loader._is_of_run(record["state"]):
@@ -145,7 +148,7 @@ def _has_other_accumulation(folder: str, loaders: list[Any]) -> bool:
 
 
 def _load(adapter: Any, state: Any) -> None:
-    """Set the epoch and the generators of a state. If its pass hadn't ended, keep the rest for skip_first_batches."""
+    """Set the epoch and the generators of a state. If its iteration hadn't ended, keep the rest for skip_first_batches."""
     adapter.load_state_dict(state)
     position = adapter.base_dataloader._position()
     _offered.pop(adapter, None)
@@ -172,7 +175,7 @@ def skipping(original: Any) -> Any:
 
 
 def _try_state(adapter: Any, state: Any, skipped: int) -> None:
-    """Load a state, so that its pass goes on after the skipped batches.
+    """Load a state, so that its iteration goes on after the skipped batches.
 
     If the state is refused, drop it with a warning. The program hasn't asked for it, so it must not fail.
     """

@@ -27,7 +27,7 @@ class _Notes:
     source: Any = None  # the adapter that skip_first_batches made this one from
     skipped: int = 0  # its num_batches
     followed: Any = None  # the loaded state that the adapter's epoch was last taken from
-    running: bool = False  # whether the loop is in a pass
+    running: bool = False  # whether the loop is in an iteration
     fetched: int = 0  # the calls of next for a dispatcher's latest step
 
 
@@ -83,7 +83,7 @@ def _keep_iterator(source: Any, built: Any) -> bool:
     if type(new) is not sys.modules["torch.utils.data"].DataLoader and dataloader_class(new) is None:
         warn_of_version(ACCELERATE, f"it has built a loader of the class {type(new).__name__}", LOSS)
         return False
-    if dataloader_class(new) is None:  # under the launcher, it has our iterator already
+    if dataloader_class(new) is None:  # under python -m shardfeed, it has our iterator already
         new.__class__ = ours
     new._position(shared=old._position())
     return True
@@ -122,7 +122,7 @@ def loading(original: Any) -> Any:
 
 
 def _follow_loaded_epoch(adapter: Any) -> None:
-    """Take an adapter's epoch, which it sets in the sampler at each pass, from a newly loaded state."""
+    """Take an adapter's epoch, which it sets in the sampler at each iteration, from a newly loaded state."""
     loaded = _base(adapter)._position().loaded
     notes = _notes.setdefault(adapter, _Notes())
     if loaded is None or loaded is notes.followed or loaded.epoch is None:
@@ -162,13 +162,13 @@ def iterating(original: Any) -> Any:
 
 
 def _iterate(adapter: Any, original: Any) -> Iterator[Any]:
-    """Run one pass of an adapter, and keep the position at the batch that the loop has."""
+    """Run one iteration of an adapter, and keep the position at the batch that the loop has."""
     position = adapter.base_dataloader._position()
     _follow_loaded_epoch(adapter)
     notes = _notes[adapter]
     steps, over = _loaded_steps(adapter) if notes.skipped else (0, False)
     if over and notes.skipped >= steps:
-        return  # the program skips all of the pass that has ended, so the state is for its next pass
+        return  # the program skips all of the iteration that has ended, so the state is for its next iteration
     if notes.source is not None:
         notes.source.set_epoch(adapter.iteration)  # the skipping adapter can't reach a sampler that is nested deeply
     if not _reads(adapter):
@@ -197,12 +197,12 @@ def is_hooked(adapter: Any) -> bool:
 
 
 def is_running(adapter: Any) -> bool:
-    """Report whether the loop is in a pass of an adapter, or of one that skip_first_batches has made from it."""
+    """Report whether the loop is in an iteration of an adapter, or of one that skip_first_batches has made from it."""
     return any(notes.running and (other is adapter or notes.source is adapter) for other, notes in _notes.items())
 
 
 def _loaded_steps(adapter: Any) -> tuple[int, bool]:
-    """Return the steps that the loop had taken in the loaded pass, and whether that pass had ended."""
+    """Return the steps that the loop had taken in the loaded iteration, and whether that iteration had ended."""
     loaded = adapter.base_dataloader._position().loaded
     result = [0, False]
     epoch = getattr(adapter.dataset, "epoch", None) if is_a(adapter, "SkipDataLoader") else adapter.iteration

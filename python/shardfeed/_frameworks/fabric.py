@@ -1,7 +1,7 @@
 """Resume a DataLoader exactly under Lightning Fabric.
 
-setup_dataloaders may rebuild a loader, and puts it into a wrapper. At each pass, the wrapper gives the
-sampler its own count of passes as the epoch.
+setup_dataloaders may rebuild a loader, and puts it into a wrapper. At each iteration, the wrapper gives the
+sampler its own count of iterations as the epoch.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ def rebuilding(original: Any) -> Any:
 
 
 def with_methods(original: Any) -> Any:
-    # PyTorch's class has no such methods under the launcher. Its wrapper gets none either, so that a program saves what it always did.
+    # PyTorch's class has no such methods under python -m shardfeed. Its wrapper gets none either, so that a program saves what it always did.
     def initialize(self: Any, dataloader: Any, *args: Any, **kwargs: Any) -> None:
         original(self, dataloader, *args, **kwargs)
         if isinstance(dataloader, dataloader_class(dataloader) or ()):
@@ -38,7 +38,7 @@ def with_methods(original: Any) -> Any:
 
 
 def following_loaded_epoch(original: Any) -> Any:
-    # Fabric.load passes the wrapper by, so the count is set only when a pass begins.
+    # Fabric.load passes the wrapper by, so the count is set only when an iteration begins.
     def iterate(self: Any) -> Iterator[Any]:
         loader = self._dataloader
         if dataloader_class(loader) is not None:

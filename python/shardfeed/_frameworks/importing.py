@@ -1,6 +1,6 @@
 """Call a function after the program has imported a module.
 
-The launcher loads this file without its package, so it imports only the standard library.
+python -m shardfeed loads this file without its package, so it imports only the standard library.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Resume a DataLoader exactly under Lightning.
 
-Lightning starts its first pass before it sets the epoch, and loads no state from the end of an epoch.
+Lightning starts its first iteration before it sets the epoch, and loads no state from the end of an epoch.
 So the hooks keep the states under a key of their own, load them just before the first batch, and start
-the pass again. Lightning ignores that key, so its checkpoints also load without shardfeed.
+the iteration again. Lightning ignores that key, so its checkpoints also load without shardfeed.
 
 On one rank, a checkpoint also has torch's CPU generator, which shuffles the later epochs. Validation draws
 from it too. So those epochs get another order if the resumed run validates less often, as after a checkpoint
@@ -50,7 +50,7 @@ def rebuilding(original: Any) -> Any:
 
 
 def share_stats(original: Any, rebuilt: Any) -> None:
-    """Count the passes of a rebuilt loader in the stats of the original."""
+    """Count the iterations of a rebuilt loader in the stats of the original."""
     if _are_ours(original, rebuilt):
         rebuilt._position().times = original._position().times
 
@@ -204,9 +204,9 @@ def resuming(original: Any) -> Any:
         if checkpoint.ours is not None:
             _load(self.trainer, loaders, checkpoint.ours, trained)
         _rewind(self, checkpoint)
-        first_pass = combined._iterator
+        first_iterator = combined._iterator
         original(self, data_fetcher, *args, **kwargs)
-        if combined._iterator is not first_pass:  # in later epochs, the original starts a pass itself
+        if combined._iterator is not first_iterator:  # in later epochs, the original starts an iteration itself
             return
         try:
             iter(data_fetcher)
@@ -227,7 +227,7 @@ def resuming(original: Any) -> Any:
 
 
 def _rewind(epoch_loop: Any, checkpoint: _Checkpoint) -> None:
-    """Set the epoch, and load the states of other loaders again, since an earlier pass has used them up."""
+    """Set the epoch, and load the states of other loaders again, since an earlier iteration has used them up."""
     combined = epoch_loop.trainer.fit_loop._combined_loader
     combined._load_state_dicts(checkpoint.others)
     set_epoch = sys.modules[_package(epoch_loop) + ".loops.fit_loop"]._set_sampler_epoch
@@ -239,7 +239,7 @@ def _rewind(epoch_loop: Any, checkpoint: _Checkpoint) -> None:
 
 
 def _keep_exhausted(combined: Any) -> None:
-    """Let a short loader that had ended give nothing more in this epoch. Its state would start the next pass."""
+    """Let a short loader that had ended give nothing more in this epoch. Its state would start the next iteration."""
     for index, loader in enumerate(combined.flattened):
         loaded = loader._position().loaded if is_ours(loader) else None
         if loaded is not None and loaded.over:
@@ -247,7 +247,7 @@ def _keep_exhausted(combined: Any) -> None:
 
 
 def _take_checkpoint(epoch_loop: Any, fetcher: Any) -> _Checkpoint | None:
-    """Return the loaded checkpoint if the pass must start again from it now."""
+    """Return the loaded checkpoint if the iteration must start again from it now."""
     fit_loop = epoch_loop.trainer.fit_loop
     checkpoint = _pending.pop(fit_loop, None)
     if checkpoint is None:
@@ -272,7 +272,7 @@ def _take_checkpoint(epoch_loop: Any, fetcher: Any) -> _Checkpoint | None:
     if has_ours and checkpoint.ours is not None:
         return checkpoint
     if epoch_loop.batch_progress.current.ready == 0:
-        return checkpoint if epoch > 0 else None  # without a state, it is enough to start the pass after the epoch is set
+        return checkpoint if epoch > 0 else None  # without a state, it is enough to start the iteration after the epoch is set
     if has_ours:
         _warn_of_repeats("the checkpoint has no state of the DataLoader")
     return None
@@ -298,7 +298,7 @@ def _load(trainer: Any, loaders: list[Any], saved: dict[str, Any], trained: int)
         dataloader_class(loader).load_state_dict(loader, state)
         position = loader._position()
         if not trained and position.loaded is not None and position.loaded.given:
-            position.end_loaded()  # limit_train_batches ends an epoch before its pass
+            position.end_loaded()  # limit_train_batches ends an epoch before its iteration
 
 
 def _warn_of_repeats(reason: str) -> None:

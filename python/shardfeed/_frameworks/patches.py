@@ -1,8 +1,7 @@
-"""The table of all functions of other libraries that shardfeed patches for good. _deferred/handlers.py has those that it diverts for a batch.
+"""The table of all functions of other libraries that shardfeed patches permanently. The package's docstring explains its use.
 
-A Feature is a set of patches that work only together. installing applies all of them if all fit the installed
-library, and otherwise none, with a warning that names the loss. Only the launcher applies its entry itself,
-since it runs before this table can be imported. If several patches wrap one function, the later one is called first.
+If several patches wrap one function, the later one is called first. python -m shardfeed applies its patch itself, since
+it runs before this table can be imported. _deferred diverts some functions of Pillow too, but only during a batch.
 """
 
 from __future__ import annotations
@@ -75,7 +74,7 @@ _ACCELERATE_GATHERS = Feature((ACCELERATE,), "With a Loader, gather_for_metrics 
         needs={_ACCELERATOR: "gather_for_metrics", _GRADIENT_STATE: "active_dataloader initialized _remove_dataloader"},
     ),
     Patch("accelerator", "gather_object", "object", accelerate.gathering, "The same, for lists."),
-    Patch(_GRADIENT_STATE, "_add_dataloader", "self dataloader", None, "A pass of a Loader calls it, to be the active dataloader."),
+    Patch(_GRADIENT_STATE, "_add_dataloader", "self dataloader", None, "An iteration of a Loader calls it, to be the active dataloader."),
 ])
 
 _ACCELERATE_SCHEDULES = Feature((ACCELERATE,), "A schedule that is sized from a Loader may run too fast, without a warning", [
@@ -104,7 +103,7 @@ _ACCELERATE_ADAPTS = Feature((ACCELERATE,), accelerate_dataloader.LOSS, [
     Patch("data_loader", "skip_first_batches", "dataloader num_batches", accelerate_dataloader.skipping, "The same.", in_place=True),
     Patch(
         "data_loader", "skip_first_batches", "dataloader num_batches", accelerate_checkpoints.skipping,
-        "A call of it is the sign that a state from the middle of a pass is wanted.", in_place=True,
+        "A call of it is the sign that a state from the middle of an iteration is wanted.", in_place=True,
     ),
     Patch(_ADAPTER, "__getattr__", "self name", accelerate_dataloader.without_pickle_methods, "Pickle would give an adapter's state to its DataLoader."),
     Patch(_ADAPTER, "state_dict", "self", accelerate_dataloader.saving, "It knows only the state of torchdata's loader."),
@@ -176,7 +175,7 @@ _LIGHTNING_RESUMES_LOADER = Feature(LIGHTNING, "A run that resumes from a checkp
     ),
     Patch(
         "loops.fit_loop", "_set_sampler_epoch", "dataloader epoch", lightning.setting_epoch,
-        "It tells only the user's sampler. A state from the end of an epoch would then give an empty pass.",
+        "It tells only the user's sampler. A state from the end of an epoch would then give an empty iteration.",
     ),
     Patch("loops.evaluation_loop", "_set_sampler_epoch", "dataloader epoch", lightning.setting_epoch, "The same, for validation."),
 ])
@@ -214,11 +213,11 @@ _LIGHTNING_RESUMES_DATALOADER = Feature(LIGHTNING, lightning_dataloader.LOSS, [
     ),
     Patch(
         _EPOCH_LOOP, "reset", "self", lightning_dataloader.resetting,
-        "It warns that it can't resume a loader without state_dict, as under the launcher. Before 2.5, it counts a batch again.",
+        "It warns that it can't resume a loader without state_dict, as under python -m shardfeed. Before 2.5, it counts a batch again.",
         needs={_EPOCH_LOOP: "restarting"},
     ),
     Patch(
-        _EPOCH_LOOP, "on_run_start", "self data_fetcher", lightning_dataloader.resuming, "The first pass has begun before the epoch is set.",
+        _EPOCH_LOOP, "on_run_start", "self data_fetcher", lightning_dataloader.resuming, "The first iteration has begun before the epoch is set.",
         needs={
             _EPOCH_LOOP: "_num_ready_batches_reached",
             _FIT_LOOP: "_combined_loader_states_to_load",
@@ -237,7 +236,7 @@ _FABRIC_RESUMES = Feature(FABRIC, fabric.LOSS, [
     Patch("fabric", "_update_dataloader", "dataloader sampler", fabric.rebuilding, "It runs a copy in place of the user's loader."),
     Patch(_WRAPPER, "__init__", "self dataloader", fabric.with_methods, "The wrapper has no state_dict."),
     Patch(
-        _WRAPPER, "__iter__", "self", fabric.following_loaded_epoch, "It gives the sampler its own count of passes as the epoch.",
+        _WRAPPER, "__iter__", "self", fabric.following_loaded_epoch, "It gives the sampler its own count of iterations as the epoch.",
         needs={_WRAPPER: "_dataloader _num_iter_calls"},
     ),
 ])

@@ -17,7 +17,7 @@ _OTHERS_APART_SINCE = (4, 53)
 
 
 def calling_trainer() -> Any:
-    """Return the Trainer that has called this function, or None."""
+    """Return the Trainer that is on the call stack, or None."""
     kind = getattr(sys.modules.get("transformers.trainer"), "Trainer", None)
     frame: FrameType | None = sys._getframe(1) if kind is not None else None
     while frame is not None:

@@ -22,7 +22,7 @@ def wrap(owner: Any, name: str, wrapper: Wrapper) -> None:
 
 
 def wrap_in_place(owner: Any, name: str, wrapper: Wrapper) -> None:
-    """Wrap as wrap does, but change the function itself, since programs and libraries have imported it by name."""
+    """Wrap as wrap does, but replace the function's code, so that programs that have imported it by name get the wrapper too."""
 
     def forward(*args: Any, _to: Any, **kwargs: Any) -> Any:
         return _to(*args, **kwargs)
@@ -63,6 +63,6 @@ def is_loader(loader: Any) -> bool:
 def dataloader_class(loader: Any) -> Any:
     """Return the class shardfeed.DataLoader if a loader has its iterator, else None.
 
-    Call its methods with the loader as self: under the launcher, PyTorch's class has our iterator but not our methods.
+    Call its methods with the loader as self: under python -m shardfeed, PyTorch's class has our iterator but not our methods.
     """
     return getattr(getattr(type(loader), "_get_iterator", None), "_shardfeed", None)

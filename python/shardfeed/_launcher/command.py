@@ -1,4 +1,4 @@
-"""The command line of the launcher."""
+"""The command line of python -m shardfeed."""
 
 from __future__ import annotations
 
@@ -35,10 +35,10 @@ _STARTUP = _PACKAGE / "_launcher" / "startup"
 
 
 def main() -> NoReturn:
-    """Replace this process by the program, which so gets its process id, streams and signals."""
+    """Replace this process by the program, which keeps its process id, standard files and signals."""
     command = [sys.executable, *_interpreter_options(), *_program(sys.argv[1:])]
     if sys.flags.ignore_environment or sys.flags.no_site:
-        _fail("Python's options -E, -I and -S turn the launcher off: leave them out, or import DataLoader from shardfeed")
+        _fail("Python's options -E, -I and -S turn python -m shardfeed off: leave them out, or import DataLoader from shardfeed")
     os.environ["PYTHONPATH"] = _python_path()
     if os.name == "nt":  # exec would return to the shell at once
         signal.signal(signal.SIGINT, lambda *_: None)  # the program gets Ctrl-C too
@@ -47,7 +47,7 @@ def main() -> NoReturn:
 
 
 def _program(arguments: list[str]) -> list[str]:
-    """Check the launcher's arguments, and return those for Python."""
+    """Check the arguments of python -m shardfeed, and return those for Python."""
     # torch.distributed.launch and DeepSpeed put the rank before all other arguments.
     rank = []
     if arguments and re.fullmatch(r"--local[-_]rank=\d+", arguments[0]):

@@ -4,7 +4,7 @@ sitecustomize loads this file without its package. shardfeed is imported only wh
 starts a DataLoader or imports a framework.
 
 The class gets no public method. A program that looks for state_dict would otherwise write
-checkpoints that don't load without the launcher.
+checkpoints that don't load without python -m shardfeed.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ def _patch(module: Any) -> None:
         _unavailable = True
         print(f"shardfeed: {sys.executable} keeps PyTorch's iterator: this torch has no DataLoader._get_iterator", file=sys.stderr)
         return
-    if hasattr(original, "_shardfeed"):  # by the launcher of another installation
+    if hasattr(original, "_shardfeed"):  # another installation of shardfeed has patched it
         return
 
     def _get_iterator(self: Any) -> Any:

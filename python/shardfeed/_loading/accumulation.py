@@ -1,4 +1,7 @@
-"""What Python needs to know of gradient accumulation. Go cuts the optimizer's steps into batches."""
+"""What Python needs to know of gradient accumulation. Go splits each optimizer step into batches.
+
+The order of a state then begins with "accumulation/1(batches=N ...) over ". That prefix is the shape of the step.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ _SHAPE = re.compile(r"accumulation/1\(batches=([1-9]\d*) [^)]*\) over ")  # see 
 
 
 def checked(given: int | None, has_sampler: bool) -> int | None:
-    """Return the argument accumulation of a Loader."""
+    """Check the argument accumulation of a Loader, and return it."""
     if given is None:
         return None
     batches = integer("accumulation", given, 1, 2**31 - 1)

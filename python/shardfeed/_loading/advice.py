@@ -15,7 +15,7 @@ _SHUFFLING_ORDERS = ("torch", "interleaved", "lanes", "streaming")
 
 NO_STATE = (
     'a Loader with a Stream, allow_changes or order="streaming:auto" is resumed without its state. If the data or the number of ranks has '
-    "changed since the run began, some rows come again and others are left out. Trainer's checkpoints have the state from now on. "
+    "changed since the run began, some rows come again and others are left out. Trainer saves the state in each new checkpoint. "
     "With Accelerate, pass the Loader to prepare before save_state and load_state. Otherwise, use state_dict and load_state_dict"
 )
 
@@ -27,7 +27,7 @@ def check_order(order: str, shuffle: bool) -> None:
 
 
 def check_epoch(loaded: int | None, epoch: int) -> None:
-    """Warn if set_epoch has led a pass away from the loaded epoch of a run that has changed."""
+    """Warn that set_epoch has led away from the epoch of a loaded state. loaded is the result of Position.left_behind."""
     if loaded is not None:
         warn(
             f"the loaded state is in epoch {loaded}, but set_epoch has named epoch {epoch}, so the rows don't go on where they "
@@ -36,7 +36,7 @@ def check_epoch(loaded: int | None, epoch: int) -> None:
 
 
 def check_count(loaded: int, counted: int) -> None:
-    """Warn if a program skips other batches of an endless Stream than its loaded state has behind it."""
+    """Warn if a program skips another number of batches of an endless Stream than its loaded state has read."""
     if loaded != counted:
         warn(
             f"the program skips {counted} batches, and the Loader goes on after {loaded}, where its loaded state is. That is right if the "
@@ -45,7 +45,7 @@ def check_count(loaded: int, counted: int) -> None:
 
 
 def check_first_batch(loader: Any, reader: Reader, own: OwnSampler | None, prepared: bool, batch: Any) -> bool:
-    """Warn of what Accelerate or a Trainer would do for a DataLoader, and doesn't for this Loader. Report whether either uses it."""
+    """Warn of settings that Accelerate or a Trainer applies only to a DataLoader. Report whether either uses this Loader."""
     trainer = trainers.calling_trainer()
     if trainer is None and not prepared:
         return False

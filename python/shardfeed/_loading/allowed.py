@@ -59,8 +59,8 @@ def _is(sampler: Any, name: str) -> bool:
 class Recorder:
     """Passes on the batches of one epoch of a sampler, and notes their rows.
 
-    A sampler can't be run twice, since it may draw random numbers. So rows runs it ahead, and keeps the batches for
-    their turn. That waits for the first bad row, since the sampler may react to the loop.
+    A sampler can't be run twice, since it may draw random numbers. So the method rows runs it ahead, and keeps the
+    batches until the loop asks for them. That happens only at the first bad row, since the sampler may react to the loop.
     """
 
     def __init__(self, batches: Iterator[list[Any]], rows: int) -> None:

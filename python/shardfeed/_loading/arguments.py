@@ -20,7 +20,7 @@ _Function = TypeVar("_Function", bound=Callable[..., None])
 
 
 def noting_keywords(init: _Function) -> _Function:
-    """Make a constructor tell reading which keywords it got. Its parameters can't tell those that equal their defaults."""
+    """Make a constructor get the names of its keyword arguments, as _keywords. It can then tell a default from the same value given."""
 
     @functools.wraps(init)
     def noting(*arguments: Any, **keywords: Any) -> None:
@@ -30,9 +30,9 @@ def noting_keywords(init: _Function) -> _Function:
 
 
 def reading(arguments: Mapping[str, Any], more: dict[str, Any]) -> dict[str, Any]:
-    """Return the options for reading that the user has written: among the arguments, and as more keywords."""
+    """Return the reading options that the user has given. arguments has the constructor's parameters, and more its other keywords."""
     keywords = more.pop("_keywords")
-    more.pop("in_order", None)  # batches always are
+    more.pop("in_order", None)  # batches are always in order
     for name, advice in _INSTEAD.items():
         if more.pop(name, None):
             raise TypeError(f"Loader has no {name}: {advice}")
@@ -50,7 +50,7 @@ def own_sampler(sampler: Any, batch_sampler: Any, batch_size: int | None, drop_l
 
 
 def advise_collate_rows(error: Exception) -> None:
-    """Add the way out to the errors that a collator of rows raises for a dict of columns, and to Go's about unpadded rows."""
+    """Add advice to an error that suggests that collate_fn expects a list of rows, although it gets a dict of columns."""
     signs = {KeyError: "0$", TypeError: "string indices", AttributeError: "'str' object", ValueError: ".* (values to unpack|may differ in length)"}
     if any(type(error) is kind and re.match(sign, str(error)) for kind, sign in signs.items()):
         error.args = (f"{error}: for this data, collate_fn gets a dict of columns. If it takes a list of rows, pass it as collate_rows",)

@@ -1,4 +1,9 @@
-"""Remember the bookmarks of streams, in case their Go process ends."""
+"""Remember the bookmarks of Streams, so that state_dict and a new Go process have them if the old process ends.
+
+Bookmarks are text that Go writes: see pipeline/internal/streamstate. They also have the counts of delivered rows. Python
+asks for them at each state_dict, and about once a second during an iteration. It keeps each answer with its position,
+an epoch and a batch. Bookmarks from an earlier position still give the right rows, and only cost more work.
+"""
 
 from __future__ import annotations
 
@@ -8,13 +13,13 @@ from time import monotonic
 
 from .._feed.process import Feed
 
-_INTERVAL = 1.0  # seconds between two looks during a pass: about the work that a new process repeats
-_KEPT = 256  # looks. The steps for workers are ahead of the loop, and a later bookmark is of no use.
+_INTERVAL = 1.0  # seconds between two requests during an iteration: about the work that a new process repeats
+_KEPT = 256  # answers. The latest isn't enough: the workers are ahead of the loop, and bookmarks from after its position are of no use.
 _PATIENCE = 5  # seconds
 
 
 def as_own(bookmarks: str) -> str:
-    """Mark the bookmarks with which a rank continues itself. After a change, others must be those of all ranks."""
+    """Mark bookmarks as those with which a rank continues its own run. After a change, Go otherwise requires those of all ranks."""
     return f"{as_saved(bookmarks)} own".lstrip()
 
 
@@ -43,7 +48,7 @@ class Bookmarks:
         return other
 
     def load(self, text: str, epoch: int, batch: int) -> None:
-        """Keep the bookmarks of a state that goes on with a batch."""
+        """Keep the bookmarks of a loaded state, whose next batch is this one."""
         self._reached = epoch, batch
         self._due = 0.0
         self._is_unchecked = bool(text)
@@ -65,11 +70,11 @@ class Bookmarks:
             self.ask(feed, epoch, batch + 1)
 
     def limit(self, epoch: int, batch: int) -> tuple[int, int]:
-        """Return a position, or the one that the loop has reached if that is earlier. The loop has got no batch between them."""
+        """Return a position, but none after the last batch that the loop got. Skipped batches must not count as delivered."""
         return min((epoch, batch), self._reached)
 
     def known(self, epoch: int, batch: int) -> str:
-        """Return the latest bookmarks that aren't after a batch."""
+        """Return the latest remembered bookmarks that are from this position or an earlier one."""
         wanted = self.limit(epoch, batch)
         earlier = [seen for seen in reversed(self._seen) if seen[0] <= wanted]
         position, text = max(earlier, key=lambda seen: seen[0], default=(wanted, self._loaded))
@@ -103,13 +108,13 @@ class Bookmarks:
 
 
 def _with_count_position(bookmarks: str, position: tuple[int, int]) -> str:
-    """Return bookmarks whose counts say that they are from an earlier epoch and batch than their state."""
+    """Return bookmarks whose counts name the position that they are from, which is earlier than that of their state."""
     mark = "@{}.{}".format(*position)
     return " ".join(word + mark if word.startswith("#") and "@" not in word else word for word in bookmarks.split())
 
 
 def _report_jump(feed: Feed | None, reached: tuple[int, int], position: tuple[int, int]) -> None:
-    """Tell Go that the loop gets the batch at a position, although it had reached another."""
+    """Tell Go that the loop has jumped to a position, so that it doesn't count the batches between as delivered."""
     steps = {"Epoch": reached[0], "Index": reached[1] - 1}, {"Epoch": position[0], "Index": position[1]}
     if feed is not None:
         with suppress(RuntimeError):  # the process has ended, which the next batch reports

@@ -1,9 +1,13 @@
 """Resume a Loader for a program that counts epochs and batches itself, as Trainer does, with the state from its checkpoint.
 
-The state says which run this is, and has its lanes and stages. The program's count says where to go on, since the
-program may have read ahead, or may want to skip more. But a count that comes from dividing the steps by len(loader)
-is wrong once that length has changed. The state then decides, and the program's epochs are shifted against the
-Loader's: each still has len(loader) batches, but begins within an epoch of the Loader and ends within the next.
+Such a program never calls load_state_dict. It sets the epoch and skips batches, and _frameworks offers the Loader the
+state that it has saved in the checkpoint. The state identifies the run, and has its lanes and stages. Normally the
+program's count says where to go on, since the program may have read ahead, or may want to skip more.
+
+But the program gets its count by dividing its steps by len(loader), which is wrong once that length has changed. The
+state then decides, and the Loader runs ahead of the count or behind it, by a constant shift. Suppose that the program
+counts 50 batches of 100, and the state goes on at batch 80. The shift is 30. The program expects 50 more batches in
+this epoch, so it gets the last 20 of the Loader's epoch, and the first 30 of the next.
 
 An endless Stream has no epochs to count, so its Loader just loads the state.
 """
@@ -22,15 +26,15 @@ _READ_AHEAD = 2  # batches by which the count of a loop with a prefetcher may be
 
 def record(position: Position, reader: Reader, count: Count | None, accumulation: int) -> dict[str, Any]:
     """Return what a checkpoint keeps of a Loader. accumulation is the number of batches in a step of the program."""
-    if count is not None and count.saved is not None:  # no pass has begun since that was loaded
+    if count is not None and count.saved is not None:  # no iteration has begun since that was loaded
         return count.saved
     shift = 0 if count is None else count.shift
-    batches = 0 if position.has_skipped else reader.table["batches"]  # no resume has 0, so the state will decide
+    batches = 0 if position.has_skipped else reader.table["batches"]  # 0 matches no length, so the state will decide
     return {"state": position.state(reader), "batches": batches, "accumulation": accumulation, "shift": shift}
 
 
 def parts(epoch: int, first: int, left: int, length: int) -> list[tuple[int, range]]:
-    """Return the epochs that have some batches from a first one on, each with its batches. An epoch has length batches."""
+    """Split a run of `left` batches at the ends of epochs, which have `length` batches. Return each epoch with its batches."""
     start = epoch * length + first
     found = []
     while left:
@@ -43,13 +47,13 @@ def parts(epoch: int, first: int, left: int, length: int) -> list[tuple[int, ran
 
 
 def needs_state(reader: Reader) -> bool:
-    """Report whether the options of a Loader may not be enough to tell its rows."""
+    """Report whether a Loader's rows may depend on its past, such as its lanes or stages, and not only on its options."""
     request = reader.request
     return not request["OwnSampler"] and bool(request.get("AllowChanges") or request["Order"] == "streaming:auto" or has_streams(reader))
 
 
 def refusal(error: ValueError, file: str) -> ValueError:
-    """Return the error for a state that doesn't fit, and that the program hasn't loaded itself."""
+    """Return the error for a state that doesn't fit. It names the file, since the program hasn't loaded the state itself."""
     return ValueError(
         f"{error}. The state is from {file}. To skip batches without it, which may repeat some rows and leave out "
         "others, delete that file and those of the other ranks"
@@ -57,9 +61,9 @@ def refusal(error: ValueError, file: str) -> ValueError:
 
 
 class Count:
-    """The epoch and batch at which the program takes its next pass to start."""
+    """The epoch and batch at which the program believes that its next iteration starts."""
 
-    skipped = 0  # batches that Loader.skip was to leave out before the first pass
+    skipped = 0  # batches that Loader.skip was to leave out before the first iteration
 
     def __init__(self, epoch: int, saved: dict[str, Any], accumulation: int, file: str) -> None:
         """saved is a result of record, which was read from the file."""
@@ -67,20 +71,20 @@ class Count:
         self.skip = 0
         self.asked = False  # whether the program has named an epoch or skipped batches since
         self.shift = 0  # how many batches the Loader is ahead of the program's count
-        self.saved: dict[str, Any] | None = saved  # until a pass begins
+        self.saved: dict[str, Any] | None = saved  # until an iteration begins
         self._accumulation = accumulation
         self._file = file
 
     def resumes(self, position: Position, reader: Reader) -> bool:
-        """Report whether the state applies to the next pass. It doesn't to an evaluation or a new run, unless that reads a Stream."""
+        """Report whether the state applies to the next iteration. It doesn't to an evaluation or a new run, unless that reads a Stream."""
         if self.skipped:
             return True
         if not self.asked:
-            return has_streams(reader)  # whose first epoch has only its first rows
+            return has_streams(reader)  # without its state, a Stream would give its first rows again
         return self.epoch > 0 or self.skip > 0 or (needs_state(reader) and not position.is_named())
 
     def next_pass(self, position: Position, reader: Reader) -> list[tuple[int, range]]:
-        """Return the epochs of the Loader that make up the program's next pass, each with its batches."""
+        """Return the epochs of the Loader that make up the program's next iteration, each with its batches."""
         if self.saved is not None:
             self.shift = self._load(self.saved, position, reader) + self.skipped
             self.saved = None
@@ -110,7 +114,7 @@ class Count:
         return int(epoch * length + batch - counted)
 
     def _holds(self, saved: dict[str, Any], position: Position, reader: Reader) -> bool:
-        """Report whether the count means what it did when the state was saved."""
+        """Report whether the program's count is still right: the epochs and steps have the sizes that they had in the checkpoint."""
         state = saved["state"]
         if needs_state(reader) and not position.is_named() and (state["epoch"] != self.epoch or not self.skip):
             return False  # the program skips batches without saying of which epoch

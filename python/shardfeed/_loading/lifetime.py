@@ -54,7 +54,7 @@ class Lifetime:
             raise self._error()
 
     def run(self, function: Callable[[], _T]) -> _T:
-        """Call a function that uses the resources. After close, its error becomes that of check, and so does StopIteration."""
+        """Call a function that uses the resources. If the loader is closed, raise RuntimeError in place of any exception, even StopIteration."""
         thread = get_ident()
         try:
             self._busy.append(thread)
@@ -111,7 +111,7 @@ class Lifetime:
 
 
 class Loop(Generator[Any, None, None]):
-    """The batches of a pass. Once the loader is closed, each call of next fails. A generator would fail once, and then seem to end."""
+    """The iterator of a Loader. Once the loader is closed, each call of next fails. A generator would fail once, and then seem to end."""
 
     def __init__(self, batches: Generator[Any, None, None], lifetime: Lifetime) -> None:
         self._batches = batches
@@ -128,7 +128,7 @@ class Loop(Generator[Any, None, None]):
         return self._lifetime.run(lambda: self._batches.throw(*error))
 
     def close(self) -> None:
-        """End the pass, as a generator's method does."""
+        """End the iteration, as a generator's method does."""
         try:
             self._lifetime.run(self._batches.close)
         except RuntimeError:

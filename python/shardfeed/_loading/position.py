@@ -1,4 +1,19 @@
-"""The iterator state of a Loader. Go decides where a saved state goes on."""
+"""The iterator state of a Loader. The package's docstring follows a state through a resume.
+
+A Position is in one of three conditions:
+
+- Idle: no state is loaded, and the next iteration starts at batch 0 of self.epoch.
+- Loaded: _loaded has a state that load_state_dict, skip or a pickle has set. It applies to the next iteration if that
+  is in the state's epoch, so set_epoch with the same epoch keeps it, and with another one starts at batch 0.
+- Running: begin has given an iteration a Claim, and self.step is the last step that the loop got. self.epoch is
+  already the next epoch, so a new loop after a break doesn't repeat this one. An endless Stream stays in epoch 0.
+
+After the last batch of an epoch, the state is still in that epoch, with "batch" equal to its length. A run that loads
+it gets an empty iteration, and so runs its own code for the end of that epoch. The state moves to the next epoch only
+when the loop asks for one more batch.
+
+Several iterations may be running at once. The position follows the one that gave the last batch, its owner.
+"""
 
 from __future__ import annotations
 
@@ -35,22 +50,22 @@ _UNFOLLOWED = (
 
 @dataclass
 class Claim:
-    """What a pass needs to set the position again, after another iterator has set it."""
+    """An iteration's hold on the position, with what it needs to take the position back from another iteration."""
 
     owner: Any
-    settings: dict[str, Any]
-    loads: int  # before the pass began
-    outer: Claim | None  # of the pass that had the position then, if it was still running
+    settings: dict[str, Any]  # the result of _settings when the iteration began
+    loads: int  # how often the position had been loaded by then
+    outer: Claim | None  # of the iteration that was the owner then, if it was still running
     step: Step | None = None  # the last one that the loop got
     given: int = 0  # batches
     is_running: bool = True
 
 
 class Position:
-    """Where the loop is, and where the next pass starts."""
+    """Where the loop is, and where the next iteration starts."""
 
-    # The epoch that the user's sampler had when this position last took note of it. It is None if the position
-    # only counts passes: without such a sampler, and in a run that release 462510b began.
+    # The epoch of the user's sampler, as last seen. It is None if the position only counts iterations: without a sampler
+    # that has set_epoch, and after a state that doesn't name the sampler's epoch, as those of an earlier release don't.
     sampler_epoch: int | None = None
     _named = False  # whether set_epoch was called after load
     changed = False  # whether the state that was loaded last is from other data or another global batch size
@@ -58,19 +73,19 @@ class Position:
     _claim: Claim | None = None  # of the owner
     _loads = 0  # how often the position was loaded
     unfollowed = 0  # batches that a running loop over Loader.epoch has got since the position last moved
-    _has_warned = False  # of those
+    _has_warned = False  # of unfollowed batches
     has_skipped = False  # whether the program has called skip since it last loaded a state
-    skipper: Claim | None = None  # of the pass that was running at a skip, and goes on after it
+    skipper: Claim | None = None  # of the iteration that was running at a skip, and goes on after it
 
     def __init__(self, sampler_epoch: int | None = None) -> None:
         self.sampler_epoch = sampler_epoch
         self._told = sampler_epoch
-        self.epoch = 0  # of the next pass
-        self.owner: Any = None  # the pass that started, or gave a batch, last
+        self.epoch = 0  # of the next iteration
+        self.owner: Any = None  # the iteration that started, or gave a batch, last
         self.step: Step | None = None  # the last one that the owner gave the loop
         self._state: dict[str, Any] = {"epoch": 0, "batch": 0}  # while there is no step
         self._settings: dict[str, Any] = {}  # of the owner
-        self._loaded: dict[str, Any] = {}  # until a pass starts
+        self._loaded: dict[str, Any] = {}  # until an iteration starts
         self._copied = False  # whether _loaded comes from a pickle
 
     @cached_property
@@ -103,7 +118,7 @@ class Position:
         return (state["epoch"], state["batch"]) if step is None else (step.epoch, step.number + 1)
 
     def advance(self, step: Step | None) -> None:
-        """SamplerNote that a call of next has given the loop a step, or with None has ended the pass."""
+        """Note that a call of next has given the loop a step, or with None has ended the iteration."""
         self._history.append(self._now())
         self.step = step
         self.unfollowed = 0
@@ -111,7 +126,7 @@ class Position:
             self._go_to(self.epoch)
 
     def give(self, claim: Claim, step: Step) -> None:
-        """SamplerNote that a pass gives the loop a step. If several passes are running, the state follows this one."""
+        """Note that an iteration gives the loop a step. That iteration becomes the owner."""
         if self._claim is not claim:
             if claim.loads != self._loads:  # by another thread, while this one waited for the batch
                 raise RuntimeError(OLD_ITERATOR)
@@ -121,7 +136,7 @@ class Position:
         self.advance(step)
 
     def check(self, claim: Claim, reader: Reader) -> None:
-        """Raise RuntimeError if a pass is asked for more batches after a state was loaded, unless that state is its own position."""
+        """Raise RuntimeError if an iteration goes on after a state was loaded, unless that state is its own position."""
         step = claim.step
         if claim.loads == self._loads or step is None or step.last:
             return
@@ -136,7 +151,7 @@ class Position:
 
     @contextmanager
     def running(self, claim: Claim | None, reader: Reader) -> Iterator[None]:
-        """SamplerNote the end of a pass when this context ends. A pass of Loader.epoch has no claim."""
+        """Note the end of an iteration when this context ends. An iteration of Loader.epoch has no claim."""
         try:
             yield
         finally:
@@ -146,34 +161,39 @@ class Position:
                 self._leave(claim, reader)
 
     def warn_if_unfollowed(self) -> None:
-        """Warn once if the program saves the state in a loop that doesn't move it. One batch may be a peek."""
+        """Warn once if the program saves the state in a loop over Loader.epoch, which doesn't move it.
+
+        A single batch gives no warning: the program may only have looked at it.
+        """
         if self.unfollowed > 1 and not self._has_warned:
             self._has_warned = True
             warn(_UNFOLLOWED)
 
     def set_epoch(self, epoch: int) -> None:
-        """Name the epoch of the next pass. A loaded position in that epoch stays."""
+        """Name the epoch of the next iteration. A loaded position in that epoch stays."""
         self._go_to(epoch)
         self._named = True
         if self._told is not None and not self._next()["batch"]:
             self._told = epoch
 
     def seed_epoch(self, epoch: int) -> int:
-        """Return the number that seeds the pass of an epoch. Resumed runs rely on it.
+        """Return the number that stands for an epoch in the seeds of samples. It must not change between releases.
 
-        If the program hasn't set this epoch, it may still do so. The pass then needs other seeds than that epoch's.
+        It is the epoch itself, unless the user's sampler has an epoch that the program hasn't set for this iteration. If it
+        sets epoch 3, loops twice and then sets epoch 4, the second and third loop both count as epoch 4. The second gets
+        3 + 2**40 instead, so that the two have different augmentation.
         """
         repeat = _repeat(epoch, self._told)
         return (epoch - repeat + repeat * _REPEAT_STRIDE) % 2**62 if repeat else epoch
 
     def follow(self, sampler_epoch: int | None) -> None:
-        """Start the next pass in the epoch of the user's sampler, if the program has changed that."""
+        """Start the next iteration in the epoch of the user's sampler, if the program has changed that epoch."""
         if sampler_epoch is None or self.sampler_epoch is None or sampler_epoch == self.sampler_epoch:
             return
         start = self._next()
-        if self._loaded and sampler_epoch < self.sampler_epoch:  # a new sampler that hasn't been told
+        if self._loaded and sampler_epoch < self.sampler_epoch:  # a new sampler, whose epoch hasn't been set yet
             return
-        if start["batch"] and not _note(start).last:  # the replay tells whether the sampler fits
+        if start["batch"] and not _note(start).last:  # in mid-epoch, the replay of its indices checks the sampler
             return
         self._loaded = {**self._loaded, "epoch": sampler_epoch, "batch": 0} if self._loaded else {}
         self.sampler_epoch = sampler_epoch
@@ -181,7 +201,7 @@ class Position:
         self._go_to(sampler_epoch)
 
     def load(self, state: Mapping[str, Any], reader: Reader, has_epoch: bool) -> None:
-        """Check a state_dict, and make it the start of the next pass. has_epoch says that the user's sampler has one."""
+        """Check a state_dict, and make it the start of the next iteration. has_epoch says that the user's sampler has set_epoch."""
         loaded = self._load(state, reader)
         now = _settings(reader, reader.place)
         self.changed = now["order"] != OWN_SAMPLER and any(state.get(name, now[name]) != now[name] for name in ("order", "global_batch"))
@@ -195,9 +215,9 @@ class Position:
         self._told = None if self.sampler_epoch is None else loaded["epoch"] - _note(loaded).repeat
 
     def skip_to(self, batch: int, reader: Reader, length: int | None) -> None:
-        """Start the next pass at a batch, unless a loaded position is after it. An epoch has length batches."""
+        """Start the next iteration at a batch, unless a loaded position is after it. An epoch has length batches."""
         epoch, skip, _ = self.start(reader)
-        # A program that divides its step count by the length is in the next epoch, unless it has named this one.
+        # The state is from the end of an epoch. A program that skips steps % length batches means the next, unless it has set the epoch.
         if batch < skip == length and not self._named and not self.sampler_epoch:
             epoch, skip = epoch + 1, 0
             self._go_to(epoch)
@@ -205,14 +225,14 @@ class Position:
             self.move_to(epoch, batch, reader)
 
     def move_to(self, epoch: int, batch: int, reader: Reader) -> None:
-        """Start the next pass at a batch of an epoch."""
+        """Start the next iteration at a batch of an epoch."""
         state: dict[str, Any] = {"epoch": epoch, "batch": batch}
-        if has_streams(reader):  # they also have the counts of delivered rows
+        if has_streams(reader):  # keep the bookmarks, which also have the counts of delivered rows
             state[BOOKMARKS] = as_own(self.state(reader)[BOOKMARKS])
         self._load(state, reader)
 
     def skip(self, batches: int, reader: Reader) -> None:
-        """Go on some batches after the position of the state. After an epoch's last batch, that is still in the epoch."""
+        """Move the position forward by some batches. If that ends an epoch exactly, the position stays at its end."""
         state, length = self.state(reader), reader.table["batches"]
         if not length:
             raise ValueError("the Loader has no batches to skip: its epochs are empty")
@@ -228,7 +248,7 @@ class Position:
         self.skipper = running
 
     def skip_own(self, batches: int, reader: Reader, length: int | None) -> None:
-        """Do what skip does for the user's sampler, whose epoch has length batches. It can only begin a pass later."""
+        """Do what skip does, for the user's sampler, whose epoch has length batches. It works only before an iteration."""
         if self.step is not None:
             raise RuntimeError("skip can't move your own sampler within its pass: call next on the iterator, or call skip after load_state_dict")
         epoch, batch, _ = self.start(reader)
@@ -241,11 +261,14 @@ class Position:
         return self._named
 
     def is_loaded(self) -> bool:
-        """Report whether the next pass starts where a state says, or a pickle from the middle of an epoch."""
+        """Report whether the next iteration starts where a state says, or a pickle from the middle of an epoch."""
         return bool(self._loaded) and (not self._copied or self._loaded["batch"] > 0)
 
     def left_behind(self, reader: Reader) -> int | None:
-        """Return the epoch of a loaded state of a run that has changed, if the next pass doesn't go on from it."""
+        """Return the epoch of the loaded state if set_epoch has led away from it and that is likely a mistake, or else None.
+
+        It is likely after a change or a skip, since a program that divides its steps by len(loader) then gets a wrong epoch.
+        """
         loaded = self._loaded
         if not loaded or self._copied or self.epoch == loaded["epoch"]:
             return None
@@ -255,7 +278,7 @@ class Position:
         return None if over and self.epoch == loaded["epoch"] + 1 else int(loaded["epoch"])
 
     def start(self, reader: Reader) -> tuple[int, int, str | None]:
-        """Return the epoch and batch of the next pass, and the digest of what the user's sampler must replay."""
+        """Return the epoch and batch of the next iteration, and the digest of what the user's sampler must replay."""
         if not self._loaded:
             return self._go_on(reader) if is_endless(reader) else (self.epoch, 0, None)
         state = {**self._loaded, **self._next()}
@@ -269,7 +292,7 @@ class Position:
         return again
 
     def _go_on(self, reader: Reader) -> tuple[int, int, str | None]:
-        """Return the place after the last batch that the loop got from an endless Stream."""
+        """Return what start does for an endless Stream: the batch after the last one that the loop got."""
         state = self.state(reader)
         if not state["batch"] or state["global_batch"] == reader.global_batch():
             return 0, state["batch"], None
@@ -282,7 +305,7 @@ class Position:
             ) from None
 
     def begin(self, owner: object, reader: Reader, epoch: int, skip: int, digest: str | None, sampler_epoch: int | None) -> Claim:
-        """Let a new pass set the position."""
+        """Make a new iteration the owner, and use up the loaded state."""
         last = _note(self._loaded).last and skip > 0
         if self.sampler_epoch is not None:
             self.sampler_epoch = sampler_epoch
@@ -297,7 +320,7 @@ class Position:
         return self._claim
 
     def copy(self, reader: Reader) -> Position:
-        """Return a position that goes on from here."""
+        """Return the position for a copy or a pickle of the Loader. It has the current state as a loaded one."""
         other = Position(self.sampler_epoch)
         if has_streams(reader) and self.owner is None and not self._loaded:  # the copy chooses the lanes for its ranks
             other._go_to(self.epoch)
@@ -327,10 +350,10 @@ class Position:
         return loaded
 
     def _leave(self, claim: Claim, reader: Reader) -> None:
-        """If a pass was only a next(iter(loader)) within a loop, give the position back to that loop."""
+        """End a claim. If its iteration was only a next(iter(loader)) within a loop, give the position back to that loop."""
         outer, claim.outer = claim.outer, None
         claim.is_running = False
-        if outer is None or not outer.is_running or is_endless(reader):  # whose next pass begins after this one
+        if outer is None or not outer.is_running or is_endless(reader):  # an endless Stream never gives a batch twice
             return
         if self._claim is claim and self.step is claim.step and claim.given == 1 < outer.given:
             self._history.pop()
@@ -350,6 +373,7 @@ class Position:
         self._state = self._next()
 
     def _next(self) -> dict[str, Any]:
+        """Return the loaded state if it applies to the next iteration, or else the start of that iteration's epoch."""
         return self._loaded if self._loaded.get("epoch") == self.epoch else {"epoch": self.epoch, "batch": 0}
 
 
@@ -373,7 +397,7 @@ def _with_bookmarks(state: dict[str, Any], reader: Reader) -> dict[str, Any]:
 
 
 def _with_own_bookmarks(state: dict[str, Any]) -> dict[str, Any]:
-    """Return a state of this rank, for going on without those of the others."""
+    """Mark the bookmarks of a state as this rank's own, so that Go doesn't ask for those of the other ranks."""
     return {**state, BOOKMARKS: as_own(state[BOOKMARKS])} if BOOKMARKS in state else state
 
 
@@ -384,11 +408,12 @@ def _has_stages(order: str) -> bool:
 
 
 def _repeat(epoch: int, told: int | None) -> int:
-    """Return the number of passes between the epoch that the program has set and a later one."""
+    """Return how many iterations an epoch comes after the one that the program has set."""
     return 0 if told is None else max(0, epoch - told)
 
 
 def _state(epoch: int, batch: int, settings: dict[str, Any], digest: str | None, note: SamplerNote) -> dict[str, Any]:
+    """Return a state_dict without bookmarks. digest and note are used only with the user's sampler."""
     state = {"epoch": epoch, "batch": batch, **settings}
     if settings["order"] != OWN_SAMPLER:
         return state
@@ -415,6 +440,10 @@ def _settings(reader: Reader, place: Place) -> dict[str, Any]:
 
 
 def _resume(state: dict[str, Any], reader: Reader, ranks_may_follow: bool = False) -> tuple[int, int, str | None]:
+    """Return the epoch and batch at which a state goes on, and the digest that the user's sampler must replay.
+
+    Raise ValueError if the state doesn't fit. ranks_may_follow says that the process group may not have started yet.
+    """
     now = _settings(reader, reader.place)
     then = {**now, **state}
     if now["order"] == OWN_SAMPLER:
@@ -422,13 +451,14 @@ def _resume(state: dict[str, Any], reader: Reader, ranks_may_follow: bool = Fals
     epoch, skip = _resume_in_go(then, now, reader)
     if is_endless(reader):
         return epoch, skip, None
-    # After the last batch of an epoch comes an empty pass, since the loop hasn't finished that epoch.
+    # After the last batch of an epoch comes an empty iteration, since the loop hasn't finished that epoch.
     return then["epoch"], skip if epoch == then["epoch"] else reader.table["batches"], None
 
 
 def _resume_in_go(then: dict[str, Any], now: dict[str, Any], reader: Reader) -> tuple[int, int]:
+    """Ask Go for the epoch and batch at which a saved state goes on. now has the settings of this Loader."""
     files, (_, over, data) = reader.source.files, without_shape(now["order"]).partition(" over ")
-    if files and files.was_copied and over not in without_shape(then["order"]):
+    if files and files.was_copied and over not in without_shape(then["order"]):  # the state doesn't name the selection
         then["order"] = f"{then['order']}{over}{data}"
     cursor = {"global": then["global_batch"], "step": then["batch"], **{name: then[name] for name in ("epoch", "order", "seed", "tail")}}
     if BOOKMARKS in then:
@@ -443,7 +473,10 @@ def _resume_in_go(then: dict[str, Any], now: dict[str, Any], reader: Reader) -> 
 
 
 def _after_change(state: dict[str, Any], reader: Reader) -> dict[str, Any]:
-    """Return a state in the terms of today's data, so that a change takes effect once, where the state was."""
+    """Return a state with the order and batch number of the changed data.
+
+    Go then applies the change once, at the saved position, however often the result is resumed.
+    """
     now = _settings(reader, reader.place)
     epoch, skip = _resume_in_go({**now, **state}, now, reader)
     if state.get("order", now["order"]) == reader.table["order"]:
@@ -457,13 +490,15 @@ def _after_change(state: dict[str, Any], reader: Reader) -> dict[str, Any]:
 
 
 def _resume_own(then: dict[str, Any], now: dict[str, Any], ranks_may_follow: bool) -> tuple[int, int, str | None]:
+    """Do what _resume does for the user's sampler. Go isn't asked, since it doesn't know that order."""
     note = parse_note(then["order"])
     if note is not None:
         then = {**then, "order": OWN_SAMPLER}
     for name in "order", "seed":
         if then[name] != now[name]:
             raise ValueError(f"the state is from another run: its {name} is {then[name]!r}, and now it is {now[name]!r}")
-    before_meshes = note == SamplerNote() and then["world_size"] == group_size()  # release 462510b counted all ranks of a mesh
+    # A state without a note is from an earlier release, whose world_size was that of the whole device mesh.
+    before_meshes = note == SamplerNote() and then["world_size"] == group_size()
     if then["batch"] and then["world_size"] != now["world_size"] and not before_meshes and not ranks_may_follow:
         raise ValueError(
             f"the state was saved on {then['world_size']} ranks, and now world_size is {now['world_size']}: with a sampler of your "

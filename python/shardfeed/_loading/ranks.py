@@ -21,7 +21,7 @@ _MPI = (
 
 
 class Place(NamedTuple):
-    """A rank among the ranks that share an epoch."""
+    """A rank and its world size. Pickles have this class under its name."""
 
     rank: int
     world_size: int
@@ -29,7 +29,7 @@ class Place(NamedTuple):
 
 
 class Ranks:
-    """The arguments rank and world_size. What is None is looked up at each call of find."""
+    """The arguments rank and world_size. If one is None, each call of find looks it up."""
 
     of_strategy: tuple[int, int] | None = None  # the data-parallel rank and size, as Lightning has told them
 
@@ -42,7 +42,7 @@ class Ranks:
         return {**vars(self), "of_strategy": None}
 
     def find(self) -> Place:
-        """Return the place of this process now."""
+        """Return the rank and world size that this process has now."""
         rank, size = self._rank, self._world_size
         group = None if rank is not None and size is not None else _of_torch() or _of_jax() or _of_torchrun()
         if rank is None and size is None and _of_torch():
@@ -126,7 +126,10 @@ def _slurm_cores(local: int) -> int:
 
 
 def _launcher_cores(local: int) -> int:
-    """Return the number of cores of the launcher, which has divided them among the local ranks or given all to each. Without one, return 0."""
+    """Return the number of cores that the launcher of the ranks may use, or 0 if there is no launcher.
+
+    The launcher is the nearest ancestor of this process whose environment lacks the variables that ranks get.
+    """
     names = ["LOCAL_WORLD_SIZE", "LOCAL_SIZE", "SLURM_STEP_TASKS_PER_NODE", *(here for _, here in _MPI)]
     counts = {name: _slurm_tasks() if name.startswith("SLURM") else _count(name) for name in names}
     of_ranks = {os.fsencode(f"{name}={os.environ.get(name)}") for name, count in counts.items() if count == local}

@@ -1,4 +1,8 @@
-"""Keep a Go process for the current rank, and take batches or steps from it."""
+"""Keep a Go process for the current rank, and take batches or steps from it.
+
+The process holds nothing that can't be restored. If it dies, or the rank changes, the Reader starts another. It sends
+that one the cursor in Reader.adopted, which has the lanes and stages of a resumed run, and the latest bookmarks.
+"""
 
 from __future__ import annotations
 
@@ -35,12 +39,12 @@ _NO_CUDA = " A forked worker can't use CUDA: pass num_workers=0, which runs your
 
 
 class Reader:
-    """A pipeline in a Go process. A copy starts its own process."""
+    """The Go process of a Loader. A copy starts its own. place is the rank and world size that the process was opened for."""
 
-    table: dict[str, Any]  # what the process says of the data
+    table: dict[str, Any]  # the process's description of the data: see Go's feed.Table
     adopted: dict[str, Any] | None = None  # a cursor with the lanes and stages that a new process has to take over
     _bookmarks: Bookmarks | None = None  # is set if the data has streams
-    _is_new = True  # whether the process has had no pass
+    _is_new = True  # whether the process has had no iteration over Streams
     _in_loop: Sequence[InLoop] = ()  # for each process, if the transforms of streams have no workers
 
     def __init__(self, source: Source, request: dict[str, Any], ranks: Ranks, tensors: bool, timeout: float) -> None:
@@ -63,7 +67,7 @@ class Reader:
         vars(self).update(state, lifetime=Lifetime("Loader"), thread_warning=ThreadWarning())
 
     def locate(self) -> None:
-        """Start another process if the rank or the length of the user's Dataset has changed."""
+        """Look up the rank. Start a process if there is none, or if the rank or the length of the user's Dataset has changed."""
         if self.lifetime.closed:
             return
         before, self.place = self.place, self.ranks.find()
@@ -73,7 +77,7 @@ class Reader:
             if not self.source.files and len(self.source.data) != self.table["rows"]:
                 self.adopted = None
             self._end_ahead()
-            if not self.feed.streams:  # a pass that has begun keeps its process
+            if not self.feed.streams:  # an iteration that has begun keeps its process
                 self._close()
             self.feed = None
         self._open()
@@ -83,7 +87,7 @@ class Reader:
         return self._running().calls()
 
     def resume(self, cursor: dict[str, Any]) -> tuple[int, int]:
-        """Return the epoch and the batch that continue a run. The process takes over the lanes and stages of the cursor."""
+        """Ask Go for the epoch and batch at which a cursor goes on. The process takes over the cursor's lanes and stages."""
         epoch, skip, order = self.calls().call({"Resume": cursor})
         if order != self.table["order"]:
             self._end_ahead()
@@ -112,12 +116,12 @@ class Reader:
             self._bookmarks.give(self.feed, step.epoch, step.number)
 
     def begin(self, epoch: int, skip: int, workers: Workers) -> None:
-        """Prepare a pass over streams: announce a long replay, start the workers of the transforms, and learn the columns."""
+        """Prepare an iteration over Streams: tell Go where it starts, start the workers of the transforms, and learn their columns."""
         feed = self.ready()
         if self._bookmarks is not None and self._is_new and (known := self._bookmarks.for_new_process(epoch, skip)):
             settings = {"global": self.global_batch(), "order": self.table["order"], "seed": self.request["Seed"], "tail": self.request["Tail"]}
             settings["epoch"], settings["step"] = self._bookmarks.limit(epoch, skip)
-            with suppress(ValueError):  # they only save work, and a pass may begin where no run can resume
+            with suppress(ValueError):  # bookmarks only save work, and an iteration may begin where no run can resume
                 feed.calls().call({"Resume": {**settings, "bookmarks": known}})
         self._is_new = False
         feed.calls().call({"Seek": {"Epoch": epoch, "Index": skip}})
@@ -140,7 +144,7 @@ class Reader:
         if feed.in_loop() is not None or (running and workers.persistent):
             return
         if not running:
-            self._end_ahead()  # it has failed with them
+            self._end_ahead()  # reading ahead has failed with the workers
         source = self.source
         work = TransformSpec(source.transforms, self.request["Seed"], epoch, self.place.rank, self.tensors, workers.init, source.dataset)
         feed.workers = None
@@ -168,7 +172,7 @@ class Reader:
         self._ahead = None
 
     def ready(self) -> Feed:
-        """Return the process for a pass."""
+        """Return the process for an iteration. A fork may start its own only if its parent hasn't read from this Loader."""
         if self.feed is not None and self.feed.forked:
             if self._read:
                 raise RuntimeError(FORKED % self.feed.pid)
@@ -206,7 +210,7 @@ class Reader:
                 feed.end(queue)
 
     def _take_of_streams(self, feed: Feed, bookmarks: Bookmarks, epoch: int, numbers: Iterator[int], queue: BatchQueue) -> tuple[Any, tuple[int, ...], bool]:
-        """Return what feed.take does, for the next of some batches."""
+        """Do what feed.take does, for data with Streams. Also keep recent bookmarks, and explain a failed transform."""
         bookmarks.follow(feed, epoch, next(numbers))
         try:
             return feed.take(queue)
@@ -232,7 +236,7 @@ class Reader:
                 yield Step(epoch, step.number, samples, step.padded, step.last, positions, "", sources)
 
     def _positions(self, step: Step, place: Place) -> range:
-        """Return the positions of a batch's samples in the epoch, and some more."""
+        """Return the positions of a batch's samples in the epoch, which seed them. The range may be longer than the batch."""
         rank, world, _ = place
         size = self.request["BatchSize"] * world * self.accumulation()
         number, part = divmod(step.number, self.accumulation())
@@ -245,7 +249,7 @@ class Reader:
         return range(first + own.start, first + size + 1, own.step)[before:]
 
     def resolved(self, steps: Iterator[Step]) -> Iterator[Step]:
-        """Check the steps of the user's sampler, and give them the rows and sources that those of Go's have."""
+        """Check the steps of the user's sampler. Have Go replace buckets by their rows, and add each row's source."""
         for step in self.checked(steps):
             if self.request["OwnSampler"] and (self.table["sources"] or self.table["buckets"]):
                 samples, sources = self.calls().resolve(step.samples)
@@ -254,13 +258,13 @@ class Reader:
             yield step
 
     def with_replacements(self, step: Step, samples: list[Any]) -> Step:
-        """Return a step with other samples, and their sources. A replacement may come from the next one."""
+        """Return a step in which other samples replace bad ones. Look up the sources again, since a replacement may have another."""
         if step.sources is not None and not self.table["buckets"]:
             step = step._replace(sources=self.calls().resolve(samples)[1])
         return step._replace(samples=samples)
 
     def _by_sample(self, step: int, samples: list[int]) -> list[int]:
-        """Return positions for the rows of buckets or streams, which are the same on any rank."""
+        """Return numbers that seed the rows of buckets or Streams. Unlike positions in a batch, they don't depend on the rank."""
         return [step * self.table["samples"] + sample for sample in samples]
 
     def checked(self, steps: Iterator[Step]) -> Iterator[Step]:
@@ -300,6 +304,7 @@ class Reader:
         return self.feed or self._open()
 
     def _open(self) -> Feed:
+        """Start a process for the current rank, and give it the lanes and stages that the last one had."""
         self.request = {**self.request, "Rank": self.place.rank, "World": self.place.world_size, "LocalRanks": local_ranks()}
         self.request["RanksOnCores"] = ranks_on_my_cores(self.request["LocalRanks"])
         files = self.source.files
@@ -322,6 +327,7 @@ class Reader:
         self._in_loop = ()  # which closes their sockets
 
     def _lay_out(self) -> None:
+        """Make the Layout for the columns that the process has described."""
         files = self.source.files
         convert: Any = _itself
         if self.tensors:

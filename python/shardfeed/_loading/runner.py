@@ -1,4 +1,4 @@
-"""Run the user's code for the steps of a pass, in workers or in this process."""
+"""Run the user's code for the steps of an iteration, in workers or in this process."""
 
 from __future__ import annotations
 
@@ -36,14 +36,14 @@ _MEMORY_WARNING = (
 
 
 class Runner:
-    """Owns the workers of a Loader. They start with the first pass. A copy starts its own."""
+    """Owns the workers of a Loader. They start with the first iteration. A copy starts its own."""
 
     drops = False  # see BatchSpec
     seed_warning = ""  # is given if the first row draws random numbers
     notes_memory = False  # see BatchSpec
     remembers: bool | None = None  # whether the transform remembers rows, once that is known
     _epochs: epochs.EpochWatch | None = None  # as the workers have copied them
-    _latest: weakref.ref[Pool] | None = None  # the workers of the latest pass
+    _latest: weakref.ref[Pool] | None = None  # the workers of the latest iteration
     _warned: frozenset[str] = frozenset()
 
     def __init__(
@@ -71,15 +71,15 @@ class Runner:
         steps = reader.resolved(steps)
         here = not self._settings().are_wanted()
         if native.verdicts and not native.obstacle and not here:
-            stock.changed()  # it reads the libraries' code once, and the forks of each pass inherit that
-        begins_pass = True
+            stock.changed()  # it reads the libraries' code once, and the forks of each iteration inherit that
+        is_first = True
         try:
             with closing(_here(spec, feed, steps, reader) if here else self._in_workers(spec, feed, steps, reader)) as results:
                 for step, result in results:
                     times.user += result.user_seconds
                     times.decode += result.decode_seconds
-                    times.native.add(result.native, begins_pass)
-                    begins_pass = False
+                    times.native.add(result.native, is_first)
+                    is_first = False
                     if result.unseeded:
                         self._warn_once(generators.WARNING, result.unseeded)
                     if result.remembers is not None:
@@ -95,7 +95,7 @@ class Runner:
                     if result.origins is not None:
                         step = step._replace(origins=result.origins)
                     if result.warnings_wait:
-                        feed.calls().call({"Warnings": True})  # which gives them
+                        feed.calls().call({"Warnings": True})  # the call gives the waiting warnings
                     if isinstance(result.batch, Batch):
                         _label(result.batch, step, reader.tensors)
                     yield step, result.batch
@@ -167,6 +167,7 @@ class Runner:
 
 
 def _here(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader) -> Generator[tuple[Step, Result], None, None]:
+    """Run the user's code for each step in this process."""
     context = WorkerContext.without_pool(feed.calls() if spec.source.files else None)
     builder = BatchBuilder(spec, context, generators.GeneratorWatch(code_of(spec.source), in_loop=True))
     with closing(builder):
@@ -182,6 +183,7 @@ def _here(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader) ->
 
 
 def _mapped(pool: Pool, steps: Iterator[Step], ahead: int, feed: Feed) -> Generator[tuple[Step, Result], None, None]:
+    """Run the user's code for each step in the workers, and yield the results in order."""
     with closing(pool.map(steps, ahead, feed.waiting)) as results:
         for step, result in results:
             if result is None:
@@ -196,6 +198,7 @@ def _with_allowed(step: Step) -> Step:
 
 
 def _label(batch: Batch, step: Step, tensors: bool) -> None:
+    """Give a batch from the user's code the attributes that one from Go has."""
     batch.epoch, batch.index, batch.padded = step.epoch, step.number, step.padded
     batch._samples, batch._tensors = numpy.array(step.samples), tensors
     if step.origins is not None:

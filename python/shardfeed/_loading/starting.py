@@ -17,7 +17,7 @@ Connect = Callable[[int], "Calls | None"]  # returns the socket of the worker wi
 
 
 class Workers(NamedTuple):
-    """What the program has asked for."""
+    """The options of a Loader for its workers."""
 
     count: int | None  # type: ignore[assignment]  # num_workers
     method: str | None  # the start method

@@ -1,4 +1,4 @@
-"""Make one iterator state from those of all ranks."""
+"""Read the parts of an iterator state, and make one state from those of all ranks."""
 
 from __future__ import annotations
 
@@ -14,14 +14,19 @@ _NOTE = re.compile(f"{OWN_SAMPLER}(?: epoch={_NUMBER})?(?: repeat={_NUMBER})?(?:
 
 
 class SamplerNote(NamedTuple):
-    """What a state says about the user's sampler. The states of release 462510b say nothing."""
+    """The value of "order" in a state with the user's sampler, such as "sampler epoch=2 rank=1 batch=7 indices=09af…".
+
+    torch.distributed.checkpoint loads only the keys that a new Loader's state has, and fails if a checkpoint lacks one.
+    It may also take each value from another rank. So facts that belong together stand in this one value. In the states
+    of an earlier release, the value is just "sampler".
+    """
 
     epoch: int | None = None  # the sampler's own, if the Loader follows it
     rank: int = 0
     batch: int = 0
     indices: str | None = None  # the digest of that rank's indices before that batch
     last: bool = False  # whether the loop has had the epoch's last batch
-    repeat: int = 0  # the passes before this one, since the program last set an epoch
+    repeat: int = 0  # the iterations before this one, since the program last set an epoch
 
     def text(self) -> str:
         """Return the value of "order"."""
@@ -66,7 +71,7 @@ def joined(states: Any, rank: int) -> Mapping[str, Any]:
 
 
 def difference(one: Mapping[str, Any], other: Mapping[str, Any]) -> str | None:
-    """Return a key that shows two states to be from other runs or steps, or None."""
+    """Return a key whose values show that two states are from different runs or steps, or None."""
     has_sampler = parse_note(one.get("order")) is not None and parse_note(other.get("order")) is not None
     of_a_rank = ("rank", "indices", "order") if has_sampler else (BOOKMARKS,)
     return next((name for name in {**one, **other} if name not in of_a_rank and one.get(name) != other.get(name)), None)

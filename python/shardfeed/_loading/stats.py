@@ -44,7 +44,7 @@ def show(loader: str, after: str, stats: object) -> None:
 
 
 class Times:
-    """The seconds that Python measures."""
+    """The seconds that Python measures: wait for a batch, work in the loop's body, user code, and decoding in workers."""
 
     def __init__(self) -> None:
         self.batches = 0

@@ -31,7 +31,7 @@ def of_loader(loader: Loader) -> Iterator[str]:
 
 
 def last_answers(reader: Reader, position: Position, times: Times) -> Stats | None:
-    """Ask Go for what the Loader still reports after close. Return the stats, or None if no process answers."""
+    """Ask Go for the stats and bookmarks, which a Loader still reports after close. Return the stats, or None if no process answers."""
     feed = reader.feed
     if feed is None or feed.forked or feed.broken or reader.lifetime.closed:
         return None
@@ -47,6 +47,6 @@ def last_answers(reader: Reader, position: Position, times: Times) -> Stats | No
 
 
 def close(reader: Reader) -> None:
-    """End all that a Loader has started."""
+    """End the processes and threads of a Loader, and close the files of its Datasets."""
     reader.lifetime.close()
     end_process_of(reader.source.dataset)

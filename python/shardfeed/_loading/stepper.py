@@ -14,7 +14,7 @@ from .stats import Times
 
 
 class Stepper:
-    """Runs the steps that its caller names, in place of a Loader's passes. The collator gets None for a dropped or bad row."""
+    """Runs the steps that its caller names, in place of a Loader's iterations. The collator gets None for a dropped or bad row."""
 
     def __init__(self, reader: Reader, runner: Runner, times: Times) -> None:
         self._reader, self._runner, self._times = reader, runner, times
@@ -38,7 +38,7 @@ class Stepper:
         return str(self._reader.calls().call({"Stamp": True}))
 
     def steps(self, span: range) -> Generator[Step, None, None]:
-        """Yield the Loader's own steps, for which Go reads ahead, without the rows outside a range."""
+        """Yield the steps that have a range of rows, without the rows outside it. Go reads ahead for them."""
         size = self._reader.request["BatchSize"]
         first, end = span.start, span.stop
         for step in islice(self._reader.steps(0, first // size, False), -(-end // size) - first // size):

@@ -1,4 +1,9 @@
-"""Run the transforms of Streams for a Go process: in workers, or in the loop."""
+"""Run the transforms of Streams for a Go process: in workers, or in the loop.
+
+Go must have the results before it can shuffle and pack a window, so it drives this work. A worker enlists on a socket
+of its own, and then asks Go for jobs until there are no more (_feed/jobs.py). Without workers, the loop enlists, and does
+jobs whenever it would otherwise wait for Go.
+"""
 
 from __future__ import annotations
 
@@ -111,11 +116,11 @@ class InLoop:
                     self._do_job(calls)
 
     def is_needed(self) -> bool:
-        """Report whether its Go process still runs. A pass that has begun keeps its own."""
+        """Report whether its Go process still runs. An iteration that has begun keeps its own."""
         return not self._feed.broken
 
     def original(self, failure: Failure) -> Failure:
-        """Return a Failure that has come from Go with the transform's own exception, which has its traceback."""
+        """Return a Failure from Go with the exception that the transform has raised in this process, which has its traceback."""
         own = self._transformer.failures.pop(str(failure), failure)
         return Failure(own.error, failure.where, own.trace)
 
@@ -133,7 +138,7 @@ class InLoop:
                 result = self._transformer.do(job)
             jobs.send(calls, result)
         except BaseException:
-            calls.socket.close()  # Go keeps the job for the next pass
+            calls.socket.close()  # Go keeps the job for the next iteration
             raise
 
 

@@ -1,5 +1,9 @@
 """Check the options that users give, and translate them for the Go process.
 
-checks has the checks of single values, reading the table of options for files, and images the class Images.
-hints has their types, and oldest the supported versions of other libraries.
+reading.py has OPTIONS, the table of the options for reading files, which Dataset, Stream and Loader share. Each entry
+checks a value and returns fields of Go's pipeline.Config: max_length=512 becomes {"MaxLength": 512}. Python checks
+only types and ranges. Go checks how the options fit each other and the data. images.py has the public class Images,
+checks.py the checks of single values, and hints.py the options' types for editors.
+
+oldest.py names the oldest supported versions of other libraries. warning.py points a warning at the user's line.
 """

@@ -158,7 +158,7 @@ def check_code(options: Mapping[str, Any], columns: Sequence[Mapping[str, Any]],
             bfloat16(numpy.zeros(0, "int16"), tensors)
 
 
-def allows_rgb_picture(fields: Mapping[str, Any]) -> bool:
+def allows_rgb_image(fields: Mapping[str, Any]) -> bool:
     """Report whether a row may have a PIL image in the mode RGB, in a column with these fields."""
     return fields.get("Mode", "rgb") == "rgb" and fields.get("Type", "uint8") == "uint8" and not fields.get("Planar")
 

@@ -1,10 +1,49 @@
-"""The function write. It sends rows to the Go program, whose side is cmd/shardfeed/internal/writing.
+"""The function write, which stores any Python data as shards.
 
-rows reads any kind of data, columns and blocks encode it, and job sends it through program. Arrow data
-goes through arrow instead. fingerprint, digest and probes notice if a resumed write has another source.
+Python reads the source, runs the transform, and encodes rows as columns. A Go process writes the shards, stores the
+progress, and joins the parts: see cmd/shardfeed/internal/writing. Program (program.py) is the pipe to it.
 
-With an executor, driver gives tasks to it through executors. division deals out uncounted files, and scanning
-reads them. excerpts cuts data that is in memory.
+The way of a row
+----------------
+
+write (write.py) checks the destination (target.py), and wraps the data in Rows (rows.py), which can produce any range of
+the source's rows. sources.py has a class for each kind of data: files, arrays, tables, lists, map-style Datasets and
+other iterables. If files have to be read or the user's code has to run, Rows uses a Loader and its workers, through
+_loading/stepper.py. That Loader's collator is an Encoder (blocks.py), so a worker returns a finished block: the columns
+of up to 64 source rows, as bytes. columns.py converts the values, with column_types.py for numbers, images.py for
+images, and tagged.py for nested values. job.run (job.py) sends the blocks to Go in order. Arrow data without a
+transform skips all this: arrow.py sends its record batches.
+
+Each row is seeded by its number in the source. So the stored rows don't depend on the number of workers or parts, or
+on a resume, unless the transform remembers earlier rows.
+
+Parts and resuming
+------------------
+
+A write is a job of one or more parts, and each part has a range of the source's rows. With 1,000 rows,
+rows_per_shard=100 and part=(1, 4), that range is from 200 up to 500, since parts get whole shards if they can. Suppose
+that the process is killed after Go has stored the results of 128 of those rows. With resume=True, Go reports that
+count, and job.run goes on at row 328.
+
+Rows of two different sources or transforms must never end up in one output. Rows.identify computes what protects it:
+
+- The plan and the checks have the options, the number of rows, and hashes of the data (fingerprint.py, digest.py). Go
+  stores them, and refuses a part or a resume for which they differ.
+- The fingerprints are hashes of the user's code, its settings, and the files' metadata. They may change while the rows
+  stay the same, as after a fix for one bad row. So a difference only makes write compare more probes.
+- A probe (probes.py) is the hash of a stored block. A resume computes some of those blocks again, and raises
+  ValueError if one differs. If they are equal but a fingerprint has changed, it may warn that other rows could differ.
+
+These hashes are stored with unfinished writes, so they must not change between releases.
+
+With an executor
+----------------
+
+driver.py runs in the calling process. It divides the data into parts, stores the job, and submits one trial task that
+writes nothing. It then submits a Task (tasks.py) for each unfinished part, through executors.py, and finally has Go
+join the parts. A task calls the same job.run, always as a resume, so the executor may run it twice. Counted data is
+divided by rows. Files without a row count, such as JSON lines, are divided by file (division.py), and each task reads
+its own from first row to last (scanning.py).
 """
 
 from __future__ import annotations

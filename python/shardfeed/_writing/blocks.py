@@ -16,12 +16,12 @@ from .column_types import in_source_type, in_source_unit, taken_from
 
 
 class Block(NamedTuple):
-    """Some rows, as Go's package writing reads them."""
+    """Some encoded rows, as Go's package writing reads them: two lines of JSON, and then the bytes of the columns."""
 
     rows: int
     used: int  # rows of the source
     data: Any  # an array of bytes
-    traits: int = 0  # the size of its first line, which the hashes of probes leave out, as those of earlier releases do
+    traits: int = 0  # the size of its first line, which the stored hashes of probes don't cover
 
 
 @functools.cache
@@ -39,7 +39,7 @@ def _traits(column: Column) -> dict[str, Any]:
 
 
 def encode(columns: list[Column], dropped: Sequence[int] = (), classes_of: Mapping[str, str] | None = None) -> Block:
-    """Return columns as a Block. dropped says where among their rows the source had others."""
+    """Return columns as a Block. dropped has the indices of the source's rows that gave no row."""
     rows = columns[0].rows if columns else 0
     fields = [{"name": c.name, "type": _name(c.data.dtype), "shape": c.shape, "kind": c.feature and c.feature.get("dtype", "image")} for c in columns]
     for field in fields:

@@ -1,11 +1,7 @@
-"""Give the columns that a transform hasn't touched their stored types, units and class names.
+"""Choose the type in which a column of numbers is stored, without changing a value.
 
-A top-level column of times keeps the unit of the source's column of the same name, if all its values fit that unit.
-For a Stream, that is the unit of its first file. Times in a dict, or under a new name, count microseconds or days.
-
-The numbers in an object keep the type of the source's field of the same name, such as float32 for s.a, if that type
-holds them all exactly. This also applies to numbers that a transform has changed, but floats stay floats and integers
-stay integers. A fixed-size list of Parquet keeps the type of its floats, and its integers become int64.
+If its values differ in type, the column is widened. Go's writing.widen has the same rule for blocks of rows. If a
+transform has only passed the values on, the column keeps the type, unit and class names that it had in the source.
 """
 
 from __future__ import annotations
@@ -68,7 +64,7 @@ def check_exact(value: Any) -> None:
 
 
 def is_narrow(type_name: str) -> bool:
-    """Report whether numbers of a type would be stored with another after they have been Python's."""
+    """Report whether a type would be lost if its numbers became Python's, which are stored as int64 or float64."""
     return type_name in _NARROW
 
 
@@ -79,7 +75,7 @@ def known_of(stored: Sequence[Mapping[str, Any]], classes: Collection[str]) -> K
 
 
 class Kept(NamedTuple):
-    """What some rows have kept, by column."""
+    """The stored types and class names that the values of some rows still have, by column."""
 
     types: dict[str, str]
     classes_of: dict[str, str]  # the column of the source that has the names
@@ -127,12 +123,15 @@ def in_source_type(column: Column, types: Mapping[str, str]) -> Column:
 
 
 def untouched(columns: Mapping[str, _Fact], transform: Any) -> dict[str, _Fact]:
-    """Return the entries of the columns that no code gets."""
+    """Return the entries of the columns that the transform doesn't get."""
     return {} if callable(transform) else {name: fact for name, fact in columns.items() if name not in (transform or ())}
 
 
 def taken_from(rows: list[Any], names: Sequence[str] | None, types: dict[str, str]) -> tuple[list[Any], Kept]:
-    """Return rows with plain values, and what they have kept. names are for the items of tuples, and types for untouched columns."""
+    """Return rows with plain values in place of those of _batches.stored, and what those knew.
+
+    names are for the items of tuples. types has the types of the columns that no transform gets.
+    """
     kept = Kept(dict(types), {})
     values = chain.from_iterable(row.values() if type(row) is dict else row if type(row) is tuple else () for row in rows)
     if _PLAIN.keys().isdisjoint(map(type, values)):

@@ -1,4 +1,9 @@
-"""Hash the user's data, code and settings whole, to notice that they have changed."""
+"""Hash the user's data, code and settings whole, to notice that they have changed.
+
+This is one of four hashers of values. The results of each are stored, so none may change, and they can't be merged. Use
+one of them before you write a fifth: _writing/fingerprint.py (a sample of the data), _dataloader/fingerprint.py
+(batches and indices), digest in _workers/pickled.py (a Stream's rows).
+"""
 
 from __future__ import annotations
 
@@ -235,7 +240,7 @@ class CodeDigest(DataDigest):
             return [{str(name): value[name] for name in value.columns}]
         if attributes or origin_of(sys.modules.get(module)) == "user":
             return [kind, attributes]
-        with suppress(Exception):  # an object of an extension, such as a tokenizer, whose repr may be cut short
+        with suppress(Exception):  # an object of an extension, such as a tokenizer, whose repr may be truncated
             state = value.__reduce_ex__(2)
             return [state if isinstance(state, str) else state[1:3], getattr(value, "__self__", None)]
         return [re.sub("0x[0-9a-f]+", "", repr(value))]

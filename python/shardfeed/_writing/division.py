@@ -19,7 +19,7 @@ from .scanning import Columns, FileGroup, FileShare, advising, open_files, open_
 
 
 class _Input(NamedTuple):
-    """What one task reads alone: a file, or all files of a path."""
+    """The least that a task can be given: one file, or all files of a path that can't be divided."""
 
     path: int
     file: int | None
@@ -70,7 +70,7 @@ def _listed(files: Files) -> dict[str, Any]:
 
 
 class Division:
-    """Files whose rows nobody has to count. counted is the Dataset of a user who has done so."""
+    """Uncounted files, and how they are divided among tasks. counted is the user's Dataset, if that has counted them anyway."""
 
     def __init__(self, paths: list[Files], listings: list[dict[str, Any]], counted: Dataset | None, transform: Any, seed: int | None) -> None:
         self.length = None if counted is None else len(counted)

@@ -104,7 +104,7 @@ class _Driver:
         self._next_look = 0.0  # when _show may ask for the status again
 
     def try_out(self, earlier: target.Status, data: Any) -> None:
-        """Learn whether the workers can do the write, and give the rows that are stored. It writes nothing."""
+        """Check that the workers can do the write, and that they reproduce the rows that are already stored. It writes nothing."""
         stored = {number: part for number, part in earlier.progress.items() if part.probe}
         changed = self._changed(stored)
         try:
@@ -142,9 +142,10 @@ class _Driver:
             )
 
     def _compare_workers(self, parts: dict[int, target.PartStatus]) -> None:
-        """If the workers have had different code or settings, let them compute some stored rows again.
+        """If the workers that stored the parts differed in code or settings, compute some stored rows again.
 
-        The executor chooses the worker, so equal rows leave a doubt. For a changed part, the worker that has checked it counts.
+        Different rows are an error. Equal ones still give a warning, since the executor may have chosen the same worker
+        again. For a part that _check_changed has seen, the worker that checked it counts, and not the one that wrote it.
         """
         workers = {number: ProbeRecord(part.probe).workers for number, part in parts.items() if self._checked.get(number) != part.probe}
         numbers = sorted(number for number in workers if workers[number])

@@ -1,4 +1,4 @@
-"""Keep the other threads of a worker away from the global generators, which each row seeds."""
+"""Keep an executor's own threads from drawing from the global generators while a task has seeded them for a row."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _task_lock = threading.RLock()
 
 
 def reserve() -> AbstractContextManager[Any]:
-    """Give the engine's modules a generator of their own. Return the lock with which the tasks of this process take turns."""
+    """Give the executor's modules a generator of their own. Return the lock that lets one task of this process run user code at a time."""
     for name, module in sys.modules.copy().items():
         if name.partition(".")[0] in _EXECUTOR_PACKAGES:
             _redirect(getattr(module, "__dict__", {}))

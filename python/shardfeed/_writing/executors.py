@@ -27,7 +27,7 @@ class TaskLost(Exception):
 
 
 class TaskRunner:
-    """An executor, which schedules and retries as it likes."""
+    """Submits tasks to the user's executor, and collects their outcomes. The executor does the scheduling and any retries."""
 
     def __init__(self, executor: Executor) -> None:
         self._submit: Callable[..., Any] = executor.submit
@@ -87,7 +87,7 @@ class TaskRunner:
 
 
 def died(lost: TaskLost) -> RuntimeError:
-    """Return the error for a task of an executor that has run others."""
+    """Return the error for a task that was lost after the executor had run others."""
     return RuntimeError(
         f"the executor has lost {lost.task.name}, as when a worker dies ({_summary(lost)}): the stored rows are kept, so call write again "
         "with resume=True, and with a new executor if this one is broken. If it happens again, a worker may be out of memory or time"
@@ -95,7 +95,7 @@ def died(lost: TaskLost) -> RuntimeError:
 
 
 def unsendable(lost: TaskLost, data: Any) -> Exception:
-    """Return the error for the first task of a write, which runs none of the user's code on new rows."""
+    """Return the error for a lost trial task. That runs no user code on new rows, so the likely cause is pickling."""
     code = " and ".join(_code_of(lost.task.settings.transform, data)) or f"the rows of the {type(data).__name__}"
     advice = (
         "define functions and classes at the top level of a module that the workers can import, and let them open files, locks and "

@@ -1,4 +1,9 @@
-"""Hash a sample of the source's data. Unfinished writes have this hash in their plan, so it must not change."""
+"""Hash a sample of the source's data, for the plan of a write.
+
+This is one of four hashers of values. The results of each are stored, so none may change, and they can't be merged. Use
+one of them before you write a fifth: _writing/digest.py (whole data, and code), _dataloader/fingerprint.py (batches and
+indices), digest in _workers/pickled.py (a Stream's rows).
+"""
 
 from __future__ import annotations
 

@@ -16,7 +16,7 @@ NO_END = sys.maxsize  # the end of a range that goes to the last row
 
 
 class IterableReader:
-    """An iterable, which this process reads."""
+    """Reads an iterable in this process. To go back by more than a block, it starts the iterable again."""
 
     def __init__(self, data: Iterable[Any], length: int | None) -> None:
         self._data = data

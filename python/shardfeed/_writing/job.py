@@ -1,4 +1,4 @@
-"""Send one part of the rows to the Go program, from where that has got to."""
+"""Send the rows of one part to the Go program, beginning after those that it has stored already."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def run(path: str, rows: Rows, rows_per_shard: int, part: Any, resume: bool, *, 
 
 
 def describe(rows: Rows, rows_per_shard: int, parts: int, resume: bool) -> dict[str, Any]:
-    """Return what all parts have in Go's writing.Job. Call rows.identify first."""
+    """Return the fields of Go's writing.Job that are the same for all parts. Call rows.identify first."""
     plan = {**rows.plan, "rows_per_shard": str(rows_per_shard or None)}
     return {"Parts": parts, "Resume": resume, "Plan": plan, "Checks": rows.checks, "Classes": rows.classes, "SourceClasses": rows.source_classes}
 
@@ -146,7 +146,7 @@ def _span(number: int, parts: int, rows: Rows, rows_per_shard: int) -> range:
 
 
 class _StoredPart:
-    """The rows of this part that the Go program has. Its checks compare stored rows with those of this process, and warn at most once."""
+    """The rows of this part that the Go program has stored. It sends more, and checks the stored ones against this process's."""
 
     def __init__(self, source: Rows, program: Program) -> None:
         self._source, self._program = source, program

@@ -38,7 +38,7 @@ class ProbeRecord:
 
     def __init__(self, stored: dict[str, Any] | None) -> None:
         stored = stored or {}
-        self.fingerprints: dict[str, str] = stored.get("fingerprints", {})  # earlier versions have none
+        self.fingerprints: dict[str, str] = stored.get("fingerprints", {})  # the records of an earlier release have none
         # main is the first block that has rows. The others are spread over the part, at least gap rows apart.
         self.main = Probe(stored["first"], stored["rows"], stored["hash"]) if stored else None
         self.others = [Probe(*probe) for probe in stored.get("others", ())]
@@ -83,7 +83,7 @@ class ProbeRecord:
         return end >= span.stop
 
     def continue_with(self, rows: Rows) -> None:
-        """Note who computes the next rows. After a change, that worker has checked the stored rows, and stands for them too."""
+        """Note the code that computes the next rows. If it has changed, its worker has checked the stored rows, and replaces the earlier workers."""
         if not self.others or self.changes(rows):
             self.workers = []
         if rows.worker and rows.worker not in self.workers:
@@ -96,9 +96,9 @@ class ProbeRecord:
 
 
 def check_own(rows: Rows, record: ProbeRecord, stored: range, status: dict[str, Any]) -> set[str]:
-    """Check the stored rows of this part, and return the changes that leave a doubt.
+    """Check the stored rows of this part. Return the names of the changes that the probes can't prove harmless.
 
-    Other code may give the same rows, so a fix for one bad row is no reason to start over.
+    Changed code may give the same rows, so a fix for one bad row is no reason to start over.
     """
     if record.main is None:
         return set()
@@ -116,7 +116,7 @@ def check_own(rows: Rows, record: ProbeRecord, stored: range, status: dict[str, 
 
 
 def check_other_parts(rows: Rows, records: Sequence[ProbeRecord], folder: str) -> set[str]:
-    """Check that this process gives the rows that other parts have stored, and return the changes that leave a doubt."""
+    """Check that this process gives the rows that other parts have stored. Return what check_own does."""
     changed = [record for record in records if record.changes(rows)]
     most = max(2, _MOST // max(1, len(changed)))
     doubts: set[str] = set()
@@ -141,9 +141,10 @@ def is_repeatable(rows: Rows, probe: Probe) -> bool:
 
 
 def _compare(rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, folder: str, when: str, twice: bool = False) -> bool:
-    """Raise ValueError unless the probes have their hashes. Return False if the rows are seen to differ in each call.
+    """Compute probes again, and raise ValueError unless they have their stored hashes.
 
-    With twice, it looks for that even if the first call gives the stored rows.
+    Return False if the transform gives other rows at each call, so that the probes prove nothing. With twice, it tests
+    for that even if the first call gives the stored rows.
     """
     is_filled = rows.memory.remembers  # by an earlier task of this process, or by the driver's check
     repeated = [main] * (max(1, rows.workers) + 1)  # one worker computes it twice
@@ -177,7 +178,7 @@ def _compare(rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, fo
 
 
 def warn_of(doubts: set[str], kept: str) -> None:
-    """Warn the caller of write."""
+    """Warn of the changes that check_own or check_other_parts has returned. kept names the stored rows."""
     if "files" in doubts:
         what = "a file of the source was replaced or touched, and has the same size and time. If it has other rows now,"
     elif "state" in doubts:

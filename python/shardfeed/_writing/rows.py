@@ -47,7 +47,11 @@ class TransformMemory:
 
 
 class Rows:
-    """The source of write, and the user's code. transform is a result of transforms.joined. keep says that the write has parts, resume or a transform."""
+    """The source of a write and the user's code. It gives any range of the source's rows as blocks.
+
+    transform is a result of transforms.joined. keep says that the write has parts, resume or a transform, so that Go
+    keeps its progress.
+    """
 
     task_lock: AbstractContextManager[Any] = nullcontext()  # is held while the user's code may run in this process
     is_partial = False  # whether other processes or calls transform some of the rows
@@ -112,7 +116,7 @@ class Rows:
         return self._loader.num_workers if "_loader" in vars(self) else 0
 
     def identify(self) -> None:
-        """Set what a job compares with other parts and runs. Call it before any rows are read."""
+        """Compute the plan, the checks and the fingerprints: see the package's docstring. Call it before any rows are read."""
         if self._identity is not None:
             self.plan, self.checks, self.fingerprints = self._identity
             return

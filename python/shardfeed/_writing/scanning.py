@@ -81,7 +81,7 @@ class FileRow(int):
 
 
 class FileRows:
-    """What a Loader reads FileRows through."""
+    """The map-style Dataset for a Loader whose indices are FileRows. It only decodes them."""
 
     _makes_new_rows = True  # without the user's code, so they need no seeds and no copies
 
@@ -144,7 +144,7 @@ def open_files(files: Files, request: dict[str, Any]) -> Table:
 
 
 def open_like(files: Files, request: dict[str, Any], wanted: Columns) -> tuple[Files, Table]:
-    """Open files whose first rows must have some columns. Also return the files with the options that this takes."""
+    """Open files, and check that their first rows have the wanted columns. Also return the files with any types that this had to declare."""
     feed = open_files(files, request)
     differing = _differing(feed, wanted)
     if differing and wanted.are_counted:
@@ -173,7 +173,7 @@ def _differing(feed: Table, wanted: Columns) -> dict[str, tuple[str, str]]:
 
 @contextmanager
 def advising() -> Iterator[None]:
-    """Add to the errors about columns and types where these options go, since write doesn't take them."""
+    """Add to an error about the options columns or types that they go to a Stream, since write doesn't take them."""
     try:
         yield
     except (ValueError, OSError) as error:

@@ -33,7 +33,7 @@ _TABLE_FILE = re.compile(r"[^\n?]*\.(csv|tsv|json|jsonl|ndjson|parquet|arrow|fea
 
 
 class SourceOptions(NamedTuple):
-    """What a write does with its data."""
+    """The arguments of write that decide how its data is read."""
 
     names: Sequence[str] | None
     transform: Any
@@ -133,7 +133,7 @@ class Source:
     may_hold_file = False  # whether it may have an open file, which workers would share
     first = 0  # the rows before an excerpt
     skip_bad = 0  # how often the transform may fail
-    iterable: IterableReader | None = None  # if the rows come only in turn
+    iterable: IterableReader | None = None  # if the rows can only be read in sequence
     arrow: Any = None  # the data, if Go can copy it
     arrays: dict[Any, Any] | None = None  # the columns, if they needn't become rows
 

@@ -1,4 +1,4 @@
-"""Ask the Go program about the folder or URL of a write, and do the steps of a driver, which starts the parts."""
+"""Have the Go program check the folder or URL of a write, and begin, watch, join or discard the job there."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class PartStatus(NamedTuple):
 
 
 class Status(NamedTuple):
-    """The job that a target has."""
+    """The status of the job in a folder or at a URL."""
 
     finished: bool
     parts: int  # 0 if there is no job

@@ -49,7 +49,7 @@ class Settings(NamedTuple):
 
 
 class Outcome:
-    """What a task returns. It holds the task's exception, so all others come from the executor."""
+    """The result of a task. It holds the task's own exception, so any exception from a future is the executor's."""
 
     def __init__(self) -> None:
         self.failure: Failure | None = None

@@ -1,1 +1,1 @@
-"""The folder that the launcher puts on PYTHONPATH. Any other module here could hide one of the program's."""
+"""The folder that python -m shardfeed puts on PYTHONPATH. Any other module here could hide one of the program's."""

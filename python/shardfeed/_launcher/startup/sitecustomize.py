@@ -1,4 +1,4 @@
-"""Start the launcher's work in this process, and run the sitecustomize that this one hides.
+"""Do the work of python -m shardfeed in this process, and run the sitecustomize that this one hides.
 
 Every Python that the program starts runs this file, so its syntax must suit old versions too.
 It doesn't import the package shardfeed, which would import numpy.
