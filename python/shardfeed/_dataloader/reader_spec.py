@@ -16,7 +16,7 @@ from .._batches.memory import is_dense
 from .._data.bad_rows import ALL
 from .._deferred import is_pending
 from .._native import Report, Settings
-from .._workers.context import WorkerContext, pose_as_torch_worker
+from .._workers.context import WorkerContext, prepare_worker
 from .._workers.errors import Failure
 from .._workers.generators import GeneratorWatch
 from .record import Mark
@@ -72,14 +72,9 @@ class ReaderSpec:
         torch.manual_seed(seed)
         numpy.random.seed(worker._generate_state(self.base_seed, context.number))  # type: ignore[no-untyped-call]
         registered = collate.default_collate_fn_map[torch.Tensor]  # the program may have its own
-        pose_as_torch_worker(context, seed, self.dataset, stacking(context) if registered is collate.collate_tensor_fn else registered)
-        self.seed_datapipe(self.shared_seed)
-        if not self.watches:
-            self._initialize(context.number)
-            return self.reader(self, context, None)
-        generators = GeneratorWatch([self.dataset, self.collate_fn], in_loop=False)
-        with generators.seeding():
-            self._initialize(context.number)
+        stack = stacking(context) if registered is collate.collate_tensor_fn else registered
+        generators = GeneratorWatch([self.dataset, self.collate_fn], in_loop=False) if self.watches else None
+        prepare_worker(context, seed, self.dataset, self._initialize, generators, needs_torch=True, stack=stack)
         return self.reader(self, context, generators)
 
     def start_in_loop(self) -> Reader:
@@ -94,6 +89,7 @@ class ReaderSpec:
             graph_settings.apply_random_seed(self.dataset, torch.Generator().manual_seed(seed))
 
     def _initialize(self, number: int) -> None:
+        self.seed_datapipe(self.shared_seed)
         if isinstance(self.dataset, (IterDataPipe, MapDataPipe)):
             dataloader._sharding_worker_init_fn(self.init, self.world_size, self.rank, number)
         elif self.init is not None:

@@ -24,7 +24,7 @@ from .._native.report import Report, Settings
 from .._native.runner import NativeRunner
 from .._states import get_states
 from . import passing
-from .context import NO_ROW, WorkerContext, pose_as_torch_worker
+from .context import NO_ROW, WorkerContext, prepare_worker
 from .copying import copy_row
 from .errors import Failure
 from .generators import GeneratorWatch
@@ -32,7 +32,7 @@ from .image_decoder import ImageDecoder, NotDecoded
 from .native_columns import NativeColumns
 from .reach import code_of
 from .results import Stages, call_together
-from .seeds import sample_seed, seeder, torch_seeder
+from .seeds import seed_loader_worker, seeder, torch_seeder
 from .stateful import StateWatch
 
 
@@ -57,12 +57,8 @@ class BatchSpec:
     def start(self, context: WorkerContext) -> Callable[[Step], Result | None]:
         """Prepare a worker, and return the function that makes its batches."""
         generators = GeneratorWatch(code_of(self.source), in_loop=False)
-        seeder("worker", self.seed, self.epoch, self.rank)(context.number)
-        if self.tensors or sys.modules.get("torch") is not None:
-            pose_as_torch_worker(context, sample_seed(), self.source.dataset, context.stacker.stack)
-        if self.init is not None:
-            with generators.seeding():
-                self.init(context.number)
+        seed = seed_loader_worker(self.seed, self.epoch, self.rank, context.number)
+        prepare_worker(context, seed, self.source.dataset, self.init, generators, needs_torch=self.tensors)
         return BatchBuilder(self, context, generators).build
 
 

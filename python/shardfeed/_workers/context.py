@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from typing import Any, NamedTuple, Protocol
 
 import numpy
 
 from .._feed.calls import Calls
+from .generators import GeneratorWatch
 from .shared_memory import Outbox, OwnMemory
 from .stack import Stacker
 
@@ -45,7 +47,29 @@ class WorkerSpec(Protocol):
         """Prepare the worker, and return the function that does a task. That may raise a Failure."""
 
 
-def pose_as_torch_worker(context: WorkerContext, seed: int, dataset: Any, stack: Callable[..., Any]) -> None:
+def prepare_worker(
+    context: WorkerContext,
+    seed: int,
+    dataset: Any,
+    init: Callable[[int], Any] | None,
+    generators: GeneratorWatch | None,
+    needs_torch: bool,
+    stack: Callable[..., Any] | None = None,
+) -> None:
+    """Prepare this process for the user's code, and call init, which is the worker_init_fn.
+
+    The caller seeds the global generators first: Loader and DataLoader have different rules, and resumed runs rely on both.
+    If torch is needed or already imported, its get_worker_info then gives seed and dataset, and its default_collate joins
+    tensors with stack, or by default with the context's stacker. generators stops watching the generators that init seeds.
+    """
+    if needs_torch or sys.modules.get("torch") is not None:
+        _pose_as_torch_worker(context, seed, dataset, stack or context.stacker.stack)
+    if init is not None:
+        with nullcontext() if generators is None else generators.seeding():
+            init(context.number)
+
+
+def _pose_as_torch_worker(context: WorkerContext, seed: int, dataset: Any, stack: Callable[..., Any]) -> None:
     """Make this process look like a worker of torch's DataLoader. default_collate then joins tensors with stack."""
     import torch
     from torch.utils.data._utils import collate, worker

@@ -24,14 +24,14 @@ from .._native.report import Settings, is_enabled
 from .._native.runner import NativeRunner
 from .._states import get_states
 from . import generators, passing
-from .context import WorkerContext, pose_as_torch_worker
+from .context import WorkerContext, prepare_worker
 from .errors import Failure
 from .image_decoder import ImageDecoder
 from .pickled import PickledRows
 from .process import flush_output
 from .reach import names_in
 from .results import drained, inputs_of, rows_of, rows_of_batch, without_input
-from .seeds import sample_seed, seed_uses, seeder
+from .seeds import seed_loader_worker, seed_uses, seeder
 from .shared_memory import OwnMemory
 from .stateful import StateWatch
 from .stream_trials import StreamTrials
@@ -78,12 +78,8 @@ class TransformSpec:
         bytes(_HEAP)  # after it has freed a block this large, glibc keeps the pages of smaller ones for the next job
         gc.set_threshold(max(_YOUNG, gc.get_threshold()[0]))
         transformer = Transformer(self.transforms, context.status, in_loop=False)
-        seeder("worker", self.seed, self.epoch, self.rank)(context.number)
-        if self.tensors or sys.modules.get("torch") is not None:
-            pose_as_torch_worker(context, sample_seed(), self.dataset, context.stacker.stack)
-        if self.init is not None:
-            with transformer.generators.seeding():
-                self.init(context.number)
+        seed = seed_loader_worker(self.seed, self.epoch, self.rank, context.number)
+        prepare_worker(context, seed, self.dataset, self.init, transformer.generators, needs_torch=self.tensors)
         return transformer
 
 

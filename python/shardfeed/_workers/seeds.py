@@ -56,6 +56,12 @@ def seeder(*key: object) -> Callable[[int], None]:
     return lambda number: seed_from(template % number)
 
 
+def seed_loader_worker(seed: int, epoch: int, rank: int, worker: int) -> int:
+    """Seed the generators of a Loader's new worker, and return the seed that torch's get_worker_info is to show."""
+    seeder("worker", seed, epoch, rank)(worker)
+    return sample_seed()
+
+
 def torch_seeder(*key: object) -> Callable[[int], int]:
     """Return a function that says which seed seeder gives torch, and seeds nothing."""
     template = _template(key)
