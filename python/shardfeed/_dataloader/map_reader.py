@@ -175,7 +175,7 @@ class MapReader:
         if self._images is not None and self._seeds_samples:
             folder_samples = self._read_folder(rows, lambda offset: torch_seed(_text_of_sample(task, offset, rows[offset]), _TORCH_MASK))
             if self._stacks and folder_samples.native.is_stacked:
-                return self._complete(task, rows, folder_samples)
+                return self._collate_stacked(task, rows, folder_samples)
         stacker, samples, stacks_early = self._context.stacker, [], self._stacks_early
         for offset, row in enumerate(rows):
             self._begin_sample(task, offset, row)
@@ -187,28 +187,28 @@ class MapReader:
         self._end_samples(task)
         return self._collate(samples)
 
-    def _complete(self, task: BatchTask, rows: list[Any], folder_samples: FolderSamples) -> Any:
-        """Return the default collator's batch around the images that Go has stacked. Python makes those that Go has left out."""
-        native, targets = folder_samples.native, []
-        misfits = {}  # whole samples, by their places
+    def _collate_stacked(self, task: BatchTask, rows: list[Any], folder_samples: FolderSamples) -> Any:
+        """Return default_collate's batch, with the images that Go has stacked. Python reads the rows that Go has left out."""
+        native = folder_samples.native
+        targets = {}  # of Go's samples, by their offsets in the batch
+        from_python = {}  # whole samples
 
         def begin(offset: int) -> None:
             self._begin_sample(task, offset, rows[offset])
 
         for offset, row in enumerate(rows):
             if native.has(offset):
-                targets.append(folder_samples.target(offset, begin))
-                continue
-            begin(offset)
-            sample = self._item(row)
-            fits = type(sample) is tuple and len(sample) == 2 and native.put(offset, sample[0])
-            targets.append(sample[1] if fits else None)
-            if not fits:
-                misfits[offset] = sample
+                targets[offset] = folder_samples.target(offset, begin)
+            else:
+                begin(offset)
+                from_python[offset] = self._item(row)
         self._end_samples(task)
-        if misfits:  # the collator converts them, or raises its error
-            return self._collate([misfits.get(offset, sample) for offset, sample in enumerate(zip(native.stacked, targets))])
-        return [native.stacked, self._collate(tuple(targets))]
+        offsets = range(len(rows))
+        are_pairs = all(type(sample) is tuple and len(sample) == 2 for sample in from_python.values())
+        if are_pairs and native.complete({k: image for k, (image, _) in from_python.items()}):
+            return [native.stacked, self._collate(tuple(targets[k] if k in targets else from_python[k][1] for k in offsets))]
+        # The collator converts the samples that don't fit, or raises its error.
+        return self._collate([(native.stacked[k], targets[k]) if k in targets else from_python[k] for k in offsets])
 
     def _item(self, row: Any) -> Any:
         dataset = self._spec.dataset

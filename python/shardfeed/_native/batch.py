@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from .._forks import cached_property
@@ -73,6 +73,19 @@ class NativeBatch:
         for transform in job.plan.rest:
             value = transform(value)
         return value
+
+    def complete(self, from_python: Mapping[int, Any]) -> bool:
+        """Copy the images that Python has made to their rows of stacked, and report whether all of them fit.
+
+        from_python has an image for each sample that Go hasn't made. If one doesn't fit, the caller must collate separate images.
+        """
+        return all(self.put(k, image) for k, image in from_python.items())
+
+    def unstacked(self, k: int) -> Any:
+        """Return Go's image in row k of stacked, with the class and the strides that the transforms give it in Python."""
+        job = self._jobs[k]
+        assert job is not None
+        return job.plan.value(self.stacked[k].numpy(), None)
 
     def put(self, k: int, value: Any) -> bool:
         """Copy a sample that Python has made to its row of stacked. Report False if it doesn't fit."""

@@ -110,24 +110,22 @@ class NativeColumns:
         """Return the batch of the transformed rows, if the user has no collator."""
         stacks = {}  # by the id of their first row
         for name, native in self._batches.items():
-            if native.is_stacked and self._complete(name, rows):
+            if not native.is_stacked:
+                continue
+            from_python = {k: _computed(row[name]) for k, row in enumerate(rows) if row[name] is not _IN_BATCH}
+            if native.complete(from_python):
+                for row, image in zip(rows, native.stacked):
+                    row[name] = image
                 stacks[id(rows[0][name])] = native.stacked
+            else:
+                for k, row in enumerate(rows):
+                    if k not in from_python:
+                        row[name] = native.unstacked(k)
 
         def stack(values: Sequence[Any]) -> Any:
             return stacks[id(values[0])] if id(values[0]) in stacks else self._stacker.stack(values)
 
         return self._source.join(rows, stack)
-
-    def _complete(self, name: str, rows: Sequence[dict[str, Any]]) -> bool:
-        """Copy Python's images of a column between Go's, and report whether they fit. Either way, give each row its image."""
-        native = self._batches[name]
-        fits = all(row[name] is _IN_BATCH or native.put(k, _computed(row[name])) for k, row in enumerate(rows))
-        for row, image in zip(rows, native.stacked):
-            if fits:
-                row[name] = image
-            elif row[name] is _IN_BATCH:
-                row[name] = self._plans[name].value(image.numpy(), None)
-        return fits
 
     def finish(self) -> Report:
         """Let go of the batch, and return what has happened since the last call."""
