@@ -72,7 +72,6 @@ class MapReader:
         self._images = ImageFolderReader(spec.dataset, self._runner) if has_images else None
         self._holdout = Holdout(spec.dataset, spec.sampled)
         self._last_number: int | None = None  # of a task
-        self._last_iteration = ""
         self._finder: FirstBatchFinder | None = None
 
     def close(self) -> None:
@@ -92,7 +91,9 @@ class MapReader:
 
     def _answer(self, task: BatchTask) -> Result:
         began, context, generators = perf_counter(), self._context, self._generators
-        self._note_iteration(task)
+        epoch = task.key.rpartition(" ")[0]  # the key ends in the batch's number
+        if self._runner.note_batch(epoch, task.number) and self._images is not None:
+            self._images.begin_iteration()
         finder = self._finder = self._finder_for(task)
         try:
             if generators is not None:
@@ -122,15 +123,6 @@ class MapReader:
             return FirstBatchFinder() if task.number == 0 else None
         is_looking = self._finder is not None and not self._finder.is_done and task.number > last
         return self._finder if is_looking else None
-
-    def _note_iteration(self, task: BatchTask) -> None:
-        """At the first task of each pass, have patches looked for again."""
-        name = task.key.rpartition(" ")[0]
-        if name != self._last_iteration or self._last_number is None or task.number <= self._last_number:
-            self._runner.begin_iteration()
-            if self._images is not None:
-                self._images.begin_iteration()
-        self._last_iteration = name
 
     def _size_of(self, task: BatchTask) -> int:
         """Return the number of samples, for the statistics. A batch sampler may yield anything."""

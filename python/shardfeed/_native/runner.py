@@ -45,11 +45,24 @@ class NativeRunner:
         self._supported: dict[str, tuple[int, str, Shape]] = {}  # by the JSON of the operations
         self._obstacle: str | None = None  # why nothing runs natively in this pass. None if that isn't known yet.
         self._last_shape: Shape | None = None  # which all results of the last call had
+        self._last_batch: tuple[object, int] | None = None  # the arguments of note_batch
         self._report = Report()
 
     def begin_iteration(self) -> None:
         """Look for patches and settings again at the next plan."""
         self._obstacle = None
+
+    def note_batch(self, epoch: object, number: int) -> bool:
+        """Call begin_iteration if a batch is the first that this reader gets of an iteration, and report whether it is.
+
+        Workers aren't told when an iteration begins. They see it by another epoch, or by a batch number that hasn't grown.
+        """
+        last = self._last_batch
+        self._last_batch = epoch, number
+        is_first = last is None or epoch != last[0] or number <= last[1]
+        if is_first:
+            self.begin_iteration()
+        return is_first
 
     def obstacle(self) -> str:
         """Say why nothing runs natively in this pass, or return "". The first answer of a pass takes some milliseconds."""

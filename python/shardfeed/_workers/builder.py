@@ -102,7 +102,6 @@ class BatchBuilder:
         self._recorder = Recorder(self._runner)
         self._decoder = ImageDecoder(self._runner, stays_lazy=context.workers > 0 and not spec.drops)
         self._native = NativeColumns(self._source, self._runner, context.stacker) if self._source.native_columns else None
-        self._last_step: tuple[int, int] | None = None  # its epoch and number
         transform = self._source.transform
         self._is_batched = isinstance(transform, Stages) and transform.batched
         known = getattr(self._source.collator, "_known", passing.NOTHING) if spec.drops else passing.NOTHING
@@ -122,7 +121,7 @@ class BatchBuilder:
         self._drew = self._lost = False
         self._warnings = []
         self._generators.begin_batch()
-        self._note_iteration(step)
+        self._runner.note_batch(step.epoch, step.number)
         try:
             with self._recording(len(rows)):
                 batch = self._batch(step, rows)
@@ -156,12 +155,6 @@ class BatchBuilder:
         encoded = self._calls.origins(rows, self._warnings)
         self._waited += perf_counter() - began
         return Origins(encoded)
-
-    def _note_iteration(self, step: Step) -> None:
-        """At the first step of each pass, have patches looked for again."""
-        last, self._last_step = self._last_step, (step.epoch, step.number)
-        if last is None or step.epoch != last[0] or step.number <= last[1]:
-            self._runner.begin_iteration()
 
     def _recording(self, rows: int) -> AbstractContextManager[None]:
         """Return the context that defers images. A StateWatch compares results with those of forks, so it needs ordinary ones."""
