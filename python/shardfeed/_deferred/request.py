@@ -63,10 +63,9 @@ class Request:
 
     def _result(self, output: Output) -> dict[str, Any]:
         buffer = output.buffer
-        assert buffer.location is not None
         self.buffers.append(buffer)
         operations = [_operation(operation) for operation in output.spec.operations if operation.op != "rgb"]
-        result = {"Steps": operations, "Channels": len(output.spec.mode), "Form": output.form, "Output": buffer.describe(), "Fresh": buffer.location.is_cold}
+        result = {"Steps": operations, "Channels": len(output.spec.mode), "Form": output.form, "Output": buffer.describe(), "Fresh": buffer.is_fresh()}
         if output.table:
             result["Table"] = self._tables[output.table].describe()
         return result

@@ -66,7 +66,11 @@ class Buffer(NamedTuple):
     def describe(self) -> dict[str, int]:
         """Return Go's feed.ByteRange."""
         assert self.location is not None
-        return _describe(self.location, self.array)
+        return {"Memory": self.location.file, "Offset": self.location.offset, "Size": self.array.nbytes}
+
+    def is_fresh(self) -> bool:
+        """Report whether the memory has no pages yet."""
+        return self.location is not None and self.location.is_cold
 
 
 class Shape(NamedTuple):
@@ -112,20 +116,18 @@ class FileResult(NamedTuple):
 class BatchArray:
     """An array in shared memory, with a row for each file of a batch."""
 
-    def __init__(self, memory: Memory, count: int, shape: Shape) -> None:
-        data = memory.allocate(count * shape.Channels * shape.Height * shape.Width * shape.dtype().itemsize)
-        self.location = memory.locate(data)
+    def __init__(self, buffer: Buffer, count: int, shape: Shape) -> None:
+        self.buffer = buffer
         self.shape = shape
-        self.array = data.view(shape.dtype()).reshape(count, *shape.dimensions())
+        self.array = buffer.array.view(shape.dtype()).reshape(count, *shape.dimensions())
 
 
 class Series(NamedTuple):
     """Images in shared memory that draw from one generator, one after the other."""
 
     request: dict[str, Any]  # a feed.RawImages
-    locations: list[Location]
-    inputs: list[Any]  # which keep their memory
-    generator: Any  # memory for its state
+    buffers: list[Buffer]  # all that the request names, which so keep their memory
+    generator: Buffer  # for the state of torch's generator
     rows: BatchArray
     draws: bool
 
@@ -150,7 +152,8 @@ class Engine:
 
     def rows(self, count: int, shape: Shape) -> BatchArray:
         """Return memory for the results of a batch."""
-        return BatchArray(self._own_memory(), count, shape)
+        size = count * shape.Channels * shape.Height * shape.Width * shape.dtype().itemsize
+        return BatchArray(self.buffer(size), count, shape)
 
     def run(self, requests: Sequence[FileRequest], rows: BatchArray | None = None) -> list[FileResult]:
         """Run some orders. Go writes the results that have the shape of the rows there."""
@@ -160,44 +163,44 @@ class Engine:
         indices = {key: index for index, key in enumerate(distinct)}
         contents = _contents(files)
         sizes = list(map(len, contents))
-        data = self._own_memory().allocate(sum(sizes))
-        locations = [self._own_memory().locate(data)]
-        target = memoryview(data)
+        data = self.buffer(sum(sizes))
+        buffers = [data]
+        target = memoryview(data.array)
         for content, end in zip(contents, itertools.accumulate(sizes)):
             target[end - len(content) : end] = content
         jobs = {
             "Recipes": list(distinct.values()),
             "Recipe": [indices[id(spec)] for spec in specs],
             "Seeds": seeds,
-            "Input": _describe(locations[0], data),
+            "Input": data.describe(),
             "Sizes": sizes,
             "Paths": [isinstance(file, str) for file in files],
             "Rows": numbers,
         }
         if rows is not None:
-            locations.append(rows.location)
-            jobs.update(Output=_describe(rows.location, rows.array), Shape=rows.shape._asdict(), Fresh=rows.location.is_cold)
-        return _parse_results(self._exchange({"Run": jobs}, locations), forms)
+            buffers.append(rows.buffer)
+            jobs.update(Output=rows.buffer.describe(), Shape=rows.shape._asdict(), Fresh=rows.buffer.is_fresh())
+        return _parse_results(self._exchange({"Run": jobs}, buffers), forms)
 
     def series(self, sources: Sequence[tuple[list[dict[str, Any]], ImageRows]], order: list[int], shape: Shape, draws: bool) -> Series:
         """Copy images to shared memory. Each source has its operations, and order has the source of each image."""
         self.end_batch()
-        memory = self._own_memory()
-        generator = memory.allocate(_STATE_SIZE)
-        locations, inputs, described = [memory.locate(generator)], [], []
+        generator = self.buffer(_STATE_SIZE)
+        buffers = [generator]
+        described = []
         for ops, images in sources:
             picked = images.array[images.rows]
-            inputs.append(memory.allocate(picked.nbytes))
-            locations.append(memory.locate(inputs[-1]))
-            inputs[-1].reshape(picked.shape)[...] = picked
-            described.append({"Ops": json.dumps(ops), "Layout": images.layout(), "Input": _describe(locations[-1], inputs[-1])})
+            pixels = self.buffer(picked.nbytes)
+            pixels.array.reshape(picked.shape)[...] = picked
+            buffers.append(pixels)
+            described.append({"Ops": json.dumps(ops), "Layout": images.layout(), "Input": pixels.describe()})
         rows = self.rows(len(order), shape)
-        request = {"Sources": described, "Count": len(order), "Output": _describe(rows.location, rows.array), "Fresh": rows.location.is_cold}
+        request = {"Sources": described, "Count": len(order), "Output": rows.buffer.describe(), "Fresh": rows.buffer.is_fresh()}
         if len(sources) > 1:
             request["Order"] = order
         if draws:
-            request["Generator"] = _describe(locations[0], generator)
-        return Series(request, [*locations, rows.location], inputs, generator, rows, draws)
+            request["Generator"] = generator.describe()
+        return Series(request, [*buffers, rows.buffer], generator, rows, draws)
 
     def run_series(self, series: Series, start: int, generator: Any) -> tuple[list[int], str]:
         """Make the images from start, until one fails. Return the words that each has drawn, and that error. The generator stays as it is."""
@@ -205,8 +208,8 @@ class Engine:
             state = generator.get_state().numpy()
             if len(state) != _STATE_SIZE:
                 return [], "the state of torch's generator has an unknown format"
-            series.generator[:] = state
-        answer = self._exchange({"Series": {**series.request, "Start": start}}, series.locations)
+            series.generator.array[:] = state
+        answer = self._exchange({"Series": {**series.request, "Start": start}}, series.buffers)
         count = int.from_bytes(answer[:8], sys.byteorder)
         return numpy.frombuffer(answer, "int64", count, 8).tolist(), answer[8 + 8 * count :].decode()
 
@@ -215,11 +218,9 @@ class Engine:
         self.end_batch()
         inputs = self.pack(images)
         outputs = [self.buffer(size) for size in sizes]  # the loop gets an array without a copy only if it has its own block
-        requests = []
-        for encoded, output in zip(inputs, outputs):
-            assert output.location is not None
-            requests.append({"Input": encoded.describe(), "Output": output.describe(), "Fresh": output.location.is_cold})
-        errors = json.loads(self._exchange({"Photos": requests}, _locations([*inputs, *outputs])))
+        pairs = zip(inputs, outputs)
+        requests = [{"Input": encoded.describe(), "Output": output.describe(), "Fresh": output.is_fresh()} for encoded, output in pairs]
+        errors = json.loads(self._exchange({"Photos": requests}, [*inputs, *outputs]))
         return [output.array for output in outputs], errors
 
     def buffer(self, size: int) -> Buffer:
@@ -242,7 +243,7 @@ class Engine:
 
     def compute(self, deferred: dict[str, Any], buffers: Sequence[Buffer]) -> list[dict[str, Any]]:
         """Compute a feed.DeferredImages, which names these buffers. Return Go's refusals."""
-        refusals: list[dict[str, Any]] = json.loads(self._exchange({"Compute": deferred}, _locations(buffers)))
+        refusals: list[dict[str, Any]] = json.loads(self._exchange({"Compute": deferred}, buffers))
         return refusals
 
     def end_batch(self) -> None:
@@ -267,8 +268,9 @@ class Engine:
             self._pid = os.getpid()
             self.close()
 
-    def _exchange(self, request: dict[str, Any], locations: list[Location]) -> bytearray:
+    def _exchange(self, request: dict[str, Any], buffers: Sequence[Buffer]) -> bytearray:
         self._leave_parent()
+        locations = _locations(buffers)
         with suppress(Ended):
             return self._attempt(request, locations)
         return self._attempt(request, locations)
@@ -337,10 +339,6 @@ def _path(path: str, folder: str) -> bytes:
 def _locations(buffers: Sequence[Buffer]) -> list[Location]:
     """Return a place in each file that some buffers are in."""
     return list({buffer.location.file: buffer.location for buffer in buffers if buffer.location is not None}.values())
-
-
-def _describe(location: Location, data: Any) -> dict[str, int]:
-    return {"Memory": location.file, "Offset": location.offset, "Size": data.nbytes}
 
 
 def _parse_results(answer: bytearray, forms: Sequence[str]) -> list[FileResult]:
