@@ -13,6 +13,7 @@ import numpy
 import torch
 from torch.utils.data import IterableDataset, Sampler
 
+from .._loading.sampler import nested_samplers
 from .._states import States, get_states, set_states, set_torch_state, torch_state, without_arrays
 from .._threads import settable_torch_generator
 from .._workers.generators import is_own
@@ -41,7 +42,7 @@ class SamplerStack:
             outer = outer.batch_sampler
         self.outer = outer
         self.generator = generator
-        self._members = _members(outer)
+        self._members = nested_samplers(outer, _wrapped_samplers)
         settable = [member for member in self._members if callable(_attribute(member, "set_epoch"))]
         # The member that the program tells the epoch. Not each shows it.
         self.epoch_sampler: Any = next((member for member in settable if _integer(member, "epoch") is not None), settable[0] if settable else None)
@@ -113,17 +114,12 @@ class SamplerStack:
                 self.restore(snapshot)
 
 
-def _members(outer: Any) -> list[Any]:
-    """Return an object and the samplers within it, the outermost first."""
-    members = [outer]
-    for member in members:
-        attributes = _attributes(member)
-        inner = [value for name, value in attributes.items() if name.endswith("sampler") or issubclass(type(value), Sampler)]
-        inner.append(_attributes(attributes.get("dataset")).get("_sampler"))  # Lightning shards a sampler as if it were a Dataset
-        for value in inner:
-            if value is not None and not any(value is known for known in members):
-                members.append(value)
-    return members
+def _wrapped_samplers(member: object) -> list[object]:
+    """Return the attributes of an object that are samplers, by their names or their classes."""
+    attributes = _attributes(member)
+    inner = [value for name, value in attributes.items() if name.endswith("sampler") or issubclass(type(value), Sampler)]
+    inner.append(_attributes(attributes.get("dataset")).get("_sampler"))  # Lightning shards a sampler as if it were a Dataset
+    return inner
 
 
 def _attributes(value: Any) -> dict[str, Any]:
