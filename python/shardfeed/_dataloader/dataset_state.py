@@ -1,4 +1,4 @@
-"""Use the state_dict of an IterableDataset."""
+"""Use the state_dict and load_state_dict of an IterableDataset."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ _read: ByIdentity[bool] = ByIdentity()  # the Datasets from which a loop has tak
 
 
 class _LoadedDataset(NamedTuple):
-    """A stream of datasets that may have got a state. It would start from there in all later passes too."""
+    """An IterableDataset of Hugging Face that may have got a state. Unless we reset it, all later iterations start there too."""
 
     dataset: Any
     start: Any  # the state that it had been given before
-    progress: Any  # the object in which it counts its rows. Each pass makes a new one.
+    progress: Any  # the object in which it counts its rows. Each iteration makes a new one.
 
 
 class DatasetState:
@@ -32,7 +32,7 @@ class DatasetState:
         self._dataset = dataset
         self._loaded: list[_LoadedDataset] = []
         has_methods = all(callable(getattr(dataset, name, None)) for name in ("state_dict", "load_state_dict"))
-        # A Module's state_dict holds weights, not a position. A datasets stream doesn't save its shuffle buffer.
+        # A Module's state_dict holds weights, not a position. Hugging Face's datasets don't save their shuffle buffers.
         loses_rows = isinstance(dataset, torch.nn.Module) or (_is_huggingface(dataset) and _has_shuffle_buffer(dataset._ex_iterable))
         self.is_usable = has_methods and not loses_rows
 
@@ -45,14 +45,14 @@ class DatasetState:
             return None
 
     def take_opening(self) -> str | None:
-        """Return the state before iter(dataset), or None. Some Datasets have none yet, and a stream of datasets needs none."""
+        """Return the state before iter(dataset), or None. Some Datasets have none yet, and those of Hugging Face need none."""
         if self.is_usable and not _is_huggingface(self._dataset):
             with suppress(Exception):
                 return typed_json.dumps(self._dataset.state_dict())
         return None
 
     def first(self) -> str | None:
-        """Return what take_opening gave at the first call of this method for the Dataset, by any loader."""
+        """Return the opening state that the Dataset had when any loader first called this method, or None."""
         if self.is_usable and _first_states.get(self._dataset) is None:
             _first_states.set(self._dataset, self.take_opening() or "")
         return _first_states.get(self._dataset) or None
@@ -80,7 +80,7 @@ class DatasetState:
         self._dataset.load_state_dict(typed_json.loads(state))
 
     def forget_used(self) -> None:
-        """After a batch, take the loaded state from the streams that have begun with it. A wrapper may begin others later."""
+        """After a batch, reset the Hugging Face datasets that have begun from their loaded states. A wrapper may begin others later."""
         waiting = []
         for loaded in self._loaded:
             if loaded.dataset is not self._dataset and getattr(loaded.dataset, "_state_dict", None) is loaded.progress:
@@ -90,7 +90,7 @@ class DatasetState:
         self._loaded = waiting
 
     def forget_loaded(self) -> None:
-        """Take the loaded state from all streams."""
+        """Reset all Hugging Face datasets that have a loaded state, so that later iterations don't start there."""
         for loaded in self._loaded:
             loaded.dataset._starting_state_dict = loaded.start
         self._loaded = []

@@ -1,4 +1,4 @@
-"""Have the tasks of a pass done, in the loop's process or in workers, and hand over the results as PyTorch does."""
+"""Run the tasks of an iteration, in the loop's process or in workers, and hand over batches and errors as PyTorch does."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class Iteration(Protocol):
 
 
 class InLoopFetcher:
-    """Reads each batch when the loop asks for it. warning is None if the reader seeds nothing."""
+    """Reads each batch when the loop asks for it. warning is None if the reader doesn't seed the generators."""
 
     processes = ()
 
@@ -48,14 +48,14 @@ class InLoopFetcher:
         self._watching = warning.watching if warning is not None and may_draw(spec) else nullcontext
         self._pins = pins
         self._iteration: Any = None
-        self._task: Any = None  # which Ctrl-C may have interrupted
+        self._task: Any = None  # kept until it is done, so that it isn't lost if Ctrl-C interrupts it
 
     def call_each(self, tasks: Sequence[Any]) -> list[Result]:
         """Do a task for each copy of the Dataset."""
         return [self._read(task) for task in tasks]
 
     def begin(self, iteration: Iteration) -> None:
-        """Take the tasks of a pass from now on."""
+        """Take the tasks of an iteration from now on."""
         self._iteration = iteration
         self._task = None
 
@@ -92,7 +92,7 @@ class InLoopFetcher:
 
 
 class WorkerFetcher:
-    """Keeps each worker some batches ahead. The workers end with it."""
+    """Deals tasks to the workers in turn, and keeps prefetch_factor of them waiting for each. The workers end with it."""
 
     def __init__(self, loader: Any, spec: ReaderSpec, pins: bool) -> None:
         self._count, self._in_order, self._timeout = loader.num_workers, getattr(loader, "in_order", True), loader.timeout
@@ -118,7 +118,7 @@ class WorkerFetcher:
         return results
 
     def begin(self, iteration: Iteration) -> None:
-        """Give the workers the first tasks of a pass."""
+        """Give the workers the first tasks of an iteration."""
         self._forget()
         self._iteration = iteration
         self._turn = iteration.record.progress.turn
@@ -155,7 +155,7 @@ class WorkerFetcher:
         try:
             wrapper.reraise()  # type: ignore[no-untyped-call]
         except Exception as error:
-            return error.with_traceback(None)  # which would make a cycle, and keep the workers
+            return error.with_traceback(None)  # the traceback would make a cycle that keeps the workers alive
         return failure.error
 
     def wake(self) -> None:
@@ -213,7 +213,7 @@ class WorkerFetcher:
             raise RuntimeError(f"DataLoader timed out after {self._timeout} seconds: {self._pool.hanging(worker)}")
 
     def _forget(self) -> None:
-        # As in PyTorch, the workers finish these tasks, so that what they hold doesn't depend on timing.
+        # As in PyTorch, the workers finish these tasks, so that the state of their Datasets doesn't depend on timing.
         self._pool.forget(self._waiting, cancel=False)
         self._waiting.clear()
         self._arrived.clear()

@@ -1,4 +1,4 @@
-"""Tell one batch, or list of indices, from another by a number. States and seeds hold these numbers, so they must not change."""
+"""Checksums of batches, indices and Datasets. States and seeds hold these numbers, so they must not change."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def fingerprint(value: Any, depth: int = _MOST_DEPTH) -> int:
 
 
 def of_dataset(dataset: Any) -> int:
-    """Return a checksum of what a map-style Dataset shows without being read: its length, its parts, and the rows of a Subset."""
+    """Return a checksum of a map-style Dataset without reading it: of its length, its parts, and the rows of a Subset."""
     if isinstance(dataset, Subset):
         return extend(of_dataset(dataset.dataset), fingerprint(dataset.indices))
     if isinstance(dataset, ConcatDataset):
@@ -59,7 +59,7 @@ def of_dataset(dataset: Any) -> int:
 
 
 def extend(checksum: int, number: int) -> int:
-    """Return the checksum of some fingerprints and one more."""
+    """Add a fingerprint to a running checksum."""
     return crc32(number.to_bytes(4, "little"), checksum)
 
 

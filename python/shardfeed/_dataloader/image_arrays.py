@@ -1,9 +1,9 @@
-"""Have Go make the batches of torchvision's Datasets that hold small images in memory.
+"""Have Go make the batches of torchvision's Datasets that hold their images in memory, such as CIFAR10 and MNIST.
 
 These are seeded once for each batch, so the samples draw from torch's generator one after the other. Go gets the state of
-the generator, makes the samples in order, and says how many words each has drawn. We take those from the real generator
-before any of the program's code runs. If that code draws too, Go's later samples have had the wrong numbers, and Python
-makes them again.
+the generator, makes the samples in order, and says how many 32-bit words each has drawn. We skip those words in the real
+generator before any of the program's code runs for the sample. If that code draws too, Go's later samples have had the wrong
+numbers, and Python makes them again.
 """
 
 from __future__ import annotations
@@ -60,21 +60,21 @@ def has_image_arrays(dataset: Any) -> bool:
 
 
 class ImageArrayReader:
-    """Looks at a reader's own copy of the Dataset for each batch. With in_loop, results are copied out of shared memory."""
+    """Inspects the reader's copy of the Dataset for each batch. With in_loop, results are copied out of shared memory."""
 
     def __init__(self, dataset: Any, runner: NativeRunner, in_loop: bool) -> None:
         self._dataset, self._runner, self._in_loop = dataset, runner, in_loop
-        self._obstacle = ""  # for the rest of the pass
+        self._obstacle = ""  # why Python reads the rest of this iteration, or ""
 
     def begin_iteration(self) -> None:
-        """Forget what the last pass has shown."""
+        """Try Go again, even if the last iteration had to do without."""
         self._obstacle = ""
 
     def read(self, indices: Any, stacks: bool, begin: Callable[[int], None], item: Callable[[int], Any]) -> ArraySamples | None:
         """Return the samples, or None if they must be read as usual. Seed the generators first.
 
-        stacks allows one tensor for all images. begin gets the place of a sample before the program's code runs for it.
-        item reads the sample at a place in Python.
+        stacks allows one tensor for all images. begin is called with a sample's offset in the batch before the program's code
+        runs for it. item reads the sample at an offset in Python.
         """
         try:
             batch = self._prepare(indices)
@@ -105,7 +105,7 @@ class ImageArrayReader:
         return ArraySamples(None, [values[k] if k in values else (self._image(batch, k), batch.targets[k]) for k in range(count)])
 
     def _finish(self, batch: _Batch, start: int, drawn: list[int], begin: Callable[[int], None], samples: dict[int, Any] | None) -> int:
-        """Run the program's code for Go's samples, and return how many of them were right."""
+        """Run the rest of the program's transforms on Go's samples from start. Return how many had the right random numbers."""
         for offset, words in enumerate(drawn, start):
             begin(offset)
             skip_draws(words)
@@ -167,7 +167,7 @@ class ImageArrayReader:
 
 
 def _parts(dataset: Any, offsets: Any, rows: Any) -> list[_DatasetRows]:
-    """Follow some rows through Subsets and ConcatDatasets."""
+    """Follow some rows through Subsets and ConcatDatasets, and group them by the Dataset that holds them."""
     reader = folders.reader_of(dataset)
     if reader == "Subset":
         inner = rows_in(dataset.indices, rows)

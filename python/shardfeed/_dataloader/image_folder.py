@@ -1,4 +1,4 @@
-"""Have Go read the rows of a batch that belong to an ImageFolder."""
+"""Have Go decode and transform the rows of a batch that belong to an ImageFolder. _native explains how."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ def has_image_folder(dataset: Any) -> bool:
 
 
 def uses_array_reader(dataset: Any) -> bool:
-    """Report whether a Dataset is for a ImageArrayReader. With an ImageFolder among its parts, each sample has its own seed."""
+    """Report whether ImageArrayReader reads a Dataset. It can't if a part is an ImageFolder, since each sample then has its own seed."""
     return has_image_arrays(dataset) and not has_image_folder(dataset)
 
 
 class FolderSamples:
-    """The results of Go for the rows of one batch."""
+    """The samples that Go has made for one batch, with their targets."""
 
     def __init__(self, native: NativeBatch, labels: list[tuple[Any, Any]]) -> None:
         self.native = native
@@ -42,7 +42,7 @@ class FolderSamples:
         return image, target if transform is None else transform(target)
 
     def target(self, offset: int, seed: Callable[[int], None]) -> Any:
-        """Return the target of a row whose image is in made.stacked. It calls seed with the place if any code may draw."""
+        """Return the target of a row whose image is in native.stacked. Before a target_transform runs, it calls seed with the offset."""
         target, transform = self._labels[offset]
         if transform is None:
             return target
@@ -52,7 +52,10 @@ class FolderSamples:
 
 
 class ImageFolderReader:
-    """Looks at a reader's own copy of the Dataset for each batch, so it follows the changes that PyTorch would follow."""
+    """Hands the files of each batch to Go. If the Dataset has its images in memory, the caller uses array_reader instead.
+
+    It inspects the reader's copy of the Dataset for each batch, so it follows all changes that PyTorch's worker would see.
+    """
 
     def __init__(self, dataset: Any, runner: NativeRunner) -> None:
         self._dataset = dataset
@@ -69,7 +72,7 @@ class ImageFolderReader:
             self.array_reader.begin_iteration()
 
     def read(self, rows: Sequence[Any], seed_of: Callable[[int], int]) -> FolderSamples:
-        """Read some rows. seed_of returns torch's seed for a place in the batch."""
+        """Read some rows. seed_of returns torch's seed for an offset in the batch."""
         plans: dict[int, Plan | None] = {}  # by the id of a transform
         jobs: list[SampleJob | None] = [None] * len(rows)
         labels: list[tuple[Any, Any]] = [(None, None)] * len(rows)

@@ -1,4 +1,7 @@
-"""A pass over an IterableDataset: each worker reads its own copy, and the loop gets their batches in turn."""
+"""An iteration over an IterableDataset: each worker reads its own copy, and the loop gets their batches in turn.
+
+The package comment explains the marks, and iterable_reader.py how a copy gets back to one.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,11 @@ class IterableIteration:
         record.previous = self._no_marks
 
     def begin(self, fetcher: Fetcher, last: Record | None, saved: Record | None) -> None:
-        """Start all copies anew. last is the pass before, or saved is, if it was loaded from a state."""
+        """Start all copies at their first row. last is the previous iteration of this loader.
+
+        saved is a finished iteration from a loaded state. A Dataset may carry state from one iteration to the next, so each copy
+        is first brought to where that iteration left it.
+        """
         record = self.record
         if record.workers and not record.passes:  # new workers start by themselves, with new copies
             fetcher.begin(self)
@@ -54,7 +61,7 @@ class IterableIteration:
         fetcher.begin(self)
 
     def resume(self, fetcher: Fetcher, saved: Record) -> None:
-        """Bring each copy to its mark in a saved pass. Raise ValueError if it gives other batches on the way."""
+        """Bring each copy to its mark in a saved iteration. Raise ValueError if it gives other batches on the way."""
         assert saved.now is not None
         record = self.record
         if saved.rank != record.rank:  # of the marks of another rank, only the number of batches applies
@@ -85,7 +92,10 @@ class IterableIteration:
         fetcher.begin(self)
 
     def _read_from_start(self, fetcher: Fetcher, tasks: list[BeginTask], wrong: list[Mark]) -> list[ResumeProblem | None]:
-        """Replay the copies that have missed their marks. A state that only lacks a shuffle is common, and gets no warning if that is quick."""
+        """Read the copies that have missed their marks again, from their first rows.
+
+        This warns, except for a short replay of Datasets that draw: their states often lack only a shuffle, and that is harmless.
+        """
         batches = sum(mark.reads for mark in wrong)
         if batches >= _LONG_REPLAY:
             _warn_of_replay(batches)
@@ -116,6 +126,7 @@ class IterableIteration:
         return is_for_loop
 
     def _call(self, fetcher: Fetcher, tasks: list[BeginTask], raises: bool) -> list[ResumeProblem | None]:
+        """Give each copy its task, and return what each has found. With raises, raise the first error."""
         results = fetcher.call_each(tasks)
         for worker, result in enumerate(results):
             if raises and result.failure is not None:
@@ -135,10 +146,10 @@ def _warn_of_replay(batches: int) -> None:
 
 
 def can_restore_workers(saved: Record, record: Record) -> bool:
-    """Report whether new workers can become what the persistent ones were after a saved pass."""
+    """Report whether new workers can be brought to the state that the persistent ones had after a saved iteration."""
     return (saved.rank, saved.workers) == (record.rank, record.workers) and all(map(_is_enough, saved.progress.marks))
 
 
 def _is_enough(mark: Mark | None) -> bool:
-    """Report whether a mark tells what a copy carries into its next pass."""
+    """Report whether a mark tells what a copy carries into its next iteration."""
     return mark is not None and (mark.ended or holds_state(mark))

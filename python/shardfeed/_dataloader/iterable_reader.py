@@ -1,11 +1,15 @@
-"""Read the batches of one copy of an IterableDataset, and mark how far.
+"""Read the batches of one copy of an IterableDataset, and bring it back to a saved Mark.
 
-A Dataset's own state may be incomplete, or be ignored when it is loaded. So a bookmark has the state from one batch
-earlier. A resume loads that, reads the batch again, and compares its checksum.
+A Dataset's own state may be incomplete, or be ignored when it is loaded. So a bookmark has the state from one batch before
+the mark. A resume loads that, reads the batch again, and compares the checksum. If that differs, the reader tries once more:
 
-The first bookmark of a pass is its opening. Without workers, a loop may roll back to there with a Dataset that has moved
-on, so this bookmark has the state from before iter(dataset). That state may be stale, since many Datasets reset theirs
-only in __iter__. A resume therefore loads it only into a Dataset that a loop has read, and checks the result.
+  - If the batch differs each time while the state agrees, it can't be checked. The reader goes on, and reports UNCHECKED.
+  - Otherwise it reports WRONG. The loop then sends a BeginTask with from_start, and the reader reads up to the mark without
+    the state. If the Dataset draws random numbers, the reader reports WRONG without a second try.
+
+The first bookmark of an iteration is its opening: the point before iter(dataset). Without workers, a loop may roll back to
+there with a Dataset that has moved on, so the opening has the Dataset's state too. That state may be stale, since many
+Datasets reset theirs only in __iter__. A resume therefore loads it only into a Dataset that a loop has read, and checks the result.
 """
 
 from __future__ import annotations
@@ -34,7 +38,7 @@ from .reader_spec import ReaderSpec, Result
 from .record import Bookmark, Mark
 from .sampler_stack import SamplerStack, Snapshot
 
-_STATE_BYTES = 1 << 16  # for each batch. A larger state of a Dataset is taken less often.
+_STATE_BYTES = 1 << 16  # of a Dataset's state, for each batch. A state that is twice as large is taken every second batch.
 
 UNCHECKED = (
     "the IterableDataset goes on from its own state, but the batch that was read again as a check differs from the one before the "
@@ -43,7 +47,7 @@ UNCHECKED = (
 
 
 class ResumeProblem(Enum):
-    """What a resume has found wrong with the Dataset's own state. It takes the place of the batch in the result of Begin."""
+    """What a resume has found wrong with the Dataset's own state. The Result of a BeginTask has it in place of a batch."""
 
     WRONG = auto()  # it leads to another batch, and the reader waits for a Begin with from_start
     UNCHECKED = auto()  # the reader goes on from it, but couldn't compare a batch
@@ -62,11 +66,11 @@ class ReadTask(NamedTuple):
 
 
 class BeginTask(NamedTuple):
-    """The task of starting a pass. A new worker needs none to start at the beginning."""
+    """The task of starting an iteration. A new worker needs none to start at the beginning."""
 
     read: ReadTask
     shared_seed: int | None
-    previous: Mark | None = None  # the last mark of the previous pass, which is restored first
+    previous: Mark | None = None  # the last mark of the previous iteration, which is restored first
     mark: Mark | None = None  # the position to resume from
     now: States | None = None  # without workers: the loop's generators when the state was saved
     ahead: int = 0  # batches that the loop had read after the mark by then
@@ -78,7 +82,7 @@ class BeginTask(NamedTuple):
 
 
 class IterableReader:
-    """Does tasks of the types Begin and Read. The global generators aren't seeded again, since the rows may depend on them."""
+    """Does BeginTasks and ReadTasks. It doesn't seed each batch, since the Dataset's rows may depend on the generators."""
 
     def __init__(self, spec: ReaderSpec, context: WorkerContext, generators: GeneratorWatch | None) -> None:
         self._spec, self._context = spec, context
@@ -92,11 +96,11 @@ class IterableReader:
         self._last_batch = 0  # its fingerprint
         self._drew = self._ended = self._has_given = False
         self._bookmark: Bookmark | None = None
-        self._newest: Bookmark | None = None  # which becomes the bookmark at the next read
-        self._sent: Bookmark | None = None
-        self._pending: deque[Result] = deque()  # which a replay has read ahead
+        self._newest: Bookmark | None = None  # from after the last batch. It becomes the bookmark at the next read.
+        self._sent: Bookmark | None = None  # the last one that the loop has got
+        self._pending: deque[Result] = deque()  # batches that a replay has read beyond the mark
         self._unread: str | None = None  # the Dataset's state before a resume loaded another
-        self._missed: tuple[int, int, str | None] | None = None  # where that other state led, if not to the mark
+        self._missed: tuple[int, int, str | None] | None = None  # the _outcome of loading that other state, if it missed the mark
 
     def close(self) -> None:
         """End the Go process, if there is one."""
@@ -118,7 +122,7 @@ class IterableReader:
         return self._pending.popleft() if self._pending else self._answer(task)
 
     def _answer(self, task: ReadTask) -> Result:
-        if self._ended:  # tasks that were sent ahead: a Dataset that has rewound itself would give its rows again
+        if self._ended:  # don't read for tasks that were sent ahead: a Dataset that has rewound itself would give its rows again
             return Result(mark=self._mark())
         began = perf_counter()
         try:
@@ -133,7 +137,7 @@ class IterableReader:
         self._failure = self._sent = None
         self._runner.begin_iteration()
         first = None if self._context.workers else self._state.first()
-        if task.previous is not None or self._samplers.epoch_sampler is not None:  # the pass may have begun in another state
+        if task.previous is not None or self._samplers.epoch_sampler is not None:  # the iteration may have begun in another state
             first = None
         try:
             if task.mark is None:
@@ -154,6 +158,7 @@ class IterableReader:
         self._spec.seed_datapipe(task.shared_seed)
 
     def _open(self) -> None:
+        """Start at the first row, and make the opening bookmark."""
         self._reads = self._checksum = 0
         state = None if self._context.workers else self._state.take_opening()
         self._bookmark = Bookmark(0, 0, self._samplers.snapshot(), state=state)
@@ -209,9 +214,10 @@ class IterableReader:
         return Mark(self._reads, self._checksum, new, self._ended, self._drew)
 
     def _take_own_state(self, has_failed: bool) -> None:
+        """Take the Dataset's state after a batch, for the next bookmark, unless the state is large and the last one is recent."""
         last = self._bookmark
         assert last is not None
-        # After its last row, a Dataset may have set its state back for the next pass.
+        # After its last row, a Dataset may have set its state back for the next iteration.
         if not self._state.is_usable or self._fetcher.ended or len(_state_after_opening(last) or "") > _STATE_BYTES * (self._reads - last.reads):
             return
         state = self._state.take()
@@ -222,11 +228,14 @@ class IterableReader:
             self._bookmark = new._replace(reading=Snapshot(get_states(), [], None))
             return
         self._newest = new
-        if _state_after_opening(last) is None:  # the next pass may need a state, even if this one has only one batch
+        if _state_after_opening(last) is None:  # the next iteration may need a state, even if this one has only one batch
             self._bookmark = last._replace(end_state=state)
 
     def _resume(self, task: BeginTask, first: str | None) -> ResumeProblem | None:
-        """Go to the task's mark by the Dataset's own state, or from the start. first stands in for an opening state that the mark lacks."""
+        """Go to the task's mark, by the Dataset's own state or from the start.
+
+        first is the Dataset's state when a loader first used it. It is used if the mark has no state from its opening.
+        """
         mark = task.mark
         assert mark is not None and mark.bookmark is not None
         if task.from_start:
@@ -242,7 +251,7 @@ class IterableReader:
         return ResumeProblem.WRONG if mark.drew else self._try_again(mark, task.read)
 
     def _resume_from_opening(self, mark: Mark, task: ReadTask, opening: str | None) -> ResumeProblem | None:
-        """Go to a mark whose bookmark is the start of the pass. opening is the Dataset's state there."""
+        """Go to a mark whose bookmark is the start of the iteration. opening is the Dataset's state there."""
         if opening is not None and self._state.was_read() and opening != self._state.take_opening():
             if mark.reads == 0:
                 problem = self._rewind(mark, task, opening)
@@ -258,11 +267,14 @@ class IterableReader:
         self._replay(mark, task)
         if self._is_at(mark) or mark.drew or not _has_first_state(mark):
             return None
-        self._replay(_at_first_state(mark), task)  # the pass didn't begin where a new Dataset does
+        self._replay(_at_first_state(mark), task)  # the iteration didn't begin where a new Dataset does
         return ResumeProblem.UNCHECKED
 
     def _rewind(self, mark: Mark, task: ReadTask, opening: str) -> ResumeProblem | None:
-        """Bring the Dataset to a mark before the first batch. No checksum vouches for that, so try what its state does."""
+        """Bring the Dataset to a mark before the first batch.
+
+        Such a mark has no checksum to compare. So read the first batch with and without the state, to see if the result repeats.
+        """
 
         def first_batch() -> tuple[int, int, str | None] | None:
             self._replay(mark._replace(reads=1, ended=False), task)
@@ -339,7 +351,7 @@ class IterableReader:
             self._finish(task)
 
     def _finish(self, task: ReadTask) -> None:
-        """Let the Dataset find its end, since it may prepare its next pass there."""
+        """Read past the last batch, since the Dataset may prepare its next iteration there."""
         assert self._bookmark is not None
         bookmark, reached = self._bookmark, (self._reads, self._checksum)
         with suppress(StopIteration):
@@ -352,21 +364,24 @@ class IterableReader:
         self._ended = True
 
     def _resume_in_loop(self, task: BeginTask, first: str | None) -> Result:
-        """Replay, and give the loop its generators back. One that only the Dataset has drawn from stays where the replay leaves it."""
+        """Resume without workers, where the Dataset and the loop share the global generators.
+
+        It also reads the batches that the loop had read ahead, so that the generators can be compared with the saved ones.
+        """
         assert task.mark is not None and task.mark.bookmark is not None and task.now is not None
-        loops, began = get_states(), task.mark.bookmark.opening.states
+        of_loop, began = get_states(), task.mark.bookmark.opening.states
         try:
             result = Result(self._resume(task, first), mark=self._mark())
             if result.batch is ResumeProblem.WRONG:
                 return result
             self._pending.extend(self._answer(task.read) for _ in range(task.ahead))
-            loops = _states_after_replay(loops, get_states(), task.now, began)
+            of_loop = _states_after_replay(of_loop, get_states(), task.now, began)
         finally:
-            set_states(loops)
+            set_states(of_loop)
         return result
 
     def _restore_previous(self, mark: Mark, task: ReadTask) -> None:
-        """Bring the Dataset, and a worker's generators, to where an earlier pass left them."""
+        """Bring the Dataset, and a worker's generators, to where an earlier iteration left them."""
         assert mark.bookmark is not None
         samplers, epoch = self._samplers, self._samplers.epoch()
         if self._context.workers:
@@ -380,13 +395,13 @@ class IterableReader:
         self._state.forget_loaded()
 
     def _repeat_end(self, mark: Mark, task: ReadTask) -> None:
-        """Read the last batch of an earlier pass again. If the loop had left that pass, only this batch vouches for the position."""
+        """Read the last batch of an earlier iteration again. If the loop had left that iteration, warn if the batch differs."""
         self._replay(_at_first_state(mark) if _has_first_state(mark) else mark, task)
         if not (self._is_at(mark) or mark.ended or mark.drew):
             warn(UNCHECKED)
 
     def _restore(self, snapshot: Snapshot) -> None:
-        self._samplers.restore(snapshot._replace(epoch=None))  # which is the program's to set
+        self._samplers.restore(snapshot._replace(epoch=None))  # only the program sets the epoch
 
 
 def _states_after_replay(of_loop: States, after_replay: States, at_save: States, at_opening: States) -> States:
@@ -408,13 +423,13 @@ def _state_after_opening(bookmark: Bookmark) -> str | None:
 
 
 def _has_first_state(mark: Mark) -> bool:
-    """Report whether a mark is after the first batch of a pass, and has the Dataset's state from there."""
+    """Report whether a mark is after the first batch of an iteration, and has the Dataset's state from there."""
     bookmark = mark.bookmark
     return bookmark is not None and _state_after_opening(bookmark) is None and bookmark.end_state is not None and mark.reads == 1 and not mark.ended
 
 
 def _at_first_state(mark: Mark) -> Mark:
-    """Return such a mark with its bookmark at that state."""
+    """Return a mark for which _has_first_state holds, with its bookmark moved to that state."""
     assert mark.bookmark is not None
     return mark._replace(bookmark=mark.bookmark._replace(reads=mark.reads, checksum=mark.checksum, state=mark.bookmark.end_state))
 

@@ -1,4 +1,4 @@
-"""The iterator of a DataLoader. It begins a pass with PyTorch's calls and draws, or where a loaded state says."""
+"""The iterator of a DataLoader. It begins each iteration, anew or at a loaded state, and hands the batches to the loop."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ from .seed_warnings import LoaderSetup, root_of
 
 
 class Iterator(_BaseDataLoaderIter):
-    """Gives the batches of one pass, or with persistent workers of each."""
+    """Gives the batches of one iteration. With persistent workers, the loader keeps it, and calls _reset for each later one."""
 
     _iteration: Iteration
-    _given_at: float | None  # when the loop got its last batch of this pass
+    _given_at: float | None  # when the loop got its last batch of this iteration
 
     def __init__(self, loader: Any, position: Position) -> None:
         if loader.num_workers == 0 and loader.timeout != 0:
@@ -49,13 +49,13 @@ class Iterator(_BaseDataLoaderIter):
         position.lifetime.run(lambda: self._begin(loader))
 
     def _reset(self, loader: Any, first_iter: bool = False) -> None:
-        """Begin the next pass of persistent workers."""
+        """Begin the next iteration of persistent workers."""
         self._position.lifetime.run(lambda: self._begin(loader))
 
     def __next__(self) -> Any:
         length = self._IterableDataset_len_called
         if torch._C._autograd._profiler_enabled() or (length is not None and self._num_yielded >= length):
-            return super().__next__()  # which records and warns, and takes as long as a small batch
+            return super().__next__()  # PyTorch's method profiles and warns, but it takes as long as a small batch
         batch = self._next_data()
         self._num_yielded += 1
         return batch
@@ -126,7 +126,7 @@ class Iterator(_BaseDataLoaderIter):
             show(f"DataLoader of {self._dataset_name()}", after, stats)
 
     def _take_loaded_state(self) -> None:
-        """Use up the loaded state at the first batch. An iterator that was made before the state was loaded begins again."""
+        """Mark the loaded state as used, at the first batch. If it was loaded after this iterator was made, begin again from it."""
         position, loader = self._position, self._loader()
         if position.loaded is not None and position.loaded is not self._loaded and loader is not None and position.iterator() is self:
             self._begin(loader)
@@ -134,7 +134,7 @@ class Iterator(_BaseDataLoaderIter):
             position.use_loaded(self._iteration.record)
 
     def _go_on_after_load(self, loaded: Record, record: Record, given: int) -> None:
-        """Raise RuntimeError, since a state was loaded in the middle of this pass, unless that is the pass's own position."""
+        """Handle a state that was loaded in the middle of this iteration: accept the current position, and refuse any other."""
         if (loaded.given, loaded.passes, loaded.base_seed, loaded.start) != (given, record.passes, record.base_seed, record.start):
             raise RuntimeError(OLD_ITERATOR)
         self._position.loaded = None
@@ -155,7 +155,7 @@ class Iterator(_BaseDataLoaderIter):
         position.times.wait += perf_counter() - began
 
     def _begin_epoch(self, loader: Any, samplers: SamplerStack, passes: int) -> None:
-        """Begin a whole pass. passes is the number of earlier ones that had the same workers."""
+        """Begin an iteration at its first batch. passes is the number of earlier ones that had the same workers."""
         position = self._position
         unrestored_generators = position.shuffling.begin()
         with position.shuffling.drawing(unrestored_generators):
@@ -170,7 +170,10 @@ class Iterator(_BaseDataLoaderIter):
             indexed.begin(self._fetcher, self._sampler_iter)
 
     def _draw_as_torch(self, loader: Any, samplers: SamplerStack, passes: int) -> Snapshot:
-        """Call iter(sampler), draw the base seed, and with workers call iter(sampler) again. Return the generators before the last call."""
+        """Call iter(sampler), draw the base seed, and with workers call iter(sampler) again.
+
+        Return the snapshot from before the last iter(sampler). Persistent workers keep their base seed after the first iteration.
+        """
         if loader.num_workers == 0:
             start = samplers.snapshot()
             super().__init__(loader)
@@ -184,15 +187,15 @@ class Iterator(_BaseDataLoaderIter):
         return start
 
     def _begin_at(self, loader: Any, samplers: SamplerStack, saved: Record) -> None:
-        """Go on with a saved pass, or begin the next if nothing is left of it."""
+        """Resume a saved iteration, or begin the next one if nothing is left of it."""
         resume_checks.check_kind(saved, isinstance(loader.dataset, IterableDataset))
-        self._shutdown_workers()  # which have another base seed
+        self._shutdown_workers()  # running workers have another base seed than the saved one
         with samplers.undoing_draws():
             super().__init__(loader)
         self._base_seed = saved.base_seed
         self._shared_seed = saved.shared_seed
         record = self._record(loader, samplers, saved.passes, saved.start)
-        wants_rest = samplers.skip >= max(1, saved.given)  # of that epoch, even if it is empty
+        wants_rest = samplers.skip >= max(1, saved.given)  # Accelerate skips batches of the saved epoch, and wants its rest even if that is empty
         if (wants_rest or not saved.ended) and self._resume(loader, samplers, saved, record, wants_rest):
             return
         resume_checks.warn_of_next_epoch(saved, record, samplers, self._position.has_generators_of(saved, samplers))
@@ -200,7 +203,7 @@ class Iterator(_BaseDataLoaderIter):
         self._begin_epoch(loader, samplers, saved.passes + 1 if persists else 0)
 
     def _resume(self, loader: Any, samplers: SamplerStack, saved: Record, record: Record, may_be_empty: bool) -> bool:
-        """Go on with a saved pass. Report False if the next epoch is to begin instead."""
+        """Resume a saved iteration. Report False if the next epoch must begin instead."""
         if saved.iterable:
             if resume_checks.has_moved_on(saved, samplers.epoch()):
                 return False
@@ -237,7 +240,7 @@ class Iterator(_BaseDataLoaderIter):
         return isinstance(self._fetcher, WorkerFetcher) and self._fetcher.close.alive
 
     def _start_fetcher(self, loader: Any, record: Record) -> None:
-        """Start workers, or a reader in this process, unless the workers of the last pass go on."""
+        """Start workers, or a reader in this process, unless persistent workers are running."""
         if self._has_workers():
             return
         position, base_seed = self._position, record.base_seed
@@ -277,6 +280,6 @@ def _wants_torch_seeds() -> bool:
 
 
 def _seed_of_resumed_workers(record: Record, root: int) -> int:
-    """Return the base seed for workers that join a run which had others. With the saved seed, they would repeat its first draws."""
+    """Return a new base seed for workers that resume a run. With the saved seed, they would repeat the run's first draws."""
     text = f"{record.base_seed} {root} {record.passes} {record.given}"
     return int.from_bytes(blake2b(text.encode(), digest_size=8).digest(), "little") >> 2

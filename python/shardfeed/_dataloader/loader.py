@@ -21,15 +21,17 @@ from .sampler_stack import SamplerStack
 _T_co = TypeVar("_T_co", covariant=True)
 _Self = TypeVar("_Self", bound="DataLoader[Any]")
 
-# A position is no attribute, so that a loader has PyTorch's attributes, and its pickle needs no shardfeed.
+# Positions are kept outside the loaders, so that a loader has only PyTorch's attributes, and its pickle needs no shardfeed.
 _positions: ByIdentity[Position] = ByIdentity()
 
 
 class DataLoader(torch.utils.data.DataLoader[_T_co]):
     """PyTorch's DataLoader, with faster workers, augmentation that repeats, and a state_dict.
 
-    It takes the same arguments, and uses the same samplers. Random transforms draw other numbers, and without workers that
-    changes later shuffles. With SHARDFEED_SEEDS=pytorch, all random numbers are PyTorch's.
+    It takes the same arguments, and calls the same samplers in the same way. But it seeds each batch of a map-style Dataset
+    itself, so random transforms draw other numbers than in PyTorch. Without workers, their draws also don't advance the
+    program's generators, so with shuffle=True the epochs after the first have another order than PyTorch's.
+    With SHARDFEED_SEEDS=pytorch, all random numbers are PyTorch's.
     """
 
     __module__ = "shardfeed"
@@ -47,12 +49,12 @@ class DataLoader(torch.utils.data.DataLoader[_T_co]):
         return loader._position().state(SamplerStack.of(loader), integer("back", back, 0))
 
     def load_state_dict(self, state_dict: Mapping[str, Any]) -> None:
-        """Start the next pass at the position of a state. After the last batch of an epoch, that is the next epoch."""
+        """Start the next iteration at a saved position. If that is the end of an epoch, the next epoch begins."""
         loader = _running(self)
         loader._position().load(state_dict, SamplerStack.of(loader))
 
     def stats(self) -> Stats:
-        """Return where the time of all passes has gone, and what would help."""
+        """Return where the time of all iterations has gone, and what would help."""
         return self._position().times.stats_of_user_code()
 
     def close(self) -> None:
@@ -78,13 +80,13 @@ class DataLoader(torch.utils.data.DataLoader[_T_co]):
         return summary(self, lambda: _facts(self))
 
     def _position(self, shared: Position | None = None) -> Position:
-        """Return the loader's position. With shared, it takes that of the loader from which a framework has made it."""
+        """Return the loader's Position. shared replaces it, when a framework has made this loader from another."""
         position = shared or _positions.get(self) or Position()
         _positions.set(self, position)
         return position
 
     def __getstate__(self) -> dict[str, Any]:
-        """Keep a loaded state in a copy, such as the one that a spawned rank gets."""
+        """Include a loaded state that no loop has used yet, so that a copy, such as a spawned rank's, resumes too."""
         if self._position().loaded is None:
             return vars(self)
         return {**vars(self), "_loaded_state": self.state_dict()}

@@ -1,4 +1,7 @@
-"""A pass over a map-style Dataset: draw the indices of its batches, and draw them again to resume."""
+"""An iteration over a map-style Dataset: draw the indices of its batches, and draw them again to resume.
+
+The package comment explains the replay.
+"""
 
 from __future__ import annotations
 
@@ -26,14 +29,14 @@ _END = object()
 
 
 class MapIteration:
-    """Makes tasks of what the sampler yields. behind is for Shuffling.drawing."""
+    """Makes a task of each batch that the sampler yields. The sampler draws from saved copies of unrestored_generators."""
 
     def __init__(self, loader: Any, samplers: SamplerStack, position: Position, record: Record, unrestored_generators: list[str]) -> None:
         self.record = record
         self._samplers, self._position, self._unrestored_generators = samplers, position, unrestored_generators
         self._shard = _shard(loader, samplers, record.rank)
         self._indices: Iterator[Any] = iter(())
-        self._pending: deque[BatchTask] = deque()  # drawn by a replay, and not yet given
+        self._pending: deque[BatchTask] = deque()  # tasks that a replay has drawn, and the loop hasn't got yet
         self._epoch: int | None = None  # of the sampler at the last batch
         record.progress = Progress(given=samplers.skip)
         # A subclass with a length of its own may make many epochs of one endless sampler.
@@ -45,7 +48,10 @@ class MapIteration:
         fetcher.begin(self)
 
     def resume(self, saved: Record, may_be_empty: bool) -> bool:
-        """Replay a saved pass, and raise ValueError if it differs. Report False if the next epoch is to begin instead."""
+        """Replay a saved iteration, and raise ValueError if it differs. Report False if the next epoch must begin instead.
+
+        may_be_empty resumes even if no batch is left.
+        """
         assert saved.now is not None
         samplers = self._samplers
         of_program = samplers.snapshot()
@@ -64,7 +70,7 @@ class MapIteration:
         except BaseException:
             samplers.restore(of_program)
             raise
-        # What the program has set since it loaded the state comes after the saved pass.
+        # The next epoch begins. An epoch or generator that the program has set since load_state_dict applies to it.
         if of_program.epoch != saved.now.epoch:
             samplers.set_epoch(of_program.epoch)
         if of_program.own != saved.now.own:
@@ -95,7 +101,10 @@ class MapIteration:
         return True
 
     def _replay_in_thread(self, saved: Record) -> bool:
-        """Replay with a private generator of torch. Only if the sampler needs another global one, borrow those."""
+        """Replay outside the main thread, which may set only a private generator of torch.
+
+        If that gives other indices, the sampler may use another global generator. Then borrow those, and replay again.
+        """
         record, before = self.record, get_states()
         drew = self._replay(saved)
         if (record.drawn, record.checksum) == (saved.drawn, saved.checksum):
@@ -112,10 +121,10 @@ class MapIteration:
         return drew
 
     def _replay(self, saved: Record) -> bool:
-        """Draw what the saved pass had drawn, from the generators that it had. Report whether the sampler uses any."""
+        """Draw what the saved iteration had drawn, from the generators that it had. Report whether the sampler uses any."""
         samplers, record = self._samplers, self.record
         record.progress = saved.progress._replace(given=max(saved.given, samplers.skip))
-        root = self._position.root(samplers)  # before the generators are another rank's
+        root = self._position.root(samplers)  # now, since the replay may set the generators to another rank's
         with settable_torch_generator(), keeping_seeds():
             samplers.restore(saved.start)
             before = samplers.snapshot()
@@ -132,6 +141,7 @@ class MapIteration:
         return drew
 
     def _has_more(self) -> bool:
+        """Report whether a batch is left. It draws that batch, and keeps it as the next task."""
         if self.record.first is None:
             return True
         task = self.task()
@@ -140,7 +150,10 @@ class MapIteration:
         return task is not None
 
     def _draw_again(self, saved: Record, root: int | None) -> None:
-        """Draw the saved pass's batches. root is this rank's, if it may differ from the saved one."""
+        """Draw the batches that the saved iteration had drawn, and keep those that the loop hadn't got.
+
+        root is this rank's ROOT of the seeds if the state is another rank's, or None to keep the saved key.
+        """
         record = self.record
         for number in range(saved.drawn + saved.exhausted):
             self._samplers.set_epoch(saved.epochs.get(number))
@@ -187,14 +200,14 @@ class MapIteration:
         return task
 
     def _new_key(self, first_indices: Any) -> tuple[int, int, int]:
-        """Return the root, epoch and repeat of the seeds. With set_epoch, they don't depend on earlier epochs."""
+        """Return ROOT, EPOCH and REPEAT of the seeds. If the sampler has set_epoch, they don't depend on earlier epochs."""
         if self._samplers.epoch_sampler is None:
             return self.record.base_seed, self.record.passes, 0
         epoch = self._epoch_for_seeds(first_indices)
         return self._position.root(self._samplers), epoch, count_repeat(self._samplers, epoch)
 
     def _epoch_for_seeds(self, first_indices: Any) -> int:
-        """Return the sampler's epoch. If it doesn't show that, its first batch stands for it."""
+        """Return the sampler's epoch. If it has no attribute for that, return the checksum of its first batch."""
         return fingerprint(first_indices) if self.record.epoch is None else self.record.epoch
 
 
@@ -204,9 +217,9 @@ def _lazily(sampler: Any) -> Iterator[Any]:
 
 
 def _shard(loader: Any, samplers: SamplerStack, global_rank: int) -> str:
-    """Name this rank's part of the data. Ranks with the same part get the same seeds, as tensor parallelism needs."""
+    """Return SHARD of the seeds, which names this rank's data. Ranks with the same data get the same seeds, as tensor parallelism needs."""
     rank = samplers.rank()
-    if rank is None:  # such a function is how programs give their ranks other seeds
+    if rank is None:  # programs use worker_init_fn to give their ranks other seeds
         rank = global_rank if loader.num_workers and loader.worker_init_fn else 0
     if isinstance(loader.dataset, Subset):  # each rank may have its own
         return f"{rank}/{fingerprint(list(itertools.islice(loader.dataset.indices, 4)))}"

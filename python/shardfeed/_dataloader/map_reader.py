@@ -23,7 +23,7 @@ from .._loading.allowed import known_rows
 from .._loading.ranks import local_ranks, ranks_on_my_cores
 from .._native import NativeRunner, Report, Settings, Tally, stock
 from .._threads import owns_generators
-from .._workers.context import NO_ROW, WorkerContext
+from .._workers.context import CURRENT_ROW, MUST_EXIT, NO_ROW, WorkerContext
 from .._workers.errors import Failure
 from .._workers.generators import GeneratorWatch
 from .._workers.seeds import keeping_sample_seed, keeping_seeds, sample_seed, seed_from, set_sample_seed, torch_seed
@@ -40,10 +40,10 @@ _TORCH_MASK = 2**63 - 1  # programs put torch.initial_seed() into tensors
 class BatchTask(NamedTuple):
     """The task of making one batch."""
 
-    number: int  # in the pass
+    number: int  # in the iteration
     indices: Any  # as the sampler has yielded them
     checksum: int  # of the indices
-    key: str  # of the seeds
+    key: str  # ROOT EPOCH REPEAT SHARD BATCH of the seeds
 
     def describe(self) -> str:
         """Name the batch, for an error."""
@@ -51,7 +51,15 @@ class BatchTask(NamedTuple):
 
 
 class MapReader:
-    """Does tasks of the type Rows. docs/reference/stored-formats.md has the seeds, on which resumed runs rely."""
+    """Does BatchTasks. docs/reference/stored-formats.md has the rule for its seeds, on which resumed runs rely.
+
+    It reads a batch in the first of these ways that applies. All give the batch that PyTorch's fetcher would with these seeds.
+
+     1. A TensorDataset is gathered with one call for each tensor (tensor_dataset.py).
+     2. Go transforms the images of torchvision's Datasets (image_arrays.py and image_folder.py).
+     3. A worker reads row by row, so that an error or a hang can name its row, and large arrays move into the batch at once.
+     4. PyTorch's fetcher reads the batch.
+    """
 
     def __init__(self, spec: ReaderSpec, context: WorkerContext, generators: GeneratorWatch | None) -> None:
         self._spec, self._context, self._generators = spec, context, generators
@@ -67,7 +75,7 @@ class MapReader:
         self._may_draw = may_draw(spec)
         self._stacks = is_default and _has_only_stock_collators()
         self._gathers = self._stacks and not self._may_draw and not spec.native.obstacle
-        # Go can't go on from the state of PyTorch's seeds for each photo. The recorder serves such an ImageFolder.
+        # Go needs a seed for each file, and PyTorch's seeds give none. Such an ImageFolder gets deferred images instead.
         has_images = (has_image_folder(spec.dataset) and not spec.torch_seeds) or uses_array_reader(spec.dataset)
         self._images = ImageFolderReader(spec.dataset, self._runner) if has_images else None
         self._holdout = Holdout(spec.dataset, spec.sampled)
@@ -86,7 +94,7 @@ class MapReader:
                 return Result(batch, None, perf_counter() - began, "", None, Report(len(task.indices)))
         if self._context.workers or not self._may_draw:
             return self._answer(task)
-        with keeping_sample_seed() if self._spec.torch_seeds else keeping_seeds():  # which are the loop's
+        with keeping_sample_seed() if self._spec.torch_seeds else keeping_seeds():  # the generators are the loop's
             return self._answer(task)
 
     def _answer(self, task: BatchTask) -> Result:
@@ -104,18 +112,18 @@ class MapReader:
                 batch = self._read(task)
             first = None if finder is None else finder.end_batch(task.checksum, _text_of_batch(task), batch)
         except Exception as error:
-            where = task.describe() if context.status[0] == NO_ROW else f"row {context.status[0]}"
+            where = task.describe() if context.status[CURRENT_ROW] == NO_ROW else f"row {context.status[CURRENT_ROW]}"
             return Result(failure=Failure(error, where), native=self._recorder.report())
         finally:
             augmenters.release()
-            context.status[0] = NO_ROW
+            context.status[CURRENT_ROW] = NO_ROW
             context.stacker.partial_stacks.clear()
         if generators is not None:
             generators.look()
         return Result(batch, None, perf_counter() - began, "" if generators is None else generators.unseeded, None, self._recorder.report(), first)
 
     def _finder_for(self, task: BatchTask) -> FirstBatchFinder | None:
-        """Return the finder for a task. Only a new reader's generators are as PyTorch would have them."""
+        """Return the FirstBatchFinder that watches a task, or None. Only a new reader's generators are as PyTorch would have them."""
         last, self._last_number = self._last_number, task.number
         if not (self._spec.compares and self._may_draw and owns_generators()):
             return None
@@ -139,7 +147,7 @@ class MapReader:
         return self._read_by_row(task) if self._by_row else self._fetcher.fetch(task.indices)
 
     def _read_arrays(self, task: BatchTask, reader: ImageArrayReader) -> tuple[Any] | None:
-        """Return the batch in a tuple, or None if it must be read as usual."""
+        """Return the batch in a tuple, since it may be any value. Return None if it must be read as usual."""
         batched = self._spec.batched
         rows = task.indices if batched else [task.indices]
 
@@ -204,19 +212,19 @@ class MapReader:
 
     def _item(self, row: Any) -> Any:
         dataset = self._spec.dataset
-        together = getattr(dataset, "__getitems__", None)  # of a Subset, where PyTorch passes over __getitem__
+        together = getattr(dataset, "__getitems__", None)  # a Subset has it, and PyTorch then doesn't call __getitem__
         return together([row])[0] if together else dataset[row]
 
     def _begin_sample(self, task: BatchTask, offset: int, row: Any) -> None:
         status = self._context.status
-        if status[1]:
+        if status[MUST_EXIT]:
             raise SystemExit
-        status[0] = row if type(row) is int and 0 <= row < 2**63 else NO_ROW
+        status[CURRENT_ROW] = row if type(row) is int and 0 <= row < 2**63 else NO_ROW
         if self._seeds_samples:
             self._seed(_text_of_sample(task, offset, row))
 
     def _end_samples(self, task: BatchTask) -> None:
-        self._context.status[0] = NO_ROW
+        self._context.status[CURRENT_ROW] = NO_ROW
         if self._seeds_samples:
             self._seed(_text_of_batch(task))
 
@@ -234,12 +242,12 @@ class MapReader:
 
 
 def may_draw(spec: ReaderSpec) -> bool:
-    """Report whether any code of the user's runs for a batch."""
+    """Report whether a batch may draw random numbers, which is so if any code of the user's runs for it."""
     return not (spec.collate_fn is default_collate and _is_tensor_dataset(spec.dataset))
 
 
 def sampled_rows(loader: Any) -> bytes:
-    """Return the value for Work.sampled."""
+    """Return the set of rows that the sampler may yield, for ReaderSpec.sampled."""
     if not replaces_rows(loader.dataset):
         return ALL
     return known_rows(loader._index_sampler, len(loader.dataset)) or ALL
@@ -253,7 +261,7 @@ def native_settings(loader: Any, tally: Tally) -> Settings:
     settings = tally.settings(local, ranks_on_my_cores(local) if hasattr(os, "sched_getaffinity") else local)
     has_images = bool(settings.verdicts) or has_image_folder(loader.dataset) or uses_array_reader(loader.dataset)
     if not settings.obstacle and loader.num_workers and has_images:
-        stock.changed()  # it reads the libraries' code once, and the forks of each pass inherit that
+        stock.changed()  # it reads the libraries' code once, and the forks of each iteration inherit that
     if not settings.obstacle and loader.num_workers and (has_images or "PIL.Image" in sys.modules):
         check_before_forks()
     return settings
@@ -284,7 +292,7 @@ def _is_tensor_dataset(dataset: Any) -> bool:
 
 
 def _is_default(collate_fn: Any) -> bool:
-    """Report whether a collator is default_collate, and the program has changed nothing that torch_collator passes over."""
+    """Report whether a collator is default_collate with PyTorch's functions for tensors, arrays and ints, so that torch_collator can replace it."""
     if torch.empty(()).device.type != "cpu":
         return False
     functions = (collate.default_collate_fn_map[kind] for kind in (torch.Tensor, numpy.ndarray, int))

@@ -1,4 +1,4 @@
-"""Where a DataLoader is, from pass to pass, and where a loaded state sends it."""
+"""Keep a DataLoader's position across iterations, save it as a state, and load one."""
 
 from __future__ import annotations
 
@@ -23,20 +23,20 @@ from .sampler_stack import SamplerStack, Snapshot
 from .seed_warnings import SeedComparer
 from .shuffling import Shuffling
 
-_MOST_BACK = 16
+_MOST_BACK = 16  # calls of next that state_dict(back=...) can always undo
 
-# The epoch of a sampler's last pass, and how many passes in a row had it before. Several loaders may use one sampler.
+# For each sampler, the epoch of its last iteration and that one's REPEAT. Several loaders may share a sampler.
 _repeats: ByIdentity[tuple[int, int]] = ByIdentity()
 
 
 def rank_and_world_size() -> tuple[int, int]:
-    """Return the place of this process in torch.distributed."""
+    """Return the rank and the world size in torch.distributed, or 0 and 1 without it."""
     world_size, rank = _get_distributed_settings()  # type: ignore[no-untyped-call]
     return rank, world_size
 
 
 def count_repeat(samplers: SamplerStack, epoch: int) -> int:
-    """Note a pass with an epoch, and return how many passes in a row had it before."""
+    """Note that an iteration has this epoch, and return how many in a row had it before. That is REPEAT in the seeds."""
     last, repeats = _repeats.get(samplers.epoch_sampler) or (None, 0)
     repeats = repeats + 1 if last == epoch else 0
     _repeats.set(samplers.epoch_sampler, (epoch, repeats))
@@ -44,12 +44,15 @@ def count_repeat(samplers: SamplerStack, epoch: int) -> int:
 
 
 class Position:
-    """The records of a loader's last passes."""
+    """All that shardfeed keeps for one DataLoader: its records, its statistics, and the warnings that it has given.
+
+    state_dict returns the loaded record while there is one, and otherwise the current record.
+    """
 
     def __init__(self) -> None:
-        self.loaded: Record | None = None  # until the loop gets a batch after it
-        self.current: Record | None = None  # of the pass that began, or gave a batch, last
-        self.iterator: Callable[[], Any] = lambda: None  # a weak reference to that pass's
+        self.loaded: Record | None = None  # from load_state_dict, until the loop gets its first batch
+        self.current: Record | None = None  # of the iteration that began, or gave a batch, last
+        self.iterator: Callable[[], Any] = lambda: None  # a weak reference to the iterator of that iteration
         self.ahead = 0  # calls of next that a framework has made before the loop needs their batches
         self.rebuilt: Any = None  # the copy of the loader that Lightning runs, which has the state
         self.times = Times()
@@ -58,16 +61,16 @@ class Position:
         self.thread_warning = ThreadWarning()
         self.comparer = SeedComparer()
         self.shuffling = Shuffling()
-        self._before: deque[tuple[Record, Progress]] = deque()  # each of the last calls of next
-        self._at_end = False  # whether the last of them has ended a pass
-        self._outer: tuple[Callable[[], Any], Record, int] | None = None  # iterator, record and ahead, when the newest pass began
-        self._resumed: tuple[Record, int] | None = None  # a pass that began in mid-epoch, and at which batch
-        self._roots: dict[int, int] = {}  # the seeds of a loaded run, by those of this one
-        self._first_states: dict[int, int] = {}  # fingerprints of the chain's generators, by their place
+        self._before: deque[tuple[Record, Progress]] = deque()  # the progress before each of the last calls of next
+        self._at_end = False  # whether the last of them has ended an iteration
+        self._outer: tuple[Callable[[], Any], Record, int] | None = None  # the previous iteration, for _forget_peek
+        self._resumed: tuple[Record, int] | None = None  # an iteration that resumed in mid-epoch, and at which batch
+        self._roots: dict[int, int] = {}  # maps this process's seed to that of the run that it resumes
+        self._first_states: dict[int, int] = {}  # fingerprints of the samplers' generators when first seen, by their numbers
 
     def begin(self, record: Record, iterator: Any) -> None:
-        """Note a new pass."""
-        if self._at_end:  # a loop that reads ahead into this pass hasn't counted that call
+        """Note a new iteration."""
+        if self._at_end:  # a loop that reads ahead into this iteration hasn't counted that call
             self._before.pop()
         self._at_end = False
         self._outer = None if self.current is None else (self.iterator, self.current, self.ahead)
@@ -77,7 +80,10 @@ class Position:
         self._before = deque(self._before, _MOST_BACK + 2 * record.world_size)  # Accelerate may read two batches ahead for each rank
 
     def leave(self, samplers: SamplerStack, iterator: Any) -> None:
-        """Keep the generators as the current pass leaves them, before an iterator begins another."""
+        """Save the generators in the current record, before an iterator begins the next iteration.
+
+        Warn if the current one was only a next(iter(loader)) that has used up a loaded state.
+        """
         self._forget_peek()
         record = self.current
         if record is None:
@@ -91,13 +97,13 @@ class Position:
             )
 
     def use_loaded(self, record: Record) -> None:
-        """Note that the loop takes the first batch of a pass, which began at the loaded state if there is one."""
+        """Drop the loaded state, since the loop now takes the first batch of the iteration that began there."""
         if self.loaded is not None and record.given:
             self._resumed = record, record.given
         self.loaded = None
 
     def count(self, iterator: Any, record: Record, before: Progress, at_end: bool = False) -> None:
-        """Note a call of next, which has found the pass at before."""
+        """Note a call of next. before is the progress that it started from, and at_end says that it has found no batch."""
         if not (at_end and self._at_end):
             self._before.append((record, before))
         self._at_end = at_end
@@ -106,7 +112,7 @@ class Position:
             self.iterator = weakref.ref(iterator)
 
     def state(self, samplers: SamplerStack, back: int) -> dict[str, Any]:
-        """Return the state_dict from before the last calls of next."""
+        """Return the state_dict, as it was back calls of next ago. The calls that a framework has made ahead are undone too."""
         self._forget_peek()
         if self.loaded is not None or self.current is None:
             return to_state(self.loaded)
@@ -123,7 +129,7 @@ class Position:
         return to_state(replace(record, progress=progress, now=now, origins=self.shuffling.origins))
 
     def load(self, state: Mapping[str, Any], samplers: SamplerStack) -> None:
-        """Set the sampler's epoch and generators as a state has them. The program may change them again before the next pass."""
+        """Set the sampler's epoch and generators as a state has them. The program may change them again before the next iteration."""
         saved = from_state(state)
         if saved is None and self._has_moved_a_dataset(samplers):
             warn(
@@ -149,17 +155,17 @@ class Position:
             self._roots = dict.fromkeys([torch.initial_seed(), saved.seeds[0]], saved.key[0])
 
     def end_loaded(self) -> None:
-        """Let the next pass be a new epoch, since the loop of the loaded state had broken its pass off."""
+        """Make the next iteration a new epoch, since the loop that saved the loaded state had left its iteration."""
         if self.loaded is not None:
             self.loaded = replace(self.loaded, left=True)
 
     def root(self, samplers: SamplerStack) -> int:
-        """Return the program's seed. A program that has none goes on with that of the run that it has resumed."""
+        """Return ROOT of the seeds: the program's seed, or that of the saved run after this rank has loaded its own state."""
         seed: int = (samplers.generator or torch).initial_seed()
         return self._roots.get(seed, seed)
 
     def seeds(self, samplers: SamplerStack) -> list[int]:
-        """Return a number for torch's generator and each of the chain's, which doesn't change when they draw."""
+        """Return a number that identifies the seed of torch's generator, and of each of the samplers'. Draws don't change it."""
         seeds = [torch.initial_seed()]
         for number, (generator, state) in enumerate(zip(samplers.generators(), samplers.own_states())):
             if isinstance(generator, torch.Generator):
@@ -169,18 +175,18 @@ class Position:
         return seeds
 
     def has_generators_of(self, saved: Record, samplers: SamplerStack) -> bool:
-        """Report whether the generators in a state are this rank's too."""
+        """Report whether the generators in a state apply to this rank: it is this rank's state, or the ranks share them."""
         return saved.seeds == self.seeds(samplers) or saved.rank == rank_and_world_size()[0] or samplers.is_synchronized()
 
     def _has_moved_a_dataset(self, samplers: SamplerStack) -> bool:
-        """Report whether the loop has read an IterableDataset that keeps its own position, in a copy that the next pass uses too."""
+        """Report whether the loop has advanced an IterableDataset with a state_dict, in a copy that the next iteration uses too."""
         record = self.current
         if record is None or not record.iterable or not record.given:
             return False
         return (record.persistent or not record.workers) and DatasetState(samplers.outer).is_usable
 
     def _forget_peek(self) -> None:
-        """Go back to the pass of a running loop, if the newest pass was only a next(iter(loader)) within it."""
+        """Make a running loop's iteration the current one again, if the newest was only a next(iter(loader)) within that loop."""
         if self._outer is None or self.current is None or self.iterator() is not None:
             return
         iterator, record, ahead = self._outer
@@ -196,7 +202,11 @@ class Position:
 
 
 def _epoch_after(saved: Record, epoch: int | None) -> int | None:
-    """Return the epoch that a sampler gets from a state. After a finished pass, one that the program has set stays."""
+    """Return the epoch that load_state_dict gives the sampler, which has epoch now.
+
+    In mid-epoch, that is the saved one. After a finished iteration, an epoch that the program has set stays, unless it is
+    earlier than the saved one. It then becomes the following epoch if the saved run set a new one for each iteration.
+    """
     assert saved.now is not None
     if epoch is None or saved.now.epoch is None or not saved.over:
         return saved.now.epoch

@@ -29,10 +29,10 @@ class Result(NamedTuple):
     batch: Any = None
     failure: Failure | None = None  # in place of the batch
     seconds: float = 0
-    unseeded: str = ""  # see GeneratorWatch
+    unseeded: str = ""  # GeneratorWatch.unseeded
     mark: Mark | None = None  # of an IterableDataset. If it has ended, there is no batch.
     native: Report | None = None
-    first: FirstBatch | None = None  # if the batch is the first of a pass, and has drawn from our seeds
+    first: FirstBatch | None = None  # if the batch is the first of an iteration, and has drawn from our seeds
 
 
 class Reader(Protocol):
@@ -47,7 +47,7 @@ class Reader(Protocol):
 
 @dataclass
 class ReaderSpec:
-    """It is pickled for workers that aren't forked."""
+    """The user's code and the settings from which each worker makes its reader. It is pickled for workers that aren't forked."""
 
     reader: Callable[[ReaderSpec, WorkerContext, GeneratorWatch | None], Reader]
     dataset: Any
@@ -59,11 +59,11 @@ class ReaderSpec:
     shared_seed: int | None
     rank: int
     world_size: int
-    watches: bool  # for generators that we don't seed, which takes time
+    watches: bool  # whether to look for generators that we don't seed, which takes time
     native: Settings
     sampled: bytes = ALL  # the set of rows that the sampler may yield, if the Dataset replaces bad rows
     torch_seeds: bool = False  # whether to seed only as PyTorch does
-    compares: bool = False  # whether to make a FirstBatch
+    compares: bool = False  # whether to describe the first batch that draws, for seed_warnings
 
     def start(self, context: WorkerContext) -> Callable[[Any], Result]:
         """Prepare a worker as PyTorch does, and return its reader."""
@@ -97,7 +97,10 @@ class ReaderSpec:
 
 
 def stacking(context: WorkerContext) -> Callable[..., Any]:
-    """Return a function that stacks into the loop's memory, and leaves to torch the tensors that it refuses or converts."""
+    """Return default_collate's function for tensors in a worker. It stacks them in shared memory.
+
+    Tensors that aren't dense, or that differ in dtype, go to torch's own function, which converts them or raises its error.
+    """
 
     def stack(values: Any, collate_fn_map: Any = None) -> Any:
         first = values[0]

@@ -1,4 +1,7 @@
-"""What a state_dict holds. The names of these classes and their fields are stored: a new field needs a default."""
+"""What a state_dict holds. The package comment explains how it is replayed.
+
+The names of these classes and their fields are stored, so they must not change, and a new field needs a default.
+"""
 
 from __future__ import annotations
 
@@ -16,69 +19,69 @@ _VERSION = 1
 
 
 class Bookmark(NamedTuple):
-    """A place from which a copy of an IterableDataset can be read again."""
+    """A point from which a worker's copy of an IterableDataset can be read again. It isn't the bookmark of a Stream."""
 
-    reads: int  # before it
+    reads: int  # batches that the copy had read before this point
     checksum: int  # of those batches
-    opening: Snapshot  # before iter(dataset), at the start of the pass
-    reading: Snapshot | None = None  # before the next read
+    opening: Snapshot  # the generators before iter(dataset), at the start of the iteration
+    reading: Snapshot | None = None  # the generators before the next batch was read
     state: str | None = None  # the Dataset's own state_dict. With reads 0, it is from before iter(dataset), and may be stale.
-    first_reading: Snapshot | None = None  # before the first read of the pass
+    first_reading: Snapshot | None = None  # the generators before the first batch of the iteration was read
     end_state: str | None = None  # the Dataset's state_dict after its last row, or after the first batch if that is all so far
-    ending: States | None = None  # the global generators then
+    ending: States | None = None  # the global generators after its last row
     at_end: bool = False  # nothing is left to read
 
 
 class Mark(NamedTuple):
-    """How far a copy of an IterableDataset has been read."""
+    """How far a worker's copy of an IterableDataset has been read: the number of batches, and a checksum of them all."""
 
     reads: int
     checksum: int
-    bookmark: Bookmark | None  # the last one. A reader sends None if it has made no new one.
+    bookmark: Bookmark | None  # the latest. A reader sends None if it has made no new one.
     ended: bool = False
     drew: bool = False  # whether the first batch drew from a generator
 
 
 class Progress(NamedTuple):
-    """What the loop has got of a pass."""
+    """Which batches of an iteration the loop has got."""
 
-    given: int = 0  # batches from the start of the epoch, without a gap
-    early: frozenset[int] = frozenset()  # the numbers of later ones, with in_order=False
-    turn: int = 0  # the worker that has the next batch
+    given: int = 0  # the loop has got all batches with a lower number
+    early: frozenset[int] = frozenset()  # the numbers of later batches that it has got too, with in_order=False
+    turn: int = 0  # the worker that makes the next batch, modulo their number
     marks: tuple[Mark | None, ...] = ()  # of an IterableDataset, by worker
 
 
 @dataclass
 class Record:
-    """All that is needed to begin a pass again."""
+    """All that is needed to replay an iteration, and to check the replay."""
 
     iterable: bool
     rank: int
     world_size: int
     workers: int
     persistent: bool
-    seeds: list[int]  # which tell whether two ranks have the same generators
+    seeds: list[int]  # from Position.seeds. They tell whether two ranks have the same generators.
     base_seed: int  # which PyTorch draws for the workers
-    shared_seed: int | None  # and for DataPipes
-    passes: int  # of persistent workers, before this one
-    start: Snapshot  # before iter(sampler)
+    shared_seed: int | None  # which PyTorch draws for DataPipes, and all ranks share
+    passes: int  # earlier iterations of the same persistent workers
+    start: Snapshot  # before the last iter(sampler)
     progress: Progress = Progress()
     drawn: int = 0  # batches that the sampler has yielded, or an IterableDataset has given
-    now: Snapshot | None = None  # when the state was saved, or another pass took over
-    origins: dict[str, list[int]] | None = None  # see Shuffling
-    left: bool = False  # whether the loop has broken the pass off
+    now: Snapshot | None = None  # when the state was saved, or the next iteration began
+    origins: dict[str, list[int]] | None = None  # Shuffling.origins
+    left: bool = False  # whether the loop has left the iteration before its end
 
     # Of a map-style Dataset.
-    length: int | None = None  # in batches. It is found only for a state, since len(sampler) may be slow.
-    data: int | None = None  # a checksum of the Dataset, also found only for a state
-    first: Snapshot | None = None  # before the first index
-    epochs: dict[int, int] = field(default_factory=dict)  # that were set during the pass, by the next batch
-    checksum: int = 0  # of their indices
-    exhausted: bool = False
+    length: int | None = None  # of the epoch, in batches. It is computed only for a state, since len(sampler) may be slow.
+    data: int | None = None  # a checksum of the Dataset, also computed only for a state
+    first: Snapshot | None = None  # before the first next on the sampler's iterator
+    epochs: dict[int, int] = field(default_factory=dict)  # the sampler's epochs that were set during the iteration, by the number of the next batch
+    checksum: int = 0  # of the indices of all drawn batches
+    exhausted: bool = False  # whether the sampler's iterator has ended
     drew: bool = False  # whether the sampler drew from a generator for its first batch
-    key: tuple[int, int, int] | None = None  # of the seeds: root, epoch and repeat
+    key: tuple[int, int, int] | None = None  # ROOT, EPOCH and REPEAT of the batches' seeds, as in docs/reference/stored-formats.md
 
-    # For an IterableDataset with a state_dict: each worker's last mark in the previous pass.
+    # For an IterableDataset with a state_dict: each worker's last mark in the previous iteration.
     previous: tuple[Mark | None, ...] = ()
 
     @property
@@ -88,17 +91,17 @@ class Record:
 
     @property
     def epoch(self) -> int | None:
-        """The epoch of the sampler or IterableDataset in this pass, if it shows one."""
+        """The epoch of the sampler or IterableDataset in this iteration, if it shows one."""
         return (self.first or self.start).epoch
 
     @property
     def next_epoch(self) -> int | None:
-        """The epoch in which a loop goes on from here, if it sets a new one for each pass."""
+        """The epoch in which a resumed loop goes on, if it sets a new epoch for each iteration."""
         return self.epoch + 1 if self.epoch is not None and self.over else self.epoch
 
     @property
     def ended(self) -> bool:
-        """Whether the loop has got all rows and their end has been seen, or it has left the pass."""
+        """Whether the data has ended and the loop has got all batches, or the loop has left the iteration."""
         if self.left:
             return True
         if self.iterable:
@@ -107,7 +110,7 @@ class Record:
 
     @property
     def over(self) -> bool:
-        """Whether the pass has ended, or the loop has got as many batches as the sampler's length says."""
+        """Whether the iteration has ended, or the loop has got len(loader) batches without asking for another."""
         return self.ended or self.given == self.length
 
 
@@ -115,7 +118,7 @@ _CLASSES = Bookmark, Mark, Progress, Record, Snapshot, States
 
 
 def to_state(record: Record | None) -> dict[str, Any]:
-    """Return a state_dict. One value has it all, since torch.distributed.checkpoint may take each key from another rank."""
+    """Return a state_dict. The record is one value, since torch.distributed.checkpoint may take each key from another rank."""
     text = typed_json.dumps(record, _CLASSES)
     return {"version": _VERSION, "position": base64.b64encode(zlib.compress(text.encode(), 1)).decode()}
 

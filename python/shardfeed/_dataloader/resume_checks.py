@@ -1,4 +1,4 @@
-"""Decide whether a pass may go on from a saved one, and say why not, or what is lost."""
+"""Check that an iteration may resume from a saved one. These functions word the errors, and warn of rows that are lost or repeated."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def has_moved_on(saved: Record, epoch: int | None) -> bool:
 
 
 def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, has_generators: bool) -> None:
-    """Warn if the pass after a finished one is going to repeat earlier rows."""
+    """Warn if the iteration after a finished one is going to repeat earlier rows."""
     if saved.key is not None and saved.key[2] == 0 and saved.epoch is not None and samplers.epoch() == saved.epoch and not saved.left:
         warn(
             f"the state is from the end of epoch {saved.epoch}, and the sampler still has that epoch, so this pass repeats its rows: "
@@ -55,8 +55,11 @@ def warn_of_sampler(saved: Record, replayed: Record) -> None:
 
 
 def of_indexed(saved: Record, replayed: Record, with_other_generators: bool) -> str:
-    """Say why the replay of a sampler isn't the saved pass, or return ""."""
-    if saved.rank != replayed.rank:  # most checkpoints have the state of one rank, which checks the indices for all
+    """Say why the replay of a sampler differs from the saved iteration, or return "".
+
+    with_other_generators says that the sampler draws, and that the saved generators aren't this rank's.
+    """
+    if saved.rank != replayed.rank:  # most checkpoints have only one rank's state, and that rank checks the indices for all
         if saved.world_size != replayed.world_size:
             return _other_world(saved, replayed)
         if with_other_generators:
@@ -80,7 +83,7 @@ def of_indexed(saved: Record, replayed: Record, with_other_generators: bool) -> 
 
 
 def check_iterable(saved: Record, record: Record, dataset: Any) -> None:
-    """Refuse a state that the copies of an IterableDataset can't go on from."""
+    """Raise ValueError if a state doesn't fit the ranks and workers that read an IterableDataset now."""
     if saved.world_size != record.world_size:
         raise ValueError(_other_world(saved, record))
     if saved.workers != record.workers:
@@ -94,7 +97,7 @@ def check_iterable(saved: Record, record: Record, dataset: Any) -> None:
 
 
 def of_marks(saved: Record, replayed: Record) -> str:
-    """Say why the replay of an IterableDataset isn't the saved pass, or return ""."""
+    """Say why the replay of an IterableDataset differs from the saved iteration, or return ""."""
     for worker, (then, now) in enumerate(zip(saved.progress.marks, replayed.progress.marks)):
         if then is not None and (now is None or (then.reads, then.checksum) != (now.reads, now.checksum)):
             where = f" in worker {worker}" if saved.workers else ""
@@ -107,7 +110,7 @@ def of_marks(saved: Record, replayed: Record) -> str:
 
 
 def _carries_state(dataset: Any) -> bool:
-    """Report whether only its own state tells an IterableDataset which pass it is in."""
+    """Report whether only its own state tells an IterableDataset which epoch it is in."""
     return DatasetState(dataset).is_usable and SamplerStack(dataset).epoch_sampler is None
 
 

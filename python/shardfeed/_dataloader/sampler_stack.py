@@ -1,4 +1,4 @@
-"""Find what decides the rows of a pass: the samplers within samplers, their epoch, their rank and their generators."""
+"""Find what decides the order of an iteration: the nested samplers, their epoch, their rank and their generators."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ from .._workers.generators import is_own
 
 
 class Snapshot(NamedTuple):
-    """All that a replay must set."""
+    """The generators and the epoch at one moment. A replay restores them. The names of the class and its fields are stored."""
 
     states: States  # of the global generators
-    own: list[tuple[str, Any]]  # the kind and state of each of the chain's generators
+    own: list[tuple[str, Any]]  # the kind and state of each of SamplerStack.generators
     epoch: int | None
 
     def has_drawn_since(self, earlier: Snapshot) -> bool:
@@ -32,11 +32,15 @@ class Snapshot(NamedTuple):
 
 
 class SamplerStack:
-    """A sampler or an IterableDataset, with the samplers that it wraps. generator and dataset are the loader's."""
+    """A sampler or an IterableDataset, with the samplers that it wraps. All these are its members.
+
+    A BatchSampler around a DistributedSampler has two members, for example, and the inner one has the epoch and the rank.
+    generator and dataset are the loader's.
+    """
 
     def __init__(self, outer: Any, generator: Any = None, dataset: Any = None) -> None:
         self.dataset = dataset
-        self.skip = 0  # batches, which Accelerate has asked to leave out
+        self.skip = 0  # the number of batches that Accelerate's SkipBatchSampler leaves out
         while type(outer) is getattr(sys.modules.get("accelerate.data_loader"), "SkipBatchSampler", None):
             self.skip += outer.skip_batches
             outer = outer.batch_sampler
@@ -44,26 +48,29 @@ class SamplerStack:
         self.generator = generator
         self._members = nested_samplers(outer, _wrapped_samplers)
         settable = [member for member in self._members if callable(_attribute(member, "set_epoch"))]
-        # The member that the program tells the epoch. Not each shows it.
+        # The member that has set_epoch, or None. It may lack an attribute epoch.
         self.epoch_sampler: Any = next((member for member in settable if _integer(member, "epoch") is not None), settable[0] if settable else None)
         self._shows_epoch = _integer(self.epoch_sampler, "epoch") is not None
 
     @staticmethod
     def of(loader: Any) -> SamplerStack:
-        """Return the chain of a DataLoader."""
+        """Return the stack of a DataLoader."""
         return SamplerStack(loader.dataset if isinstance(loader.dataset, IterableDataset) else loader._index_sampler, loader.generator, loader.dataset)
 
     def epoch(self) -> int | None:
-        """Return the epoch that was set, or None if no member shows one."""
+        """Return the epoch that was set, or None if no member has an attribute for it."""
         return int(self.epoch_sampler.epoch) if self._shows_epoch else None
 
     def set_epoch(self, epoch: int | None) -> None:
-        """Set the epoch, if it is another."""
+        """Set the epoch, unless it is None, or is set already, or can't be read back."""
         if self._shows_epoch and epoch not in (None, self.epoch()):
             self.epoch_sampler.set_epoch(epoch)
 
     def length(self, start: Snapshot, sized: Any = None) -> int | None:
-        """Return the length of the sampler, or of sized, or None if it has none. Some samplers shuffle to find theirs."""
+        """Return the length of the sampler, or of sized, or None if it has none.
+
+        Some samplers shuffle to find their length, so this runs with the generators of start, and undoes its draws.
+        """
         with self.undoing_draws(), suppress(Exception):
             self.restore(start._replace(epoch=None))
             return len(self.outer if sized is None else sized)
@@ -75,7 +82,7 @@ class SamplerStack:
         return next((rank for rank in ranks if rank is not None), None)
 
     def is_synchronized(self) -> bool:
-        """Report whether Accelerate shards it, which gives the samplers of all ranks the generator of rank 0."""
+        """Report whether Accelerate shards the batches. It then gives the samplers of all ranks the generator of rank 0."""
         return any(_integer(member, "process_index") is not None for member in self._members)
 
     def generators(self) -> list[Any]:
@@ -88,7 +95,7 @@ class SamplerStack:
         return [(_kind(generator), _get_state(generator)) for generator in self.generators()]
 
     def set_own_states(self, states: list[tuple[str, Any]]) -> None:
-        """Set the generators. Some samplers make theirs only when they start."""
+        """Set the generators, as far as they exist and have the saved kinds. Some samplers make theirs only when they start."""
         for generator, (kind, state) in zip(self.generators(), states):
             if _kind(generator) == kind:
                 _set_state(generator, state)

@@ -1,11 +1,11 @@
-"""Notice if the default seeds change what a program means.
+"""Warn if the default seeds change what a program means.
 
-To most programs, one stream of random numbers is as good as another. But some need two batches to have the same numbers,
-such as those of two evaluations, or other numbers, such as two views of an image.
+To most programs, one sequence of random numbers is as good as another. But some need two batches to have the same numbers,
+such as those of two evaluations, and some need different numbers, such as two views of an image.
 
-So in each pass, a reader describes the first batch that draws: which generators its code drew from, our seed, and the
-state that PyTorch would have given each generator. The loop compares that FirstBatch with those of earlier passes, and of
-other ranks. If two have the same rows, and only one kind of seeds makes them alike, the program gets a warning.
+So in each iteration, a reader describes the first batch that draws: which generators its code drew from, our seed, and the
+state that PyTorch would have given each generator. The loop compares that FirstBatch with those of earlier iterations, and
+of other ranks. Two batches with the same rows get a warning if our seeds make them alike and PyTorch's don't, or the reverse.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ _EQUAL_RANKS = (
 
 
 class FirstBatch(NamedTuple):
-    """The random numbers of the first batch of a pass that draws any."""
+    """The random numbers of the first batch of an iteration that draws any."""
 
     rows: int  # a checksum of the indices
     seed: str  # ours
@@ -78,7 +78,7 @@ class FirstBatchFinder:
         self._seeded = get_states()
 
     def look(self) -> None:
-        """Note what has drawn since the last call of seeded."""
+        """Note which generators have been drawn from since the last call of seeded."""
         if self._seeded is not None:
             self._names.update(drawn_from(self._seeded, but=self._names))
             self._seeded = None
@@ -86,7 +86,7 @@ class FirstBatchFinder:
             self.add_torch()
 
     def add_torch(self) -> None:
-        """Note draws that follow from torch's seed in PyTorch, but leave no trace in its generator here."""
+        """Count a draw for torch's generator, though it hasn't moved: Go or albumentations has drawn in its place."""
         self._names.add("torch")
 
     def end_batch(self, rows: int, seed: bytes, batch: Any) -> FirstBatch | None:
@@ -109,7 +109,7 @@ def _is_leaf(value: Any) -> bool:
 
 
 def _alias(value: Any) -> Any:
-    """Return another tensor with the memory of one. A checksum calls numpy(), after which the loop couldn't resize the tensor."""
+    """Return another tensor with the same memory. A checksum calls numpy() on it, which would stop the loop from resizing the original."""
     return dlpack.from_dlpack(dlpack.to_dlpack(value.detach())) if torch.is_tensor(value) else value  # type: ignore[attr-defined]
 
 
@@ -120,7 +120,7 @@ def root_of(dataset: Any) -> str | None:
 
 
 class LoaderSetup:
-    """What tells whether two loaders belong to one run of a program. It keeps nothing of the program's alive but code."""
+    """What tells whether two loaders were made by the same part of a program. It keeps no Dataset alive."""
 
     def __init__(self, loader: Any, samplers: SamplerStack) -> None:
         self.is_sharded = samplers.rank() is not None
@@ -141,7 +141,7 @@ class LoaderSetup:
 
 
 class _SeenIteration:
-    """What is remembered of a pass, to compare later ones with it."""
+    """What is remembered of an iteration, to compare later ones with it."""
 
     def __init__(self, batch: FirstBatch, record: Record, setup: LoaderSetup, iterator: Any, comparer: SeedComparer, is_first: bool) -> None:
         self.batch = batch
@@ -156,12 +156,12 @@ class _SeenIteration:
         self._iterator = weakref.ref(iterator)
 
     def is_beginning(self) -> bool:
-        """Report whether the loop is still at the start of this pass, as it is if it reads two loaders together."""
+        """Report whether the loop is still at the start of this iteration, as it is if it reads two loaders together."""
         record = self._record()
         return self._iterator() is not None and record is not None and record.given <= self._given + _MOST_AHEAD and not record.ended
 
     def is_like(self, earlier: _SeenIteration) -> bool:
-        """Report whether an earlier pass began with the same rows, and its loader still exists or was set up alike."""
+        """Report whether an earlier iteration began with the same rows, and its loader still exists or was set up alike."""
         if earlier.comparer() is None and not self._setup.is_like(earlier._setup):
             return False
         return (self.batch.rows, self.data, self.in_loop) == (earlier.batch.rows, earlier.data, earlier.in_loop)
@@ -177,7 +177,7 @@ class SeedComparer:
         self.has_warned = False
 
     def add(self, batch: FirstBatch, record: Record, setup: LoaderSetup, iterator: Any, is_first: bool) -> None:
-        """Take the first batch of a pass. is_first says that the loader has had no other pass."""
+        """Take the first batch of an iteration. is_first says that the loader has had no other iteration."""
         this = _SeenIteration(batch, record, setup, iterator, self, is_first)
         warning = _difference_from_earlier(this)
         if warning:
@@ -193,7 +193,7 @@ class SeedComparer:
 
 
 def _difference_from_earlier(this: _SeenIteration) -> str:
-    """Return the warning for a pass and any earlier one, or ""."""
+    """Return the warning for an iteration and any earlier one, or ""."""
     alike = [earlier for earlier in _seen if this.is_like(earlier)]
     if any(earlier.comparer() is None and earlier.base_seed == this.base_seed for earlier in alike):
         alike = [earlier for earlier in alike if earlier.comparer() is not None]  # the program has seeded and begun again
@@ -202,12 +202,12 @@ def _difference_from_earlier(this: _SeenIteration) -> str:
 
 
 def _difference(this: _SeenIteration, earlier: _SeenIteration) -> str:
-    """Return the warning for two passes that begin with the same rows, or ""."""
+    """Return the warning for two iterations that begin with the same rows, or ""."""
     shared = this.batch.shared_origins(earlier.batch)
     if not shared:
         return ""
     if this.in_loop:
-        # We set the generators back after each batch, so equal states prove nothing. But each pass draws its base seed.
+        # We set the generators back after each batch, so equal states prove nothing. But each iteration draws its base seed.
         is_seeded_again = this.base_seed == earlier.base_seed and not earlier.is_beginning()
         has_fixed_noise = is_seeded_again and any(shared)
         has_other_noise = not is_seeded_again

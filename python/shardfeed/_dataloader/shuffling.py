@@ -11,20 +11,24 @@ from .._states import States, checksums, get_states, set_states, set_torch_state
 from .._threads import owns_generators, settable_torch_generator
 from .record import Record
 
-_ORIGINS = 4  # a program may look at a few batches before it loads a state
+_ORIGINS = 4  # to keep for each generator, since a program may look at a few batches before it loads a state
 
 
 class Shuffling:
     """Chooses the generators that samplers and the base seed draw from.
 
-    shuffle=True draws from a global generator, which belongs to the loop. If the program doesn't restore that
-    with its checkpoint, it is behind, and passes draw from a copy of the saved one. Names are fields of States.
+    shuffle=True draws from a global generator, which is the program's to restore. If a resumed program only calls
+    torch.manual_seed(0) again, its next epochs would get the shuffles of epochs 0, 1 and so on. So a state has the origins of
+    the global generators: checksums from before the run's first iterations. A generator that is at an origin again hasn't been
+    restored. The samplers then draw from a copy of the saved generator, and the program's own stays as it is.
+
+    Generators are named by the fields of States: "random", "numpy" and "torch".
     """
 
     def __init__(self) -> None:
-        self.origins: dict[str, list[int]] | None = None  # checksums of each generator before the run's first passes
-        self._copies: States | None = None
-        self._other_seed: int | None = None  # with which this process has started torch's, if the run had another
+        self.origins: dict[str, list[int]] | None = None  # by generator
+        self._copies: States | None = None  # of the saved generators, once a state is loaded
+        self._other_seed: int | None = None  # torch's seed in this process, if the saved run had another
 
     def load(self, saved: Record, world_size: int) -> None:
         """Take the generators of a state. It may be another rank's: ranks that agreed on their shuffles still do."""
@@ -37,16 +41,16 @@ class Shuffling:
         self._other_seed = torch.initial_seed() if is_other else None
 
     def begin(self) -> list[str]:
-        """Note a new pass, and return the generators that are behind."""
+        """Note a new iteration, and return the unrestored generators."""
         now = checksums(get_states())
         if self.origins is None:
             self.origins = {name: [checksum] for name, checksum in now.items()}
-        elif self._copies is None:  # a generator that is at an origin again is seeded alike for each pass
+        elif self._copies is None:  # a generator that returns to an origin is seeded alike for each iteration, so drop its origins
             self.origins = {name: [*earlier, now[name]][:_ORIGINS] for name, earlier in self.origins.items() if now[name] not in earlier}
         return self.unrestored_generators()
 
     def unrestored_generators(self) -> list[str]:
-        """Return the generators that are as a new process has them, and not as they were saved."""
+        """Name the global generators that the program hasn't restored with the loaded state: they are as in a new process."""
         if self._copies is None or self.origins is None:
             return []
         now, saved = checksums(get_states()), checksums(self._copies)
@@ -54,23 +58,24 @@ class Shuffling:
         return [*names, "torch"] if torch.initial_seed() == self._other_seed else names
 
     @contextmanager
-    def drawing(self, unrestored_generators: list[str]) -> Iterator[None]:
-        """Put the copies in the place of these generators."""
+    def drawing(self, names: list[str]) -> Iterator[None]:
+        """Within this context, draws from the named generators come from their saved copies."""
         if not owns_generators():
-            unrestored_generators = [name for name in unrestored_generators if name == "torch"]
-        if not unrestored_generators or self._copies is None:
+            names = [name for name in names if name == "torch"]
+        if not names or self._copies is None:
             yield
             return
         with settable_torch_generator():
-            loops = get_states()
-            set_states(_with(loops, unrestored_generators, self._copies))
+            of_loop = get_states()
+            set_states(_with(of_loop, names, self._copies))
             try:
                 yield
             finally:
                 drawn = get_states()
-                self._copies = _with(self._copies, unrestored_generators, drawn)
-                set_states(_with(drawn, unrestored_generators, loops))
+                self._copies = _with(self._copies, names, drawn)
+                set_states(_with(drawn, names, of_loop))
 
 
 def _with(states: States, names: list[str], others: States) -> States:
+    """Return states, with the named ones taken from others."""
     return states._replace(**{name: getattr(others, name) for name in names})

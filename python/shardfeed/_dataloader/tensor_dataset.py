@@ -55,7 +55,7 @@ def as_rows(indices: Any) -> Any:
 
 
 def rows_in(subset: Any, rows: Any) -> Any:
-    """Return the rows for which some rows of a Subset stand, as as_rows does."""
+    """Map rows of a Subset to rows of its Dataset. subset is its indices. The result is as for as_rows."""
     try:
         if type(subset) in (numpy.ndarray, torch.Tensor):
             return as_rows(subset[rows])
@@ -67,7 +67,7 @@ def rows_in(subset: Any, rows: Any) -> Any:
 
 
 def _select(tensor: Any, rows: Any, context: WorkerContext) -> torch.Tensor:
-    """Return some rows of a tensor. Raise TypeError if stacking them may give more than their values, in the usual layout."""
+    """Return some rows of a tensor. Raise TypeError unless that certainly equals a stack of the single rows, also in class and layout."""
     if type(tensor) is not torch.Tensor:
         raise TypeError("a subclass may index in its own way")
     if not context.workers and tensor.dtype in _OF_NUMPY:  # torch would wake its threads, which is slow on busy cores

@@ -16,7 +16,7 @@ from .reader_spec import ReaderSpec, Result
 
 
 class TorchPool:
-    """Has the methods of Pool that a DataLoader uses. PyTorch's iterator deals tasks to the workers in turn, and answers in order."""
+    """Stands in for Pool. PyTorch's iterator deals tasks to its workers in turn, so submit adds empty tasks to reach the right one."""
 
     def __init__(self, loader: Any, spec: ReaderSpec) -> None:
         self._count = loader.num_workers
@@ -82,7 +82,7 @@ class TorchPool:
 
 
 class _TaskSampler:
-    """A sampler that has more after it has ended."""
+    """A sampler that yields the submitted tasks. It can yield more after it has raised StopIteration."""
 
     def __init__(self) -> None:
         self.waiting: deque[tuple[int, Any]] = deque()

@@ -1,33 +1,62 @@
 """Record what a Dataset does with Pillow and torchvision, and have Go compute it for a whole batch.
 
-Most programs have their own Dataset or transforms, so there is no class that _native could recognize. But they all end in
-the same few functions: Image.crop, Image.resize, to_tensor and so on. While a reader makes a batch, these functions
-return a recipe in place of pixels. The program still draws its own random numbers. For example,
+_native replaces transforms that it recognizes: Go draws their random numbers, and their Python code doesn't run. But most
+programs have their own Dataset or transforms, which nothing can recognize. They all end in the same few functions, though:
+Image.crop, Image.resize, to_tensor and so on. So here all of the program's code runs, and draws its own random numbers. Only
+those functions are replaced, by handlers that note the call and compute no pixels.
 
-    normalize(to_tensor(Image.open(path).convert("RGB").crop(box).resize(size)), mean, std)
 
-reads the file, and returns a pending tensor: the file's bytes, the steps crop and resize, and a table that says which
-float each value of a pixel becomes. The collator stacks such tensors, which gives another pending tensor. When the batch
-ends, one call has Go decode the boxes, resize them, and write the floats into the stack.
+From the call to the pixels
 
-The program must not notice. These rules see to that:
+Each reader makes its batches within Recorder.batch (recorder.py). That starts a Recording (recording.py) for this thread, and
+diverts the functions to their handlers (handlers.py) until the batch ends. Suppose that a Dataset returns
 
-  - A call is recorded only if it is certain to succeed, and to give Pillow's bits. Any other call runs as usual.
-  - Any use that we don't know computes the pixels first. The image or tensor then is an ordinary one, and the same object.
-  - A recipe never changes, and owns a copy of its source.
-  - Pillow can replay each recipe. It does if Go refuses one, and for other threads and forks.
-  - Nothing deferred outlives its batch: all that is still alive at the end is computed.
+    to_tensor(Image.open(path).convert("RGB").crop((100, 40, 500, 440)).resize((224, 224)))
 
-    recorder     is what a reader calls. It decides whether to record a batch, and keeps the statistics.
-    recording    knows what is deferred in one batch, and has Go compute it
-    balance      estimates whether that saves time
-    request      is what Go gets
-    recipes      describes images without pixels, and replays them in Pillow
-    calls        has a handler for each function that is recorded
-    images       gives a Pillow image a recipe in place of its pixels; jpeg tells whether a file will load
-    tensors      has the pending tensors. It imports torch, so only calls imports it, and late.
-    tables       runs the arithmetic of a pending tensor on the 256 values of a pixel
-    check        compares each kind of step with Pillow before any is trusted
+for a JPEG file of 640×480 pixels, and that a batch has 32 samples.
+
+ 1. Image.open runs as usual, and reads only the header.
+ 2. The handler of convert loads the image. The handler of load reads the file's bytes, and jpeg.py checks that Pillow would
+    decode them without an error. The image then gets an ImageSpec (specs.py) instead of pixels: those bytes, and no operations.
+    It remains an ordinary Image object with the right mode, size and info (images.py). convert has nothing to add for RGB.
+ 3. crop and resize each return a new such image, whose spec has one more Operation: ("crop", (100, 40, 500, 440)), and then
+    ("resize", (224, 224, 3)), where 3 is the bicubic filter.
+ 4. to_tensor returns a pending tensor (tensors.py), which has a shape and no memory. It holds the spec, and a LookupTable
+    (tables.py) with the float that each of a channel's 256 values becomes. A later normalize would only change the table.
+ 5. The collator's torch.stack returns another pending tensor. It reserves shared memory for 32×3×224×224 floats.
+ 6. The batch ends, and Recording.finish finds the deferred images and tensors that are still alive. That is only the stack,
+    so the images in between are never computed. One Request (request.py) sends the 32 files, their operations and the table
+    through NativeRunner.compute to the reader's Go process.
+ 7. There, images.Replayer decodes each file, crops and resizes it with Pillow's rounding, looks up the floats, and writes
+    them into the sample's row of the stack. Go's package internal/deferred describes the request.
+ 8. The pending stack becomes an ordinary tensor in place. A worker's tensor is that shared memory, which the loop gets
+    without a copy. Without workers it is copied once.
+
+If the Dataset returned the image of step 3, step 6 would compute that image, and give it ordinary pixels.
+
+
+When Pillow does the work
+
+  - A handler records a call only if it is certain to succeed, and to give Pillow's bits. Any other call runs as usual, and
+    raises its own errors. So Pillow decodes PNG files and progressive or damaged JPEG files. A costly operation on such an
+    image, such as resize, can still be deferred: its spec then begins with a copy of the pixels.
+  - Any other use of the pixels, such as numpy.asarray(image), computes them at once, with a call to Go for that image alone.
+    This is called forcing. The program's image or tensor stays the same object.
+  - Go refuses a result if it isn't sure of Pillow's bits. specs.replay then runs the same operations in Pillow, and the result
+    goes into the same memory. Pillow also does that if the Go process fails, and if another thread or a fork needs the pixels.
+  - Nothing is deferred if SHARDFEED_NATIVE is 0 or a library is patched. Nor is it if Go and Pillow differ in a comparison of
+    each kind of operation, which runs before the first image is deferred (check.py).
+  - Recording takes time too. If cost.py estimates that a batch has gained nothing, the Recorder leaves out the next ones.
+
+
+What must stay true
+
+  - The program can't tell: it gets Pillow's bits, and Pillow's errors at the same call.
+  - A spec never changes, and owns a copy of its source. So the program may change or delete the file or the first image.
+  - Pillow can replay every spec.
+  - Nothing deferred outlives its batch: all that is alive at the end is computed.
+
+tensors.py and tables.py import torch, so handlers.py imports them only when the program converts an image to a tensor.
 """
 
 from .recorder import Recorder

@@ -1,4 +1,4 @@
-"""Run each kind of step both ways, before deferred images are trusted with a version of Pillow, torchvision and torch."""
+"""Run each kind of operation both in Go and in Pillow, before deferred images are trusted with these versions of the libraries."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def difference(runner: NativeRunner) -> str:
         files = _files()
         usual = _results(probes, files)
     recording = Recording(runner, lambda: True)
-    recording.cost.insist()  # or the later trials would compare Pillow with itself
+    recording.cost.insist()  # or the later probes would compare Pillow with itself
     with recording_into(recording):
         try:
             deferred = _results(probes, files)
@@ -51,7 +51,7 @@ def _files() -> list[bytes]:
 def _results(probes: dict[str, Probe], files: list[bytes]) -> list[tuple[str, Any]]:
     pictures = [pillow().open(io.BytesIO(file)).copy() for file in files]
     results = [(f"{name} in mode {picture.mode}", probe(picture)) for picture in pictures for name, probe in probes.items()]
-    for picture in pictures:  # the ways out of a recipe, and into one from pixels
+    for picture in pictures:  # the ways from a spec to pixels, and back
         ordinary = pillow().frombytes(picture.mode, picture.size, picture.copy().tobytes())
         results.append((f"tobytes and frombytes in mode {picture.mode}", ordinary.resize((90, 90))))
     return results

@@ -9,16 +9,16 @@ from __future__ import annotations
 
 from .specs import ImageSpec, Size, SourceImage
 
-_CALL = 20_000  # to Go
+_CALL = 20_000  # for one call to Go
 _FORCING = 60_000  # more, for a call in the middle of a sample. Copies and cold caches take most of it.
-_TENSOR = 6_000  # to make one pending, and to describe it to Go
+_TENSOR = 6_000  # to make a tensor pending, and to describe it to Go
 _COPY = 8_000  # to get shared memory for the pixels of an ordinary image
-_MOST_LOSS = 400_000  # in one batch
+_MOST_LOSS = 400_000  # after which the rest of a batch isn't recorded
 _FREE_OPERATIONS = frozenset({"crop", "pad", "rgb", "transpose"})  # which take Pillow about as long as recording them takes
 
 
 class CostEstimate:
-    """The time that Go saves in one batch, less the time that we add."""
+    """The time that Go saves in one batch, less the time that recording adds."""
 
     def __init__(self) -> None:
         self._gain = 0
@@ -41,7 +41,7 @@ class CostEstimate:
         self._gain = -(1 << 50)
 
     def add_image(self, spec: ImageSpec) -> None:
-        """Count the last step of a recipe."""
+        """Count the last operation of a spec."""
         if spec.operations and spec.operations[-1].op not in _FREE_OPERATIONS:
             self._gain += 2 * area(spec.size)
 
@@ -62,14 +62,14 @@ class CostEstimate:
         self._gain -= _FORCING
 
     def add_call(self, sources: list[SourceImage], repeated: list[SourceImage]) -> None:
-        """Count a call to Go. It has had the sources in repeated before."""
+        """Count a call to Go. repeated has those of its sources that Go has computed before, and may have to decode again."""
         self._gain -= _CALL
         self._gain -= sum(area(each.size) for each in repeated if isinstance(each.data, bytes) and each is not self._last_file)
         if isinstance(sources[-1].data, bytes):
             self._last_file = sources[-1]
 
     def add_refusal(self, spec: ImageSpec) -> None:
-        """Take back about what was counted for a recipe that Pillow replays."""
+        """Take back about what was counted for a spec that Pillow has to replay."""
         self._gain -= area(spec.source.size) + 2 * area(spec.size) * (len(spec.operations) + 1)
 
 

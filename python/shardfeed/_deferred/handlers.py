@@ -4,7 +4,7 @@ Each handler has the parameters of its function. It returns NotImplemented for a
 then runs as usual, and raises its own errors. Other functions, such as rotate, ImageOps.fit, exif_transpose and most of
 torchvision, end in these, so they need no handler.
 
-Cheap steps are recorded only for an image that is deferred already. A costly one also copies the pixels of an ordinary image.
+Cheap operations are recorded only for an image that is deferred already. A costly one also copies the pixels of an ordinary image.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from .recording import Recording, is_pending
 from .specs import DEPTHS, ENHANCERS, ImageSpec, Operation, pillow
 
 _MOST_PIXELS = 1 << 26  # of an image. Pillow warns of larger ones, and may run out of memory.
-_MOST_OPERATIONS = 64  # of a recipe. A loop that works on one image could make thousands.
+_MOST_OPERATIONS = 64  # of a spec. A loop that works on one image could make thousands.
 _LARGEST = 1 << 15  # side, coordinate or factor
 _FEWEST_PIXELS = 80 * 80  # of an ordinary image that is worth a copy
 _REALS = frozenset({int, float, numpy.float64, numpy.int64})
@@ -41,9 +41,10 @@ _TURNING = (2, 4, 5, 6)  # the methods of transpose that exchange width and heig
 
 
 def _spec_of(recording: Recording, image: Any, work: int | None = 0) -> ImageSpec | None:
-    """Load an image, and return its recipe, or None if Pillow should do the next step.
+    """Load an image, and return its spec, or None if Pillow should do the next operation.
 
-    work is the number of pixels that a costly step reads and writes, or None for all of the image.
+    work is the number of pixels that the operation reads and writes: 0 for a cheap one, and None for the whole image.
+    An ordinary image gets a spec only if that work is worth a copy of its pixels.
     """
     cls: Any = type(image)
     if not _is_pillows(cls) or recording.cost.is_hopeless():
@@ -113,7 +114,7 @@ def _load(recording: Recording, self: Any) -> Any:
 
 
 def _load_file(recording: Recording, self: Any) -> Any:
-    """Read a JPEG file, and leave the image as loading would."""
+    """Read the bytes of a JPEG file, and give the image their spec. Its other attributes become what loading would make them."""
     if has_core(self):
         return _load(recording, self)
     if type(self) is not pillow("JpegImagePlugin").JpegImageFile or not isinstance(self.fp, io.IOBase) or self.decoderconfig:
@@ -250,7 +251,7 @@ def _filter(recording: Recording, self: Any, filter: Any) -> Any:
 
 
 def _enhancer(op: str) -> Handler:
-    """Return the handler of an enhancer's __init__, which makes the image for the factor 0."""
+    """Return the handler of an enhancer's __init__. That makes the image for the factor 0, with which enhance later blends."""
 
     def initialize(recording: Recording, self: Any, image: Any) -> Any:
         spec = _spec_of(recording, image) if images.pixels_of(image) is not None else None

@@ -1,4 +1,4 @@
-"""Give a Pillow image a recipe in place of its pixels. Such an image is a lazy one, as _lazy_pixels explains."""
+"""Give a Pillow image a spec instead of its pixels. Such an image is lazy, as _lazy_pixels explains."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from .specs import DEPTHS, ImageSpec, SourceImage, pillow
 
 
 class Pixels(Deferred):
-    """The core of a deferred image. It has what Image._new asks of a core."""
+    """Stands in for the core of a deferred image, which is Pillow's C object with the pixels. It has what Image._new asks of a core."""
 
     def __init__(self, recording: Recording, spec: ImageSpec) -> None:
         super().__init__(recording)
         self.spec = spec
         self.mode = spec.mode
         self.size = spec.size
-        self.was_read = False  # as Bytes. The next use computes the image, so that it isn't computed again and again.
+        self.was_read = False  # by tobytes. The next use computes the image itself, so that Go doesn't compute it again and again.
 
     def outputs(self) -> list[Output]:
         width, height = self.size
@@ -69,7 +69,7 @@ def pixels_of(image: Any) -> Pixels | None:
 
 
 def new_image(recording: Recording, spec: ImageSpec, like: Any = None) -> Any:
-    """Return a deferred image. It has the info of the image like, or none."""
+    """Return a deferred image. If like is an image, the new one gets its info."""
     recording.cost.add_image(spec)
     pixels = Pixels(recording, spec)
     image = (pillow().Image() if like is None else like)._new(pixels)
@@ -78,7 +78,7 @@ def new_image(recording: Recording, spec: ImageSpec, like: Any = None) -> Any:
 
 
 def defer_file(recording: Recording, image: Any, file: bytes) -> Pixels:
-    """Give an image that isn't loaded the recipe of its file."""
+    """Give an image that isn't loaded the spec of its file."""
     recording.cost.add_file(image.size)
     pixels = Pixels(recording, ImageSpec(SourceImage(file, image.mode, image.size), (), image.mode, image.size))
     _defer(image, pixels)

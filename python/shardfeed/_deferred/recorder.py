@@ -21,23 +21,26 @@ _NO_GAIN = "the images are too small, or their pixels are needed too early, for 
 
 
 class Recorder:
-    """Belongs to a reader, and shares its NativeRunner.
+    """Records the batches of one reader, and shares its NativeRunner.
 
-    Recording costs time too. After a batch that hasn't gained from it, the recorder leaves out one batch, then two, and so
-    on. The results are the same either way.
+    Recording costs time too. After a batch that hasn't gained from it, the recorder pauses for one batch, then for two, four
+    and so on. The results are the same either way.
     """
 
     def __init__(self, runner: NativeRunner) -> None:
         self._runner = runner
         self._recording: Recording | None = None
-        self._pause = 0  # the length of the last one
-        self._rest = 0  # batches that are left of it
+        self._pause = 0  # the length of the last pause, in batches
+        self._rest = 0  # batches that are left of the pause
         self._idle_reason = _NO_IMAGES
         self._lasting_obstacle = ""
         self._last = Report()  # of the last batch. Its samples are those that Go has computed, and its python_samples are all.
 
     def batch(self, rows: int) -> AbstractContextManager[None]:
-        """Return the context for making a batch. At its end, all images and tensors that are alive are computed, so drop the samples before."""
+        """Return the context in which to make a batch.
+
+        At its end, all deferred images and tensors that are alive are computed. So drop the samples before, and keep only the batch.
+        """
         if thread.recording is not None:  # a Dataset reads another loader
             reason = "the loader is read by another loader's Dataset"
         elif self._rest:
@@ -105,7 +108,7 @@ class Recorder:
             self._judge(recording, obstacle or "".join(answer))
 
     def _obstacle(self) -> str:
-        """Say why nothing may be deferred, or return "". The first answer of a pass takes some milliseconds."""
+        """Say why nothing may be deferred, or return "". The first answer of an iteration takes some milliseconds."""
         runner = self._runner
         key = f"deferred images, with torchvision: {handlers.has_torchvision()}"
         with recording_into(None):
@@ -113,6 +116,7 @@ class Recorder:
         return obstacle or runner.any_difference()
 
     def _judge(self, recording: Recording, obstacle: str) -> None:
+        """After a batch, decide whether to pause, and note its statistics."""
         self._lasting_obstacle = recording.lasting_obstacle
         self._idle_reason = obstacle or self._lasting_obstacle or self._runner.known_obstacle() or (_NO_GAIN if recording.calls else _NO_IMAGES)
         self._pause = 0 if recording.cost.has_gained() else min(max(1, 2 * self._pause), _LONGEST_PAUSE)

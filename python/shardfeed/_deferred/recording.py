@@ -1,4 +1,4 @@
-"""Know what is deferred in one batch, and have Go compute it."""
+"""Keep track of the deferred images and tensors of one batch, and have Go compute them."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Deferred(ABC):
     """The pixels of an image or the values of a tensor, which are computed once."""
 
     value: Any = None
-    has_memory = False  # whether its outputs have theirs from the start
+    has_memory = False  # whether the memory for its outputs is reserved from the start
 
     def __init__(self, recording: Recording) -> None:
         self.recording = recording
@@ -46,8 +46,9 @@ class Deferred(ABC):
 
 
 class Recording:
-    """Go computes only for the thread that has the recording. Others, and all after its end, get Pillow's replay.
+    """The deferred values of one batch. It holds weak references, so a value that the program drops is never computed.
 
+    Go computes only for the thread that has the recording. For other threads, and after the batch, Pillow replays the specs.
     permit reports whether recording is safe. It is asked late, so that Datasets without images never pay for the answer.
     """
 
@@ -60,7 +61,7 @@ class Recording:
         self.calls = 0  # to Go
         self.sources = 0  # that Go has computed
         self.forced: Counter[str] = Counter()  # the calls that have needed pixels early
-        self.refused = ""  # why Pillow has decoded a file or replayed a recipe
+        self.refused = ""  # why Pillow has decoded a file or replayed a spec
         self._watched: list[tuple[weakref.ref[Any], Callable[[Any], Deferred | None], Callable[[Any], None]]] = []
         self._computed: weakref.WeakSet[SourceImage] = weakref.WeakSet()
         self._copied = 0  # bytes
@@ -74,10 +75,10 @@ class Recording:
         return self.runner.buffer(size) if thread.recording is self else Buffer(numpy.empty(size, "uint8"), None)
 
     def copy_of(self, core: Any) -> ImageSpec:
-        """Return the recipe of a copy of an image's core."""
+        """Copy the pixels of an image's core, and return a spec that begins with the copy."""
         width, height = core.size
         size = DEPTHS[core.mode] * width * height
-        if self._copied + size > _MOST_BYTES:  # large photos mustn't pile up
+        if self._copied + size > _MOST_BYTES:  # copies of large images mustn't pile up
             self._copied = 0
             self.settle(is_pending)
         self._copied += size
@@ -102,7 +103,7 @@ class Recording:
         self._watched = []
 
     def settle(self, is_wanted: Callable[[Any], bool]) -> None:
-        """Make some of the images and tensors that are alive ordinary."""
+        """Compute the images and tensors that are alive and wanted, and make them ordinary."""
         self._compute(self._alive(is_wanted))
         for reference, _, make_ordinary in self._watched:
             if (holder := reference()) is not None and is_wanted(holder):

@@ -24,7 +24,7 @@ class Output:
         self._replayed: Any = None
 
     def store(self, image: Any) -> None:
-        """Do Go's work with an image from Pillow."""
+        """Write an image that Pillow has replayed, in the form and with the table that Go would have used."""
         if self.form == "image":
             self._replayed = image.im
             return

@@ -1,4 +1,4 @@
-"""Describe an image as a source and steps, and compute it with Pillow."""
+"""Describe an image as a source and operations, and compute it with Pillow."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from .._native.engine import Buffer
 
 Size = tuple[int, int]  # width, height
 
-DEPTHS = {"L": 1, "RGB": 4}  # the modes that recipes have, and the bytes of their pixels in Pillow's memory
+DEPTHS = {"L": 1, "RGB": 4}  # the modes that a spec may have, and the bytes of a pixel in Pillow's memory
 
 
 @dataclass(eq=False)
@@ -33,7 +33,7 @@ class Operation(NamedTuple):
 
 
 class ImageSpec(NamedTuple):
-    """An image of this mode and size."""
+    """How to compute an image. mode and size are those of the result."""
 
     source: SourceImage
     operations: tuple[Operation, ...]
@@ -41,7 +41,7 @@ class ImageSpec(NamedTuple):
     size: Size
 
     def then(self, operation: Operation, size: Size | None = None, mode: str | None = None) -> ImageSpec:
-        """Return the recipe with one more step."""
+        """Return the spec with one more operation."""
         return ImageSpec(self.source, (*self.operations, operation), mode or self.mode, size or self.size)
 
 
@@ -75,7 +75,7 @@ def decode(source: SourceImage) -> Any:
 
 
 def replay(image: Any, operations: tuple[Operation, ...]) -> Any:
-    """Return a new image after some steps. The thread must have no recording."""
+    """Return a new image after some operations. The thread must have no recording."""
     for op, args, table in operations:
         image = image.point(list(table[: 256 * len(image.getbands())])) if op == "point" else _IN_PILLOW[op](image, *args)
     return image if operations else image.copy()

@@ -24,7 +24,7 @@ _TYPES = (torch.uint8, torch.int16, torch.int32, torch.int64, torch.float16, tor
 
 
 class LookupTable:
-    """It never changes, and remembers the results of its operations, since all samples have the same ones."""
+    """The tensor of an image with all 256 values. It never changes, and caches the results of operations, which all samples repeat."""
 
     def __init__(self, tensor: torch.Tensor) -> None:
         self._tensor = tensor

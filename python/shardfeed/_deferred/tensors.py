@@ -1,6 +1,6 @@
 """Pending tensors: torchvision's tensors of deferred images.
 
-A pending tensor is a recipe and a table. It has a shape, and no memory. Operations that treat all pixels alike give another
+A pending tensor is an ImageSpec and a LookupTable. It has a shape, and no memory. Operations that treat all pixels alike give another
 table, and torch.stack gives a pending stack. Any other operation computes it first, and turns it into an ordinary tensor in
 place. C++ code that bypasses Python's hook gets the values through the dispatcher, or an error if it asks for the memory.
 """
@@ -37,14 +37,14 @@ _METADATA_CALLS = frozenset({
     *(getattr(_Tensor, name) for name in "__len__ dim is_contiguous is_floating_point ndimension numel size stride".split()),
     torch.is_floating_point,
 })
-# These round each value once, so that it doesn't depend on the place in a vector. Conversions take no tensors as arguments.
+# These round each value once, so the result doesn't depend on the value's position in a vector. Conversions take no tensors.
 _CONVERSIONS = frozenset(getattr(_Tensor, name) for name in "bfloat16 clone contiguous double float half long to".split())
 _ARITHMETIC = frozenset(getattr(_Tensor, name) for name in "__rsub__ add clamp div mul sub".split())
 _IN_PLACE = frozenset(getattr(_Tensor, name) for name in "__idiv__ add_ clamp_ div_ mul_ sub_".split())
 
 
 class _Values(Deferred):
-    """The values of some pending tensors that would share their memory."""
+    """The values of one or more pending tensors. Several share them if they would share memory, as after as_subclass."""
 
     def __init__(self, recording: Recording, shape: tuple[int, ...], strides: tuple[int, ...], dtype: torch.dtype) -> None:
         super().__init__(recording)
@@ -132,7 +132,7 @@ class _Stack(_Values):
 
 
 class PendingTensor(torch.Tensor):
-    """A tensor without memory. ordinary is the class that it will have."""
+    """A tensor without memory. _shardfeed_ordinary is the class that it will have once it is computed."""
 
     _shardfeed_values: Any = None
     _shardfeed_ordinary: Any = torch.Tensor
@@ -372,7 +372,7 @@ def make_ordinary(tensor: Any, call: str = "") -> None:
 
 
 def _swap(pending: Any, ordinary: Any) -> None:
-    """Exchange what two Python objects stand for. The program's own attributes stay with the first."""
+    """Exchange the classes and the C++ tensors of two Python objects. The program's own attributes stay with the first."""
     ordinary._shardfeed_values = vars(pending).pop("_shardfeed_values", None)  # C++ may still refer to the pending tensor
     pending.__class__, ordinary.__class__ = type(ordinary), type(pending)
     torch._C._swap_tensor_impl(pending, ordinary)  # type: ignore[attr-defined, unused-ignore]

@@ -67,7 +67,7 @@ def read(dataset: Any, rows: Any) -> tuple[ImageRows, list[Any]]:
     _check_code(dataset, name)
     try:
         return _images(dataset.data, _KINDS[name], rows), _targets(dataset, name, rows)
-    except (AttributeError, IndexError, OverflowError, RuntimeError, TypeError, ValueError) as error:  # Python's turn raises it
+    except (AttributeError, IndexError, OverflowError, RuntimeError, TypeError, ValueError) as error:  # Python then reads the rows, and raises the same error
         raise Refusal(f"the data or the targets of {name} are unusual ({error})") from None
 
 

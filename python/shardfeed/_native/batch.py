@@ -22,11 +22,12 @@ class SampleJob(NamedTuple):
 
 
 class NativeBatch:
-    """The results of some jobs. For a job that is None, or that Go refuses, the caller makes the sample in Python.
+    """Go's results for the samples of one batch. If a job is None, or Go refuses it, the caller makes that sample in Python.
 
-    Go makes group of them at a time, when the first is asked for. So ask in rising order.
+    Go makes group samples at a time, when the first of them is asked for, and the earlier results are then dropped. So ask in
+    rising order.
 
-    With in_loop, results are copied out of the rows. As in PyTorch, a batch without workers must not be shared with forks.
+    With in_loop, results are copied out of shared memory. As in PyTorch, a batch without workers must not be shared with forks.
     """
 
     def __init__(self, jobs: Sequence[SampleJob | None], rows: BatchArray | None, group: int, run: Callable[..., list[FileResult]], in_loop: bool) -> None:
@@ -42,7 +43,7 @@ class NativeBatch:
 
     @cached_property
     def stacked(self) -> Any:
-        """The tensor of all samples, if is_stacked. Its rows that Go hasn't made have any values."""
+        """The tensor of all samples, if is_stacked. The rows that Go hasn't made are undefined until complete is called."""
         assert self._rows is not None
         tensor = sys.modules["torch"].from_numpy(self._rows.array)
         return tensor.clone() if self._in_loop else tensor
@@ -58,7 +59,7 @@ class NativeBatch:
         return self._results[k].drawn
 
     def skip(self, k: int) -> None:
-        """Take the words from torch's generator that Go has drawn for sample k."""
+        """Advance torch's generator by the words that Go has drawn for sample k."""
         skip_draws(self.drawn(k))
 
     def finish(self, k: int) -> Any:

@@ -1,4 +1,4 @@
-"""Run a recipe both ways before it is trusted.
+"""Run a plan both in Go and in Python before it is trusted.
 
 The pictures and seeds are fixed, so that each worker, each rank and a resumed run decide alike. The transforms draw
 from a private generator, so other threads neither disturb the comparison nor notice it.

@@ -1,4 +1,7 @@
-"""The Go process that decodes and augments images for one reader. Go's side is feed.ServeImages."""
+"""Start the Go process that decodes and augments images for one reader, and call it. Go's side is feed.ServeImages.
+
+A call is JSON on a socket. Files and pixels are in shared memory, whose descriptors the process gets before their first use.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +56,7 @@ class Memory(Protocol):
 
 
 class Buffer(NamedTuple):
-    """An array of bytes, and its place. That is None if Go can't see it."""
+    """An array of bytes, and its location in shared memory. That is None if Go can't see the array."""
 
     array: Any
     location: Location | None
@@ -98,7 +101,7 @@ class Shape(NamedTuple):
 class FileRequest(NamedTuple):
     """One file for Go."""
 
-    spec: dict[str, Any]  # an images.Recipe
+    spec: dict[str, Any]  # Go's images.Recipe
     form: str  # of its result
     file: File
     seed: int
@@ -106,10 +109,10 @@ class FileRequest(NamedTuple):
 
 
 class FileResult(NamedTuple):
-    """Go's answer to an Order."""
+    """Go's answer to a FileRequest."""
 
     drawn: int  # words taken from torch's generator
-    array: Any  # None if the pixels are in the order's row
+    array: Any  # None if the pixels are in the request's row of the BatchArray
     error: str
 
 
@@ -123,7 +126,7 @@ class BatchArray:
 
 
 class Series(NamedTuple):
-    """Images in shared memory that draw from one generator, one after the other."""
+    """Images in shared memory that Go transforms in order, with one generator for all."""
 
     request: dict[str, Any]  # a feed.RawImages
     buffers: list[Buffer]  # all that the request names, which so keep their memory
@@ -156,7 +159,7 @@ class Engine:
         return BatchArray(self.buffer(size), count, shape)
 
     def run(self, requests: Sequence[FileRequest], rows: BatchArray | None = None) -> list[FileResult]:
-        """Run some orders. Go writes the results that have the shape of the rows there."""
+        """Have Go decode and transform some files. It writes the results that have the shape of rows there, and returns the others."""
         self.end_batch()
         specs, forms, files, seeds, numbers = zip(*requests)
         distinct = {id(spec): spec for spec in specs}
@@ -183,7 +186,7 @@ class Engine:
         return _parse_results(self._exchange({"Run": jobs}, buffers), forms)
 
     def series(self, sources: Sequence[tuple[list[dict[str, Any]], ImageRows]], order: list[int], shape: Shape, draws: bool) -> Series:
-        """Copy images to shared memory. Each source has its operations, and order has the source of each image."""
+        """Copy images to shared memory, for run_series. Each source has operations and images, and order has the source of each sample."""
         self.end_batch()
         generator = self.buffer(_STATE_SIZE)
         buffers = [generator]
@@ -203,7 +206,10 @@ class Engine:
         return Series(request, [*buffers, rows.buffer], generator, rows, draws)
 
     def run_series(self, series: Series, start: int, generator: Any) -> tuple[list[int], str]:
-        """Make the images from start, until one fails. Return the words that each has drawn, and that error. The generator stays as it is."""
+        """Make the images from start, until one fails. Return the words that each has drawn, and that error.
+
+        Go draws from a copy of generator, which stays as it is.
+        """
         if series.draws:
             state = generator.get_state().numpy()
             if len(state) != _STATE_SIZE:
@@ -214,10 +220,10 @@ class Engine:
         return numpy.frombuffer(answer, "int64", count, 8).tolist(), answer[8 + 8 * count :].decode()
 
     def decode_images(self, images: Sequence[Any], sizes: Sequence[int]) -> tuple[list[Any], list[str]]:
-        """Return the pixels of some photos from rows, which have so many bytes, and the error of each or ""."""
+        """Decode images from rows, whose pixels take sizes bytes. Return the pixels of each, and its error or ""."""
         self.end_batch()
         inputs = self.pack(images)
-        outputs = [self.buffer(size) for size in sizes]  # the loop gets an array without a copy only if it has its own block
+        outputs = [self.buffer(size) for size in sizes]  # the loop gets an array without a copy only if it was allocated alone
         pairs = zip(inputs, outputs)
         requests = [{"Input": encoded.describe(), "Output": output.describe(), "Fresh": output.is_fresh()} for encoded, output in pairs]
         errors = json.loads(self._exchange({"Photos": requests}, [*inputs, *outputs]))
@@ -230,7 +236,7 @@ class Engine:
         return Buffer(array, memory.locate(array))
 
     def pack(self, contents: Sequence[Any]) -> list[Buffer]:
-        """Copy some bytes to one buffer, each to a multiple of 64, and return their parts of it."""
+        """Copy some contents to one buffer, each at a multiple of 64 bytes, and return their slices of it."""
         sizes = [len(content) + -len(content) % 64 for content in contents]
         whole = self.buffer(sum(sizes))
         parts = []
@@ -303,7 +309,7 @@ class _Process:
             raise Unavailable(error) from None
         self._shared: set[int] = set()
         self.calls = connect(self._socket, set(), _SOCKET)
-        # Unlike weakref.finalize, this also runs when a worker exits, which so leaves no zombie. In a fork it does nothing.
+        # Unlike weakref.finalize, this also runs when a worker exits, so no zombie is left. In a fork it does nothing.
         self.end = multiprocessing.util.Finalize(self, _end, (process, self._socket, self.calls), exitpriority=0)
 
     def share(self, number: int, descriptor: int) -> None:
@@ -337,12 +343,12 @@ def _path(path: str, folder: str) -> bytes:
 
 
 def _locations(buffers: Sequence[Buffer]) -> list[Location]:
-    """Return a place in each file that some buffers are in."""
+    """Return one location in each file that some buffers are in."""
     return list({buffer.location.file: buffer.location for buffer in buffers if buffer.location is not None}.values())
 
 
 def _parse_results(answer: bytearray, forms: Sequence[str]) -> list[FileResult]:
-    """Read the result that feed.FileImages describes."""
+    """Read the answer that feed.FileImages describes."""
     numbers = numpy.frombuffer(answer, "int64", 5 * len(forms)).reshape(-1, 5)
     end = numbers.nbytes
     results = []

@@ -42,13 +42,13 @@ def locate(dataset: Any, row: Any) -> tuple[Any, int] | None:
                 dataset, row = _part(dataset, index)
             else:
                 return None
-    except (AttributeError, IndexError, TypeError):  # Python's turn raises the program's own error
+    except (AttributeError, IndexError, TypeError):  # Python then reads the row, and raises the program's own error
         return None
 
 
 def refusal(dataset: Any) -> str:
     """Say why Python must read some or all rows of a Dataset, or return ""."""
-    _proven.clear()  # it misses a function whose code was replaced in place
+    _proven.clear()  # the cache would miss a function whose code was replaced in place
     return next(filter(None, map(_refusal_of_part, _parts(dataset))), "")
 
 
@@ -102,6 +102,7 @@ def reader_of(dataset: Any) -> str:
 
 
 def _prove(cls: Any) -> tuple[str, Any, Any] | None:
+    """Check that a class and its methods for reading are stock. Return its entry of _proven, or None."""
     if (cls.__module__, cls.__qualname__) not in _READERS or not originals.is_defined(cls):
         return None
     module, reader = _READERS[cls.__module__, cls.__qualname__]

@@ -29,7 +29,11 @@ _replaced: dict[int, CodeType] = {}  # the old code, by the id of the new
 
 
 class Diversion:
-    """A function without a closure, and its handler."""
+    """A function without a closure, and its handler.
+
+    _frameworks.wrapping.wrap_in_place also replaces code, but for good, and it changes the function's defaults too. A Diversion
+    begins and ends with each batch while other threads may call the function, so it must switch with a single assignment.
+    """
 
     def __init__(self, function: FunctionType, handler: Handler) -> None:
         self._function = function

@@ -38,7 +38,7 @@ def may_have_metadata(file: Any) -> bool:
         with _open(file) as opened:
             image = sys.modules["PIL.Image"].open(opened)
             return not _ENCODING.issuperset(image.info) or _added_by_loading(image, opened) is None
-    except Exception:  # Python's turn raises the program's own error
+    except Exception:  # Python then reads the file, and raises the program's own error
         return True
 
 

@@ -25,12 +25,12 @@ class ImageState(NamedTuple):
     form: str = PICTURE
     channels: int = 3
     wrapped: bool = False  # as a tv_tensors.Image
-    least: tuple[int, int] = (1, 1)  # height and width
+    least: tuple[int, int] = (1, 1)  # the smallest height and width that it can have
     info: str = KEPT
     exact: bool = False  # whether no bit may differ from Python's
 
     def with_info(self, info: str) -> ImageState:
-        """Return the state after a step that does this to the info. What was dropped doesn't come back."""
+        """Return the state after an operation that keeps or drops the info, or may do either. What was dropped doesn't come back."""
         return self if info == KEPT or self.info == DROPPED else self._replace(info=info)
 
 

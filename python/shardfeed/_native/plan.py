@@ -16,13 +16,16 @@ _FIXED = frozenset({"CenterCrop", "Compose", "Grayscale", "Identity", "Normalize
 
 
 class Plan:
-    """Go runs the first count of some steps, with a result of this shape. options are fields of Go's images.Recipe."""
+    """Go runs the first count transforms of a translation, with a result of this shape, and Python runs the rest.
+
+    options are more fields of Go's images.Recipe.
+    """
 
     def __init__(self, translation: Translation, count: int, shape: Shape, options: dict[str, Any]) -> None:
         self.shape = shape
         self.input_shape = translation.input_shape
         self.ops = translation.ops[:count]
-        self.spec = {"Ops": opening(translation.input_shape) + self.ops, "Strict": True, **options}
+        self.spec = {"Ops": input_operations(translation.input_shape) + self.ops, "Strict": True, **options}
         self.native = translation.transforms[:count]  # the transforms that Go replaces
         self.rest = translation.transforms[count:]
         self.is_random = any(op["Op"] not in _FIXED for op in all_of(self.ops))
@@ -30,7 +33,7 @@ class Plan:
         self._translation = translation
 
     def admits(self, file: File) -> bool:
-        """Report whether the rest gets the metadata of a file as it would in Python. If not, Python must make the sample."""
+        """Report whether Go may make the sample of a file. It may not if the rest would then see other metadata than in Python."""
         return self._translation.admits(len(self.native), file)
 
     def value(self, array: Any, file: File | None) -> Any:
@@ -40,7 +43,7 @@ class Plan:
         return self._translation.value(len(self.native), array, file)
 
 
-def opening(input_shape: Shape | None) -> list[dict[str, Any]]:
+def input_operations(input_shape: Shape | None) -> list[dict[str, Any]]:
     """Return operations that change no pixel of an array, and tell Go its size and channels."""
     if input_shape is None:
         return []
@@ -56,7 +59,7 @@ def all_of(ops: list[dict[str, Any]]) -> Iterator[dict[str, Any]]:
 
 
 def skip_draws(words: int) -> None:
-    """Take so many 32-bit words from torch's generator, unless this thread can't have seeded it."""
+    """Advance torch's generator by some 32-bit words, unless this thread can't have seeded it."""
     if words and (owns_generators() or private_generator() is not None):
         torch = sys.modules["torch"]
         torch.empty(words, dtype=torch.int32, device="cpu").random_()

@@ -1,4 +1,7 @@
-"""What the loop tells its readers about native transforms, and what they tell it."""
+"""What the loop tells its readers about native transforms, and what they tell it.
+
+A pickled Loader holds a Tally, and through it a Report and Verdicts, so these names must not change.
+"""
 
 from __future__ import annotations
 
@@ -18,18 +21,18 @@ def is_enabled() -> bool:
 
 
 def remember(known: dict[str, Any], key: str, value: Any) -> None:
-    """Add what is known of a recipe, and forget the oldest if there are many."""
+    """Add an entry to a cache, and drop the oldest if there are many."""
     known[key] = value
     if len(known) > _MOST_REMEMBERED:
         del known[next(iter(known))]
 
 
 class Verdict(NamedTuple):
-    """The result of running a recipe both ways."""
+    """The result of running a plan both in Go and in Python."""
 
     difference: str  # "" if Go may run it
     interleaves: bool = False  # see Plan
-    is_compared: bool = True  # False if the recipe doesn't fit the pictures, which is no cause for a warning
+    is_compared: bool = True  # False if the plan doesn't fit the test pictures, which is no cause for a warning
 
 
 class Settings(NamedTuple):
@@ -38,7 +41,7 @@ class Settings(NamedTuple):
     obstacle: str  # why nothing may run natively, or "". The loop decides that, since a fork server has an older environment.
     local_ranks: int
     ranks_on_cores: float  # how many of those share the cores of this one
-    verdicts: dict[str, Verdict]  # of the recipes that earlier readers have had
+    verdicts: dict[str, Verdict]  # of the plans that earlier readers have compared
 
 
 @dataclass
@@ -70,7 +73,7 @@ class Tally:
         return Settings("" if is_enabled() else "SHARDFEED_NATIVE is 0", local_ranks, ranks_on_cores, dict(self._verdicts))
 
     def add(self, report: Report | None, begins_iteration: bool = False) -> None:
-        """Add a report, and give its warning unless that was given before. The transforms and the reason are those of the last pass."""
+        """Add a report, and give its warning unless that was given before. The transforms and the reason are those of the last iteration."""
         if report is None:
             return
         total = self.total = self.total or Report()

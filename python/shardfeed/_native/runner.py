@@ -16,7 +16,7 @@ from .arrays import ImageRows
 from .batch import NativeBatch, SampleJob
 from .engine import BatchArray, Buffer, Engine, FileRequest, FileResult, Memory, Series, Shape, Unavailable
 from .interception import recording_into
-from .plan import Plan, opening
+from .plan import Plan, input_operations
 from .report import Report, Settings, Verdict, remember
 from .transforms import Translation, name_of, translate
 
@@ -31,7 +31,7 @@ _ENDS = (
 
 
 class NativeRunner:
-    """Belongs to a worker, or to the loop without workers. workers is their number in this rank.
+    """Plans and runs the native transforms of one reader, and collects its Report. workers is their number in this rank, or 0.
 
     new_memory returns the memory for the results. The Go process starts when a plan needs it.
     """
@@ -43,8 +43,8 @@ class NativeRunner:
         self._workers = workers
         self._verdicts = dict(settings.verdicts)
         self._supported: dict[str, tuple[int, str, Shape]] = {}  # by the JSON of the operations
-        self._obstacle: str | None = None  # why nothing runs natively in this pass. None if that isn't known yet.
-        self._last_shape: Shape | None = None  # which all results of the last call had
+        self._obstacle: str | None = None  # why nothing runs natively in this iteration. None if that isn't known yet.
+        self._last_shape: Shape | None = None  # of all results of the last call, if they had the same
         self._last_batch: tuple[object, int] | None = None  # the arguments of note_batch
         self._report = Report()
 
@@ -65,7 +65,7 @@ class NativeRunner:
         return is_first
 
     def obstacle(self) -> str:
-        """Say why nothing runs natively in this pass, or return "". The first answer of a pass takes some milliseconds."""
+        """Say why nothing runs natively in this iteration, or return "". The first answer of an iteration takes some milliseconds."""
         if self._obstacle is None:
             self._obstacle = self._find_obstacle()
         return self._obstacle
@@ -109,7 +109,7 @@ class NativeRunner:
         shape = self._expected_shape(plans, has_rest)
         if shape is not None:
             return NativeBatch(jobs, self._engine.rows(len(jobs), shape), len(jobs), self._run, in_loop)
-        # Photos may be far larger than what the rest makes of them, so only a few are in memory at once.
+        # Go's images may be far larger than what the rest makes of them, so only a few are in memory at once.
         readers = max(1, self._workers) * self._settings.local_ranks
         group = max(4, (os.cpu_count() or 1) // readers) if has_rest else len(jobs)
         return NativeBatch(jobs, None, group, self._run, in_loop)
@@ -150,7 +150,7 @@ class NativeRunner:
         return None
 
     def decode_images(self, images: Sequence[Any], sizes: Sequence[int]) -> tuple[list[Any], str]:
-        """Return the pixels of each photo, as Engine.decode_images does, or None if it has failed. Also return the first error, or ""."""
+        """Decode images as Engine.decode_images does. Return the pixels of each, or None if it has failed, and the first error or ""."""
         try:
             arrays, errors = self._engine.decode_images(images, sizes)
         except (Unavailable, Ended, ValueError) as error:
@@ -163,7 +163,10 @@ class NativeRunner:
         self._engine.end_batch()
 
     def difference(self, key: str, names: str, compare: Callable[[], Verdict]) -> str:
-        """Say how Go's results differ from those of some functions, and warn, or return "". All readers compare a key only once."""
+        """Say how Go's results differ from those of the named functions, and warn, or return "".
+
+        compare runs only if this reader has no Verdict for the key, of its own or from an earlier reader.
+        """
         difference = self._verdict(key, compare).difference
         if not difference:
             return ""
@@ -206,8 +209,8 @@ class NativeRunner:
         """Return the plan, if there is one, and why Python runs the rest."""
         if not translation.ops:
             return None, translation.reason or "there is no transform"
-        count, why, shape = self._ask(opening(translation.input_shape) + translation.ops)
-        count = max(0, count - len(opening(translation.input_shape)))
+        count, why, shape = self._ask(input_operations(translation.input_shape) + translation.ops)
+        count = max(0, count - len(input_operations(translation.input_shape)))
         reason = translation.reason if count == len(translation.ops) else _refusal(translation, count, why)
         if all(op["Op"] == "Identity" for op in translation.ops[:count]):
             return None, reason or "the transform changes nothing"
@@ -282,7 +285,7 @@ class NativeRunner:
 
 
 def _refusal(translation: Translation, count: int, why: str) -> str:
-    """Return Go's reason against a step, with the transform's name in place of the operation's."""
+    """Return Go's reason against an operation, with the name of its transform instead of its own."""
     return f"{name_of(translation.transforms[count])}: {why.removeprefix(translation.ops[count]['Op'] + ': ')}"
 
 

@@ -1,4 +1,4 @@
-"""Find patches and settings of torch, torchvision and Pillow that Go would bypass."""
+"""Find patches and settings of torch, torchvision and Pillow that Go would bypass. Without any, the libraries are "stock"."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class _Finding(NamedTuple):
 
     views: list[Any]  # of the members, now
     copies: list[dict[str, Any]]  # of the members, then
-    names: frozenset[str]  # that an instance must not have
+    names: frozenset[str]  # of attributes with which an instance would override its class
     patch: str
 
 
@@ -48,7 +48,7 @@ _findings: dict[type, _Finding] = {}
 
 def changed() -> str:
     """Name a patch or a setting that Go would bypass, or return "". It takes some milliseconds."""
-    _findings.clear()  # they miss a function whose code was replaced in place
+    _findings.clear()  # the cache would miss a function whose code was replaced in place
     try:
         return next(_changes(), "")
     except (AttributeError, KeyError, TypeError) as error:  # we look at private parts, which other versions may lack

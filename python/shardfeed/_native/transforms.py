@@ -20,7 +20,7 @@ _libraries: dict[type, str] = {}
 
 
 class Translation:
-    """A transform as a list of steps, the first of which Go can take."""
+    """A transform as a flat list of transforms, with Go's operations for the leading ones."""
 
     def __init__(self, transforms: list[Any], ops: list[Op], states: list[ImageState], reason: str, input_shape: Shape | None) -> None:
         self.input_shape = input_shape  # the shape of the input, or None for files
@@ -31,7 +31,7 @@ class Translation:
         self._shows_info: dict[int, bool] = {}
 
     def admits(self, n: int, file: Any) -> bool:
-        """Report whether value can give the next transform the metadata of this file that Python would give it.
+        """Report whether value, after n transforms, can give the next one the metadata of this file that Python would.
 
         An unknown transform may read the info of a Pillow image. Some ops keep it or drop it, depending on their draws.
         """
@@ -59,9 +59,9 @@ class Translation:
 
 
 def translate(transform: Any, keeps_info: bool = True, input_shape: Shape | None = None) -> Translation:
-    """Return the steps of a transform as it is now. None has no steps. Without keeps_info, the input may lack its file's info.
+    """Translate a transform as it is now. None means no transforms. Without keeps_info, the input may lack its file's info.
 
-    source is the shape of the input if that is an array. Then only operations with exactly Python's bits are used.
+    input_shape is given if the input is an array. Then only operations with exactly Python's bits are used.
     """
     transforms = [] if transform is None else [transform]
     ops: list[Op] = []
@@ -69,7 +69,7 @@ def translate(transform: Any, keeps_info: bool = True, input_shape: Shape | None
     if input_shape is not None:
         states = [ImageState(channels=input_shape.Channels, least=(input_shape.Height, input_shape.Width), info=DROPPED, exact=True)]
     reason = ""
-    # Nothing is opened behind the program's own code, which may change it for each sample.
+    # Flatten only up to the program's first own transform, which may change the later ones for each sample.
     while len(ops) < len(transforms):
         each = transforms[len(ops)]
         if parts := _parts(each):
@@ -130,7 +130,10 @@ def _wrapper_pattern(self: Any, image: Any) -> Any:
 
 
 def _wrapped_transform(wrapper: Any) -> Any:
-    """Return wrapper.name if its __call__ is no more than `return self.name(image)`, and else None."""
+    """Return wrapper.name if its __call__ is no more than `return self.name(image)`, and else None.
+
+    The presets of torchvision's training scripts are such wrappers.
+    """
     cls = type(wrapper)
     call = inspect.getattr_static(cls, "__call__", None)
     if type(call) is not FunctionType or _behavior(call.__code__) != _behavior(_wrapper_pattern.__code__):
@@ -224,19 +227,19 @@ def _translate_all(transforms: list[Any], state: ImageState) -> tuple[list[Op], 
 def _may_read_info(transforms: list[Any]) -> bool:
     """Report whether code other than torchvision's gets to see the Pillow image that these transforms are given."""
     for each in transforms:
-        if not _is_blind(each):
+        if not _ignores_info(each):
             return True
         if type(each).__name__ in _TO_TENSORS:
             return False
     return True
 
 
-def _is_blind(transform: Any) -> bool:
-    """Report whether a transform runs only torchvision's code, which doesn't look at the info."""
+def _ignores_info(transform: Any) -> bool:
+    """Report whether a transform runs only torchvision's code, which never reads the info."""
     name = type(transform).__name__
     if _library(type(transform)) not in (_V1, _V2) or name == "Lambda" or stock.patched(transform):
         return False
     if not hasattr(transform, "transforms"):
         return True
     members = _members(transform.transforms)
-    return bool(members) and all(map(_is_blind, members))
+    return bool(members) and all(map(_ignores_info, members))

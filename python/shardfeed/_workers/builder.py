@@ -1,4 +1,4 @@
-"""Make the batch of one step with the user's code."""
+"""Build the batch of one step of a Loader with the user's code: read, seed, transform and collate its samples."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from .._native.report import Report, Settings
 from .._native.runner import NativeRunner
 from .._states import get_states
 from . import passing
-from .context import NO_ROW, WorkerContext, prepare_worker
+from .context import CURRENT_ROW, MUST_EXIT, NO_ROW, WorkerContext, prepare_worker
 from .copying import copy_row
 from .errors import Failure
 from .generators import GeneratorWatch
@@ -38,7 +38,7 @@ from .stateful import StateWatch
 
 @dataclass
 class BatchSpec:
-    """The user's code and its settings. It is pickled for workers that aren't forked."""
+    """A Loader's user code and its settings. It is pickled for workers that aren't forked."""
 
     source: Source
     length: int
@@ -47,7 +47,7 @@ class BatchSpec:
     own_sampler: bool
     tensors: bool
     native: Settings
-    drops: bool = False  # whether the collator gets None for bad rows, and for those that the transform drops
+    drops: bool = False  # for write: the collator gets None for bad rows, and for those that the transform drops
     notes_draws: bool = False  # whether to set Result.drew
     notes_memory: bool = False  # whether to set Result.remembers
     origins: bool = False  # whether to set Result.origins
@@ -66,11 +66,11 @@ class Result(NamedTuple):
     """A batch, and what happened while it was made."""
 
     batch: Any
-    skipped: dict[int | str, Failure]  # by row, or by its origin in a stream
-    samples: list[Any] | None  # that the batch has, if some were replaced
+    skipped: dict[int | str, Failure]  # the bad rows, by number, or in a stream by file and row
+    samples: list[Any] | None  # the numbers of the batch's samples, if some were replaced
     user_seconds: float
     decode_seconds: float
-    unseeded: str  # see GeneratorWatch
+    unseeded: str  # GeneratorWatch.unseeded
     drew: bool  # whether the first sample of the epoch has drawn from a global generator
     warnings_wait: bool  # whether the Go process has warnings for the loop
     native: Report
@@ -83,7 +83,10 @@ class _NeedsAllowed(Exception):
 
 
 class BatchBuilder:
-    """Follows a recipe in this process."""
+    """Builds batches in this process, as a BatchSpec says.
+
+    Rows of files come from the feed, in one payload for each step. With skip_bad, another row replaces one that fails.
+    """
 
     def __init__(self, spec: BatchSpec, context: WorkerContext, generators: GeneratorWatch) -> None:
         self._generators = generators
@@ -94,7 +97,7 @@ class BatchBuilder:
         self._holdout = Holdout(self._source.data)
         self._skipped: dict[int | str, Failure] = {}
         self._lost = False  # whether Go has replaced rows of a lost shard
-        self._allowed: Allowed | None = None  # the latest that had its rows
+        self._allowed: Allowed | None = None  # the last Step.allowed that came with its rows
         self._warnings: list[str] = []
         self._waited = self._decoded = 0.0
         self._drew = False
@@ -115,7 +118,11 @@ class BatchBuilder:
         self._runner.close()
 
     def build(self, step: Step) -> Result | None:
-        """Return the batch of a step, or raise a Failure. Return None if the step has to come again, with the rows in Step.allowed."""
+        """Return the batch of a step, or raise a Failure.
+
+        Return None if a bad row must be replaced, and the step doesn't say which rows the sampler allows. The loop then sends it
+        again with the rows in Step.allowed.
+        """
         began, rows = perf_counter(), list(step.samples)
         self._skipped, self._waited, self._decoded = {}, 0.0, 0.0
         self._drew = self._lost = False
@@ -135,7 +142,7 @@ class BatchBuilder:
             # The numbers of a stream's samples would tell the user nothing.
             raise Failure(error, f"batch {step.number} of epoch {step.epoch}" if self._has_streams else step.describe()) from None
         finally:
-            self._status[0] = NO_ROW
+            self._status[CURRENT_ROW] = NO_ROW
             self._stacker.partial_stacks.clear()
             self._decoder.finish()
             report = self._recorder.report(None if self._native is None else self._native.finish())
@@ -157,17 +164,17 @@ class BatchBuilder:
         return Origins(encoded)
 
     def _recording(self, rows: int) -> AbstractContextManager[None]:
-        """Return the context that defers images. A StateWatch compares results with those of forks, so it needs ordinary ones."""
+        """Return the context that defers images. While a StateWatch compares results with those of forks, nothing is deferred."""
         if self._watch is None:
             return self._recorder.batch(rows)
         self._runner.count(0, rows)
         return nullcontext()
 
     def _batch(self, step: Step, rows: list[Any]) -> Any:
-        """Return the batch. The samples end with this call, or their deferred images would be computed a second time."""
+        """Return the batch. The samples must be freed when this call ends, or their deferred images would be computed a second time."""
         with self._holdout:
             samples = self._made_together(step, rows) if self._is_batched else self._samples(step, rows)
-        self._status[0] = NO_ROW
+        self._status[CURRENT_ROW] = NO_ROW
         seeder("collate", self._spec.seed, step.epoch, self._spec.rank)(step.number)
         self._recorder.begin_collating()
         return self._join(samples)
@@ -177,7 +184,7 @@ class BatchBuilder:
         seed = seeder("call", self._spec.seed)
 
         def call(k: int, samples: list[Any]) -> Any:
-            self._status[0] = NO_ROW
+            self._status[CURRENT_ROW] = NO_ROW
             seed(step.positions[k])
             return self._call(samples) if self._watch is None else self._watch.call(samples)
 
@@ -200,7 +207,7 @@ class BatchBuilder:
         return self._source.join(samples, self._stacker.stack)
 
     def _samples(self, step: Step, rows: list[Any]) -> Any:
-        """Return the transformed samples. Replacements take the place of bad rows in rows."""
+        """Return the transformed samples. A bad row's number in rows is overwritten with that of its replacement."""
         spec, status, stacker = self._spec, self._status, self._stacker
         data, transform = self._source.data, None if self._is_batched else self._source.transform
         key = "sample", spec.seed, step.epoch, spec.rank if spec.own_sampler else "all"
@@ -211,18 +218,18 @@ class BatchBuilder:
         else:
             together = self._read_together(step, rows) if self._in_batches or data is None else None
         if self._in_batches and transform is None:
-            return together  # which only the collator may understand
+            return together  # the result of __getitems__ may have a form that only the collator understands
         seed = seeder(*key)
         runs_code = transform is not None or not (data is None or hasattr(data, "_makes_new_rows"))  # of the user's
         samples: list[Any] = []
         stacks_early = self._source.collator is None and not (self._native and self._native.has_stack())
         for k, (row, position) in enumerate(zip(rows, step.positions)):
-            if status[1]:
+            if status[MUST_EXIT]:
                 raise SystemExit
             if self._lost and spec.drops and row != step.samples[k]:  # write stores no row twice
                 samples.append(None)
                 continue
-            status[0] = row if type(row) is int and 0 <= row < 2**63 else NO_ROW
+            status[CURRENT_ROW] = row if type(row) is int and 0 <= row < 2**63 else NO_ROW
             if runs_code or not spec.drops:
                 seed(position)
             before = get_states() if spec.notes_draws and position == 0 else None
@@ -240,7 +247,7 @@ class BatchBuilder:
                 rows[k], sample = self._replace(step, row, error, lambda: seed(position))  # noqa: B023
             if before is not None:
                 self._drew = before != get_states()
-            if k < 2:  # a whole batch may draw too many numbers to follow
+            if k < 2:  # after a whole batch, a generator may be too far on to recognize
                 self._generators.look()
             if stacks_early:
                 sample = stacker.stack_early(sample, k, len(rows))
@@ -249,7 +256,7 @@ class BatchBuilder:
         return samples
 
     def _decodes_images(self) -> bool:
-        """Report whether to decode the photos of counted rows here, which saves copies of their pixels."""
+        """Report whether this worker's own Go process decodes the images of counted rows. That saves copies of their pixels."""
         return self._source.has_images and not (self._has_streams or self._spec.drops or self._runner.known_obstacle())
 
     def _read_with_images(self, step: Step, rows: list[Any]) -> Any:
@@ -260,7 +267,7 @@ class BatchBuilder:
         return together
 
     def _item_or_error(self, step: Step, row: int, together: Any, k: int) -> Any:
-        """Return item k. If its photo has failed, read the row again, which raises the usual error."""
+        """Return item k. If its image couldn't be decoded, read the row again from the feed, which raises the usual error."""
         with suppress(NotDecoded):
             return self._item(together, k)
         return self._read_one(step, row)
@@ -289,7 +296,7 @@ class BatchBuilder:
         return self._read(step, rows)
 
     def _read(self, step: Step, rows: list[Any]) -> Any:
-        """Return the samples of some rows. Replacements take the place of lost rows in rows."""
+        """Return the samples of some rows. The number of a row whose shard is lost is overwritten with that of its replacement."""
         if self._calls is None:
             data = self._source.data
             return data.__getitems__(list(rows)) if self._in_batches else [data[row] for row in rows]
@@ -297,7 +304,7 @@ class BatchBuilder:
         return self._decoder.stream_rows(payload) if self._has_streams else decode(payload)
 
     def _read_one(self, step: Step, row: int) -> Any:
-        """Read a row again. Its replacement won't do, since the other columns are the row's own."""
+        """Read a row again, with decoded images. A replacement is an error here, since the other columns are already the row's own."""
         read = [row]
         samples = self._read(step, read)
         if read != [row]:
@@ -311,7 +318,7 @@ class BatchBuilder:
         return decode(payload)
 
     def _payload(self, step: Step, rows: list[Any], files: Sequence[str] = (), photos: bool = False) -> bytearray:
-        """Ask Go for rows. Replacements take the place of lost rows in rows."""
+        """Ask the feed for rows. The number of a row whose shard is lost is overwritten with that of its replacement."""
         assert self._calls is not None
         began = perf_counter()
         payload = self._calls.rows(step.epoch, step.number, rows, self._warnings, files, photos=photos)
@@ -321,7 +328,7 @@ class BatchBuilder:
                 payload = self._calls.rows(step.epoch, step.number, rows, self._warnings, files, allowed, photos)
             rows[:] = samples_in(payload)
             self._lost = True
-        self._waited += perf_counter() - began  # Go knows for what
+        self._waited += perf_counter() - began  # the feed's statistics say what it has waited for
         return payload
 
     def _item(self, rows: Any, k: int) -> Any:
@@ -342,7 +349,7 @@ class BatchBuilder:
             if not may_skip(origin or bad, self._skipped, self._source.skip_bad):
                 raise Failure(failure.error, (origin or f"row {bad}") + too_many(self._source.skip_bad))
             self._skipped[origin or bad] = failure
-            self._status[0] = other
+            self._status[CURRENT_ROW] = other
             seed()
             try:
                 read = [other]
@@ -381,7 +388,7 @@ class BatchBuilder:
         return self._allowed.rows or ALL
 
     def _origin(self, row: Any) -> str:
-        """Name the file and the row of a stream's sample, which has another number in each pass. Return "" for other rows."""
+        """Name the file and the row of a stream's sample, which has another number in each iteration. Return "" for other rows."""
         if self._calls is None or not self._has_streams:
             return ""
         return str(json.loads(self._calls.exchange({"Origin": row}, self._warnings.append)))
@@ -399,7 +406,7 @@ def _transformed(transform: Any, row: Any, drops: bool = False, known: passing.K
 
 
 def _reads_batches(data: Any) -> bool:
-    """Report whether to call __getitems__. Some classes only loop there, and are seeded by sample instead."""
+    """Report whether to call a Dataset's __getitems__. For the classes in which it is only a loop, each sample is seeded instead."""
     method = getattr(type(data), "__getitems__", None)
     for module, name in ("torch.utils.data", "Subset"), ("datasets", "Dataset"), ("shardfeed", "Dataset"):
         if method is getattr(getattr(sys.modules.get(module), name, None), "__getitems__", None):

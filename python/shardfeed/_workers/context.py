@@ -1,11 +1,11 @@
-"""What a worker process gives the code that it runs."""
+"""The interfaces between a worker process and the code that it runs, and the preparation that all workers share."""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Callable
 from contextlib import ExitStack, nullcontext
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol, Union
 
 import numpy
 
@@ -14,22 +14,26 @@ from .generators import GeneratorWatch
 from .shared_memory import Outbox, OwnMemory
 from .stack import Stacker
 
+CURRENT_ROW, MUST_EXIT = 0, 1  # the indices of a Status
 NO_ROW = -1
+
+# Two integers that the loop and a worker share: the row that is being read or NO_ROW, and whether the worker must exit.
+Status = Union[memoryview, list[int]]
 
 
 class WorkerContext(NamedTuple):
-    """The place of a worker in its pool."""
+    """What a process gives the code that does its tasks."""
 
-    number: int
-    workers: int
+    number: int  # of this worker, from 0
+    workers: int  # in its pool, or 0 in the loop's process
     stacker: Stacker  # which writes into the memory that the loop gets
-    status: Any  # current[0] is the row that is being read, or NO_ROW. current[1] tells the worker to exit.
-    calls: Calls | None  # to the Go process
+    status: Any
+    calls: Calls | None  # the socket to the feed, if there is one
     memory: Callable[[], Outbox] = OwnMemory  # returns memory that a Go process can fill. The loop gets a worker's without a copy.
 
     @staticmethod
     def without_pool(calls: Calls | None = None, number: int = 0, workers: int = 0) -> WorkerContext:
-        """Return the seat of a process that is in no Pool, such as the loop's."""
+        """Return the context of a process that isn't in a Pool, such as the loop's."""
         return WorkerContext(number, workers, Stacker(lambda size: numpy.empty(size, "uint8")), [NO_ROW, 0], calls)
 
 

@@ -18,7 +18,7 @@ WARNING = (
 
 
 class EpochWatch:
-    """Remembers the attributes of the objects that have a method set_epoch."""
+    """Remembers the attributes of the user's objects that have a method set_epoch, as the workers have copied them."""
 
     def __init__(self, source: Source) -> None:
         self._copied = [(each, _attributes(each)) for each in reachable(code_of(source)) if _has_set_epoch(each)]
@@ -50,7 +50,7 @@ def _attributes(value: Any) -> dict[str, Any]:
 
 
 def _summary(value: Any) -> Any:
-    """Return something that changes with a value, unless that is in shared memory, which workers see."""
+    """Return something that changes when a value does. Changes in shared memory don't count, since the workers see them."""
     if value is None:
         return None
     if isinstance(value, (int, float, numpy.number)):

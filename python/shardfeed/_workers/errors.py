@@ -57,6 +57,7 @@ class _Text(str):
 
 
 def _rebuild(whole: bytes, types: list[tuple[str, int]], text: str, attributes: dict[str, bytes], where: str, trace: str) -> Failure:
+    """Unpickle a Failure. If the exception doesn't survive pickling, make one of its class, or of the nearest base that is known here."""
     with suppress(Exception):
         error = pickle.loads(whole)
         if str(error) == text:

@@ -20,17 +20,18 @@ WARNING = (
     "as in numpy.random.default_rng(sample_seed()), or with albumentations, "
     "transform.set_random_state(numpy.random.default_rng(sample_seed()), random.Random(sample_seed()))"
 )
-_NEAR = 1 << 22  # bytes of output within which a generator has gone on, and wasn't seeded
+_NEAR = 1 << 22  # bytes. A generator whose next output lies within so many of its earlier state has advanced, and wasn't seeded.
 
 
 class GeneratorWatch:
     """Watches the generators that the user's code can reach. It looks during the batches 1, 2, 4, 8 and so on.
 
+    A generator whose state has advanced is unseeded. One whose state has jumped was seeded by the code, which is what we ask for.
     in_loop says that the code runs in the loop's process, which may use the same generators between batches.
     """
 
     def __init__(self, code: list[Any], in_loop: bool) -> None:
-        self.unseeded = ""  # the type of a generator that has gone on from its earlier state
+        self.unseeded = ""  # the type of a generator that has advanced from its earlier state, or ""
         self._code, self._in_loop = code, in_loop
         self._watched: list[tuple[Any, Any]] = []  # generators, each with a copy of its earlier state
         self._known: dict[int, Any] = {}  # all that were found, by their ids
@@ -63,7 +64,7 @@ class GeneratorWatch:
             return
         watched = _unchanged(self._watched)
         for each, before in self._watched:
-            if _output(each, 16) == _output(before, 16) or not _has_gone_on(each, before):
+            if _output(each, 16) == _output(before, 16) or not _has_advanced(each, before):
                 continue
             if hasattr(each, "bit_generator") or id(each) in self._suspects:
                 self.unseeded = f"{type(each).__module__.split('._')[0]}.{type(each).__name__}"
@@ -79,13 +80,13 @@ class GeneratorWatch:
 
 
 def drawn_from(before: States, but: Collection[str]) -> list[str]:
-    """Name the global generators that have gone on from these states, and weren't seeded. but has some that needn't be checked."""
+    """Name the global generators that have advanced from these states, and weren't seeded. Those in but aren't checked."""
     now = get_states()
     moved = [name for name, old, new in zip(States._fields, before, now) if old != new and name not in but]
     if not moved:
         return []
     earlier, later = copies(before), copies(now)
-    return [name for name in moved if name not in later or _has_gone_on(later[name], earlier[name])]
+    return [name for name in moved if name not in later or _has_advanced(later[name], earlier[name])]
 
 
 def _unchanged(watched: list[tuple[Any, Any]]) -> list[tuple[Any, Any]]:
@@ -93,7 +94,7 @@ def _unchanged(watched: list[tuple[Any, Any]]) -> list[tuple[Any, Any]]:
 
 
 def is_own(value: Any) -> bool:
-    """Report whether a value is a generator, and none of those that we seed."""
+    """Report whether a value is a random generator, other than the global ones that we seed."""
     kind, torch = type(value), sys.modules.get("torch")
     if torch is not None and kind is torch.Generator:
         return value is not torch.default_generator and value.device.type == "cpu"
@@ -116,7 +117,7 @@ def _output(generator: Any, size: int) -> bytes:
     return bytes(other.randbytes(size) if isinstance(other, random.Random) else other.bytes(size))
 
 
-def _has_gone_on(generator: Any, before: Any) -> bool:
+def _has_advanced(generator: Any, before: Any) -> bool:
     """Report whether a generator has changed by drawing numbers, and not by a new seed."""
     if hasattr(generator, "initial_seed"):
         return bool(generator.initial_seed() == before.initial_seed())

@@ -1,8 +1,8 @@
-"""Decode the photos that Go has left undecoded in rows, as many in one call as possible.
+"""Decode the images that the feed has left undecoded in rows, as many in one call as possible.
 
-The reader's own Go process does that, in memory that the loop can read. There are two kinds of photos. Those of a Stream are known
-to be intact, so they can wait until its transform or their batch needs them. Those of counted rows are unchecked. The photos of a batch
-are decoded before the Loader's transform runs, so that its threads and forks never have to call Go.
+The reader's own Go process does that, into memory that the loop can read. The images of a Stream are known to be intact, so
+they can wait until its transform or their batch needs them. Those of counted rows are unchecked, so a row may still fail.
+All images of a batch are decoded before the Loader's transform runs, so that its threads and forks never have to call Go.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from .._native.runner import NativeRunner
 
 
 class NotDecoded(Exception):
-    """A row has an unchecked photo without pixels. Reading it again in the usual way gives its error."""
+    """An unchecked image of a row couldn't be decoded. Reading the row again in the usual way gives its error."""
 
 
 class ImageDecoder:
-    """Makes the images of photos. With stays_lazy, the batch may have lazy images, which suits a worker that pickles it."""
+    """Makes Pillow images of encoded ones. With stays_lazy, the batch may have lazy images, which suits a worker that pickles it."""
 
     def __init__(self, runner: NativeRunner, stays_lazy: bool = False) -> None:
         self.decoded = 0
@@ -60,7 +60,7 @@ class ImageDecoder:
                 _lazy_pixels.make_ordinary(image)
 
     def counted_rows(self, payload: bytearray) -> Sequence[Any]:
-        """Decode the unchecked photos of a payload, and return its rows. A row may raise NotDecoded."""
+        """Decode the unchecked images of a payload, and return its rows. A row may raise NotDecoded."""
         contents = {key: Content(*encoded, self._decode_one) for key, encoded in rows.unchecked(payload).items()}
         self._try(list(contents.values()))
         for content in contents.values():
@@ -83,7 +83,7 @@ class ImageDecoder:
             raise ConnectionError(f"the process that decodes photos has failed: {error}: set SHARDFEED_NATIVE=0 to do without it")
 
     def _try(self, contents: list[Content]) -> str:
-        """Give some photos their pixels. Return why one has none, or ""."""
+        """Decode some images. Return the first error, or ""."""
         if not contents:
             return ""
         sizes = [len(content.mode) * content.size[0] * content.size[1] for content in contents]
@@ -96,7 +96,7 @@ class ImageDecoder:
 
 
 class _ReadAhead(Sequence[Any]):
-    """Rows that are asked for in turn. The first that adds a photo to new has all later ones read, so that one call decodes all."""
+    """Rows that are asked for in order. At the first that has an image, all later rows are read too, so that one call decodes all images."""
 
     def __init__(self, payload_rows: Sequence[Any], new: list[Content], decode: Callable[[list[Content]], None]) -> None:
         self._rows = payload_rows

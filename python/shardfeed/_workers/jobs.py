@@ -1,4 +1,7 @@
-"""Do the jobs of Streams: run a transform on some rows, with their seeds."""
+"""Do the jobs of Streams: run a transform on some rows from the feed, with their seeds, and send the results back.
+
+cmd/shardfeed/internal/feed/jobs has the protocol.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ from .._native.report import Settings, is_enabled
 from .._native.runner import NativeRunner
 from .._states import get_states
 from . import generators, passing
-from .context import WorkerContext, prepare_worker
+from .context import MUST_EXIT, WorkerContext, prepare_worker
 from .errors import Failure
 from .image_decoder import ImageDecoder
 from .pickled import PickledRows
@@ -42,7 +45,7 @@ _KEPT_FAILURES = 64
 _HEAP = 16 << 20  # bytes
 _YOUNG = 5000  # objects between collections. With Python's 700, each job would trigger useless ones.
 _SEED = seeder("stream")
-_FIRST_ROWS = 16  # that are seeded in any case
+_FIRST_ROWS = 16  # rows that are seeded even if the transform hasn't drawn
 # Code with these names may depend on a generator without changing it.
 _READERS = frozenset({"getstate", "get_state", "get_rng_state", "fork_rng", "initial_seed"})
 
@@ -75,7 +78,7 @@ class TransformSpec:
 
     def _prepare(self, context: WorkerContext) -> Transformer:
         os.environ.setdefault("TOKENIZERS_PARALLELISM", "false")  # the workers use all cores already
-        bytes(_HEAP)  # after it has freed a block this large, glibc keeps the pages of smaller ones for the next job
+        bytes(_HEAP)  # once glibc has freed an allocation this large, it keeps the pages of smaller ones for the next job
         gc.set_threshold(max(_YOUNG, gc.get_threshold()[0]))
         transformer = Transformer(self.transforms, context.status, in_loop=False)
         seed = seed_loader_worker(self.seed, self.epoch, self.rank, context.number)
@@ -112,14 +115,17 @@ class Output(Protocol):
 
 
 class DrawWatch:
-    """Watches the calls of one function for use of the global generators, or of sample_seed."""
+    """Notices if a transform uses the global generators or sample_seed.
+
+    Seeding each row takes longer than a fast tokenizer, so it is left out for a transform that doesn't draw.
+    """
 
     def __init__(self, function: Any) -> None:
         self.seen = not _READERS.isdisjoint(names_in([function]))
         self._watched = 0
 
     def are_ruled_out(self) -> bool:
-        """Report whether the function has had its chance to draw, and hasn't."""
+        """Report whether the function has run for its first rows, and hasn't drawn."""
         return not self.seen and self._watched >= _FIRST_ROWS
 
     @contextmanager
@@ -134,7 +140,7 @@ class DrawWatch:
 
 
 class Transformer:
-    """Runs transforms in this process. current is that of a WorkerContext."""
+    """Runs the transforms of Streams in this process. status is that of a WorkerContext."""
 
     def __init__(self, transforms: Sequence[StreamTransform], status: Any, in_loop: bool) -> None:
         self.generators = generators.GeneratorWatch([transform.function for transform in transforms], in_loop)
@@ -144,9 +150,9 @@ class Transformer:
         self._draws = [DrawWatch(transform.function) for transform in transforms]
         self._keys: list[set[Any]] = [set() for _ in transforms]  # of the rows for pack
         self._failures = 0
-        readers = os.cpu_count() or 1  # which leaves Go one core, since it gets one photo at a time
+        readers = os.cpu_count() or 1  # so that Go takes only one core: it gets one image at a time
         self._decoder = [ImageDecoder(NativeRunner(Settings("", 1, 1, {}), OwnMemory, readers)) for _ in transforms]
-        self._rows = [0] * len(transforms)  # that each has got
+        self._rows = [0] * len(transforms)  # how many each transform has got
         self._trials = StreamTrials(transforms)
 
     def do(self, job: jobs.Job) -> list[Any]:
@@ -171,7 +177,7 @@ class Transformer:
         return jobs.encode(description, columns), bool(run.bad)
 
     def _defers(self, job: jobs.Job) -> bool:
-        """Report whether Go should leave the next photos undecoded. If the transform uses many, that only costs time."""
+        """Report whether the feed should leave the next images undecoded. That pays only if the transform looks at few of them."""
         self._rows[job.transform] += len(job.seeds)
         return is_enabled() and 16 * self._decoder[job.transform].decoded <= self._rows[job.transform]
 
@@ -192,7 +198,10 @@ class Transformer:
         return run
 
     def _run(self, job: jobs.Job) -> _Attempt:
-        """Transform the rows. The result is as if each call were seeded."""
+        """Transform the rows of a job, with the result that seeding each call would give.
+
+        If the transform hasn't drawn so far, it runs without that. If it then draws after all, the job is done again with seeds.
+        """
         transform, draws = self._transforms[job.transform], self._draws[job.transform]
         had_torch = "torch" in sys.modules
         may_repeat = job.transform not in self._trials.remembering
@@ -229,13 +238,13 @@ class Transformer:
 
 
 class _Attempt:
-    """One attempt at a job."""
+    """One attempt at a job. It collects the transform's rows in output, and the rows that have failed in bad."""
 
     def __init__(self, transform: StreamTransform, job: jobs.Job, output: Output, status: Any, decoder: ImageDecoder) -> None:
         self.output = output
         self.inputs: list[int] = []  # the row that has made each of the output's, if the job asks for that
         self._decoder = decoder
-        self.bad: list[tuple[int, Exception, bool]] = []  # the row, its error, and whether skip_bad doesn't cover that
+        self.bad: list[tuple[int, Exception, bool]] = []  # the row, its error, and whether that is fatal because skip_bad doesn't cover it
         self._transform, self._job, self._status = transform, job, status
 
     def has_failed(self) -> bool:
@@ -247,7 +256,7 @@ class _Attempt:
         function, add, status, seeds = self._transform.function, self.output.add, self._status, self._job.seeds
         origins = self._job.origins
         for k, row in enumerate(rows.each(self._job.payload, self._decoder.undecoded)):
-            if status[1]:
+            if status[MUST_EXIT]:
                 raise SystemExit
             try:
                 if type(row) is not dict:
@@ -312,7 +321,7 @@ class _Attempt:
         good = self._readable()  # the transform may have changed the rows
         unreadable = len(self.bad)
         for k, row in good.items():
-            if self._status[1]:
+            if self._status[MUST_EXIT]:
                 raise SystemExit
             try:
                 result = self._call({k: row})
@@ -326,7 +335,7 @@ class _Attempt:
             self.bad.append((_ALL_ROWS, error, True))
 
     def _add_batch(self, k: int, given: list[int], result: Any) -> None:
-        """Add the result of a call that has got some rows. An error counts for row k."""
+        """Add the result of a batched call. given has the numbers of its input rows, and an error is reported for row k."""
         try:
             made = rows_of_batch(result)
             self.output.add_all(made if self._job.packed else list(map(without_input, made)))  # pack takes only lists

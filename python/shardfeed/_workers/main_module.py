@@ -52,12 +52,12 @@ def _is_unguarded(file: str) -> bool:
 
 
 def checked(spec: Any) -> Any:
-    """Return work, or a stand-in that fails to pickle if work needs a main module that new processes don't have."""
+    """Return spec. If new processes can't import the main module, wrap it, so that pickling fails if it needs that module."""
     return _WithoutMain(spec) if _file() is None else spec
 
 
 class _WithoutMain:
-    """It becomes its value when it is unpickled. Locks and queues can be pickled only that late, while a process starts."""
+    """Unpickles as its value. It pickles the value only while the process starts, since locks and queues allow no other time."""
 
     def __init__(self, value: Any) -> None:
         self._value = value

@@ -23,9 +23,12 @@ _IN_BATCH = object()  # in a row, the value of an image that Go has written into
 
 
 class NativeColumns:
-    """Gives the rows that a dict of transforms gives. For each batch, call plan, start, transformed for each row, join, and finish.
+    """Applies a dict of transforms to rows, with Go making the image columns that it can.
 
-    Go draws from a sample's seed. So its result is right only if it draws nothing, or if no function has drawn before.
+    For each batch, call plan, start, transformed for each row, join, and finish.
+
+    Go draws from the start of a sample's seed. So its result is right only if it draws nothing, or if no function of an earlier
+    column has drawn. Otherwise Python makes that image again.
     """
 
     def __init__(self, source: Source, runner: NativeRunner, stacker: Stacker) -> None:
@@ -35,7 +38,7 @@ class NativeColumns:
         self._source, self._stacker = source, stacker
         self._plans: dict[str, Plan] = {}  # by column, for images that are converted to RGB
         self._batches: dict[str, NativeBatch] = {}  # by column
-        self._discarded = 0  # of Go's results
+        self._discarded = 0  # how many of Go's results Python has made again
 
     def plan(self) -> list[str]:
         """Return the columns that Go should leave undecoded."""

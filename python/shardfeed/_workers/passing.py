@@ -1,11 +1,12 @@
-"""Keep what is known about the values that a transform passes on.
+"""Keep the stored types and class names of the values that a transform passes on unchanged.
 
-A row has Python's numbers, which have lost the type that they were stored with, and the names of their classes. So a
-row from Go has StoredLists, and write knows the types of single numbers by their columns. A transform gets plain lists
-in their place. In its result, each value that it has passed on gets its type again, under whichever key.
+Python's numbers don't know the type that they were stored with, or the names of their classes. So a row from Go has
+StoredLists, and write knows the types of single numbers by their columns. A transform gets plain lists instead.
+In its result, each value that it has passed on gets its type again, even under another key. For example, if a transform
+renames a column of uint16 tokens, write still stores them as uint16.
 
-Python shares small integers, so their identity doesn't tell where one is from. That can only give a number a narrower
-type that holds it, but it would give a column wrong class names. So the transform gets the number of a class as a Code.
+Numbers are recognized by their identity, but Python shares small integers. A mistake there can only give a number a narrower
+type that still holds it. It would give a column wrong class names, though, so a class's number is passed in as a Code.
 """
 
 from __future__ import annotations
@@ -24,8 +25,8 @@ from .copying import copy_row
 class Known:
     """What write knows about the columns of its source."""
 
-    types: Mapping[str, str] = field(default_factory=dict)  # of those that don't have Python's
-    classes: Collection[str] = ()  # those that have class names
+    types: Mapping[str, str] = field(default_factory=dict)  # the stored types of columns, if they differ from Python's
+    classes: Collection[str] = ()  # the columns that have class names
 
 
 NOTHING = Known()
@@ -49,7 +50,11 @@ def call_batched(function: Callable[[Any], Any], rows: list[Any], known: Known =
 
 
 def call_by_column(functions: Mapping[Any, Callable[[Any], Any]], row: Mapping[Any, Any], known: Known = NOTHING) -> dict[Any, Any]:
-    """Call a dict of transforms."""
+    """Call a dict of transforms, each for its column of a row.
+
+    An unfinished write stores a hash of its transform. That may include the name of this function, and through its default
+    the names of Known and its fields, so they must not change.
+    """
 
     def transformed(named: dict[Any, Any]) -> dict[Any, Any]:
         return {name: function(named[name]) for name, function in functions.items()}
@@ -123,7 +128,7 @@ def _is_integer_scalar(value: Any) -> bool:
 
 
 def _key(values: list[Any]) -> Any:
-    """Return what equal lists of numbers have in common."""
+    """Return a hashable value that equal lists of numbers share: their length and their first number."""
     first: Any = values
     while isinstance(first, list) and first:
         first = first[0]

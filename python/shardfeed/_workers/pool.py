@@ -21,7 +21,7 @@ from .._batches.step import Step
 from .._feed.calls import Calls
 from . import process, signals
 from .channel import Channel
-from .context import NO_ROW, Task, WorkerSpec
+from .context import CURRENT_ROW, MUST_EXIT, NO_ROW, Task, WorkerSpec
 from .errors import Failure
 from .shared_memory import Inbox
 
@@ -34,15 +34,15 @@ _IMPORTS_AGAIN = (
 
 
 class _Worker:
-    """The loop's view of a worker."""
+    """The loop's side of one worker: its process, its socket, its shared memory, and its open tasks."""
 
     def __init__(self, number: int, end: socket.socket, lifeline: Any, method: str) -> None:
         self.method = method  # the start method
         self.number, self.channel, self.lifeline, self.inbox = number, Channel(end), lifeline, Inbox()
         self.process: Any = None
-        self.watched: Any = None  # its end of the lifeline, which must outlive it to kill its children
-        self.status: Any = None  # has the row that the worker reads
-        self.tasks: dict[int, Task] = {}  # that it owes, by ticket
+        self.watched: Any = None  # the worker's end of the lifeline. We keep it open too, so that it can kill the worker's children.
+        self.status: Any = None  # from the worker's first message
+        self.tasks: dict[int, Task] = {}  # that it hasn't answered, by ticket
 
     def post(self, ticket: int, task: Task | None) -> None:
         self.channel.post((ticket, task, self.inbox.returned()))
@@ -50,8 +50,8 @@ class _Worker:
     def doing(self) -> str:
         if self.status is None:
             return "while it started"
-        if self.status[0] != NO_ROW:
-            return f"in row {self.status[0]}"
+        if self.status[CURRENT_ROW] != NO_ROW:
+            return f"in row {self.status[CURRENT_ROW]}"
         return f"in {next(iter(self.tasks.values())).describe()}" if self.tasks else "between rows"
 
     def has_ended(self) -> bool:
@@ -79,7 +79,7 @@ class _Worker:
 
 
 class Pool:
-    """Worker processes. Several loops may use them at once. They end with the Pool."""
+    """Worker processes, which end with the Pool. Several loops may use them at once. The package comment shows how."""
 
     def __init__(self, timeout: float) -> None:
         self.workers: list[_Worker] = []
@@ -95,7 +95,7 @@ class Pool:
         _pools.add(self)
 
     def start(self, context: Any, spec: WorkerSpec, count: int, calls: Calls | None = None) -> None:
-        """Add one of count workers, which takes over calls."""
+        """Start one of count workers. calls is its socket to the feed, which is closed in this process."""
         ours, theirs = socket.socketpair()
         watched, lifeline = multiprocessing.Pipe(duplex=False)
         worker = _Worker(len(self.workers), ours, lifeline, context.get_start_method())
@@ -177,9 +177,9 @@ class Pool:
                         worker.post(ticket, None)
 
     def map(self, steps: Iterator[Step], ahead: int, cause: Callable[[], str] = str) -> Generator[tuple[Step, Any], None, None]:
-        """Yield the result of each step in order, or raise its Failure. Each worker is some steps ahead.
+        """Yield the result of each step in order, or raise its Failure. Each worker has ahead steps at a time.
 
-        After a timeout, cause says what the reads of the workers wait for, if they do.
+        After a timeout, cause names the file or server that the feed is waiting for, or returns "".
         """
         waiting: dict[int, Step] = {}
 
@@ -225,7 +225,7 @@ class Pool:
         return self.workers[number % len(self.workers)]
 
     def _return_loans(self) -> None:
-        """Tell the workers now which large batches are free, or their next ones take new memory."""
+        """Before the loop waits, tell the workers which large batches are free. Otherwise their next ones take new memory."""
         for worker in self.workers:
             if worker.inbox.largest >= 1 << 22 and (returned := worker.inbox.returned()):
                 worker.channel.post((None, None, returned))
@@ -260,11 +260,11 @@ class Pool:
 
 
 def _stop(workers: list[_Worker], patience: float = 3) -> None:
-    # Workers may finish their samples. One that is killed may keep a lock of the loop's, such as tqdm's.
+    # Let the workers finish their samples. One that is killed may hold a lock that the loop needs, such as tqdm's.
     for worker in workers:
         worker.channel.socket.close()
         if worker.process is not None and worker.status is not None:
-            worker.status[1] = 1
+            worker.status[MUST_EXIT] = 1
     deadline = time.monotonic() + patience
     for worker in workers:
         if worker.process is not None:

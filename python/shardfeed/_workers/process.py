@@ -16,7 +16,7 @@ from typing import Any
 from .._feed.calls import Calls
 from . import signals
 from .channel import Channel
-from .context import NO_ROW, Task, WorkerContext, WorkerSpec
+from .context import CURRENT_ROW, NO_ROW, Task, WorkerContext, WorkerSpec
 from .errors import Failure
 from .shared_memory import Outbox
 from .stack import Stacker
@@ -25,8 +25,8 @@ from .stack import Stacker
 def main(end: socket.socket, lifeline: Any, calls: Calls | None, spec: WorkerSpec, number: int, count: int) -> None:
     """Do tasks until the loop closes the socket.
 
-    The loop sends (ticket, task or None to cancel it, ended loans). It first gets the loan of the
-    current row's number, and then (ticket, packed result or Failure).
+    Each message from the loop is (ticket, task, ended loans), where a task of None cancels the ticket. The worker's first
+    message lends the loop its Status. Each later one is (ticket, packed result or Failure).
     """
     gc.freeze()  # or the collector would copy all pages that a fork shares
     _end_with(lifeline)
@@ -41,7 +41,7 @@ def main(end: socket.socket, lifeline: Any, calls: Calls | None, spec: WorkerSpe
     with suppress(EOFError, ConnectionError):
         shared = outbox.allocate(16)
         status = memoryview(shared).cast("q")
-        status[0] = NO_ROW
+        status[CURRENT_ROW] = NO_ROW
         send(outbox.lend(shared))
         failure = None
         try:

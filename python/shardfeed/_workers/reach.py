@@ -17,7 +17,7 @@ from .._data.source import Source
 from .results import Stages
 
 _MOST_OBJECTS = 5000
-_MOST_ITEMS = 64  # of a container: a long one has data
+_MOST_ITEMS = 64  # of a container. A longer one holds data, and no code.
 # The classes whose objects hand work to other threads or processes.
 _CONCURRENT = frozenset({
     "concurrent.futures._base.Executor", "threading.Thread", "multiprocessing.pool.Pool", "multiprocessing.queues.Queue",
@@ -29,14 +29,14 @@ _OWN = os.path.join(os.path.dirname(os.path.dirname(__file__)), "")
 
 
 def origin(file: str) -> str:
-    """Say whose a file is: "standard" for the standard library, "package" for an installed one, or "user"."""
+    """Say where a file is from: "standard" for the standard library, "package" for an installed package, or "user"."""
     if re.search(r"[/\\](site|dist)-packages[/\\]", file) or file.startswith(_OWN):
         return "package"
     return "standard" if file.startswith((_STANDARD, "<frozen")) else "user"
 
 
 def origin_of(module: ModuleType | None) -> str:
-    """Say whose a module is, as origin does."""
+    """Say where a module is from, as origin does."""
     if getattr(module, "__name__", "") in sys.builtin_module_names:
         return "standard"
     return origin(getattr(module, "__file__", None) or "")
@@ -48,7 +48,7 @@ def code_of(source: Source) -> list[Any]:
 
 
 def reachable(code: Iterable[Any]) -> Iterator[Any]:
-    """Yield some objects of the user's, and what they refer to, the nearest first."""
+    """Yield some objects of the user's, and the objects that they refer to, breadth first and within limits."""
     waiting = deque(code)
     seen: dict[int, Any] = {}  # it keeps the objects, so that their ids stay theirs
     while waiting and len(seen) < _MOST_OBJECTS:

@@ -1,4 +1,4 @@
-"""Say which rows the result of a transform stands for. It means the same in a Stream and in write."""
+"""Turn the result of a transform into rows. The rules are the same in a Stream and in write."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def is_boolean(result: Any) -> bool:
 
 
 def without_input(row: Any) -> Any:
-    """Return a row without the key. It doesn't change the row, which the transform may have kept."""
+    """Return a row without the key __input__. The row itself isn't changed, since the transform may have kept it."""
     if not isinstance(row, Mapping) or _INPUT_KEY not in row:
         return row
     other = copy.copy(row) if isinstance(row, MutableMapping) else dict(row)
@@ -64,7 +64,10 @@ def without_input(row: Any) -> Any:
 
 
 def inputs_of(rows: list[Any], given: list[int]) -> list[int]:
-    """Return the row of the job that has made each of some rows. given has those that the call has got."""
+    """Return for each row of a batched transform's result which row of the job it was made from, or -1.
+
+    given has the job's numbers of the rows that the call has got. A row names one of those by its key __input__.
+    """
     unknown = given[0] if len(given) == 1 else _UNKNOWN_INPUT
     if set(map(type, rows)) == {dict}:  # the usual results, without a call for each row
         if not any(_INPUT_KEY in row for row in rows):
@@ -139,10 +142,11 @@ class Stages:
 
 
 def call_together(read: Callable[[], list[Any]], call: Callable[[int, list[Any]], list[Any]], skip: Callable[[int, BaseException], Any]) -> list[Any]:
-    """Call batched Stages for the rows of a step, and return a result for each. If that fails, call them for each row to find the bad ones.
+    """Call batched Stages for the rows of a step, and return a result for each row.
 
-    All rows that are made count as the first one's, so that a resume begins with a whole call.
-    read gives None for a bad row. call and skip get the index of a row, and skip raises unless skip_bad covers the error.
+    If the call fails, call them for each row to find the bad ones. All rows that are made count as the first row's result, so
+    that a resume begins with a whole call. read returns the rows, with None for a bad one. call and skip get the index of a row,
+    and skip raises unless skip_bad covers the error.
     """
     rows = read()
     good = {k: row for k, row in enumerate(rows) if row is not None}

@@ -125,7 +125,7 @@ class keeping_seeds:
 
 
 class ThreadWarning:
-    """Warns once for a loader whose code runs outside the main thread, and so does without seeds, or takes the program's generators."""
+    """Warns once if a loader's code runs outside the main thread, where it either goes unseeded or takes the program's generators."""
 
     def __init__(self) -> None:
         self._has_warned = False
@@ -148,7 +148,7 @@ class ThreadWarning:
 
 @contextmanager
 def borrowing_generators(user: str) -> Iterator[None]:
-    """Let a thread that doesn't own the generators set them, since the user can't repeat its saved rows otherwise. It warns."""
+    """Let a thread other than the main one set the global generators, and warn. user names what can't resume otherwise."""
     with claiming_generators():
         yield
     warn(_BORROWED % (user, user))
@@ -156,7 +156,10 @@ def borrowing_generators(user: str) -> Iterator[None]:
 
 @contextmanager
 def like_a_worker() -> Iterator[None]:
-    """Give torch one thread and no autocast, so that sums round as in a worker. Then restore it and the generators."""
+    """Run the user's code as a worker would: with one thread of torch and no autocast, so that sums round alike.
+
+    Afterwards, restore those settings and the generators.
+    """
     torch = sys.modules.get("torch")
     if torch is not None:
         threads = torch.get_num_threads()

@@ -1,8 +1,13 @@
 """Return a worker's batches through shared memory that is reused.
 
-The memory belongs to memfds, so it needs no /dev/shm, and the kernel frees it with its last user.
-Each large array has a block of its own: keeping the labels of a batch doesn't keep its images. A
-block is reused when neither the worker nor the loop refers to it.
+The memory is in memfds, so it needs no /dev/shm, and the kernel frees it with its last user. The worker's Outbox divides
+those files into segments, whose sizes are powers of two. Each large array has its own segment, so a loop that keeps the
+labels of a batch doesn't keep its images.
+
+Outbox.pack pickles a batch, and makes a loan of the segment of each large array. The loop's Inbox.unpack builds the arrays
+on the same memory. When the last reference to one is gone, Inbox.returned names its loan, and the loop's next message
+carries that to Outbox.take_back. A segment is free once neither side refers to it. A free segment is warm at first: it
+still has its pages, and is reused first. After _PATIENCE batches it gives them back, and is cold.
 """
 
 from __future__ import annotations
@@ -26,15 +31,15 @@ from .._native import Location
 from .tensor_pickling import dumps
 
 LARGE = 1 << 14  # bytes from which an array is shared instead of copied
-_PATIENCE = 8  # batches after which a free block gives its pages back
+_PATIENCE = 8  # batches after which a free segment gives its pages back
 
 Segment = tuple[int, int, int]  # file, offset, size
-Loan = tuple[int, Segment, int]  # its number, the block, bytes used
+Loan = tuple[int, Segment, int]  # its number, the segment, bytes used
 
 
 @functools.cache
 def _buffer_type(size: int) -> Any:
-    return type("Block", (ctypes.c_char * size,), {})  # plain arrays of ctypes can't have weak references
+    return type("Segment", (ctypes.c_char * size,), {})  # plain arrays of ctypes can't have weak references
 
 
 def _memory_file() -> int:
@@ -67,12 +72,12 @@ class Outbox(_Files):
         super().__init__()
         self.new_files: list[int] = []  # descriptors to send with the next message
         self._descriptors: list[int] = []  # of all files
-        self._is_cold = True  # whether the last block that was allocated has no pages
-        self._end = 0  # of the blocks in the last file
+        self._is_cold = True  # whether the last segment that was allocated has no pages
+        self._end = 0  # of the segments in the last file
         self._batches = self._loans = 0
-        self._warm: dict[int, deque[tuple[int, Segment]]] = defaultdict(deque)  # by size: since which batch each is free
+        self._warm: dict[int, deque[tuple[int, Segment]]] = defaultdict(deque)  # free segments by size, each with the batch that freed it
         self._cold: dict[int, list[Segment]] = defaultdict(list)  # free, without pages
-        self._fresh: dict[int, tuple[weakref.ref[Any], Segment]] = {}  # of this batch, by address
+        self._fresh: dict[int, tuple[weakref.ref[Any], Segment]] = {}  # allocated for this batch and not lent yet, by address
         self._lent: dict[int, Any] = {}
 
     def allocate(self, size: int) -> Any:
@@ -113,7 +118,7 @@ class Outbox(_Files):
         return data, loans
 
     def lend(self, array: Any) -> Loan:
-        """Keep some bytes in shared memory until take_back is called."""
+        """Lend some bytes to the loop, until take_back is called. They are copied unless allocate has returned them."""
         if array.ctypes.data not in self._fresh:
             original, array = array, self.allocate(array.nbytes)
             array[:] = original
@@ -155,7 +160,7 @@ class Outbox(_Files):
 
 
 class OwnMemory(Outbox):
-    """Memory that a Go process fills for a reader that is no worker."""
+    """Shared memory for a reader in the loop's process, which only its Go process fills."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -184,7 +189,7 @@ class Inbox(_Files):
 
     def __init__(self) -> None:
         super().__init__()
-        self.largest = 0  # loan, in bytes
+        self.largest = 0  # the size of the largest loan so far
         self._closed = False
 
     def add_files(self, descriptors: deque[int]) -> None:
@@ -205,7 +210,7 @@ class Inbox(_Files):
         if self._closed:  # by another thread, which may have freed their pages
             raise RuntimeError("another loop has ended the workers of this one: start it again")
         whole = data or buffers.pop()
-        if len(buffers) > 1:  # kept labels would keep a file of each worker open, and workers may be new in each pass
+        if len(buffers) > 1:  # kept labels would keep a file of each worker open, and workers may be new in each iteration
             largest = max(map(len, buffers))
             buffers = [bytearray(buffer) if is_minor(len(buffer), largest) else buffer for buffer in buffers]
         return pickle.loads(whole, buffers=buffers)
@@ -215,7 +220,7 @@ class Inbox(_Files):
         return [number for number, _ in self._leases.ended()]
 
     def close(self) -> None:
-        """Free the blocks that aren't in use, once the worker has ended. A kept array would else keep all that are in its file."""
+        """Free the segments that aren't in use, once the worker has ended. Otherwise one kept array would keep its whole file."""
         self._closed = True
         self._leases.ended()
         _free_unused(self._maps, [segment for _, segment in self._leases.labels()])

@@ -15,7 +15,7 @@ from .tensor_pickling import explain_numpy
 
 
 class _PartialStack:
-    """A stacked tensor or array that is being filled."""
+    """The stacked tensor or array of a batch, while its rows are being filled."""
 
     def __init__(self, whole: Any) -> None:
         self._array = numpy.asarray(whole)  # which copies faster than torch
@@ -42,12 +42,13 @@ class Stacker:
 
     def __init__(self, allocate: Callable[[int], Any]) -> None:
         self._allocate = allocate
-        self.partial_stacks: dict[tuple[Any, ...], _PartialStack] = {}  # by the place in a sample
+        self.partial_stacks: dict[tuple[Any, ...], _PartialStack] = {}  # by the path of keys and indices in a sample
 
     def stack_early(self, value: Any, row: int, rows: int, path: tuple[Any, ...] = ()) -> Any:
-        """Return a sample whose large arrays have moved to their row of the batch.
+        """Move the large arrays of a sample to their row of the batch, and return the sample with views of that row.
 
-        The next sample then reuses their memory, which is several times faster than touching new pages.
+        The next sample then reuses the freed memory, which is several times faster than touching new pages. When the collator
+        later calls stack with those views, it gets the filled batch without another copy.
         """
         kind = type(value)
         if kind is dict:

@@ -1,8 +1,9 @@
 """Notice a transform that remembers rows, as one does to drop duplicates, to number rows, or to carry tokens to its next call.
 
-A StateWatch keeps the first rows that the transform gets, with their seeds and results. If the objects that the transform can
-reach have changed by then, a fork gives it the same rows again. A cache or a count for statistics leads to the same
-results, and a memory to others. A second fork must find those other results too, or they are chance, like a UUID.
+A StateWatch keeps the first rows that the transform gets, with their seeds and results. If the objects that the transform
+can reach have changed by then, a fork gives it the same rows again. A transform that only has a cache, or counts for
+statistics, gives the same results. One that remembers rows gives others. A second fork must find the same differences,
+or they are chance, like a UUID.
 
 Code that numbers labels as they come gives the same results again, but they depend on the order of the rows. To see
 that, a StateWatch keeps a fork from before the first call. There, the transform first gets the rows in reverse order.
@@ -38,16 +39,16 @@ from .trial import Trial, end_at_errors, try_once
 
 _CALLS = 16  # to keep, of those that return rows and of those that don't
 _ROUNDS = 256  # of repeating them: a filter may drop only one row in thousands
-_SECONDS = 0.03  # of CPU time, after which no round begins but the first two
-_EMPTY_ROUNDS = 64  # after which it is no chance that a random filter drops all rows
-_SLOW = 0.5  # seconds of CPU time for the kept calls, which may have loaded a model. If they took more, they get no other order.
+_SECONDS = 0.03  # of CPU time, after which no more rounds begin. The first two always run.
+_EMPTY_ROUNDS = 64  # a random filter that drops all rows for so many rounds doesn't do so by chance
+_SLOW = 0.5  # seconds of CPU time. If the kept calls took longer, as when they load a model, the reverse order isn't tried.
 _MOST_BYTES = 4 << 20  # of an array whose values are compared
-_CLOCKS = frozenset({"time", "now", "utcnow", "today", "strftime"})  # two forks may see the same time, and the first call another
+_CLOCKS = frozenset({"time", "now", "utcnow", "today", "strftime"})  # code with these names may give both forks the same time, and the first call another
 _STATELESS = (FunctionType, BuiltinFunctionType, CellType, tuple, frozenset, type, re.Pattern, Stages)
 _CONTAINERS = (dict, list, set, deque, bytearray, array, numpy.ndarray, Iterator)
-_ROWS = None  # the key of their number in a summary
+_ROWS = None  # the key of the number of rows in a summary
 
-_Differences = dict[Any, dict[int, Any]]  # the values that aren't the first ones, by key of the summary and by call
+_Differences = dict[Any, dict[int, Any]]  # the values that differ from the first call's, by key of the summary and by call
 
 
 class _Call(NamedTuple):
@@ -67,7 +68,7 @@ class _Repeat(NamedTuple):
 
 
 class StateWatch:
-    """Calls a function in place of its user, and tells whether it remembers rows. code is what the user has given."""
+    """Stands in for a transform, and tells whether it remembers rows. function calls it, and code is the user's own object."""
 
     def __init__(self, function: Callable[[Any], Any], code: Any, batched: bool = False) -> None:
         self._function, self._code, self._batched = function, code, batched
@@ -130,7 +131,7 @@ class StateWatch:
         return bool(self._unused_fork.call(self._calls))
 
     def _draws_freely(self) -> bool:
-        """Report whether the function may draw other random numbers when it is called again. That has its own warnings."""
+        """Report whether the function may draw other random numbers when it is called again, because we can't seed them."""
         return self._is_unseeded or any(map(is_own, _objects(self._code)))
 
     def _has_repeatable_values(self) -> bool:
@@ -168,7 +169,7 @@ class StateWatch:
         return self._repeat(rounds)
 
     def _depends_on_order(self, calls: list[_Call]) -> bool:
-        """In the untouched fork, report whether a column changes after the rows have come in reverse order, and only then."""
+        """In the unused fork, report whether a column changes after the rows have come in reverse order, and only then."""
         after_reverse = partial(try_once, self._round_after_reverse, calls)
         first = after_reverse()
         if not first:
@@ -244,7 +245,7 @@ def _objects(code: Any) -> list[Any]:
 
 
 class _Contents:
-    """What the objects of some code hold now. It takes milliseconds, since it looks only at the start of a container."""
+    """A shallow picture of the objects that some code can reach. It takes milliseconds, since it looks only at the start of a container."""
 
     def __init__(self, code: Any) -> None:
         objects = _objects(code)
@@ -259,7 +260,7 @@ class _Contents:
 
 
 def _measure(value: Any) -> Any:
-    """Return what changes with an object, other than its parts. If that is hidden, the result equals no other."""
+    """Return an object's length or checksum, which shows changes that its parts don't. If those can't be seen, return a unique object."""
     kind = type(value)
     for container in dict, list, set, deque:
         if issubclass(kind, container):

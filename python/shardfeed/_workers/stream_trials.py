@@ -1,12 +1,7 @@
-"""Keep the jobs from which Go learns a Stream's columns away from the transform's memory, and warn if it has one.
+"""Run the trial jobs of a Stream in a fork, and warn if its transform remembers rows.
 
-These trial jobs run in a fork, so they leave no trace. If they change the objects that the transform can reach, the
-first rows are transformed again, also in reverse order, and the results are compared.
-
-The check doesn't see a memory in a file, in shared memory, in another process or in the globals of an installed
-package, or one that only later rows use. There is no fork, and so no check, if the transform can reach an executor, a
-thread, or a pool, queue or manager of multiprocessing. Without an answer from a fork, the real transform gets the trial
-jobs, and may remember their rows.
+The feed learns a Stream's columns from trial jobs, which transform some rows that come again later. A transform that
+remembers rows, such as a filter for duplicates, would then drop them. So a fork does those jobs, and is thrown away.
 """
 
 from __future__ import annotations
@@ -36,7 +31,7 @@ class StreamTrials:
     """Has one fork do all trial jobs. They come before the others."""
 
     def __init__(self, transforms: Sequence[StreamTransform]) -> None:
-        self.remembering: set[int] = set()  # the numbers of transforms
+        self.remembering: set[int] = set()  # the numbers of the transforms that remember rows
         self._transforms = transforms
         self._judged: set[int] = set()  # the ids of functions, since the sources of a mixture often share one
         self._empty_jobs = 0  # jobs in a row that have given no rows
