@@ -15,12 +15,20 @@ import (
 
 // resumer finds the plan and the position that continue a saved run. It changes nothing in the
 // pipeline: Pipeline.Resume adopts its result.
+//
+// It begins in continueBatches, which handles accumulation. continuation then chooses among three
+// ways:
+//
+//   - resumeSame, for counted rows whose order follows from the options and hasn't changed;
+//   - resumeRunState, for other counted rows: see package runstate;
+//   - resumeStreams (streamplan.go), for data with a stream: see packages streamstate and stream.
 type resumer struct {
 	*openData
 	fresh *plan // of a run that begins
 }
 
-// continueBatches is continuation for cursors that count batches, as the position that it returns does.
+// continueBatches returns the plan that continues a run, and the position in it. With accumulation,
+// the steps of both cursors count batches, while continuation counts optimizer steps.
 func (r resumer) continueBatches(c sampler.Cursor) (next *plan, at sampler.Cursor, err error) {
 	saved, within, shape, err := splitCursor(c)
 	if err != nil {
@@ -44,8 +52,9 @@ func (r resumer) continueBatches(c sampler.Cursor) (next *plan, at sampler.Curso
 	return next, at, nil
 }
 
-// continueStep is continuation for a cursor within an optimizer step, whose parts are saved and shape.
-// That step must have the same batches as before, so neither the shape nor the data may have changed.
+// continueStep is continuation for a cursor c within an optimizer step. saved and shape are its
+// results of splitCursor. That step must have the same batches as before, so neither the shape nor
+// the data may have changed.
 func (r resumer) continueStep(c, saved sampler.Cursor, shape accumulation.Shape) (*plan, sampler.Cursor, error) {
 	before := saved.Step * shape.Batches
 	after := before + shape.Batches
@@ -101,7 +110,8 @@ func (r resumer) continuation(c sampler.Cursor) (*plan, sampler.Cursor, error) {
 	return next, at, err
 }
 
-// resumeSame returns the position of a cursor in the fresh plan, if that has the same data and order.
+// resumeSame returns the position of a cursor in the fresh plan. It fails unless the cursor has the
+// same data and order.
 func (r resumer) resumeSame(c sampler.Cursor) (_ sampler.Cursor, err error) {
 	d := r.fresh.sampler
 	if c.Step > 0 && c.Global > 0 && c.Global != d.Global && c.Step >= d.Order.Len()/c.Global && r.dropsShortStep(c, d.Order.Len()) {
@@ -120,7 +130,8 @@ func (r resumer) resumeSame(c sampler.Cursor) (_ sampler.Cursor, err error) {
 	return c, err
 }
 
-// resumeRunState is continuation for a run that has a recorded run state, or whose data has changed.
+// resumeRunState is continuation for a run whose state is stored as JSON, or whose data has
+// changed.
 func (r resumer) resumeRunState(c sampler.Cursor) (*plan, sampler.Cursor, error) {
 	saved, err := runstate.Parse(c.Order)
 	if err != nil {
@@ -156,8 +167,8 @@ func (r resumer) checkChanges(changes []string) error {
 	return fault.Optionf("%s: to go on with that, set Config.AllowChanges", strings.Join(changes, "; "))
 }
 
-// resumeAt returns the results of continuation, once the plan and the position in it are known. It fails
-// if the position isn't a step of the new global batch. Otherwise it gives the warnings.
+// resumeAt converts a position to a step of the next plan, and returns the results of continuation.
+// It fails if no step of the new global batch begins there. Otherwise it gives the warnings.
 func (r resumer) resumeAt(next *plan, c sampler.Cursor, at runstate.EpochPosition, warnings []string) (*plan, sampler.Cursor, error) {
 	c.Order = next.sampler.Cursor(0, 0).Order
 	if next.stream != nil { // its position is a step of the new batch already
@@ -190,7 +201,9 @@ func (r resumer) checkSettings(c sampler.Cursor) error {
 	return err
 }
 
-// positionOf returns the position of a cursor in a run whose epochs have a length.
+// positionOf returns the position of a cursor over counted rows, whose epochs have a length. If
+// only rows that the run drops are left, the epoch has ended. Streams have another rule: see
+// package streamstate.
 func (r resumer) positionOf(c sampler.Cursor, length int) runstate.EpochPosition {
 	whole, rest := length/c.Global, length%c.Global
 	dropsRest := r.dropsShortStep(c, length) || c.Tail == sampler.Drop && rest < max(1, r.cfg.World)

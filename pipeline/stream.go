@@ -36,7 +36,7 @@ type Streaming struct {
 
 	// Lanes is the number of files that all ranks together read at a time. The default is as many as
 	// can get equal shares of the bytes, up to the global batch, and up to about 64. Ranks that share
-	// a lane all read and transform it.
+	// a lane all read and transform it. A resumed run keeps the lanes with which it began.
 	//
 	// With Pack, the limit is an eighth of the global batch if this is more. In a mixture, a source with
 	// under a quarter of the weight gets fewer lanes, down to 8.
@@ -60,6 +60,8 @@ type Streaming struct {
 //
 // A stream can be packed, and then mixed with other streams and data sets. The other operations need
 // counted rows. The order "sequential" reads the rows as they are stored. See docs/guides/streams.md.
+//
+// A Stream is not the order "streaming" of Config.Order, which is for counted rows.
 func Stream(path string, s Streaming) Dataset {
 	var d Dataset
 	d.frozen = func() Dataset { return d }

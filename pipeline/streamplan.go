@@ -46,8 +46,8 @@ func (s *streamPlan) weights() (sum int) {
 }
 
 // slack returns how many rows of a lane may lie between the slowest and the fastest of its slots.
-// That is the present distance, which grows with each change of the global batch, plus four rows
-// for each slot.
+// That is the present distance, which changes of the global batch may have increased, plus four
+// rows for each slot.
 func (s *streamPlan) slack(id int, start stream.Start) int {
 	apart := 0
 	for lane, passed := range start.Passed {

@@ -7,7 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
-// parseDescription returns the run state of a run that has recorded none.
+// parseDescription returns the state for a cursor without JSON. order is the name of its order, and
+// description is its view.Set.Describe.
 func parseDescription(order, description string) (State, error) {
 	texts, paths := view.SplitDescription(description)
 	source := Source{Facts: parseFacts(texts), Paths: paths, Order: parseOrder(order)}
@@ -28,14 +29,15 @@ func parseDescription(order, description string) (State, error) {
 	return State{[]Source{source}, []Stage{stage}}, nil
 }
 
-// parseMixture returns the run state of a mixture. Its last two facts are its weights and its length.
-// parts has WEIGHT×ORDER at OFFSET for each source whose weight isn't 0.
+// parseMixture is parseDescription for a mixture, whose last two facts are its weights and its
+// length. parts are the arguments in the name of the order: "WEIGHT×ORDER at OFFSET" for each
+// source whose weight isn't 0.
 func parseMixture(parts []string, facts []Fact, paths []string) (State, error) {
 	n := len(facts) - 2
 	if n < 1 || !facts[n].is(mixtureWeights) || !facts[n+1].is(epochLength) {
 		return State{}, ErrUnknown
 	}
-	c := State{Stages: []Stage{{Length: facts[n+1].count}}}
+	s := State{Stages: []Stage{{Length: facts[n+1].count}}}
 	for id, share := range strings.Fields(facts[n].shares) {
 		source, part := Source{}, Part{ID: id}
 		if share != "0" {
@@ -50,27 +52,27 @@ func parseMixture(parts []string, facts []Fact, paths []string) (State, error) {
 			part.Weight, source.Order = weight, parseOrder(rest[:end])
 			parts = parts[1:]
 		}
-		c.Sources = append(c.Sources, source)
-		c.Stages[0].Parts = append(c.Stages[0].Parts, part)
+		s.Sources = append(s.Sources, source)
+		s.Stages[0].Parts = append(s.Stages[0].Parts, part)
 	}
 	for _, fact := range facts[:n] {
 		id, text := cutSource(fact.text)
-		if id < 0 || id >= len(c.Sources) {
+		if id < 0 || id >= len(s.Sources) {
 			return State{}, ErrUnknown
 		}
-		source := &c.Sources[id]
+		source := &s.Sources[id]
 		source.Facts = append(source.Facts, parseFact(text))
 		if fact.kind == table && len(paths) > 0 {
 			source.Paths = append(source.Paths, paths[0])
 			paths = paths[1:]
 		}
 	}
-	if len(paths) > 0 { // a name has a comma, so all that follow it are wrong
-		for id := range c.Sources {
-			c.Sources[id].Paths = nil
+	if len(paths) > 0 { // some path had a comma, so the list was split wrongly
+		for id := range s.Sources {
+			s.Sources[id].Paths = nil
 		}
 	}
-	return c, c.check()
+	return s, s.check()
 }
 
 // arguments splits a list at the commas that aren't in parentheses.

@@ -9,7 +9,8 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
-// Listing stands for the first files of a source. It is zero if they are unknown.
+// Listing is a fingerprint of the first Count files of a source. It shows whether a source that has
+// grown still begins with its old files. It is zero if they are unknown.
 type Listing struct {
 	Count   int    `json:"count"`
 	Hash    string `json:"hash"`              // of their names and sizes

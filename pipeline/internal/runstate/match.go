@@ -6,21 +6,22 @@ import (
 	"slices"
 )
 
-// match returns the ID of each of today's sources. New ones get the next free IDs.
-func (m *change) match() (ids []int, err error) {
-	if !m.saved.Mixes() {
-		return m.matchAlone()
+// match returns the ID of each present source. It matches by name if both mixtures have names, and
+// otherwise by position in the last stage. New sources get the next free IDs.
+func (c *comparison) match() (ids []int, err error) {
+	if !c.saved.Mixes() {
+		return c.matchAlone()
 	}
-	before := m.saved.last().Parts
-	byName := m.now.Sources[0].Name != "" && m.saved.Sources[before[0].ID].Name != ""
-	if !byName && len(m.now.Sources) < len(before) {
-		return nil, fmt.Errorf("that had %d sources, and this one has %d: without names, sources can only be added at the end, so keep the others, with the weight 0", len(before), len(m.now.Sources))
+	before := c.saved.last().Parts
+	byName := c.now.Sources[0].Name != "" && c.saved.Sources[before[0].ID].Name != ""
+	if !byName && len(c.now.Sources) < len(before) {
+		return nil, fmt.Errorf("that had %d sources, and this one has %d: without names, sources can only be added at the end, so keep the others, with the weight 0", len(before), len(c.now.Sources))
 	}
-	free := len(m.saved.Sources)
-	for i, source := range m.now.Sources {
+	free := len(c.saved.Sources)
+	for i, source := range c.now.Sources {
 		id := -1
 		if byName {
-			id = slices.IndexFunc(m.saved.Sources, func(s Source) bool { return s.Name == source.Name })
+			id = slices.IndexFunc(c.saved.Sources, func(s Source) bool { return s.Name == source.Name })
 		} else if i < len(before) {
 			id = before[i].ID
 		}
@@ -30,34 +31,36 @@ func (m *change) match() (ids []int, err error) {
 		}
 		ids = append(ids, id)
 	}
-	if !byName && free > len(m.saved.Sources) && m.saved.Sources[before[0].ID].Name != "" {
+	if !byName && free > len(c.saved.Sources) && c.saved.Sources[before[0].ID].Name != "" {
 		return nil, errors.New("its sources had names: give these their names again")
 	}
 	return ids, nil
 }
 
-// matchAlone is match for a run that had no mixture. Its data is the first source of the same size.
-func (m *change) matchAlone() (ids []int, err error) {
-	then := m.saved.Sources[0]
+// matchAlone is match for a saved run without a mixture. Its data, which has the ID 0, is taken to
+// be the first source with the same facts and paths, or else the first with the same facts, or else
+// source 0.
+func (c *comparison) matchAlone() (ids []int, err error) {
+	then := c.saved.Sources[0]
 	var alike []int
-	for i, source := range m.now.Sources {
+	for i, source := range c.now.Sources {
 		if slices.Equal(source.Facts, then.Facts) {
 			alike = append(alike, i)
 		}
 	}
 	old := 0 // it may have grown
-	if i := slices.IndexFunc(alike, func(i int) bool { return slices.Equal(m.now.Sources[i].Paths, then.Paths) }); i >= 0 {
+	if i := slices.IndexFunc(alike, func(i int) bool { return slices.Equal(c.now.Sources[i].Paths, then.Paths) }); i >= 0 {
 		old = alike[i]
 	} else if len(alike) > 0 {
 		old = alike[0]
 	}
-	if old > 0 && m.now.Sources[0].Name == "" {
+	if old > 0 && c.now.Sources[0].Name == "" {
 		return nil, fmt.Errorf("that had the data of source %d: without names, sources can only be added at the end, so put it first", old)
 	}
-	if len(alike) > 1 && !slices.Equal(m.now.Sources[old].Paths, then.Paths) {
-		m.warn("%d sources have the size of the data that the run had, and %s is taken for it: if it is another one, put that first, or its rows will come again early", len(alike), m.now.Sources[old].label(old))
+	if len(alike) > 1 && !slices.Equal(c.now.Sources[old].Paths, then.Paths) {
+		c.warn("%d sources have the size of the data that the run had, and %s is taken for it: if it is another one, put that first, or its rows will come again early", len(alike), c.now.Sources[old].label(old))
 	}
-	for id := 1; id < len(m.now.Sources); id++ {
+	for id := 1; id < len(c.now.Sources); id++ {
 		ids = append(ids, id)
 	}
 	return slices.Insert(ids, old, 0), nil

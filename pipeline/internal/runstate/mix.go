@@ -6,14 +6,16 @@ import (
 	"strconv"
 )
 
-// Mix is what a user has chosen for a stage, with or without streams.
+// Mix is the weights and the epoch length of a stage. This package and streamstate both compare
+// stages by it.
 type Mix struct {
 	Weights []int
 	Names   []string // for the weights in a message; or nil
 	Length  int      // of an epoch; -1 if it doesn't end
 }
 
-// Changes says how the next mix differs.
+// Changes describes how the next Mix differs, for a message. Weights with equal ratios don't
+// differ.
 func (m Mix) Changes(next Mix) (changes []string) {
 	if !slices.Equal(m.shares(), next.shares()) {
 		changes = append(changes, fmt.Sprintf("it had the weights %s, and has the weights %s", m.weightsText(), next.weightsText()))

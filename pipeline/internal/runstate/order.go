@@ -14,17 +14,17 @@ import (
 // Auto is the order that chooses its lanes.
 const Auto = "streaming:auto"
 
-// Data is what a pipeline reads, and how it orders that.
+// Data is what a pipeline reads now, with the options that order it.
 type Data struct {
 	Set           *view.Set
 	Order         string // pipeline.Config.Order
 	Sampler       func(shards []int) (sampler.Order, error)
 	Global, World int
-	Selected      bool // whether pipeline.Config.Select is set, which no fact says
-	Accumulates   bool // whether a step is cut into several batches
+	Selected      bool // whether pipeline.Config.Select is set, which the set's facts don't show
+	Accumulates   bool // whether a step is split into several batches
 }
 
-// Sources returns the parts of the mixture, or else the set itself.
+// Sources returns the sources of the mixture. Without a mixture, the set is the only source.
 func (d Data) Sources() []view.Source {
 	if sources := d.Set.Sources(); sources != nil {
 		return sources
@@ -63,7 +63,7 @@ func (d Data) ChooseLanes() []int { return slices.Concat(d.chooseLanes()...) }
 // OrderWith returns the order of the set, with a result of ChooseLanes.
 func (d Data) OrderWith(lanes []int) (sampler.Order, error) { return d.order(d.Set, lanes) }
 
-// order returns the order of a source, with Part.Lanes.
+// order returns the order of a source. chosen is its Part.Lanes.
 func (d Data) order(source *view.Set, chosen []int) (sampler.Order, error) {
 	if d.byLength() {
 		return view.Neighbours{N: source.Len(), Global: d.Global}, nil
@@ -108,17 +108,18 @@ func (d Data) orderOf(source *view.Set, rows int, lanes []int) (Order, error) {
 	return parseOrder(order.String()), nil
 }
 
-// Build returns the order of the run state, and sets Source.Order. The last stage must describe data.
-func (c *State) Build(data Data) (sampler.Order, error) {
-	if !c.Mixes() {
-		order, err := data.order(data.Set, c.last().Parts[0].Lanes)
+// Build returns the order of the run, and records the order of each present source in Source.Order.
+// The last stage must describe data, as it does after New and Continue.
+func (s *State) Build(data Data) (sampler.Order, error) {
+	if !s.Mixes() {
+		order, err := data.order(data.Set, s.last().Parts[0].Lanes)
 		if err == nil {
-			c.Sources[0].Order = parseOrder(order.String())
+			s.Sources[0].Order = parseOrder(order.String())
 		}
 		return order, err
 	}
-	stages := make([]sampler.Stage, len(c.Stages))
-	for i, stage := range c.Stages {
+	stages := make([]sampler.Stage, len(s.Stages))
+	for i, stage := range s.Stages {
 		stages[i] = sampler.Stage{Epoch: stage.Epoch, Position: stage.Position, Length: stage.Length, Alone: stage.Alone}
 	}
 	if len(stages) == 1 {
@@ -126,10 +127,10 @@ func (c *State) Build(data Data) (sampler.Order, error) {
 	}
 	present := map[int]*history{}
 	for i, source := range data.Sources() {
-		id := c.last().Parts[i].ID
-		present[id] = &history{data: data, set: source.Set, Source: c.Sources[id]}
+		id := s.last().Parts[i].ID
+		present[id] = &history{data: data, set: source.Set, Source: s.Sources[id]}
 	}
-	for i, stage := range c.Stages {
+	for i, stage := range s.Stages {
 		for _, part := range stage.Parts {
 			source := sampler.Source{ID: part.ID, Dataset: sampler.Dataset{Weight: part.Weight}}
 			if h := present[part.ID]; h != nil {
@@ -142,23 +143,25 @@ func (c *State) Build(data Data) (sampler.Order, error) {
 		}
 	}
 	for id, h := range present {
-		c.Sources[id].Order = parseOrder(h.order.String())
+		s.Sources[id].Order = parseOrder(h.order.String())
 	}
 	return sampler.Staged(stages...)
 }
 
-// history follows a source through the stages that have it.
+// history rebuilds the orders that a present source had in each stage.
 type history struct {
 	Source
 	data Data
 	set  *view.Set
 
-	rows         int
-	lanes        []int
-	order, added sampler.Order
+	// These describe the stage of the last call of advance.
+	rows  int
+	lanes []int
+	order sampler.Order // of all rows that it had
+	added sampler.Order // of the rows that were appended just before this stage, or nil
 }
 
-// advance gives the source the rows and the orders that it had in a stage.
+// advance moves on to the next stage that has the source.
 func (h *history) advance(stage int, lanes []int) (err error) {
 	before := h.rows
 	h.rows = h.rowsIn(stage, h.set.Rows())

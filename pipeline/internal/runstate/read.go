@@ -7,30 +7,32 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Read is how much of a source a run has read. A number is -1 if the run state can't tell it.
+// Read is how much of a source a run has consumed: the rows, and the complete passes over them. A
+// number is -1 if the state can't tell it.
 type Read struct{ Rows, Passes int }
 
-// Read returns how much the run has read of each source before a place. Its position may lie beyond the
-// end of the epoch. within is the rows of an optimizer step there that were read too, or -1 if that is
-// unknown. Rows that were skipped or dropped count, since no run state records them.
-func (c State) Read(seed uint64, global int, at EpochPosition, within int) ([]Read, error) {
+// Read returns how much the run has consumed of each source before a position, which may lie beyond
+// the end of its epoch. With accumulation, within is the number of rows that were consumed of the
+// optimizer step at that position, or -1 if that is unknown. Rows that were skipped or dropped
+// count as consumed, since nothing records them.
+func (s State) Read(seed uint64, global int, at EpochPosition, within int) ([]Read, error) {
 	at.Position += max(0, within)
-	if at.Position >= c.Length() {
+	if at.Position >= s.Length() {
 		at = EpochPosition{Epoch: at.Epoch + 1}
 	}
-	c = c.upTo(at)
+	s = s.upTo(at)
 	slots := 0
-	if c.readsIn(Order.streams) {
+	if s.readsIn(Order.streams) {
 		slots = global
 	}
-	drawn, err := c.drawn(seed, slots, at)
+	drawn, err := s.drawn(seed, slots, at)
 	if err != nil {
 		return nil, err
 	}
-	reads := make([]Read, len(c.Sources))
-	for id, source := range c.Sources {
+	reads := make([]Read, len(s.Sources))
+	for id, source := range s.Sources {
 		reads[id] = source.read(id, drawn)
-		if within < 0 || within > 0 && slots > 0 && c.Mixes() { // each rank has read some of its slots
+		if within < 0 || within > 0 && slots > 0 && s.Mixes() { // each rank has read some of its slots
 			reads[id] = Read{-1, -1}
 		}
 	}
@@ -38,26 +40,26 @@ func (c State) Read(seed uint64, global int, at EpochPosition, within int) ([]Re
 }
 
 // readsIn reports whether the last stage reads a source in some kind of order.
-func (c State) readsIn(is func(Order) bool) bool {
-	return slices.ContainsFunc(c.last().Parts, func(p Part) bool { return p.Weight > 0 && is(c.Sources[p.ID].Order) })
+func (s State) readsIn(is func(Order) bool) bool {
+	return slices.ContainsFunc(s.last().Parts, func(p Part) bool { return p.Weight > 0 && is(s.Sources[p.ID].Order) })
 }
 
 func (o Order) streams() bool       { return o.Global > 0 }
 func (o Order) streamsEvenly() bool { return strings.Contains(o.text, "-evenly/") }
 
-// drawn returns the samples of each source in each stage, up to a place.
-func (c State) drawn(seed uint64, slots int, at EpochPosition) ([]map[int]int, error) {
-	if c.Length() == 0 {
+// drawn returns how many samples each stage has drawn from each source, up to a position.
+func (s State) drawn(seed uint64, slots int, at EpochPosition) ([]map[int]int, error) {
+	if s.Length() == 0 {
 		return nil, nil
 	}
-	stages := make([]sampler.Stage, len(c.Stages))
-	for i, stage := range c.Stages {
+	stages := make([]sampler.Stage, len(s.Stages))
+	for i, stage := range s.Stages {
 		stages[i] = sampler.Stage{Epoch: stage.Epoch, Position: stage.Position, Length: stage.Length}
 		for _, part := range stage.Parts {
 			stages[i].Sources = append(stages[i].Sources, sampler.Source{ID: part.ID, Dataset: sampler.Dataset{Weight: part.Weight}})
 		}
 	}
-	return sampler.Drawn(stages, slots, c.readsIn(Order.streamsEvenly), seed, at.Epoch, at.Position)
+	return sampler.Drawn(stages, slots, s.readsIn(Order.streamsEvenly), seed, at.Epoch, at.Position)
 }
 
 // read adds up the samples that a source has given in each stage. Rows that were appended lengthen the

@@ -1,8 +1,3 @@
-// Package runstate records what a run has read, beyond what its options say: the names of its sources,
-// the lanes of "streaming:auto", and the stages of a mixture that has changed. A cursor carries the
-// run state, and a pipeline that resumes from it takes it over.
-//
-// A run that reads no mixture has one source and one stage.
 package runstate
 
 import (
@@ -12,7 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/lanes"
 )
 
-// State is the sources and stages of a run. It is a stored format.
+// State is the sources and stages of a run. It is the same on all ranks, and its JSON is a stored
+// format.
 type State struct {
 	Sources []Source `json:"sources"` // all that the run has had; the index is the ID
 	Stages  []Stage  `json:"stages"`
@@ -22,19 +18,22 @@ type State struct {
 type Source struct {
 	Name  string   `json:"name,omitempty"`
 	Facts []Fact   `json:"facts"`
-	Paths []string `json:"paths,omitempty"` // see view.Set.Paths; nil if unknown
+	Paths []string `json:"paths,omitempty"` // see view.Set.Paths; nil if the cursor doesn't tell them
 	Order Order    `json:"order,omitzero"`
 	Files Listing  `json:"files,omitzero"`
 	Grown []Growth `json:"grown,omitempty"`
 }
 
-// Growth says that a source had fewer rows before a stage.
+// Growth says that rows were appended to a source: before the stage with the index Stage, it had
+// only Rows rows.
 type Growth struct {
 	Stage int `json:"stage"`
 	Rows  int `json:"rows"`
 }
 
-// Stage is a sampler.Stage.
+// Stage is a time span of a run with fixed sources, weights and lanes. It is the stored form of a
+// sampler.Stage. It begins at Position of Epoch, and its epochs have Length samples. Alone says
+// that the run read one source without a mixture, which only the first stage can.
 type Stage struct {
 	Epoch    int    `json:"epoch,omitempty"`
 	Position int    `json:"position,omitempty"`
@@ -49,34 +48,36 @@ type Part struct {
 	Lanes      []int // for each of its view.Set.OrderedSets, if the order is "streaming:auto"
 }
 
-// New returns the run state of a run that begins. [State.Build] completes it.
-func New(data Data) (c State) {
+// New returns the state of a run that begins, without the orders of its sources: [State.Build] sets
+// those.
+func New(data Data) (s State) {
 	stage := Stage{Length: data.Set.Len(), Alone: data.Set.Sources() == nil}
 	chosen := data.chooseLanes()
 	for id, source := range data.Sources() {
-		c.Sources = append(c.Sources, Source{Name: source.Name, Facts: parseFacts(source.Facts()), Paths: source.Paths()})
+		s.Sources = append(s.Sources, Source{Name: source.Name, Facts: parseFacts(source.Facts()), Paths: source.Paths()})
 		stage.Parts = append(stage.Parts, Part{ID: id, Weight: source.Weight, Lanes: chosen[id]})
 	}
-	c.Stages = []Stage{stage}
-	if c.Mixes() && c.needsRecord() {
+	s.Stages = []Stage{stage}
+	if s.Mixes() && s.needsRecord() {
 		for id, source := range data.Sources() {
-			c.Sources[id].Files = listing(source.Set, math.MaxInt)
+			s.Sources[id].Files = listing(source.Set, math.MaxInt)
 		}
 	}
-	return c
+	return s
 }
 
-func (c State) last() Stage { return c.Stages[len(c.Stages)-1] }
+func (s State) last() Stage { return s.Stages[len(s.Stages)-1] }
 
 // Length returns the number of samples in an epoch of the last stage.
-func (c State) Length() int { return c.last().Length }
+func (s State) Length() int { return s.last().Length }
 
 // Mixes reports whether the run reads a mixture.
-func (c State) Mixes() bool { return !c.last().Alone }
+func (s State) Mixes() bool { return !s.last().Alone }
 
-// Lanes returns how many lanes "streaming:auto" has chosen for all sources that are read, or 0.
-func (c State) Lanes() (sum int) {
-	for _, part := range c.last().Parts {
+// Lanes returns the sum of the lanes that "streaming:auto" has chosen for the sources that are read
+// now. It returns 0 for other orders.
+func (s State) Lanes() (sum int) {
+	for _, part := range s.last().Parts {
 		for _, n := range part.Lanes {
 			if part.Weight > 0 {
 				sum += n
@@ -88,22 +89,23 @@ func (c State) Lanes() (sum int) {
 
 // Starved returns the label and the lanes of a source that has far fewer lanes than its share of the
 // batch needs, or "".
-func (c State) Starved(global int) (label string, chosen int) {
-	shares := c.last().mix().shares()
-	for i, part := range c.last().Parts {
+func (s State) Starved(global int) (label string, chosen int) {
+	shares := s.last().mix().shares()
+	for i, part := range s.last().Parts {
 		if len(part.Lanes) == 1 && lanes.TooFew(int(2*float64(part.Lanes[0])/max(shares[i], 1e-6)), global) {
-			return c.Sources[part.ID].label(part.ID), part.Lanes[0]
+			return s.Sources[part.ID].label(part.ID), part.Lanes[0]
 		}
 	}
 	return "", 0
 }
 
-// needsRecord reports whether the run state has more than the description of its data says.
-func (c State) needsRecord() bool {
-	return len(c.Stages) > 1 || c.Lanes() > 0 || slices.ContainsFunc(c.Sources, func(s Source) bool { return s.Name != "" })
+// needsRecord reports whether a cursor must store the state as JSON, because view.Set.Describe
+// can't express it.
+func (s State) needsRecord() bool {
+	return len(s.Stages) > 1 || s.Lanes() > 0 || slices.ContainsFunc(s.Sources, func(source Source) bool { return source.Name != "" })
 }
 
-// rowsIn returns how many rows the source had in a stage, if it has that many now.
+// rowsIn returns how many rows the source had in a stage. now is its present number of rows.
 func (s Source) rowsIn(stage, now int) int {
 	for _, before := range s.Grown {
 		if stage < before.Stage {
@@ -114,8 +116,8 @@ func (s Source) rowsIn(stage, now int) int {
 }
 
 // latestPart returns the part of a source in the last stage that had it.
-func (c State) latestPart(id int) Part {
-	for _, stage := range slices.Backward(c.Stages) {
+func (s State) latestPart(id int) Part {
+	for _, stage := range slices.Backward(s.Stages) {
 		if i := stage.index(id); i >= 0 {
 			return stage.Parts[i]
 		}

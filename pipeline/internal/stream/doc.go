@@ -34,8 +34,9 @@
 //
 // sampler.Endless divides the global batch into slots, whose number is fixed for the run. Each lane
 // serves neighbouring slots, which take its rows in turn, and each rank reads neighbouring slots.
-// So a step has the same rows on any number of ranks, and a rank opens only the lanes of its own
-// slots. Ranks that share a lane each make all of its rows, and use their own.
+// (If the lanes don't divide the slots, the slots at their borders alternate, so that all lanes are
+// read equally fast.) So a step has the same rows on any number of ranks, and a rank opens only the
+// lanes of its own slots. Ranks that share a lane each make all of its rows, and use their own.
 //
 // For example, take the files a, b and c with 6, 3 and 2 rows of one size, two lanes and windows of
 // 4 rows, without shuffling or a transform. The groups are {a} and {b, c}. Each window is one

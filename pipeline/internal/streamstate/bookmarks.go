@@ -15,16 +15,17 @@ type Bookmark struct {
 	stream.Bookmark
 }
 
-// Bookmarks is what the words of sampler.Cursor.Bookmarks say about the lanes.
+// Bookmarks is the parsed form of sampler.Cursor.Bookmarks, without the counts.
 type Bookmarks struct {
 	Marks   []Bookmark
 	Changed []int // the IDs of the sources that are known to have changed
-	Allowed []int // of those that may have changed in lanes that the rank has not checked
-	// OwnOnly says that a rank continues itself in a new process. No saved state needs it.
+	Allowed []int // the IDs of those that may have changed in lanes that the rank hasn't checked
+	// OwnOnly says that a rank continues from its own cursor in a new process. Python adds the word
+	// for that, and doesn't save it.
 	OwnOnly bool
 }
 
-// The words that are no bookmarks. Counts have a prefix.
+// The words that aren't bookmarks. Package tally parses those that begin with countPrefix.
 const (
 	changedWord = "changed" // follows an ID
 	allowedWord = "allowed" // likewise
@@ -32,7 +33,7 @@ const (
 	countPrefix = "#"
 )
 
-// String returns the words.
+// String returns the stored form, which leaves out OwnOnly.
 func (b Bookmarks) String() string {
 	var words []string
 	for _, m := range b.Marks {

@@ -9,12 +9,13 @@ import (
 // of each. More lanes shuffle better, and let more ranks read their own files. The choice must not
 // depend on the number of ranks, or the rows would.
 const (
-	usualLanes   = 64  // for one stream at most, unless its packed batches are very large
-	mixtureLanes = 256 // for all streams of a mixture, by their weights
-	fewLanes     = 8   // which even a stream with a small weight may have
+	usualLanes   = 64  // the limit for one stream: see mostLanes
+	mixtureLanes = 256 // the streams of a mixture share this limit by their weights
+	fewLanes     = 8   // the limit for a stream with a small weight
 )
 
-// mostLanes returns the limit for one stream. Packed rows are so long that a rank has few of them.
+// mostLanes returns the limit for the lanes of one stream. A rank has few packed rows in a batch,
+// so a large global batch of them means many ranks, and these need more lanes.
 func (d Data) mostLanes() int {
 	if d.Set.Packed() {
 		return min(max(usualLanes, d.Global/8), stream.MaxLanes)
@@ -39,8 +40,9 @@ func (d Data) lanes(source view.Source, slots int) int {
 	return stream.ChooseLanes(s.Files(), slots, min(d.mostLanes(), share))
 }
 
-// chooseSlots returns State.Slots. It is the largest divisor of the global batch within the limit for
-// lanes, if each lane then has whole slots. One slot keeps the stored order.
+// chooseSlots returns State.Slots: the largest divisor of the global batch up to mostLanes, or 1
+// for the order "sequential". If the lanes of some stream don't divide that number, each row of the
+// global batch is a slot instead.
 func chooseSlots(d Data) int {
 	slots := min(d.Global, d.mostLanes())
 	if d.Order == "sequential" {

@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// listing stands for the names and sizes of any number of files, in a few cells. It is an invertible
+// listing is a fingerprint of the names and sizes of any number of files. It is an invertible
 // Bloom table (Goodrich and Mitzenmacher, 2011): each file belongs to three cells, and a cell is the
 // XOR of the records of its files. The difference of two listings names the files that only one of
 // them has, even those that are gone, if they are fewer than about half the cells.
@@ -74,7 +74,7 @@ func newListing(files []shards.StreamFile, cells int) *listing {
 	return l
 }
 
-// commonFolder returns the start that the names of all files have, up to a slash.
+// commonFolder returns the longest prefix of all names that ends with a slash, or "".
 func commonFolder(files []shards.StreamFile) string {
 	folder, _ := path.Split(files[0].Name)
 	for _, f := range files {
@@ -85,7 +85,7 @@ func commonFolder(files []shards.StreamFile) string {
 	return folder
 }
 
-// within returns some files with their names from a folder on.
+// within returns some files with names that are relative to a folder.
 func within(folder string, files []shards.StreamFile) []shards.StreamFile {
 	files = slices.Clone(files)
 	for i, f := range files {
@@ -98,7 +98,8 @@ func within(folder string, files []shards.StreamFile) []shards.StreamFile {
 	return files
 }
 
-// folderOf returns the folder among some files that stands for the listing's.
+// folderOf returns the prefix of the present names that corresponds to the listing's Folder. It
+// differs from Folder if the files are now named from another root.
 func (l *listing) folderOf(files []shards.StreamFile) string {
 	common := commonFolder(files)
 	inFolder := func(f shards.StreamFile) bool { return strings.HasPrefix(f.Name, l.Folder) }
@@ -156,7 +157,8 @@ func (l *listing) compare(files []shards.StreamFile) (d difference) {
 	return d
 }
 
-// peel takes files out of some cells while one of them has a single file, and returns these by name.
+// peel decodes the difference of two listings. As long as some cell has the record of a single
+// file, it removes that file from all its cells. It returns the removed files, sorted by name.
 func peel(cells [][]byte) (files []shards.StreamFile) {
 	for i := 0; i < len(cells) && len(files) < len(cells); i++ {
 		if len(cells[i]) <= recordHead {
@@ -196,7 +198,7 @@ func (d difference) String() string {
 	return strings.Join(append(all, d.others...), "; ")
 }
 
-// withRemoved returns some files, and those that were removed in their places by name.
+// withRemoved returns some files with the removed ones inserted in the order of their names.
 func (d difference) withRemoved(files []shards.StreamFile) []shards.StreamFile {
 	files = slices.Clone(files)
 	for _, gone := range d.removed {

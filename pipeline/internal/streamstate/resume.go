@@ -10,15 +10,16 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Next is how a run goes on.
+// Next is the result of [State.Continue].
 type Next struct {
 	Run
 	At       runstate.EpochPosition // its Position is the next step times the new global batch
-	Changes  []string               // that the user has to allow
+	Changes  []string               // descriptions of the differences that need Config.AllowChanges
 	Warnings []string
 }
 
-// Continue returns the run that goes on from a cursor with this state.
+// Continue returns the run that goes on from a cursor with the present data. s is the state of that
+// cursor, and doesn't change.
 func (s State) Continue(d Data, c sampler.Cursor) (Next, error) {
 	n := Next{Run: Run{State: s}}
 	n.Sources = slices.Clone(s.Sources)
@@ -42,7 +43,8 @@ func (s State) Continue(d Data, c sampler.Cursor) (Next, error) {
 	return n, nil
 }
 
-// position returns the epoch of a cursor with this state, and the position in it.
+// position returns the epoch of a cursor with this state, and the number of its rows before the
+// cursor's step. After the last step, that is position 0 of the next epoch.
 func (s State) position(c sampler.Cursor) ([2]int, error) {
 	last := s.last()
 	at := last.Position(cmp.Or(last.Global, c.Global), c.Epoch, c.Step)
@@ -58,7 +60,8 @@ func (s State) position(c sampler.Cursor) ([2]int, error) {
 	return at, nil
 }
 
-// mix returns the choices of a stage, which had a State.Length.
+// mix returns the weights of a stage for a comparison. length is the State.Length that goes with
+// it.
 func (s State) mix(stage sampler.EndlessStage, length int) runstate.Mix {
 	m := runstate.Mix{Weights: s.weights(stage), Length: cmp.Or(length, -1)}
 	for id, source := range s.Sources {
@@ -72,8 +75,9 @@ func (s State) weights(stage sampler.EndlessStage) []int {
 	return append(slices.Clip(stage.Weights), make([]int, len(s.Sources)-len(stage.Weights))...)
 }
 
-// goOn begins the next stage at a position, unless the last one can go on. It returns the position of
-// the next step.
+// goOn ends the last stage at a position and appends next, unless the last stage also suits the
+// present data and global batch. changed says that the weights or the length differ. It returns the
+// position of the next step.
 func (n *Next) goOn(d Data, tail sampler.Tail, next sampler.EndlessStage, at [2]int, changed bool) [2]int {
 	last := n.last()
 	changed = changed || next.Length != last.Length
@@ -81,13 +85,13 @@ func (n *Next) goOn(d Data, tail sampler.Tail, next sampler.EndlessStage, at [2]
 		return at
 	}
 	if last.Global > 0 && last.From == at && len(n.Stages) > 1 && n.Stages[len(n.Stages)-2].To[0] == at[0] {
-		// No step has had that batch, so the run goes on as if it had never been asked for.
+		// The last stage was added for a global batch with which no step was taken. Undo it.
 		n.Stages = n.Stages[:len(n.Stages)-1]
 		before := &n.Stages[len(n.Stages)-1]
 		at, before.To = before.To, [2]int{}
 		return n.goOn(d, tail, next, at, !slices.Equal(n.weights(*before), next.Weights))
 	}
-	end := next.Length
+	end := next.Length // of the rows that are read in an epoch
 	if tail == sampler.Drop && last.Global == 0 {
 		end -= next.Length % d.Global % max(1, d.World)
 	}
@@ -104,16 +108,17 @@ func (n *Next) goOn(d Data, tail sampler.Tail, next sampler.EndlessStage, at [2]
 	}
 	last.To = at
 	n.Stages = n.Stages[:len(n.Stages)-1]
-	if last.To != last.From {
+	if last.To != last.From { // an empty stage is dropped
 		n.Stages = append(n.Stages, last)
 	}
 	n.Stages = append(n.Stages, next)
 	return next.From
 }
 
-// firstRow returns the position from which another global batch counts its steps. If the last step
-// of an epoch may be dropped, or is cut into batches, it must have the same size in all epochs. So the
-// position is rounded up to a whole step. That skips no row: it only ends this epoch earlier.
+// firstRow returns the position at which a stage with a new global batch begins. If the last step
+// of an epoch may be dropped or is split into batches, it must have the same size in all epochs. So
+// the position is then rounded up to a whole step. That skips no row of a lane: it only ends this
+// epoch earlier.
 func (d Data) firstRow(tail sampler.Tail, position int) int {
 	keepsLastStep := d.DropLast || d.Accumulates || tail == sampler.Drop
 	if d.Set.Endless() || !keepsLastStep {

@@ -14,30 +14,32 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Source is a stream, or a data set beside streams.
+// Source is the stored description of a stream, or of a counted data set that is mixed with
+// streams.
 type Source struct {
 	Name  string `json:"name,omitempty"`
-	Path  string `json:"path"`  // is short, and only helps to find a source that has no name
-	Facts string `json:"facts"` // must stay the same
+	Path  string `json:"path"`  // a short form, for finding a source that has no name
+	Facts string `json:"facts"` // its settings, of which only the packed length may change
 
 	Lanes   int      `json:"lanes,omitempty"` // of a stream
 	Listing *listing `json:"listing,omitempty"`
 
-	// The first format lacks these fields of a stream.
+	// The format stream/1 lacks these fields of a stream.
 	FullRows    bool `json:"full_rows,omitempty"`    // see stream.Order
 	FirstLength int  `json:"first_length,omitempty"` // of its packed rows, if that has changed
-	// Resized has the size in the listing and the present size of each file that was replaced. Files
-	// are dealt by the first, so that no other file moves.
+	// Resized has two sizes for each file that was replaced: the one in Listing, and the present one.
+	// The deal keeps using the first, so that no file moves to another group.
 	Resized map[string][2]int64 `json:"resized,omitempty"`
 
 	AutoLanes []int `json:"auto,omitempty"` // of a data set: see runstate.Data.OrderWith
 }
 
-// hasNewRules reports whether format 1 would give the source other rows.
+// hasNewRules reports whether the source needs the format stream/2. A release that ignores the new
+// fields would give it other rows.
 func (s Source) hasNewRules() bool { return s.FullRows || s.HasChanged() }
 
-// HasChanged reports whether a stream has had another packed length or another file. Only bookmarks
-// tell of another transform.
+// HasChanged reports whether the packed length of a stream has changed, or a file was replaced. A
+// new transform doesn't show here, but only when a lane is compared with its bookmarks.
 func (s Source) HasChanged() bool { return s.FirstLength > 0 || len(s.Resized) > 0 }
 
 // firstLength returns the packed length with which a stream began, or 0.
@@ -73,7 +75,8 @@ func (r *Run) add(d Data, source view.Source) (err error) {
 
 func pathOf(source view.Source) string { return source.Paths()[0] }
 
-// alone returns a data set of the mixture, with the options that order it.
+// alone returns the runstate.Data that orders one counted data set of the mixture. That order has a
+// position for each slot, so the slots are its global batch.
 func (d Data) alone(source view.Source, slots int) runstate.Data {
 	return runstate.Data{Set: source.Set, Order: d.Order, Global: slots, World: min(d.World, slots)}
 }
@@ -91,14 +94,17 @@ func (d Data) facts(source view.Source, slots int, autoLanes []int) (string, err
 	return facts, nil
 }
 
-// matchSources finds the sources of the data among those of the run, and adds the others.
+// matchSources finds the ID of each present source, checks the known sources, and adds the new
+// ones. It tries these rules in turn: the same name; then, if one of the two has no name, the same
+// path and data, the same data, or the same path; and last, if neither has a name, a position in
+// the mixture that equals the ID.
 func (n *Next) matchSources(d Data) error {
 	sources := d.Sources()
 	ids := slices.Repeat([]int{-1}, len(sources))
 	oneUnnamed := func(i, id int) bool { return sources[i].Name == "" || n.Sources[id].Name == "" }
 	samePath := func(i, id int) bool { return oneUnnamed(i, id) && pathOf(sources[i]) == n.Sources[id].Path }
 	sameData := func(i, id int) bool { return oneUnnamed(i, id) && n.hasData(d, sources[i], id) }
-	for _, same := range []func(i, id int) bool{ // the surest sign first
+	for _, same := range []func(i, id int) bool{
 		func(i, id int) bool { return sources[i].Name != "" && sources[i].Name == n.Sources[id].Name },
 		func(i, id int) bool { return samePath(i, id) && sameData(i, id) },
 		sameData,
@@ -137,7 +143,7 @@ func (n *Next) hasData(d Data, source view.Source, id int) bool {
 	return facts == saved.Facts
 }
 
-// keep goes on with a source that the run has had.
+// keep checks that a present source can go on as the saved source id, and adds its part.
 func (n *Next) keep(d Data, source view.Source, id int) error {
 	saved := &n.Sources[id]
 	saved.Name = cmp.Or(source.Name, saved.Name)
@@ -180,7 +186,9 @@ func (n *Next) keepFacts(source view.Source, saved *Source, facts string) error 
 	return nil
 }
 
-// keepFiles returns the files of a stream as the run has dealt them, or fails if too many differ.
+// keepFiles returns the files of a stream as the run first dealt them: with the lost ones, and with
+// the old sizes of replaced ones. It notes replaced files as changes. It fails if there are new
+// files, or more lost ones than Options.SkipBad allows.
 func (n *Next) keepFiles(source view.Source, saved *Source, files []shards.StreamFile) ([]shards.StreamFile, error) {
 	resized := map[string][2]int64{}
 	maps.Copy(resized, saved.Resized)

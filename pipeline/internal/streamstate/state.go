@@ -1,6 +1,3 @@
-// Package streamstate records what a run with streams has chosen, and how it has changed: its
-// slots, the lanes and the files of each source, and its stages. With the seed, that gives the order.
-// It is to such runs what package runstate is to those whose rows are all counted.
 package streamstate
 
 import (
@@ -35,17 +32,18 @@ func (s State) prefix() string {
 	return format1
 }
 
-// State is the same on all ranks.
+// State is the choices and the history of a run. It is the same on all ranks, and its JSON is a
+// stored format.
 type State struct {
 	Slots   int                    `json:"slots"`
-	Length  int                    `json:"length,omitempty"` // of an epoch, as it was given; 0 if that doesn't end
+	Length  int                    `json:"length,omitempty"` // of an epoch, before DropLast; 0 if it is endless
 	Sources []Source               `json:"sources"`          // all that the run has had; their indices are their IDs
 	Stages  []sampler.EndlessStage `json:"stages"`
 }
 
 func (s State) last() sampler.EndlessStage { return s.Stages[len(s.Stages)-1] }
 
-// Data is what a pipeline reads.
+// Data is what a pipeline reads now, with the options that order it.
 type Data struct {
 	runstate.Data
 	DropLast bool
@@ -87,8 +85,9 @@ func (d Data) length() int {
 	return d.Set.Len()
 }
 
-// stage returns the stage for the parts of the run. With DropLast, an epoch ends with its last whole
-// step, and the next one has the rows that follow.
+// stage returns a stage with the present weights and length, and without a position. With DropLast,
+// it rounds the length down to whole steps. The rows that follow belong to the next epoch, so none
+// is lost.
 func (r *Run) stage(d Data) sampler.EndlessStage {
 	s := sampler.EndlessStage{Length: d.Set.Len(), Weights: make([]int, len(r.Sources))}
 	if d.DropLast && !d.Set.Endless() && s.Length >= d.Global {

@@ -8,17 +8,18 @@ import (
 	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
-// The words of view.Set.Facts and sampler.Order.String are stored formats. This file parses them, and
-// the rest of the package compares the results. Each result keeps its text, and is stored as that.
+// A cursor describes data and orders in text: see view.Set.Facts and sampler.Order.String. These
+// texts are stored formats. This file parses them into structs, which the rest of the package
+// compares. Each struct keeps its text, and is stored as that text again.
 
 // Fact is one of view.Set.Facts, such as "source 1: 60000 rows".
 type Fact struct {
 	text   string
-	source string // the prefix that names a part of a part, such as "source 1: source 0: ", or ""
+	source string // the prefix that names a nested source, such as "source 1: source 0: ", or ""
 	kind   kind
 	count  int    // of a table, orderedRows, an epochLength or a packedLength
 	shares string // of mixtureWeights
-	rule   string // the text without what follows from the rows
+	rule   string // the text without the counts and checksums that appended rows change
 }
 
 type kind int
@@ -153,8 +154,8 @@ type Order struct {
 	text    string
 	Family  string // its name, without "-evenly"
 	Samples int    // the number with which its arguments begin, or -1
-	Global  int    // the batch that it streams for, also in a part; or 0
-	base    string // the text without the global batch, and the lanes that go with that
+	Global  int    // the global batch of a streaming order, which may be nested in it; or 0
+	base    string // the text without the global batch and the lanes
 }
 
 var (

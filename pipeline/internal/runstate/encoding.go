@@ -12,16 +12,17 @@ import (
 )
 
 const (
-	recordName = "course/"
+	recordName = "course/"         // the stored name of a State
 	record     = recordName + "1 " // JSON follows
 )
 
-// Text returns sampler.Distributed.Data for the run state of a set.
-func (c State) Text(set *view.Set) string {
-	if !c.needsRecord() {
+// Text returns sampler.Distributed.Data, which a cursor has after " over ". That is the state as
+// JSON if necessary, and otherwise the description of the set.
+func (s State) Text(set *view.Set) string {
+	if !s.needsRecord() {
 		return set.Describe()
 	}
-	text, _ := json.Marshal(c) // it has only text and integers
+	text, _ := json.Marshal(s) // it has only text and integers
 	return record + string(text)
 }
 
@@ -61,34 +62,35 @@ func tooNew(what string) error {
 var ErrUnknown = errors.New("the cursor has an unknown order")
 
 // Parse returns the run state of a sampler.Cursor.Order.
-func Parse(cursorOrder string) (c State, err error) {
+func Parse(cursorOrder string) (s State, err error) {
 	order, data, _ := strings.Cut(cursorOrder, " over ")
 	if !IsRecorded(cursorOrder) {
 		return parseDescription(order, data)
 	}
 	decoder := json.NewDecoder(strings.NewReader(strings.TrimPrefix(data, record)))
 	decoder.DisallowUnknownFields()
-	if err = decoder.Decode(&c); err == nil {
-		err = c.check()
+	if err = decoder.Decode(&s); err == nil {
+		err = s.check()
 	}
 	if err != nil {
 		return State{}, fmt.Errorf("sampler: the cursor is damaged, or from a later version of shardfeed: %w", err)
 	}
-	return c, nil
+	return s, nil
 }
 
-// check fails if the run state refers to what it doesn't have. Package sampler checks the rest.
-func (c State) check() error {
-	if len(c.Stages) == 0 {
+// check fails if a stage is malformed or refers to an unknown source. Package sampler checks the
+// weights and positions.
+func (s State) check() error {
+	if len(s.Stages) == 0 {
 		return errors.New("it has no stage")
 	}
-	for i, stage := range c.Stages {
+	for i, stage := range s.Stages {
 		if stage.Length < 0 || len(stage.Parts) == 0 || stage.Alone && (i > 0 || len(stage.Parts) > 1) {
 			return fmt.Errorf("stage %d has the length %d and %d sources", i, stage.Length, len(stage.Parts))
 		}
 		seen := map[int]bool{}
 		for _, part := range stage.Parts {
-			if part.ID >= len(c.Sources) || seen[part.ID] {
+			if part.ID >= len(s.Sources) || seen[part.ID] {
 				return fmt.Errorf("stage %d has source %d, which is unknown or comes twice", i, part.ID)
 			}
 			seen[part.ID] = true

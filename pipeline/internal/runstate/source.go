@@ -11,15 +11,15 @@ import (
 
 const asNewSource = "keep it to its old files, and add the new ones to a mixture as a new source"
 
-// keep fails unless today's source i is the saved source with an ID, which may have grown. It
-// updates the run state.
-func (m *change) keep(i, id int) error {
-	then, now, set := m.Sources[id], m.now.Sources[i], m.sources[i].Set
+// keep checks that the present source i has the rows of the saved source id, and perhaps appended
+// ones. It updates that source in the result.
+func (c *comparison) keep(i, id int) error {
+	then, now, set := c.Sources[id], c.now.Sources[i], c.sources[i].Set
 	if now.Name != "" {
 		then.Name = now.Name
 	}
 	label, rows := then.label(id), set.Rows()
-	if err := m.checkPaths(id, then, now); err != nil {
+	if err := c.checkPaths(id, then, now); err != nil {
 		return err
 	}
 	moved := then.Paths != nil && !slices.Equal(then.Paths, now.Paths)
@@ -28,27 +28,28 @@ func (m *change) keep(i, id int) error {
 		if moved || otherFiles {
 			return fmt.Errorf("%s has other rows, in files that don't begin with its old ones: it had [%s], and has [%s]: %s", label, then.text(), now.text(), asNewSource)
 		}
-		if err := m.checkGrowth(label, then, now, m.at.Position > 0 && m.saved.last().index(id) >= 0); err != nil {
+		midway := c.at.Position > 0 && c.saved.last().index(id) >= 0
+		if err := c.checkGrowth(label, then, now, midway); err != nil {
 			return err
 		}
 		if len(now.Facts) > 1 {
 			return fmt.Errorf("%s has grown, and in a mixture only plain files may: it had [%s], and has [%s]: %s", label, then.text(), now.text(), asNewSource)
 		}
 		rows = then.Facts[0].count
-		then.Grown = append(slices.Clip(then.Grown), Growth{len(m.Stages), rows})
+		then.Grown = append(slices.Clip(then.Grown), Growth{len(c.Stages), rows})
 		if then.Files == (Listing{}) {
-			m.warn("%s has grown, and its first %d rows are taken for the old ones: if a new file sorts before an old one, rows will come again early", label, rows)
+			c.warn("%s has grown, and its first %d rows are taken for the old ones: if a new file sorts before an old one, rows will come again early", label, rows)
 		}
 	} else if moved && otherFiles {
 		return fmt.Errorf("%s has other rows: it had the files of %s, and has others, of %s: give other data another name", label, strings.Join(then.Paths, ", "), strings.Join(now.Paths, ", "))
 	} else if otherFiles {
-		m.warn("%s has other files than when the position was saved, and goes on as if they had the same rows", label)
+		c.warn("%s has other files than when the position was saved, and goes on as if they had the same rows", label)
 	}
-	m.notePaths(label, then, now)
+	c.notePaths(label, then, now)
 	if then.Order != (Order{}) {
-		order, err := m.data.orderOf(set, rows, m.saved.latestPart(id).Lanes)
+		order, err := c.data.orderOf(set, rows, c.saved.latestPart(id).Lanes)
 		if err == nil {
-			err = m.checkOrder(label, then.Order, order)
+			err = c.checkOrder(label, then.Order, order)
 		}
 		if err != nil {
 			return err
@@ -58,7 +59,7 @@ func (m *change) keep(i, id int) error {
 	if now.Files != (Listing{}) {
 		then.Files = now.Files
 	}
-	m.Sources[id] = then
+	c.Sources[id] = then
 	return nil
 }
 
@@ -71,25 +72,25 @@ func (s Source) text() string {
 	return strings.Join(texts, "; ")
 }
 
-// checkPaths fails if a source has the paths of another one.
-func (m *change) checkPaths(id int, then, now Source) error {
+// checkPaths fails if the paths show that two sources have been mixed up.
+func (c *comparison) checkPaths(id int, then, now Source) error {
 	if then.Paths == nil || slices.Equal(then.Paths, now.Paths) {
 		return nil
 	}
 	paths := strings.Join(now.Paths, ", ")
-	if other := slices.IndexFunc(m.saved.Sources, func(s Source) bool { return slices.Equal(s.Paths, now.Paths) }); other >= 0 {
-		return fmt.Errorf("%s has the data of %s, since the sources are in the order %s: keep them in their old order, or each under its name", then.label(id), m.saved.Sources[other].label(other), m.now.firstPaths())
+	if other := slices.IndexFunc(c.saved.Sources, func(s Source) bool { return slices.Equal(s.Paths, now.Paths) }); other >= 0 {
+		return fmt.Errorf("%s has the data of %s, since the sources are in the order %s: keep them in their old order, or each under its name", then.label(id), c.saved.Sources[other].label(other), c.now.firstPaths())
 	}
-	if i := slices.IndexFunc(m.now.Sources, func(s Source) bool { return slices.Equal(s.Paths, then.Paths) }); i >= 0 {
-		return fmt.Errorf("the data of %s is now %s, and %s has its place: keep the sources in their order, or each under its name, and add new ones at the end", then.label(id), m.now.Sources[i].label(i), paths)
+	if i := slices.IndexFunc(c.now.Sources, func(s Source) bool { return slices.Equal(s.Paths, then.Paths) }); i >= 0 {
+		return fmt.Errorf("the data of %s is now %s, and %s has its place: keep the sources in their order, or each under its name, and add new ones at the end", then.label(id), c.now.Sources[i].label(i), paths)
 	}
 	return nil
 }
 
 // firstPaths lists the paths of the first few sources.
-func (c State) firstPaths() string {
+func (s State) firstPaths() string {
 	var paths []string
-	for _, source := range c.Sources {
+	for _, source := range s.Sources {
 		paths = append(paths, source.Paths...)
 	}
 	if len(paths) > 8 {
@@ -98,21 +99,22 @@ func (c State) firstPaths() string {
 	return strings.Join(paths, ", ")
 }
 
-// notePaths warns if a source has other paths. Data may move.
-func (m *change) notePaths(label string, then, now Source) {
-	if len(then.Paths) > 0 && !slices.Equal(then.Paths, now.Paths) && (len(m.now.Sources) > 1 || len(now.Paths) > 1) {
-		m.warn("the position was saved with %s in %s, and goes on with %s, which has the same size", label, strings.Join(then.Paths, ", "), strings.Join(now.Paths, ", "))
+// notePaths warns if one of several tables has another path. That is no error, since data may move.
+func (c *comparison) notePaths(label string, then, now Source) {
+	if len(then.Paths) > 0 && !slices.Equal(then.Paths, now.Paths) && (len(c.now.Sources) > 1 || len(now.Paths) > 1) {
+		c.warn("the position was saved with %s in %s, and goes on with %s, which has the same size", label, strings.Join(then.Paths, ", "), strings.Join(now.Paths, ", "))
 	}
 }
 
-// checkGrowth fails unless a source with other facts has only got more rows, and no operation goes by
-// their numbers. It also fails if the run is midway through an epoch that has the source.
-func (m *change) checkGrowth(label string, then, now Source, midway bool) error {
+// checkGrowth examines a source whose facts differ. It notes a change if rows were appended and
+// nothing else differs, and otherwise it fails. It also fails if a selection or weights refer to
+// the rows by index, or if the run is midway through an epoch that reads the source.
+func (c *comparison) checkGrowth(label string, then, now Source, midway bool) error {
 	differs := fmt.Errorf("%s has other rows: it had [%s], and has [%s]: %w", label, then.text(), now.text(), ErrOther)
 	if len(then.Facts) != len(now.Facts) {
 		return differs
 	}
-	added, moves, same := 0, m.data.Selected, true
+	added, moves, same := 0, c.data.Selected, true
 	for i, fact := range now.Facts {
 		before := then.Facts[i]
 		if fact.kind == table && before.kind == table && fact.source == before.source && fact.count > before.count {
@@ -135,7 +137,7 @@ func (m *change) checkGrowth(label string, then, now Source, midway bool) error 
 	if midway {
 		return fault.Optionf("%s, which Config.AllowChanges accepts only between epochs: until this one ends, %s", growth, asNewSource)
 	}
-	m.note("%s: it had [%s], and has [%s]", growth, then.text(), now.text())
+	c.note("%s: it had [%s], and has [%s]", growth, then.text(), now.text())
 	return nil
 }
 
@@ -146,14 +148,15 @@ func (s Source) usesRowIndices(table Fact) bool {
 	})
 }
 
-// checkOrder fails if the order of a source has changed. Between epochs, its global batch may.
-func (m *change) checkOrder(label string, then, now Order) error {
+// checkOrder fails if the order of a source has changed. It accepts an order that differs only
+// because of a new global batch, but only between epochs.
+func (c *comparison) checkOrder(label string, then, now Order) error {
 	switch {
 	case then == now:
 		return nil
-	case then.base != now.base || then.Global == m.data.Global:
+	case then.base != now.base || then.Global == c.data.Global:
 		return otherOrder(label, then, now)
-	case m.at.Position > 0:
+	case c.at.Position > 0:
 		return errors.New("the order depends on the global batch, which has changed: keep it until the epoch ends")
 	}
 	return nil

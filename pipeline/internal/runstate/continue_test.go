@@ -1,0 +1,136 @@
+package runstate
+
+import (
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+)
+
+func TestContinue(t *testing.T) {
+	web, code, math := files(t, "web", 6), files(t, "code", 4), files(t, "math", 2)
+	grown := files(t, "web", 8)
+	named := mixture(t, 8, web, code)
+	nameless := mixture(t, 8, unnamed(web), unnamed(code))
+	shuffled := named
+	shuffled.Order = "shuffled"
+	selected := alone(grown)
+	selected.Selected = true
+	start, midway, between := EpochPosition{}, EpochPosition{Position: 4}, EpochPosition{Epoch: 1}
+	for _, c := range []struct {
+		name      string
+		then, now Data
+		at        EpochPosition
+		stages    int    // 0 if Continue fails
+		want      string // a part of the changes or of the error
+	}{
+		{"no change", named, named, midway, 1, ""},
+		{"the same ratio", named, mixture(t, 8, weighted(web, 5), weighted(code, 5)), midway, 1, ""},
+		{"sources get names", nameless, named, midway, 1, ""},
+		{"weights", named, mixture(t, 8, weighted(web, 3), code), midway, 2, "has the weights [0.75 0.25]"},
+		{"weights at the start", named, mixture(t, 8, weighted(web, 3), code), start, 1, "has the weights"},
+		{"length", named, mixture(t, 12, web, code), midway, 2, "the epoch length was 8, and is 12"},
+		{"added", named, mixture(t, 8, math, web, code), midway, 2, `source "math" is added`},
+		{"removed", named, mixture(t, 8, code), midway, 2, `source "web" is removed`},
+		{"swapped", named, mixture(t, 8, code, web), midway, 2, "in another order"},
+		{"a first mixture", alone(web), named, midway, 2, "that was no mixture"},
+		{"grown", named, mixture(t, 8, grown, code), between, 2, `source "web" has 2 more rows`},
+		{"grown without a mixture", alone(web), alone(grown), between, 1, "the data has 2 more rows"},
+
+		{"grown midway", named, mixture(t, 8, grown, code), midway, 0, "only between epochs"},
+		{"grown under a selection", alone(web), selected, between, 0, "would move"},
+		{"shrunk", named, mixture(t, 8, files(t, "web", 4), code), between, 0, "has other rows"},
+		{"removed without names", nameless, mixture(t, 8, unnamed(web)), midway, 0, "only be added at the end"},
+		{"swapped without names", nameless, mixture(t, 8, unnamed(code), unnamed(web)), midway, 0, "keep them in their old order"},
+		{"another order", named, shuffled, between, 0, "had the order sequential/1(6), now keyed/1(6)"},
+		{"no more mixture", named, alone(web), between, 0, "that was a mixture"},
+	} {
+		next, err := begin(t, c.then).saved(t).Continue(c.now, c.at)
+		got, stages := strings.Join(next.Changes, "; "), len(next.Stages)
+		if err != nil {
+			got, stages = err.Error(), 0
+		}
+		if stages != c.stages || !strings.Contains(got, c.want) || c.want == "" && got != "" {
+			t.Errorf("%s: got %d stages and %q, want %d and %q", c.name, stages, got, c.stages, c.want)
+		}
+	}
+}
+
+func TestNestedMixtureKeepsItsLanes(t *testing.T) {
+	text := view.Source{Set: mixture(t, 16, files(t, "web", 96), files(t, "books", 96)).Set, Name: "text"}
+	code := files(t, "code", 96)
+	data := func(textWeight, codeWeight int) Data {
+		set := mixture(t, 64, weighted(text, textWeight), weighted(code, codeWeight)).Set
+		return Data{Set: set, Order: Auto, Global: 16, World: 1}
+	}
+	first := begin(t, data(7, 1))
+	second := first.resume(t, data(1, 7), EpochPosition{Position: 16})
+	for _, c := range []struct {
+		name       string
+		stage      Stage
+		text, code []int
+	}{
+		{"the first stage", first.last(), []int{7, 7}, []int{2}},
+		{"a new run", begin(t, data(1, 7)).last(), []int{1, 1}, []int{14}},
+		{"the second stage", second.last(), []int{7, 7}, []int{14}},
+	} {
+		if parts := c.stage.Parts; !slices.Equal(parts[0].Lanes, c.text) || !slices.Equal(parts[1].Lanes, c.code) {
+			t.Errorf("%s has the parts %+v, want the lanes %v and %v", c.name, parts, c.text, c.code)
+		}
+	}
+}
+
+// However the mixture changes, each source gives its rows in their order, again and again.
+func TestSourcesGoOnThroughRandomStages(t *testing.T) {
+	const length = 12
+	sources := []view.Source{files(t, "a", 6), files(t, "b", 4), files(t, "c", 9)}
+	for seed := range uint64(20) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		randomMixture := func() Data {
+			var some []view.Source
+			for _, i := range random.Perm(3)[:1+random.IntN(3)] {
+				some = append(some, weighted(sources[i], 1+random.IntN(4)))
+			}
+			return mixture(t, length, some...)
+		}
+		r := begin(t, randomMixture())
+		given := make([]int, len(sources))
+		for position := 0; position < 5*length; position += 4 {
+			at := EpochPosition{Epoch: position / length, Position: position % length}
+			if random.IntN(2) == 0 {
+				r = r.resume(t, randomMixture(), at)
+			}
+			for _, got := range strings.Fields(r.rows(at.Epoch, at.Position, at.Position+4)) {
+				i := got[0] - 'a'
+				if want := sources[i].Name + strconv.Itoa(given[i]%sources[i].Rows()); got != want {
+					t.Fatalf("seed %d: the step at %+v has %s, want %s", seed, at, got, want)
+				}
+				given[i]++
+			}
+		}
+	}
+}
+
+func TestRefusedCursors(t *testing.T) {
+	const prefix = `keyed/1(6) over course/1 {"sources":[{"facts":["6 rows"]}],`
+	for order, want := range map[string]string{
+		`keyed/2(6)`:                                   "the order keyed/2",
+		`keyed/1(6) over course/2 {}`:                  `the format "course/2"`,
+		`my own order`:                                 "unknown order",
+		prefix + `"stages":[]}`:                        "it has no stage",
+		prefix + `"stages":[{"parts":[[1,1]]}]}`:       "source 1, which is unknown",
+		prefix + `"stages":[{"parts":[[0,-1]]}]}`:      "the part [0 -1]",
+		prefix + `"stages":[{"parts":[[0,1]],"x":1}]}`: "unknown field",
+	} {
+		err := CheckVersion(order)
+		if err == nil {
+			_, err = Parse(order)
+		}
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got the error %v, want %q", order, err, want)
+		}
+	}
+}

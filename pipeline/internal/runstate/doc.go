@@ -1,0 +1,85 @@
+// Package runstate records what a resume needs beyond the options: the chosen lanes, and past
+// changes of the mixture. It also decides whether a saved run may go on with the data that a
+// pipeline has now. It serves runs whose rows are all counted. Package streamstate does the same
+// for runs with a stream.
+//
+// # What a cursor holds
+//
+// A sampler.Cursor has the seed, the tail, the global batch size, an epoch and a step. It has no
+// rank, no number of ranks, and no position for each source: the order is a pure function, so all
+// of these are computed. What defines the order is in one text, Cursor.Order.
+//
+// For most runs, the options define the order, and that text only describes it and the data, so
+// that a resume notices a difference. An example is "keyed/1(60000)". If the sources have names,
+// the order is "streaming:auto", or the mixture has changed, the text goes on with " over course/1
+// " and a [State] as JSON. ("course/1" is the stored name of that format.) [State.Text] writes the
+// data's part of the text. [Parse] returns a State for either form: for the first, it reads the
+// description (description.go).
+//
+// A State has two lists. Sources has every source that the run has ever had, and its index there is
+// its ID. A source keeps its ID when others come and go, and the ID selects its seed. Stages has
+// the time spans of the run, each with fixed sources, weights, lanes and epoch length, and with the
+// position at which it began. A run without a mixture has one source and one stage.
+//
+// # Resuming
+//
+// pipeline.Pipeline.Resume leaves the work to a resumer (pipeline/resume.go). That takes a shortcut
+// if neither the cursor nor the pipeline has a State as JSON, and their descriptions match: it
+// keeps the order that it has. Otherwise, it takes three steps:
+//
+//   - [Parse] reads the saved State.
+//   - [State.Continue] (continue.go) compares it with the present [Data], and returns the State
+//     with which the run goes on. It also lists the changes, which Resume refuses without
+//     Config.AllowChanges.
+//   - [State.Build] (order.go) makes the sampler.Order of that State.
+//
+// The number of ranks comes in only after that, when sampler.Distributed deals the positions of
+// each step to the ranks. The run goes on at the position step × global batch of the same order, so
+// with the same global batch each step has the same rows on any number of ranks.
+//
+// One choice does depend on the ranks: the lanes of "streaming:auto" (package lanes). That is why
+// [Part] stores them, and Build uses the stored ones. For example, 24 rows in 12 files at a global
+// batch of 8 get 3 lanes on one rank, and 2 lanes on two ranks. A run that began on one rank keeps
+// its 3 lanes when it resumes on two.
+//
+// # Stages of a mixture
+//
+// Continue first finds the ID of each present source (match.go): by name if both mixtures have
+// names, and otherwise by position. It then checks that each known source still has its old rows
+// (source.go). If the weights, the epoch length or the sources differ, it appends a stage that
+// begins at the cursor's position. The earlier stages stay as they are. They are dropped only if
+// the run has read nothing yet, or if the program has set its position back to before the last
+// stage (State.upTo).
+//
+// Build hands all stages to sampler.Staged. That computes how many samples each stage has drawn
+// from each source, which takes only the stage's weights and extent, and not the files of sources
+// that were removed. Each source then goes on in its own order where it was. So no row of a source
+// repeats until all of its rows have come.
+//
+// For example, web has 6 rows, code has 4 and math has 2. They are read in their stored order, in
+// epochs of 8 samples:
+//
+//	stage  begins at            weights          samples
+//	0      epoch 0, position 0  web 1, code 1    web0 code0 code1 web1
+//	1      epoch 0, position 4  web 3, math 1    web2 math0 web3 web4
+//	2      epoch 1, position 0  web 1, code 1    code2 web5 web6 code3 code0 web7 web0 code1
+//
+// In stage 1, web goes on with row 2, and math gets the ID 2 and begins with row 0. In stage 2,
+// code returns under its name, and goes on with row 2. Before that stage, a file with two rows was
+// also appended to web. Its [Growth] records that it had 6 rows until stage 2, so Build can still
+// make the orders of the earlier stages. It reads its last old row and then the new ones before it
+// starts again. The stages are stored as follows, with each part as an ID and a weight:
+//
+//	[{"length":8,"parts":[[0,1],[1,1]]},
+//	 {"position":4,"length":8,"parts":[[0,3],[2,1]]},
+//	 {"epoch":1,"length":8,"parts":[[0,1],[1,1]]}]
+//
+// Continue fails for any difference that would move rows which were already read: fewer rows, other
+// files under an old name, another order, selection or packing, or appended rows under a selection.
+// A source that is being read may grow only between epochs. Without a mixture, growth needs no
+// stage, since epochs then don't depend on each other.
+//
+// With "streaming:auto", a new stage chooses new lanes for the new weights, and a source switches
+// to them when it has been read to its end. A mixture within the mixture keeps its lanes for good,
+// since its own sources don't end together.
+package runstate

@@ -1,0 +1,130 @@
+package runstate
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// files returns a source with two rows in each file. One with the same name and more rows is the
+// same source with appended files.
+func files(t *testing.T, name string, rows int) view.Source {
+	t.Helper()
+	dir := filepath.Join(t.TempDir(), name)
+	w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: 2})
+	if err != nil {
+		t.Fatal(err)
+	}
+	values := make([][]byte, rows)
+	for row := range values {
+		values[row] = []byte(name)
+	}
+	if err := errors.Join(w.Write(batch.Ragged("source", values)), w.Close()); err != nil {
+		t.Fatal(err)
+	}
+	set, err := view.Files(dir, shards.Options{Context: t.Context(), Warn: func(string) {}}, view.Copied)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { set.Close() })
+	return view.Source{Set: set, Name: name, Weight: 1}
+}
+
+func weighted(source view.Source, weight int) view.Source {
+	source.Weight = weight
+	return source
+}
+
+func unnamed(source view.Source) view.Source {
+	source.Name = ""
+	return source
+}
+
+// mixture returns a mixture with an epoch length, for one rank with a global batch of 4. Each source
+// is read in its stored order.
+func mixture(t *testing.T, length int, sources ...view.Source) Data {
+	t.Helper()
+	var sets []*view.Set
+	var names []string
+	var weights []float64
+	for _, source := range sources {
+		sets = append(sets, source.Set)
+		weights = append(weights, float64(source.Weight))
+		if source.Name != "" {
+			names = append(names, source.Name)
+		}
+	}
+	set, err := view.Mix(sets, names, weights, length)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return alone(view.Source{Set: set})
+}
+
+// alone is like mixture, for one source that isn't mixed.
+func alone(source view.Source) Data {
+	return Data{Set: source.Set, Order: "sequential", Global: 4, World: 1}
+}
+
+// run is what a pipeline makes from a State.
+type run struct {
+	Next
+	data    Data
+	sampler sampler.Distributed
+}
+
+func begin(t *testing.T, data Data) run {
+	t.Helper()
+	return build(t, Next{State: New(data)}, data)
+}
+
+func build(t *testing.T, next Next, data Data) run {
+	t.Helper()
+	order, err := next.Build(data)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return run{next, data, sampler.Distributed{Order: order, Global: data.Global, Data: next.Text(data.Set)}}
+}
+
+// saved returns the state as a resume finds it in a cursor.
+func (r run) saved(t *testing.T) State {
+	t.Helper()
+	state, err := Parse(r.sampler.Cursor(0, 0).Order)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return state
+}
+
+// resume returns the run that goes on from a position with some data.
+func (r run) resume(t *testing.T, data Data, at EpochPosition) run {
+	t.Helper()
+	next, err := r.saved(t).Continue(data, at)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return build(t, next, data)
+}
+
+// rows names the samples of an epoch from the position first to end-1. Row 2 of web is "web2".
+func (r run) rows(epoch, first, end int) string {
+	var all, names []string
+	for _, source := range r.data.Sources() {
+		for row := range source.Rows() {
+			all = append(all, fmt.Sprint(source.Name, row))
+		}
+	}
+	sampleAt := r.sampler.Order.Epoch(0, epoch)
+	for position := first; position < end; position++ {
+		names = append(names, all[sampleAt(position)])
+	}
+	return strings.Join(names, " ")
+}

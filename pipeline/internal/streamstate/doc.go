@@ -1,0 +1,68 @@
+// Package streamstate records what a resume needs beyond the options in a run with streams, and
+// decides whether such a run may go on with the data that a pipeline has now. Package stream
+// explains lanes, slots and bookmarks.
+//
+// # What a cursor holds
+//
+// sampler.Cursor.Order is "stream/1 " or "stream/2 ", followed by a [State] as JSON. It is the same
+// on all ranks, and with the seed it defines the order. It has:
+//
+//   - The number of slots, and the number of lanes of each stream (lanes.go). They are chosen once
+//     and don't depend on the number of ranks. They are stored because the choice does depend on
+//     the global batch and the weights, which may change.
+//   - Every source that the run has had, with the settings that must stay the same (sources.go). A
+//     source's index is its ID, which selects its seed. Counted data sets may be mixed with the
+//     streams.
+//   - For each stream, a fingerprint of the names and sizes of its files (listing.go). It is small
+//     for any number of files, and can still name a few that were lost or replaced.
+//   - The stages: the time spans with fixed weights and epoch length, and with one rule for how
+//     many rows a step takes from each slot (sampler.EndlessStage).
+//
+// sampler.Cursor.Bookmarks differs between ranks. It is a list of words (bookmarks.go): the
+// bookmarks of the rank's lanes, notes on the streams that have changed, and the counts of package
+// tally. Joining the cursors of all ranks joins their words.
+//
+// # Resuming
+//
+// pipeline.Pipeline.Resume comes to resumeStreams (pipeline/streamplan.go), which calls [Parse] and
+// then [State.Continue] (resume.go). Continue finds the ID of each present source, checks its
+// settings and files, and appends a stage if necessary. It lists the changes, which the pipeline
+// refuses without Config.AllowChanges. [Run.Order] then makes a sampler.Endless, whose method Deal
+// brings in the rank and the number of ranks. From the stages and the step, that computes how many
+// rows each lane has given. The pipeline hands these numbers and the bookmarks to the streams, as a
+// stream.Start.
+//
+// Another number of ranks needs no stage. Other weights, sources or lengths do. So does a global
+// batch that is no multiple of the slots or doesn't divide the position, but that isn't a change
+// that the user has to allow.
+//
+// For example, a stream with epochs of 40 rows begins at a global batch of 4, and gets 4 slots.
+// After 3 steps it is at position 12. At a global batch of 12, it goes on with step 1 and the same
+// State. At a global batch of 6, the slots must take turns in giving two rows, so the stages
+// become:
+//
+//	[{"rows":40,"weights":[1],"to":[0,12]},
+//	 {"global":6,"from":[0,12]}]
+//
+// # How it differs from runstate
+//
+// Package runstate has the same job for runs without a stream, and a run can't switch between the
+// two. Both have sources with IDs and a list of stages, and this package uses runstate to order
+// counted data sets, to parse facts and to describe changed weights. They differ because rows that
+// nobody has counted can't be found by arithmetic alone:
+//
+//   - runstate stores JSON only if it must, and its cursors are the same on all ranks. Here the
+//     JSON is always stored, and each rank adds its bookmarks.
+//   - runstate lets a source grow. Here new files are refused, since they would change the deal of
+//     the files to the lanes.
+//   - runstate needs a new global batch to divide the position. Here any global batch works at any
+//     step.
+//   - runstate matches sources by name, or else by position. Here a source without a name is also
+//     found by its files or its path: see matchSources.
+//   - In runstate, a position before the last stage reads what a new run would. Here it is an
+//     error.
+//   - For counted rows, an epoch has ended once only rows are left that DropLast or the tail drop
+//     (positionOf in pipeline/resume.go). Here the next epoch goes on where this one ends, so
+//     DropLast shortens the stage's epochs instead, and State.position only compares the step with
+//     that length.
+package streamstate

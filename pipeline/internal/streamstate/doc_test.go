@@ -1,0 +1,57 @@
+package streamstate
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
+	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This is the example of the package comment.
+func TestOtherGlobalBatch(t *testing.T) {
+	dir := t.TempDir()
+	for i := range 4 {
+		if err := os.WriteFile(filepath.Join(dir, fmt.Sprint(i, ".jsonl")), []byte(`{"id": 1}`), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	opts := shards.Options{Context: t.Context(), Warn: func(string) {}}
+	set, err := view.OpenStream(stream.Config{Path: dir, Options: opts}, 40, view.Copied)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer set.Close()
+	first, err := New(Data{Data: runstate.Data{Set: set, Global: 4, World: 1}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	cursor := sampler.Cursor{Order: first.text(), Global: 4, Step: 3}
+	saved, err := Parse(cursor.Order)
+	if err != nil {
+		t.Fatal(err)
+	}
+	const oneStage = `[{"rows":40,"weights":[1]}]`
+	for _, c := range []struct {
+		global, world, step int
+		stages              string
+	}{
+		{4, 2, 3, oneStage},
+		{12, 1, 1, oneStage},
+		{6, 1, 2, `[{"rows":40,"weights":[1],"to":[0,12]},{"global":6,"from":[0,12]}]`},
+	} {
+		next, err := saved.Continue(Data{Data: runstate.Data{Set: set, Global: c.global, World: c.world}}, cursor)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if next.Slots != 4 || next.At.Position != c.step*c.global || next.Changes != nil || !strings.HasSuffix(next.text(), c.stages+"}") {
+			t.Errorf("%+v: the run goes on at %+v with the changes %q and the state %s", c, next.At, next.Changes, next.text())
+		}
+	}
+}
