@@ -18,7 +18,8 @@ import (
 )
 
 // Stream is a data set that is read from first row to last, without counting or storing its rows.
-// It may be used by several goroutines.
+// It is no io.Reader, and it doesn't shuffle: pipeline.Stream builds on it for training. It may be
+// used by several goroutines.
 type Stream struct {
 	inner   *scan.Stream
 	files   []StreamFile
@@ -127,11 +128,11 @@ func openStream(path string, found *discover.Found, opts Options, cfg scan.Confi
 
 // inOrderOf returns the files in the order of their names.
 func inOrderOf(names []string, files []source.File) []source.File {
-	places := make(map[string]int, len(names))
+	positions := make(map[string]int, len(names))
 	for i, name := range names {
-		places[name] = i
+		positions[name] = i
 	}
-	return slices.SortedStableFunc(slices.Values(files), func(a, b source.File) int { return places[a.Name] - places[b.Name] })
+	return slices.SortedStableFunc(slices.Values(files), func(a, b source.File) int { return positions[a.Name] - positions[b.Name] })
 }
 
 func (s *Stream) table(w *scan.Window) *Table {
@@ -194,7 +195,7 @@ func (s *Stream) Close() error {
 	return s.inner.Close()
 }
 
-// Scanner cuts the rows of some files into windows. Between calls of Next it holds a few MiB and no
+// Scanner divides the rows of some files into windows. Between calls of Next it holds a few MiB and no
 // connection, so a process can have hundreds.
 type Scanner struct {
 	stream *Stream

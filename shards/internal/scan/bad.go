@@ -17,37 +17,38 @@ import (
 // skipBad names the option in errors that are the data's fault.
 const skipBad = "Options.SkipBad"
 
-// badRows counts what Options.SkipBad allows to leave out. Each place counts once.
+// badRows counts the rows and files that Options.SkipBad allows to leave out. Each counts once.
 type badRows struct {
 	limit  int
 	report func(error) // may be nil
 	warn   func(string)
 
 	mu          sync.Mutex
-	seen        map[place]bool
+	seen        map[badRow]bool
 	undecodable map[string]format.BadRows // by file
 }
 
-// place is a row, or the rest of a file.
-type place struct {
+// badRow identifies a row that was left out, or the rest of a file.
+type badRow struct {
 	file string
 	row  int
-	kind placeKind
+	kind badKind
 }
 
-type placeKind int
+type badKind int
 
 const (
-	undecodable placeKind = iota // row counts all rows of the file
-	refused                      // by the caller; row counts the rows of windows
+	undecodable badKind = iota // row counts all rows of the file
+	refused                    // by the caller; row counts as in a Span
 	restOfFile
 )
 
 var errTooMany = errors.New("too many bad rows")
 
-// add counts a place, and fails if that is one too many. It reports a new place, with the warning unless
-// that is empty, before another reader can pass it.
-func (b *badRows) add(at place, why error, warning string) error {
+// add counts a bad row unless it is known, and fails if that exceeds the limit. It reports a new
+// one and gives the warning, if any, under the mutex, so that no other scan gets past the row
+// before that.
+func (b *badRows) add(at badRow, why error, warning string) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch {
@@ -71,12 +72,12 @@ func (b *badRows) add(at place, why error, warning string) error {
 // addUndecodable implements format.Mode.Skip.
 func (b *badRows) addUndecodable(bad *format.RowError) error {
 	b.noteUndecodable(bad.File, bad.Row)
-	return b.add(place{bad.File, bad.Row, undecodable}, bad, "")
+	return b.add(badRow{bad.File, bad.Row, undecodable}, bad, "")
 }
 
 // Skip counts a row of a unit that the caller can't use. It fails unless the row may be left out.
 func (s *Stream) Skip(name string, row int, why error) error {
-	return s.bad.add(place{name, row, refused}, &format.RowError{File: s.FullName(name), Row: row, Err: why}, "")
+	return s.bad.add(badRow{name, row, refused}, &format.RowError{File: s.FullName(name), Row: row, Err: why}, "")
 }
 
 // skipRest counts the rest of a unit that can't be read. It fails unless that may be left out.
@@ -96,7 +97,7 @@ func (s *Stream) skipRest(ctx context.Context, name string, why error) error {
 func (s *Stream) skipLost() error {
 	for _, f := range s.Lost {
 		first := s.Units[0].path
-		if f.Name < first && filepath.Dir(f.Name) != filepath.Dir(first) { // its folder decides the names of all units
+		if f.Name < first && filepath.Dir(f.Name) != filepath.Dir(first) { // its loss may have changed the root, and so the names of all units
 			return fmt.Errorf("shards: %w", f.Err)
 		}
 		if err := s.countRest(f.Name, f.Err); err != nil {
@@ -113,7 +114,7 @@ func (s *Stream) countRest(path string, why error) error {
 		cause = missing.Name + " is missing"
 	}
 	warning := cause + "; the rest of the file is left out, and counts as one bad row"
-	if err := s.bad.add(place{file: path, kind: restOfFile}, format.Mark(why, fault.ErrWarned), warning); err != nil {
+	if err := s.bad.add(badRow{file: path, kind: restOfFile}, format.Mark(why, fault.ErrWarned), warning); err != nil {
 		return fmt.Errorf("shards: %w", err)
 	}
 	return nil
@@ -153,7 +154,8 @@ func (s *Stream) isSkippable(ctx context.Context, u *Unit, err error) bool {
 	return fault.KindOf(err) != fault.BadOption || isRowError(err)
 }
 
-// isLost reports whether the store of a missing file has other files of the data set.
+// isLost reports whether a missing file is really lost. It is if its store still has other files of
+// the data set. Otherwise the whole store may be unreachable.
 func (s *Stream) isLost(ctx context.Context, u *Unit, missing source.File) bool {
 	near := -1
 	if u != nil && len(u.files) > 0 && !s.Format.Folder {
@@ -174,7 +176,8 @@ type storeError struct{ error }
 
 func (e storeError) Unwrap() error { return e.error }
 
-// watch calls read. If that fails after a disk or server has failed, watch returns a storeError.
+// watch calls read. If that fails after a disk or server has failed, watch returns a storeError,
+// since a decoder may report such a failure as damaged data.
 func watch(ctx context.Context, read func(context.Context) error) error {
 	var first atomic.Pointer[error]
 	err := read(source.WatchFailures(ctx, func(err error) { first.CompareAndSwap(nil, &err) }))

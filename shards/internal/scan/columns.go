@@ -16,18 +16,19 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
-// columns are the columns of all windows of a stream. They come from its head.
+// columns describes the columns that all windows of a stream have, and fits later blocks to them.
+// The head decides them.
 type columns struct {
 	types    []format.Column // of those that are read
 	required []bool          // for each: whether all rows of the head have it
 	numbers  map[string]int  // the index in types
 	all      []string        // the names, with those that aren't read
 	first    string          // the file of the head
-	surveyed []format.Column // all that this file has; nil if another stream has read the head
+	surveyed []format.Column // all columns of that file; nil with Config.Known
 
 	wanted  format.Wanted
 	reading mapped.Options
-	whole   bool        // whether windows may have other types than the head
+	whole   bool        // Options.Whole: windows may have other types than the head
 	exact   bool        // see Config.Exact
 	mixes   bool        // whether the values of a column may have any types, as in JSON
 	omits   atomic.Bool // see Stream.OmitOddColumns
@@ -110,10 +111,9 @@ func faultIn(c format.Column, path string) error {
 	return errors.New("shards: " + text)
 }
 
-// checkNew checks a column that the head doesn't have.
-//
-// If the columns may differ, it is left out with a warning: it must not end a long run. With whole rows,
-// so is a rare key of JSON in any case.
+// checkNew handles a column that the head doesn't have. If files may differ, it leaves the column
+// out with a warning, since an unused column must not end a long run. With Options.Whole, it does
+// the same for a key of JSON that only some rows have. Otherwise it fails.
 func (h *columns) checkNew(c format.Column, b block, mayDiffer bool) error {
 	isKey := h.exact && c.Name != "" // the rows of a table have it, even if it is always null
 	if !h.wanted.Has(c.Name) || c.Kind == "" && c.Fault == "" && !isKey {
@@ -128,12 +128,13 @@ func (h *columns) checkNew(c format.Column, b block, mayDiffer bool) error {
 	return fault.Optionf("shards: %s has the column %q, which the first rows of %s lack: name the columns to read in Options.Columns, or give its type in Options.Types (%s)", b.path, c.Name, h.first, h.typeNames())
 }
 
-// conform returns the chosen columns from row b.from to end-1, with the types of the head. With whole
-// rows, it only checks them: see unify.
+// conform returns the rows of the chosen columns from b.from to end-1, converted to the types of
+// the head. With Options.Whole it only checks the types, and unify converts them once the window is
+// complete.
 func (h *columns) conform(chosen []format.Column, b block, end int) ([]format.Column, error) {
 	rows := make([]format.Column, len(chosen))
 	for i := range chosen {
-		c, to := cut(chosen[i], b.from, end), h.types[i]
+		c, to := sliceRows(chosen[i], b.from, end), h.types[i]
 		ok := true
 		switch {
 		case c.Fault != "": // the window omits it

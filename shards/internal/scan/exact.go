@@ -8,8 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// Known is what a stream of uncounted files has learned from their first rows. With it, another
-// process reads any of the files, and no others.
+// Known is what a stream has learned from its head. With it, another process can read any of the
+// files without opening the first one.
 type Known struct {
 	Shared *format.Shared
 	Large  map[string]uint16 // of Shared.CSV, whose JSON leaves it out
@@ -29,7 +29,7 @@ func (s *Stream) Learned() *Known {
 	return k
 }
 
-// restore takes the place of readHead.
+// restore sets the columns from a Known, instead of readHead.
 func (s *Stream) restore(k *Known) {
 	s.keepJSON(k.Stays)
 	h := s.newColumns(k.First)

@@ -24,7 +24,7 @@ const (
 	headBlocks = 3
 )
 
-// survey is what the first blocks of a unit tell.
+// survey collects the columns and types of the first blocks of a unit.
 type survey struct {
 	types        []format.Column
 	values       map[string]int // the rows that aren't null, by column
@@ -78,8 +78,8 @@ func (s *Stream) readHead() (*Window, error) {
 	return nil, fmt.Errorf("shards: %s has no rows: a stream needs at least one", s.Path)
 }
 
-// surveyRegular is survey, and sets Mode.StaysJSON. If the blocks disagree about a member of JSON objects,
-// that stays JSON, and the unit is read again.
+// surveyRegular calls survey until the blocks agree. If they disagree about the type of a member of
+// JSON objects, it keeps that member as JSON text (Mode.StaysJSON), and reads the unit again.
 func (s *Stream) surveyRegular(ctx context.Context, u *Unit) (*survey, error) {
 	stays := map[string]bool{}
 	for column, name := range s.Declared {
@@ -172,7 +172,7 @@ func (s *Stream) indexedTypes() []format.Column {
 	return s.retyper.Columns(types)
 }
 
-// newColumns returns columns that have yet to get their types from the file first.
+// newColumns returns columns without types. first is the file of the head.
 func (s *Stream) newColumns(first string) *columns {
 	h := &columns{numbers: map[string]int{}, first: first, wanted: s.set.Wanted, reading: s.Options.Reading(s.Format), warn: s.warn}
 	h.whole = h.reading.Whole

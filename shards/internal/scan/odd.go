@@ -11,11 +11,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// The files of a corpus often differ in a column that the program never looks at, and that must not end
-// a long run. A column of the head is odd in a file that lacks it, or has it with another type.
+// The files of a corpus often differ in a column that the program never looks at, and that must not
+// end a long run. A column of the head is called odd in a file that lacks it, or has it with
+// another type.
 //
-// Whole rows tell the truth about such a column: it is absent, or each value has its own type. Batches have
-// one type for each column, so a window omits it, if the reader can tell whether it is needed.
+// With Options.Whole, a row can show that: it lacks the key, or its value has its own type. A batch
+// has one type for each column, so without Options.Whole it is an error if the column can't be
+// converted, or filled with nulls. A caller that can tell whether it needs a column calls
+// OmitOddColumns. A window then omits the column, and has the error in Window.Omitted.
 
 // mayDiffer reports whether files may have other columns than the head. A program that names its
 // columns needs them all.
@@ -40,7 +43,8 @@ func (h *columns) warnOfLack(path, column string) {
 	})
 }
 
-// absences says for some columns which rows of a window come from a file without them. Later rows don't.
+// absences says, by column, which rows of a window come from a file without that column. A slice
+// may be shorter than the window: the rows after it have the column.
 type absences map[string][]bool
 
 func (a absences) has(column string, row int) bool { return row < len(a[column]) && a[column][row] }
@@ -78,8 +82,9 @@ func (b *builder) omitOdd(types []format.Column) (_ []format.Column, why error) 
 	return slices.DeleteFunc(types, isOdd), why
 }
 
-// readTyped reads a part with some types, unless they are nil. If it guesses its types, and a column turns
-// out to be odd, it goes on without a type for that column. Every scan meets that at the same row.
+// readTyped reads a part. If its format guesses types and types isn't nil, it uses these. If a
+// value then doesn't fit and its column may be odd, it reads the rest of the part without a type
+// for that column. Every scan meets that value at the same row, so the windows stay the same.
 func (s *Stream) readTyped(ctx context.Context, r *unitReader, p format.Part, types []format.Column) error {
 	if p.Typed == nil || types == nil {
 		return r.readPart(ctx, &p)

@@ -9,11 +9,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// block is some rows of a unit.
+// block is the rows of a unit that a decoder hands over at once.
 type block struct {
 	columns []format.Column
-	from    int // the first row that is to be used
-	row     int // the number of columns' first row in the unit
+	from    int // the index in columns of the first row to use; earlier ones are skipped or used
+	row     int // the number in the unit of row 0 of columns
 	path    string
 	opening []string // the names of the columns in the first block of the unit that was decoded
 	lacks   []string // the columns of the head that its file lacks; choose sets them
@@ -24,13 +24,15 @@ type block struct {
 
 func (b block) rows() int { return b.columns[0].Rows }
 
-// stop is an error of the caller of readUnit, or a wish to end early.
+// stop wraps an error that isn't the unit's fault, such as one from the callback of readUnit. It
+// ends the scan, whatever Options.SkipBad says.
 type stop struct{ error }
 
 func (s stop) Unwrap() error { return s.error }
 
-// readUnit calls use for the blocks of a unit, without the first skip rows. No row comes twice. Parts
-// that guess their types get types, unless that is nil. The error of use is returned as a stop.
+// readUnit calls use for each block of a unit, without the first skip rows. No row comes twice,
+// even if the format has to start a part again. If types isn't nil, formats that guess their types,
+// such as CSV, use these instead. An error of use is returned as a stop.
 func (s *Stream) readUnit(ctx context.Context, name string, skip int, types []format.Column, use func(block) error) error {
 	u := s.byName[name]
 	if u == nil {

@@ -4,8 +4,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// measure returns the end of the rows from first on that reach a limit, or end. It also returns their
-// size. The size of a row is that of its values, and at least 1. Nulls have none.
+// measure takes rows from first on until they reach a limit, or until end. It returns the row after
+// the last one, and their size. The size of a row is the bytes of its values that aren't null, and
+// at least 1. Saved positions rely on this rule.
 func measure(columns []format.Column, first, end int, limit Limit) (_ int, size int64) {
 	end = first + min(end-first, limit.Rows)
 	var every int64 // the bytes that each row has
@@ -40,8 +41,8 @@ func measure(columns []format.Column, first, end int, limit Limit) (_ int, size 
 	return end, size
 }
 
-// cut returns the rows of a column from first to end-1. They share its data.
-func cut(c format.Column, first, end int) format.Column {
+// sliceRows returns the rows of a column from first to end-1. They share its data.
+func sliceRows(c format.Column, first, end int) format.Column {
 	if first == 0 && end == c.Rows {
 		return c
 	}

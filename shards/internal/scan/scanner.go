@@ -15,10 +15,8 @@ type Limit struct {
 	Bytes int64
 }
 
-// Scanner cuts the rows of some units into windows.
-//
-// Formats call a function with each block, so a goroutine reads them. It runs only while Next waits for
-// it. Between calls, it pauses inside that function.
+// Scanner divides the rows of some units into windows. Its goroutine decodes only while Next waits:
+// see the package comment.
 type Scanner struct {
 	stream *Stream
 	ctx    context.Context
@@ -27,14 +25,15 @@ type Scanner struct {
 	skip   int
 	limit  Limit
 
-	resume  chan struct{}
-	windows chan *Window
+	resume  chan struct{} // Next sends on it to let the goroutine decode
+	windows chan *Window  // the goroutine answers on it
 	ended   chan struct{} // closed when the goroutine has set err, and has closed its files
 	err     error
 
 	mu      sync.Mutex // held by Next
 	started bool
 
+	// These belong to the goroutine.
 	next *builder // nil until the next window has a row
 	gaps bool     // see Window
 }

@@ -1,9 +1,3 @@
-// Package scan reads a data set from first row to last, in windows. It needs only the listing of the
-// files, and stores nothing.
-//
-// A unit is what can be read alone: most often a file. The first rows of the first unit, the head,
-// decide the columns. A [Scanner] cuts the blocks of some units into windows, which are tables in
-// memory.
 package scan
 
 import (
@@ -35,9 +29,11 @@ type Config struct {
 	// Declared has the types that the user has given, by column.
 	Declared map[string]string
 	Options  cache.Options
-	// Exact refuses all rows that may differ from those of a table of the same files. It needs whole rows.
+	// Exact makes it an error if a row might differ from the same row in a shards.Table of these
+	// files, for example because a later file needs a wider type. It needs Options.Whole.
 	Exact bool
-	// Known is nil, or the result of Stream.Learned for the same files. The stream then has no Head.
+	// Known is nil, or the result of Stream.Learned for the same files. With it, Open reads no head,
+	// and Head is nil.
 	Known *Known
 }
 
@@ -76,7 +72,7 @@ func Open(ctx context.Context, cfg Config) (_ *Stream, err error) {
 			s.cancel(errClosed)
 		}
 	}()
-	s.bad = &badRows{limit: opts.SkipBad, report: opts.Skipped, warn: opts.Warn, seen: map[place]bool{}}
+	s.bad = &badRows{limit: opts.SkipBad, report: opts.Skipped, warn: opts.Warn, seen: map[badRow]bool{}}
 	s.set = format.Set{Options: opts.Chosen(cfg.Format), Mode: format.Mode{Whole: opts.Read.WholeColumns(), Streamed: true, Exact: cfg.Exact}}
 	s.set.Refs = false // a window has its bytes
 	if opts.SkipBad > 0 {
@@ -107,7 +103,8 @@ func Open(ctx context.Context, cfg Config) (_ *Stream, err error) {
 	return s, nil
 }
 
-// setCategories sets the retyper. A stream can't look for the names of categories.
+// setCategories sets the retyper. Finding the names of categories would take all rows, so the user
+// must list them.
 func (s *Stream) setCategories() error {
 	r := s.Options.Retype
 	all := maps.Clone(r.Categories)
@@ -164,7 +161,8 @@ func (s *Stream) start(scan func()) bool {
 	return true
 }
 
-// within returns a context that has the values of ctx and of the stream, and ends with either.
+// within returns a context that has the values of ctx and of the stream's context, and ends with
+// either. The function cancels it.
 func (s *Stream) within(ctx context.Context) (context.Context, func()) {
 	both, cancel := context.WithCancelCause(layered{ctx, context.WithoutCancel(s.ctx)})
 	stop := context.AfterFunc(s.ctx, func() { cancel(context.Cause(s.ctx)) })

@@ -12,7 +12,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Unit is what can be read alone: a file, files that belong together, or a part of a folder.
+// Unit is the least that a scan can read alone: a file, files that belong together, or a part of a
+// folder.
 type Unit struct {
 	Name  string // unique, and relative to the data set
 	Bytes int64
@@ -110,7 +111,7 @@ func (s *Stream) divideParts(ctx context.Context, files []listedFile) error {
 	return nil
 }
 
-// sampled is the number of files that tell what all have in common.
+// sampled is the number of files from which a stream learns what all files have in common.
 const sampled = 4
 
 // groups divides the files. Unlike format.Format.Groups, it looks only at the first ones.

@@ -69,7 +69,7 @@ type builder struct {
 	absent  absences
 }
 
-// run is rows that have the same types. It becomes a record batch.
+// run is consecutive rows of a window that have the same types. It becomes one record batch.
 type run struct {
 	columns []format.Column
 	size    int64
@@ -78,7 +78,8 @@ type run struct {
 // runBytes is the size at which a run is full, so that its offsets fit into int32.
 const runBytes = 256 << 20
 
-// builders have memory for rows. A paused Scanner has none.
+// builders lets all scanners share the memory for collecting rows. A paused Scanner holds no
+// builder.
 var builders = sync.Pool{New: func() any { return new(builder) }}
 
 func newBuilder() *builder {
@@ -87,7 +88,7 @@ func newBuilder() *builder {
 	return b
 }
 
-// free may be called on nil.
+// free returns the builder to the pool. It may be called on nil.
 func (b *builder) free() {
 	if b == nil {
 		return
@@ -97,7 +98,8 @@ func (b *builder) free() {
 	builders.Put(b)
 }
 
-// add copies some rows. They begin at row from.from of a block of a unit.
+// add appends a copy of some rows, which come from a block of a unit and begin at its first row to
+// use.
 func (b *builder) add(rows []format.Column, size int64, unit int, from block) {
 	last := len(b.runs) - 1
 	if last < 0 || b.runs[last].size+size > runBytes || !decode.SameTypes(b.runs[last].columns, rows) {

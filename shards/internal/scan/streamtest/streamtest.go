@@ -31,7 +31,7 @@ func Names(s *shards.Stream) (names []string) {
 	return names
 }
 
-// Scan returns the windows of some files from a place on, up to the first error.
+// Scan returns the windows of some files from the start of a span on, up to the first error.
 func Scan(ctx context.Context, s *shards.Stream, names []string, from shards.Span, limit shards.WindowLimit) (all []Window, err error) {
 	scanner := s.Scan(ctx, names[from.File:], from.Row, limit)
 	defer scanner.Close()
