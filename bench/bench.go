@@ -66,18 +66,18 @@ const (
 )
 
 var measures = []measure{
-	{"load/gather", "rows out of the shards into page-locked memory, by one thread, beside memcpy of the same bytes in the same order", everyWorkload, measureLoad("load/gather", fromShards)},
-	{"load/loader", "the same by the loader", everyWorkload, measureLoad("load/loader", fromLoader)},
-	{"load/device", "the same, and copied to the device", everyWorkload, measureLoad("load/device", fromDevice)},
-	{"wait", "share of its time that a device waits for data, when it is the slower side", everyWorkload, onChain(measureWait)},
-	{"start/open", "from nothing to the first batch in the loop", everyWorkload, measureOpen},
-	{"start/launch", "the same on two processes, from the launcher's start", "mnist", measureLaunch},
-	{"ddp", "training the model 784-512-10 on 1 and 2 ranks, beside the same steps on one fixed batch", "mnist", measureDDP},
+	{"load/gather", "copying rows from the shards to page-locked memory in one thread, beside memcpy of the same bytes", everyWorkload, measureLoad("load/gather", fromShards)},
+	{"load/loader", "the same, with the loader's workers", everyWorkload, measureLoad("load/loader", fromLoader)},
+	{"load/device", "the same, and copying the batches to a simulated device", everyWorkload, measureLoad("load/device", fromDevice)},
+	{"wait", "the share of time that a device waits for data, if its steps are slower than loading", everyWorkload, onChain(measureWait)},
+	{"start/open", "the time to open the shards and get the first batch", everyWorkload, measureOpen},
+	{"start/launch", "the same for two processes, including the launcher", "mnist", measureLaunch},
+	{"ddp", "training an MLP (784-512-10) on 1 and 2 ranks, beside the same steps on one fixed batch", "mnist", measureDDP},
 	{"loop", "the loader's own cost for a batch, with a fetch that does nothing", noWorkload, measureLoop},
-	{"order/epoch", "what a new epoch of a million samples costs before its first sample", noWorkload, measureEpoch},
-	{"order/index", "what each sample's number costs, over whole epochs", noWorkload, measureIndex},
-	{"allreduce", "sum of float32 over two ranks, goroutines and processes, beside memcpy", noWorkload, measureAllReduce},
-	{"scale/order", "a new epoch and an index, for a thousand to a thousand million samples", noWorkload, measureScaleOrder},
+	{"order/epoch", "the time until the first sample of a new epoch, among a million", noWorkload, measureEpoch},
+	{"order/index", "the time to compute each sample's index, over whole epochs", noWorkload, measureIndex},
+	{"allreduce", "an all-reduce of float32 on two ranks, as goroutines and as processes, beside memcpy", noWorkload, measureAllReduce},
+	{"scale/order", "order/epoch and order/index, for a thousand to a billion samples", noWorkload, measureScaleOrder},
 	{"scale/shards", "opening and gathering the same rows, in one file or in many", "mnist", measureScaleShards},
 	{"scale/ranks", "loading and all-reduce on 1 to 16 ranks", "mnist", measureScaleRanks},
 	{"scale/cold", "an epoch of data that is not in memory, beside reading the files in order", "image", measureScaleCold},
@@ -85,7 +85,7 @@ var measures = []measure{
 
 // largeMeasures run only if Config.Measures names them.
 var largeMeasures = []measure{
-	{"shares", "what one machine of 6 to 256 downloads of 1,024 indexed shards of 2 MB (only if named)", noWorkload, measureShares},
+	{"shares", "the share of 1,024 indexed shards of 2 MB that one of 6 to 256 machines downloads (only if named)", noWorkload, measureShares},
 	{"many-shards", "the first batch of one rank of 1,000, from 100,000 indexed shards with 10 billion rows (only if named)", noWorkload, measureManyShards},
 	{"remote/start", "what one of 8 ranks downloads before its first batch of 256, from 1,024 shards of 128 MiB (only if named)", noWorkload, measureRemoteStart},
 	{"remote/epoch", "what one machine downloads in an epoch with that batch, from 1,024 shards of 2 MiB (only if named)", noWorkload, measureRemoteEpoch},

@@ -51,7 +51,7 @@ class Meter:
 
     def rate(self, samples: float, noun: str) -> Figure:
         seconds, loop = self.seconds(), time.thread_time() - self.loop
-        cpu = max(loop, cpu_seconds() - self.cpu)  # which has steps of 10 ms
+        cpu = max(loop, cpu_seconds() - self.cpu)  # cpu_seconds has a resolution of 10 ms
         return Figure(samples / seconds, f"{noun}/s", cpu / samples, loop / cpu)
 
 
@@ -78,7 +78,7 @@ def consume(batches: Iterator[Any], seconds: float, burst: int = 1) -> int:
 
 
 def stretches(job: Job, batches: Iterator[Any], size: float, noun: str) -> Iterator[Turn]:
-    """Yield the speed of endless batches of a size, for one stretch after another."""
+    """Time an endless iterator for job.seconds in each turn, and yield its speed. A batch has size things, which noun names."""
     consume(batches, job.seconds / 3)  # batches that are ready already don't count
     while True:
         consume(batches, job.seconds / 10)

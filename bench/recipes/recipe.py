@@ -20,7 +20,7 @@ class Figure:
 
     value: float
     unit: str
-    cpu: float | None = None  # seconds a sample, in all processes
+    cpu: float | None = None  # CPU seconds for each sample, summed over all processes
     serial: float | None = None  # the share of cpu that the loop's thread spent
 
 
@@ -30,11 +30,11 @@ Setting = dict[str, Any]
 
 @dataclass
 class Job:
-    """What a system gets for its work."""
+    """The folders and sizes for one run of a recipe. Each system gets the same."""
 
     root: Path  # of all data sets
     scratch: Path  # is empty at the start of a recipe, and removed at its end
-    seconds: float  # of a timed stretch
+    seconds: float  # how long a turn is timed
     tiny: bool
 
     def size(self, full: int, tiny: int) -> int:
@@ -60,7 +60,7 @@ class Recipe:
     title: str
     systems: list[System]
     data: Callable[[Job], object] = lambda job: None  # writes what all systems read
-    around: Callable[[Job], AbstractContextManager[object]] = nullcontext  # is active during all rounds
+    around: Callable[[Job], AbstractContextManager[object]] = nullcontext  # a context for all rounds, such as a server
     cold: bool = False  # each turn has a new process with an empty cache
     spawn: bool = False  # processes inherit no memory, so that theirs can be measured
     needs: tuple[str, ...] = ()  # modules without which the recipe is left out

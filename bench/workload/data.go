@@ -183,7 +183,7 @@ func (d *Data) write(ctx context.Context) error {
 		}
 		row := d.Row(i)
 		for c, f := range d.Fields {
-			columns[c].Data, row = cut(f, row)
+			columns[c].Data, row = splitRow(f, row)
 			if f.Ragged() {
 				columns[c].Offsets[1] = int32(len(columns[c].Data) / f.Item().RowBytes())
 			}
@@ -198,8 +198,8 @@ func (d *Data) write(ctx context.Context) error {
 	return nil
 }
 
-// cut splits a row after its first column, which is f.
-func cut(f batch.Field, row []byte) (column, rest []byte) {
+// splitRow splits a row after its first column, which is f.
+func splitRow(f batch.Field, row []byte) (column, rest []byte) {
 	n := f.RowBytes()
 	if f.Ragged() {
 		n = len(row)
@@ -224,7 +224,7 @@ func (d *Data) Row(sample int) []byte {
 func (d *Data) File(sample int) []byte {
 	row := d.Row(sample)
 	for _, f := range d.Fields[:len(d.Fields)-1] {
-		_, row = cut(f, row)
+		_, row = splitRow(f, row)
 	}
 	return row
 }
@@ -250,7 +250,7 @@ func (d *Data) Verify(step batch.Step, column func(name string) batch.Column) er
 		rest := d.Row(sample)
 		var want []byte
 		for i, f := range d.Fields {
-			want, rest = cut(f, rest)
+			want, rest = splitRow(f, rest)
 			if d.Decoder != nil && f.Name == d.Decoder.Column {
 				want = d.images[sample%photos]
 			}

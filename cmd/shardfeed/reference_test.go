@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 )
 
-// userCommands returns the commands that the help lists, in its order.
+// userCommands returns the commands that the help lists, in its order, without those that Cobra adds.
 func userCommands() []*cobra.Command {
 	return slices.DeleteFunc(newRoot(noFailpoint).Commands(), func(c *cobra.Command) bool { return !c.IsAvailableCommand() })
 }

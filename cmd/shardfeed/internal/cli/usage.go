@@ -28,7 +28,7 @@ func PrintUsage(cmd *cobra.Command) error {
 				fmt.Fprintf(w, "  %-11s %s\n", sub.Name(), sub.Short)
 			}
 		}
-		fmt.Fprintf(w, "\nRun '%s COMMAND --help' for the flags of a command, and\n'%[1]s --version' for the version.\n", cmd.CommandPath())
+		fmt.Fprintf(w, "\nRun '%s COMMAND --help' for the flags of a command, and\n'%s --version' for the version.\n", cmd.CommandPath(), cmd.Root().Name())
 		return nil
 	}
 	fmt.Fprintf(w, "Usage:\n  %s\n\nExamples:\n%s\n", cmd.UseLine(), cmd.Example)
