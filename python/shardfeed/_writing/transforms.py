@@ -98,7 +98,7 @@ class ResultEncoder(Encoder):
             return super().__call__(results)
         rows: list[Any] = []  # with None for a row of the source that has given none
         inputs: list[int] = []  # the index of the result that has each
-        continued: list[int] = []  # see Go's writing.block
+        continued: list[int] = []  # see Go's writing.rowBatch
         count = 0
         for k, result in enumerate(results):
             made = result if type(result) is list else [result]
