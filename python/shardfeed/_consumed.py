@@ -44,7 +44,7 @@ def consumed(states: Mapping[str, Any] | Sequence[Mapping[str, Any]]) -> dict[st
     return {source["Name"] or number: _counts(source) for number, source in enumerate(answer["Sources"])}
 
 
-def _cursor(state: Mapping[str, Any]) -> dict[str, Any]:
+def _cursor(state: Mapping[str, Any]) -> dict[str, object]:
     """Return a state as a sampler.Cursor."""
     if "position" in state:
         raise ValueError("the state is from a DataLoader, and doesn't tell its rows: use a Loader, or count them in the loop")
@@ -57,7 +57,7 @@ def _cursor(state: Mapping[str, Any]) -> dict[str, Any]:
     return {**numbers, "order": state["order"], "tail": state["tail"], BOOKMARKS: state.get(BOOKMARKS, "")}
 
 
-def _ask(cursor: dict[str, Any]) -> Any:
+def _ask(cursor: Mapping[str, object]) -> Any:
     command = [_command.path(), "consumed"]
     with starting_child:
         process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)

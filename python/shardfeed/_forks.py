@@ -25,7 +25,7 @@ class cached_property(Generic[_T]):
         self._function = function
         self.__doc__ = function.__doc__
 
-    def __get__(self, owner: Any, kind: type | None = None) -> _T:
+    def __get__(self, owner: object, kind: type | None = None) -> _T:
         if owner is None:
             return self  # type: ignore[return-value]
         value: _T = vars(owner).setdefault(self._function.__name__, self._function(owner))

@@ -9,18 +9,28 @@ from __future__ import annotations
 
 import functools
 import sys
-from typing import Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from ._options.oldest import OLDEST, is_before
+
+if TYPE_CHECKING:
+    from PIL.Image import Image
 
 _NEWEST_PILLOW = 13  # that the tests have run with
 _PROMISE = "_shardfeed_pixels"  # the attribute of a lazy image
 
 
+class Promise(Protocol):
+    """What a lazy image has in place of its core."""
+
+    def get(self) -> object:
+        """Return the core."""
+
+
 class _MissingCore:
     """The core of images that have none of their own."""
 
-    def __get__(self, image: Any, cls: Any = None) -> Any:
+    def __get__(self, image: Image | None, cls: type | None = None) -> object:
         if image is None:
             return self
         members = vars(image)
@@ -54,26 +64,26 @@ def knows_version() -> bool:
     return not unknown_version()
 
 
-def make_lazy(image: Any, promise: Any) -> None:
+def make_lazy(image: Image, promise: Promise) -> None:
     """Replace the core of an image by a promise."""
     members = vars(image)
     del members[_core_name()]
     members[_PROMISE] = promise
 
 
-def make_ordinary(image: Any) -> None:
+def make_ordinary(image: object) -> None:
     """Give an image its core, if it is lazy."""
     getattr(image, _core_name())
     vars(image).pop(_PROMISE, None)
 
 
-def promise_of(image: Any) -> Any:
+def promise_of(image: object) -> Any:
     """Return the promise of a lazy image, or None for any other value."""
     members = getattr(image, "__dict__", {})
     promise = members.get(_PROMISE)
     return None if promise is None or _core_name() in members else promise
 
 
-def has_core(image: Any) -> bool:
+def has_core(image: Image) -> bool:
     """Report whether an image has been loaded, or closed."""
     return _PROMISE in vars(image) or vars(image).get(_core_name()) is not None

@@ -13,12 +13,16 @@ import functools
 import random
 import struct
 import sys
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 from zlib import crc32
 
 import numpy.random
 
 from ._threads import owns_generators, private_generator
+
+if TYPE_CHECKING:
+    import numpy
+    import torch
 
 _WORDS = 624
 _WORDS_AND_INDEX = struct.Struct(f"<{_WORDS + 1}I")  # numpy has the index last, and random first
@@ -74,13 +78,13 @@ def copies(states: States) -> dict[str, Any]:
     return generators
 
 
-def torch_state(generator: Any) -> bytes:
+def torch_state(generator: torch.Generator) -> bytes:
     """Return the state of a torch.Generator."""
     state = generator.get_state()
     return ctypes.string_at(state.data_ptr(), state.numel())
 
 
-def set_torch_state(generator: Any, state: bytes) -> None:
+def set_torch_state(generator: torch.Generator, state: bytes) -> None:
     """Set what torch_state has returned."""
     torch = sys.modules["torch"]
     generator.set_state(torch.frombuffer(bytearray(state), dtype=torch.uint8))
@@ -136,7 +140,7 @@ def _set_numpy(data: bytes, normal: float | None) -> None:
     memory.raw = data
 
 
-def _take_left_normal(memory: Any) -> float | None:
+def _take_left_normal(memory: ctypes.Array[ctypes.c_char]) -> float | None:
     """Return the second of a pair of normal numbers, if numpy has kept one. Afterwards it has none."""
     before = memory.raw
     normal: float = _NUMPY.standard_normal()
@@ -157,21 +161,21 @@ def _random_as_bytes() -> bytes:
 
 
 @functools.cache
-def _memory_of_random() -> Any:
+def _memory_of_random() -> ctypes.Array[ctypes.c_char] | None:
     if sys.implementation.name != "cpython" or type(_RANDOM).__basicsize__ < object.__basicsize__ + _WORDS_AND_INDEX.size:
         return None
     return _memory_with(_random_as_bytes(), id(_RANDOM) + object.__basicsize__)
 
 
 @functools.lru_cache(maxsize=1)
-def _memory_of_numpy(generator: Any) -> Any:
+def _memory_of_numpy(generator: numpy.random.BitGenerator) -> ctypes.Array[ctypes.c_char] | None:
     if type(generator) is not numpy.random.MT19937:
         return None
     state = generator.state["state"]
     return _memory_with(_WORDS_AND_INDEX.pack(*state["key"], state["pos"]), generator.ctypes.state_address)
 
 
-def _memory_with(data: bytes, address: int) -> Any:
+def _memory_with(data: bytes, address: int) -> ctypes.Array[ctypes.c_char] | None:
     """Return the memory at an address if it holds the data, or else None."""
     memory = (ctypes.c_char * len(data)).from_address(address)
     return memory if memory.raw == data else None

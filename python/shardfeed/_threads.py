@@ -16,9 +16,12 @@ import functools
 import os
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from typing import Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
+
+if TYPE_CHECKING:
+    import torch
 
 _T = TypeVar("_T")
 
@@ -35,7 +38,7 @@ class _Thread(threading.local):
     def __init__(self) -> None:
         self.owns = threading.get_ident() == threading.main_thread().ident
         self.claim_warning = ""  # see claiming_generators
-        self.generator: Any = None  # see private_torch_generator
+        self.generator: torch.Generator | None = None  # see private_torch_generator
 
 
 _thread = _Thread()
@@ -76,13 +79,13 @@ def claim_warning() -> str:
     return _thread.claim_warning
 
 
-def private_generator() -> Any:
+def private_generator() -> torch.Generator | None:
     """Return the generator of the current private_torch_generator, or None."""
     return _thread.generator
 
 
 @contextmanager
-def private_torch_generator() -> Iterator[Any]:
+def private_torch_generator() -> Iterator[torch.Generator]:
     """Let this thread draw from a copy of torch's global generator, and yield that. Other threads notice nothing."""
     torch = sys.modules["torch"]
     before = _thread.generator
@@ -96,7 +99,7 @@ def private_torch_generator() -> Iterator[Any]:
         _thread.generator = before
 
 
-def settable_torch_generator() -> AbstractContextManager[Any]:
+def settable_torch_generator() -> AbstractContextManager[object]:
     """Return a context in which this thread may set torch's generator: a private one, unless it owns the global one."""
     return nullcontext() if owns_generators() else private_torch_generator()
 
@@ -107,7 +110,7 @@ def _redirection() -> Any:
     from torch.overrides import TorchFunctionMode
 
     class Redirection(TorchFunctionMode):
-        def __torch_function__(self, function: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        def __torch_function__(self, function: Callable[..., object], types: object, args: Sequence[object] = (), kwargs: dict[str, object] | None = None) -> object:
             kwargs = kwargs or {}
             if getattr(function, "__name__", "") in _DRAWING and kwargs.get("generator") is None and _is_on_cpu(args, kwargs):
                 kwargs = {**kwargs, "generator": _thread.generator}
@@ -116,7 +119,7 @@ def _redirection() -> Any:
     return Redirection
 
 
-def _is_on_cpu(args: Any, kwargs: dict[str, Any]) -> bool:
+def _is_on_cpu(args: Iterable[object], kwargs: dict[str, Any]) -> bool:
     """Report whether a call of torch draws on the CPU. Other devices have their own generators."""
     torch = sys.modules["torch"]
     tensors = [value for value in args if isinstance(value, torch.Tensor)]

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, TypeVar
 
 from .step import Step
 
@@ -16,9 +16,13 @@ if TYPE_CHECKING:
     from concurrent.futures import Executor
 
 
+_Batch = TypeVar("_Batch")
+_Result = TypeVar("_Result")
+
+
 def ahead(
-    function: Callable[[Any], Any], batches: Iterator[tuple[Step, Any]], thread: Executor, next_is_ready: Callable[[], bool]
-) -> Iterator[tuple[Step, Any]]:
+    function: Callable[[_Batch], _Result], batches: Iterator[tuple[Step, _Batch]], thread: Executor, next_is_ready: Callable[[], bool]
+) -> Iterator[tuple[Step, _Result]]:
     """Apply a function to each batch on a thread. The next batch starts early only if it needn't be waited for."""
     started = map(lambda item: (item[0], thread.submit(function, item[1])), batches)
     with thread:

@@ -6,12 +6,16 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy
 
 from .batch import Batch
 from .stored import StoredList, stored_type
+
+if TYPE_CHECKING:
+    import torch
+    from numpy.typing import NDArray
 
 Stack = Callable[..., Any]  # stacks tensors or arrays
 
@@ -28,13 +32,13 @@ def torch_collator(stack: Stack) -> Callable[[Sequence[Any]], Any]:
     import torch
     from torch.utils.data._utils.collate import collate, default_collate_fn_map
 
-    def arrays(values: Sequence[Any], collate_fn_map: Any) -> Any:
+    def arrays(values: Sequence[NDArray[Any]], collate_fn_map: Any) -> object:
         first = values[0]
         if first.dtype.kind in "biufc" and all(type(v) is numpy.ndarray and (v.dtype, v.shape) == (first.dtype, first.shape) for v in values):
             return torch.from_numpy(stack(values))
         return default_collate_fn_map[numpy.ndarray](values, collate_fn_map=collate_fn_map)
 
-    def integers(values: Sequence[Any], collate_fn_map: Any) -> Any:
+    def integers(values: Sequence[int], collate_fn_map: object) -> torch.Tensor:
         if set(map(type, values)) == {int}:
             with suppress(OverflowError):
                 return torch.from_numpy(numpy.array(values, numpy.int64))  # which is several times faster than torch.tensor
@@ -74,7 +78,7 @@ def like_torch_in_numpy(samples: Sequence[Any], stack: Stack) -> Any:
 class Columns:
     """Joins rows into a Batch: what can be stacked is stacked, and the rest come as lists."""
 
-    pad: Mapping[str, Any]
+    pad: Mapping[str, float | None]
     max_length: int | None
     types: Mapping[str, str]  # of the stored columns that no transform touches
     tensors: bool
@@ -97,7 +101,7 @@ class Columns:
                 batch[name] = self._stacked(name, values, stack)
         return batch
 
-    def _stacked(self, name: str, values: list[Any], stack: Stack) -> Any:
+    def _stacked(self, name: str, values: list[Any], stack: Stack) -> object:
         first = values[0]
         if _is_array(first):
             kind, shape = _final_type(first), first.shape
@@ -112,7 +116,7 @@ class Columns:
             return [list(value) if type(value) is StoredList else value for value in values]
         return self._convert(array)
 
-    def _padded(self, name: str, values: list[Any]) -> dict[str, Any]:
+    def _padded(self, name: str, values: list[Any]) -> dict[str, object]:
         dtype = self.types.get(name) or stored_type(values)
         rows = [_numbers([] if value is None else value, dtype) for value in values]
         if any(row is None or row.ndim == 0 for row in rows):
@@ -130,7 +134,7 @@ class Columns:
         padded[numpy.arange(lengths.max()) < lengths[:, None]] = items
         return {name: self._convert(padded)}
 
-    def _convert(self, array: Any) -> Any:
+    def _convert(self, array: Any) -> object:
         if not self.tensors:
             return numpy.asarray(array)
         return sys.modules["torch"].from_numpy(numpy.require(array, None, ["C", "W"])) if isinstance(array, numpy.ndarray) else array
@@ -171,7 +175,7 @@ def flattened(join: Columns, rows: Sequence[Any], stack: Stack) -> Batch:
     return batch
 
 
-def _final_type(value: Any) -> type:
+def _final_type(value: object) -> type:
     """Return the type of a value. For a pending tensor of _deferred, return the type that it will have once it is computed."""
     return getattr(type(value), "_shardfeed_ordinary", type(value))
 
@@ -182,7 +186,7 @@ def _is_array(value: Any) -> bool:
     return isinstance(value, getattr(sys.modules.get("torch"), "Tensor", ()))
 
 
-def _begins_with_number(value: Any) -> bool:
+def _begins_with_number(value: object) -> bool:
     while isinstance(value, (list, tuple)) and value:
         value = value[0]
     return isinstance(value, _NUMBERS)

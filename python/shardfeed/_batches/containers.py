@@ -13,7 +13,7 @@ from typing import Any
 _FLAT = (str, bytes, bytearray, memoryview, range, array.array, UserString)  # sequences that can't hold tensors
 
 
-def map_leaves(function: Callable[[Any], Any], value: Any, is_leaf: Callable[[Any], bool]) -> Any:
+def map_leaves(function: Callable[[Any], Any], value: Any, is_leaf: Callable[[object], bool]) -> Any:
     """Apply a function to each value within sequences, mappings and dataclasses, always in the same order.
 
     A container for which is_leaf holds goes to the function whole. A container is copied if a value in it changes.
@@ -35,11 +35,11 @@ def map_leaves(function: Callable[[Any], Any], value: Any, is_leaf: Callable[[An
     return rebuild(value, mapped)
 
 
-def leaves(value: Any, is_leaf: Callable[[Any], bool]) -> list[Any]:
+def leaves(value: object, is_leaf: Callable[[object], bool]) -> list[Any]:
     """Return what map_leaves would give to its function."""
     found = []
 
-    def note(leaf: Any) -> Any:
+    def note(leaf: object) -> object:
         found.append(leaf)
         return leaf
 
@@ -47,7 +47,7 @@ def leaves(value: Any, is_leaf: Callable[[Any], bool]) -> list[Any]:
     return found
 
 
-def _mapping(original: Any, values: list[Any]) -> Any:
+def _mapping(original: Any, values: list[object]) -> object:
     items = dict(zip(original.keys(), values))
     try:
         if isinstance(original, MutableMapping):
@@ -59,14 +59,14 @@ def _mapping(original: Any, values: list[Any]) -> Any:
         return items
 
 
-def _dataclass(original: Any, values: list[Any]) -> Any:
+def _dataclass(original: Any, values: list[object]) -> object:
     changed = copy.copy(original)
     for field, value in zip(dataclasses.fields(original), values):
         object.__setattr__(changed, field.name, value)  # it may be frozen
     return changed
 
 
-def _sequence(original: Any, values: list[Any]) -> Any:
+def _sequence(original: Any, values: list[Any]) -> object:
     if isinstance(original, tuple) and hasattr(original, "_fields"):
         return type(original)(*values)
     try:

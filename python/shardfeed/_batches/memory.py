@@ -11,9 +11,12 @@ from __future__ import annotations
 import math
 import sys
 from collections.abc import Callable, Hashable, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from .containers import leaves, map_leaves
+
+if TYPE_CHECKING:
+    import torch
 
 LARGE = 1 << 16  # bytes from which a column may have minor ones beside it
 
@@ -21,7 +24,7 @@ _ALIGNMENT = 256  # as CUDA aligns allocations
 _SMALL = 1 << 14  # bytes
 
 
-def is_dense(value: Any) -> bool:
+def is_dense(value: object) -> bool:
     """Report whether a value is an ordinary tensor in CPU memory, so that its bytes, type and shape describe it fully."""
     torch = sys.modules.get("torch")
     if torch is None or not isinstance(value, torch.Tensor) or type(value).__torch_dispatch__ is not torch.Tensor.__torch_dispatch__:
@@ -29,7 +32,7 @@ def is_dense(value: Any) -> bool:
     return bool(value.is_cpu and value.layout == torch.strided) and not (value.requires_grad or value.is_quantized or value.is_nested)
 
 
-def is_plain(value: Any) -> bool:
+def is_plain(value: object) -> bool:
     """Report whether a value is a dense tensor that isn't empty and isn't of a subclass."""
     import torch
 
@@ -41,7 +44,7 @@ def is_minor(size: int, largest: int) -> bool:
     return largest >= LARGE and size * 8 <= largest
 
 
-def size_class(tensor: Any) -> int:
+def size_class(tensor: torch.Tensor) -> int:
     """Return a number that tensors share only if both are small, or neither has four times the bytes of the other."""
     size: int = tensor.numel() * tensor.element_size()
     return math.ceil(math.log2(max(size, _SMALL)) / 2)
@@ -50,10 +53,10 @@ def size_class(tensor: Any) -> int:
 class Allocation:
     """Copies of some tensors, in one allocation that has a region for each type."""
 
-    def __init__(self, tensors: list[Any]) -> None:
+    def __init__(self, tensors: list[torch.Tensor]) -> None:
         import torch
 
-        sizes: dict[Any, int] = {}  # in bytes, by type
+        sizes: dict[torch.dtype, int] = {}  # in bytes, by type
         self._layouts = []  # of the tensors within the regions
         for tensor in tensors:
             start = sizes.get(tensor.dtype, 0)
@@ -68,13 +71,13 @@ class Allocation:
         for view, tensor in zip(self.tensors, tensors):
             view.copy_(tensor)
 
-    def move(self, device: Any) -> None:
+    def move(self, device: torch.device) -> None:
         """Start to copy the allocation to a device, on the current CUDA stream. regions and tensors then refer to the copy."""
         regions = self._memory.to(device, non_blocking=True).split(list(self._sizes.values()))  # type: ignore[no-untyped-call]
         # torch.save refuses tensors of different types in one storage. A copy within the device takes little time.
         self._use(regions if len(regions) == 1 else [region.clone() for region in regions])
 
-    def _use(self, regions: Sequence[Any]) -> None:
+    def _use(self, regions: Sequence[torch.Tensor]) -> None:
         # Unlike a slice, each tensor has its own version, so a change in place doesn't disturb the gradients of others.
         # They share their region's storage: record_stream and the pinned allocator would ignore a storage for a part.
         self.regions = regions
@@ -91,7 +94,7 @@ class Gathered:
     key_of gives the same key to tensors that are to share an allocation, and None to leaves that stay outside.
     """
 
-    def __init__(self, batch: Any, is_leaf: Callable[[Any], bool], key_of: Callable[[Any], Hashable]) -> None:
+    def __init__(self, batch: object, is_leaf: Callable[[object], bool], key_of: Callable[[object], Hashable]) -> None:
         self._batch, self._is_leaf = batch, is_leaf
         found = leaves(batch, is_leaf)
         self._keys = [key_of(leaf) for leaf in found]
@@ -101,12 +104,12 @@ class Gathered:
         self.outside = groups.pop(None, [])
         self.blocks = {key: Allocation(tensors) for key, tensors in groups.items()}
 
-    def batch(self, convert: Callable[[Any], Any] = lambda leaf: leaf) -> Any:
+    def batch(self, convert: Callable[[object], object] = lambda leaf: leaf) -> object:
         """Return the batch with the copies of its tensors, and with the other leaves converted."""
         keys = iter(self._keys)
         tensors = {key: iter(allocation.tensors) for key, allocation in self.blocks.items()}
 
-        def replace(leaf: Any) -> Any:
+        def replace(leaf: object) -> object:
             key = next(keys)
             return convert(leaf) if key is None else next(tensors[key])
 

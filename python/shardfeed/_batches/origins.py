@@ -38,7 +38,7 @@ class Candidate(Origin):
 class Origins:
     """The origins of a batch. encoded comes from appendOrigins in Go. Without it, the rows are those of the user's own Dataset."""
 
-    def __init__(self, encoded: bytes | None, indices: Sequence[Any] = ()) -> None:
+    def __init__(self, encoded: bytes | None, indices: Sequence[object] = ()) -> None:
         self._encoded = encoded
         self._indices = indices
         self._rows: list[list[Origin]] | None = None

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Iterable, Sequence
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, SupportsIndex
+
+from .origins import Origins
 
 
 class Step(NamedTuple):
@@ -19,7 +21,7 @@ class Step(NamedTuple):
     digest: str = ""  # of all indices of the user's sampler up to here
     sources: Any = None  # of the samples, in a mixture or concatenation
     allowed: Any = None  # a bad_rows.Allowed, if the user's sampler may hold out rows that skip_bad would bring in
-    origins: Any = None  # an origins.Origins, once the batch is there, if the Loader records them
+    origins: Origins | None = None  # once the batch is there, if the Loader records them
 
     def describe(self) -> str:
         """Name the step and its rows, for an error."""
@@ -32,7 +34,7 @@ def slots(rows: int, rank: int, world: int) -> range:
     return range(-(-rank * rows // world), -(-(rank + 1) * rows // world))
 
 
-def row_numbers(indices: Iterable[Any], length: int) -> list[int]:
+def row_numbers(indices: Iterable[SupportsIndex], length: int) -> list[int]:
     """Check indices of a table with this many rows. Negative ones count from the end."""
     try:
         rows = list(map(operator.index, indices))

@@ -11,7 +11,7 @@ _Number = TypeVar("_Number", bound="_StoredNumber")
 class StoredList(list[Any]):
     """A list of numbers, or of such lists. No code of the user's gets one."""
 
-    def __init__(self, values: Iterable[Any], stored: str, column: str | None = None) -> None:
+    def __init__(self, values: Iterable[object], stored: str, column: str | None = None) -> None:
         super().__init__(values)
         self.stored = stored
         self.column = column  # as in Code, if it has the numbers of classes
@@ -65,7 +65,7 @@ class ConvertedCode(Code):
         return code
 
 
-def stored_type(values: Sequence[Any]) -> str | None:
+def stored_type(values: Sequence[object]) -> str | None:
     """Return the type of a column's values if all are StoredLists of one type, or else None."""
     if not values or type(values[0]) is not StoredList:
         return None

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Collection, Iterator
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy
+
+if TYPE_CHECKING:
+    from numpy.typing import NDArray
 
 # A set of rows is bytes, in which row i is bit i % 8 of byte i // 8. This one has all rows.
 ALL = b""
@@ -25,7 +28,7 @@ class Allowed:
         self.rows = rows
         self._find, self._found = find, rows
 
-    def __reduce__(self) -> tuple[Any, ...]:
+    def __reduce__(self) -> tuple[object, ...]:
         return Allowed, (None, self.key, self.rows)
 
     def found(self) -> Allowed:
@@ -35,7 +38,7 @@ class Allowed:
         return Allowed(None, self.key, self._found)
 
 
-def as_set(is_allowed: Any, rows: int) -> bytes:
+def as_set(is_allowed: NDArray[numpy.bool_], rows: int) -> bytes:
     """Return the set for an array of booleans, which may lack the last rows."""
     is_allowed = is_allowed[:rows]
     if len(is_allowed) == rows and is_allowed.all():

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Literal, SupportsIndex, TypeVar, cast, ov
 import numpy
 
 from .._batches.step import row_numbers
-from .._feed.calls import Ended
+from .._feed.calls import Caller, ColumnInfo, Ended
 from .._feed.layout import Layout
 from .._feed.process import Feed
 from .._feed.rows import decode
@@ -34,9 +34,11 @@ from .summary import counted, listed, name_of, summary
 
 _Self = TypeVar("_Self", bound="Dataset")
 _Row = TypeVar("_Row")
+_Answer = TypeVar("_Answer")
 
 if TYPE_CHECKING:
     import torch.utils.data
+    from numpy.typing import NDArray
     from typing_extensions import TypeAlias, Unpack
 
     from .._options.hints import HasRows, HuggingFaceDataset, Numbers, Options, Path, Row, Selection, Strategy
@@ -166,7 +168,7 @@ class Dataset(_Base):
         A shard is what is fetched at once, such as a row group of Parquet, a tar file, or a few small files.
         This works after concat, pack and an ascending select. To hold out a share of each source, split them separately.
         """
-        arguments = {"Floats": operations.floats("fraction", [fraction]), "Seed": integer("seed", seed, 0, 2**64 - 1)}
+        arguments: dict[str, Any] = {"Floats": operations.floats("fraction", [fraction]), "Seed": integer("seed", seed, 0, 2**64 - 1)}
         if not isinstance(by, str) or by not in ("row", "shard"):
             raise ValueError(f'by is {by!r}: use "row" or "shard"')
         if by == "shard" and stratify is not None:
@@ -245,7 +247,7 @@ class Dataset(_Base):
         size = counted(self._table["rows"], "bucket" if self._table["buckets"] else "row")
         return [name_of(self), size, f"columns=[{listed(names)}]" if names else "", "closed" if self._is_closed else ""]
 
-    def __getstate__(self) -> dict[str, Any]:
+    def __getstate__(self) -> dict[str, object]:
         state = {**vars(self), "_feed": None}
         state.pop("_is_closed", None)
         return state
@@ -285,7 +287,7 @@ class Dataset(_Base):
         rows = self._fetch(numbers)
         return [self._good(rows, k, number) for k, number in enumerate(numbers)]
 
-    def _fetch(self, numbers: list[int]) -> Any:
+    def _fetch(self, numbers: list[int]) -> Sequence[dict[str, Any]]:
         options = self._files.options
         # There is no epoch here, so random crops and flips follow the generator that loaders seed.
         epoch = random.getrandbits(31) if image_options.is_random(options) else 0
@@ -299,7 +301,7 @@ class Dataset(_Base):
     def _replaces_rows(self) -> bool:
         return "_files" in vars(self) and bool(self._files.options.get("skip_bad")) and not self._table["buckets"]
 
-    def _ask(self, call: Callable[[Table], Any]) -> Any:
+    def _ask(self, call: Callable[[Table], _Answer]) -> _Answer:
         """Make a call. Open the data again if its process has ended, or if a loader or the parent of this fork has closed it."""
         has_ended = False
         while True:
@@ -314,7 +316,7 @@ class Dataset(_Base):
                 has_ended = True
                 self._close_feed()
 
-    def _good(self, rows: Any, k: int, number: int) -> Any:
+    def _good(self, rows: Sequence[dict[str, Any]], k: int, number: int) -> dict[str, Any]:
         """Return rows[k], or the next good row as far as skip_bad allows."""
         others = None
         while True:
@@ -388,7 +390,7 @@ def mix(sets: Iterable[Any] | Mapping[str, Any], weights: Any, length: int | Non
     return Stream._of(files) if files.streams() else _opened(files)
 
 
-def _shard_sizes(files: Files) -> Any:
+def _shard_sizes(files: Files) -> NDArray[numpy.int64]:
     """Return the number of rows in each shard.
 
     A split by shard stores these sizes. A Loader's options can change how tiny files are joined into shards, and the two
@@ -402,7 +404,7 @@ def _epoch_length(length: int | None) -> int:
     return 0 if length is None else integer("length", length, 1)
 
 
-def _apply(name: str, sets: Iterable[Any], timeout: float = 0, **arguments: Any) -> Dataset:
+def _apply(name: str, sets: Iterable[Any], timeout: float = 0, **arguments: object) -> Dataset:
     """Return the result of an operation on counted rows."""
     files = _operation(name, sets, timeout, **arguments)
     if files.streams():
@@ -410,7 +412,7 @@ def _apply(name: str, sets: Iterable[Any], timeout: float = 0, **arguments: Any)
     return _opened(files)
 
 
-def _operation(name: str, sets: Iterable[Any], timeout: float, **arguments: Any) -> Operation:
+def _operation(name: str, sets: Iterable[Any], timeout: float, **arguments: object) -> Operation:
     """Describe an operation on Datasets, Streams and paths."""
     if isinstance(sets, (str, bytes, Mapping, set)) or hasattr(sets, "select"):
         raise TypeError(f"{name} got a {type(sets).__name__}: give it a list of Datasets")
@@ -446,7 +448,7 @@ def is_plain(data: Any) -> bool:
     return isinstance(data, Dataset) and kind.__getitem__ is Dataset.__getitem__ and kind.__len__ is Dataset.__len__
 
 
-def end_process_of(data: Any) -> None:
+def end_process_of(data: object) -> None:
     """Close the files of the Datasets in some data, such as a Subset. They open them again when they are read."""
     torch_data = sys.modules.get("torch.utils.data")
     if isinstance(data, Dataset):
@@ -463,21 +465,21 @@ def _within(column: str, name: str) -> bool:
     return column == name or column.startswith(name + ".")
 
 
-def _is_number(column: dict[str, Any]) -> bool:
+def _is_number(column: ColumnInfo) -> bool:
     return column["kind"] in ("number", "bool")
 
 
-def _begins_with_number(value: Any) -> bool:
+def _begins_with_number(value: object) -> bool:
     while isinstance(value, list) and value:
         value = value[0]
     return isinstance(value, (int, float, numpy.ndarray))
 
 
-def _is_list(column: dict[str, Any]) -> bool:
+def _is_list(column: ColumnInfo) -> bool:
     return _is_number(column) and -1 in column.get("shape", ())
 
 
-def _only(files: Files, name: str, stored: list[dict[str, Any]]) -> Files:
+def _only(files: Files, name: str, stored: list[ColumnInfo]) -> Files:
     """Return the files with one column, and without the options that are for others."""
     if name in files.options.get("matrices", {}):  # it may be made of all other columns
         return files
@@ -497,7 +499,7 @@ def _only(files: Files, name: str, stored: list[dict[str, Any]]) -> Files:
     return files
 
 
-def _array(files: Files, name: str) -> Any:
+def _array(files: Files, name: str) -> NDArray[numpy.generic]:
     """Read a column of numbers of one shape."""
     with closing(Feed({**files.request(), "Order": "sequential", "BatchSize": 4096}, files.folder, files.timeout, files.warned)) as feed:
         if not any(column["name"] == name and _is_number(column) and not _is_list(column) for column in feed.table["columns"]):
@@ -508,7 +510,7 @@ def _array(files: Files, name: str) -> Any:
         return values
 
 
-def _refuse_lost(calls: Any, name: str) -> None:
+def _refuse_lost(calls: Caller, name: str) -> None:
     """Fail if skip_bad has replaced the rows of a lost shard in a column. A split or selection by its values would pick other rows."""
     lost = calls.call({"Lost": True})
     if lost:

@@ -63,7 +63,7 @@ class Files:
         """Return the leaves that are Streamed."""
         return [leaf for leaf in self.leaves() if leaf.is_streamed]
 
-    def changed(self, **options: Any) -> Files:
+    def changed(self, **options: object) -> Files:
         """Return the same files with other options."""
         other = Files(self.path, overridden(self.options, options), self.folder)
         other._snapshot = self._snapshot

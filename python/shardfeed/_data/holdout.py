@@ -7,13 +7,16 @@ A loader knows. While it reads a batch, it tells the Dataset which rows may repl
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
-from typing import Any
+from collections.abc import Iterator, Sized
+from typing import TYPE_CHECKING, Any
 
 import numpy
 
 from .._threads import BySample
 from .bad_rows import ALL, as_set, set_of
+
+if TYPE_CHECKING:
+    from numpy.typing import NDArray
 
 _current: BySample[Holdout] = BySample()
 
@@ -32,7 +35,7 @@ def innermost(data: Any) -> Any:
     return innermost(data.dataset) if _is_a(data, "Subset", "dataset") else data
 
 
-def allowed_in(dataset: Any) -> bytes:
+def allowed_in(dataset: Sized) -> bytes:
     """Return the set of rows that may replace a bad one of a Dataset now. Finding them waits for this call."""
     holdout = _current.get()
     return ALL if holdout is None else holdout.rows_of(dataset)
@@ -58,7 +61,7 @@ class Holdout:
         if self._is_needed:
             _current.replace(self._before)
 
-    def rows_of(self, dataset: Any) -> bytes:
+    def rows_of(self, dataset: Sized) -> bytes:
         """Return the set of a Dataset's rows that the loader may read, or ALL if it isn't within the data."""
         if id(dataset) not in self._found:
             sets = list(_reachable(dataset, self._data, self._sampled))
@@ -67,19 +70,19 @@ class Holdout:
         return self._found[id(dataset)]
 
 
-def _is_a(data: Any, name: str, attribute: str) -> bool:
+def _is_a(data: object, name: str, attribute: str) -> bool:
     """Report whether data is one of PyTorch's wrappers. A subclass may lack its attribute."""
     return isinstance(data, getattr(sys.modules.get("torch.utils.data"), name, ())) and hasattr(data, attribute)
 
 
-def _mask(rows: bytes, length: int) -> Any:
+def _mask(rows: bytes, length: int) -> NDArray[numpy.bool_]:
     """Return a set of rows as an array of booleans."""
     if rows == ALL:
         return numpy.ones(length, bool)
     return numpy.unpackbits(numpy.frombuffer(rows, "uint8"), count=length, bitorder="little").view(bool)
 
 
-def _reachable(dataset: Any, data: Any, sampled: bytes) -> Iterator[bytes]:
+def _reachable(dataset: object, data: Any, sampled: bytes) -> Iterator[bytes]:
     """Yield the set of a Dataset's rows that the sampled rows of the data lead to, once for each time that the data contains it."""
     if data is dataset:
         yield sampled

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Any
 
 import numpy
 from pyarrow import types
 
 from .huggingface import _outside, _own_files, formatted
 
+if TYPE_CHECKING:
+    import datasets
+    import pyarrow
+    from numpy.typing import NDArray
 
-def selected(dataset: Any, options: Mapping[str, Any]) -> tuple[list[Any], Any] | None:
+
+def selected(dataset: datasets.Dataset, options: Mapping[str, Any]) -> tuple[list[datasets.Dataset], NDArray[numpy.int32 | numpy.int64]] | None:
     """Return Datasets that are whole files, and the numbers of the selected rows in them.
 
     Return None if nothing is selected, or if the rows have to be copied. They have to if the
@@ -52,11 +57,11 @@ def selected(dataset: Any, options: Mapping[str, Any]) -> tuple[list[Any], Any] 
 _HARMLESS = ("slice", "drop", "select", "replace_schema_metadata")
 
 
-def _is_read(name: str, columns: Any) -> bool:
+def _is_read(name: str, columns: Iterable[object] | None) -> bool:
     return columns is None or any(str(column) == name or str(column).startswith(name + ".") for column in columns)
 
 
-def _is_plain(array: Any, in_list: bool = False) -> bool:
+def _is_plain(array: pyarrow.Array, in_list: bool = False) -> bool:
     """Report whether an array has neither nulls nor lists in lists."""
     kind = array.type
     if array.null_count:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import itertools
 import math
 import os
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from copy import copy
 from numbers import Real
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy
 
@@ -17,6 +17,9 @@ from .._options.reading import config_of
 from .files import Files
 from .streamed import NO_TRANSFORM
 from .summary import listed
+
+if TYPE_CHECKING:
+    from numpy.typing import NDArray
 
 _VALUES_AT_ONCE = 1 << 16
 
@@ -53,7 +56,7 @@ class Operation(Files):
         """Return the Files of each path in all parts."""
         return [leaf for part in self._of for leaf in part.leaves()]
 
-    def changed(self, **options: Any) -> Files:
+    def changed(self, **options: object) -> Files:
         """Return the same data with other options for all its files."""
         other = copy(self)
         other._of = [part.changed(**options) for part in self._of]
@@ -97,7 +100,7 @@ def _common(parts: Sequence[Files]) -> dict[str, Any]:
     return common
 
 
-def vector(name: str, values: Any) -> Any:
+def vector(name: str, values: object) -> NDArray[Any]:
     """Return a list, an array, a tensor or an iterator as an array of one dimension. It may share their memory."""
     if isinstance(values, range):
         return numpy.arange(values.start, values.stop, values.step)
@@ -109,7 +112,7 @@ def vector(name: str, values: Any) -> Any:
     return array
 
 
-def floats(name: str, values: Any) -> Any:
+def floats(name: str, values: object) -> NDArray[numpy.float32 | numpy.float64]:
     """Return numbers as a new array of floats."""
     array = vector(name, values)
     if array.dtype.kind not in "biuf":
@@ -117,7 +120,7 @@ def floats(name: str, values: Any) -> Any:
     return array.astype("float32" if array.dtype == "float32" else "float64")
 
 
-def lengths(values: Any) -> Any:
+def lengths(values: object) -> NDArray[numpy.float32 | numpy.float64]:
     """Return the lengths of rows as a new array of floats. None becomes NaN, for which Go names the row."""
     name = "the column of lengths"
     array = vector(name, values)
@@ -135,7 +138,7 @@ def packing(length: int, column: str | None, strategy: str, pad: int, loss_mask:
     return {"Length": length, "Column": column, "Strategy": strategy, "Pad": pad, "LossMask": loss_mask, "Flatten": bool(flatten)}
 
 
-def bucket_size(size: Any) -> dict[str, Any]:
+def bucket_size(size: object) -> dict[str, Any]:
     """Return the argument for the size of a bucket, which may be fractional."""
     if not isinstance(size, (float, numpy.floating)):
         return {"Length": integer("tokens", size, 1)}
@@ -144,7 +147,7 @@ def bucket_size(size: Any) -> dict[str, Any]:
     return {"Size": float(size)}
 
 
-def source_names(sets: Mapping[Any, Any]) -> list[str]:
+def source_names(sets: Iterable[object]) -> list[str]:
     """Return the names of a mixture's sources."""
     for name in sets:
         if not isinstance(name, str) or not name or name != name.encode(errors="replace").decode():
@@ -152,7 +155,7 @@ def source_names(sets: Mapping[Any, Any]) -> list[str]:
     return [str(name) for name in sets]
 
 
-def weights_of(names: list[str], weights: Any) -> Any:
+def weights_of(names: list[str], weights: object) -> NDArray[numpy.float32 | numpy.float64]:
     """Return the weights of some sources, from a list or from a dict by name."""
     if not isinstance(weights, Mapping):
         return floats("weights", weights)
@@ -161,7 +164,7 @@ def weights_of(names: list[str], weights: Any) -> Any:
     return floats("weights", [weights[name] for name in names])
 
 
-def selection(indices: Any, length: int, source: str) -> Any:
+def selection(indices: object, length: int, source: str) -> NDArray[numpy.int32 | numpy.int64]:
     """Return indices, a mask or a slice as a new array of integers."""
     array = vector("the selection", range(length)[indices] if isinstance(indices, slice) else indices)
     if array.dtype == bool:
@@ -173,7 +176,7 @@ def selection(indices: Any, length: int, source: str) -> Any:
     return array.astype("int32" if array.size and array.min() >= 0 and array.max() < 2**31 else "int64")
 
 
-def class_numbers(values: Any) -> Any:
+def class_numbers(values: object) -> Any:
     """Number the distinct values in the order of their first occurrence, and return the number of each value."""
     array = vector("stratify", values)
     if array.dtype == object:
@@ -191,7 +194,7 @@ def class_numbers(values: Any) -> Any:
     return numbers
 
 
-def describe(data: Any, options: Mapping[str, Any], copy_selection: bool = False) -> Files:
+def describe(data: object, options: Mapping[str, object], copy_selection: bool = False) -> Files:
     """Return the files of a path or a datasets.Dataset, with the selection that the latter has made."""
     if type(data).__module__ != "datasets.arrow_dataset" or copy_selection:
         return Files(data, options)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import copy
 from functools import partial
 from typing import Any
@@ -19,6 +19,8 @@ from .operations import describe
 from .stream import Stream
 from .streamed import StreamTransform, check_max_length, transforms_of
 
+Collator = Callable[[Any], object]  # the user's collate_fn or collate_rows
+
 
 class Source:
     """The data of a Loader, and the user's code.
@@ -32,7 +34,7 @@ class Source:
     has_images = False  # whether a column of the files has images
 
     def __init__(
-        self, data: Any, given: dict[str, Any], transform: Any, collate_rows: Any, collate_fn: Any, batched: bool, tensors: bool, order: str
+        self, data: Any, given: dict[str, object], transform: Any, collate_rows: Collator | None, collate_fn: Collator | None, batched: bool, tensors: bool, order: str
     ) -> None:
         for function in [*(transform.values() if isinstance(transform, Mapping) else [transform]), collate_rows, collate_fn]:
             if function is not None and not callable(function):
@@ -44,7 +46,7 @@ class Source:
         self.files: Files | None = None
         self.data: Any = None
         self.transform, self.collator = transform, collate_rows
-        self._collate_fn: Any = None  # for files, the loop calls it: workers need no copy
+        self._collate_fn: Collator | None = None  # for files, the loop calls it: workers need no copy
         self._collate_rows, self._batched, self._tensors = collate_rows, batched, tensors
         self.join: Any = collate.like_torch if tensors else collate.like_torch_in_numpy
         if isinstance(data, Stream):
@@ -89,18 +91,18 @@ class Source:
         """Whether the transform of a Stream makes rows that aren't packed. Go doesn't know their columns."""
         return self.files is not None and self.files.groups != "pack" and bool(self.transforms)
 
-    def _of_dataset(self, data: Any, options: dict[str, Any], collate_fn: Any) -> None:
+    def _of_dataset(self, data: object, options: dict[str, object], collate_fn: Collator | None) -> None:
         for name in options.keys() - ({"skip_bad", "pad", "max_length"} if "pad" in options else {"skip_bad"}):
             raise ValueError(f"{name} is for files, and the data is a {type(data).__name__}: do that in its __getitem__, or in a transform")
         self.data, self._collate_fn, self.collator = data, collate_fn, self._collator(collate_fn)
 
-    def _collator(self, collate_fn: Any) -> Any:
+    def _collator(self, collate_fn: Collator | None) -> Collator | None:
         if collate_fn is not None and self._collate_rows is not None:
             raise ValueError("for a map-style Dataset, collate_fn and collate_rows mean the same: leave out one")
         collator = self._collate_rows if collate_fn is None else collate_fn
         return collator if self._batched else partial(_single, collator, self._tensors)
 
-    def with_collate_fn(self, collate_fn: Any) -> Source:
+    def with_collate_fn(self, collate_fn: Collator | None) -> Source:
         """Return this source, or a new one if the program has assigned another collator to loader.collate_fn."""
         if self.files or collate_fn is self._collate_fn:
             return self
@@ -116,7 +118,7 @@ class Source:
         other.files = Files(self.files.path, self.files.options, self.files.folder)
         return other
 
-    def request(self) -> dict[str, Any]:
+    def request(self) -> dict[str, object]:
         """Return the fields of Go's feed.Request that describe the data."""
         if self.files is None:
             return {"Length": len(self.data)}
@@ -179,7 +181,7 @@ class Source:
             )
 
 
-def _single(collate_fn: Any, tensors: bool, samples: Sequence[Any]) -> Any:
+def _single(collate_fn: Collator | None, tensors: bool, samples: Sequence[object]) -> object:
     """Return the only sample, as DataLoader does with batch_size=None."""
     if collate_fn is None and tensors:
         collate_fn = sys.modules["torch"].utils.data.default_convert

@@ -121,31 +121,31 @@ class Stream:
                 f"Stream(..., length=n) gives that Loader epochs of n rows, and a len. Or use {_COUNTED}"
             )
 
-        def __getitem__(self, index: Any) -> NoReturn:
+        def __getitem__(self, index: object) -> NoReturn:
             raise TypeError(f"the rows of a Stream have no numbers: read it with shardfeed.Loader, not with a DataLoader, or use {_COUNTED}")
 
         def __iter__(self) -> NoReturn:
             raise TypeError("a Loader reads a Stream: loop over shardfeed.Loader(stream, batch_size). With collate_rows=list, it gives lists of rows")
 
-        def column(self, *arguments: Any, **keywords: Any) -> NoReturn:
+        def column(self, *arguments: object, **keywords: object) -> NoReturn:
             """Raise TypeError: a Stream has no last row."""
             raise TypeError(f"column needs all rows, and a Stream is endless: use {_COUNTED}")
 
-        def select(self, *arguments: Any, **keywords: Any) -> NoReturn:
+        def select(self, *arguments: object, **keywords: object) -> NoReturn:
             """Raise TypeError: the rows have no numbers."""
             raise TypeError(f"select needs row numbers, and a Stream has none: let its transform return None for the rows to drop, or use {_COUNTED}")
 
-        def split(self, *arguments: Any, **keywords: Any) -> NoReturn:
+        def split(self, *arguments: object, **keywords: object) -> NoReturn:
             """Raise TypeError: the rows have no numbers."""
             raise TypeError(f"split needs row numbers, and a Stream has none: keep the other part in files of its own, or use {_COUNTED}")
 
-        def weighted(self, *arguments: Any, **keywords: Any) -> NoReturn:
+        def weighted(self, *arguments: object, **keywords: object) -> NoReturn:
             """Raise TypeError: the rows have no numbers."""
             raise TypeError(
                 "weighted needs row numbers, and a Stream has none: give Streams weights with shardfeed.mix, "
                 f"let the transform drop or repeat rows, or use {_COUNTED}"
             )
 
-        def bucket(self, *arguments: Any, **keywords: Any) -> NoReturn:
+        def bucket(self, *arguments: object, **keywords: object) -> NoReturn:
             """Raise TypeError: the lengths of the rows are unknown."""
             raise TypeError(f"bucket needs the lengths of all rows, and a Stream doesn't know them: use pack, the option pad, or {_COUNTED}")

@@ -29,7 +29,7 @@ class Streamed(Files):
     is_streamed = True
 
     def __init__(
-        self, path: Any, options: Mapping[str, Any], transform: Any, batched: bool, length: int | None, lanes: int | None, window: int | None
+        self, path: object, options: Mapping[str, object], transform: Callable[[Any], object] | None, batched: bool, length: int | None, lanes: int | None, window: int | None
     ) -> None:
         if transform is not None and not callable(transform):
             raise TypeError(f"transform is {transform!r}: use a function that takes a row, and returns a row, None or a list of rows")
@@ -57,7 +57,7 @@ class Streamed(Files):
             return None
         return StreamTransform(self.function, self.batched, _name_of(self.function), int(self.options.get("skip_bad", 0)))
 
-    def changed(self, **options: Any) -> Files:
+    def changed(self, **options: object) -> Files:
         """Return the same stream with other options."""
         other = copy(self)
         other.warned = self.warned
@@ -90,7 +90,7 @@ def check_max_length(files: Files) -> None:
         raise ValueError("the sources differ in max_length, which applies to whole batches after a Stream's transform: give it to the Loader")
 
 
-def _name_of(function: Any) -> str:
+def _name_of(function: object) -> str:
     while isinstance(function, partial):
         function = function.func
     return str(getattr(function, "__name__", None) or type(function).__name__)

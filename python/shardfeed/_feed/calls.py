@@ -12,14 +12,17 @@ import threading
 import time
 from abc import ABC, abstractmethod
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any, TypedDict
 
 import numpy
 
 from .._options.warning import warn
+
+if TYPE_CHECKING:
+    from numpy.typing import NDArray
 
 _RESULT, _FAILURE, _WARNING, _WANTS_ARRAY, _STUCK = range(5)  # the kinds of answers
 
@@ -28,6 +31,19 @@ _MOST_PIECES = 512  # of one system call
 _PATIENCE = 300  # seconds: the default of Go's shards.Options.Timeout
 
 Warn = Callable[[str], None]
+Request = Mapping[str, object]  # fields of Go's feed.Request or feed.Call
+
+
+class ColumnInfo(TypedDict, total=False):
+    """A column, as Go's feed.Column describes it."""
+
+    name: str
+    type: str  # numpy's name for it
+    shape: list[int]  # of a row. It begins with -1 if rows differ in length.
+    kind: str  # such as "number", "string" or "image"
+    pad: bool
+    unit: int  # of times, in nanoseconds
+    fields: dict[str, str]  # the types of the numbers in objects, by flat name
 
 
 class Ended(RuntimeError):
@@ -42,14 +58,14 @@ _ERRORS = {"missing": FileNotFoundError, "value": ValueError, "data": OSError, "
 _TIMED = ("Rows", "Origins", "Resolve", "Waiting", "Describe", "Bookmarks")
 
 
-class _Request:
+class _EncodedRequest:
     """A request as JSON, in which a number and a length stand for each numpy array. Go asks for the values: see its feed.Array."""
 
-    def __init__(self, request: dict[str, Any]) -> None:
-        self._arrays: list[Any] = []
+    def __init__(self, request: Request) -> None:
+        self._arrays: list[NDArray[numpy.generic]] = []
         self.text = json.dumps(request, default=self._refer).encode()
 
-    def _refer(self, value: Any) -> dict[str, int]:
+    def _refer(self, value: object) -> dict[str, int]:
         if not isinstance(value, numpy.ndarray):
             raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")
         self._arrays.append(value)
@@ -67,10 +83,10 @@ class Caller(ABC):
     """The calls that open data answers, in a Loader's process or in the one that Datasets share."""
 
     @abstractmethod
-    def exchange(self, request: dict[str, Any], warn: Warn | None = None) -> bytearray:
+    def exchange(self, request: Request, warn: Warn | None = None) -> bytearray:
         """Return the result of a call, or raise its error. If warn is set, it gets the warnings in place of the user."""
 
-    def call(self, request: dict[str, Any]) -> Any:
+    def call(self, request: Request) -> Any:
         """Return the result of a call that is answered in JSON."""
         return json.loads(self.exchange(request))
 
@@ -123,7 +139,7 @@ class Calls(Caller):
         self._timed_out: Callable[[str], Exception] = TimeoutError
         self.meanwhile: Callable[[socket.socket], bool] | None = None  # see Feed.meanwhile
 
-    def __reduce__(self) -> tuple[Any, ...]:
+    def __reduce__(self) -> tuple[object, ...]:
         return Calls, (self.socket, self._warned)
 
     def usable(self) -> bool:
@@ -139,8 +155,8 @@ class Calls(Caller):
         self._timeout, self._timed_out = timeout, timed_out
         self._limits_all = all_calls
 
-    def exchange(self, request: dict[str, Any], warn: Warn | None = None) -> bytearray:
-        message = _Request(request)
+    def exchange(self, request: Request, warn: Warn | None = None) -> bytearray:
+        message = _EncodedRequest(request)
         may_wait = self._limits_all or not request.keys().isdisjoint(_TIMED)
         with self._lock, self._closing_on_error():
             kind, data = self._converse(message, warn or partial(warn_once, warned=self._warned), may_wait)
@@ -148,7 +164,7 @@ class Calls(Caller):
             raise error_of(json.loads(data))
         return data
 
-    def send(self, pieces: Sequence[Any]) -> None:
+    def send(self, pieces: Sequence[bytes | memoryview]) -> None:
         """Send some pieces of bytes on a socket for jobs."""
         with self._closing_on_error():
             sent = self.socket.sendmsg(pieces[:_MOST_PIECES])
@@ -172,7 +188,7 @@ class Calls(Caller):
                 raise Ended("the shardfeed process that reads the data has ended: the machine may be out of memory") from None
             raise
 
-    def _converse(self, message: _Request, warn: Warn, may_wait: bool) -> tuple[int, bytearray]:
+    def _converse(self, message: _EncodedRequest, warn: Warn, may_wait: bool) -> tuple[int, bytearray]:
         """Send a request, and return the kind and the data of its last answer."""
         timeout = self._timeout if may_wait else 0
         end = time.monotonic() + timeout
@@ -221,7 +237,7 @@ def timeout_fields(timeout: float) -> dict[str, int]:
     return {"OpenTimeout": int(1e9 * timeout), "Timeout": int(1e9 * max(timeout, _PATIENCE))}
 
 
-def awaited(calls: Calls, pid: int, **fields: Any) -> str:
+def awaited(calls: Calls, pid: int, **fields: object) -> str:
     """Ask a process what it is waiting for, for the message of a timeout, or return "". calls is a new socket, which is then closed."""
     calls.limit(5, lambda _: TimeoutError())
     with calls.socket:

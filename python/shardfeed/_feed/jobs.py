@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import struct
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from .calls import Calls
@@ -36,17 +36,17 @@ class Column(NamedTuple):
     values: Any  # an array, or bytes
 
 
-def encode(description: dict[str, Any], columns: Sequence[Column]) -> list[Any]:
+def encode(description: Mapping[str, object], columns: Sequence[Column]) -> list[bytes | memoryview]:
     """Return the pieces of a result. description has the fields of Go's jobs.Result, without Columns."""
     text = json.dumps({**description, "Columns": [{"name": column.name, "type": column.type} for column in columns]})
-    pieces: list[Any] = []
+    pieces: list[bytes | memoryview] = []
     for part in text.encode(), *(part for column in columns for part in (column.offsets, column.values)):
         data = memoryview(part).cast("B") if len(part) else b""
         pieces += _SIZE.pack(len(data)), data, bytes(-len(data) % 8)
     return pieces
 
 
-def send(calls: Calls, result: Sequence[Any]) -> None:
+def send(calls: Calls, result: Sequence[bytes | memoryview]) -> None:
     """Ask for a job. Send the result of the last one, if there is one."""
     size = sum(map(len, result))
     calls.send([_SIZE.pack(size), *result])

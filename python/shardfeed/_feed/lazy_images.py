@@ -37,7 +37,7 @@ class Content:
             self.decode(self)
         return ordinary(self.pixels, self.mode, self.size)
 
-    def get(self) -> Any:
+    def get(self) -> object:
         """Return a new core."""
         return self.image().im
 
@@ -58,7 +58,7 @@ def ordinary(pixels: Any, mode: str, size: tuple[int, int]) -> Any:
     return pillow().Image.frombytes(mode, size, pixels)
 
 
-def encoded_image(data: Any, mode: str, size: tuple[int, int]) -> NoReturn:
+def encoded_image(data: object, mode: str, size: tuple[int, int]) -> NoReturn:
     """Stand for an encoded image in the pickle of a row. rows.decode calls its make_image instead of this function."""
     raise RuntimeError("a Stream's row has an undecoded photo, and its reader has no decoder: set SHARDFEED_NATIVE=0")
 

@@ -11,7 +11,10 @@ import weakref
 from collections import deque
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from multiprocessing.connection import Connection
 
 
 class _Lease(weakref.ref):  # type: ignore[type-arg]
@@ -27,7 +30,7 @@ class _Fork:
     def __init__(self, inherited: set[int]) -> None:
         self.inherited = inherited  # their ids
         self.waiting: list[_Lease] = []  # those that last only because of the child
-        self.pipe: Any = None  # it hangs up when the child and its own forks have ended
+        self.pipe: Connection | None = None  # it hangs up when the child and its own forks have ended
 
 
 class Leases:
@@ -40,7 +43,7 @@ class Leases:
         self._ending = threading.Lock()
         _all.add(self)
 
-    def add(self, buffer: Any, label: Any) -> int:
+    def add(self, buffer: object, label: Any) -> int:
         """Begin a lease, which lasts while anything refers to the buffer. Return the number of leases that last."""
         lease = _Lease(buffer, self._dead.append)
         lease.label = label
@@ -103,7 +106,7 @@ def free_pages(memory: mmap.mmap, used: Iterable[tuple[int, int]]) -> None:
 
 _all: weakref.WeakSet[Leases] = weakref.WeakSet()
 _fork = threading.local()
-_lifelines: list[Any] = []  # the ends of pipes that stay open until this process ends or runs another program
+_lifelines: list[Connection | None] = []  # the ends of pipes that stay open until this process ends or runs another program
 
 
 def _before_fork() -> None:

@@ -8,10 +8,14 @@ first needed, so a filter that looks at other columns, or at the size, decodes n
 from __future__ import annotations
 
 import io
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from .. import _lazy_pixels
 from .lazy_images import pillow
+
+if TYPE_CHECKING:
+    from PIL.Image import Image
+    from PIL.ImageFile import ImageFile
 
 ORIENTATION = 0x112  # the tag in EXIF
 
@@ -21,9 +25,9 @@ _TURNS_SIDEWAYS = (5, 6, 7, 8)  # orientations
 _ORIENTING_CHUNKS = (b"eXIf", b"Raw profile type exif", b"tiff:Orientation", b"tEXtexif")  # of PNG
 
 
-def decoded(file: Any, where: str, rgb: bool) -> Any:
+def decoded(file: bytes | memoryview, where: str, rgb: bool) -> Image:
     """Return the upright image in a file. where names the file in errors."""
-    image = _opened(file, where)
+    image: Image = _opened(file, where)
     try:
         image.load()
         if image.getexif().get(ORIENTATION, 1) != 1:
@@ -33,11 +37,11 @@ def decoded(file: Any, where: str, rgb: bool) -> Any:
     return image.convert("RGB") if rgb and image.mode != "RGB" else image
 
 
-def _opened(file: Any, where: str) -> Any:
+def _opened(file: bytes | memoryview, where: str) -> ImageFile:
     """Return the image in a file, of which only the header is read."""
     pil = pillow()
     try:
-        image = pil.Image.open(io.BytesIO(file))
+        image: ImageFile = pil.Image.open(io.BytesIO(file))
         if image.format == "EPS":  # Pillow would run it with Ghostscript
             raise pil.UnidentifiedImageError
     except pil.UnidentifiedImageError:
@@ -59,15 +63,15 @@ class Original:
         self._where = where
         self._rgb = rgb
         self._has_info = size == _UNKNOWN_SIZE
-        self._decoded: Any = None  # no code of the user's gets it
+        self._decoded: Image | None = None  # no code of the user's gets it
 
-    def __getstate__(self) -> dict[str, Any]:
+    def __getstate__(self) -> dict[str, object]:
         return {**vars(self), "_decoded": None}
 
-    def __deepcopy__(self, memo: Any) -> Original:
+    def __deepcopy__(self, memo: object) -> Original:
         return self
 
-    def image(self) -> Any:
+    def image(self) -> Image:
         """Return a new image, which is undecoded if possible."""
         image = self._from_header() if self._has_info else self._lazy({})
         if self._is_converted():
@@ -82,17 +86,17 @@ class Original:
         """Report whether a shard with the file would give another mode. Rows have each JPEG file as RGB."""
         return self._rgb and not self.file.startswith(b"\xff\xd8") and _opened(self.file, self._where).mode != "RGB"
 
-    def decoded(self) -> Any:
+    def decoded(self) -> Image:
         """Return the image as it was read. It must not be changed."""
         if self._decoded is None:
             self._decoded = decoded(self.file, self._where, self._rgb)
         return self._decoded
 
-    def get(self) -> Any:
+    def get(self) -> object:
         """Return a new core."""
         return self.decoded().copy().im
 
-    def _from_header(self) -> Any:
+    def _from_header(self) -> Image:
         image = _opened(self.file, self._where)
         if image.format in ("JPEG", "MPO", "WEBP"):
             orientation = image.getexif().get(ORIENTATION, 1)
@@ -109,9 +113,9 @@ class Original:
         pixel.info = image.info
         return self._lazy(pillow().ImageOps.exif_transpose(pixel).info)  # which has lost the orientation
 
-    def _lazy(self, info: dict[Any, Any]) -> Any:
+    def _lazy(self, info: dict[Any, Any]) -> Image:
         if _lazy_pixels.knows_version():
-            image = pillow().Image.Image()._new(self)
+            image: Image = pillow().Image.Image()._new(self)
             _lazy_pixels.make_lazy(image, self)
         else:
             image = self.decoded().copy()
@@ -123,16 +127,16 @@ class _Entry(str):
     """The entry in an image's info that refers to its Original. It is a str, since programs may print or store an info."""
 
     original: Original
-    metadata: list[Any]  # as it was read
+    metadata: list[object]  # as it was read
     tags: int  # of its EXIF data, if that was parsed
 
 
-def _metadata(info: dict[Any, Any]) -> list[Any]:
+def _metadata(info: dict[Any, Any]) -> list[object]:
     """Return the entries of an info that a program would remove to strip a file."""
     return [info.get(key) for key in ("exif", "xmp", "icc_profile", "comment")]
 
 
-def image_of(file: Any, where: str, rgb: bool, size: tuple[int, int] = _UNKNOWN_SIZE, is_checked: bool = False) -> Any:
+def image_of(file: bytes | memoryview, where: str, rgb: bool, size: tuple[int, int] = _UNKNOWN_SIZE, is_checked: bool = False) -> Any:
     """Return an image that remembers its file. With is_checked, a damaged file raises OSError now."""
     original = Original(bytes(file), where, rgb, size)
     if is_checked:
@@ -140,12 +144,12 @@ def image_of(file: Any, where: str, rgb: bool, size: tuple[int, int] = _UNKNOWN_
     return original.image()
 
 
-def has_original(image: Any) -> bool:
+def has_original(image: Image) -> bool:
     """Report whether an image, or one that it is derived from, was made by image_of."""
     return type(image.info.get(_KEY)) is _Entry
 
 
-def _original_of(image: Any) -> Original | None:
+def _original_of(image: object) -> Original | None:
     info = getattr(image, "info", None)
     if not isinstance(info, dict):
         return None
@@ -170,7 +174,7 @@ def undecoded_original(image: Any) -> Original | None:
     return original if is_as_opened and image.mode != "P" and "transparency" not in image.info else None
 
 
-def file_of(image: Any) -> bytes | None:
+def file_of(image: Image) -> bytes | None:
     """Return the file that an image was read from, unless the image has changed."""
     original = _original_of(image)
     if original is None:
@@ -178,7 +182,7 @@ def file_of(image: Any) -> bytes | None:
     return original.file if undecoded_original(image) or are_equal(image, original.decoded()) else None
 
 
-def are_equal(image: Any, other: Any) -> bool:
+def are_equal(image: Image, other: Image) -> bool:
     """Report whether two images look the same."""
     if (image.mode, image.size) != (other.mode, other.size) or image.tobytes() != other.tobytes():
         return False

@@ -103,7 +103,7 @@ class _Rows(Sequence[dict[str, Any]]):
         self._rows = range(payload[-8:].cast("q")[0])
         self._offsets = payload[-8 * (len(self._rows) + 2) : -8].cast("q")
 
-    def __reduce__(self) -> tuple[Any, ...]:
+    def __reduce__(self) -> tuple[object, ...]:
         """Pickle the payload, so that the process that needs a row makes it."""
         return _unpickled, (type(self), self._payload.obj, self._unpickler, self._make_image)
 
@@ -240,7 +240,7 @@ def _file(
     size: tuple[int, int],
     shorter: int,
     interpolation: str,
-) -> Any:
+) -> object:
     """Decode an image. Unless size is zero, crop it to box, which is given for an image of the size frame, and resize that.
 
     If shorter is set, resize the shorter side to it instead, and take a center crop.
@@ -258,7 +258,8 @@ def _file(
         elif image.size == frame:
             image = image.crop(box).resize(size, resample)
         else:
-            image = image.resize(size, resample, tuple(at * image.size[i % 2] / frame[i % 2] for i, at in enumerate(box)))
+            x0, y0, x1, y1 = (at * image.size[i % 2] / frame[i % 2] for i, at in enumerate(box))
+            image = image.resize(size, resample, (x0, y0, x1, y1))
     return pil.ImageOps.mirror(image) if flip else image
 
 

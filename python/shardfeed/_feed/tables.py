@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from .calls import Caller, Calls, Ended, Warn, awaited, timeout_error, timeout_fields, warn_once
+from .calls import Caller, Calls, Ended, Request, Warn, awaited, timeout_error, timeout_fields, warn_once
 from .launch import connect, died, launch, program, usable_folder
 
 _SOCKET, _OPEN, _CLOSE = 3, 5, 6  # the messages to the process
@@ -20,7 +20,7 @@ _SOCKET, _OPEN, _CLOSE = 3, 5, 6  # the messages to the process
 class _SharedProcess:
     """A process with tables. It ends with the last of them."""
 
-    def __init__(self, folder: str, setting: tuple[Any, ...]) -> None:
+    def __init__(self, folder: str, setting: tuple[object, ...]) -> None:
         self._setting = setting
         self.pid = os.getpid()
         self.tables: set[int] = set()
@@ -58,7 +58,7 @@ class _SharedProcess:
 class Table(Caller):
     """Data that is open for its rows. Threads and forks may share it. Its calls raise Ended if it has to be opened again."""
 
-    def __init__(self, request: dict[str, Any], folder: str, warned: set[str], timeout: float = 0) -> None:
+    def __init__(self, request: Request, folder: str, warned: set[str], timeout: float = 0) -> None:
         self._warned = warned
         self._timeout = timeout
         self.table: dict[str, Any] = {}  # the process's description of the data: see Go's feed.Table
@@ -82,7 +82,7 @@ class Table(Caller):
                 self.close()
                 raise
 
-    def exchange(self, request: dict[str, Any], warn: Warn | None = None) -> bytearray:
+    def exchange(self, request: Request, warn: Warn | None = None) -> bytearray:
         calls = self._host.borrow()
         calls.limit(self._timeout, self._timed_out)
         try:
@@ -100,7 +100,7 @@ class Table(Caller):
             self._host.remove(self._number)
 
 
-_hosts: dict[tuple[Any, ...], _SharedProcess] = {}  # of this process, by their settings
+_hosts: dict[tuple[object, ...], _SharedProcess] = {}  # of this process, by their settings
 _numbers = itertools.count(1)
 _joining = threading.RLock()
 

@@ -11,7 +11,7 @@ import numpy
 from .._batches.step import Step, slots
 from .._options.warning import warn
 from . import accelerate_checkpoints, schedule
-from .wrapping import has_wrapper, is_loader
+from .wrapping import Function, has_wrapper, is_loader
 
 SPLIT_BATCHES = (
     "split_batches has no effect on a Loader, whose batch_size is that of one rank: turn split_batches off and divide batch_size by "
@@ -20,8 +20,8 @@ SPLIT_BATCHES = (
 _MICRO_BATCH = "train_micro_batch_size_per_gpu"
 
 
-def preparing(original: Any) -> Any:
-    def prepare(accelerator: Any, *objects: Any, **kwargs: Any) -> Any:
+def preparing(original: Function) -> Function:
+    def prepare(accelerator: Any, *objects: Any, **kwargs: Any) -> object:
         placements = kwargs.get("device_placement") or [None] * len(objects)
         for each, placement in zip(objects, placements):
             if is_loader(each):
@@ -32,8 +32,8 @@ def preparing(original: Any) -> Any:
     return prepare
 
 
-def preparing_one(original: Any) -> Any:
-    def prepare_data_loader(accelerator: Any, data_loader: Any, *args: Any, **kwargs: Any) -> Any:
+def preparing_one(original: Function) -> Function:
+    def prepare_data_loader(accelerator: Any, data_loader: Any, *args: Any, **kwargs: Any) -> object:
         if not is_loader(data_loader):
             return original(accelerator, data_loader, *args, **kwargs)
         _prepare(accelerator, data_loader, args[0] if args else kwargs.get("device_placement"))
@@ -63,8 +63,8 @@ def _tell_deepspeed(accelerator: Any, objects: tuple[Any, ...]) -> None:
         plugin.deepspeed_config[_MICRO_BATCH] = min(sizes) if plugin.is_train_batch_min else max(sizes)
 
 
-def stepping(original: Any) -> Any:
-    def step(scheduler: Any, *args: Any, **kwargs: Any) -> Any:
+def stepping(original: Function) -> Function:
+    def step(scheduler: Any, *args: object, **kwargs: object) -> object:
         state = scheduler.gradient_state
         current = state.active_dataloader
         for_each_process = scheduler.step_with_optimizer and not scheduler.split_batches
@@ -77,8 +77,8 @@ def stepping(original: Any) -> Any:
     return step
 
 
-def skipping(original: Any) -> Any:
-    def skip_first_batches(dataloader: Any, num_batches: int = 0, *args: Any, **kwargs: Any) -> Any:
+def skipping(original: Function) -> Function:
+    def skip_first_batches(dataloader: Any, num_batches: int = 0, *args: object, **kwargs: object) -> object:
         if is_loader(dataloader):
             return Rest(dataloader, num_batches)
         return original(dataloader, num_batches, *args, **kwargs)
@@ -92,7 +92,7 @@ class Rest:
     def __init__(self, loader: Any, skip: int) -> None:
         self._loader, self._skip = loader, skip
 
-    def __iter__(self) -> Iterator[Any]:
+    def __iter__(self) -> Iterator[object]:
         self._loader._skip_to(self._skip)
         yield from self._loader
 
@@ -106,8 +106,8 @@ class Rest:
         return getattr(object.__getattribute__(self, "_loader"), name)
 
 
-def gathering(original: Any) -> Any:
-    def gather(*args: Any, **kwargs: Any) -> Any:
+def gathering(original: Function) -> Function:
+    def gather(*args: object, **kwargs: object) -> object:
         gathered = original(*args, **kwargs)
         if sys._getframe(1).f_code.co_name != "gather_for_metrics":
             return gathered

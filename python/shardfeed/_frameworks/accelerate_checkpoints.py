@@ -18,13 +18,14 @@ from weakref import WeakKeyDictionary, ref
 from .._options.warning import warn
 from .accelerate_dataloader import is_a, is_hooked, is_running
 from .importing import ACCELERATE
+from .wrapping import Function
 
-_offered: WeakKeyDictionary[Any, Any] = WeakKeyDictionary()  # by adapter, a state from the middle of an iteration
+_offered: WeakKeyDictionary[object, object] = WeakKeyDictionary()  # by adapter, a state from the middle of an iteration
 # By Accelerator, its list of DataLoaders, which the wrapped functions get, and references to the Loaders that it has prepared.
-_kept: WeakKeyDictionary[Any, tuple[list[Any], list[Any]]] = WeakKeyDictionary()
+_kept: WeakKeyDictionary[object, tuple[list[object], list[ref[object]]]] = WeakKeyDictionary()
 
 
-def keep(accelerator: Any, loader: Any) -> None:
+def keep(accelerator: object, loader: object) -> None:
     """Keep the state of a Loader in the checkpoints of an Accelerator."""
     dataloaders = getattr(accelerator, "_dataloaders", [])  # free_memory makes a new list
     loaders = _kept_with(dataloaders)
@@ -32,7 +33,7 @@ def keep(accelerator: Any, loader: Any) -> None:
         _kept[accelerator] = dataloaders, [ref(each) for each in (*loaders, loader)]
 
 
-def _kept_with(dataloaders: list[Any]) -> list[Any]:
+def _kept_with(dataloaders: list[object]) -> list[Any]:
     """Return the Loaders of the Accelerator that has this list of DataLoaders."""
     found = [reference() for theirs, references in _kept.values() if theirs is dataloaders for reference in references]
     return [loader for loader in found if loader is not None]
@@ -113,10 +114,10 @@ def _read(file: Path) -> dict[str, Any]:
     return json.loads(file.read_text(encoding="utf-8")) if file.exists() else {}
 
 
-def saving(original: Any) -> Any:
+def saving(original: Function) -> Function:
     def save_accelerator_state(
-        output_dir: str, model_states: Any, optimizers: Any, schedulers: Any, dataloaders: list[Any], process_index: int, *args: Any, **kwargs: Any
-    ) -> Any:
+        output_dir: str, model_states: object, optimizers: object, schedulers: object, dataloaders: list[Any], process_index: int, *args: object, **kwargs: object
+    ) -> object:
         result = original(output_dir, model_states, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
         save_states(output_dir, process_index, dataloaders, _kept_with(dataloaders))
         return result
@@ -124,10 +125,10 @@ def saving(original: Any) -> Any:
     return save_accelerator_state
 
 
-def loading(original: Any) -> Any:
+def loading(original: Function) -> Function:
     def load_accelerator_state(
-        input_dir: str, models: Any, optimizers: Any, schedulers: Any, dataloaders: list[Any], process_index: int, *args: Any, **kwargs: Any
-    ) -> Any:
+        input_dir: str, models: object, optimizers: object, schedulers: object, dataloaders: list[Any], process_index: int, *args: object, **kwargs: object
+    ) -> object:
         result = original(input_dir, models, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
         load_states(input_dir, process_index, dataloaders)
         loaders = _kept_with(dataloaders)
@@ -147,7 +148,7 @@ def _has_other_accumulation(folder: str, loaders: list[Any]) -> bool:
     return any(record and not loader._accumulates_as(record["state"]) for loader, record in saved)
 
 
-def _load(adapter: Any, state: Any) -> None:
+def _load(adapter: Any, state: object) -> None:
     """Set the epoch and the generators of a state. If its iteration hadn't ended, keep the rest for skip_first_batches."""
     adapter.load_state_dict(state)
     position = adapter.base_dataloader._position()
@@ -157,8 +158,8 @@ def _load(adapter: Any, state: Any) -> None:
         position.loaded = None
 
 
-def skipping(original: Any) -> Any:
-    def skip_first_batches(dataloader: Any, num_batches: int = 0, *args: Any, **kwargs: Any) -> Any:
+def skipping(original: Function) -> Function:
+    def skip_first_batches(dataloader: Any, num_batches: int = 0, *args: object, **kwargs: object) -> object:
         if is_a(dataloader, "DataLoaderShard") and is_hooked(dataloader):
             state = _offered.pop(dataloader, None)
             loaded = dataloader.base_dataloader._position().loaded
@@ -174,7 +175,7 @@ def skipping(original: Any) -> Any:
     return skip_first_batches
 
 
-def _try_state(adapter: Any, state: Any, skipped: int) -> None:
+def _try_state(adapter: Any, state: object, skipped: int) -> None:
     """Load a state, so that its iteration goes on after the skipped batches.
 
     If the state is refused, drop it with a warning. The program hasn't asked for it, so it must not fail.

@@ -15,7 +15,7 @@ from weakref import WeakKeyDictionary
 from .._options.warning import warn
 from .importing import ACCELERATE
 from .versions import warn_of_version
-from .wrapping import dataloader_class
+from .wrapping import Function, dataloader_class
 
 LOSS = "Prepared loaders may use PyTorch's iterator, and may not resume with the same rows and augmentation"
 
@@ -26,16 +26,16 @@ class _Notes:
 
     source: Any = None  # the adapter that skip_first_batches made this one from
     skipped: int = 0  # its num_batches
-    followed: Any = None  # the loaded state that the adapter's epoch was last taken from
+    followed: object = None  # the loaded state that the adapter's epoch was last taken from
     running: bool = False  # whether the loop is in an iteration
     fetched: int = 0  # the calls of next for a dispatcher's latest step
 
 
-_notes: WeakKeyDictionary[Any, _Notes] = WeakKeyDictionary()
+_notes: WeakKeyDictionary[object, _Notes] = WeakKeyDictionary()
 
 
-def preparing(original: Any) -> Any:
-    def prepare_data_loader(dataloader: Any, *args: Any, **kwargs: Any) -> Any:
+def preparing(original: Function) -> Function:
+    def prepare_data_loader(dataloader: Any, *args: object, **kwargs: object) -> object:
         prepared = original(dataloader, *args, **kwargs)
         if _keep_iterator(dataloader, prepared):
             _follow_loaded_epoch(_adapter(prepared))
@@ -44,8 +44,8 @@ def preparing(original: Any) -> Any:
     return prepare_data_loader
 
 
-def skipping(original: Any) -> Any:
-    def skip_first_batches(dataloader: Any, num_batches: int = 0, *args: Any, **kwargs: Any) -> Any:
+def skipping(original: Function) -> Function:
+    def skip_first_batches(dataloader: Any, num_batches: int = 0, *args: object, **kwargs: object) -> object:
         rest = original(dataloader, num_batches, *args, **kwargs)
         if _keep_iterator(dataloader, rest):
             source = _adapter(dataloader)
@@ -89,9 +89,9 @@ def _keep_iterator(source: Any, built: Any) -> bool:
     return True
 
 
-def without_pickle_methods(original: Any) -> Any:
+def without_pickle_methods(original: Function) -> Function:
     # An adapter takes missing attributes from its DataLoader.
-    def get_attribute(self: Any, name: str) -> Any:
+    def get_attribute(self: object, name: str) -> object:
         if name in ("__getstate__", "__setstate__") and dataloader_class(_base(self)) is not None:
             raise AttributeError(name)
         return original(self, name)
@@ -99,8 +99,8 @@ def without_pickle_methods(original: Any) -> Any:
     return get_attribute
 
 
-def saving(original: Any) -> Any:
-    def state_dict(self: Any, *args: Any, **kwargs: Any) -> Any:
+def saving(original: Function) -> Function:
+    def state_dict(self: Any, *args: object, **kwargs: object) -> object:
         ours = dataloader_class(self.base_dataloader)
         if ours is None:
             return original(self, *args, **kwargs)
@@ -109,8 +109,8 @@ def saving(original: Any) -> Any:
     return state_dict
 
 
-def loading(original: Any) -> Any:
-    def load_state_dict(self: Any, state_dict: Any, *args: Any, **kwargs: Any) -> None:
+def loading(original: Function) -> Function:
+    def load_state_dict(self: Any, state_dict: object, *args: object, **kwargs: object) -> None:
         ours = dataloader_class(self.base_dataloader)
         if ours is None:
             original(self, state_dict, *args, **kwargs)
@@ -131,8 +131,8 @@ def _follow_loaded_epoch(adapter: Any) -> None:
     adapter.iteration = loaded.next_epoch
 
 
-def counting_ahead(original: Any) -> Any:
-    def update_state_dict(self: Any, *args: Any, **kwargs: Any) -> None:
+def counting_ahead(original: Function) -> Function:
+    def update_state_dict(self: Any, *args: object, **kwargs: object) -> None:
         if dataloader_class(self.base_dataloader) is None:
             original(self, *args, **kwargs)
         else:
@@ -141,8 +141,8 @@ def counting_ahead(original: Any) -> Any:
     return update_state_dict
 
 
-def fetching(original: Any) -> Any:
-    def fetch_batches(self: Any, *args: Any, **kwargs: Any) -> Any:
+def fetching(original: Function) -> Function:
+    def fetch_batches(self: Any, *args: object, **kwargs: object) -> object:
         if dataloader_class(self.base_dataloader) is None:
             return original(self, *args, **kwargs)
         position = self.base_dataloader._position()
@@ -154,14 +154,14 @@ def fetching(original: Any) -> Any:
     return fetch_batches
 
 
-def iterating(original: Any) -> Any:
-    def iterate(self: Any) -> Any:
+def iterating(original: Function) -> Function:
+    def iterate(self: Any) -> object:
         return original(self) if dataloader_class(self.base_dataloader) is None else _iterate(self, original)
 
     return iterate
 
 
-def _iterate(adapter: Any, original: Any) -> Iterator[Any]:
+def _iterate(adapter: Any, original: Function) -> Iterator[object]:
     """Run one iteration of an adapter, and keep the position at the batch that the loop has."""
     position = adapter.base_dataloader._position()
     _follow_loaded_epoch(adapter)
@@ -191,12 +191,12 @@ def _iterate(adapter: Any, original: Any) -> Iterator[Any]:
         notes.source.iteration = adapter.iteration  # or the next epoch would repeat this one
 
 
-def is_hooked(adapter: Any) -> bool:
+def is_hooked(adapter: object) -> bool:
     """Report whether the hooks have given an adapter our iterator."""
     return adapter in _notes
 
 
-def is_running(adapter: Any) -> bool:
+def is_running(adapter: object) -> bool:
     """Report whether the loop is in an iteration of an adapter, or of one that skip_first_batches has made from it."""
     return any(notes.running and (other is adapter or notes.source is adapter) for other, notes in _notes.items())
 
@@ -230,6 +230,6 @@ def _reads(adapter: Any) -> bool:
     return not is_a(adapter, "DataLoaderDispatcher") or adapter.state.process_index == 0
 
 
-def is_a(adapter: Any, name: str) -> bool:
+def is_a(adapter: object, name: str) -> bool:
     """Report whether an object is of one of Accelerate's classes of adapters."""
     return isinstance(adapter, getattr(sys.modules[ACCELERATE].data_loader, name))

@@ -10,13 +10,13 @@ from collections.abc import Iterator
 from typing import Any
 
 from .lightning_dataloader import forward_state, share_stats
-from .wrapping import dataloader_class
+from .wrapping import Function, dataloader_class
 
 LOSS = "A loader from setup_dataloaders may not resume with the same rows and augmentation"
 
 
-def rebuilding(original: Any) -> Any:
-    def update_dataloader(dataloader: Any, *args: Any, **kwargs: Any) -> Any:
+def rebuilding(original: Function) -> Function:
+    def update_dataloader(dataloader: object, *args: object, **kwargs: object) -> object:
         rebuilt = original(dataloader, *args, **kwargs)
         share_stats(dataloader, rebuilt)
         forward_state(dataloader, rebuilt)
@@ -25,9 +25,9 @@ def rebuilding(original: Any) -> Any:
     return update_dataloader
 
 
-def with_methods(original: Any) -> Any:
+def with_methods(original: Function) -> Function:
     # PyTorch's class has no such methods under python -m shardfeed. Its wrapper gets none either, so that a program saves what it always did.
-    def initialize(self: Any, dataloader: Any, *args: Any, **kwargs: Any) -> None:
+    def initialize(self: Any, dataloader: Any, *args: object, **kwargs: object) -> None:
         original(self, dataloader, *args, **kwargs)
         if isinstance(dataloader, dataloader_class(dataloader) or ()):
             self.state_dict = dataloader.state_dict
@@ -37,9 +37,9 @@ def with_methods(original: Any) -> Any:
     return initialize
 
 
-def following_loaded_epoch(original: Any) -> Any:
+def following_loaded_epoch(original: Function) -> Function:
     # Fabric.load passes the wrapper by, so the count is set only when an iteration begins.
-    def iterate(self: Any) -> Iterator[Any]:
+    def iterate(self: Any) -> Iterator[object]:
         loader = self._dataloader
         if dataloader_class(loader) is not None:
             loaded = loader._position().loaded

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Any
 
 from .._options.oldest import is_before
 from .importing import after_import, is_imported
@@ -12,7 +11,7 @@ from .versions import find, mismatch, warn_of_version
 from .wrapping import wrap, wrap_in_place
 
 # By package and loss, the functions of a feature after it was last applied. A program may replace one later.
-_applied: dict[tuple[str, str], list[Any]] = {}
+_applied: dict[tuple[str, str], list[object]] = {}
 
 
 def install() -> None:
@@ -52,5 +51,5 @@ def apply(feature: Feature, package: str) -> None:
     _applied[key] = _functions(feature, package)
 
 
-def _functions(feature: Feature, package: str) -> list[Any]:
+def _functions(feature: Feature, package: str) -> list[object]:
     return [getattr(find(package, patch.owner), patch.name, None) for patch in feature.patches]

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import functools
-from typing import Any
+from typing import TYPE_CHECKING
 
 import numpy
 
 from .._batches.batch import apply
 from .._options.warning import warn
 
+if TYPE_CHECKING:
+    from numpy.typing import ArrayLike
 
-def to_jax(batch: Any) -> Any:
+
+def to_jax(batch: object) -> object:
     """Replace the numpy arrays of a batch by arrays of JAX."""
     if not isinstance(batch, dict):
         return apply(functools.partial(_jax_array, "the batch"), batch, "__array__")
@@ -20,7 +23,7 @@ def to_jax(batch: Any) -> Any:
     return batch
 
 
-def _jax_array(name: str, array: Any) -> Any:
+def _jax_array(name: str, array: ArrayLike) -> object:
     import jax
 
     array = numpy.asarray(array)

@@ -7,21 +7,21 @@ from weakref import WeakKeyDictionary
 
 from .._options.warning import warn
 from .lightning_dataloader import is_ours, lags_by_a_batch
-from .wrapping import is_loader
+from .wrapping import Function, is_loader
 
-_used: WeakKeyDictionary[Any, list[Any]] = WeakKeyDictionary()  # by fit loop, the states that were loaded between epochs
+_used: WeakKeyDictionary[object, list[object]] = WeakKeyDictionary()  # by fit loop, the states that were loaded between epochs
 
 
-def overfitting(original: Any) -> Any:
+def overfitting(original: Function) -> Function:
     # For anything but a DataLoader, Lightning calls this only for overfit_batches.
-    def update(dataloader: Any, *args: Any, **kwargs: Any) -> Any:
+    def update(dataloader: Any, *args: object, **kwargs: object) -> object:
         return dataloader._in_fixed_order() if is_loader(dataloader) else original(dataloader, *args, **kwargs)
 
     return update
 
 
-def setting_epoch(original: Any) -> Any:
-    def set_sampler_epoch(dataloader: Any, epoch: int, *args: Any, **kwargs: Any) -> None:
+def setting_epoch(original: Function) -> Function:
+    def set_sampler_epoch(dataloader: Any, epoch: int, *args: object, **kwargs: object) -> None:
         original(dataloader, epoch, *args, **kwargs)
         if is_loader(dataloader) and not dataloader._endless:
             dataloader._position.set_epoch(epoch)
@@ -29,8 +29,8 @@ def setting_epoch(original: Any) -> Any:
     return set_sampler_epoch
 
 
-def without_prefetch(original: Any) -> Any:
-    def iterate(fetcher: Any) -> Any:
+def without_prefetch(original: Function) -> Function:
+    def iterate(fetcher: Any) -> object:
         if any(is_loader(loader) and loader._endless for loader in fetcher.combined_loader.flattened):
             fetcher.prefetch_batches = 0
         return original(fetcher)
@@ -38,8 +38,8 @@ def without_prefetch(original: Any) -> Any:
     return iterate
 
 
-def loading_between_epochs(original: Any) -> Any:
-    def load_combined_loader_states(loop: Any, *args: Any, **kwargs: Any) -> None:
+def loading_between_epochs(original: Function) -> Function:
+    def load_combined_loader_states(loop: Any, *args: object, **kwargs: object) -> None:
         original(loop, *args, **kwargs)
         states = loop._combined_loader_states_to_load  # empty if Lightning has loaded them
         if not states or loop._combined_loader is None or _used.get(loop) is states:
@@ -58,8 +58,8 @@ def loading_between_epochs(original: Any) -> Any:
     return load_combined_loader_states
 
 
-def loading_late(original: Any) -> Any:
-    def setup_data(loop: Any, *args: Any, **kwargs: Any) -> None:
+def loading_late(original: Function) -> Function:
+    def setup_data(loop: Any, *args: object, **kwargs: object) -> None:
         original(loop, *args, **kwargs)
         if loop._combined_loader is None:
             return
@@ -70,12 +70,12 @@ def loading_late(original: Any) -> Any:
     return setup_data
 
 
-def _has_state(loader: Any) -> bool:
+def _has_state(loader: object) -> bool:
     """Report whether Lightning's own list of states has one for a loader."""
     return hasattr(loader, "state_dict") and hasattr(loader, "load_state_dict") and not is_ours(loader)
 
 
-def _as_list(state: Any) -> list[Any]:
+def _as_list(state: object) -> list[Any]:
     """Return a list of one state, or the states of all ranks that the program has put in its place."""
     return list(state) if isinstance(state, (list, tuple)) else [state]
 
@@ -109,11 +109,11 @@ def _warn_of_the_rest(loop: Any, loader: Any, state: dict[str, Any]) -> None:
         )
 
 
-def following(original: Any) -> Any:
+def following(original: Function) -> Function:
     # Lightning ends an epoch by the count of batches in its checkpoint. With another length of the mixture or
     # another global batch size, that count isn't the Loader's, and the rest of the epoch would be left out.
     # With max_steps, it also keeps the count of an epoch that has ended, and would leave out all of the next.
-    def reset(loop: Any, *args: Any, **kwargs: Any) -> None:
+    def reset(loop: Any, *args: object, **kwargs: object) -> None:
         loaders = loop.trainer.fit_loop._combined_loader.flattened
         for loader in filter(is_loader, loaders):
             if loop.trainer.lightning_module.automatic_optimization:

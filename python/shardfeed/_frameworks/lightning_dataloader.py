@@ -20,7 +20,7 @@ from weakref import WeakKeyDictionary
 
 from .._options.oldest import is_before
 from .._options.warning import warn
-from .wrapping import dataloader_class
+from .wrapping import Function, dataloader_class
 
 _KEY = "shardfeed"
 LOSS = "A run that resumes from a checkpoint may get other rows and augmentation"
@@ -31,15 +31,15 @@ class _Checkpoint:
     """What a loaded checkpoint says about the training loaders."""
 
     ours: dict[str, Any] | None  # None if it was written without shardfeed
-    others: list[Any]  # the states that Lightning keeps itself
+    others: list[object]  # the states that Lightning keeps itself
     epoch: int  # the last one that had started
 
 
-_pending: WeakKeyDictionary[Any, _Checkpoint] = WeakKeyDictionary()  # by fit loop, until its first batch
+_pending: WeakKeyDictionary[object, _Checkpoint] = WeakKeyDictionary()  # by fit loop, until its first batch
 
 
-def rebuilding(original: Any) -> Any:
-    def update_dataloader(dataloader: Any, sampler: Any, mode: Any = None, *args: Any, **kwargs: Any) -> Any:
+def rebuilding(original: Function) -> Function:
+    def update_dataloader(dataloader: object, sampler: object, mode: object = None, *args: object, **kwargs: object) -> object:
         rebuilt = original(dataloader, sampler, mode, *args, **kwargs)
         share_stats(dataloader, rebuilt)
         if mode == "train":  # the same loader may also be rebuilt for validation
@@ -72,18 +72,18 @@ def forward_state(original: Any, rebuilt: Any) -> None:
     position.rebuilt = rebuilt
 
 
-def _are_ours(original: Any, rebuilt: Any) -> bool:
+def _are_ours(original: object, rebuilt: object) -> bool:
     return dataloader_class(original) is not None and dataloader_class(rebuilt) is not None
 
 
-def is_ours(loader: Any) -> bool:
+def is_ours(loader: object) -> bool:
     """Report whether the hooks keep a loader's state. If a subclass has its own state_dict, Lightning does."""
     ours = dataloader_class(loader)
     return ours is not None and getattr(type(loader), "state_dict", ours.state_dict) is ours.state_dict
 
 
-def without_ours(original: Any) -> Any:
-    def method(self: Any, *args: Any, **kwargs: Any) -> Any:
+def without_ours(original: Function) -> Function:
+    def method(self: Any, *args: object, **kwargs: object) -> object:
         others = [loader for loader in self.flattened if not is_ours(loader)]
         if len(others) < len(self.flattened):
             self = type(self)(others)
@@ -92,7 +92,7 @@ def without_ours(original: Any) -> Any:
     return method
 
 
-def _package(loop: Any) -> str:
+def _package(loop: object) -> str:
     """Return the name under which a loop's Lightning is imported."""
     module = next(cls.__module__ for cls in type(loop).__mro__ if cls.__name__ == "_Loop")
     return module.partition(".loops")[0]
@@ -102,8 +102,8 @@ def _loaders(fit_loop: Any) -> list[Any]:
     return [] if fit_loop._combined_loader is None else fit_loop._combined_loader.flattened
 
 
-def saving(original: Any) -> Any:
-    def on_save_checkpoint(self: Any, *args: Any, **kwargs: Any) -> Any:
+def saving(original: Function) -> Function:
+    def on_save_checkpoint(self: Any, *args: object, **kwargs: object) -> object:
         state = original(self, *args, **kwargs)
         pending = _pending.get(self)
         if pending is not None:  # no batch has been taken since the checkpoint was loaded
@@ -126,7 +126,7 @@ def _batches_ahead(fit_loop: Any) -> int:
     return int(progress.ready - progress.processed + prefetched)
 
 
-def _collect(trainer: Any, loaders: list[Any], back: int) -> dict[str, Any]:
+def _collect(trainer: Any, loaders: list[Any], back: int) -> dict[str, object]:
     """Return what a checkpoint keeps of our loaders. Every rank calls it, but only rank 0's result is written."""
     import torch
 
@@ -143,8 +143,8 @@ def _collect(trainer: Any, loaders: list[Any], back: int) -> dict[str, Any]:
     return {"world_size": trainer.world_size, "ranks": ranks, "generator": generator}
 
 
-def loading(original: Any) -> Any:
-    def on_load_checkpoint(self: Any, state_dict: dict[str, Any], *args: Any, **kwargs: Any) -> None:
+def loading(original: Function) -> Function:
+    def on_load_checkpoint(self: Any, state_dict: dict[str, Any], *args: object, **kwargs: object) -> None:
         original(self, state_dict, *args, **kwargs)
         epoch = self.epoch_progress.current.started - 1
         _pending[self] = _Checkpoint(state_dict.get(_KEY), state_dict.get("combined_loader", []), epoch)
@@ -152,10 +152,10 @@ def loading(original: Any) -> Any:
     return on_load_checkpoint
 
 
-def starting_next_epoch(original: Any) -> Any:
+def starting_next_epoch(original: Function) -> Function:
     # After a checkpoint from an epoch's last batch, Lightning ends that epoch, but treats the next as started. It would
     # leave out on_train_epoch_start, and count one start too few, so that later checkpoints resume at the wrong batch.
-    def reset(self: Any, *args: Any, **kwargs: Any) -> None:
+    def reset(self: Any, *args: object, **kwargs: object) -> None:
         original(self, *args, **kwargs)
         epochs = self.epoch_progress.total
         has_ours = any(dataloader_class(loader) is not None for loader in _loaders(self))
@@ -175,8 +175,8 @@ def lags_by_a_batch(epoch_loop: Any) -> bool:
     return bool(epoch_loop.restarting and count.processed > count.completed and is_before(_package(epoch_loop).partition(".")[0], (2, 5)))
 
 
-def resetting(original: Any) -> Any:
-    def reset(self: Any, *args: Any, **kwargs: Any) -> None:
+def resetting(original: Function) -> Function:
+    def reset(self: Any, *args: object, **kwargs: object) -> None:
         fit_loop = self.trainer.fit_loop
         pending = _pending.get(fit_loop)
         has_states = pending is not None and pending.ours is not None
@@ -192,8 +192,8 @@ def resetting(original: Any) -> Any:
     return reset
 
 
-def resuming(original: Any) -> Any:
-    def on_run_start(self: Any, data_fetcher: Any, *args: Any, **kwargs: Any) -> None:
+def resuming(original: Function) -> Function:
+    def on_run_start(self: Any, data_fetcher: Any, *args: object, **kwargs: object) -> None:
         checkpoint = _take_checkpoint(self, data_fetcher)
         if checkpoint is None:
             original(self, data_fetcher, *args, **kwargs)

@@ -15,7 +15,7 @@ from .._options.warning import warn
 _ENDS = ("T_max", "total_steps", "num_training_steps")  # settings that are the length of a whole schedule
 _COUNTERS = ("last_epoch", "T_cur")
 
-_longest: weakref.WeakKeyDictionary[Any, tuple[int, str]] = weakref.WeakKeyDictionary()  # of each prepared scheduler
+_longest: weakref.WeakKeyDictionary[object, tuple[int, str]] = weakref.WeakKeyDictionary()  # of each prepared scheduler
 
 
 def check(prepared: Any, batches: int, processes: int, accumulation: int) -> None:
@@ -41,7 +41,7 @@ def check(prepared: Any, batches: int, processes: int, accumulation: int) -> Non
     )
 
 
-def _settings(scheduler: Any) -> Iterator[tuple[int, str]]:
+def _settings(scheduler: object) -> Iterator[tuple[int, str]]:
     """Yield the integers that a scheduler was made with, and their names."""
     values = [(name, value) for name, value in vars(scheduler).items() if name not in _COUNTERS and not name.startswith("_")]
     values += [("milestones", value) for value in getattr(scheduler, "milestones", ())]
@@ -54,7 +54,7 @@ def _settings(scheduler: Any) -> Iterator[tuple[int, str]]:
         yield from ((start + steps, name) for steps, name in _settings(parts[-1]))
 
 
-def _captured(function: Any) -> list[tuple[str, Any]]:
+def _captured(function: Any) -> list[tuple[str, object]]:
     """Return the keywords of a partial, or the defaults, outer variables and globals that a function uses."""
     code = getattr(function, "__code__", None)
     if code is None:

@@ -6,12 +6,12 @@ import sys
 from types import SimpleNamespace
 from typing import Any
 
-from .wrapping import is_loader
+from .wrapping import Function, is_loader
 
 
-def sharding(original: Any) -> Any:
+def sharding(original: Function) -> Function:
     # With tensor parallelism, a strategy shards by the data-parallel dimension of its mesh.
-    def prepare_dataloader(connector: Any, dataloader: Any, *args: Any, **kwargs: Any) -> Any:
+    def prepare_dataloader(connector: Any, dataloader: Any, *args: object, **kwargs: object) -> object:
         if is_loader(dataloader):
             shard = connector.trainer.distributed_sampler_kwargs or {}
             known = "rank" in shard and "num_replicas" in shard
@@ -27,7 +27,7 @@ class NoBatchSampler:
     That reads batch_sampler.batch_size in the call that makes the first Loader, so it is too late to wrap it.
     """
 
-    def __get__(self, loader: Any, kind: Any = None) -> Any:
+    def __get__(self, loader: Any, kind: type | None = None) -> SimpleNamespace | None:
         if loader is not None and sys._getframe(1).f_code.co_name == "_auto_select_batch_size":
             return SimpleNamespace(batch_size=loader.batch_size or 1)
         return None

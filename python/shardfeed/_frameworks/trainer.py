@@ -27,7 +27,7 @@ def calling_trainer() -> Any:
     return None
 
 
-def trains_on(trainer: Any, loader: Any) -> bool:
+def trains_on(trainer: Any, loader: object) -> bool:
     """Report whether a Loader has the Trainer's training data."""
     return getattr(trainer.callback_handler, "train_dataloader", None) is loader
 
@@ -50,7 +50,7 @@ def lost_groups(trainer: Any) -> str:
     )
 
 
-def attention_leak(trainer: Any, batch: Any) -> str:
+def attention_leak(trainer: Any, batch: object) -> str:
     """Return a warning if the Trainer's model lets the documents of a packed batch see each other, or else ""."""
     config = getattr(trainer.model, "config", None)
     if not hasattr(config, "get_text_config") or not isinstance(batch, Mapping) or "position_ids" not in batch:
@@ -59,7 +59,7 @@ def attention_leak(trainer: Any, batch: Any) -> str:
     return remedy and f"the packed documents of a row see each other: {remedy}"
 
 
-def _remedy(trainer: Any, whole: Any, batch: Mapping[str, Any]) -> str:
+def _remedy(trainer: Any, whole: Any, batch: Mapping[str, object]) -> str:
     config = whole.get_text_config()
     kind = config.model_type
     if _RECURRENT.intersection(getattr(config, "layer_types", None) or ()) and "seq_idx" not in batch:

@@ -10,11 +10,11 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from .accelerate_checkpoints import load_states, offer_states, save_states
-from .wrapping import is_loader
+from .wrapping import Function, is_loader
 
 LOSS = "A sampler without set_epoch, as for group_by_length, or a Loader whose data has changed, may give other rows after a resume"
 
-_resumed: WeakKeyDictionary[Any, str] = WeakKeyDictionary()  # by a Trainer's callback handler, the checkpoint, until training begins
+_resumed: WeakKeyDictionary[object, str] = WeakKeyDictionary()  # by a Trainer's callback handler, the checkpoint, until training begins
 
 
 def _training_loaders(trainer: Any) -> list[Any]:
@@ -22,14 +22,14 @@ def _training_loaders(trainer: Any) -> list[Any]:
     return list(getattr(trainer.accelerator, "_dataloaders", [])[:1])
 
 
-def _loaders(handler: Any) -> list[Any]:
+def _loaders(handler: object) -> list[Any]:
     """Return a list of the training loader if it is a Loader, which Trainer doesn't prepare."""
     loader = getattr(handler, "train_dataloader", None)
     return [loader] if is_loader(loader) else []
 
 
-def saving(original: Any) -> Any:
-    def save_rng_state(self: Any, output_dir: str, *args: Any, **kwargs: Any) -> Any:
+def saving(original: Function) -> Function:
+    def save_rng_state(self: Any, output_dir: str, *args: object, **kwargs: object) -> object:
         result = original(self, output_dir, *args, **kwargs)
         loaders = _loaders(self.callback_handler)
         save_states(output_dir, self.args.process_index, _training_loaders(self), loaders, self.args.gradient_accumulation_steps)
@@ -38,8 +38,8 @@ def saving(original: Any) -> Any:
     return save_rng_state
 
 
-def loading(original: Any) -> Any:
-    def load_optimizer_and_scheduler(self: Any, checkpoint: str | None, *args: Any, **kwargs: Any) -> Any:
+def loading(original: Function) -> Function:
+    def load_optimizer_and_scheduler(self: Any, checkpoint: str | None, *args: object, **kwargs: object) -> object:
         _resumed.pop(self.callback_handler, None)
         if checkpoint is not None and not self.args.ignore_data_skip:
             load_states(checkpoint, self.args.process_index, _training_loaders(self))
@@ -49,8 +49,8 @@ def loading(original: Any) -> Any:
     return load_optimizer_and_scheduler
 
 
-def beginning(original: Any) -> Any:
-    def on_train_begin(self: Any, args: Any, *others: Any, **kwargs: Any) -> Any:
+def beginning(original: Function) -> Function:
+    def on_train_begin(self: Any, args: Any, *others: object, **kwargs: object) -> object:
         checkpoint = _resumed.pop(self, None)
         for loader in _loaders(self):
             loader._compare_accumulation(args.gradient_accumulation_steps, "Trainer's gradient_accumulation_steps")

@@ -6,11 +6,11 @@ import inspect
 import sys
 from collections.abc import Iterator, Mapping
 from types import CodeType, FunctionType
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from .._options.oldest import upgrade_advice
 from .._options.warning import warn
-from .wrapping import Wrapper
+from .wrapping import Function, Wrapper
 
 _warned: set[tuple[str, str]] = set()
 
@@ -28,7 +28,7 @@ class Patch(NamedTuple):
     since: tuple[int, ...] = ()  # older versions of the library don't need the patch
 
 
-def find(package: str, owner: str) -> Any:
+def find(package: str, owner: str) -> object:
     """Return a module or class of a package, or None if it is missing or isn't imported."""
     module, _, cls = owner.partition(":")
     found = sys.modules.get(f"{package}.{module}")
@@ -53,7 +53,7 @@ def _title(owner: str, name: str) -> str:
     return f"{owner.rpartition(':')[2]}.{name}"
 
 
-def _takes(function: Any, expected: list[str]) -> bool:
+def _takes(function: Function, expected: list[str]) -> bool:
     """Report whether a function can be called with just these parameters. Another library's wrapper may take them as *args."""
     try:
         signature = inspect.signature(function)
@@ -68,7 +68,7 @@ def _takes(function: Any, expected: list[str]) -> bool:
     return True
 
 
-def _has(owner: Any, name: str) -> bool:
+def _has(owner: object, name: str) -> bool:
     """Report whether a module, a class or its instances have an attribute. There is no instance yet, so the class's code must tell."""
     if owner is not None and hasattr(owner, name):
         return True

@@ -7,11 +7,13 @@ from collections.abc import Callable
 from types import FunctionType
 from typing import Any
 
+Function = Callable[..., Any]  # of a framework, or its replacement
+
 # A wrapper takes a function and returns its replacement. It is recognized by identity, so define it at the top of a module.
-Wrapper = Callable[[Any], Any]
+Wrapper = Callable[[Function], Function]
 
 
-def wrap(owner: Any, name: str, wrapper: Wrapper) -> None:
+def wrap(owner: object, name: str, wrapper: Wrapper) -> None:
     """Replace a function of a module or class by wrapper(function). Do nothing if it is missing, or has this wrapper."""
     original = getattr(owner, name, None)
     if original is None or has_wrapper(original, wrapper):
@@ -21,10 +23,10 @@ def wrap(owner: Any, name: str, wrapper: Wrapper) -> None:
     setattr(owner, name, wrapped)
 
 
-def wrap_in_place(owner: Any, name: str, wrapper: Wrapper) -> None:
+def wrap_in_place(owner: object, name: str, wrapper: Wrapper) -> None:
     """Wrap as wrap does, but replace the function's code, so that programs that have imported it by name get the wrapper too."""
 
-    def forward(*args: Any, _to: Any, **kwargs: Any) -> Any:
+    def forward(*args: object, _to: Function, **kwargs: object) -> object:
         return _to(*args, **kwargs)
 
     function: Any = getattr(owner, name, None)
@@ -46,21 +48,21 @@ def wrap_in_place(owner: Any, name: str, wrapper: Wrapper) -> None:
     function._shardfeed_wrappers = (*_wrappers(original), wrapper)
 
 
-def has_wrapper(function: Any, wrapper: Wrapper) -> bool:
+def has_wrapper(function: object, wrapper: Wrapper) -> bool:
     """Report whether a function has been wrapped with a wrapper."""
     return wrapper in _wrappers(function)
 
 
-def _wrappers(function: Any) -> tuple[Wrapper, ...]:
+def _wrappers(function: object) -> tuple[Wrapper, ...]:
     return getattr(function, "_shardfeed_wrappers", ())
 
 
-def is_loader(loader: Any) -> bool:
+def is_loader(loader: object) -> bool:
     """Report whether a framework's dataloader is a shardfeed.Loader."""
     return hasattr(type(loader), "_skip_to")
 
 
-def dataloader_class(loader: Any) -> Any:
+def dataloader_class(loader: object) -> Any:
     """Return the class shardfeed.DataLoader if a loader has its iterator, else None.
 
     Call its methods with the loader as self: under python -m shardfeed, PyTorch's class has our iterator but not our methods.

@@ -27,7 +27,7 @@ def watch(after_import: Callable[[str, Callable[[Any], object]], None], framewor
         after_import(name, _hook_frameworks)
 
 
-def _hook_frameworks(module: Any) -> None:
+def _hook_frameworks(module: object) -> None:
     if _connect() is not None:
         from shardfeed._frameworks import hook_dataloaders
 
@@ -45,7 +45,7 @@ def _patch(module: Any) -> None:
     if hasattr(original, "_shardfeed"):  # another installation of shardfeed has patched it
         return
 
-    def _get_iterator(self: Any) -> Any:
+    def _get_iterator(self: object) -> object:
         ours = _connect()
         return original(self) if ours is None else ours._get_iterator(self)
 

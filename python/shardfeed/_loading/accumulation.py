@@ -27,7 +27,7 @@ def checked(given: int | None, has_sampler: bool) -> int | None:
     return batches
 
 
-def of_state(state: Mapping[str, Any]) -> int:
+def of_state(state: Mapping[str, object]) -> int:
     """Return the number of batches in an optimizer step of the run that has saved a state."""
     found = _SHAPE.match(str(state.get("order")))
     return int(found[1]) if found else 1

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from .._frameworks import trainer as trainers
 from .._frameworks.accelerate import SPLIT_BATCHES
 from .._options.warning import warn
 from .reader import Reader
 from .sampler import OwnSampler
+
+if TYPE_CHECKING:
+    from .loader import Loader
 
 _SHUFFLING_ORDERS = ("torch", "interleaved", "lanes", "streaming")
 
@@ -44,7 +47,7 @@ def check_count(loaded: int, counted: int) -> None:
         )
 
 
-def check_first_batch(loader: Any, reader: Reader, own: OwnSampler | None, prepared: bool, batch: Any) -> bool:
+def check_first_batch(loader: Loader, reader: Reader, own: OwnSampler | None, prepared: bool, batch: object) -> bool:
     """Warn of settings that Accelerate or a Trainer applies only to a DataLoader. Report whether either uses this Loader."""
     trainer = trainers.calling_trainer()
     if trainer is None and not prepared:
@@ -57,7 +60,7 @@ def check_first_batch(loader: Any, reader: Reader, own: OwnSampler | None, prepa
     return True
 
 
-def _under_trainer(trainer: Any, loader: Any, reader: Reader, own: OwnSampler | None, batch: Any) -> Iterator[str]:
+def _under_trainer(trainer: Any, loader: Loader, reader: Reader, own: OwnSampler | None, batch: object) -> Iterator[str]:
     groups = reader.source.files.groups if reader.source.files else ""
     if groups == "pack":
         yield trainers.attention_leak(trainer, batch)

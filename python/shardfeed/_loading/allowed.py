@@ -50,7 +50,7 @@ def _listed(indices: Any, rows: int) -> bytes | None:
     return None
 
 
-def _is(sampler: Any, name: str) -> bool:
+def _is(sampler: object, name: str) -> bool:
     """Report whether a sampler yields what PyTorch's class with this name does."""
     kind = getattr(sys.modules.get("torch.utils.data"), name, None)
     return kind is not None and isinstance(sampler, kind) and type(sampler).__iter__ is kind.__iter__
@@ -63,16 +63,16 @@ class Recorder:
     batches until the loop asks for them. That happens only at the first bad row, since the sampler may react to the loop.
     """
 
-    def __init__(self, batches: Iterator[list[Any]], rows: int) -> None:
+    def __init__(self, batches: Iterator[list[object]], rows: int) -> None:
         self._batches, self._rows = batches, rows
         self._seen = numpy.zeros(rows, bool)
         self._left = min(max(_PER_ROW * rows, _FEWEST), _MOST)  # indices that still count
-        self._ahead: deque[list[Any] | Exception] = deque()
+        self._ahead: deque[list[object] | Exception] = deque()
 
     def __iter__(self) -> Recorder:
         return self
 
-    def __next__(self) -> list[Any]:
+    def __next__(self) -> list[object]:
         batch = self._ahead.popleft() if self._ahead else self._draw()
         if isinstance(batch, Exception):
             raise batch
@@ -88,7 +88,7 @@ class Recorder:
                 self._left = 0
         return as_set(self._seen, self._rows)
 
-    def _draw(self) -> list[Any]:
+    def _draw(self) -> list[object]:
         batch = next(self._batches)
         if self._left > 0:
             self._left -= max(1, len(batch))

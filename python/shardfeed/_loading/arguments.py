@@ -23,13 +23,13 @@ def noting_keywords(init: _Function) -> _Function:
     """Make a constructor get the names of its keyword arguments, as _keywords. It can then tell a default from the same value given."""
 
     @functools.wraps(init)
-    def noting(*arguments: Any, **keywords: Any) -> None:
+    def noting(*arguments: object, **keywords: object) -> None:
         init(*arguments, **keywords, _keywords=list(keywords))
 
     return cast(_Function, noting)
 
 
-def reading(arguments: Mapping[str, Any], more: dict[str, Any]) -> dict[str, Any]:
+def reading(arguments: Mapping[str, object], more: dict[str, Any]) -> dict[str, Any]:
     """Return the reading options that the user has given. arguments has the constructor's parameters, and more its other keywords."""
     keywords = more.pop("_keywords")
     more.pop("in_order", None)  # batches are always in order
@@ -40,7 +40,7 @@ def reading(arguments: Mapping[str, Any], more: dict[str, Any]) -> dict[str, Any
     return {**{name: value for name, value in given.items() if value is not None}, **more}  # programs pass on None for "not set"
 
 
-def own_sampler(sampler: Any, batch_sampler: Any, batch_size: int | None, drop_last: bool) -> OwnSampler | None:
+def own_sampler(sampler: object, batch_sampler: object, batch_size: int | None, drop_last: bool) -> OwnSampler | None:
     """Return the user's sampler, if there is one."""
     if batch_sampler is None:
         return None if sampler is None else OwnSampler(sampler, batch_size or 1, drop_last)
@@ -64,7 +64,7 @@ def import_library(as_: str) -> None:
         raise ImportError(f'Loader needs {as_} for its arrays: install {as_}, or use as_="numpy"') from error
 
 
-def context(given: Any) -> str | None:
+def context(given: object) -> str | None:
     """Return the start method of multiprocessing_context."""
     method = given.get_start_method() if hasattr(given, "get_start_method") else given
     if method not in (None, *multiprocessing.get_all_start_methods()):

@@ -29,7 +29,7 @@ class _Ending(NamedTuple):
 class Lifetime:
     """The resources of a loader, and the threads that use them now. name is the loader's class."""
 
-    _kept: list[Any]  # the resources from close to their release, so that no finalizer runs on another thread meanwhile
+    _kept: list[tuple[object, _Ending]]  # the resources from close to their release, so that no finalizer runs on another thread meanwhile
 
     def __init__(self, name: str) -> None:
         self.closed = False
@@ -84,7 +84,7 @@ class Lifetime:
         if get_ident() not in self._busy:
             self._released.wait(_PATIENCE)
 
-    def _resources(self) -> list[tuple[Any, _Ending]]:
+    def _resources(self) -> list[tuple[object, _Ending]]:
         resources = [reference() for reference in self._owned.keyrefs()]  # a copy, since other threads may add some
         return [(resource, ending) for resource in resources if resource is not None and (ending := self._owned.get(resource))]
 
@@ -101,7 +101,7 @@ class Lifetime:
             self._releasing.release()
 
     def _own_nothing(self) -> None:
-        self._owned: weakref.WeakKeyDictionary[Any, _Ending] = weakref.WeakKeyDictionary()
+        self._owned: weakref.WeakKeyDictionary[object, _Ending] = weakref.WeakKeyDictionary()
         self._kept = []
         self._releasing = threading.Lock()
         self._released = threading.Event()

@@ -23,17 +23,20 @@ from collections import deque
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Optional
 
 from .._batches.step import Step
 from .._forks import cached_property
+from .._frameworks import ActiveIteration
 from .._options.checks import integer
 from .._options.warning import warn
 from .accumulation import without_shape
 from .bookmarks import as_own, as_saved
 from .ranks import Place, group_size, in_group
 from .reader import Reader
-from .states import BOOKMARKS, OWN_SAMPLER, SamplerNote, parse_note
+from .states import BOOKMARKS, OWN_SAMPLER, SamplerNote, State, parse_note
+
+_Snapshot = tuple[Optional[Step], State, State, Optional[int], Optional[int]]  # see Position._now
 
 _HISTORY = 16  # calls of next that state_dict can go back
 _REPEAT_STRIDE = 2**40  # more than any run has epochs
@@ -52,8 +55,8 @@ _UNFOLLOWED = (
 class Claim:
     """An iteration's hold on the position, with what it needs to take the position back from another iteration."""
 
-    owner: Any
-    settings: dict[str, Any]  # the result of _settings when the iteration began
+    owner: ActiveIteration
+    settings: State  # the result of _settings when the iteration began
     loads: int  # how often the position had been loaded by then
     outer: Claim | None  # of the iteration that was the owner then, if it was still running
     step: Step | None = None  # the last one that the loop got
@@ -81,19 +84,19 @@ class Position:
         self.sampler_epoch = sampler_epoch
         self._told = sampler_epoch
         self.epoch = 0  # of the next iteration
-        self.owner: Any = None  # the iteration that started, or gave a batch, last
+        self.owner: ActiveIteration | None = None  # the iteration that started, or gave a batch, last
         self.step: Step | None = None  # the last one that the owner gave the loop
-        self._state: dict[str, Any] = {"epoch": 0, "batch": 0}  # while there is no step
-        self._settings: dict[str, Any] = {}  # of the owner
-        self._loaded: dict[str, Any] = {}  # until an iteration starts
+        self._state: State = {"epoch": 0, "batch": 0}  # while there is no step
+        self._settings: State = {}  # of the owner
+        self._loaded: State = {}  # until an iteration starts
         self._copied = False  # whether _loaded comes from a pickle
 
     @cached_property
-    def _history(self) -> deque[tuple[Any, ...]]:
+    def _history(self) -> deque[_Snapshot]:
         """The step, _state, _settings, sampler_epoch and _told before each of the latest calls of next."""
         return deque(maxlen=_HISTORY)
 
-    def state(self, reader: Reader, back: int = 0) -> dict[str, Any]:
+    def state(self, reader: Reader, back: int = 0) -> State:
         """Return the state_dict, as it was before the latest calls of next."""
         step, state, settings, sampler_epoch, told = self._now()
         if back and self._history:
@@ -226,7 +229,7 @@ class Position:
 
     def move_to(self, epoch: int, batch: int, reader: Reader) -> None:
         """Start the next iteration at a batch of an epoch."""
-        state: dict[str, Any] = {"epoch": epoch, "batch": batch}
+        state: State = {"epoch": epoch, "batch": batch}
         if has_streams(reader):  # keep the bookmarks, which also have the counts of delivered rows
             state[BOOKMARKS] = as_own(self.state(reader)[BOOKMARKS])
         self._load(state, reader)
@@ -304,7 +307,7 @@ class Position:
                 f"({error}): start the ranks before the first batch, or make another Loader"
             ) from None
 
-    def begin(self, owner: object, reader: Reader, epoch: int, skip: int, digest: str | None, sampler_epoch: int | None) -> Claim:
+    def begin(self, owner: ActiveIteration, reader: Reader, epoch: int, skip: int, digest: str | None, sampler_epoch: int | None) -> Claim:
         """Make a new iteration the owner, and use up the loaded state."""
         last = _note(self._loaded).last and skip > 0
         if self.sampler_epoch is not None:
@@ -334,7 +337,7 @@ class Position:
         other._go_to(other._loaded["epoch"])
         return other
 
-    def _load(self, state: Mapping[str, Any], reader: Reader) -> dict[str, Any]:
+    def _load(self, state: Mapping[str, Any], reader: Reader) -> State:
         numbers = {name: integer(f"{name} of the state", state[name], 0) for name in ("epoch", "batch")}
         numbers.update({name: integer(f"{name} of the state", state[name], 0, 2**64 - 1) for name in ("global_batch", "seed") if name in state})
         loaded = {**state, **numbers}
@@ -365,14 +368,14 @@ class Position:
         self.step = claim.step
         self._settings = claim.settings
 
-    def _now(self) -> tuple[Any, ...]:
+    def _now(self) -> _Snapshot:
         return self.step, self._state, self._settings, self.sampler_epoch, self._told
 
     def _go_to(self, epoch: int) -> None:
         self.epoch, self.step = epoch, None
         self._state = self._next()
 
-    def _next(self) -> dict[str, Any]:
+    def _next(self) -> State:
         """Return the loaded state if it applies to the next iteration, or else the start of that iteration's epoch."""
         return self._loaded if self._loaded.get("epoch") == self.epoch else {"epoch": self.epoch, "batch": 0}
 
@@ -387,7 +390,7 @@ def is_endless(reader: Reader) -> bool:
     return bool(reader.table.get("endless"))
 
 
-def _with_bookmarks(state: dict[str, Any], reader: Reader) -> dict[str, Any]:
+def _with_bookmarks(state: State, reader: Reader) -> State:
     """Return a state with this rank's bookmarks, if the data is a Stream. A loaded state keeps its own."""
     if not has_streams(reader):
         return state
@@ -396,7 +399,7 @@ def _with_bookmarks(state: dict[str, Any], reader: Reader) -> dict[str, Any]:
     return {**state, BOOKMARKS: reader.bookmarks(state["epoch"], state["batch"])}
 
 
-def _with_own_bookmarks(state: dict[str, Any]) -> dict[str, Any]:
+def _with_own_bookmarks(state: State) -> State:
     """Mark the bookmarks of a state as this rank's own, so that Go doesn't ask for those of the other ranks."""
     return {**state, BOOKMARKS: as_own(state[BOOKMARKS])} if BOOKMARKS in state else state
 
@@ -412,7 +415,7 @@ def _repeat(epoch: int, told: int | None) -> int:
     return 0 if told is None else max(0, epoch - told)
 
 
-def _state(epoch: int, batch: int, settings: dict[str, Any], digest: str | None, note: SamplerNote) -> dict[str, Any]:
+def _state(epoch: int, batch: int, settings: State, digest: str | None, note: SamplerNote) -> State:
     """Return a state_dict without bookmarks. digest and note are used only with the user's sampler."""
     state = {"epoch": epoch, "batch": batch, **settings}
     if settings["order"] != OWN_SAMPLER:
@@ -430,7 +433,7 @@ def _note(state: Mapping[str, Any]) -> SamplerNote:
     return parse_note(state.get("order")) or SamplerNote()
 
 
-def _settings(reader: Reader, place: Place) -> dict[str, Any]:
+def _settings(reader: Reader, place: Place) -> State:
     """Return the part of a state that says which run it is from."""
     request = reader.request
     if request["OwnSampler"]:
@@ -439,7 +442,7 @@ def _settings(reader: Reader, place: Place) -> dict[str, Any]:
     return {"global_batch": size, "order": reader.table["order"], "seed": request["Seed"], "tail": request["Tail"]}
 
 
-def _resume(state: dict[str, Any], reader: Reader, ranks_may_follow: bool = False) -> tuple[int, int, str | None]:
+def _resume(state: State, reader: Reader, ranks_may_follow: bool = False) -> tuple[int, int, str | None]:
     """Return the epoch and batch at which a state goes on, and the digest that the user's sampler must replay.
 
     Raise ValueError if the state doesn't fit. ranks_may_follow says that the process group may not have started yet.
@@ -455,7 +458,7 @@ def _resume(state: dict[str, Any], reader: Reader, ranks_may_follow: bool = Fals
     return then["epoch"], skip if epoch == then["epoch"] else reader.table["batches"], None
 
 
-def _resume_in_go(then: dict[str, Any], now: dict[str, Any], reader: Reader) -> tuple[int, int]:
+def _resume_in_go(then: State, now: State, reader: Reader) -> tuple[int, int]:
     """Ask Go for the epoch and batch at which a saved state goes on. now has the settings of this Loader."""
     files, (_, over, data) = reader.source.files, without_shape(now["order"]).partition(" over ")
     if files and files.was_copied and over not in without_shape(then["order"]):  # the state doesn't name the selection
@@ -472,7 +475,7 @@ def _resume_in_go(then: dict[str, Any], now: dict[str, Any], reader: Reader) -> 
         raise ValueError(text + (f" (the global batch is {product})" if hint else "")) from None
 
 
-def _after_change(state: dict[str, Any], reader: Reader) -> dict[str, Any]:
+def _after_change(state: State, reader: Reader) -> State:
     """Return a state with the order and batch number of the changed data.
 
     Go then applies the change once, at the saved position, however often the result is resumed.
@@ -489,7 +492,7 @@ def _after_change(state: dict[str, Any], reader: Reader) -> dict[str, Any]:
     return {**state, **_settings(reader, reader.place), "batch": skip}
 
 
-def _resume_own(then: dict[str, Any], now: dict[str, Any], ranks_may_follow: bool) -> tuple[int, int, str | None]:
+def _resume_own(then: State, now: State, ranks_may_follow: bool) -> tuple[int, int, str | None]:
     """Do what _resume does for the user's sampler. Go isn't asked, since it doesn't know that order."""
     note = parse_note(then["order"])
     if note is not None:

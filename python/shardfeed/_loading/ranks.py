@@ -7,7 +7,7 @@ import re
 import sys
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from .._options.checks import integer
 from .._options.warning import warn
@@ -38,7 +38,7 @@ class Ranks:
         self._rank = None if rank is None else integer("rank", rank, 0)
         self._last: Place | None = None
 
-    def __getstate__(self) -> dict[str, Any]:
+    def __getstate__(self) -> dict[str, object]:
         return {**vars(self), "of_strategy": None}
 
     def find(self) -> Place:

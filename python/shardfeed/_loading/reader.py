@@ -10,10 +10,10 @@ import itertools
 import re
 import weakref
 from collections import deque
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import closing, suppress
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from .._batches.batch import Batch
 from .._batches.step import Step, row_numbers, slots
@@ -31,6 +31,9 @@ from .lifetime import Lifetime
 from .ranks import Place, Ranks, local_ranks, ranks_on_my_cores
 from .starting import Workers
 from .transforming import InLoop, InWorkers
+
+if TYPE_CHECKING:
+    from numpy.typing import NDArray
 
 _NO_END = 2**62
 
@@ -57,13 +60,13 @@ class Reader:
         self.lifetime = Lifetime("Loader")
         self.thread_warning = ThreadWarning()
 
-    def __getstate__(self) -> dict[str, Any]:
+    def __getstate__(self) -> dict[str, object]:
         copies = {"source": self.source.for_copy(), "_bookmarks": self._bookmarks and self._bookmarks.copy()}
         state = {**vars(self), **copies, "feed": None, "_ahead": None, "_read": False, "_close": None, "_layout": None, "_in_loop": ()}
         del state["lifetime"], state["thread_warning"]
         return state
 
-    def __setstate__(self, state: dict[str, Any]) -> None:
+    def __setstate__(self, state: dict[str, object]) -> None:
         vars(self).update(state, lifetime=Lifetime("Loader"), thread_warning=ThreadWarning())
 
     def locate(self) -> None:
@@ -209,7 +212,7 @@ class Reader:
             if queue is not None:
                 feed.end(queue)
 
-    def _take_of_streams(self, feed: Feed, bookmarks: Bookmarks, epoch: int, numbers: Iterator[int], queue: BatchQueue) -> tuple[Any, tuple[int, ...], bool]:
+    def _take_of_streams(self, feed: Feed, bookmarks: Bookmarks, epoch: int, numbers: Iterator[int], queue: BatchQueue) -> tuple[object, tuple[int, ...], bool]:
         """Do what feed.take does, for data with Streams. Also keep recent bookmarks, and explain a failed transform."""
         bookmarks.follow(feed, epoch, next(numbers))
         try:
@@ -329,7 +332,7 @@ class Reader:
     def _lay_out(self) -> None:
         """Make the Layout for the columns that the process has described."""
         files = self.source.files
-        convert: Any = _itself
+        convert: Callable[[NDArray[Any]], object] = _itself
         if self.tensors:
             import torch
 
@@ -361,5 +364,5 @@ def _end(feed: Feed) -> None:
     feed.close()
 
 
-def _itself(array: Any) -> Any:
+def _itself(array: object) -> object:
     return array

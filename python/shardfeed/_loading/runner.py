@@ -47,14 +47,14 @@ class Runner:
     _warned: frozenset[str] = frozenset()
 
     def __init__(
-        self, workers: int | None, ahead: int, timeout: float, method: str | None, init: Callable[[int], Any] | None, persistent: bool
+        self, workers: int | None, ahead: int, timeout: float, method: str | None, init: Callable[[int], object] | None, persistent: bool
     ) -> None:
         self._workers, self._ahead, self._timeout = workers, ahead, timeout
         self._method, self._init, self._persistent = method, init, persistent
         self._running: tuple[Pool, Feed, Source] | None = None  # the workers, and what they were started for
         self._skipped: set[int | str] = set()
 
-    def __getstate__(self) -> dict[str, Any]:
+    def __getstate__(self) -> dict[str, object]:
         return {**vars(self), "_running": None, "_epochs": None, "_latest": None, "_skipped": set()}
 
     def batches(self, reader: Reader, epoch: int, steps: Iterator[Step], times: Times) -> Generator[tuple[Step, Any], None, None]:

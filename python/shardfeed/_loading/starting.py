@@ -5,7 +5,7 @@ from __future__ import annotations
 import multiprocessing
 import pickle
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from .._feed.calls import Calls
 from .._options.warning import warn
@@ -21,7 +21,7 @@ class Workers(NamedTuple):
 
     count: int | None  # type: ignore[assignment]  # num_workers
     method: str | None  # the start method
-    init: Callable[[int], Any] | None  # worker_init_fn
+    init: Callable[[int], object] | None  # worker_init_fn
     persistent: bool
 
     def are_wanted(self) -> bool:

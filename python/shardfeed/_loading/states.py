@@ -6,6 +6,8 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
+State = dict[str, Any]  # a state_dict, or some of its entries
+
 BOOKMARKS = "bookmarks"  # the key in which the states of a Stream's ranks differ
 OWN_SAMPLER = "sampler"
 
@@ -51,7 +53,7 @@ def parse_note(order: object) -> SamplerNote | None:
     return SamplerNote(None if epoch is None else int(epoch), int(rank or 0), int(batch or 0), indices, last is not None, int(repeat or 0))
 
 
-def joined(states: Any, rank: int) -> Mapping[str, Any]:
+def joined(states: object, rank: int) -> Mapping[str, Any]:
     """Return the state that a rank loads, from one state or from a list of all ranks' states."""
     if not isinstance(states, (list, tuple)):
         return _checked(states)
@@ -70,7 +72,7 @@ def joined(states: Any, rank: int) -> Mapping[str, Any]:
     return next((state for state in states if state.get("rank") == rank), first)
 
 
-def difference(one: Mapping[str, Any], other: Mapping[str, Any]) -> str | None:
+def difference(one: Mapping[str, object], other: Mapping[str, object]) -> str | None:
     """Return a key whose values show that two states are from different runs or steps, or None."""
     has_sampler = parse_note(one.get("order")) is not None and parse_note(other.get("order")) is not None
     of_a_rank = ("rank", "indices", "order") if has_sampler else (BOOKMARKS,)
@@ -89,7 +91,7 @@ def _all_bookmarks(states: Sequence[Mapping[str, Any]]) -> str:
     return " ".join(dict.fromkeys(words))
 
 
-def _checked(state: Any) -> Mapping[str, Any]:
+def _checked(state: object) -> Mapping[str, Any]:
     if not isinstance(state, Mapping):
         raise TypeError(f"the state is a {type(state).__name__}: use a result of state_dict, or a list with that of each rank")
     if not isinstance(state.get(BOOKMARKS, ""), str):

@@ -51,10 +51,10 @@ class Times:
         self.wait = self.work = self.user = self.decode = 0.0
         self.native = Tally()
 
-    def __setstate__(self, attributes: dict[str, Any]) -> None:
+    def __setstate__(self, attributes: dict[str, object]) -> None:
         vars(self).update(attributes, native=Tally())  # older pickles have none, and a copy may run with other libraries
 
-    def call(self, function: Callable[[Any], Any], batch: Any) -> Any:
+    def call(self, function: Callable[[object], object], batch: object) -> object:
         """Call a function of the user's."""
         began = perf_counter()
         result = function(batch)

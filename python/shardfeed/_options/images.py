@@ -6,11 +6,14 @@ import dataclasses
 import importlib
 from collections.abc import Mapping, Sequence
 from enum import Enum
-from typing import Any, Literal, Protocol, get_args
+from typing import TYPE_CHECKING, Any, Literal, Protocol, get_args
 
 import numpy
 
 from .checks import integer
+
+if TYPE_CHECKING:
+    from numpy.typing import ArrayLike
 
 SHORTHAND = ("image_size", "image_crop", "image_flip")
 
@@ -94,14 +97,14 @@ def _fields(images: Images) -> dict[str, Any]:
     return fields
 
 
-def _type(dtype: Any) -> str:
+def _type(dtype: object) -> str:
     name = str(getattr(dtype, "__name__", dtype)).removeprefix("torch.")
     if name not in _TYPES:
         raise ValueError(f"dtype is {dtype!r}: use one of {', '.join(_TYPES)}")
     return name
 
 
-def _numbers(name: str, given: Any) -> list[float]:
+def _numbers(name: str, given: ArrayLike) -> list[float]:
     try:
         values = numpy.asarray(given, float).ravel()
     except (TypeError, ValueError):
@@ -111,7 +114,7 @@ def _numbers(name: str, given: Any) -> list[float]:
     return [float(value) for value in values]
 
 
-def config(images: Any) -> dict[str, Any]:
+def config(images: object) -> dict[str, object]:
     """Return the fields of Go's pipeline.Config for the option images."""
     if isinstance(images, Images):
         return {"Images": _fields(images)}
@@ -120,7 +123,7 @@ def config(images: Any) -> dict[str, Any]:
     return {"Images": {"Columns": {str(name): _fields(each) for name, each in images.items()}}}
 
 
-def check_shorthand(options: Mapping[str, Any]) -> None:
+def check_shorthand(options: Mapping[str, object]) -> None:
     """Refuse two settings for the same columns."""
     for name in SHORTHAND:
         if options.get(name) and isinstance(options.get("images"), Images):
@@ -141,7 +144,7 @@ def is_random(options: Mapping[str, Any]) -> bool:
     return any(f["Flip"] or f.get("Crop") == "random" for f in each) or bool(options.get("image_flip")) or options.get("image_crop") == "random"
 
 
-def check_code(options: Mapping[str, Any], columns: Sequence[Mapping[str, Any]], transform: Any, has_code: bool, tensors: bool) -> None:
+def check_code(options: Mapping[str, Any], columns: Sequence[Mapping[str, Any]], transform: object, has_code: bool, tensors: bool) -> None:
     """Refuse options that don't suit the user's code, or the library of the arrays."""
     images = options.get("images")
     for name in images if isinstance(images, Mapping) else [column["name"] for column in columns if column["kind"] in ("image", "value")]:
@@ -158,7 +161,7 @@ def check_code(options: Mapping[str, Any], columns: Sequence[Mapping[str, Any]],
             bfloat16(numpy.zeros(0, "int16"), tensors)
 
 
-def allows_rgb_image(fields: Mapping[str, Any]) -> bool:
+def allows_rgb_image(fields: Mapping[str, object]) -> bool:
     """Report whether a row may have a PIL image in the mode RGB, in a column with these fields."""
     return fields.get("Mode", "rgb") == "rgb" and fields.get("Type", "uint8") == "uint8" and not fields.get("Planar")
 

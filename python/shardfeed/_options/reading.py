@@ -19,7 +19,7 @@ class Series(Protocol):
     def items(self) -> Iterable[tuple[Any, Any]]: ...
 
 
-def _columns(names: Any) -> dict[str, Any]:
+def _columns(names: Any) -> dict[str, object]:
     if isinstance(names, str):
         raise TypeError(f"columns is a string: write columns=[{names!r}]")
     if not all(isinstance(name, str) for name in names):
@@ -29,21 +29,21 @@ def _columns(names: Any) -> dict[str, Any]:
     return {"Columns": list(names)}
 
 
-def fill_of(values: Any) -> Mapping[str, Any]:
+def fill_of(values: object) -> Mapping[str, object]:
     """Return the option fill by column."""
     if hasattr(values, "items"):
         return {str(name): value for name, value in values.items()}
     return {"*": values} if numpy.isscalar(values) else by_column("fill", values)
 
 
-def _fill(given: Any) -> dict[str, Any]:
+def _fill(given: object) -> dict[str, object]:
     values = fill_of(given)
     texts = {name: value for name, value in values.items() if isinstance(value, str)}
     numbers = {name: number("fill", name, value) for name, value in values.items() if name not in texts}
     return {"FillText": texts, "Fill": numbers, "LooseFill": not isinstance(given, Mapping)}
 
 
-def _types(types: Any) -> dict[str, Any]:
+def _types(types: Any) -> dict[str, object]:
     plain, categories = {}, {}
     for column, of in types.items():
         names = of if isinstance(of, (list, tuple)) else getattr(of, "categories", None)  # of pandas
@@ -54,7 +54,7 @@ def _types(types: Any) -> dict[str, Any]:
     return {"Types": plain, "Categories": categories}
 
 
-def _csv(settings: Any) -> dict[str, Any]:
+def _csv(settings: object) -> dict[str, object]:
     if not isinstance(settings, Mapping):
         raise TypeError(f"csv is {settings!r}: use a dict, as in csv={{'skiprows': 2}}")
     given = {name: value for name, value in settings.items() if value is not None or name == "header"}
@@ -88,7 +88,7 @@ OPTIONS: dict[str, Callable[[Any], dict[str, Any]]] = {
 }
 
 
-def config_of(options: Mapping[str, Any]) -> dict[str, Any]:
+def config_of(options: Mapping[str, object]) -> dict[str, Any]:
     """Return the fields of Go's pipeline.Config for some options. None means the default."""
     image_options.check_shorthand(options)
     config: dict[str, Any] = {}
@@ -105,7 +105,7 @@ def config_of(options: Mapping[str, Any]) -> dict[str, Any]:
 _DEFAULTS = {"image_crop": "center", "image_flip": False, "skip_bad": 0, "documents": False}
 
 
-def without_defaults(options: Mapping[str, Any]) -> dict[str, Any]:
+def without_defaults(options: Mapping[str, object]) -> dict[str, Any]:
     """Return the options that differ from their defaults."""
     return {name: value for name, value in options.items() if value is not None and (name not in _DEFAULTS or value != _DEFAULTS[name])}
 

@@ -4,23 +4,28 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from pyarrow import types  # type: ignore[import-untyped, unused-ignore]
 
 from .._batches.stored import StoredList
 from .._feed import originals
+from .._feed.calls import ColumnInfo
 from .column_types import is_narrow
+
+if TYPE_CHECKING:
+    import datasets
+    import pyarrow
 
 
 class ArrowRows:
     """Gives a row for its number. stored and classes describe the columns, as for files."""
 
-    def __init__(self, get: Callable[[int], dict[str, Any]], schema: Any, classes: dict[str, list[str]], images: dict[str, Any]) -> None:
+    def __init__(self, get: Callable[[int], dict[str, Any]], schema: Iterable[pyarrow.Field], classes: dict[str, list[str]], images: dict[str, datasets.Image]) -> None:
         self.classes = classes
-        self.stored: list[dict[str, Any]] = []
+        self.stored: list[ColumnInfo] = []
         self._get = get
         self._images = images  # the features of the columns in which get leaves images undecoded
         self._lists: dict[str, str] = {}  # the types of their numbers
@@ -46,28 +51,28 @@ class ArrowRows:
         return row
 
 
-def _item_of(kind: Any) -> tuple[Any, str]:
+def _item_of(kind: pyarrow.DataType) -> tuple[pyarrow.DataType, str]:
     """Return a type without the lists around it, and numpy's name for it if it is one of numbers."""
     while types.is_list(kind) or types.is_large_list(kind) or types.is_fixed_size_list(kind):
         kind = kind.value_type
     return kind, {"halffloat": "float16", "float": "float32"}.get(str(kind), str(kind))
 
 
-def _flat_types(field: Any) -> dict[str, str]:
+def _flat_types(field: pyarrow.Field) -> dict[str, str]:
     """Return the types of a field's flat columns, by name."""
     if not types.is_struct(field.type):
         return {field.name: _item_of(field.type)[1]}
     return {name: kind for inner in field.flatten() for name, kind in _flat_types(inner).items()}
 
 
-def _unit_of(kind: Any) -> int:
+def _unit_of(kind: pyarrow.DataType) -> int:
     """Return the nanoseconds in the unit of a type of times, or 0 if it has none."""
     if types.is_date(kind):
         return 86400 * 10**9 if types.is_date32(kind) else 10**6
     return {"s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}.get(getattr(kind, "unit", ""), 0)
 
 
-def of_table(table: Any, get: Callable[[int], dict[str, Any]]) -> ArrowRows:
+def of_table(table: pyarrow.Table, get: Callable[[int], dict[str, Any]]) -> ArrowRows:
     """Return the rows that get reads from a pyarrow.Table."""
     features = json.loads((table.schema.metadata or {}).get(b"huggingface", "{}")).get("info", {}).get("features") or {}
     labels = {name: feature for name, feature in features.items() if isinstance(feature, dict) and feature.get("_type") == "ClassLabel"}
@@ -75,7 +80,7 @@ def of_table(table: Any, get: Callable[[int], dict[str, Any]]) -> ArrowRows:
     return ArrowRows(get, table.schema, classes, {})
 
 
-def of_dataset(data: Any) -> ArrowRows:
+def of_dataset(data: datasets.Dataset) -> ArrowRows:
     """Return the rows of a datasets.Dataset. If it has a format or a transform, nothing is known about them."""
     import datasets  # type: ignore[import-untyped, import-not-found, unused-ignore]
 
@@ -89,7 +94,7 @@ def of_dataset(data: Any) -> ArrowRows:
     return ArrowRows(data.__getitem__, data.data.schema, classes, images)
 
 
-def _image(value: dict[str, Any], feature: Any, where: str) -> Any:
+def _image(value: dict[str, Any], feature: datasets.Image, where: str) -> object:
     """Return the image that the feature would decode."""
     file = value["bytes"]
     if file is None and os.path.isfile(value["path"] or ""):

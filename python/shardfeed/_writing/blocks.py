@@ -9,10 +9,11 @@ from typing import Any, NamedTuple
 
 import numpy
 
+from .._feed.calls import ColumnInfo
 from .._workers.passing import Known
+from .column_types import in_source_type, in_source_unit, taken_from
 from .columns import Column, FromRows, RowError
 from .images import LOSSLESS
-from .column_types import in_source_type, in_source_unit, taken_from
 
 
 class Block(NamedTuple):
@@ -25,14 +26,14 @@ class Block(NamedTuple):
 
 
 @functools.cache
-def _name(dtype: Any) -> str:
+def _name(dtype: numpy.dtype[numpy.generic]) -> str:
     return str(dtype.name)  # which numpy computes slowly
 
 
-def _traits(column: Column) -> dict[str, Any]:
+def _traits(column: Column) -> dict[str, object]:
     nulls = column.null is not None
     none = column.null is not None and bool(column.null.all())
-    traits: dict[str, Any] = {"key": column.key, "holds": column.holds, "bool": column.is_bool, "mixed": column.mixed, "nulls": nulls, "none": none}
+    traits: dict[str, object] = {"key": column.key, "holds": column.holds, "bool": column.is_bool, "mixed": column.mixed, "nulls": nulls, "none": none}
     traits.update(unit=column.unit, source_unit=column.source_unit)
     traits["own"] = column.own
     return {name: trait for name, trait in traits.items() if trait}
@@ -64,7 +65,7 @@ class Encoder:
         self._known = Known()  # for the transform
         self.image_format = LOSSLESS
 
-    def allow_any_type(self, stored: list[dict[str, Any]]) -> None:
+    def allow_any_type(self, stored: list[ColumnInfo]) -> None:
         """Let the values differ in type in those columns of files that do so in the files."""
         self._convert.mixed = {column["name"] for column in stored if column["kind"] in ("json", "value")}
 

@@ -14,9 +14,12 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 import numpy
 
 from .._batches.stored import Code, ConvertedCode, StoredFloat, StoredInt, StoredList
+from .._feed.calls import ColumnInfo
 from .._workers.passing import Known
 
 if TYPE_CHECKING:
+    from numpy.typing import NDArray
+
     from .columns import Column
 
 _Fact = TypeVar("_Fact")
@@ -39,14 +42,14 @@ def wider(one: numpy.dtype[Any], other: numpy.dtype[Any]) -> numpy.dtype[Any] | 
     return numpy.dtype(numpy.int64)
 
 
-def widened(array: Any, dtype: numpy.dtype[Any]) -> Any:
+def widened(array: NDArray[Any], dtype: numpy.dtype[Any]) -> NDArray[Any]:
     """Return an array with a type from wider. Raise ValueError if that would round an integer."""
     if array.dtype.kind != "f" and dtype.kind == "f" and may_be_rounded(array):
         check_exact(array)
     return array.astype(dtype, copy=False)
 
 
-def may_be_rounded(array: Any) -> bool:
+def may_be_rounded(array: NDArray[Any]) -> bool:
     """Report whether an array has values so large that float64 may not hold integers of their size."""
     return array.dtype.itemsize == 8 and bool((numpy.abs(array) >= _EXACT).any())
 
@@ -68,7 +71,7 @@ def is_narrow(type_name: str) -> bool:
     return type_name in _NARROW
 
 
-def known_of(stored: Sequence[Mapping[str, Any]], classes: Collection[str]) -> Known:
+def known_of(stored: Sequence[ColumnInfo], classes: Collection[str]) -> Known:
     """Return what is known about some columns, which are described as in Go's feed.Table."""
     types = {column["name"]: column["type"] for column in stored if column["kind"] == "number" and is_narrow(column["type"])}
     return Known(types, list(classes))
@@ -80,12 +83,12 @@ class Kept(NamedTuple):
     types: dict[str, str]
     classes_of: dict[str, str]  # the column of the source that has the names
 
-    def typed(self, name: str, numbers: Any) -> Any:
+    def typed(self, name: str, numbers: NDArray[numpy.generic]) -> NDArray[numpy.generic]:
         """Return the numbers of a column with their stored type, if that holds them."""
         return _narrowed(numbers, self.types[name]) if name in self.types else numbers
 
 
-def _narrowed(numbers: Any, stored: str) -> Any:
+def _narrowed(numbers: NDArray[numpy.generic], stored: str) -> NDArray[numpy.generic]:
     if numbers.dtype == stored or numbers.dtype not in ("int64", "uint64", "float64"):
         return numbers
     with numpy.errstate(all="ignore"):
@@ -106,7 +109,7 @@ def in_source_unit(column: Column, units: Mapping[str, int]) -> Column:
     return column._replace(data=(counts * up // down).astype(numpy.int32 if is_short else numpy.int64), source_unit=unit)
 
 
-def field_types(stored: Sequence[Mapping[str, Any]], transform: Any) -> dict[str, str]:
+def field_types(stored: Sequence[ColumnInfo], transform: Any) -> dict[str, str]:
     """Return the narrow types of the numbers in the source's objects, by flat name."""
     fields = {column["name"]: column.get("fields", {}) for column in stored}
     safe = untouched(fields, transform)
@@ -152,7 +155,7 @@ def taken_from(rows: list[Any], names: Sequence[str] | None, types: dict[str, st
     return [_plain(row) for row in rows], kept
 
 
-def _plain(row: Any) -> Any:
+def _plain(row: object) -> object:
     if type(row) is dict:
         return {name: _PLAIN[type(value)](value) if type(value) in _PLAIN else value for name, value in row.items()}
     if type(row) is tuple:

@@ -18,13 +18,16 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from hashlib import sha256
 from itertools import chain, islice
-from types import CodeType, FunctionType, GeneratorType, MemberDescriptorType, MethodType, ModuleType, SimpleNamespace
-from typing import Any
+from types import CellType, CodeType, FunctionType, GeneratorType, MemberDescriptorType, MethodType, ModuleType, SimpleNamespace
+from typing import TYPE_CHECKING, Any
 
 import numpy
 
 from .._workers.reach import origin, origin_of
 from .fingerprint import spread
+
+if TYPE_CHECKING:
+    import pyarrow
 
 # These bound the time to a few seconds. What lies beyond is sampled or left out.
 _MAX_VALUES = 500_000  # a container of numbers or text counts as one
@@ -42,8 +45,8 @@ _VOLATILE = re.compile(
 class DataDigest:
     """A hash of numbers, text, arrays, tables and their containers. Equal data has the same in every process."""
 
-    def __init__(self, root: Any) -> None:
-        self.objects: list[Any] = []  # that it has met, and doesn't look into
+    def __init__(self, root: object) -> None:
+        self.objects: list[object] = []  # that it has met, and doesn't look into
         self._sum = sha256()
         self._values_left = _MAX_VALUES
         self._bytes_left = _MAX_BYTES
@@ -53,7 +56,7 @@ class DataDigest:
     def hash(self) -> str:
         return self._sum.hexdigest()[:16]
 
-    def _walk(self, values: Iterable[Any]) -> None:
+    def _walk(self, values: Iterable[object]) -> None:
         queue = deque(values)
         while queue:  # breadth first, so that one large value doesn't hide the others
             with suppress(Exception):  # such as a sparse tensor: its type has to do
@@ -61,12 +64,12 @@ class DataDigest:
                 self._values_left -= len(inner)
                 queue += inner
 
-    def _add(self, *values: Any) -> None:
+    def _add(self, *values: object) -> None:
         text = ascii(values).encode()
         self._sum.update(text)
         self._bytes_left -= 8 * len(text)  # making text is slow
 
-    def _visit(self, value: Any) -> Iterable[Any]:
+    def _visit(self, value: Any) -> Iterable[object]:
         """Hash what a value has itself, and return the values in it."""
         kind = type(value)
         if isinstance(value, (str, bytes, bytearray)):
@@ -89,7 +92,7 @@ class DataDigest:
             return self._object(value)
         return ()
 
-    def _sequence(self, values: Sequence[Any]) -> Iterable[Any]:
+    def _sequence(self, values: Sequence[object]) -> Iterable[object]:
         self._add(len(values))
         if self._bytes_left < 16 * len(values):
             values = [values[k] for k in spread(len(values), 64)]
@@ -101,12 +104,12 @@ class DataDigest:
         self._add(list(values))
         return ()
 
-    def _dict(self, mapping: dict[Any, Any]) -> Iterable[Any]:
+    def _dict(self, mapping: dict[object, object]) -> Iterable[object]:
         # A vocabulary may have another order in each process.
         keys = sorted(mapping, key=ascii) if _PLAIN.issuperset(map(type, mapping)) else list(mapping)
         return chain(self._sequence(keys), self._sequence([mapping[key] for key in keys]))
 
-    def _array(self, value: Any) -> Iterable[Any]:
+    def _array(self, value: Any) -> Iterable[object]:
         self._add(str(value.dtype), tuple(value.shape))
         if hasattr(value, "detach"):
             if value.numel() * value.element_size() > self._bytes_left:  # such as a model on a GPU
@@ -128,7 +131,7 @@ class DataDigest:
         self._sum.update(numpy.ascontiguousarray(array).reshape(-1).view(numpy.uint8).data)
         self._bytes_left -= array.nbytes
 
-    def _table(self, table: Any) -> Iterable[Any]:
+    def _table(self, table: pyarrow.Table) -> Iterable[object]:
         """Hash values, and not buffers, which differ between equal tables."""
         from pyarrow import types  # type: ignore[import-untyped, unused-ignore]
 
@@ -143,7 +146,7 @@ class DataDigest:
                     self._add(column.to_pylist())
         return ()
 
-    def _object(self, value: Any) -> Iterable[Any]:
+    def _object(self, value: object) -> Iterable[object]:
         self.objects.append(value)
         return ()
 
@@ -155,11 +158,11 @@ class CodeDigest(DataDigest):
     Of a module, a class or a Namespace, those attributes count whose names occur in the user's code.
     """
 
-    def __init__(self, root: Any) -> None:
+    def __init__(self, root: object) -> None:
         self._functions: set[bytes] = set()
-        self._seen: dict[int, Any] = {}
+        self._seen: dict[int, object] = {}
         self._names = set(_IMPLICIT)
-        self._namespaces: list[tuple[Mapping[str, Any], set[str]]] = []  # and the names that were hashed
+        self._namespaces: list[tuple[Mapping[str, object], set[str]]] = []  # and the names that were hashed
         super().__init__(root)
         while attributes := self._new_attributes():
             self._walk(attributes)
@@ -169,15 +172,15 @@ class CodeDigest(DataDigest):
         """The hash of the functions alone."""
         return sha256(b"".join(sorted(self._functions))).hexdigest()[:16]
 
-    def _new_attributes(self) -> list[Any]:
-        attributes = []
+    def _new_attributes(self) -> list[object]:
+        attributes: list[object] = []
         for namespace, hashed in self._namespaces:
             names = sorted(self._names.intersection(namespace) - hashed)
             hashed.update(names)
             attributes += [(name, namespace[name]) for name in names]
         return attributes
 
-    def _object(self, value: Any) -> Iterable[Any]:
+    def _object(self, value: object) -> Iterable[object]:
         if id(value) in self._seen:
             return ()
         self._seen[id(value)] = value
@@ -203,7 +206,7 @@ class CodeDigest(DataDigest):
             return [value.func, value.args, value.keywords]
         return self._instance(value)
 
-    def _code(self, code: CodeType, variables: dict[str, Any]) -> list[Any]:
+    def _code(self, code: CodeType, variables: Mapping[str, object]) -> list[object]:
         """Hash the instructions of a function, and return its constants and the global variables that it names."""
         if origin(code.co_filename) != "user":
             return [code.co_name]
@@ -216,14 +219,14 @@ class CodeDigest(DataDigest):
         loaded = {step.argval for step in dis.get_instructions(code) if step.opname in ("LOAD_GLOBAL", "LOAD_NAME")}
         return [*(variables.get(name) for name in sorted(loaded)), *chain.from_iterable(inner)]
 
-    def _namespace(self, value: ModuleType | type) -> list[Any]:
+    def _namespace(self, value: ModuleType | type) -> list[object]:
         if isinstance(value, type):
             self._namespaces += [(vars(base), set()) for base in value.__mro__ if origin_of(sys.modules.get(base.__module__)) != "standard"]
         elif origin_of(value) != "standard":  # sys.argv and os.environ differ between runs
             self._namespaces.append((vars(value), set()))
         return [value.__name__.replace("__mp_main__", "__main__")]
 
-    def _instance(self, value: Any) -> list[Any]:
+    def _instance(self, value: Any) -> list[object]:
         kind = type(value)
         module = kind.__module__
         if (_VOLATILE.match(module) and origin_of(sys.modules.get(module)) != "user") or kind.__name__ == "Generator":
@@ -246,7 +249,7 @@ class CodeDigest(DataDigest):
         return [re.sub("0x[0-9a-f]+", "", repr(value))]
 
 
-def _content(cell: Any) -> Any:
+def _content(cell: CellType) -> object:
     try:
         return cell.cell_contents
     except ValueError:  # the variable has no value yet

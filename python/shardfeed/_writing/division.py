@@ -38,7 +38,7 @@ def files_of_stream(stream: Stream) -> Files:
     return Files.changed(files)
 
 
-def divide(data: Any, transform: Any, seed: int | None) -> Division | None:
+def divide(data: Any, transform: object, seed: int | None) -> Division | None:
     """Return the Division of data that has uncounted files, or else None. A list must have paths."""
     if isinstance(data, Stream):
         paths: list[Files] | None = [files_of_stream(data)]
@@ -72,7 +72,7 @@ def _listed(files: Files) -> dict[str, Any]:
 class Division:
     """Uncounted files, and how they are divided among tasks. counted is the user's Dataset, if that has counted them anyway."""
 
-    def __init__(self, paths: list[Files], listings: list[dict[str, Any]], counted: Dataset | None, transform: Any, seed: int | None) -> None:
+    def __init__(self, paths: list[Files], listings: list[dict[str, Any]], counted: Dataset | None, transform: object, seed: int | None) -> None:
         self.length = None if counted is None else len(counted)
         self.may_skip = sum(files.options.get("skip_bad", 0) for files in paths)
         self.version = fingerprint.of_data([" ".join(listing["Version"] for listing in listings[k : k + 64]) for k in range(0, len(paths), 64)])

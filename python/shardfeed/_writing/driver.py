@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 import time
 import uuid
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from .._data.dataset import is_plain
 from .._data.stream import Stream
@@ -15,7 +15,7 @@ from .._options.warning import warn
 from .._version import __version__
 from . import Executor, job, target
 from .division import Division, divide
-from .executors import TaskRunner, TaskLost, died, unsendable
+from .executors import TaskLost, TaskRunner, died, unsendable
 from .fingerprint import spread
 from .images import ImageFormat
 from .iterable import NO_END
@@ -36,7 +36,7 @@ _Task = TypeVar("_Task", bound=Task)
 
 
 def write(
-    path: str, data: Any, names: Any, rows_per_shard: int, workers: int, transform: Any, resume: bool, seed: int | None, executor: Executor, tasks: int | None,
+    path: str, data: object, names: Sequence[str] | None, rows_per_shard: int, workers: int, transform: object, resume: bool, seed: int | None, executor: Executor, tasks: int | None,
     image_format: ImageFormat,
 ) -> int:
     """Write to a path that target.check has returned, and return the number of rows."""
@@ -73,7 +73,7 @@ def write(
     return target.join(path)
 
 
-def _indivisible(data: Any) -> TypeError:
+def _indivisible(data: object) -> TypeError:
     return TypeError(
         f"an executor divides the rows among tasks, and a {type(data).__name__} gives them only in turn: "
         "give write files, a list, or a Dataset with __len__ and __getitem__, or leave out executor"
@@ -99,11 +99,11 @@ class _Driver:
         self._settings, self._rows, self._division, self._runner, self._watch = settings, rows, division, runner, watch
         self._spans = [] if division is None else division.spans(settings.parts)
         self._length = rows.length if division is None else division.length
-        self._checked: dict[int, Any] = {}  # the probe of each changed part that _check has seen
+        self._checked: dict[int, object] = {}  # the probe of each changed part that _check has seen
         self._checkers: set[str] = set()  # the hashes of the code of the workers that _check has used
         self._next_look = 0.0  # when _show may ask for the status again
 
-    def try_out(self, earlier: target.Status, data: Any) -> None:
+    def try_out(self, earlier: target.Status, data: object) -> None:
         """Check that the workers can do the write, and that they reproduce the rows that are already stored. It writes nothing."""
         stored = {number: part for number, part in earlier.progress.items() if part.probe}
         changed = self._changed(stored)

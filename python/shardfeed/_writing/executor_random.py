@@ -17,7 +17,7 @@ _EXECUTOR_PACKAGES = ("dask", "distributed", "tornado")  # a Dask worker's event
 _task_lock = threading.RLock()
 
 
-def reserve() -> AbstractContextManager[Any]:
+def reserve() -> AbstractContextManager[object]:
     """Give the executor's modules a generator of their own. Return the lock that lets one task of this process run user code at a time."""
     for name, module in sys.modules.copy().items():
         if name.partition(".")[0] in _EXECUTOR_PACKAGES:

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any
 
 from .._options.warning import warn
-from . import Executor
+from . import Executor, Future
 from .tasks import Outcome, Task, run
 
 _PAUSE = 0.02  # seconds between two looks at the tasks, at least
@@ -31,7 +31,7 @@ class TaskRunner:
 
     def __init__(self, executor: Executor) -> None:
         self._submit: Callable[..., Any] = executor.submit
-        self._options: dict[str, Any] = {}
+        self._options: dict[str, object] = {}
         if any(kind.__module__ == "distributed.client" for kind in type(executor).__mro__):
             self._options["pure"] = False  # or Dask would pickle each task again, to hash it
         self._warned: set[str] = set()
@@ -65,7 +65,7 @@ class TaskRunner:
                 with suppress(Exception):  # it has no such method, or has ended
                     future.cancel()
 
-    def _outcome(self, task: Task, future: Any) -> Outcome:
+    def _outcome(self, task: Task, future: Future) -> Outcome:
         try:
             outcome: Outcome = future.result()
         except Exception as error:
@@ -94,7 +94,7 @@ def died(lost: TaskLost) -> RuntimeError:
     )
 
 
-def unsendable(lost: TaskLost, data: Any) -> Exception:
+def unsendable(lost: TaskLost, data: object) -> Exception:
     """Return the error for a lost trial task. That runs no user code on new rows, so the likely cause is pickling."""
     code = " and ".join(_code_of(lost.task.settings.transform, data)) or f"the rows of the {type(data).__name__}"
     advice = (
@@ -111,7 +111,7 @@ def unsendable(lost: TaskLost, data: Any) -> Exception:
     )
 
 
-def _code_of(transform: Any, data: Any) -> list[str]:
+def _code_of(transform: object, data: object) -> list[str]:
     """Name the user's code that a task has."""
     functions = transform.values() if isinstance(transform, Mapping) else getattr(transform, "functions", [transform])
     names = [f"the transform {_name_of(function)}" for function in functions if function is not None]
@@ -120,7 +120,7 @@ def _code_of(transform: Any, data: Any) -> list[str]:
     return names
 
 
-def _name_of(function: Any) -> str:
+def _name_of(function: object) -> str:
     while isinstance(function, partial):
         function = function.func
     return str(getattr(function, "__qualname__", None) or type(function).__qualname__)

@@ -17,7 +17,7 @@ _SAMPLE = 4096  # items of a long list or array
 _BUDGET = 200_000  # values
 
 
-def of_data(value: Any) -> str:
+def of_data(value: object) -> str:
     """Hash numbers, text, arrays and their containers. Equal data has the same hash in every process."""
     return _Walk().hash(value)
 
@@ -31,17 +31,17 @@ class _Walk:
     def __init__(self) -> None:
         self._sum = blake2b(digest_size=8)
 
-    def hash(self, root: Any) -> str:
+    def hash(self, root: object) -> str:
         queue = [root]
         for value in queue:  # breadth first, so that one large value doesn't hide the others
             with suppress(Exception):  # such as a tensor that numpy can't hold: its type has to do
                 queue += islice(self._visit(value), _BUDGET - len(queue))
         return self._sum.hexdigest()
 
-    def _add(self, *values: Any) -> None:
+    def _add(self, *values: object) -> None:
         self._sum.update(ascii(values).encode())
 
-    def _visit(self, value: Any) -> Iterable[Any]:
+    def _visit(self, value: Any) -> Iterable[object]:
         """Hash what a value has itself, and return the values in it."""
         kind = getattr(value, "copy_of", type(value)) if type(value).__module__ == "PIL.Image" else type(value)  # see copy_row
         self._add(kind.__qualname__)
@@ -60,7 +60,7 @@ class _Walk:
             return self._array(value)
         return ()
 
-    def _array(self, value: Any) -> Iterable[Any]:
+    def _array(self, value: Any) -> Iterable[object]:
         self._add(str(value.dtype), tuple(value.shape))
         if hasattr(value, "detach"):
             value = value.detach().numpy()

@@ -7,11 +7,16 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from .._feed import originals
 from .._feed.lazy_images import pillow
 from .._options.checks import integer
+
+if TYPE_CHECKING:
+    from PIL.Image import Image
+
+_Item = TypeVar("_Item")
 
 _DEFAULT_QUALITY = 90
 _LOSSY_MODES = {"jpeg": ("L", "RGB"), "webp": ("RGB", "RGBA")}  # that each format holds
@@ -28,7 +33,7 @@ class ImageFormat(NamedTuple):
     quality: int = 0
 
     @classmethod
-    def of(cls, name: Any, quality: Any) -> ImageFormat:
+    def of(cls, name: object, quality: object) -> ImageFormat:
         """Check the options of write."""
         if name is not None and (not isinstance(name, str) or name.lower() not in ("png", "jpg", *_LOSSY_MODES)):
             raise ValueError(f'image_format is {name!r}: use "png", "jpeg" or "webp"')
@@ -52,7 +57,7 @@ class ImageFormat(NamedTuple):
         finally:
             _format.reset(token)
 
-    def during(self, items: Iterator[Any]) -> Iterator[Any]:
+    def during(self, items: Iterator[_Item]) -> Iterator[_Item]:
         """Yield some items, and use this format while each is made. None can't be one."""
         while True:
             with self.in_use():
@@ -67,12 +72,12 @@ LOSSLESS = ImageFormat()
 _format = ContextVar("image_format", default=LOSSLESS)
 
 
-def image_file(image: Any) -> bytes:
+def image_file(image: Image) -> bytes:
     """Return the file that the image was read from if it is unchanged, or else a new file."""
     return originals.file_of(image) or opened_file(image) or _new_file(image, _format.get())
 
 
-def opened_file(image: Any) -> bytes | None:
+def opened_file(image: Image) -> bytes | None:
     """Return the file of an image that the program has opened, unless it has changed the pixels."""
     file = _read_again(image) if image.format in _KEPT_FORMATS else None
     if not file:
@@ -104,7 +109,7 @@ def _read_again(image: Any) -> bytes | None:
     return None
 
 
-def _new_file(image: Any, wanted: ImageFormat) -> bytes:
+def _new_file(image: Image, wanted: ImageFormat) -> bytes:
     """Encode an image. If the wanted format can't hold its mode, it is stored without loss."""
     if image.mode == "I" and _fits_16_bits(image):  # batches can have PNG files, and no TIFF files
         image = pillow().Image.frombytes("I;16", image.size, image.tobytes("raw", "I;16B"), "raw", "I;16B")
@@ -145,10 +150,10 @@ def for_pickle(value: Any) -> Any:
 class _PickledFile:
     """Is unpickled as an image."""
 
-    def __init__(self, *arguments: Any) -> None:
+    def __init__(self, *arguments: object) -> None:
         self._arguments = arguments
 
-    def __reduce__(self) -> tuple[Any, ...]:
+    def __reduce__(self) -> tuple[object, ...]:
         return _open, self._arguments
 
 

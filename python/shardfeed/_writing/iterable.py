@@ -18,10 +18,10 @@ NO_END = sys.maxsize  # the end of a range that goes to the last row
 class IterableReader:
     """Reads an iterable in this process. To go back by more than a block, it starts the iterable again."""
 
-    def __init__(self, data: Iterable[Any], length: int | None) -> None:
+    def __init__(self, data: Iterable[object], length: int | None) -> None:
         self._data = data
         self._length = length
-        self._rows: Iterator[Any] = self._read()
+        self._rows: Iterator[object] = self._read()
         self._next = 0
         self._last: list[Any] = []  # the rows before it, since a probe may read beyond the position
 
@@ -52,7 +52,7 @@ class IterableReader:
         """Drop the iterator, so that a generator ends now, and not when garbage is collected."""
         self._rows = iter(())
 
-    def _read(self) -> Iterator[Any]:
+    def _read(self) -> Iterator[object]:
         """Yield copies of the rows. A StopIteration that escapes from the user's code looks like the end, so look for signs of one."""
         rows = iter(self._data)
         count = 0

@@ -20,7 +20,7 @@ from .rows import Rows
 from .target import StatusWatcher, is_url
 
 
-def run(path: str, rows: Rows, rows_per_shard: int, part: Any, resume: bool, *, span: range | None = None, driven: bool = False) -> int:
+def run(path: str, rows: Rows, rows_per_shard: int, part: object, resume: bool, *, span: range | None = None, driven: bool = False) -> int:
     """Write a part to a path that target.check has returned, and return its number of rows.
 
     span replaces the part's share of the rows. A driven part belongs to the job of target.begin.
@@ -38,7 +38,7 @@ def run(path: str, rows: Rows, rows_per_shard: int, part: Any, resume: bool, *, 
         return _Attempt(path, rows, rows_per_shard, span, resume, driven).finish(job)
 
 
-def describe(rows: Rows, rows_per_shard: int, parts: int, resume: bool) -> dict[str, Any]:
+def describe(rows: Rows, rows_per_shard: int, parts: int, resume: bool) -> dict[str, object]:
     """Return the fields of Go's writing.Job that are the same for all parts. Call rows.identify first."""
     plan = {**rows.plan, "rows_per_shard": str(rows_per_shard or None)}
     return {"Parts": parts, "Resume": resume, "Plan": plan, "Checks": rows.checks, "Classes": rows.classes, "SourceClasses": rows.source_classes}
@@ -120,7 +120,7 @@ def _show_nothing(done: int, dropped: int = 0) -> None:
     """Stand in for ProgressLine.show."""
 
 
-def _checked(part: Any) -> tuple[int, int]:
+def _checked(part: object) -> tuple[int, int]:
     if part is None:
         return 0, 1
     if not isinstance(part, (tuple, list)) or len(part) != 2:

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from .._batches.step import Step
+from .._feed.calls import ColumnInfo
 from .._forks import cached_property
 from .._loading.loader import Loader
 from .._loading.stepper import Stepper
@@ -53,11 +54,11 @@ class Rows:
     keeps its progress.
     """
 
-    task_lock: AbstractContextManager[Any] = nullcontext()  # is held while the user's code may run in this process
+    task_lock: AbstractContextManager[object] = nullcontext()  # is held while the user's code may run in this process
     is_partial = False  # whether other processes or calls transform some of the rows
 
     def __init__(
-        self, data: Any, names: Sequence[str] | None, transform: Any, workers: int | None, seed: int | None, keep: bool, identity: Identity | None = None,
+        self, data: object, names: Sequence[str] | None, transform: Any, workers: int | None, seed: int | None, keep: bool, identity: Identity | None = None,
         image_format: ImageFormat = LOSSLESS,
     ) -> None:
         self._names, self._transform, self._workers, self._seed = names, transform, workers, seed
@@ -83,7 +84,7 @@ class Rows:
         if transform is None and not names and identity is None:
             _warn_of_paths(source.head())
 
-    def _keep_types(self, stored: list[dict[str, Any]], categories: dict[str, list[str]]) -> None:
+    def _keep_types(self, stored: list[ColumnInfo], categories: dict[str, list[str]]) -> None:
         """Let the columns that the transform doesn't touch keep their stored types and their classes."""
         self.source_classes = {name: classes for name, classes in categories.items() if any(column["name"] == name for column in stored)}
         self.classes = column_types.untouched(self.source_classes, self._transform)
@@ -231,7 +232,7 @@ class Rows:
             self._stepper.close()
 
 
-def _warn_of_paths(first: Sequence[Any]) -> None:
+def _warn_of_paths(first: Sequence[object]) -> None:
     """Warn if the first rows are only the names of files, whose rows the user may have meant."""
     if first and all(isinstance(row, str) and os.path.exists(row) for row in first):
         warn(

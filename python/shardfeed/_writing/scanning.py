@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 from .._data.bad_rows import samples_in
 from .._data.files import Files
+from .._feed.calls import ColumnInfo, Request
 from .._feed.rows import in_pieces
 from .._feed.tables import Table
 from .program import BLOCK
@@ -30,7 +31,7 @@ class Columns(NamedTuple):
     """The columns that all rows must have."""
 
     names: list[str]  # the keys of a row
-    stored: list[dict[str, Any]]  # see Go's feed.Table
+    stored: list[ColumnInfo]
     classes: dict[str, list[str]]
     origin: str  # for errors
     are_counted: bool  # whether all rows have decided them, and not just the first
@@ -45,7 +46,7 @@ class Columns(NamedTuple):
         return {column["name"]: _type_of(column, self.classes.get(column["name"])) for column in self.stored}
 
 
-def _type_of(column: dict[str, Any], classes: list[str] | None) -> str:
+def _type_of(column: ColumnInfo, classes: list[str] | None) -> str:
     """Return a name for the option types, or a description if it has none."""
     kind = "json" if column["kind"] == "value" else str(column["kind"])  # each value has its own type
     if classes:
@@ -69,13 +70,13 @@ class FileRow(int):
 
     file: str
     names: list[str] | None  # the order of its keys, if its path has another
-    rows: Any  # has it at the index
+    rows: Sequence[dict[str, object]]  # has it at the index
     index: int
 
     def __repr__(self) -> str:
         return f"{self & (1 << _ROW_BITS) - 1} of {self.file}"
 
-    def unpack(self) -> Any:
+    def unpack(self) -> dict[str, object]:
         row = self.rows[self.index]
         return row if self.names is None else {name: row[name] for name in self.names}
 
@@ -88,7 +89,7 @@ class FileRows:
     def __len__(self) -> int:
         return 1
 
-    def __getitem__(self, row: FileRow) -> Any:
+    def __getitem__(self, row: FileRow) -> dict[str, object]:
         return row.unpack()
 
 
@@ -138,12 +139,12 @@ class FileShare:
                 yield row
 
 
-def open_files(files: Files, request: dict[str, Any]) -> Table:
+def open_files(files: Files, request: Request) -> Table:
     """Open files for a request with the field Scan."""
     return Table({**files.request(), **request}, files.folder, files.warned, files.timeout)
 
 
-def open_like(files: Files, request: dict[str, Any], wanted: Columns) -> tuple[Files, Table]:
+def open_like(files: Files, request: Request, wanted: Columns) -> tuple[Files, Table]:
     """Open files, and check that their first rows have the wanted columns. Also return the files with any types that this had to declare."""
     feed = open_files(files, request)
     differing = _differing(feed, wanted)

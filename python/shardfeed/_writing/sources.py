@@ -9,13 +9,14 @@ import sys
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence, Sized
 from functools import partial
 from itertools import islice
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy
 
 from .._batches.step import Step
 from .._data.dataset import Dataset, concat, is_plain
 from .._data.stream import Stream
+from .._feed.calls import ColumnInfo
 from .._loading.loader import Loader
 from .._loading.stepper import Stepper
 from .._workers.copying import copy_row
@@ -27,6 +28,10 @@ from .iterable import IterableReader
 from .program import BLOCK
 from .scanning import FileRow, FileRows, FileShare, within_files
 
+if TYPE_CHECKING:
+    import datasets
+    import pyarrow
+
 Blocks = Iterator[tuple[range, list[Any]]]  # some rows at a time, with their numbers
 
 _TABLE_FILE = re.compile(r"[^\n?]*\.(csv|tsv|json|jsonl|ndjson|parquet|arrow|feather|tar|tfrecords?)(\.(gz|zst|bz2))?(\?.*)?", re.IGNORECASE)
@@ -36,7 +41,7 @@ class SourceOptions(NamedTuple):
     """The arguments of write that decide how its data is read."""
 
     names: Sequence[str] | None
-    transform: Any
+    transform: object
     seed: int | None
     keeps_progress: bool  # whether it has parts, resume or a transform
     is_batched: bool
@@ -48,11 +53,11 @@ class Excerpt(NamedTuple):
     data: Any
     first: int
 
-    def __reduce__(self) -> tuple[Any, ...]:
+    def __reduce__(self) -> tuple[object, ...]:
         return Excerpt, (for_pickle(self.data), self.first)
 
 
-def source_of(data: Any, options: SourceOptions) -> Source:
+def source_of(data: object, options: SourceOptions) -> Source:
     """Return the Source for the data of write, or for that of a task."""
     if not isinstance(data, Excerpt):
         return _of_kind(_unwrapped(data, options), options)
@@ -62,12 +67,12 @@ def source_of(data: Any, options: SourceOptions) -> Source:
     return source
 
 
-def lists_paths(data: Any, transform: Any, names: Sequence[str] | None) -> bool:
+def lists_paths(data: object, transform: object, names: Sequence[str] | None) -> bool:
     """Report whether the data stands for the rows of several files. With a transform or names, its items are the rows."""
     return transform is None and not names and isinstance(data, (list, tuple)) and bool(data) and _are_data_paths(data)
 
 
-def urls_of(data: Any, transform: Any, names: Sequence[str] | None) -> list[str]:
+def urls_of(data: Any, transform: object, names: Sequence[str] | None) -> list[str]:
     """Return the URLs that the data is read from, if they are known."""
     if is_plain(data) or isinstance(data, Stream):
         paths = [files.path for files in data._files.leaves()]
@@ -76,7 +81,7 @@ def urls_of(data: Any, transform: Any, names: Sequence[str] | None) -> list[str]
     return [os.fsdecode(path) for path in paths if isinstance(path, (str, bytes)) and "://" in os.fsdecode(path)]
 
 
-def _are_data_paths(items: Sequence[Any]) -> bool:
+def _are_data_paths(items: Sequence[object]) -> bool:
     """Report whether a list names tables. Other text is rows, even if it has the names of photos."""
     if not all(isinstance(item, os.PathLike) or (isinstance(item, str) and _TABLE_FILE.fullmatch(item)) for item in items):
         return False
@@ -140,7 +145,7 @@ class Source:
     def __init__(self, data: Any, indexed: Any, length: int | None) -> None:
         self.data, self.indexed, self.length = data, indexed, length
         self.options: dict[str, str] = {}  # of files, for the plan
-        self.stored: list[dict[str, Any]] = []  # the columns of files: see Go's feed.Table
+        self.stored: list[ColumnInfo] = []  # the columns of files
         self.classes: dict[str, list[str]] = {}  # of files
 
     def begin_at(self, first: int) -> None:
@@ -149,7 +154,7 @@ class Source:
         self.length = first + (self.length or 0)
         self.indexed = _Indexed(partial(_row_after, self.indexed, first), self.length)
 
-    def sample(self) -> Any:
+    def sample(self) -> object:
         """Return what identifies the data in the plan."""
         return self.data
 
@@ -157,7 +162,7 @@ class Source:
         """Return a hash that changes if a file is replaced or touched, or None if there are no files."""
         return None
 
-    def head(self) -> Sequence[Any]:
+    def head(self) -> Sequence[object]:
         """Return the first rows, if they may be the names of files."""
         return ()
 
@@ -206,7 +211,7 @@ class CountedFiles(Source):
         self.skip_bad = stepper.skip_bad
         self.stored, self.classes = stepper.table["stored"], self.data.categories
 
-    def sample(self) -> Any:
+    def sample(self) -> object:
         return self._stepper.table["version"], self._stepper.table["order"]
 
     def stamp(self) -> str:
@@ -231,7 +236,7 @@ class UncountedFiles(Source):
             for number, reading in enumerate(division.options):
                 self.options.update({f"source {number}'s option {name}": repr(value) for name, value in reading.items()})
 
-    def sample(self) -> Any:
+    def sample(self) -> object:
         return self._division and self._division.version
 
     def stamp(self) -> str | None:
@@ -270,7 +275,7 @@ class Arrays(Source):
         if options.transform is None and not (options.names and len(options.names) != len(columns)):  # or a row shows the mistake
             self.arrays = dict(zip(options.names or columns, columns.values()))
 
-    def head(self) -> Sequence[Any]:
+    def head(self) -> Sequence[object]:
         return list(islice(self.data, BLOCK)) if _is_array(self.data) and len(self.data.shape) == 1 else ()
 
 
@@ -291,7 +296,7 @@ class Table(Source):
         self.stored, self.classes = rows.stored, rows.classes
         self.arrow = table if options.transform is None else None
 
-    def sample(self) -> Any:
+    def sample(self) -> object:
         return [_row_of_table(self.data, row) for row in fingerprint.spread(len(self.data), 256)]
 
 
@@ -301,7 +306,7 @@ class HuggingFace(Source):
     has_code = True
     may_hold_file = True
 
-    def __init__(self, data: Any, options: SourceOptions) -> None:
+    def __init__(self, data: datasets.Dataset, options: SourceOptions) -> None:
         from . import arrow_rows
 
         self.arrow = data if options.transform is None and is_arrow(data) else None
@@ -309,7 +314,7 @@ class HuggingFace(Source):
         super().__init__(data, _Indexed(rows, len(data)), len(data))
         self.stored, self.classes = rows.stored, rows.classes
 
-    def sample(self) -> Any:
+    def sample(self) -> object:
         return self.data._fingerprint
 
 
@@ -318,11 +323,11 @@ class Listed(Source):
 
     in_memory = True
 
-    def __init__(self, data: Sequence[Any]) -> None:
+    def __init__(self, data: Sequence[object]) -> None:
         super().__init__(data, _Indexed(data.__getitem__, len(data)), len(data))
         self.has_code = _computes_rows(data)
 
-    def head(self) -> Sequence[Any]:
+    def head(self) -> Sequence[object]:
         return list(islice(self.data, BLOCK))
 
     def read(self, spans: Sequence[range]) -> Blocks | None:
@@ -345,14 +350,14 @@ class Iterated(Source):
     has_code = True
     iterable: IterableReader
 
-    def __init__(self, data: Iterable[Any], length: int | None) -> None:
+    def __init__(self, data: Iterable[object], length: int | None) -> None:
         super().__init__(data, _Indexed(_SentRow.unpack, 1), length)
         self.iterable = IterableReader(data, length)
 
-    def sample(self) -> Any:
+    def sample(self) -> object:
         return self.iterable.head
 
-    def head(self) -> Sequence[Any]:
+    def head(self) -> Sequence[object]:
         return self.iterable.head
 
     def read(self, spans: Sequence[range]) -> Blocks:
@@ -368,37 +373,37 @@ def _refuse_names(options: SourceOptions) -> None:
         raise ValueError("names are for rows that are tuples: this data names its columns itself")
 
 
-def _has_own_iter(data: Any) -> bool:
+def _has_own_iter(data: object) -> bool:
     """Report whether the data has an __iter__ that may give other rows than its __getitem__."""
     method = getattr(type(data), "__iter__", None)
     return method is not None and method is not Sequence.__iter__
 
 
-def _computes_rows(data: Any) -> bool:
+def _computes_rows(data: object) -> bool:
     """Report whether a subclass of list or tuple computes its rows."""
     return isinstance(data, (list, tuple)) and type(data).__getitem__ not in (list.__getitem__, tuple.__getitem__)
 
 
-def _has_getitem(data: Any) -> bool:
+def _has_getitem(data: object) -> bool:
     """Report whether the data has a __getitem__, other than that of torch's base class, which only fails."""
     base = getattr(sys.modules.get("torch.utils.data"), "Dataset", None)
     method = getattr(type(data), "__getitem__", None)
     return method is not None and method is not getattr(base, "__getitem__", None)
 
 
-def _is_array(data: Any) -> bool:
+def _is_array(data: object) -> bool:
     return hasattr(type(data), "dtype") and hasattr(data, "shape")
 
 
-def _is_tuple_of_arrays(data: Any) -> bool:
+def _is_tuple_of_arrays(data: object) -> bool:
     return isinstance(data, tuple) and bool(data) and all(map(_is_array, data))
 
 
-def _has_columns(data: Any) -> bool:
+def _has_columns(data: object) -> bool:
     return isinstance(data, dict) or _is_array(data) or _is_tuple_of_arrays(data)
 
 
-def _is_of_datasets(data: Any) -> bool:
+def _is_of_datasets(data: object) -> bool:
     return type(data).__module__ == "datasets.arrow_dataset"
 
 
@@ -420,22 +425,22 @@ def _slice(values: Any, span: range) -> Any:
     return [values[row] for row in span]
 
 
-def _row_after(data: Any, first: int, row: int) -> Any:
+def _row_after(data: Any, first: int, row: int) -> object:
     return data[row - first]
 
 
-def _row_of_table(table: Any, row: int) -> Any:
+def _row_of_table(table: pyarrow.Table, row: int) -> Any:
     return table.slice(row, 1).to_pylist()[0]
 
 
-def _row_of_batch(data: Any, row: int) -> Any:
+def _row_of_batch(data: Any, row: int) -> object:
     for item in data.__getitems__([row]):
         return item
     raise IndexError("__getitems__ has returned no row: its code may have raised StopIteration")
 
 
-def _row_of_arrays(data: Any, row: int) -> Any:
-    def of(values: Any) -> Any:
+def _row_of_arrays(data: Any, row: int) -> object:
+    def of(values: Any) -> object:
         return getattr(values, "iloc", values)[row]
 
     if isinstance(data, Mapping):
@@ -446,27 +451,27 @@ def _row_of_arrays(data: Any, row: int) -> Any:
 class _Indexed:
     """A map-style Dataset. A transform may change its rows, and the source stays the same."""
 
-    def __init__(self, get: Callable[[Any], Any], length: int) -> None:
+    def __init__(self, get: Callable[[Any], object], length: int) -> None:
         self._get, self._length = get, length
 
     def __len__(self) -> int:
         return self._length
 
-    def __getitem__(self, index: Any) -> Any:
+    def __getitem__(self, index: object) -> object:
         return copy_row(self._get(index))
 
 
 class _SentRow:
     """A row of an iterable. It goes to a worker in place of its index, and prints as that."""
 
-    def __init__(self, number: int, row: Any) -> None:
+    def __init__(self, number: int, row: object) -> None:
         self._number, self._row = number, row
 
     def __repr__(self) -> str:
         return str(self._number)
 
-    def __reduce__(self) -> tuple[Any, ...]:
+    def __reduce__(self) -> tuple[object, ...]:
         return _SentRow, (self._number, for_pickle(self._row))
 
-    def unpack(self) -> Any:
+    def unpack(self) -> object:
         return self._row

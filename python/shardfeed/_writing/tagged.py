@@ -24,20 +24,20 @@ _DAY = 86_400 * 10**9  # nanoseconds
 _encode = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":")).encode
 
 
-def dumps(plain: Any) -> bytes:
+def dumps(plain: object) -> bytes:
     """Return the text for a result of to_plain."""
     return _encode(plain).encode()
 
 
-def dumps_each(plains: Sequence[Any]) -> list[bytes]:
+def dumps_each(plains: Sequence[object]) -> list[bytes]:
     """Return the text for each result of to_plain. One call of the encoder takes much less time than one for each."""
     border = tag("border")  # no result has this tag, and quotes in text are escaped
-    items = [border] * (2 * len(plains) - 1)
+    items: list[object] = [border] * (2 * len(plains) - 1)
     items[::2] = plains
     return dumps(items)[1:-1].split(b",%s," % dumps(border)) if plains else []
 
 
-def tag(name: str, *body: Any) -> dict[str, Any]:
+def tag(name: str, *body: object) -> dict[str, object]:
     return {_PREFIX + name: body}
 
 
@@ -49,11 +49,11 @@ def is_object(value: Mapping[Any, Any]) -> bool:
         return False
 
 
-def is_image(value: Any) -> bool:
+def is_image(value: object) -> bool:
     return isinstance(value, getattr(sys.modules.get("PIL.Image"), "Image", ()))
 
 
-def to_plain(value: Any) -> Any:
+def to_plain(value: Any) -> object:
     """Return a value with tags in place of what JSON lacks. Raise TypeError if there is none for it."""
     if type(value) in AS_THEY_ARE:
         return value
@@ -99,7 +99,7 @@ def count_of(value: date | time | timedelta) -> int:
     return ((value.hour * 60 + value.minute) * 60 + value.second) * 10**6 + value.microsecond
 
 
-def _time(value: date | time | timedelta) -> dict[str, Any]:
+def _time(value: date | time | timedelta) -> dict[str, object]:
     if value != value:  # noqa: PLR0124
         raise TypeError("it has pandas' NaT: use None")
     count, unit = count_of(value), 1000
@@ -120,7 +120,7 @@ def _zone(moment: datetime) -> str:
     return getattr(moment.tzinfo, "key", None) or getattr(moment.tzinfo, "zone", None) or moment.strftime("%z")
 
 
-def _array(value: Any) -> Any:
+def _array(value: Any) -> object:
     if hasattr(value, "detach") and hasattr(value, "numpy"):
         value = value.detach().cpu().numpy()
     if isinstance(value, (numpy.ndarray, numpy.generic)) and getattr(value, "_mask", None) is None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping
 from contextlib import ExitStack
 from typing import Any, NamedTuple
 
@@ -15,7 +16,7 @@ class PartStatus(NamedTuple):
     rows: int
     used: int  # rows of the source
     done: bool
-    probe: Any = None  # for probes.ProbeRecord
+    probe: dict[str, Any] | None = None  # for probes.ProbeRecord
 
 
 class Status(NamedTuple):
@@ -39,7 +40,7 @@ def check(path: str, again: bool, sources: list[str]) -> str:
     return path if is_url(path) else os.path.abspath(path)
 
 
-def begin(path: str, job: dict[str, Any]) -> None:
+def begin(path: str, job: Mapping[str, object]) -> None:
     """Store the result of job.describe for driven parts. With Resume, an earlier job must be the same. Otherwise it is discarded."""
     with Program(path, action="begin", was_reached=True) as program:
         program.line(job)

@@ -9,7 +9,7 @@ import sys
 import threading
 import uuid
 import warnings
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, nullcontext, suppress
 from typing import Any, NamedTuple
 
@@ -21,7 +21,7 @@ from . import executor_random, job
 from .images import ImageFormat
 from .probes import ProbeRecord, check_own, is_repeatable
 from .program import Overtaken
-from .rows import Identity, TransformMemory, Rows
+from .rows import Identity, Rows, TransformMemory
 from .target import PartStatus, StatusWatcher
 
 TOKEN = "executor"  # in the plan. Tasks of an earlier write have another.
@@ -38,8 +38,8 @@ class Settings(NamedTuple):
     path: str
     parts: int
     rows_per_shard: int
-    names: Any
-    transform: Any
+    names: Sequence[str] | None
+    transform: object
     workers: int
     seed: int | None
     identity: Identity
@@ -63,7 +63,7 @@ class Outcome:
 class Task:
     """Writes a part. It is no tuple or dataclass, since Dask looks into those."""
 
-    def __init__(self, settings: Settings, number: int, data: Any, span: range, name: str) -> None:
+    def __init__(self, settings: Settings, number: int, data: object, span: range, name: str) -> None:
         self.settings, self.number, self.data, self.span, self.name = settings, number, data, span, name
         self.attempt = uuid.uuid4().hex  # or an executor might answer with the result of an earlier call
 
@@ -148,7 +148,7 @@ def run(task: Task) -> Outcome:
     return outcome
 
 
-def _checkpoint(task: Task) -> Any:
+def _checkpoint(task: Task) -> object:
     """Return the call that submitit requeues at a job's time limit. The task goes on after its stored rows."""
     return sys.modules["submitit"].helpers.DelayedSubmission(run, task)
 

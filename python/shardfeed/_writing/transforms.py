@@ -18,7 +18,7 @@ from .blocks import Block, Encoder
 from .columns import RowError
 
 
-def joined(data: Any, transform: Any, batched: bool, names: Sequence[str] | None) -> Any:
+def joined(data: object, transform: object, batched: bool, names: Sequence[str] | None) -> object:
     """Return the transform of a Stream and that of write as Stages. Without a function, return transform: None, or a dict by column."""
     if not isinstance(batched, bool):
         raise TypeError(f"batched is {batched!r}: use True or False")
@@ -38,7 +38,7 @@ def joined(data: Any, transform: Any, batched: bool, names: Sequence[str] | None
     return Stages(stages) if stages else None
 
 
-def users_code(transform: Any) -> Any:
+def users_code(transform: object) -> object:
     """Return what the user has given for a result of joined."""
     if not isinstance(transform, Stages):
         return transform
@@ -118,11 +118,11 @@ class ResultEncoder(Encoder):
         return block._replace(used=len(results), traits=0, data=numpy.concatenate([numpy.frombuffer(start, numpy.uint8), block.data[1:]]))
 
 
-def _is_empty(result: Any) -> bool:
+def _is_empty(result: object) -> bool:
     return type(result) is list and not result
 
 
-def _is_one_list(result: Any) -> bool:
+def _is_one_list(result: object) -> bool:
     """Report whether a result is a row whose only column has a list or an array."""
     if type(result) is tuple and len(result) == 1:
         return isinstance(result[0], list) or hasattr(result[0], "shape")

@@ -8,21 +8,24 @@ if Go also sees the rows with the extreme lengths and values.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Any
+from typing import TYPE_CHECKING
 
 import numpy
 import pyarrow as pa  # type: ignore[import-untyped, unused-ignore]
 import pyarrow.compute as pc  # type: ignore[import-untyped, unused-ignore]
 from pyarrow import types
 
+if TYPE_CHECKING:
+    from numpy.typing import NDArray
+
 _FLOAT_DIGITS = 15  # float64 holds all integers of this length
 
 
-def is_list(kind: Any) -> bool:
+def is_list(kind: pa.DataType) -> bool:
     return bool(types.is_list(kind) or types.is_large_list(kind) or types.is_fixed_size_list(kind))
 
 
-def values_decide(kind: Any, within: bool = False) -> bool:
+def values_decide(kind: pa.DataType, within: bool = False) -> bool:
     """Report whether the values of a column decide its stored type. within says that it is in a list."""
     kind = getattr(kind, "storage_type", kind)
     if types.is_dictionary(kind):
@@ -34,9 +37,9 @@ def values_decide(kind: Any, within: bool = False) -> bool:
     return any(values_decide(kind.field(i).type, within or is_list(kind)) for i in range(kind.num_fields))
 
 
-def deciding_rows(blocks: Iterable[Any]) -> list[int]:
+def deciding_rows(blocks: Iterable[pa.Table]) -> list[int]:
     """Return the numbers of the deciding rows in some tables, which follow each other."""
-    best: dict[tuple[Any, ...], tuple[int, int]] = {}
+    best: dict[tuple[object, ...], tuple[int, int]] = {}
     first = 0
     for block in blocks:
         for i, column in enumerate(block.columns):
@@ -50,7 +53,7 @@ def deciding_rows(blocks: Iterable[Any]) -> list[int]:
     return sorted({row for _, row in best.values()})
 
 
-def _candidates(array: Any, rows: Any, path: tuple[int, ...], within: bool) -> Iterator[tuple[tuple[Any, ...], int, int]]:
+def _candidates(array: pa.Array, rows: NDArray[numpy.int64], path: tuple[int, ...], within: bool) -> Iterator[tuple[tuple[object, ...], int, int]]:
     """Yield what a row may decide, its score, and its number. rows has the row of each item of the array."""
     if not values_decide(array.type, within):
         return
@@ -78,5 +81,5 @@ def _candidates(array: Any, rows: Any, path: tuple[int, ...], within: bool) -> I
             yield (path, "most"), int(values.max()), int(rows[values.argmax()])
 
 
-def _is_long_integer(kind: Any) -> bool:
+def _is_long_integer(kind: pa.DataType) -> bool:
     return bool(types.is_decimal(kind) and kind.scale == 0 and kind.precision > _FLOAT_DIGITS)

@@ -10,21 +10,22 @@ from typing import Any
 from .._workers.copying import copy_row
 from .._workers.errors import Failure
 from .._workers.seeds import like_a_worker, seeder
-from .blocks import Encoder
+from .blocks import Block, Encoder
+from .columns import RowError
 from .program import BLOCK
 
 
-def blocks(data: Any, spans: Sequence[range], encoder: Encoder, workers: int | None, seed: int) -> Iterator[tuple[range, Any]]:
+def blocks(data: Any, spans: Sequence[range], encoder: Encoder, workers: int | None, seed: int) -> Iterator[tuple[range, Block | RowError]]:
     """Return the numbers of some rows at a time, with what the encoder makes of them. Workers need torch."""
     reader = _Blocks(data, spans, encoder, seed)
     if workers == 0 or "torch" not in sys.modules:
         return (reader[number] for number in range(len(reader)))
     count = min(workers or os.cpu_count() or 1, len(reader))
-    loader: Iterable[tuple[range, Any]] = sys.modules["torch"].utils.data.DataLoader(reader, None, num_workers=count, collate_fn=_itself)
+    loader: Iterable[tuple[range, Block | RowError]] = sys.modules["torch"].utils.data.DataLoader(reader, None, num_workers=count, collate_fn=_itself)
     return _ending_workers(iter(loader))
 
 
-def _ending_workers(blocks: Any) -> Iterator[tuple[range, Any]]:
+def _ending_workers(blocks: Any) -> Iterator[tuple[range, Block | RowError]]:
     """End the workers at an error. If the garbage collector ends them, PyTorch waits five seconds for each."""
     try:
         yield from blocks
@@ -33,7 +34,7 @@ def _ending_workers(blocks: Any) -> Iterator[tuple[range, Any]]:
             blocks._shutdown_workers()
 
 
-def _itself(block: Any) -> Any:
+def _itself(block: object) -> object:
     return block
 
 
@@ -49,7 +50,7 @@ class _Blocks:
     def __len__(self) -> int:
         return len(self._positions)
 
-    def __getitem__(self, number: int) -> tuple[range, Any]:
+    def __getitem__(self, number: int) -> tuple[range, Block | RowError]:
         positions = self._positions[number]
         seed = seeder("sample", self._seed, 0, "all")
         rows = []
