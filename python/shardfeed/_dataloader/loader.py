@@ -32,6 +32,8 @@ class DataLoader(torch.utils.data.DataLoader[_T_co]):
     itself, so random transforms draw other numbers than in PyTorch. Without workers, their draws also don't advance the
     program's generators, so with shuffle=True the epochs after the first have another order than PyTorch's.
     With SHARDFEED_SEEDS=pytorch, all random numbers are PyTorch's.
+
+    It is not shardfeed.Loader, which reads files in Go, shards them by itself, and resumes on another number of ranks.
     """
 
     __module__ = "shardfeed"

@@ -98,14 +98,14 @@ class Caller(ABC):
         warnings: list[str] | None = None,
         files: Sequence[str] = (),
         allowed: bytes = b"",
-        photos: bool = False,
+        unchecked: bool = False,
     ) -> bytearray:
         """Return the rows of a step, for rows.decode. If warnings is a list, it gets them in place of the user.
 
         The images of the columns in files may come as rows.Undecoded. allowed is the set of rows that may replace lost ones.
-        With photos, Go may send JPEG files without decoding or checking them: see rows.unchecked.
+        With unchecked, Go may send JPEG files without decoding or checking them: see rows.unchecked.
         """
-        request = {"Rows": {"Epoch": epoch, "Index": index, "Samples": samples}, "Files": list(files), "Photos": photos, "Allowed": b64encode(allowed).decode()}
+        request = {"Rows": {"Epoch": epoch, "Index": index, "Samples": samples}, "Files": list(files), "Photos": unchecked, "Allowed": b64encode(allowed).decode()}
         return self.exchange(request, None if warnings is None else warnings.append)
 
     def replacements(self, epoch: int, row: int, allowed: bytes, warnings: list[str]) -> Iterator[int]:

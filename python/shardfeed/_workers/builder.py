@@ -260,7 +260,7 @@ class BatchBuilder:
         return self._source.has_images and not (self._has_streams or self._spec.drops or self._runner.known_obstacle())
 
     def _read_with_images(self, step: Step, rows: list[Any]) -> Any:
-        payload = self._payload(step, rows, photos=True)
+        payload = self._payload(step, rows, unchecked=True)
         began = perf_counter()
         together = self._decoder.counted_rows(payload)
         self._decoded += perf_counter() - began
@@ -317,15 +317,15 @@ class BatchBuilder:
         native.start(payload, [torch_seed(position) for position in step.positions[: len(rows)]])
         return decode(payload)
 
-    def _payload(self, step: Step, rows: list[Any], files: Sequence[str] = (), photos: bool = False) -> bytearray:
+    def _payload(self, step: Step, rows: list[Any], files: Sequence[str] = (), unchecked: bool = False) -> bytearray:
         """Ask the feed for rows. The number of a row whose shard is lost is overwritten with that of its replacement."""
         assert self._calls is not None
         began = perf_counter()
-        payload = self._calls.rows(step.epoch, step.number, rows, self._warnings, files, photos=photos)
+        payload = self._calls.rows(step.epoch, step.number, rows, self._warnings, files, unchecked=unchecked)
         if self._source.skip_bad and (read := samples_in(payload)) != rows:
             allowed = self._allowed_in(step)
             if not all(allows(allowed, row) for row in read):
-                payload = self._calls.rows(step.epoch, step.number, rows, self._warnings, files, allowed, photos)
+                payload = self._calls.rows(step.epoch, step.number, rows, self._warnings, files, allowed, unchecked)
             rows[:] = samples_in(payload)
             self._lost = True
         self._waited += perf_counter() - began  # the feed's statistics say what it has waited for

@@ -1,4 +1,9 @@
-"""Pickle the rows of a Stream's transform, which Go keeps until a batch needs them."""
+"""Pickle the rows of a Stream's transform, which Go keeps until a batch needs them.
+
+The function digest is one of four hashers of values. The results of each are stored, so none may change, and they can't
+be merged. Use one of them before you write a fifth: _writing/fingerprint.py (a sample of the data), _writing/digest.py
+(whole data, and code), _dataloader/fingerprint.py (batches and indices).
+"""
 
 from __future__ import annotations
 

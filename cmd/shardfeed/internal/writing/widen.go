@@ -13,7 +13,7 @@ import (
 
 // widen returns old with a type that also holds the values of now. Numbers of different types
 // become float64 if one is a float, and int64 otherwise, so the order of rows doesn't matter.
-// Python's _writing/widening.py has the same rule for the rows of one batch.
+// Python's _writing/column_types.py has the same rule for the rows of one batch.
 func widen(old, now column) (column, error) {
 	old.Large = cmp.Or(old.Large, now.Large)
 	old.Negative = old.Negative || now.Negative
