@@ -21,7 +21,7 @@ import (
 //
 //   - resumeSame, for counted rows whose order follows from the options and hasn't changed;
 //   - resumeRunState, for other counted rows: see package runstate;
-//   - resumeStreams (streamplan.go), for data with a stream: see packages streamstate and stream.
+//   - resumeStreams, for data with a stream: see packages streamstate and stream.
 type resumer struct {
 	*openData
 	fresh *plan // of a run that begins
