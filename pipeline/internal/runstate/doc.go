@@ -5,9 +5,10 @@
 //
 // # What a cursor holds
 //
-// A sampler.Cursor has the seed, the tail, the global batch size, an epoch and a step. It has no
-// rank, no number of ranks, and no position for each source: the order is a pure function, so all
-// of these are computed. What defines the order is in one text, Cursor.Order.
+// A sampler.Cursor has the seed, the tail, the global batch size, an epoch and a step. It is the
+// same on all ranks, and has neither their number nor a position for each source. It needs none,
+// since the order is a pure function of the seed, the epoch and the position. What defines the
+// order is in one text, Cursor.Order.
 //
 // For most runs, the options define the order, and that text only describes it and the data, so
 // that a resume notices a difference. An example is "keyed/1(60000)". If the sources have names,
@@ -35,7 +36,8 @@
 //
 // The number of ranks comes in only after that, when sampler.Distributed deals the positions of
 // each step to the ranks. The run goes on at the position step × global batch of the same order, so
-// with the same global batch each step has the same rows on any number of ranks.
+// with the same global batch each step has the same rows on any number of ranks. Only the rows that
+// the tail pads or drops at the end of an epoch differ.
 //
 // One choice does depend on the ranks: the lanes of "streaming:auto" (package lanes). That is why
 // [Part] stores them, and Build uses the stored ones. For example, 24 rows in 12 files at a global
@@ -67,15 +69,16 @@
 // In stage 1, web goes on with row 2, and math gets the ID 2 and begins with row 0. In stage 2,
 // code returns under its name, and goes on with row 2. Before that stage, a file with two rows was
 // also appended to web. Its [Growth] records that it had 6 rows until stage 2, so Build can still
-// make the orders of the earlier stages. It reads its last old row and then the new ones before it
-// starts again. The stages are stored as follows, with each part as an ID and a weight:
+// make the orders of the earlier stages. In stage 2, web gives its last old row and then the new
+// ones, before it starts again. The stages are stored as follows, with each part as an ID and a
+// weight:
 //
 //	[{"length":8,"parts":[[0,1],[1,1]]},
 //	 {"position":4,"length":8,"parts":[[0,3],[2,1]]},
 //	 {"epoch":1,"length":8,"parts":[[0,1],[1,1]]}]
 //
 // Continue fails for any difference that would move rows which were already read: fewer rows, other
-// files under an old name, another order, selection or packing, or appended rows under a selection.
+// rows under an old name, another order, selection or packing, or appended rows under a selection.
 // A source that is being read may grow only between epochs. Without a mixture, growth needs no
 // stage, since epochs then don't depend on each other.
 //
