@@ -18,9 +18,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// StreamingAuto is the Config.Order for remote data. It is "streaming" with as many lanes as let the
-// first batch need at most a quarter of a machine's share of the data, and at most 2 GB a rank. The
-// cursor records them.
+// StreamingAuto is the Config.Order for remote data. It is "streaming" with an automatic number of
+// lanes: the most for which the first batch needs at most a quarter of a machine's share of the data,
+// and at most 2 GB a rank. The cursor records that number. It has nothing to do with a [Stream].
 //
 // The choice goes by the stored size of the largest shards, and ignores the cache, so that all ranks choose
 // alike. A new run on another number of ranks may choose other lanes, and then reads in another order. A

@@ -18,11 +18,12 @@ type Consumption struct {
 	Name string // or "", if the source has none
 	// Rows are packed ones if the source is packed. Rows that pad the last step of an epoch don't count.
 	Rows int
-	// Passes is how often the slowest lane of a [Stream] has finished its files and gone on, or how
-	// often all rows of other data were given.
+	// Passes is the number of passes that the slowest lane of a [Stream] has completed. For other
+	// data, it is how often all rows were delivered. It is not the number of epochs.
 	Passes int
 
-	// Packed says that the source is a packed Stream. Only that has Tokens, and Padding beside them.
+	// Packed says that the source is a packed Stream. Only then are Tokens and Padding set.
+	// Tokens doesn't include the padding.
 	Packed          bool
 	Tokens, Padding int
 }
@@ -59,7 +60,8 @@ func Consumed(cursors ...sampler.Cursor) ([]Consumption, error) {
 	return consumedCounted(optimizer, c.Global/shape.Batches*within)
 }
 
-// consumedCounted is Consumed for a run without streams. within is the rows after the optimizer's cursor.
+// consumedCounted is Consumed for a run without streams. c counts optimizer steps, and within is the
+// number of rows that were delivered of the next one.
 func consumedCounted(c sampler.Cursor, within int) ([]Consumption, error) {
 	if err := runstate.CheckVersion(c.Order); err != nil {
 		return nil, err
@@ -114,7 +116,7 @@ func consumedStreams(c sampler.Cursor) ([]Consumption, error) {
 	return all, nil
 }
 
-// checkRanks fails unless each rank has one word of counts, or none has any.
+// checkRanks fails unless each rank has saved its counts exactly once, or none has any.
 func (r savedRun) checkRanks() error {
 	if len(r.counts) == 0 {
 		return nil
@@ -148,7 +150,8 @@ func (r savedRun) rows() []Consumption {
 	return all
 }
 
-// slowestPass returns the pass of the slowest lane of a source, whose lanes have given some rows.
+// slowestPass returns the pass that the slowest lane of a source is in, or unknown. rows has the number
+// of rows that each lane has given.
 func slowestPass(id int, rows []int, marks []streamstate.Bookmark) int {
 	if slices.Contains(rows, 0) {
 		return 0

@@ -15,12 +15,13 @@ import (
 // data. Nothing is read until [Dataset.Open], which also reports wrong arguments.
 //
 // Weighted and Mix draw other samples in each epoch. Call them last: Select, Split and Weighted
-// after them see one draw, and so do Pack and Bucket after Weighted.
+// after them see the same draw in every epoch, and so do Pack and Bucket after Weighted.
 //
 // Select, Split and Weighted depend on the numbers of rows, so their results always read the same
 // files: those that the Dataset had at its last Open, or else those of their own first Open. Files
 // that are added later are left out with a warning. A changed or removed file is an error.
 type Dataset struct {
+	// open returns the top of the tree of views. common has the defaults for the options of all tables.
 	open   func(common shards.Options, use view.Use) (*view.Set, error)
 	frozen func() Dataset // returns a Dataset that always reads the same files
 }
@@ -46,12 +47,12 @@ func (d Dataset) Split(fraction float64, seed uint64, classes []int) (some, rest
 // downloads nothing of the other. A shard is what can be fetched alone: see shards.Table.Units.
 // The parts come close to the fraction, and Open warns if they miss it by much.
 //
-// If sizes isn't nil, it has the number of samples in each run of neighbours that stays whole, such
-// as an episode, in place of the shards.
+// If sizes isn't nil, it replaces the shards. It has the length of each run of consecutive samples
+// that must stay whole, such as an episode.
 func (d Dataset) SplitShards(fraction float64, seed uint64, sizes []int) (some, rest Dataset) {
 	d = freeze(d).refusingStreams("split", splitStreams)
-	// Options can change how tiny files are joined. Both sides use the shards of the first Open, or
-	// they could overlap.
+	// Options can change how tiny files are joined into shards. Both sides must use the shards of
+	// the first Open, or they could overlap.
 	var kept atomic.Pointer[[]int]
 	if sizes != nil {
 		kept.Store(&sizes)
@@ -118,7 +119,7 @@ type Packing struct {
 	// Column has the tokens. The default is input_ids, tokens, or the only list of integers.
 	Column string
 	// Strategy is "best_fit" (the default), which splits only documents that are longer than a
-	// row, or "concat", which lays all end to end and cuts rows from them.
+	// row, or "concat", which joins all documents and splits them at the end of each row.
 	Strategy string
 	// Pad is the token that fills the end of a row.
 	Pad int
@@ -166,11 +167,13 @@ func (d Dataset) BucketBy(b Bucketing) Dataset {
 
 const splitStreams = "make a stream of the files for each part"
 
-// refusingStreams returns a data set that fails to open if it has streams, which an operation can't take.
+// refusingStreams returns d, except that it fails to open if it has streams. The error names the
+// operation that needs counted rows, and what to do instead.
 func (d Dataset) refusingStreams(operation, instead string) Dataset {
 	return d.then(view.Direct, func(s *view.Set) (*view.Set, error) { return s, s.RefuseStreams(operation, instead) })
 }
 
+// freeze returns a Dataset that always reads the same files, so that the numbers of its rows stay.
 func freeze(d Dataset) Dataset {
 	if d.frozen == nil { // Open reports it
 		return d
@@ -178,11 +181,14 @@ func freeze(d Dataset) Dataset {
 	return d.frozen()
 }
 
+// then is compose for one data set.
 func (d Dataset) then(need view.Use, operation func(*view.Set) (*view.Set, error)) Dataset {
 	return compose([]Dataset{d}, need, func(parts []*view.Set) (*view.Set, error) { return operation(parts[0]) })
 }
 
-// compose returns the result of an operation on some data sets, which it opens in parallel.
+// compose returns the result of an operation on some data sets, which it opens in parallel. need is
+// how the operation uses their tables. Each table is opened for the highest need of all operations
+// above it.
 func compose(sets []Dataset, need view.Use, operation func([]*view.Set) (*view.Set, error)) Dataset {
 	sets = slices.Clone(sets)
 	frozen := func() Dataset {

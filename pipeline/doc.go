@@ -1,12 +1,15 @@
 // Package pipeline turns a data set into the batches of one rank. Most programs need only [Open]
 // with a [Config], and the methods Epochs, Cursor, Resume, Stats and Close of its [Pipeline].
 //
-// It assembles the other packages: shards reads rows, sampler orders them, images decodes them and
-// loader prefetches. Remote data is fetched ahead of the loop. If the cache is too small for all of
-// it, it keeps the shards that are needed next.
+// Every rank opens the same data with the same Config, apart from Config.Rank, and loops over
+// [Pipeline.Epochs]. The ranks never talk to each other: each computes its own share of every step.
+// To continue a run later, save [Pipeline.Cursor] with the model, and pass it to [Pipeline.Resume].
+// Remote data is fetched ahead of the loop. If the cache is too small for all of it, it keeps the
+// shards that are needed next.
 //
 // A [Dataset] selects, mixes and packs samples first. A [Stream] filters, tokenizes and packs files
-// that were never counted.
+// that were never counted. Config.Images decodes photos, and Config.Transform runs your own code on
+// each batch.
 //
 // To copy batches to a GPU, pass the method Epochs to pinned.NewFeeder. To train with
 // trainer/loop, use the Pipeline as Run.Data, and leave out Run.Order.
@@ -14,5 +17,51 @@
 // [New] takes the program's own data. If that is all you read, the packages sampler, batch and loader
 // do the same job in a far smaller binary: see the examples of package loader.
 //
-// Methods that say that they are plumbing serve Python's Loader and trainer/loop.
+// Some methods say that they are plumbing. They serve Python's Loader and trainer/loop, and other
+// programs rarely need them.
+//
+// # How a batch is made
+//
+// The rest of this comment is for readers of the code. Start with pipeline.go, which opens, plans,
+// reads and resumes, in that order. The files that it calls share the opened data (opendata.go), and
+// don't know the Pipeline. Its other methods are in queries.go, plumbing.go and stream.go.
+//
+// Opening. A Dataset (dataset.go, files.go) is only a description. [Dataset.Open] turns it into a tree
+// of views (package internal/view). The leaves are tables of package shards, or streams. Each inner node
+// is an operation, such as a selection, and maps its sample numbers to those of the nodes below.
+//
+// Planning. The plan (plan.go) lists the sample numbers of the top view that this rank reads in each
+// step. It reads no rows: package sampler computes any step from the seed, the epoch, the rank and
+// the step's index. accumulate.go splits a step into several batches for Config.Accumulation, and
+// streamplan.go makes the plan if there are streams. openData.follow (cachesize.go) then hands the plan
+// to the tables. From it they know which shards to fetch next, and which to evict: see
+// shards.Table.Follow.
+//
+// Reading. Epochs runs a loader.Loader, whose workers call [Pipeline.Read] for the next steps, and
+// which yields the batches in order. batchReader (read.go) makes one batch. It replaces buckets by
+// their rows, waits for streams, and has view.Reader copy the rows from the tables. Then it runs the
+// pipeline stages: package internal/imaging decodes images, and usercode.go calls Config.Transform.
+// If a sample can't be read and Options.SkipBad allows it, the skipper (badsamples.go) chooses another
+// one (replacements.go), and reads the step again. With streams, counter.go counts the rows and tokens
+// that the loop gets, which [Consumed] (consumption.go) reads from saved cursors.
+//
+// # How a run resumes
+//
+// A cursor has no list of samples. It has the epoch, the number of finished steps, the global batch,
+// the seed, the tail, and a text that describes the order and the data. Step s has the positions from
+// s×G to (s+1)×G-1 of the epoch's order, where G is the global batch. That holds on any number of
+// ranks, which only divide those positions among themselves. So resuming is arithmetic.
+//
+// Take a shuffled run with a global batch of 64 on 2 ranks that stops after 10 steps, at position 640.
+// On 4 ranks with the same global batch, Resume returns step 10, and rank 1 reads positions 641, 645,
+// and so on. With a global batch of 128, it returns step 5. With 96 it fails, since no step begins at
+// 640. Note that Config.BatchSize makes the global batch grow with the ranks, and Config.GlobalBatch
+// doesn't.
+//
+// resumer (resume.go) compares the cursor with the opened data, and returns a plan and a step. In the
+// simple case, that is the plan that Open has made, and sampler.Distributed.Resume does the arithmetic.
+// The cursor may also record what the options don't say: the lanes that "streaming:auto" has chosen,
+// or earlier weights of a mixture. Then package internal/runstate builds the order from that record, or
+// internal/streamstate if there are streams. Only after all checks have passed does Pipeline.adopt
+// replace the plan, and tell the tables and the streams.
 package pipeline

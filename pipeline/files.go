@@ -15,7 +15,8 @@ func Files(path string, opts shards.Options) Dataset {
 	return files{path: path, opts: opts, latest: new(snapshot)}.dataset()
 }
 
-// Borrowed returns the rows of a table of path that the caller closes after the pipeline. It is plumbing.
+// Borrowed returns the rows of a table that is open already. path is what it was opened with. The
+// pipeline doesn't close the table: the caller does, after the pipeline. It is plumbing.
 func Borrowed(t *shards.Table, path string) Dataset {
 	var d Dataset
 	d.frozen = func() Dataset { return d }
@@ -23,15 +24,16 @@ func Borrowed(t *shards.Table, path string) Dataset {
 	return d
 }
 
-// snapshot holds a result of shards.Table.Snapshot, or nil.
+// snapshot holds a list of files from shards.Table.Snapshot, or nil.
 type snapshot = atomic.Pointer[[]byte]
 
-// files is a Dataset without operations.
+// files is a Dataset without operations. It lists its files anew at each Open, unless it is frozen. A
+// frozen copy keeps the latest listing from before it was frozen, or else that of its own first Open.
 type files struct {
 	path   string
 	opts   shards.Options
-	latest *snapshot // of the files that it has seen last
-	kept   *snapshot // of the files that it always reads; nil if each Open lists them anew
+	latest *snapshot // the latest listing; shared with the frozen copies
+	kept   *snapshot // the listing that it always reads; nil unless it is frozen
 }
 
 func (f files) dataset() Dataset { return Dataset{f.open, f.frozen} }
@@ -67,7 +69,7 @@ func (f files) open(common shards.Options, use view.Use) (*view.Set, error) {
 	return set, nil
 }
 
-// options returns f.opts with those of common in place of zeros.
+// options returns f.opts, with each zero field taken from common.
 func (f files) options(common shards.Options) shards.Options {
 	all := f.opts
 	for field, v := range reflect.ValueOf(&all).Elem().Fields() {

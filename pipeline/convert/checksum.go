@@ -18,7 +18,7 @@ import (
 // change it.
 var pieceBytes int64 = 256 << 20
 
-// fileBytes is what opening a file counts for in a piece.
+// fileBytes is the least that a file counts for in a piece, since opening it takes time too.
 const fileBytes = 64 << 10
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -42,8 +42,8 @@ func listingOf(files []shards.OriginFile) string {
 	return fmt.Sprintf("%.16x", hash.Sum(nil))
 }
 
-// checksum returns a hash of the contents of the local files. Times wouldn't do: copies on
-// several machines have different ones, and a changed file may have the same.
+// checksum returns a hash of the contents of the local files. Modification times wouldn't do:
+// copies on several machines have different ones, and a changed file may keep its time.
 //
 // Parts that start together share the work. Each begins at another piece, and leaves its sums in
 // the directory notes, unless that is "".
@@ -61,7 +61,7 @@ func checksum(ctx context.Context, files []shards.OriginFile, notes string, part
 	return hashOf(sums), err
 }
 
-// piecesOf cuts large local files and groups small ones.
+// piecesOf splits large local files and groups small ones.
 func piecesOf(files []shards.OriginFile) (pieces [][]section) {
 	room := int64(0)
 	for _, f := range files {

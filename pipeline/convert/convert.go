@@ -1,6 +1,3 @@
-// Package convert writes any table that shards.Open reads to Arrow shards with checksums. Programs
-// need only [Write] and its [Options]. It can shuffle the rows, split them into training and test
-// data, and share the work between processes.
 package convert
 
 import (

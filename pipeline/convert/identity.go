@@ -16,13 +16,14 @@ type identity struct {
 	Options string `json:"options"` // for reading, and for the order of the rows
 	Files   string `json:"files"`   // a hash of their names, and of their contents or versions
 	Layout  string `json:"layout"`  // a hash of the columns, the shards and some rows
-	// Stamp may differ. A process whose files have this shards.Origin.Stamp needn't read them.
+	// Stamp is the first part's shards.Origin.Stamp, and may differ between parts. A part with the
+	// same Stamp has the same files, so it copies Files instead of reading them.
 	Stamp string `json:"stamp"`
 	// Listing is a hash of the names and sizes that go with Stamp, and of remote files' versions.
 	Listing string `json:"listing"`
 }
 
-// identify completes the plan.
+// identify completes c.plan. It hashes the contents of the local files only if that is necessary.
 func (c *conversion) identify(ctx context.Context, opts Options) (err error) {
 	origin := c.table.Origin()
 	c.plan.Options = origin.Options
@@ -32,7 +33,7 @@ func (c *conversion) identify(ctx context.Context, opts Options) (err error) {
 	c.plan.Layout = hashOf(c.plan.Layout, c.table.Categories())
 	c.plan.Listing = listingOf(origin.Files)
 	c.plan.Stamp, err = origin.Stamp()
-	if err != nil || c.job.Temporary { // which compares only with its own run that was killed
+	if err != nil || c.job.Temporary { // a single part is only compared with a killed run of itself
 		return err
 	}
 
@@ -42,7 +43,7 @@ func (c *conversion) identify(ctx context.Context, opts Options) (err error) {
 		return err
 	case first == identity{}: // this part is the first
 	case first.Listing != c.plan.Listing:
-		return nil // without Files, the plan is refused
+		return nil // Files stays empty, so identity.check refuses this part
 	case first.Stamp == c.plan.Stamp:
 		c.plan.Files = first.Files
 		return nil
@@ -79,7 +80,7 @@ func (c *conversion) firstPlan(ctx context.Context) (first identity, notes strin
 
 // parseIdentity parses a plan that is stored in dir.
 func parseIdentity(text []byte, dir string) (id identity, err error) {
-	if len(text) > 0 && !json.Valid(text) { // only a receipt may be that
+	if len(text) > 0 && !json.Valid(text) { // only an earlier release's receipt isn't JSON
 		return id, fmt.Errorf("%s is complete, but an earlier version of shardfeed wrote it without a record of its files and options: use it as it is, or name another directory", dir)
 	}
 	if json.Unmarshal(text, &id) != nil || id.Layout == "" {

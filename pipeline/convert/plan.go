@@ -10,13 +10,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
-// measure sets the sizes of shards and steps, and the plan's layout. It reads some rows to learn
-// how large they are.
+// measure sets c.shardRows, c.stepRows and c.plan.Layout. It reads some rows to learn how large they are.
 func (c *conversion) measure(ctx context.Context, rowsPerShard int, bytesPerShard int64) error {
-	const places, most = 4, 64
+	const probes, most = 4, 64 // read up to 64 rows at each of 4 evenly spaced offsets
 	var rows []int
-	for place := range places {
-		for first, i := place*c.table.Len()/places, 0; i < most && first+i < (place+1)*c.table.Len()/places; i++ {
+	for probe := range probes {
+		for first, i := probe*c.table.Len()/probes, 0; i < most && first+i < (probe+1)*c.table.Len()/probes; i++ {
 			rows = append(rows, first+i)
 		}
 	}
@@ -26,7 +25,7 @@ func (c *conversion) measure(ctx context.Context, rowsPerShard int, bytesPerShar
 				return
 			}
 		}
-		// This step is never read. It needs all rows, so what was decoded for them stays.
+		// This step is never read. It names all those rows, so that the cache keeps their chunks.
 		yield(batch.Step{Index: len(rows), Samples: rows})
 	}))
 	if err != nil {
@@ -74,10 +73,10 @@ func singleEpoch(steps iter.Seq[batch.Step]) func(epoch, skip int) iter.Seq[batc
 	}
 }
 
-// outputTable is a table that one process writes. It has some rows of a split.
+// outputTable is a table that one process writes: the rows from first to end-1 of a split.
 type outputTable struct {
 	split      *split
-	step       int // of the job's part
+	step       int // its index among the tables of this part, which package output calls a step
 	first, end int
 }
 
@@ -107,7 +106,8 @@ func (c *conversion) outputTables() (all []outputTable) {
 // shardCount returns the number of shards of a split. Even an empty table has one.
 func (c *conversion) shardCount(s split) int { return max(1, (s.rows+c.shardRows-1)/c.shardRows) }
 
-// steps returns which rows of the source are copied to each table, some at a time.
+// steps yields the source rows to copy, c.stepRows at a time, each with the index of its table. An empty
+// table gets one empty step.
 func (c *conversion) steps(tables []outputTable) iter.Seq2[int, batch.Step] {
 	return func(yield func(int, batch.Step) bool) {
 		index := 0

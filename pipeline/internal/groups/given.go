@@ -41,14 +41,14 @@ func (c Config) groupGiven(ctx context.Context) (g grouping, checksum int, err e
 	return g, int(crc32.Checksum(batch.Values("", lengths).Data, castagnoli)), nil
 }
 
-func checkLength(row int, length, budget float64) error {
+func checkLength(row int, length, size float64) error {
 	switch {
 	case math.IsNaN(length):
 		return fault.Optionf("the length of row %d is null or NaN: give it a length, or select the other rows first", row)
 	case length < 0:
 		return fault.Optionf("row %d has the length %v: use lengths of 0 or more, or select the other rows first", row, length)
-	case length > budget:
-		return fault.Optionf("row %d has the length %v, and a bucket has room for %v: allow more, or select the shorter rows first", row, length, budget)
+	case length > size:
+		return fault.Optionf("row %d has the length %v, and a bucket has room for %v: allow more, or select the shorter rows first", row, length, size)
 	}
 	return nil
 }

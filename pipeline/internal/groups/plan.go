@@ -1,8 +1,3 @@
-// Package groups plans which documents make a packed row or a bucket.
-//
-// Documents are grouped within windows of neighbouring shards, so a machine that reads some shards
-// needs only their windows. A process holds the number of groups of each window. The groups
-// themselves are stored in the cache, and are planned again if they are missing or damaged.
 package groups
 
 import (
@@ -30,19 +25,20 @@ type Config struct {
 	Shards  []int  // the number of documents in each
 	// Lengths returns the lengths of the documents from first to end-1.
 	Lengths func(ctx context.Context, first, end int) ([]int, error)
-	// Stored is called if the plan isn't cached. If it returns counts, as
-	// shards.Table.StoredLengths does, each window is planned when it is read.
+	// Stored is called if the counts aren't cached. It may return a histogram of the lengths in each
+	// shard, as shards.Table.StoredLengths does. Each window is then planned only when it is read.
 	Stored func() (counts func(shard int) (map[int]int, error), err error)
 
-	// GivenLengths has Budget in place of Size, and Given in place of Lengths and Stored. Given
-	// returns the lengths of all documents.
+	// The strategy GivenLengths uses GivenSize instead of Size, and Given instead of Lengths and Stored.
+	// Given returns the lengths of all documents.
 	GivenSize float64
 	Given     func(ctx context.Context) ([]float64, error)
 
 	Options shards.Options // for Cache, CacheSize and Progress
 }
 
-// Piece is the tokens of a document from an offset on, as far as they fit into their group.
+// Piece is a run of tokens from a document. It starts at Offset, and ends with the document or when its
+// group is full.
 type Piece struct{ Document, Offset int }
 
 // Plan is the groups of all documents. Several goroutines may use it at once.
@@ -57,12 +53,12 @@ type Plan struct {
 // checksum of the lengths, so that a saved position notices other ones.
 type Counts struct{ Groups, Tokens []int }
 
-// window is some documents that are grouped together.
+// window is a range of documents that are grouped together.
 type window struct {
 	first, end int   // its documents
-	shards     []int // that it has whole
+	shards     []int // the shards that lie wholly within it
 	starts     []int // its first document in each shard
-	firstGroup int   // its first
+	firstGroup int   // the number of its first group in the plan
 	planning   sync.Mutex
 }
 
@@ -108,8 +104,9 @@ func (p *Plan) report(progress shards.Progress) {
 	}
 }
 
-// windows joins small shards, since each window ends with a row that isn't full. It leaves enough
-// windows to share among machines. It splits huge shards, which would take much memory.
+// windows divides the documents into windows. It joins small shards, since each window ends with a row
+// that isn't full, but only up to 1/512 of the documents, so that machines have enough windows to
+// share. It splits huge shards, which would take much memory to plan.
 func (c Config) windows() (all []*window) {
 	documents := 0
 	for _, n := range c.Shards {
@@ -139,7 +136,7 @@ func (c Config) windows() (all []*window) {
 	return all
 }
 
-// count finds the Counts.
+// count computes the Counts. It also plans each window that has no stored lengths.
 func (p *Plan) count(ctx context.Context) (err error) {
 	var stored func(shard int) (map[int]int, error)
 	if p.cfg.Stored != nil {
@@ -223,16 +220,24 @@ func (p *Plan) windowOf(group int) int {
 	return sort.Search(len(p.windows), func(i int) bool { return p.windows[i].firstGroup > group }) - 1
 }
 
-// WindowShards returns a document of each shard that a group may need. It reads nothing.
+// Window returns the range of documents that a group was made from: those from first to end-1. It
+// reads nothing.
+func (p *Plan) Window(group int) (first, end int) {
+	w := p.windows[p.windowOf(group)]
+	return w.first, w.end
+}
+
+// WindowShards returns one document from each shard of a group's window. It reads nothing, so it tells
+// which shards to fetch before the window is planned.
 func (p *Plan) WindowShards(group int) []int { return p.windows[p.windowOf(group)].starts }
 
-// Planned returns the pieces of a group, or none if its window has to be planned first.
+// Planned returns the pieces of a group, or none if its window isn't planned yet. It reads no document.
 func (p *Plan) Planned(group int) []Piece {
 	i := p.windowOf(group)
 	return p.windows[i].absolute(p.store.load(i, group-p.windows[i].firstGroup))
 }
 
-// Group returns the pieces of a group.
+// Group returns the pieces of a group. It plans the window first if necessary.
 func (p *Plan) Group(ctx context.Context, group int) ([]Piece, error) {
 	if pieces := p.Planned(group); len(pieces) > 0 {
 		return pieces, nil
@@ -241,7 +246,7 @@ func (p *Plan) Group(ctx context.Context, group int) ([]Piece, error) {
 	w := p.windows[i]
 	w.planning.Lock()
 	defer w.planning.Unlock()
-	if pieces := p.Planned(group); len(pieces) > 0 { // by another goroutine
+	if pieces := p.Planned(group); len(pieces) > 0 { // another goroutine has planned it
 		return pieces, nil
 	}
 	g, _, err := p.planWindow(ctx, i)
@@ -255,6 +260,7 @@ func (p *Plan) Group(ctx context.Context, group int) ([]Piece, error) {
 	return w.absolute(g.pieces[first:g.ends[k]]), nil
 }
 
+// absolute converts pieces from the numbering of the window to that of all documents.
 func (w *window) absolute(pieces []piece) []Piece {
 	all := make([]Piece, len(pieces))
 	for k, x := range pieces {

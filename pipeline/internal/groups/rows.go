@@ -1,23 +1,23 @@
 package groups
 
-// Segment is the tokens of a document that lie in one row.
+// Segment is a Piece with its length.
 type Segment struct{ Document, Offset, Length int }
 
 // Rows packs documents with these lengths into rows of size tokens, by BestFit or Concat. It stores
 // nothing, and suits documents that are in memory.
 func (s Strategy) Rows(lengths []int, size int) [][]Segment {
 	g, _ := s.group(lengths, size, 0) // only buckets can fail
-	cuts := make([]Segment, len(g.pieces))
+	segments := make([]Segment, len(g.pieces))
 	rows := make([][]Segment, len(g.ends))
 	first := 0
 	for row, end := range g.ends {
 		free := size
 		for i := first; i < end; i++ {
 			document, offset := int(g.pieces[i].document), int(g.pieces[i].offset)
-			cuts[i] = Segment{Document: document, Offset: offset, Length: min(free, lengths[document]-offset)}
-			free -= cuts[i].Length
+			segments[i] = Segment{Document: document, Offset: offset, Length: min(free, lengths[document]-offset)}
+			free -= segments[i].Length
 		}
-		rows[row] = cuts[first:end]
+		rows[row] = segments[first:end]
 		first = end
 	}
 	return rows

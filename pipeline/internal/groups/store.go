@@ -18,14 +18,14 @@ import (
 
 // store keeps a plan in an entry of the cache, or in memory if that can't be written.
 //
-// about.json has the counts. The file of a window has a header for each group: the position of its
-// pieces (uint64), their number and a checksum (uint32). A piece is a document and an offset
-// (uint32). Numbers are little-endian.
+// about.json has the counts. The file of a window begins with a header for each group: the offset of
+// its pieces in the file (uint64), their number (uint32) and their CRC-32C (uint32). The pieces follow,
+// each a document and an offset (both uint32). Numbers are little-endian.
 type store struct {
 	dir, source string
 	opts        shards.Options
 	account     *cachedir.Account
-	windows     []atomic.Pointer[io.ReaderAt] // that are open, or in memory
+	windows     []atomic.Pointer[io.ReaderAt] // an open file, the data in memory, or nil
 }
 
 const (

@@ -15,7 +15,7 @@ type Strategy string
 // The strategies.
 const (
 	BestFit Strategy = "best_fit" // rows of whole documents; only those longer than a row are split
-	Concat  Strategy = "concat"   // rows that are cut from all documents, end to end
+	Concat  Strategy = "concat"   // all documents end to end, split wherever a row ends
 	Buckets Strategy = "buckets"  // batches of documents of similar length, the longest first
 
 	GivenLengths Strategy = "buckets_by_given_lengths" // Buckets for lengths that needn't count tokens
@@ -30,7 +30,7 @@ type grouping struct {
 	ends   []int // of each group in pieces
 }
 
-// group makes groups of up to size tokens. The first document has the number first.
+// group makes groups of up to size tokens. first is the number of the first document, for errors.
 func (s Strategy) group(lengths []int, size, first int) (grouping, error) {
 	switch s {
 	case Concat:
@@ -44,8 +44,8 @@ func (s Strategy) group(lengths []int, size, first int) (grouping, error) {
 	return buckets(lengths, size), nil
 }
 
-// count returns the number of rows that BestFit or Concat make of documents[n] documents of each
-// length n, and the number of their tokens.
+// count returns how many rows BestFit or Concat would make, and their tokens, from a histogram:
+// documents[n] is the number of documents of length n.
 func (s Strategy) count(documents map[int]int, size int) (rows, tokens int) {
 	items := make([]int, size+1)
 	for n, count := range documents {
@@ -88,7 +88,7 @@ func bestFit(lengths []int, size int) grouping {
 	for _, row := range rowOf {
 		g.ends[row]++
 	}
-	toStarts(g.ends)
+	toStarts(g.ends) // the loop below advances each start to its end
 	for i, row := range rowOf {
 		g.pieces[g.ends[row]] = sorted[i]
 		g.ends[row]++
@@ -105,8 +105,9 @@ func buckets(lengths []int, size int) (g grouping) {
 	return g
 }
 
-// longestFirst cuts documents into pieces of up to size tokens, and sorts these. Those with
-// size-k tokens end at ends[k]. They are shuffled, since neighbours in the data are often alike.
+// longestFirst splits documents into pieces of up to size tokens, and sorts the pieces by a counting sort.
+// Those with size-k tokens end at sorted[ends[k]]. Pieces of equal length are shuffled with a fixed seed,
+// since neighbors in the data are often alike.
 func longestFirst(lengths []int, size int) (sorted []piece, ends []int) {
 	ends = make([]int, size+1)
 	for _, n := range lengths {

@@ -1,8 +1,3 @@
-// Package lanes chooses the lanes of the order "streaming:auto". Each lane keeps a shard open, so
-// more lanes shuffle better, and need more downloads before the first batch.
-//
-// All ranks must choose alike. So the choice depends only on the data, the global batch and the
-// number of ranks, and uses no floats that CPUs may round differently.
 package lanes
 
 import (
@@ -15,9 +10,9 @@ import (
 const RankBytes = 2_000_000_000
 
 const (
-	firstBatchDivisor = 4    // the first batch needs at most one in this many rows and bytes
-	maxLanes          = 1024 // lanes, unless there are more ranks
-	enoughLanes       = 64   // lanes to train well on sorted data
+	firstBatchDivisor = 4    // the first batch may need 1/4 of the rows and bytes
+	maxLanes          = 1024 // unless there are more ranks
+	enoughLanes       = 64   // to train well on sorted data
 )
 
 // Source is data that gets lanes of its own.
@@ -27,8 +22,8 @@ type Source struct {
 	Bytes []int64 // of each unit, in any order; nil if nothing is stored
 }
 
-// Choose returns the number of lanes for each source: by its share, at least one, and otherwise
-// as many as the bounds allow. It assumes that the lanes begin with the largest units.
+// Choose returns the number of lanes for each source, at least 1. global is the size of the global
+// batch, and world the number of ranks.
 func Choose(sources []Source, global, world int) []int {
 	var all []*choice
 	var limit cost
@@ -70,14 +65,14 @@ func Choose(sources []Source, global, world int) []int {
 // TooFew reports whether this many lanes in all spoil training on sorted data.
 func TooFew(lanes, global int) bool { return lanes < min(enoughLanes, global) }
 
-// choice is the lanes of a source.
+// choice is the state of one source during Choose.
 type choice struct {
 	Source
 	lanes, wanted int
 	rows, bytes   []int64 // of the largest 0, 1, 2… units together
 }
 
-// neediest returns the source with the largest share for each lane, of those that want more.
+// neediest returns the source with the largest share per lane, among those that want more lanes, or nil.
 func neediest(all []*choice) (best *choice) {
 	for _, c := range all {
 		if c.lanes < c.wanted && (best == nil || c.Share*float64(best.lanes) > best.Share*float64(c.lanes)) {
@@ -87,8 +82,8 @@ func neediest(all []*choice) (best *choice) {
 	return best
 }
 
-// nextLaneCount returns the next larger number of lanes that divides evenly among the ranks, or among which
-// the ranks do. If that is more than twice as many, it returns twice as many.
+// nextLaneCount returns the next number above lanes that is a divisor or a multiple of world, but at most
+// twice lanes.
 func nextLaneCount(lanes, world int) int {
 	if lanes >= world {
 		return lanes + world
@@ -121,7 +116,8 @@ func (c cost) plus(d cost, times int64) cost {
 	return cost{c.rows + times*d.rows, c.bytes + times*d.bytes, c.rankBytes + times*d.rankBytes}
 }
 
-// exceeds reports whether a cost has grown beyond a limit. The first lanes may be beyond it already.
+// exceeds reports whether a part of c is above the limit and has grown since before. One lane for each
+// source may be above the limit already.
 func (c cost) exceeds(limit, before cost) bool {
 	return c.rows > max(limit.rows, before.rows) || c.bytes > max(limit.bytes, before.bytes) || c.rankBytes > max(limit.rankBytes, before.rankBytes)
 }
@@ -135,4 +131,5 @@ func sumsOfLargest[T int | int64](sizes []T) []int64 {
 	return sums
 }
 
+// sumOfFirst returns the sum of the n largest sizes, from a result of sumsOfLargest.
 func sumOfFirst(sums []int64, n int) int64 { return sums[min(n, len(sums)-1)] }

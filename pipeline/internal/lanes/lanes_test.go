@@ -20,6 +20,8 @@ func TestChoose(t *testing.T) {
 		want          []int
 	}{
 		"2 GB a rank":              {[]Source{equal(1, 1024, 128*mib)}, 2048, 8, []int{112}},
+		"the package comment":      {[]Source{equal(1, 200, 100e6)}, 256, 8, []int{48}},
+		"the same, with 1 GB":      {[]Source{equal(1, 200, 1e9)}, 256, 8, []int{16}},
 		"a quarter":                {[]Source{equal(1, 1024, mib)}, 2048, 8, []int{256}},
 		"a multiple of the ranks":  {[]Source{equal(1, 256, mib)}, 96, 6, []int{60}},
 		"a divisor of the ranks":   {[]Source{equal(1, 24, mib)}, 64, 8, []int{4}},

@@ -1,8 +1,3 @@
-// Package orderedopen opens sources in parallel, and reports as if it opened one after another.
-//
-// Each source has a turn, which begins when all sources before it are open. Until then, its calls
-// of the user's hooks are held back. So warnings keep their order, and a hook that several sources
-// share needs no more locking than for one source.
 package orderedopen
 
 import (
@@ -18,8 +13,8 @@ const Limit = 16
 
 // group is the sources of one call of Each.
 type group struct {
-	parent     *turn         // of the source that has them as its parts, or nil
-	goroutines chan struct{} // has a value for each extra goroutine; nested groups share it
+	parent     *turn         // of the source that consists of these, or nil
+	goroutines chan struct{} // a semaphore for the extra goroutines; nested groups share it
 
 	mu      sync.Mutex // is held while a hook runs
 	turns   []*turn
@@ -84,7 +79,7 @@ func Each(ctx context.Context, n int, open func(ctx context.Context, i int) erro
 }
 
 // runParallel runs work in up to n goroutines, and waits for them. The caller's goroutine is one of
-// them, so nested groups never wait for a slot.
+// them, so nested groups never wait for the semaphore.
 func (g *group) runParallel(n int, work func()) {
 	var running sync.WaitGroup
 	for range n - 1 {
@@ -123,7 +118,7 @@ func (g *group) finish(i int, err error) {
 	}
 }
 
-// report makes a call now, or when the turn comes. A nil turn has always come.
+// report makes a call now, or queues it until the turn begins. If t is nil, it makes the call now.
 func (t *turn) report(c call) {
 	if t == nil {
 		c.run()
@@ -167,5 +162,6 @@ func inTurn[T any](t *turn, hook func(T), progress bool) func(T) {
 	return func(argument T) { t.report(call{func() { hook(argument) }, progress}) }
 }
 
-// WithoutTurn returns a context without its turn. Pass it to Each if the hooks wait for that turn already.
+// WithoutTurn returns ctx without its turn. Pass it to Each if Hooks has already wrapped the hooks for
+// that turn, so that their calls don't wait for it twice.
 func WithoutTurn(ctx context.Context) context.Context { return context.WithValue(ctx, turnKey{}, nil) }

@@ -1,11 +1,3 @@
-// Package tally counts what the ranks of a run with streams have delivered.
-//
-// Only the rank that reads a packed row knows its tokens, and ranks don't talk to each other. So each
-// keeps a share of the counts in a [Ledger], and saves it as one [Word] among its bookmarks. The counts
-// of the run are the sum of the shares. At a resume, one rank takes over each share.
-//
-// A share is lost if its rank doesn't get it, and a run may be older than its counts. So each word also
-// has the rows of all ranks, which follow from the order. They stand in for the sum then.
 package tally
 
 import (
@@ -18,14 +10,15 @@ import (
 // Count is what was delivered of one source.
 type Count struct {
 	All                   int  // the rows that the order has given to all ranks, in steps that weren't skipped
-	Rows, Tokens, Padding int  // the share
+	Rows, Tokens, Padding int  // this rank's share
 	Lost                  bool // whether the share is incomplete
 }
 
-// Counts has a Count for each source, by its ID. Those of sources that came later may be missing.
+// Counts has a Count for each source, by its ID. It may lack the sources that were added later.
 type Counts []Count
 
-// Unrecorded returns the counts of a run that has none, and has given so many rows of each source.
+// Unrecorded returns the counts of a run that has saved none. rows has the rows that the order has given
+// of each source. All shares are lost.
 func Unrecorded(rows []int) Counts {
 	c := make(Counts, len(rows))
 	for id := range c {
@@ -40,7 +33,7 @@ func (c Counts) grown(n int) Counts {
 	return append(slices.Clone(c), make(Counts, max(0, n-len(c)))...)
 }
 
-// add adds the shares of other, which has no more sources.
+// add adds the shares of other, which must not be longer than c.
 func (c Counts) add(other Counts) {
 	for id, o := range other {
 		c[id].Rows += o.Rows
@@ -50,26 +43,26 @@ func (c Counts) add(other Counts) {
 	}
 }
 
-// markLost notes that a share is missing.
+// markLost marks the share of each source as lost, unless the source has given no rows yet.
 func (c Counts) markLost() {
 	for id := range c {
 		c[id].Lost = c[id].All > 0
 	}
 }
 
-// RankCounts is the counts of a rank. Its text is a stored format.
+// RankCounts is the counts that one rank saves. The package comment has its stored format.
 type RankCounts struct {
 	Rank, World int
 	Counts
-	// Since is set if the counts are older than their cursor, because the process that counted has
-	// ended. The steps from there to the cursor were delivered too.
+	// Since is set if the counts are older than their cursor, because the Go process had ended when
+	// Python saved its state. The steps from Since to the cursor were delivered, but aren't counted.
 	Since *Position
 }
 
-// String returns the word without Since, which only Python adds.
-func (w RankCounts) String() string {
-	sources := make([]string, len(w.Counts))
-	for id, c := range w.Counts {
+// String returns the stored form, without Since, which only Python adds.
+func (saved RankCounts) String() string {
+	sources := make([]string, len(saved.Counts))
+	for id, c := range saved.Counts {
 		numbers := []int{c.All, c.Rows, c.Tokens, c.Padding}
 		if c.Lost {
 			numbers = numbers[:1]
@@ -82,54 +75,55 @@ func (w RankCounts) String() string {
 		}
 		sources[id] = strings.Join(texts, ".")
 	}
-	return fmt.Sprintf("#%d/%d:%s", w.Rank, w.World, strings.Join(sources, ","))
+	return fmt.Sprintf("#%d/%d:%s", saved.Rank, saved.World, strings.Join(sources, ","))
 }
 
-// RunCounts are those of the ranks, after one step.
+// RunCounts has the counts that the ranks have saved after the same step. Some ranks may be missing.
 type RunCounts []RankCounts
 
-// Parse returns the different words among the bookmarks of a run with so many sources.
-func Parse(bookmarks string, sources int) (words RunCounts, err error) {
+// Parse returns the counts among the bookmarks of a cursor, without duplicates. sources is the number of
+// sources that the run has had.
+func Parse(bookmarks string, sources int) (run RunCounts, err error) {
 	for _, text := range slices.Compact(slices.Sorted(strings.FieldsSeq(bookmarks))) {
 		rest, isCount := strings.CutPrefix(text, "#")
 		if !isCount {
 			continue
 		}
-		w, ok := parseRankCounts(rest)
-		if !ok || len(w.Counts) > sources {
+		saved, ok := parseRankCounts(rest)
+		if !ok || len(saved.Counts) > sources {
 			return nil, fmt.Errorf("sampler: the cursor is damaged: its bookmarks have the counts %.80q: load the state as it was saved", text)
 		}
-		w.Counts = w.grown(sources)
-		words = append(words, w)
+		saved.Counts = saved.grown(sources)
+		run = append(run, saved)
 	}
-	return words, nil
+	return run, nil
 }
 
-func parseRankCounts(text string) (w RankCounts, ok bool) {
+func parseRankCounts(text string) (saved RankCounts, ok bool) {
 	text, since, isOld := strings.Cut(text, "@")
 	if isOld {
 		n := parseNumbers(since, ".", 10)
 		if len(n) != 2 {
-			return w, false
+			return saved, false
 		}
-		w.Since = &Position{n[0], n[1]}
+		saved.Since = &Position{n[0], n[1]}
 	}
 	rank, sources, _ := strings.Cut(text, ":")
 	n := parseNumbers(rank, "/", 10)
 	if len(n) != 2 || n[0] >= n[1] || n[1] > maxWorld {
-		return w, false
+		return saved, false
 	}
-	w.Rank, w.World = n[0], n[1]
+	saved.Rank, saved.World = n[0], n[1]
 	for source := range strings.SplitSeq(sources, ",") {
 		n := parseNumbers(source, ".", 36)
 		if len(n) != 1 && len(n) != 2 && len(n) != 4 {
-			return w, false
+			return saved, false
 		}
 		lost := len(n) == 1
 		n = append(n, 0, 0, 0)
-		w.Counts = append(w.Counts, Count{All: n[0], Rows: n[1], Tokens: n[2], Padding: n[3], Lost: lost})
+		saved.Counts = append(saved.Counts, Count{All: n[0], Rows: n[1], Tokens: n[2], Padding: n[3], Lost: lost})
 	}
-	return w, true
+	return saved, true
 }
 
 // maxWorld is more ranks than any run has.
@@ -147,43 +141,44 @@ func parseNumbers(text, separator string, base int) (all []int) {
 	return all
 }
 
-// CatchUp makes the words that have Since as new as their cursor. Their shares are lost by that.
-func (words RunCounts) CatchUp(cursor Position, taken func(Position) []int) {
-	for i := range words {
-		w := &words[i]
-		if w.Since == nil {
+// CatchUp advances the counts that have Since to the position of their cursor. It can only update
+// Count.All, so their shares are lost. taken is Plan.Taken.
+func (run RunCounts) CatchUp(cursor Position, taken func(Position) []int) {
+	for i := range run {
+		saved := &run[i]
+		if saved.Since == nil {
 			continue
 		}
-		then, now := taken(*w.Since), taken(cursor)
+		then, now := taken(*saved.Since), taken(cursor)
 		for id := range now {
-			w.Counts[id].All += max(0, now[id]-then[id])
+			saved.Counts[id].All += max(0, now[id]-then[id])
 		}
-		w.markLost()
-		w.Since = nil
+		saved.markLost()
+		saved.Since = nil
 	}
 }
 
-// Conflict returns an error unless the words can be from the same step of one run.
-func (words RunCounts) Conflict() error {
+// Conflict returns an error unless the counts can be from the same step of one run.
+func (run RunCounts) Conflict() error {
 	seen := map[int]bool{}
-	for _, w := range words {
-		first := words[0]
+	for _, saved := range run {
+		first := run[0]
 		switch {
-		case w.World != first.World:
-			return fmt.Errorf("one was saved on %d ranks, and another on %d", first.World, w.World)
-		case seen[w.Rank]:
-			return fmt.Errorf("two are of rank %d, and have different counts", w.Rank)
+		case saved.World != first.World:
+			return fmt.Errorf("one was saved on %d ranks, and another on %d", first.World, saved.World)
+		case seen[saved.Rank]:
+			return fmt.Errorf("two are of rank %d, and have different counts", saved.Rank)
 		}
-		seen[w.Rank] = true
+		seen[saved.Rank] = true
 	}
 	return nil
 }
 
-// MissingRanks returns the ranks that have no word. There must be a word, and no Conflict.
-func (words RunCounts) MissingRanks() (ranks []int) {
-	seen := make([]bool, words[0].World)
-	for _, w := range words {
-		seen[w.Rank] = true
+// MissingRanks returns the ranks without counts. run must not be empty, or have a Conflict.
+func (run RunCounts) MissingRanks() (ranks []int) {
+	seen := make([]bool, run[0].World)
+	for _, saved := range run {
+		seen[saved.Rank] = true
 	}
 	for rank, found := range seen {
 		if !found {
@@ -193,21 +188,21 @@ func (words RunCounts) MissingRanks() (ranks []int) {
 	return ranks
 }
 
-// ShareOf returns the counts that a rank takes over: those of each rank whose number leaves its own as
-// the remainder. A world of one rank gets the counts of the run. There must be a word.
-func (words RunCounts) ShareOf(rank, world int) Counts {
-	sum := make(Counts, len(words[0].Counts))
+// ShareOf returns the counts that a rank takes over at a resume: the sum over the old ranks r with
+// r%world == rank. So ShareOf(0, 1) is the total of the run. run must not be empty.
+func (run RunCounts) ShareOf(rank, world int) Counts {
+	sum := make(Counts, len(run[0].Counts))
 	for id := range sum {
-		sum[id].All = words[0].Counts[id].All
+		sum[id].All = run[0].Counts[id].All
 	}
 	isMine := func(other int) bool { return other%world == rank }
-	if words.Conflict() != nil || slices.ContainsFunc(words.MissingRanks(), isMine) {
+	if run.Conflict() != nil || slices.ContainsFunc(run.MissingRanks(), isMine) {
 		sum.markLost()
 		return sum
 	}
-	for _, w := range words {
-		if isMine(w.Rank) {
-			sum.add(w.Counts)
+	for _, saved := range run {
+		if isMine(saved.Rank) {
+			sum.add(saved.Counts)
 		}
 	}
 	return sum

@@ -5,62 +5,75 @@ import (
 	"testing"
 )
 
-// newLedger returns a ledger whose epochs have 100 steps of 2 rows.
-func newLedger() *History {
+// newHistory returns a history whose epochs have 100 steps of 2 rows.
+func newHistory() *History {
 	return New(Plan{Steps: 100, Accumulation: 1, Ahead: 8, Taken: func(at Position) []int { return []int{2 * (100*at.Epoch + at.Step)} }})
 }
 
-func TestLedgerStaysSmallAndExact(t *testing.T) {
-	l := newLedger()
+func TestHistoryStaysSmallAndExact(t *testing.T) {
+	h := newHistory()
 	step := Counts{{Rows: 1, Tokens: 7, Padding: 1}}
 	at, ahead := Position{}, Position{}
 	for range 5 {
-		l.Record(ahead, step)
-		ahead = l.After(ahead)
+		h.Record(ahead, step)
+		ahead = h.After(ahead)
 	}
 	for delivered := 1; delivered <= 9000; delivered++ {
-		l.Record(ahead, step)
-		l.Record(at, step)
-		ahead = l.After(ahead)
+		h.Record(ahead, step)
+		h.Record(at, step)
+		ahead = h.After(ahead)
 		if delivered%4000 == 0 { // skips a step that was read
-			l.Record(ahead, step)
-			at, ahead = l.After(at), l.After(ahead)
+			h.Record(ahead, step)
+			at, ahead = h.After(at), h.After(ahead)
 		}
-		l.Deliver(at)
-		at = l.After(at)
+		h.Deliver(at)
+		at = h.After(at)
 		want := Counts{{All: 2 * delivered, Rows: delivered, Tokens: 7 * delivered, Padding: delivered}}
-		if delivered%250 == 0 && !reflect.DeepEqual(l.At(at), want) {
-			t.Fatalf("at %v, the counts are %v, want %v", at, l.At(at), want)
+		if delivered%250 == 0 && !reflect.DeepEqual(h.At(at), want) {
+			t.Fatalf("at %v, the counts are %v, want %v", at, h.At(at), want)
 		}
 	}
-	if len(l.records) > 3*keptRecords {
-		t.Errorf("it keeps %d records", len(l.records))
+	if len(h.records) > 3*keptRecords {
+		t.Errorf("it keeps %d records", len(h.records))
 	}
 }
 
 func TestStepsThatWereNotReadLoseTheShare(t *testing.T) {
-	if got, want := newLedger().At(Position{1, 5}), (Counts{{All: 210, Lost: true}}); !reflect.DeepEqual(got, want) {
+	if got, want := newHistory().At(Position{1, 5}), (Counts{{All: 210, Lost: true}}); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
 
-// The words are a stored format.
+// The saved counts are a stored format.
 func TestEachShareIsTakenOverOnce(t *testing.T) {
-	words, err := Parse("0:0.0 #0/3:10.c.2s.4,3.1 #2/3:10.c.2s.4,3.1 #1/3:10.c.2s.4,3 #0/3:10.c.2s.4,3.1", 3)
+	saved, err := Parse("0:0.0 #0/3:10.c.2s.4,3.1 #2/3:10.c.2s.4,3.1 #1/3:10.c.2s.4,3 #0/3:10.c.2s.4,3.1", 3)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for rank, want := range []string{"#0/2:10.o.5k.8,3.2,0.0", "#1/2:10.c.2s.4,3,0.0"} {
-		if got := (RankCounts{Rank: rank, World: 2, Counts: words.ShareOf(rank, 2)}).String(); got != want {
+		if got := (RankCounts{Rank: rank, World: 2, Counts: saved.ShareOf(rank, 2)}).String(); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
-	if share := words[:2].ShareOf(0, 2); !share[0].Lost || share[0].All != 36 || share[2].Lost {
-		t.Errorf("without the word of rank 2, rank 0 has %v", share)
+	if share := saved[:2].ShareOf(0, 2); !share[0].Lost || share[0].All != 36 || share[2].Lost {
+		t.Errorf("without the counts of rank 2, rank 0 has %v", share)
 	}
 	for _, damaged := range []string{"#", "#1/1:0", "#0/1:1.2.3", "#0/1:-1", "#0/1:1,1,1,1", "#0/1:1@2"} {
 		if _, err := Parse(damaged, 3); err == nil {
 			t.Errorf("%q is accepted", damaged)
 		}
+	}
+}
+
+func TestPackageCommentExample(t *testing.T) {
+	saved, err := Parse("#0/2:14.k.46.a #1/2:14.k.4b.5", 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := saved.ShareOf(0, 1)[0], (Count{All: 40, Rows: 40, Tokens: 305, Padding: 15}); got != want {
+		t.Errorf("a single rank takes over %+v, want %+v", got, want)
+	}
+	if got, want := saved.ShareOf(2, 3)[0], (Count{All: 40}); got != want {
+		t.Errorf("the third of 3 ranks takes over %+v, want %+v", got, want)
 	}
 }

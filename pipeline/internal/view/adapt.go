@@ -16,7 +16,7 @@ type columnMismatch struct {
 
 func (c columnMismatch) Unwrap() error { return c.error }
 
-// matchRows is match for all columns. It first gives times one unit, and nests the columns that
+// matchRows is matchColumns for all columns. It first gives times one unit, and nests the columns that
 // don't match otherwise.
 func (r *Reader) matchRows() error {
 	for _, t := range r.tables {
@@ -40,7 +40,7 @@ func (r *Reader) matchRows() error {
 	}
 }
 
-// adapt sets t.adapted and t.firsts from its scales and nested columns.
+// adapt sets t.adapted and t.firstColumns from its scales and nested columns.
 func (t *table) adapt(whole bool) {
 	t.adapted, t.firstColumns = nil, nil
 	if len(t.scales)+len(t.nested) == 0 {
@@ -69,7 +69,7 @@ func (t *table) adapt(whole bool) {
 	}
 }
 
-// offered returns the columns that a Reader takes from the table.
+// offered returns the columns as a Reader sees them: after scaling times and nesting.
 func (t *table) offered() []shards.Column {
 	if t.adapted != nil {
 		return t.adapted

@@ -36,7 +36,7 @@ func (s *Set) Bucket(b Bucketing) (buckets *Set, err error) {
 	case b.Lengths != nil && len(b.Lengths) != s.Len():
 		return nil, s.errorf("there are %d lengths for %d rows: give one for each", len(b.Lengths), s.Len())
 	case s.children != nil && s.draw != nil:
-		return s.mapChildren(func(part *Set) (*Set, error) { return part.Bucket(b) })
+		return s.mapChildren(func(child *Set) (*Set, error) { return child.Bucket(b) })
 	case b.Lengths != nil || b.Column != "" && s.tables()[0].hasNumbers(b.Column):
 		buckets, err = s.bucketByLengths(b)
 	default:
@@ -88,7 +88,7 @@ func (t *table) openLengths(column string) error {
 
 func isRagged(c shards.Column) bool { return isList(c) && c.Ragged() }
 
-// Sorted reports whether the set has buckets, and whether neighbours have similar lengths.
+// Sorted reports whether the samples are buckets, and whether neighboring buckets have similar lengths.
 func (s *Set) Sorted() (buckets, sorted bool) { return s.buckets, s.sorted }
 
 // Neighbours is an order that shuffles whole steps of neighbouring samples. The buckets of a

@@ -23,8 +23,25 @@ func columnIndex(columns []shards.Column, name string) int {
 	return slices.IndexFunc(columns, func(c shards.Column) bool { return c.Name == name })
 }
 
-// matchColumns adds the columns that all tables have, and fails if they differ. It leaves out those for
-// which skip is true.
+func isList(c shards.Column) bool {
+	return len(c.Shape) > 0 && (c.Kind == "number" || c.Kind == "bool")
+}
+
+// asNumbers describes bytes as a list of uint8. Shards store such lists as bytes, also those that
+// were booleans.
+func asNumbers(c shards.Column) shards.Column {
+	if c.Kind == "binary" {
+		c.Kind = "number"
+	}
+	return c
+}
+
+func hasTokens(c shards.Column) bool {
+	return len(c.Shape) == 1 && c.Kind == "number" && c.Type < batch.Float16
+}
+
+// matchColumns appends the tables' columns to r.Columns, and sets table.columns. It fails if the tables
+// differ. It leaves out the columns for which skip is true.
 func (r *Reader) matchColumns(skip func(t *table, name string) bool) error {
 	tables := r.typedTables()
 	head := tables[0]
@@ -98,8 +115,8 @@ func columnNames(columns []shards.Column) (all []string) {
 	return all
 }
 
-// commonColumn returns a column that can hold the rows of two. Formats store integers in different
-// widths, and some fix the length of lists.
+// commonColumn returns a column that can hold the rows of both a and b, if there is one. Formats store
+// integers in different widths, and some fix the length of lists.
 func (r *Reader) commonColumn(a, b shards.Column) (_ shards.Column, ok bool) {
 	if r.whole && isNested(a) && isNested(b) { // each value has its own type
 		return a, true
@@ -119,7 +136,8 @@ func (r *Reader) commonColumn(a, b shards.Column) (_ shards.Column, ok bool) {
 	return a, ok
 }
 
-// setPads adds the tables' Options.Pad to some defaults, and sets r.pads. Columns need to fit.
+// setPads sets r.pads from the defaults in pad and the tables' Options.Pad. It fails if a padded column
+// doesn't satisfy fits.
 func (r *Reader) setPads(pad map[string]float64, fits func(shards.Column) bool) error {
 	given := map[string]float64{}
 	for _, t := range r.tables {

@@ -10,63 +10,63 @@ import (
 )
 
 // Concat returns the samples of several sets, end to end.
-func Concat(parts []*Set) (*Set, error) {
-	s, err := join(parts)
+func Concat(children []*Set) (*Set, error) {
+	s, err := join(children)
 	if err != nil {
 		return nil, err
 	}
 	if err := s.RefuseStreams("concat", "use mix, or one pattern for all files"); err != nil {
 		return nil, err
 	}
-	for _, part := range parts {
-		s.length += part.Len()
-		s.tokens += float64(part.tokens * float64(part.Len()))
+	for _, child := range children {
+		s.length += child.Len()
+		s.tokens += float64(child.tokens * float64(child.Len()))
 	}
 	s.tokens /= float64(max(1, s.length))
-	if slices.ContainsFunc(parts, func(part *Set) bool { return part.draw != nil }) {
+	if slices.ContainsFunc(children, func(child *Set) bool { return child.draw != nil }) {
 		s.draw, s.scattered = s.newConcatOrder, "concat after weighted or mix"
 	}
 	return s, nil
 }
 
-// join numbers the samples of several sets.
-func join(parts []*Set) (*Set, error) {
-	if len(parts) == 0 {
+// join returns a set that numbers the samples of several sets end to end. Concat and Mix build on it.
+func join(children []*Set) (*Set, error) {
+	if len(children) == 0 {
 		return nil, errors.New("pipeline: the list of data sets is empty: give at least one")
 	}
-	head := parts[0]
-	s := &Set{children: parts, traits: traits{name: head.name, packing: head.packing, buckets: head.buckets}}
-	if len(parts) > 1 {
-		s.name += fmt.Sprintf(" and %d more", len(parts)-1)
+	head := children[0]
+	s := &Set{children: children, traits: traits{name: head.name, packing: head.packing, buckets: head.buckets}}
+	if len(children) > 1 {
+		s.name += fmt.Sprintf(" and %d more", len(children)-1)
 	}
-	for i, part := range parts {
-		if part.sampleKind() != head.sampleKind() {
-			return nil, fmt.Errorf("pipeline: source %d (%s) has %s, and source 0 (%s) has %s: pack or bucket all sources alike", i, part.name, part.sampleKind(), head.name, head.sampleKind())
+	for i, child := range children {
+		if child.sampleKind() != head.sampleKind() {
+			return nil, fmt.Errorf("pipeline: source %d (%s) has %s, and source 0 (%s) has %s: pack or bucket all sources alike", i, child.name, child.sampleKind(), head.name, head.sampleKind())
 		}
-		s.childStarts, s.n = append(s.childStarts, s.n), s.n+part.n
-		s.sizes = Sizes{append(s.sizes.Shards, part.sizes.Shards...), append(s.sizes.Units, part.sizes.Units...)}
-		s.streams = s.streams || part.streams
-		s.scattered = cmp.Or(s.scattered, part.scattered)
-		for _, fact := range part.facts {
+		s.childStarts, s.n = append(s.childStarts, s.n), s.n+child.n
+		s.sizes = Sizes{append(s.sizes.Shards, child.sizes.Shards...), append(s.sizes.Units, child.sizes.Units...)}
+		s.streams = s.streams || child.streams
+		s.scattered = cmp.Or(s.scattered, child.scattered)
+		for _, fact := range child.facts {
 			s.facts = append(s.facts, fmt.Sprintf("source %d: %s", i, fact))
 		}
 	}
 	return s, nil
 }
 
-// concatOrder is the order of a concatenation in which some parts draw their samples.
+// concatOrder is the order of a concatenation in which some children draw their samples.
 type concatOrder struct {
-	sampler.Order // of the parts' epochs, end to end
+	sampler.Order // of the children' epochs, end to end
 	set           *Set
 	starts        []int           // of those epochs
-	draws         []sampler.Order // nil for a part that doesn't draw
+	draws         []sampler.Order // nil for a child that doesn't draw
 }
 
 func (s *Set) newConcatOrder(by Orderer) (_ sampler.Order, err error) {
 	c, lengths := concatOrder{set: s, draws: make([]sampler.Order, len(s.children))}, make([]int, len(s.children))
-	for i, part := range s.children {
-		if lengths[i] = part.Len(); part.draw != nil {
-			if c.draws[i], err = part.draw(by); err != nil {
+	for i, child := range s.children {
+		if lengths[i] = child.Len(); child.draw != nil {
+			if c.draws[i], err = child.draw(by); err != nil {
 				return nil, err
 			}
 		}

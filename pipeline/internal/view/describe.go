@@ -11,7 +11,8 @@ import (
 
 const namesFact = "; the sources "
 
-// Describe returns sampler.Distributed.Data. It is "" for plain files.
+// Describe returns the text for sampler.Distributed.Data: the facts, and the names of the sources if there
+// are several. It is "" for a table without operations.
 func (s *Set) Describe() string {
 	if len(s.facts) < 2 {
 		return ""

@@ -11,23 +11,24 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// gather reads rows from several tables.
+// gather reads the rows of one step from several tables. add lists each row, and read then gets one batch
+// from each table.
 type gather struct {
 	tables  []*table
-	refs    []rowRef
-	rows    [][]int // by table, like batches
-	batches []*batch.Batch
+	refs    []rowRef         // in the order of add
+	rows    [][]int          // the rows to read, by table
+	batches []*batch.Batch   // by table; nil if it has no rows to read
 	adapted [][]batch.Column // by table, or nil: see table.adapted
 }
 
-// rowRef is row k of the batch of a table, which a sample needs.
+// rowRef locates a gathered row: its table, its index in that table's batch, and the sample that needs it.
 type rowRef struct{ table, row, sample int }
 
 func (r *Reader) newGather(rows int) *gather {
 	return &gather{r.tables, make([]rowRef, 0, rows), make([][]int, len(r.tables)), make([]*batch.Batch, len(r.tables)), nil}
 }
 
-// add asks for a row of a set.
+// add lists a row of a set, which a sample needs.
 func (g *gather) add(s *Set, row, sample int) {
 	leaf, row := s.find(row)
 	i := leaf.table.number
@@ -38,8 +39,10 @@ func (g *gather) add(s *Set, row, sample int) {
 	g.rows[i] = append(g.rows[i], row)
 }
 
+// read reads the listed rows. Tables that are read for the first time may wait for downloads, so they
+// run in parallel. The others are read one after the other.
 func (g *gather) read(ctx context.Context, step batch.Step) (err error) {
-	var first errgroup.Group // a table's first read may wait for downloads
+	var first errgroup.Group
 	for i, t := range g.tables {
 		switch {
 		case len(g.tables) == 1:
@@ -60,6 +63,7 @@ func (g *gather) read(ctx context.Context, step batch.Step) (err error) {
 	return err
 }
 
+// readTable reads the rows of table i. In a batch.SampleError, it replaces the table's row by the sample.
 func (g *gather) readTable(ctx context.Context, step batch.Step, i int) (err error) {
 	if step.Samples = g.rows[i]; g.tables[i].use != Direct {
 		step.Padded, step.Groups = 0, nil

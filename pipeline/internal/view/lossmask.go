@@ -13,8 +13,8 @@ import (
 
 // lossMask is a column of a table that has 0 for the tokens that shouldn't count for the loss.
 type lossMask struct {
-	column int
-	folded bool // whether Packing.LossMask names it; otherwise only its name suggests it
+	column  int
+	applied bool // whether Packing.LossMask names it; otherwise only its name suggests it
 }
 
 // checkLossMask fails if a column can't be Packing.LossMask.
@@ -33,9 +33,9 @@ func (t *table) checkLossMask(name string, columns []shards.Column) error {
 // findLossMasks sets t.masks.
 func (t *table) findLossMasks() {
 	for i, c := range t.Columns() {
-		folded := c.Name == t.lossMask
-		if folded || t.lossMask == "" && c.Name != t.tokens && looksLikeLossMask(c) {
-			t.masks = append(t.masks, lossMask{column: i, folded: folded})
+		applied := c.Name == t.lossMask
+		if applied || t.lossMask == "" && c.Name != t.tokens && looksLikeLossMask(c) {
+			t.masks = append(t.masks, lossMask{column: i, applied: applied})
 		}
 	}
 }
@@ -48,14 +48,15 @@ func looksLikeLossMask(c shards.Column) bool {
 	return strings.Contains(name, "mask") && !otherMask().MatchString(name) && len(c.Shape) == 1
 }
 
-// onlyFolded reports whether a table's column serves the labels, and isn't in the batches. A model
-// must not get an attention mask, and a batch can't have a column that some sources lack.
-func (r *Reader) onlyFolded(t *table, name string) bool {
+// isOnlyForLabels reports whether a column is the loss mask, and must be left out of the batches. That
+// holds for attention_mask, which a model must not get with packed rows, and if a source lacks the column.
+func (r *Reader) isOnlyForLabels(t *table, name string) bool {
 	lacks := func(other *table) bool { return columnIndex(other.Columns(), name) < 0 }
 	return name == t.lossMask && (name == attentionMask || slices.ContainsFunc(r.tables, lacks))
 }
 
-// maskLabels ignores the labels that a folded mask excludes, and warns of those that another does.
+// maskLabels sets the labels to ignoredLabel where Packing.LossMask is 0. It warns if a column that only
+// looks like a loss mask would exclude some labels.
 func (r *Reader) maskLabels(targets []int64, g *gather, segments []segment) error {
 	for _, s := range segments {
 		own := targets[:s.length]
@@ -73,7 +74,7 @@ func (r *Reader) maskLabels(targets []int64, g *gather, segments []segment) erro
 }
 
 func (r *Reader) applyMask(m lossMask, targets []int64, g *gather, s segment) error {
-	if !m.folded && r.warned.Done("mask") {
+	if !m.applied && r.warned.Done("mask") {
 		return nil
 	}
 	b := g.batches[s.table]
@@ -88,7 +89,7 @@ func (r *Reader) applyMask(m lossMask, targets []int64, g *gather, s segment) er
 		case target == ignoredLabel:
 		case !isZero(values[k*column.item:][:column.item]):
 			included = true
-		case m.folded:
+		case m.applied:
 			targets[k] = ignoredLabel
 		default:
 			excluded = true

@@ -11,15 +11,15 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Losses are the lost files that a Reader has met so far. They never change, so several goroutines
-// may use them at once.
+// Losses is the set of lost files that a Reader has met so far. It never changes: With returns a new one.
+// So several goroutines may use it at once.
 type Losses struct {
 	Rows    int // of all these files
-	SkipBad int // the highest that one of their tables was opened with
+	SkipBad int // the highest Options.SkipBad of their tables
 
 	reader  *Reader
 	files   map[*table][]*shards.LostError
-	windows sync.Map // whether each window has a lost document
+	windows sync.Map // caches, by windowKey, whether a window has a lost document
 }
 
 // windowKey identifies the documents that some packed rows are made from.
@@ -48,7 +48,7 @@ func (r *Reader) tableOf(lost *shards.LostError) *table {
 	return nil
 }
 
-// With returns these losses and a result of Reader.Loss. It returns l if that has all of its rows.
+// With returns these losses plus a result of Reader.Loss. It returns l itself if that adds no row.
 func (l *Losses) With(lost *shards.LostError) *Losses {
 	t := l.reader.tableOf(lost)
 	rows := 0
@@ -92,8 +92,8 @@ func (l *Losses) has(s *Set, sample int) bool {
 	if leaf.table != nil {
 		return l.overlaps(leaf.table, i, i+1)
 	}
-	// A packed row needs the lengths of its whole window, unless this machine has planned that.
-	// All of its rows count as lost, so that machines agree.
+	// Planning a packed row needs the lengths of its whole window. Some machines may have planned it
+	// before the loss, but all must agree. So every row of the window counts as lost.
 	first, end := leaf.plan.Window(i)
 	if t := leaf.child.table; t != nil {
 		return l.overlaps(t, first, end)

@@ -103,11 +103,11 @@ func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
 }
 
 // copyRows fills a column. A mask gets a 1 for each item of the rows.
-func copyRows(to cells, from []cells, places []rowRef, pad []byte, mask bool) {
+func copyRows(to cells, from []cells, refs []rowRef, pad []byte, mask bool) {
 	if to.Offsets != nil {
 		to.Offsets[0] = 0
 	}
-	for k, p := range places {
+	for k, p := range refs {
 		values, n := from[p.table].row(p.row)
 		if to.Offsets != nil {
 			to.Offsets[k+1] = to.Offsets[k] + int32(n)

@@ -10,24 +10,24 @@ import (
 )
 
 // Mix returns a set that draws length samples from several in each epoch, by weight. The weights
-// of packed sets are shares of tokens. names is nil, or has one for each part.
-func Mix(parts []*Set, names []string, weights []float64, length int) (*Set, error) {
-	if len(weights) != len(parts) {
-		return nil, fmt.Errorf("pipeline: the mixture has %d sources and %d weights: give a weight for each", len(parts), len(weights))
+// of packed sets are shares of tokens. names is nil, or has one for each child.
+func Mix(children []*Set, names []string, weights []float64, length int) (*Set, error) {
+	if len(weights) != len(children) {
+		return nil, fmt.Errorf("pipeline: the mixture has %d sources and %d weights: give a weight for each", len(children), len(weights))
 	}
 	for i, name := range names {
 		if name == "" || !utf8.ValidString(name) || slices.Contains(names[:i], name) {
-			return nil, fmt.Errorf("pipeline: source %d (%s) has the name %q: give each source a name of its own, in UTF-8", i, parts[i].name, name)
+			return nil, fmt.Errorf("pipeline: source %d (%s) has the name %q: give each source a name of its own, in UTF-8", i, children[i].name, name)
 		}
 	}
 	for i, w := range weights {
 		if !(w >= 0) || math.IsInf(w, 1) {
-			return nil, fmt.Errorf("pipeline: source %d (%s) has the weight %v: use a finite weight of 0 or more", i, parts[i].name, w)
-		} else if w > 0 && parts[i].Len() == 0 {
-			return nil, fmt.Errorf("pipeline: source %d (%s) is empty, and has the weight %v: leave it out", i, parts[i].name, w)
+			return nil, fmt.Errorf("pipeline: source %d (%s) has the weight %v: use a finite weight of 0 or more", i, children[i].name, w)
+		} else if w > 0 && children[i].Len() == 0 {
+			return nil, fmt.Errorf("pipeline: source %d (%s) is empty, and has the weight %v: leave it out", i, children[i].name, w)
 		}
 	}
-	s, err := join(parts)
+	s, err := join(children)
 	switch {
 	case err != nil:
 		return nil, err
@@ -39,7 +39,7 @@ func Mix(parts []*Set, names []string, weights []float64, length int) (*Set, err
 	s.names = names
 	shares := normalized(weights)
 	if s.traits = s.withFact("mixture weights %.6g", shares); s.packing != nil {
-		shares = rowShares(parts, shares)
+		shares = rowShares(children, shares)
 	}
 	if s.streams {
 		return s, s.mixStreams(shares, length)
@@ -47,18 +47,18 @@ func Mix(parts []*Set, names []string, weights []float64, length int) (*Set, err
 	return s, s.mix(shares, length)
 }
 
-// mix makes the set draw these shares of its parts.
+// mix makes the set draw these shares of its children.
 func (s *Set) mix(shares []float64, length int) error {
 	weights := wholeNumbers(shares)
 	s.warnOfRounding(shares, weights)
 	s.draw = func(by Orderer) (sampler.Order, error) {
 		sets := make([]sampler.Dataset, len(s.children))
-		for i, part := range s.children {
-			order, err := part.Order(by)
+		for i, child := range s.children {
+			order, err := child.Order(by)
 			if err != nil {
 				return nil, err
 			}
-			sets[i] = sampler.Dataset{Rows: part.n, Weight: weights[i], Order: order}
+			sets[i] = sampler.Dataset{Rows: child.n, Weight: weights[i], Order: order}
 		}
 		return sampler.MixtureN(length, sets...)
 	}
@@ -69,8 +69,8 @@ func (s *Set) mix(shares []float64, length int) error {
 	s.shares, s.weights = shares, weights
 	s.givenLength, s.length = length, order.Len()
 	s.traits = s.withFact("an epoch length of %d", s.length)
-	for i, part := range s.children {
-		s.tokens += float64(shares[i] * part.tokens) // the conversion forbids a fused operation, which some CPUs lack
+	for i, child := range s.children {
+		s.tokens += float64(shares[i] * child.tokens) // the conversion prevents a fused multiply-add, so all CPUs round alike
 	}
 	return nil
 }
@@ -87,14 +87,15 @@ func (s *Set) warnOfRounding(shares []float64, weights []int) {
 	}
 }
 
-// remix returns the mixture with packed or bucketed parts. Documents keep their shares.
-func (s *Set) remix(parts []*Set) (*Set, error) {
-	groups, sum := make([]float64, len(parts)), 0.0 // for a document of the mixture
-	for i, part := range parts {
-		groups[i] = s.shares[i] * float64(part.Len()) / float64(s.children[i].Len())
+// remix returns the mixture with its children replaced by their packed rows or buckets. It converts the
+// weights and the length, so that each source keeps its share of the documents.
+func (s *Set) remix(children []*Set) (*Set, error) {
+	groups, sum := make([]float64, len(children)), 0.0 // the groups per document of the mixture
+	for i, child := range children {
+		groups[i] = s.shares[i] * float64(child.Len()) / float64(s.children[i].Len())
 		sum += groups[i]
 	}
-	mixed, err := join(parts)
+	mixed, err := join(children)
 	if err != nil {
 		return nil, err
 	}
@@ -103,12 +104,12 @@ func (s *Set) remix(parts []*Set) (*Set, error) {
 	return mixed, mixed.mix(normalized(groups), max(1, int(math.Round(sum*float64(s.length)))))
 }
 
-// rowShares returns the shares of rows that give these shares of tokens. It keeps the given ones if
-// padding changes none by more than half a percent of all tokens.
-func rowShares(parts []*Set, tokens []float64) []float64 {
-	rows := make([]float64, len(parts))
-	for i, part := range parts {
-		rows[i] = tokens[i] / part.tokens
+// rowShares converts shares of tokens to shares of packed rows, which differ since sources have different
+// amounts of padding. It keeps the given shares if each would change by under 0.005, and by under 5 %.
+func rowShares(children []*Set, tokens []float64) []float64 {
+	rows := make([]float64, len(children))
+	for i, child := range children {
+		rows[i] = tokens[i] / child.tokens
 	}
 	if rows = normalized(rows); slices.EqualFunc(rows, tokens, func(a, b float64) bool { return math.Abs(a-b) < min(0.005, b/20+1e-12) }) {
 		return tokens

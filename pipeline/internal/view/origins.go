@@ -64,7 +64,7 @@ func (r *Reader) originAt(leaf *Set, file string, row int) batch.Origin {
 	return origin
 }
 
-// sourceNames returns the names of the parts that markSources has numbered, or nil.
+// sourceNames returns the names of the children that markSources has numbered, or nil.
 func (s *Set) sourceNames() []string {
 	for s.children == nil && s.child != nil {
 		s = s.child

@@ -37,7 +37,7 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 	case s.streams:
 		return s.packStream(p, strategy)
 	case s.children != nil:
-		return s.mapChildren(func(part *Set) (*Set, error) { return part.Pack(p) })
+		return s.mapChildren(func(child *Set) (*Set, error) { return child.Pack(p) })
 	}
 	for _, t := range s.tables() {
 		t.lossMask = p.LossMask
@@ -65,8 +65,8 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 // Packed reports whether the samples are packed rows.
 func (s *Set) Packed() bool { return s.packing != nil }
 
-// splitDocumentsAt makes a table of token files cut long documents at the packed length, not at its default.
-// That changes its rows, which a selection or an index forbids.
+// splitDocumentsAt reopens a table of token files so that it splits long documents at the packed length,
+// instead of its default. That changes its rows, so it only warns if a selection or an index relies on them.
 func (s *Set) splitDocumentsAt(t *table, length int) *Set {
 	if t.opts.Tokens = length; s.table == t && t.reopenWith(columnNames(t.Columns())) == nil {
 		return t.set()
@@ -84,7 +84,7 @@ func (t *table) keepTokens(column string) error {
 	}
 	t.padding = newPaddingCheck(t)
 	nulls := t.opts.Nulls
-	t.opts.Nulls = nulls || len(others) > 0 // they do no harm in a column that is left out
+	t.opts.Nulls = nulls || len(others) > 0 // allow nulls for now, since those columns may be left out
 	if err := t.reopenWith(slices.Concat(kept, others)); err != nil || len(others) == 0 {
 		return err
 	}
@@ -134,7 +134,8 @@ func (t *table) warnOfLengths(column string) {
 	}
 }
 
-// lengthVote says whether the length of a list speaks for a value for each token, or against that.
+// lengthVote compares the length of a list with that of its row's tokens. It returns 1 if they are equal,
+// -1 if they differ, and 0 if both are empty.
 func lengthVote(length, tokens int) int {
 	if length != tokens {
 		return -1
@@ -142,11 +143,12 @@ func lengthVote(length, tokens int) int {
 	return min(1, length)
 }
 
-// warnOfMask tells of a lost column that probably says which tokens count for the loss.
+// warnOfMask warns that packing leaves out a column that probably says which tokens count for the loss.
 func (t *table) warnOfMask(column, why string) {
 	t.opts.Warn(fmt.Sprintf("%s: pack leaves out column %q, which %s", t.name, column, why))
 }
 
+// reopenWith replaces the table by one that has only these columns.
 func (t *table) reopenWith(columns []string) error {
 	fewer, err := t.openLists(columns...)
 	if err == nil {
@@ -156,12 +158,12 @@ func (t *table) reopenWith(columns []string) error {
 	return err
 }
 
-// hasValuePerToken reports whether a column has the lengths of the tokens in most of the first rows.
-// A row in which it hasn't is an error when it is read.
+// hasValuePerToken reports whether a column has the same lengths as the tokens in most of the first rows.
+// A row in which it doesn't is an error when it is read.
 func (t *table) hasValuePerToken(column string) (bool, error) {
 	ctx, rows := t.opts.Context, t.Rows()
 	shard := slices.IndexFunc(rows, func(n int) bool { return n > 0 })
-	stored := func(column string) (counts map[int]int) { // without them, the rows tell
+	stored := func(column string) (counts map[int]int) { // nil if no lengths are stored
 		if of, _ := t.StoredLengths(ctx, column); of != nil {
 			counts, _ = of(shard)
 		}

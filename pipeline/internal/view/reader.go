@@ -15,19 +15,19 @@ import (
 // Reader makes the batches of a set. Several goroutines may use it at once.
 type Reader struct {
 	Columns []shards.Column // of the batches
-	Tokens  string          // the column that buckets are sorted by, or ""
+	Tokens  string          // the column that buckets are sorted by, givenLengths, or "" without buckets
 
-	set        *Set
+	set        *Set // numbers the samples of the plan
 	rows       *Set // numbers the rows of batches: the same as set, unless that has buckets
 	tables     []*table
 	alloc      batch.Allocator
-	dir        string // in which the files were opened
+	dir        string // the working directory when the files were opened
 	hasSources bool
 	whole      bool     // shards.Options.Whole
-	pads       [][]byte // one value for each column, or nil
+	pads       [][]byte // for each column, the value that pads it, or nil
 	addsMask   bool     // whether the last column is an attention mask that no table has
 
-	warned once.Keys // of "mask" and "padding": once is enough for all sources
+	warned once.Keys // the warnings "mask" and "padding", which come once for all sources
 }
 
 // NewReader checks that the tables of a set fit together. If there are streams, call Describe next.
@@ -40,11 +40,11 @@ func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 	}
 	head := r.tables[0]
 	if r.whole = head.opts.Whole; s.buckets {
-		var parts []*Set
+		var children []*Set
 		for _, buckets := range s.collect(hasPlan) {
-			parts = append(parts, buckets.child)
+			children = append(children, buckets.child)
 		}
-		r.rows, _ = join(parts) // all have rows
+		r.rows, _ = join(children) // it can't fail: all children have plain rows
 		r.Tokens = head.tokens
 	}
 	if s.streams {
@@ -67,7 +67,7 @@ func (r *Reader) describe() error {
 	return r.describeRows()
 }
 
-// Rows returns the end of the numbers that the rows of batches have.
+// Rows returns the range of the sample numbers in batches: they are from 0 to Rows()-1.
 func (r *Reader) Rows() int { return r.rows.n }
 
 // Draws reports whether an epoch may read a sample many times.
@@ -85,6 +85,19 @@ func (r *Reader) File(sample int) string {
 	return leaf.table.File(row)
 }
 
+// ValueFile is shards.Table.ValueFile for a row of a batch.
+func (r *Reader) ValueFile(column string, sample int) string {
+	if sample < 0 || sample >= r.rows.n {
+		return ""
+	}
+	leaf, row := r.rows.find(sample)
+	if leaf.table == nil || leaf.table.own != nil || leaf.streams {
+		return ""
+	}
+	return leaf.table.ValueFile(column, row)
+}
+
+// check fails if a sample is out of range.
 func (s *Set) check(samples []int) error {
 	for _, sample := range samples {
 		if sample < 0 || sample >= s.n {
@@ -161,7 +174,8 @@ func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 	return b, nil
 }
 
-// renumber returns the sample of each of some rows, or nil if one wasn't asked for.
+// renumber translates the rows that the program's Read has returned back into samples. rows are those
+// that it was asked for, one for each of the samples. It returns nil if some has any other row.
 func renumber(some, rows, samples []int) []int {
 	renumbered := match.Rows(some, rows)
 	for i, k := range renumbered {

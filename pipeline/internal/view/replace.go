@@ -11,9 +11,9 @@ import (
 
 // Replacer chooses the samples that replace lost ones. Several goroutines may use it at once.
 //
-// Each sample has a list of candidates, which depends only on the seed and the epoch, and the first
-// that is allowed and isn't lost replaces it. So neither the ranks nor the order in which losses are met matter.
-// Resumed runs rely on these lists.
+// Each sample has a list of candidates, which depends only on the seed and the epoch. The first candidate
+// that is allowed and isn't lost replaces it. So the result doesn't depend on the ranks, or on the order
+// in which losses are found. Resumed runs rely on these lists, so they must not change.
 type Replacer struct {
 	Seed uint64
 	// Everywhere spreads the replacements over all shards. It suits orders that read all shards at
@@ -21,7 +21,7 @@ type Replacer struct {
 	// machine then downloads and keeps as many shards as without the loss.
 	Everywhere bool
 
-	pools sync.Map // a func() pool for each *Set
+	pools sync.Map // a func() candidatePool for each *Set
 }
 
 // replacementSalt keeps the permutations of a Replacer apart from those of the order.
@@ -57,14 +57,14 @@ func (r *Replacer) Replace(step batch.Step, lost *Losses, allowed func() (*Allow
 }
 
 func (r *Replacer) replacement(sample, epoch int, lost *Losses, among *Allowed) (int, error) {
-	part, offset := lost.reader.rows, 0
-	for part.children != nil {
-		i := interval(part.childStarts, sample-offset)
-		part, offset = part.children[i], offset+part.childStarts[i]
+	set, offset := lost.reader.rows, 0
+	for set.children != nil {
+		i := interval(set.childStarts, sample-offset)
+		set, offset = set.children[i], offset+set.childStarts[i]
 	}
-	source := part.sourceOf(sample - offset)
-	for other := range r.candidates(part, sample-offset, epoch) {
-		if !lost.has(part, other) && part.sourceOf(other) == source && among.Has(offset+other) {
+	source := set.sourceOf(sample - offset)
+	for other := range r.candidates(set, sample-offset, epoch) {
+		if !lost.has(set, other) && set.sourceOf(other) == source && among.Has(offset+other) {
 			return offset + other, nil
 		}
 	}
@@ -83,7 +83,7 @@ func (s *Set) sourceOf(sample int) *Set {
 	return leaf
 }
 
-// candidatePool has what a Replacer keeps of a set.
+// candidatePool caches what Replacer.candidates needs to know about a set.
 type candidatePool struct {
 	units []int // the first sample of each unit that has some, and then the number of samples
 
@@ -95,7 +95,7 @@ func (r *Replacer) poolOf(s *Set) candidatePool {
 	get, _ := r.pools.LoadOrStore(s, sync.OnceValue(func() (p candidatePool) {
 		p.units = slices.Compact(starts(s.sizes.Units))
 		if s.draw != nil {
-			order, _ := s.draw(sequential) // the operation has tried it
+			order, _ := s.draw(sequential) // it can't fail, since the operation has succeeded
 			p.drawn, p.draws = order.Epoch(r.Seed^replacementSalt, 0), order.Len()
 		}
 		return p

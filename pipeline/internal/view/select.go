@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Select returns the samples with these numbers, in this order. It keeps rows.
+// Select returns the samples with these numbers, in this order. The caller must not change rows.
 func (s *Set) Select(rows []int) (*Set, error) {
 	if len(rows) == 0 {
 		return nil, s.errorf("the selection is empty: select at least one of the %d %s", s.Len(), s.sampleKind())
@@ -20,7 +20,7 @@ func (s *Set) Select(rows []int) (*Set, error) {
 	return some, nil
 }
 
-// Pick is Select for rows that the caller has checked. Saved positions don't know of it.
+// Pick is Select for rows that the caller has checked. It adds no fact, so a cursor doesn't record it.
 func (s *Set) Pick(rows []int) *Set { return pickRows(s, rows) }
 
 func pickRows[T int | int32](s *Set, rows []T) *Set {
@@ -49,7 +49,7 @@ func (s *Set) Fixed() *Set {
 	if s.draw == nil {
 		return s
 	}
-	order, _ := s.draw(sequential) // the operation has tried it
+	order, _ := s.draw(sequential) // it can't fail, since the operation has succeeded
 	fixed := &Set{child: s, pick: order.Epoch(0, 0), n: s.length, sizes: oneShard(s.length), traits: s.traits}
 	fixed.scattered = "an operation after weighted or mix"
 	return fixed
@@ -57,7 +57,7 @@ func (s *Set) Fixed() *Set {
 
 func sequential(s *Set) (sampler.Order, error) { return sampler.Sequential(s.n), nil }
 
-// fixedFor is Fixed with a warning.
+// fixedFor is Fixed, but warns that the named operation sees only one draw.
 func (s *Set) fixedFor(operation string) *Set {
 	if s.draw != nil {
 		s.warn(fmt.Sprintf("%s: %s after weighted or mix sees one draw, which may repeat some rows and lack others in every epoch: call %[2]s first to avoid that", s.name, operation))

@@ -1,7 +1,3 @@
-// Package view composes tables into one data set without copying them.
-//
-// A [Set] numbers samples, and says where each one lies. Each operation has a file, and returns a
-// Set on top of others. A [Reader] makes the batches of the topmost one.
 package view
 
 import (
@@ -14,31 +10,32 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Set is samples that are numbered from 0. Exactly one of table, plan, pick and parts is set.
+// Set is a node in the tree of views: see the package comment. Exactly one of table, plan, pick and
+// children is set.
 type Set struct {
 	table       *table
-	plan        *groups.Plan  // groups the rows of another set
-	pick        func(int) int // selects samples of another set
-	child       *Set          // that other set
-	children    []*Set        // lie end to end
-	childStarts []int         // the first sample of each part
+	plan        *groups.Plan  // groups the rows of child
+	pick        func(int) int // maps a sample to one of child
+	child       *Set          // of plan or pick
+	children    []*Set        // of a join, numbered end to end
+	childStarts []int         // the first sample of each child
 
-	source int // the part of the topmost set with parts that this one lies in, or -1
+	source int // which child of the topmost join this set lies in, or -1: see batch.Batch.Sources
 
-	n     int
+	n     int // the samples are numbered from 0 to n-1
 	sizes Sizes
 
 	// If draw is set, an epoch doesn't read each sample once: it draws length of them.
 	draw   func(Orderer) (sampler.Order, error)
 	length int
-	// rowWeights is set if they are drawn by a weight for each sample.
+	// rowWeights is set after Weighted. It tells which samples have a weight above 0.
 	rowWeights *sampler.Allowed
 
 	// A mixture has these.
-	shares      []float64 // of the parts
+	shares      []float64 // of the children
 	weights     []int     // the shares as whole numbers
-	names       []string  // of the parts, or nil
-	givenLength int
+	names       []string  // of the children, or nil
+	givenLength int       // the argument of Mix, which may be 0
 
 	traits
 }
@@ -48,10 +45,10 @@ type Sizes struct{ Shards, Units []int }
 
 func oneShard(n int) Sizes { return Sizes{[]int{n}, []int{n}} }
 
-// traits pass from a set to those on top of it.
+// traits are the properties that a set inherits from its child.
 type traits struct {
 	name      string   // for messages
-	facts     []string // tell it from other sets in a saved position, so their words must not change
+	facts     []string // identify it in a cursor, so their wording must not change
 	packing   *Packing // is set if samples are packed rows
 	tokens    float64  // in a packed row, on average
 	buckets   bool     // whether samples are buckets
@@ -65,7 +62,7 @@ func (t traits) withFact(fact string, args ...any) traits {
 	return t
 }
 
-// sampleKind says what the samples are.
+// sampleKind says what the samples are. Only sets of the same kind can be joined.
 func (t traits) sampleKind() string {
 	if t.packing != nil && t.packing.Flatten {
 		return fmt.Sprintf("flattened packed rows of %d tokens", t.packing.Length)
@@ -82,7 +79,8 @@ func (t traits) errorf(format string, args ...any) error {
 	return fmt.Errorf("pipeline: %s: %w", t.name, fmt.Errorf(format, args...))
 }
 
-// Orderer returns the user's order for a set that doesn't draw its samples.
+// Orderer returns the order that the user has chosen, such as a shuffle, for a set that doesn't draw its
+// samples. A mixture calls it for each source.
 type Orderer func(*Set) (sampler.Order, error)
 
 // Len returns the number of samples in an epoch.
@@ -104,7 +102,8 @@ func (s *Set) Order(by Orderer) (sampler.Order, error) {
 // Scattered names an operation that makes a rank read from all shards, or is "".
 func (s *Set) Scattered() string { return s.scattered }
 
-// find returns the set with the table or plan that has a sample, and its number there.
+// find walks down to the leaf or the grouping that has a sample. It returns that set, and the number of
+// the sample there.
 func (s *Set) find(sample int) (*Set, int) {
 	for {
 		switch {
@@ -119,27 +118,27 @@ func (s *Set) find(sample int) (*Set, int) {
 	}
 }
 
-// markSources sets source in this set and those below it. It reports whether any has parts.
+// markSources sets Set.source in this set and those below it. It reports whether any of them is a join.
 func (s *Set) markSources(source int) bool {
 	s.source = source
-	for i, part := range s.children {
+	for i, child := range s.children {
 		if source >= 0 {
 			i = source
 		}
-		part.markSources(i)
+		child.markSources(i)
 	}
 	return s.children != nil || s.child != nil && s.child.markSources(source)
 }
 
-// collect returns the sets that keep reports, among this one and those below it.
+// collect returns the topmost sets for which keep is true, from left to right. It includes s itself.
 func (s *Set) collect(keep func(*Set) bool) (sets []*Set) {
 	if keep(s) {
 		return []*Set{s}
 	} else if s.child != nil {
 		return s.child.collect(keep)
 	}
-	for _, part := range s.children {
-		sets = append(sets, part.collect(keep)...)
+	for _, child := range s.children {
+		sets = append(sets, child.collect(keep)...)
 	}
 	return sets
 }
@@ -160,7 +159,7 @@ func interval(starts []int, x int) int {
 	return next - 1
 }
 
-// starts returns the sum before each count, and then the sum of all.
+// starts returns the prefix sums of counts: [3, 50] gives [0, 3, 53].
 func starts(counts []int) []int {
 	sums := make([]int, len(counts)+1)
 	for i, n := range counts {
@@ -171,12 +170,12 @@ func starts(counts []int) []int {
 
 // digest returns a hash of numbers.
 func digest[T int | int32 | float64](numbers []T) string {
-	hash, block := sha256.New(), make([]float64, 512)
-	for some := range slices.Chunk(numbers, len(block)) {
+	hash, buffer := sha256.New(), make([]float64, 512)
+	for some := range slices.Chunk(numbers, len(buffer)) {
 		for i, x := range some {
-			block[i] = float64(x)
+			buffer[i] = float64(x)
 		}
-		hash.Write(batch.Values("", block[:len(some)]).Data)
+		hash.Write(batch.Values("", buffer[:len(some)]).Data)
 	}
 	return fmt.Sprintf("%.8x", hash.Sum(nil))
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Source is a part of a mixture.
+// Source is one source of a mixture.
 type Source struct {
 	*Set
 	Name   string // or ""
@@ -21,7 +21,7 @@ func (s Source) Label() string {
 	return s.name
 }
 
-// Sources returns the parts of a mixture, or nil if the set is none.
+// Sources returns the sources of a mixture, or nil for other sets.
 func (s *Set) Sources() (sources []Source) {
 	for i, weight := range s.weights {
 		sources = append(sources, Source{Set: s.children[i], Weight: weight})
@@ -41,7 +41,7 @@ func (s *Set) Sizes() Sizes { return s.sizes }
 // Rows returns how many different numbers the samples have. It is Len, unless the set draws them.
 func (s *Set) Rows() int { return s.n }
 
-// Facts returns what tells the set from others in a saved position.
+// Facts returns the texts that identify the set in a cursor, one or more for each operation.
 func (s *Set) Facts() []string {
 	if s.facts == nil { // the program's own data
 		return []string{fmt.Sprintf("%d rows", s.n)}
@@ -70,8 +70,8 @@ func (s *Set) Files() iter.Seq2[string, int64] {
 	}
 }
 
-// Between returns a set with the sizes of the rows from first to end-1, which is only good for
-// making an order. It returns nil unless the set is one table that has these rows.
+// Between returns a set that has the shard sizes of the rows from first to end-1. Use it only to make
+// an order, and not to read. It returns nil unless s is one table that has these rows.
 func (s *Set) Between(first, end int) *Set {
 	if s.table == nil || first < 0 || first > end || end > s.n {
 		return nil
@@ -89,24 +89,25 @@ func between(shards []int, first, end int) []int {
 	return counts
 }
 
-// OrderedSet is a set that gets an order of its own.
+// OrderedSet is a set of counted rows that gets an order of its own, such as a source of a mixture.
 type OrderedSet struct {
 	*Set
 	Share float64 // of all samples
 }
 
-// OrderedSets returns the sets that Order gives to its Orderer: this one, or those that it mixes. It
-// leaves out what Weighted draws, and a Concat of drawn samples, which ignore the shards.
-func (s *Set) OrderedSets() (streams []OrderedSet) {
+// OrderedSets returns the sets that Order passes to its Orderer: s itself, or the sources of a mixture,
+// also of nested ones. It leaves out the results of Weighted, and of a Concat of sets that draw their
+// samples, since these ignore the shards.
+func (s *Set) OrderedSets() (sets []OrderedSet) {
 	if s.draw == nil {
 		return []OrderedSet{{s, 1}}
 	}
 	for i, share := range s.shares {
 		for _, inner := range s.children[i].OrderedSets() {
-			streams = append(streams, OrderedSet{inner.Set, inner.Share * share})
+			sets = append(sets, OrderedSet{inner.Set, inner.Share * share})
 		}
 	}
-	return streams
+	return sets
 }
 
 // UnitBytes returns the stored size of each unit that the set reads from. The units of a file

@@ -65,7 +65,7 @@ func (s *Set) Stream() *stream.Stream {
 	return s.table.stream
 }
 
-// AllStreams returns the streams of the set.
+// AllStreams returns the streams at the leaves of the set, from left to right.
 func (s *Set) AllStreams() (all []*stream.Stream) {
 	for _, t := range s.tables() {
 		if t.stream != nil {
@@ -89,11 +89,11 @@ func (s *Set) mixStreams(shares []float64, length int) error {
 		return s.errorf("a mixture with streams has %d sources: use fewer than %d", len(s.children), most)
 	}
 	sum := 0
-	for i, part := range s.children {
-		if part.streams && part.children != nil {
+	for i, child := range s.children {
+		if child.streams && child.children != nil {
 			return s.errorf("source %d is a mixture with streams: give all their sources to one mixture", i)
 		}
-		sum = min(sum+part.Len(), sampler.LaneRows)
+		sum = min(sum+child.Len(), sampler.LaneRows)
 	}
 	s.shares = shares
 	s.weights = wholeNumbers(shares)
@@ -163,7 +163,8 @@ func (r *Reader) Describe(ctx context.Context) error {
 	return r.describe()
 }
 
-// typedTables returns the tables that have columns, unlike opaque streams.
+// typedTables returns the tables that have columns. It leaves out opaque streams, whose rows are bytes
+// that only another process understands.
 func (r *Reader) typedTables() []*table {
 	return slices.DeleteFunc(slices.Clone(r.tables), (*table).isOpaque)
 }
@@ -232,4 +233,17 @@ func (r *Reader) OpaqueRows(ctx context.Context, samples []int) (_ [][]byte, err
 		}
 	}
 	return rows, nil
+}
+
+// TokenCounts returns the index of the source that has a sample, in a set with streams. For a row of a
+// packed stream, it also returns how many of its values are tokens, and how many are padding.
+func (s *Set) TokenCounts(ctx context.Context, sample int) (source, tokens, padding int, err error) {
+	if s.children != nil {
+		source = interval(s.childStarts, sample)
+		s, sample = s.children[source], sample-s.childStarts[source]
+	}
+	if stream := s.Stream(); stream != nil && stream.Packed() {
+		tokens, padding, err = stream.Fill(ctx, sample)
+	}
+	return source, tokens, padding, err
 }

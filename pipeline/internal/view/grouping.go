@@ -6,44 +6,36 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
 	"github.com/shardfeed/shardfeed/pipeline/internal/orderedopen"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// CloseAll closes the sets that aren't nil, after an error.
-func CloseAll(sets []*Set) {
-	for _, s := range sets {
-		if s != nil {
-			_ = s.Close()
-		}
-	}
-}
-
-// mapChildren applies pack or bucket to the parts of a mixture or concatenation, in parallel.
+// mapChildren packs or buckets each child of a mixture or concatenation, in parallel, and joins the
+// results in the same way.
 func (s *Set) mapChildren(operation func(*Set) (*Set, error)) (*Set, error) {
-	parts := make([]*Set, len(s.children))
+	children := make([]*Set, len(s.children))
 	opening := orderedopen.WithoutTurn(s.tables()[0].opts.Context)
-	err := orderedopen.Each(opening, len(parts), func(ctx context.Context, i int) (err error) {
+	err := orderedopen.Each(opening, len(children), func(ctx context.Context, i int) (err error) {
 		for _, t := range s.children[i].tables() {
 			t.opts.Context = ctx
 			t.opts = orderedopen.Hooks(t.opts)
 		}
-		parts[i], err = operation(s.children[i])
+		children[i], err = operation(s.children[i])
 		return err
 	})
 	if err != nil {
-		CloseAll(parts)
+		CloseAll(children)
 		return nil, err
 	}
 	if s.shares != nil {
-		return s.remix(parts)
+		return s.remix(children)
 	}
-	return Concat(parts)
+	return Concat(children)
 }
 
-// group returns the groups of the set's rows. Its tables must know their column of tokens.
+// group returns a set whose samples are groups of this set's rows. Its tables must have chosen their
+// column of tokens.
 func (s *Set) group(strategy groups.Strategy, size int) (*Set, error) {
 	tables, version := s.tables(), fmt.Sprint(s.facts)
 	for _, t := range tables {
@@ -60,7 +52,7 @@ func (s *Set) group(strategy groups.Strategy, size int) (*Set, error) {
 	return s.planned(cfg)
 }
 
-// planned returns the groups of a plan for the set's rows.
+// planned opens a plan for the set's rows, and returns the set of its groups.
 func (s *Set) planned(cfg groups.Config) (*Set, error) {
 	plan, err := s.openPlan(cfg)
 	if err != nil {
@@ -69,8 +61,9 @@ func (s *Set) planned(cfg groups.Config) (*Set, error) {
 	return &Set{child: s, plan: plan, n: starts(plan.Groups)[len(plan.Groups)], sizes: Sizes{plan.Groups, plan.Units(s.sizes.Units)}, traits: s.traits}, nil
 }
 
-// storedLengths returns the stored lengths if a plan should be made from them. A few large local shards are
-// better planned at once, than by the first batches of each run.
+// storedLengths implements groups.Config.Stored. It returns nil if the plan should read all lengths now,
+// and warns if that downloads data. It also returns nil for a few large local shards: planning them
+// when they are first read would delay the first batches.
 func (s *Set) storedLengths(strategy groups.Strategy) (counts func(shard int) (map[int]int, error), err error) {
 	const many, large = 1 << 27, 1 << 17
 	t, remote := s.tables()[0], slices.ContainsFunc(s.Tables(), (*shards.Table).Remote)
@@ -128,27 +121,10 @@ func (s *Set) lengthsIn(ctx context.Context, first, end int, units map[*Set][]in
 	return lengths, nil
 }
 
-// isShortGap reports whether the rows between two selected ones may be read with them. A unit
-// without a selected row must not be fetched.
+// isShortGap reports whether two selected rows are close enough to read the lengths between them too.
+// That must not fetch a unit that has no selected row.
 func isShortGap(row, next int, units []int) bool {
 	return next-row < 2 || next-row < 256 && interval(units, next)-interval(units, row) < 2
-}
-
-func isList(c shards.Column) bool {
-	return len(c.Shape) > 0 && (c.Kind == "number" || c.Kind == "bool")
-}
-
-// asNumbers describes bytes as a list of uint8. Shards store such lists as bytes, also those that
-// were booleans.
-func asNumbers(c shards.Column) shards.Column {
-	if c.Kind == "binary" {
-		c.Kind = "number"
-	}
-	return c
-}
-
-func hasTokens(c shards.Column) bool {
-	return len(c.Shape) == 1 && c.Kind == "number" && c.Type < batch.Float16
 }
 
 // chooseTokens sets t.tokens to the named column, or guesses it among those that fit.

@@ -44,7 +44,7 @@ func (r *Reader) describePacked() error {
 		t.findLossMasks()
 	}
 	skip := func(t *table, name string) bool {
-		return name == t.tokens || name == labels || r.onlyFolded(t, name) || r.set.packing.Flatten && name == sequenceIndex
+		return name == t.tokens || name == labels || r.isOnlyForLabels(t, name) || r.set.packing.Flatten && name == sequenceIndex
 	}
 	if err := r.matchColumns(skip); err != nil {
 		return err
@@ -70,14 +70,14 @@ func (r *Reader) describePacked() error {
 	return err
 }
 
-// isPacked reports whether a set has packed its rows itself.
+// isPacked reports whether a set makes packed rows itself, and doesn't just select or join them.
 func isPacked(s *Set) bool { return s.plan != nil || s.table != nil && s.packing != nil }
 
 // segment is a part of a packed row: some tokens of a document, or padding.
 type segment struct {
 	*rowRef        // nil for padding
 	offset, length int
-	documentLength int // the length of the document
+	documentLength int
 }
 
 // readPacked returns a batch of packed rows.
@@ -122,7 +122,7 @@ func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch,
 	return b, nil
 }
 
-// segments reads the documents of a step, and returns all its rows end to end.
+// segments gathers the documents of a step. It returns the segments of all its packed rows, in order.
 func (r *Reader) segments(ctx context.Context, step batch.Step, g *gather) ([]segment, error) {
 	offsets, ends := make([]int, 0, cap(g.refs)), make([]int, len(step.Samples))
 	for k, sample := range step.Samples {
@@ -159,8 +159,8 @@ func (r *Reader) segments(ctx context.Context, step batch.Step, g *gather) ([]se
 	return segments, nil
 }
 
-// piecesOf returns the pieces of a packed row, and the set that has their documents. A stream has cut
-// the pieces already, and gives the next one each time it is asked for the row.
+// piecesOf returns the pieces of a packed row, and the set that has their documents. A stream has split its
+// documents already. To get all pieces, a read names the packed row once for each of them.
 func (s *Set) piecesOf(ctx context.Context, row int) (*Set, []groups.Piece, error) {
 	if s.streams {
 		n, err := s.table.stream.Pieces(ctx, row)

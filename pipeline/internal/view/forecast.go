@@ -23,8 +23,8 @@ func (r *Reader) Follow(steps func(epoch, skip int) iter.Seq[batch.Step]) (err e
 }
 
 // Needs calls visit with each row that some samples need, and with the index of its table in
-// Set.Tables. For a packed row, some rows stand for its window: the true ones may be unknown until
-// that is downloaded.
+// Set.Tables. For a packed row, it visits one row from each shard of its window, since the true
+// documents may be unknown until the window is downloaded.
 func (r *Reader) Needs(samples []int, visit func(table, row int)) { r.set.needs(samples, visit) }
 
 func (s *Set) needs(samples []int, visit func(table, row int)) {
@@ -46,19 +46,20 @@ func (s *Set) needs(samples []int, visit func(table, row int)) {
 	}
 }
 
-// forecast divides the steps to come among the tables. Each table looks ahead by itself, so the
-// forecast keeps its results for the others. Several goroutines may use it at once.
+// forecast divides the coming steps among the tables. Each table looks ahead by itself, so the forecast
+// caches spans of steps, and computes each step about once for all tables. Several goroutines may use it
+// at once.
 type forecast struct {
 	reader *Reader
 	steps  func(epoch, skip int) iter.Seq[batch.Step]
 
 	mu    sync.Mutex
 	spans []*forecastSpan // the least recently used first
-	rows  int             // in blocks
+	rows  int             // in spans
 }
 
 const (
-	// A block ends after this many steps, or with the step that exceeds this many rows.
+	// A span ends after this many steps, or with the step that exceeds this many rows.
 	spanSteps, spanRows = 64, 1 << 16
 	// A forecast keeps a little more than the steps that a table prefetches for, if they are small.
 	keptSpans, keptRows = 300, 1 << 22
@@ -73,10 +74,10 @@ type forecastSpan struct {
 	rows       int
 }
 
-// tableRows has the rows of one table in a block.
+// tableRows has the rows of one table in a span.
 type tableRows struct {
 	rows  []int
-	steps []uint8 // for each row, counted from the first of the block
+	steps []uint8 // the step that needs each row, counted from the span's first
 }
 
 // stepsOf returns the order that a table sees. Its steps have only the rows of that table.
@@ -84,16 +85,16 @@ func (f *forecast) stepsOf(t *table) func(epoch, skip int) iter.Seq[batch.Step] 
 	return func(epoch, skip int) iter.Seq[batch.Step] {
 		return func(yield func(batch.Step) bool) {
 			for index := skip; ; {
-				b := f.spanWith(epoch, index)
-				part := b.tables[t.number]
-				for ; index < b.end; index++ {
-					from, _ := slices.BinarySearch(part.steps, uint8(index-b.first))
-					to, _ := slices.BinarySearch(part.steps, uint8(index-b.first+1))
-					if !yield(batch.Step{Epoch: epoch, Index: index, Samples: part.rows[from:to:to]}) {
+				span := f.spanWith(epoch, index)
+				own := span.tables[t.number]
+				for ; index < span.end; index++ {
+					from, _ := slices.BinarySearch(own.steps, uint8(index-span.first))
+					to, _ := slices.BinarySearch(own.steps, uint8(index-span.first+1))
+					if !yield(batch.Step{Epoch: epoch, Index: index, Samples: own.rows[from:to:to]}) {
 						return
 					}
 				}
-				if b.last {
+				if span.last {
 					return
 				}
 			}
@@ -101,43 +102,43 @@ func (f *forecast) stepsOf(t *table) func(epoch, skip int) iter.Seq[batch.Step] 
 	}
 }
 
-// spanWith returns a block that has a step. If there is no such step, it is the last of the epoch.
+// spanWith returns a span that has a step. If there is no such step, it is the last of the epoch.
 func (f *forecast) spanWith(epoch, index int) *forecastSpan {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for i, b := range slices.Backward(f.spans) {
-		if b.epoch == epoch && b.first <= index && (index < b.end || b.last) {
-			f.spans = append(slices.Delete(f.spans, i, i+1), b)
-			return b
+	for i, span := range slices.Backward(f.spans) {
+		if span.epoch == epoch && span.first <= index && (index < span.end || span.last) {
+			f.spans = append(slices.Delete(f.spans, i, i+1), span)
+			return span
 		}
 	}
-	b := f.newSpan(epoch, index)
-	f.spans = append(f.spans, b)
-	f.rows += b.rows
+	span := f.newSpan(epoch, index)
+	f.spans = append(f.spans, span)
+	f.rows += span.rows
 	alone := len(f.reader.tables) == 1
 	for len(f.spans) > 1 && (alone || len(f.spans) > keptSpans || f.rows > keptRows) {
 		f.rows -= f.spans[0].rows
 		f.spans = slices.Delete(f.spans, 0, 1)
 	}
-	return b
+	return span
 }
 
-// newSpan computes the block that begins with a step.
+// newSpan computes the span that begins with a step.
 func (f *forecast) newSpan(epoch, first int) *forecastSpan {
-	b := &forecastSpan{epoch: epoch, first: first, end: first, tables: make([]tableRows, len(f.reader.tables))}
+	span := &forecastSpan{epoch: epoch, first: first, end: first, tables: make([]tableRows, len(f.reader.tables))}
 	add := func(table, row int) {
-		part := &b.tables[table]
-		part.rows = append(part.rows, row)
-		part.steps = append(part.steps, uint8(b.end-first))
-		b.rows++
+		own := &span.tables[table]
+		own.rows = append(own.rows, row)
+		own.steps = append(own.steps, uint8(span.end-first))
+		span.rows++
 	}
 	for step := range f.steps(epoch, first) {
 		f.reader.Needs(step.Samples, add)
-		b.end++
-		if b.end%spanSteps == 0 || b.rows > spanRows { // tables that start at other steps soon share blocks
-			return b
+		span.end++
+		if span.end%spanSteps == 0 || span.rows > spanRows { // tables that start at other steps soon share spans
+			return span
 		}
 	}
-	b.last = true
-	return b
+	span.last = true
+	return span
 }

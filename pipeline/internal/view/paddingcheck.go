@@ -14,10 +14,10 @@ import (
 // packing doesn't read that column. So the mask is read for a few documents that begin or end with
 // a run of one token, once for each such token.
 type paddingCheck struct {
-	run int // the least number of equal tokens
+	run int // how many equal tokens raise a suspicion
 
 	mu    sync.Mutex
-	tried []string // these tokens
+	tried []string // the tokens for which a mask was read
 }
 
 const maxPaddingTokens = 8

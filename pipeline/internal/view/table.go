@@ -19,42 +19,42 @@ type Data interface {
 	Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
 }
 
-// Use says what a table is opened for.
+// Use says what a table is opened for. If several operations lie above a table, the highest Use holds.
 type Use int
 
 // The uses of a table.
 const (
-	Direct Use = iota // it makes the batches
+	Direct Use = iota // the table's own batches go to the loop, so it pads and allocates them
 	Copied            // a Reader copies its rows into the batches
 	Packed            // only its lists of tokens are read
 )
 
-// table is the files of one source.
+// table is a leaf of the tree: the files of one source, or the program's own data.
 type table struct {
 	*shards.Table                // nil for the program's own data; only the first rows of a stream
-	own           Data           // that data
+	own           Data           // the program's own data, or nil
 	stream        *stream.Stream // or nil
 	borrowed      bool           // whether someone else closes Table
 	path, name    string
 	opts          shards.Options // as the user has given them
 	use           Use
-	started       atomic.Bool // whether it was read
+	started       atomic.Bool // whether its first read has ended
 
 	tokens  string        // the column that is packed or bucketed
 	lengths *shards.Table // has that column as lists; often the same as Table
 
 	lossMask string        // Packing.LossMask
-	masks    []lossMask    // that packing folds into the labels, or warns of
+	masks    []lossMask    // the columns that packing applies to the labels, or warns of
 	padding  *paddingCheck // or nil
 
-	number  int   // among those of the Reader
-	columns []int // the index of each column of the Reader in offered, or -1
+	number  int   // its index in Reader.tables
+	columns []int // for each column of the Reader, its index in offered(), or -1
 	empty   []int // the columns of the Reader in which it has only empty lists
 
 	scales       map[string]int64       // the factor for each column of times that needs a finer unit
-	nested       map[string][]flatField // the columns that it nests again
-	adapted      []shards.Column        // its columns after both, or nil if they change none
-	firstColumns []int                  // for each of these, the first column that it is made of
+	nested       map[string][]flatField // the flat columns to nest again, by top-level column
+	adapted      []shards.Column        // its columns after scaling and nesting, or nil if there is neither
+	firstColumns []int                  // for each adapted column, the first column that it is made from
 }
 
 // Files opens a table. The caller closes the topmost set.
@@ -125,8 +125,8 @@ func (t *table) openLists(columns ...string) (*shards.Table, error) {
 	return openLazily(t.path, opts)
 }
 
-// openLazily is shards.Open, but fills nulls in place of Options.Nulls, which downloads all of a
-// small data set to count them.
+// openLazily is shards.Open, but fills nulls with 0 instead of using Options.Nulls. That option would
+// download all of a small data set to count the nulls.
 func openLazily(path string, opts shards.Options) (*shards.Table, error) {
 	if filled := opts; opts.Nulls {
 		filled.Nulls, filled.Fill = false, map[string]float64{"*": 0}
@@ -151,6 +151,15 @@ func (s *Set) Close() (err error) {
 		}
 	}
 	return err
+}
+
+// CloseAll closes the sets that aren't nil, after an error.
+func CloseAll(sets []*Set) {
+	for _, s := range sets {
+		if s != nil {
+			_ = s.Close()
+		}
+	}
 }
 
 func hasPlan(s *Set) bool { return s.plan != nil }

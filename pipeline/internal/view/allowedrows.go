@@ -45,7 +45,8 @@ func (r *Reader) allowedInBuckets(ctx context.Context, sampled *Allowed) (*Allow
 	return &Allowed{Has: rows.Has, After: skipping.From(rows.From).After}, nil
 }
 
-// allowedFrom is the skipping.From of the samples that have no weight of 0.
+// allowedFrom returns the first sample at or after this one that an epoch can draw, or skipping.None.
+// It skips the samples and sources with a weight of 0.
 func (s *Set) allowedFrom(sample int) int {
 	switch {
 	case sample >= s.n:

@@ -22,17 +22,17 @@ type conversion struct {
 	job       output.Job
 	table     *shards.Table
 	splits    []split
-	shardRows int // of a shard
-	stepRows  int // rows that are copied at once
+	shardRows int // the rows in a shard
+	stepRows  int // the rows that are copied at once
 	plan      identity
 	progress  func(done, total int)
 }
 
-// planName is the receipt of a conversion with several parts. It has the plan.
+// planName is the file in a finished output that has the identity of its conversion: see output.Job.Receipt.
 const planName = ".plan"
 
-// newJob returns the job of a conversion to out, without its plan. One process keeps nothing after
-// an error. One of several resumes.
+// newJob returns the job of a conversion to out, without its plan. A conversion with one part keeps
+// nothing after an error. With several parts, finished work stays, and a part can resume.
 func newJob(out string, opts Options) output.Job {
 	j := output.Job{Out: out, Suffix: ".parts", Receipt: planName, Repeatable: true}
 	j.Config = upload.Config{Part: opts.Part, Parts: max(1, opts.Parts), Resume: opts.Parts > 1, Temporary: opts.Parts <= 1}

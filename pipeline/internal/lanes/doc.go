@@ -1,0 +1,25 @@
+// Package lanes chooses the number of lanes for the order "streaming:auto".
+//
+// In a streaming order (sampler.StreamingEvenly), the shards are divided among lanes. Each lane reads
+// one shard at a time, and supplies some slots of every global batch. More lanes shuffle better, since
+// a batch then has rows from more shards. But the first batch must wait for a shard of every lane.
+// This package only picks the number. The lanes of a pipeline.Stream are chosen by package streamstate.
+//
+// [Choose] starts each source with one lane. It then keeps raising the source that has the largest
+// share of the samples per lane. Where it can, it takes only numbers that are divisors or multiples of
+// the number of ranks, so that ranks share lanes evenly. A source stops when it has a lane for each
+// slot of its share of the batch (of at most 1,024 slots), though it may go on to a lane for each
+// rank. It stops earlier if the first batch would need more than a quarter of the data, or one rank
+// more than [RankBytes]. The cost assumes the worst case: that the lanes begin with the largest
+// units. A step that costs nothing more is always allowed.
+//
+// Take 200 shards of 100 MB, 8 ranks and a global batch of 256. The lanes go 1, 2, 4, 8, 16, 24 and so
+// on up to 48, since 56 shards would be more than a quarter. With shards of 1 GB they stop at 16,
+// since each rank then downloads 2 GB. Both numbers are below 64, so [TooFew] is true, and the
+// pipeline warns that sorted data would be badly shuffled.
+//
+// All ranks must choose the same number. So it depends only on the data, the global batch and the
+// number of ranks, and on no arithmetic that CPUs round differently. Package runstate calls Choose,
+// and saves the result in the cursor. A run that resumes in mid-epoch on other ranks therefore keeps
+// its lanes, and with them its order.
+package lanes

@@ -1,0 +1,65 @@
+// Package view selects, concatenates, mixes and packs tables without copying them, and reads batches
+// from the result.
+//
+// # The tree
+//
+// A [Set] is a view: it numbers some samples from 0, and knows where each one is. Sets form a tree,
+// which mirrors the operations of a pipeline.Dataset. There are four kinds of node:
+//
+//   - A leaf has a table (table.go): counted files, a stream, or the program's own data.
+//   - A selection maps each sample to one sample of its child (select.go, split.go, splitshards.go,
+//     weighted.go).
+//   - A join numbers the samples of several children end to end (concat.go, mix.go).
+//   - A grouping has a groups.Plan, which maps each sample to several documents of its child. Its
+//     samples are packed rows (pack.go) or buckets (bucket.go, givenlengths.go).
+//
+// Set.find walks down from a sample until it reaches a leaf or a grouping. Take a table A with 100
+// rows, a table B with 50, and the data set Concat(A.Select([10, 20, 30]), B):
+//
+//	join: 53 samples, whose children start at 0 and 3
+//	├── selection: 3 samples
+//	│   └── leaf A: 100 rows
+//	└── leaf B: 50 rows
+//
+// Sample 1 is in the first child, whose sample 1 is row 20 of A. Sample 7 is in the second child, and
+// is row 7-3 = 4 of B.
+//
+// The tree says which row a number means, and not in which order the numbers are read. That is the
+// job of a sampler.Order over the top set. Each set passes up the sizes of its shards ([Sizes]), so an
+// order can still read shard by shard. An operation that destroys this locality says so in
+// [Set.Scattered]. Mix and Weighted also set Set.draw, which returns an order that may repeat and
+// omit samples. Mix numbers its samples exactly as Concat does, and differs only in that order. So
+// Set.n, the range of the numbers, can differ from [Set.Len], the length of an epoch.
+//
+// Each operation also appends a fact to the set, such as "a selection of 3 (…)" with a hash of the rows.
+// A cursor stores the facts (describe.go), and a resume compares them, so it notices other data. Their
+// wording is therefore a stored format, which package runstate parses.
+//
+// # Reading
+//
+// A [Reader] makes the batches of the top set. If that is a plain table, the table makes the batch by
+// itself. Otherwise a gather (gather.go) sorts the samples by table, and reads one batch from each
+// table. In the example, the step [7, 1, 52] reads row 20 of A, and rows 4 and 49 of B. Reader.merge
+// (merge.go) then copies the rows into one batch, in the order of the step, and pads them. Selections
+// of a single table skip that second copy: see [Use].
+//
+// For packed rows, Reader.readPacked (packedbatch.go) asks the plan for the pieces of each row, gathers
+// their documents, and writes the tokens, labels and positions. Buckets take two calls:
+// [Reader.Resolve] replaces them by their rows, which [Reader.Read] then reads like any others.
+// That is why the samples of a step may be numbered by Reader.set, but those of a batch always by
+// Reader.rows.
+//
+// The tables must agree on their columns. [NewReader] checks that (columns.go), and reconciles the
+// differences that come only from the file formats (adapt.go): units of time (times.go), flattened
+// structs (nested.go), fixed-size lists (tensors.go) and lists that are always empty (emptylists.go).
+//
+// [Reader.Follow] (forecast.go) translates the coming steps into the rows of each table, so that each
+// table can fetch and evict its shards. If a shard is lost, [Losses] (lost.go) tells which samples
+// needed it, and a [Replacer] (replace.go) chooses others among the [Allowed] rows.
+//
+// # Streams
+//
+// A stream is a leaf whose sample numbers mean "row r of lane l" (stream.go). It can only be packed and
+// mixed. It packs its own rows, so it stays a leaf. Its columns are known only after
+// [Reader.Describe], and [Reader.Await] waits until its lanes have made the rows of a step.
+package view
