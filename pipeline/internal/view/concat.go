@@ -56,7 +56,7 @@ func join(children []*Set) (*Set, error) {
 
 // concatOrder is the order of a concatenation in which some children draw their samples.
 type concatOrder struct {
-	sampler.Order // of the children' epochs, end to end
+	sampler.Order // of the children's epochs, end to end
 	set           *Set
 	starts        []int           // of those epochs
 	draws         []sampler.Order // nil for a child that doesn't draw
