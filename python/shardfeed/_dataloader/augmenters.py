@@ -10,13 +10,13 @@ import random
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any
 
 import numpy
 
+from .._native.hints import RandomGenerator
 from .._threads import BySample
 
-_MAKERS: dict[str, Callable[[int], Any]] = {"random_generator": numpy.random.default_rng, "py_random": random.Random}
+_MAKERS: dict[str, Callable[[int], RandomGenerator]] = {"random_generator": numpy.random.default_rng, "py_random": random.Random}
 
 
 @dataclass
@@ -24,8 +24,8 @@ class _Sample:
     """What the transforms share while one sample is read."""
 
     seed: int
-    generators: dict[str, Any] = field(default_factory=dict)  # for that seed, by attribute
-    seeded_by_user: dict[int, Any] = field(default_factory=dict)  # transforms, by id
+    generators: dict[str, RandomGenerator] = field(default_factory=dict)  # for that seed, by attribute
+    seeded_by_user: dict[int, object] = field(default_factory=dict)  # transforms, by id
 
 
 _sample: BySample[_Sample] = BySample()
@@ -64,7 +64,7 @@ class _Generator:
     def __init__(self, name: str) -> None:
         self._name = name
 
-    def __get__(self, transform: Any, kind: Any = None) -> Any:
+    def __get__(self, transform: object, kind: type | None = None) -> RandomGenerator:
         if transform is None:
             return self
         sample = _sample.get()
@@ -77,7 +77,7 @@ class _Generator:
         except KeyError:
             raise AttributeError(self._name) from None
 
-    def __set__(self, transform: Any, generator: Any) -> None:
+    def __set__(self, transform: object, generator: RandomGenerator) -> None:
         vars(transform)[self._name] = generator
         # A Dataset may seed a transform itself, to treat two images alike.
         sample = _sample.get()

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import sys
 from contextlib import suppress
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import torch
 
+from .._native.hints import UserDataset
 from .._workers.reach import reachable
 from . import typed_json
 from .identity import ByIdentity
@@ -20,15 +21,15 @@ _read: ByIdentity[bool] = ByIdentity()  # the Datasets from which a loop has tak
 class _LoadedDataset(NamedTuple):
     """An IterableDataset of Hugging Face that may have got a state. Unless we reset it, all later iterations start there too."""
 
-    dataset: Any
-    start: Any  # the state that it had been given before
-    progress: Any  # the object in which it counts its rows. Each iteration makes a new one.
+    dataset: UserDataset
+    start: object  # the state that it had been given before
+    progress: object  # the object in which it counts its rows. Each iteration makes a new one.
 
 
 class DatasetState:
     """Takes and loads the states of a Dataset, as text."""
 
-    def __init__(self, dataset: Any) -> None:
+    def __init__(self, dataset: UserDataset) -> None:
         self._dataset = dataset
         self._loaded: list[_LoadedDataset] = []
         has_methods = all(callable(getattr(dataset, name, None)) for name in ("state_dict", "load_state_dict"))
@@ -96,10 +97,10 @@ class DatasetState:
         self._loaded = []
 
 
-def _is_huggingface(dataset: Any) -> bool:
+def _is_huggingface(dataset: UserDataset) -> bool:
     return issubclass(type(dataset), getattr(sys.modules.get("datasets"), "IterableDataset", ()))
 
 
-def _has_shuffle_buffer(examples: Any) -> bool:
+def _has_shuffle_buffer(examples: object) -> bool:
     inner = [getattr(examples, "ex_iterable", None), *getattr(examples, "ex_iterables", ())]
     return "BufferShuffled" in type(examples).__name__ or any(_has_shuffle_buffer(each) for each in inner if each is not None)

@@ -7,19 +7,21 @@ import sys
 import traceback
 import weakref
 from collections.abc import Collection, Sequence
-from concurrent.futures import Future
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import nullcontext
-from typing import Any, Protocol, Union
+from typing import Protocol, Union
 
 from torch._utils import ExceptionWrapper
 
 from .._batches.device import pin, pin_thread
+from .._native.hints import Collated
 from .._workers.errors import Failure
 from .._workers.pool import Pool
 from .._workers.seeds import ThreadWarning
 from .map_reader import may_draw
-from .reader_spec import ReaderSpec, Result
+from .reader_spec import ReaderSpec, Result, Task
 from .record import Record
+from .sampler_stack import TorchLoader
 from .torch_pool import TorchPool
 
 
@@ -31,10 +33,10 @@ class Iteration(Protocol):
     def is_live(self, worker: int) -> bool:
         """Report whether a worker takes tasks."""
 
-    def task(self) -> Any:
+    def task(self) -> Task:
         """Return the next task, or None at the end."""
 
-    def note(self, task: Any, worker: int, result: Result) -> bool:
+    def note(self, task: Task, worker: int, result: Result) -> bool:
         """Note the result of a task in the record. Report whether it is for the loop: a batch or an error."""
 
 
@@ -47,10 +49,10 @@ class InLoopFetcher:
         self._read = spec.start_in_loop()
         self._watching = warning.watching if warning is not None and may_draw(spec) else nullcontext
         self._pins = pins
-        self._iteration: Any = None
-        self._task: Any = None  # kept until it is done, so that it isn't lost if Ctrl-C interrupts it
+        self._iteration: Iteration  # from begin
+        self._task: Task = None  # kept until it is done, so that it isn't lost if Ctrl-C interrupts it
 
-    def call_each(self, tasks: Sequence[Any]) -> list[Result]:
+    def call_each(self, tasks: Sequence[Task]) -> list[Result]:
         """Do a task for each copy of the Dataset."""
         return [self._read(task) for task in tasks]
 
@@ -71,7 +73,7 @@ class InLoopFetcher:
         self._task = None
         return result if self._iteration.note(task, 0, result) else None
 
-    def batch(self, result: Result) -> Any:
+    def batch(self, result: Result) -> Collated:
         """Return the batch of a result, or raise its error."""
         if result.failure is not None:
             raise self.error(result.failure, 0)
@@ -94,20 +96,21 @@ class InLoopFetcher:
 class WorkerFetcher:
     """Deals tasks to the workers in turn, and keeps prefetch_factor of them waiting for each. The workers end with it."""
 
-    def __init__(self, loader: Any, spec: ReaderSpec, pins: bool) -> None:
+    def __init__(self, loader: TorchLoader, spec: ReaderSpec, pins: bool) -> None:
         self._count, self._in_order, self._timeout = loader.num_workers, getattr(loader, "in_order", True), loader.timeout
+        assert loader.prefetch_factor is not None  # PyTorch sets it if there are workers
         self._ahead = loader.prefetch_factor * loader.num_workers
-        self._iteration: Any = None
+        self._iteration: Iteration  # from begin
         self._turn = 0  # the worker that gets the next task
         self._worker = 0  # that made the last result
-        self._waiting: dict[int, tuple[Any, int]] = {}  # tasks and their workers, by ticket
+        self._waiting: dict[int, tuple[Task, int]] = {}  # tasks and their workers, by ticket
         self._arrived: dict[int, Result] = {}
-        self._pool = _start(loader, spec) if sys.platform.startswith("linux") else TorchPool(loader, spec)
+        self._pool = _start(loader, spec) if sys.platform.startswith("linux") else TorchPool(loader, spec, loader.prefetch_factor)
         self.processes = self._pool.processes()
         self._pinning = pin_thread() if pins else None
         self.close = weakref.finalize(self, _stop, self._pool, self._pinning)
 
-    def call_each(self, tasks: Sequence[Any]) -> list[Result]:
+    def call_each(self, tasks: Sequence[Task]) -> list[Result]:
         """Give each worker a task, and wait for all."""
         self._forget()
         tickets = [self._pool.submit(task, worker) for worker, task in enumerate(tasks)]
@@ -137,7 +140,7 @@ class WorkerFetcher:
                 return result
         return None
 
-    def batch(self, result: Result) -> Any:
+    def batch(self, result: Result) -> Collated:
         """Return the batch of the last result, or raise its error."""
         if result.failure is not None:
             raise self.error(result.failure, self._worker)
@@ -196,7 +199,7 @@ class WorkerFetcher:
         """Pin a batch as soon as it is here, while the loop uses an earlier one."""
         if self._pinning is None:
             return result
-        pinned: Future[Any] = self._pinning.submit(pin, result.batch)
+        pinned: Future[Collated] = self._pinning.submit(pin, result.batch)
         return result._replace(batch=pinned)
 
     def _wait(self, tickets: Collection[int], worker: int) -> None:
@@ -222,7 +225,7 @@ class WorkerFetcher:
 Fetcher = Union[InLoopFetcher, WorkerFetcher]
 
 
-def _start(loader: Any, spec: ReaderSpec) -> Pool:
+def _start(loader: TorchLoader, spec: ReaderSpec) -> Pool:
     pool = Pool(loader.timeout)
     try:
         for _ in range(loader.num_workers):
@@ -233,7 +236,7 @@ def _start(loader: Any, spec: ReaderSpec) -> Pool:
     return pool
 
 
-def _stop(pool: Pool | TorchPool, pinning: Any) -> None:
+def _stop(pool: Pool | TorchPool, pinning: ThreadPoolExecutor | None) -> None:
     pool.close()
     if pinning is not None:
         pinning.shutdown(cancel_futures=True)

@@ -8,12 +8,11 @@ and code), digest in _workers/pickled.py (a Stream's rows).
 from __future__ import annotations
 
 import struct
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
 from pathlib import PurePath
 from types import ModuleType
-from typing import Any
 from zlib import crc32
 
 import numpy
@@ -21,13 +20,14 @@ import torch
 from torch.utils.data import ConcatDataset, Subset
 
 from .._batches.memory import is_dense
+from .._native.hints import Array, UserDataset
 
 _MOST_NUMBERS = 128  # of an array
 _MOST_ITEMS = 8  # of a list
 _MOST_DEPTH = 8  # of containers within containers
 
 
-def fingerprint(value: Any, depth: int = _MOST_DEPTH) -> int:
+def fingerprint(value: object, depth: int = _MOST_DEPTH) -> int:
     """Return a checksum that is the same in each process. It reads only a sample of a large value."""
     if isinstance(value, (list, tuple)):
         return _of_list(value, depth)
@@ -52,7 +52,7 @@ def fingerprint(value: Any, depth: int = _MOST_DEPTH) -> int:
     return fingerprint(fields or getattr(value, "__dict__", {}), (depth + 1) // 2)
 
 
-def of_dataset(dataset: Any) -> int:
+def of_dataset(dataset: UserDataset) -> int:
     """Return a checksum of a map-style Dataset without reading it: of its length, its parts, and the rows of a Subset."""
     if isinstance(dataset, Subset):
         return extend(of_dataset(dataset.dataset), fingerprint(dataset.indices))
@@ -68,7 +68,7 @@ def extend(checksum: int, number: int) -> int:
     return crc32(number.to_bytes(4, "little"), checksum)
 
 
-def as_int64(items: Any) -> bytes | None:
+def as_int64(items: Sequence[object]) -> bytes | None:
     """Return the bytes of some integers, or None if one is no integer or too large. This is faster than numpy or array."""
     try:
         return struct.pack(f"{len(items)}q", *items)
@@ -76,7 +76,7 @@ def as_int64(items: Any) -> bytes | None:
         return None
 
 
-def _of_list(items: Any, depth: int) -> int:
+def _of_list(items: Sequence[object], depth: int) -> int:
     if items and isinstance(items[0], (int, numpy.integer)) and (packed := as_int64(items)) is not None:
         return crc32(packed)
     checksum = len(items)
@@ -85,14 +85,14 @@ def _of_list(items: Any, depth: int) -> int:
     return checksum
 
 
-def _of_tensor(tensor: Any) -> int:
+def _of_tensor(tensor: torch.Tensor) -> int:
     try:
         return _of_array(tensor.numpy())
     except (TypeError, RuntimeError):  # such as bfloat16, which numpy lacks
         return _of_array(tensor.to(torch.float32).numpy(force=True)) if is_dense(tensor) else int(tensor.dim())
 
 
-def _of_array(values: Any, depth: int = 0) -> int:
+def _of_array(values: Array, depth: int = 0) -> int:
     sample = values.flat[:: values.size // _MOST_NUMBERS | 1]  # an odd step visits all columns of most shapes
     if values.dtype.kind not in "biufcSU":
         return _of_list(sample.tolist(), depth)

@@ -9,7 +9,7 @@ numbers, and Python makes them again.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import numpy
 import torch
@@ -18,6 +18,7 @@ from torch.utils.data import ConcatDataset, Subset
 from .._native import NativeRunner, Plan, arrays, folders
 from .._native.arguments import Refusal
 from .._native.engine import Series, Shape
+from .._native.hints import Array, Index, Sample, Transform, UserDataset
 from .._native.plan import skip_draws
 from .._states import torch_state
 from .._threads import owns_generators
@@ -29,9 +30,9 @@ _UNUSUAL_ROWS = "the sampler or a Subset gives unusual indices"
 class _DatasetRows(NamedTuple):
     """The rows of a batch that are in one Dataset."""
 
-    dataset: Any
-    offsets: Any  # in the batch
-    rows: Any
+    dataset: UserDataset
+    offsets: Array  # in the batch
+    rows: Array
 
 
 class _Batch(NamedTuple):
@@ -39,18 +40,18 @@ class _Batch(NamedTuple):
 
     series: Series
     plans: list[Plan]
-    targets: list[Any]
-    target_transforms: list[Any]
+    targets: list[Sample]
+    target_transforms: list[Transform]
 
 
 class ArraySamples(NamedTuple):
     """The samples of a batch."""
 
-    stacked: Any  # the tensor of all images, or None if they are separate
-    values: list[Any]  # the targets if there is a stack, and else the whole samples
+    stacked: torch.Tensor | None  # the tensor of all images, or None if they are separate
+    values: list[Sample]  # the targets if there is a stack, and else the whole samples
 
 
-def has_image_arrays(dataset: Any) -> bool:
+def has_image_arrays(dataset: UserDataset) -> bool:
     """Report whether a Dataset, or a part of it, is one of torchvision's in memory."""
     if isinstance(dataset, Subset):
         return has_image_arrays(dataset.dataset)
@@ -62,7 +63,7 @@ def has_image_arrays(dataset: Any) -> bool:
 class ImageArrayReader:
     """Inspects the reader's copy of the Dataset for each batch. With in_loop, results are copied out of shared memory."""
 
-    def __init__(self, dataset: Any, runner: NativeRunner, in_loop: bool) -> None:
+    def __init__(self, dataset: UserDataset, runner: NativeRunner, in_loop: bool) -> None:
         self._dataset, self._runner, self._in_loop = dataset, runner, in_loop
         self._obstacle = ""  # why Python reads the rest of this iteration, or ""
 
@@ -70,7 +71,7 @@ class ImageArrayReader:
         """Try Go again, even if the last iteration had to do without."""
         self._obstacle = ""
 
-    def read(self, indices: Any, stacks: bool, begin: Callable[[int], None], item: Callable[[int], Any]) -> ArraySamples | None:
+    def read(self, indices: Index, stacks: bool, begin: Callable[[int], None], item: Callable[[int], Sample]) -> ArraySamples | None:
         """Return the samples, or None if they must be read as usual. Seed the generators first.
 
         stacks allows one tensor for all images. begin is called with a sample's offset in the batch before the program's code
@@ -83,7 +84,7 @@ class ImageArrayReader:
             return None
         plans = set(batch.plans)
         stacks = stacks and all(plan.shape.Form != "picture" and not plan.rest for plan in plans)
-        values: dict[int, Any] = {}  # whole samples
+        values: dict[int, Sample] = {}  # whole samples
         count, offset, native = len(batch.plans), 0, 0
         while offset < count:
             drawn = [] if self._obstacle else self._runner.run_series(batch.series, offset)
@@ -104,7 +105,7 @@ class ImageArrayReader:
             return ArraySamples(stacked.clone() if self._in_loop else stacked, batch.targets)
         return ArraySamples(None, [values[k] if k in values else (self._image(batch, k), batch.targets[k]) for k in range(count)])
 
-    def _finish(self, batch: _Batch, start: int, drawn: list[int], begin: Callable[[int], None], samples: dict[int, Any] | None) -> int:
+    def _finish(self, batch: _Batch, start: int, drawn: list[int], begin: Callable[[int], None], samples: dict[int, Sample] | None) -> int:
         """Run the rest of the program's transforms on Go's samples from start. Return how many had the right random numbers."""
         for offset, words in enumerate(drawn, start):
             begin(offset)
@@ -125,11 +126,11 @@ class ImageArrayReader:
                 return offset + 1 - start
         return len(drawn)
 
-    def _image(self, batch: _Batch, offset: int) -> Any:
+    def _image(self, batch: _Batch, offset: int) -> Sample:
         array = batch.series.rows.array[offset]
         return batch.plans[offset].value(array.copy() if self._in_loop else array, None)
 
-    def _prepare(self, indices: Any) -> _Batch:
+    def _prepare(self, indices: Index) -> _Batch:
         rows = as_rows(indices)
         if self._obstacle or rows is None:
             raise Refusal(self._obstacle or _UNUSUAL_ROWS)
@@ -155,7 +156,7 @@ class ImageArrayReader:
         series = self._runner.series(sources, numbers, plans[0].shape, draws)
         return _Batch(series, [plans[k] for k in numbers], targets, [target_transforms[k] for k in numbers])
 
-    def _plan(self, dataset: Any, images: arrays.ImageRows) -> Plan:
+    def _plan(self, dataset: UserDataset, images: arrays.ImageRows) -> Plan:
         plan = self._runner.plan(dataset.transform, input_shape=Shape("picture", *map(images.side, "cyx")))
         if plan is None:
             raise Refusal("")  # the runner has noted why
@@ -166,7 +167,7 @@ class ImageArrayReader:
         return plan
 
 
-def _parts(dataset: Any, offsets: Any, rows: Any) -> list[_DatasetRows]:
+def _parts(dataset: UserDataset, offsets: Array, rows: Array) -> list[_DatasetRows]:
     """Follow some rows through Subsets and ConcatDatasets, and group them by the Dataset that holds them."""
     reader = folders.reader_of(dataset)
     if reader == "Subset":

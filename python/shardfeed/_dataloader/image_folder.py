@@ -6,15 +6,15 @@ import os
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import PosixPath
-from typing import Any
 
 from torch.utils.data import ConcatDataset, Subset
 
 from .._native import NativeBatch, NativeRunner, Plan, SampleJob, folders
+from .._native.hints import Index, Sample, Transform, UserDataset
 from .image_arrays import ImageArrayReader, has_image_arrays
 
 
-def has_image_folder(dataset: Any) -> bool:
+def has_image_folder(dataset: UserDataset) -> bool:
     """Report whether a Dataset, or a part of it, is an ImageFolder."""
     if isinstance(dataset, Subset):
         return has_image_folder(dataset.dataset)
@@ -23,7 +23,7 @@ def has_image_folder(dataset: Any) -> bool:
     return isinstance(dataset, getattr(sys.modules.get("torchvision.datasets"), "ImageFolder", ()))
 
 
-def uses_array_reader(dataset: Any) -> bool:
+def uses_array_reader(dataset: UserDataset) -> bool:
     """Report whether ImageArrayReader reads a Dataset. It can't if a part is an ImageFolder, since each sample then has its own seed."""
     return has_image_arrays(dataset) and not has_image_folder(dataset)
 
@@ -31,17 +31,17 @@ def uses_array_reader(dataset: Any) -> bool:
 class FolderSamples:
     """The samples that Go has made for one batch, with their targets."""
 
-    def __init__(self, native: NativeBatch, labels: list[tuple[Any, Any]]) -> None:
+    def __init__(self, native: NativeBatch, labels: list[tuple[Sample, Transform]]) -> None:
         self.native = native
         self._labels = labels  # for each row, its target and its target_transform
 
-    def sample(self, offset: int) -> tuple[Any, Any]:
+    def sample(self, offset: int) -> tuple[Sample, Sample]:
         """Return what the Dataset returns for a row that Go has made. Seed the generators first."""
         image = self.native.finish(offset)
         target, transform = self._labels[offset]
         return image, target if transform is None else transform(target)
 
-    def target(self, offset: int, seed: Callable[[int], None]) -> Any:
+    def target(self, offset: int, seed: Callable[[int], None]) -> Sample:
         """Return the target of a row whose image is in native.stacked. Before a target_transform runs, it calls seed with the offset."""
         target, transform = self._labels[offset]
         if transform is None:
@@ -57,7 +57,7 @@ class ImageFolderReader:
     It inspects the reader's copy of the Dataset for each batch, so it follows all changes that PyTorch's worker would see.
     """
 
-    def __init__(self, dataset: Any, runner: NativeRunner) -> None:
+    def __init__(self, dataset: UserDataset, runner: NativeRunner) -> None:
         self._dataset = dataset
         self._runner = runner
         self._refusal = ""
@@ -71,11 +71,11 @@ class ImageFolderReader:
         else:
             self.array_reader.begin_iteration()
 
-    def read(self, rows: Sequence[Any], seed_of: Callable[[int], int]) -> FolderSamples:
+    def read(self, rows: Sequence[Index], seed_of: Callable[[int], int]) -> FolderSamples:
         """Read some rows. seed_of returns torch's seed for an offset in the batch."""
         plans: dict[int, Plan | None] = {}  # by the id of a transform
         jobs: list[SampleJob | None] = [None] * len(rows)
-        labels: list[tuple[Any, Any]] = [(None, None)] * len(rows)
+        labels: list[tuple[Sample, Transform]] = [(None, None)] * len(rows)
         for offset, row in enumerate(rows):
             found = folders.locate(self._dataset, row)
             if found is None:

@@ -6,7 +6,6 @@ The package comment explains the marks, and iterable_reader.py how a copy gets b
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
 
 from .._options.warning import warn
 from . import resume_checks
@@ -14,7 +13,7 @@ from .fetching import Fetcher
 from .iterable_reader import UNCHECKED, BeginTask, ReadTask, ResumeProblem, holds_state
 from .reader_spec import Result
 from .record import Mark, Progress, Record
-from .sampler_stack import SamplerStack
+from .sampler_stack import SamplerStack, TorchLoader
 
 _LONG_REPLAY = 100  # batches
 _WRONG_STATE = (
@@ -31,7 +30,7 @@ _UNKNOWN_START = (
 class IterableIteration:
     """Makes tasks until all copies have ended, and keeps the mark of each."""
 
-    def __init__(self, loader: Any, samplers: SamplerStack, record: Record) -> None:
+    def __init__(self, loader: TorchLoader, samplers: SamplerStack, record: Record) -> None:
         self.record = record
         rank = samplers.rank()
         key = f"{record.base_seed} {record.passes} {record.rank if rank is None else rank}"

@@ -24,6 +24,7 @@ from torch.utils.data._utils import fetch
 
 from .._deferred import Recorder
 from .._native import NativeRunner
+from .._native.hints import Collated
 from .._options.warning import warn
 from .._states import States, get_states, set_states
 from .._threads import owns_generators
@@ -57,7 +58,7 @@ class ResumeProblem(Enum):
 class ReadTask(NamedTuple):
     """The task of reading the next batch."""
 
-    rows: Any  # a list as long as the batch, or None for one sample
+    rows: list[None] | None  # a list as long as the batch, or None for one sample
     key: str  # of the seeds for albumentations
 
     def describe(self) -> str:
@@ -171,7 +172,7 @@ class IterableReader:
         self._newest = None
         self._fetcher = fetch._IterableDatasetFetcher(spec.dataset, spec.batched, self._recorder.collator(spec.collate_fn), spec.drop_last)
 
-    def _read(self, task: ReadTask) -> tuple[Any, Failure | None]:
+    def _read(self, task: ReadTask) -> tuple[Collated, Failure | None]:
         """Return the next batch, or the error in its place. Raise StopIteration at the end."""
         assert self._bookmark is not None
         first = None

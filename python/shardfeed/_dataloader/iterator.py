@@ -6,7 +6,7 @@ import os
 import weakref
 from hashlib import blake2b
 from time import perf_counter
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import torch
 from torch.utils.data import IterableDataset
@@ -15,10 +15,11 @@ from torch.utils.data.dataloader import _BaseDataLoaderIter
 from .._loading.position import OLD_ITERATOR
 from .._loading.stats import are_shown, show
 from .._native import describe
+from .._native.hints import Collated
 from .._options.warning import warn
 from .._workers import generators
 from . import resume_checks
-from .fetching import InLoopFetcher, Iteration, WorkerFetcher
+from .fetching import Fetcher, InLoopFetcher, Iteration, WorkerFetcher
 from .iterable_iteration import IterableIteration, can_restore_workers
 from .iterable_reader import IterableReader
 from .map_iteration import MapIteration
@@ -26,8 +27,11 @@ from .map_reader import MapReader, native_settings, sampled_rows
 from .position import Position, rank_and_world_size
 from .reader_spec import ReaderSpec
 from .record import Record
-from .sampler_stack import SamplerStack, Snapshot
+from .sampler_stack import SamplerStack, Snapshot, TorchLoader
 from .seed_warnings import LoaderSetup, root_of
+
+if TYPE_CHECKING:
+    from multiprocessing.process import BaseProcess
 
 
 class Iterator(_BaseDataLoaderIter):
@@ -43,16 +47,16 @@ class Iterator(_BaseDataLoaderIter):
             raise AssertionError("prefetch_factor must be greater than 0 for a DataLoader with workers")
         self._loader = weakref.ref(loader)  # with persistent workers, the loader holds its iterator
         self._position = position
-        self._fetcher: Any = None
+        self._fetcher: Fetcher | None = None  # None after close
         self._torch_seeds = _wants_torch_seeds()
         self._shows_stats = are_shown()
         position.lifetime.run(lambda: self._begin(loader))
 
-    def _reset(self, loader: Any, first_iter: bool = False) -> None:
+    def _reset(self, loader: TorchLoader, first_iter: bool = False) -> None:
         """Begin the next iteration of persistent workers."""
         self._position.lifetime.run(lambda: self._begin(loader))
 
-    def __next__(self) -> Any:
+    def __next__(self) -> Collated:
         length = self._IterableDataset_len_called
         if torch._C._autograd._profiler_enabled() or (length is not None and self._num_yielded >= length):
             return super().__next__()  # PyTorch's method profiles and warns, but it takes as long as a small batch
@@ -60,19 +64,21 @@ class Iterator(_BaseDataLoaderIter):
         self._num_yielded += 1
         return batch
 
-    def _next_data(self) -> Any:
+    def _next_data(self) -> Collated:
         return self._position.lifetime.run(self._next_batch)
 
-    def _next_batch(self) -> Any:
+    def _next_batch(self) -> Collated:
         asked, position = perf_counter(), self._position
         if self._given_at is None:
             self._take_loaded_state()
         else:
             position.times.work += asked - self._given_at
+        fetcher = self._fetcher
+        assert fetcher is not None
         record = self._iteration.record
         before = record.progress
         try:
-            result = self._fetcher.next()
+            result = fetcher.next()
             if result is None:
                 position.count(self, record, record.progress, at_end=True)
                 if not self._persistent_workers:
@@ -93,13 +99,13 @@ class Iterator(_BaseDataLoaderIter):
                 warn(generators.WARNING % result.unseeded)
             if result.first is not None:
                 position.comparer.add(result.first, record, self._setup, self, is_first=position.times.batches == record.given)
-            return self._fetcher.batch(result)
+            return fetcher.batch(result)
         finally:
             self._given_at = perf_counter()
             position.times.wait += self._given_at - asked
 
     @property
-    def _workers(self) -> list[Any]:
+    def _workers(self) -> list[BaseProcess]:
         """The processes, under the name that subclasses of DataLoader use."""
         return [] if self._fetcher is None else list(self._fetcher.processes)
 
@@ -113,7 +119,8 @@ class Iterator(_BaseDataLoaderIter):
 
     def _release(self) -> None:
         fetcher, self._fetcher = self._fetcher, None
-        fetcher.abort()
+        if fetcher is not None:
+            fetcher.abort()
 
     def _dataset_name(self) -> str:
         name = type(self._dataset).__name__
@@ -139,7 +146,7 @@ class Iterator(_BaseDataLoaderIter):
             raise RuntimeError(OLD_ITERATOR)
         self._position.loaded = None
 
-    def _begin(self, loader: Any) -> None:
+    def _begin(self, loader: TorchLoader) -> None:
         began, position, samplers = perf_counter(), self._position, SamplerStack.of(loader)
         self._loaded = position.loaded
         self._setup = LoaderSetup(loader, samplers)
@@ -154,22 +161,22 @@ class Iterator(_BaseDataLoaderIter):
         position.begin(self._iteration.record, self)
         position.times.wait += perf_counter() - began
 
-    def _begin_epoch(self, loader: Any, samplers: SamplerStack, passes: int) -> None:
+    def _begin_epoch(self, loader: TorchLoader, samplers: SamplerStack, passes: int) -> None:
         """Begin an iteration at its first batch. passes is the number of earlier ones that had the same workers."""
         position = self._position
         unrestored_generators = position.shuffling.begin()
         with position.shuffling.drawing(unrestored_generators):
             start = self._draw_as_torch(loader, samplers, passes)
         record = self._record(loader, samplers, passes, start)
-        self._start_fetcher(loader, record)
+        fetcher = self._start_fetcher(loader, record)
         if record.iterable:
             self._iteration = iterable = IterableIteration(loader, samplers, record)
-            iterable.begin(self._fetcher, position.current, self._loaded)
+            iterable.begin(fetcher, position.current, self._loaded)
         else:
             self._iteration = indexed = MapIteration(loader, samplers, position, record, unrestored_generators)
-            indexed.begin(self._fetcher, self._sampler_iter)
+            indexed.begin(fetcher, self._sampler_iter)
 
-    def _draw_as_torch(self, loader: Any, samplers: SamplerStack, passes: int) -> Snapshot:
+    def _draw_as_torch(self, loader: TorchLoader, samplers: SamplerStack, passes: int) -> Snapshot:
         """Call iter(sampler), draw the base seed, and with workers call iter(sampler) again.
 
         Return the snapshot from before the last iter(sampler). Persistent workers keep their base seed after the first iteration.
@@ -186,7 +193,7 @@ class Iterator(_BaseDataLoaderIter):
             self._shared_seed = shared_seed
         return start
 
-    def _begin_at(self, loader: Any, samplers: SamplerStack, saved: Record) -> None:
+    def _begin_at(self, loader: TorchLoader, samplers: SamplerStack, saved: Record) -> None:
         """Resume a saved iteration, or begin the next one if nothing is left of it."""
         resume_checks.check_kind(saved, isinstance(loader.dataset, IterableDataset))
         self._shutdown_workers()  # running workers have another base seed than the saved one
@@ -202,26 +209,26 @@ class Iterator(_BaseDataLoaderIter):
         persists = saved.persistent and record.persistent and (not saved.iterable or can_restore_workers(saved, record))
         self._begin_epoch(loader, samplers, saved.passes + 1 if persists else 0)
 
-    def _resume(self, loader: Any, samplers: SamplerStack, saved: Record, record: Record, may_be_empty: bool) -> bool:
+    def _resume(self, loader: TorchLoader, samplers: SamplerStack, saved: Record, record: Record, may_be_empty: bool) -> bool:
         """Resume a saved iteration. Report False if the next epoch must begin instead."""
         if saved.iterable:
             if resume_checks.has_moved_on(saved, samplers.epoch()):
                 return False
             resume_checks.check_iterable(saved, record, loader.dataset)
             samplers.set_epoch(saved.epoch)
-            self._start_fetcher(loader, record)
+            fetcher = self._start_fetcher(loader, record)
             self._iteration = iterable = IterableIteration(loader, samplers, record)
-            iterable.resume(self._fetcher, saved)
+            iterable.resume(fetcher, saved)
             return True
         indexed = MapIteration(loader, samplers, self._position, record, self._position.shuffling.unrestored_generators())
         if not indexed.resume(saved, may_be_empty):
             return False
-        self._start_fetcher(loader, record)
+        fetcher = self._start_fetcher(loader, record)
         self._iteration = indexed
-        self._fetcher.begin(indexed)
+        fetcher.begin(indexed)
         return True
 
-    def _record(self, loader: Any, samplers: SamplerStack, passes: int, start: Snapshot) -> Record:
+    def _record(self, loader: TorchLoader, samplers: SamplerStack, passes: int, start: Snapshot) -> Record:
         rank, world_size = rank_and_world_size()
         return Record(
             iterable=isinstance(loader.dataset, IterableDataset),
@@ -239,10 +246,10 @@ class Iterator(_BaseDataLoaderIter):
     def _has_workers(self) -> bool:
         return isinstance(self._fetcher, WorkerFetcher) and self._fetcher.close.alive
 
-    def _start_fetcher(self, loader: Any, record: Record) -> None:
+    def _start_fetcher(self, loader: TorchLoader, record: Record) -> Fetcher:
         """Start workers, or a reader in this process, unless persistent workers are running."""
-        if self._has_workers():
-            return
+        if self._fetcher is not None and self._has_workers():
+            return self._fetcher
         position, base_seed = self._position, record.base_seed
         has_our_seeds = not record.iterable and not self._torch_seeds
         if self._torch_seeds and not record.iterable and (record.given or record.passes):
@@ -264,11 +271,14 @@ class Iterator(_BaseDataLoaderIter):
             torch_seeds=self._torch_seeds,
             compares=has_our_seeds and self._loaded is None and not position.comparer.has_warned,
         )
+        fetcher: Fetcher
         if record.workers:
-            self._fetcher = WorkerFetcher(loader, spec, self._pin_memory)
+            fetcher = WorkerFetcher(loader, spec, self._pin_memory)
         else:
-            self._fetcher = InLoopFetcher(spec, self._pin_memory, position.thread_warning if has_our_seeds else None)
+            fetcher = InLoopFetcher(spec, self._pin_memory, position.thread_warning if has_our_seeds else None)
+        self._fetcher = fetcher
         position.lifetime.own(self, Iterator._release, Iterator._wake)
+        return fetcher
 
 
 def _wants_torch_seeds() -> bool:

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import itertools
 from collections import deque
-from collections.abc import Iterator
-from typing import Any
+from collections.abc import Iterable, Iterator
 
 from torch.utils.data import DataLoader, Subset
 
+from .._native.hints import Index
 from .._states import get_states, set_states
 from .._threads import owns_generators, settable_torch_generator
 from .._workers.copying import copy_row
@@ -23,7 +23,7 @@ from .map_reader import BatchTask
 from .position import Position, count_repeat
 from .reader_spec import Result
 from .record import Progress, Record
-from .sampler_stack import SamplerStack
+from .sampler_stack import SamplerStack, TorchLoader
 
 _END = object()
 
@@ -31,18 +31,18 @@ _END = object()
 class MapIteration:
     """Makes a task of each batch that the sampler yields. The sampler draws from saved copies of unrestored_generators."""
 
-    def __init__(self, loader: Any, samplers: SamplerStack, position: Position, record: Record, unrestored_generators: list[str]) -> None:
+    def __init__(self, loader: TorchLoader, samplers: SamplerStack, position: Position, record: Record, unrestored_generators: list[str]) -> None:
         self.record = record
         self._samplers, self._position, self._unrestored_generators = samplers, position, unrestored_generators
         self._shard = _shard(loader, samplers, record.rank)
-        self._indices: Iterator[Any] = iter(())
+        self._indices: Iterator[Index] = iter(())
         self._pending: deque[BatchTask] = deque()  # tasks that a replay has drawn, and the loop hasn't got yet
         self._epoch: int | None = None  # of the sampler at the last batch
         record.progress = Progress(given=samplers.skip)
         # A subclass with a length of its own may make many epochs of one endless sampler.
         self._per_epoch = None if type(loader).__len__ is DataLoader.__len__ else samplers.length(record.start, loader)
 
-    def begin(self, fetcher: Fetcher, indices: Iterator[Any]) -> None:
+    def begin(self, fetcher: Fetcher, indices: Iterator[Index]) -> None:
         """Start at the first batch. indices is the iterator of the loader's sampler."""
         self._indices = _lazily(self._samplers.outer) if self._samplers.skip else indices
         fetcher.begin(self)
@@ -178,7 +178,7 @@ class MapIteration:
                 return task
         return None
 
-    def _next_indices(self) -> Any:
+    def _next_indices(self) -> Index:
         epoch = self._samplers.epoch()
         if epoch is not None and epoch != self._epoch:
             self.record.epochs[self.record.drawn] = self._epoch = epoch
@@ -188,7 +188,7 @@ class MapIteration:
             self.record.drew = self._samplers.snapshot().has_drawn_since(self.record.first)
         return indices
 
-    def _task(self, indices: Any) -> BatchTask:
+    def _task(self, indices: Index) -> BatchTask:
         record = self.record
         if record.key is None:
             record.key = self._new_key(indices)
@@ -199,24 +199,24 @@ class MapIteration:
         record.checksum = extend(record.checksum, task.checksum)
         return task
 
-    def _new_key(self, first_indices: Any) -> tuple[int, int, int]:
+    def _new_key(self, first_indices: Index) -> tuple[int, int, int]:
         """Return ROOT, EPOCH and REPEAT of the seeds. If the sampler has set_epoch, they don't depend on earlier epochs."""
         if self._samplers.epoch_sampler is None:
             return self.record.base_seed, self.record.passes, 0
         epoch = self._epoch_for_seeds(first_indices)
         return self._position.root(self._samplers), epoch, count_repeat(self._samplers, epoch)
 
-    def _epoch_for_seeds(self, first_indices: Any) -> int:
+    def _epoch_for_seeds(self, first_indices: Index) -> int:
         """Return the sampler's epoch. If it has no attribute for that, return the checksum of its first batch."""
         return fingerprint(first_indices) if self.record.epoch is None else self.record.epoch
 
 
-def _lazily(sampler: Any) -> Iterator[Any]:
+def _lazily(sampler: Iterable[Index]) -> Iterator[Index]:
     """Iterate as Accelerate's SkipBatchSampler does, which calls iter only for the first batch."""
     yield from sampler
 
 
-def _shard(loader: Any, samplers: SamplerStack, global_rank: int) -> str:
+def _shard(loader: TorchLoader, samplers: SamplerStack, global_rank: int) -> str:
     """Return SHARD of the seeds, which names this rank's data. Ranks with the same data get the same seeds, as tensor parallelism needs."""
     rank = samplers.rank()
     if rank is None:  # programs use worker_init_fn to give their ranks other seeds

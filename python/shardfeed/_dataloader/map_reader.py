@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from numbers import Integral
 from time import perf_counter
 from typing import Any, NamedTuple
@@ -22,6 +22,7 @@ from .._feed.launch import check_before_forks
 from .._loading.allowed import known_rows
 from .._loading.ranks import local_ranks, ranks_on_my_cores
 from .._native import NativeRunner, Report, Settings, Tally, stock
+from .._native.hints import Collated, Index, Sample, UserDataset
 from .._threads import owns_generators
 from .._workers.context import CURRENT_ROW, MUST_EXIT, NO_ROW, WorkerContext
 from .._workers.errors import Failure
@@ -31,6 +32,7 @@ from . import augmenters
 from .image_arrays import ImageArrayReader
 from .image_folder import FolderSamples, ImageFolderReader, has_image_folder, uses_array_reader
 from .reader_spec import ReaderSpec, Result, stacking
+from .sampler_stack import TorchLoader
 from .seed_warnings import FirstBatchFinder
 from .tensor_dataset import gather
 
@@ -41,7 +43,7 @@ class BatchTask(NamedTuple):
     """The task of making one batch."""
 
     number: int  # in the iteration
-    indices: Any  # as the sampler has yielded them
+    indices: Index  # as the sampler has yielded them
     checksum: int  # of the indices
     key: str  # ROOT EPOCH REPEAT SHARD BATCH of the seeds
 
@@ -136,7 +138,7 @@ class MapReader:
         """Return the number of samples, for the statistics. A batch sampler may yield anything."""
         return len(task.indices) if self._spec.batched and type(task.indices) in (list, tuple, range) else 1
 
-    def _read(self, task: BatchTask) -> Any:
+    def _read(self, task: BatchTask) -> Collated:
         if self._images is not None:
             if self._images.array_reader is not None:
                 if (batch := self._read_arrays(task, self._images.array_reader)) is not None:
@@ -146,12 +148,12 @@ class MapReader:
                 return self._collate(folder_samples.sample(0)) if folder_samples.native.has(0) else self._fetcher.fetch(task.indices)
         return self._read_by_row(task) if self._by_row else self._fetcher.fetch(task.indices)
 
-    def _read_arrays(self, task: BatchTask, reader: ImageArrayReader) -> tuple[Any] | None:
+    def _read_arrays(self, task: BatchTask, reader: ImageArrayReader) -> tuple[Collated] | None:
         """Return the batch in a tuple, since it may be any value. Return None if it must be read as usual."""
         batched = self._spec.batched
         rows = task.indices if batched else [task.indices]
 
-        def item(offset: int) -> Any:
+        def item(offset: int) -> Sample:
             return self._item(rows[offset]) if batched else self._spec.dataset[rows[offset]]
 
         samples = reader.read(rows, self._stacks, lambda offset: self._begin_sample(task, offset, rows[offset]), item)
@@ -162,14 +164,14 @@ class MapReader:
             return ([samples.stacked, self._collate(tuple(samples.values))],)
         return (self._collate(samples.values if batched else samples.values[0]),)
 
-    def _read_folder(self, rows: list[Any], seed_of: Callable[[int], int]) -> FolderSamples:
+    def _read_folder(self, rows: list[Index], seed_of: Callable[[int], int]) -> FolderSamples:
         assert self._images is not None
         folder_samples = self._images.read(rows, seed_of)
         if self._finder is not None and rows and folder_samples.native.has(0) and folder_samples.native.drawn(0):
             self._finder.add_torch()
         return folder_samples
 
-    def _read_by_row(self, task: BatchTask) -> Any:
+    def _read_by_row(self, task: BatchTask) -> Collated:
         rows = list(task.indices)
         folder_samples = None
         if self._images is not None and self._seeds_samples:
@@ -187,7 +189,7 @@ class MapReader:
         self._end_samples(task)
         return self._collate(samples)
 
-    def _collate_stacked(self, task: BatchTask, rows: list[Any], folder_samples: FolderSamples) -> Any:
+    def _collate_stacked(self, task: BatchTask, rows: list[Index], folder_samples: FolderSamples) -> Collated:
         """Return default_collate's batch, with the images that Go has stacked. Python reads the rows that Go has left out."""
         native = folder_samples.native
         targets = {}  # of Go's samples, by their offsets in the batch
@@ -210,12 +212,12 @@ class MapReader:
         # The collator converts the samples that don't fit, or raises its error.
         return self._collate([(native.stacked[k], targets[k]) if k in targets else from_python[k] for k in offsets])
 
-    def _item(self, row: Any) -> Any:
+    def _item(self, row: Index) -> Sample:
         dataset = self._spec.dataset
         together = getattr(dataset, "__getitems__", None)  # a Subset has it, and PyTorch then doesn't call __getitem__
         return together([row])[0] if together else dataset[row]
 
-    def _begin_sample(self, task: BatchTask, offset: int, row: Any) -> None:
+    def _begin_sample(self, task: BatchTask, offset: int, row: Index) -> None:
         status = self._context.status
         if status[MUST_EXIT]:
             raise SystemExit
@@ -246,14 +248,15 @@ def may_draw(spec: ReaderSpec) -> bool:
     return not (spec.collate_fn is default_collate and _is_tensor_dataset(spec.dataset))
 
 
-def sampled_rows(loader: Any) -> bytes:
+def sampled_rows(loader: TorchLoader) -> bytes:
     """Return the set of rows that the sampler may yield, for ReaderSpec.sampled."""
-    if not replaces_rows(loader.dataset):
+    dataset: UserDataset = loader.dataset
+    if not replaces_rows(dataset):
         return ALL
-    return known_rows(loader._index_sampler, len(loader.dataset)) or ALL
+    return known_rows(loader._index_sampler, len(dataset)) or ALL
 
 
-def native_settings(loader: Any, tally: Tally) -> Settings:
+def native_settings(loader: TorchLoader, tally: Tally) -> Settings:
     """Return the settings for the readers."""
     if _is_tensor_dataset(loader.dataset):
         return tally.settings(1, 1)
@@ -271,27 +274,27 @@ def _text_of_batch(task: BatchTask) -> bytes:
     return f"{task.key} batch {task.checksum}".encode()
 
 
-def _text_of_sample(task: BatchTask, offset: int, row: Any) -> bytes:
+def _text_of_sample(task: BatchTask, offset: int, row: Index) -> bytes:
     number = row if type(row) is int else int(row) if isinstance(row, (Integral, torch.Tensor)) else -1
     return f"{task.key} {offset} {number}".encode()
 
 
-def _stack(values: Any, collate_fn_map: Any = None) -> Any:
+def _stack(values: Sequence[Sample], collate_fn_map: object = None) -> Collated:
     return numpy.stack(values) if isinstance(values[0], numpy.ndarray) else collate.collate_tensor_fn(values)
 
 
-def _reads_by_row(dataset: Any) -> bool:
+def _reads_by_row(dataset: UserDataset) -> bool:
     """Report whether PyTorch would read the rows of a batch one by one."""
     if getattr(type(dataset), "__getitems__", None) is getattr(Subset, "__getitems__", ()):
         return _reads_by_row(dataset.dataset)
     return not getattr(dataset, "__getitems__", None)
 
 
-def _is_tensor_dataset(dataset: Any) -> bool:
+def _is_tensor_dataset(dataset: UserDataset) -> bool:
     return _is_tensor_dataset(dataset.dataset) if type(dataset) is Subset else type(dataset) is TensorDataset
 
 
-def _is_default(collate_fn: Any) -> bool:
+def _is_default(collate_fn: object) -> bool:
     """Report whether a collator is default_collate with PyTorch's functions for tensors, arrays and ints, so that torch_collator can replace it."""
     if torch.empty(()).device.type != "cpu":
         return False

@@ -6,13 +6,14 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import torch
 from torch.utils.data.dataloader import _get_distributed_settings
 
 from .._loading.lifetime import Lifetime
 from .._loading.stats import Times
+from .._native.hints import Sample
 from .._options.warning import warn
 from .._workers.seeds import ThreadWarning
 from .dataset_state import DatasetState
@@ -22,6 +23,9 @@ from .record import Progress, Record, from_state, to_state
 from .sampler_stack import SamplerStack, Snapshot
 from .seed_warnings import SeedComparer
 from .shuffling import Shuffling
+
+if TYPE_CHECKING:
+    from .loader import DataLoader
 
 _MOST_BACK = 16  # calls of next that state_dict(back=...) can always undo
 
@@ -52,9 +56,9 @@ class Position:
     def __init__(self) -> None:
         self.loaded: Record | None = None  # from load_state_dict, until the loop gets its first batch
         self.current: Record | None = None  # of the iteration that began, or gave a batch, last
-        self.iterator: Callable[[], Any] = lambda: None  # a weak reference to the iterator of that iteration
+        self.iterator: Callable[[], object] = lambda: None  # a weak reference to the iterator of that iteration
         self.ahead = 0  # calls of next that a framework has made before the loop needs their batches
-        self.rebuilt: Any = None  # the copy of the loader that Lightning runs, which has the state
+        self.rebuilt: DataLoader[Sample] | None = None  # the copy of the loader that Lightning runs, which has the state
         self.times = Times()
         self.lifetime = Lifetime("DataLoader")
         self.has_warned = False  # of a generator that we don't seed
@@ -63,12 +67,12 @@ class Position:
         self.shuffling = Shuffling()
         self._before: deque[tuple[Record, Progress]] = deque()  # the progress before each of the last calls of next
         self._at_end = False  # whether the last of them has ended an iteration
-        self._outer: tuple[Callable[[], Any], Record, int] | None = None  # the previous iteration, for _forget_peek
+        self._outer: tuple[Callable[[], object], Record, int] | None = None  # the previous iteration, for _forget_peek
         self._resumed: tuple[Record, int] | None = None  # an iteration that resumed in mid-epoch, and at which batch
         self._roots: dict[int, int] = {}  # maps this process's seed to that of the run that it resumes
         self._first_states: dict[int, int] = {}  # fingerprints of the samplers' generators when first seen, by their numbers
 
-    def begin(self, record: Record, iterator: Any) -> None:
+    def begin(self, record: Record, iterator: object) -> None:
         """Note a new iteration."""
         if self._at_end:  # a loop that reads ahead into this iteration hasn't counted that call
             self._before.pop()
@@ -79,7 +83,7 @@ class Position:
         self.ahead = 0
         self._before = deque(self._before, _MOST_BACK + 2 * record.world_size)  # Accelerate may read two batches ahead for each rank
 
-    def leave(self, samplers: SamplerStack, iterator: Any) -> None:
+    def leave(self, samplers: SamplerStack, iterator: object) -> None:
         """Save the generators in the current record, before an iterator begins the next iteration.
 
         Warn if the current one was only a next(iter(loader)) that has used up a loaded state.
@@ -102,7 +106,7 @@ class Position:
             self._resumed = record, record.given
         self.loaded = None
 
-    def count(self, iterator: Any, record: Record, before: Progress, at_end: bool = False) -> None:
+    def count(self, iterator: object, record: Record, before: Progress, at_end: bool = False) -> None:
         """Note a call of next. before is the progress that it started from, and at_end says that it has found no batch."""
         if not (at_end and self._at_end):
             self._before.append((record, before))

@@ -16,17 +16,20 @@ from .._batches.memory import is_dense
 from .._data.bad_rows import ALL
 from .._deferred import is_pending
 from .._native import Report, Settings
+from .._native.hints import Collated, Collator, UserDataset, WorkerInit
 from .._workers.context import WorkerContext, prepare_worker
 from .._workers.errors import Failure
 from .._workers.generators import GeneratorWatch
 from .record import Mark
 from .seed_warnings import FirstBatch
 
+Task = Any  # a BatchTask for a map-style Dataset, and a BeginTask or ReadTask for an IterableDataset
+
 
 class Result(NamedTuple):
     """A reader's answer to a task."""
 
-    batch: Any = None
+    batch: Collated = None
     failure: Failure | None = None  # in place of the batch
     seconds: float = 0
     unseeded: str = ""  # GeneratorWatch.unseeded
@@ -38,7 +41,7 @@ class Result(NamedTuple):
 class Reader(Protocol):
     """Does the tasks of a worker, or of the loop."""
 
-    def __call__(self, task: Any) -> Result:
+    def __call__(self, task: Task) -> Result:
         """Do a task."""
 
     def close(self) -> None:
@@ -50,11 +53,11 @@ class ReaderSpec:
     """The user's code and the settings from which each worker makes its reader. It is pickled for workers that aren't forked."""
 
     reader: Callable[[ReaderSpec, WorkerContext, GeneratorWatch | None], Reader]
-    dataset: Any
-    collate_fn: Callable[[Any], Any]
+    dataset: UserDataset
+    collate_fn: Collator
     batched: bool
     drop_last: bool
-    init: Callable[[int], Any] | None
+    init: WorkerInit | None
     base_seed: int
     shared_seed: int | None
     rank: int
@@ -65,7 +68,7 @@ class ReaderSpec:
     torch_seeds: bool = False  # whether to seed only as PyTorch does
     compares: bool = False  # whether to describe the first batch that draws, for seed_warnings
 
-    def start(self, context: WorkerContext) -> Callable[[Any], Result]:
+    def start(self, context: WorkerContext) -> Reader:
         """Prepare a worker as PyTorch does, and return its reader."""
         seed = self.base_seed + context.number
         random.seed(seed)
@@ -96,7 +99,7 @@ class ReaderSpec:
             self.init(number)
 
 
-def stacking(context: WorkerContext) -> Callable[..., Any]:
+def stacking(context: WorkerContext) -> Callable[..., Collated]:
     """Return default_collate's function for tensors in a worker. It stacks them in shared memory.
 
     Tensors that aren't dense, or that differ in dtype, go to torch's own function, which converts them or raises its error.

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
-
+from .._native.hints import UserDataset
 from .._options.warning import warn
 from .dataset_state import DatasetState
 from .record import Record
@@ -82,7 +81,7 @@ def of_indexed(saved: Record, replayed: Record, with_other_generators: bool) -> 
     )
 
 
-def check_iterable(saved: Record, record: Record, dataset: Any) -> None:
+def check_iterable(saved: Record, record: Record, dataset: UserDataset) -> None:
     """Raise ValueError if a state doesn't fit the ranks and workers that read an IterableDataset now."""
     if saved.world_size != record.world_size:
         raise ValueError(_other_world(saved, record))
@@ -109,7 +108,7 @@ def of_marks(saved: Record, replayed: Record) -> str:
     return ""
 
 
-def _carries_state(dataset: Any) -> bool:
+def _carries_state(dataset: UserDataset) -> bool:
     """Report whether only its own state tells an IterableDataset which epoch it is in."""
     return DatasetState(dataset).is_usable and SamplerStack(dataset).epoch_sampler is None
 

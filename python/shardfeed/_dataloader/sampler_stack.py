@@ -4,26 +4,30 @@ from __future__ import annotations
 
 import random
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sized
 from contextlib import contextmanager, suppress
 from numbers import Integral
 from typing import Any, NamedTuple
 
 import numpy
 import torch
-from torch.utils.data import IterableDataset, Sampler
+from torch.utils.data import DataLoader, IterableDataset, Sampler
 
 from .._loading.sampler import nested_samplers
+from .._native.hints import RandomGenerator, Sample, UserDataset
 from .._states import States, get_states, set_states, set_torch_state, torch_state, without_arrays
 from .._threads import settable_torch_generator
 from .._workers.generators import is_own
+
+TorchLoader = DataLoader[Sample]  # PyTorch's class or ours
+_GeneratorState = Any  # as the generator's own methods give and take it
 
 
 class Snapshot(NamedTuple):
     """The generators and the epoch at one moment. A replay restores them. The names of the class and its fields are stored."""
 
     states: States  # of the global generators
-    own: list[tuple[str, Any]]  # the kind and state of each of SamplerStack.generators
+    own: list[tuple[str, _GeneratorState]]  # the kind and state of each of SamplerStack.generators
     epoch: int | None
 
     def has_drawn_since(self, earlier: Snapshot) -> bool:
@@ -38,7 +42,7 @@ class SamplerStack:
     generator and dataset are the loader's.
     """
 
-    def __init__(self, outer: Any, generator: Any = None, dataset: Any = None) -> None:
+    def __init__(self, outer: Any, generator: torch.Generator | None = None, dataset: UserDataset = None) -> None:
         self.dataset = dataset
         self.skip = 0  # the number of batches that Accelerate's SkipBatchSampler leaves out
         while type(outer) is getattr(sys.modules.get("accelerate.data_loader"), "SkipBatchSampler", None):
@@ -53,7 +57,7 @@ class SamplerStack:
         self._shows_epoch = _integer(self.epoch_sampler, "epoch") is not None
 
     @staticmethod
-    def of(loader: Any) -> SamplerStack:
+    def of(loader: TorchLoader) -> SamplerStack:
         """Return the stack of a DataLoader."""
         return SamplerStack(loader.dataset if isinstance(loader.dataset, IterableDataset) else loader._index_sampler, loader.generator, loader.dataset)
 
@@ -66,7 +70,7 @@ class SamplerStack:
         if self._shows_epoch and epoch not in (None, self.epoch()):
             self.epoch_sampler.set_epoch(epoch)
 
-    def length(self, start: Snapshot, sized: Any = None) -> int | None:
+    def length(self, start: Snapshot, sized: Sized | None = None) -> int | None:
         """Return the length of the sampler, or of sized, or None if it has none.
 
         Some samplers shuffle to find their length, so this runs with the generators of start, and undoes its draws.
@@ -85,16 +89,16 @@ class SamplerStack:
         """Report whether Accelerate shards the batches. It then gives the samplers of all ranks the generator of rank 0."""
         return any(_integer(member, "process_index") is not None for member in self._members)
 
-    def generators(self) -> list[Any]:
+    def generators(self) -> list[RandomGenerator]:
         """Return the generators of the loader and of the members, each once."""
         held = [self.generator, *(value for member in self._members for value in _attributes(member).values())]
         return list({id(value): value for value in held if is_own(value)}.values())
 
-    def own_states(self) -> list[tuple[str, Any]]:
+    def own_states(self) -> list[tuple[str, _GeneratorState]]:
         """Return the kind and state of each generator."""
         return [(_kind(generator), _get_state(generator)) for generator in self.generators()]
 
-    def set_own_states(self, states: list[tuple[str, Any]]) -> None:
+    def set_own_states(self, states: list[tuple[str, _GeneratorState]]) -> None:
         """Set the generators, as far as they exist and have the saved kinds. Some samplers make theirs only when they start."""
         for generator, (kind, state) in zip(self.generators(), states):
             if _kind(generator) == kind:
@@ -129,26 +133,26 @@ def _wrapped_samplers(member: object) -> list[object]:
     return inner
 
 
-def _attributes(value: Any) -> dict[str, Any]:
+def _attributes(value: object) -> dict[str, Any]:
     return getattr(value, "__dict__", {})
 
 
-def _attribute(member: Any, name: str) -> Any:
+def _attribute(member: object, name: str) -> object:
     with suppress(Exception):  # a __getattr__ of the user's may raise anything
         return getattr(member, name)
     return None
 
 
-def _integer(member: Any, name: str) -> int | None:
+def _integer(member: object, name: str) -> int | None:
     value = _attribute(member, name)
     return int(value) if isinstance(value, Integral) else None
 
 
-def _kind(generator: Any) -> str:
+def _kind(generator: RandomGenerator) -> str:
     return type(getattr(generator, "bit_generator", generator)).__name__
 
 
-def _get_state(generator: Any) -> Any:
+def _get_state(generator: RandomGenerator) -> _GeneratorState:
     if isinstance(generator, torch.Generator):
         return torch_state(generator)
     if isinstance(generator, random.Random):
@@ -158,7 +162,7 @@ def _get_state(generator: Any) -> Any:
     return without_arrays(generator.get_state(legacy=False))
 
 
-def _set_state(generator: Any, state: Any) -> None:
+def _set_state(generator: RandomGenerator, state: _GeneratorState) -> None:
     if isinstance(generator, torch.Generator):
         set_torch_state(generator, state)
     elif isinstance(generator, random.Random):

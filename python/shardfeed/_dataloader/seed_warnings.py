@@ -17,20 +17,24 @@ import os
 import weakref
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import torch
 from torch.utils import dlpack
 
 from .._batches.containers import leaves
 from .._data.holdout import innermost
+from .._native.hints import Collated, UserDataset
 from .._options.warning import warn
 from .._states import States, checksums, get_states
 from .._workers.generators import drawn_from
 from . import augmenters
 from .fingerprint import fingerprint, of_dataset
 from .record import Record
-from .sampler_stack import SamplerStack
+from .sampler_stack import SamplerStack, TorchLoader
+
+if TYPE_CHECKING:
+    from .iterator import Iterator
 
 _MOST_SEEN = 16  # to remember
 _MOST_BATCHES = 8  # in which a reader looks for draws
@@ -89,7 +93,7 @@ class FirstBatchFinder:
         """Count a draw for torch's generator, though it hasn't moved: Go or albumentations has drawn in its place."""
         self._names.add("torch")
 
-    def end_batch(self, rows: int, seed: bytes, batch: Any) -> FirstBatch | None:
+    def end_batch(self, rows: int, seed: bytes, batch: Collated) -> FirstBatch | None:
         """Describe a batch if it has drawn."""
         self.look()
         self._batches += 1
@@ -103,17 +107,17 @@ class FirstBatchFinder:
         return FirstBatch(rows, seed.decode(), {name: origins[name] for name in self._names}, content)
 
 
-def _is_leaf(value: Any) -> bool:
+def _is_leaf(value: object) -> bool:
     """Stop at the program's own containers, which may be long or lazy."""
     return type(value) not in (list, tuple, dict)
 
 
-def _alias(value: Any) -> Any:
+def _alias(value: object) -> object:
     """Return another tensor with the same memory. A checksum calls numpy() on it, which would stop the loop from resizing the original."""
     return dlpack.from_dlpack(dlpack.to_dlpack(value.detach())) if torch.is_tensor(value) else value  # type: ignore[attr-defined]
 
 
-def root_of(dataset: Any) -> str | None:
+def root_of(dataset: UserDataset) -> str | None:
     """Return the folder of a Dataset, if it names one as those of torchvision do."""
     root = inspect.getattr_static(dataset, "root", None)
     return os.fspath(root) if isinstance(root, (str, os.PathLike)) else None
@@ -122,7 +126,7 @@ def root_of(dataset: Any) -> str | None:
 class LoaderSetup:
     """What tells whether two loaders were made by the same part of a program. It keeps no Dataset alive."""
 
-    def __init__(self, loader: Any, samplers: SamplerStack) -> None:
+    def __init__(self, loader: TorchLoader, samplers: SamplerStack) -> None:
         self.is_sharded = samplers.rank() is not None
         init = getattr(loader.worker_init_fn, "func", loader.worker_init_fn)  # of a partial
         self._init = getattr(init, "__code__", None)
@@ -130,7 +134,7 @@ class LoaderSetup:
         root = root_of(dataset)
         split = [inspect.getattr_static(dataset, name, None) for name in ("split", "train")]  # as torchvision's have
         self._files = None if root is None else (root, str(split))
-        self._dataset: Callable[[], Any] = lambda: None
+        self._dataset: Callable[[], object] = lambda: None
         with suppress(TypeError):  # a list has no weak references
             self._dataset = weakref.ref(dataset)
 
@@ -143,7 +147,7 @@ class LoaderSetup:
 class _SeenIteration:
     """What is remembered of an iteration, to compare later ones with it."""
 
-    def __init__(self, batch: FirstBatch, record: Record, setup: LoaderSetup, iterator: Any, comparer: SeedComparer, is_first: bool) -> None:
+    def __init__(self, batch: FirstBatch, record: Record, setup: LoaderSetup, iterator: Iterator, comparer: SeedComparer, is_first: bool) -> None:
         self.batch = batch
         self.is_first = is_first  # of its loader
         self.in_loop = not record.workers
@@ -176,7 +180,7 @@ class SeedComparer:
     def __init__(self) -> None:
         self.has_warned = False
 
-    def add(self, batch: FirstBatch, record: Record, setup: LoaderSetup, iterator: Any, is_first: bool) -> None:
+    def add(self, batch: FirstBatch, record: Record, setup: LoaderSetup, iterator: Iterator, is_first: bool) -> None:
         """Take the first batch of an iteration. is_first says that the loader has had no other iteration."""
         this = _SeenIteration(batch, record, setup, iterator, self, is_first)
         warning = _difference_from_earlier(this)

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import numpy
 import torch
 from torch.utils.data import Subset, TensorDataset
 
 from .._batches.memory import is_dense
 from .._native import originals
+from .._native.hints import Array, Index, UserDataset
 from .._workers.context import WorkerContext
 from .._workers.shared_memory import LARGE
 from .fingerprint import as_int64
@@ -18,7 +17,7 @@ _INTEGERS = frozenset({int, numpy.int32, numpy.int64})
 _OF_NUMPY = frozenset({torch.uint8, torch.int16, torch.int32, torch.int64, torch.float16, torch.float32, torch.float64})
 
 
-def gather(dataset: Any, indices: Any, context: WorkerContext) -> list[torch.Tensor] | None:
+def gather(dataset: UserDataset, indices: Index, context: WorkerContext) -> list[torch.Tensor] | None:
     """Return the batch that default_collate would make of some rows, or None if they must be read one by one.
 
     That is also the result for a row that doesn't exist, so that the error is the Dataset's own.
@@ -35,14 +34,14 @@ def gather(dataset: Any, indices: Any, context: WorkerContext) -> list[torch.Ten
         return None
 
 
-def _is_stock(dataset: Any, kind: type, method: str) -> bool:
+def _is_stock(dataset: UserDataset, kind: type, method: str) -> bool:
     """Report whether a Dataset has exactly this class, and PyTorch's own method."""
     if type(dataset) is not kind or method in vars(dataset):
         return False
     return originals.is_original(getattr(kind, method), kind.__module__, kind.__name__, method)
 
 
-def as_rows(indices: Any) -> Any:
+def as_rows(indices: Index) -> Array | None:
     """Return an array of int64, or None unless there are indices and each selects one row."""
     if type(indices) in (list, tuple, range):
         packed = as_int64(indices) if indices and _INTEGERS.issuperset(map(type, indices)) else None
@@ -54,7 +53,7 @@ def as_rows(indices: Any) -> Any:
     return None
 
 
-def rows_in(subset: Any, rows: Any) -> Any:
+def rows_in(subset: Index, rows: Array) -> Array | None:
     """Map rows of a Subset to rows of its Dataset. subset is its indices. The result is as for as_rows."""
     try:
         if type(subset) in (numpy.ndarray, torch.Tensor):
@@ -66,7 +65,7 @@ def rows_in(subset: Any, rows: Any) -> Any:
     return None
 
 
-def _select(tensor: Any, rows: Any, context: WorkerContext) -> torch.Tensor:
+def _select(tensor: object, rows: Array, context: WorkerContext) -> torch.Tensor:
     """Return some rows of a tensor. Raise TypeError unless that certainly equals a stack of the single rows, also in class and layout."""
     if type(tensor) is not torch.Tensor:
         raise TypeError("a subclass may index in its own way")

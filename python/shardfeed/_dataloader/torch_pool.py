@@ -5,25 +5,29 @@ from __future__ import annotations
 import itertools
 from collections import deque
 from collections.abc import Callable, Collection, Iterable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import torch
 from torch.utils.data import dataloader, get_worker_info
 
 from .._workers.context import WorkerContext
 from .._workers.errors import Failure
-from .reader_spec import ReaderSpec, Result
+from .reader_spec import ReaderSpec, Result, Task
+from .sampler_stack import TorchLoader
+
+if TYPE_CHECKING:
+    from multiprocessing.process import BaseProcess
 
 
 class TorchPool:
     """Stands in for Pool. PyTorch's iterator deals tasks to its workers in turn, so submit adds empty tasks to reach the right one."""
 
-    def __init__(self, loader: Any, spec: ReaderSpec) -> None:
+    def __init__(self, loader: TorchLoader, spec: ReaderSpec, prefetch_factor: int) -> None:
         self._count = loader.num_workers
         self._tasks = _TaskSampler()
         self._tickets = itertools.count()
         self._pending = 0
-        self._results: dict[int, Any] = {}
+        self._results: dict[int, Result] = {}
         inner: Any = dataloader.DataLoader(
             _TaskDataset(spec),
             batch_size=None,
@@ -33,14 +37,14 @@ class TorchPool:
             timeout=loader.timeout,
             multiprocessing_context=loader.multiprocessing_context,
             generator=torch.Generator(),  # or it would draw from the loop's
-            prefetch_factor=(loader.prefetch_factor + 2) * loader.num_workers,  # room for the empty tasks
+            prefetch_factor=(prefetch_factor + 2) * loader.num_workers,  # room for the empty tasks
         )
         self._iterator = dataloader._MultiProcessingDataLoaderIter(inner)
 
-    def processes(self) -> list[Any]:
+    def processes(self) -> list[BaseProcess]:
         return list(self._iterator._workers)
 
-    def submit(self, task: Any, number: int) -> int:
+    def submit(self, task: Task, number: int) -> int:
         while True:
             ticket = next(self._tickets)
             is_turn = ticket % self._count == number
@@ -85,12 +89,12 @@ class _TaskSampler:
     """A sampler that yields the submitted tasks. It can yield more after it has raised StopIteration."""
 
     def __init__(self) -> None:
-        self.waiting: deque[tuple[int, Any]] = deque()
+        self.waiting: deque[tuple[int, Task]] = deque()
 
     def __iter__(self) -> _TaskSampler:
         return self
 
-    def __next__(self) -> tuple[int, Any]:
+    def __next__(self) -> tuple[int, Task]:
         if not self.waiting:
             raise StopIteration
         return self.waiting.popleft()
@@ -101,15 +105,15 @@ class _TaskDataset(torch.utils.data.Dataset[Any]):
 
     def __init__(self, spec: ReaderSpec) -> None:
         self._spec = spec
-        self._do: Callable[[Any], Result] | None = None
+        self._do: Callable[[Task], Result] | None = None
 
-    def __getitem__(self, numbered: tuple[int, Any]) -> tuple[int, Result | None]:
+    def __getitem__(self, numbered: tuple[int, Task]) -> tuple[int, Result | None]:
         ticket, task = numbered
         if self._do is None:
             self._do = self._start()
         return ticket, None if task is None else self._do(task)
 
-    def _start(self) -> Callable[[Any], Result]:
+    def _start(self) -> Callable[[Task], Result]:
         info = get_worker_info()
         assert info is not None
         try:
@@ -119,5 +123,5 @@ class _TaskDataset(torch.utils.data.Dataset[Any]):
             return lambda task: failed
 
 
-def _unchanged(answer: Any) -> Any:
+def _unchanged(answer: object) -> object:
     return answer

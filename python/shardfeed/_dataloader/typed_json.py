@@ -17,7 +17,7 @@ _COLLECTIONS = {kind.__name__: kind for kind in (tuple, set, frozenset)}
 _MAPPINGS = {kind.__name__: kind for kind in (dict, OrderedDict)}
 
 
-def dumps(value: Any, classes: Sequence[type] = ()) -> str:
+def dumps(value: object, classes: Sequence[type] = ()) -> str:
     """Return JSON. classes are the named tuples and dataclasses that may occur. Other objects raise TypeError."""
     return json.dumps(_encode(value, classes), separators=(",", ":"))
 

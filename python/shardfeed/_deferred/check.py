@@ -5,17 +5,21 @@ from __future__ import annotations
 import io
 import sys
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy
 
+from .._native.hints import Sample
 from .._native.interception import recording_into
 from .._native.runner import NativeRunner
 from . import handlers
 from .recording import Recording
 from .specs import ENHANCERS, pillow
 
-Probe = Callable[[Any], Any]
+if TYPE_CHECKING:
+    pass
+
+Probe = Callable[[Any], Sample]  # takes a Pillow image
 
 
 def difference(runner: NativeRunner) -> str:
@@ -48,7 +52,7 @@ def _files() -> list[bytes]:
     return files
 
 
-def _results(probes: dict[str, Probe], files: list[bytes]) -> list[tuple[str, Any]]:
+def _results(probes: dict[str, Probe], files: list[bytes]) -> list[tuple[str, Sample]]:
     pictures = [pillow().open(io.BytesIO(file)).copy() for file in files]
     results = [(f"{name} in mode {picture.mode}", probe(picture)) for picture in pictures for name, probe in probes.items()]
     for picture in pictures:  # the ways from a spec to pixels, and back
@@ -57,7 +61,7 @@ def _results(probes: dict[str, Probe], files: list[bytes]) -> list[tuple[str, An
     return results
 
 
-def _content(value: Any) -> Any:
+def _content(value: Sample) -> tuple[object, ...]:
     if isinstance(value, pillow().Image):
         return type(value), value.mode, value.size, value.info, value.tobytes()
     return type(value), value.dtype, value.shape, value.stride(), value.numpy().tobytes()

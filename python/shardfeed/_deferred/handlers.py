@@ -16,7 +16,8 @@ import io
 import math
 import sys
 from collections.abc import Sequence
-from typing import Any
+from types import ModuleType
+from typing import TYPE_CHECKING, Any
 
 import numpy
 
@@ -27,6 +28,9 @@ from . import images, jpeg
 from .cost import area
 from .recording import Recording, is_pending
 from .specs import DEPTHS, ENHANCERS, ImageSpec, Operation, pillow
+
+if TYPE_CHECKING:
+    from PIL.Image import Image
 
 _MOST_PIXELS = 1 << 26  # of an image. Pillow warns of larger ones, and may run out of memory.
 _MOST_OPERATIONS = 64  # of a spec. A loop that works on one image could make thousands.
@@ -40,7 +44,7 @@ _BICUBIC = 3
 _TURNING = (2, 4, 5, 6)  # the methods of transpose that exchange width and height
 
 
-def _spec_of(recording: Recording, image: Any, work: int | None = 0) -> ImageSpec | None:
+def _spec_of(recording: Recording, image: Image, work: int | None = 0) -> ImageSpec | None:
     """Load an image, and return its spec, or None if Pillow should do the next operation.
 
     work is the number of pixels that the operation reads and writes: 0 for a cheap one, and None for the whole image.
@@ -70,7 +74,7 @@ def _is_pillows(cls: Any) -> bool:
     return cls.__module__.startswith("PIL.") and issubclass(cls, pillow().Image) and originals.is_defined(cls)
 
 
-def _integer(value: Any) -> int | None:
+def _integer(value: object) -> int | None:
     return value if type(value) is int else int(value) if isinstance(value, (numpy.integer, enum.IntEnum)) else None
 
 
@@ -108,12 +112,12 @@ def _color(fill: Any, mode: str) -> tuple[int, ...] | None:
     return fill if all(type(value) is int and 0 <= value <= 255 for value in fill) else None
 
 
-def _load(recording: Recording, self: Any) -> Any:
+def _load(recording: Recording, self: Image) -> object:
     pixels = images.pixels_of(self)
     return NotImplemented if pixels is None or self.palette is not None else images.PixelAccess(pixels)
 
 
-def _load_file(recording: Recording, self: Any) -> Any:
+def _load_file(recording: Recording, self: Any) -> object:
     """Read the bytes of a JPEG file, and give the image their spec. Its other attributes become what loading would make them."""
     if has_core(self):
         return _load(recording, self)
@@ -143,7 +147,7 @@ def _load_file(recording: Recording, self: Any) -> Any:
     return images.PixelAccess(images.defer_file(recording, self, file))
 
 
-def _tobytes(recording: Recording, self: Any) -> Any:
+def _tobytes(recording: Recording, self: Image) -> object:
     """Have Go make the bytes, which is faster than making an image first. numpy calls this."""
     pixels = images.pixels_of(self)
     spec = None if pixels is None or pixels.was_read else _spec_of(recording, self)
@@ -153,13 +157,15 @@ def _tobytes(recording: Recording, self: Any) -> Any:
     return images.Bytes(recording, spec).get()
 
 
-def _copy(recording: Recording, self: Any) -> Any:
+def _copy(recording: Recording, self: Image) -> object:
     spec = _spec_of(recording, self)
     return NotImplemented if spec is None else images.new_image(recording, spec, self)
 
 
-def _convert(recording: Recording, self: Any, mode: Any = None) -> Any:
-    spec = _spec_of(recording, self) if type(mode) is str and mode in DEPTHS else None
+def _convert(recording: Recording, self: Image, mode: object = None) -> object:
+    if type(mode) is not str or mode not in DEPTHS:
+        return NotImplemented
+    spec = _spec_of(recording, self)
     if spec is None or "transparency" in self.info:
         return NotImplemented
     return images.new_image(recording, _in_mode(spec, mode), self)
@@ -169,7 +175,7 @@ def _in_mode(spec: ImageSpec, mode: str) -> ImageSpec:
     return spec if mode == spec.mode else spec.then(Operation("gray" if mode == "L" else "rgb"), mode=mode)
 
 
-def _crop(recording: Recording, self: Any, box: Any = None) -> Any:
+def _crop(recording: Recording, self: Image, box: object = None) -> object:
     corners = _reals(box, 4)
     if corners is None:
         return NotImplemented
@@ -181,7 +187,7 @@ def _crop(recording: Recording, self: Any, box: Any = None) -> Any:
     return images.new_image(recording, spec.then(Operation("crop", (left, top, right, bottom)), size), self)
 
 
-def _resize(recording: Recording, self: Any, size: Any, resample: Any = None, box: Any = None, reducing_gap: Any = None) -> Any:
+def _resize(recording: Recording, self: Image, size: Any, resample: Any = None, box: object = None, reducing_gap: object = None) -> object:
     size = _integers(size, 2)
     resample = _BICUBIC if resample is None else _integer(resample)
     if size is None or not _is_size(size) or resample not in _RESIZE_FILTERS or reducing_gap is not None or size == self.size:
@@ -196,7 +202,7 @@ def _resize(recording: Recording, self: Any, size: Any, resample: Any = None, bo
     return images.new_image(recording, spec.then(Operation("resize", (*size, resample, *part)), size), self)
 
 
-def _transpose(recording: Recording, self: Any, method: Any) -> Any:
+def _transpose(recording: Recording, self: Image, method: Any) -> object:
     method = _integer(method)
     spec = _spec_of(recording, self) if method in range(7) else None
     if spec is None:
@@ -206,7 +212,7 @@ def _transpose(recording: Recording, self: Any, method: Any) -> Any:
     return images.new_image(recording, spec.then(Operation("transpose", (method,)), size), self)
 
 
-def _transform(recording: Recording, self: Any, size: Any, method: Any, data: Any = None, resample: Any = 0, fill: Any = 1, fillcolor: Any = None) -> Any:
+def _transform(recording: Recording, self: Image, size: Any, method: object, data: object = None, resample: object = 0, fill: object = 1, fillcolor: object = None) -> object:
     size = _integers(size, 2) if type(size) is tuple else None
     matrix = _reals(data, 6)
     resample = _integer(resample)
@@ -220,7 +226,7 @@ def _transform(recording: Recording, self: Any, size: Any, method: Any, data: An
     return images.new_image(recording, spec.then(Operation("affine", (*size, *matrix, resample, *color)), size), self)
 
 
-def _point(recording: Recording, self: Any, lut: Any, mode: Any = None) -> Any:
+def _point(recording: Recording, self: Image, lut: Any, mode: object = None) -> object:
     spec = _spec_of(recording, self) if mode is None and not isinstance(lut, pillow().ImagePointHandler) else None
     if spec is None:
         return NotImplemented
@@ -241,7 +247,7 @@ def _point(recording: Recording, self: Any, lut: Any, mode: Any = None) -> Any:
     return images.new_image(recording, spec.then(Operation("point", table=table)), self)
 
 
-def _filter(recording: Recording, self: Any, filter: Any) -> Any:
+def _filter(recording: Recording, self: Image, filter: Any) -> object:
     if type(filter) is not pillow("ImageFilter").GaussianBlur or vars(filter).keys() != {"radius"} or type(filter.radius) not in (int, float):
         return NotImplemented
     spec = _spec_of(recording, self, work=None) if 0 < filter.radius <= 1000 else None
@@ -253,7 +259,7 @@ def _filter(recording: Recording, self: Any, filter: Any) -> Any:
 def _enhancer(op: str) -> Handler:
     """Return the handler of an enhancer's __init__. That makes the image for the factor 0, with which enhance later blends."""
 
-    def initialize(recording: Recording, self: Any, image: Any) -> Any:
+    def initialize(recording: Recording, self: Any, image: Image) -> object:
         spec = _spec_of(recording, image) if images.pixels_of(image) is not None else None
         if spec is None or "transparency" in image.info or (op == "color" and spec.mode == "L"):
             return NotImplemented
@@ -267,7 +273,7 @@ def _enhancer(op: str) -> Handler:
     return initialize
 
 
-def _blend(recording: Recording, im1: Any, im2: Any, alpha: Any) -> Any:
+def _blend(recording: Recording, im1: Image, im2: Image, alpha: object) -> object:
     """Record the blend of an image with the one that its enhancer has made."""
     factor = _reals((alpha,), 1)
     if factor is None or images.pixels_of(im1) is None or images.pixels_of(im2) is None:
@@ -280,14 +286,14 @@ def _blend(recording: Recording, im1: Any, im2: Any, alpha: Any) -> Any:
 
 
 def _by_histogram(op: str) -> Handler:
-    def handle(recording: Recording, image: Any) -> Any:
+    def handle(recording: Recording, image: Image) -> object:
         spec = _spec_of(recording, image)
         return NotImplemented if spec is None else images.new_image(recording, spec.then(Operation(op)), image)
 
     return handle
 
 
-def _expand(recording: Recording, image: Any, border: Any = 0, fill: Any = 0) -> Any:
+def _expand(recording: Recording, image: Image, border: Any = 0, fill: object = 0) -> object:
     if type(border) is int:
         border = (border, border)
     sides = _integers(border * 2 if len(border) == 2 else border, 4) if type(border) is tuple else None
@@ -301,7 +307,7 @@ def _expand(recording: Recording, image: Any, border: Any = 0, fill: Any = 0) ->
     return images.new_image(recording, spec.then(Operation("pad", (*sides, *color)), size))
 
 
-def _adjust_hue(recording: Recording, img: Any, hue_factor: Any) -> Any:
+def _adjust_hue(recording: Recording, img: Image, hue_factor: object) -> object:
     if type(hue_factor) is not float or not -0.5 <= hue_factor <= 0.5 or getattr(img, "mode", None) != "RGB" or not _wraps_hue():
         return NotImplemented
     spec = _spec_of(recording, img, work=None)
@@ -321,7 +327,7 @@ def _wraps_hue() -> bool:
     return True
 
 
-def _to_grayscale(recording: Recording, img: Any, num_output_channels: Any) -> Any:
+def _to_grayscale(recording: Recording, img: Image, num_output_channels: object) -> object:
     spec = _spec_of(recording, img) if type(num_output_channels) is int and num_output_channels == 3 else None
     if spec is None or "transparency" in img.info:
         return NotImplemented
@@ -329,7 +335,7 @@ def _to_grayscale(recording: Recording, img: Any, num_output_channels: Any) -> A
 
 
 def _to_tensor(name: str) -> Handler:
-    def convert(recording: Recording, pic: Any) -> Any:
+    def convert(recording: Recording, pic: Image) -> object:
         spec = _spec_of(recording, pic, work=None)
         if spec is None or min(spec.size) < 2:  # the strides of a single line follow other rules
             return NotImplemented
@@ -339,14 +345,14 @@ def _to_tensor(name: str) -> Handler:
     return convert
 
 
-def _normalize(recording: Recording, tensor: Any, mean: Any, std: Any, inplace: Any = False) -> Any:
+def _normalize(recording: Recording, tensor: object, mean: object, std: object, inplace: object = False) -> object:
     if not is_pending(tensor):
         return NotImplemented
     return _tensors().normalized(_diversion("torchvision.transforms.functional", "normalize").original, tensor, mean, std, inplace)
 
 
 @functools.cache
-def _tensors() -> Any:
+def _tensors() -> ModuleType:
     from . import tensors
 
     return tensors

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from .. import _lazy_pixels
 from .recording import Deferred, Recording
 from .request import Output
-from .specs import DEPTHS, ImageSpec, SourceImage, pillow
+from .specs import DEPTHS, Core, ImageSpec, SourceImage, pillow
+
+if TYPE_CHECKING:
+    from PIL.Image import Image
 
 
 class Pixels(Deferred):
@@ -24,7 +27,7 @@ class Pixels(Deferred):
         width, height = self.size
         return [Output(self.spec, "image", b"", self.recording.buffer(DEPTHS[self.mode] * width * height))]
 
-    def value_of(self, outputs: list[Output]) -> Any:
+    def value_of(self, outputs: list[Output]) -> Core:
         return outputs[0].core()
 
 
@@ -39,7 +42,7 @@ class Bytes(Deferred):
         width, height = self._spec.size
         return [Output(self._spec, "interleaved", b"", self.recording.buffer(len(self._spec.mode) * width * height))]
 
-    def value_of(self, outputs: list[Output]) -> Any:
+    def value_of(self, outputs: list[Output]) -> bytes:
         return outputs[0].buffer.array.tobytes()
 
 
@@ -50,10 +53,10 @@ class PixelAccess:
         self._pixels = pixels
         self._access: Any = None
 
-    def __getitem__(self, xy: Any) -> Any:
+    def __getitem__(self, xy: tuple[int, int]) -> object:
         return (self._access or self._open())[xy]
 
-    def __setitem__(self, xy: Any, color: Any) -> None:
+    def __setitem__(self, xy: tuple[int, int], color: object) -> None:
         (self._access or self._open())[xy] = color
 
     def _open(self) -> Any:
@@ -62,22 +65,22 @@ class PixelAccess:
         return self._access
 
 
-def pixels_of(image: Any) -> Pixels | None:
+def pixels_of(image: Image) -> Pixels | None:
     """Return the core of an image that is deferred, or None."""
     pixels = _lazy_pixels.promise_of(image)
     return pixels if type(pixels) is Pixels and pixels.value is None else None
 
 
-def new_image(recording: Recording, spec: ImageSpec, like: Any = None) -> Any:
+def new_image(recording: Recording, spec: ImageSpec, like: Any = None) -> Image:
     """Return a deferred image. If like is an image, the new one gets its info."""
     recording.cost.add_image(spec)
     pixels = Pixels(recording, spec)
-    image = (pillow().Image() if like is None else like)._new(pixels)
+    image: Image = (pillow().Image() if like is None else like)._new(pixels)
     _defer(image, pixels)
     return image
 
 
-def defer_file(recording: Recording, image: Any, file: bytes) -> Pixels:
+def defer_file(recording: Recording, image: Image, file: bytes) -> Pixels:
     """Give an image that isn't loaded the spec of its file."""
     recording.cost.add_file(image.size)
     pixels = Pixels(recording, ImageSpec(SourceImage(file, image.mode, image.size), (), image.mode, image.size))
@@ -85,6 +88,6 @@ def defer_file(recording: Recording, image: Any, file: bytes) -> Pixels:
     return pixels
 
 
-def _defer(image: Any, pixels: Pixels) -> None:
+def _defer(image: Image, pixels: Pixels) -> None:
     _lazy_pixels.make_lazy(image, pixels)
     pixels.recording.watch(image, pixels_of, _lazy_pixels.make_ordinary)

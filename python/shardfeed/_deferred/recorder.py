@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from typing import Any
 
 from .._lazy_pixels import unknown_version
+from .._native.hints import Collated, Collator, Sample
 from .._native.interception import Diversion, diverting, recording_into, thread
 from .._native.report import Report, Verdict
 from .._native.runner import NativeRunner
@@ -74,10 +74,10 @@ class Recorder:
         if self._recording is not None:
             self._recording.is_collating = True
 
-    def collator(self, collate: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    def collator(self, collate: Collator) -> Collator:
         """Return a function that calls begin_collating, and then collate."""
 
-        def join(samples: Any) -> Any:
+        def join(samples: Sample) -> Collated:
             self.begin_collating()
             return collate(samples)
 

@@ -7,6 +7,7 @@ import weakref
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Iterable
+from types import FrameType
 from typing import Any
 
 import numpy
@@ -16,7 +17,9 @@ from .._native.interception import recording_into, thread
 from .._native.runner import NativeRunner
 from .cost import CostEstimate
 from .request import Output, Request
-from .specs import DEPTHS, ImageSpec, SourceImage, copy_out, decode, replay
+from .specs import DEPTHS, Core, ImageSpec, SourceImage, copy_out, decode, replay
+
+Holder = Any  # a deferred Pillow image or a pending tensor
 
 _MOST_BYTES = 1 << 26  # of copied pixels that wait for Go, and of results that wait for their copy
 
@@ -62,11 +65,11 @@ class Recording:
         self.sources = 0  # that Go has computed
         self.forced: Counter[str] = Counter()  # the calls that have needed pixels early
         self.refused = ""  # why Pillow has decoded a file or replayed a spec
-        self._watched: list[tuple[weakref.ref[Any], Callable[[Any], Deferred | None], Callable[[Any], None]]] = []
+        self._watched: list[tuple[weakref.ref[Holder], Callable[[Holder], Deferred | None], Callable[[Holder], None]]] = []
         self._computed: weakref.WeakSet[SourceImage] = weakref.WeakSet()
         self._copied = 0  # bytes
 
-    def watch(self, holder: Any, deferred_of: Callable[[Any], Deferred | None], make_ordinary: Callable[[Any], None]) -> None:
+    def watch(self, holder: Holder, deferred_of: Callable[[Holder], Deferred | None], make_ordinary: Callable[[Holder], None]) -> None:
         """Note an image or a tensor that must be ordinary at the end, if it is alive then."""
         self._watched.append((weakref.ref(holder), deferred_of, make_ordinary))
 
@@ -74,7 +77,7 @@ class Recording:
         """Return memory for an Output."""
         return self.runner.buffer(size) if thread.recording is self else Buffer(numpy.empty(size, "uint8"), None)
 
-    def copy_of(self, core: Any) -> ImageSpec:
+    def copy_of(self, core: Core) -> ImageSpec:
         """Copy the pixels of an image's core, and return a spec that begins with the copy."""
         width, height = core.size
         size = DEPTHS[core.mode] * width * height
@@ -102,14 +105,14 @@ class Recording:
         self.settle(lambda _: True)
         self._watched = []
 
-    def settle(self, is_wanted: Callable[[Any], bool]) -> None:
+    def settle(self, is_wanted: Callable[[Holder], bool]) -> None:
         """Compute the images and tensors that are alive and wanted, and make them ordinary."""
         self._compute(self._alive(is_wanted))
         for reference, _, make_ordinary in self._watched:
             if (holder := reference()) is not None and is_wanted(holder):
                 make_ordinary(holder)
 
-    def _alive(self, is_wanted: Callable[[Any], bool]) -> list[Deferred]:
+    def _alive(self, is_wanted: Callable[[Holder], bool]) -> list[Deferred]:
         self._watched = [entry for entry in self._watched if entry[0]() is not None]
         holders = ((reference(), deferred_of) for reference, deferred_of, _ in self._watched)
         found = (deferred_of(holder) for holder, deferred_of in holders if holder is not None and is_wanted(holder))
@@ -169,7 +172,7 @@ class Recording:
 
 def _library_call() -> str:
     """Name the function of Pillow through which the program has reached us."""
-    frame: Any = sys._getframe()
+    frame: FrameType | None = sys._getframe()
     name = "PIL.Image.load"
     while frame is not None and (module := frame.f_globals.get("__name__", "")).startswith(("PIL.", "shardfeed.")):
         if module.startswith("PIL."):
@@ -178,6 +181,6 @@ def _library_call() -> str:
     return "numpy.asarray" if name == "PIL.Image.__array_interface__" else name
 
 
-def is_pending(value: Any) -> bool:
+def is_pending(value: object) -> bool:
     """Report whether a value is a tensor that hasn't been computed. torch.stack keeps such tensors pending."""
     return hasattr(type(value), "_shardfeed_values")

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 from base64 import b64encode
-from typing import Any
+from typing import TYPE_CHECKING
 
 import numpy
 
 from .._native.engine import Buffer
+from .._native.hints import Json
 from .._native.operations import resizes_width_first
 from .._native.runner import NativeRunner
-from .specs import DEPTHS, ImageSpec, Operation, SourceImage, copy_in
+from .specs import DEPTHS, Core, ImageSpec, Operation, SourceImage, copy_in
+
+if TYPE_CHECKING:
+    from PIL.Image import Image
 
 
 class Output:
@@ -21,9 +25,9 @@ class Output:
         self.form = form
         self.table = table
         self.buffer = buffer
-        self._replayed: Any = None
+        self._replayed: Core = None
 
-    def store(self, image: Any) -> None:
+    def store(self, image: Image) -> None:
         """Write an image that Pillow has replayed, in the form and with the table that Go would have used."""
         if self.form == "image":
             self._replayed = image.im
@@ -37,7 +41,7 @@ class Output:
         for band in range(bands):
             planes[band] = table[band][pixels[..., band]]
 
-    def core(self) -> Any:
+    def core(self) -> Core:
         """Return the core of a computed image."""
         return copy_in(self.buffer.array, self.spec.mode, self.spec.size) if self._replayed is None else self._replayed
 
@@ -55,13 +59,13 @@ class Request:
         sources = [self._source(source, outputs) for source, outputs in by_source.items()]
         self.fields = {"WidthFirst": resizes_width_first(), "Sources": sources}
 
-    def _source(self, source: SourceImage, outputs: list[Output]) -> dict[str, Any]:
+    def _source(self, source: SourceImage, outputs: list[Output]) -> Json:
         data, depth = (source.data, DEPTHS[source.mode]) if isinstance(source.data, Buffer) else (self._files[source], 0)
         self.buffers.append(data)
         width, height = source.size
         return {"Data": data.describe(), "Depth": depth, "Width": width, "Height": height, "Results": list(map(self._result, outputs))}
 
-    def _result(self, output: Output) -> dict[str, Any]:
+    def _result(self, output: Output) -> Json:
         buffer = output.buffer
         self.buffers.append(buffer)
         operations = [_operation(operation) for operation in output.spec.operations if operation.op != "rgb"]
@@ -71,5 +75,5 @@ class Request:
         return result
 
 
-def _operation(operation: Operation) -> dict[str, Any]:
+def _operation(operation: Operation) -> Json:
     return {"Op": operation.op, "Table": b64encode(operation.table).decode()} if operation.table else {"Op": operation.op, "Args": operation.args}

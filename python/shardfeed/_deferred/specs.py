@@ -6,11 +6,17 @@ import functools
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from types import ModuleType
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .._native.engine import Buffer
+from .._native.hints import Array
+
+if TYPE_CHECKING:
+    from PIL.Image import Image
 
 Size = tuple[int, int]  # width, height
+Core = Any  # the C object in which Pillow keeps the pixels of an image
 
 DEPTHS = {"L": 1, "RGB": 4}  # the modes that a spec may have, and the bytes of a pixel in Pillow's memory
 
@@ -46,75 +52,77 @@ class ImageSpec(NamedTuple):
 
 
 @functools.cache
-def pillow(module: str = "Image") -> Any:
+def pillow(module: str = "Image") -> ModuleType:
     """Return a module of Pillow, which calls.diversions has imported."""
     return sys.modules[f"PIL.{module}"]
 
 
-def copy_out(core: Any, memory: Any) -> None:
+def copy_out(core: Core, memory: Array) -> None:
     """Copy the pixels of an image's core to an array of bytes."""
     _mapped(memory, core.mode, core.size).paste(core, (0, 0, *core.size))
 
 
-def copy_in(memory: Any, mode: str, size: Size) -> Any:
+def copy_in(memory: Array, mode: str, size: Size) -> Core:
     """Return an image's core with a copy of the pixels in an array of bytes."""
     core = pillow().core.new(mode, size)
     core.paste(_mapped(memory, mode, size), (0, 0, *size))
     return core
 
 
-def _mapped(memory: Any, mode: str, size: Size) -> Any:
+def _mapped(memory: Array, mode: str, size: Size) -> Core:
     return pillow().core.map_buffer(memory, size, "raw", 0, ("RGBX" if mode == "RGB" else mode, 0, 1))
 
 
-def decode(source: SourceImage) -> Any:
+def decode(source: SourceImage) -> Image:
     """Return the image of a source. The thread must have no recording."""
     if isinstance(source.data, bytes):
-        return pillow().frombytes(source.mode, source.size, source.data, "jpeg", source.mode, "")
-    return pillow().Image()._new(copy_in(source.data.array, source.mode, source.size))
+        image: Image = pillow().frombytes(source.mode, source.size, source.data, "jpeg", source.mode, "")
+    else:
+        image = pillow().Image()._new(copy_in(source.data.array, source.mode, source.size))
+    return image
 
 
-def replay(image: Any, operations: tuple[Operation, ...]) -> Any:
+def replay(image: Image, operations: tuple[Operation, ...]) -> Image:
     """Return a new image after some operations. The thread must have no recording."""
     for op, args, table in operations:
         image = image.point(list(table[: 256 * len(image.getbands())])) if op == "point" else _IN_PILLOW[op](image, *args)
     return image if operations else image.copy()
 
 
-def _resize(image: Any, width: int, height: int, resample: int, *box: float) -> Any:
+def _resize(image: Image, width: int, height: int, resample: int, *box: Any) -> Image:
     return image.resize((width, height), resample, box or None)
 
 
-def _affine(image: Any, width: int, height: int, *args: Any) -> Any:
+def _affine(image: Image, width: int, height: int, *args: Any) -> Image:
     matrix, resample, color = args[:6], args[6], args[7:]
     return image.transform((width, height), pillow().Transform.AFFINE, matrix, resample, fillcolor=_fill(image, color))
 
 
-def _pad(image: Any, *args: int) -> Any:
+def _pad(image: Image, *args: int) -> Any:
     return pillow("ImageOps").expand(image, args[:4], _fill(image, args[4:]))
 
 
-def _fill(image: Any, color: tuple[int, ...]) -> Any:
+def _fill(image: Image, color: tuple[int, ...]) -> int | tuple[int, ...]:
     return color if image.mode == "RGB" else color[0]
 
 
-def _hue(image: Any, shift: int) -> Any:
+def _hue(image: Image, shift: int) -> Any:
     hue, saturation, value = image.convert("HSV").split()
     shifted = hue.point([(level + shift) % 256 for level in range(256)])
     return pillow().merge("HSV", (shifted, saturation, value)).convert("RGB")
 
 
-def _blur(image: Any, x: float, y: float) -> Any:
+def _blur(image: Image, x: float, y: float) -> Image:
     return image.filter(pillow("ImageFilter").GaussianBlur(x if x == y else (x, y)))
 
 
-def _enhancer(name: str) -> Callable[[Any, float], Any]:
+def _enhancer(name: str) -> Callable[[Image, float], Image]:
     return lambda image, factor: getattr(pillow("ImageEnhance"), name)(image).enhance(factor)
 
 
 ENHANCERS = {"brightness": "Brightness", "color": "Color", "contrast": "Contrast", "sharpness": "Sharpness"}  # ops and their classes
 
-_IN_PILLOW: dict[str, Callable[..., Any]] = {
+_IN_PILLOW: dict[str, Callable[..., Image]] = {
     "affine": _affine,
     "autocontrast": lambda image: pillow("ImageOps").autocontrast(image),
     "crop": lambda image, *box: image.crop(box),

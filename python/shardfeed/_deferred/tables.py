@@ -10,13 +10,16 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import TYPE_CHECKING
 
 import torch
 
 from .._forks import cached_property
 from .._native.interception import recording_into
 from .specs import Size, pillow
+
+if TYPE_CHECKING:
+    from PIL.Image import Image
 
 _SIDE = 16
 _MOST_RESULTS = 16  # that a table remembers. Operands may be random.
@@ -29,7 +32,7 @@ class LookupTable:
     def __init__(self, tensor: torch.Tensor) -> None:
         self._tensor = tensor
         self._strides = tensor.stride()
-        self._results: dict[Any, LookupTable | None] = {}
+        self._results: dict[object, LookupTable | None] = {}
         self.dtype = tensor.dtype
         self.is_interleaved = self._strides[2] == 3
 
@@ -45,7 +48,7 @@ class LookupTable:
         scaled = {1: 1, 3: 3, _SIDE: width, 3 * _SIDE: 3 * width, _SIDE * _SIDE: height * width}
         return tuple([scaled[stride] for stride in self._strides])
 
-    def after(self, function: Any, args: Sequence[Any], kwargs: dict[str, Any], in_place: bool) -> LookupTable | None:
+    def after(self, function: Callable[..., torch.Tensor], args: Sequence[object], kwargs: dict[str, object], in_place: bool) -> LookupTable | None:
         """Return the table after a function, which is this one if the function returns its input as it is. None if it fails."""
         key = function, in_place, repr([_described(value) for value in args]), repr(kwargs), torch.get_default_dtype()
         result = self._results.get(key)
@@ -55,7 +58,7 @@ class LookupTable:
             result = self._results[key] = self._run(function, args, kwargs, in_place)
         return result
 
-    def _run(self, function: Any, args: Sequence[Any], kwargs: dict[str, Any], in_place: bool) -> LookupTable | None:
+    def _run(self, function: Callable[..., torch.Tensor], args: Sequence[object], kwargs: dict[str, object], in_place: bool) -> LookupTable | None:
         copy = torch.empty_strided(self._tensor.shape, self._strides, dtype=self.dtype, device="cpu").copy_(self._tensor)
         try:
             result = function(copy, *args, **kwargs)
@@ -67,12 +70,12 @@ class LookupTable:
 
 
 @functools.cache
-def first_table(convert: Callable[[Any], torch.Tensor], mode: str, default_dtype: torch.dtype) -> LookupTable:
+def first_table(convert: Callable[[Image], torch.Tensor], mode: str, default_dtype: torch.dtype) -> LookupTable:
     """Return the table of torchvision's function from an image to a tensor."""
     with recording_into(None):
         return LookupTable(convert(pillow().frombytes("L", (_SIDE, _SIDE), bytes(range(256))).convert(mode)))
 
 
-def _described(value: Any) -> Any:
+def _described(value: object) -> object:
     """Return a value whose repr is exact."""
     return (value.dtype, value.tolist()) if isinstance(value, torch.Tensor) else value

@@ -12,8 +12,8 @@ import math
 import sys
 import weakref
 from collections.abc import Callable, Sequence
-from contextlib import nullcontext
-from typing import Any
+from contextlib import AbstractContextManager, nullcontext
+from typing import TYPE_CHECKING, Any
 
 import torch
 from torch.overrides import resolve_name
@@ -21,15 +21,20 @@ from torch.utils._pytree import tree_map
 
 from .._native import interception
 from .._native.engine import Buffer
+from .._native.hints import Array
 from .._native.interception import thread
 from .recording import Deferred, Recording
 from .request import Output
 from .specs import ImageSpec
 from .tables import LookupTable, first_table
 
+if TYPE_CHECKING:
+    from PIL.Image import Image
+
 _NO_MEMORY = "shardfeed hasn't computed this tensor yet, and an extension asks for its memory: set SHARDFEED_NATIVE=0"
 _CAN_DEFER = hasattr(torch._C, "_swap_tensor_impl") and hasattr(torch._C, "_set_storage_access_error_msg")  # since PyTorch 2.3
 
+_Function = Callable[..., Any]  # a function of torch, or a method of Tensor
 _Tensor: Any = torch.Tensor
 _without_subclass_hooks: Any = torch._C.DisableTorchFunctionSubclass
 _METADATA_CALLS = frozenset({
@@ -61,7 +66,7 @@ class _Values(Deferred):
     def nbytes(self) -> int:
         return math.prod(self.shape) * self.dtype.itemsize
 
-    def tensor_in(self, memory: Any, copies: bool) -> torch.Tensor:
+    def tensor_in(self, memory: Array, copies: bool) -> torch.Tensor:
         """Return the ordinary tensor of some bytes."""
         with self.own_mode():
             if not copies:
@@ -70,7 +75,7 @@ class _Values(Deferred):
             tensor.as_strided((tensor.numel(),), (1,)).view(torch.uint8).numpy()[:] = memory  # torch would wake its threads
             return tensor
 
-    def own_mode(self) -> Any:
+    def own_mode(self) -> AbstractContextManager[object]:
         """Return a context in which new tensors are for inference only if the pending ones are."""
         return nullcontext() if torch.is_inference_mode_enabled() == self.is_inference else torch.inference_mode(self.is_inference)
 
@@ -97,7 +102,7 @@ class _Stack(_Values):
 
     has_memory = True
 
-    def __init__(self, recording: Recording, parts: Sequence[Any]) -> None:
+    def __init__(self, recording: Recording, parts: Sequence[torch.Tensor]) -> None:
         channels, height, width = parts[0].shape
         super().__init__(recording, (len(parts), channels, height, width), (channels * height * width, height * width, width, 1), parts[0].dtype)
         self._buffer = recording.buffer(self.nbytes())
@@ -128,7 +133,9 @@ class _Stack(_Values):
     def value_of(self, outputs: list[Output]) -> torch.Tensor:
         if outputs is self._outputs:
             return self.tensor_in(self._buffer.array, copies=not self._is_batch)
-        return self.tensor_in(outputs[0].buffer.array.base, copies=True)
+        whole = outputs[0].buffer.array.base  # the copy that _private_outputs has made
+        assert whole is not None
+        return self.tensor_in(whole, copies=True)
 
 
 class PendingTensor(torch.Tensor):
@@ -141,7 +148,7 @@ class PendingTensor(torch.Tensor):
         return cls._shardfeed_ordinary(*args, **kwargs)  # a program calls type(tensor)
 
     @classmethod
-    def __torch_function__(cls, function: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
+    def __torch_function__(cls, function: _Function, types: object, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
         kwargs = kwargs or {}
         if function in _METADATA_CALLS:
             with _without_subclass_hooks():
@@ -153,7 +160,7 @@ class PendingTensor(torch.Tensor):
         return function(*args, **kwargs)
 
     @classmethod
-    def __torch_dispatch__(cls, function: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:  # type: ignore[override, unused-ignore]
+    def __torch_dispatch__(cls, function: Any, types: object, args: Sequence[Any] = (), kwargs: Any = None) -> Any:  # type: ignore[override, unused-ignore]
         if torch.Tag.inplace_view in function.tags and isinstance(args[0], PendingTensor):  # the pending tensor would keep its shape
             raise RuntimeError(_NO_MEMORY)
 
@@ -172,7 +179,7 @@ class PendingTensor(torch.Tensor):
         return self.as_subclass(ordinary)
 
 
-def of_image(recording: Recording, spec: ImageSpec, convert: Callable[[Any], torch.Tensor]) -> Any:
+def of_image(recording: Recording, spec: ImageSpec, convert: Callable[[Image], torch.Tensor]) -> Any:
     """Return the tensor that torchvision's function convert makes of an image."""
     table = first_table(convert, spec.mode, torch.get_default_dtype())
     values = _Image(recording, spec, table)
@@ -189,7 +196,7 @@ def _is_of_library(cls: type) -> bool:
     return cls.__module__.startswith(("torch.", __name__)) or "-packages" in file
 
 
-def _before_compiling(*details: Any) -> None:
+def _before_compiling(*details: object) -> None:
     """End this thread's recording for good, since torch.compile can't trace pending tensors."""
     if (recording := thread.recording) is not None:
         recording.finish()
@@ -221,18 +228,18 @@ def _pending(values: _Values, ordinary: type) -> Any:
     return tensor
 
 
-def values_of(tensor: Any) -> _Values | None:
+def values_of(tensor: object) -> _Values | None:
     """Return the values of a tensor that is pending, or None."""
     values: _Values | None = tensor._shardfeed_values if isinstance(tensor, PendingTensor) else None
     return values if values is not None and values.value is None else None
 
 
-def _image_of(tensor: Any) -> _Image | None:
+def _image_of(tensor: object) -> _Image | None:
     values = values_of(tensor)
     return values if type(values) is _Image and values.recording is thread.recording else None
 
 
-def _record(function: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+def _record(function: _Function, args: Sequence[Any], kwargs: dict[str, Any]) -> object:
     """Return the result of a call without computing any pixels, or NotImplemented."""
     if function is torch.stack:
         return _stack(*args, **kwargs)
@@ -250,7 +257,7 @@ def _record(function: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
     return _apply(function, args[0], args[1:], kwargs, in_place=function in _IN_PLACE)
 
 
-def normalized(function: Any, tensor: Any, mean: Any, std: Any, in_place: Any) -> Any:
+def normalized(function: _Function, tensor: Any, mean: object, std: object, in_place: Any) -> object:
     """Record torchvision's normalize at once. Its operations would be recorded one by one too, but that takes longer."""
     image = _changeable_image(tensor)
     if image is None or type(in_place) is not bool or not _is_by_channel(mean) or not _is_by_channel(std):
@@ -264,7 +271,7 @@ def _changeable_image(tensor: Any) -> _Image | None:
     return image if is_plain else None
 
 
-def _apply(function: Any, tensor: Any, args: Sequence[Any], kwargs: dict[str, Any], in_place: bool) -> Any:
+def _apply(function: _Function, tensor: Any, args: Sequence[Any], kwargs: dict[str, Any], in_place: bool) -> object:
     image = tensor._shardfeed_values
     table = image.table.after(function, args, kwargs, in_place)
     if table is None:
@@ -281,11 +288,11 @@ def _is_by_channel(values: Any) -> bool:
     return type(values) in (list, tuple) and len(values) in (1, 3) and all(type(value) in (int, float) for value in values)
 
 
-def _is_option(value: Any) -> bool:
+def _is_option(value: object) -> bool:
     return value is None or type(value) in (bool, torch.dtype, torch.memory_format) or (type(value) in (str, torch.device) and str(value) == "cpu")
 
 
-def _are_operands(function: Any, operands: Sequence[Any], channels: int) -> bool:
+def _are_operands(function: _Function, operands: Sequence[object], channels: int) -> bool:
     """Report whether some operands have one value, or one for each channel."""
     if len(operands) != (2 if function in (_Tensor.clamp, _Tensor.clamp_) else 1):
         return False
@@ -302,7 +309,7 @@ def _is_plain(tensor: torch.Tensor) -> bool:
     return tensor.is_cpu and tensor.layout is torch.strided and not (tensor.requires_grad or tensor.is_nested or tensor.is_neg())
 
 
-def _stack(tensors: Any, dim: Any = 0, *, out: Any = None, **others: Any) -> Any:
+def _stack(tensors: Any, dim: object = 0, *, out: object = None, **others: object) -> object:
     keeps_class = getattr(sys.modules.get("torchvision.tv_tensors._torch_function_helpers"), "_TORCHFUNCTION_SUBCLASS", False)
     if type(dim) is not int or dim != 0 or out is not None or others or keeps_class:
         return NotImplemented
@@ -320,7 +327,7 @@ def _stack(tensors: Any, dim: Any = 0, *, out: Any = None, **others: Any) -> Any
     return _pending(_Stack(first.recording, tensors), torch.Tensor)
 
 
-def _compute_all(value: Any, function: Any) -> None:
+def _compute_all(value: object, function: _Function) -> None:
     """Make the pending tensors among some arguments ordinary."""
     if isinstance(value, PendingTensor):
         values = _image_of(value)
@@ -345,7 +352,7 @@ def _settle_tv_images(computed: _Image) -> None:
 
 
 @functools.lru_cache(256)
-def _name_of(function: Any) -> str:
+def _name_of(function: _Function) -> str:
     return resolve_name(function) or str(getattr(function, "__name__", function))
 
 
@@ -359,7 +366,7 @@ def _value_of(tensor: Any, call: str) -> torch.Tensor:
         return _Tensor.as_subclass(tensor, torch.Tensor).detach()  # type: ignore[no-any-return]
 
 
-def make_ordinary(tensor: Any, call: str = "") -> None:
+def make_ordinary(tensor: object, call: str = "") -> None:
     """Compute a pending tensor, and turn it and those that share its values into ordinary ones."""
     if not isinstance(tensor, PendingTensor):
         return

@@ -8,6 +8,8 @@ from typing import Any
 
 import numpy
 
+from .hints import Transform
+
 _NUMBERS = (int, float, numpy.floating, numpy.integer)
 _FILTERS = {0: "nearest", 2: "bilinear", 3: "bicubic"}  # by Pillow's constants
 
@@ -18,33 +20,33 @@ class Refusal(Exception):
     """Says why a transform can't run in Go."""
 
 
-def unsupported(name: str, value: Any) -> Refusal:
+def unsupported(name: str, value: object) -> Refusal:
     """Return the refusal of an argument."""
     return Refusal(f"{name}={value!r} is not supported")
 
 
-def number(name: str, value: Any) -> float:
+def number(name: str, value: object) -> float:
     """Return a finite number."""
     if not isinstance(value, _NUMBERS) or not math.isfinite(value):
         raise unsupported(name, value)
     return float(value)
 
 
-def integer(name: str, value: Any, least: int = 0) -> int:
+def integer(name: str, value: object, least: int = 0) -> int:
     """Return an integer that is at least least, and fits into 31 bits."""
     if type(value) is not int or not least <= value < 2**31:
         raise unsupported(name, value)
     return value
 
 
-def sequence(name: str, value: Any, *lengths: int) -> list[Any] | tuple[Any, ...]:
+def sequence(name: str, value: object, *lengths: int) -> list[Any] | tuple[Any, ...]:
     """Return a list or tuple that has one of the lengths."""
     if not isinstance(value, (list, tuple)) or len(value) not in lengths:
         raise unsupported(name, value)
     return value
 
 
-def interval(name: str, value: Any) -> list[float]:
+def interval(name: str, value: object) -> list[float]:
     """Return a minimum and a maximum."""
     low, high = sequence(name, value, 2)
     if number(name, low) > number(name, high):
@@ -52,7 +54,7 @@ def interval(name: str, value: Any) -> list[float]:
     return [float(low), float(high)]
 
 
-def ratio(transform: Any, v2: bool) -> list[float]:
+def ratio(transform: Transform, v2: bool) -> list[float]:
     """Return the range of aspect ratios of a crop or an erased box."""
     low, high = interval("ratio", transform.ratio)
     # numpy's numbers would make torch take the logarithm in another dtype.
@@ -67,7 +69,7 @@ def ratio(transform: Any, v2: bool) -> list[float]:
     return [low, high]
 
 
-def size(name: str, value: Any) -> tuple[int, int]:
+def size(name: str, value: object) -> tuple[int, int]:
     """Return two positive integers."""
     first, second = sequence(name, value, 2)
     return integer(name, first, 1), integer(name, second, 1)
@@ -89,7 +91,7 @@ def interpolation(value: Any, v2: bool, is_picture: bool) -> str:
     return str(name)
 
 
-def fill(value: Any, channels: int, is_picture: bool) -> list[int]:
+def fill(value: object, channels: int, is_picture: bool) -> list[int]:
     """Return red, green and blue."""
     if value is None:
         return [0, 0, 0]
@@ -101,7 +103,7 @@ def fill(value: Any, channels: int, is_picture: bool) -> list[int]:
     return [int(level) for level in levels] * (3 // len(levels))
 
 
-def padding(value: Any) -> list[int]:
+def padding(value: object) -> list[int]:
     """Return left, top, right and bottom."""
     if value is None:
         return [0, 0, 0, 0]
@@ -109,7 +111,7 @@ def padding(value: Any) -> list[int]:
     return [integer("padding", part) for part in parts] * (4 // len(parts))
 
 
-def per_channel(name: str, value: Any, channels: int) -> list[float]:
+def per_channel(name: str, value: object, channels: int) -> list[float]:
     """Return a number for each channel, from numbers, arrays or tensors."""
     parts = _plain(value)
     if isinstance(parts, _NUMBERS):

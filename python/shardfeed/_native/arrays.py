@@ -10,6 +10,7 @@ import numpy
 from . import originals
 from .arguments import Refusal
 from .folders import is_sequence
+from .hints import Array, Sample, UserDataset
 
 
 class _Kind(NamedTuple):
@@ -38,9 +39,9 @@ _LARGEST = 1024  # side of an image
 class ImageRows(NamedTuple):
     """Some rows of an array."""
 
-    array: Any  # with the axes of an image in the order that they have in memory
+    array: Array  # with the axes of an image in the order that they have in memory
     axes: str  # their names
-    rows: Any
+    rows: Array
 
     def side(self, axis: str) -> int:
         """Return the length of the axis y, x or c."""
@@ -56,12 +57,12 @@ class ImageRows(NamedTuple):
         return {**sides, "LineStride": strides["y"], "PixelStride": strides["x"], "ChannelStride": strides["c"]}
 
 
-def kind_of(dataset: Any) -> str:
+def kind_of(dataset: UserDataset) -> str:
     """Return the name of the class whose __getitem__ a Dataset has or overrides, or ""."""
     return next((name for name, kind in _KINDS.items() if isinstance(dataset, getattr(sys.modules.get(kind.module), name, ()))), "")
 
 
-def read(dataset: Any, rows: Any) -> tuple[ImageRows, list[Any]]:
+def read(dataset: UserDataset, rows: Array) -> tuple[ImageRows, list[Sample]]:
     """Return the images and the targets of an array of rows. Raise Refusal if Python must read them."""
     name = kind_of(dataset)
     _check_code(dataset, name)
@@ -71,7 +72,7 @@ def read(dataset: Any, rows: Any) -> tuple[ImageRows, list[Any]]:
         raise Refusal(f"the data or the targets of {name} are unusual ({error})") from None
 
 
-def _check_code(dataset: Any, name: str) -> None:
+def _check_code(dataset: UserDataset, name: str) -> None:
     cls = type(dataset)
     if not name:
         raise Refusal(f"{cls.__module__}.{cls.__qualname__} is not one of torchvision's Datasets in memory")
@@ -89,7 +90,7 @@ def _check_code(dataset: Any, name: str) -> None:
         raise Refusal(f"{module} is patched")
 
 
-def _images(data: Any, kind: _Kind, rows: Any) -> ImageRows:
+def _images(data: Any, kind: _Kind, rows: Array) -> ImageRows:
     if type(data) not in ((sys.modules["torch"].Tensor,) if kind.is_tensor else (numpy.ndarray, numpy.memmap)):
         raise TypeError(f"data is a {type(data).__name__}")
     array = data.numpy() if kind.is_tensor else numpy.asarray(data)
@@ -106,7 +107,7 @@ def _images(data: Any, kind: _Kind, rows: Any) -> ImageRows:
     return images
 
 
-def _targets(dataset: Any, name: str, rows: Any) -> list[Any]:
+def _targets(dataset: UserDataset, name: str, rows: Array) -> list[Sample]:
     values = getattr(dataset, _KINDS[name].targets)
     if values is None and name == "STL10":
         return [None] * len(rows)

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from .._forks import cached_property
 from .engine import BatchArray, File, FileRequest, FileResult
+from .hints import Sample
 from .plan import Plan, skip_draws
+
+if TYPE_CHECKING:
+    import torch
 
 _SMALL_GROUP = 1 << 22  # bytes
 
@@ -42,10 +46,10 @@ class NativeBatch:
             self.is_stacked = is_whole and all(result.array is None for result in self._results.values())
 
     @cached_property
-    def stacked(self) -> Any:
+    def stacked(self) -> torch.Tensor:
         """The tensor of all samples, if is_stacked. The rows that Go hasn't made are undefined until complete is called."""
         assert self._rows is not None
-        tensor = sys.modules["torch"].from_numpy(self._rows.array)
+        tensor: torch.Tensor = sys.modules["torch"].from_numpy(self._rows.array)
         return tensor.clone() if self._in_loop else tensor
 
     def has(self, k: int) -> bool:
@@ -62,33 +66,34 @@ class NativeBatch:
         """Advance torch's generator by the words that Go has drawn for sample k."""
         skip_draws(self.drawn(k))
 
-    def finish(self, k: int) -> Any:
+    def finish(self, k: int) -> Sample:
         """Return sample k after all transforms, and move the generators as they would. Seed those first."""
         job, result = self._jobs[k], self._results[k]
         assert job is not None
         self.skip(k)
         array = result.array
-        if array is None and self._rows is not None:
+        if array is None:
+            assert self._rows is not None
             array = self._rows.array[k].copy() if self._in_loop else self._rows.array[k]
         value = job.plan.value(array, job.file)
         for transform in job.plan.rest:
             value = transform(value)
         return value
 
-    def complete(self, from_python: Mapping[int, Any]) -> bool:
+    def complete(self, from_python: Mapping[int, Sample]) -> bool:
         """Copy the images that Python has made to their rows of stacked, and report whether all of them fit.
 
         from_python has an image for each sample that Go hasn't made. If one doesn't fit, the caller must collate separate images.
         """
         return all(self.put(k, image) for k, image in from_python.items())
 
-    def unstacked(self, k: int) -> Any:
+    def unstacked(self, k: int) -> Sample:
         """Return Go's image in row k of stacked, with the class and the strides that the transforms give it in Python."""
         job = self._jobs[k]
         assert job is not None
         return job.plan.value(self.stacked[k].numpy(), None)
 
-    def put(self, k: int, value: Any) -> bool:
+    def put(self, k: int, value: Sample) -> bool:
         """Copy a sample that Python has made to its row of stacked. Report False if it doesn't fit."""
         torch = sys.modules["torch"]
         row = self.stacked[k]

@@ -9,7 +9,7 @@ from __future__ import annotations
 import io
 import sys
 import threading
-from typing import Any
+from typing import TYPE_CHECKING
 
 import numpy
 
@@ -17,8 +17,12 @@ from .._states import get_states, set_states, torch_state
 from .._threads import private_torch_generator
 from .arrays import ImageRows
 from .engine import Engine, FileRequest, FileResult
+from .hints import Array, Sample
 from .plan import Plan, all_of, skip_draws
 from .report import Verdict
+
+if TYPE_CHECKING:
+    import torch
 
 _SEEDS = (11, 2**32 + 12, 2**63 - 13, 14, 15, 16)
 _ARRAYS = 16  # that are compared
@@ -68,7 +72,7 @@ def _compare_arrays(plan: Plan, engine: Engine) -> Verdict:
             skip_draws(drawn[0])
             after_go = torch_state(generator)
             generator.set_state(before)
-            theirs: Any = Image.fromarray(picture[..., 0] if plan.input_shape.Channels == 1 else picture)
+            theirs: Sample = Image.fromarray(picture[..., 0] if plan.input_shape.Channels == 1 else picture)
             try:
                 for transform in plan.native:
                     theirs = transform(theirs)
@@ -96,7 +100,7 @@ def _files(side: int) -> list[bytes]:
     return files
 
 
-def _compare_sample(plan: Plan, request: FileRequest, result: FileResult, generator: Any) -> Verdict:
+def _compare_sample(plan: Plan, request: FileRequest, result: FileResult, generator: torch.Generator) -> Verdict:
     from PIL import Image
 
     generator.manual_seed(request.seed)
@@ -105,13 +109,14 @@ def _compare_sample(plan: Plan, request: FileRequest, result: FileResult, genera
     generator.manual_seed(request.seed)
     assert isinstance(request.file, bytes)
     try:
-        theirs: Any = Image.open(io.BytesIO(request.file)).convert("RGB")
+        theirs: Sample = Image.open(io.BytesIO(request.file)).convert("RGB")
         for transform in plan.native:
             theirs = transform(theirs)
     except Exception as error:
         return Verdict(f"only Python raises {type(error).__name__}: {error}")
     if torch_state(generator) != after_go:
         return Verdict(_OTHER_NUMBERS)
+    assert result.array is not None  # Go had no rows to write to
     ours = plan.value(result.array, request.file)
     if _kind(ours) != _kind(theirs):
         return Verdict(f"Go returns {_kind(ours)}, and Python {_kind(theirs)}")
@@ -121,7 +126,7 @@ def _compare_sample(plan: Plan, request: FileRequest, result: FileResult, genera
     return Verdict("", plan.shape.Form != "picture" and theirs.stride(0) == 1)
 
 
-def _kind(value: Any) -> str:
+def _kind(value: Sample) -> str:
     """Describe a value, but not its pixels."""
     name = f"{type(value).__module__}.{type(value).__name__}"
     if isinstance(value, sys.modules["torch"].Tensor):
@@ -129,9 +134,9 @@ def _kind(value: Any) -> str:
     return f"a {name} of mode {getattr(value, 'mode', None)} and size {getattr(value, 'size', None)}"
 
 
-def _level(plan: Plan) -> Any:
+def _level(plan: Plan) -> float | Array:
     """Return what one of 255 levels of a pixel becomes in each channel of the result."""
-    level: Any = 1 / 255 if plan.shape.Form == "floats" else 1.0
+    level: float | Array = 1 / 255 if plan.shape.Form == "floats" else 1.0
     for op in all_of(plan.ops):
         if op["Op"] == "Normalize":
             level = level / abs(numpy.array(op["Std"], "float32").reshape(-1, 1, 1))

@@ -15,18 +15,23 @@ import subprocess
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, NamedTuple, Protocol, Union
+from typing import TYPE_CHECKING, NamedTuple, Protocol, Union
 
 import numpy
 
 from .._feed.calls import Calls, Ended
 from .._feed.launch import connect, launch
 from .arrays import ImageRows
+from .hints import Array, Json
+
+if TYPE_CHECKING:
+    import torch
 
 _SOCKET, _SHARE = 3, 7  # the messages to the process
 _STATE_SIZE = 5056  # of torch's generator, in bytes
 
-File = Union[str, bytes, bytearray, memoryview]  # a path, or the content
+Content = Union[bytes, bytearray, memoryview]
+File = Union[str, Content]  # a path, or the content
 
 
 class Unavailable(Exception):
@@ -45,10 +50,10 @@ class Location(NamedTuple):
 class Memory(Protocol):
     """Memory that another process can map."""
 
-    def allocate(self, size: int) -> Any:
+    def allocate(self, size: int) -> Array:
         """Return an array of bytes, which is ours while anything refers to it."""
 
-    def locate(self, array: Any) -> Location:
+    def locate(self, array: Array) -> Location:
         """Say where the last array that was allocated is."""
 
     def end_batch(self) -> None:
@@ -58,7 +63,7 @@ class Memory(Protocol):
 class Buffer(NamedTuple):
     """An array of bytes, and its location in shared memory. That is None if Go can't see the array."""
 
-    array: Any
+    array: Array
     location: Location | None
 
     def slice(self, start: int, size: int) -> Buffer:
@@ -85,7 +90,7 @@ class Shape(NamedTuple):
     Width: int
 
     @staticmethod
-    def of(form: str, array: Any) -> Shape:
+    def of(form: str, array: Array) -> Shape:
         """Return the shape of a result."""
         return Shape(form, array.shape[2], *array.shape[:2]) if form == "picture" else Shape(form, *array.shape)
 
@@ -93,7 +98,7 @@ class Shape(NamedTuple):
         """Return the shape of the array."""
         return (self.Height, self.Width, self.Channels) if self.Form == "picture" else (self.Channels, self.Height, self.Width)
 
-    def dtype(self) -> Any:
+    def dtype(self) -> numpy.dtype[numpy.generic]:
         """Return the type of the array's values."""
         return numpy.dtype("float32" if self.Form == "floats" else "uint8")
 
@@ -101,7 +106,7 @@ class Shape(NamedTuple):
 class FileRequest(NamedTuple):
     """One file for Go."""
 
-    spec: dict[str, Any]  # Go's images.Recipe
+    spec: Json  # Go's images.Recipe
     form: str  # of its result
     file: File
     seed: int
@@ -112,7 +117,7 @@ class FileResult(NamedTuple):
     """Go's answer to a FileRequest."""
 
     drawn: int  # words taken from torch's generator
-    array: Any  # None if the pixels are in the request's row of the BatchArray
+    array: Array | None  # None if the pixels are in the request's row of the BatchArray
     error: str
 
 
@@ -128,7 +133,7 @@ class BatchArray:
 class Series(NamedTuple):
     """Images in shared memory that Go transforms in order, with one generator for all."""
 
-    request: dict[str, Any]  # a feed.RawImages
+    request: Json  # a feed.RawImages
     buffers: list[Buffer]  # all that the request names, which so keep their memory
     generator: Buffer  # for the state of torch's generator
     rows: BatchArray
@@ -141,14 +146,14 @@ class Engine:
     Its methods raise Unavailable if the process can't start, and Ended if it ends twice in one call.
     """
 
-    def __init__(self, new_memory: Callable[[], Memory], share: dict[str, Any]) -> None:
+    def __init__(self, new_memory: Callable[[], Memory], share: Json) -> None:
         self._new_memory = new_memory
         self._share = share  # a feed.Share
         self._pid = os.getpid()
         self._memory: Memory | None = None
         self._process: _Process | None = None
 
-    def supported(self, ops: list[dict[str, Any]]) -> tuple[int, str, Shape]:
+    def supported(self, ops: list[Json]) -> tuple[int, str, Shape]:
         """Return how many of the leading operations Go can run, why it can't run the next, and the shape of their result."""
         plan = json.loads(self._exchange({"Plan": ops}, []))
         return plan["Count"], plan["Reason"], Shape(**plan["Shape"])
@@ -168,10 +173,10 @@ class Engine:
         sizes = list(map(len, contents))
         data = self.buffer(sum(sizes))
         buffers = [data]
-        target = memoryview(data.array)
+        target = data.array.data
         for content, end in zip(contents, itertools.accumulate(sizes)):
             target[end - len(content) : end] = content
-        jobs = {
+        jobs: Json = {
             "Recipes": list(distinct.values()),
             "Recipe": [indices[id(spec)] for spec in specs],
             "Seeds": seeds,
@@ -185,7 +190,7 @@ class Engine:
             jobs.update(Output=rows.buffer.describe(), Shape=rows.shape._asdict(), Fresh=rows.buffer.is_fresh())
         return _parse_results(self._exchange({"Run": jobs}, buffers), forms)
 
-    def series(self, sources: Sequence[tuple[list[dict[str, Any]], ImageRows]], order: list[int], shape: Shape, draws: bool) -> Series:
+    def series(self, sources: Sequence[tuple[list[Json], ImageRows]], order: list[int], shape: Shape, draws: bool) -> Series:
         """Copy images to shared memory, for run_series. Each source has operations and images, and order has the source of each sample."""
         self.end_batch()
         generator = self.buffer(_STATE_SIZE)
@@ -205,7 +210,7 @@ class Engine:
             request["Generator"] = generator.describe()
         return Series(request, [*buffers, rows.buffer], generator, rows, draws)
 
-    def run_series(self, series: Series, start: int, generator: Any) -> tuple[list[int], str]:
+    def run_series(self, series: Series, start: int, generator: torch.Generator) -> tuple[list[int], str]:
         """Make the images from start, until one fails. Return the words that each has drawn, and that error.
 
         Go draws from a copy of generator, which stays as it is.
@@ -219,7 +224,7 @@ class Engine:
         count = int.from_bytes(answer[:8], sys.byteorder)
         return numpy.frombuffer(answer, "int64", count, 8).tolist(), answer[8 + 8 * count :].decode()
 
-    def decode_images(self, images: Sequence[Any], sizes: Sequence[int]) -> tuple[list[Any], list[str]]:
+    def decode_images(self, images: Sequence[Content], sizes: Sequence[int]) -> tuple[list[Array], list[str]]:
         """Decode images from rows, whose pixels take sizes bytes. Return the pixels of each, and its error or ""."""
         self.end_batch()
         inputs = self.pack(images)
@@ -235,7 +240,7 @@ class Engine:
         array = memory.allocate(size)
         return Buffer(array, memory.locate(array))
 
-    def pack(self, contents: Sequence[Any]) -> list[Buffer]:
+    def pack(self, contents: Sequence[Content]) -> list[Buffer]:
         """Copy some contents to one buffer, each at a multiple of 64 bytes, and return their slices of it."""
         sizes = [len(content) + -len(content) % 64 for content in contents]
         whole = self.buffer(sum(sizes))
@@ -247,9 +252,9 @@ class Engine:
             start += size
         return parts
 
-    def compute(self, deferred: dict[str, Any], buffers: Sequence[Buffer]) -> list[dict[str, Any]]:
+    def compute(self, deferred: Json, buffers: Sequence[Buffer]) -> list[Json]:
         """Compute a feed.DeferredImages, which names these buffers. Return Go's refusals."""
-        refusals: list[dict[str, Any]] = json.loads(self._exchange({"Compute": deferred}, buffers))
+        refusals: list[Json] = json.loads(self._exchange({"Compute": deferred}, buffers))
         return refusals
 
     def end_batch(self) -> None:
@@ -274,14 +279,14 @@ class Engine:
             self._pid = os.getpid()
             self.close()
 
-    def _exchange(self, request: dict[str, Any], buffers: Sequence[Buffer]) -> bytearray:
+    def _exchange(self, request: Json, buffers: Sequence[Buffer]) -> bytearray:
         self._leave_parent()
         locations = _locations(buffers)
         with suppress(Ended):
             return self._attempt(request, locations)
         return self._attempt(request, locations)
 
-    def _attempt(self, request: dict[str, Any], locations: list[Location]) -> bytearray:
+    def _attempt(self, request: Json, locations: list[Location]) -> bytearray:
         try:
             if self._process is None:
                 self._process = _Process()
@@ -326,7 +331,7 @@ def _end(process: subprocess.Popen[bytes], messages: socket.socket, calls: Calls
     calls.socket.close()
 
 
-def _contents(files: Sequence[File]) -> list[Any]:
+def _contents(files: Sequence[File]) -> list[Content]:
     """Return the bytes to send for each file. Paths become absolute, since the program may change its folder."""
     try:
         folder = os.path.join(os.getcwd(), "")

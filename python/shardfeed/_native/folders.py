@@ -10,6 +10,7 @@ from typing import Any
 import numpy
 
 from . import originals
+from .hints import Index, UserDataset
 
 _FOLDERS = "torchvision.datasets.folder"
 _DATASETS = "torch.utils.data.dataset"
@@ -24,10 +25,10 @@ _READERS = {
 _SEQUENCES = (list, tuple, range, numpy.ndarray)
 _INTEGERS = frozenset((numpy.int32, numpy.int64, numpy.longlong, numpy.uint32, numpy.uint64))
 
-_proven: dict[type, tuple[str, Any, Any]] = {}  # the reader of a class, its __getitem__ and its __getitems__
+_proven: dict[type, tuple[str, object, object]] = {}  # the reader of a class, its __getitem__ and its __getitems__
 
 
-def locate(dataset: Any, row: Any) -> tuple[Any, int] | None:
+def locate(dataset: UserDataset, row: Index) -> tuple[UserDataset, int] | None:
     """Return the ImageFolder that has a row, and the row's index in its samples. None means that Python must read the row."""
     try:
         while True:
@@ -46,13 +47,13 @@ def locate(dataset: Any, row: Any) -> tuple[Any, int] | None:
         return None
 
 
-def refusal(dataset: Any) -> str:
+def refusal(dataset: UserDataset) -> str:
     """Say why Python must read some or all rows of a Dataset, or return ""."""
     _proven.clear()  # the cache would miss a function whose code was replaced in place
     return next(filter(None, map(_refusal_of_part, _parts(dataset))), "")
 
 
-def _parts(dataset: Any) -> Iterator[Any]:
+def _parts(dataset: UserDataset) -> Iterator[UserDataset]:
     reader = reader_of(dataset)
     if reader == "Subset" and is_sequence(dataset.indices):
         yield from _parts(dataset.dataset)
@@ -63,7 +64,7 @@ def _parts(dataset: Any) -> Iterator[Any]:
         yield dataset
 
 
-def _part(concatenation: Any, index: int) -> tuple[Any, int]:
+def _part(concatenation: UserDataset, index: int) -> tuple[UserDataset, int]:
     ends = concatenation.cumulative_sizes
     if index < 0:
         index += len(concatenation)
@@ -73,7 +74,7 @@ def _part(concatenation: Any, index: int) -> tuple[Any, int]:
     return concatenation.datasets[number], index - ends[number - 1] if number else index
 
 
-def _index(row: Any) -> int:
+def _index(row: Index) -> int:
     if type(row) in _INTEGERS:
         return int(row)
     torch = sys.modules.get("torch")
@@ -82,12 +83,12 @@ def _index(row: Any) -> int:
     raise TypeError(row)
 
 
-def is_sequence(values: Any) -> bool:
+def is_sequence(values: object) -> bool:
     """Report whether indexing runs none of the program's code."""
     return type(values) in _SEQUENCES or type(values) is getattr(sys.modules.get("torch"), "Tensor", None)
 
 
-def reader_of(dataset: Any) -> str:
+def reader_of(dataset: UserDataset) -> str:
     """Return the name of the stock class whose code reads the rows of a Dataset, or ""."""
     cls = type(dataset)
     proven = _proven.get(cls)
@@ -101,7 +102,7 @@ def reader_of(dataset: Any) -> str:
     return proven[0] if getattr(together, "__self__", None) is dataset and together.__func__ is proven[2] else ""
 
 
-def _prove(cls: Any) -> tuple[str, Any, Any] | None:
+def _prove(cls: Any) -> tuple[str, object, object] | None:
     """Check that a class and its methods for reading are stock. Return its entry of _proven, or None."""
     if (cls.__module__, cls.__qualname__) not in _READERS or not originals.is_defined(cls):
         return None
@@ -115,7 +116,7 @@ def _prove(cls: Any) -> tuple[str, Any, Any] | None:
     return _proven[cls]
 
 
-def _refusal_of_part(dataset: Any) -> str:
+def _refusal_of_part(dataset: UserDataset) -> str:
     cls, reader = type(dataset), reader_of(dataset)
     if reader == "DatasetFolder":
         return _refusal_of_folder(dataset)
@@ -129,7 +130,7 @@ def _refusal_of_part(dataset: Any) -> str:
     return f"{cls.__module__}.{cls.__qualname__} is not an ImageFolder"
 
 
-def _refusal_of_folder(folder: Any) -> str:
+def _refusal_of_folder(folder: UserDataset) -> str:
     module = sys.modules[_FOLDERS]  # stock.changed vouches for its functions
     if folder.loader is not module.default_loader and folder.loader is not module.pil_loader:
         return "the ImageFolder has its own loader"

@@ -15,7 +15,7 @@ from types import CodeType, FunctionType
 from typing import Any
 
 # It takes the recording and the function's arguments. It returns the result, or NotImplemented to let the function run.
-Handler = Callable[..., Any]
+Handler = Callable[..., object]
 
 
 class _Thread(threading.local):
@@ -83,7 +83,7 @@ def diverting(diversions: Sequence[Diversion]) -> Iterator[None]:
 
 
 @contextmanager
-def recording_into(recording: Any) -> Iterator[None]:
+def recording_into(recording: object) -> Iterator[None]:
     """Give this thread a recording. With None, diverted functions run as usual."""
     before = thread.recording
     thread.recording = recording
@@ -94,8 +94,8 @@ def recording_into(recording: Any) -> Iterator[None]:
         thread.recording = before if pid == os.getpid() else None
 
 
-def _dispatcher(original: Callable[..., Any], handler: Handler) -> Callable[..., Any]:
-    def dispatch(*args: Any, **kwargs: Any) -> Any:
+def _dispatcher(original: Callable[..., object], handler: Handler) -> Callable[..., object]:
+    def dispatch(*args: object, **kwargs: object) -> object:
         recording = thread.recording
         if recording is not None:
             try:
@@ -112,10 +112,10 @@ def _dispatcher(original: Callable[..., Any], handler: Handler) -> Callable[...,
     return dispatch
 
 
-def _code_that_calls(function: Callable[..., Any], name: str) -> CodeType:
+def _code_that_calls(function: Callable[..., object], name: str) -> CodeType:
     """Return code that has a function as a constant, since it will run with the globals of another module."""
 
-    def forward(*args: Any, **kwargs: Any) -> Any:
+    def forward(*args: object, **kwargs: object) -> object:
         target: Any = "the function"
         return target(*args, **kwargs)
 

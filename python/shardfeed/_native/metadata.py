@@ -8,6 +8,8 @@ import struct
 import sys
 from typing import Any, BinaryIO
 
+from .engine import File
+
 Info = dict[Any, Any]
 
 # These keys of the info only describe how a file is encoded.
@@ -17,7 +19,7 @@ _ENCODING = frozenset((
 ))
 
 
-def info_of(file: Any) -> Info:
+def info_of(file: File) -> Info:
     """Return Image.open(file).convert("RGB").info. file is a path, or bytes with the content."""
     pillow = sys.modules["PIL.Image"]
     with _open(file) as opened:
@@ -32,7 +34,7 @@ def info_of(file: Any) -> Info:
         return info
 
 
-def may_have_metadata(file: Any) -> bool:
+def may_have_metadata(file: File) -> bool:
     """Report whether the info of a file may say more than how it is encoded, as EXIF, an ICC profile or a resolution does."""
     try:
         with _open(file) as opened:
@@ -42,7 +44,7 @@ def may_have_metadata(file: Any) -> bool:
         return True
 
 
-def _open(file: Any) -> BinaryIO:
+def _open(file: File) -> BinaryIO:
     return io.BytesIO(file) if isinstance(file, (bytes, bytearray, memoryview)) else open(file, "rb")
 
 

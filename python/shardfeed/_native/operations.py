@@ -7,6 +7,7 @@ from typing import Any, Callable, NamedTuple
 
 from . import arguments, originals
 from .arguments import Refusal, integer, interval, number, unsupported
+from .hints import Json, Transform
 
 PICTURE, BYTES, FLOATS = "picture", "bytes", "floats"
 _FORM_NAMES = {PICTURE: "a Pillow image", BYTES: "a tensor of uint8", FLOATS: "a tensor of floats"}
@@ -34,11 +35,11 @@ class ImageState(NamedTuple):
         return self if info == KEPT or self.info == DROPPED else self._replace(info=info)
 
 
-Op = dict[str, Any]
+Op = Json
 Translated = tuple[Op, ImageState]
 
 
-def _resampling(transform: Any, v2: bool, state: ImageState) -> Op:
+def _resampling(transform: Transform, v2: bool, state: ImageState) -> Op:
     """Return the fields that both kinds of resize have."""
     name = arguments.interpolation(transform.interpolation, v2, state.form == PICTURE)
     if state.form != PICTURE and name != "nearest" and transform.antialias is not True:
@@ -51,7 +52,7 @@ def resizes_width_first() -> bool:
     return int(sys.modules["PIL"].__version__.partition(".")[0]) < 13
 
 
-def _fill(transform: Any, v2: bool, state: ImageState, takes_colors: bool = True) -> list[int]:
+def _fill(transform: Transform, v2: bool, state: ImageState, takes_colors: bool = True) -> list[int]:
     value = sys.modules["torchvision.transforms.v2._utils"]._get_fill(transform._fill, _type_of(state)) if v2 else transform.fill
     if not takes_colors and isinstance(value, (list, tuple)):
         raise unsupported("fill", value)
@@ -64,7 +65,7 @@ def _type_of(state: ImageState) -> Any:
     return sys.modules["torchvision.tv_tensors"].Image if state.wrapped else sys.modules["torch"].Tensor
 
 
-def accepts(transform: Any, state: ImageState) -> bool:
+def accepts(transform: Transform, state: ImageState) -> bool:
     """Report whether a transform of v2 works on the image. If not, it passes the image on."""
     cls = _type_of(state)
     is_pure_tensor = sys.modules["torchvision.transforms.v2._utils"].is_pure_tensor
@@ -77,7 +78,7 @@ def accepts(transform: Any, state: ImageState) -> bool:
     return False
 
 
-def _random_resized_crop(transform: Any, v2: bool, state: ImageState) -> Translated:
+def _random_resized_crop(transform: Transform, v2: bool, state: ImageState) -> Translated:
     height, width = arguments.size("size", transform.size)
     op = {
         "Op": "RandomResizedCrop",
@@ -90,7 +91,7 @@ def _random_resized_crop(transform: Any, v2: bool, state: ImageState) -> Transla
     return op, state._replace(least=(height, width))
 
 
-def _resize(transform: Any, v2: bool, state: ImageState) -> Translated:
+def _resize(transform: Transform, v2: bool, state: ImageState) -> Translated:
     sides = [transform.size] if isinstance(transform.size, int) else arguments.sequence("size", transform.size, 1, 2)
     op: Op = {"Op": "Resize", "Shorter": 0, "MaxSize": 0, "Height": 0, "Width": 0, **_resampling(transform, v2, state)}
     if len(sides) == 2:
@@ -109,13 +110,13 @@ def _covers(state: ImageState, height: int, width: int) -> bool:
     return state.least[0] >= height and state.least[1] >= width
 
 
-def _center_crop(transform: Any, v2: bool, state: ImageState) -> Translated:
+def _center_crop(transform: Transform, v2: bool, state: ImageState) -> Translated:
     height, width = arguments.size("size", transform.size)
     info = KEPT if _covers(state, height, width) else UNKNOWN  # padding drops most of it
     return {"Op": "CenterCrop", "Height": height, "Width": width}, state.with_info(info)._replace(least=(height, width))
 
 
-def _random_crop(transform: Any, v2: bool, state: ImageState) -> Translated:
+def _random_crop(transform: Transform, v2: bool, state: ImageState) -> Translated:
     height, width = arguments.size("size", transform.size)
     padding = arguments.padding(transform.padding)
     if v2 and transform.padding is not None:
@@ -139,11 +140,11 @@ def _random_crop(transform: Any, v2: bool, state: ImageState) -> Translated:
     return op, state.with_info(info)._replace(least=(height, width))
 
 
-def _flip(transform: Any, v2: bool, state: ImageState) -> Translated:
+def _flip(transform: Transform, v2: bool, state: ImageState) -> Translated:
     return {"Op": type(transform).__name__, "P": number("p", transform.p), "V2": v2}, state
 
 
-def _policy(transform: Any, v2: bool, state: ImageState) -> Translated:
+def _policy(transform: Transform, v2: bool, state: ImageState) -> Translated:
     cls = type(transform)
     if v2:
         space = transform._AUGMENTATION_SPACE
@@ -168,7 +169,7 @@ def _policy(transform: Any, v2: bool, state: ImageState) -> Translated:
     return op, state.with_info(UNKNOWN)
 
 
-def _color_jitter(transform: Any, v2: bool, state: ImageState) -> Translated:
+def _color_jitter(transform: Transform, v2: bool, state: ImageState) -> Translated:
     op: Op = {"Op": "ColorJitter", "V2": v2}
     for name in ("brightness", "contrast", "saturation", "hue"):
         value = getattr(transform, name)
@@ -176,18 +177,18 @@ def _color_jitter(transform: Any, v2: bool, state: ImageState) -> Translated:
     return op, state.with_info(DROPPED if op["Brightness"] or op["Contrast"] else UNKNOWN)
 
 
-def _grayscale(transform: Any, v2: bool, state: ImageState) -> Translated:
+def _grayscale(transform: Transform, v2: bool, state: ImageState) -> Translated:
     channels = integer("num_output_channels", transform.num_output_channels)
     if channels not in (1, 3):
         raise unsupported("num_output_channels", channels)
     return {"Op": "Grayscale", "Channels": channels}, state.with_info(DROPPED if channels == 3 else UNKNOWN)._replace(channels=channels)
 
 
-def _random_grayscale(transform: Any, v2: bool, state: ImageState) -> Translated:
+def _random_grayscale(transform: Transform, v2: bool, state: ImageState) -> Translated:
     return {"Op": "RandomGrayscale", "P": number("p", transform.p), "V2": v2}, state.with_info(UNKNOWN)
 
 
-def _gaussian_blur(transform: Any, v2: bool, state: ImageState) -> Translated:
+def _gaussian_blur(transform: Transform, v2: bool, state: ImageState) -> Translated:
     if state.exact:
         raise Refusal("Go's values may differ from its by 1")
     width, height = arguments.size("kernel_size", transform.kernel_size)
@@ -195,7 +196,7 @@ def _gaussian_blur(transform: Any, v2: bool, state: ImageState) -> Translated:
     return op, state.with_info(DROPPED)
 
 
-def _random_solarize(transform: Any, v2: bool, state: ImageState) -> Translated:
+def _random_solarize(transform: Transform, v2: bool, state: ImageState) -> Translated:
     return {"Op": "RandomSolarize", "Threshold": number("threshold", transform.threshold), "P": number("p", transform.p), "V2": v2}, state
 
 
@@ -204,26 +205,26 @@ def _needs(state: ImageState, *forms: str) -> None:
         raise Refusal(f"its input is {_FORM_NAMES[state.form]}")
 
 
-def _to_tensor(transform: Any, v2: bool, state: ImageState) -> Translated:
+def _to_tensor(transform: Transform, v2: bool, state: ImageState) -> Translated:
     _needs(state, PICTURE)
     return {"Op": "ToFloats", "Multiply": False}, state._replace(form=FLOATS, info=DROPPED)
 
 
-def _pil_to_tensor(transform: Any, v2: bool, state: ImageState) -> Translated:
+def _pil_to_tensor(transform: Transform, v2: bool, state: ImageState) -> Translated:
     _needs(state, PICTURE)
     return {"Op": "ToBytes"}, state._replace(form=BYTES, info=DROPPED)
 
 
-def _to_image(transform: Any, v2: bool, state: ImageState) -> Translated:
+def _to_image(transform: Transform, v2: bool, state: ImageState) -> Translated:
     op, state = _pil_to_tensor(transform, v2, state) if state.form == PICTURE else _identity(transform, v2, state)
     return op, state._replace(wrapped=True)
 
 
-def _to_pure_tensor(transform: Any, v2: bool, state: ImageState) -> Translated:
+def _to_pure_tensor(transform: Transform, v2: bool, state: ImageState) -> Translated:
     return {"Op": "Identity"}, state._replace(wrapped=False)
 
 
-def _conversion(dtype: Any, scale: Any, v2: bool, state: ImageState) -> Translated:
+def _conversion(dtype: object, scale: object, v2: bool, state: ImageState) -> Translated:
     _needs(state, BYTES, FLOATS)
     torch = sys.modules["torch"]
     if dtype is (torch.uint8 if state.form == BYTES else torch.float32):
@@ -235,18 +236,18 @@ def _conversion(dtype: Any, scale: Any, v2: bool, state: ImageState) -> Translat
     return {"Op": "ToFloats", "Multiply": v2}, state._replace(form=FLOATS)
 
 
-def _convert_image_dtype(transform: Any, v2: bool, state: ImageState) -> Translated:
+def _convert_image_dtype(transform: Transform, v2: bool, state: ImageState) -> Translated:
     return _conversion(transform.dtype, True, v2, state)
 
 
-def _to_dtype(transform: Any, v2: bool, state: ImageState) -> Translated:
+def _to_dtype(transform: Transform, v2: bool, state: ImageState) -> Translated:
     dtype = transform.dtype
     if type(dtype) is dict:
         dtype = dtype.get(_type_of(state), dtype.get("others"))
     return _conversion(dtype, transform.scale, v2, state)
 
 
-def _normalize(transform: Any, v2: bool, state: ImageState) -> Translated:
+def _normalize(transform: Transform, v2: bool, state: ImageState) -> Translated:
     _needs(state, FLOATS)
     mean = arguments.per_channel("mean", transform.mean, state.channels)
     std = arguments.per_channel("std", transform.std, state.channels)
@@ -255,7 +256,7 @@ def _normalize(transform: Any, v2: bool, state: ImageState) -> Translated:
     return {"Op": "Normalize", "Mean": mean, "Std": std}, state._replace(wrapped=state.wrapped and v2)
 
 
-def _random_erasing(transform: Any, v2: bool, state: ImageState) -> Translated:
+def _random_erasing(transform: Transform, v2: bool, state: ImageState) -> Translated:
     _needs(state, BYTES, FLOATS)
     value = transform.value
     is_noise = value is None if v2 else isinstance(value, str)
@@ -276,18 +277,18 @@ def _random_erasing(transform: Any, v2: bool, state: ImageState) -> Translated:
     return op, state
 
 
-def _rgb(transform: Any, v2: bool, state: ImageState) -> Translated:
+def _rgb(transform: Transform, v2: bool, state: ImageState) -> Translated:
     if state.channels != 3:
         raise Refusal("its input has one channel")
     return _identity(transform, v2, state)
 
 
-def _identity(transform: Any, v2: bool, state: ImageState) -> Translated:
+def _identity(transform: Transform, v2: bool, state: ImageState) -> Translated:
     return {"Op": "Identity"}, state
 
 
 # By the name of the class, in v1 or v2.
-TRANSLATORS: dict[str, Callable[[Any, bool, ImageState], Translated]] = {
+TRANSLATORS: dict[str, Callable[[Transform, bool, ImageState], Translated]] = {
     "CenterCrop": _center_crop,
     "ColorJitter": _color_jitter,
     "ConvertImageDtype": _convert_image_dtype,

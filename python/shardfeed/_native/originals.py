@@ -58,7 +58,7 @@ def is_original(value: Any, module: str, cls: str, name: str) -> bool:
     return type(value) is FunctionType and own_code(value) in functions(module, cls).get(name, ())
 
 
-def replaced(owner: Any) -> list[str]:
+def replaced(owner: type | ModuleType) -> list[str]:
     """Return the names of the functions of a module or class that differ from its source, or are gone."""
     module, cls = (owner.__module__, owner.__name__) if isinstance(owner, type) else (owner.__name__, "")
     members = vars(owner)
@@ -77,7 +77,7 @@ def rebound(module: ModuleType) -> list[str]:
     return [name for name, path in _imports(module.__name__) if name in members and not _is_imported_from(members[name], name, path)]
 
 
-def _is_imported_from(value: Any, name: str, path: str) -> bool:
+def _is_imported_from(value: object, name: str, path: str) -> bool:
     """Report whether a global has the value that an import of a dotted path gives. Other libraries' functions aren't judged."""
     if sys.modules.get(path) is not None:
         if path.startswith(f"{name}."):  # import PIL.Image binds PIL, and code reaches the module through that
@@ -140,7 +140,7 @@ def overridden(cls: type) -> list[str]:
     return names
 
 
-def is_from_library(value: Any) -> bool:
+def is_from_library(value: object) -> bool:
     """Report whether a callable is an unchanged function, a class or a type hint of the libraries that torchvision uses."""
     if isinstance(value, BuiltinFunctionType):
         return True

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
-from typing import Any
 
 import numpy
 
 from .._threads import owns_generators, private_generator
 from .engine import File, Shape
+from .hints import Array, Json, Sample
 from .transforms import Translation
 
 _FIXED = frozenset({"CenterCrop", "Compose", "Grayscale", "Identity", "Normalize", "Resize", "ToBytes", "ToFloats"})  # they draw nothing
@@ -21,7 +21,7 @@ class Plan:
     options are more fields of Go's images.Recipe.
     """
 
-    def __init__(self, translation: Translation, count: int, shape: Shape, options: dict[str, Any]) -> None:
+    def __init__(self, translation: Translation, count: int, shape: Shape, options: Json) -> None:
         self.shape = shape
         self.input_shape = translation.input_shape
         self.ops = translation.ops[:count]
@@ -36,14 +36,14 @@ class Plan:
         """Report whether Go may make the sample of a file. It may not if the rest would then see other metadata than in Python."""
         return self._translation.admits(len(self.native), file)
 
-    def value(self, array: Any, file: File | None) -> Any:
+    def value(self, array: Array, file: File | None) -> Sample:
         """Return what the native transforms return in Python, from Go's array."""
         if self.interleaves:
             array = numpy.stack(list(array), axis=-1).transpose(2, 0, 1)
         return self._translation.value(len(self.native), array, file)
 
 
-def input_operations(input_shape: Shape | None) -> list[dict[str, Any]]:
+def input_operations(input_shape: Shape | None) -> list[Json]:
     """Return operations that change no pixel of an array, and tell Go its size and channels."""
     if input_shape is None:
         return []
@@ -51,7 +51,7 @@ def input_operations(input_shape: Shape | None) -> list[dict[str, Any]]:
     return [size, {"Op": "Grayscale", "Channels": 1}] if input_shape.Channels == 1 else [size]
 
 
-def all_of(ops: list[dict[str, Any]]) -> Iterator[dict[str, Any]]:
+def all_of(ops: list[Json]) -> Iterator[Json]:
     """Yield some operations, and those within them."""
     for op in ops:
         yield op

@@ -8,9 +8,11 @@ from __future__ import annotations
 import os
 from collections import Counter
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from .._options.warning import warn
+
+_Value = TypeVar("_Value")
 
 _MOST_REMEMBERED = 256  # to remember. A schedule may change the transforms for each batch.
 
@@ -20,7 +22,7 @@ def is_enabled() -> bool:
     return os.environ.get("SHARDFEED_NATIVE") != "0"
 
 
-def remember(known: dict[str, Any], key: str, value: Any) -> None:
+def remember(known: dict[str, _Value], key: str, value: _Value) -> None:
     """Add an entry to a cache, and drop the oldest if there are many."""
     known[key] = value
     if len(known) > _MOST_REMEMBERED:

@@ -7,14 +7,14 @@ import os
 import sys
 from collections.abc import Callable, Sequence
 from time import perf_counter
-from typing import Any
 
 from .._feed.calls import Ended
 from .._handshake import Misfit
 from . import check, stock
 from .arrays import ImageRows
 from .batch import NativeBatch, SampleJob
-from .engine import BatchArray, Buffer, Engine, FileRequest, FileResult, Memory, Series, Shape, Unavailable
+from .engine import BatchArray, Buffer, Content, Engine, FileRequest, FileResult, Memory, Series, Shape, Unavailable
+from .hints import Array, Json, Transform
 from .interception import recording_into
 from .plan import Plan, input_operations
 from .report import Report, Settings, Verdict, remember
@@ -83,7 +83,7 @@ class NativeRunner:
         """Report whether the reader is a worker, whose memory the loop gets without a copy."""
         return self._workers > 0
 
-    def plan(self, transform: Any, upright: bool = False, only_rgb: bool = False, input_shape: Shape | None = None) -> Plan | None:
+    def plan(self, transform: Transform, upright: bool = False, only_rgb: bool = False, input_shape: Shape | None = None) -> Plan | None:
         """Divide a transform, as it is now, between Go and Python. Return None if Python must run all of it.
 
         upright applies the EXIF orientation. With only_rgb, Go refuses files that have another mode.
@@ -114,7 +114,7 @@ class NativeRunner:
         group = max(4, (os.cpu_count() or 1) // readers) if has_rest else len(jobs)
         return NativeBatch(jobs, None, group, self._run, in_loop)
 
-    def series(self, sources: Sequence[tuple[list[dict[str, Any]], ImageRows]], order: list[int], shape: Shape, draws: bool) -> Series:
+    def series(self, sources: Sequence[tuple[list[Json], ImageRows]], order: list[int], shape: Shape, draws: bool) -> Series:
         """Prepare the images of a batch, as Engine.series does."""
         return self._engine.series(sources, order, shape, draws)
 
@@ -134,11 +134,11 @@ class NativeRunner:
         """Return memory that Go can see."""
         return self._engine.buffer(size)
 
-    def pack(self, contents: Sequence[Any]) -> list[Buffer]:
+    def pack(self, contents: Sequence[Content]) -> list[Buffer]:
         """Copy some bytes to memory that Go can see."""
         return self._engine.pack(contents)
 
-    def compute(self, deferred: dict[str, Any], buffers: Sequence[Buffer]) -> list[dict[str, Any]] | None:
+    def compute(self, deferred: Json, buffers: Sequence[Buffer]) -> list[Json] | None:
         """Compute deferred images, as Engine.compute does. Return None if Go has computed none."""
         began = perf_counter()
         try:
@@ -149,7 +149,7 @@ class NativeRunner:
             self._report.seconds += perf_counter() - began
         return None
 
-    def decode_images(self, images: Sequence[Any], sizes: Sequence[int]) -> tuple[list[Any], str]:
+    def decode_images(self, images: Sequence[Content], sizes: Sequence[int]) -> tuple[list[Array | None], str]:
         """Decode images as Engine.decode_images does. Return the pixels of each, or None if it has failed, and the first error or ""."""
         try:
             arrays, errors = self._engine.decode_images(images, sizes)
@@ -205,7 +205,7 @@ class NativeRunner:
             return self._settings.obstacle
         return stock.changed() if sys.platform.startswith("linux") else "native transforms need Linux"
 
-    def _divide(self, translation: Translation, options: dict[str, Any]) -> tuple[Plan | None, str]:
+    def _divide(self, translation: Translation, options: Json) -> tuple[Plan | None, str]:
         """Return the plan, if there is one, and why Python runs the rest."""
         if not translation.ops:
             return None, translation.reason or "there is no transform"
@@ -225,7 +225,7 @@ class NativeRunner:
             return None, self.difference(key, ", ".join(_names(plan.native)), lambda: verdict)
         return plan, reason
 
-    def _ask(self, ops: list[dict[str, Any]]) -> tuple[int, str, Shape]:
+    def _ask(self, ops: list[Json]) -> tuple[int, str, Shape]:
         key = json.dumps(ops)
         if key not in self._supported:
             try:
@@ -289,5 +289,5 @@ def _refusal(translation: Translation, count: int, why: str) -> str:
     return f"{name_of(translation.transforms[count])}: {why.removeprefix(translation.ops[count]['Op'] + ': ')}"
 
 
-def _names(transforms: Sequence[Any]) -> list[str]:
+def _names(transforms: Sequence[Transform]) -> list[str]:
     return list(map(name_of, transforms))

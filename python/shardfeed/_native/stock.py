@@ -5,12 +5,13 @@ from __future__ import annotations
 import builtins
 import operator
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from types import BuiltinFunctionType, ModuleType
 from typing import Any, NamedTuple
 
 from .._options.oldest import upgrade_advice
 from . import originals
+from .hints import Transform
 
 _V2_FUNCTIONS = "torchvision.transforms.v2.functional"
 _PLUGINS = {"JPEG": "PIL.JpegImagePlugin", "PNG": "PIL.PngImagePlugin", "WEBP": "PIL.WebPImagePlugin"}
@@ -37,8 +38,8 @@ _PREFIXES = (
 class _Finding(NamedTuple):
     """What was found out about a class. It holds while the class and its bases have the same members."""
 
-    views: list[Any]  # of the members, now
-    copies: list[dict[str, Any]]  # of the members, then
+    views: Sequence[Mapping[str, object]]  # of the members, now
+    copies: list[dict[str, object]]  # of the members, then
     names: frozenset[str]  # of attributes with which an instance would override its class
     patch: str
 
@@ -56,7 +57,7 @@ def changed() -> str:
         return ". ".join(filter(None, [problem, *map(upgrade_advice, ("torch", "torchvision", "PIL"))]))
 
 
-def patched(transform: Any) -> str:
+def patched(transform: Transform) -> str:
     """Name a patch of an instance of a library's class, or of the class, or a hook that sees its calls, or return ""."""
     cls = type(transform)
     finding = _findings.get(cls)
@@ -122,7 +123,7 @@ def _changes() -> Iterator[str]:
         yield from _foreign_kernels(modules[f"{_V2_FUNCTIONS}._utils"]._KERNEL_REGISTRY)
 
 
-def _changes_of_torch(torch: Any) -> Iterator[str]:
+def _changes_of_torch(torch: ModuleType) -> Iterator[str]:
     for name in _TORCH_FUNCTIONS:
         if getattr(torch, name) != getattr(torch._C._VariableFunctions, name):
             yield f"torch.{name} is patched"
@@ -142,14 +143,14 @@ def _changes_of_torch(torch: Any) -> Iterator[str]:
         yield "a dispatch mode is active"
 
 
-def _has_cpu_autocast(torch: Any) -> bool:
+def _has_cpu_autocast(torch: ModuleType) -> bool:
     try:
         return bool(torch.is_autocast_enabled("cpu"))
     except TypeError:  # before PyTorch 2.4
         return bool(torch.is_autocast_cpu_enabled())
 
 
-def _changes_of_plugins(image: Any) -> Iterator[str]:
+def _changes_of_plugins(image: ModuleType) -> Iterator[str]:
     for name, (factory, accept) in list(image.OPEN.items()):
         if name in _PLUGINS:
             plugin = sys.modules.get(_PLUGINS[name])
@@ -163,7 +164,7 @@ def _changes_of_plugins(image: Any) -> Iterator[str]:
             yield f"Pillow's decoder {name} is replaced"
 
 
-def _accepts_ordinary_files(accept: Any) -> bool:
+def _accepts_ordinary_files(accept: Callable[[bytes], object] | None) -> bool:
     try:
         return accept is None or any(map(accept, _PREFIXES))
     except Exception:

@@ -9,7 +9,8 @@ from typing import Any
 
 from . import metadata, operations, originals, stock
 from .arguments import Refusal, number
-from .engine import Shape
+from .engine import File, Shape
+from .hints import Array, Sample, Transform
 from .operations import DROPPED, KEPT, PICTURE, UNKNOWN, ImageState, Op, Translated
 
 _V1, _V2, _TORCH = "v1", "v2", "torch"
@@ -22,7 +23,7 @@ _libraries: dict[type, str] = {}
 class Translation:
     """A transform as a flat list of transforms, with Go's operations for the leading ones."""
 
-    def __init__(self, transforms: list[Any], ops: list[Op], states: list[ImageState], reason: str, input_shape: Shape | None) -> None:
+    def __init__(self, transforms: list[Transform], ops: list[Op], states: list[ImageState], reason: str, input_shape: Shape | None) -> None:
         self.input_shape = input_shape  # the shape of the input, or None for files
         self.transforms = transforms  # all of them, flattened up to the first without an op
         self.ops = ops  # one for each of the leading transforms that are proven stock
@@ -30,14 +31,14 @@ class Translation:
         self._states = states  # before each op, and after the last
         self._shows_info: dict[int, bool] = {}
 
-    def admits(self, n: int, file: Any) -> bool:
+    def admits(self, n: int, file: File) -> bool:
         """Report whether value, after n transforms, can give the next one the metadata of this file that Python would.
 
         An unknown transform may read the info of a Pillow image. Some ops keep it or drop it, depending on their draws.
         """
         return self._states[n].info != UNKNOWN or not self._info_is_seen(n) or not metadata.may_have_metadata(file)
 
-    def value(self, n: int, array: Any, file: Any) -> Any:
+    def value(self, n: int, array: Array, file: File | None) -> Sample:
         """Return what Python would have after the first n transforms, given Go's result.
 
         file is a path that isn't bytes, bytes with the file's content, or None for no info. It must be admitted.
@@ -58,7 +59,7 @@ class Translation:
         return self._shows_info[n]
 
 
-def translate(transform: Any, keeps_info: bool = True, input_shape: Shape | None = None) -> Translation:
+def translate(transform: Transform, keeps_info: bool = True, input_shape: Shape | None = None) -> Translation:
     """Translate a transform as it is now. None means no transforms. Without keeps_info, the input may lack its file's info.
 
     input_shape is given if the input is an array. Then only operations with exactly Python's bits are used.
@@ -85,7 +86,7 @@ def translate(transform: Any, keeps_info: bool = True, input_shape: Shape | None
     return Translation(transforms, ops, states, reason, input_shape)
 
 
-def name_of(transform: Any) -> str:
+def name_of(transform: Transform) -> str:
     """Return the name of a transform's class, or of a function. torchvision's own need no module."""
     named = transform if inspect.isroutine(transform) or isinstance(transform, type) else type(transform)
     if _library(type(transform)):
@@ -104,18 +105,18 @@ def _library(cls: type) -> str:
     return _libraries[cls]
 
 
-def _is_stock(value: Any, *names: str) -> bool:
+def _is_stock(value: object, *names: str) -> bool:
     return type(value).__name__ in names and bool(_library(type(value))) and not stock.patched(value)
 
 
-def _members(transforms: Any) -> list[Any]:
+def _members(transforms: Transform) -> list[Transform]:
     """Return the transforms in a Compose or RandomApply, or nothing if only Python can list them."""
     if type(transforms) in (list, tuple) or _is_stock(transforms, "ModuleList", "Sequential"):
         return list(transforms)
     return []
 
 
-def _parts(transform: Any) -> list[Any]:
+def _parts(transform: Transform) -> list[Transform]:
     """Return the transforms that a transform only calls in turn, or nothing if it does more."""
     if _is_stock(transform, "Compose"):
         return _members(transform.transforms)
@@ -129,7 +130,7 @@ def _wrapper_pattern(self: Any, image: Any) -> Any:
     return self.transforms(image)
 
 
-def _wrapped_transform(wrapper: Any) -> Any:
+def _wrapped_transform(wrapper: Transform) -> Transform:
     """Return wrapper.name if its __call__ is no more than `return self.name(image)`, and else None.
 
     The presets of torchvision's training scripts are such wrappers.
@@ -145,12 +146,12 @@ def _wrapped_transform(wrapper: Any) -> Any:
     return getattr(wrapper, "__dict__", {}).get(name)
 
 
-def _behavior(code: CodeType) -> tuple[Any, ...]:
+def _behavior(code: CodeType) -> tuple[object, ...]:
     """Return what a function does, apart from its names."""
     return code.co_code, code.co_argcount, code.co_kwonlyargcount, len(code.co_names)
 
 
-def _flatten(transforms: list[Any]) -> list[Any]:
+def _flatten(transforms: list[Transform]) -> list[Transform]:
     flat = []
     for each in transforms:
         parts = _parts(each)
@@ -158,7 +159,7 @@ def _flatten(transforms: list[Any]) -> list[Any]:
     return flat
 
 
-def _translate_one(transform: Any, state: ImageState) -> Translated:
+def _translate_one(transform: Transform, state: ImageState) -> Translated:
     cls = type(transform)
     library, name = _library(cls), cls.__name__
     if not library:
@@ -183,7 +184,7 @@ def _translate_one(transform: Any, state: ImageState) -> Translated:
         raise Refusal(f"its attributes are not as expected ({error})") from error
 
 
-def _random_apply(transform: Any, v2: bool, state: ImageState) -> Translated:
+def _random_apply(transform: Transform, v2: bool, state: ImageState) -> Translated:
     members = _members(transform.transforms)
     if not members:
         raise Refusal("it has no list of transforms")
@@ -195,7 +196,7 @@ def _random_apply(transform: Any, v2: bool, state: ImageState) -> Translated:
     return {"Op": "RandomApply", "P": number("p", transform.p), "Then": ops, "V2": v2}, state
 
 
-def _preset(preset: Any, v2: bool, state: ImageState) -> Translated:
+def _preset(preset: Transform, v2: bool, state: ImageState) -> Translated:
     """Translate what weights.transforms() returns for torchvision's classifiers."""
     v1 = sys.modules["torchvision.transforms"]
     parts = [
@@ -212,7 +213,7 @@ def _preset(preset: Any, v2: bool, state: ImageState) -> Translated:
 _OF_SEVERAL = {"RandomApply": _random_apply, "ImageClassification": _preset}
 
 
-def _translate_all(transforms: list[Any], state: ImageState) -> tuple[list[Op], ImageState]:
+def _translate_all(transforms: list[Transform], state: ImageState) -> tuple[list[Op], ImageState]:
     """Translate the parts of a transform, or raise the Refusal of one."""
     ops = []
     for each in transforms:
@@ -224,7 +225,7 @@ def _translate_all(transforms: list[Any], state: ImageState) -> tuple[list[Op], 
     return ops, state
 
 
-def _may_read_info(transforms: list[Any]) -> bool:
+def _may_read_info(transforms: list[Transform]) -> bool:
     """Report whether code other than torchvision's gets to see the Pillow image that these transforms are given."""
     for each in transforms:
         if not _ignores_info(each):
@@ -234,7 +235,7 @@ def _may_read_info(transforms: list[Any]) -> bool:
     return True
 
 
-def _ignores_info(transform: Any) -> bool:
+def _ignores_info(transform: Transform) -> bool:
     """Report whether a transform runs only torchvision's code, which never reads the info."""
     name = type(transform).__name__
     if _library(type(transform)) not in (_V1, _V2) or name == "Lambda" or stock.patched(transform):

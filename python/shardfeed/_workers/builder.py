@@ -20,6 +20,7 @@ from .._data.holdout import Holdout
 from .._data.source import Source
 from .._deferred import Recorder
 from .._feed.rows import decode
+from .._native.hints import Collated, Index, Sample, Transform, UserDataset, WorkerInit
 from .._native.report import Report, Settings
 from .._native.runner import NativeRunner
 from .._states import get_states
@@ -52,7 +53,7 @@ class BatchSpec:
     notes_memory: bool = False  # whether to set Result.remembers
     origins: bool = False  # whether to set Result.origins
     epoch: int = 0  # in which the workers start
-    init: Callable[[int], Any] | None = None  # the worker_init_fn
+    init: WorkerInit | None = None  # the worker_init_fn
 
     def start(self, context: WorkerContext) -> Callable[[Step], Result | None]:
         """Prepare a worker, and return the function that makes its batches."""
@@ -65,9 +66,9 @@ class BatchSpec:
 class Result(NamedTuple):
     """A batch, and what happened while it was made."""
 
-    batch: Any
+    batch: Collated
     skipped: dict[int | str, Failure]  # the bad rows, by number, or in a stream by file and row
-    samples: list[Any] | None  # the numbers of the batch's samples, if some were replaced
+    samples: list[Index] | None  # the numbers of the batch's samples, if some were replaced
     user_seconds: float
     decode_seconds: float
     unseeded: str  # GeneratorWatch.unseeded
@@ -153,7 +154,7 @@ class BatchBuilder:
         warned = bool(self._warnings)
         return Result(batch, self._skipped, replaced, user, self._decoded, self._generators.unseeded, self._drew, warned, report, self._remembers(), origins)
 
-    def _origins(self, rows: list[Any]) -> Origins | None:
+    def _origins(self, rows: list[Index]) -> Origins | None:
         if not self._spec.origins:
             return None
         if self._calls is None:
@@ -170,7 +171,7 @@ class BatchBuilder:
         self._runner.count(0, rows)
         return nullcontext()
 
-    def _batch(self, step: Step, rows: list[Any]) -> Any:
+    def _batch(self, step: Step, rows: list[Index]) -> Collated:
         """Return the batch. The samples must be freed when this call ends, or their deferred images would be computed a second time."""
         with self._holdout:
             samples = self._made_together(step, rows) if self._is_batched else self._samples(step, rows)
@@ -179,11 +180,11 @@ class BatchBuilder:
         self._recorder.begin_collating()
         return self._join(samples)
 
-    def _made_together(self, step: Step, rows: list[Any]) -> list[Any]:
+    def _made_together(self, step: Step, rows: list[Index]) -> list[Sample]:
         """Return the results of a batched transform of write. A call is seeded by its first row."""
         seed = seeder("call", self._spec.seed)
 
-        def call(k: int, samples: list[Any]) -> Any:
+        def call(k: int, samples: list[Sample]) -> Sample:
             self._status[CURRENT_ROW] = NO_ROW
             seed(step.positions[k])
             return self._call(samples) if self._watch is None else self._watch.call(samples)
@@ -199,18 +200,19 @@ class BatchBuilder:
             self._watch = None
         return remembers
 
-    def _join(self, samples: Any) -> Any:
+    def _join(self, samples: Sample) -> Collated:
         if self._source.collator is not None:
             return self._source.collator(samples)
         if self._native is not None:
             return self._native.join(samples)
         return self._source.join(samples, self._stacker.stack)
 
-    def _samples(self, step: Step, rows: list[Any]) -> Any:
+    def _samples(self, step: Step, rows: list[Index]) -> Any:
         """Return the transformed samples. A bad row's number in rows is overwritten with that of its replacement."""
         spec, status, stacker = self._spec, self._status, self._stacker
         data, transform = self._source.data, None if self._is_batched else self._source.transform
         key = "sample", spec.seed, step.epoch, spec.rank if spec.own_sampler else "all"
+        together: Sequence[Sample] | None
         if self._native is not None:
             together = self._read_natively(self._native, step, rows, torch_seeder(*key))
         elif self._decodes_images():
@@ -221,7 +223,7 @@ class BatchBuilder:
             return together  # the result of __getitems__ may have a form that only the collator understands
         seed = seeder(*key)
         runs_code = transform is not None or not (data is None or hasattr(data, "_makes_new_rows"))  # of the user's
-        samples: list[Any] = []
+        samples: list[Sample] = []
         stacks_early = self._source.collator is None and not (self._native and self._native.has_stack())
         for k, (row, position) in enumerate(zip(rows, step.positions)):
             if status[MUST_EXIT]:
@@ -259,20 +261,20 @@ class BatchBuilder:
         """Report whether this worker's own Go process decodes the images of counted rows. That saves copies of their pixels."""
         return self._source.has_images and not (self._has_streams or self._spec.drops or self._runner.known_obstacle())
 
-    def _read_with_images(self, step: Step, rows: list[Any]) -> Any:
+    def _read_with_images(self, step: Step, rows: list[Index]) -> Sequence[Sample]:
         payload = self._payload(step, rows, unchecked=True)
         began = perf_counter()
         together = self._decoder.counted_rows(payload)
         self._decoded += perf_counter() - began
         return together
 
-    def _item_or_error(self, step: Step, row: int, together: Any, k: int) -> Any:
+    def _item_or_error(self, step: Step, row: int, together: Sequence[Sample], k: int) -> Sample:
         """Return item k. If its image couldn't be decoded, read the row again from the feed, which raises the usual error."""
         with suppress(NotDecoded):
             return self._item(together, k)
         return self._read_one(step, row)
 
-    def _read_together(self, step: Step, rows: list[Any]) -> Any:
+    def _read_together(self, step: Step, rows: list[Index]) -> Any:
         """Read rows with one call. If __getitems__ fails, find the bad rows one by one."""
         spec = self._spec
 
@@ -295,7 +297,7 @@ class BatchBuilder:
         seed()
         return self._read(step, rows)
 
-    def _read(self, step: Step, rows: list[Any]) -> Any:
+    def _read(self, step: Step, rows: list[Index]) -> Any:
         """Return the samples of some rows. The number of a row whose shard is lost is overwritten with that of its replacement."""
         if self._calls is None:
             data = self._source.data
@@ -303,7 +305,7 @@ class BatchBuilder:
         payload = self._payload(step, rows)
         return self._decoder.stream_rows(payload) if self._has_streams else decode(payload)
 
-    def _read_one(self, step: Step, row: int) -> Any:
+    def _read_one(self, step: Step, row: int) -> Sample:
         """Read a row again, with decoded images. A replacement is an error here, since the other columns are already the row's own."""
         read = [row]
         samples = self._read(step, read)
@@ -311,13 +313,13 @@ class BatchBuilder:
             raise OSError("its shard was lost while it was read")
         return self._item(samples, 0)
 
-    def _read_natively(self, native: NativeColumns, step: Step, rows: list[Any], torch_seed: Callable[[int], int]) -> Any:
+    def _read_natively(self, native: NativeColumns, step: Step, rows: list[Index], torch_seed: Callable[[int], int]) -> Sequence[Sample]:
         """Return the rows of files, and let Go transform the images that it can."""
         payload = self._payload(step, rows, native.plan())
         native.start(payload, [torch_seed(position) for position in step.positions[: len(rows)]])
         return decode(payload)
 
-    def _payload(self, step: Step, rows: list[Any], files: Sequence[str] = (), unchecked: bool = False) -> bytearray:
+    def _payload(self, step: Step, rows: list[Index], files: Sequence[str] = (), unchecked: bool = False) -> bytearray:
         """Ask the feed for rows. The number of a row whose shard is lost is overwritten with that of its replacement."""
         assert self._calls is not None
         began = perf_counter()
@@ -331,13 +333,13 @@ class BatchBuilder:
         self._waited += perf_counter() - began  # the feed's statistics say what it has waited for
         return payload
 
-    def _item(self, rows: Any, k: int) -> Any:
+    def _item(self, rows: Sequence[Sample], k: int) -> Sample:
         began = perf_counter()
         row = rows[k]
         self._decoded += perf_counter() - began
         return row
 
-    def _replace(self, step: Step, row: Any, error: BaseException, seed: Callable[[], None]) -> tuple[int, Any]:
+    def _replace(self, step: Step, row: Index, error: BaseException, seed: Callable[[], None]) -> tuple[int, Sample]:
         """Return the next good row that may replace a bad one, and its sample, as far as skip_bad allows."""
         first = failure = self._skippable(row, error)
         bad = int(row)
@@ -361,7 +363,7 @@ class BatchBuilder:
                 bad, failure = other, self._skippable(other, again)
         raise Failure(first.error, f"row {row}, and no other row can be read either")
 
-    def _skippable(self, row: Any, raised: BaseException) -> Failure:
+    def _skippable(self, row: Index, raised: BaseException) -> Failure:
         """Return the Failure of a row, or raise it if skip_bad doesn't cover it."""
         if isinstance(raised, (_NeedsAllowed, Failure)):
             raise raised
@@ -387,14 +389,14 @@ class BatchBuilder:
             raise _NeedsAllowed
         return self._allowed.rows or ALL
 
-    def _origin(self, row: Any) -> str:
+    def _origin(self, row: Index) -> str:
         """Name the file and the row of a stream's sample, which has another number in each iteration. Return "" for other rows."""
         if self._calls is None or not self._has_streams:
             return ""
         return str(json.loads(self._calls.exchange({"Origin": row}, self._warnings.append)))
 
 
-def _transformed(transform: Any, row: Any, drops: bool = False, known: passing.Known = passing.NOTHING) -> Any:
+def _transformed(transform: Transform, row: Sample, drops: bool = False, known: passing.Known = passing.NOTHING) -> Sample:
     if callable(transform):
         row = passing.call(transform, row, known)
         if row is None and not drops:
@@ -405,7 +407,7 @@ def _transformed(transform: Any, row: Any, drops: bool = False, known: passing.K
     return passing.call_by_column(transform, row, known)
 
 
-def _reads_batches(data: Any) -> bool:
+def _reads_batches(data: UserDataset) -> bool:
     """Report whether to call a Dataset's __getitems__. For the classes in which it is only a loop, each sample is seeded instead."""
     method = getattr(type(data), "__getitems__", None)
     for module, name in ("torch.utils.data", "Subset"), ("datasets", "Dataset"), ("shardfeed", "Dataset"):

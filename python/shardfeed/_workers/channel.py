@@ -23,14 +23,14 @@ class Channel:
         self.descriptors: deque[int] = deque()  # that were received
         self._received = bytearray()
 
-    def send(self, message: Any, descriptors: Sequence[int] = ()) -> None:
+    def send(self, message: object, descriptors: Sequence[int] = ()) -> None:
         """Send a message, and wait if the socket is full."""
         frame = _frame(message)
         if descriptors:
             frame = frame[socket.send_fds(self.socket, [frame], descriptors) :]
         self.socket.sendall(frame)
 
-    def post(self, message: Any) -> None:
+    def post(self, message: object) -> None:
         """Send a message without waiting. Call flush while something is unsent."""
         self.unsent += _frame(message)
         self.flush()
@@ -64,6 +64,6 @@ class Channel:
         return messages
 
 
-def _frame(message: Any) -> bytes:
+def _frame(message: object) -> bytes:
     data = pickle.dumps(message, 5)
     return len(data).to_bytes(8, "little") + data

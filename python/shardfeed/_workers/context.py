@@ -10,6 +10,7 @@ from typing import Any, NamedTuple, Protocol, Union
 import numpy
 
 from .._feed.calls import Calls
+from .._native.hints import Collated, UserDataset, WorkerInit
 from .generators import GeneratorWatch
 from .shared_memory import Outbox, OwnMemory
 from .stack import Stacker
@@ -27,7 +28,7 @@ class WorkerContext(NamedTuple):
     number: int  # of this worker, from 0
     workers: int  # in its pool, or 0 in the loop's process
     stacker: Stacker  # which writes into the memory that the loop gets
-    status: Any
+    status: Status
     calls: Calls | None  # the socket to the feed, if there is one
     memory: Callable[[], Outbox] = OwnMemory  # returns memory that a Go process can fill. The loop gets a worker's without a copy.
 
@@ -47,18 +48,18 @@ class Task(Protocol):
 class WorkerSpec(Protocol):
     """The user's code and its settings. It is pickled for workers that aren't forked."""
 
-    def start(self, context: WorkerContext) -> Callable[[Any], Any]:
+    def start(self, context: WorkerContext) -> Callable[[Any], object]:
         """Prepare the worker, and return the function that does a task. That may raise a Failure."""
 
 
 def prepare_worker(
     context: WorkerContext,
     seed: int,
-    dataset: Any,
-    init: Callable[[int], Any] | None,
+    dataset: UserDataset,
+    init: WorkerInit | None,
     generators: GeneratorWatch | None,
     needs_torch: bool,
-    stack: Callable[..., Any] | None = None,
+    stack: Callable[..., Collated] | None = None,
 ) -> None:
     """Prepare this process for the user's code, and call init, which is the worker_init_fn.
 
@@ -73,7 +74,7 @@ def prepare_worker(
             init(context.number)
 
 
-def _pose_as_torch_worker(context: WorkerContext, seed: int, dataset: Any, stack: Callable[..., Any]) -> None:
+def _pose_as_torch_worker(context: WorkerContext, seed: int, dataset: UserDataset, stack: Callable[..., Collated]) -> None:
     """Make this process look like a worker of torch's DataLoader. default_collate then joins tensors with stack."""
     import torch
     from torch.utils.data._utils import collate, worker

@@ -13,11 +13,12 @@ import numpy
 
 from .._batches.stored import Code, StoredFloat, StoredInt, StoredList
 from .._feed import lazy_images, originals
+from .._native.hints import Sample
 
 _IMMUTABLE = frozenset({int, float, bool, str, bytes, type(None), Code, StoredInt, StoredFloat})
 
 
-def copy_row(value: Any) -> Any:
+def copy_row(value: Sample) -> Sample:
     """Return a copy of containers, arrays, tensors and images. Other objects stay the same."""
     kind = type(value)
     if kind in _IMMUTABLE:
@@ -37,7 +38,7 @@ def copy_row(value: Any) -> Any:
     return _of_other(value)
 
 
-def _of_other(value: Any) -> Any:
+def _of_other(value: Sample) -> Sample:
     if isinstance(value, int):
         return value
     if type(value) is StoredList:
@@ -66,7 +67,7 @@ def _of_other(value: Any) -> Any:
     return value
 
 
-def _is_instance(value: Any, module: str, name: str) -> bool:
+def _is_instance(value: Sample, module: str, name: str) -> bool:
     return isinstance(value, getattr(sys.modules.get(module), name, ()))
 
 

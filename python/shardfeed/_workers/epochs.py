@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import inspect
 from types import ModuleType
-from typing import Any
 
 import numpy
 
@@ -33,14 +32,14 @@ class EpochWatch:
         return ""
 
 
-def _has_set_epoch(value: Any) -> bool:
+def _has_set_epoch(value: object) -> bool:
     kind = type(value)
     if inspect.getattr_static(kind, "set_epoch", None) is None or str(kind.__module__).startswith("shardfeed."):
         return False
     return not any("Sampler" in base.__name__ for base in kind.__mro__)  # samplers run in the loop's process
 
 
-def _attributes(value: Any) -> dict[str, Any]:
+def _attributes(value: object) -> dict[str, object]:
     """Summarize the attributes of an object, of its class, and of the objects that it holds, such as a transform."""
     attributes = {**vars(type(value)), **getattr(value, "__dict__", {})}
     for name, child in list(attributes.items()):
@@ -49,7 +48,7 @@ def _attributes(value: Any) -> dict[str, Any]:
     return {name: _summary(each) for name, each in attributes.items()}
 
 
-def _summary(value: Any) -> Any:
+def _summary(value: object) -> object:
     """Return something that changes when a value does. Changes in shared memory don't count, since the workers see them."""
     if value is None:
         return None

@@ -6,7 +6,6 @@ import pickle
 import traceback
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any
 
 
 class Failure(Exception):
@@ -16,7 +15,7 @@ class Failure(Exception):
         super().__init__(f"{where}: {type(error).__name__}: {error}")
         self.error, self.where, self.trace = error, where, trace
 
-    def __reduce__(self) -> tuple[Any, ...]:
+    def __reduce__(self) -> tuple[object, ...]:
         error = self.error
         trace = self.trace or _trace(error)
         types = [(_name(kind), id(kind)) for kind in type(error).__mro__]

@@ -11,6 +11,7 @@ from typing import Any
 
 import numpy
 
+from .._native.hints import RandomGenerator
 from .._states import States, copies, get_states
 from .reach import reachable
 
@@ -30,11 +31,11 @@ class GeneratorWatch:
     in_loop says that the code runs in the loop's process, which may use the same generators between batches.
     """
 
-    def __init__(self, code: list[Any], in_loop: bool) -> None:
+    def __init__(self, code: list[object], in_loop: bool) -> None:
         self.unseeded = ""  # the type of a generator that has advanced from its earlier state, or ""
         self._code, self._in_loop = code, in_loop
-        self._watched: list[tuple[Any, Any]] = []  # generators, each with a copy of its earlier state
-        self._known: dict[int, Any] = {}  # all that were found, by their ids
+        self._watched: list[tuple[RandomGenerator, RandomGenerator]] = []  # generators, each with a copy of its earlier state
+        self._known: dict[int, RandomGenerator] = {}  # all that were found, by their ids
         self._suspects: set[int] = set()
         self._batches = 0
         self._looking = False
@@ -89,7 +90,7 @@ def drawn_from(before: States, but: Collection[str]) -> list[str]:
     return [name for name in moved if name not in later or _has_advanced(later[name], earlier[name])]
 
 
-def _unchanged(watched: list[tuple[Any, Any]]) -> list[tuple[Any, Any]]:
+def _unchanged(watched: list[tuple[RandomGenerator, RandomGenerator]]) -> list[tuple[RandomGenerator, RandomGenerator]]:
     return [(each, before) for each, before in watched if _output(each, 16) == _output(before, 16)]
 
 
@@ -103,13 +104,13 @@ def is_own(value: Any) -> bool:
     return kind in (random.Random, numpy.random.RandomState) and value is not vars(random)["_inst"] and value is not numpy.random.mtrand._rand
 
 
-def _copy(generator: Any) -> Any:
+def _copy(generator: RandomGenerator) -> RandomGenerator:
     if hasattr(generator, "initial_seed"):
         return type(generator)().set_state(generator.get_state())
     return copy.copy(generator) if isinstance(generator, random.Random) else copy.deepcopy(generator)
 
 
-def _output(generator: Any, size: int) -> bytes:
+def _output(generator: RandomGenerator, size: int) -> bytes:
     """Return bytes that tell a generator's state: the next that it would give, or torch's state."""
     if hasattr(generator, "initial_seed"):
         return bytes(generator.get_state().numpy())
@@ -117,7 +118,7 @@ def _output(generator: Any, size: int) -> bytes:
     return bytes(other.randbytes(size) if isinstance(other, random.Random) else other.bytes(size))
 
 
-def _has_advanced(generator: Any, before: Any) -> bool:
+def _has_advanced(generator: RandomGenerator, before: RandomGenerator) -> bool:
     """Report whether a generator has changed by drawing numbers, and not by a new seed."""
     if hasattr(generator, "initial_seed"):
         return bool(generator.initial_seed() == before.initial_seed())

@@ -11,12 +11,16 @@ import threading
 import weakref
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from .. import _lazy_pixels
 from .._feed import lazy_images, rows
 from .._feed.lazy_images import Content
+from .._native.hints import Sample
 from .._native.runner import NativeRunner
+
+if TYPE_CHECKING:
+    from PIL.Image import Image
 
 
 class NotDecoded(Exception):
@@ -31,17 +35,17 @@ class ImageDecoder:
         self._runner = runner
         self._stays_lazy = stays_lazy
         self._lock = threading.Lock()
-        self._images: list[weakref.ref[Any]] = []  # for finish
+        self._images: list[weakref.ref[Image]] = []  # for finish
 
-    def undecoded(self, encoded: Any, mode: str, size: tuple[int, int]) -> Any:
+    def undecoded(self, encoded: memoryview, mode: str, size: tuple[int, int]) -> Sample:
         """Return an image for a Stream's transform, which is decoded if it is used."""
         return lazy_images.lazy(Content(bytes(encoded), mode, size, self._decode_one))
 
-    def stream_rows(self, payload: bytearray) -> Sequence[Any]:
+    def stream_rows(self, payload: bytearray) -> Sequence[Sample]:
         """Return the rows of a payload with streams. Call finish after the batch."""
         new: list[Content] = []
 
-        def image(encoded: Any, mode: str, size: tuple[int, int]) -> Any:
+        def image(encoded: memoryview, mode: str, size: tuple[int, int]) -> Sample:
             new.append(Content(encoded, mode, size, self._decode_one))
             made = lazy_images.lazy(new[-1])
             if not self._stays_lazy:
@@ -59,14 +63,14 @@ class ImageDecoder:
             if content is not None and content.pixels is not None:
                 _lazy_pixels.make_ordinary(image)
 
-    def counted_rows(self, payload: bytearray) -> Sequence[Any]:
+    def counted_rows(self, payload: bytearray) -> Sequence[Sample]:
         """Decode the unchecked images of a payload, and return its rows. A row may raise NotDecoded."""
         contents = {key: Content(*encoded, self._decode_one) for key, encoded in rows.unchecked(payload).items()}
         self._try(list(contents.values()))
         for content in contents.values():
             content.encoded = None  # or a kept image would keep the payload
 
-        def image(key: tuple[int, int], mode: str, size: tuple[int, int]) -> Any:
+        def image(key: tuple[int, int], mode: str, size: tuple[int, int]) -> Sample:
             content = contents[key]
             if content.pixels is None:
                 raise NotDecoded
@@ -95,19 +99,19 @@ class ImageDecoder:
         return error
 
 
-class _ReadAhead(Sequence[Any]):
+class _ReadAhead(Sequence[Sample]):
     """Rows that are asked for in order. At the first that has an image, all later rows are read too, so that one call decodes all images."""
 
-    def __init__(self, payload_rows: Sequence[Any], new: list[Content], decode: Callable[[list[Content]], None]) -> None:
+    def __init__(self, payload_rows: Sequence[Sample], new: list[Content], decode: Callable[[list[Content]], None]) -> None:
         self._rows = payload_rows
         self._new = new
         self._decode = decode
-        self._ahead: dict[int, Any] = {}
+        self._ahead: dict[int, Sample] = {}
 
     def __len__(self) -> int:
         return len(self._rows)
 
-    def __getitem__(self, k: Any) -> Any:
+    def __getitem__(self, k: Any) -> Sample:
         if k in self._ahead:
             return self._ahead.pop(k)
         row = self._rows[k]

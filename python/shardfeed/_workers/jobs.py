@@ -23,11 +23,12 @@ from .._data.blame import as_exception, is_bad_row
 from .._data.streamed import StreamTransform
 from .._feed import jobs, rows
 from .._feed.calls import Calls, Ended
+from .._native.hints import Json, Sample, Transform, UserDataset, WorkerInit
 from .._native.report import Settings, is_enabled
 from .._native.runner import NativeRunner
 from .._states import get_states
 from . import generators, passing
-from .context import MUST_EXIT, WorkerContext, prepare_worker
+from .context import MUST_EXIT, Status, WorkerContext, prepare_worker
 from .errors import Failure
 from .image_decoder import ImageDecoder
 from .pickled import PickledRows
@@ -59,10 +60,10 @@ class TransformSpec:
     epoch: int  # in which the workers start
     rank: int
     tensors: bool
-    init: Callable[[int], Any] | None  # the worker_init_fn
-    dataset: Any  # for torch's get_worker_info
+    init: WorkerInit | None  # the worker_init_fn
+    dataset: UserDataset  # for torch's get_worker_info
 
-    def start(self, context: WorkerContext) -> Callable[[Any], bool]:
+    def start(self, context: WorkerContext) -> Callable[[object], bool]:
         """Prepare a worker, and return the function that does its jobs."""
         calls = context.calls
         assert calls is not None
@@ -104,10 +105,10 @@ def _serve(calls: Calls, transformer: Transformer) -> bool:
 class Output(Protocol):
     """Collects the rows that a transform returns."""
 
-    def add(self, row: Any) -> None:
+    def add(self, row: Sample) -> None:
         """Take what is needed of a row at once, since the transform may reuse it. Raise an error if it is unfit."""
 
-    def add_all(self, rows: list[Any]) -> None:
+    def add_all(self, rows: list[Sample]) -> None:
         """Add several rows."""
 
     def columns(self) -> list[jobs.Column]:
@@ -120,7 +121,7 @@ class DrawWatch:
     Seeding each row takes longer than a fast tokenizer, so it is left out for a transform that doesn't draw.
     """
 
-    def __init__(self, function: Any) -> None:
+    def __init__(self, function: Transform) -> None:
         self.seen = not _READERS.isdisjoint(names_in([function]))
         self._watched = 0
 
@@ -142,13 +143,13 @@ class DrawWatch:
 class Transformer:
     """Runs the transforms of Streams in this process. status is that of a WorkerContext."""
 
-    def __init__(self, transforms: Sequence[StreamTransform], status: Any, in_loop: bool) -> None:
+    def __init__(self, transforms: Sequence[StreamTransform], status: Status, in_loop: bool) -> None:
         self.generators = generators.GeneratorWatch([transform.function for transform in transforms], in_loop)
         self.failures: dict[str, Failure] = {}  # the latest, by their messages, if this is the loop's process
         self._kept = _KEPT_FAILURES if in_loop else 0
         self._transforms, self._status = transforms, status
         self._draws = [DrawWatch(transform.function) for transform in transforms]
-        self._keys: list[set[Any]] = [set() for _ in transforms]  # of the rows for pack
+        self._keys: list[set[object]] = [set() for _ in transforms]  # of the rows for pack
         self._failures = 0
         readers = os.cpu_count() or 1  # so that Go takes only one core: it gets one image at a time
         self._decoder = [ImageDecoder(NativeRunner(Settings("", 1, 1, {}), OwnMemory, readers)) for _ in transforms]
@@ -186,7 +187,7 @@ class Transformer:
         seeds = cycle(job.seeds)
         transform = self._transforms[job.transform]
 
-        def call(argument: Any) -> Any:
+        def call(argument: Sample) -> Sample:
             _SEED(next(seeds))
             return watch.call(argument)
 
@@ -226,7 +227,7 @@ class Transformer:
             transform = transform._replace(function=partial(passing.call_batched if transform.batched else passing.call, transform.function))
         return _Attempt(transform, job, output, self._status, self._decoder[job.transform])
 
-    def _describe(self, row: int, error: Exception, fatal: bool) -> dict[str, Any]:
+    def _describe(self, row: int, error: Exception, fatal: bool) -> Json:
         """Return a jobs.Bad for Go, which knows where the row is from."""
         self._failures += 1
         failure = Failure(error, f"failure {self._failures}")
@@ -240,7 +241,7 @@ class Transformer:
 class _Attempt:
     """One attempt at a job. It collects the transform's rows in output, and the rows that have failed in bad."""
 
-    def __init__(self, transform: StreamTransform, job: jobs.Job, output: Output, status: Any, decoder: ImageDecoder) -> None:
+    def __init__(self, transform: StreamTransform, job: jobs.Job, output: Output, status: Status, decoder: ImageDecoder) -> None:
         self.output = output
         self.inputs: list[int] = []  # the row that has made each of the output's, if the job asks for that
         self._decoder = decoder
@@ -297,7 +298,7 @@ class _Attempt:
         else:
             self._add_batch(_ALL_ROWS, list(good), result)
 
-    def _readable(self) -> dict[int, Any]:
+    def _readable(self) -> dict[int, Sample]:
         """Return the rows that can be decoded, by their numbers."""
         if (decoded := rows.all_good(self._job.payload, self._decoder.undecoded)) is not None:
             return dict(enumerate(decoded))
@@ -309,7 +310,7 @@ class _Attempt:
                 break
         return good
 
-    def _call(self, batch: dict[int, Any]) -> Any:
+    def _call(self, batch: dict[int, Sample]) -> Sample:
         _SEED(self._job.seeds[next(iter(batch))])
         return drained(self._transform.function(list(batch.values())))
 
@@ -334,7 +335,7 @@ class _Attempt:
         if len(self.bad) == unreadable:
             self.bad.append((_ALL_ROWS, error, True))
 
-    def _add_batch(self, k: int, given: list[int], result: Any) -> None:
+    def _add_batch(self, k: int, given: list[int], result: Sample) -> None:
         """Add the result of a batched call. given has the numbers of its input rows, and an error is reported for row k."""
         try:
             made = rows_of_batch(result)
@@ -344,7 +345,7 @@ class _Attempt:
         except Exception as error:
             self.bad.append((k, error, True))
 
-    def _add_each(self, made: list[Any]) -> int:
+    def _add_each(self, made: list[Sample]) -> int:
         """Add the rows that a transform has made of one, and return their number."""
         for row in made:
             self.output.add(row)

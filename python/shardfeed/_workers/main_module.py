@@ -14,6 +14,8 @@ from multiprocessing.reduction import ForkingPickler
 from types import FunctionType
 from typing import Any
 
+from .context import WorkerSpec
+
 
 def _file() -> str | None:
     """Return the file that a new process runs as its main module. A notebook and python -c have none."""
@@ -51,7 +53,7 @@ def _is_unguarded(file: str) -> bool:
     return bool(tree.body) and not any(guard.lineno <= line <= (guard.end_lineno or 0) for guard in guards for line in lines)
 
 
-def checked(spec: Any) -> Any:
+def checked(spec: WorkerSpec) -> Any:
     """Return spec. If new processes can't import the main module, wrap it, so that pickling fails if it needs that module."""
     return _WithoutMain(spec) if _file() is None else spec
 
@@ -59,17 +61,17 @@ def checked(spec: Any) -> Any:
 class _WithoutMain:
     """Unpickles as its value. It pickles the value only while the process starts, since locks and queues allow no other time."""
 
-    def __init__(self, value: Any) -> None:
+    def __init__(self, value: object) -> None:
         self._value = value
 
-    def __reduce__(self) -> tuple[Any, ...]:
+    def __reduce__(self) -> tuple[object, ...]:
         file = io.BytesIO()
         _Pickler(file).dump(self._value)
         return pickle.loads, (file.getvalue(),)
 
 
 class _Pickler(ForkingPickler):
-    def reducer_override(self, value: Any) -> Any:
+    def reducer_override(self, value: object) -> Any:
         if isinstance(value, (type, FunctionType)) and value.__module__ == "__main__":
             raise pickle.PicklingError(f"{value.__qualname__} is defined in __main__, which other processes can't import here")
         return NotImplemented

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
 
 from .._data.source import Source
 from .._deferred import is_pending
 from .._feed.rows import Undecoded, undecoded
 from .._native.batch import NativeBatch, SampleJob
+from .._native.hints import Collated, Sample, Transform
 from .._native.plan import Plan
 from .._native.report import Report, is_enabled
 from .._native.runner import NativeRunner
@@ -17,7 +17,7 @@ from .._states import torch_state
 from . import passing
 from .stack import Stacker
 
-Row = Mapping[str, Any]
+Row = Mapping[str, Sample]
 
 _IN_BATCH = object()  # in a row, the value of an image that Go has written into the batch
 
@@ -33,7 +33,7 @@ class NativeColumns:
 
     def __init__(self, source: Source, runner: NativeRunner, stacker: Stacker) -> None:
         self._runner = runner
-        self._transforms: Mapping[str, Callable[[Any], Any]] = source.transform
+        self._transforms: Mapping[str, Transform] = source.transform
         self._columns = source.native_columns
         self._source, self._stacker = source, stacker
         self._plans: dict[str, Plan] = {}  # by column, for images that are converted to RGB
@@ -109,7 +109,7 @@ class NativeColumns:
         """Report whether Go has written a column into the memory of the batch."""
         return any(native.is_stacked for native in self._batches.values())
 
-    def join(self, rows: Sequence[dict[str, Any]]) -> Any:
+    def join(self, rows: Sequence[dict[str, Sample]]) -> Collated:
         """Return the batch of the transformed rows, if the user has no collator."""
         stacks = {}  # by the id of their first row
         for name, native in self._batches.items():
@@ -125,7 +125,7 @@ class NativeColumns:
                     if k not in from_python:
                         row[name] = native.unstacked(k)
 
-        def stack(values: Sequence[Any]) -> Any:
+        def stack(values: Sequence[Sample]) -> Collated:
             return stacks[id(values[0])] if id(values[0]) in stacks else self._stacker.stack(values)
 
         return self._source.join(rows, stack)
@@ -143,7 +143,7 @@ class NativeColumns:
         return report
 
 
-def _computed(value: Any) -> Any:
+def _computed(value: Sample) -> Sample:
     return value.detach() if is_pending(value) else value  # like most calls, detach computes a pending tensor
 
 

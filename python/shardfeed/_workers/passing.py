@@ -11,14 +11,17 @@ type that still holds it. It would give a column wrong class names, though, so a
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
 import numpy
 
 from .._batches.stored import Code, ConvertedCode, StoredFloat, StoredInt, StoredList
+from .._native.hints import Sample, Transform
 from .copying import copy_row
+
+_Row = dict[Any, Sample]  # the keys of a user's row needn't be text
 
 
 @dataclass
@@ -32,7 +35,7 @@ class Known:
 NOTHING = Known()
 
 
-def call(function: Callable[[Any], Any], row: Any, known: Known = NOTHING) -> Any:
+def call(function: Transform, row: Sample, known: Known = NOTHING) -> Sample:
     """Call a transform that takes a row."""
     if type(row) is not dict or not (known.types or known.classes or StoredList in map(type, row.values())):
         return function(row)
@@ -40,7 +43,7 @@ def call(function: Callable[[Any], Any], row: Any, known: Known = NOTHING) -> An
     return given.restored(function(given.plain(row)))
 
 
-def call_batched(function: Callable[[Any], Any], rows: list[Any], known: Known = NOTHING) -> Any:
+def call_batched(function: Transform, rows: list[Sample], known: Known = NOTHING) -> Sample:
     """Call a transform that takes a list of rows."""
     if not (known.types or known.classes or any(type(row) is dict and StoredList in map(type, row.values()) for row in rows)):
         return function(rows)
@@ -49,14 +52,14 @@ def call_batched(function: Callable[[Any], Any], rows: list[Any], known: Known =
     return given.restored(list(result) if type(result) is tuple else result)
 
 
-def call_by_column(functions: Mapping[Any, Callable[[Any], Any]], row: Mapping[Any, Any], known: Known = NOTHING) -> dict[Any, Any]:
+def call_by_column(functions: Mapping[Any, Transform], row: Mapping[Any, Sample], known: Known = NOTHING) -> _Row:
     """Call a dict of transforms, each for its column of a row.
 
     An unfinished write stores a hash of its transform. That may include the name of this function, and through its default
     the names of Known and its fields, so they must not change.
     """
 
-    def transformed(named: dict[Any, Any]) -> dict[Any, Any]:
+    def transformed(named: _Row) -> _Row:
         return {name: function(named[name]) for name, function in functions.items()}
 
     return {**row, **call(transformed, {name: row[name] for name in functions}, known)}
@@ -68,11 +71,11 @@ class _Given:
     def __init__(self, known: Known, is_one_row: bool) -> None:
         self._known = known
         self._is_one_row = is_one_row
-        self._last: dict[Any, Any] = {}  # a row, with its StoredLists and Codes
-        self._lists: dict[Any, list[tuple[Any, StoredList]]] = {}  # by _key, with their columns
-        self._numbers: dict[int, dict[str, Any]] = {}  # by id and column
+        self._last: _Row = {}  # a row, with its StoredLists and Codes
+        self._lists: dict[object, list[tuple[str, StoredList]]] = {}  # by _key, with their columns
+        self._numbers: dict[int, dict[str, object]] = {}  # by id and column
 
-    def plain(self, row: dict[Any, Any]) -> dict[Any, Any]:
+    def plain(self, row: _Row) -> _Row:
         """Return the row for the transform."""
         row = row.copy()
         for name in self._known.classes:
@@ -90,7 +93,7 @@ class _Given:
                 self._numbers.setdefault(id(value), {})[name] = value
         return row
 
-    def restored(self, result: Any) -> Any:
+    def restored(self, result: Sample) -> Sample:
         """Return the result of the transform with the types. It doesn't change the result, which the transform may have kept."""
         if type(result) is dict:
             return {name: self._restored_value(name, value, result) for name, value in result.items()}
@@ -102,7 +105,7 @@ class _Given:
             return (self.restored(row) for row in result)
         return result
 
-    def _restored_value(self, name: Any, value: Any, names: Collection[Any]) -> Any:
+    def _restored_value(self, name: Any, value: Sample, names: Collection[object]) -> Sample:
         kind = type(value)
         before = self._last.get(name) if self._is_one_row else None
         if kind is list:
@@ -121,13 +124,13 @@ class _Given:
         return value
 
 
-def _is_integer_scalar(value: Any) -> bool:
+def _is_integer_scalar(value: Sample) -> bool:
     """Report whether a value is a single integer of numpy or torch."""
     is_known = isinstance(value, numpy.integer) or type(value) is numpy.ndarray or type(value).__module__ == "torch"
     return is_known and getattr(value, "ndim", None) == 0 and str(value.dtype).removeprefix("torch.").startswith(("int", "uint"))
 
 
-def _key(values: list[Any]) -> Any:
+def _key(values: list[Sample]) -> object:
     """Return a hashable value that equal lists of numbers share: their length and their first number."""
     first: Any = values
     while isinstance(first, list) and first:
@@ -135,7 +138,7 @@ def _key(values: list[Any]) -> Any:
     return len(values), type(first), first if type(first) in (int, float) else None
 
 
-def _are_equal(value: list[Any], stored: StoredList) -> bool:
+def _are_equal(value: list[Sample], stored: StoredList) -> bool:
     try:
         return value == stored
     except (ValueError, RuntimeError):  # it has got an array or a tensor

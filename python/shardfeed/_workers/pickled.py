@@ -9,15 +9,15 @@ from __future__ import annotations
 
 import struct
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from itertools import accumulate
-from typing import Any
 from zlib import crc32
 
 import numpy
 
 from .._batches.memory import is_dense
 from .._feed.jobs import Column
+from .._native.hints import Array, Sample
 from .errors import Failure
 from .tensor_pickling import dumps
 
@@ -32,7 +32,7 @@ class PickledRows:
         self._pickles: list[bytes] = []
         self._digests: list[int] = []
 
-    def add(self, row: Any) -> None:
+    def add(self, row: Sample) -> None:
         """Pickle a row."""
         try:
             self._pickles.append(dumps(row, None))
@@ -42,7 +42,7 @@ class PickledRows:
             raise TypeError(f"the transform has returned a row that can't be pickled: {error}: return dicts, lists, numbers, text or arrays") from error
         self._digests.append(digest(row))
 
-    def add_all(self, rows: list[Any]) -> None:
+    def add_all(self, rows: list[Sample]) -> None:
         """Pickle several rows."""
         for row in rows:
             self.add(row)
@@ -59,7 +59,7 @@ class PickledRows:
         ]
 
 
-def digest(value: Any, depth: int = _MOST_DEPTH) -> int:
+def digest(value: Sample, depth: int = _MOST_DEPTH) -> int:
     """Return a checksum that is the same in each process and on each machine. Bookmarks depend on it, so it must not change.
 
     Text, bytes and integers count by value. Floats and images may round differently elsewhere, so only their shape counts.
@@ -89,7 +89,7 @@ def digest(value: Any, depth: int = _MOST_DEPTH) -> int:
     return crc32(type(value).__name__.encode())
 
 
-def _of_list(items: Any, depth: int) -> int:
+def _of_list(items: Sequence[Sample], depth: int) -> int:
     if items and isinstance(items[0], _INTEGERS):
         try:
             return crc32(struct.pack(f"<{len(items)}q", *items), _of_shape([len(items)]))
@@ -100,12 +100,12 @@ def _of_list(items: Any, depth: int) -> int:
     return crc32(struct.pack(f"<{len(items)}I", *[digest(item, depth - 1) for item in items]), 5)
 
 
-def _of_array(values: Any) -> int:
+def _of_array(values: Array) -> int:
     is_image = values.ndim > 1 and values.dtype.kind == "u" and values.itemsize <= 2
     if values.dtype.kind not in "biu" or is_image:
         return _of_shape(values.shape)
     return crc32(numpy.ascontiguousarray(values, "<i8").tobytes(), _of_shape(values.shape))
 
 
-def _of_shape(shape: Any) -> int:
+def _of_shape(shape: Sequence[int]) -> int:
     return crc32(struct.pack(f"<{len(shape)}q", *shape), 6)

@@ -15,15 +15,19 @@ import weakref
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator
 from contextlib import ExitStack, suppress
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from .._batches.step import Step
 from .._feed.calls import Calls
 from . import process, signals
 from .channel import Channel
-from .context import CURRENT_ROW, MUST_EXIT, NO_ROW, Task, WorkerSpec
+from .context import CURRENT_ROW, MUST_EXIT, NO_ROW, Status, Task, WorkerSpec
 from .errors import Failure
 from .shared_memory import Inbox
+
+if TYPE_CHECKING:
+    from multiprocessing.connection import Connection
+    from multiprocessing.process import BaseProcess
 
 _EXIT_SECONDS = 2  # how long to wait for the status of a worker that has closed its socket
 
@@ -36,12 +40,12 @@ _IMPORTS_AGAIN = (
 class _Worker:
     """The loop's side of one worker: its process, its socket, its shared memory, and its open tasks."""
 
-    def __init__(self, number: int, end: socket.socket, lifeline: Any, method: str) -> None:
+    def __init__(self, number: int, end: socket.socket, lifeline: Connection, method: str) -> None:
         self.method = method  # the start method
         self.number, self.channel, self.lifeline, self.inbox = number, Channel(end), lifeline, Inbox()
         self.process: Any = None
-        self.watched: Any = None  # the worker's end of the lifeline. We keep it open too, so that it can kill the worker's children.
-        self.status: Any = None  # from the worker's first message
+        self.watched: Connection | None = None  # the worker's end of the lifeline. We keep it open too, so that it can kill the worker's children.
+        self.status: Status | None = None  # from the worker's first message
         self.tasks: dict[int, Task] = {}  # that it hasn't answered, by ticket
 
     def post(self, ticket: int, task: Task | None) -> None:
@@ -117,7 +121,7 @@ class Pool:
         self._poll.register(ours, select.POLLIN)
         self._by_socket[ours.fileno()] = worker
 
-    def processes(self) -> list[Any]:
+    def processes(self) -> list[BaseProcess]:
         """Return the processes of the workers."""
         return [worker.process for worker in self.workers]
 

@@ -11,18 +11,21 @@ import sys
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING
 
 from .._feed.calls import Calls
 from . import signals
 from .channel import Channel
 from .context import CURRENT_ROW, NO_ROW, Task, WorkerContext, WorkerSpec
 from .errors import Failure
-from .shared_memory import Outbox
+from .shared_memory import Loan, Outbox
 from .stack import Stacker
 
+if TYPE_CHECKING:
+    from multiprocessing.connection import Connection
 
-def main(end: socket.socket, lifeline: Any, calls: Calls | None, spec: WorkerSpec, number: int, count: int) -> None:
+
+def main(end: socket.socket, lifeline: Connection, calls: Calls | None, spec: WorkerSpec, number: int, count: int) -> None:
     """Do tasks until the loop closes the socket.
 
     Each message from the loop is (ticket, task, ended loans), where a task of None cancels the ticket. The worker's first
@@ -33,14 +36,14 @@ def main(end: socket.socket, lifeline: Any, calls: Calls | None, spec: WorkerSpe
     signals.leave_to_loop()
     channel, outbox = Channel(end), Outbox()
 
-    def send(message: Any) -> None:
+    def send(message: object) -> None:
         flush_output()
         channel.send(message, outbox.new_files)
         outbox.new_files.clear()
 
     with suppress(EOFError, ConnectionError):
         shared = outbox.allocate(16)
-        status = memoryview(shared).cast("q")
+        status = shared.data.cast("q")
         status[CURRENT_ROW] = NO_ROW
         send(outbox.lend(shared))
         failure = None
@@ -70,7 +73,7 @@ def flush_output() -> None:
             output.flush()
 
 
-def _answer(do: Callable[[Any], Any], outbox: Outbox, task: Task) -> Any:
+def _answer(do: Callable[[Task], object], outbox: Outbox, task: Task) -> tuple[bytes, list[Loan]]:
     try:
         return outbox.pack(do(task))
     except Failure as failure:
@@ -79,7 +82,7 @@ def _answer(do: Callable[[Any], Any], outbox: Outbox, task: Task) -> Any:
         return outbox.pack(Failure(error, f"pickling {task.describe()}: return values that can be pickled, or use num_workers=0"))
 
 
-def _end_with(lifeline: Any) -> None:
+def _end_with(lifeline: Connection) -> None:
     """Have the kernel kill this process and its children when the loop's end of a pipe closes, even if user code hangs."""
     import fcntl
 

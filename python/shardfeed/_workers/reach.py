@@ -42,15 +42,15 @@ def origin_of(module: ModuleType | None) -> str:
     return origin(getattr(module, "__file__", None) or "")
 
 
-def code_of(source: Source) -> list[Any]:
+def code_of(source: Source) -> list[object]:
     """Return the Dataset, transform and collator of a Loader."""
     return [source.data, source.transform, source.collator]
 
 
-def reachable(code: Iterable[Any]) -> Iterator[Any]:
+def reachable(code: Iterable[object]) -> Iterator[Any]:
     """Yield some objects of the user's, and the objects that they refer to, breadth first and within limits."""
     waiting = deque(code)
-    seen: dict[int, Any] = {}  # it keeps the objects, so that their ids stay theirs
+    seen: dict[int, object] = {}  # it keeps the objects, so that their ids stay theirs
     while waiting and len(seen) < _MOST_OBJECTS:
         value = waiting.popleft()
         if type(value) not in _PLAIN and id(value) not in seen:
@@ -59,29 +59,29 @@ def reachable(code: Iterable[Any]) -> Iterator[Any]:
             waiting.extend(_referents(value))
 
 
-def names_in(code: Iterable[Any]) -> Iterator[str]:
+def names_in(code: Iterable[object]) -> Iterator[str]:
     """Yield the names of globals and attributes in those functions of the user's that reachable finds."""
     for function in functions_in(code):
         yield from _names(function.__code__)
 
 
-def functions_in(code: Iterable[Any]) -> list[FunctionType]:
+def functions_in(code: Iterable[object]) -> list[FunctionType]:
     """Return the functions of the user's that reachable finds."""
     return [value for value in reachable(code) if type(value) is FunctionType and origin(value.__code__.co_filename) == "user"]
 
 
-def variables_of(function: FunctionType) -> list[Any]:
+def variables_of(function: FunctionType) -> list[object]:
     """Return the values of the globals, outer variables and defaults of a function of the user's."""
     return [*_globals_of(function), *gc.get_referents(*function.__closure__ or (), function.__defaults__, function.__kwdefaults__)]
 
 
-def is_concurrent(code: Iterable[Any]) -> bool:
+def is_concurrent(code: Iterable[object]) -> bool:
     """Report whether code can reach an executor, a thread, or a pool, queue or manager of multiprocessing."""
     kinds = {id(base): base for value in reachable(code) for base in type(value).__mro__}
     return any(f"{kind.__module__}.{kind.__name__}" in _CONCURRENT for kind in kinds.values())
 
 
-def _referents(value: Any) -> Iterable[Any]:
+def _referents(value: Any) -> Iterable[object]:
     kind = type(value)  # isinstance would ask the object for its __class__
     if kind is FunctionType:
         return [value.__closure__, value.__defaults__, value.__kwdefaults__, *_globals_of(value)]
@@ -98,7 +98,7 @@ def _referents(value: Any) -> Iterable[Any]:
     return gc.get_referents(value)[: 4 * _MOST_ITEMS]
 
 
-def _globals_of(function: FunctionType) -> list[Any]:
+def _globals_of(function: FunctionType) -> list[object]:
     """Return the globals that a function of the user's names, also those of the modules that it names."""
     if origin(function.__code__.co_filename) != "user":  # following the code of libraries would never end
         return []

@@ -6,11 +6,12 @@ import copy
 import operator
 from collections.abc import Callable, Iterator, Mapping, MutableMapping, Sequence
 from contextlib import suppress
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import numpy
 
 from .._data.blame import as_exception, is_bad_row
+from .._native.hints import Sample, Transform
 from .copying import copy_row
 
 BOOLEANS_WARNING = (
@@ -22,12 +23,12 @@ _UNKNOWN_INPUT = -1  # as in Go's Rows.SetInputs
 _get_input = operator.itemgetter(_INPUT_KEY)
 
 
-def drained(result: Any) -> Any:
+def drained(result: Sample) -> Sample:
     """Return the rows of a generator as a list, and any other result as it is. A generator may yield one dict many times."""
     return [copy_row(row) for row in result] if isinstance(result, Iterator) else result
 
 
-def rows_of(result: Any) -> list[Any]:
+def rows_of(result: Sample) -> list[Sample]:
     """Return the rows that a transform has made of one row. The result must be drained."""
     if not isinstance(result, list):
         return [] if result is None else [result]
@@ -36,7 +37,7 @@ def rows_of(result: Any) -> list[Any]:
     return [row for row in result if row is not None]
 
 
-def rows_of_batch(result: Any) -> list[Any]:
+def rows_of_batch(result: Sample) -> list[Sample]:
     """Return the rows that a batched transform has made. The result must be drained."""
     if isinstance(result, Mapping):
         raise TypeError(
@@ -48,13 +49,13 @@ def rows_of_batch(result: Any) -> list[Any]:
     return [row for row in result if row is not None]
 
 
-def is_boolean(result: Any) -> bool:
+def is_boolean(result: Sample) -> bool:
     """Report whether a result, or the first of its rows, is what a predicate returns."""
     row = result[0] if type(result) is list and result else result
     return type(row) is bool or (str(getattr(row, "dtype", "")) in ("bool", "torch.bool") and getattr(row, "ndim", None) == 0)
 
 
-def without_input(row: Any) -> Any:
+def without_input(row: Sample) -> Sample:
     """Return a row without the key __input__. The row itself isn't changed, since the transform may have kept it."""
     if not isinstance(row, Mapping) or _INPUT_KEY not in row:
         return row
@@ -63,7 +64,7 @@ def without_input(row: Any) -> Any:
     return other
 
 
-def inputs_of(rows: list[Any], given: list[int]) -> list[int]:
+def inputs_of(rows: list[Sample], given: list[int]) -> list[int]:
     """Return for each row of a batched transform's result which row of the job it was made from, or -1.
 
     given has the job's numbers of the rows that the call has got. A row names one of those by its key __input__.
@@ -79,7 +80,7 @@ def inputs_of(rows: list[Any], given: list[int]) -> list[int]:
     return [given[_index(row[_INPUT_KEY], len(given))] if isinstance(row, Mapping) and _INPUT_KEY in row else unknown for row in rows]
 
 
-def _index(value: Any, count: int) -> int:
+def _index(value: Sample, count: int) -> int:
     advice = f"give the index of the row that it was made of, from 0 to {count - 1}, in the list that the transform has got"
     if isinstance(value, bool) or not hasattr(value, "__index__"):
         raise TypeError(f"a row has {value!r:.60} as {_INPUT_KEY!r}: {advice}")
@@ -92,11 +93,11 @@ def _index(value: Any, count: int) -> int:
 class Stage(NamedTuple):
     """One of the transforms of a write."""
 
-    function: Callable[[Any], Any]
+    function: Transform
     batched: bool
     has_one_column: bool = False  # whether a list of numbers is the value of a row's only column, and no list of rows
 
-    def of_row(self, row: Any) -> Any:
+    def of_row(self, row: Sample) -> Sample:
         """Return a row, None or a list of rows. The list is empty only if the function's was."""
         result = self.function(row)
         if type(result) is dict or not isinstance(result, (list, Iterator)):
@@ -108,14 +109,14 @@ class Stage(NamedTuple):
                 return (result,)
         return rows_of(drained(result)) or None
 
-    def of_rows(self, rows: list[Any]) -> list[Any]:
+    def of_rows(self, rows: list[Sample]) -> list[Sample]:
         """Return copies of the rows that some rows give."""
         if not self.batched:
             return [copy_row(made) for row in rows for made in rows_of(self.of_row(row))]
         return [copy_row(without_input(made)) for made in rows_of_batch(drained(self.function(rows)))] if rows else []
 
 
-def _is_numeric(item: Any) -> bool:
+def _is_numeric(item: object) -> bool:
     """Report whether an item of a list may be part of a tensor. Only types decide, so that all results of a transform mean the same."""
     if isinstance(item, tuple):
         return all(map(_is_numeric, item)) and len({isinstance(part, (list, tuple)) or bool(getattr(part, "ndim", 0)) for part in item}) <= 1
@@ -131,7 +132,7 @@ class Stages:
         self.batched = any(stage.batched for stage in stages)
         self._only = stages[0] if len(stages) == 1 else None
 
-    def __call__(self, given: Any) -> Any:
+    def __call__(self, given: Sample) -> Sample:
         """Return a list of rows for a list if this is batched, and otherwise what Stage.of_row does."""
         if self._only is not None and not self.batched:
             return self._only.of_row(given)
@@ -141,7 +142,7 @@ class Stages:
         return rows if rows or self.batched else None
 
 
-def call_together(read: Callable[[], list[Any]], call: Callable[[int, list[Any]], list[Any]], skip: Callable[[int, BaseException], Any]) -> list[Any]:
+def call_together(read: Callable[[], list[Sample]], call: Callable[[int, list[Sample]], list[Sample]], skip: Callable[[int, BaseException], object]) -> list[Sample]:
     """Call batched Stages for the rows of a step, and return a result for each row.
 
     If the call fails, call them for each row to find the bad ones. All rows that are made count as the first row's result, so

@@ -28,6 +28,7 @@ import numpy
 from .._batches.memory import is_minor
 from .._feed.leases import Leases, free_pages
 from .._native import Location
+from .._native.hints import Array
 from .tensor_pickling import dumps
 
 LARGE = 1 << 14  # bytes from which an array is shared instead of copied
@@ -58,7 +59,7 @@ class _Files:
         self._maps: list[mmap.mmap] = []
         self._leases = Leases()
 
-    def _buffer(self, segment: Segment, label: Any) -> Any:
+    def _buffer(self, segment: Segment, label: object) -> Any:
         file, offset, size = segment
         buffer = _buffer_type(size).from_buffer(self._maps[file], offset)
         self._leases.add(buffer, label)
@@ -77,10 +78,10 @@ class Outbox(_Files):
         self._batches = self._loans = 0
         self._warm: dict[int, deque[tuple[int, Segment]]] = defaultdict(deque)  # free segments by size, each with the batch that freed it
         self._cold: dict[int, list[Segment]] = defaultdict(list)  # free, without pages
-        self._fresh: dict[int, tuple[weakref.ref[Any], Segment]] = {}  # allocated for this batch and not lent yet, by address
-        self._lent: dict[int, Any] = {}
+        self._fresh: dict[int, tuple[weakref.ref[object], Segment]] = {}  # allocated for this batch and not lent yet, by address
+        self._lent: dict[int, object] = {}
 
-    def allocate(self, size: int) -> Any:
+    def allocate(self, size: int) -> Array:
         """Return an array of bytes that pack sends without a copy."""
         self._collect()
         rounded = 1 << (max(size, mmap.PAGESIZE) - 1).bit_length()  # only pages that are used take memory
@@ -91,7 +92,7 @@ class Outbox(_Files):
         self._fresh[ctypes.addressof(buffer)] = weakref.ref(buffer), segment
         return numpy.frombuffer(buffer, numpy.uint8, size)
 
-    def locate(self, array: Any) -> Location:
+    def locate(self, array: Array) -> Location:
         """Say where the last array that was allocated is."""
         file, offset, _ = self._fresh[array.ctypes.data][1]
         return Location(file, self._descriptors[file], offset, self._is_cold)
@@ -99,7 +100,7 @@ class Outbox(_Files):
     def end_batch(self) -> None:
         """Do nothing: a worker's batch ends in pack."""
 
-    def pack(self, value: Any) -> tuple[bytes, list[Loan]]:
+    def pack(self, value: object) -> tuple[bytes, list[Loan]]:
         """Return the arguments of Inbox.unpack."""
         large: list[memoryview] = []
 
@@ -117,7 +118,7 @@ class Outbox(_Files):
         self._end_batch()
         return data, loans
 
-    def lend(self, array: Any) -> Loan:
+    def lend(self, array: Array) -> Loan:
         """Lend some bytes to the loop, until take_back is called. They are copied unless allocate has returned them."""
         if array.ctypes.data not in self._fresh:
             original, array = array, self.allocate(array.nbytes)

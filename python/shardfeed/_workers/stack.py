@@ -5,11 +5,11 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any
 
 import numpy
 
 from .._batches.memory import is_dense
+from .._native.hints import Array, Collated, Sample
 from .shared_memory import LARGE
 from .tensor_pickling import explain_numpy
 
@@ -17,12 +17,12 @@ from .tensor_pickling import explain_numpy
 class _PartialStack:
     """The stacked tensor or array of a batch, while its rows are being filled."""
 
-    def __init__(self, whole: Any) -> None:
+    def __init__(self, whole: Collated) -> None:
         self._array = numpy.asarray(whole)  # which copies faster than torch
         self.whole, self.rows, self.filled = whole, list(whole), 0
         self._kind, self._row = type(whole), (self._array.dtype, self._array.shape[1:])
 
-    def put(self, row: int, value: Any) -> Any:
+    def put(self, row: int, value: Sample) -> Sample:
         """Copy a value to its row and return that. Return the value itself if it doesn't fit."""
         if type(value) is not self._kind:
             return value
@@ -40,11 +40,11 @@ class _PartialStack:
 class Stacker:
     """Stacks tensors and numpy arrays, in the arrays of bytes that allocate returns."""
 
-    def __init__(self, allocate: Callable[[int], Any]) -> None:
+    def __init__(self, allocate: Callable[[int], Array]) -> None:
         self._allocate = allocate
-        self.partial_stacks: dict[tuple[Any, ...], _PartialStack] = {}  # by the path of keys and indices in a sample
+        self.partial_stacks: dict[tuple[object, ...], _PartialStack] = {}  # by the path of keys and indices in a sample
 
-    def stack_early(self, value: Any, row: int, rows: int, path: tuple[Any, ...] = ()) -> Any:
+    def stack_early(self, value: Sample, row: int, rows: int, path: tuple[object, ...] = ()) -> Sample:
         """Move the large arrays of a sample to their row of the batch, and return the sample with views of that row.
 
         The next sample then reuses the freed memory, which is several times faster than touching new pages. When the collator
@@ -61,7 +61,7 @@ class Stacker:
         partial = self.partial_stacks.get(path)
         return value if partial is None else partial.put(row, value)
 
-    def stack(self, values: Sequence[Any], collate_fn_map: Any = None) -> Any:
+    def stack(self, values: Sequence[Sample], collate_fn_map: object = None) -> Collated:
         """Stack tensors, or arrays. It has the signature of the functions in torch's collate_fn_map."""
         for partial in self.partial_stacks.values():
             if partial.rows[0] is values[0] and partial.filled == len(values):
@@ -72,7 +72,7 @@ class Stacker:
             return library.stack(values, out=self.empty(len(values), first))
         return library.stack(values)  # for small rows, another copy costs less than these checks
 
-    def empty(self, rows: int, like: Any) -> Any:
+    def empty(self, rows: int, like: Sample) -> Collated:
         """Return memory for a stack of tensors or arrays that are like this one."""
         memory = self._allocate(rows * like.nbytes)
         if not isinstance(like, numpy.ndarray):
@@ -84,7 +84,7 @@ class Stacker:
         return memory.view(like.dtype).reshape(rows, *like.shape)
 
 
-def _is_plain(value: Any) -> bool:
+def _is_plain(value: Sample) -> bool:
     if type(value) is numpy.ndarray:
         return value.dtype.kind in "biufc"
     return is_dense(value) and type(value) is sys.modules["torch"].Tensor

@@ -18,15 +18,16 @@ import sys
 import time
 from array import array
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from types import BuiltinFunctionType, CellType, FunctionType
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Optional
 from zlib import crc32
 
 import numpy
 
+from .._native.hints import Sample, Transform
 from .._states import States, get_states, set_states
 from .._threads import owns_generators
 from . import seeds
@@ -48,16 +49,17 @@ _STATELESS = (FunctionType, BuiltinFunctionType, CellType, tuple, frozenset, typ
 _CONTAINERS = (dict, list, set, deque, bytearray, array, numpy.ndarray, Iterator)
 _ROWS = None  # the key of the number of rows in a summary
 
-_Differences = dict[Any, dict[int, Any]]  # the values that differ from the first call's, by key of the summary and by call
+_Summary = dict[Optional[str], Any]  # the number of rows, and a list of checksums for each column
+_Differences = dict[Optional[str], dict[int, object]]  # the values that differ from the first call's, by key of the summary and by call
 
 
 class _Call(NamedTuple):
     """A call of the transform."""
 
-    argument: Any  # a copy
+    argument: Sample  # a copy
     states: States  # of the global generators before it
     sample_seed: int | None
-    summary: dict[Any, Any]  # of its result
+    summary: _Summary  # of its result
 
 
 class _Repeat(NamedTuple):
@@ -70,7 +72,7 @@ class _Repeat(NamedTuple):
 class StateWatch:
     """Stands in for a transform, and tells whether it remembers rows. function calls it, and code is the user's own object."""
 
-    def __init__(self, function: Callable[[Any], Any], code: Any, batched: bool = False) -> None:
+    def __init__(self, function: Transform, code: object, batched: bool = False) -> None:
         self._function, self._code, self._batched = function, code, batched
         self._before = _Contents(code)
         self._has_changed = False
@@ -81,7 +83,7 @@ class StateWatch:
         self._seconds = 0.0
         self._unused_fork: Trial[bool] | None = None  # a fork from before the first call
 
-    def call(self, argument: Any) -> Any:
+    def call(self, argument: Sample) -> Sample:
         """Return the function's result. Seed the generators first."""
         if self._calls_with_rows >= _CALLS:
             return self._function(argument)
@@ -191,7 +193,7 @@ class StateWatch:
                     differences.setdefault(key, {})[k] = value
         return differences
 
-    def _again(self, call: _Call) -> Any:
+    def _again(self, call: _Call) -> Sample:
         set_states(call.states)
         seeds._current.replace(call.sample_seed)
         return self._function(copy_row(call.argument))
@@ -201,11 +203,11 @@ class StateWatch:
         call = self._calls[0]
         self._again(call._replace(argument=call.argument[:1]) if self._batched else call)
 
-    def _summary(self, result: Any) -> dict[Any, Any]:
+    def _summary(self, result: Sample) -> _Summary:
         """Return the number of rows in a result, and the checksums of the values in each column."""
         is_list = isinstance(result, list) or (self._batched and isinstance(result, tuple))
         rows = [row for row in (result if is_list else [result]) if row is not None]
-        summary: dict[Any, Any] = {_ROWS: len(rows)}
+        summary: _Summary = {_ROWS: len(rows)}
         for row in rows:
             columns = row.items() if isinstance(row, Mapping) else enumerate(row if isinstance(row, tuple) else [row])
             for name, value in columns:
@@ -214,12 +216,12 @@ class StateWatch:
         return summary
 
 
-def _common(first: _Differences, second: _Differences) -> list[Any]:
+def _common(first: _Differences, second: _Differences) -> list[str | None]:
     """Return the keys for which two forks have found the same. Single values may agree by chance, so all must."""
     return [key for key, values in first.items() if second.get(key) == values]
 
 
-def may_remember(code: Any) -> bool:
+def may_remember(code: object) -> bool:
     """Report whether code can reach an object that can change, or assigns to a variable that outlasts its call."""
     objects = _objects(code)
     if any(type(value) not in _STATELESS for value in objects):
@@ -227,7 +229,7 @@ def may_remember(code: Any) -> bool:
     return any(_assigns(value) for value in objects if type(value) is FunctionType)
 
 
-def has_own_state(code: Any) -> bool:
+def has_own_state(code: object) -> bool:
     """Report whether a function of the user's names a container or assigns to a lasting variable. Unlike may_remember, it trusts libraries."""
     return any(_assigns(each) or any(issubclass(type(value), _CONTAINERS) for value in variables_of(each)) for each in functions_in([code]))
 
@@ -238,7 +240,7 @@ def _assigns(function: FunctionType) -> bool:
     return any(instruction.opname in ("STORE_GLOBAL", "STORE_ATTR") or (instruction.opname == "STORE_DEREF" and instruction.argval in outer) for instruction in instructions)
 
 
-def _objects(code: Any) -> list[Any]:
+def _objects(code: object) -> list[Any]:
     """Return the objects that code can reach, also through the attributes of functions."""
     objects = list(reachable([code]))
     return [*objects, *reachable(vars(value) for value in objects if type(value) is FunctionType and vars(value))]
@@ -247,7 +249,7 @@ def _objects(code: Any) -> list[Any]:
 class _Contents:
     """A shallow picture of the objects that some code can reach. It takes milliseconds, since it looks only at the start of a container."""
 
-    def __init__(self, code: Any) -> None:
+    def __init__(self, code: object) -> None:
         objects = _objects(code)
         self._parts = [part for value in objects for part in _referents(value)]
         self._measures = [_measure(value) for value in objects]
@@ -259,7 +261,7 @@ class _Contents:
         return any(map(operator.is_not, self._parts, other._parts))
 
 
-def _measure(value: Any) -> Any:
+def _measure(value: Any) -> object:
     """Return an object's length or checksum, which shows changes that its parts don't. If those can't be seen, return a unique object."""
     kind = type(value)
     for container in dict, list, set, deque:
@@ -271,7 +273,7 @@ def _measure(value: Any) -> Any:
     return object() if is_like_a_set or hasattr(kind, "__next__") else None
 
 
-def _shares_objects(copied: Any, value: Any) -> bool:
+def _shares_objects(copied: Sample, value: Sample) -> bool:
     """Report whether copy_row has left an object that can change in both rows."""
     if isinstance(value, dict):
         return any(_shares_objects(copied[name], item) for name, item in value.items())

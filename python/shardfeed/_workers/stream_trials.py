@@ -12,6 +12,7 @@ from typing import Any
 
 from .._data.streamed import StreamTransform
 from .._feed.jobs import Job
+from .._native.hints import Sample, Transform
 from .reach import is_concurrent
 from .results import drained
 from .stateful import StateWatch, may_remember
@@ -79,5 +80,5 @@ class StreamTrials:
         return None if id(function) in self._judged else StateWatch(partial(_drained, function), function, batched)
 
 
-def _drained(function: Callable[[Any], Any], argument: Any) -> Any:
+def _drained(function: Transform, argument: Sample) -> Sample:
     return drained(function(argument))

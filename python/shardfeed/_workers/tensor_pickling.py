@@ -5,11 +5,15 @@ from __future__ import annotations
 import io
 import pickle
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from .._batches.memory import is_dense
 from .._feed import lazy_images, originals
+from .._native.hints import Array
 from .errors import Failure
+
+if TYPE_CHECKING:
+    import torch
 
 
 def explain_numpy(error: RuntimeError) -> bool:
@@ -20,7 +24,7 @@ def explain_numpy(error: RuntimeError) -> bool:
     return True
 
 
-def dumps(value: Any, in_band: Callable[[pickle.PickleBuffer], bool] | None) -> bytes:
+def dumps(value: object, in_band: Callable[[pickle.PickleBuffer], bool] | None) -> bytes:
     """Pickle a value. in_band says for the memory of each array whether to copy it into the result. None copies all."""
     file = io.BytesIO()
     _Pickler(file, 5, buffer_callback=in_band).dump(value)
@@ -50,7 +54,7 @@ class _Pickler(pickle.Pickler):
         return _tensor, (array, order, dtype, subclass, vars(value))
 
 
-def _tensor(array: Any, order: list[int] | None, dtype: Any, subclass: Any, attributes: dict[str, Any]) -> Any:
+def _tensor(array: Array, order: list[int] | None, dtype: torch.dtype | None, subclass: Any, attributes: dict[str, object]) -> torch.Tensor:
     import torch
 
     tensor = torch.from_numpy(array)

@@ -8,16 +8,20 @@ from array import array
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from operator import attrgetter, itemgetter
-from typing import Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import numpy
 from numpy import ndarray
 
 from .._feed.jobs import Column
+from .._native.hints import Array, Sample
 
 _TOKEN_NAMES = ("input_ids", "tokens")  # that pack takes by default
 _INT32, _UINT32, _INT64 = (numpy.dtype(name) for name in ("int32", "uint32", "int64"))
 _DTYPE, _NDIM = attrgetter("dtype"), attrgetter("ndim")
+
+if TYPE_CHECKING:
+    _DType = numpy.dtype[Any]
 
 
 class Tokens:
@@ -27,11 +31,11 @@ class Tokens:
     keys are those of the transform's earlier rows. If the set is empty, the first row fills it.
     """
 
-    def __init__(self, keep: Sequence[str] | None, tokens: str, keys: set[Any]) -> None:
+    def __init__(self, keep: Sequence[str] | None, tokens: str, keys: set[object]) -> None:
         self._keep, self._tokens, self._keys = keep, tokens, keys
         self._columns: list[_Numbers] = []
 
-    def add(self, row: Any) -> None:
+    def add(self, row: Sample) -> None:
         """Copy the numbers of a row."""
         if not self._columns or type(row) is not dict or row.keys() != self._keys:
             self._check(row)
@@ -42,7 +46,7 @@ class Tokens:
             else:
                 column.add(value)
 
-    def add_all(self, rows: list[Any]) -> None:
+    def add_all(self, rows: list[Sample]) -> None:
         """Copy the numbers of several rows. If these are alike, as they usually are, that needs no call for each."""
         done = 0
         while done < len(rows) and not self._columns:
@@ -53,7 +57,7 @@ class Tokens:
             for row in rest:
                 self.add(row)
 
-    def _add_arrays(self, rows: list[Any]) -> bool:
+    def _add_arrays(self, rows: list[Sample]) -> bool:
         """Add dicts whose columns have arrays like those of the row before. For other rows, add none and return False."""
         if set(map(type, rows)) != {dict} or set(map(len, rows)) != {len(self._keys)}:
             return False
@@ -72,7 +76,7 @@ class Tokens:
         columns = [column.joined() for column in self._columns]
         return columns if any(len(column.values) for column in columns) else []
 
-    def _check(self, row: Any) -> None:
+    def _check(self, row: Sample) -> None:
         """Check the keys of a row. The first row with tokens decides the columns."""
         if not isinstance(row, Mapping):
             raise TypeError(f'pack needs rows that are dicts, and the transform has returned a {type(row).__name__}: return {{"input_ids": ids}}')
@@ -106,19 +110,19 @@ class _Numbers:
     def __init__(self, name: str, is_tokens: bool) -> None:
         self.name = name
         self.is_needed = True  # whether pack may take it. If not, rows without numbers count as empty.
-        self.dtype: Any = None  # of the last run
-        self.parts: list[Any] = []  # its rows
-        self._runs: list[tuple[Any, list[Any]]] = []
+        self.dtype: _DType | None = None  # of the last run
+        self.parts: list[bytes] = []  # its rows
+        self._runs: list[tuple[_DType, list[bytes]]] = []
         self._is_tokens = is_tokens
 
-    def add(self, value: Any) -> None:
+    def add(self, value: Sample) -> None:
         dtype, data = (type(value) is list and _integers(value)) or self._of_other(value)
         if dtype is not self.dtype:
             self.dtype, self.parts = dtype, []
             self._runs.append((dtype, self.parts))
         self.parts.append(data)
 
-    def continues_with(self, values: list[Any]) -> bool:
+    def continues_with(self, values: list[Sample]) -> bool:
         """Report whether all values are arrays of one dimension, with the type of the last run."""
         return set(map(type, values)) == {ndarray} and set(map(_DTYPE, values)) == {self.dtype} and set(map(_NDIM, values)) == {1}
 
@@ -129,11 +133,11 @@ class _Numbers:
             lengths.append(numpy.fromiter(map(len, parts), "int64", len(parts)) // dtype.itemsize)
             runs.append(numpy.frombuffer(b"".join(parts), dtype))
         runs = [run for run in runs if run.size] or [numpy.empty(0, _INT32)]
-        dtype = _common_type(runs)
-        values = runs[0].astype(dtype, copy=False) if len(runs) == 1 else numpy.concatenate(runs, dtype=dtype, casting="unsafe")
-        return Column(self.name, dtype, numpy.concatenate(lengths).cumsum().astype("int32"), values)
+        common = _common_type(runs)
+        values = runs[0].astype(common, copy=False) if len(runs) == 1 else numpy.concatenate(runs, dtype=common, casting="unsafe")
+        return Column(self.name, common, numpy.concatenate(lengths).cumsum().astype("int32"), values)
 
-    def _of_other(self, value: Any) -> tuple[Any, bytes]:
+    def _of_other(self, value: Sample) -> tuple[_DType, bytes]:
         """Return the type and the bytes of an array, a tensor or a list of other numbers than int64."""
         if not self.is_needed and not _length(value):
             return _INT32, b""
@@ -150,7 +154,7 @@ class _Numbers:
             self._refuse(value, numbers)
         return _INT64, numbers.astype(_INT64).tobytes()
 
-    def _refuse(self, value: Any, numbers: Any) -> NoReturn:
+    def _refuse(self, value: Sample, numbers: Array | None) -> NoReturn:
         column = f"column {self.name!r}"
         if isinstance(value, (str, bytes)) or (numbers is not None and numbers.dtype.kind in "SU"):
             raise TypeError(f"{column} has text, and pack needs numbers: return the ids of the tokens")
@@ -164,7 +168,7 @@ class _Numbers:
         raise TypeError(f"{column} is {value!r:.60}, and pack needs a list or an array of numbers")
 
 
-def _integers(values: list[Any]) -> tuple[Any, bytes] | None:
+def _integers(values: list[Sample]) -> tuple[_DType, bytes] | None:
     """Return the type and the bytes of a list of integers, or None. Both ways take less than half of numpy's time."""
     try:
         return _UINT32, array("I", values).tobytes()
@@ -176,27 +180,28 @@ def _integers(values: list[Any]) -> tuple[Any, bytes] | None:
         return None
 
 
-def _array(value: Any) -> Any:
+def _array(value: Sample) -> Array | None:
     """Return a value as an array, or None if it can't be one."""
     torch = sys.modules.get("torch")
     if torch is not None and isinstance(value, torch.Tensor):
-        return (value.float() if value.dtype == torch.bfloat16 else value).numpy(force=True)
+        numbers: Array = (value.float() if value.dtype == torch.bfloat16 else value).numpy(force=True)
+        return numbers
     with suppress(ValueError, TypeError, OverflowError):
         return numpy.asarray(value)
     return None
 
 
-def _length(value: Any) -> int | None:
+def _length(value: Sample) -> int | None:
     """Return the length of a sequence of numbers, or None for any other value."""
     numbers = None if isinstance(value, (str, bytes, Mapping)) else _array(value)
     return len(numbers) if numbers is not None and numbers.ndim == 1 and numbers.dtype.kind in "biuf" else None
 
 
-def _has_huge_integer(value: Any) -> bool:
+def _has_huge_integer(value: Sample) -> bool:
     return isinstance(value, (list, tuple)) and any(isinstance(number, int) and not -(2**63) <= number < 2**63 for number in value)
 
 
-def _common_type(runs: Sequence[Any]) -> str:
+def _common_type(runs: Sequence[Array]) -> str:
     floats = [run.dtype.itemsize for run in runs if run.dtype.kind == "f"]
     if floats:
         return "float32" if max(floats) <= 4 and len(floats) == len(runs) else "float64"

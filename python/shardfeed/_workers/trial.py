@@ -24,6 +24,7 @@ import weakref
 from collections.abc import Callable
 from contextlib import suppress
 from multiprocessing.connection import Connection
+from types import FrameType
 from typing import Any, Generic, NoReturn, TypeVar
 
 _Answer = TypeVar("_Answer")
@@ -60,7 +61,7 @@ class Trial(Generic[_Answer]):
         self._pid = pid
         self.close = weakref.finalize(self, _end, os.getpid(), pid, self._pipe)
 
-    def call(self, argument: Any) -> _Answer | None:
+    def call(self, argument: object) -> _Answer | None:
         """Return the function's result, or None if the fork has failed, now or earlier."""
         answer: _Answer | None = None
         try:
@@ -91,7 +92,7 @@ class Trial(Generic[_Answer]):
         return None
 
 
-def try_once(function: Callable[[Any], _Answer], argument: Any) -> _Answer | None:
+def try_once(function: Callable[[Any], _Answer], argument: object) -> _Answer | None:
     """Return the result of one call in a new fork, or None."""
     trial = Trial(function)
     try:
@@ -103,7 +104,7 @@ def try_once(function: Callable[[Any], _Answer], argument: Any) -> _Answer | Non
 def end_at_errors() -> None:
     """Within a trial, end it at the errors that a fork causes, as on a GPU, even if the code catches them. This slows the code down."""
 
-    def trace(frame: Any, event: str, argument: Any) -> Any:
+    def trace(frame: FrameType, event: str, argument: Any) -> Any:
         frame.f_trace_lines = False
         if event == "exception" and issubclass(argument[0], (RuntimeError, OSError)):
             os._exit(0)
@@ -124,7 +125,7 @@ def _is_asleep(pid: int | None) -> bool:
         return status.read().rpartition(b")")[2].split()[0] == b"S"
 
 
-def _end(parent: int, pid: int | None, pipe: Any) -> None:
+def _end(parent: int, pid: int | None, pipe: Connection) -> None:
     pipe.close()
     if pid is None or os.getpid() != parent:
         return
@@ -134,7 +135,7 @@ def _end(parent: int, pid: int | None, pipe: Any) -> None:
     _children.discard(pid)
 
 
-def _serve(function: Callable[[Any], Any], pipe: Any) -> NoReturn:
+def _serve(function: Callable[[Any], object], pipe: Connection) -> NoReturn:
     global _to_parent
     try:
         _to_parent = pipe
