@@ -19,8 +19,8 @@ type Account struct {
 	demanded chan struct{}
 	close    sync.Once
 
-	at     int // the number of its slot
-	own    slot
+	index  int // the number of its slot
+	own    accountRecord
 	claims map[string]int64 // reserved bytes by directory; 0 if the chunk needs no room
 }
 
@@ -51,8 +51,8 @@ func OpenAccount(entry string, limit int64) (*Account, error) {
 	}
 	root := filepath.Dir(entry)
 	_ = Create(root) // decoding reports the error
-	a := &Account{demanded: make(chan struct{}, 1), at: noSlot, claims: map[string]int64{}}
-	a.own = slot{Entry: keyIn(root, entry), Limit: limit}
+	a := &Account{demanded: make(chan struct{}, 1), index: noRecord, claims: map[string]int64{}}
+	a.own = accountRecord{Entry: keyIn(root, entry), Limit: limit}
 	join(root, a)
 	return a, nil
 }
@@ -166,8 +166,8 @@ func (a *Account) tryReserve(claims []Claim, urgency Urgency, mayEvict func(Entr
 		a.own.Since = time.Now().UnixNano()
 	}
 	var promised int64 // to readers that have waited longer
-	for s := range l.slots() {
-		if s.before(&a.own) {
+	for s := range l.records() {
+		if s.waitsLongerThan(&a.own) {
 			promised += s.Want
 		}
 	}
@@ -275,7 +275,7 @@ func (a *Account) KeepWhole(bytes int64) (all int64) {
 	a.update(func(l *ledger) {
 		a.own.Whole = bytes
 		seen := map[int64]bool{}
-		for s := range l.slots() {
+		for s := range l.records() {
 			if s.Whole > 0 && !seen[s.Entry] {
 				seen[s.Entry] = true
 				all += s.Whole
@@ -311,11 +311,11 @@ func (a *Account) Demand() (d Demand) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.read()
-	for s := range l.slots() {
+	for s := range l.records() {
 		if s == &a.own {
 			continue
 		}
-		if s.Held > 0 || s.Reserved > 0 || s.before(&a.own) {
+		if s.Held > 0 || s.Reserved > 0 || s.waitsLongerThan(&a.own) {
 			d.Active++
 		}
 		if s.Entry == a.own.Entry {
@@ -323,14 +323,14 @@ func (a *Account) Demand() (d Demand) {
 		}
 		d.Loading = d.Loading || s.Reserved > 0
 	}
-	d.Bytes, d.Urgency = l.mostUrgent(func(s *slot) bool { return s != &a.own && !a.own.before(s) })
+	d.Bytes, d.Urgency = l.mostUrgent(func(s *accountRecord) bool { return s != &a.own && !a.own.waitsLongerThan(s) })
 	return d
 }
 
 // mostUrgent returns what the most urgent account lacks, among those that counts accepts.
-func (l *ledger) mostUrgent(counts func(*slot) bool) (lacking int64, urgency Urgency) {
+func (l *ledger) mostUrgent(counts func(*accountRecord) bool) (lacking int64, urgency Urgency) {
 	space := sync.OnceValue(l.space)
-	for s := range l.slots() {
+	for s := range l.records() {
 		if s.Urgency <= urgency || !counts(s) {
 			continue
 		}

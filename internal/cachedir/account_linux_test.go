@@ -87,7 +87,7 @@ func TestLedgerKeepsForeignFile(t *testing.T) {
 // Released versions read and write slots with encoding/binary, and lock one slot for each account.
 func TestLedgerOfReleasedVersions(t *testing.T) {
 	root := t.TempDir()
-	theirs := slot{Entry: 1 << 61, Limit: 100, Reserved: 30, Held: 4, Whole: 5, Want: 90, Urgency: Starved, Since: 7}
+	theirs := accountRecord{Entry: 1 << 61, Limit: 100, Reserved: 30, Held: 4, Whole: 5, Want: 90, Urgency: Starved, Since: 7}
 	text, _ := binary.Append([]byte(ledgerMagic), binary.LittleEndian, totals{Counted: true})
 	text, _ = binary.Append(text, binary.LittleEndian, theirs)
 	must(t, os.WriteFile(filepath.Join(root, ledgerName), text, 0o666))
@@ -96,13 +96,13 @@ func TestLedgerOfReleasedVersions(t *testing.T) {
 	lockBytes(f, 1, 1, exclusive)
 
 	a := openAccount(t, root, 0, 100)
-	if got := a.ledger.foreign; !slices.Equal(got, []slot{theirs}) {
+	if got := a.ledger.foreign; !slices.Equal(got, []accountRecord{theirs}) {
 		t.Errorf("the other slots are %+v", got)
 	}
-	var ours slot
-	must(t, binary.Read(io.NewSectionReader(f, int64(len(text)+(a.at-1)*binary.Size(ours)), 1000), binary.LittleEndian, &ours))
-	if ours != a.own || lockEnd(f, int64(1+a.at)) == 0 {
-		t.Errorf("slot %d has %+v, or isn't locked", a.at, ours)
+	var ours accountRecord
+	must(t, binary.Read(io.NewSectionReader(f, int64(len(text)+(a.index-1)*binary.Size(ours)), 1000), binary.LittleEndian, &ours))
+	if ours != a.own || lockEnd(f, int64(1+a.index)) == 0 {
+		t.Errorf("slot %d has %+v, or isn't locked", a.index, ours)
 	}
 }
 

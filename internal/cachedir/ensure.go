@@ -88,7 +88,7 @@ func (l Lock) Acquire(ctx context.Context) (unlock func(), err error) {
 // that returns true, it returns nil and no error. So the waiters don't take the lock one by one.
 func (l Lock) acquire(ctx context.Context, done func() bool) (unlock func(), err error) {
 	l.Dir = Absolute(l.Dir)
-	holder := holder{lock: l, looked: time.Now()}
+	holder := lockHolder{lock: l, looked: time.Now()}
 	for removals := 0; ; {
 		unlock, err := l.tryOnce()
 		switch {

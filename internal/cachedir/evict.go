@@ -114,12 +114,12 @@ func (l *ledger) claimed(dir string) bool { return l.locked(l.key(dir)) }
 // inUse reports whether an entry has an account.
 func (l *ledger) inUse(dir string) bool {
 	key := l.key(dir)
-	return l.anySlot(func(s *slot) bool { return s.Entry == key })
+	return l.anyRecord(func(s *accountRecord) bool { return s.Entry == key })
 }
 
-// anySlot reports whether f is true of any account.
-func (l *ledger) anySlot(f func(*slot) bool) bool {
-	for s := range l.slots() {
+// anyRecord reports whether f is true of any account.
+func (l *ledger) anyRecord(f func(*accountRecord) bool) bool {
+	for s := range l.records() {
 		if f(s) {
 			return true
 		}
@@ -165,8 +165,8 @@ func (l *ledger) evictChunk(wanted map[string]int64) bool {
 
 // removeChunk removes a chunk of an entry, unless it is in use. The caller has locked the ledger.
 func (l *ledger) removeChunk(entry int64, dir string) bool {
-	keepsWhole := func(s *slot) bool { return s.Entry == entry && s.Whole > 0 }
-	if l.anySlot(keepsWhole) || l.claimed(dir) {
+	keepsWhole := func(s *accountRecord) bool { return s.Entry == entry && s.Whole > 0 }
+	if l.anyRecord(keepsWhole) || l.claimed(dir) {
 		return false
 	}
 	release, pinned := tryFlock(pinFile(dir), false)

@@ -22,8 +22,8 @@ const (
 	holderInterval = 250 * time.Millisecond
 )
 
-// holder watches the process that has a lock. One that runs may take any time.
-type holder struct {
+// lockHolder watches the process that has a lock. One that runs may take any time.
+type lockHolder struct {
 	lock       Lock
 	looked     time.Time
 	pid        int           // 0 unless it was stopped at the last look
@@ -33,7 +33,7 @@ type holder struct {
 }
 
 // await waits until the lock seems free. busy is the error of the attempt to take it.
-func (h *holder) await(ctx context.Context, busy error) error {
+func (h *lockHolder) await(ctx context.Context, busy error) error {
 	h.stalled = stall.NewWait(ctx)
 	defer h.stalled.End()
 	for {
@@ -52,7 +52,7 @@ func (h *holder) await(ctx context.Context, busy error) error {
 }
 
 // check reports the wait for the holder. It fails if that has been stopped for the lock's Timeout.
-func (h *holder) check(busy error) error {
+func (h *lockHolder) check(busy error) error {
 	if time.Since(h.looked) >= holderInterval {
 		h.look()
 	}
@@ -79,7 +79,7 @@ func (h *holder) check(busy error) error {
 	return nil
 }
 
-func (h *holder) look() {
+func (h *lockHolder) look() {
 	if pid := stoppedHolder(h.lock.Dir); pid != 0 && pid == h.pid {
 		h.stoppedFor += min(time.Since(h.looked), 4*holderInterval)
 	} else {

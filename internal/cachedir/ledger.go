@@ -14,15 +14,15 @@ import (
 const (
 	ledgerName  = ".shardfeed-budget"
 	ledgerMagic = "shardfeed budget 1\n"
-	maxSlots    = 1 << 16
-	// blockSlots is how many slots a process locks at once. Each lock makes reading the ledger slower.
-	blockSlots = 32
+	maxRecords  = 1 << 16
+	// groupRecords is how many slots a process locks at once. Each lock makes reading the ledger slower.
+	groupRecords = 32
 
-	headBytes = len(ledgerMagic) + 17 // with the totals
-	slotBytes = 57
+	headBytes   = len(ledgerMagic) + 17 // with the totals
+	recordBytes = 57
 
-	noSlot = -1 // the number of an account's slot before it has one
-	toEnd  = 0  // the length of a lock on all further bytes
+	noRecord = -1 // the number of an account's slot before it has one
+	toEnd    = 0  // the length of a lock on all further bytes
 )
 
 // ledger is a process's part in the budget of a cache. All its accounts share one descriptor, one
@@ -42,13 +42,13 @@ type ledger struct {
 	file     *os.File // nil if it can't be shared, as in a read-only cache
 	text     []byte   // the buffer for reading it
 	accounts []*Account
-	blocks   []int         // the first slot of each block that this process has locked
+	groups   []int         // the first slot of each block that this process has locked
 	unused   []int         // slots in these blocks
-	held     map[int64]int // how many accounts of this process have locked the byte of a key
+	keyLocks map[int64]int // how many accounts of this process have locked the byte of a key
 	stuck    bool          // whether the last wait for byte 0 timed out
 
 	totals
-	foreign []slot // of other processes
+	foreign []accountRecord // of other processes
 
 	candidates candidates
 	stopWatch  func() // nil until an account holds room
@@ -67,8 +67,8 @@ type totals struct {
 	Counted bool  // whether Used is known
 }
 
-// slot describes an account. It is zero if there is none.
-type slot struct {
+// accountRecord describes an account. It is zero if there is none.
+type accountRecord struct {
 	Entry    int64 // the key of its entry
 	Limit    int64
 	Reserved int64 // bytes of the chunks that it is decoding
@@ -80,19 +80,19 @@ type slot struct {
 	Since   int64 // when its reader began to wait, in nanoseconds
 }
 
-// decodeSlot is binary.Decode for a slot. That is too slow for the slots of a large mixture.
-func decodeSlot(text []byte) slot {
+// decodeRecord is binary.Decode for a slot. That is too slow for the slots of a large mixture.
+func decodeRecord(text []byte) accountRecord {
 	at := func(offset int) int64 { return int64(binary.LittleEndian.Uint64(text[offset:])) }
-	return slot{Entry: at(0), Limit: at(8), Reserved: at(16), Held: at(24), Whole: at(32), Want: at(40), Urgency: Urgency(text[48]), Since: at(49)}
+	return accountRecord{Entry: at(0), Limit: at(8), Reserved: at(16), Held: at(24), Whole: at(32), Want: at(40), Urgency: Urgency(text[48]), Since: at(49)}
 }
 
-// before reports whether s's reader has waited longer than other's.
-func (s *slot) before(other *slot) bool {
+// waitsLongerThan reports whether s's reader has waited longer than other's.
+func (s *accountRecord) waitsLongerThan(other *accountRecord) bool {
 	return s.Since != 0 && (other.Since == 0 || s.Since < other.Since)
 }
 
 // withdraw ends the demand for room.
-func (s *slot) withdraw() {
+func (s *accountRecord) withdraw() {
 	s.Want = 0
 	s.Urgency = Idle
 	s.Since = 0
@@ -109,7 +109,7 @@ func join(root string, a *Account) {
 	ledgers.mu.Lock()
 	l := ledgers.byRoot[root]
 	if l == nil {
-		l = &ledger{root: root, name: filepath.Join(root, ledgerName), mu: make(mutex, 1), held: map[int64]int{}}
+		l = &ledger{root: root, name: filepath.Join(root, ledgerName), mu: make(mutex, 1), keyLocks: map[int64]int{}}
 		ledgers.byRoot[root] = l
 	}
 	l.users++
@@ -134,12 +134,12 @@ func (l *ledger) leave(a *Account) {
 		for dir := range a.claims {
 			a.unclaim(dir)
 		}
-		a.own = slot{}
+		a.own = accountRecord{}
 	})
 	l.accounts = slices.DeleteFunc(l.accounts, func(other *Account) bool { return other == a })
-	if a.at != noSlot {
-		l.unused = append(l.unused, a.at)
-		a.at = noSlot
+	if a.index != noRecord {
+		l.unused = append(l.unused, a.index)
+		a.index = noRecord
 	}
 	l.candidates.expire() // others may evict its entry now
 	l.mu.Unlock()
@@ -156,9 +156,9 @@ func (l *ledger) leave(a *Account) {
 	}
 }
 
-// slots yields the slots of all accounts of all processes.
-func (l *ledger) slots() iter.Seq[*slot] {
-	return func(yield func(*slot) bool) {
+// records yields the slots of all accounts of all processes.
+func (l *ledger) records() iter.Seq[*accountRecord] {
+	return func(yield func(*accountRecord) bool) {
 		for _, a := range l.accounts {
 			if !yield(&a.own) {
 				return
@@ -180,19 +180,19 @@ func (l *ledger) update(a *Account, f func()) {
 	if l.file != nil {
 		head, _ := binary.Append([]byte(ledgerMagic), binary.LittleEndian, l.totals)
 		_, _ = l.file.WriteAt(head, 0) // if the disk is full, its free space stops the others
-		l.writeSlot(a)
+		l.writeRecord(a)
 		lockBytes(l.file, 0, 1, unlocked)
 	}
 }
 
-func (l *ledger) writeSlot(a *Account) {
-	if a.at != noSlot {
+func (l *ledger) writeRecord(a *Account) {
+	if a.index != noRecord {
 		text, _ := binary.Append(nil, binary.LittleEndian, a.own)
-		_, _ = l.file.WriteAt(text, slotOffset(a.at)) // as in update
+		_, _ = l.file.WriteAt(text, recordOffset(a.index)) // as in update
 	}
 }
 
-func slotOffset(i int) int64 { return int64(headBytes + i*slotBytes) }
+func recordOffset(i int) int64 { return int64(headBytes + i*recordBytes) }
 
 // lock locks and reads the file. It opens a new one if the old one was removed.
 func (l *ledger) lock() {
@@ -200,13 +200,13 @@ func (l *ledger) lock() {
 		if l.file == nil && !l.openFile() {
 			return
 		}
-		l.wait()
+		l.lockContent()
 		there, _ := os.Lstat(l.name)
 		if info, err := l.file.Stat(); err == nil && !os.SameFile(info, there) {
 			l.closeFile()
 			continue
 		}
-		if !l.read() || !l.assignSlots() {
+		if !l.read() || !l.assignRecords() {
 			l.closeFile()
 		}
 		return
@@ -219,37 +219,37 @@ func (l *ledger) openFile() bool {
 	if l.file == nil {
 		return false
 	}
-	for key := range l.held {
+	for key := range l.keyLocks {
 		lockBytes(l.file, key, 1, shared)
 	}
 	return true
 }
 
-// assignSlots gives a slot to each account without one. It returns false if there are too few.
-func (l *ledger) assignSlots() bool {
+// assignRecords gives a slot to each account without one. It returns false if there are too few.
+func (l *ledger) assignRecords() bool {
 	for _, a := range l.accounts {
-		if a.at != noSlot {
+		if a.index != noRecord {
 			continue
 		}
-		if len(l.unused) == 0 && !l.takeBlock() {
+		if len(l.unused) == 0 && !l.takeGroup() {
 			return false
 		}
-		a.at = l.unused[0]
+		a.index = l.unused[0]
 		l.unused = l.unused[1:]
-		l.writeSlot(a)
+		l.writeRecord(a)
 	}
 	return true
 }
 
-// takeBlock locks the first free block of slots. It returns false if there is none.
-func (l *ledger) takeBlock() bool {
-	for first := 0; first < maxSlots; first += blockSlots {
-		if slices.Contains(l.blocks, first) || !lockBytes(l.file, int64(1+first), blockSlots, exclusive) {
+// takeGroup locks the first free block of slots. It returns false if there is none.
+func (l *ledger) takeGroup() bool {
+	for first := 0; first < maxRecords; first += groupRecords {
+		if slices.Contains(l.groups, first) || !lockBytes(l.file, int64(1+first), groupRecords, exclusive) {
 			continue
 		}
-		_, _ = l.file.WriteAt(make([]byte, blockSlots*slotBytes), slotOffset(first)) // a killed process leaves its slots
-		l.blocks = append(l.blocks, first)
-		for i := range blockSlots {
+		_, _ = l.file.WriteAt(make([]byte, groupRecords*recordBytes), recordOffset(first)) // a killed process leaves its slots
+		l.groups = append(l.groups, first)
+		for i := range groupRecords {
 			l.unused = append(l.unused, first+i)
 		}
 		return true
@@ -257,8 +257,8 @@ func (l *ledger) takeBlock() bool {
 	return false
 }
 
-// wait locks byte 0. It goes on without the lock if a stopped process seems to have it.
-func (l *ledger) wait() {
+// lockContent locks byte 0. It goes on without the lock if a stopped process seems to have it.
+func (l *ledger) lockContent() {
 	began := time.Now()
 	for !lockBytes(l.file, 0, 1, exclusive) {
 		l.stuck = l.stuck || time.Since(began) > 10*time.Second
@@ -289,9 +289,9 @@ func (l *ledger) read() bool {
 	}
 	_, _ = binary.Decode(head[len(ledgerMagic):], binary.LittleEndian, &l.totals) // it is long enough
 	var lockedTo int64                                                            // the end of the lock that was found last
-	for i := 0; slotOffset(i+1) <= int64(len(text)); i++ {
-		s := decodeSlot(text[slotOffset(i):])
-		if s.Entry == 0 || slices.Contains(l.blocks, i-i%blockSlots) {
+	for i := 0; recordOffset(i+1) <= int64(len(text)); i++ {
+		s := decodeRecord(text[recordOffset(i):])
+		if s.Entry == 0 || slices.Contains(l.groups, i-i%groupRecords) {
 			continue
 		}
 		at := int64(1 + i)
@@ -309,7 +309,7 @@ func (l *ledger) read() bool {
 func (l *ledger) readAll() []byte {
 	for {
 		n, _ := l.file.ReadAt(l.text, 0) // what can't be read counts as empty
-		if n < len(l.text) || int64(n) >= slotOffset(maxSlots) {
+		if n < len(l.text) || int64(n) >= recordOffset(maxRecords) {
 			return l.text[:n]
 		}
 		l.text = make([]byte, 2*len(l.text)+4096)
@@ -318,12 +318,12 @@ func (l *ledger) readAll() []byte {
 
 // locked reports whether any account has locked the byte of a key.
 func (l *ledger) locked(key int64) bool {
-	return l.held[key] > 0 || l.file != nil && lockEnd(l.file, key) > 0
+	return l.keyLocks[key] > 0 || l.file != nil && lockEnd(l.file, key) > 0
 }
 
 // lockKey locks the byte of a key for an account. Others may lock it too.
 func (l *ledger) lockKey(key int64) {
-	l.held[key]++
+	l.keyLocks[key]++
 	if l.file != nil {
 		lockBytes(l.file, key, 1, shared)
 	}
@@ -331,11 +331,11 @@ func (l *ledger) lockKey(key int64) {
 
 // unlockKey undoes lockKey.
 func (l *ledger) unlockKey(key int64) {
-	l.held[key]--
-	if l.held[key] > 0 {
+	l.keyLocks[key]--
+	if l.keyLocks[key] > 0 {
 		return
 	}
-	delete(l.held, key)
+	delete(l.keyLocks, key)
 	if l.file != nil {
 		lockBytes(l.file, key, 1, unlocked)
 	}
@@ -365,9 +365,9 @@ func (l *ledger) closeFile() {
 	l.file.Close()
 	l.file = nil
 	l.foreign = nil
-	l.blocks = nil
+	l.groups = nil
 	l.unused = nil
 	for _, a := range l.accounts {
-		a.at = noSlot
+		a.index = noRecord
 	}
 }

@@ -24,13 +24,13 @@ const (
 
 // origin is the content of source.json. It says what an entry was made from.
 type origin struct {
-	Source  string    `json:"source"`
-	Version int       `json:"version"`
-	Digest  string    `json:"digest,omitempty"` // of the names and versions of all files
-	Sample  []sampled `json:"sample,omitempty"` // of the local files
+	Source  string        `json:"source"`
+	Version int           `json:"version"`
+	Digest  string        `json:"digest,omitempty"` // of the names and versions of all files
+	Sample  []sampledFile `json:"sample,omitempty"` // of the local files
 }
 
-type sampled struct {
+type sampledFile struct {
 	Name     string `json:"name"`
 	Size     int64  `json:"size"`
 	Modified int64  `json:"modified"` // in nanoseconds
@@ -49,7 +49,7 @@ func Record(dir, source, digest string, local []string) error {
 	o := origin{Source: source, Version: Version, Digest: digest}
 	for i := 0; i < len(local); i += (len(local) + maxSampled - 1) / maxSampled {
 		if info, err := os.Stat(local[i]); err == nil && utf8.ValidString(local[i]) { // JSON can't have other names
-			o.Sample = append(o.Sample, sampled{local[i], info.Size(), info.ModTime().UnixNano()})
+			o.Sample = append(o.Sample, sampledFile{local[i], info.Size(), info.ModTime().UnixNano()})
 		}
 	}
 	return WriteJSON(filepath.Join(dir, originName), o)

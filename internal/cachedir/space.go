@@ -17,15 +17,15 @@ type space struct {
 func (l *ledger) space() space {
 	s := space{used: l.Used}
 	s.free, s.size = DiskFree(l.root)
-	for account := range l.slots() {
+	for account := range l.records() {
 		s.reserved += account.Reserved
 	}
 	return s
 }
 
-// reserve returns how many bytes of the disk stay free under a limit, which may be 0. On a nearly
+// keptFree returns how many bytes of the disk stay free under a limit, which may be 0. On a nearly
 // full disk, that is half of what other programs leave.
-func (s space) reserve(limit int64) int64 {
+func (s space) keptFree(limit int64) int64 {
 	usual := s.size / 10
 	if limit != 0 {
 		usual = min(limit/10, s.size/100)
@@ -44,7 +44,7 @@ func (s space) surelyFit(claims []Claim) bool {
 
 // room returns how many bytes can be reserved under a limit. It may be negative.
 func (s space) room(limit int64) int64 {
-	room := s.free - s.reserve(limit)
+	room := s.free - s.keptFree(limit)
 	if limit != 0 {
 		room = min(room, limit-s.used)
 	}
@@ -97,6 +97,6 @@ func DefaultBudget(free, size, used int64) Budget {
 	if size == 0 {
 		return Budget{Bytes: free}
 	}
-	reserve := space{free: free, size: size, used: used}.reserve(0)
+	reserve := space{free: free, size: size, used: used}.keptFree(0)
 	return Budget{Bytes: free + used - reserve, Reserve: reserve}
 }

@@ -73,7 +73,7 @@ func (l *ledger) watch(ctx context.Context) {
 
 // wakeHolders wakes the accounts that hold room, if any account lacks room. It returns their number.
 func (l *ledger) wakeHolders() (woken int) {
-	if lacking, _ := l.mostUrgent(func(*slot) bool { return true }); lacking == 0 {
+	if lacking, _ := l.mostUrgent(func(*accountRecord) bool { return true }); lacking == 0 {
 		return 0
 	}
 	for _, a := range l.accounts {

@@ -5,19 +5,19 @@ import (
 	"sync"
 )
 
-// block is memory from Anonymous. It is freed when it becomes unreachable.
-type block struct {
+// allocation is memory from Anonymous. It is freed when it becomes unreachable.
+type allocation struct {
 	bytes   []byte
 	cleanup runtime.Cleanup
 }
 
-// spareBlocks has the blocks of closed copies. New pages cost more than filling them.
-var spareBlocks sync.Pool
+// spareAllocations has the blocks of closed copies. New pages cost more than filling them.
+var spareAllocations sync.Pool
 
 // Copy returns a File with a copy of b, which must not be empty. The copy is outside the Go heap, so it
 // doesn't let garbage grow. Its bytes are valid while the File is open and reachable.
 func Copy(b []byte) (*File, error) {
-	k, _ := spareBlocks.Get().(*block)
+	k, _ := spareAllocations.Get().(*allocation)
 	if k != nil && (len(k.bytes) < len(b) || len(k.bytes) > 2*len(b)) {
 		k.cleanup.Stop()
 		_ = Free(k.bytes) // it fails only for memory that Anonymous hasn't returned
@@ -28,7 +28,7 @@ func Copy(b []byte) (*File, error) {
 		if err != nil {
 			return nil, err
 		}
-		k = &block{bytes: memory}
+		k = &allocation{bytes: memory}
 		k.cleanup = runtime.AddCleanup(k, func(memory []byte) { _ = Free(memory) }, memory)
 	}
 	copy(k.bytes, b)

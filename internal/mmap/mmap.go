@@ -21,7 +21,7 @@ type File struct {
 	mu      sync.Mutex
 	bytes   []byte
 	version disk.Version
-	copied  *block // has the bytes, if Copy has made the File
+	copied  *allocation // has the bytes, if Copy has made the File
 
 	// For files in a Space:
 	space  *Space
@@ -82,7 +82,7 @@ func (m *File) Close() error {
 		return nil
 	}
 	if m.copied != nil {
-		spareBlocks.Put(m.copied)
+		spareAllocations.Put(m.copied)
 		m.copied = nil
 		return nil
 	}

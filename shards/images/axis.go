@@ -39,8 +39,8 @@ func (a *axis) reset(count, span int, coarse bool) {
 	clear(a.weights)
 }
 
-// place returns the weights of pixel i for the caller to set, and notes its first source.
-func (a *axis) place(i, first int, flip bool) []int32 {
+// weightsOf returns the weights of pixel i for the caller to set, and notes its first source.
+func (a *axis) weightsOf(i, first int, flip bool) []int32 {
 	if flip {
 		i = a.count - 1 - i
 	}
@@ -63,7 +63,7 @@ func (a *axis) set(f filter, flip bool) {
 	begin, _ := f.sources()
 	f.weights(func(i, first int, weights []float64, sum float64) {
 		// Round the running sum, not each weight, so that the total is exact.
-		rounded := a.place(i, first-begin, flip)
+		rounded := a.weightsOf(i, first-begin, flip)
 		part, before := 0.0, 0
 		for k, w := range weights[:min(len(weights), a.n)] {
 			part += w
@@ -93,7 +93,7 @@ func (a *axis) setExact(k *kernel, flip, tensor bool) (certain bool) {
 	sines := k.usesSines()
 	for i := range k.count {
 		first, taps, sum := k.taps(a.taps, k.offset+i)
-		rounded := a.place(i, first-begin, flip)
+		rounded := a.weightsOf(i, first-begin, flip)
 		if sum == 0 { // rounding has left a box without sources
 			continue
 		}
@@ -141,7 +141,7 @@ func (a *axis) setNearest(k *kernel, flip, tensor bool) {
 		if tensor {
 			nearest = int(float32(k.offset+i) * (float32(k.size) / float32(k.scaled)))
 		}
-		a.place(i, clamp(nearest-begin, end-begin), flip)[0] = whole
+		a.weightsOf(i, clamp(nearest-begin, end-begin), flip)[0] = whole
 		at += k.scale
 	}
 }

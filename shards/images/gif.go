@@ -14,7 +14,7 @@ import (
 // drops the color of transparent pixels.
 type gifFrame struct {
 	canvas     image.Point
-	place      image.Rectangle // of the image, on the canvas
+	area       image.Rectangle // of the image, on the canvas
 	around     byte            // the color of the canvas
 	clear      bool            // whether that color is transparent
 	colors     []byte
@@ -57,8 +57,8 @@ func openGIF(file []byte) (f gifFrame, err error) {
 		case ',':
 			head := next(9)
 			at := point(head)
-			f.place = image.Rectangle{at, at.Add(point(head[4:]))}
-			f.canvas = image.Pt(max(f.canvas.X, f.place.Max.X), max(f.canvas.Y, f.place.Max.Y))
+			f.area = image.Rectangle{at, at.Add(point(head[4:]))}
+			f.canvas = image.Pt(max(f.canvas.X, f.area.Max.X), max(f.canvas.Y, f.area.Max.Y))
 			f.interlaced = head[8]&0x40 != 0
 			colors(head[8])
 			f.bits = int(next(1)[0])
@@ -110,8 +110,8 @@ func decodeGIF(file []byte) (image.Image, error) {
 		passes = [][2]int{{0, 8}, {4, 8}, {2, 4}, {1, 2}}
 	}
 	for _, p := range passes {
-		for y := f.place.Min.Y + p[0]; y < f.place.Max.Y; y += p[1] {
-			if _, err := io.ReadFull(r, m.Pix[m.PixOffset(f.place.Min.X, y):][:f.place.Dx()]); err != nil {
+		for y := f.area.Min.Y + p[0]; y < f.area.Max.Y; y += p[1] {
+			if _, err := io.ReadFull(r, m.Pix[m.PixOffset(f.area.Min.X, y):][:f.area.Dx()]); err != nil {
 				return nil, err
 			}
 		}

@@ -36,7 +36,7 @@ func (c *codec) fastWebP(s source, used image.Rectangle, alpha bool) image.Image
 	}
 	w, _, err := openWebP(s.file)
 	whole := image.Rectangle{Max: s.size}
-	if err != nil || w.chunk == nil || w.place != whole || used.Empty() || !used.In(whole) {
+	if err != nil || w.chunk == nil || w.area != whole || used.Empty() || !used.In(whole) {
 		return nil
 	}
 	chunks := w.chunk

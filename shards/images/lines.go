@@ -41,7 +41,7 @@ func (c *codec) lines(m image.Image) (readLine, error) {
 			}
 			return line
 		}, nil
-	case placed:
+	case onCanvas:
 		read, err := c.lines(m.Image)
 		return m.line(read), err
 	}
@@ -60,16 +60,16 @@ func clipped(m image.Image) bool {
 }
 
 // line reads a line of the canvas. read reads one of the image.
-func (p placed) line(read readLine) readLine {
+func (p onCanvas) line(read readLine) readLine {
 	return func(line []byte, x, y int) []byte {
 		clear(line)
 		for i := 3; p.opaque && i < len(line); i += 4 {
 			line[i] = 255
 		}
-		first, end := max(x, p.place.Min.X), min(x+len(line)/4, p.place.Max.X)
-		if p.place.Min.Y <= y && y < p.place.Max.Y && first < end {
+		first, end := max(x, p.area.Min.X), min(x+len(line)/4, p.area.Max.X)
+		if p.area.Min.Y <= y && y < p.area.Max.Y && first < end {
 			part := line[4*(first-x) : 4*(end-x)]
-			copy(part, read(part, first-p.place.Min.X, y-p.place.Min.Y))
+			copy(part, read(part, first-p.area.Min.X, y-p.area.Min.Y))
 		}
 		return line
 	}

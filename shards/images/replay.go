@@ -243,7 +243,7 @@ func (w *replayWorker) open(s *deferred.Input, branches []branch) (readLine, err
 			return line
 		}, nil
 	}
-	var needed survey
+	var needed regionFinder
 	for _, b := range branches {
 		_, _ = w.apply(&needed, size, b.steps) // follow reports the errors of steps
 	}
@@ -261,22 +261,22 @@ func (w *replayWorker) open(s *deferred.Input, branches []branch) (readLine, err
 	return func(_ []byte, x, y int) []byte { return m.Line(y - part.Min.Y)[4*(x-part.Min.X):] }, nil
 }
 
-// survey is a Scaler that only notes which pixels canvases begin with.
-type survey struct {
+// regionFinder is a Scaler that only notes which pixels canvases begin with.
+type regionFinder struct {
 	part   image.Rectangle
 	pixels int // that all of them read together
 }
 
-var errSurveyed = errors.New("images: a survey has no pixels")
+var errRegionOnly = errors.New("images: a survey has no pixels")
 
-func (s *survey) Decode(_ *pixels.Image, r pixels.Resizing) error {
+func (s *regionFinder) Decode(_ *pixels.Image, r pixels.Resizing) error {
 	sources := sourcesOf(r)
 	s.part = s.part.Union(sources)
 	s.pixels += sources.Dx() * sources.Dy()
-	return errSurveyed
+	return errRegionOnly
 }
 
-func (s *survey) Resize(_, _ *pixels.Image, _ pixels.Resizing) {}
+func (s *regionFinder) Resize(_, _ *pixels.Image, _ pixels.Resizing) {}
 
 // decode returns the pixels of a file. They are valid at least in part.
 func (w *replayWorker) decode(file []byte, size image.Point, part image.Rectangle) (readLine, error) {

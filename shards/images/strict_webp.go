@@ -32,7 +32,7 @@ func plainWebP(file []byte) bool {
 		chunks = chunks[end:]
 	}
 	w, _, err := openWebP(file)
-	if err != nil || w.place != (image.Rectangle{Max: w.canvas}) || w.opaque && w.alpha != nil {
+	if err != nil || w.area != (image.Rectangle{Max: w.canvas}) || w.opaque && w.alpha != nil {
 		return false
 	}
 	return stillWebP().MatchString(kinds.String())

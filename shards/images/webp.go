@@ -16,7 +16,7 @@ import (
 // alpha, because it fails on animations, and can't skip alpha.
 type webp struct {
 	canvas   image.Point
-	place    image.Rectangle // of the image, on the canvas
+	area     image.Rectangle // of the image, on the canvas
 	lossless bool
 	opaque   bool // the header says that there is no alpha
 	animated bool
@@ -41,7 +41,7 @@ func splitWebP(file []byte) (w webp) {
 	for chunks := file[12:]; len(chunks) >= 8; {
 		kind, data := string(chunks[:4]), chunks[8:]
 		if kind == "ANMF" && len(data) >= 16 && w.data == nil {
-			w.place.Min = image.Pt(2*number(data), 2*number(data[3:]))
+			w.area.Min = image.Pt(2*number(data), 2*number(data[3:]))
 			chunks = data[16:] // chunks with an image of an animation
 			continue
 		}
@@ -94,11 +94,11 @@ func openWebP(file []byte) (w webp, d *vp8.Decoder, err error) {
 			return w, nil, io.ErrUnexpectedEOF
 		}
 	}
-	w.place.Max = w.place.Min.Add(size)
+	w.area.Max = w.area.Min.Add(size)
 	if w.canvas == (image.Point{}) {
 		w.canvas = size
 	}
-	if !w.place.In(image.Rectangle{Max: w.canvas}) {
+	if !w.area.In(image.Rectangle{Max: w.canvas}) {
 		return w, nil, errors.New("webp: the image is larger than the header says")
 	}
 	return w, d, nil
@@ -127,10 +127,10 @@ func webpIsRGB(file []byte) bool {
 // lossyWebP is an image whose YCbCr values are those of video.
 type lossyWebP struct{ *image.YCbCr }
 
-// placed is an image on a black canvas.
-type placed struct {
+// onCanvas is an image on a black canvas.
+type onCanvas struct {
 	image.Image
-	place  image.Rectangle
+	area   image.Rectangle
 	opaque bool
 }
 
@@ -147,8 +147,8 @@ func decodeWebP(file []byte) (image.Image, error) {
 		lossy, err = d.DecodeFrame()
 		m = lossyWebP{lossy}
 	}
-	if w.place.Max != w.canvas || w.place.Min != (image.Point{}) {
-		m = placed{m, w.place, w.opaque}
+	if w.area.Max != w.canvas || w.area.Min != (image.Point{}) {
+		m = onCanvas{m, w.area, w.opaque}
 	}
 	return m, err
 }
@@ -163,7 +163,7 @@ func webpAlpha(file []byte, read readLine) (readLine, error) {
 		to = binary.LittleEndian.AppendUint32(append(to, kind...), uint32(len(data)))
 		return append(append(to, data...), make([]byte, len(data)%2)...)
 	}
-	x, y := w.place.Dx()-1, w.place.Dy()-1
+	x, y := w.area.Dx()-1, w.area.Dy()-1
 	still := chunk([]byte("WEBP"), "VP8X", []byte{hasAlpha, 0, 0, 0, byte(x), byte(x >> 8), 0, byte(y), byte(y >> 8), 0})
 	decoded, err := xwebp.Decode(bytes.NewReader(chunk(nil, "RIFF", chunk(chunk(still, "ALPH", w.alpha), "VP8 ", w.data))))
 	m, ok := decoded.(*image.NYCbCrA)
@@ -173,7 +173,7 @@ func webpAlpha(file []byte, read readLine) (readLine, error) {
 	return func(line []byte, x, y int) []byte {
 		copy(line, read(line, x, y))
 		for i := 0; i < len(line); i += 4 {
-			line[i+3] = m.NYCbCrAAt(x+i/4-w.place.Min.X, y-w.place.Min.Y).A
+			line[i+3] = m.NYCbCrAAt(x+i/4-w.area.Min.X, y-w.area.Min.Y).A
 		}
 		return line
 	}, nil

@@ -73,7 +73,7 @@ func (a *Attempt) wait() error {
 }
 
 // readTable describes the shard of a local table, and returns its file.
-func readTable(table, dir string) (shard *stored, file string, err error) {
+func readTable(table, dir string) (shard *storedShard, file string, err error) {
 	index, err := manifest.Read(dir)
 	if err != nil {
 		return nil, "", err
@@ -81,7 +81,7 @@ func readTable(table, dir string) (shard *stored, file string, err error) {
 	if len(index.Shards) != 1 {
 		return nil, "", fmt.Errorf("%s has %d shards: upload a table of one, such as with RowsPerShard: math.MaxInt", dir, len(index.Shards))
 	}
-	shard = &stored{Table: table, Shard: index.Shards[0], Schema: index.Schema}
+	shard = &storedShard{Table: table, Shard: index.Shards[0], Schema: index.Schema}
 	lengths, err := histogram.Read(dir, 1)
 	if lengths != nil {
 		shard.Lengths = lengths[0].Columns
@@ -89,10 +89,10 @@ func readTable(table, dir string) (shard *stored, file string, err error) {
 	return shard, filepath.Join(dir, shard.Name), err
 }
 
-func (s *stored) path() string { return path.Join(s.Table, s.Name) }
+func (s *storedShard) path() string { return path.Join(s.Table, s.Name) }
 
 // next returns the record of the next step. shard is nil for the end.
-func (a *Attempt) next(shard *stored, note json.RawMessage) (r record, err error) {
+func (a *Attempt) next(shard *storedShard, note json.RawMessage) (r record, err error) {
 	r = record{Token: a.token, Step: len(a.steps), Plan: a.plan(), Shard: shard}
 	switch {
 	case a.finished:
@@ -126,7 +126,7 @@ func (a *Attempt) overtaken() error {
 func (a *Attempt) record(r record, file string) error {
 	uploaded := false
 	for {
-		accepted, err := a.follow(r)
+		accepted, err := a.compareWithLog(r)
 		if accepted || err != nil {
 			if uploaded {
 				a.discard(r.Shard.path())
@@ -170,20 +170,20 @@ func (a *Attempt) record(r record, file string) error {
 	}
 }
 
-// follow accepts the step of the log that equals r, if there is one. It fails unless r may
+// compareWithLog accepts the step of the log that equals r, if there is one. It fails unless r may
 // follow or replace the steps of the log. So a part never has rows of attempts that differ.
-func (a *Attempt) follow(r record) (accepted bool, err error) {
+func (a *Attempt) compareWithLog(r record) (accepted bool, err error) {
 	steps := a.log.steps
 	switch {
 	case a.cfg.Temporary:
 		return false, nil
-	case len(steps) < r.Step || r.Step > 0 && steps[r.Step-1].slot != a.steps[r.Step-1].slot:
+	case len(steps) < r.Step || r.Step > 0 && steps[r.Step-1].number != a.steps[r.Step-1].number:
 		return false, a.overtaken()
 	case len(steps) == r.Step:
 		return false, nil
 	}
 	other := steps[r.Step]
-	final := other.slot >= a.known || a.sealed()
+	final := other.number >= a.recordsAtBegin || a.sealed()
 	if r.same(other) && (final || bytes.Equal(r.Note, other.Note)) {
 		a.steps = append(a.steps, other)
 		return true, nil
@@ -204,17 +204,17 @@ func (a *Attempt) checkRegistered() error {
 }
 
 // upload stores a local file as a shard.
-func (a *Attempt) upload(s *stored, file string) error {
+func (a *Attempt) upload(s *storedShard, file string) error {
 	f, err := os.Open(file)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	a.own[s.path()] = true // also after an error, which may be a lost answer
+	a.ownShards[s.path()] = true // also after an error, which may be a lost answer
 	err = source.Create(a.ctx, a.out.url(s.path()), io.NewSectionReader(f, 0, s.Bytes))
 	if errors.Is(err, fs.ErrExist) {
-		delete(a.own, s.path())
-		return a.out.foreign(s.path())
+		delete(a.ownShards, s.path())
+		return a.out.errForeign(s.path())
 	}
 	a.cancelled = err != nil && a.ctx.Err() != nil
 	return err
@@ -223,7 +223,7 @@ func (a *Attempt) upload(s *stored, file string) error {
 // discard removes a shard of this attempt that no record names. If that fails, Clean does.
 func (a *Attempt) discard(name string) {
 	if a.out.remove(a.ctx, name) == nil {
-		delete(a.own, name)
+		delete(a.ownShards, name)
 	}
 }
 
@@ -237,7 +237,7 @@ func (a *Attempt) Rewrite(s *Shard, write func(from, to string) error) error {
 	defer os.RemoveAll(dir)
 	from, to := filepath.Join(dir, "from"), filepath.Join(dir, "to")
 	if err := a.download(s.stored, from); err != nil {
-		if a.look() == nil && a.finished { // Clean has removed the shard
+		if a.checkFinished() == nil && a.finished { // Clean has removed the shard
 			return a.overtaken()
 		}
 		return err
@@ -258,12 +258,12 @@ func (a *Attempt) Rewrite(s *Shard, write func(from, to string) error) error {
 }
 
 // download makes a local table of a shard.
-func (a *Attempt) download(s *stored, dir string) error {
+func (a *Attempt) download(s *storedShard, dir string) error {
 	remote, err := source.Beside(a.ctx, source.File{Name: a.out.url(s.path())}, s.Name)
 	if err != nil {
 		return err
 	}
-	in, err := source.Stream(a.ctx, remote)
+	in, err := source.OpenSequential(a.ctx, remote)
 	if err != nil {
 		return err
 	}

@@ -33,12 +33,12 @@ func (a *Attempt) clean(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	shards := slices.DeleteFunc(found.others, func(name string) bool { return !found.isShard(name) && !a.own[name] })
+	shards := slices.DeleteFunc(found.others, func(name string) bool { return !found.isShard(name) && !a.ownShards[name] })
 	unlisted, err := a.out.unlisted(ctx, shards)
 	if err != nil {
 		return err
 	}
-	if err := a.out.remove(ctx, append(unlisted, found.hidden...)...); err != nil {
+	if err := a.out.remove(ctx, append(unlisted, found.planAndRecords...)...); err != nil {
 		return err
 	}
 	if err := a.out.removeProofs(ctx, found); err != nil {
@@ -121,7 +121,7 @@ func (o output) removeRecords(ctx context.Context, found *contents) error {
 	parts := slices.Collect(maps.Keys(found.records))
 	err := parallel.For(ctx, len(parts), parallel.Requests, func(ctx context.Context, i int) error {
 		prefix := recordPrefix(parts[i])
-		for _, name := range slices.Backward(found.hidden) {
+		for _, name := range slices.Backward(found.planAndRecords) {
 			if !strings.HasPrefix(name, prefix) {
 				continue
 			}
@@ -155,7 +155,7 @@ func (o output) unlisted(ctx context.Context, shards []string) (names []string, 
 		}
 		index, err := manifest.Parse(name, text)
 		if err != nil {
-			return nil, o.foreign(name)
+			return nil, o.errForeign(name)
 		}
 		names = append(names, slices.DeleteFunc(shards, func(shard string) bool { return index.Find(shard) != nil })...)
 	}
@@ -172,7 +172,7 @@ func (a *Attempt) withdraw(ctx context.Context, abort bool) error {
 	case a.committing: // its index.json may still arrive
 		return nil
 	case a.cfg.Temporary:
-		if err := a.out.remove(ctx, slices.Collect(maps.Keys(a.own))...); err != nil || a.cancelled {
+		if err := a.out.remove(ctx, slices.Collect(maps.Keys(a.ownShards))...); err != nil || a.cancelled {
 			return err
 		}
 		return a.out.remove(ctx, commitName(a.token), attemptName(a.token))
@@ -187,7 +187,7 @@ func (a *Attempt) withdraw(ctx context.Context, abort bool) error {
 			return a.out.discard(ctx, found)
 		}
 	}
-	if len(a.own) > 0 {
+	if len(a.ownShards) > 0 {
 		return nil
 	}
 	if err := a.out.remove(ctx, commitName(a.token), attemptName(a.token)); err != nil {
@@ -200,8 +200,8 @@ func (a *Attempt) withdraw(ctx context.Context, abort bool) error {
 	return a.out.remove(ctx, planName)
 }
 
-// forget removes the records of an output without shards, so that it can be written again.
-func (a *Attempt) forget() error {
+// removeEmptyOutput removes the records of an output without shards, so that it can be written again.
+func (a *Attempt) removeEmptyOutput() error {
 	if a.cfg.Temporary {
 		return nil
 	}

@@ -66,14 +66,14 @@ func (a *Attempt) Join(parts []Part, hidden map[string][]byte) error {
 	if len(parts) != a.cfg.Parts || slices.ContainsFunc(parts, func(p Part) bool { return !p.Done }) {
 		return fmt.Errorf("%s: not all of the %d parts are done", a.out, a.cfg.Parts)
 	}
-	var shards []*stored
+	var shards []*storedShard
 	for _, p := range parts {
 		for _, s := range p.Shards {
 			shards = append(shards, s.stored)
 		}
 	}
 	if len(shards) == 0 {
-		return errors.Join(fmt.Errorf("%s: no part has a shard: there is nothing to write", a.out), a.forget())
+		return errors.Join(fmt.Errorf("%s: no part has a shard: there is nothing to write", a.out), a.removeEmptyOutput())
 	}
 	c, err := a.newCommit(shards, hidden)
 	if err != nil {
@@ -91,7 +91,7 @@ func (a *Attempt) Join(parts []Part, hidden map[string][]byte) error {
 	return failure
 }
 
-func (a *Attempt) newCommit(shards []*stored, hidden map[string][]byte) (*commit, error) {
+func (a *Attempt) newCommit(shards []*storedShard, hidden map[string][]byte) (*commit, error) {
 	c := &commit{Token: a.token, Plan: a.cfg.Plan, First: a.firstIndex(), Files: map[string][]byte{}}
 	for name, content := range hidden {
 		if !strings.HasPrefix(name, ".") || !fs.ValidPath(name) || strings.Contains(name, "/") || name == histogram.FileName || len(content) == 0 {
@@ -137,7 +137,7 @@ func (a *Attempt) newCommit(shards []*stored, hidden map[string][]byte) (*commit
 }
 
 // commit stores c, and writes its files up to the first index.json.
-func (a *Attempt) commit(c *commit, shards []*stored) error {
+func (a *Attempt) commit(c *commit, shards []*storedShard) error {
 	if err := a.out.createJSON(a.ctx, commitName(a.token), c); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
@@ -151,7 +151,7 @@ func (a *Attempt) commit(c *commit, shards []*stored) error {
 	a.committing = true
 	for _, name := range c.names() {
 		if !isIndex(name) {
-			if err := a.place(name, c.Files[name], false); err != nil {
+			if err := a.putFile(name, c.Files[name], false); err != nil {
 				return err
 			}
 		}
@@ -174,7 +174,7 @@ func (c *commit) names() []string {
 
 // checkCommit fails unless c can be written. It runs after c was stored, so of two
 // commits that exclude each other, at least one sees the other.
-func (a *Attempt) checkCommit(c *commit, shards []*stored, found *contents) error {
+func (a *Attempt) checkCommit(c *commit, shards []*storedShard, found *contents) error {
 	if !found.attempts[a.token] {
 		return a.overtaken()
 	}
@@ -184,7 +184,7 @@ func (a *Attempt) checkCommit(c *commit, shards []*stored, found *contents) erro
 			continue
 		}
 		if isIndex(name) {
-			return a.out.foreign(name)
+			return a.out.errForeign(name)
 		}
 		content, err := a.out.get(a.ctx, name)
 		if err != nil {
@@ -203,7 +203,7 @@ func (a *Attempt) checkCommit(c *commit, shards []*stored, found *contents) erro
 	}
 	for name, content := range existing {
 		if !wrote(commits, name, content) {
-			return a.out.foreign(name)
+			return a.out.errForeign(name)
 		}
 	}
 	for _, other := range commits {
@@ -214,9 +214,9 @@ func (a *Attempt) checkCommit(c *commit, shards []*stored, found *contents) erro
 	return nil
 }
 
-// place creates a file of a commit. If another commit has written the name, its file stays,
+// putFile creates a file of a commit. If another commit has written the name, its file stays,
 // unless replace is set.
-func (a *Attempt) place(name string, content []byte, replace bool) error {
+func (a *Attempt) putFile(name string, content []byte, replace bool) error {
 	err := a.out.create(a.ctx, name, content)
 	if !errors.Is(err, fs.ErrExist) {
 		return err
@@ -233,7 +233,7 @@ func (a *Attempt) place(name string, content []byte, replace bool) error {
 		if now, err := a.out.get(a.ctx, name); err != nil || bytes.Equal(now, content) { // another attempt has replaced it
 			return err
 		}
-		return a.out.foreign(name)
+		return a.out.errForeign(name)
 	}
 	if !replace {
 		return nil
@@ -258,13 +258,13 @@ func wrote(commits []*commit, name string, content []byte) bool {
 // If this attempt is done with the only part, and the output has other rows, it wraps [ErrOvertaken].
 func (a *Attempt) Finished() (bool, error) {
 	_ = a.wait() // its error may be due to the end
-	if err := a.look(); err != nil || !a.finished {
+	if err := a.checkFinished(); err != nil || !a.finished {
 		return false, err
 	}
 	w := a.winner
 	same := w != nil && (w.Token == a.token || w.Plan != nil && bytes.Equal(w.Plan, a.cfg.Plan))
 	if a.cfg.Temporary && !same {
-		return false, a.out.taken()
+		return false, a.out.errTaken()
 	}
 	err := a.checkRows()
 	return err == nil, err
@@ -293,7 +293,7 @@ func (a *Attempt) checkRows() error {
 		}
 		index, err := manifest.Parse(name, text)
 		if err != nil {
-			return a.out.foreign(name)
+			return a.out.errForeign(name)
 		}
 		var own []manifest.Shard
 		for _, s := range shards {
@@ -308,8 +308,8 @@ func (a *Attempt) checkRows() error {
 	return nil
 }
 
-// look sets a.finished and a.winner, and completes the files of the winner.
-func (a *Attempt) look() error {
+// checkFinished sets a.finished and a.winner, and completes the files of the winner.
+func (a *Attempt) checkFinished() error {
 	if a.finished {
 		return nil
 	}
@@ -347,11 +347,11 @@ func (a *Attempt) look() error {
 func (a *Attempt) checkUploaded(name string, text []byte) error {
 	index, err := manifest.Parse(name, text)
 	if err != nil || len(index.Shards) == 0 || manifest.TokenOf(index.Shards[0].Name) == "" {
-		return a.out.foreign(name)
+		return a.out.errForeign(name)
 	}
 	_, err = source.Beside(a.ctx, source.File{Name: a.out.url(name)}, index.Shards[0].Name)
 	if errors.Is(err, fs.ErrNotExist) {
-		return a.out.foreign(name)
+		return a.out.errForeign(name)
 	}
 	return err
 }
@@ -366,7 +366,7 @@ func (a *Attempt) complete(winner *commit, commits []*commit) error {
 		if written {
 			continue
 		}
-		if err := a.place(name, winner.Files[name], !isIndex(name)); err != nil {
+		if err := a.putFile(name, winner.Files[name], !isIndex(name)); err != nil {
 			return err
 		}
 	}

@@ -32,21 +32,23 @@ const planName = manifest.UploadDir + "plan.json"
 func attemptName(token string) string { return manifest.UploadDir + "attempt-" + token }
 func commitName(token string) string  { return manifest.UploadDir + "commit-" + token + ".json" }
 
-func recordPrefix(part int) string     { return fmt.Sprintf("%srecord-%05d-", manifest.UploadDir, part) }
-func recordName(part, slot int) string { return fmt.Sprintf("%s%06d.json", recordPrefix(part), slot) }
+func recordPrefix(part int) string { return fmt.Sprintf("%srecord-%05d-", manifest.UploadDir, part) }
+func recordName(part, number int) string {
+	return fmt.Sprintf("%s%06d.json", recordPrefix(part), number)
+}
 
 var hiddenName = lazy.Regexp(`^` + regexp.QuoteMeta(manifest.UploadDir) +
 	`(?:plan\.json|attempt-(` + manifest.Token + `)|commit-(` + manifest.Token + `)\.json|record-(\d{5})-(\d{6,9})\.json)$`)
 
-// exists is an error that wraps fs.ErrExist, with other words.
-type exists string
+// existsError is an error that wraps fs.ErrExist, with other words.
+type existsError string
 
-func (e exists) Error() string { return string(e) }
-func (e exists) Unwrap() error { return fs.ErrExist }
+func (e existsError) Error() string { return string(e) }
+func (e existsError) Unwrap() error { return fs.ErrExist }
 
 const (
-	errExists     = exists("exists already")
-	errUnfinished = exists("has an unfinished write")
+	errExists     = existsError("exists already")
+	errUnfinished = existsError("has an unfinished write")
 )
 
 // output is the URL of a prefix, without a slash at the end. Its methods take names below it.
@@ -59,13 +61,13 @@ func parseOutput(url string) (output, error) {
 
 func (o output) url(name string) string { return string(o) + "/" + name }
 
-// taken returns the error for an output that another write has finished.
-func (o output) taken() error {
+// errTaken returns the error for an output that another write has finished.
+func (o output) errTaken() error {
 	return fmt.Errorf("%s %w: name another prefix, or remove it", o, errExists)
 }
 
-// foreign returns the error for an object that is in the way.
-func (o output) foreign(name string) error {
+// errForeign returns the error for an object that is in the way.
+func (o output) errForeign(name string) error {
 	return fmt.Errorf("%s %w, and is no part of this write: name another prefix, or move that object away", o.url(name), errExists)
 }
 
@@ -111,19 +113,19 @@ func (o output) remove(ctx context.Context, names ...string) error {
 	})
 }
 
-// probe registers a token. That also shows whether the prefix can be written.
-func (o output) probe(ctx context.Context, token string) error {
+// registerToken registers a token. That also shows whether the prefix can be written.
+func (o output) registerToken(ctx context.Context, token string) error {
 	return target.Probe(ctx, o.url(attemptName(token)))
 }
 
 // contents is a listing of an output.
 type contents struct {
-	files    map[string]source.File // by name
-	attempts map[string]bool        // by token
-	commits  []string               // their tokens
-	records  map[int]int            // by part, the number of its last record plus 1
-	hidden   []string               // the names of the plan and the records
-	others   []string               // the names of all that isn't listed above
+	files          map[string]source.File // by name
+	attempts       map[string]bool        // by token
+	commits        []string               // their tokens
+	records        map[int]int            // by part, the number of its last record plus 1
+	planAndRecords []string               // the names of the plan and the records
+	others         []string               // the names of all that isn't listed above
 }
 
 // list lists the objects whose names begin with prefix.
@@ -148,11 +150,11 @@ func (o output) list(ctx context.Context, prefix string) (*contents, error) {
 			c.commits = append(c.commits, m[2])
 		case m[3] != "":
 			part, _ := strconv.Atoi(m[3]) // both have at most 9 digits
-			slot, _ := strconv.Atoi(m[4])
-			c.records[part] = max(c.records[part], slot+1)
+			number, _ := strconv.Atoi(m[4])
+			c.records[part] = max(c.records[part], number+1)
 			fallthrough
 		default:
-			c.hidden = append(c.hidden, name)
+			c.planAndRecords = append(c.planAndRecords, name)
 		}
 	}
 	return c, nil
@@ -169,36 +171,36 @@ func (c *contents) isShard(name string) bool { return c.attempts[manifest.TokenO
 // inspect returns the contents of the output, unless that is finished. It fails if there are
 // objects that no attempt has made.
 func (a *Attempt) inspect() (*contents, error) {
-	found, strange, err := a.survey()
+	found, unknown, err := a.listUnknown()
 	if err != nil {
 		return nil, err
 	}
-	if strange != nil {
+	if unknown != nil {
 		// A listing isn't atomic: it may have a new shard, and not the token that came before it.
 		before := map[string]bool{}
-		for _, name := range strange {
+		for _, name := range unknown {
 			before[name] = true
 		}
-		found, strange, err = a.survey()
+		found, unknown, err = a.listUnknown()
 		if err != nil {
 			return nil, err
 		}
-		strange = slices.DeleteFunc(strange, func(name string) bool { return !before[name] })
+		unknown = slices.DeleteFunc(unknown, func(name string) bool { return !before[name] })
 	}
 	if len(found.files) > 0 {
-		if err := a.look(); err != nil || a.finished {
+		if err := a.checkFinished(); err != nil || a.finished {
 			return nil, err
 		}
 	}
-	if len(strange) > 0 {
-		return nil, a.out.foreign(strange[0])
+	if len(unknown) > 0 {
+		return nil, a.out.errForeign(unknown[0])
 	}
 	return found, a.out.checkName(a.ctx)
 }
 
-// survey lists the output, and returns the names of objects that belong to no unfinished attempt.
+// listUnknown lists the output, and returns the names of objects that belong to no unfinished attempt.
 // It doesn't look for them beside the first index.json.
-func (a *Attempt) survey() (found *contents, strange []string, err error) {
+func (a *Attempt) listUnknown() (found *contents, unknown []string, err error) {
 	found, err = a.out.list(a.ctx, "")
 	if err != nil {
 		return nil, nil, err
@@ -213,10 +215,10 @@ func (a *Attempt) survey() (found *contents, strange []string, err error) {
 	for _, name := range found.others {
 		planned := slices.ContainsFunc(commits, func(c *commit) bool { return c.Files[name] != nil })
 		if !found.isShard(name) && (!planned || isIndex(name)) {
-			strange = append(strange, name)
+			unknown = append(unknown, name)
 		}
 	}
-	return found, strange, nil
+	return found, unknown, nil
 }
 
 // checkName fails if an object has the name of the prefix. Readers would open that.

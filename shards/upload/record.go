@@ -27,11 +27,11 @@ type Shard struct {
 	Rows  int
 	Note  json.RawMessage // of Add
 
-	stored *stored
+	stored *storedShard
 }
 
-// stored describes a shard, for index.json and the file of lengths.
-type stored struct {
+// storedShard describes a shard, for index.json and the file of lengths.
+type storedShard struct {
 	Table string `json:"table,omitempty"`
 	manifest.Shard
 	Schema  []batch.Field               `json:"schema"`
@@ -47,11 +47,11 @@ type record struct {
 	// Step is the number of steps that stay before this one. It is lower after a new start.
 	Step  int             `json:"step"`
 	Plan  plan            `json:"plan"`
-	Shard *stored         `json:"shard,omitempty"` // nil at the end
+	Shard *storedShard    `json:"shard,omitempty"` // nil at the end
 	Rows  int             `json:"rows"`            // of the part so far
 	Note  json.RawMessage `json:"note,omitempty"`
 
-	slot int // the number in its name
+	number int // the number in its name
 }
 
 // same reports whether two attempts have made the same step, apart from its note.
@@ -102,7 +102,7 @@ func (l *log) apply(r record) error {
 	case r.Shard != nil && manifest.TokenOf(r.Shard.Name) == "":
 		return errors.New("it names no shard")
 	}
-	r.slot = l.count
+	r.number = l.count
 	l.steps = append(l.steps[:r.Step], r)
 	l.last = r.Token
 	l.count++
@@ -120,8 +120,8 @@ func (o output) readLogs(ctx context.Context, counts map[int]int) (map[int]log, 
 	type place struct{ part, slot int }
 	var places []place
 	for part, count := range counts {
-		for slot := range min(count, 2*manifest.MaxPartShards) {
-			places = append(places, place{part, slot})
+		for number := range min(count, 2*manifest.MaxPartShards) {
+			places = append(places, place{part, number})
 		}
 	}
 	records := make([]record, len(places))

@@ -68,22 +68,22 @@ type Attempt struct {
 	token string
 	temp  *atomicdir.Dir
 
-	log   log      // of the part, as far as it was read
-	known int      // how many records it had at Begin
-	steps []record // that this attempt has made or accepted
-	start Part
-	other string // the name of a record of another part, or ""
+	log            log      // of the part, as far as it was read
+	recordsAtBegin int      // how many records it had at Begin
+	steps          []record // that this attempt has made or accepted
+	start          Part
+	otherRecord    string // the name of a record of another part, or ""
 
-	adding chan error      // gets the result of the running Add, or is nil
-	err    error           // of an earlier Add or Done
-	own    map[string]bool // the names of this attempt's shards, which may exist
+	adding    chan error      // gets the result of the running Add, or is nil
+	err       error           // of an earlier Add or Done
+	ownShards map[string]bool // the names of this attempt's shards, which may exist
 
 	registered bool
-	cancelled  bool      // whether an upload was cancelled, which may still arrive
-	committing bool      // whether Join may have written a file of the output
-	finished   bool      // whether any attempt has finished the output
-	winner     *commit   // that has finished it, unless that is cleaned away
-	joined     []*stored // the shards that Join was given
+	cancelled  bool           // whether an upload was cancelled, which may still arrive
+	committing bool           // whether Join may have written a file of the output
+	finished   bool           // whether any attempt has finished the output
+	winner     *commit        // that has finished it, unless that is cleaned away
+	joined     []*storedShard // the shards that Join was given
 }
 
 func newAttempt(ctx context.Context, url string, cfg Config) (*Attempt, error) {
@@ -119,7 +119,7 @@ func newAttempt(ctx context.Context, url string, cfg Config) (*Attempt, error) {
 	if cfg.Announced {
 		source.AssumeReachable(ctx, url)
 	}
-	return &Attempt{ctx: ctx, cfg: cfg, out: out, token: manifest.NewToken(), own: map[string]bool{}}, nil
+	return &Attempt{ctx: ctx, cfg: cfg, out: out, token: manifest.NewToken(), ownShards: map[string]bool{}}, nil
 }
 
 // Check returns the errors of [Begin] that don't depend on the plan, such as a missing bucket, a
@@ -138,7 +138,7 @@ func Check(ctx context.Context, url string, cfg Config) (finished bool, err erro
 	}
 	if a.finished {
 		if cfg.Temporary && a.winner == nil {
-			return true, a.out.taken()
+			return true, a.out.errTaken()
 		}
 		return true, nil
 	}
@@ -147,7 +147,7 @@ func Check(ctx context.Context, url string, cfg Config) (finished bool, err erro
 			return false, err
 		}
 	}
-	if err := a.out.probe(a.ctx, a.token); err != nil {
+	if err := a.out.registerToken(a.ctx, a.token); err != nil {
 		return false, err
 	}
 	return false, a.out.remove(a.ctx, attemptName(a.token))
@@ -164,7 +164,7 @@ func Announce(ctx context.Context, url string, cfg Config) error {
 	if _, err := a.inspect(); err != nil || a.finished {
 		return err
 	}
-	if err := a.out.probe(a.ctx, a.token); err != nil { // while it stays, no attempt removes the plan
+	if err := a.out.registerToken(a.ctx, a.token); err != nil { // while it stays, no attempt removes the plan
 		return err
 	}
 	a.cfg.Announced = true
@@ -208,11 +208,11 @@ func (a *Attempt) begin() error {
 		return err
 	}
 	if !a.finished {
-		err = a.enter(found)
+		err = a.register(found)
 		if err == nil {
 			return nil
 		}
-		if a.look() != nil || !a.finished { // or else Clean has removed what it was reading
+		if a.checkFinished() != nil || !a.finished { // or else Clean has removed what it was reading
 			return err
 		}
 	}
@@ -223,13 +223,13 @@ func (a *Attempt) begin() error {
 	return err
 }
 
-// enter registers the attempt, and reads the records of its part.
-func (a *Attempt) enter(found *contents) (err error) {
+// register registers the attempt, and reads the records of its part.
+func (a *Attempt) register(found *contents) (err error) {
 	if err := a.checkPlan(found); err != nil {
 		return err
 	}
 	a.registered = true // also after an error, which may be a lost answer
-	if err := a.out.probe(a.ctx, a.token); err != nil {
+	if err := a.out.registerToken(a.ctx, a.token); err != nil {
 		return err
 	}
 	if a.cfg.Temporary {
@@ -241,16 +241,16 @@ func (a *Attempt) enter(found *contents) (err error) {
 		}
 	}
 	for part, count := range found.records {
-		if name := recordName(part, count-1); part != a.cfg.Part && found.files[name].Size > found.files[a.other].Size {
-			a.other = name // the largest is the most likely to have a shard and a note
+		if name := recordName(part, count-1); part != a.cfg.Part && found.files[name].Size > found.files[a.otherRecord].Size {
+			a.otherRecord = name // the largest is the most likely to have a shard and a note
 		}
 	}
 	a.log, err = a.out.readLog(a.ctx, a.cfg.Part, found.records[a.cfg.Part])
 	if err != nil {
 		return err
 	}
-	a.known = a.log.count
-	if a.known == 0 || !a.cfg.Resume && !a.sealed() {
+	a.recordsAtBegin = a.log.count
+	if a.recordsAtBegin == 0 || !a.cfg.Resume && !a.sealed() {
 		return nil
 	}
 	a.steps = append(a.steps, a.log.steps...)

@@ -22,8 +22,8 @@ type Watcher struct {
 	session context.Context // of connect, for callers that have none
 }
 
-// seen is the last record of a part.
-type seen struct {
+// lastRecord is the last record of a part.
+type lastRecord struct {
 	version string // its name and tag
 	part    Part
 }
@@ -81,8 +81,8 @@ func (w *Watcher) latest(ctx context.Context, out output, found *contents, parts
 		}
 		name := recordName(part, found.records[part]-1)
 		version := name + " " + found.files[name].Tag
-		if last, ok := w.seen.Load(part); ok && last.(seen).version == version {
-			all[part] = last.(seen).part
+		if last, ok := w.seen.Load(part); ok && last.(lastRecord).version == version {
+			all[part] = last.(lastRecord).part
 			return nil
 		}
 		var r record
@@ -94,7 +94,7 @@ func (w *Watcher) latest(ctx context.Context, out output, found *contents, parts
 			return err
 		}
 		all[part] = r.progress()
-		w.seen.Store(part, seen{version, all[part]})
+		w.seen.Store(part, lastRecord{version, all[part]})
 		return nil
 	})
 	return all, err
@@ -103,11 +103,11 @@ func (w *Watcher) latest(ctx context.Context, out output, found *contents, parts
 // OtherNote returns the last note of one other part that had records at Begin, or nil. With it, a
 // caller can check early what a plan can't tell, such as whether both run the same code.
 func (a *Attempt) OtherNote() (json.RawMessage, error) {
-	if a.other == "" {
+	if a.otherRecord == "" {
 		return nil, nil
 	}
 	var r record
-	err := a.out.getJSON(a.ctx, a.other, &r)
+	err := a.out.getJSON(a.ctx, a.otherRecord, &r)
 	if errors.Is(err, fs.ErrNotExist) { // Clean has removed it
 		return nil, nil
 	}

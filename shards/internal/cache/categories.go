@@ -14,7 +14,7 @@ import (
 
 // visitCategories passes the categories of each part to use, possibly from several goroutines. It reads
 // those that have no note.
-func (s *scan) visitCategories(ctx context.Context, r retype.Options, use func(address, retype.Seen) error) error {
+func (s *scan) visitCategories(ctx context.Context, r retype.Options, use func(partAddress, retype.Seen) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	check := func(err error) {
@@ -48,8 +48,8 @@ func (s *scan) visitCategories(ctx context.Context, r retype.Options, use func(a
 func (s *scan) findCategories(ctx context.Context, r retype.Options) (map[string][]string, error) {
 	var mu sync.Mutex
 	found, all := map[string]map[string]bool{}, maps.Clone(r.Categories)
-	stored := map[string]address{} // the first part that has the column, which may name its classes
-	err := s.visitCategories(ctx, r, func(at address, seen retype.Seen) (err error) {
+	stored := map[string]partAddress{} // the first part that has the column, which may name its classes
+	err := s.visitCategories(ctx, r, func(at partAddress, seen retype.Seen) (err error) {
 		mu.Lock()
 		defer mu.Unlock()
 		for column, names := range seen.Names {

@@ -19,8 +19,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/scanlog"
 )
 
-// count is a note on a chunk whose rows were read.
-type count struct {
+// chunkCount is a note on a chunk whose rows were read.
+type chunkCount struct {
 	Rows    []int   // of each part
 	Bytes   []int64 // of each part, decoded with all columns
 	Shards  []int
@@ -34,7 +34,7 @@ type count struct {
 }
 
 // clean reports whether the chunk is the same with and without Options.SkipBad.
-func (c *count) clean() bool { return c.Bad == 0 && !hasFault(c.types) }
+func (c *chunkCount) clean() bool { return c.Bad == 0 && !hasFault(c.types) }
 
 func hasFault(columns []format.Column) bool {
 	return slices.ContainsFunc(columns, func(c format.Column) bool { return c.Fault != "" })
@@ -68,7 +68,7 @@ func (s *scan) count(ctx context.Context, ranges []partRange) error {
 	if err := s.checkBad(); err != nil {
 		return err
 	} else if s.partial() {
-		return errShare
+		return errShareDone
 	}
 	return nil
 }
@@ -114,11 +114,11 @@ func (s *scan) widen(ctx context.Context) error {
 		}
 		s.meta.Chunks[i].Dir, again = s.meta.Chunks[i].Dir+"-again", append(again, i)
 	}
-	return s.countAll(ctx, again, make([]*count, len(s.counts))) // their values may not fit
+	return s.countAll(ctx, again, make([]*chunkCount, len(s.counts))) // their values may not fit
 }
 
 // countAll sets the counts of some chunks. It reads those that have no note.
-func (s *scan) countAll(ctx context.Context, parts []int, counts []*count) error {
+func (s *scan) countAll(ctx context.Context, parts []int, counts []*chunkCount) error {
 	if len(parts) == 0 {
 		return nil
 	}
@@ -128,7 +128,7 @@ func (s *scan) countAll(ctx context.Context, parts []int, counts []*count) error
 	}
 	bytes := int64(0)
 	missing := slices.DeleteFunc(slices.Clone(parts), func(i int) (ok bool) {
-		c := new(count)
+		c := new(chunkCount)
 		if !s.log.Get(s.noteKey(i, given, true), c) {
 			s.log.Get(s.noteKey(i, given, false), c)
 		}
@@ -171,7 +171,7 @@ func (s *scan) keepDownloads(ctx context.Context, i int) error {
 }
 
 // countAndKeep reads a chunk, and keeps its rows if the cache has room.
-func (s *scan) countAndKeep(ctx context.Context, i int, rows *atomic.Int64) (*count, error) {
+func (s *scan) countAndKeep(ctx context.Context, i int, rows *atomic.Int64) (*chunkCount, error) {
 	dir, bytes := s.chunkDir(i), s.meta.Chunks[i].Bytes
 	if s.account == nil || cachedir.Exists(dir) {
 		return s.countInto(ctx, i, "", rows)
@@ -191,13 +191,13 @@ func (s *scan) countAndKeep(ctx context.Context, i int, rows *atomic.Int64) (*co
 }
 
 // countInto reads a chunk, and writes it to dir unless that is "".
-func (s *scan) countInto(ctx context.Context, i int, dir string, rows *atomic.Int64) (*count, error) {
+func (s *scan) countInto(ctx context.Context, i int, dir string, rows *atomic.Int64) (*chunkCount, error) {
 	defer timing.Add(ctx, timing.Filling, time.Now())
 	parts, err := s.partsOf(ctx, i)
 	if err != nil {
 		return nil, err
 	}
-	c, d := &count{Rows: make([]int, len(parts)), Bytes: make([]int64, len(parts))}, s.decoder(i, s.types)
+	c, d := &chunkCount{Rows: make([]int, len(parts)), Bytes: make([]int64, len(parts))}, s.decoder(i, s.types)
 	d.Dir = dir
 	ended := func(k int) {
 		c.Rows[k] = d.NewRows

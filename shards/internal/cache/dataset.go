@@ -46,22 +46,22 @@ type dataset struct {
 	meta   metadata
 	wanted format.Wanted // the columns that its shards have
 
-	root     string // of the cache
-	identity string // a hash of the options and of the directory of the files
-	clan     string // the same for this version of the cache, without SkipBad and whole values
-	family   string // the clan with whole values, and then the versionSuffix
-	listing  string // a hash of the files
-	opened   opened
-	retyper  func() retype.Retyper
-	view     index.View // if there is an index, like salt
-	salt     string     // of the keys of its chunks
+	root       string // of the cache
+	identity   string // a hash of the options and of the directory of the files
+	optionsKey string // the same for this version of the cache, without SkipBad and whole values
+	variantKey string // the clan with whole values, and then the versionSuffix
+	listing    string // a hash of the files
+	opened     openedGroups
+	retyper    func() retype.Retyper
+	view       index.View // if there is an index, like salt
+	salt       string     // of the keys of its chunks
 
-	report  func(progress.Report)
-	warn    func(messages []string)
-	claim   func() error   // creates dir, and records the source there
-	folder  *source.Folder // nil unless its files are read in place
-	nested  atomic.Bool    // see format.Mode.Nested
-	damaged sync.Map       // the error of each chunk that was found damaged, until it is decoded again
+	report      func(progress.Report)
+	warn        func(messages []string)
+	createEntry func() error   // creates dir, and records the source there
+	folder      *source.Folder // nil unless its files are read in place
+	nested      atomic.Bool    // see format.Mode.Nested
+	damaged     sync.Map       // the error of each chunk that was found damaged, until it is decoded again
 }
 
 // The files of an entry.
@@ -72,12 +72,12 @@ const (
 
 // metadata is the content of about.json.
 type metadata struct {
-	Source  string        `json:"source"`
-	Clan    string        `json:"clan"`
-	Family  string        `json:"family"`
-	Listing string        `json:"listing"`
-	Choice  string        `json:"choice"`
-	Wanted  format.Wanted `json:"wanted,omitempty"`
+	Source     string        `json:"source"`
+	OptionsKey string        `json:"clan"`
+	VariantKey string        `json:"family"`
+	Listing    string        `json:"listing"`
+	Choice     string        `json:"choice"`
+	Wanted     format.Wanted `json:"wanted,omitempty"`
 	// Warnings are those of format.Format.Open. Each chunk stores its own.
 	Warnings []string `json:"warnings,omitempty"`
 	// Categories has the names that Retype has found, by column.
@@ -113,8 +113,8 @@ type chunkInfo struct {
 	Input int64  `json:"input,omitempty"` // bytes that are read for it, if that is known
 	// File may have the rows of some columns: see format.Ref.
 	File  *source.File `json:"file,omitempty"`
-	First address      `json:"first"` // of its parts
-	Last  address      `json:"last"`
+	First partAddress  `json:"first"` // of its parts
+	Last  partAddress  `json:"last"`
 	Key   string       `json:"key"` // is the same in each entry that has these rows
 }
 
@@ -150,11 +150,11 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 	if !d.skipsBeforeCounting() {
 		shared.SkipBad = 0
 	}
-	d.clan = scanlog.Key(fmt.Sprint(cachedir.Version), identityOf(in.format.Name, shared, ipcfile.Whole{}, plan, where), string(planned))
-	d.family = scanlog.Key(d.clan, fmt.Sprintf("%#v", whole)) + versionSuffix(in.format)
+	d.optionsKey = scanlog.Key(fmt.Sprint(cachedir.Version), identityOf(in.format.Name, shared, ipcfile.Whole{}, plan, where), string(planned))
+	d.variantKey = scanlog.Key(d.optionsKey, fmt.Sprintf("%#v", whole)) + versionSuffix(in.format)
 	d.dir = d.entry(d.wanted, d.skips())
 	absolute := cachedir.Absolute(in.path)
-	d.claim = func() error { return cachedir.Record(d.dir, absolute, d.listing, local) }
+	d.createEntry = func() error { return cachedir.Record(d.dir, absolute, d.listing, local) }
 	d.retyper = sync.OnceValue(func() retype.Retyper { return retype.New(opts.Retype, d.meta.Categories) })
 	return d, nil
 }
@@ -199,8 +199,8 @@ func (d *dataset) skipsBeforeCounting() bool {
 
 // entry returns the directory for some columns of the data set, with or without its bad rows.
 func (d *dataset) entry(wanted format.Wanted, skips bool) string {
-	own := scanlog.Key(d.family, d.listing, wanted.String(), strconv.FormatBool(skips))
-	return filepath.Join(d.root, d.format.Name+"-"+d.clan[:clanDigits]+own[:ownDigits])
+	own := scanlog.Key(d.variantKey, d.listing, wanted.String(), strconv.FormatBool(skips))
+	return filepath.Join(d.root, d.format.Name+"-"+d.optionsKey[:optionsDigits]+own[:ownDigits])
 }
 
 // choice is what the user has asked for. A newer entry with the same replaces an older one.
@@ -221,7 +221,7 @@ func (d *dataset) read(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if a.Family != d.family || a.Listing != d.listing {
+	if a.VariantKey != d.variantKey || a.Listing != d.listing {
 		return fs.ErrNotExist
 	}
 	if d.index == nil && a.Layout == nil { // an earlier version has written it, and its notes tell the layout
@@ -240,7 +240,7 @@ func (d *dataset) read(ctx context.Context) error {
 // prepare finds the columns and the rows of each chunk, and writes them to the cache. It takes
 // what it can from the entry's kin.
 func (d *dataset) prepare(ctx context.Context, account *cachedir.Account) error {
-	if err := d.claim(); err != nil {
+	if err := d.createEntry(); err != nil {
 		return err
 	}
 	related := d.relatedEntries()
@@ -256,8 +256,8 @@ func (d *dataset) prepare(ctx context.Context, account *cachedir.Account) error 
 	s, release := &scan{dataset: d, log: notes, account: account}, func() {}
 	s.reuses = sync.OnceFunc(func() { release = protect(related, d.opts.Size) })
 	d.meta.Source = d.path
-	d.meta.Clan = d.clan
-	d.meta.Family = d.family
+	d.meta.OptionsKey = d.optionsKey
+	d.meta.VariantKey = d.variantKey
 	d.meta.Skips = d.skips()
 	d.meta.Listing = d.listing
 	d.meta.Choice = d.choice()
@@ -280,7 +280,7 @@ func (d *dataset) prepare(ctx context.Context, account *cachedir.Account) error 
 
 // describe writes the columns and about.json.
 func (d *dataset) describe(ctx context.Context, types []format.Column) error {
-	if err := d.claim(); err != nil {
+	if err := d.createEntry(); err != nil {
 		return err
 	}
 	if _, err := os.Lstat(d.columnsDir()); err == nil {
@@ -336,7 +336,7 @@ func (d *dataset) open(parts []chunkInfo, opts mapped.Options) (*mapped.Table, e
 func (d *dataset) rows() []int { return slices.Clone(d.meta.Shards) }
 
 // Rows implements mapped.Reader.
-func (c complete) Rows() []int { return c.set.rows() }
+func (c completeTable) Rows() []int { return c.set.rows() }
 
 // bytes returns about how many bytes all decoded chunks have.
 func (d *dataset) bytes() (n int64) {

@@ -114,7 +114,7 @@ func download(ctx context.Context, f source.File, dir string) error {
 	}
 	defer temp.Remove() // it is gone after Rename
 	temp.Volatile = true
-	from, err := source.Stream(ctx, f)
+	from, err := source.OpenSequential(ctx, f)
 	if err != nil {
 		return err
 	}
@@ -131,7 +131,7 @@ func download(ctx context.Context, f source.File, dir string) error {
 }
 
 // close lets others evict the files. It removes them if no later pass can need them after this one.
-func (k *downloads) close(a attempt) {
+func (k *downloads) close(a planAttempt) {
 	if !k.opened {
 		return
 	}

@@ -61,8 +61,8 @@ func versionSuffix(f *format.Format) string {
 }
 
 // supersedes reports whether the family of another entry differs only in an older version of the format.
-func (d *dataset) supersedes(family string) bool {
-	hash, suffix, _ := strings.Cut(family, "v")
+func (d *dataset) supersedes(variantKey string) bool {
+	hash, suffix, _ := strings.Cut(variantKey, "v")
 	version, _ := strconv.Atoi(suffix)
-	return version < d.format.Version && hash+versionSuffix(d.format) == d.family
+	return version < d.format.Version && hash+versionSuffix(d.format) == d.variantKey
 }

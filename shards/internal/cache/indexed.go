@@ -57,7 +57,7 @@ func newIndexed(ctx context.Context, path string, x *index.Index, opts Options) 
 		d.meta.Units = view.Shards
 	}
 	d.divide()
-	d.salt = scanlog.Key(d.family, fmt.Sprintf("%#v", x.Groups.Shared))
+	d.salt = scanlog.Key(d.variantKey, fmt.Sprintf("%#v", x.Groups.Shared))
 	if x.Groups.All || x.Files.Beside > 0 { // it is unknown which files a chunk depends on
 		d.salt += x.Sum
 	}
@@ -93,8 +93,8 @@ func ViewOf(x *index.Index, whole ipcfile.Whole) index.View {
 const tinyChunk = 256 << 10
 
 // addresses returns the address of each part of an index.
-func (d *dataset) addresses() []address {
-	all := make([]address, len(d.view.Parts.Groups))
+func (d *dataset) addresses() []partAddress {
+	all := make([]partAddress, len(d.view.Parts.Groups))
 	for i, group := range d.view.Parts.Groups {
 		all[i].Group = group
 		if i > 0 && all[i-1].Group == group {
@@ -169,7 +169,7 @@ func (d *dataset) chunkKey(i int) string {
 	return d.meta.Chunks[i].Key
 }
 
-func (d *dataset) indexKey(first, last address) string {
+func (d *dataset) indexKey(first, last partAddress) string {
 	v, texts := &d.index.Files, []string{d.salt, d.index.Files.Base, strconv.Itoa(first.Nth), strconv.Itoa(last.Nth)}
 	for g := first.Group; g <= last.Group && !d.meta.Groups.All; g++ {
 		for _, i := range d.meta.Groups.Of(g, d.len()) {

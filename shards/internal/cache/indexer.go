@@ -107,7 +107,7 @@ func (x *indexer) view(ctx context.Context, whole bool) (v index.View, err error
 	}
 	a := planner{input{path: x.Path, format: x.Format, files: x.Files}, opts}.open(ctx)
 	a.keep()
-	if errors.Is(a.err, errShare) {
+	if errors.Is(a.err, errShareDone) {
 		return v, nil
 	} else if a.err != nil {
 		return v, a.err

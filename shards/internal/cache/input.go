@@ -41,8 +41,8 @@ func (in input) where() string {
 
 func (in input) remote() bool { return source.IsRemote(in.where()) }
 
-// address is the group of a format.Part, and its number there.
-type address struct{ Group, Nth int }
+// partAddress is the group of a format.Part, and its number there.
+type partAddress struct{ Group, Nth int }
 
 // group is a group of files that has been opened.
 type group struct {
@@ -51,8 +51,8 @@ type group struct {
 	parts []format.Part
 }
 
-// opened has the groups that were opened last.
-type opened struct {
+// openedGroups has the groups that were opened last.
+type openedGroups struct {
 	all    [][]format.Part // if Format.Groups has returned them
 	mu     sync.Mutex
 	groups map[int]*group
@@ -60,7 +60,7 @@ type opened struct {
 }
 
 // get returns a group, which may not be open yet. It keeps at most so many.
-func (o *opened) get(i, most int) *group {
+func (o *openedGroups) get(i, most int) *group {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.groups == nil {
@@ -146,7 +146,7 @@ func Confirmed(p format.Part, files []source.File, named bool) format.Part {
 }
 
 // partsBetween opens the parts from one address to another, both included.
-func (d *dataset) partsBetween(ctx context.Context, first, last address) ([]format.Part, error) {
+func (d *dataset) partsBetween(ctx context.Context, first, last partAddress) ([]format.Part, error) {
 	groups := make([][]format.Part, last.Group-first.Group+1)
 	quiet := format.WithWarn(ctx, func(string) {}) // metadata.Warnings has these
 	atOnce := 2
@@ -183,7 +183,7 @@ func (d *dataset) nameOf(i int) string {
 }
 
 // readerAt returns a Part.Read that opens the files first.
-func (d *dataset) readerAt(at address) func(context.Context, func([]format.Column) error) error {
+func (d *dataset) readerAt(at partAddress) func(context.Context, func([]format.Column) error) error {
 	return func(ctx context.Context, write func([]format.Column) error) error {
 		parts, err := d.partsBetween(ctx, at, at)
 		if err != nil {

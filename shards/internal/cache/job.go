@@ -40,14 +40,14 @@ type Job struct {
 	Lengths []string          // see shards.IndexOptions
 	Stored  []histogram.Shard // the lengths beside the files, or nil
 
-	listing string // the digest of Files
-	stamp   string // the disk.Stamp of those that are local
-	made    string // a hash of the files and the options, which the index stores
-	place   place
+	listing   string // the digest of Files
+	stamp     string // the disk.Stamp of those that are local
+	inputsKey string // a hash of the files and the options, which the index stores
+	storage   indexStorage
 }
 
-// place is a folder or an object store. It has the index, and the notes that parts have published.
-type place interface {
+// indexStorage is a folder or an object store. It has the index, and the notes that parts have published.
+type indexStorage interface {
 	// current reports whether this job has made the index. It fails if another kind of file has its name.
 	current(ctx context.Context) (bool, error)
 	// publish makes the local notes of this part available to the others.
@@ -90,17 +90,17 @@ func (j *Job) Run(ctx context.Context) (complete bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	j.made = scanlog.Key(listing, fmt.Sprintf("%#v %#v %d %q", j.Options.Format, j.Options.Retype, j.Options.SkipBad, j.Lengths))
+	j.inputsKey = scanlog.Key(listing, fmt.Sprintf("%#v %#v %d %q", j.Options.Format, j.Options.Retype, j.Options.SkipBad, j.Lengths))
 	defer os.Remove(j.work()) // if it is empty
-	j.place = folderPlace{j}
+	j.storage = folderStorage{j}
 	if source.IsRemote(j.Out) {
-		j.place = storePlace{j}
+		j.storage = objectStorage{j}
 	}
 	return job.Run(job.Steps{
 		Finished: func() (bool, error) { return j.finished(ctx) },
 		Work:     func() error { return j.scanShare(ctx) },
 		Join:     func() (bool, error) { return j.join(ctx) },
-		Clean:    func() error { return j.place.clean(ctx) },
+		Clean:    func() error { return j.storage.clean(ctx) },
 	})
 }
 
@@ -117,7 +117,7 @@ func (j *Job) create() error { return os.MkdirAll(j.work(), 0o777) }
 
 // finished reports whether the parts of this job have written the index. A single part writes it again.
 func (j *Job) finished(ctx context.Context) (bool, error) {
-	current, err := j.place.current(ctx)
+	current, err := j.storage.current(ctx)
 	return current && j.Parts > 1, err
 }
 
@@ -130,24 +130,24 @@ func (j *Job) scanShare(ctx context.Context) error {
 	if j.Parts == 1 { // join reads all that no log has
 		return nil
 	}
-	shares, err := j.place.published(ctx)
-	if err != nil || shares[j.shareName(j.Part, j.made)] {
+	shares, err := j.storage.published(ctx)
+	if err != nil || shares[j.shareName(j.Part, j.inputsKey)] {
 		return err
 	}
 	if _, err := j.build(ctx, j.Part, j.Parts); err != nil {
 		return err
 	}
-	return j.place.publish(ctx)
+	return j.storage.publish(ctx)
 }
 
 // allDone reports whether all shares are published, for the same files and options.
 func (j *Job) allDone(ctx context.Context) (bool, error) {
-	shares, err := j.place.published(ctx)
+	shares, err := j.storage.published(ctx)
 	if err != nil {
 		return false, err
 	}
 	for part := range j.Parts {
-		if shares[j.shareName(part, j.made)] {
+		if shares[j.shareName(part, j.inputsKey)] {
 			continue
 		}
 		for name := range shares {
@@ -224,7 +224,7 @@ func (j *Job) join(ctx context.Context) (complete bool, err error) {
 		if finished, err := j.finished(ctx); finished || err != nil { // by the process that had the lock
 			return finished, err
 		}
-		if err := j.place.fetch(ctx); err != nil {
+		if err := j.storage.fetch(ctx); err != nil {
 			return false, err
 		}
 	}
@@ -232,19 +232,19 @@ func (j *Job) join(ctx context.Context) (complete bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	x.Made = j.made
+	x.Made = j.inputsKey
 	content, err := x.Encode()
 	if err != nil {
 		return false, fmt.Errorf("%s can't be indexed: %w", j.Path, err)
 	}
-	return true, j.place.write(ctx, content)
+	return true, j.storage.write(ctx, content)
 }
 
-// folderPlace is a file system that the processes share. They read each other's notes where these
+// folderStorage is a file system that the processes share. They read each other's notes where these
 // are logged, in a hidden directory beside the index.
-type folderPlace struct{ *Job }
+type folderStorage struct{ *Job }
 
-func (j folderPlace) current(ctx context.Context) (bool, error) {
+func (j folderStorage) current(ctx context.Context) (bool, error) {
 	info, err := os.Stat(j.Out)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && info.Mode().IsRegular() && info.Size() == 0 {
 		return false, nil
@@ -254,17 +254,17 @@ func (j folderPlace) current(ctx context.Context) (bool, error) {
 	if info.Mode().IsRegular() {
 		content, err := index.ReadFile(j.Out)
 		if !errors.Is(err, index.ErrOther) {
-			return err == nil && content.Made == j.made, context.Cause(ctx)
+			return err == nil && content.Made == j.inputsKey, context.Cause(ctx)
 		}
 	}
 	return false, errNoIndex(j.Out)
 }
 
-func (j folderPlace) publish(context.Context) error {
-	return atomicdir.WriteFile(j.file(j.Part, ".done"), []byte(j.made), atomicdir.FileOptions{Volatile: true})
+func (j folderStorage) publish(context.Context) error {
+	return atomicdir.WriteFile(j.file(j.Part, ".done"), []byte(j.inputsKey), atomicdir.FileOptions{Volatile: true})
 }
 
-func (j folderPlace) published(context.Context) (map[string]bool, error) {
+func (j folderStorage) published(context.Context) (map[string]bool, error) {
 	shares := map[string]bool{}
 	for part := range j.Parts {
 		if made, err := os.ReadFile(j.file(part, ".done")); err == nil {
@@ -274,13 +274,13 @@ func (j folderPlace) published(context.Context) (map[string]bool, error) {
 	return shares, nil
 }
 
-func (j folderPlace) fetch(context.Context) error { return nil }
+func (j folderStorage) fetch(context.Context) error { return nil }
 
-func (j folderPlace) write(_ context.Context, content []byte) error {
+func (j folderStorage) write(_ context.Context, content []byte) error {
 	if err := atomicdir.WriteFile(j.Out, content, atomicdir.FileOptions{TempDir: j.work()}); err != nil {
 		return err
 	}
 	return atomicdir.SyncDir(filepath.Dir(j.Out))
 }
 
-func (j folderPlace) clean(context.Context) error { return workLayout.List(j.work()).Remove() }
+func (j folderStorage) clean(context.Context) error { return workLayout.List(j.work()).Remove() }

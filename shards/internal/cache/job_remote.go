@@ -21,9 +21,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/target"
 )
 
-// storePlace is an object store. The processes share no disk. Each keeps its notes in the cache, and
+// objectStorage is an object store. The processes share no disk. Each keeps its notes in the cache, and
 // uploads them to a hidden prefix beside the index.
-type storePlace struct{ *Job }
+type objectStorage struct{ *Job }
 
 // sharesOf returns the hidden prefix of an index.
 func sharesOf(url string) string {
@@ -33,8 +33,8 @@ func sharesOf(url string) string {
 
 var ownObject = lazy.Regexp(`^(\d+-of-\d+-[0-9a-f]{32}\.notes|probe-` + manifest.Token + `)$`)
 
-func (j storePlace) share(part int) string {
-	return sharesOf(j.Out) + j.shareName(part, j.made) + ".notes"
+func (j objectStorage) share(part int) string {
+	return sharesOf(j.Out) + j.shareName(part, j.inputsKey) + ".notes"
 }
 
 // CheckURL returns an error unless an index can be written to url.
@@ -86,7 +86,7 @@ func olderIndex(ctx context.Context, url string) (*source.File, error) {
 	return &f, nil
 }
 
-func (j storePlace) current(ctx context.Context) (bool, error) {
+func (j objectStorage) current(ctx context.Context) (bool, error) {
 	old, err := olderIndex(ctx, j.Out)
 	if err != nil {
 		return false, err
@@ -95,15 +95,15 @@ func (j storePlace) current(ctx context.Context) (bool, error) {
 }
 
 // hasMade reports whether an index, which may be nil, is of this job.
-func (j storePlace) hasMade(ctx context.Context, f *source.File) bool {
+func (j objectStorage) hasMade(ctx context.Context, f *source.File) bool {
 	if f == nil {
 		return false
 	}
 	x, err := index.Read(ctx, *f)
-	return err == nil && x.Made == j.made
+	return err == nil && x.Made == j.inputsKey
 }
 
-func (j storePlace) publish(ctx context.Context) error {
+func (j objectStorage) publish(ctx context.Context) error {
 	notes, _ := os.ReadFile(j.file(j.Part, ".notes")) // an empty share has none, and join reads what is missing
 	content := append([]byte(j.listing+" "+j.stamp+"\n"), notes...)
 	if err := source.Create(ctx, j.share(j.Part), sectionOf(content)); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -116,7 +116,7 @@ func sectionOf(content []byte) *io.SectionReader {
 	return io.NewSectionReader(bytes.NewReader(content), 0, int64(len(content)))
 }
 
-func (j storePlace) published(ctx context.Context) (map[string]bool, error) {
+func (j objectStorage) published(ctx context.Context) (map[string]bool, error) {
 	files, err := source.Objects(ctx, sharesOf(j.Out))
 	shares := map[string]bool{}
 	for _, f := range files {
@@ -125,7 +125,7 @@ func (j storePlace) published(ctx context.Context) (map[string]bool, error) {
 	return shares, err
 }
 
-func (j storePlace) fetch(ctx context.Context) error {
+func (j objectStorage) fetch(ctx context.Context) error {
 	return parallel.For(ctx, j.Parts, parallel.Requests, func(ctx context.Context, part int) error {
 		content, _, err := source.Get(ctx, j.share(part))
 		if err != nil {
@@ -137,7 +137,7 @@ func (j storePlace) fetch(ctx context.Context) error {
 	})
 }
 
-func (j storePlace) write(ctx context.Context, content []byte) error {
+func (j objectStorage) write(ctx context.Context, content []byte) error {
 	old, err := olderIndex(ctx, j.Out)
 	if err != nil || j.Parts > 1 && j.hasMade(ctx, old) { // on another machine
 		return err
@@ -156,7 +156,7 @@ func (j storePlace) write(ctx context.Context, content []byte) error {
 	return fmt.Errorf("%s: another process has written another index meanwhile: run this one again to replace it", j.Out)
 }
 
-func (j storePlace) clean(ctx context.Context) error {
+func (j objectStorage) clean(ctx context.Context) error {
 	_ = workLayout.List(j.work()).Remove() // other processes may be using or removing them
 	files, err := source.Objects(ctx, sharesOf(j.Out))
 	if err != nil {

@@ -21,7 +21,7 @@ import (
 // listedPart is a format.Part during a scan. A part of the cache has one, or several small ones.
 type listedPart struct {
 	format.Part
-	at  address
+	at  partAddress
 	key string // changes with its files and the options, and not with other files
 }
 
@@ -52,7 +52,7 @@ func (s *scan) list(ctx context.Context) (err error) {
 	if s.meta.Groups, s.opened.all, err = s.format.Groups(ctx, format.Set{Files: s.files, Options: s.opts.Format, Mode: s.opts.mode}); err != nil {
 		return err
 	}
-	salt, identity := scanlog.Key(s.family, fmt.Sprintf("%#v", s.meta.Groups.Shared)), identities()
+	salt, identity := scanlog.Key(s.variantKey, fmt.Sprintf("%#v", s.meta.Groups.Shared)), identities()
 	if s.meta.Groups.All {
 		s.listOneGroup(salt, identity)
 		return nil
@@ -72,7 +72,7 @@ func (s *scan) list(ctx context.Context) (err error) {
 	}
 	for i, parts := range groups {
 		for k, p := range parts {
-			s.parts = append(s.parts, listedPart{p, address{i, k}, keys[i] + strconv.Itoa(k)})
+			s.parts = append(s.parts, listedPart{p, partAddress{i, k}, keys[i] + strconv.Itoa(k)})
 		}
 	}
 	return err
@@ -82,7 +82,7 @@ func (s *scan) list(ctx context.Context) (err error) {
 // that have its rows, and in a folder on those that have none, such as metadata.
 func (s *scan) listOneGroup(salt string, identity func(source.File) string) {
 	for k, p := range s.opened.all[0] {
-		s.parts = append(s.parts, listedPart{p, address{0, k}, scanlog.Key(salt, s.listing, strconv.Itoa(k))})
+		s.parts = append(s.parts, listedPart{p, partAddress{0, k}, scanlog.Key(salt, s.listing, strconv.Itoa(k))})
 	}
 	if !s.format.OneGroup && !s.format.Listed { // a part may depend on any file
 		return
@@ -153,7 +153,7 @@ func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part,
 				p.Skipped = p.Bytes - decode.Estimator(columns, s.wanted)(p.Rows, p.Bytes)
 				p.Input = 0
 			}
-			groups[i] = append(groups[i], format.Part{Name: s.files[i].Name + p.Name, Rows: p.Rows, Bytes: p.Bytes, Skipped: p.Skipped, Input: p.Input, Columns: columns, Read: s.readerAt(address{i, k})})
+			groups[i] = append(groups[i], format.Part{Name: s.files[i].Name + p.Name, Rows: p.Rows, Bytes: p.Bytes, Skipped: p.Skipped, Input: p.Input, Columns: columns, Read: s.readerAt(partAddress{i, k})})
 		}
 		for _, message := range f.Warnings {
 			format.Warn(ctx, message)
@@ -200,7 +200,7 @@ func (s *scan) readFooters(ctx context.Context, keys []string) ([][]format.Part,
 // fromCounts returns the parts of files whose rows Options.Counts has. The first file with rows
 // tells the columns of all.
 func (s *scan) fromCounts(ctx context.Context) ([][]format.Part, error) {
-	var first address
+	var first partAddress
 	for first.Group < len(s.files) && (s.opts.Counts[first.Group] == 0 || s.files[first.Group].Absent()) {
 		first.Group++
 	}
@@ -223,7 +223,7 @@ func (s *scan) fromCounts(ctx context.Context) ([][]format.Part, error) {
 	groups, columns := make([][]format.Part, len(s.files)), format.Restore(format.Store(model.Columns))
 	row, stored := decode.FixedBytes(columns), decode.Estimator(columns, s.wanted)
 	for i, f := range s.files {
-		p := format.Part{Name: f.Name, Rows: s.opts.Counts[i], Columns: columns, Read: s.readerAt(address{i, 0})}
+		p := format.Part{Name: f.Name, Rows: s.opts.Counts[i], Columns: columns, Read: s.readerAt(partAddress{i, 0})}
 		p.Bytes = max(f.Size, int64(p.Rows)*row)
 		p.Skipped = p.Bytes - stored(p.Rows, p.Bytes)
 		if model.File.Name != "" {

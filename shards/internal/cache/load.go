@@ -51,7 +51,7 @@ func (d *dataset) load(ctx context.Context) error {
 func (d *dataset) lock(name string, waiting func(why string)) cachedir.Lock {
 	return cachedir.Lock{
 		Dir:          filepath.Join(d.dir, name),
-		CreateParent: d.claim,
+		CreateParent: d.createEntry,
 		Waiting:      waiting,
 		Warn:         func(message string) { d.warn([]string{message}) },
 		Timeout:      d.opts.Timeout,

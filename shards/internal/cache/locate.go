@@ -41,7 +41,7 @@ func (s *scan) layout() *layout {
 type Locator struct {
 	set    *dataset
 	layout *layout
-	parts  func() *mapped.Parts // the rows of the parts in layout
+	parts  func() *mapped.Segments // the rows of the parts in layout
 
 	opened retried[[]format.Part] // if all files are one group
 	bad    sync.Map               // a *retried[format.BadRows] by group
@@ -74,7 +74,7 @@ func NewLocator(r mapped.Reader) *Locator {
 	if d.index != nil {
 		l.layout = &layout{Groups: d.view.Parts.Groups, Rows: d.view.Parts.Rows}
 	}
-	l.parts = sync.OnceValue(func() *mapped.Parts { return mapped.NewParts(l.layout.Rows) })
+	l.parts = sync.OnceValue(func() *mapped.Segments { return mapped.NewSegments(l.layout.Rows) })
 	return l
 }
 
@@ -103,7 +103,7 @@ func (l *Locator) Locate(row int) (file string, rowThere int, err error) {
 func (l *Locator) inOneGroup(part, row int) (string, int, error) {
 	d := l.set
 	parts, err := l.opened.get(func() ([]format.Part, error) {
-		return d.partsBetween(d.ctx, address{}, address{Nth: len(l.layout.Rows) - 1})
+		return d.partsBetween(d.ctx, partAddress{}, partAddress{Nth: len(l.layout.Rows) - 1})
 	})
 	if err != nil {
 		return "", 0, err

@@ -24,8 +24,8 @@ type planner struct {
 	opts Options
 }
 
-// attempt is a data set that was opened with a plan, or without one.
-type attempt struct {
+// planAttempt is a data set that was opened with a plan, or without one.
+type planAttempt struct {
 	*dataset
 	plan *format.Plan
 	err  error
@@ -33,7 +33,7 @@ type attempt struct {
 }
 
 // open tries no plan, then a plan for all columns, then one for the columns that are read.
-func (p planner) open(ctx context.Context) attempt {
+func (p planner) open(ctx context.Context) planAttempt {
 	plain := p.attempt(ctx, nil)
 	if plain.err != nil {
 		return plain
@@ -48,7 +48,7 @@ func (p planner) open(ctx context.Context) attempt {
 		return a
 	}
 	if x := p.opts.indexer; x != nil && x.parts > 1 && errors.Is(a.err, format.ErrIrregular) {
-		a.err = errShare // a plan needs all files
+		a.err = errShareDone // a plan needs all files
 		return a
 	}
 	if hasPlan() || errors.Is(a.err, format.ErrIrregular) {
@@ -72,8 +72,8 @@ func (p planner) open(ctx context.Context) attempt {
 	return a
 }
 
-func (p planner) attempt(ctx context.Context, plan *format.Plan) attempt {
-	a, opts := attempt{plan: plan, keep: func() {}}, p.opts
+func (p planner) attempt(ctx context.Context, plan *format.Plan) planAttempt {
+	a, opts := planAttempt{plan: plan, keep: func() {}}, p.opts
 	if p.format.HasJSON(p.files) && opts.Skipped != nil {
 		opts.Skipped, a.keep = heldBack(opts.Skipped)
 	}
@@ -87,14 +87,14 @@ func (p planner) attempt(ctx context.Context, plan *format.Plan) attempt {
 }
 
 // planned opens the data set with the plan for some columns, or for all.
-func (p planner) planned(ctx context.Context, plain *dataset, names []string) attempt {
+func (p planner) planned(ctx context.Context, plain *dataset, names []string) planAttempt {
 	plan := plain.storedPlan(names)
 	if plan == nil {
 		var err error
 		set := format.Set{Files: p.files, Options: p.opts.Format, Mode: format.Mode{Whole: p.opts.Read.WholeColumns()}}
 		set.Mode.Skip = func(*format.RowError) error { return nil } // decoding reports them
 		if plan, err = json.NewPlan(ctx, p.format, set, names); err != nil {
-			return attempt{err: fmt.Errorf("shards: %w", err), keep: func() {}}
+			return planAttempt{err: fmt.Errorf("shards: %w", err), keep: func() {}}
 		}
 		plain.storePlan(names, plan)
 	}
@@ -120,7 +120,7 @@ type planNote struct {
 
 // planFile returns the name of a plan's file. Bad rows that are skipped give other plans.
 func (d *dataset) planFile(names []string) string {
-	return "plan-" + scanlog.Key(d.family, d.listing, fmt.Sprintf("%q %t", names, d.skips()))[:16] + ".json"
+	return "plan-" + scanlog.Key(d.variantKey, d.listing, fmt.Sprintf("%q %t", names, d.skips()))[:16] + ".json"
 }
 
 // storedPlan returns the plan for some columns of the files, or nil.
@@ -145,7 +145,7 @@ func (d *dataset) storedPlan(names []string) (plan *format.Plan) {
 func (d *dataset) storePlan(names []string, plan *format.Plan) {
 	if x := d.opts.indexer; x != nil {
 		x.log.Put(d.planFile(names), plan)
-	} else if d.claim() == nil {
+	} else if d.createEntry() == nil {
 		_ = cachedir.WriteJSON(filepath.Join(d.dir, d.planFile(names)), planNote{plan})
 	}
 }

@@ -42,10 +42,10 @@ func (d *dataset) reader(ctx context.Context, opts Options, types []format.Colum
 	if whole != nil {
 		// A complete table never gives room to others, so together they get only an eighth of the budget.
 		if all := account.KeepWhole(whole.ShardBytes()); all <= account.Budget(8*all).Bytes/8 {
-			return complete{whole, d, account}, nil
+			return completeTable{whole, d, account}, nil
 		}
 	}
-	head, err := d.openPart(chunkInfo{Dir: "columns", Rows: []int{0}}, opts.Read)
+	head, err := d.openChunk(chunkInfo{Dir: "columns", Rows: []int{0}}, opts.Read)
 	if err != nil {
 		if whole != nil {
 			whole.Close()
@@ -79,9 +79,9 @@ func (d *dataset) fitsMappings() bool {
 	return mapped.Fits(files)
 }
 
-// openPart opens a chunk of a Lazy table.
-func (d *dataset) openPart(chunk chunkInfo, opts mapped.Options) (*mapped.Table, error) {
-	opts.Part = true
+// openChunk opens a chunk of a Lazy table.
+func (d *dataset) openChunk(chunk chunkInfo, opts mapped.Options) (*mapped.Table, error) {
+	opts.InSparse = true
 	return d.open([]chunkInfo{chunk}, opts)
 }
 

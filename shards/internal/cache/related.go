@@ -17,9 +17,9 @@ import (
 // files, their chosen columns, their whole values or their bad rows. Their names begin alike.
 
 const (
-	clanDigits = 4
-	ownDigits  = 12
-	maxRelated = 8 // that a new entry looks at
+	optionsDigits = 4
+	ownDigits     = 12
+	maxRelated    = 8 // that a new entry looks at
 )
 
 // relatedEntries returns the directories of entries that may be kin, the newest first.
@@ -47,22 +47,22 @@ func readMetadata(dir string) (a metadata, err error) {
 // useOtherEntry switches to an entry of kin that has the same rows, if that saves work.
 func (d *dataset) useOtherEntry() {
 	if _, err := os.Stat(d.metadataFile()); err != nil && d.index == nil && d.opts.indexer == nil {
-		d.useTwin()
+		d.useEquivalentEntry()
 	}
 	d.useWiderEntry()
 }
 
-// useTwin switches to the entry of the same files that differs only in options without an effect.
-func (d *dataset) useTwin() {
+// useEquivalentEntry switches to the entry of the same files that differs only in options without an effect.
+func (d *dataset) useEquivalentEntry() {
 	for _, dir := range d.relatedEntries() {
 		a, err := readMetadata(dir)
-		if err != nil || a.Clan != d.clan || a.Listing != d.listing || !strings.HasSuffix(a.Family, versionSuffix(d.format)) || len(a.Family) != len(d.family) {
+		if err != nil || a.OptionsKey != d.optionsKey || a.Listing != d.listing || !strings.HasSuffix(a.VariantKey, versionSuffix(d.format)) || len(a.VariantKey) != len(d.variantKey) {
 			continue
 		}
 		// What the twin has found of nesting and bad rows holds only for its columns.
 		covers := a.Wanted == nil || d.wanted != nil && !slices.ContainsFunc(d.wanted, func(name string) bool { return !a.Wanted.Has(name) })
-		if covers && (a.Flat || a.Family == d.family) && (a.Clean || a.Skips == d.skips()) {
-			d.family = a.Family
+		if covers && (a.Flat || a.VariantKey == d.variantKey) && (a.Clean || a.Skips == d.skips()) {
+			d.variantKey = a.VariantKey
 			d.dir = d.entry(d.wanted, a.Skips)
 			if _, err := os.Stat(d.metadataFile()); err == nil {
 				return
@@ -82,7 +82,7 @@ func (d *dataset) useWiderEntry() {
 		if d.index != nil {
 			a.Chunks = d.meta.Chunks
 		}
-		return a.Wanted, err == nil && a.Family == d.family && a.Listing == d.listing && (a.Clean || a.Skips == d.skips()) &&
+		return a.Wanted, err == nil && a.VariantKey == d.variantKey && a.Listing == d.listing && (a.Clean || a.Skips == d.skips()) &&
 			!slices.ContainsFunc(d.wanted, func(name string) bool { return !a.Wanted.Has(name) }) && allChunks(dir, a.Chunks, cachedir.Exists)
 	}
 	for _, dir := range append([]string{d.entry(nil, d.skips())}, d.relatedEntries()...) {
@@ -105,12 +105,12 @@ func (s *scan) linkUnchangedChunks(related []string) (replaced []string) {
 	for _, dir := range related {
 		a, err := readMetadata(dir)
 		if err != nil && dir == d.entry(d.wanted, !d.skips()) { // its scan has ended at a bad row
-			a, err = metadata{Family: d.family, Wanted: d.wanted, Skips: !d.skips(), Choice: d.choice()}, nil
+			a, err = metadata{VariantKey: d.variantKey, Wanted: d.wanted, Skips: !d.skips(), Choice: d.choice()}, nil
 		}
-		if err == nil && d.supersedes(a.Family) {
+		if err == nil && d.supersedes(a.VariantKey) {
 			replaced = append(replaced, dir)
 		}
-		if err != nil || a.Family != d.family || !slices.Equal(a.Wanted, d.wanted) {
+		if err != nil || a.VariantKey != d.variantKey || !slices.Equal(a.Wanted, d.wanted) {
 			continue
 		}
 		if wanted == nil {

@@ -25,8 +25,8 @@ type scan struct {
 	reuses func()
 
 	parts     []listedPart
-	ranges    []partRange // the parts of each chunk
-	counts    []*count    // of each chunk; nil if it needs none
+	ranges    []partRange   // the parts of each chunk
+	counts    []*chunkCount // of each chunk; nil if it needs none
 	types     []format.Column
 	growth    atomic.Int64 // how many times larger than its file the last chunk was
 	counted   atomic.Bool  // whether a chunk has been read
@@ -36,8 +36,8 @@ type scan struct {
 // partRange is the parts from first to end-1.
 type partRange struct{ first, end int }
 
-// errShare ends a scan that does only a share of the work.
-var errShare = errors.New("the share is done")
+// errShareDone ends a scan that does only a share of the work.
+var errShareDone = errors.New("the share is done")
 
 // isMine reports whether this process reads file or chunk i.
 func (s *scan) isMine(i int) bool { return s.opts.indexer == nil || s.opts.indexer.isMine(i) }
@@ -84,7 +84,7 @@ func (s *scan) run(ctx context.Context) (err error) {
 	}
 	s.meta.Counted = counted
 	if !counted && s.partial() {
-		return errShare
+		return errShareDone
 	} else if !counted {
 		if err := s.resolveTypes(ctx); err != nil {
 			return err
@@ -150,7 +150,7 @@ func (s *scan) keyOf(r partRange) string {
 // setChunks makes a chunk of each range.
 func (s *scan) setChunks(ranges []partRange) {
 	s.ranges = ranges
-	s.counts = make([]*count, len(ranges))
+	s.counts = make([]*chunkCount, len(ranges))
 	s.meta.Chunks = nil
 	categories := scanlog.Key(fmt.Sprintf("%q", s.meta.Categories))
 	for _, r := range ranges {

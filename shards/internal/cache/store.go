@@ -78,7 +78,7 @@ func (s *store) decodeAndOpen(ctx context.Context, i int, estimate int64) (*mapp
 	if _, err := os.Stat(d.metadataFile()); err != nil { // the entry was removed, and later runs must find this chunk
 		_ = d.describe(ctx, s.types)
 	}
-	return d.openPart(d.meta.Chunks[i], s.opts)
+	return d.openChunk(d.meta.Chunks[i], s.opts)
 }
 
 // coverKey is the key of a function in a context that calls Account.Cover for the chunk to decode.
@@ -153,6 +153,6 @@ func (s *store) residencyConfig() residency.Config {
 		Account:     s.account,
 		Process:     &process,
 		Workers:     min(d.workers(), max(1, disk.MaxOpen()/32)), // a load takes several files and sockets
-		MaxMappings: mapped.MaxPartMappings,
+		MaxMappings: mapped.MaxSegmentMappings,
 	}
 }

@@ -8,16 +8,16 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/residency"
 )
 
-// complete is a mapped.Reader whose chunks are all decoded, and are never evicted.
-type complete struct {
+// completeTable is a mapped.Reader whose chunks are all decoded, and are never evicted.
+type completeTable struct {
 	*mapped.Table
 	set     *dataset
 	account *cachedir.Account
 }
 
-func (c complete) File(row int) string { return c.set.file(row) }
+func (c completeTable) File(row int) string { return c.set.file(row) }
 
-func (c complete) Close() error {
+func (c completeTable) Close() error {
 	defer c.account.Close()
 	return c.Table.Close()
 }
@@ -56,7 +56,7 @@ func Units(r mapped.Reader) []int {
 // datasetOf returns the data set behind a reader, or nil if it reads files in place.
 func datasetOf(r mapped.Reader) *dataset {
 	switch r := r.(type) {
-	case complete:
+	case completeTable:
 		return r.set
 	case *Lazy:
 		return r.set
@@ -72,5 +72,5 @@ func ValueFile(r mapped.Reader, column, row int) string {
 	if lazy, ok := r.(*Lazy); ok {
 		return lazy.ValueFile(column, row)
 	}
-	return r.(complete).ValueFile(column, row)
+	return r.(completeTable).ValueFile(column, row)
 }

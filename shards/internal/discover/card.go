@@ -25,7 +25,7 @@ type config struct {
 	Patterns dataFiles            `yaml:"data_files"`
 	Others   map[string]yaml.Node `yaml:",inline"`
 
-	splits layout        // nil if the card has no patterns
+	splits splitFiles    // nil if the card has no patterns
 	files  []source.File // of all splits
 }
 
@@ -152,7 +152,7 @@ func (s *search) resolve(c *config) {
 		c.files = withPrefix(s.files, s.base+c.Dir)
 		return
 	}
-	c.splits = layout{}
+	c.splits = splitFiles{}
 	for split, patterns := range c.Patterns {
 		var files []source.File
 		for _, p := range patterns {

@@ -20,17 +20,17 @@ import (
 
 // classify finds the classes of a folder of samples, and numbers them as the other splits do.
 // It moves the Root of each sample to the directory above its class.
-func (s *search) classify(ctx context.Context, d *Found, l layout, dir string) {
+func (s *search) classify(ctx context.Context, d *Found, l splitFiles, dir string) {
 	if folder.HasMetadata(d.Files) {
 		return
 	}
 	if !s.dir && (s.Split == "" || s.Split == allSplits) { // a pattern joins its files
-		l = layout{"train": d.Files}
+		l = splitFiles{"train": d.Files}
 		if root := d.Files[0].Root; !slices.ContainsFunc(d.Files, func(f source.File) bool { return f.Root != root }) && len(splitsOf(filepath.Base(root))) > 0 {
 			s = newSearch(root, d.Files) // data/val* is data/val
 		}
 	}
-	samples := layout{}
+	samples := splitFiles{}
 	for split, files := range l {
 		samples[split] = d.Format.RowFiles(files)
 	}
@@ -45,13 +45,13 @@ func (s *search) classify(ctx context.Context, d *Found, l layout, dir string) {
 			into[classes[f.Name].name] = true
 		}
 	}
-	var siblings layout
+	var siblings splitFiles
 	if len(l) == 1 && s.siblingPath("train") != "" && slices.ContainsFunc(folder.ClassesBelow(d.Files), func(name string) bool { return name != "" }) {
 		siblings = s.siblings(ctx, d.Format)
 	}
 	for _, split := range siblings.names() {
 		sibling := newSearch(s.siblingPath(split), siblings[split])
-		some, _ := sibling.standIns(layout{"train": sibling.files})
+		some, _ := sibling.standIns(splitFiles{"train": sibling.files})
 		add(split, some["train"], sibling.classesIn(some, "", maps.Clone(train)))
 	}
 	classes := s.classesIn(samples, dir, maps.Clone(train))
@@ -86,12 +86,12 @@ func (s *search) classify(ctx context.Context, d *Found, l layout, dir string) {
 
 // standIns returns one sample of each directory, since its files have the same class, and a function
 // that names the stand-in of a file. If splits share a directory, each file stands for itself.
-func (s *search) standIns(samples layout) (some layout, of func(name string) string) {
+func (s *search) standIns(samples splitFiles) (some splitFiles, of func(name string) string) {
 	itself := func(name string) string { return name }
 	if !s.dir {
 		return samples, itself
 	}
-	some = layout{}
+	some = splitFiles{}
 	names := map[string]string{}
 	splits := map[string]string{}
 	dirOf := format.ByDir(itself)
@@ -138,7 +138,7 @@ type class struct{ name, root string }
 
 // classesIn returns the class of each sample below a directory, by the name of its file.
 // known has the classes of other splits, and gets these.
-func (s *search) classesIn(samples layout, dir string, known map[string]bool) map[string]class {
+func (s *search) classesIn(samples splitFiles, dir string, known map[string]bool) map[string]class {
 	classes := map[string]class{}
 	if !s.dir && (s.Split == "" || s.Split == allSplits) {
 		all := samples.join(samples.names())
@@ -250,11 +250,11 @@ func (s *search) siblingPath(keyword string) string {
 }
 
 // siblings returns the samples of the splits beside the path, by keyword.
-func (s *search) siblings(ctx context.Context, f *format.Format) layout {
+func (s *search) siblings(ctx context.Context, f *format.Format) splitFiles {
 	var mu sync.Mutex
 	var group sync.WaitGroup
 	var failed error
-	found := layout{}
+	found := splitFiles{}
 	for keyword := range keywords {
 		name := s.siblingPath(keyword)
 		if name == "" {

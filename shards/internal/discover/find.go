@@ -135,8 +135,8 @@ func (s *search) find(ctx context.Context, each bool) (all []*Found, err error) 
 }
 
 // splitsOfConfig returns the splits of a config.
-func (s *search) splitsOfConfig(ctx context.Context, c config) (layout, error) {
-	whole := layout{"train": c.files}
+func (s *search) splitsOfConfig(ctx context.Context, c config) (splitFiles, error) {
+	whole := splitFiles{"train": c.files}
 	switch root := s.files[0].Root; {
 	case s.Split == EveryFile:
 		return whole, nil
@@ -181,7 +181,7 @@ func (s *search) open(ctx context.Context, c config, seen map[string]bool) (*Fou
 	} else if d.Format, d.Files, err = s.formatOf(ctx, chosen); err != nil {
 		return nil, err
 	}
-	s.account(c, splits, chosen, d.Files)
+	s.markRead(c, splits, chosen, d.Files)
 	f := cmp.Or(d.Format, arrow.Format)
 	if err := s.checkForeign(ctx, f, d.Files); err != nil {
 		return nil, err
@@ -208,9 +208,9 @@ func (s *search) open(ctx context.Context, c config, seen map[string]bool) (*Fou
 	return &d, s.checkLogs(ctx, &d)
 }
 
-// account records which files of a config need no warning: those that are read, and those of
+// markRead records which files of a config need no warning: those that are read, and those of
 // the other splits.
-func (s *search) account(c config, splits layout, chosen, read []source.File) {
+func (s *search) markRead(c config, splits splitFiles, chosen, read []source.File) {
 	unread := minus(c.files, read)
 	for _, files := range splits {
 		if len(unread) > 0 {

@@ -106,7 +106,7 @@ func readBeside(ctx context.Context, other source.File, name string) (path strin
 	key := f
 	key.Name += "#whole"
 	data, err = source.Head(ctx, key, func() ([]byte, error) {
-		r, err := (&format.File{File: f}).Stream(ctx)
+		r, err := (&format.File{File: f}).OpenSequential(ctx)
 		if err != nil {
 			return nil, err
 		}

@@ -127,7 +127,7 @@ func readWids(ctx context.Context, f source.File) []widsShard {
 	if head, _ := format.Head(ctx, f); !bytes.Contains(head, []byte(`"shardlist"`)) {
 		return nil
 	}
-	in, err := (&format.File{File: f}).Stream(ctx)
+	in, err := (&format.File{File: f}).OpenSequential(ctx)
 	if err != nil {
 		return nil
 	}

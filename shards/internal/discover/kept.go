@@ -22,7 +22,7 @@ type keptFile struct {
 
 // keep returns the names and sizes of the files that a stream reads, compressed. It returns nil if
 // they can't be read without each other, or are the single rows of a folder.
-func (r *recorder) keep(d *Found) []byte {
+func (r *snapshotRecorder) keep(d *Found) []byte {
 	if d.Index != nil || d.Format != nil && (d.Format.Folder || d.Format.Listed) {
 		return nil
 	}
@@ -42,7 +42,7 @@ func (r *recorder) keep(d *Found) []byte {
 
 // restore adds stand-ins for the files that a stream had in the earlier snapshot, and that are gone.
 // It fails if they are more than skipBad. It leaves other differences to recorder.found.
-func (r *recorder) restore(d *Found, skipBad int) error {
+func (r *snapshotRecorder) restore(d *Found, skipBad int) error {
 	if len(r.earlier.kept) == 0 || len(d.Files) == 0 {
 		return nil
 	}
@@ -72,14 +72,14 @@ func (r *recorder) restore(d *Found, skipBad int) error {
 	d.Files = files
 	for _, f := range lost {
 		if d.Shards != nil {
-			d.Shards = slices.Insert(d.Shards, placeOf(f.Name, len(d.Shards), func(i int) string { return d.Shards[i] }), f.Name)
+			d.Shards = slices.Insert(d.Shards, positionOf(f.Name, len(d.Shards), func(i int) string { return d.Shards[i] }), f.Name)
 		}
 	}
 	return nil
 }
 
 // standIn returns the stand-in for a lost file. other is a file that is left.
-func (r *recorder) standIn(k keptFile, other source.File) source.File {
+func (r *snapshotRecorder) standIn(k keptFile, other source.File) source.File {
 	f := source.Absent(other, "", k.Size)
 	f.Name = strings.TrimSuffix(other.Name, r.relative(&other)) + k.Name
 	f.Root = f.Name

@@ -18,17 +18,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// layout has the files of each split, sorted by name.
-type layout map[string][]source.File
+// splitFiles has the files of each split, sorted by name.
+type splitFiles map[string][]source.File
 
 // names returns the names of the splits in the order of Python's datasets.
-func (l layout) names() []string {
+func (l splitFiles) names() []string {
 	rank := func(name string) int { return -slices.Index([]string{"test", "validation", "train"}, name) }
 	return slices.SortedFunc(maps.Keys(l), func(a, b string) int { return cmp.Or(rank(a)-rank(b), cmp.Compare(a, b)) })
 }
 
 // find returns the split that a name means, or "": val also means validation, and the reverse.
-func (l layout) find(name string) (found string) {
+func (l splitFiles) find(name string) (found string) {
 	if l[name] != nil {
 		return name
 	}
@@ -44,7 +44,7 @@ func (l layout) find(name string) (found string) {
 }
 
 // join returns the files of some splits, in that order and each once.
-func (l layout) join(names []string) (files []source.File) {
+func (l splitFiles) join(names []string) (files []source.File) {
 	if len(names) == 1 {
 		return l[names[0]]
 	}
@@ -74,8 +74,8 @@ func (e *SplitError) Error() string {
 }
 
 // infer finds the splits of the files below a directory by their names.
-func (s *search) infer(ctx context.Context, files []source.File, dir string) (layout, error) {
-	whole := layout{"train": files}
+func (s *search) infer(ctx context.Context, files []source.File, dir string) (splitFiles, error) {
+	whole := splitFiles{"train": files}
 	if s.Split == "" && !s.mayHaveSplits(files, dir) {
 		return whole, nil
 	}
@@ -123,7 +123,7 @@ func (s *search) infer(ctx context.Context, files []source.File, dir string) (la
 		}
 	}
 	counts, _ = r.count(rels)
-	l := layout{}
+	l := splitFiles{}
 	for _, f := range files {
 		splits, _ := r(strings.TrimPrefix(s.rel(f), dir))
 		for _, split := range splits {
@@ -178,7 +178,7 @@ func (s *search) warnOfCompounds(ctx context.Context, rels []string) {
 }
 
 // byWord returns the rule for a split that only the user names, such as holdout.
-func byWord(split string) rule {
+func byWord(split string) splitRule {
 	word := regexp.MustCompile(`(^|\PL)` + regexp.QuoteMeta(strings.ToValidUTF8(split, "/")) + `(\PL|$)`)
 	return func(rel string) ([]string, string) {
 		if split == "" || !word.MatchString(strings.TrimSuffix(rel, path.Ext(rel))) {
@@ -206,7 +206,7 @@ func (s *search) savedSplits(ctx context.Context, dir string) ([]string, error) 
 }
 
 // pick returns the files of the splits that the options name.
-func (s *search) pick(ctx context.Context, l layout) ([]source.File, error) {
+func (s *search) pick(ctx context.Context, l splitFiles) ([]source.File, error) {
 	names := l.names()
 	if s.Split != "" && (s.Split != allSplits || l[allSplits] != nil) {
 		var chosen []string

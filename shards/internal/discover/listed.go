@@ -108,7 +108,7 @@ func download(ctx context.Context, f source.File) ([]byte, error) {
 	key := f
 	key.Name += "#whole" // all.Find stores the first bytes under the plain name
 	return source.Head(ctx, key, func() ([]byte, error) {
-		r, err := (&format.File{File: f}).Stream(ctx) // it may be stored with Content-Encoding: gzip
+		r, err := (&format.File{File: f}).OpenSequential(ctx) // it may be stored with Content-Encoding: gzip
 		if err != nil {
 			return nil, err
 		}

@@ -49,16 +49,16 @@ func (s *search) keepLost(d *Found) error {
 		return missingShard(lost[0].Name, d.Indexes.ByDir[filepath.Dir(lost[0].Name)], advice)
 	}
 	for _, f := range lost {
-		d.Files = slices.Insert(slices.Clip(d.Files), placeOf(f.Name, len(d.Files), func(i int) string { return d.Files[i].Name }), f)
+		d.Files = slices.Insert(slices.Clip(d.Files), positionOf(f.Name, len(d.Files), func(i int) string { return d.Files[i].Name }), f)
 		if d.Shards != nil {
-			d.Shards = slices.Insert(d.Shards, placeOf(f.Name, len(d.Shards), func(i int) string { return d.Shards[i] }), f.Name)
+			d.Shards = slices.Insert(d.Shards, positionOf(f.Name, len(d.Shards), func(i int) string { return d.Shards[i] }), f.Name)
 		}
 	}
 	return nil
 }
 
-// placeOf returns where a name belongs among n others. Those of its directory are sorted.
-func placeOf(name string, n int, other func(i int) string) (place int) {
+// positionOf returns where a name belongs among n others. Those of its directory are sorted.
+func positionOf(name string, n int, other func(i int) string) (position int) {
 	dir := filepath.Dir(name)
 	for i := range n {
 		if filepath.Dir(other(i)) != dir {
@@ -67,9 +67,9 @@ func placeOf(name string, n int, other func(i int) string) (place int) {
 		if other(i) > name {
 			return i
 		}
-		place = i + 1
+		position = i + 1
 	}
-	return place
+	return position
 }
 
 // missingShard returns the error for a shard that an index.json lists.

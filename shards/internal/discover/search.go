@@ -27,7 +27,7 @@ type search struct {
 	tables        []*loggedTable
 	common        Found         // what all configs share
 	unread        []source.File // neither read, nor in another split or config
-	recorder      *recorder
+	recorder      *snapshotRecorder
 }
 
 // list lists the files of a path.

@@ -90,8 +90,8 @@ func (s snapshot) versions() map[uint64]uint64 {
 	return versions
 }
 
-// recorder makes the snapshot of a search, and holds the search to an earlier snapshot.
-type recorder struct {
+// snapshotRecorder makes the snapshot of a search, and holds the search to an earlier snapshot.
+type snapshotRecorder struct {
 	path     string    // without secrets
 	dir      string    // the directory that the path starts from, as the user has written it
 	cleanDir string    // the same, as listings write it
@@ -100,8 +100,8 @@ type recorder struct {
 	streamed bool
 }
 
-func newRecorder(path string, opts Options) (*recorder, error) {
-	r := &recorder{path: redact.Path(path), streamed: opts.Streaming}
+func newRecorder(path string, opts Options) (*snapshotRecorder, error) {
+	r := &snapshotRecorder{path: redact.Path(path), streamed: opts.Streaming}
 	if !source.IsRemote(path) {
 		literal := path
 		if wildcard := strings.IndexAny(path, "*?[{"); wildcard >= 0 {
@@ -119,7 +119,7 @@ func newRecorder(path string, opts Options) (*recorder, error) {
 }
 
 // relative returns a name for a file that is the same for a relative and an absolute path.
-func (r *recorder) relative(f *source.File) string {
+func (r *snapshotRecorder) relative(f *source.File) string {
 	name, ok := strings.CutPrefix(f.Name, r.dir)
 	if !ok {
 		name = strings.TrimPrefix(f.Name, r.cleanDir)
@@ -127,14 +127,14 @@ func (r *recorder) relative(f *source.File) string {
 	return name
 }
 
-func (r *recorder) name(f *source.File) uint64 { return xxh3.HashString(r.relative(f)) }
+func (r *snapshotRecorder) name(f *source.File) uint64 { return xxh3.HashString(r.relative(f)) }
 
-func (r *recorder) entry(f *source.File) uint64 {
+func (r *snapshotRecorder) entry(f *source.File) uint64 {
 	version := xxh3.HashString(f.Version()) + uint64(f.Size)
 	return r.name(f)&^versionBits | version&versionBits
 }
 
-func (r *recorder) entriesOf(files []source.File) []byte {
+func (r *snapshotRecorder) entriesOf(files []source.File) []byte {
 	entries := make([]byte, 0, len(files)*entrySize)
 	for i := range files {
 		entries = binary.LittleEndian.AppendUint64(entries, r.entry(&files[i]))
@@ -144,7 +144,7 @@ func (r *recorder) entriesOf(files []source.File) []byte {
 
 // listed records the files of the path, and returns them without those that the earlier snapshot
 // lacks. Even a file that isn't read could change the splits or the classes.
-func (r *recorder) listed(ctx context.Context, files []source.File) ([]source.File, error) {
+func (r *snapshotRecorder) listed(ctx context.Context, files []source.File) ([]source.File, error) {
 	r.entries = r.entriesOf(files)
 	if r.earlier == nil || bytes.Equal(r.entries, r.earlier.entries) {
 		return files, nil
@@ -169,7 +169,7 @@ func (r *recorder) listed(ctx context.Context, files []source.File) ([]source.Fi
 }
 
 // found sets Found.Snapshot. It fails if the files that are read differ from the earlier snapshot.
-func (r *recorder) found(d *Found, opts Options) error {
+func (r *snapshotRecorder) found(d *Found, opts Options) error {
 	if r.streamed && r.earlier != nil && r.earlier.Choice == choiceOf(opts) {
 		if err := r.restore(d, opts.SkipBad); err != nil {
 			return err
@@ -212,7 +212,7 @@ func (r *recorder) found(d *Found, opts Options) error {
 	return nil
 }
 
-func (r *recorder) summarize(read []source.File, opts Options) summary {
+func (r *snapshotRecorder) summarize(read []source.File, opts Options) summary {
 	files, times := xxh3.New(), xxh3.New()
 	var record []byte
 	for i := range read {
@@ -238,21 +238,21 @@ func (r *recorder) summarize(read []source.File, opts Options) summary {
 func choiceOf(opts Options) uint64 { return xxh3.HashString(opts.Split + "\x00" + opts.Config) }
 
 // noun returns what the user has made of the files.
-func (r *recorder) noun() string {
+func (r *snapshotRecorder) noun() string {
 	if r.streamed {
 		return "Stream"
 	}
 	return "Dataset"
 }
 
-func (r *recorder) changed(file string) error {
+func (r *snapshotRecorder) changed(file string) error {
 	if r.streamed {
 		return fmt.Errorf("shards: %s has changed since the Stream was made: %w", file, errStreamChanged)
 	}
 	return fmt.Errorf("shards: %s has changed since the Dataset was first opened: %w", file, ErrChanged)
 }
 
-func (r *recorder) removed() error {
+func (r *snapshotRecorder) removed() error {
 	if r.streamed {
 		return fmt.Errorf("shards: %s lacks files that it had when the Stream was made: %w", r.path, errStreamChanged)
 	}

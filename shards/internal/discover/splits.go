@@ -38,11 +38,11 @@ func splitsOf(name string) (splits []string) {
 	return splits
 }
 
-// rule returns the splits of a file, and the element of its path that names them.
-type rule func(rel string) (splits []string, element string)
+// splitRule returns the splits of a file, and the element of its path that names them.
+type splitRule func(rel string) (splits []string, element string)
 
 // byDirectory returns the rule for train/0.csv. The outermost directory with a keyword decides.
-func byDirectory() rule {
+func byDirectory() splitRule {
 	type element struct {
 		name   string
 		splits []string
@@ -70,7 +70,7 @@ func byName(rel string) ([]string, string) {
 var shardName = lazy.Regexp(`^([\pL\w]+(?:\.[\pL\w]+)*)-\d{5}-of-\d{5}[^/]*\.[^/]*$`)
 
 // byShard returns the rule for any_name-00000-of-00001.csv in a directory.
-func byShard(dir string) rule {
+func byShard(dir string) splitRule {
 	return func(rel string) ([]string, string) {
 		if name, ok := strings.CutPrefix(rel, dir); ok && strings.Contains(name, "-of-") {
 			if m := shardName().FindStringSubmatch(name); m != nil {
@@ -82,7 +82,7 @@ func byShard(dir string) rule {
 }
 
 // byFolder returns the rule for directories that have the names of their splits.
-func byFolder(names []string) rule {
+func byFolder(names []string) splitRule {
 	return func(rel string) ([]string, string) {
 		if name, _, ok := strings.Cut(rel, "/"); ok && slices.Contains(names, name) {
 			return []string{name}, name
@@ -92,7 +92,7 @@ func byFolder(names []string) rule {
 }
 
 // below returns the rule applied to the paths below a directory.
-func (r rule) below(dir string) rule {
+func (r splitRule) below(dir string) splitRule {
 	return func(rel string) ([]string, string) {
 		if rest, ok := strings.CutPrefix(rel, dir); ok {
 			return r(rest)
@@ -103,7 +103,7 @@ func (r rule) below(dir string) rule {
 
 // or returns the rule that tries other for the files without a split. Those never join the
 // splits in taken.
-func (r rule) or(other rule, taken map[string]int) rule {
+func (r splitRule) or(other splitRule, taken map[string]int) splitRule {
 	return func(rel string) ([]string, string) {
 		if splits, element := r(rel); len(splits) > 0 {
 			return splits, element
@@ -114,7 +114,7 @@ func (r rule) or(other rule, taken map[string]int) rule {
 }
 
 // count returns the number of files in each split, and the files without one.
-func (r rule) count(rels []string) (counts map[string]int, others []string) {
+func (r splitRule) count(rels []string) (counts map[string]int, others []string) {
 	counts = map[string]int{}
 	if len(rels) > 0 && !r.matches(rels) {
 		return counts, rels
@@ -132,7 +132,7 @@ func (r rule) count(rels []string) (counts map[string]int, others []string) {
 }
 
 // matches reports whether any file has a split.
-func (r rule) matches(rels []string) bool {
+func (r splitRule) matches(rels []string) bool {
 	return slices.ContainsFunc(rels, func(rel string) bool {
 		splits, _ := r(rel)
 		return len(splits) > 0
@@ -140,7 +140,7 @@ func (r rule) matches(rels []string) bool {
 }
 
 // divides reports whether every file has a split, and not all have the same.
-func (r rule) divides(rels []string) bool {
+func (r splitRule) divides(rels []string) bool {
 	if splits, _ := r(rels[0]); len(splits) == 0 {
 		return false
 	}
@@ -150,12 +150,12 @@ func (r rule) divides(rels []string) bool {
 
 // ruleOf returns the rule for some data files. It also reports whether the names are clearly
 // meant as splits. samples says that each file is one sample.
-func ruleOf(rels []string, samples bool) (r rule, clear bool) {
+func ruleOf(rels []string, samples bool) (r splitRule, clear bool) {
 	if r = byShard("data/"); r.matches(rels) {
 		return r, true
 	}
 	if dir := commonDir(rels); dir != "" { // training_data/ may have train.csv and test.csv
-		for _, r := range []rule{byDirectory(), byName} {
+		for _, r := range []splitRule{byDirectory(), byName} {
 			if r.below(dir).divides(rels) {
 				return r.below(dir), true
 			}
@@ -189,7 +189,7 @@ func topic(name string) string {
 
 // clear reports whether the keywords in some names mean splits. If some names have no keyword,
 // they may mean a train station or a blood test.
-func (r rule) clear(rels []string, samples bool) bool {
+func (r splitRule) clear(rels []string, samples bool) bool {
 	_, others := r.count(rels)
 	if others == nil || len(others) == len(rels) {
 		return others == nil

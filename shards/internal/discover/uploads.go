@@ -125,7 +125,7 @@ func (u *uploads) fetchIndex(ctx context.Context, shard source.File) ([]byte, er
 		if err != nil {
 			return nil, err
 		}
-		r, err := (&format.File{File: f}).Stream(ctx)
+		r, err := (&format.File{File: f}).OpenSequential(ctx)
 		if err != nil {
 			return nil, err
 		}

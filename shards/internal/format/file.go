@@ -19,10 +19,10 @@ import (
 // if it weren't.
 type File struct{ source.File }
 
-// Stream returns a reader of the whole file from its start. It is an io.Seeker, which skips
+// OpenSequential returns a reader of the whole file from its start. It is an io.Seeker, which skips
 // bytes if the file is local and isn't compressed.
-func (f *File) Stream(ctx context.Context) (io.ReadCloser, error) {
-	in, err := f.streamListed(ctx)
+func (f *File) OpenSequential(ctx context.Context) (io.ReadCloser, error) {
+	in, err := f.openListed(ctx)
 	if !errors.Is(err, source.ErrDecoded) {
 		return in, err
 	}
@@ -30,15 +30,15 @@ func (f *File) Stream(ctx context.Context) (io.ReadCloser, error) {
 	if err != nil {
 		return nil, err
 	}
-	return (&File{sent}).streamListed(ctx)
+	return (&File{sent}).openListed(ctx)
 }
 
-// streamListed is Stream for a file that arrives with its listed size.
-func (f *File) streamListed(ctx context.Context) (io.ReadCloser, error) {
+// openListed is OpenSequential for a file that arrives with its listed size.
+func (f *File) openListed(ctx context.Context) (io.ReadCloser, error) {
 	if guessed().MatchString(BareName(f.Name)) {
 		ctx = source.Scanning(ctx)
 	}
-	raw, err := source.Stream(ctx, f.File)
+	raw, err := source.OpenSequential(ctx, f.File)
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +95,7 @@ func (f *File) decompress(s *reader, trial bool) error {
 // guessed matches the names of files that are read again if a late row needs another type.
 var guessed = lazy.Regexp(`\.([ct]sv|jsonl?|ndjson)$`)
 
-// reader is the result of Stream.
+// reader is the result of OpenSequential.
 type reader struct {
 	io.Reader
 	close []func() error
@@ -130,7 +130,7 @@ func (f *File) Open(ctx context.Context) (source.Reader, int64, error) {
 	head := make([]byte, 4)
 	n, err := r.ReadAt(head, 0)
 	switch {
-	case errors.Is(err, source.ErrDecoded): // Stream reads it
+	case errors.Is(err, source.ErrDecoded): // OpenSequential reads it
 	case err != nil && !errors.Is(err, io.EOF):
 		return nil, 0, errors.Join(err, r.Close())
 	case decompressorOf(head[:n]) == nil:
@@ -139,7 +139,7 @@ func (f *File) Open(ctx context.Context) (source.Reader, int64, error) {
 	if err := r.Close(); err != nil {
 		return nil, 0, err
 	}
-	in, err := f.Stream(source.Scanning(ctx)) // each part of the file opens it
+	in, err := f.OpenSequential(source.Scanning(ctx)) // each part of the file opens it
 	if err != nil {
 		return nil, 0, err
 	}
@@ -194,7 +194,7 @@ func Head(ctx context.Context, file source.File) ([]byte, error) {
 }
 
 func readHead(ctx context.Context, f *File) ([]byte, error) {
-	in, err := f.Stream(ctx)
+	in, err := f.OpenSequential(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -290,8 +290,8 @@ func (b *Builder) clear() {
 // time and memory for the square of the rows.
 const MaxAbsent = 2048
 
-// Cut removes the rows from n on.
-func (b *Builder) Cut(n int) {
+// Truncate removes the rows from n on.
+func (b *Builder) Truncate(n int) {
 	if b.Null != nil {
 		b.Null = b.Null[:n]
 	}

@@ -27,7 +27,7 @@ func (r *Rows) Skip(ctx context.Context, mode Mode, err error) error {
 			break
 		}
 		if b.Rows > r.rows {
-			b.Cut(r.rows)
+			b.Truncate(r.rows)
 		}
 	}
 	r.next = 0

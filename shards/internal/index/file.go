@@ -59,7 +59,7 @@ func Read(ctx context.Context, f source.File) (*Index, error) {
 	key.Name += "#whole" // format.Head stores the first bytes under the plain name
 	var x *Index
 	content, err := source.Head(ctx, key, func() ([]byte, error) {
-		r, err := source.Stream(ctx, f)
+		r, err := source.OpenSequential(ctx, f)
 		if err != nil {
 			return nil, err
 		}

@@ -61,15 +61,15 @@ type File struct {
 	paths    Paths
 	meanings map[string]value.Meaning
 	units    map[string]time.Duration
-	tops     []top
+	tops     []topField
 	total    counts // of all columns, if unknown is nil
-	blocks   []block
+	batches  []batchLocation
 	// unknown says why the columns after a column of an unknown type can't be found.
 	unknown error
 }
 
-// block is the place of a record batch: its metadata, followed by its body.
-type block struct{ offset, meta, body int }
+// batchLocation is the place of a record batch: its metadata, followed by its body.
+type batchLocation struct{ offset, meta, body int }
 
 // Open maps a file and reads its footer and schema. If space isn't nil, the file
 // is mapped there. The caller closes the File.
@@ -141,7 +141,7 @@ func (s *File) Load() error { return s.file.Load() }
 func (s *File) Version() disk.Version { return s.file.Version() }
 
 // Batches returns the number of record batches.
-func (s *File) Batches() int { return len(s.blocks) }
+func (s *File) Batches() int { return len(s.batches) }
 
 // Err adds the file's name to err.
 func (s *File) Err(err error) error { return s.BatchErr(-1, err) }
@@ -260,7 +260,7 @@ func (s *File) parseStream() error {
 				return err
 			}
 		case kind == headerRecordBatch:
-			s.blocks = append(s.blocks, block{at, length, int(body)})
+			s.batches = append(s.batches, batchLocation{at, length, int(body)})
 		case kind != headerDictionary:
 			return fmt.Errorf("malformed: a message of kind %d at byte %d: copy or write it again", kind, at)
 		}
@@ -305,7 +305,7 @@ func (s *File) readBlocks(footer table, end int64) error {
 	// A block has an offset, the length of the metadata, 4 bytes of padding, and
 	// the length of the body.
 	blocks := footer.vector(10, 24)
-	s.blocks = make([]block, 0, len(blocks)/24)
+	s.batches = make([]batchLocation, 0, len(blocks)/24)
 	left := end
 	for i := 0; len(blocks) > 0; i, blocks = i+1, blocks[24:] {
 		offset, meta, body := int64(binary.LittleEndian.Uint64(blocks)), int64(int32(binary.LittleEndian.Uint32(blocks[8:]))), int64(binary.LittleEndian.Uint64(blocks[16:]))
@@ -315,7 +315,7 @@ func (s *File) readBlocks(footer table, end int64) error {
 		if left -= meta + body; left < 0 {
 			return fmt.Errorf("malformed footer: record batches 0 to %d overlap", i)
 		}
-		s.blocks = append(s.blocks, block{int(offset), int(meta), int(body)})
+		s.batches = append(s.batches, batchLocation{int(offset), int(meta), int(body)})
 	}
 	return nil
 }

@@ -123,9 +123,9 @@ func (w *Writer) packRows(columns []batch.Column) batch.Column {
 // Pack fills dst with rows of the packed columns. It doesn't write their padding.
 func (p *Packing) Pack(dst []byte, columns []batch.Column) {
 	rows := len(dst) / p.Size
-	const block = 64 // so that the rows stay in the CPU cache
-	for first := 0; first < rows; first += block {
-		n := min(block, rows-first)
+	const rowsAtOnce = 64 // so that the rows stay in the CPU cache
+	for first := 0; first < rows; first += rowsAtOnce {
+		n := min(rowsAtOnce, rows-first)
 		to := dst[first*p.Size : (first+n)*p.Size]
 		for _, group := range p.groups {
 			i := group[0]
@@ -144,7 +144,7 @@ func (p *Packing) Pack(dst []byte, columns []batch.Column) {
 }
 
 // addPacked adds a packed column. text is its metadata.
-func (s *schema) addPacked(p partial, last level, text []byte) {
+func (s *schema) addPacked(p partialColumn, last level, text []byte) {
 	var in packed
 	if s.namesLeft -= len(text); s.namesLeft < 0 || len(text) > 1000 {
 		p.fail(errors.New("malformed: its metadata is too long"))

@@ -77,7 +77,7 @@ func (v *Values) WillNeed(first, rows int) {
 func (s *File) Values(k int, columns []Column) (values []Values, rows int, err error) {
 	values = make([]Values, 0, len(columns))
 	err = Guard(func() error {
-		r, err := s.record(s.blocks[k])
+		r, err := s.record(s.batches[k])
 		if err != nil {
 			return err
 		}
@@ -117,7 +117,7 @@ type record struct {
 	file     *File
 }
 
-func (s *File) record(b block) (r record, err error) {
+func (s *File) record(b batchLocation) (r record, err error) {
 	meta, err := metadata(s.Data[b.offset : b.offset+b.meta])
 	if err != nil {
 		return r, err

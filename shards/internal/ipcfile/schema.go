@@ -99,8 +99,8 @@ func (f *File) readSchema(t table) error {
 	f.readIndex(t)
 	f.readPaths(t)
 	for i := range n {
-		f.tops = append(f.tops, top{len(f.fields), s.counts})
-		if err := s.add(fieldAt(i), partial{extra: f.readMeaning(fieldAt(i)).Exact}); err != nil {
+		f.tops = append(f.tops, topField{len(f.fields), s.counts})
+		if err := s.add(fieldAt(i), partialColumn{extra: f.readMeaning(fieldAt(i)).Exact}); err != nil {
 			return fmt.Errorf("malformed schema: %w", err)
 		}
 		if kind := valueOf(fieldAt(i), metaOf, refsKey); kind != nil {
@@ -120,8 +120,8 @@ func (f *File) ForgetSchema() {
 	f.fields, f.tops, f.paths, f.index, f.meanings, f.units = nil, nil, nil, nil, nil, nil
 }
 
-// partial is a column whose outer types have been read.
-type partial struct {
+// partialColumn is a column whose outer types have been read.
+type partialColumn struct {
 	name   string
 	path   []string // see Paths
 	shape  []int
@@ -132,7 +132,7 @@ type partial struct {
 }
 
 // add adds a field and its children. p describes the types around it.
-func (s *schema) add(t table, p partial) error {
+func (s *schema) add(t table, p partialColumn) error {
 	name := t.bytes(nameOf)
 	inList := len(p.levels) > 0 && p.levels[len(p.levels)-1].kind != structOf
 	if s.namesLeft -= len(p.name) + len(name); s.namesLeft < 0 {
@@ -212,7 +212,7 @@ func (s *schema) add(t table, p partial) error {
 }
 
 // addValues adds a column whose values have the type of field t, at the last level.
-func (s *schema) addValues(t table, p partial, last level) {
+func (s *schema) addValues(t table, p partialColumn, last level) {
 	kind, column := last.kind, Column{levels: append(slices.Clip(p.levels), last)}
 	column.Field.Shape = p.shape
 	typ, typeName := numberOf(t)
@@ -252,14 +252,14 @@ func (s *schema) addValues(t table, p partial, last level) {
 }
 
 // fail says why the column can't be read, unless that is known.
-func (p *partial) fail(err error) {
+func (p *partialColumn) fail(err error) {
 	if p.err == nil {
 		p.err = err
 	}
 }
 
 // append appends a column. err says why it can't be read.
-func (s *schema) append(p partial, c Column, err error) {
+func (s *schema) append(p partialColumn, c Column, err error) {
 	p.fail(err)
 	p.fail(s.unknown)
 	c.Field.Name = p.name
@@ -272,7 +272,7 @@ func (s *schema) append(p partial, c Column, err error) {
 
 // addStruct adds the fields of a struct. The files of images and sounds are structs
 // of bytes and a path. They become one column with the bytes.
-func (s *schema) addStruct(p partial, n int, child func(i int) table) error {
+func (s *schema) addStruct(p partialColumn, n int, child func(i int) table) error {
 	if n == 0 {
 		s.append(p, Column{}, unsupported(p.levels[:len(p.levels)-1], "struct without fields"))
 		return nil
@@ -372,7 +372,7 @@ func (f *File) measure(c *Column) error {
 	c.levels = slices.Clone(c.levels)
 	c.Fill = make([]byte, c.Field.Type.Size()) // nulls aren't an error yet
 	unknown := func(l level) bool { return l.measured && l.size == 0 }
-	for k := 0; k < len(f.blocks) && slices.ContainsFunc(c.levels, unknown); k++ {
+	for k := 0; k < len(f.batches) && slices.ContainsFunc(c.levels, unknown); k++ {
 		// Values sets the lengths. The caller reads the values again, and gets the
 		// same error.
 		f.Values(k, []Column{*c})

@@ -28,8 +28,8 @@ func (w Whole) Keeps(name string) bool {
 		!slices.ContainsFunc(w.Flat, within) && !slices.ContainsFunc(w.Named, within)
 }
 
-// top is the start of a top-level field.
-type top struct {
+// topField is the start of a top-level field.
+type topField struct {
 	field  int // in File.fields
 	before counts
 }
@@ -45,7 +45,7 @@ type Tree struct {
 	Joined bool
 
 	index int // among the top-level fields
-	tops  []top
+	tops  []topField
 }
 
 // SetTrees takes a tree for each top-level field, and replaces the columns of those whose Read
@@ -84,7 +84,7 @@ func (t *Tree) values(r record) (v Values, err error) {
 type Nodes struct {
 	record record
 	at     counts
-	tops   []top
+	tops   []topField
 }
 
 // MoveTo goes to the first array of a top-level field.

@@ -39,15 +39,15 @@ type Writer struct {
 // which random rows are read faster.
 const hugePage = 2 << 20
 
-// reserving is a file that reserves room on the disk before it writes. On ext4, writing then
+// reservingFile is a file that reserves room on the disk before it writes. On ext4, writing then
 // takes a third less time.
-type reserving struct {
+type reservingFile struct {
 	*os.File
 	size int64
 }
 
 // Write implements io.Writer.
-func (f *reserving) Write(p []byte) (int, error) {
+func (f *reservingFile) Write(p []byte) (int, error) {
 	if len(p) >= hugePage {
 		disk.Reserve(f.File, f.size, int64(len(p)))
 	}
@@ -92,7 +92,7 @@ func Create(name string, fields []batch.Field, opts Options) (*Writer, error) {
 	}
 	w := &Writer{name: name, f: f, buf: buffers.Get().(*bufio.Writer), sync: f.Sync}
 	w.to = w.buf
-	w.buf.Reset(&reserving{File: f})
+	w.buf.Reset(&reservingFile{File: f})
 	if opts.Volatile {
 		w.sync = func() error { return nil }
 	}

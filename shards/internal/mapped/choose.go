@@ -72,7 +72,7 @@ func (t *Table) choose(file *ipcfile.File, files Files) ([]ipcfile.Column, error
 				return nil, file.Err(fmt.Errorf("column %q: %w: it has another meaning or unit than in %s", c.Field.Name, ipcfile.ErrEncoding, t.shards[0].Name))
 			}
 		}
-		if columns = withRows(columns); !slices.EqualFunc(columns, t.columns, samePlace) {
+		if columns = withRows(columns); !slices.EqualFunc(columns, t.columns, samePackedOffset) {
 			return nil, fmt.Errorf("shards: %s and %s store their rows in different ways: open them separately, or convert both", t.shards[0].Name, file.Name)
 		}
 		return columns, nil
@@ -121,8 +121,8 @@ func packedNulls(columns []ipcfile.Column, values []ipcfile.Values) (nulls []int
 	return nulls
 }
 
-// samePlace reports whether two columns have the same place in packed rows.
-func samePlace(a, b ipcfile.Column) bool {
+// samePackedOffset reports whether two columns have the same place in packed rows.
+func samePackedOffset(a, b ipcfile.Column) bool {
 	rowsA, offsetA := a.Packed()
 	rowsB, offsetB := b.Packed()
 	return offsetA == offsetB && (rowsA == nil) == (rowsB == nil) && a.Field.RowBytes() == b.Field.RowBytes()

@@ -45,6 +45,6 @@ func OpenRecords(r Records, opts Options) (*Table, error) {
 	}
 	files := Files{Names: []string{r.Name}, Indexes: manifest.NewSet(), Prepare: r.Prepare, content: content.Bytes()}
 	files.Indexes.ByDir[filepath.Dir(r.Name)] = nil // so that none is looked for
-	opts.Part = true
+	opts.InSparse = true
 	return Open(files, opts)
 }

@@ -14,46 +14,46 @@ import (
 // at a time, which come from memory while the rows before them are copied. So a row costs
 // one cache miss if it is stored in one piece, and columns are written in whole cache lines.
 type gather struct {
-	parts  []part
-	size   int   // of all parts
-	places []int // among all parts, of each of Table.columns
-	moves  []move
+	pieces  []piece
+	size    int   // of all pieces
+	offsets []int // among all pieces, of each of Table.columns
+	moves   []move
 }
 
-// part is a part of a row that is stored in one piece.
-type part struct {
+// piece is a range of the bytes of a row that are adjacent in memory.
+type piece struct {
 	column      int // one of Table.columns
 	stride      int // the size of its rows
 	begin, size int // in its row
-	at          int // among all parts
+	at          int // among all pieces
 	packed      bool
 	copied      []byte // all packed rows, if they are in a rowCopy
 }
 
 // move copies some bytes of each row to a column of the batch, or a strip to its columns.
 type move struct {
-	fields     []int
-	at         int // in a row of the column
-	part, from int
-	size       int
-	typ        batch.Type // if it isn't 0, values of this type become float32
-	// The move prefetches its part of the next rows from begin to end, of together rows.
+	fields      []int
+	at          int // in a row of the column
+	piece, from int
+	size        int
+	typ         batch.Type // if it isn't 0, values of this type become float32
+	// The move prefetches its piece of the next rows from begin to end, of rowsAtOnce rows.
 	begin, end int
 }
 
 const (
-	together = 128       // rows whose columns are copied together, or fewer if they are large
-	buffer   = 24 << 10  // the size of these rows, which should stay in the fastest cache
-	streamed = 256 << 10 // the size of a batch from which on strips bypass the caches
-	line     = 64        // the size of a cache line
-	word     = 8         // the alignment of parts, which suits all types
+	rowsAtOnce   = 128       // rows whose columns are copied together, or fewer if they are large
+	gatherBytes  = 24 << 10  // the size of these rows, which should stay in the fastest cache
+	bypassCaches = 256 << 10 // the size of a batch from which on strips bypass the caches
+	line         = 64        // the size of a cache line
+	word         = 8         // the alignment of pieces, which suits all types
 )
 
 // plan returns which columns of a batch are copied alone, and how to copy the others.
 // from is nil for the table's own files.
 func (t *Table) plan(from *rowCopy) (alone []int, g gather) {
 	offsets := make([]int, len(t.columns)) // in packed rows, or -1
-	whole := part{column: len(t.columns) - 1, packed: true}
+	whole := piece{column: len(t.columns) - 1, packed: true}
 	for k, c := range t.columns {
 		offsets[k] = -1
 		if rows, offset := c.Packed(); rows != nil {
@@ -62,7 +62,7 @@ func (t *Table) plan(from *rowCopy) (alone []int, g gather) {
 			offsets[k], whole.stride, whole.copied = from.packing.Offset(k), from.packing.Size, from.data
 		}
 	}
-	g.places = make([]int, len(t.columns))
+	g.offsets = make([]int, len(t.columns))
 	var packed []int
 	for i, members := range t.members {
 		_, matrix := t.opts.Matrices[t.fields[i].Name]
@@ -76,24 +76,24 @@ func (t *Table) plan(from *rowCopy) (alone []int, g gather) {
 				continue
 			}
 			size := t.columns[k].Field.RowBytes()
-			g.add(part{column: k, stride: size, size: size})
-			g.places[k] = g.parts[len(g.parts)-1].at
+			g.add(piece{column: k, stride: size, size: size})
+			g.offsets[k] = g.pieces[len(g.pieces)-1].at
 		}
 	}
 	slices.SortFunc(packed, func(a, b int) int { return offsets[a] - offsets[b] })
 	for i, k := range packed {
 		offset := offsets[k]
 		end := offset + t.columns[k].Field.RowBytes()
-		if i == 0 || offset > g.parts[len(g.parts)-1].begin+g.parts[len(g.parts)-1].size+line {
+		if i == 0 || offset > g.pieces[len(g.pieces)-1].begin+g.pieces[len(g.pieces)-1].size+line {
 			whole.begin = offset / word * word
 			g.add(whole)
 		}
-		last := &g.parts[len(g.parts)-1]
+		last := &g.pieces[len(g.pieces)-1]
 		last.size = end - last.begin
-		g.places[k] = last.at + offset - last.begin
+		g.offsets[k] = last.at + offset - last.begin
 	}
-	g.add(part{})
-	g.size, g.parts = g.parts[len(g.parts)-1].at, g.parts[:len(g.parts)-1]
+	g.add(piece{})
+	g.size, g.pieces = g.pieces[len(g.pieces)-1].at, g.pieces[:len(g.pieces)-1]
 	for i, members := range t.members {
 		if _, isAlone := slices.BinarySearch(alone, i); !isAlone {
 			g.addMoves(i, t.fields[i], t.columns, members)
@@ -104,13 +104,13 @@ func (t *Table) plan(from *rowCopy) (alone []int, g gather) {
 	return alone, g
 }
 
-// add adds a part.
-func (g *gather) add(p part) {
-	if n := len(g.parts); n > 0 {
-		last := g.parts[n-1]
+// add adds a piece.
+func (g *gather) add(p piece) {
+	if n := len(g.pieces); n > 0 {
+		last := g.pieces[n-1]
 		p.at = (last.at + last.size + word - 1) / word * word
 	}
-	g.parts = append(g.parts, p)
+	g.pieces = append(g.pieces, p)
 }
 
 // addMoves adds the moves to field i of the batch, which has some columns.
@@ -119,15 +119,15 @@ func (g *gather) addMoves(i int, f batch.Field, columns []ipcfile.Column, member
 	for _, k := range members {
 		c := columns[k].Field
 		next := move{fields: []int{i}, at: at, size: c.RowBytes()}
-		next.part = sort.Search(len(g.parts), func(p int) bool { return g.places[k] < g.parts[p].at+g.parts[p].size })
-		next.from = g.places[k] - g.parts[next.part].at
+		next.piece = sort.Search(len(g.pieces), func(p int) bool { return g.offsets[k] < g.pieces[p].at+g.pieces[p].size })
+		next.from = g.offsets[k] - g.pieces[next.piece].at
 		if c.Type != f.Type {
 			next.typ = c.Type
 		}
 		at += c.Values() * f.Type.Size()
 		if n := len(g.moves); n > 0 {
 			last := &g.moves[n-1]
-			if last.fields[0] == i && last.typ == next.typ && last.part == next.part && last.from+last.size == next.from {
+			if last.fields[0] == i && last.typ == next.typ && last.piece == next.piece && last.from+last.size == next.from {
 				last.size += next.size
 				continue
 			}
@@ -138,12 +138,12 @@ func (g *gather) addMoves(i int, f batch.Field, columns []ipcfile.Column, member
 
 // joinMoves makes strips of columns that lie side by side. sizes has those of all fields.
 func (g *gather) joinMoves(sizes []int) {
-	slices.SortStableFunc(g.moves, func(a, b move) int { return cmp.Or(a.part-b.part, a.from-b.from) })
+	slices.SortStableFunc(g.moves, func(a, b move) int { return cmp.Or(a.piece-b.piece, a.from-b.from) })
 	moves := g.moves
 	for g.moves = nil; len(moves) > 0; {
 		first := moves[0]
 		beside := func(i int, m move) bool {
-			return m.part == first.part && m.from == first.from+i*first.size && m.size == first.size && m.size == sizes[m.fields[0]] && m.typ == 0
+			return m.piece == first.piece && m.from == first.from+i*first.size && m.size == first.size && m.size == sizes[m.fields[0]] && m.typ == 0
 		}
 		n := 0
 		for n < min(strips.Columns(first.size), len(moves)) && beside(n, moves[n]) {
@@ -159,16 +159,16 @@ func (g *gather) joinMoves(sizes []int) {
 	}
 }
 
-// sharePrefetches divides the next rows among the moves of each part, by their sizes.
+// sharePrefetches divides the next rows among the moves of each piece, by their sizes.
 func (g *gather) sharePrefetches() {
-	total, done := make([]int, len(g.parts)), make([]int, len(g.parts))
+	total, done := make([]int, len(g.pieces)), make([]int, len(g.pieces))
 	for _, m := range g.moves {
-		total[m.part] += m.size
+		total[m.piece] += m.size
 	}
 	for i := range g.moves {
 		m := &g.moves[i]
-		m.begin = together * done[m.part] / total[m.part]
-		done[m.part] += m.size
-		m.end = together * done[m.part] / total[m.part]
+		m.begin = rowsAtOnce * done[m.piece] / total[m.piece]
+		done[m.piece] += m.size
+		m.end = rowsAtOnce * done[m.piece] / total[m.piece]
 	}
 }

@@ -29,9 +29,9 @@ type Options struct {
 	Types        map[string]string       // that the columns should have
 	Categories   []string                // the columns that have become codes
 	Warn         func(messages []string) // may be nil
-	// Part says that the table belongs to a Sparse one. It maps all its shards, since its owner
+	// InSparse says that the table belongs to a Sparse one. It maps all its shards, since its owner
 	// limits the mappings.
-	Part bool
+	InSparse bool
 	// Archive says that each row is a sample of a tar archive, whose nulls are files that it lacks.
 	// With SkipBad, such a row fails when it is read, and Open doesn't.
 	Archive, SkipBad bool
@@ -80,7 +80,7 @@ func Open(files Files, opts Options) (t *Table, err error) {
 	// was read once, Read asks for exactly what it needs.
 	if t.onDisk = size > Memory(); t.onDisk {
 		t.cold.Store(math.MaxInt64)
-	} else if t.rows > 0 && size/int64(t.rows) >= max(long, shortValue*int64(len(t.fields))) && t.space == nil {
+	} else if t.rows > 0 && size/int64(t.rows) >= max(longRow, shortValue*int64(len(t.fields))) && t.space == nil {
 		t.cold.Store(int64(t.rows))
 	}
 	if t.space != nil {
@@ -116,8 +116,8 @@ func (t *Table) addAll(files Files) error {
 	return nil
 }
 
-// long is the size of a row from which on reading around it costs more than asking for it.
-const long = 16 << 10
+// longRow is the size of a row from which on reading around it costs more than asking for it.
+const longRow = 16 << 10
 
 // shortValue is the mean size of a value below which the rows of a wide table share their pages, so
 // that asking for each value only takes time.
@@ -216,12 +216,12 @@ func (t *Table) add(name string, files Files) error {
 		}
 		if rows > 0 {
 			r := record{first: t.rows, end: t.rows + rows, number: number, origin: &origin{file, k, values, packedNulls(columns, values)}}
-			r.apart = len(r.nulls) > 0
-			for _, p := range t.gather.parts {
+			r.irregular = len(r.nulls) > 0
+			for _, p := range t.gather.pieces {
 				if p.packed {
 					r.packed = strips.At(values[p.column].Data)
 				}
-				r.apart = r.apart || values[p.column].Converted != nil
+				r.irregular = r.irregular || values[p.column].Converted != nil
 			}
 			t.records = append(t.records, r)
 		}

@@ -24,29 +24,29 @@ func (t *Table) Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
 	return b, err
 }
 
-// readFrom reads a batch from the parts, or from the table's own shards if parts is nil.
-func (t *Table) readFrom(ctx context.Context, step batch.Step, parts *Parts) (*batch.Batch, error) {
-	b, err := t.readShared(ctx, step, parts)
+// readFrom reads a batch from the segments, or from the table's own shards if segments is nil.
+func (t *Table) readFrom(ctx context.Context, step batch.Step, segments *Segments) (*batch.Batch, error) {
+	b, err := t.readShared(ctx, step, segments)
 	if err == errCopyLost {
 		t.tuner.ready.Store(nil)
-		b, err = t.readShared(ctx, step, parts)
+		b, err = t.readShared(ctx, step, segments)
 	}
 	if errors.Is(err, mmap.ErrFull) {
-		b, err = t.readAlone(ctx, step, parts)
+		b, err = t.readAlone(ctx, step, segments)
 	}
 	t.trimSpace()
 	return b, err
 }
 
 // readShared reads a batch while other calls may do the same.
-func (t *Table) readShared(ctx context.Context, step batch.Step, parts *Parts) (*batch.Batch, error) {
+func (t *Table) readShared(ctx context.Context, step batch.Step, segments *Segments) (*batch.Batch, error) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	return t.read(ctx, step, parts)
+	return t.read(ctx, step, segments)
 }
 
 // readAlone waits for other calls, unmaps all shards to make room, and reads a batch.
-func (t *Table) readAlone(ctx context.Context, step batch.Step, parts *Parts) (*batch.Batch, error) {
+func (t *Table) readAlone(ctx context.Context, step batch.Step, segments *Segments) (*batch.Batch, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.closed {
@@ -57,18 +57,18 @@ func (t *Table) readAlone(ctx context.Context, step batch.Step, parts *Parts) (*
 	}
 	t.wide = true
 	defer func() { t.wide = false }()
-	return t.read(ctx, step, parts)
+	return t.read(ctx, step, segments)
 }
 
 // read reads a batch. The caller holds t.mu.
-func (t *Table) read(ctx context.Context, step batch.Step, parts *Parts) (b *batch.Batch, err error) {
+func (t *Table) read(ctx context.Context, step batch.Step, segments *Segments) (b *batch.Batch, err error) {
 	if t.closed {
 		return nil, ErrClosed
 	}
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	r := reader{Table: t, parts: parts, alone: t.alone, gather: &t.gather}
+	r := reader{Table: t, segments: segments, alone: t.alone, gather: &t.gather}
 	copied := t.tuner.suited(step.Samples)
 	if copied != nil {
 		r.alone, r.gather = copied.alone, &copied.gather
@@ -124,13 +124,13 @@ func (r *reader) wasReading(addr uintptr, samples []int) bool {
 		return r.record.file.Contains(addr)
 	}
 	for _, sample := range samples {
-		var at place
+		var at rowLocation
 		if r.at(sample, &at) != nil {
 			return false
 		}
-		for i := range r.gather.parts {
-			if mmap.Contains(r.gather.parts[i].stored(&at), addr) {
-				r.place = at
+		for i := range r.gather.pieces {
+			if mmap.Contains(r.gather.pieces[i].stored(&at), addr) {
+				r.rowLocation = at
 				return true
 			}
 		}
@@ -141,9 +141,9 @@ func (r *reader) wasReading(addr uintptr, samples []int) bool {
 // reader reads one batch.
 type reader struct {
 	*Table
-	place        // that is being read, for errors
-	ask   bool   // whether to ask the system for the rows
-	parts *Parts // nil if the table has the rows itself
+	rowLocation           // that is being read, for errors
+	ask         bool      // whether to ask the system for the rows
+	segments    *Segments // nil if the table has the rows itself
 
 	reads []fileRead // that copyRun leaves to readFiles
 
@@ -152,28 +152,28 @@ type reader struct {
 	gather *gather
 }
 
-// place is a row.
-type place struct {
+// rowLocation is a row.
+type rowLocation struct {
 	record *record
-	before int // rows of the table before the part that has the record
+	before int // rows of the table before the segment that has the record
 	row    int // counted in the record
 }
 
 // run is a run of samples that follow each other in the step and in a record.
 type run struct {
-	place // of the first row
-	rows  int
+	rowLocation // of the first row
+	rows        int
 }
 
 // at sets p to the place of a sample.
-func (r *reader) at(sample int, p *place) error {
+func (r *reader) at(sample int, p *rowLocation) error {
 	if uint(sample) >= uint(r.rows) {
 		return r.outOfRange(sample)
 	}
 	t := r.Table
-	if p.before = 0; r.parts != nil {
-		part := r.parts.Of(sample)
-		t, p.before = part.Table, part.First
+	if p.before = 0; r.segments != nil {
+		segment := r.segments.Of(sample)
+		t, p.before = segment.Table, segment.First
 	}
 	p.record = &t.records[t.recordOf(sample-p.before)]
 	p.row = sample - p.before - p.record.first
@@ -184,7 +184,7 @@ func (r *reader) at(sample int, p *place) error {
 	if err == nil {
 		return nil
 	}
-	r.place = *p
+	r.rowLocation = *p
 	if err == mmap.ErrChanged {
 		return r.changed()
 	}
@@ -197,7 +197,7 @@ func (r *reader) outOfRange(sample int) error {
 
 // find sets next to the run at the beginning of samples.
 func (r *reader) find(samples []int, next *run) error {
-	if err := r.at(samples[0], &next.place); err != nil {
+	if err := r.at(samples[0], &next.rowLocation); err != nil {
 		return err
 	}
 	left := next.record.end - next.record.first - next.row
@@ -220,7 +220,7 @@ func (r *reader) willNeed(samples []int) error {
 				mmap.WillNeed(n.record.values[i].Stored(n.row, n.row+n.rows, r.sizes[i]))
 			}
 		}
-		for _, p := range r.gather.parts {
+		for _, p := range r.gather.pieces {
 			if p.copied == nil { // a copy fits in memory
 				mmap.WillNeed(n.record.values[p.column].Stored(n.row, n.row+n.rows, p.stride))
 			}
@@ -253,7 +253,7 @@ func (r *reader) layout(samples []int) (batch.Layout, error) {
 			if err := r.find(samples[k:], &n); err != nil {
 				return batch.Layout{}, err
 			}
-			r.place = n.place
+			r.rowLocation = n.rowLocation
 			for row := n.row; row < n.row+n.rows; row++ {
 				r.row = row
 				begin, end, ok := n.record.values[i].Row(row)
@@ -282,17 +282,17 @@ func (r *reader) layout(samples []int) (batch.Layout, error) {
 }
 
 const (
-	// ahead is how many runs are prefetched before they are copied. In a shuffled
+	// runsAhead is how many runs are prefetched before they are copied. In a shuffled
 	// order each run is a cache miss.
-	ahead = 8
+	runsAhead = 8
 	// The processor prefetches large rows by itself, but only up to the end of a
 	// page. For rows from this size on, only the first line of each page is
 	// prefetched.
-	large = 1024
-	page  = 4096
+	largeRow = 1024
+	page     = 4096
 	// A column of this size won't stay in the caches until it is used. Bypassing
 	// them takes a third less time.
-	huge = 4 << 20
+	hugeColumn = 4 << 20
 )
 
 // target is a column of the batch.
@@ -308,9 +308,9 @@ type scratch struct {
 
 	// For gatherRows: the rows that are being copied, and the next ones; the files that
 	// they come from, and the numbers of the last ones; and copies of rows.
-	sources [2]sources
-	files   []place
-	seen    [seen]uint32
+	sources [2]sourceRows
+	files   []rowLocation
+	seen    [seenFiles]uint32
 	rows    []uint64
 }
 
@@ -339,16 +339,16 @@ func (r *reader) copyRows(b *batch.Batch) error {
 		s.targets = append(s.targets, target{Column: b.Layout.At(b.Slab, i)})
 	}
 	targets := s.targets
-	if len(r.gather.parts) > 0 {
+	if len(r.gather.pieces) > 0 {
 		if err := r.gatherRows(s, b.Samples); err != nil || len(r.alone) == 0 {
 			return err
 		}
 	}
-	var queue [ahead]run
-	for i, next, done := 0, 0, 0; done < len(b.Samples); i = (i + 1) % ahead {
+	var queue [runsAhead]run
+	for i, next, done := 0, 0, 0; done < len(b.Samples); i = (i + 1) % runsAhead {
 		n := &queue[i]
 		if n.rows > 0 {
-			if err := r.enter(n.place); err != nil {
+			if err := r.enter(n.rowLocation); err != nil {
 				return err
 			}
 			if err := r.copyRun(targets, done, n); err != nil {
@@ -365,7 +365,7 @@ func (r *reader) copyRows(b *batch.Batch) error {
 			r.prefetch(n)
 		}
 	}
-	if err := r.enter(place{}); err != nil {
+	if err := r.enter(rowLocation{}); err != nil {
 		return err
 	}
 	for i, t := range targets {
@@ -385,19 +385,19 @@ func (r *reader) copyRows(b *batch.Batch) error {
 
 // enter says that a place is read next, or none. It fails if the file that was read
 // before has been truncated.
-func (r *reader) enter(next place) error {
+func (r *reader) enter(next rowLocation) error {
 	if last := r.record; last != nil && last != next.record && (next.record == nil || last.file != next.record.file) {
-		if err := r.leave(r.place); err != nil {
+		if err := r.leave(r.rowLocation); err != nil {
 			return err
 		}
 	}
-	r.place = next
+	r.rowLocation = next
 	return nil
 }
 
 // leave fails if the file of a place, or of none, has been truncated while it was read.
-func (r *reader) leave(last place) error {
-	r.place = last // looking may fault
+func (r *reader) leave(last rowLocation) error {
+	r.rowLocation = last // looking may fault
 	if last.record == nil || last.record.file.Intact() && last.record.file.CheckOriginal() == nil {
 		return nil
 	}
@@ -410,18 +410,18 @@ func (r *reader) prefetch(n *run) {
 		size := r.sizes[i]
 		begin, end := n.row, n.row+n.rows
 		if r.ragged && r.fields[i].Ragged() {
-			before := r.place
-			r.place = n.place // reading the offsets may fault
+			before := r.rowLocation
+			r.rowLocation = n.rowLocation // reading the offsets may fault
 			var ok bool
 			begin, end, ok = n.record.values[i].Row(n.row)
-			r.place = before
+			r.rowLocation = before
 			if !ok {
 				continue // copyRun returns the error
 			}
 			end = min(end, begin+r.lists[i].Most)
 		}
 		rows := n.record.values[i].Stored(begin, end, size)
-		if len(rows) < large {
+		if len(rows) < largeRow {
 			cpucache.Prefetch(rows)
 			continue
 		}
@@ -443,8 +443,8 @@ func (r *reader) copyRun(targets []target, k int, n *run) error {
 				continue
 			}
 			src := values.Data[n.row*size : (n.row+n.rows)*size]
-			if len(t.Data) >= huge && size >= large {
-				cpucache.Stream(dst, src)
+			if len(t.Data) >= hugeColumn && size >= largeRow {
+				cpucache.CopyUncached(dst, src)
 			} else {
 				copy(dst, src)
 			}

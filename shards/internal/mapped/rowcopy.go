@@ -40,8 +40,8 @@ type rowCopy struct {
 }
 
 const (
-	// block is how much is written at once, so that Linux can keep it in a huge page.
-	block = 2 << 20
+	// hugePage is how much is written at once, so that Linux can keep it in a huge page.
+	hugePage = 2 << 20
 	// A seal ends in a byte that isn't 0: the rest of a truncated page reads as zeros.
 	sealEnd  = "rows/1"
 	sealSize = sha256.Size + len(sealEnd)
@@ -140,7 +140,7 @@ func (c *rowCopy) write(ctx context.Context, f *os.File) error {
 	size := c.packing.Size
 	seal, err := c.sealOf(ctx, func(begin, end int, buffer *[]byte) ([]byte, error) {
 		if *buffer == nil {
-			*buffer = make([]byte, min(c.size, block+2*size))
+			*buffer = make([]byte, min(c.size, hugePage+2*size))
 		}
 		c.pack(*buffer, begin/size, (end+size-1)/size)
 		data := (*buffer)[begin%size:][:end-begin]
@@ -156,13 +156,13 @@ func (c *rowCopy) write(ctx context.Context, f *os.File) error {
 // sealOf returns the seal of the blocks that get returns. It calls get on a quarter of the
 // cores, each with its own buffer.
 func (c *rowCopy) sealOf(ctx context.Context, get func(begin, end int, buffer *[]byte) ([]byte, error)) ([]byte, error) {
-	sums := make([]uint32, (c.size+block-1)/block)
+	sums := make([]uint32, (c.size+hugePage-1)/hugePage)
 	workers := max(1, runtime.GOMAXPROCS(0)/4)
 	err := parallel.For(ctx, workers, workers, func(ctx context.Context, w int) error {
 		return ipcfile.Guard(func() error {
 			var buffer []byte
 			for i := w * len(sums) / workers; i < (w+1)*len(sums)/workers && ctx.Err() == nil; i++ {
-				data, err := get(i*block, min(c.size, (i+1)*block), &buffer)
+				data, err := get(i*hugePage, min(c.size, (i+1)*hugePage), &buffer)
 				if err != nil {
 					return err
 				}

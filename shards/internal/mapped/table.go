@@ -67,7 +67,7 @@ type record struct {
 	first, end int        // its rows in the table
 	packed     strips.Row // the first packed row, if there are any
 	number     uint32     // of the file
-	apart      bool       // whether gatherRows has to copy rows before their columns
+	irregular  bool       // whether gatherRows has to copy rows before their columns
 	*origin
 }
 

@@ -46,7 +46,7 @@ func (t *Table) AllowCopy(ctx context.Context, entry cachedir.Rows) {
 // written in such pages, but come back from the disk in small ones, where a row takes twice as long.
 func (t *Table) allowHugePages() {
 	size := t.ShardBytes()
-	if size < 8*block || int64(t.rows)*int64(t.packedSize()) < size/2 {
+	if size < 8*hugePage || int64(t.rows)*int64(t.packedSize()) < size/2 {
 		return
 	}
 	t.tuneAfter(context.Background(), t.rows/8, func(ctx context.Context) {
@@ -54,7 +54,7 @@ func (t *Table) allowHugePages() {
 			return
 		}
 		for _, s := range t.shards {
-			for some := range slices.Chunk(s.Data, 8*block) {
+			for some := range slices.Chunk(s.Data, 8*hugePage) {
 				if ctx.Err() != nil {
 					return
 				}
@@ -66,7 +66,7 @@ func (t *Table) allowHugePages() {
 
 // packedSize returns the size of the packed rows that are read from the shards, or 0.
 func (t *Table) packedSize() int {
-	for _, p := range t.gather.parts {
+	for _, p := range t.gather.pieces {
 		if p.packed {
 			return p.stride
 		}
@@ -103,7 +103,7 @@ func (c *tuner) suited(samples []int) *rowCopy {
 	if c == nil {
 		return nil
 	}
-	if ready := c.ready.Load(); ready != nil && (len(c.table.gather.parts) > 0 || scattered(samples)) {
+	if ready := c.ready.Load(); ready != nil && (len(c.table.gather.pieces) > 0 || scattered(samples)) {
 		return ready
 	}
 	return nil

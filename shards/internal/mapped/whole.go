@@ -82,7 +82,7 @@ func (r *reader) encode(flat *batch.Batch) (*batch.Batch, error) {
 		from := flat.Layout.At(flat.Slab, i)
 		values, offsets := make(value.Buffer, 0, len(from.Data)+16*from.Rows), make([]int32, from.Rows+1)
 		for k, sample := range flat.Samples {
-			if err := r.at(sample, &r.place); err != nil {
+			if err := r.at(sample, &r.rowLocation); err != nil {
 				return nil, err
 			}
 			if r.Absent != nil && r.Absent(from.Name, sample) {

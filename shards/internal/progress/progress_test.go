@@ -21,7 +21,7 @@ func TestMonitor(t *testing.T) {
 	}
 	files, _ := source.List(t.Context(), name)
 	slowly := func(ctx context.Context, _ int) error {
-		in, err := source.Stream(ctx, files[0])
+		in, err := source.OpenSequential(ctx, files[0])
 		if err != nil {
 			return err
 		}

@@ -16,8 +16,8 @@ func (p position) compare(q position) int {
 // training loop has gone back.
 const maxLag = 64
 
-// cursor records how far the readers have come. They read several steps at once, in any order.
-type cursor struct {
+// readProgress records how far the readers have come. They read several steps at once, in any order.
+type readProgress struct {
 	mu      sync.Mutex
 	started bool
 	latest  position
@@ -26,7 +26,7 @@ type cursor struct {
 }
 
 // move records that a step is being read, and reports whether to wake the manager.
-func (c *cursor) move(to position) (wake bool) {
+func (c *readProgress) move(to position) (wake bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	behind := c.latest.index - to.index
@@ -43,20 +43,20 @@ func (c *cursor) move(to position) (wake bool) {
 	return to.epoch != c.alarm.epoch || to.index >= c.alarm.index
 }
 
-func (c *cursor) get() (latest position, lag int, started bool) {
+func (c *readProgress) get() (latest position, lag int, started bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.latest, c.lag, c.started
 }
 
-func (c *cursor) setAlarm(alarm position) {
+func (c *readProgress) setAlarm(alarm position) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.alarm = alarm
 }
 
 // reset forgets the steps of an earlier order.
-func (c *cursor) reset() {
+func (c *readProgress) reset() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.started = false

@@ -16,9 +16,9 @@ import (
 type manager struct {
 	*readers
 	// prepare is called for each chunk before it is read: see mapped.Sparse.Opened.
-	prepare func(chunk *mapped.Table, decoded bool, mappedBytes int64)
-	stopped chan struct{} // closed when run returns
-	crowded chan struct{} // says that the process is short of mappings
+	prepare       func(chunk *mapped.Table, decoded bool, mappedBytes int64)
+	stopped       chan struct{} // closed when run returns
+	mappingsShort chan struct{} // says that the process is short of mappings
 
 	open        map[int]*openChunk
 	mappedBytes int64 // of the open chunks
@@ -58,7 +58,7 @@ func newManager(ctx context.Context, cfg Config) *manager {
 	}
 	r := &readers{
 		Config: cfg,
-		rows:   mapped.NewParts(rows),
+		rows:   mapped.NewSegments(rows),
 		refs:   make([]atomic.Int32, len(rows)),
 		wake:   make(chan struct{}, 1),
 		calls:  make(chan func(*manager)),
@@ -67,14 +67,14 @@ func newManager(ctx context.Context, cfg Config) *manager {
 	r.Whole = nil // so that it can be freed after eviction
 	r.ctx, r.cancel = context.WithCancel(ctx)
 	m := &manager{
-		crowded:  make(chan struct{}, 1),
-		readers:  r,
-		stopped:  make(chan struct{}),
-		open:     map[int]*openChunk{},
-		loading:  map[int][]*request{},
-		failed:   map[int]bool{},
-		finished: make(chan func()),
-		eviction: eviction{overBudget: cfg.OverBudget},
+		mappingsShort: make(chan struct{}, 1),
+		readers:       r,
+		stopped:       make(chan struct{}),
+		open:          map[int]*openChunk{},
+		loading:       map[int][]*request{},
+		failed:        map[int]bool{},
+		finished:      make(chan func()),
+		eviction:      eviction{overBudget: cfg.OverBudget},
 	}
 	cfg.Process.add(m)
 	return m
@@ -95,7 +95,7 @@ func (m *manager) run() {
 			f()
 		case <-m.wake:
 		case <-retry.C:
-		case <-m.crowded:
+		case <-m.mappingsShort:
 			m.advance()
 			m.limitMappings(m.sharedMappings(), m.lastPrefetched())
 		case <-m.Account.Demanded():

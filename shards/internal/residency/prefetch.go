@@ -51,7 +51,7 @@ func (r *readers) follow(order order) error {
 	return r.call(func(m *manager) {
 		m.schedule.close()
 		m.schedule = schedule{order: order, chunksOf: r.visitChunks}
-		m.cursor.reset()
+		m.progress.reset()
 		m.singlePass = singlePass
 		m.paused = false
 		m.prefetched = nil
@@ -91,7 +91,7 @@ func (r *readers) workingSet(epoch iter.Seq[batch.Step]) (most int64, steps int)
 // advance moves the schedule to the readers' cursor.
 func (m *manager) advance() {
 	s := &m.schedule
-	at, lag, started := m.cursor.get()
+	at, lag, started := m.progress.get()
 	if s.order == nil || !started {
 		return
 	}
@@ -133,11 +133,11 @@ func (m *manager) prefetch() (hadRoom bool) {
 	case !m.served:
 		return true
 	case s.order == nil:
-		m.cursor.setAlarm(position{0, never})
+		m.progress.setAlarm(position{0, never})
 		m.prefetchScan()
 		return true
 	case !s.started() || m.paused || m.allOpen():
-		m.cursor.setAlarm(position{s.at.epoch, never})
+		m.progress.setAlarm(position{s.at.epoch, never})
 		return true
 	}
 	hadRoom = m.prefetchSchedule()
@@ -147,7 +147,7 @@ func (m *manager) prefetch() (hadRoom bool) {
 	} else if len(m.prefetched) > 0 {
 		steps = min(steps, m.prefetched[0].step-s.now)
 	}
-	m.cursor.setAlarm(position{s.at.epoch, s.at.index + steps})
+	m.progress.setAlarm(position{s.at.epoch, s.at.index + steps})
 	return hadRoom
 }
 
@@ -214,17 +214,17 @@ func (m *manager) takeTurnAhead(n, i int) bool {
 			return false
 		}
 	}
-	return m.Process.takeTurn(m, forLater)
+	return m.Process.takeTurn(m, forPrefetch)
 }
 
 // loadAhead starts to prefetch a chunk that has a turn. It returns false if there is no room.
 func (m *manager) loadAhead(i int, urgency cachedir.Urgency, keep int) bool {
 	if !m.reserve([]int{i}, urgency, keep) {
-		m.Process.endTurn(m, forLater)
+		m.Process.endTurn(m, forPrefetch)
 		return false
 	}
 	m.loading[i] = nil
-	m.load(i, forLater)
+	m.load(i, forPrefetch)
 	return true
 }
 

@@ -32,7 +32,7 @@ type purpose int
 
 const (
 	forReader purpose = iota
-	forLater
+	forPrefetch
 )
 
 // capacity is the sum of the weights of the loads that may run at a time. The weight of a load is
@@ -74,7 +74,7 @@ func (p *Process) takeTurn(m *manager, why purpose) bool {
 	} else {
 		paused := time.Now().Before(p.quietUntil)
 		p.tables[m].paused = paused
-		ok = p.loads[forReader]+p.loads[forLater]+weight <= capacity && p.starting == 0 && !paused
+		ok = p.loads[forReader]+p.loads[forPrefetch]+weight <= capacity && p.starting == 0 && !paused
 	}
 	if !ok {
 		p.tables[m].refused = true
@@ -139,7 +139,7 @@ func (p *Process) askForMappings() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for m := range p.tables {
-		signal(m.crowded)
+		signal(m.mappingsShort)
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 // chunks by incrementing their reference counts. It asks the manager only for the other chunks.
 type readers struct {
 	Config
-	rows  *mapped.Parts           // the rows of each chunk, and its table while it is open
+	rows  *mapped.Segments        // the rows of each chunk, and its table while it is open
 	refs  []atomic.Int32          // for each chunk, the number of its readers, plus isOpen
 	whole atomic.Pointer[Mapping] // all chunks as one table, which is faster; or nil
 	sets  sync.Pool               // of *chunkSet
@@ -25,7 +25,7 @@ type readers struct {
 	// The estimated and the true sizes of all chunks that were loaded.
 	estimated, measured atomic.Int64
 
-	cursor        cursor
+	progress      readProgress
 	wake          chan struct{}       // tells the manager that the cursor has passed its alarm, or that it may load
 	calls         chan func(*manager) // run in the manager's goroutine
 	reportRelease atomic.Bool         // whether the manager must learn of each release at once
@@ -80,7 +80,7 @@ func (r *readers) visitChunks(rows []int, visit func(chunk int)) {
 // read calls f while the chunks of a step are open.
 func (r *readers) read(ctx context.Context, step batch.Step, f func() error) error {
 	at := position{step.Epoch, step.Index}
-	if r.cursor.move(at) {
+	if r.progress.move(at) {
 		signal(r.wake)
 	}
 	set := r.chunksOf(step.Samples)
@@ -98,7 +98,7 @@ func (r *readers) read(ctx context.Context, step batch.Step, f func() error) err
 }
 
 // holdRow keeps the chunk of a row open until release is called. It causes no prefetching.
-func (r *readers) holdRow(ctx context.Context, row int) (chunk *mapped.Part, release func(), err error) {
+func (r *readers) holdRow(ctx context.Context, row int) (chunk *mapped.Segment, release func(), err error) {
 	needed := []int{r.rows.At(row)}
 	if !r.tryAcquire(needed) {
 		if err := r.acquire(ctx, needed, nil); err != nil {

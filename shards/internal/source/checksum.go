@@ -73,19 +73,19 @@ func isIgnored(header string) bool {
 
 func (c *checksum) check() error {
 	if got := encodeSum(c); got != c.want {
-		return &mismatch{header: c.header, got: got, want: c.want, downloads: 1}
+		return &checksumMismatch{header: c.header, got: got, want: c.want, downloads: 1}
 	}
 	return nil
 }
 
-// mismatch is the error for a download that doesn't have the stored checksum.
-type mismatch struct {
+// checksumMismatch is the error for a download that doesn't have the stored checksum.
+type checksumMismatch struct {
 	header, got, want string
 	downloads         int // in a row that had these bytes; try counts them
 }
 
 // follows counts the downloads of an earlier error, if they had the same bytes.
-func (m *mismatch) follows(earlier *mismatch) {
+func (m *checksumMismatch) follows(earlier *checksumMismatch) {
 	if earlier != nil && earlier.got == m.got {
 		m.downloads = earlier.downloads + 1
 	}
@@ -93,11 +93,11 @@ func (m *mismatch) follows(earlier *mismatch) {
 
 // settled reports whether another download is in vain. Any program can set Content-MD5, and Azure keeps
 // it when a blob changes. Stores compute the other checksums themselves, so those get one more try.
-func (m *mismatch) settled() bool {
+func (m *checksumMismatch) settled() bool {
 	return m.downloads > 2 || m.downloads == 2 && m.header == headerMD5
 }
 
-func (m *mismatch) Error() string {
+func (m *checksumMismatch) Error() string {
 	facts := fmt.Sprintf("the stored property %s is %s, and the bytes have %s", m.header, m.want, m.got)
 	cure := "upload the file again, or set SHARDFEED_IGNORE_CHECKSUMS=" + m.header + " to read it without this check"
 	switch {

@@ -27,7 +27,7 @@ func content(name string, n int) []byte {
 func testBackend(t *testing.T, root string, lists bool, put func(name string, content []byte)) {
 	large := 1<<20 + 7
 	if testing.Short() {
-		large = blockSize + 7
+		large = smallRead + 7
 	}
 	sizes := map[string]int{
 		"train/a/0.bin": 3, "train/a/1.bin": 0, "train/a.bin": 100, "train/b/c/0.bin": large, "train/0 #%+é.bin": 5,
@@ -110,13 +110,13 @@ func testBackend(t *testing.T, root string, lists bool, put func(name string, co
 // read reads a file in all ways.
 func read(t *testing.T, f File, want []byte) {
 	t.Helper()
-	s, err := Stream(t.Context(), f)
+	s, err := OpenSequential(t.Context(), f)
 	if err != nil {
 		t.Fatal(err)
 	}
 	got := bytes.NewBuffer(make([]byte, 0, len(want)+bytes.MinRead))
 	if _, err := got.ReadFrom(s); err != nil || !bytes.Equal(got.Bytes(), want) {
-		t.Errorf("%s: Stream has %d bytes, want %d: %v", f.Name, got.Len(), len(want), err)
+		t.Errorf("%s: OpenSequential has %d bytes, want %d: %v", f.Name, got.Len(), len(want), err)
 	}
 	if err := s.Close(); err != nil {
 		t.Error(err)
@@ -164,7 +164,7 @@ func testChanged(t *testing.T, root string, put func(name string, content []byte
 	} else if err == nil && !bytes.Equal(got, content("old", 10)) {
 		t.Error("a changed file is read without an error")
 	}
-	s, err := Stream(t.Context(), files[0])
+	s, err := OpenSequential(t.Context(), files[0])
 	if err == nil {
 		got, err = io.ReadAll(s)
 		s.Close()

@@ -36,7 +36,7 @@ func putter(t *testing.T, root string) func(name string, content []byte) {
 }
 
 // patient returns a context in which no number of passing faults makes a request fail.
-func patient(t *testing.T) context.Context { return WithTimeout(t.Context(), patience) }
+func patient(t *testing.T) context.Context { return WithTimeout(t.Context(), defaultTimeout) }
 
 // everyThird spoils every third answer. isListing recognizes the requests for listings.
 func everyThird(isListing func(*http.Request) bool) testserver.Fault {

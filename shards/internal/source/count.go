@@ -29,14 +29,14 @@ func (c *counter) add(n int64) {
 	}
 }
 
-// skipper also counts the bytes of a local file that its reader skips.
-type skipper struct {
+// skipCounter also counts the bytes of a local file that its reader skips.
+type skipCounter struct {
 	io.ReadSeeker
 	io.Closer
 	counter *counter
 }
 
-func (s skipper) Seek(offset int64, whence int) (int64, error) {
+func (s skipCounter) Seek(offset int64, whence int) (int64, error) {
 	if whence == io.SeekCurrent {
 		s.counter.add(offset)
 	}

@@ -117,7 +117,7 @@ func Measure(ctx context.Context, f File) (File, error) {
 		return f, failure(ctx, err)
 	}
 	f.Size = sent.Size
-	f.pin = nil // its index has the stored size
+	f.indexed = nil // its index has the stored size
 	return f, nil
 }
 

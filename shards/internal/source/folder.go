@@ -34,7 +34,7 @@ func (d *Folder) Read(number int, content []byte) error {
 		f.Name = d.dir + f.Name
 	}
 	err := readStart(f, content)
-	if f.pin != nil && errors.Is(err, errChanged) { // the checksum in its index decides
+	if f.indexed != nil && errors.Is(err, errChanged) { // the checksum in its index decides
 		if f, err = Current(context.Background(), f); err == nil {
 			err = readStart(f, content)
 		}

@@ -19,7 +19,7 @@ func Footer(ctx context.Context, f File, length func(tail []byte) int64) ([]byte
 		return nil, err
 	}
 	defer r.Close()
-	known, size, read := &settingsOf(ctx).footers, f.Size, r.(*remoteFile).exactly
+	known, size, read := &settingsOf(ctx).footers, f.Size, r.(*remoteFile).readFull
 	if err := known.first.lock(ctx); err != nil {
 		return nil, err
 	}

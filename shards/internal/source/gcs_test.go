@@ -84,20 +84,20 @@ func moreChunksFollow(r *http.Request) bool {
 
 func TestGCSChecksums(t *testing.T) {
 	root, proxy := startGCS(t)
-	network.uploadPart = 2 * partSize
+	network.uploadPart = 2 * rangeSize
 	var damaged atomic.Bool
 	proxy.SetFault(testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPut && !damaged.Swap(true) {
 			damageRequest(r)
 		}
 	}))
-	for _, size := range []int{100, partSize + 100} {
+	for _, size := range []int{100, rangeSize + 100} {
 		want := content("x", size)
 		putter(t, root)("x", want)
 		f := list(t, root+"x")
 		proxy.SetFault(testserver.If(func(r *http.Request) bool { return r.URL.Query().Has("alt") }, testserver.First(2, testserver.Damage(50))))
 		got, err := streamed(t.Context(), f)
-		if whole := size < partSize; whole && (err != nil || !bytes.Equal(got, want)) || !whole && (err == nil || !strings.Contains(err.Error(), "damaged on its way")) {
+		if whole := size < rangeSize; whole && (err != nil || !bytes.Equal(got, want)) || !whole && (err == nil || !strings.Contains(err.Error(), "damaged on its way")) {
 			t.Errorf("%d bytes: %v", size, err)
 		}
 		proxy.SetFault(nil)
@@ -107,7 +107,7 @@ func TestGCSChecksums(t *testing.T) {
 // Google decompresses an object with Content-Encoding: gzip, unless the client accepts gzip.
 func TestGCSTranscoding(t *testing.T) {
 	root, proxy := startGCS(t)
-	plain := append(content("x", 2*blockSize), make([]byte, 5000)...)
+	plain := append(content("x", 2*smallRead), make([]byte, 5000)...)
 	var stored bytes.Buffer
 	w := gzip.NewWriter(&stored)
 	w.Write(plain)

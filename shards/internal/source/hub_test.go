@@ -114,7 +114,7 @@ func TestHubPinsCommit(t *testing.T) {
 
 // A file is resolved once, and again when its signature has expired.
 func TestHubResolves(t *testing.T) {
-	for size, want := range map[int]int{10: 1, partSize + 1: 2} {
+	for size, want := range map[int]int{10: 1, rangeSize + 1: 2} {
 		synctest.Test(t, func(t *testing.T) {
 			s, data := newHub(t), content("x", size)
 			s.Put("x", data)
@@ -142,7 +142,7 @@ func TestHubBreaksOff(t *testing.T) {
 
 func TestHubRateLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, data := newHub(t), content("x", partSize+1)
+		s, data := newHub(t), content("x", rangeSize+1)
 		s.Limit = 5 * time.Minute
 		s.Put("x", data)
 		ctx, said := warned(t)

@@ -18,15 +18,15 @@ import (
 // remote index are always on its own host, or in its own bucket or repository.
 type Located struct {
 	*Inventory
-	index  File
-	homes  []home // where the files may be, the most likely first
-	home   memo[home]
-	byName func() map[string]int
-	same   sync.Map // by number, the new tags of local files whose content is unchanged
+	index      File
+	candidates []dataDir // where the files may be, the most likely first
+	chosen     memo[dataDir]
+	byName     func() map[string]int
+	same       sync.Map // by number, the new tags of local files whose content is unchanged
 }
 
-// home is a directory, with a slash at the end.
-type home struct {
+// dataDir is a directory, with a slash at the end.
+type dataDir struct {
 	dir   string
 	query string // that signs the URLs, with its question mark
 }
@@ -48,9 +48,9 @@ func Locate(v *Inventory, index File) (_ *Located, err error) {
 	})
 	for _, dir := range l.directories() {
 		if _, query, signed := strings.Cut(index.address, "?"); signed {
-			l.homes = append(l.homes, home{dir, "?" + query}) // some signatures hold for a directory
+			l.candidates = append(l.candidates, dataDir{dir, "?" + query}) // some signatures hold for a directory
 		}
-		l.homes = append(l.homes, home{dir: dir})
+		l.candidates = append(l.candidates, dataDir{dir: dir})
 	}
 	return l, nil
 }
@@ -88,12 +88,12 @@ func (l *Located) directories() (dirs []string) {
 func escaped(name string) string { return (&url.URL{Path: name}).EscapedPath() }
 
 // Dir returns the directory that most likely has the files.
-func (l *Located) Dir() string { return l.homes[0].dir }
+func (l *Located) Dir() string { return l.candidates[0].dir }
 
 // Files returns some files by their numbers. Reading one fails if it differs from the index: see
 // also Confirm.
 func (l *Located) Files(ctx context.Context, numbers []int) ([]File, error) {
-	h, err := l.home.get(ctx, "", nil, func() (*home, error) { return l.probe(ctx, numbers[0]) })
+	h, err := l.chosen.get(ctx, "", nil, func() (*dataDir, error) { return l.probe(ctx, numbers[0]) })
 	if err != nil {
 		return nil, failure(ctx, err)
 	}
@@ -105,26 +105,26 @@ func (l *Located) Files(ctx context.Context, numbers []int) ([]File, error) {
 }
 
 // probe returns the home of file i, or of another file if that one is lost.
-func (l *Located) probe(ctx context.Context, i int) (*home, error) {
-	if len(l.homes) == 1 {
-		return &l.homes[0], nil
+func (l *Located) probe(ctx context.Context, i int) (*dataDir, error) {
+	if len(l.candidates) == 1 {
+		return &l.candidates[0], nil
 	}
 	h, err := l.homeOf(ctx, i)
-	first, homeless := errors.AsType[noHome](err)
+	first, homeless := errors.AsType[notInAnyDir](err)
 	if !homeless {
 		return h, err
 	}
 	for _, k := range Witnesses(i, len(l.Names)-l.Beside) {
 		h, err := l.homeOf(ctx, k)
-		if _, homeless := errors.AsType[noHome](err); !homeless {
+		if _, homeless := errors.AsType[notInAnyDir](err); !homeless {
 			return h, err
 		}
 	}
 	return nil, l.unlocated(i, first.error)
 }
 
-// noHome says that no home has a file. It holds the error for the most likely one.
-type noHome struct{ error }
+// notInAnyDir says that no home has a file. It holds the error for the most likely one.
+type notInAnyDir struct{ error }
 
 // unlocated returns the error for an index none of whose files was found. cause is the error for file i.
 func (l *Located) unlocated(i int, cause error) error {
@@ -140,21 +140,21 @@ func (l *Located) unlocated(i int, cause error) error {
 }
 
 // homeOf returns the first home that has file i, and prefers one where it has the right size.
-func (l *Located) homeOf(ctx context.Context, i int) (other *home, err error) {
+func (l *Located) homeOf(ctx context.Context, i int) (other *dataDir, err error) {
 	var first error
-	for k := range l.homes {
-		f := l.file(&l.homes[k], i)
+	for k := range l.candidates {
+		f := l.file(&l.candidates[k], i)
 		var found File
-		if f.pin = nil; isWeb(f.Name) {
+		if f.indexed = nil; isWeb(f.Name) {
 			found, err = only(network.web.find(ctx, nil, f.address))
 		} else {
 			found, err = Beside(ctx, f, path.Base(f.Name))
 		}
 		switch {
 		case err == nil && found.Size == f.Size:
-			return &l.homes[k], nil
+			return &l.candidates[k], nil
 		case err == nil:
-			other = cmp.Or(other, &l.homes[k])
+			other = cmp.Or(other, &l.candidates[k])
 		case IsRemote(f.Name) && !errors.Is(err, fs.ErrNotExist) && !rejected(err):
 			return nil, err
 		}
@@ -163,10 +163,10 @@ func (l *Located) homeOf(ctx context.Context, i int) (other *home, err error) {
 	if other != nil {
 		return other, nil
 	}
-	return nil, noHome{first}
+	return nil, notInAnyDir{first}
 }
 
-func (l *Located) file(h *home, i int) File {
+func (l *Located) file(h *dataDir, i int) File {
 	name, inURL := l.Names[i], l.Names[i]
 	if !isWeb(l.Base) {
 		inURL = escaped(name)
@@ -174,7 +174,7 @@ func (l *Located) file(h *home, i int) File {
 		name = plain
 	}
 	f := File{Name: h.dir + name, Size: l.Sizes[i], Tag: l.Versions[i], commit: cmp.Or(l.index.commit, l.Commit), listing: l.index.listing}
-	f.Root, f.pin = above(f.Name, l.Depths[i]), &pin{Located: l, number: i, at: h}
+	f.Root, f.indexed = above(f.Name, l.Depths[i]), &indexEntry{Located: l, number: i, at: h}
 	if isWeb(h.dir) {
 		f.address = h.dir + inURL + h.query
 		if u, err := url.Parse(l.index.address); err == nil && u.User != nil {
@@ -185,7 +185,7 @@ func (l *Located) file(h *home, i int) File {
 }
 
 // beside implements Beside for a file of an index, which also lists the files beside it.
-func (p *pin) beside(name string) (File, error) {
+func (p *indexEntry) beside(name string) (File, error) {
 	name = path.Join(path.Dir(p.Names[p.number]), name)
 	i, ok := p.byName()[name]
 	if !ok {
@@ -196,10 +196,10 @@ func (p *pin) beside(name string) (File, error) {
 
 // FirstName returns the name that the file had when it was listed or indexed.
 func (f File) FirstName() string {
-	if f.pin == nil {
+	if f.indexed == nil {
 		return f.Name
 	}
-	return f.pin.Base + f.pin.Names[f.pin.number]
+	return f.indexed.Base + f.indexed.Names[f.indexed.number]
 }
 
 type besideKey struct{}

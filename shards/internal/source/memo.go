@@ -6,9 +6,9 @@ import (
 )
 
 // memo keeps the results of slow calls by key. It doesn't keep errors.
-type memo[V any] struct{ slots sync.Map }
+type memo[V any] struct{ entries sync.Map }
 
-type slot[V any] struct {
+type memoEntry[V any] struct {
 	mutex
 	value *V
 }
@@ -16,8 +16,8 @@ type slot[V any] struct {
 // get returns the value for a key. It calls fetch if there is none, or if the value is stale.
 // Other calls with this key wait for that.
 func (m *memo[V]) get(ctx context.Context, key string, stale *V, fetch func() (*V, error)) (*V, error) {
-	stored, _ := m.slots.LoadOrStore(key, new(slot[V]))
-	s := stored.(*slot[V])
+	stored, _ := m.entries.LoadOrStore(key, new(memoEntry[V]))
+	s := stored.(*memoEntry[V])
 	if err := s.lock(ctx); err != nil {
 		return nil, err
 	}
@@ -33,4 +33,4 @@ func (m *memo[V]) get(ctx context.Context, key string, stale *V, fetch func() (*
 	return s.value, nil
 }
 
-func (m *memo[V]) forget(key string) { m.slots.Delete(key) }
+func (m *memo[V]) forget(key string) { m.entries.Delete(key) }

@@ -120,10 +120,10 @@ func TestDataSetsShareTheLimitOfRequests(t *testing.T) {
 
 func TestDataSetsShareTheirMemory(t *testing.T) {
 	var caches [3]rangeCache
-	piece, kept := make([]byte, partSize), 0
+	piece, kept := make([]byte, rangeSize), 0
 	for i := range caches {
 		defer caches[i].clear()
-		for off := int64(0); off < maxCachedBytes/2; off += partSize {
+		for off := int64(0); off < maxCachedBytes/2; off += rangeSize {
 			caches[i].add(fileKey{}, piece, off, false)
 		}
 		kept += caches[i].bytes

@@ -185,7 +185,7 @@ func (s *objectStore) holds(ctx context.Context, url string, content *io.Section
 	} else if err != nil {
 		return false, err
 	}
-	r, err := Stream(ctx, f)
+	r, err := OpenSequential(ctx, f)
 	if err != nil {
 		return false, err
 	}

@@ -48,7 +48,7 @@ func outage(t *testing.T, url string, file []byte, f testserver.Fault, dialing e
 }
 
 func streamed(ctx context.Context, f File) ([]byte, error) {
-	r, err := Stream(ctx, f)
+	r, err := OpenSequential(ctx, f)
 	if err != nil {
 		return nil, err
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	partSize     = 8 << 20 // bytes; larger reads are several requests
+	rangeSize    = 8 << 20 // bytes; larger reads are several requests
 	rangesAtOnce = 4       // requests at once for one reader
 
 	smallParallel = 16 // the same for small requests
@@ -124,7 +124,7 @@ func (f File) check(resp *http.Response, off, end int64) error {
 
 // compare returns an error if f has another size or tag than a server says.
 func (f File) compare(size int64, tag string) error {
-	if f.pin != nil {
+	if f.indexed != nil {
 		return f.checkIndexed(size, tag)
 	} else if size != f.Size || tag != f.Tag {
 		return fmt.Errorf("%w: it had %d bytes and the tag %q, and has %d bytes and %q", errChanged, f.Size, f.Tag, size, tag)

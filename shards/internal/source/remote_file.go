@@ -25,7 +25,7 @@ type remoteFile struct {
 	file     File
 	host     *host
 	latency  *latency
-	block    block
+	buffer   readBuffer
 	stored   *os.File    // has all bytes, or is nil: see WithStored
 	gzipped  atomic.Bool // whether requests must accept gzip
 }
@@ -52,8 +52,8 @@ func openRemote(ctx context.Context, s server, f File, p *latency) *remoteFile {
 	return r
 }
 
-// again returns another reader of the file, which works until one of both is closed.
-func (r *remoteFile) again() *remoteFile { return openRemote(r.ctx, r.server, r.file, r.latency) }
+// reopen returns another reader of the file, which works until one of both is closed.
+func (r *remoteFile) reopen() *remoteFile { return openRemote(r.ctx, r.server, r.file, r.latency) }
 
 func (r *remoteFile) Close() error {
 	r.close()
@@ -73,10 +73,10 @@ func (r *remoteFile) ReadAt(b []byte, off int64) (n int, err error) {
 		return 0, io.EOF
 	}
 	n = int(min(int64(len(b)), r.file.Size-off))
-	if n < blockSize && int64(n) < r.file.Size {
-		err = r.block.read(r.ctx, b[:n], off, r.file.Size, r.exactly)
+	if n < smallRead && int64(n) < r.file.Size {
+		err = r.buffer.read(r.ctx, b[:n], off, r.file.Size, r.readFull)
 	} else {
-		err = r.exactly(b[:n], off)
+		err = r.readFull(b[:n], off)
 	}
 	if err != nil {
 		return 0, err
@@ -94,8 +94,8 @@ func (r *remoteFile) hasKept() bool {
 	return len(k.pieces[r.file.key()]) > 0
 }
 
-// exactly fills b. It fetches the bytes that aren't kept, with parallel requests.
-func (r *remoteFile) exactly(b []byte, off int64) error {
+// readFull fills b. It fetches the bytes that aren't kept, with parallel requests.
+func (r *remoteFile) readFull(b []byte, off int64) error {
 	if len(b) == 0 {
 		return nil
 	}
@@ -107,8 +107,8 @@ func (r *remoteFile) exactly(b []byte, off int64) error {
 	keep := mayKeep(r.ctx) && (r.purpose == peeking || r.purpose == scanning && r.file.Size < maxCachedBytes)
 	var requests []Span
 	for _, s := range kept.read(key, b, off, r.purpose == using) {
-		for at := s.Begin; at < s.End; at += partSize {
-			requests = append(requests, Span{Begin: at, End: min(at+partSize, s.End)})
+		for at := s.Begin; at < s.End; at += rangeSize {
+			requests = append(requests, Span{Begin: at, End: min(at+rangeSize, s.End)})
 		}
 	}
 	var err error
@@ -246,7 +246,7 @@ func (r *remoteFile) fill(ctx context.Context, b []byte, off int64, whole *fileC
 		n, err := io.ReadFull(watched(ctx, resp.Body), b[done:])
 		if done += n; err != nil {
 			if err = brokeOff(int64(done), int64(len(b)), err); done >= most+leastProgress {
-				most, err = done, advanced{err}
+				most, err = done, partialProgress{err}
 			}
 			return err
 		}

@@ -57,7 +57,7 @@ func TestWebWithoutHead(t *testing.T) {
 	})
 }
 
-const large = 2*partSize + 1000 // bytes, of three parts
+const large = 2*rangeSize + 1000 // bytes, of three parts
 
 // bucketOf returns a bucket whose object x has a size, and the object. Tests share both, because
 // the checksums of a large object take longer than reading it.
@@ -127,12 +127,12 @@ func TestRefuses(t *testing.T) {
 		says   string
 		atMost time.Duration
 	}{
-		"error":   {testserver.Status(500, "InternalError"), nil, "500 Internal Server Error", patience + maxWait},
+		"error":   {testserver.Status(500, "InternalError"), nil, "500 Internal Server Error", defaultTimeout + maxWait},
 		"denied":  {testserver.Status(403, "AccessDenied"), fs.ErrPermission, "", time.Second},
 		"gone":    {testserver.Status(404, "NoSuchKey"), fs.ErrNotExist, "", 0},
-		"cut":     {testserver.Cut(0), errBroken, "broke off after", patience + maxWait},
+		"cut":     {testserver.Cut(0), errBroken, "broke off after", defaultTimeout + maxWait},
 		"damaged": {testserver.Damage(50), nil, "damaged on its way", 2 * time.Minute},
-		"hanging": {testserver.Hang(), nil, "no answer in time", patience + time.Minute},
+		"hanging": {testserver.Hang(), nil, "no answer in time", defaultTimeout + time.Minute},
 		"too long": {func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 			w.Header().Set("Content-Range", "bytes 5-9/2000")
 			w.WriteHeader(http.StatusPartialContent)
@@ -151,7 +151,7 @@ func TestRefuses(t *testing.T) {
 						f := list(t, root+"x")
 						s.SetFault(c.fault)
 						start := time.Now()
-						r, err := Stream(t.Context(), f)
+						r, err := OpenSequential(t.Context(), f)
 						if err == nil {
 							_, err = io.Copy(io.Discard, r)
 							r.Close()
@@ -185,7 +185,7 @@ func TestDamagedOnce(t *testing.T) {
 // A request that takes much longer than others is sent a second time.
 func TestHedge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, want := newStore(t), content("x", 12*blockSize)
+		s, want := newStore(t), content("x", 12*smallRead)
 		s.Put("x", want)
 		f := list(t, "s3://bkt/x")
 		r, err := Open(t.Context(), f)
@@ -193,7 +193,7 @@ func TestHedge(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer r.Close()
-		b := make([]byte, blockSize)
+		b := make([]byte, smallRead)
 		for i := range int64(10) {
 			if _, err := r.ReadAt(b, i); err != nil {
 				t.Fatal(err)
@@ -201,7 +201,7 @@ func TestHedge(t *testing.T) {
 		}
 		s.SetFault(testserver.First(1, testserver.Hang()))
 		start := time.Now()
-		if _, err := r.ReadAt(b, 300); err != nil || !bytes.Equal(b, want[300:300+blockSize]) {
+		if _, err := r.ReadAt(b, 300); err != nil || !bytes.Equal(b, want[300:300+smallRead]) {
 			t.Errorf("a wrong answer, or %v", err)
 		}
 		if took := time.Since(start); took > time.Second || len(s.Requests("")) != 2 {
@@ -219,7 +219,7 @@ func TestSmallReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, want := newStore(t), content("x", 4<<20)
 		s.Put("x", want)
-		for step, most := range map[int]int64{1000: 4 << 20, 1 << 19: 8 * minBlock} {
+		for step, most := range map[int]int64{1000: 4 << 20, 1 << 19: 8 * minBuffer} {
 			var fetched atomic.Int64
 			r, err := Open(Counting(t.Context(), &fetched), list(t, "s3://bkt/x"))
 			if err != nil {
@@ -250,7 +250,7 @@ func TestCloseEarly(t *testing.T) {
 			}
 			return w
 		})
-		r, err := Stream(t.Context(), f)
+		r, err := OpenSequential(t.Context(), f)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -23,17 +23,17 @@ import (
 )
 
 const (
-	deadline      = 30 * time.Second // for the answer to a request, and then for each leastProgress
-	leastProgress = 16 << 10         // bytes
-	minWait       = 100 * time.Millisecond
-	maxWait       = 10 * time.Second
-	tries         = 14              // a minute of waiting
-	fewTries      = 4               // for a listing, when a typing error is likely
-	patience      = 5 * time.Minute // with a server that is down, unless WithTimeout sets another time
+	deadline       = 30 * time.Second // for the answer to a request, and then for each leastProgress
+	leastProgress  = 16 << 10         // bytes
+	minWait        = 100 * time.Millisecond
+	maxWait        = 10 * time.Second
+	tries          = 14              // a minute of waiting
+	fewTries       = 4               // for a listing, when a typing error is likely
+	defaultTimeout = 5 * time.Minute // with a server that is down, unless WithTimeout sets another time
 
 	// A server may say how long to wait. The Hub's rate limits last 5 minutes.
-	maxToldWait = 10 * time.Minute
-	toldWaits   = 12
+	maxRequestedWait  = 10 * time.Minute
+	maxRequestedWaits = 12
 )
 
 var (
@@ -59,7 +59,7 @@ func retryAfter(resp *http.Response) time.Duration {
 			seconds = max(seconds, t)
 		}
 	}
-	return time.Duration(max(0, min(seconds, int(maxToldWait.Seconds())))) * time.Second
+	return time.Duration(max(0, min(seconds, int(maxRequestedWait.Seconds())))) * time.Second
 }
 
 // refusal is the error of a server that doesn't send what was requested.
@@ -103,7 +103,7 @@ func temporary(err error) bool {
 	if r, ok := errors.AsType[*refusal](err); ok {
 		return r.renew || r.doubt || r.again || r.unavailable()
 	}
-	if m, ok := errors.AsType[*mismatch](err); ok {
+	if m, ok := errors.AsType[*checksumMismatch](err); ok {
 		return !m.settled()
 	}
 	_, local := errors.AsType[*fs.PathError](err) // such as a full disk
@@ -158,7 +158,7 @@ func timeoutOf(ctx context.Context) (timeout time.Duration, chosen bool) {
 	if timeout, _ := ctx.Value(timeoutKey{}).(time.Duration); timeout > 0 {
 		return timeout, true
 	}
-	return patience, false
+	return defaultTimeout, false
 }
 
 // deadlineOf returns how long one request may go without progress.
@@ -189,8 +189,8 @@ func broken(err error) bool {
 	return reset || errors.Is(err, errBroken) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
-// advanced is the error of a try that has brought some bytes. The count of tries starts again.
-type advanced struct{ error }
+// partialProgress is the error of a try that has brought some bytes. The count of tries starts again.
+type partialProgress struct{ error }
 
 // try calls do up to n times, until it succeeds or another try is in vain. The waits between the
 // calls grow, and are random, so that many processes don't come back at once.
@@ -217,14 +217,14 @@ func try(ctx context.Context, name string, n int, do func(ctx context.Context) e
 			ReportWait(ctx, "")
 		}
 	}()
-	var damaged *mismatch // the last one
+	var damaged *checksumMismatch // the last one
 	for {
 		late, err := once(ctx, do)
-		if m, ok := errors.AsType[*mismatch](err); ok {
+		if m, ok := errors.AsType[*checksumMismatch](err); ok {
 			m.follows(damaged)
 			damaged = m
 		}
-		if a, ok := err.(advanced); ok {
+		if a, ok := err.(partialProgress); ok {
 			err, start, wait, failed = a.error, time.Now(), minWait, 0
 		}
 		switch {
@@ -251,7 +251,7 @@ func try(ctx context.Context, name string, n int, do func(ctx context.Context) e
 		wait = min(2*wait, maxWait)
 		switch down := time.Since(start); {
 		case busy && r.after > 0:
-			if told++; told > toldWaits && down > timeout {
+			if told++; told > maxRequestedWaits && down > timeout {
 				return err
 			}
 			if chosen && down+r.after > timeout {
@@ -259,7 +259,7 @@ func try(ctx context.Context, name string, n int, do func(ctx context.Context) e
 			}
 			warnWait(ctx, r)
 			pause, wait = r.after+time.Second+rand.N(minWait), minWait // servers round to seconds
-			if r.after > maxWait && told < toldWaits && !chosen {
+			if r.after > maxWait && told < maxRequestedWaits && !chosen {
 				start = start.Add(pause)
 			}
 		case n == tries && (unreachable(err) || broken(err)):
@@ -318,10 +318,10 @@ func once(ctx context.Context, do func(ctx context.Context) error) (late bool, e
 
 // watched returns a body that counts its bytes, and moves the deadline of once while they arrive.
 func watched(ctx context.Context, body io.Reader) io.Reader {
-	return &watcher{body: body, counter: counterOf(ctx), stalled: stall.NewWait(ctx), timer: ctx.Value(deadlineKey{}).(*time.Timer), deadline: deadlineOf(ctx)}
+	return &watchedBody{body: body, counter: counterOf(ctx), stalled: stall.NewWait(ctx), timer: ctx.Value(deadlineKey{}).(*time.Timer), deadline: deadlineOf(ctx)}
 }
 
-type watcher struct {
+type watchedBody struct {
 	body     io.Reader
 	counter  *counter
 	stalled  *stall.Wait
@@ -330,7 +330,7 @@ type watcher struct {
 	bytes    int // since the timer was set
 }
 
-func (w *watcher) Read(b []byte) (int, error) {
+func (w *watchedBody) Read(b []byte) (int, error) {
 	n, err := w.body.Read(b)
 	w.counter.add(int64(n))
 	if n > 0 {

@@ -21,8 +21,8 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 )
 
-// buckets is an object store that speaks S3.
-type buckets struct {
+// s3Store is an object store that speaks S3.
+type s3Store struct {
 	http *awshttp.BuildableClient
 
 	mu      sync.Mutex
@@ -42,14 +42,14 @@ func newS3(client *http.Client) store {
 		t.DialContext, t.Proxy = shared.DialContext, shared.Proxy
 		t.TLSClientConfig.NextProtos = nil // the SDK has put h2 there, and servers would choose it
 	})
-	return &buckets{http: own, regions: map[string]string{}}
+	return &s3Store{http: own, regions: map[string]string{}}
 }
 
 // codeConflict says that another write to the same key was under way.
 const codeConflict = "ConditionalRequestConflict"
 
 // call makes a request in the region of the bucket. verb says what it does to an object.
-func (s *buckets) call(ctx context.Context, verb, bucket string, do func(c *s3.Client, region func(*s3.Options)) error) error {
+func (s *s3Store) call(ctx context.Context, verb, bucket string, do func(c *s3.Client, region func(*s3.Options)) error) error {
 	c, err := s.connect(ctx)
 	if err != nil {
 		return err
@@ -70,7 +70,7 @@ func (s *buckets) call(ctx context.Context, verb, bucket string, do func(c *s3.C
 }
 
 // explain says what an error of the SDK means. If other credentials may help, it renews c.
-func (s *buckets) explain(ctx context.Context, c *connection, err error, verb, bucket string) error {
+func (s *s3Store) explain(ctx context.Context, c *connection, err error, verb, bucket string) error {
 	if sent, ok := errors.AsType[*smithyhttp.RequestSendError](err); ok {
 		return unanswered(sent.Err)
 	}
@@ -123,7 +123,7 @@ func (s *buckets) explain(ctx context.Context, c *connection, err error, verb, b
 	return r
 }
 
-func (s *buckets) request(ctx context.Context, method string, f File, off, end int64) (resp *http.Response, err error) {
+func (s *s3Store) request(ctx context.Context, method string, f File, off, end int64) (resp *http.Response, err error) {
 	bucket, key := splitURL(f.Name)
 	var part *string
 	if end > 0 {
@@ -147,6 +147,6 @@ func (s *buckets) request(ctx context.Context, method string, f File, off, end i
 	return resp, err
 }
 
-func (s *buckets) identity() string {
+func (s *s3Store) identity() string {
 	return os.Getenv("AWS_ENDPOINT_URL_S3") + " " + os.Getenv("AWS_ENDPOINT_URL") + " " + os.Getenv("AWS_PROFILE")
 }

@@ -31,7 +31,7 @@ type connection struct {
 }
 
 // connect reads the configuration: the variables and files of all AWS tools.
-func (s *buckets) connect(ctx context.Context) (*connection, error) {
+func (s *s3Store) connect(ctx context.Context) (*connection, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.current != nil {
@@ -87,7 +87,7 @@ func (s *buckets) connect(ctx context.Context) (*connection, error) {
 
 // renew makes the next request read the configuration again, since the server has refused c.
 // It returns false if several recent attempts have found no credentials.
-func (s *buckets) renew(c *connection) bool {
+func (s *s3Store) renew(c *connection) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.current != c {

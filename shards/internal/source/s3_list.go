@@ -49,7 +49,7 @@ type s3Listing struct {
 	Prefixes []string `xml:"CommonPrefixes>Prefix"`
 }
 
-func (s *buckets) page(ctx context.Context, bucket, prefix, delimiter, token string) (page, error) {
+func (s *s3Store) page(ctx context.Context, bucket, prefix, delimiter, token string) (page, error) {
 	var at s3Position
 	at.by, at.value, _ = strings.Cut(token, ":")
 	listed, err := s.listAt(ctx, bucket, prefix, delimiter, at)
@@ -77,7 +77,7 @@ func (s *buckets) page(ctx context.Context, bucket, prefix, delimiter, token str
 }
 
 // listAt requests and parses a page.
-func (s *buckets) listAt(ctx context.Context, bucket, prefix, delimiter string, at s3Position) (*s3Listing, error) {
+func (s *s3Store) listAt(ctx context.Context, bucket, prefix, delimiter string, at s3Position) (*s3Listing, error) {
 	var listed s3Listing
 	// Stores differ in how they encode keys, so ask for that only if a key has a character that XML forbids.
 	for _, encoding := range []types.EncodingType{"", types.EncodingTypeUrl} {

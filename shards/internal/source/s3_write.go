@@ -22,15 +22,15 @@ const maxS3Parts = 10_000
 
 // s3Write is one call of put. Its checksum is Content-MD5, which all stores that speak S3 know.
 type s3Write struct {
-	*buckets
+	*s3Store
 	bucket, key string
 	over        *File
 
 	ifMatch, ifNoneMatch *string
 }
 
-func (s *buckets) put(ctx context.Context, bucket, key string, content *io.SectionReader, over *File) error {
-	w := &s3Write{buckets: s, bucket: bucket, key: key, over: over}
+func (s *s3Store) put(ctx context.Context, bucket, key string, content *io.SectionReader, over *File) error {
+	w := &s3Write{s3Store: s, bucket: bucket, key: key, over: over}
 	parts := partsOf(content, maxS3Parts)
 	for round := 1; ; round++ {
 		if err := w.look(ctx); err != nil {
@@ -153,7 +153,7 @@ func (w *s3Write) putParts(ctx context.Context, parts []*io.SectionReader) (err 
 		return err
 	}
 	return w.commit(ctx, func(ctx context.Context, c *s3.Client, region func(*s3.Options)) error {
-		allow(ctx, min(time.Duration(len(parts))*time.Second, maxToldWait)) // some stores copy all parts now
+		allow(ctx, min(time.Duration(len(parts))*time.Second, maxRequestedWait)) // some stores copy all parts now
 		out, err := c.CompleteMultipartUpload(ctx, &s3.CompleteMultipartUploadInput{
 			Bucket: &w.bucket, Key: &w.key, IfMatch: w.ifMatch, IfNoneMatch: w.ifNoneMatch,
 			UploadId: id, MultipartUpload: &types.CompletedMultipartUpload{Parts: sent},
@@ -197,7 +197,7 @@ func (w *s3Write) abort(ctx context.Context, id *string) {
 	}
 }
 
-func (s *buckets) remove(ctx context.Context, bucket, key string) error {
+func (s *s3Store) remove(ctx context.Context, bucket, key string) error {
 	return s.call(ctx, "delete", bucket, func(c *s3.Client, region func(*s3.Options)) error {
 		_, err := c.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &bucket, Key: &key}, region)
 		return err

@@ -27,13 +27,13 @@ type File struct {
 	// Hidden is set for the files that only ListAll returns.
 	Hidden bool `json:",omitempty"`
 
-	absent      bool     // see Absent
-	unclean     bool     // of a hidden file that ListAll only warns of: see unclean.go
-	acceptsGzip bool     // set only in the copy that a request gets
-	address     string   // the URL of a file on a web server, with its secrets
-	commit      string   // of a file on the Hub
-	listing     *listing // that found a remote file
-	pin         *pin     // if an index lists it
+	absent      bool        // see Absent
+	unclean     bool        // of a hidden file that ListAll only warns of: see unclean.go
+	acceptsGzip bool        // set only in the copy that a request gets
+	address     string      // the URL of a file on a web server, with its secrets
+	commit      string      // of a file on the Hub
+	listing     *listing    // that found a remote file
+	indexed     *indexEntry // if an index lists it
 }
 
 // Below returns the path of the file from Root. If that is the file itself, it is the last
@@ -174,8 +174,8 @@ func (l *listing) findAll(ctx context.Context, names []string) ([][]File, error)
 // Beside returns the file with a name in the directory of f, and at the same commit. If there
 // is none, the error wraps fs.ErrNotExist.
 func Beside(ctx context.Context, f File, name string) (File, error) {
-	if f.pin != nil {
-		return f.pin.beside(name)
+	if f.indexed != nil {
+		return f.indexed.beside(name)
 	}
 	p, err := backendOf(f.Name)
 	if err != nil {
@@ -218,19 +218,19 @@ func open(ctx context.Context, f File) (Reader, error) {
 	return p.open(ctx, f)
 }
 
-// Stream returns a reader of the whole file from its start. It reads ahead in
+// OpenSequential returns a reader of the whole file from its start. It reads ahead in
 // parallel ranges if the file is remote. If the server knows a checksum, the last
 // read fails if the content is damaged. If the file is on this machine, the reader is an
 // io.Seeker.
-func Stream(ctx context.Context, f File) (io.ReadCloser, error) {
+func OpenSequential(ctx context.Context, f File) (io.ReadCloser, error) {
 	r, err := Open(ctx, f)
 	if err != nil {
 		return nil, err
 	}
 	if r, ok := r.(*remoteFile); ok {
-		return newStream(r, extend(nil, Span{0, f.Size})...), nil
+		return newSequentialReader(r, extend(nil, Span{0, f.Size})...), nil
 	}
-	return skipper{io.NewSectionReader(r, 0, f.Size), r, counterOf(ctx)}, nil
+	return skipCounter{io.NewSectionReader(r, 0, f.Size), r, counterOf(ctx)}, nil
 }
 
 var errChanged = errors.New("changed since it was listed")

@@ -25,7 +25,7 @@ func (s Span) in(size int64) Span {
 const maxGap = 1 << 10
 
 // maxSection is the size of the largest span that Sections fetches at once.
-const maxSection = rangesAtOnce * partSize
+const maxSection = rangesAtOnce * rangeSize
 
 // Concat returns a reader of some spans of a file, one after the other. If r is a remote file from
 // Open, it fetches only these, and reads ahead. Closing it doesn't close r.
@@ -35,7 +35,7 @@ func Concat(r io.ReaderAt, spans ...Span) io.ReadCloser {
 		for _, s := range spans {
 			joined = extend(joined, s.in(remote.file.Size))
 		}
-		return newStream(remote.again(), joined...)
+		return newSequentialReader(remote.reopen(), joined...)
 	}
 	readers, _ := Sections(r, spans)
 	return io.NopCloser(io.MultiReader(readers...))
@@ -45,7 +45,7 @@ func Concat(r io.ReaderAt, spans ...Span) io.ReadCloser {
 // is called. Small spans that lie together share a request.
 func Sections(r io.ReaderAt, spans []Span) (readers []io.Reader, release func()) {
 	if remote, ok := r.(*remoteFile); ok {
-		return remote.again().sections(slices.Clone(spans))
+		return remote.reopen().sections(slices.Clone(spans))
 	}
 	for _, s := range spans {
 		readers = append(readers, io.NewSectionReader(r, s.Begin, max(0, s.size())))
@@ -56,42 +56,42 @@ func Sections(r io.ReaderAt, spans []Span) (readers []io.Reader, release func())
 func (r *remoteFile) sections(spans []Span) ([]io.Reader, func()) {
 	readers := make([]io.Reader, len(spans))
 	var small []int
-	var streams []*stream
+	var sequential []*sequentialReader
 	streaming, most := isStreaming(r.ctx), int64(maxSection)
 	if streaming {
-		most = streamedPart
+		most = streamedRange
 	}
 	for i := range spans {
 		spans[i] = spans[i].in(r.file.Size)
 		if n := spans[i].size(); n == 0 || n > most || r.purpose == peeking {
-			s := newStream(r, extend(nil, spans[i])...)
-			readers[i], streams = s, append(streams, s)
+			s := newSequentialReader(r, extend(nil, spans[i])...)
+			readers[i], sequential = s, append(sequential, s)
 		} else {
 			small = append(small, i)
 		}
 	}
 	slices.SortFunc(small, func(a, b int) int { return cmp.Compare(spans[a].Begin, spans[b].Begin) })
 	var transfers []*transfer
-	slots := make(chan struct{}, smallParallel)
+	running := make(chan struct{}, smallParallel)
 	for len(small) > 0 {
 		all, n := spans[small[0]], 1
 		for ; n < len(small) && spans[small[n]].Begin <= all.End+maxGap && spans[small[n]].End <= all.Begin+most; n++ {
 			all.End = max(all.End, spans[small[n]].End)
 		}
-		t := r.start(all, slots)
+		t := r.start(all, running)
 		for _, i := range small[:n] {
 			readers[i] = &section{r.ctx, t, (*t.data)[spans[i].Begin-all.Begin : spans[i].End-all.Begin]}
 		}
 		transfers, small = append(transfers, t), small[n:]
 	}
 	leave := func() {}
-	if streams == nil && !streaming && !slices.ContainsFunc(transfers, func(t *transfer) bool { return t.wait(r.ctx) != nil }) {
+	if sequential == nil && !streaming && !slices.ContainsFunc(transfers, func(t *transfer) bool { return t.wait(r.ctx) != nil }) {
 		leave = r.awaitCore()
 	}
 	return readers, func() {
 		leave()
 		r.Close()
-		for _, s := range streams {
+		for _, s := range sequential {
 			s.Close()
 		}
 		for _, t := range transfers {

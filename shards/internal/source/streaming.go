@@ -8,9 +8,9 @@ import (
 
 // A stream of rows has hundreds of readers, each of which may pause for any time.
 const (
-	streamedFirstPart = 1 << 20
-	streamedPart      = 2 << 20
-	streamedAhead     = 2 // requests
+	streamedFirstRange = 1 << 20
+	streamedRange      = 2 << 20
+	streamedAhead      = 2 // requests
 )
 
 type streamingKey struct{}

@@ -36,15 +36,15 @@ func (r Row) Add(n int) Row { return Row{unsafe.Add(r.at, n)} }
 func (r Row) Bytes(from, size int) []byte { return values[byte](r, from, size) }
 
 // Split copies a strip from some rows to its columns, whose values have 4 or 8 bytes. It
-// begins at byte from of each row. With stream, the writes may bypass the CPU's caches: call
+// begins at byte from of each row. With bypass, the writes may bypass the CPU's caches: call
 // Fence after the last ones.
-func Split(columns [][]byte, rows []Row, from, size int, stream bool, ahead Ahead) {
+func Split(columns [][]byte, rows []Row, from, size int, bypass bool, ahead Ahead) {
 	var to [Size / 4]unsafe.Pointer
 	for i, c := range columns {
 		to[i] = unsafe.Pointer(unsafe.SliceData(c[:len(rows)*size]))
-		stream = stream && uintptr(to[i])%line == 0
+		bypass = bypass && uintptr(to[i])%line == 0
 	}
-	done := split(&to, rows, from, size, stream, ahead)
+	done := split(&to, rows, from, size, bypass, ahead)
 	if done == len(rows) {
 		return
 	}

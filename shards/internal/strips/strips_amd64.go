@@ -13,19 +13,19 @@ import (
 //go:noescape
 func Prefetch(rows []Row, size int)
 
-// Fence makes the streaming writes of Split visible to other cores.
+// Fence makes the uncached writes of Split visible to other cores.
 func Fence()
 
 // split splits as many rows as fill cache lines, and returns how many those are.
-func split(columns *[4]unsafe.Pointer, rows []Row, from, size int, stream bool, ahead Ahead) int {
+func split(columns *[4]unsafe.Pointer, rows []Row, from, size int, bypass bool, ahead Ahead) int {
 	n := len(rows) &^ 15
 	if !cpu.X86.HasAVX || n == 0 {
 		return 0
 	}
 	if size == 4 {
-		split4(columns, stream, rows, from, n, ahead, ahead.pace(n/16))
+		split4(columns, bypass, rows, from, n, ahead, ahead.pace(n/16))
 	} else {
-		split8(columns, stream, rows, from, n, ahead, ahead.pace(n/8))
+		split8(columns, bypass, rows, from, n, ahead, ahead.pace(n/8))
 	}
 	return n
 }
@@ -90,10 +90,10 @@ func fromFloat64(dst unsafe.Pointer, stride int, rows []Row, from, n int, ahead 
 // These functions copy n rows: a multiple of 16 to split and of 8 to join, and not 0.
 
 //go:noescape
-func split4(columns *[4]unsafe.Pointer, stream bool, rows []Row, from, n int, ahead Ahead, pace int)
+func split4(columns *[4]unsafe.Pointer, bypass bool, rows []Row, from, n int, ahead Ahead, pace int)
 
 //go:noescape
-func split8(columns *[4]unsafe.Pointer, stream bool, rows []Row, from, n int, ahead Ahead, pace int)
+func split8(columns *[4]unsafe.Pointer, bypass bool, rows []Row, from, n int, ahead Ahead, pace int)
 
 //go:noescape
 func join4(strip unsafe.Pointer, stride int, columns *[4]unsafe.Pointer, n int)

@@ -117,7 +117,7 @@ TEXT ·fromFloat64(SB), NOSPLIT, $0-96
 	ROWS(4, FROMFLOAT64)
 	RET
 
-// func split4(columns *[4]unsafe.Pointer, stream bool, rows []Row, from, n int, ahead Ahead, pace int)
+// func split4(columns *[4]unsafe.Pointer, bypass bool, rows []Row, from, n int, ahead Ahead, pace int)
 TEXT ·split4(SB), NOSPLIT, $0-96
 	ARGUMENTS
 	MOVQ columns+0(FP), AX
@@ -144,7 +144,7 @@ lines:
 	PAIR(10, 14, X2, Y2)
 	PAIR(11, 15, X3, Y3)
 	TRANSPOSE4
-	CMPB stream+8(FP), $0
+	CMPB bypass+8(FP), $0
 	JEQ  cached
 	LINE(VMOVNTPS, Y8, Y0, R8)
 	LINE(VMOVNTPS, Y9, Y1, R9)
@@ -166,7 +166,7 @@ written:
 	VZEROUPPER
 	RET
 
-// func split8(columns *[4]unsafe.Pointer, stream bool, rows []Row, from, n int, ahead Ahead, pace int)
+// func split8(columns *[4]unsafe.Pointer, bypass bool, rows []Row, from, n int, ahead Ahead, pace int)
 TEXT ·split8(SB), NOSPLIT, $0-96
 	ARGUMENTS
 	MOVQ columns+0(FP), AX
@@ -185,7 +185,7 @@ lines:
 	PAIR(5, 7, X1, Y1)
 	VUNPCKLPD Y1, Y0, Y2
 	VUNPCKHPD Y1, Y0, Y3
-	CMPB stream+8(FP), $0
+	CMPB bypass+8(FP), $0
 	JEQ  cached
 	LINE(VMOVNTPS, Y8, Y2, R8)
 	LINE(VMOVNTPS, Y9, Y3, R9)

@@ -16,7 +16,7 @@ func Prefetch(rows []Row, size int) {
 	}
 }
 
-// Fence makes the streaming writes of Split visible to other cores.
+// Fence makes the uncached writes of Split visible to other cores.
 func Fence() {}
 
 func split(*[4]unsafe.Pointer, []Row, int, int, bool, Ahead) int { return 0 }

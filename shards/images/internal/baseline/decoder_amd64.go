@@ -105,7 +105,7 @@ func (d *Decoder) prepare(h *header, used image.Rectangle, reduced int) {
 		p.corner, p.stride = image.Pt(used.Min.X*p.unit.X, used.Min.Y*p.unit.Y), used.Dx()*p.unit.X+2*margin
 		p.samples = resized(p.samples, p.stride*used.Dy()*p.unit.Y)
 		for k, q := range h.quant[h.frame[3*i+2]] {
-			quant[places[k]], quant[places[k]+8] = int16(q), int16(q)
+			quant[positions[k]], quant[positions[k]+8] = int16(q), int16(q)
 		}
 	}
 	d.gray = h.components() == 1

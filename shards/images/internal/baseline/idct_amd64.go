@@ -6,10 +6,10 @@ type pair [pairValues]int16
 
 const pairValues = 2*64 + 16
 
-// places has the place in a pair for each coefficient of the first block, in zigzag order. Both
+// positions has the position in a pair for each coefficient of the first block, in zigzag order. Both
 // passes of idct multiply the frequencies in twos: 0 and 4, 2 and 6, 1 and 3, 5 and 7. These lie
 // side by side, so that nothing has to be transposed.
-var places = func() (all [256]byte) {
+var positions = func() (all [256]byte) {
 	rank, k := [8]byte{0, 4, 2, 5, 1, 6, 3, 7}, 0
 	for diagonal := range 15 {
 		for i := max(0, diagonal-7); i <= min(diagonal, 7); i++ {

@@ -96,11 +96,11 @@ func (s *scan) next(to *[maxBlocks]pair, half int) bool {
 		s.restarts++
 	}
 	s.left--
-	s.position = readUnit(&to[0][8*half], s.coders, s.data, s.position, &places)
+	s.position = readUnit(&to[0][8*half], s.coders, s.data, s.position, &positions)
 	return 0 <= s.position && s.position <= 8*len(s.data)
 }
 
 // readUnit reads a block for each coder. It returns the new position, or -1 for a bad code.
 //
 //go:noescape
-func readUnit(to *int16, coders []coder, data []byte, position int, places *[256]byte) int
+func readUnit(to *int16, coders []coder, data []byte, position int, positions *[256]byte) int

@@ -9,7 +9,7 @@
 #define BLOCK DI
 #define TABLE R8
 #define K R9       // the last coefficient, in zigzag order
-#define PLACES R10
+#define POSITIONS R10
 #define CODER R11
 #define FIRST R12  // K after the first coefficient of an entry
 
@@ -55,17 +55,17 @@
 	ADDL    K, FIRST                 \
 	MOVBLZX 3(TABLE)(INDEX*8), K     \
 	ADDL    FIRST, K                 \
-	MOVBLZX (PLACES)(FIRST*1), R13   \
+	MOVBLZX (POSITIONS)(FIRST*1), R13   \
 	MOVWLZX 4(TABLE)(INDEX*8), R14   \
 	MOVW    R14, (BLOCK)(R13*2)      \
-	MOVBLZX (PLACES)(K*1), R13       \
+	MOVBLZX (POSITIONS)(K*1), R13       \
 	VALUE                            \
 	MOVW    R14, (BLOCK)(R13*2)      \
 	CMPL    K, $63                   \
 	JCC     end                      \
 	CONSUME
 
-// func readUnit(to *int16, coders []coder, data []byte, position int, places *[256]byte) int
+// func readUnit(to *int16, coders []coder, data []byte, position int, positions *[256]byte) int
 //
 // Each lookup waits for the one before, so as little as possible lies between them. Two entries
 // consume at most 27+21 bits. The next index is thus known before a refill.
@@ -73,7 +73,7 @@ TEXT ·readUnit(SB), NOSPLIT, $0-80
 	MOVQ to+0(FP), BLOCK
 	MOVQ coders_base+8(FP), CODER
 	MOVQ coders_len+16(FP), R15
-	MOVQ places+64(FP), PLACES
+	MOVQ positions+64(FP), POSITIONS
 	MOVQ position+56(FP), NEXT
 	MOVL NEXT, LENGTH
 	ANDL $7, LENGTH

@@ -95,7 +95,7 @@ func idxArray(ctx context.Context, f *format.File, column string) (a array, err 
 		return a, f.Err(err)
 	}
 	a.open = func(ctx context.Context) (io.ReadCloser, error) {
-		in, err := f.Stream(ctx)
+		in, err := f.OpenSequential(ctx)
 		if err == nil {
 			_, err = io.CopyN(io.Discard, in, int64(begin))
 		}

@@ -55,7 +55,7 @@ func openNPY(ctx context.Context, set *format.Set) (parts []format.Part, err err
 		var name string
 		keys[i], name = npyKey(f.Name)
 		a := &arrays[i]
-		if *a, err = npyArray(ctx, f.Name, name, f.Stream); err == nil {
+		if *a, err = npyArray(ctx, f.Name, name, f.OpenSequential); err == nil {
 			a.storedIn(f, a.begin+a.rows*a.RowBytes())
 		}
 		return adviseOnHeadless(err)

@@ -22,20 +22,20 @@ func openEntry(r io.ReaderAt, entry *zip.File, begin int64) (io.ReadCloser, erro
 		return nil, zip.ErrAlgorithm
 	}
 	stored := source.Concat(r, source.Span{Begin: begin, End: begin + int64(entry.CompressedSize64)})
-	data := &summed{Reader: stored, want: entry.CRC32}
+	data := &checksumReader{Reader: stored, want: entry.CRC32}
 	if entry.Method == zip.Deflate {
 		data.Reader = flate.NewReader(stored)
 	}
 	return format.ReadCloser(data, stored), nil
 }
 
-// summed fails at the end of its data if that has another checksum.
-type summed struct {
+// checksumReader fails at the end of its data if that has another checksum.
+type checksumReader struct {
 	io.Reader
 	sum, want uint32
 }
 
-func (s *summed) Read(b []byte) (int, error) {
+func (s *checksumReader) Read(b []byte) (int, error) {
 	n, err := s.Reader.Read(b)
 	if s.sum = crc32.Update(s.sum, crc32.IEEETable, b[:n]); err == io.EOF && s.sum != s.want {
 		err = format.ErrChecksum

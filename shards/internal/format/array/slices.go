@@ -28,7 +28,7 @@ func sliced(s *format.Set, arrays []array) ([]format.Part, error) {
 		first := done
 		rows := (whole.Rows - done) / (len(parts) - k)
 		for i := range some {
-			some[i].cut(first, rows)
+			some[i].keepRows(first, rows)
 		}
 		if parts[k], err = sideBySide(some); err != nil {
 			return nil, err
@@ -46,8 +46,8 @@ func (a *array) storedIn(f *format.File, size int) {
 	}
 }
 
-// cut leaves only some rows.
-func (a *array) cut(first, rows int) {
+// keepRows leaves only some rows.
+func (a *array) keepRows(first, rows int) {
 	file, size := a.plain.File, int64(a.RowBytes())
 	begin := int64(a.begin) + int64(first)*size
 	a.first, a.rows = first, rows

@@ -227,7 +227,7 @@ func (f *tokenFile) findType(ctx context.Context, head []byte, typ batch.Type) (
 
 // stream returns a reader of the tokens.
 func (f *tokenFile) stream(ctx context.Context) (io.ReadCloser, error) {
-	in, err := f.Stream(ctx)
+	in, err := f.OpenSequential(ctx)
 	if err != nil {
 		return nil, err
 	}

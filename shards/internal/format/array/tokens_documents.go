@@ -120,7 +120,7 @@ func (f *tokenFile) byLength(ctx context.Context, in *bufio.Reader, use func(row
 func (f *tokenFile) lengths(ctx context.Context, use func(tokens int) error) error {
 	const header = 34
 	open := func(at int64) (*bufio.Reader, io.Closer, error) {
-		in, err := f.index.Stream(ctx)
+		in, err := f.index.OpenSequential(ctx)
 		if err != nil {
 			return nil, nil, err
 		}

@@ -85,7 +85,7 @@ func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part,
 		return in.Size, size
 	}
 	n.Read = func(ctx context.Context, _ int, chosen ipcfile.Choice, use func([]arrow.Array, int) error) error {
-		if slices.ContainsFunc(n.columns, flat.unknown) {
+		if slices.ContainsFunc(n.columns, flatColumn.unknown) {
 			chosen = nil // the first rows tell some types, which must not depend on the choice
 		}
 		some, err := m.only(chosen)
@@ -111,7 +111,7 @@ func (n *File) readRecords(in io.Reader, use func([]arrow.Array, int) error) err
 		var record arrow.Record
 		err := ipcfile.Guard(func() (err error) {
 			if reader == nil {
-				if reader, err = ipc.NewReader(in, ipc.WithAllocator(&limited{})); err != nil {
+				if reader, err = ipc.NewReader(in, ipc.WithAllocator(&limitedAllocator{})); err != nil {
 					return err
 				}
 			}

@@ -15,9 +15,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// flat is a column that is made of Arrow arrays with nested types. The fields of
+// flatColumn is a column that is made of Arrow arrays with nested types. The fields of
 // structs become columns of their own, also those of structs in lists.
-type flat struct {
+type flatColumn struct {
 	format.Column       // without rows; the length of lists in lists is 0 if it is unknown
 	path          []int // of a column of the record, and then of fields in structs
 
@@ -27,9 +27,9 @@ type flat struct {
 }
 
 // flatten returns the columns that a schema has. hints says more about them.
-func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []flat, err error) {
+func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []flatColumn, err error) {
 	names, index := map[string]int{}, hints.Index()
-	keep := func(c flat) {
+	keep := func(c flatColumn) {
 		top := c.path[0]
 		if c.Path = hints.Paths()[c.Name]; c.Path == nil && len(c.path) > 1 {
 			c.Path = namesOf(schema.Field(top), c.path[1:])
@@ -64,7 +64,7 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 			}
 			return nil
 		}
-		c := flat{path: path, whole: n.Whole.Keeps(schema.Field(path[0]).Name)}
+		c := flatColumn{path: path, whole: n.Whole.Keeps(schema.Field(path[0]).Name)}
 		c.Name, c.Classes = name, h.Classes
 		c.setType(field, h)
 		if c.Unit == 0 && c.Kind == ipcfile.Number {
@@ -79,7 +79,7 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 	}
 	for i, field := range schema.Fields() {
 		if k := keys[i]; k != nil && i == k.members[0].index {
-			keep(flat{Column: format.BytesColumn(k.name, ipcfile.Value).Empty(), path: []int{i}, key: k})
+			keep(flatColumn{Column: format.BytesColumn(k.name, ipcfile.Value).Empty(), path: []int{i}, key: k})
 		}
 		if keys[i] != nil || hints.Meanings()[field.Name].Exact {
 			continue
@@ -101,7 +101,7 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 }
 
 // setType sets the type of the column.
-func (f *flat) setType(field arrow.Field, h ipcfile.Hints) {
+func (f *flatColumn) setType(field arrow.Field, h ipcfile.Hints) {
 	typ := field.Type
 	for level := 0; ; level++ {
 		list, ok := typ.(arrow.ListLikeType)
@@ -169,7 +169,7 @@ func valueType(t arrow.DataType) (batch.Type, ipcfile.Kind) {
 }
 
 // columnsOf returns the columns of some rows.
-func columnsOf(flats []flat, arrays []arrow.Array, wanted format.Wanted) (columns []format.Column, err error) {
+func columnsOf(flats []flatColumn, arrays []arrow.Array, wanted format.Wanted) (columns []format.Column, err error) {
 	columns = make([]format.Column, len(flats))
 	err = ipcfile.Guard(func() (err error) {
 		skip := format.Skipped(arrays[0].Len())
@@ -186,7 +186,7 @@ func columnsOf(flats []flat, arrays []arrow.Array, wanted format.Wanted) (column
 }
 
 // find returns the array of the column in some columns, and which of its rows are null.
-func (f *flat) find(columns []arrow.Array) (arrow.Array, []bool) {
+func (f *flatColumn) find(columns []arrow.Array) (arrow.Array, []bool) {
 	a := columns[f.path[0]]
 	null := addNulls(nil, a)
 	for _, i := range f.path[1:] {
@@ -220,7 +220,7 @@ func addNulls(null []bool, a arrow.Array) []bool {
 }
 
 // read returns the column of some rows. It may share their memory.
-func (f *flat) read(columns []arrow.Array) (format.Column, error) {
+func (f *flatColumn) read(columns []arrow.Array) (format.Column, error) {
 	if f.Fault != "" {
 		return format.Faulty(f.Name, columns[0].Len(), errors.New(f.Fault)), nil
 	}
@@ -290,7 +290,7 @@ func (f *flat) read(columns []arrow.Array) (format.Column, error) {
 	return c, err
 }
 
-func (f *flat) setJSON() {
+func (f *flatColumn) setJSON() {
 	f.Type = batch.Uint8
 	f.Kind = ipcfile.JSON
 	f.Shape = format.Ragged
@@ -298,10 +298,10 @@ func (f *flat) setJSON() {
 }
 
 // unknown reports whether the lengths of lists in lists are unknown.
-func (f flat) unknown() bool { return slices.Contains(f.Shape, 0) }
+func (f flatColumn) unknown() bool { return slices.Contains(f.Shape, 0) }
 
 // measure finds unknown lengths of lists in lists in some rows.
-func measure(flats []flat, columns []arrow.Array) error {
+func measure(flats []flatColumn, columns []arrow.Array) error {
 	return ipcfile.Guard(func() error {
 		for i := range flats {
 			f := &flats[i]
@@ -350,7 +350,7 @@ func itemsOf(a arrays.ListLike, null []bool, size int, offsets *[]int32) (arrow.
 			add()
 			first, next = 0, 0
 			if size > 0 {
-				parts = append(parts, arrays.MakeArrayOfNull(&limited{}, values.DataType(), size))
+				parts = append(parts, arrays.MakeArrayOfNull(&limitedAllocator{}, values.DataType(), size))
 			}
 			end = begin
 		case begin < 0 || begin > end || end > int64(values.Len()):
@@ -373,5 +373,5 @@ func itemsOf(a arrays.ListLike, null []bool, size int, offsets *[]int32) (arrow.
 	} else if len(parts) == 0 {
 		return arrays.NewSlice(values, 0, 0), nil
 	}
-	return arrays.Concatenate(parts, &limited{})
+	return arrays.Concatenate(parts, &limitedAllocator{})
 }

@@ -22,7 +22,7 @@ type File struct {
 	Read func(ctx context.Context, part int, chosen ipcfile.Choice, use func(arrays []arrow.Array, row int) error) error
 	// Cost returns how many bytes some fields of a part have in the file, and at least in memory.
 	Cost    func(part int, chosen ipcfile.Choice) (input, values int64)
-	columns []flat
+	columns []flatColumn
 	Wanted  format.Wanted
 	Whole   ipcfile.Whole
 	Written *arrow.Schema // before the file was written as Parquet, or nil
@@ -41,7 +41,7 @@ func (n *File) Parts(ctx context.Context, schema *arrow.Schema, hints *ipcfile.F
 	}
 	var chosen ipcfile.Choice
 	if n.Wanted != nil {
-		chosen = n.choose(func(c flat) bool { return n.Wanted.Has(c.Name) })
+		chosen = n.choose(func(c flatColumn) bool { return n.Wanted.Has(c.Name) })
 	}
 	for i, rows := range n.Rows {
 		if rows == 0 {
@@ -78,7 +78,7 @@ func (n *File) Parts(ctx context.Context, schema *arrow.Schema, hints *ipcfile.F
 }
 
 // choose returns the fields of the columns that pass a test, or nil if all do.
-func (n *File) choose(test func(flat) bool) ipcfile.Choice {
+func (n *File) choose(test func(flatColumn) bool) ipcfile.Choice {
 	chosen, all := ipcfile.Choice{}, true
 	for _, c := range n.columns {
 		switch {
@@ -102,15 +102,15 @@ func (n *File) choose(test func(flat) bool) ipcfile.Choice {
 // the first rows that have some.
 func (n *File) measure(ctx context.Context) error {
 	known := errors.New("known")
-	for i := 0; i < len(n.Rows) && slices.ContainsFunc(n.columns, flat.unknown); i++ {
-		err := n.Read(ctx, i, n.choose(flat.unknown), func(arrays []arrow.Array, row int) error {
+	for i := 0; i < len(n.Rows) && slices.ContainsFunc(n.columns, flatColumn.unknown); i++ {
+		err := n.Read(ctx, i, n.choose(flatColumn.unknown), func(arrays []arrow.Array, row int) error {
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
 			if err := measure(n.columns, arrays); err != nil {
 				return n.ErrInRow(err, row)
 			}
-			if slices.ContainsFunc(n.columns, flat.unknown) {
+			if slices.ContainsFunc(n.columns, flatColumn.unknown) {
 				return nil
 			}
 			return known

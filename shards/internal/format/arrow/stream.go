@@ -149,17 +149,17 @@ func scanMessages(known []byte, in *io.SectionReader, file, keep bool) (m messag
 		if body < 0 || body > in.Size()-at || n < 0 || n > math.MaxInt32 {
 			return m, fmt.Errorf("a message at byte %d has %d rows and %d bytes, and the file has %d more: copy or write it again", at-int64(len(metadata)), n, body, in.Size()-at)
 		}
-		place := message{nil, []source.Span{{Begin: at - int64(len(metadata)), End: at + body}}}
+		location := message{nil, []source.Span{{Begin: at - int64(len(metadata)), End: at + body}}}
 		if keep {
-			place.metadata, place.spans[0].Begin = metadata, at
+			location.metadata, location.spans[0].Begin = metadata, at
 		}
 		switch {
 		case m.schema == nil:
 			m.schema = metadata
 		case dictionary && (file || m.others == nil):
-			m.dictionaries = append(m.dictionaries, place)
+			m.dictionaries = append(m.dictionaries, location)
 		default:
-			m.others = append(m.others, place)
+			m.others = append(m.others, location)
 		}
 		at, m.rows = at+body, m.rows+int(n)
 	}
@@ -207,18 +207,18 @@ func viewsIn(t arrow.DataType) (n ipcfile.Views) {
 	return n
 }
 
-// limited allocates memory for Arrow's reader, which trusts the sizes in a file. It panics
+// limitedAllocator allocates memory for Arrow's reader, which trusts the sizes in a file. It panics
 // if there is too much.
-type limited struct{ memory.GoAllocator }
+type limitedAllocator struct{ memory.GoAllocator }
 
-func (a *limited) Allocate(size int) []byte {
+func (a *limitedAllocator) Allocate(size int) []byte {
 	if size < 0 || size > format.MaxBlockBytes {
 		panic(fmt.Sprintf("%d bytes, more than %d", size, format.MaxBlockBytes))
 	}
 	return a.GoAllocator.Allocate(size)
 }
 
-func (a *limited) Reallocate(size int, b []byte) []byte {
+func (a *limitedAllocator) Reallocate(size int, b []byte) []byte {
 	if size < 0 || size > format.MaxBlockBytes {
 		panic(fmt.Sprintf("%d bytes, more than %d", size, format.MaxBlockBytes))
 	}

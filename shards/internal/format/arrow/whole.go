@@ -20,7 +20,7 @@ import (
 // Schema returns the schema at the start of a stream. ipcfile.ReadSchema must have checked it.
 func Schema(stream []byte) (schema *arrow.Schema, err error) {
 	err = ipcfile.Guard(func() error {
-		reader, err := ipc.NewReader(bytes.NewReader(stream), ipc.WithAllocator(&limited{}))
+		reader, err := ipc.NewReader(bytes.NewReader(stream), ipc.WithAllocator(&limitedAllocator{}))
 		if err == nil {
 			schema = reader.Schema()
 		}
@@ -152,7 +152,7 @@ var notInPlace = []arrow.Type{
 }
 
 // wholeColumn returns the column for field i of a schema, or false if that is to be flattened.
-func (n *File) wholeColumn(i int, field arrow.Field, hints *ipcfile.File) (c flat, ok bool, err error) {
+func (n *File) wholeColumn(i int, field arrow.Field, hints *ipcfile.File) (c flatColumn, ok bool, err error) {
 	if !n.Whole.Keeps(field.Name) {
 		return c, false, nil
 	}

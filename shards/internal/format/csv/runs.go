@@ -69,7 +69,7 @@ func (r *run) read(p *text.Passage, first, most int) int {
 	if n < len(s.Ends) {
 		for _, b := range r.built {
 			if b != nil {
-				b.Cut(r.rows.Len())
+				b.Truncate(r.rows.Len())
 			}
 		}
 	}

@@ -29,7 +29,7 @@ var numberList = lazy.Regexp(`^\[\s*[-\d]`)
 
 // outlines reads an object, and describes its first members. It sets what they say about the
 // columns in l.
-func (s *stream) outlines(l *fileLayout) (all []outline) {
+func (s *tokenReader) outlines(l *fileLayout) (all []outline) {
 	for key := range s.entries {
 		m := outline{key: key, kind: s.peek(), indexed: true}
 		if m.kind != '{' && m.kind != '[' || len(all) > maxNames {

@@ -144,7 +144,7 @@ func (f *file) layout(ctx context.Context, l *text.Lines) (layout fileLayout, wa
 	} else if layout.orient != "" && layout.orient != "split" && layout.orient != "table" {
 		return layout, "", nil
 	}
-	s := &stream{Lines: new(*l), ctx: ctx}
+	s := &tokenReader{Lines: new(*l), ctx: ctx}
 	if !l.EOF {
 		if s.Lines, err = text.Open(ctx, f.File); err != nil {
 			return layout, "", err
@@ -182,7 +182,7 @@ func (f *file) read(ctx context.Context, write func([]format.Column) error) erro
 	switch plain := layout.field == "" && slices.Contains([]string{"", "records", "row"}, layout.orient); {
 	case !plain || list && layout.orient != "row" && !isLines(l.Text):
 		var stop func()
-		next, stop = layout.records(&stream{Lines: l, ctx: ctx})
+		next, stop = layout.records(&tokenReader{Lines: l, ctx: ctx})
 		defer stop()
 	case list:
 		l.Text = l.Text[bytes.IndexByte(l.Text, '[')+1:]

@@ -27,7 +27,7 @@ type fileLayout struct {
 var orients = []string{"records", "columns", "index", "split", "table", "values", "row"}
 
 // records returns a function that returns each row as an object, and then io.EOF.
-func (l *fileLayout) records(s *stream) (next func(context.Context) ([]byte, error), stop func()) {
+func (l *fileLayout) records(s *tokenReader) (next func(context.Context) ([]byte, error), stop func()) {
 	pull, stop := iter.Pull(func(yield func([]byte) bool) {
 		emit := func(row []byte) {
 			if s.err == nil && !yield(row) {
@@ -51,7 +51,7 @@ func (l *fileLayout) records(s *stream) (next func(context.Context) ([]byte, err
 	}, stop
 }
 
-func (l *fileLayout) read(s *stream, emit func([]byte)) {
+func (l *fileLayout) read(s *tokenReader, emit func([]byte)) {
 	switch l.orient {
 	case "row":
 		emit(s.value())
@@ -68,7 +68,7 @@ func (l *fileLayout) read(s *stream, emit func([]byte)) {
 var unnamedIndex = lazy.Regexp(`^(index|level_\d+)$`)
 
 // rows emits each entry of a list or an object.
-func (l *fileLayout) rows(s *stream, emit func([]byte)) {
+func (l *fileLayout) rows(s *tokenReader, emit func([]byte)) {
 	var row objectText
 	var objects, labeled, begun bool
 	for key := range s.entries {
@@ -96,7 +96,7 @@ func (l *fileLayout) rows(s *stream, emit func([]byte)) {
 }
 
 // cells adds the entries of a list or an object to a row.
-func (l *fileLayout) cells(s *stream, row *objectText) {
+func (l *fileLayout) cells(s *tokenReader, row *objectText) {
 	n, list := 0, s.peek() == '['
 	for key := range s.entries {
 		if list && l.orient == "split" && n < len(l.names) {
@@ -122,7 +122,7 @@ func (l *fileLayout) cells(s *stream, row *objectText) {
 const maxTransposed = 256 << 20
 
 // transpose emits the rows of an object whose members are columns.
-func transpose(s *stream, emit func([]byte)) {
+func transpose(s *tokenReader, emit func([]byte)) {
 	var names []string
 	var columns []scanner
 	size := 0

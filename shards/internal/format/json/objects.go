@@ -151,7 +151,7 @@ func (o *Objects) object(m *member, depth int) error {
 // unset removes the values of a member from the current row.
 func (o *Objects) unset(m *member) {
 	if b := o.rows.Lookup(m.column); b != nil && b.Rows > o.rows.Len() {
-		b.Cut(o.rows.Len())
+		b.Truncate(o.rows.Len())
 	}
 	for _, child := range m.members {
 		o.unset(child)

@@ -57,12 +57,12 @@ func (s *strays) note(column string) string {
 	if s.others || s.words == 0 || !few {
 		return ""
 	}
-	place := fmt.Sprintf("line %d", s.first.line)
+	where := fmt.Sprintf("line %d", s.first.line)
 	if s.first.line == 0 {
-		place = fmt.Sprintf("row %d", s.first.row)
+		where = fmt.Sprintf("row %d", s.first.row)
 	}
 	word := bytes.ToValidUTF8([]byte(s.first.text), nil)
-	return fmt.Sprintf("column %q: %s in %s of %s makes it JSON, though most values are numbers: write a number without quotes there, or null if it is missing; if the column is text, quote all values", column, word, place, s.first.file)
+	return fmt.Sprintf("column %q: %s in %s of %s makes it JSON, though most values are numbers: write a number without quotes there, or null if it is missing; if the column is text, quote all values", column, word, where, s.first.file)
 }
 
 // otherList reads a list that doesn't have only numbers. It warns if the earlier lists had, and this

@@ -27,7 +27,7 @@ const maxNodes = 500_000
 // usage says what a member has held.
 type usage struct {
 	name, column string
-	place        int  // its lowest index in an object
+	position     int  // its lowest index in an object
 	kind         byte // the first byte of its values: { [ " t, or 0 as a digit; zero for nulls
 	numbers      numberKinds
 	shape        []int // of lists of numbers
@@ -98,22 +98,22 @@ func (s *survey) add(o *Objects, column string) (err error) {
 }
 
 func (s *survey) object(o *Objects, u *usage, depth int) error {
-	place := 0
+	position := 0
 	return o.each('}', func() error {
 		name, err := o.key()
 		if err != nil {
 			return err
 		}
-		place++
-		if place == 1 {
+		position++
+		if position == 1 {
 			u.values++
 		}
-		return s.member(o, u, name, place, depth+1)
+		return s.member(o, u, name, position, depth+1)
 	})
 }
 
 // member adds the value of a member of parent.
-func (s *survey) member(o *Objects, parent *usage, name []byte, place, depth int) error {
+func (s *survey) member(o *Objects, parent *usage, name []byte, position, depth int) error {
 	u, top := parent.members[string(name)], parent == &s.root
 	if u == nil {
 		if parent.json {
@@ -132,12 +132,12 @@ func (s *survey) member(o *Objects, parent *usage, name []byte, place, depth int
 		if parent.members == nil {
 			parent.members = map[string]*usage{}
 		}
-		u = &usage{name: string(name), column: column, place: maxNames}
+		u = &usage{name: string(name), column: column, position: maxNames}
 		parent.members[u.name] = u
 		s.nodes++
 	}
 	if o.peek() != 'n' {
-		u.place = min(u.place, place)
+		u.position = min(u.position, position)
 	}
 	return s.value(o, u, top, depth)
 }
@@ -204,7 +204,7 @@ func (s *survey) keep(u *usage) {
 
 // sorted returns the members in an order that doesn't depend on the order of the rows.
 func (u *usage) sorted() []*usage {
-	return slices.SortedFunc(maps.Values(u.members), func(a, b *usage) int { return cmp.Or(a.place-b.place, cmp.Compare(a.name, b.name)) })
+	return slices.SortedFunc(maps.Values(u.members), func(a, b *usage) int { return cmp.Or(a.position-b.position, cmp.Compare(a.name, b.name)) })
 }
 
 // findMaps keeps the objects in u that are used as maps. It returns the number of columns

@@ -60,7 +60,7 @@ func readIndexes(ctx context.Context, set *format.Set) (map[string][]*shard, err
 }
 
 func readIndex(ctx context.Context, f *format.File) ([]*shard, error) {
-	in, err := f.Stream(ctx)
+	in, err := f.OpenSequential(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -84,12 +84,12 @@ func (s *shard) rows(ctx context.Context, n int, write func([]format.Column) err
 // eachRow calls use with the first n rows. A shard starts with their number, and the offsets where
 // each begins and the last one ends, all as uint32.
 func (s *shard) eachRow(ctx context.Context, n int, use func(row []byte) error) error {
-	stream, err := s.file.Stream(ctx)
+	file, err := s.file.OpenSequential(ctx)
 	if err != nil {
 		return err
 	}
-	defer stream.Close()
-	in := io.Reader(stream)
+	defer file.Close()
+	in := io.Reader(file)
 	sums := map[string]hash.Hash{}
 	for name := range s.Raw.Hashes {
 		if hashes[name] != nil {

@@ -36,7 +36,7 @@ func Open(ctx context.Context, file *format.File) (*Lines, error) {
 
 // OpenEncoded is Open for a file that has an encoding, unless that is nil.
 func OpenEncoded(ctx context.Context, file *format.File, e encoding.Encoding) (*Lines, error) {
-	in, err := file.Stream(ctx)
+	in, err := file.OpenSequential(ctx)
 	if err != nil {
 		return nil, err
 	}

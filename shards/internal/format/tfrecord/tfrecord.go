@@ -71,7 +71,7 @@ func open(_ context.Context, file *format.File, set *format.Set) ([]format.Part,
 
 // eachRecord calls do for each record in about the first limit bytes of a file.
 func eachRecord(ctx context.Context, file *format.File, limit int, do func(record []byte) error) error {
-	in, err := file.Stream(ctx)
+	in, err := file.OpenSequential(ctx)
 	if err != nil {
 		return err
 	}

@@ -10,9 +10,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// dots finds files such as "no.3 east.png", whose dot was meant as a part of the key. Files such as
+// dottedKeys finds files such as "no.3 east.png", whose dot was meant as a part of the key. Files such as
 // 7.left.png have a second dot on purpose.
-type dots struct {
+type dottedKeys struct {
 	samples int
 	counts  map[string]int // the samples that have each column
 	firsts  []dottedFile   // the first file of each column with a dot
@@ -27,14 +27,14 @@ type dottedFile struct {
 func hasDot(column string) bool { return strings.Contains(format.Uncompressed(column), ".") }
 
 // addFile is called with the first file of each column.
-func (d *dots) addFile(m tarMember) {
+func (d *dottedKeys) addFile(m tarMember) {
 	if hasDot(m.column) {
 		d.firsts = append(d.firsts, dottedFile{name: m.name, key: m.key, column: m.column})
 	}
 }
 
 // endSample is called with the columns of each sample, after its files.
-func (d *dots) endSample(columns map[string]bool) {
+func (d *dottedKeys) endSample(columns map[string]bool) {
 	d.samples++
 	for column := range columns {
 		d.counts[column]++
@@ -49,7 +49,7 @@ func (d *dots) endSample(columns map[string]bool) {
 }
 
 // warning returns the warning about the first file that was cut, or "". usual is tarColumns.usual.
-func (d *dots) warning(usual map[role]string) string {
+func (d *dottedKeys) warning(usual map[role]string) string {
 	for _, f := range d.firsts {
 		ending := path.Ext(format.Uncompressed(f.column))[1:]
 		onlyDots := !slices.ContainsFunc(f.sample, func(column string) bool { return !hasDot(column) })

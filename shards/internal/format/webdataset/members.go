@@ -36,15 +36,15 @@ var (
 
 // eachMember calls use with the files of samples, in the order of the archive.
 func eachMember(ctx context.Context, file *format.File, use func(tarMember) error) error {
-	stream, err := file.Stream(ctx)
+	in, err := file.OpenSequential(ctx)
 	if err != nil {
 		return err
 	}
-	defer stream.Close()
-	if err := walkTar(ctx, file.Name, stream.(io.ReadSeeker), use); err != nil {
+	defer in.Close()
+	if err := walkTar(ctx, file.Name, in.(io.ReadSeeker), use); err != nil {
 		return err
 	}
-	if _, err := io.Copy(io.Discard, stream); err != nil { // it may have a checksum
+	if _, err := io.Copy(io.Discard, in); err != nil { // it may have a checksum
 		return file.Err(format.Truncated(err))
 	}
 	return nil
@@ -52,19 +52,19 @@ func eachMember(ctx context.Context, file *format.File, use func(tarMember) erro
 
 // eachMemberByKey is eachMember with all files of a sample at the place of its first one.
 func eachMemberByKey(ctx context.Context, file *format.File, use func(tarMember) error) error {
-	stream, err := file.Stream(ctx)
+	in, err := file.OpenSequential(ctx)
 	if err != nil {
 		return err
 	}
-	defer stream.Close()
+	defer in.Close()
 	var r source.Reader
 	var size int64
-	_, err = stream.(io.Seeker).Seek(0, io.SeekCurrent)
+	_, err = in.(io.Seeker).Seek(0, io.SeekCurrent)
 	inPlace := err == nil
 	if inPlace {
 		r, size, err = file.Open(ctx)
 	} else {
-		r, size, err = format.Temporary(stream)
+		r, size, err = format.Temporary(in)
 	}
 	if err != nil {
 		return file.Err(format.Truncated(err))
@@ -93,7 +93,7 @@ func eachMemberByKey(ctx context.Context, file *format.File, use func(tarMember)
 
 // walkTar calls use with the files of samples, and warns of other files.
 func walkTar(ctx context.Context, name string, archive io.ReadSeeker, use func(tarMember) error) error {
-	in := &tracker{ReadSeeker: archive}
+	in := &positionReader{ReadSeeker: archive}
 	_, err := in.Seek(0, io.SeekCurrent)
 	seeks, files := err == nil, tar.NewReader(in)
 	other, others := "", 0
@@ -128,20 +128,20 @@ func walkTar(ctx context.Context, name string, archive io.ReadSeeker, use func(t
 	return context.Cause(ctx)
 }
 
-// tracker notes the position of a reader, and whether it was read beyond its end.
-type tracker struct {
+// positionReader notes the position of a reader, and whether it was read beyond its end.
+type positionReader struct {
 	io.ReadSeeker
 	at  int64
 	eof bool
 }
 
-func (e *tracker) Read(b []byte) (int, error) {
+func (e *positionReader) Read(b []byte) (int, error) {
 	n, err := e.ReadSeeker.Read(b)
 	e.at, e.eof = e.at+int64(n), e.eof || n == 0 && err == io.EOF
 	return n, err
 }
 
-func (e *tracker) Seek(offset int64, whence int) (at int64, err error) {
+func (e *positionReader) Seek(offset int64, whence int) (at int64, err error) {
 	e.at, err = e.ReadSeeker.Seek(offset, whence)
 	return e.at, err
 }

@@ -80,7 +80,7 @@ type tarReader struct {
 	numbers map[string]int    // of the columns
 	before  map[string]uint64 // a bit for each column of earlier samples, by key
 	widest  int               // the most files in a sample
-	dots    dots
+	dots    dottedKeys
 }
 
 func (t *tarFile) read(ctx context.Context, write func([]format.Column) error) error {

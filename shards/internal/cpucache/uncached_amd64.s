@@ -2,8 +2,8 @@
 
 #include "textflag.h"
 
-// func streamLines(dst, src []byte)
-TEXT ·streamLines(SB), NOSPLIT, $0-48
+// func copyLines(dst, src []byte)
+TEXT ·copyLines(SB), NOSPLIT, $0-48
 	MOVQ dst_base+0(FP), DI
 	MOVQ src_base+24(FP), SI
 	MOVQ src_len+32(FP), CX

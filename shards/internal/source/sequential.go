@@ -14,14 +14,14 @@ import (
 // firstPeek is the size of the first request of a stream that is peeking.
 const firstPeek = 4 << 10
 
-// stream reads some spans of a remote file one after the other, a few requests ahead.
-type stream struct {
+// sequentialReader reads some spans of a remote file one after the other, a few requests ahead.
+type sequentialReader struct {
 	file    *remoteFile
 	spans   []Span      // that aren't requested yet
 	asked   int64       // bytes
 	pending []*transfer // in order
 	current *transfer
-	part    []byte // what is left of current
+	rest    []byte // what is left of current
 	err     error
 
 	whole bool // whether it reads all of the file
@@ -39,15 +39,15 @@ type transfer struct {
 }
 
 // start fetches a span. If slots isn't nil, it has an element for each running transfer.
-func (r *remoteFile) start(s Span, slots chan struct{}) *transfer {
+func (r *remoteFile) start(s Span, running chan struct{}) *transfer {
 	t := &transfer{data: newBuffer(s.size()), done: make(chan struct{})}
 	go func() {
 		defer close(t.done)
-		if slots != nil {
-			slots <- struct{}{}
-			defer func() { <-slots }()
+		if running != nil {
+			running <- struct{}{}
+			defer func() { <-running }()
 		}
-		t.err = r.exactly(*t.data, s.Begin)
+		t.err = r.readFull(*t.data, s.Begin)
 	}()
 	return t
 }
@@ -65,37 +65,37 @@ func (t *transfer) free() {
 	}
 }
 
-// newStream returns a stream of spans that aren't empty. It closes the file.
-func newStream(file *remoteFile, spans ...Span) *stream {
+// newSequentialReader returns a stream of spans that aren't empty. It closes the file.
+func newSequentialReader(file *remoteFile, spans ...Span) *sequentialReader {
 	size := file.file.Size
-	s := &stream{file: file, spans: spans, whole: len(spans) == 1 && spans[0] == Span{0, size}}
-	if s.whole && file.stored == nil && file.purpose != peeking && (size > file.firstPart() || file.hasKept()) {
+	s := &sequentialReader{file: file, spans: spans, whole: len(spans) == 1 && spans[0] == Span{0, size}}
+	if s.whole && file.stored == nil && file.purpose != peeking && (size > file.firstRangeSize() || file.hasKept()) {
 		s.asking.Go(func() { s.sum, s.sumErr = file.checksum() })
 	}
 	s.ask()
 	return s
 }
 
-// firstPart returns the size of the first request of a stream that isn't peeking.
-func (r *remoteFile) firstPart() int64 {
+// firstRangeSize returns the size of the first request of a stream that isn't peeking.
+func (r *remoteFile) firstRangeSize() int64 {
 	if isStreaming(r.ctx) {
-		return streamedFirstPart
+		return streamedFirstRange
 	}
-	return partSize
+	return rangeSize
 }
 
 // ask sends requests until enough are under way.
-func (s *stream) ask() {
+func (s *sequentialReader) ask() {
 	for len(s.spans) > 0 {
-		next, size, ahead := &s.spans[0], int64(partSize), rangesAtOnce
-		if s.file.purpose == peeking && s.asked < 2*partSize {
-			size, ahead = min(max(firstPeek, 7*s.asked), partSize/4), 1
+		next, size, ahead := &s.spans[0], int64(rangeSize), rangesAtOnce
+		if s.file.purpose == peeking && s.asked < 2*rangeSize {
+			size, ahead = min(max(firstPeek, 7*s.asked), rangeSize/4), 1
 		} else if isStreaming(s.file.ctx) {
-			size, ahead = min(max(streamedFirstPart, s.asked), streamedPart), streamedAhead
-			if next.size() < blockSize {
+			size, ahead = min(max(streamedFirstRange, s.asked), streamedRange), streamedAhead
+			if next.size() < smallRead {
 				ahead = smallParallel
 			}
-		} else if next.size() < maxBlock {
+		} else if next.size() < maxBuffer {
 			ahead = smallParallel
 		}
 		if len(s.pending) >= ahead {
@@ -110,23 +110,23 @@ func (s *stream) ask() {
 	}
 }
 
-func (s *stream) Read(b []byte) (int, error) {
+func (s *sequentialReader) Read(b []byte) (int, error) {
 	if len(b) == 0 {
 		return 0, nil
 	}
-	if len(s.part) == 0 && s.err == nil {
+	if len(s.rest) == 0 && s.err == nil {
 		s.err = s.next()
 	}
 	if s.err != nil {
 		return 0, s.err
 	}
-	n := copy(b, s.part)
-	s.part = s.part[n:]
+	n := copy(b, s.rest)
+	s.rest = s.rest[n:]
 	return n, nil
 }
 
 // next waits for the next part.
-func (s *stream) next() error {
+func (s *sequentialReader) next() error {
 	s.current.free()
 	s.current = nil
 	if s.ask(); len(s.pending) == 0 {
@@ -139,11 +139,11 @@ func (s *stream) next() error {
 	if err := s.current.wait(s.file.ctx); err != nil {
 		return err
 	}
-	s.part = *s.current.data
+	s.rest = *s.current.data
 	s.asking.Wait()
 	sum, err := s.sum, s.sumErr
 	if sum != nil && err == nil {
-		if sum.Write(s.part); len(s.pending)+len(s.spans) == 0 {
+		if sum.Write(s.rest); len(s.pending)+len(s.spans) == 0 {
 			err = sum.check()
 		}
 	}
@@ -155,13 +155,13 @@ func (s *stream) next() error {
 }
 
 // Close stops what is under way.
-func (s *stream) Close() error {
+func (s *sequentialReader) Close() error {
 	s.file.Close()
 	for _, t := range append(s.pending, s.current) {
 		t.free()
 	}
 	s.asking.Wait()
-	s.pending, s.current, s.part, s.err = nil, nil, nil, errors.New("read after Close")
+	s.pending, s.current, s.rest, s.err = nil, nil, nil, errors.New("read after Close")
 	return nil
 }
 

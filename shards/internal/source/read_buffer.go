@@ -4,34 +4,34 @@ import "context"
 
 // Reads of less than blockSize bytes fetch more than they need.
 const (
-	minBlock  = 2 << 10
-	blockSize = 256 << 10
-	maxBlock  = 1 << 20
+	minBuffer = 2 << 10
+	smallRead = 256 << 10
+	maxBuffer = 1 << 20
 )
 
-// block is the part of a remote file that a small read has fetched last. Decoders read many small
+// readBuffer is the part of a remote file that a small read has fetched last. Decoders read many small
 // pieces, and each request takes long. Blocks grow while the reads follow each other closely.
-type block struct {
+type readBuffer struct {
 	mutex
 	off  int64
 	data []byte
 }
 
 // read fills b with what lies at off in a file of a size.
-func (k *block) read(ctx context.Context, b []byte, off, size int64, fetch func(b []byte, off int64) error) error {
+func (k *readBuffer) read(ctx context.Context, b []byte, off, size int64, fetch func(b []byte, off int64) error) error {
 	if err := k.lock(ctx); err != nil {
 		return err
 	}
 	defer k.unlock()
 	for len(b) > 0 {
 		if end := k.off + int64(len(k.data)); off < k.off || off >= end {
-			begin, n := off, minBlock
-			if size <= 8*minBlock {
+			begin, n := off, minBuffer
+			if size <= 8*minBuffer {
 				begin, n = 0, int(size)
-			} else if k.data != nil && off >= end && off-end < 8*minBlock {
-				begin, n = end, min(2*len(k.data), maxBlock)
+			} else if k.data != nil && off >= end && off-end < 8*minBuffer {
+				begin, n = end, min(2*len(k.data), maxBuffer)
 			}
-			data := make([]byte, min(size, max(begin+int64(n), off+int64(max(len(b), minBlock))))-begin)
+			data := make([]byte, min(size, max(begin+int64(n), off+int64(max(len(b), minBuffer))))-begin)
 			if err := fetch(data, begin); err != nil {
 				return err
 			}

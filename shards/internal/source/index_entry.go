@@ -18,11 +18,11 @@ const tailBytes = 4096
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// pin ties a file to its entry in an index, and sums up the bytes that were downloaded.
-type pin struct {
+// indexEntry ties a file to its entry in an index, and sums up the bytes that were downloaded.
+type indexEntry struct {
 	*Located
 	number int
-	at     *home
+	at     *dataDir
 
 	mu     sync.Mutex
 	begun  bool
@@ -33,18 +33,20 @@ type pin struct {
 }
 
 // uploaded reports whether f is remote, and was local when it was indexed.
-func (f File) uploaded() bool { return f.pin != nil && IsRemote(f.Name) && !IsRemote(f.pin.Base) }
+func (f File) uploaded() bool {
+	return f.indexed != nil && IsRemote(f.Name) && !IsRemote(f.indexed.Base)
+}
 
-func (p *pin) differs(why string) error {
+func (p *indexEntry) differs(why string) error {
 	return fmt.Errorf("%w in the index %s: %s: restore the file, or run shardfeed index again", errChanged, p.index.Name, why)
 }
 
 // checkIndexed compares what a server says about a file with the index.
 func (f File) checkIndexed(size int64, tag string) error {
 	if size != f.Size {
-		return f.pin.differs(fmt.Sprintf("it had %d bytes, and has %d", f.Size, size))
+		return f.indexed.differs(fmt.Sprintf("it had %d bytes, and has %d", f.Size, size))
 	} else if tag != f.Tag && f.Tag != "" && !f.uploaded() {
-		return f.pin.differs(fmt.Sprintf("it had the tag %q, and has %q", f.Tag, tag))
+		return f.indexed.differs(fmt.Sprintf("it had the tag %q, and has %q", f.Tag, tag))
 	}
 	return nil
 }
@@ -71,7 +73,7 @@ func sumFrom(ctx context.Context, f File, off int64) (uint32, error) {
 // Current compares a local file with its index, and returns it with the tag that it has now. It
 // returns other files as they are.
 func Current(ctx context.Context, f File) (File, error) {
-	p := f.pin
+	p := f.indexed
 	if p == nil || IsRemote(f.Name) {
 		return f, nil
 	}
@@ -101,7 +103,7 @@ func (f File) saw(b []byte, off int64) error {
 	if !f.uploaded() {
 		return nil
 	}
-	p, end := f.pin, off+int64(len(b))
+	p, end := f.indexed, off+int64(len(b))
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.begun {
@@ -152,9 +154,9 @@ func Confirm(ctx context.Context, f File) error {
 	} else if err := f.saw(nil, 0); err != nil {
 		return failure(ctx, fmt.Errorf("%s: %w", f.Name, err))
 	}
-	f.pin.mu.Lock()
-	gaps, tail, size := f.pin.unseen, f.pin.tail, int64(0)
-	f.pin.mu.Unlock()
+	f.indexed.mu.Lock()
+	gaps, tail, size := f.indexed.unseen, f.indexed.tail, int64(0)
+	f.indexed.mu.Unlock()
 	for _, gap := range gaps {
 		size += gap[1] - gap[0]
 	}

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// Stream copies any number of bytes between any addresses, and changes no others.
-func TestStream(t *testing.T) {
+// CopyUncached copies any number of bytes between any addresses, and changes no others.
+func TestCopyUncached(t *testing.T) {
 	src := make([]byte, 1000)
 	for i := range src {
 		src[i] = byte(rand.Uint32())
@@ -16,7 +16,7 @@ func TestStream(t *testing.T) {
 		for _, n := range []int{0, 1, 15, 63, 64, 65, 127, 128, 200, 640, 777} {
 			got, want := make([]byte, 1000), make([]byte, 1000)
 			from := 3 * to
-			Stream(got[to:to+n], src[from:from+n])
+			CopyUncached(got[to:to+n], src[from:from+n])
 			copy(want[to:], src[from:from+n])
 			if !bytes.Equal(got, want) {
 				t.Fatalf("copying %d bytes from offset %d to offset %d gave a wrong result", n, from, to)

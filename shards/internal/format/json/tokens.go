@@ -12,9 +12,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
 )
 
-// stream walks through a JSON text that may be larger than memory. After an error, which it
+// tokenReader walks through a JSON text that may be larger than memory. After an error, which it
 // keeps, it is at the end.
-type stream struct {
+type tokenReader struct {
 	*text.Lines
 	ctx context.Context
 	err error
@@ -23,7 +23,7 @@ type stream struct {
 var errSyntax = errors.New("not JSON")
 
 // peek skips white space, and returns the next byte, or 0 at the end.
-func (s *stream) peek() byte {
+func (s *tokenReader) peek() byte {
 	for s.err == nil {
 		rest := bytes.TrimLeft(s.Text, " \t\r\n")
 		s.NextLine += bytes.Count(s.Text[:len(s.Text)-len(rest)], newline)
@@ -39,13 +39,13 @@ func (s *stream) peek() byte {
 }
 
 // fail ends the stream with an error, unless it has one.
-func (s *stream) fail(err error) {
+func (s *tokenReader) fail(err error) {
 	if s.err == nil {
 		s.err = s.File.Err(fmt.Errorf("line %d: %w", s.NextLine, err))
 	}
 }
 
-func (s *stream) unexpected(want string) {
+func (s *tokenReader) unexpected(want string) {
 	if len(s.Text) == 0 {
 		s.fail(format.Mark(format.Truncated(io.EOF), errSyntax))
 	} else {
@@ -53,7 +53,7 @@ func (s *stream) unexpected(want string) {
 	}
 }
 
-func (s *stream) expect(c byte) {
+func (s *tokenReader) expect(c byte) {
 	if s.peek() == c {
 		s.Text = s.Text[1:]
 	} else {
@@ -62,7 +62,7 @@ func (s *stream) expect(c byte) {
 }
 
 // value returns the text of the next value, unchecked. It is valid until the stream moves on.
-func (s *stream) value() (text []byte) {
+func (s *tokenReader) value() (text []byte) {
 	if s.peek() == 0 || bytes.ContainsAny(s.Text[:1], ",]}") {
 		s.unexpected("a value")
 		return nil
@@ -73,7 +73,7 @@ func (s *stream) value() (text []byte) {
 
 // entries yields the keys of the object that comes next, or "" for each item of a list. The
 // caller reads each value.
-func (s *stream) entries(yield func(key string) bool) {
+func (s *tokenReader) entries(yield func(key string) bool) {
 	open := s.peek()
 	if open != '{' && open != '[' {
 		s.fail(fault.Optionf("there is no list or object of rows: check Options.Field and Options.Orient"))
@@ -108,7 +108,7 @@ func (s *stream) entries(yield func(key string) bool) {
 }
 
 // pass skips a value. Only each of its entries must fit into memory.
-func (s *stream) pass() {
+func (s *tokenReader) pass() {
 	if c := s.peek(); c != '{' && c != '[' {
 		s.value()
 		return
@@ -119,7 +119,7 @@ func (s *stream) pass() {
 }
 
 // within calls read at the member that a path such as "result.rows" names, and skips all else.
-func (s *stream) within(path string, read func()) {
+func (s *tokenReader) within(path string, read func()) {
 	if path == "" {
 		read()
 		return
