@@ -23,7 +23,7 @@ func BesideAll(ctx context.Context, list File, names []string) ([]File, error) {
 	}
 	before := loadListing(stored, []string{list.Name})
 	if before != nil {
-		ctx = context.WithValue(ctx, fallbackKey{}, true)
+		ctx = withFallback(ctx)
 	}
 	files := make([]File, len(names))
 	missing := make([]error, len(names))

@@ -39,7 +39,7 @@ func (h *host) fails(ctx context.Context, down time.Duration, err error) {
 	defer h.mu.Unlock()
 	if down >= 3*time.Second && time.Since(h.warned) >= 30*time.Second {
 		h.warned, h.down = time.Now(), true
-		timeout, _ := timeoutOf(ctx)
+		timeout := policyOf(ctx).timeout()
 		warnf(ctx, "%s is unavailable, retrying for up to %v: %v", h.name, (timeout - down).Round(time.Second), err)
 	}
 }

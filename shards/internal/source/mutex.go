@@ -3,22 +3,23 @@ package source
 import (
 	"context"
 	"sync"
+
+	"golang.org/x/sync/semaphore"
 )
 
-// mutex is held during requests, so a wait for it can be canceled.
+// mutex is a lock that may be held during a request, so its waiters give up when their context ends.
+// The zero value is unlocked.
 type mutex struct {
-	init  sync.Once
-	taken chan struct{}
+	init sync.Once
+	sem  *semaphore.Weighted
 }
 
-func (t *mutex) lock(ctx context.Context) error {
-	t.init.Do(func() { t.taken = make(chan struct{}, 1) })
-	select {
-	case t.taken <- struct{}{}:
-		return nil
-	case <-ctx.Done():
+func (m *mutex) lock(ctx context.Context) error {
+	m.init.Do(func() { m.sem = semaphore.NewWeighted(1) })
+	if m.sem.Acquire(ctx, 1) != nil {
 		return context.Cause(ctx)
 	}
+	return nil
 }
 
-func (t *mutex) unlock() { <-t.taken }
+func (m *mutex) unlock() { m.sem.Release(1) }

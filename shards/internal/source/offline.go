@@ -39,7 +39,7 @@ func (l *listing) findOrRecall(ctx context.Context, path string, names []string)
 	file := storedAt(ctx, digest(key...)+".list")
 	info, missing := os.Stat(file)
 	if missing == nil {
-		ctx = context.WithValue(ctx, fallbackKey{}, true)
+		ctx = withFallback(ctx)
 	}
 	found, err := l.findAll(ctx, names)
 	if err == nil && !slices.ContainsFunc(found, func(files []File) bool { return files == nil }) { // see WithLost

@@ -2,22 +2,14 @@ package source
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"math/rand/v2"
-	"net"
-	"net/http"
-	"net/url"
-	"strconv"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
-	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/internal/stall"
 )
@@ -36,135 +28,50 @@ const (
 	maxRequestedWaits = 12
 )
 
-var (
-	errNoAnswer = errors.New("no answer")
-	errNoHost   = errors.New("no such host")
-	errBroken   = errors.New("the connection broke off")
-)
-
-// limitReached matches a quota without remaining requests, as in "api";r=0;t=55.
-var limitReached = lazy.Regexp(`;r=0;(?:[^,]*;)?t=(\d+)|;t=(\d+);(?:[^,]*;)?r=0\b`)
-
-// retryAfter returns how long a server wants its client to wait, or 0.
-func retryAfter(resp *http.Response) time.Duration {
-	after := resp.Header.Get("Retry-After")
-	seconds, _ := strconv.Atoi(after)
-	if date, err := http.ParseTime(after); err == nil {
-		seconds = int(time.Until(date).Seconds())
-	}
-	if resp.StatusCode == http.StatusTooManyRequests {
-		quotas := strings.ReplaceAll(strings.Join(resp.Header.Values("RateLimit"), ","), " ", "")
-		for _, m := range limitReached().FindAllStringSubmatch(quotas, -1) {
-			t, _ := strconv.Atoi(m[1] + m[2])
-			seconds = max(seconds, t)
-		}
-	}
-	return time.Duration(max(0, min(seconds, int(maxRequestedWait.Seconds())))) * time.Second
+// retryPolicy says how long requests wait for a server that fails. It travels in the context, because
+// the formats between the user's options and a request know nothing of it.
+type retryPolicy struct {
+	userTimeout time.Duration // 0 unless the user has chosen one
+	fallback    bool          // whether the caller has a stored listing, and so needn't wait out an outage
 }
 
-// refusal is the error of a server that doesn't send what was requested.
-type refusal struct {
-	status int
-	code   string        // the server's name for the error, such as EntryNotFound
-	text   string        // why, and what to do
-	after  time.Duration // when the server wants to be asked again
-	renew  bool          // whether the next try has new credentials
-	doubt  bool          // whether the same request may succeed: see doubted
-	again  bool          // whether the server asks for the same request again, as after a damaged upload
+type policyKey struct{}
 
-	noBucket bool // whether the whole bucket is missing
+func policyOf(ctx context.Context) retryPolicy {
+	p, _ := ctx.Value(policyKey{}).(retryPolicy)
+	return p
 }
-
-func (r *refusal) Error() string { return r.text }
-
-func answered(status int) string {
-	text := fmt.Sprintf("the server answers %d %s", status, http.StatusText(status))
-	if status == http.StatusRequestedRangeNotSatisfiable {
-		text = errChanged.Error() + ": " + text
-	}
-	return text
-}
-
-// Is makes errors.Is work for the errors of package fs.
-func (r *refusal) Is(target error) bool {
-	switch r.status {
-	case http.StatusNotFound, http.StatusGone:
-		return target == fs.ErrNotExist
-	case http.StatusUnauthorized, http.StatusForbidden:
-		return target == fs.ErrPermission
-	case http.StatusRequestedRangeNotSatisfiable: // it has become shorter
-		return target == errChanged
-	}
-	return false
-}
-
-// temporary reports whether another try may succeed.
-func temporary(err error) bool {
-	if r, ok := errors.AsType[*refusal](err); ok {
-		return r.renew || r.doubt || r.again || r.unavailable()
-	}
-	if m, ok := errors.AsType[*checksumMismatch](err); ok {
-		return !m.settled()
-	}
-	_, local := errors.AsType[*fs.PathError](err) // such as a full disk
-	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
-	return !local && !untrusted && !errors.Is(err, errNoHost) && !errors.Is(err, errOffline) && !errors.Is(err, errIncomplete) &&
-		!errors.Is(err, errChanged) && !errors.Is(err, errTaken) && !errors.Is(err, errNoRanges) && !errors.Is(err, errBadRedirect)
-}
-
-// doubted marks a refusal to send a file that was listed, so that try asks a few more times.
-// Proxies and stores send a stray 400, 401 or 403 while they change keys or drop a connection.
-func doubted(err error) error {
-	if r, ok := errors.AsType[*refusal](err); ok {
-		r.doubt = r.status == http.StatusBadRequest || errors.Is(r, fs.ErrPermission)
-	}
-	return err
-}
-
-// unavailable reports whether the server is busy or broken.
-func (r *refusal) unavailable() bool {
-	return r.status >= 500 && r.status != http.StatusNotImplemented && r.status != http.StatusInsufficientStorage ||
-		r.status == http.StatusTooManyRequests || r.status == http.StatusRequestTimeout
-}
-
-// rejected reports whether the server works, and doesn't accept this request.
-func rejected(err error) bool {
-	r, ok := errors.AsType[*refusal](err)
-	return ok && !r.unavailable()
-}
-
-// unreachable reports whether the server or the network is down.
-func unreachable(err error) bool {
-	if r, ok := errors.AsType[*refusal](err); ok {
-		return r.unavailable()
-	}
-	return errors.Is(err, errNoAnswer) || errors.Is(err, errNoHost) || errors.Is(err, errOffline)
-}
-
-// fallbackKey marks a context whose caller has a stored listing, and so needn't wait for a
-// server that is down.
-type fallbackKey struct{}
-
-type timeoutKey struct{}
 
 // WithTimeout returns a context in which requests wait out an outage for the given time. 0 means
 // 5 minutes.
 func WithTimeout(ctx context.Context, timeout time.Duration) context.Context {
-	return context.WithValue(ctx, timeoutKey{}, timeout)
+	p := policyOf(ctx)
+	p.userTimeout = timeout
+	return context.WithValue(ctx, policyKey{}, p)
 }
 
-// timeoutOf returns how long requests wait out an outage, and whether the user has chosen that.
-func timeoutOf(ctx context.Context) (timeout time.Duration, chosen bool) {
-	if timeout, _ := ctx.Value(timeoutKey{}).(time.Duration); timeout > 0 {
-		return timeout, true
+// withFallback returns a context whose requests give up soon if the server is down.
+func withFallback(ctx context.Context) context.Context {
+	p := policyOf(ctx)
+	p.fallback = true
+	return context.WithValue(ctx, policyKey{}, p)
+}
+
+func (p retryPolicy) hasUserTimeout() bool { return p.userTimeout > 0 }
+
+// timeout returns how long requests wait out an outage.
+func (p retryPolicy) timeout() time.Duration {
+	if p.hasUserTimeout() {
+		return p.userTimeout
 	}
-	return defaultTimeout, false
+	return defaultTimeout
 }
 
 // deadlineOf returns how long one request may go without progress.
 func deadlineOf(ctx context.Context) time.Duration {
-	timeout, _ := timeoutOf(ctx)
-	if limit, ok := stall.Limit(ctx); ok && ctx.Value(fallbackKey{}) != nil {
+	p := policyOf(ctx)
+	timeout := p.timeout()
+	if limit, ok := stall.Limit(ctx); ok && p.fallback {
 		timeout = limit // then the stored listing is used
 	}
 	return min(max(timeout, time.Second), deadline)
@@ -177,115 +84,39 @@ func timedOut(err error, timeout time.Duration) error {
 	return fmt.Errorf("%w; waiting ends after %v, which %s sets", err, timeout, option)
 }
 
-// brokeOff returns the error for a response that ends early. It isn't io.ErrUnexpectedEOF, which
-// decoders take for a truncated file.
-func brokeOff(done, all int64, err error) error {
-	return fmt.Errorf("%w after %d of %d bytes: %v", errBroken, done, all, err)
-}
-
-// broken reports whether a response has ended early.
-func broken(err error) bool {
-	_, reset := errors.AsType[*net.OpError](err)
-	return reset || errors.Is(err, errBroken) || errors.Is(err, io.ErrUnexpectedEOF)
-}
-
-// partialProgress is the error of a try that has brought some bytes. The count of tries starts again.
-type partialProgress struct{ error }
-
-// try calls do up to n times, until it succeeds or another try is in vain. The waits between the
-// calls grow, and are random, so that many processes don't come back at once.
-//
-// If the server of the URL name is down, try goes on until the timeout. With fewTries, it needs a
-// sign that the address is right, or a timeout that the user has chosen. Waits that the server asks
-// for count only against such a timeout.
+// try calls do, which sends a request for the URL name, until it succeeds or retrying is of no use.
+// After each failure, classify names its kind, and a backoff chooses the wait or gives up. n is
+// tries, or fewTries if the address may be mistyped.
 func try(ctx context.Context, name string, n int, do func(ctx context.Context) error) (err error) {
 	defer func() { err = fault.MarkUnreadable(err) }()
-	h, fallback := settingsOf(ctx).host(name), ctx.Value(fallbackKey{}) != nil
-	timeout, chosen := timeoutOf(ctx)
-	start, wait, failed, told := time.Now(), minWait, 0, 0
-	var stalled *stall.Wait
-	if nested := ctx.Value(deadlineKey{}) != nil; !nested { // an answer to a part of a request is no advance
-		stalled = stall.NewWait(ctx)
-	}
-	defer stalled.End()
-	if !fallback {
-		stalled.For(name)
-	}
-	waited := false
-	defer func() {
-		if waited {
-			ReportWait(ctx, "")
-		}
-	}()
-	var damaged *checksumMismatch // the last one
+	b := backoff{retryPolicy: policyOf(ctx), host: settingsOf(ctx).host(name), maxFailures: n}
+	b.reset()
+	report := newWaitReport(ctx, name, b.fallback)
+	defer report.end(ctx)
+	var lastMismatch *checksumMismatch
 	for {
 		late, err := once(ctx, do)
-		if m, ok := errors.AsType[*checksumMismatch](err); ok {
-			m.follows(damaged)
-			damaged = m
-		}
-		if a, ok := err.(partialProgress); ok {
-			err, start, wait, failed = a.error, time.Now(), minWait, 0
-		}
-		switch {
-		case err == nil:
-			h.works(ctx)
+		if err == nil {
+			b.host.works(ctx)
 			return nil
-		case ctx.Err() != nil:
+		}
+		if ctx.Err() != nil {
 			return context.Cause(ctx)
-		case late:
-			err = fmt.Errorf("%w in time after %v", errNoAnswer, deadlineOf(ctx))
-		case errors.Is(err, errNoHost) && ctx.Value(deadlineKey{}) == nil: // else the outer try adds the advice
-			err = checkAddress(name, err)
 		}
-		known := h.answered.Load() && !fallback
-		if !temporary(err) && !(known && errors.Is(err, errNoHost)) || late && fallback {
-			return err
+		if m, ok := errors.AsType[*checksumMismatch](err); ok {
+			m.follows(lastMismatch)
+			lastMismatch = m
 		}
-		r, refused := errors.AsType[*refusal](err)
-		busy := refused && (r.status == http.StatusTooManyRequests || r.status == http.StatusServiceUnavailable && !fallback)
-		if busy || known || chosen && !fallback {
-			n = tries
+		if partial, ok := err.(partialProgress); ok {
+			err = partial.error
+			b.reset()
 		}
-		pause := wait/2 + rand.N(wait/2)
-		wait = min(2*wait, maxWait)
-		switch down := time.Since(start); {
-		case busy && r.after > 0:
-			if told++; told > maxRequestedWaits && down > timeout {
-				return err
-			}
-			if chosen && down+r.after > timeout {
-				return timedOut(fmt.Errorf("%w (it asks for a wait of %v)", err, r.after), timeout)
-			}
-			warnWait(ctx, r)
-			pause, wait = r.after+time.Second+rand.N(minWait), minWait // servers round to seconds
-			if r.after > maxWait && told < maxRequestedWaits && !chosen {
-				start = start.Add(pause)
-			}
-		case n == tries && (unreachable(err) || broken(err)):
-			if down >= timeout {
-				return timedOut(err, timeout)
-			}
-			h.fails(ctx, down, err)
-			pause = min(pause, timeout-down)
-		case refused && r.doubt && !r.renew:
-			if failed++; failed >= fewTries {
-				return err
-			}
-		default:
-			if failed++; failed >= n || down > 2*deadline && late || chosen && down >= timeout {
-				return err
-			}
+		err = explainFailure(ctx, name, err, late)
+		pause, fatal := b.next(ctx, err, late)
+		if fatal != nil {
+			return fatal
 		}
-		waited = true
-		if repeated, ok := ctx.Value(repeatedKey{}).(*atomic.Bool); ok {
-			repeated.Store(true)
-		}
-		why := redact.Text(fmt.Sprintf("%s (%v)", name, err))
-		ReportWait(ctx, why)
-		if !fallback || n == tries { // a stored listing is used after a few tries
-			stalled.For(why)
-		}
+		report.retry(ctx, err, !b.fallback || b.waitsOutOutage())
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
@@ -294,12 +125,147 @@ func try(ctx context.Context, name string, n int, do func(ctx context.Context) e
 	}
 }
 
+// explainFailure returns the error of a request in words for the user.
+func explainFailure(ctx context.Context, name string, err error, late bool) error {
+	switch {
+	case late:
+		return fmt.Errorf("%w in time after %v", errNoAnswer, deadlineOf(ctx))
+	case errors.Is(err, errNoHost) && !isNested(ctx): // else the outer try adds the advice
+		return checkAddress(name, err)
+	}
+	return err
+}
+
+// backoff chooses the waits between the tries of one request. They double from minWait to maxWait,
+// and are random, so that many processes don't come back at once.
+type backoff struct {
+	retryPolicy
+	host        *host
+	maxFailures int // tries or fewTries
+
+	since          time.Time     // when the time that counts against the timeout began
+	wait           time.Duration // the upper bound of the next pause
+	failures       int           // those that count against maxFailures
+	requestedWaits int           // how often the server has said how long to wait
+}
+
+// reset starts the count and the clock again.
+func (b *backoff) reset() {
+	b.since = time.Now()
+	b.wait = minWait
+	b.failures = 0
+}
+
+// waitsOutOutage reports whether an outage ends the request only at the timeout.
+func (b *backoff) waitsOutOutage() bool { return b.maxFailures == tries }
+
+// next returns how long to pause after a failure, or the error with which to give up.
+func (b *backoff) next(ctx context.Context, err error, late bool) (pause time.Duration, fatal error) {
+	reachable := b.host.answered.Load() && !b.fallback
+	kind := classify(err, late, reachable, b.fallback)
+	if kind == permanent {
+		return 0, err
+	}
+	if kind == throttled || reachable || b.hasUserTimeout() && !b.fallback {
+		b.maxFailures = tries // the address is right, or the user wants to wait anyway
+	}
+	if r, _ := errors.AsType[*refusal](err); kind == throttled && r.after > 0 {
+		return b.requestedWait(ctx, err, r)
+	}
+	pause = b.wait/2 + rand.N(b.wait/2)
+	b.wait = min(2*b.wait, maxWait)
+	elapsed := time.Since(b.since)
+	if (kind == throttled || kind == serverDown) && b.waitsOutOutage() {
+		if elapsed >= b.timeout() {
+			return 0, timedOut(err, b.timeout())
+		}
+		b.host.fails(ctx, elapsed, err)
+		return min(pause, b.timeout()-elapsed), nil
+	}
+	b.failures++
+	if b.exhausted(kind, late, elapsed) {
+		return 0, err
+	}
+	return pause, nil
+}
+
+// exhausted reports whether a request has failed too often, or for too long.
+func (b *backoff) exhausted(kind failureKind, late bool, elapsed time.Duration) bool {
+	if kind == doubtful {
+		return b.failures >= fewTries
+	}
+	return b.failures >= b.maxFailures || late && elapsed > 2*deadline || b.hasUserTimeout() && elapsed >= b.timeout()
+}
+
+// requestedWait is next for a refusal that says how long to wait. Long waits of this kind don't count
+// against the default timeout, since a rate limit may last longer than it.
+func (b *backoff) requestedWait(ctx context.Context, err error, r *refusal) (pause time.Duration, fatal error) {
+	elapsed := time.Since(b.since)
+	b.requestedWaits++
+	if b.requestedWaits > maxRequestedWaits && elapsed > b.timeout() {
+		return 0, err
+	}
+	if b.hasUserTimeout() && elapsed+r.after > b.timeout() {
+		return 0, timedOut(fmt.Errorf("%w (it asks for a wait of %v)", err, r.after), b.timeout())
+	}
+	warnWait(ctx, r)
+	pause = r.after + time.Second + rand.N(minWait) // servers round to seconds
+	b.wait = minWait
+	if r.after > maxWait && b.requestedWaits < maxRequestedWaits && !b.hasUserTimeout() {
+		b.since = b.since.Add(pause)
+	}
+	return pause, nil
+}
+
+// waitReport tells the progress display and package stall what a call of try waits for.
+type waitReport struct {
+	name    string
+	stalled *stall.Wait // nil in a nested call, whose success doesn't advance the outer request
+	retried bool
+}
+
+func newWaitReport(ctx context.Context, name string, fallback bool) *waitReport {
+	w := &waitReport{name: name}
+	if !isNested(ctx) {
+		w.stalled = stall.NewWait(ctx)
+	}
+	if !fallback {
+		w.stalled.For(name)
+	}
+	return w
+}
+
+// retry reports that the request will be repeated after err. mayLast is false if the caller will soon
+// fall back to a stored listing.
+func (w *waitReport) retry(ctx context.Context, err error, mayLast bool) {
+	w.retried = true
+	if repeated, ok := ctx.Value(repeatedKey{}).(*atomic.Bool); ok {
+		repeated.Store(true)
+	}
+	why := redact.Text(fmt.Sprintf("%s (%v)", w.name, err))
+	ReportWait(ctx, why)
+	if mayLast {
+		w.stalled.For(why)
+	}
+}
+
+func (w *waitReport) end(ctx context.Context) {
+	if w.retried {
+		ReportWait(ctx, "")
+	}
+	w.stalled.End()
+}
+
+// deadlineKey is the key of the *time.Timer that cancels the running try.
 type deadlineKey struct{}
+
+// isNested reports whether ctx belongs to a try, which needs a further request to do its own.
+func isNested(ctx context.Context) bool { return ctx.Value(deadlineKey{}) != nil }
 
 // once calls do with a deadline, and reports whether that has passed. It first waits until the
 // process has room for another request.
 func once(ctx context.Context, do func(ctx context.Context) error) (late bool, err error) {
-	if nested := ctx.Value(deadlineKey{}) != nil; !nested {
+	if !isNested(ctx) {
 		requests := network.requests
 		select {
 		case requests <- struct{}{}:
@@ -342,25 +308,3 @@ func (w *watchedBody) Read(b []byte) (int, error) {
 	}
 	return n, err
 }
-
-// unanswered says why there is no response to a request.
-func unanswered(err error) error {
-	if u, ok := errors.AsType[*url.Error](err); ok {
-		err = u.Err // without the URL, which callers add
-	}
-	if dns, ok := errors.AsType[*net.DNSError](err); ok && dns.IsNotFound {
-		return fmt.Errorf("%w: %w", errNoHost, dns)
-	}
-	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		return fmt.Errorf("%w: if the server has a private certificate authority, set SSL_CERT_FILE", err)
-	}
-	if errors.Is(err, errChanged) || errors.Is(err, errBadRedirect) { // from a redirect
-		return err
-	}
-	if strings.Contains(err.Error(), "Location header") { // it quotes the signed URL
-		return errBadRedirect
-	}
-	return fmt.Errorf("%w: %v", errNoAnswer, err) // it may be io.EOF, and the file isn't truncated
-}
-
-var errBadRedirect = errors.New("the server redirects to a malformed URL, or in a loop")
