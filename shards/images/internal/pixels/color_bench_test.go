@@ -31,7 +31,6 @@ var colorCalls = []struct {
 	{"Grayscale", func(dst, _ *Image) { Grayscale(dst) }},
 	{"Posterize", func(dst, _ *Image) { Posterize(dst, 4) }},
 	{"Solarize", func(dst, _ *Image) { Solarize(dst, 128) }},
-	{"Invert", func(dst, _ *Image) { Invert(dst) }},
 	{"AutoContrast", func(dst, _ *Image) { AutoContrast(dst) }},
 	{"Equalize", func(dst, _ *Image) { Equalize(dst) }},
 	{"Sharpness", func(dst, src *Image) { Sharpness(dst, src, 1.2) }},

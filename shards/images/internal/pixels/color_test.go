@@ -22,7 +22,6 @@ var colorOps = map[string]func(dst, src *Image, argument float64){
 	"Hue":          func(dst, _ *Image, shift float64) { Hue(dst, byte(shift)) },
 	"Posterize":    func(dst, _ *Image, bits float64) { Posterize(dst, int(bits)) },
 	"Solarize":     func(dst, _ *Image, threshold float64) { Solarize(dst, threshold) },
-	"Invert":       func(dst, _ *Image, _ float64) { Invert(dst) },
 	"AutoContrast": func(dst, _ *Image, _ float64) { AutoContrast(dst) },
 	"Equalize":     func(dst, _ *Image, _ float64) { Equalize(dst) },
 	"Grayscale":    func(dst, _ *Image, _ float64) { Grayscale(dst) },

@@ -16,9 +16,6 @@ func Solarize(m *Image, threshold float64) {
 	}
 }
 
-// Invert replaces each value v by 255 - v.
-func Invert(m *Image) { invertFrom(m.Pix, 0) }
-
 // Point replaces each value by its entry in a table, which has 256 for each channel.
 func Point(m *Image, table []byte) {
 	mapLevels(m.Pix, &[3]levels{levels(table), levels(table[256:]), levels(table[512:])})

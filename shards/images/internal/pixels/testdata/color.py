@@ -33,7 +33,6 @@ OPERATIONS: dict[str, tuple[Callable[..., Image.Image], list[float]]] = {
     "Hue": (hue, [0, 1, 126, 129, 255]),
     "Posterize": (functional.posterize, [1, 4, 7, 8]),
     "Solarize": (functional.solarize, [-1, 0, 0.5, 128, 178.5, 255, 255.5]),
-    "Invert": (lambda image, _: functional.invert(image), [0]),
     "AutoContrast": (lambda image, _: functional.autocontrast(image), [0]),
     "Equalize": (lambda image, _: functional.equalize(image), [0]),
     "Grayscale": (lambda image, _: functional.rgb_to_grayscale(image, 3), [0]),
