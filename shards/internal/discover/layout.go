@@ -73,56 +73,117 @@ func (e *SplitError) Error() string {
 	return fmt.Sprintf("shards: %s has the splits %q: open one of them%s with Options.Split (%q reads every file)", e.Path, names, example, EveryFile)
 }
 
-// infer finds the splits of the files below a directory by their names.
+// infer finds the splits of the files below a directory by their names. If the names don't clearly
+// mean splits, all files are the split "train".
 func (s *search) infer(ctx context.Context, files []source.File, dir string) (splitFiles, error) {
 	whole := splitFiles{"train": files}
 	if s.Split == "" && !s.mayHaveSplits(files, dir) {
 		return whole, nil
 	}
-	f, data, err := all.Choose(ctx, files, s.Format)
-	if err != nil && s.Split == "" {
+	rels, samples, err := s.dataPaths(ctx, files, dir)
+	if err != nil {
 		return whole, nil // reading them reports it
-	} else if err != nil { // each split may have its own format
-		data = slices.DeleteFunc(slices.Clone(files), func(f source.File) bool { return !isData(f) })
-	} else {
-		data = f.RowFiles(data)
 	}
-	rels, samples := make([]string, len(data)), f != nil && f.Folder
-	for i, f := range data {
-		rels[i] = strings.TrimPrefix(s.rel(f), dir)
-	}
-	r, clear := ruleOf(rels, samples)
-	if saved, err := s.savedSplits(ctx, dir); err != nil {
+	guess, err := s.guessSplits(ctx, files, dir, rels, samples)
+	if err != nil {
 		return nil, err
-	} else if saved != nil {
-		r, clear = byFolder(saved), true
 	}
-	counts, others := r.count(rels)
-	names := slices.Sorted(maps.Keys(counts))
-	if samples && len(names) == 1 && (!clear || others != nil && slices.ContainsFunc(files, func(f source.File) bool { return strings.HasPrefix(s.rel(f), dir+"metadata.") })) {
-		r, names = byFolder(nil), nil // a class, or the metadata says which files are samples
+	if s.Split != "" && s.Split != allSplits {
+		guess.rule = s.withUserSplits(guess)
+	} else if use, err := s.checkGuess(ctx, guess, rels, samples); err != nil {
+		return nil, err
+	} else if !use {
+		return whole, nil
 	}
-	chosen := s.Split != "" && s.Split != allSplits
-	if len(names) == 0 && s.Split == "" && s.dir {
-		s.warnOfCompounds(ctx, rels)
+	if splits := s.divide(files, dir, guess.rule, rels); len(splits) > 0 {
+		return splits, nil
 	}
+	return whole, nil
+}
+
+// dataPaths returns the paths below dir of the files that have rows, and whether each file is one
+// sample, as in a folder of images. It fails only if no split is chosen and the files have no format.
+func (s *search) dataPaths(ctx context.Context, files []source.File, dir string) (rels []string, samples bool, err error) {
+	f, data, err := all.Choose(ctx, files, s.Format)
 	switch {
-	case len(names) == 0 && !chosen:
-		return whole, nil
-	case len(names) > 0 && !clear && !chosen:
-		if !samples && s.dir {
-			format.Warn(ctx, fmt.Sprintf("%s: all files are read together, though some names suggest the splits %q: set Options.Split to one of them, or to %q", s.path, names, EveryFile))
-		}
-		return whole, nil
-	case s.Split == "" && s.dir && len(names) == 1 && others != nil && cmp.Or(keywords[names[0]], "train") != "train":
-		return nil, fault.Optionf("shards: %s has the split %q, and files of no split, such as %s: name the files to read, or set Options.Split to %[2]q (%[4]q reads every file)", s.path, names[0], others[0], EveryFile)
+	case err == nil:
+		data = f.RowFiles(data)
+	case s.Split == "":
+		return nil, false, err
+	default: // each split may have its own format
+		data = slices.DeleteFunc(slices.Clone(files), func(f source.File) bool { return !isData(f) })
 	}
+	rels = make([]string, len(data))
+	for i, file := range data {
+		rels[i] = strings.TrimPrefix(s.rel(file), dir)
+	}
+	return rels, f != nil && f.Folder, nil
+}
+
+// splitGuess is what the names of the data files suggest.
+type splitGuess struct {
+	rule   splitRule
+	clear  bool           // whether the names are clearly meant as splits
+	names  []string       // of the splits, sorted
+	counts map[string]int // the number of data files in each split
+	others []string       // the data files without a split
+}
+
+// guessSplits finds the rule for the results of dataPaths. A dataset_dict.json overrides the names.
+func (s *search) guessSplits(ctx context.Context, files []source.File, dir string, rels []string, samples bool) (g splitGuess, err error) {
+	g.rule, g.clear = ruleOf(rels, samples)
+	saved, err := s.savedSplits(ctx, dir)
+	if err != nil {
+		return g, err
+	}
+	if saved != nil {
+		g.rule, g.clear = byFolder(saved), true
+	}
+	g.counts, g.others = g.rule.count(rels)
+	g.names = slices.Sorted(maps.Keys(g.counts))
+	isMetadata := func(f source.File) bool { return strings.HasPrefix(s.rel(f), dir+"metadata.") }
+	if samples && len(g.names) == 1 && (!g.clear || g.others != nil && slices.ContainsFunc(files, isMetadata)) {
+		g.rule, g.names = byFolder(nil), nil // the name is a class, or the metadata says which files are samples
+	}
+	return g, nil
+}
+
+// checkGuess reports whether to use a guess if the user has named no split. It warns of names that may
+// be splits, and fails if the only split is held-out data beside other files.
+func (s *search) checkGuess(ctx context.Context, g splitGuess, rels []string, samples bool) (use bool, err error) {
+	wholeDir := s.Split == "" && s.dir
+	switch {
+	case len(g.names) == 0:
+		if wholeDir {
+			s.warnOfCompounds(ctx, rels)
+		}
+		return false, nil
+	case !g.clear:
+		if !samples && s.dir {
+			format.Warn(ctx, fmt.Sprintf("%s: all files are read together, though some names suggest the splits %q: set Options.Split to one of them, or to %q", s.path, g.names, EveryFile))
+		}
+		return false, nil
+	case wholeDir && len(g.names) == 1 && g.others != nil && cmp.Or(keywords[g.names[0]], "train") != "train":
+		return false, fault.Optionf("shards: %s has the split %q, and files of no split, such as %s: name the files to read, or set Options.Split to %[2]q (%[4]q reads every file)", s.path, g.names[0], g.others[0], EveryFile)
+	}
+	return true, nil
+}
+
+// withUserSplits extends the guessed rule by the splits that only Options.Split names, such as holdout.
+func (s *search) withUserSplits(g splitGuess) splitRule {
+	r := g.rule
 	for name := range strings.SplitSeq(s.Split, "+") {
-		if name = strings.TrimSpace(name); chosen && counts[name] == 0 && keywords[name] == "" {
+		name = strings.TrimSpace(name)
+		if g.counts[name] == 0 && keywords[name] == "" {
 			r = byWord(name).or(r, nil)
 		}
 	}
-	counts, _ = r.count(rels)
+	return r
+}
+
+// divide sorts the files into the splits that have any of the data files rels.
+func (s *search) divide(files []source.File, dir string, r splitRule, rels []string) splitFiles {
+	counts, _ := r.count(rels)
 	l := splitFiles{}
 	for _, f := range files {
 		splits, _ := r(strings.TrimPrefix(s.rel(f), dir))
@@ -137,10 +198,7 @@ func (s *search) infer(ctx context.Context, files []source.File, dir string) (sp
 			}
 		}
 	}
-	if len(l) == 0 {
-		return whole, nil
-	}
-	return l, nil
+	return l
 }
 
 // mayHaveSplits quickly rules out most directories in which infer finds nothing.

@@ -165,118 +165,179 @@ func (r record) buffersOf(columns counts) (buffers int, err error) {
 	return buffers, nil
 }
 
-// values finds a column in a record batch. Each level of its type has a node, and
-// its first buffer is a validity bitmap.
-func (c Column) values(r record) (v Values, err error) {
+// values finds a column in a record batch. It walks down the levels of the column's type, such as
+// struct, list and int32. Each level has a node, and its first buffer is a validity bitmap.
+func (c Column) values(r record) (Values, error) {
 	if c.tree != nil {
 		return c.tree.values(r)
 	}
-	// The rows have n values of the current level, from first on. Its node has
-	// length values, which is unknown below lists of any length.
-	const unknown = -1
-	first, n, length := int64(0), r.rows, r.rows
-	var nulls []mask
-	counted := false // whether v.items is known
+	w := levelWalk{n: r.rows, length: r.rows}
 	for i := range c.levels {
 		l := &c.levels[i]
-		buffer, err := r.buffersOf(l.before)
+		buffer, err := w.enter(&c, &r, i)
 		if err != nil {
-			return v, err
+			return w.found, err
 		}
-		node, missing, err := r.node(l.before.nodes, length)
-		switch {
-		case err != nil:
-			return v, err
-		case length == unknown && v.offsets != nil && !counted:
-			n, v.items, counted = node, uint64(node), true
-		case node < first || node-first < n:
-			return v, fmt.Errorf("malformed: %d values, expected %d", node, first+n)
-		}
-		length = node
-		if missing > 0 {
-			v.Nulls += int(missing)
-			m, err := c.nulls(r, buffer, first, n, missing, &v)
-			if err != nil {
-				return v, err
-			}
-			if m.inner = i > 0; m.bits != nil {
-				nulls = append(nulls, m)
-			}
-		}
+		done := false
 		switch l.kind {
 		case structOf:
-			continue
 		case fixedSizeList:
-			if length > math.MaxInt64/int64(l.size) {
-				return v, fmt.Errorf("malformed: %d lists of %d values", length, l.size)
-			}
-			first, n, length = first*int64(l.size), n*int64(l.size), length*int64(l.size)
+			err = w.fixedSizeLists(l)
 		case list, largeList, binaryOf, utf8, largeBinary, largeUTF8:
-			width := 4
-			if l.kind == largeList || l.kind == largeBinary || l.kind == largeUTF8 {
-				width = 8
-			}
-			offsets, err := r.buffer(buffer+1, "offsets")
-			if err != nil {
-				return v, err
-			}
-			if length > 0 && length >= int64(len(offsets)/width) {
-				return v, fmt.Errorf("malformed: %d bytes for %d offsets of %d bytes", len(offsets), uint64(length)+1, width)
-			}
-			if l.measured || c.Strict && l.size > 0 {
-				if err := l.measure(offsets, width, first, n); err != nil {
-					return v, err
-				}
-			}
-			if l.size > 0 || l.measured {
-				if first, err = tensors(offsets, width, first, n, int64(l.size)); err != nil {
-					return v, err
-				}
-				n, length = n*int64(l.size), unknown
-				break
-			}
-			v.offsets, v.width = offsets, width
-			if nulls != nil {
-				v.convert().absent = nulls
-				nulls = nil
-			}
-			if l.kind == list || l.kind == largeList {
-				first, length = 0, unknown
-				continue
-			}
-			v.Data, err = r.buffer(buffer+2, "values")
-			v.items = uint64(len(v.Data))
-			return v, err
+			done, err = w.lists(&c, &r, l, buffer)
 		default:
-			if v.Data, err = r.buffer(buffer+1, "values"); err != nil {
-				return v, err
-			}
-			if nulls != nil {
-				v.convert().nulls, v.Converted.fill = nulls, c.Fill
-			}
-			if l.kind == boolean {
-				return v, v.setBits(first, length)
-			}
-			size := int64(c.Field.Type.Size())
-			if c.refs {
-				size = refSize / 2
-			}
-			if length > int64(len(v.Data))/size {
-				return v, fmt.Errorf("malformed: %d bytes for %d values of %d bytes", len(v.Data), length, size)
-			}
-			v.Data = v.Data[first*size : (first+n)*size : (first+n)*size]
-			if c.refs {
-				v.refer(r.file)
-			}
-			return v, nil
+			done, err = true, w.leaf(&c, &r, l, buffer)
 		}
-		for i := range nulls {
-			nulls[i].size *= l.size
+		if done || err != nil {
+			return w.found, err
 		}
 	}
-	packed, err := c.unpack(r, nulls)
-	packed.Nulls = v.Nulls
+	packed, err := c.unpack(r, w.nulls)
+	packed.Nulls = w.found.Nulls
 	return packed, err
+}
+
+// levelWalk is the state of Column.values between two levels.
+type levelWalk struct {
+	found    Values
+	first, n int64  // the rows consist of n values of the current level, from first on
+	length   int64  // how many values the level's node must have, or unknownLength
+	nulls    []mask // of the levels so far
+	counted  bool   // whether found.items is known
+}
+
+// unknownLength is the length of a level below lists with offsets. Only its own node tells it.
+const unknownLength = -1
+
+// enter checks the node of level i, and notes its nulls. It returns the number of its first buffer.
+func (w *levelWalk) enter(c *Column, r *record, i int) (buffer int, err error) {
+	before := c.levels[i].before
+	buffer, err = r.buffersOf(before)
+	if err != nil {
+		return 0, err
+	}
+	length, missing, err := r.node(before.nodes, w.length)
+	switch {
+	case err != nil:
+		return 0, err
+	case w.length == unknownLength && w.found.offsets != nil && !w.counted:
+		w.n = length
+		w.found.items = uint64(length)
+		w.counted = true
+	case length < w.first || length-w.first < w.n:
+		return 0, fmt.Errorf("malformed: %d values, expected %d", length, w.first+w.n)
+	}
+	w.length = length
+	if missing == 0 {
+		return buffer, nil
+	}
+	w.found.Nulls += int(missing)
+	m, err := c.nulls(*r, buffer, w.first, w.n, missing, &w.found)
+	if err == nil && m.bits != nil {
+		m.inner = i > 0
+		w.nulls = append(w.nulls, m)
+	}
+	return buffer, err
+}
+
+// fixedSizeLists steps down to the items of lists whose length is in the schema.
+func (w *levelWalk) fixedSizeLists(l *level) error {
+	size := int64(l.size)
+	if w.length > math.MaxInt64/size {
+		return fmt.Errorf("malformed: %d lists of %d values", w.length, l.size)
+	}
+	w.first *= size
+	w.length *= size
+	w.expand(l.size)
+	return nil
+}
+
+// expand notes that each value of the current level has size items on the next.
+func (w *levelWalk) expand(size int) {
+	w.n *= int64(size)
+	for i := range w.nulls {
+		w.nulls[i].size *= size
+	}
+}
+
+// lists steps down through a level with offsets: lists, text or bytes. If all lists must have one
+// length, they are a dimension of a tensor. Otherwise they make the column ragged. done is true for
+// text and bytes, which have no further level.
+func (w *levelWalk) lists(c *Column, r *record, l *level, buffer int) (done bool, err error) {
+	width := 4
+	if l.kind == largeList || l.kind == largeBinary || l.kind == largeUTF8 {
+		width = 8
+	}
+	offsets, err := r.buffer(buffer+1, "offsets")
+	if err != nil {
+		return false, err
+	}
+	if w.length > 0 && w.length >= int64(len(offsets)/width) {
+		return false, fmt.Errorf("malformed: %d bytes for %d offsets of %d bytes", len(offsets), uint64(w.length)+1, width)
+	}
+	w.length = unknownLength
+	if l.size > 0 || l.measured {
+		return false, w.tensorDimension(l, offsets, width, c.Strict)
+	}
+	v := &w.found
+	v.offsets, v.width = offsets, width
+	if w.nulls != nil {
+		v.convert().absent = w.nulls
+		w.nulls = nil
+	}
+	if l.kind == list || l.kind == largeList {
+		w.first = 0
+		return false, nil
+	}
+	v.Data, err = r.buffer(buffer+2, "values")
+	v.items = uint64(len(v.Data))
+	return true, err
+}
+
+// tensorDimension steps down to the items of lists that all have one length. It checks each list if
+// the schema lacks that length or strict is set, and otherwise only their sum.
+func (w *levelWalk) tensorDimension(l *level, offsets []byte, width int, strict bool) (err error) {
+	if l.measured || strict {
+		if err := l.measure(offsets, width, w.first, w.n); err != nil {
+			return err
+		}
+	}
+	w.first, err = tensors(offsets, width, w.first, w.n, int64(l.size))
+	if err != nil {
+		return err
+	}
+	w.expand(l.size)
+	return nil
+}
+
+// leaf finds the numbers or booleans of the innermost level.
+func (w *levelWalk) leaf(c *Column, r *record, l *level, buffer int) (err error) {
+	v := &w.found
+	v.Data, err = r.buffer(buffer+1, "values")
+	if err != nil {
+		return err
+	}
+	if w.nulls != nil {
+		converted := v.convert()
+		converted.nulls = w.nulls
+		converted.fill = c.Fill
+	}
+	if l.kind == boolean {
+		return v.setBits(w.first, w.length)
+	}
+	size := int64(c.Field.Type.Size())
+	if c.refs {
+		size = refSize / 2
+	}
+	if w.length > int64(len(v.Data))/size {
+		return fmt.Errorf("malformed: %d bytes for %d values of %d bytes", len(v.Data), w.length, size)
+	}
+	end := (w.first + w.n) * size
+	v.Data = v.Data[w.first*size : end : end]
+	if c.refs {
+		v.refer(r.file)
+	}
+	return nil
 }
 
 // node returns the length of node i and its number of nulls. It fails if the length

@@ -55,50 +55,65 @@ func (t *Table) choose(file *ipcfile.File, files Files) ([]ipcfile.Column, error
 		return nil, err
 	}
 	if len(t.shards) > 1 {
-		n := len(slices.Concat(t.members...)) // without packed rows
-		for i, c := range columns[:min(n, len(columns))] {
-			if first := t.columns[i]; c.Field.Name == first.Field.Name && (c.Kind == ipcfile.Value) != (first.Kind == ipcfile.Value) {
-				return nil, file.Err(fmt.Errorf("column %q: %w: it has another meaning than in %s", c.Field.Name, ErrMeaning, t.shards[0].Name))
-			}
-		}
-		if err := schema.SameFields(t.shards[0].Name, fieldsOf(t.columns[:n]), file.Name, fieldsOf(columns)); err != nil {
-			return nil, err
-		}
-		for i := range columns {
-			shareUnit(&t.columns[i], &columns[i])
-			if first, c := t.columns[i], columns[i]; c.Unit != first.Unit && c.Recorded && first.Recorded {
-				return nil, file.Err(fmt.Errorf("column %q: %w: it has another unit than in %s", c.Field.Name, ErrMeaning, t.shards[0].Name))
-			} else if c.Kind != first.Kind || c.Unit != first.Unit {
-				return nil, file.Err(fmt.Errorf("column %q: %w: it has another meaning or unit than in %s", c.Field.Name, ipcfile.ErrEncoding, t.shards[0].Name))
-			}
-		}
-		if columns = withRows(columns); !slices.EqualFunc(columns, t.columns, samePackedOffset) {
-			return nil, fmt.Errorf("shards: %s and %s store their rows in different ways: open them separately, or convert both", t.shards[0].Name, file.Name)
-		}
-		return columns, nil
+		return t.matchFirst(file, columns)
 	}
-	if t.about, err = describe(file, columns); err != nil {
+	if err := t.setColumns(file, columns, names, matrices, members); err != nil {
 		return nil, err
+	}
+	return t.columns, nil
+}
+
+// matchFirst fails unless the columns of a later file fit those of the first. It returns them as
+// choose does.
+func (t *Table) matchFirst(file *ipcfile.File, columns []ipcfile.Column) ([]ipcfile.Column, error) {
+	n := len(slices.Concat(t.members...)) // without packed rows
+	for i, c := range columns[:min(n, len(columns))] {
+		if first := t.columns[i]; c.Field.Name == first.Field.Name && (c.Kind == ipcfile.Value) != (first.Kind == ipcfile.Value) {
+			return nil, file.Err(fmt.Errorf("column %q: %w: it has another meaning than in %s", c.Field.Name, ErrMeaning, t.shards[0].Name))
+		}
+	}
+	if err := schema.SameFields(t.shards[0].Name, fieldsOf(t.columns[:n]), file.Name, fieldsOf(columns)); err != nil {
+		return nil, err
+	}
+	for i := range columns {
+		shareUnit(&t.columns[i], &columns[i])
+		if first, c := t.columns[i], columns[i]; c.Unit != first.Unit && c.Recorded && first.Recorded {
+			return nil, file.Err(fmt.Errorf("column %q: %w: it has another unit than in %s", c.Field.Name, ErrMeaning, t.shards[0].Name))
+		} else if c.Kind != first.Kind || c.Unit != first.Unit {
+			return nil, file.Err(fmt.Errorf("column %q: %w: it has another meaning or unit than in %s", c.Field.Name, ipcfile.ErrEncoding, t.shards[0].Name))
+		}
+	}
+	if columns = withRows(columns); !slices.EqualFunc(columns, t.columns, samePackedOffset) {
+		return nil, fmt.Errorf("shards: %s and %s store their rows in different ways: open them separately, or convert both", t.shards[0].Name, file.Name)
+	}
+	return columns, nil
+}
+
+// setColumns describes the table by the columns of its first file, and plans how rows are copied. names
+// are the columns of batches, and members has the indexes in columns of which each consists.
+func (t *Table) setColumns(file *ipcfile.File, columns []ipcfile.Column, names []string, matrices map[string][]string, members [][]int) (err error) {
+	if t.about, err = describe(file, columns); err != nil {
+		return err
 	}
 	t.about = t.about[:len(names)]
 	for i, name := range names {
 		if matrices[name] != nil {
 			field, err := schema.Matrix(name, fieldsOf(columns), members[i])
 			if err != nil {
-				return nil, err
+				return err
 			}
 			t.about[i] = schema.Column{Field: field, Kind: string(ipcfile.Number)}
 		}
 		t.fields = append(t.fields, t.about[i].Field)
 	}
 	if t.lists, err = t.opts.Lists(t.about); err != nil {
-		return nil, err
+		return err
 	}
 	t.keepListsOfStructs()
 	t.sizes, t.ragged = schema.Sizes(t.fields)
 	t.columns, t.members, t.nulls = withRows(columns), members, make([]int, len(names))
 	t.alone, t.gather = t.plan(nil)
-	return t.columns, nil
+	return nil
 }
 
 // withRows appends the column that has the rows of packed columns, if there are any.

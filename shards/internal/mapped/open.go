@@ -175,23 +175,41 @@ func (t *Table) add(name string, files Files) error {
 		return err
 	}
 	entry := index.Find(name)
+	if err := t.checkShard(s, files, index, entry, stored); err != nil {
+		return err
+	}
+	if err := t.addRecords(s, columns); err != nil {
+		return err
+	}
+	if entry != nil && entry.Rows != s.rows {
+		return fault.MarkUnreadable(file.Err(fmt.Errorf("it has %d rows, but %d in %s", s.rows, entry.Rows, index.Path())))
+	}
+	return nil
+}
+
+// checkShard compares a shard with its entry in the index.json beside it. Both may be nil. stored
+// returns all columns of the file.
+func (t *Table) checkShard(s *shard, files Files, index *manifest.Manifest, entry *manifest.Shard, stored func() ([]ipcfile.Column, error)) (err error) {
 	switch {
 	case entry != nil:
 		s.sum = checksum{entry.CRC32C, index.Path()}
 		if files.Originals == nil { // decoded shards were compared, and may have references
-			err = fault.MarkUnreadable(compare(file, stored, index, entry))
+			err = fault.MarkUnreadable(compare(s.File, stored, index, entry))
 		}
 		if err == nil && t.opts.Checksums {
-			err = s.sum.check(context.Background(), name)
+			err = s.sum.check(context.Background(), s.Name)
 		}
 	case t.opts.Checksums:
-		err = file.Err(errors.New("it has no checksum: no " + manifest.Name + " beside it lists it"))
-	case index != nil && files.Indexes.Whole[filepath.Dir(name)]:
-		err = file.Err(fmt.Errorf("%s does not list it: remove one of the two", index.Path()))
+		err = s.Err(errors.New("it has no checksum: no " + manifest.Name + " beside it lists it"))
+	case index != nil && files.Indexes.Whole[filepath.Dir(s.Name)]:
+		err = s.Err(fmt.Errorf("%s does not list it: remove one of the two", index.Path()))
 	}
-	if err != nil {
-		return err
-	}
+	return err
+}
+
+// addRecords appends the record batches of a shard to the table, and counts their rows and nulls.
+func (t *Table) addRecords(s *shard, columns []ipcfile.Column) error {
+	file := s.File
 	number := opened.Add(1)
 	for k := range file.Batches() {
 		values, rows, err := file.Values(k, columns)
@@ -227,9 +245,6 @@ func (t *Table) add(name string, files Files) error {
 		}
 		t.rows += rows
 		s.rows += rows
-	}
-	if entry != nil && entry.Rows != s.rows {
-		return fault.MarkUnreadable(file.Err(fmt.Errorf("it has %d rows, but %d in %s", s.rows, entry.Rows, index.Path())))
 	}
 	return nil
 }

@@ -71,62 +71,123 @@ var (
 	aboutKeys = strings.Fields("version meta metadata info count total status description license next previous page")
 )
 
+// objectShape sums up the members of a file that is one object.
+type objectShape struct {
+	members []outline
+	data    outline  // the member "data", in which pandas stores the rows
+	lists   []string // the keys of the lists of objects, each of which could hold the rows
+	others  []string // the remaining keys, without aboutKeys
+
+	objects  bool // whether all members are objects
+	aligned  bool // whether all members have the same number of entries, with the same keys
+	numbered bool // whether all keys look like the index of a DataFrame
+	columns  bool // whether all members are lists of one length
+	wrapped  bool // whether there is one list of objects, and its key is among rowKeys
+}
+
+func shapeOf(members []outline) *objectShape {
+	s := &objectShape{members: members}
+	for _, m := range members {
+		if m.kind == '[' && (m.item == '{' || m.entries == 0 && slices.Contains(rowKeys, m.key)) {
+			s.lists = append(s.lists, m.key)
+		} else if !slices.Contains(aboutKeys, m.key) {
+			s.others = append(s.others, m.key)
+		}
+		if m.key == "data" {
+			s.data = m
+		}
+	}
+	s.objects = s.every(func(m outline) bool { return m.kind == '{' })
+	s.aligned = s.every(func(m outline) bool { return m.entries == members[0].entries && m.keys == members[0].keys })
+	s.numbered = s.every(func(m outline) bool { return indexKey().MatchString(m.key) })
+	s.columns = s.aligned && s.every(func(m outline) bool { return m.kind == '[' })
+	s.wrapped = len(s.lists) == 1 && slices.Contains(rowKeys, s.lists[0])
+	return s
+}
+
+// every reports whether the object has members, and test accepts all of them.
+func (s *objectShape) every(test func(outline) bool) bool {
+	return len(s.members) > 0 && !slices.ContainsFunc(s.members, func(m outline) bool { return !test(m) })
+}
+
 // detect sets the layout of a file that is one object. If alone is false, the data set has other
 // files, so each may well be a row. It returns a warning if the object can be read in another way.
 func (l *fileLayout) detect(members []outline, alone bool) (warning string) {
-	every := func(is func(outline) bool) bool {
-		return len(members) > 0 && !slices.ContainsFunc(members, func(m outline) bool { return !is(m) })
-	}
-	var lists, others []string
-	var data outline
-	for _, m := range members {
-		if m.kind == '[' && (m.item == '{' || m.entries == 0 && slices.Contains(rowKeys, m.key)) {
-			lists = append(lists, m.key)
-		} else if !slices.Contains(aboutKeys, m.key) {
-			others = append(others, m.key)
-		}
-		if m.key == "data" {
-			data = m
-		}
-	}
-	objects := every(func(m outline) bool { return m.kind == '{' })
-	aligned := every(func(m outline) bool { return m.entries == members[0].entries && m.keys == members[0].keys })
-	numbered := every(func(m outline) bool { return indexKey().MatchString(m.key) })
-	columns := aligned && every(func(m outline) bool { return m.kind == '[' })
-	wrapped := len(lists) == 1 && slices.Contains(rowKeys, lists[0])
-	const oneRow = `the file is one object, which is read as one row: %s; set Options.Orient to "row" if one row is right`
+	s := shapeOf(members)
 	l.orient = "row"
 	switch {
-	case l.schema && data.kind == '[' && len(members) == 2:
+	case l.schema && s.data.kind == '[' && len(members) == 2:
 		l.orient = "table"
-	case l.names != nil && data.kind == '[' && (data.item == '[' || data.entries == 0) &&
-		every(func(m outline) bool { return m.key == "columns" || m.key == "index" || m.key == "data" }):
+	case l.names != nil && s.isPandasSplit():
 		l.orient = "split"
-	case objects && aligned && members[0].indexed && len(members) <= maxNames && (members[0].entries > 0 || alone):
+	case s.isPandasColumns(alone):
 		l.orient = "columns"
-		if numbered {
+		if s.numbered {
 			return `the outer keys are read as columns, as pandas does: set Options.Orient to "columns" if that is right, or to "index" if they are rows`
 		}
-	case objects && numbered:
+	case s.objects && s.numbered:
 		l.orient = "index"
-		for i, m := range members {
-			if n, err := strconv.Atoi(m.key); err == nil && n != i {
-				return fmt.Sprintf(`each key is read as a row, and keys such as %q are left out: set Options.Orient to "index" if that is right, or store them in the rows`, m.key)
-			}
-		}
+		return s.lostKeysWarning()
 	case l.lines:
-	case columns && l.field != "":
+	case s.columns && l.field != "":
 		l.orient = "columns"
-	case len(lists) == 1 && len(others) == 0 && (alone || wrapped), wrapped && alone && !columns:
-		l.orient, l.field = "records", strings.TrimPrefix(l.field+"."+lists[0], ".")
-		if len(others) > 0 {
-			return fmt.Sprintf(`the rows are read from %q, without %q: set Options.Field to %[1]q if that is right, or Options.Orient to "row" for one row`, l.field, others[:min(len(others), 10)])
+	case s.hasOneListOfRows(alone):
+		l.orient = "records"
+		l.field = strings.TrimPrefix(l.field+"."+s.lists[0], ".")
+		if len(s.others) > 0 {
+			return fmt.Sprintf(`the rows are read from %q, without %q: set Options.Field to %[1]q if that is right, or Options.Orient to "row" for one row`, l.field, s.others[:min(len(s.others), 10)])
 		}
-	case len(lists) > 0 && (alone || wrapped):
-		return fmt.Sprintf(oneRow, fmt.Sprintf("set Options.Field to the key that has the rows, one of %q", lists[:min(len(lists), 10)]))
-	case alone && columns, objects && len(members) > 1 && (alone || aligned && len(members)*members[0].entries > manyColumns):
+	default:
+		return s.oneRowWarning(alone)
+	}
+	return ""
+}
+
+// isPandasSplit reports whether the object is like {"columns": ["a"], "index": [0], "data": [[1]]}.
+func (s *objectShape) isPandasSplit() bool {
+	listsInData := s.data.kind == '[' && (s.data.item == '[' || s.data.entries == 0)
+	return listsInData && s.every(func(m outline) bool { return m.key == "columns" || m.key == "index" || m.key == "data" })
+}
+
+// isPandasColumns reports whether the object is like {"a": {"0": 1, "1": 2}, "b": {"0": 3, "1": 4}}.
+func (s *objectShape) isPandasColumns(alone bool) bool {
+	if !s.objects || !s.aligned || len(s.members) > maxNames {
+		return false
+	}
+	first := s.members[0]
+	return first.indexed && (first.entries > 0 || alone)
+}
+
+// hasOneListOfRows reports whether the object is like {"version": 2, "data": [{"a": 1}, {"a": 2}]}.
+func (s *objectShape) hasOneListOfRows(alone bool) bool {
+	if len(s.lists) == 1 && len(s.others) == 0 {
+		return alone || s.wrapped
+	}
+	return s.wrapped && alone && !s.columns
+}
+
+// lostKeysWarning returns the warning for an object whose members are read as rows, or "" if no key is
+// a number that differs from its row's.
+func (s *objectShape) lostKeysWarning() string {
+	for i, m := range s.members {
+		if n, err := strconv.Atoi(m.key); err == nil && n != i {
+			return fmt.Sprintf(`each key is read as a row, and keys such as %q are left out: set Options.Orient to "index" if that is right, or store them in the rows`, m.key)
+		}
+	}
+	return ""
+}
+
+// oneRowWarning returns the warning for an object that is read as one row, or "" if it looks like one.
+func (s *objectShape) oneRowWarning(alone bool) string {
+	const oneRow = `the file is one object, which is read as one row: %s; set Options.Orient to "row" if one row is right`
+	n := len(s.members)
+	tableOfObjects := s.objects && n > 1 && (alone || s.aligned && n*s.members[0].entries > manyColumns)
+	switch {
+	case len(s.lists) > 0 && (alone || s.wrapped):
+		return fmt.Sprintf(oneRow, fmt.Sprintf("set Options.Field to the key that has the rows, one of %q", s.lists[:min(len(s.lists), 10)]))
+	case alone && s.columns, tableOfObjects:
 		return fmt.Sprintf(oneRow, `set Options.Orient to "columns" if its keys are columns, or to "index" if they are rows`)
-	case alone && (numbered || len(members) > manyColumns || slices.ContainsFunc(members, func(m outline) bool { return m.entries > 0 })):
+	case alone && (s.numbered || n > manyColumns || slices.ContainsFunc(s.members, func(m outline) bool { return m.entries > 0 })):
 		return fmt.Sprintf(oneRow, `set Options.Field to the path of the rows, as in "result.rows", or Options.Orient to "index" if each key is a row`)
 	}
 	return ""

@@ -38,7 +38,7 @@ func (s *tokenReader) peek() byte {
 	return 0
 }
 
-// fail ends the stream with an error, unless it has one.
+// fail ends the text with an error, unless it has one.
 func (s *tokenReader) fail(err error) {
 	if s.err == nil {
 		s.err = s.File.Err(fmt.Errorf("line %d: %w", s.NextLine, err))
@@ -61,7 +61,7 @@ func (s *tokenReader) expect(c byte) {
 	}
 }
 
-// value returns the text of the next value, unchecked. It is valid until the stream moves on.
+// value returns the text of the next value, unchecked. It is valid until the next read.
 func (s *tokenReader) value() (text []byte) {
 	if s.peek() == 0 || bytes.ContainsAny(s.Text[:1], ",]}") {
 		s.unexpected("a value")
