@@ -24,7 +24,7 @@ import (
 // Options.Whole, and gives the copy an exact column for each such key: see value.Meaning.
 type exactRows struct {
 	path string
-	opts Options // for the whole values, which are neither filled, padded nor cut
+	opts Options // for the whole values, which are neither filled, padded nor truncated
 	flat Options // of the table
 
 	mu       sync.Mutex

@@ -5,8 +5,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 )
 
-// Footprint describes the room that the table takes in the cache. It returns nil unless shards are
-// fetched and evicted while the table is read. It is plumbing for package pipeline.
+// Footprint describes the disk space that the table's chunks take in the cache, not its memory. It
+// returns nil unless chunks are fetched and evicted while the table is read. It is plumbing for package
+// pipeline, which checks with it that an order fits the budget.
 func (t *Table) Footprint() footprint.Table {
 	if lazy, ok := t.rows.(*cache.Lazy); ok {
 		return lazy

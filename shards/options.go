@@ -47,7 +47,7 @@ type Options struct {
 	// Pad has a value for columns whose rows are lists of different lengths, by name. Their
 	// rows get the length of the longest in the batch, and the value fills the others.
 	Pad map[string]float64
-	// MaxLength cuts longer lists of numbers. 0 means that none are cut.
+	// MaxLength truncates longer lists of numbers. 0 means no limit.
 	MaxLength int
 	// Checksums makes Open read all files and compare them with the checksums in
 	// index.json. Open fails if there are none.

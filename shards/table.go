@@ -11,6 +11,10 @@
 // booleans are columns of uint8; [Table.Columns] tells them apart. The fields of a
 // struct are columns of their own, such as "position.x".
 //
+// Open has two steps. Package internal/discover finds the files and their format. Then package
+// internal/mapped maps them, or package internal/cache decodes them first. The comments of these
+// packages explain the rest.
+//
 // The format is https://arrow.apache.org/docs/format/Columnar.html#ipc-file-format.
 package shards
 
@@ -80,7 +84,7 @@ func (t *Table) Bytes() (n int64) { return t.rows.Bytes() }
 func (t *Table) Rows() []int { return t.rows.Rows() }
 
 // Units is like Rows, but follows what can be fetched alone: it joins the shards of a large tar, CSV
-// or JSON file, and cuts a large array into slices. Pass it to sampler.Streaming.
+// or JSON file, and splits a large array into slices. Pass it to sampler.Streaming.
 func (t *Table) Units() []int { return cache.Units(t.rows) }
 
 // Remote reports whether the files have to be downloaded.
@@ -90,8 +94,9 @@ func (t *Table) Remote() bool { return t.remote }
 // row.
 func (t *Table) File(row int) string { return t.rows.File(row) }
 
-// OldRows returns advice for a saved position that doesn't fit the table: the path or options
-// that give the rows that an earlier version read. It is "" if no correction may apply.
+// OldRows returns advice, not rows. It is for the error about a saved position that doesn't fit the
+// table, and names the path or options that give the rows that an earlier release read from these
+// files. It is "" if all releases read the same.
 func (t *Table) OldRows() string {
 	if t.oldRows == "" {
 		return ""

@@ -22,8 +22,11 @@ type WriterConfig struct {
 	// bytes: see Column. Python's datasets finds classes in columns of type int64 only.
 	Kinds   map[string]string
 	Classes map[string][]string
-	// Meanings is for the Python package. It has the metadata shardfeed:kind of columns, which says
-	// what rows make of them: see docs/reference/stored-formats.md.
+	// Meanings is plumbing for the Python package; Go programs leave it nil. It has a JSON object for
+	// some columns, by name, which is stored as their Arrow metadata shardfeed:kind. That tells Python
+	// how to turn the stored numbers or text back into the values that were written, such as booleans,
+	// times or dicts. It is not a description for people, and doesn't set a column's Kind: Kinds does.
+	// docs/reference/stored-formats.md lists the members.
 	Meanings map[string]string
 }
 
@@ -100,7 +103,7 @@ func (w *Writer) WriteNulls(columns []batch.Column, null [][]bool) error {
 // Options.Nulls. Nulls that have a value in Options.Fill get that value.
 //
 // They also keep what only Python's rows have, such as times, exact decimals and objects, unless the
-// table pads or cuts lists in them. For that, the first Copy opens the table's files once more.
+// table pads or truncates lists in them. For that, the first Copy opens the table's files once more.
 func (w *Writer) Copy(ctx context.Context, from *Table, step batch.Step) error {
 	if from.exact != nil {
 		return from.exact.copy(ctx, w.shards, from, step)

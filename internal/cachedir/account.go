@@ -8,18 +8,15 @@ import (
 	"time"
 )
 
-// Account takes room for an entry from the budget that all tables and processes of a cache share.
-// While it is open, its entry isn't evicted as a whole. Several goroutines may use it at once. It
-// costs no descriptor and no goroutine: those belong to the [ledger] of the process.
-//
-// An account that finds no room evicts what nobody has open. If that isn't enough, the others
-// learn of it from Demanded, and evict chunks of their own: only they know which ones they need last.
+// Account takes room for an entry from the budget that all tables and processes of a cache share: see
+// the package comment. While it is open, its entry isn't evicted as a whole. Several goroutines may use
+// it at once. It costs no descriptor and no goroutine: those belong to the ledger of the process.
 type Account struct {
 	ledger   *ledger // its mutex guards the other fields
 	demanded chan struct{}
 	close    sync.Once
 
-	index  int // the number of its slot
+	index  int // the number of its record
 	own    accountRecord
 	claims map[string]int64 // reserved bytes by directory; 0 if the chunk needs no room
 }
@@ -67,7 +64,8 @@ func (a *Account) update(f func(*ledger)) {
 	l.update(a, func() { f(l) })
 }
 
-// keyIn returns a number for a directory in a cache. It is larger than any slot number.
+// keyIn hashes the name of a directory in a cache to the offset of a byte in the ledger. The offset
+// lies far beyond the bytes that stand for records.
 func keyIn(root, dir string) int64 {
 	rel, _ := filepath.Rel(root, dir) // processes may have other paths to the cache
 	hash := fnv.New64a()
@@ -119,11 +117,12 @@ func (a *Account) unclaim(dir string) (paid bool) {
 }
 
 // Reserve takes room for all claims, or for none. In the second case it returns how many bytes are
-// lacking, and demands them until it succeeds or Withdraw is called. Waiting readers are served in
-// turn. Without claims, it brings the cache within its budget.
+// lacking, and other accounts see that demand until a later call succeeds or Withdraw is called.
+// Readers that have waited longer get their room first. Without claims, Reserve only evicts until the
+// cache is within its budget.
 //
-// A chunk needs no room if it exists, or another account has reserved its room. It isn't evicted
-// until Settle, which the caller must call for each claim.
+// A chunk needs no room if it exists, or another account has reserved its room. After success, no
+// claimed chunk is evicted until Settle, which the caller must call for each claim.
 func (a *Account) Reserve(claims []Claim, urgency Urgency) (lacking int64) {
 	return a.reserve(claims, urgency, anyEntry)
 }
@@ -213,9 +212,9 @@ func (a *Account) Withdraw() {
 	}
 }
 
-// Settle ends the claim on a chunk, which has this size now. held says that the caller has pinned
-// the chunk, and will call Release. Settle reports whether this account has reserved the chunk's
-// room, and whether the cache exceeds the budget.
+// Settle ends the claim on a chunk, and replaces its estimate by bytes, its true size. held says that
+// the caller has pinned the chunk, and will call Release. paid reports whether this account had
+// reserved the chunk's room, and over whether the cache now exceeds the budget.
 func (a *Account) Settle(dir string, bytes int64, held bool) (paid, over bool) {
 	a.update(func(l *ledger) {
 		paid = a.unclaim(dir)
@@ -269,8 +268,8 @@ func (a *Account) Take(claim Claim) (excess int64) {
 	return excess
 }
 
-// KeepWhole protects all chunks of the entry, which have this size, until it is called with 0. It
-// returns the size of all entries that are protected.
+// KeepWhole protects all chunks of the entry from eviction without a pin for each. bytes is their size,
+// and 0 ends the protection. It returns the size of all entries that any process protects in this way.
 func (a *Account) KeepWhole(bytes int64) (all int64) {
 	a.update(func(l *ledger) {
 		a.own.Whole = bytes

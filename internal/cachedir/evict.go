@@ -27,7 +27,8 @@ type storedChunk struct {
 // pinFile returns the file of a chunk that its readers lock.
 func pinFile(dir string) string { return filepath.Join(dir, "index.json") }
 
-// stale reports whether it is time to count again. Counting may take a small share of the time.
+// stale reports whether it is time to count the cache again. Counting may take about 0.5% of the time,
+// or 10% while a reader is starved.
 func (c *candidates) stale(urgency Urgency) bool {
 	if urgency >= Starved {
 		return time.Since(c.countedAt) >= 10*c.took

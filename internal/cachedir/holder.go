@@ -22,7 +22,8 @@ const (
 	holderInterval = 250 * time.Millisecond
 )
 
-// lockHolder watches the process that has a lock. One that runs may take any time.
+// lockHolder watches the process that has a lock. The wait has no limit while that process runs, and
+// ends at the lock's Timeout if it is stopped.
 type lockHolder struct {
 	lock       Lock
 	looked     time.Time

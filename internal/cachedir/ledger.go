@@ -15,24 +15,23 @@ const (
 	ledgerName  = ".shardfeed-budget"
 	ledgerMagic = "shardfeed budget 1\n"
 	maxRecords  = 1 << 16
-	// groupRecords is how many slots a process locks at once. Each lock makes reading the ledger slower.
+	// groupRecords is how many records a process locks at once. Each lock makes reading the ledger slower.
 	groupRecords = 32
 
 	headBytes   = len(ledgerMagic) + 17 // with the totals
 	recordBytes = 57
 
-	noRecord = -1 // the number of an account's slot before it has one
+	noRecord = -1 // the number of an account's record before it has one
 	toEnd    = 0  // the length of a lock on all further bytes
 )
 
-// ledger is a process's part in the budget of a cache. All its accounts share one descriptor, one
-// list of what can be evicted, and one watcher.
+// ledger is a process's view of the ledger file, which the package comment explains. All accounts of
+// the process share its descriptor, its list of what can be evicted, and its watcher.
 //
-// Processes share the budget through a file. It has the totals, and then a slot for each account.
-// The last process removes it. Released versions use the file too, so its layout must not change.
-//
-// Locks on its bytes say what must end with a killed process: byte 0 guards the content, byte 1+i
-// means that slot i is in use, and the bytes of a chunk's key mean that it is claimed or paid for.
+// The file has ledgerMagic, the totals, and then an accountRecord for each account, in little-endian.
+// Released versions share it with this one, so its layout must not change. A lock on byte 0 guards the
+// content, and one on byte 1+i says that record i is in use. For the bytes of chunks, see key and
+// paidKey.
 type ledger struct {
 	root  string
 	users int // accounts that are open, or are being opened; ledgers.mu guards it
@@ -42,8 +41,8 @@ type ledger struct {
 	file     *os.File // nil if it can't be shared, as in a read-only cache
 	text     []byte   // the buffer for reading it
 	accounts []*Account
-	groups   []int         // the first slot of each block that this process has locked
-	unused   []int         // slots in these blocks
+	groups   []int         // the first record of each group that this process has locked
+	unused   []int         // the records in these groups that no account has
 	keyLocks map[int64]int // how many accounts of this process have locked the byte of a key
 	stuck    bool          // whether the last wait for byte 0 timed out
 
@@ -54,8 +53,8 @@ type ledger struct {
 	stopWatch  func() // nil until an account holds room
 }
 
-// mutex may be held during a sleep. Waiting for a sync.Mutex would stop the clock of
-// testing/synctest, so that the sleep never ends.
+// mutex is a lock that may be held during a sleep. It is a channel, because a wait for a sync.Mutex
+// would stop the clock of testing/synctest, and the sleep would never end.
 type mutex chan struct{}
 
 func (m mutex) Lock()   { m <- struct{}{} }
@@ -63,24 +62,24 @@ func (m mutex) Unlock() { <-m }
 
 type totals struct {
 	Used    int64 // bytes in the cache
-	Added   int64 // the sum of all that was added to Used
+	Added   int64 // all bytes ever added to Used, so that a count can include those added meanwhile
 	Counted bool  // whether Used is known
 }
 
-// accountRecord describes an account. It is zero if there is none.
+// accountRecord is what an account tells the other accounts. An unused record is zero.
 type accountRecord struct {
 	Entry    int64 // the key of its entry
 	Limit    int64
 	Reserved int64 // bytes of the chunks that it is decoding
 	Held     int64 // bytes that it has pinned, and gives up on demand
-	Whole    int64 // the size of its table, if that has all chunks open without pins
+	Whole    int64 // the size of its table, if KeepWhole protects that
 
-	Want    int64 // bytes that it was refused
+	Want    int64 // bytes of the reservation that it was refused
 	Urgency Urgency
 	Since   int64 // when its reader began to wait, in nanoseconds
 }
 
-// decodeRecord is binary.Decode for a slot. That is too slow for the slots of a large mixture.
+// decodeRecord is binary.Decode for a record. That is too slow for the records of a large mixture.
 func decodeRecord(text []byte) accountRecord {
 	at := func(offset int) int64 { return int64(binary.LittleEndian.Uint64(text[offset:])) }
 	return accountRecord{Entry: at(0), Limit: at(8), Reserved: at(16), Held: at(24), Whole: at(32), Want: at(40), Urgency: Urgency(text[48]), Since: at(49)}
@@ -156,7 +155,7 @@ func (l *ledger) leave(a *Account) {
 	}
 }
 
-// records yields the slots of all accounts of all processes.
+// records yields the records of all accounts of all processes.
 func (l *ledger) records() iter.Seq[*accountRecord] {
 	return func(yield func(*accountRecord) bool) {
 		for _, a := range l.accounts {
@@ -172,7 +171,7 @@ func (l *ledger) records() iter.Seq[*accountRecord] {
 	}
 }
 
-// update calls f with the current content, and stores the totals and the slot of an account. The
+// update calls f with the current content, and stores the totals and the record of an account. The
 // caller holds l.mu.
 func (l *ledger) update(a *Account, f func()) {
 	l.lock()
@@ -225,7 +224,7 @@ func (l *ledger) openFile() bool {
 	return true
 }
 
-// assignRecords gives a slot to each account without one. It returns false if there are too few.
+// assignRecords gives a record to each account without one. It returns false if there are too few.
 func (l *ledger) assignRecords() bool {
 	for _, a := range l.accounts {
 		if a.index != noRecord {
@@ -241,13 +240,13 @@ func (l *ledger) assignRecords() bool {
 	return true
 }
 
-// takeGroup locks the first free block of slots. It returns false if there is none.
+// takeGroup locks the first free group of records. It returns false if there is none.
 func (l *ledger) takeGroup() bool {
 	for first := 0; first < maxRecords; first += groupRecords {
 		if slices.Contains(l.groups, first) || !lockBytes(l.file, int64(1+first), groupRecords, exclusive) {
 			continue
 		}
-		_, _ = l.file.WriteAt(make([]byte, groupRecords*recordBytes), recordOffset(first)) // a killed process leaves its slots
+		_, _ = l.file.WriteAt(make([]byte, groupRecords*recordBytes), recordOffset(first)) // a killed process leaves its records
 		l.groups = append(l.groups, first)
 		for i := range groupRecords {
 			l.unused = append(l.unused, first+i)
@@ -276,7 +275,7 @@ func (l *ledger) read() bool {
 		return true
 	}
 	text := l.readAll()
-	// A crash may leave zeros, and so does a process that has written its slot before the head.
+	// A crash may leave zeros, and so does a process that has written its record before the head.
 	head := text[:min(len(text), headBytes)]
 	ours := bytes.HasPrefix(head, []byte(ledgerMagic))
 	if !ours && slices.ContainsFunc(head, func(b byte) bool { return b != 0 }) {

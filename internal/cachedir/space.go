@@ -23,8 +23,9 @@ func (l *ledger) space() space {
 	return s
 }
 
-// keptFree returns how many bytes of the disk stay free under a limit, which may be 0. On a nearly
-// full disk, that is half of what other programs leave.
+// keptFree returns how many bytes of the disk the cache leaves free. Without a limit, that is a tenth
+// of the disk. With one, it is at most a hundredth. It is never more than half of the space that other
+// programs leave.
 func (s space) keptFree(limit int64) int64 {
 	usual := s.size / 10
 	if limit != 0 {
@@ -66,8 +67,8 @@ func (b Budget) String() string {
 	return fmt.Sprintf("%s (it leaves a reserve of %s free on its disk)", text, disk.FormatSize(b.Reserve))
 }
 
-// Budget returns how large the cache may become. To save time, it may return less, but only if
-// that is at least enough.
+// Budget returns how large the cache may become. The exact answer may need a count of the cache. To
+// avoid that, it returns a lower bound if that reaches enough bytes.
 func (a *Account) Budget(enough int64) Budget {
 	l := a.ledger
 	l.mu.Lock()

@@ -11,7 +11,7 @@ type allocation struct {
 	cleanup runtime.Cleanup
 }
 
-// spareAllocations has the blocks of closed copies. New pages cost more than filling them.
+// spareAllocations has the memory of closed copies. New pages cost more than filling them.
 var spareAllocations sync.Pool
 
 // Copy returns a File with a copy of b, which must not be empty. The copy is outside the Go heap, so it

@@ -14,7 +14,7 @@ import (
 // hasArrays reports whether a column has masks as arrays of numbers.
 func (d Decoder) hasArrays(f batch.Field) bool { return d.Mode == Labels && len(f.Shape) > 1 }
 
-// heightAxis returns the place of the height in the shape of an array. The width follows it.
+// heightAxis returns the index of the height in the shape of an array. The width follows it.
 func (d Decoder) heightAxis(shape []int) int {
 	if d.Planar {
 		return len(shape) - 2

@@ -1,30 +1,3 @@
-// Package images decodes image files in batches: JPEG, PNG, WebP, GIF, BMP, TIFF, PPM, PGM and PBM.
-// Most programs need only [Decoder] and its method Fetch, or set pipeline.Config.Images instead.
-// Animations give their first image.
-//
-// Wrap the function that reads batches of files in [Decoder.Fetch]. The result
-// returns batches of images for training: cropped, scaled to one size, flipped and normalized.
-// [Decoder.Augment] adds operations such as RandAugment. A [Recipe] runs a whole list of
-// torchvision's transforms on one file.
-//
-// On x86-64 with AVX2, the package's own decoder reads baseline JPEG files, which most photos
-// are: see [FastBaseline]. It gives the pixels of libjpeg-turbo, but computes only the crop.
-// libjpeg-turbo decodes all other JPEG files if it is installed (Debian package libturbojpeg0).
-// It is found when the program runs. Otherwise the standard library decodes them,
-// several times more slowly. [Library] tells which it is.
-//
-// libdeflate (libdeflate0) and libwebp (libwebp7) are found in the same way. They make PNG and
-// WebP files faster, with the same pixels: see [PNGLibrary] and [WebPLibrary].
-//
-// By default, the pixels are the same as those of Image.open(file).convert("RGB") in Pillow. With
-// the standard library, values differ by up to 3 of 255, because it rounds
-// differently. If JPEG images become at least 20 times smaller, they may be decoded
-// in a lower resolution, and values differ by up to 2. Gray images get three equal
-// channels. Alpha and color profiles are ignored, and so is the orientation in EXIF
-// unless Upright is set or it is a TIFF file. In gray images of 16 bits, values above 255
-// become 255. Truncated and corrupt files are errors, though Pillow decodes some of them
-// and fills the rest with gray. So are a few kinds of BMP and TIFF files, such as those with
-// CMYK.
 package images
 
 import (

@@ -11,7 +11,8 @@ import (
 )
 
 // Recipe runs a list of torchvision's transforms on image files. The result is the same as
-// Compose(Ops)(Image.open(file).convert("RGB")) in Python.
+// Compose(Ops)(Image.open(file).convert("RGB")) in Python. It covers only the image transforms of a
+// training recipe, and is not a benchmark of shardfeed bench --recipes.
 type Recipe struct {
 	Ops augment.List
 	// Upright first turns images as the orientation in their EXIF data says.

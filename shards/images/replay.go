@@ -1,16 +1,20 @@
 package images
 
-// This file computes deferred images, which package deferred describes.
+// This file computes deferred images, which the package comment introduces. It avoids repeated work if
+// several results come from one source, such as the two views of a photo in contrastive training.
 //
-// The results of a source are sorted by their steps, which puts those that begin alike next to each
-// other. Such a branch computes its common steps once, and that image is the source for their rest.
+// The results are sorted by their operations, so those that begin alike are neighbors. They form a
+// branch, whose common operations run once. The image after these is a fork, from which the rest of
+// each result goes on (replayWorker.follow). For crop-resize-blur and crop-resize-gray with the same
+// box and size, the crop and the resize run once.
 //
-// A file is decoded once for all its branches. To learn which pixels they need, each is first tried on
-// a canvas that stops when it asks for pixels. By then it has merged the leading crops, resize and flip.
+// A file is decoded once for all its branches. To learn which pixels they need, replayWorker.open first
+// runs each branch with a regionFinder, which stops at the first request for pixels. By then the canvas
+// has merged the leading crops, resize and flip. The bounding box of these requests is decoded.
 //
-// Python often asks for the views of one photo in successive calls. So a worker keeps its last file
-// and the decoded part. If a call needs more of that file, the worker decodes all of it. It also does so
-// at once for the next file, for as long as files come more than once.
+// Python often asks for the views of one photo in successive calls. So a worker keeps its last file and
+// the decoded region (replayWorker.decode). If a call with one source needs more of that file, the
+// worker decodes all of it. It then decodes the next file whole at once, until a file comes only once.
 
 import (
 	"bytes"
@@ -31,8 +35,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/steps"
 )
 
-// Replayer runs the operations of Pillow that the Python package has recorded. It serves the shardfeed
-// command: Go programs use a [Recipe]. The zero Replayer is ready to use.
+// Replayer runs the operations of Pillow that the Python package has recorded: see the package comment.
+// It is plumbing for the shardfeed command, and has nothing to do with replaying a loader's position.
+// Go programs use a [Recipe]. The zero Replayer is ready to use.
 type Replayer struct {
 	mu   sync.Mutex
 	idle []*replayWorker // unlike a sync.Pool, it gives the last one back, which has the last file
@@ -175,7 +180,8 @@ func branchesOf(results []*deferred.Result, done int, share bool) []branch {
 	return branches
 }
 
-// follow computes the results of a branch, from the image that done steps and so many forks have made.
+// follow computes the results of a branch. read and size describe the image after their first done
+// operations. forks is how many of w.forks the callers still need.
 func (w *replayWorker) follow(b branch, read readLine, size image.Point, done, forks int) {
 	w.read = read
 	w.doubtful = false
@@ -267,7 +273,7 @@ type regionFinder struct {
 	pixels int // that all of them read together
 }
 
-var errRegionOnly = errors.New("images: a survey has no pixels")
+var errRegionOnly = errors.New("images: a regionFinder has no pixels")
 
 func (s *regionFinder) Decode(_ *pixels.Image, r pixels.Resizing) error {
 	sources := sourcesOf(r)

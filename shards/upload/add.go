@@ -122,7 +122,8 @@ func (a *Attempt) overtaken() error {
 	return fmt.Errorf("%s: part %d: %w, or has removed the prefix: wait for that process, and run this one again if the output isn't finished then", a.out, a.cfg.Part, ErrOvertaken)
 }
 
-// record makes r the next step, or accepts an equal step of another attempt. file has its shard.
+// record makes r the next step of the part, or adopts an equal step of another attempt. file has its
+// shard. Each time that another attempt wins the next record, it compares r with the longer log.
 func (a *Attempt) record(r record, file string) error {
 	uploaded := false
 	for {
@@ -170,20 +171,23 @@ func (a *Attempt) record(r record, file string) error {
 	}
 }
 
-// compareWithLog accepts the step of the log that equals r, if there is one. It fails unless r may
-// follow or replace the steps of the log. So a part never has rows of attempts that differ.
+// compareWithLog decides what becomes of r, given the records that were read so far. If the log has an
+// equal step at r's index, the attempt adopts that, and accepted is true. If r may be appended, as a
+// new step or to replace one from before Begin, it returns false. Otherwise another attempt has
+// overtaken this one.
 func (a *Attempt) compareWithLog(r record) (accepted bool, err error) {
 	steps := a.log.steps
 	switch {
 	case a.cfg.Temporary:
 		return false, nil
 	case len(steps) < r.Step || r.Step > 0 && steps[r.Step-1].number != a.steps[r.Step-1].number:
+		// A new start has replaced this attempt's last step. Going on would mix the rows of both.
 		return false, a.overtaken()
 	case len(steps) == r.Step:
 		return false, nil
 	}
 	other := steps[r.Step]
-	final := other.number >= a.recordsAtBegin || a.sealed()
+	final := other.number >= a.recordsAtBegin || a.sealed() // whether other can't be replaced
 	if r.same(other) && (final || bytes.Equal(r.Note, other.Note)) {
 		a.steps = append(a.steps, other)
 		return true, nil

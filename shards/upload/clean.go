@@ -162,7 +162,8 @@ func (o output) unlisted(ctx context.Context, shards []string) (names []string, 
 	return names, nil
 }
 
-// withdraw removes the objects of this attempt that no other one can use.
+// withdraw is the end of Close and Abort. It removes the objects of this attempt that no later attempt
+// can resume from. The token stays for as long as a shard with it may exist.
 func (a *Attempt) withdraw(ctx context.Context, abort bool) error {
 	switch {
 	case !a.registered:

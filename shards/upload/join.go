@@ -19,8 +19,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// commit has all files that a Join is about to write. The commit whose first index.json is
-// created wins, and any attempt can then write its other files. Commits also prove which files are ours.
+// commit has all files that a Join is about to write, by name. It is stored before them, so that
+// another attempt can write the rest after a kill, and can tell these files from a stranger's. First
+// names the index.json that decides which commit wins.
 type commit struct {
 	Token string            `json:"token"`
 	Plan  json.RawMessage   `json:"plan,omitempty"`
@@ -270,8 +271,8 @@ func (a *Attempt) Finished() (bool, error) {
 	return err == nil, err
 }
 
-// checkRows fails if the finished output has other shards than this attempt. That can happen to a single
-// part, which another attempt may start again when it is done.
+// checkRows fails if the finished output has other shards than this attempt has recorded. That can
+// happen only with a single part, which another attempt may start again even after it is done.
 func (a *Attempt) checkRows() error {
 	if a.cfg.Parts > 1 || !isDone(a.steps) || a.winner != nil && a.winner.Token == a.token {
 		return nil
@@ -308,7 +309,8 @@ func (a *Attempt) checkRows() error {
 	return nil
 }
 
-// checkFinished sets a.finished and a.winner, and completes the files of the winner.
+// checkFinished looks for the index.json that finishes the output. If there is one, it writes the files
+// that the winning commit still lacks, and sets a.finished and a.winner.
 func (a *Attempt) checkFinished() error {
 	if a.finished {
 		return nil

@@ -21,12 +21,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/target"
 )
 
-// The hidden objects of an unfinished output:
-//
-//	.upload/attempt-TOKEN             says that the shards with this token are ours
-//	.upload/plan.json                 see plan
-//	.upload/record-00003-000012.json  record 12 of part 3
-//	.upload/commit-TOKEN.json         see commit
+// planName and the functions below name the hidden objects that the package comment lists.
 const planName = manifest.UploadDir + "plan.json"
 
 func attemptName(token string) string { return manifest.UploadDir + "attempt-" + token }
@@ -113,7 +108,8 @@ func (o output) remove(ctx context.Context, names ...string) error {
 	})
 }
 
-// registerToken registers a token. That also shows whether the prefix can be written.
+// registerToken creates the object that proves a token to be ours. That also shows whether the prefix
+// can be written.
 func (o output) registerToken(ctx context.Context, token string) error {
 	return target.Probe(ctx, o.url(attemptName(token)))
 }

@@ -36,7 +36,7 @@ func (a *Attempt) storePlan() error {
 		case errors.Is(err, fs.ErrNotExist): // its attempt has withdrawn
 		case err != nil:
 			return err
-		case a.cfg.Parts == 1 && !a.cfg.Announced: // its records have the plan that counts
+		case a.cfg.Parts == 1 && !a.cfg.Announced: // a single part may start again with another plan, which its records have
 			return a.checkParts(&stored)
 		default:
 			return a.agree(&stored)

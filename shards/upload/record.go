@@ -38,13 +38,14 @@ type storedShard struct {
 	Lengths map[string]histogram.Counts `json:"lengths,omitempty"`
 }
 
-// record is one step of a part: a shard, or its end. It is created only if its name is free, so
-// all attempts see the same records in the same order.
+// record is an entry of a part's log: a shard, or the end of the part.
 type record struct {
 	Token string `json:"token"`
-	// After is the Token of the record before. It exposes records from before a removal of the prefix.
+	// After is the Token of the previous record. A mismatch shows that the prefix was removed and
+	// written again, while an attempt from before still added a record.
 	After string `json:"after,omitempty"`
-	// Step is the number of steps that stay before this one. It is lower after a new start.
+	// Step is the record's index among the steps of the part. It equals the number in its name until an
+	// attempt starts the part again. Then it is lower, and the record reids the steps from there on.
 	Step  int             `json:"step"`
 	Plan  plan            `json:"plan"`
 	Shard *storedShard    `json:"shard,omitempty"` // nil at the end
@@ -54,7 +55,8 @@ type record struct {
 	number int // the number in its name
 }
 
-// same reports whether two attempts have made the same step, apart from its note.
+// same reports whether two records have the same shard, or both end the part. Notes don't count. For a
+// single part the plans must be equal too, since a new start may replace the plan.
 func (r record) same(other record) bool {
 	if r.Plan.Parts == 1 && !bytes.Equal(r.Plan.Plan, other.Plan.Plan) {
 		return false
@@ -87,11 +89,11 @@ func partOf(steps []record) (p Part) {
 	return p
 }
 
-// log is the result of the first records of a part.
+// log is the state of a part after its first count records.
 type log struct {
-	count int      // of records
-	last  string   // the Token of the last one
-	steps []record // those that no new start has replaced
+	count int      // how many records were applied
+	last  string   // the Token of the last record
+	steps []record // the records that are in effect: no later one has replaced them
 }
 
 // apply adds the next record.
@@ -117,16 +119,16 @@ func (o output) readLog(ctx context.Context, part, count int) (log, error) {
 
 // readLogs reads the records of parts. counts says how many each has.
 func (o output) readLogs(ctx context.Context, counts map[int]int) (map[int]log, error) {
-	type place struct{ part, slot int }
-	var places []place
+	type recordID struct{ part, number int }
+	var ids []recordID
 	for part, count := range counts {
 		for number := range min(count, 2*manifest.MaxPartShards) {
-			places = append(places, place{part, number})
+			ids = append(ids, recordID{part, number})
 		}
 	}
-	records := make([]record, len(places))
-	err := parallel.For(ctx, len(places), parallel.Requests, func(ctx context.Context, i int) error {
-		name := recordName(places[i].part, places[i].slot)
+	records := make([]record, len(ids))
+	err := parallel.For(ctx, len(ids), parallel.Requests, func(ctx context.Context, i int) error {
+		name := recordName(ids[i].part, ids[i].number)
 		err := o.getJSON(ctx, name, &records[i])
 		if errors.Is(err, fs.ErrNotExist) {
 			return o.damaged(name, errors.New("it is missing"))
@@ -137,10 +139,10 @@ func (o output) readLogs(ctx context.Context, counts map[int]int) (map[int]log, 
 		return nil, err
 	}
 	logs := map[int]log{}
-	for i, at := range places {
+	for i, at := range ids {
 		l := logs[at.part]
 		if err := l.apply(records[i]); err != nil {
-			return nil, o.damaged(recordName(at.part, at.slot), err)
+			return nil, o.damaged(recordName(at.part, at.number), err)
 		}
 		logs[at.part] = l
 	}

@@ -1,14 +1,3 @@
-// Package upload makes tables in an object store. Several processes can share the work, and they
-// need no shared disk: each calls [Begin], and the methods of its [Attempt]. To write a table from
-// one process, give a URL to shards.Create instead.
-//
-// The rows are divided into parts. An [Attempt] at a part writes each shard to a local directory,
-// and gives it to Add. After Done it calls Parts. If all are done, it calls Join and Clean.
-// Readers refuse the shards until Join has written index.json.
-//
-// An attempt may be killed at any moment, run again on another machine, or run twice at once. A
-// finished table never changes, and objects that no attempt has made are never changed or removed.
-// docs/reference/stored-formats.md describes the objects.
 package upload
 
 import (
@@ -69,20 +58,20 @@ type Attempt struct {
 	temp  *atomicdir.Dir
 
 	log            log      // of the part, as far as it was read
-	recordsAtBegin int      // how many records it had at Begin
-	steps          []record // that this attempt has made or accepted
-	start          Part
-	otherRecord    string // the name of a record of another part, or ""
+	recordsAtBegin int      // how many records the log had at Begin
+	steps          []record // those that this attempt has recorded or adopted
+	start          Part     // see Attempt.Part
+	otherRecord    string   // the name of a record of another part, or "": see OtherNote
 
 	adding    chan error      // gets the result of the running Add, or is nil
 	err       error           // of an earlier Add or Done
 	ownShards map[string]bool // the names of this attempt's shards, which may exist
 
-	registered bool
+	registered bool           // whether the object with its token may exist
 	cancelled  bool           // whether an upload was cancelled, which may still arrive
 	committing bool           // whether Join may have written a file of the output
 	finished   bool           // whether any attempt has finished the output
-	winner     *commit        // that has finished it, unless that is cleaned away
+	winner     *commit        // the commit that has finished it; nil if Clean has removed that
 	joined     []*storedShard // the shards that Join was given
 }
 
@@ -212,7 +201,7 @@ func (a *Attempt) begin() error {
 		if err == nil {
 			return nil
 		}
-		if a.checkFinished() != nil || !a.finished { // or else Clean has removed what it was reading
+		if a.checkFinished() != nil || !a.finished { // if it is finished, err came from another attempt's Clean
 			return err
 		}
 	}
@@ -223,7 +212,7 @@ func (a *Attempt) begin() error {
 	return err
 }
 
-// register registers the attempt, and reads the records of its part.
+// register stores the attempt's token and the plan, and reads the records of its part.
 func (a *Attempt) register(found *contents) (err error) {
 	if err := a.checkPlan(found); err != nil {
 		return err

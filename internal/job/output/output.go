@@ -14,10 +14,19 @@
 // is done, it joins both parts. If a scheduler then runs part 0 again, that finds the receipt, and
 // has nothing to do.
 //
-// A [Target] keeps the steps and the records. A folder keeps them in a hidden directory beside it,
-// gives each part to one attempt at a time by a lock, and appears by one rename. An object store has
-// neither locks nor renames. There, package upload creates each record, and at last index.json,
-// only if its name is free, so that the faster of two attempts wins.
+// A step is a piece of the output here, and has nothing to do with a training step.
+//
+// A [Target] keeps the steps and the records. A folder (folder.go, folderattempt.go) keeps them in a
+// hidden directory beside it, and appears by one rename. A lock gives each part to one attempt at a
+// time, so a second attempt waits. A Repeatable job needs no lock, since all its attempts write the
+// same.
+//
+// An object store has neither locks nor renames, so two attempts at a part both run. store.go passes
+// their work to package [upload], whose comment explains who wins and what is cleaned. Each step is one
+// shard of upload.Attempt.Add, and its note goes into that shard's record. The receipt is a hidden file
+// of upload.Attempt.Join. An attempt that loses a step to one with other rows gets upload.ErrOvertaken.
+// [Job.Run] returns that error, unless the job is finished by then and Writer.Accept accepts its
+// receipt.
 package output
 
 import (

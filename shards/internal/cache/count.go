@@ -40,7 +40,7 @@ func hasFault(columns []format.Column) bool {
 	return slices.ContainsFunc(columns, func(c format.Column) bool { return c.Fault != "" })
 }
 
-// count makes a chunk of each range, and reads those whose rows tell their number or the columns.
+// count makes a chunk of each range. It reads the chunks whose number of rows or columns are unknown.
 func (s *scan) count(ctx context.Context, ranges []partRange) error {
 	s.setChunks(ranges)
 	var unknown []int

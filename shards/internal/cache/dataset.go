@@ -46,15 +46,17 @@ type dataset struct {
 	meta   metadata
 	wanted format.Wanted // the columns that its shards have
 
-	root       string // of the cache
-	identity   string // a hash of the options and of the directory of the files
-	optionsKey string // the same for this version of the cache, without SkipBad and whole values
-	variantKey string // the clan with whole values, and then the versionSuffix
+	root     string // of the cache
+	identity string // a hash of the options and of the directory of the files: see Identity
+	// optionsKey is like identity, for this version of the cache. It leaves out the options that
+	// often change no rows: whole values, and SkipBad unless that affects the counts.
+	optionsKey string
+	variantKey string // a hash of optionsKey and the whole values, followed by the versionSuffix
 	listing    string // a hash of the files
 	opened     openedGroups
 	retyper    func() retype.Retyper
-	view       index.View // if there is an index, like salt
-	salt       string     // of the keys of its chunks
+	view       index.View // set only if there is an index
+	salt       string     // goes into the keys of the chunks, if there is an index
 
 	report      func(progress.Report)
 	warn        func(messages []string)
@@ -85,7 +87,7 @@ type metadata struct {
 	// Counted says that rows had to be counted. Programs read such data in any order whatever the
 	// budget is, so a small cache gets a warning instead of an error.
 	Counted bool `json:"counted,omitempty"`
-	// Flat says that whole values change nothing, so all families of the clan can read the entry.
+	// Flat says that whole values change nothing, so the entry serves all variants with its OptionsKey.
 	Flat bool `json:"flat,omitempty"`
 	// Skips says that Bad rows were left out, as far as there are any. Clean says that the entry
 	// is the same with and without that.
@@ -95,7 +97,8 @@ type metadata struct {
 	division
 }
 
-// division is what about.json leaves out if an index has it.
+// division says how the rows are divided into chunks and shards. about.json leaves it out if an index
+// has it.
 type division struct {
 	Groups format.Groups `json:"groups"`
 	Chunks []chunkInfo   `json:"parts"`
@@ -126,7 +129,7 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 		return nil, err
 	}
 	listed, where := in.files, cachedir.Absolute(in.where())
-	if in.index != nil { // it gets no rows from the entries of other places, whatever it claims
+	if in.index != nil { // it gets no rows from the entries of other directories, whatever it claims
 		listed, where = []source.File{in.index.File}, "index "+cachedir.Absolute(dirOf(in.index.File.Name))
 	}
 	var local []string
@@ -238,7 +241,7 @@ func (d *dataset) read(ctx context.Context) error {
 }
 
 // prepare finds the columns and the rows of each chunk, and writes them to the cache. It takes
-// what it can from the entry's kin.
+// what it can from related entries.
 func (d *dataset) prepare(ctx context.Context, account *cachedir.Account) error {
 	if err := d.createEntry(); err != nil {
 		return err

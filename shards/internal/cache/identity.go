@@ -31,7 +31,7 @@ func Identity(r mapped.Reader) string {
 	return d.identity + d.listing + versionSuffix(d.format)
 }
 
-// identityOf hashes the options that decide the rows, and the place of the files.
+// identityOf hashes the options that decide the rows, and the directory of the files.
 func identityOf(name string, opts Options, whole ipcfile.Whole, plan *format.Plan, where string) string {
 	opts.Format.Wanted = nil
 	var values []string
@@ -60,7 +60,7 @@ func versionSuffix(f *format.Format) string {
 	return "v" + strconv.Itoa(f.Version)
 }
 
-// supersedes reports whether the family of another entry differs only in an older version of the format.
+// supersedes reports whether the variantKey of another entry differs only in an older version of the format.
 func (d *dataset) supersedes(variantKey string) bool {
 	hash, suffix, _ := strings.Cut(variantKey, "v")
 	version, _ := strconv.Atoi(suffix)

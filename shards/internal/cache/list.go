@@ -18,14 +18,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// listedPart is a format.Part during a scan. A part of the cache has one, or several small ones.
+// listedPart is a format.Part during a scan. A chunk has one, or several small ones.
 type listedPart struct {
 	format.Part
 	at  partAddress
 	key string // changes with its files and the options, and not with other files
 }
 
-// counted reports whether only its rows tell their number, or the columns.
+// counted reports whether the scan must read the part to learn its number of rows, or its columns.
 func (m *listedPart) counted() bool { return m.Rows < 0 || m.Columns == nil }
 
 func bytesOf(parts []listedPart) (n int64) {

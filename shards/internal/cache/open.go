@@ -1,5 +1,3 @@
-// Package cache decodes data sets into Arrow shards on the local disk. Package residency decides
-// which chunks stay there, and package cachedir manages the directory that has them.
 package cache
 
 import (

@@ -13,8 +13,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// Entries are kin if they come from the same directory with the same options, and differ in their
-// files, their chosen columns, their whole values or their bad rows. Their names begin alike.
+// Entries are related if they come from the same directory with the same options. They may differ in
+// their files, their chosen columns, their whole values or their bad rows. The name of an entry begins
+// with digits of its optionsKey, so related entries are found without reading the others.
 
 const (
 	optionsDigits = 4
@@ -22,7 +23,7 @@ const (
 	maxRelated    = 8 // that a new entry looks at
 )
 
-// relatedEntries returns the directories of entries that may be kin, the newest first.
+// relatedEntries returns the directories of entries that may be related, the newest first.
 func (d *dataset) relatedEntries() (dirs []string) {
 	root, own := filepath.Split(d.dir)
 	entries, _ := os.ReadDir(root) // they only save time
@@ -44,7 +45,7 @@ func readMetadata(dir string) (a metadata, err error) {
 	return a, err
 }
 
-// useOtherEntry switches to an entry of kin that has the same rows, if that saves work.
+// useOtherEntry switches to a related entry that has the same rows, if that saves work.
 func (d *dataset) useOtherEntry() {
 	if _, err := os.Stat(d.metadataFile()); err != nil && d.index == nil && d.opts.indexer == nil {
 		d.useEquivalentEntry()
@@ -59,7 +60,7 @@ func (d *dataset) useEquivalentEntry() {
 		if err != nil || a.OptionsKey != d.optionsKey || a.Listing != d.listing || !strings.HasSuffix(a.VariantKey, versionSuffix(d.format)) || len(a.VariantKey) != len(d.variantKey) {
 			continue
 		}
-		// What the twin has found of nesting and bad rows holds only for its columns.
+		// What the other entry has found of nesting and bad rows holds only for its columns.
 		covers := a.Wanted == nil || d.wanted != nil && !slices.ContainsFunc(d.wanted, func(name string) bool { return !a.Wanted.Has(name) })
 		if covers && (a.Flat || a.VariantKey == d.variantKey) && (a.Clean || a.Skips == d.skips()) {
 			d.variantKey = a.VariantKey
@@ -97,8 +98,8 @@ func (d *dataset) useWiderEntry() {
 	}
 }
 
-// linkUnchangedChunks links the chunks that kin have decoded from the same files. It returns those of them
-// that this entry replaces, and those of older versions of the format.
+// linkUnchangedChunks links the chunks that related entries have decoded from the same files. It
+// returns the entries that this one replaces, which include those of older versions of the format.
 func (s *scan) linkUnchangedChunks(related []string) (replaced []string) {
 	d := s.dataset
 	var wanted map[string]int

@@ -53,7 +53,7 @@ func (s *scan) announce(work string) {
 	}
 }
 
-// announceReading is announce for reading so many bytes.
+// announceReading calls announce for a download, unless it is small.
 func (s *scan) announceReading(bytes int64, why string) {
 	if bytes > Small {
 		s.announce(fmt.Sprintf("downloading %s to %s", disk.FormatSize(bytes), why))
@@ -197,11 +197,12 @@ func (s *scan) sizes() (rows []int, bytes []int64) {
 	return rows, bytes
 }
 
-// surelyOneShard is half the size at which counted rows are cut into several shards.
+// surelyOneShard is half the size at which counted rows are split into several shards.
 const surelyOneShard = 64 << 20
 
-// setShards sets the boundaries that the shards have if each range is decoded as one chunk. Saved
-// positions depend on them. It returns false if only counting these very ranges tells them.
+// setShards sets the boundaries of the shards. Saved positions depend on them, so they are those that
+// decoding each of ranges as one chunk gives, even if the actual chunks differ. It returns false if
+// that can't be told from the counts so far. The caller then counts exactly these ranges.
 func (s *scan) setShards(ranges []partRange) bool {
 	rows, bytes := s.sizes()
 	s.meta.Shards, s.meta.Bytes = nil, sum(bytes)

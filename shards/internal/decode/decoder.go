@@ -1,5 +1,3 @@
-// Package decode writes the rows of parts into a chunk: a directory of Arrow files in the cache. It
-// also finds the types that hold the rows of all parts.
 package decode
 
 import (

@@ -1,5 +1,27 @@
-// Package discover finds the files of a data set, their format and their splits. Its warnings go to
-// format.Warn. docs/formats/files.md has the rules that users need.
+// Package discover turns a path into the files of a data set, in the order of their rows, and finds
+// their format. It reads listings, small files that describe the data, and the first bytes of data
+// files, but no rows. docs/formats/files.md has the rules for users.
+//
+// [Find] narrows a listing down in these steps:
+//
+//  1. It lists the path with package source (search.go). A snapshot holds the listing to the files of
+//     an earlier search (snapshot.go). Uploaded shards count only if an index.json lists them
+//     (uploads.go, listed.go). If the path names an index, that is the result.
+//  2. It chooses a config, if a data set card has several (card.go).
+//  3. It divides the files into splits, by the card or by their names, and picks those that the options
+//     ask for (layout.go, splits.go).
+//  4. If all chosen files are local Arrow files, they become Found.Shards, which package mapped opens
+//     in place (arrow.go). Otherwise package format/all chooses the format, and package cache decodes
+//     them.
+//  5. It checks the result, for example against the log of a Delta table (logs.go), and finds the
+//     classes of a folder of images (classes.go).
+//
+// For example, a directory has README.md, train-0.csv, train-1.csv and test-0.csv. With Options.Split
+// "train", Find returns the two training files and the format csv. Without a split it fails with a
+// [SplitError], since reading all files would train on the test set.
+//
+// No file that looks like data is left out silently. It is read, belongs to another split or config, or
+// is reported (unread.go). Warnings go to format.Warn.
 //
 // # Splits
 //

@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// keepLost keeps the places of the shards that an index.json lists and the listing lacks, so that
+// keepLost keeps the positions of the shards that an index.json lists and the listing lacks, so that
 // all other rows keep their numbers. It fails if they have more rows than Options.SkipBad.
 func (s *search) keepLost(d *Found) error {
 	if !s.Reading || len(d.Indexes.ByDir) == 0 {

@@ -208,7 +208,7 @@ func (r *snapshotRecorder) found(d *Found, opts Options) error {
 	if lost == 0 || len(r.entries)+lost*entrySize != len(then.entries) {
 		return r.removed()
 	}
-	d.Snapshot = then.encode() // the lost shards have kept their places
+	d.Snapshot = then.encode() // the lost shards have kept their positions
 	return nil
 }
 

@@ -1,11 +1,3 @@
-// Package format is the contract between file formats and the rest of shards.
-//
-// A [Format] finds the parts of a data set. A [Part] reads its rows from first to last, and
-// hands them over in blocks of [Column]s. The cache writes these into Arrow files, from which
-// batches are read. [File], [Rows] and [EachFile] do the work that most formats share.
-//
-// Each format has a package below this one, and a line in package all. This package imports none of
-// them. See docs/development/adding-a-format.md.
 package format
 
 import (

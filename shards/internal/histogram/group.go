@@ -38,7 +38,7 @@ func Group(pieces []Shard, rows []int) [][]Shard {
 	return groups
 }
 
-// Sum returns the histogram of a column in some pieces. Lengths are cut at most.
+// Sum returns the histogram of a column in some pieces. Lengths above most count as most.
 func Sum(pieces []Shard, column string, most int) (map[int]int, error) {
 	rows := map[int]int{}
 	for _, p := range pieces {

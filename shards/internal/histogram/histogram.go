@@ -37,7 +37,7 @@ func Encode(rows map[int]int) (c Counts) {
 	return c
 }
 
-// AddTo adds the rows to a histogram, and returns their number. Lengths are cut at most.
+// AddTo adds the rows to a histogram, and returns their number. Lengths above most count as most.
 func (c Counts) AddTo(rows map[int]int, most int) (total int, err error) {
 	for in, length := (reader{data: c}), 0; len(in.data) > 0; {
 		length += in.number(math.MaxInt32 - length)

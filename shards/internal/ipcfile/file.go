@@ -68,7 +68,8 @@ type File struct {
 	unknown error
 }
 
-// batchLocation is the place of a record batch: its metadata, followed by its body.
+// batchLocation says where a record batch is in the file: its offset, and the sizes of its metadata and
+// of the body that follows. Arrow's footer calls this a Block.
 type batchLocation struct{ offset, meta, body int }
 
 // Open maps a file and reads its footer and schema. If space isn't nil, the file

@@ -14,7 +14,7 @@ import (
 )
 
 // A file can be packed. Then the values of its small columns lie side by side, a row in
-// one piece, in the last Arrow column of the file. In their own places are structs
+// one piece, in the last Arrow column of the file. In their own positions are structs
 // without fields, or lists of them, which say what is null. Metadata says what the columns were.
 
 const (
@@ -80,7 +80,7 @@ func NewPacking(fields []batch.Field, opts Options) Packing {
 	return Packing{(size + packedUnit - 1) / packedUnit * packedUnit, all, groups}
 }
 
-// Offset returns the place of a column in a row, or -1 if it isn't packed.
+// Offset returns the offset of a column in a row, or -1 if it isn't packed.
 func (p *Packing) Offset(column int) int {
 	if p.packed[column] == nil {
 		return -1
@@ -158,7 +158,7 @@ func (s *schema) addPacked(p partialColumn, last level, text []byte) {
 	s.append(p, Column{Field: in.field(), Kind: in.Kind, levels: append(slices.Clip(p.levels), last), offset: in.Offset}, nil)
 }
 
-// Packed returns the column that has the values of a packed column, and their place in
+// Packed returns the column that has the values of a packed column, and their offset in
 // each of its rows, in bytes. It returns nil for other columns.
 func (c Column) Packed() (rows *Column, offset int) { return c.rows, c.offset }
 

@@ -136,7 +136,7 @@ func packedNulls(columns []ipcfile.Column, values []ipcfile.Values) (nulls []int
 	return nulls
 }
 
-// samePackedOffset reports whether two columns have the same place in packed rows.
+// samePackedOffset reports whether two columns have the same offset in packed rows.
 func samePackedOffset(a, b ipcfile.Column) bool {
 	rowsA, offsetA := a.Packed()
 	rowsB, offsetB := b.Packed()

@@ -15,7 +15,7 @@ type sourceRows struct {
 // irregularRow is a row that isn't stored as batches have it, such as one with nulls.
 type irregularRow struct {
 	rowLocation
-	i int // in sources
+	i int // in sourceRows
 }
 
 // reset makes room for other rows.
@@ -130,7 +130,7 @@ func (r *reader) locatePacked(s *scratch, to *sourceRows, samples []int) error {
 	return nil
 }
 
-// note records the file of row k of the sources, and whether copyApart must copy the row.
+// note records the file of row k of the sources, and whether copyIrregular must copy the row.
 func (s *scratch) note(to *sourceRows, at rowLocation, k int) {
 	if last := &s.seen[at.record.number%seenFiles]; *last != at.record.number {
 		*last = at.record.number

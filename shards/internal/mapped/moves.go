@@ -16,7 +16,7 @@ import (
 type gather struct {
 	pieces  []piece
 	size    int   // of all pieces
-	offsets []int // among all pieces, of each of Table.columns
+	offsets []int // of each of Table.columns, in a row of all pieces
 	moves   []move
 }
 

@@ -117,8 +117,8 @@ func (t *Table) read(ctx context.Context, step batch.Step, segments *Segments) (
 	return r.encode(b)
 }
 
-// wasReading reports whether an address is in the file that is being read, and sets the
-// place if gatherRows was reading, which doesn't keep it.
+// wasReading reports whether the address of a fault is in a file that was being read. gatherRows
+// doesn't keep r.rowLocation up to date, so in that case wasReading finds the row, and sets it.
 func (r *reader) wasReading(addr uintptr, samples []int) bool {
 	if r.record != nil {
 		return r.record.file.Contains(addr)
@@ -142,7 +142,7 @@ func (r *reader) wasReading(addr uintptr, samples []int) bool {
 type reader struct {
 	*Table
 	rowLocation           // that is being read, for errors
-	ask         bool      // whether to ask the system for the rows
+	ask         bool      // whether the rows may be on the disk, so that willNeed must start reading them
 	segments    *Segments // nil if the table has the rows itself
 
 	reads []fileRead // that copyRun leaves to readFiles
@@ -152,7 +152,7 @@ type reader struct {
 	gather *gather
 }
 
-// rowLocation is a row.
+// rowLocation says in which record batch a row of the table is.
 type rowLocation struct {
 	record *record
 	before int // rows of the table before the segment that has the record
@@ -165,7 +165,7 @@ type run struct {
 	rows        int
 }
 
-// at sets p to the place of a sample.
+// at sets p to the location of a sample.
 func (r *reader) at(sample int, p *rowLocation) error {
 	if uint(sample) >= uint(r.rows) {
 		return r.outOfRange(sample)
@@ -383,8 +383,8 @@ func (r *reader) copyRows(b *batch.Batch) error {
 	return nil
 }
 
-// enter says that a place is read next, or none. It fails if the file that was read
-// before has been truncated.
+// enter notes the row that is read next. next is zero after the last row. If that leaves a file, enter
+// fails if the file has been truncated.
 func (r *reader) enter(next rowLocation) error {
 	if last := r.record; last != nil && last != next.record && (next.record == nil || last.file != next.record.file) {
 		if err := r.leave(r.rowLocation); err != nil {
@@ -395,7 +395,7 @@ func (r *reader) enter(next rowLocation) error {
 	return nil
 }
 
-// leave fails if the file of a place, or of none, has been truncated while it was read.
+// leave fails if the file of a row has been truncated while it was read. last may be zero.
 func (r *reader) leave(last rowLocation) error {
 	r.rowLocation = last // looking may fault
 	if last.record == nil || last.record.file.Intact() && last.record.file.CheckOriginal() == nil {

@@ -1,4 +1,3 @@
-// Package mapped reads rows from memory-mapped Arrow shards, and writes such shards.
 package mapped
 
 import (

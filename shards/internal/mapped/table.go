@@ -40,7 +40,7 @@ type Table struct {
 
 	strict bool         // whether add checks the lists in tensors, for Verify
 	onDisk bool         // whether the shards are larger than memory
-	cold   atomic.Int64 // how many more rows Read asks the system for before it copies them
+	cold   atomic.Int64 // for how many more rows Read calls willNeed, since they may be on the disk
 	space  *mmap.Space  // nil if all shards can be mapped at once
 	wide   bool         // whether a reader holds mu alone, so that it may exceed the share of the space
 

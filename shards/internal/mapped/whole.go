@@ -99,7 +99,7 @@ func (r *reader) encode(flat *batch.Batch) (*batch.Batch, error) {
 	return batch.From(flat.Step, columns...)
 }
 
-// addValue adds the value of column i at the reader's place, which is row k of from.
+// addValue adds the value of column i at the reader's rowLocation, which is row k of from.
 func (r *reader) addValue(to *value.Buffer, i int, from batch.Column, k int) error {
 	if r.record.values[i].AddWhole(to, r.row) {
 		if !r.record.file.Intact() {

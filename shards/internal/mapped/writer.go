@@ -34,7 +34,7 @@ type WriterConfig struct {
 	Paths    ipcfile.Paths
 	// Stores chooses the columns to store, unless it is nil. Shards end where they would with all.
 	Stores func(column string) bool
-	// Finish is called with the complete files before they get their place, unless it is nil.
+	// Finish is called with the complete files before their directory is renamed, unless it is nil.
 	Finish func(dir string, shards []manifest.Shard) error
 	// Take gets each full shard as a table of its own, unless it is nil. It removes that directory,
 	// which lies beside the Writer's.

@@ -40,9 +40,9 @@ const (
 	keepAll  = never
 )
 
-// reserveForReader tries to reserve room for the absent chunks of a reader, which needs so many
-// chunks in all. The longer the reader waits, the more all tables give up. If waiting can't help,
-// it exceeds the budget.
+// reserveForReader tries to reserve room for the absent chunks of a request, which has needed chunks in
+// all. The manager calls it again until it returns true. The urgency rises from Waiting to Starved, and
+// at last to Forced, which exceeds the budget, if waiting can't help.
 func (m *manager) reserveForReader(absent []int, needed int) bool {
 	now := time.Now()
 	if m.waitingSince.IsZero() {
@@ -138,7 +138,7 @@ func (m *manager) evictForOthers() (evicted bool) {
 		}
 		m.lastShortage = time.Now()
 		if demand.Urgency == cachedir.Ahead && m.whole.Load() != nil {
-			return evicted // its readers don't move the cursor, so any chunk may be needed next
+			return evicted // its readers don't report their progress, so any chunk may be needed next
 		}
 		m.closeWhole()
 		if !m.evict(demand.Bytes, keep) {
@@ -189,7 +189,7 @@ func (m *manager) sharedMappings() int64 {
 	return most - most/8
 }
 
-// limitMappings closes chunks until the process has at most so many mappings. They stay on disk.
+// limitMappings closes chunks until the process has no more than most mappings. They stay on disk.
 func (m *manager) limitMappings(most int64, keep int) {
 	if m.Process.mappings.Load() <= most {
 		return
@@ -202,7 +202,8 @@ func (m *manager) limitMappings(most int64, keep int) {
 	}
 }
 
-// evict evicts chunks until their sizes add up to some bytes. It reports whether it evicted any.
+// evict evicts chunks until their sizes add up to bytes, or none is left. It reports whether it evicted
+// any.
 func (m *manager) evict(bytes int64, keep int) (evicted bool) {
 	for i := range m.candidates(keep) {
 		size := m.open[i].size

@@ -27,8 +27,8 @@ func (m *manager) loadQueued() {
 	}
 }
 
-// load starts to load a chunk that has room and a turn. When it ends, the manager answers the
-// readers that wait for the chunk.
+// load starts to load a chunk. The caller has reserved its room, and has called Process.takeTurn. When
+// the load ends, the manager answers the readers that wait for the chunk.
 func (m *manager) load(i int, why purpose) {
 	var (
 		estimate = m.estimate(i)

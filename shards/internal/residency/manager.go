@@ -18,7 +18,7 @@ type manager struct {
 	// prepare is called for each chunk before it is read: see mapped.Sparse.Opened.
 	prepare       func(chunk *mapped.Table, decoded bool, mappedBytes int64)
 	stopped       chan struct{} // closed when run returns
-	mappingsShort chan struct{} // says that the process is short of mappings
+	mappingsShort chan struct{} // another table asks this one to unmap chunks
 
 	open        map[int]*openChunk
 	mappedBytes int64 // of the open chunks

@@ -88,7 +88,7 @@ func (r *readers) workingSet(epoch iter.Seq[batch.Step]) (most int64, steps int)
 	return most, steps
 }
 
-// advance moves the schedule to the readers' cursor.
+// advance moves the schedule to the step that the readers have reached.
 func (m *manager) advance() {
 	s := &m.schedule
 	at, lag, started := m.progress.get()
@@ -202,8 +202,8 @@ func (m *manager) prefetchScan() {
 
 func (m *manager) presentOrFailed(i int) bool { return m.present(i) || m.failed[i] }
 
-// takeTurnAhead takes a turn to prefetch chunk i after n others, if it may. Together they may take
-// half of this table's share of the budget.
+// takeTurnAhead asks the process for a turn to prefetch chunk i, while n prefetched chunks wait for
+// their steps. All these together may take half of this table's share of the budget.
 func (m *manager) takeTurnAhead(n, i int) bool {
 	if m.Process.mappings.Load() > m.MaxMappings() {
 		return false

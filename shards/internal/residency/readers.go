@@ -26,7 +26,7 @@ type readers struct {
 	estimated, measured atomic.Int64
 
 	progress      readProgress
-	wake          chan struct{}       // tells the manager that the cursor has passed its alarm, or that it may load
+	wake          chan struct{}       // tells the manager that progress has passed its alarm, or that it may load
 	calls         chan func(*manager) // run in the manager's goroutine
 	reportRelease atomic.Bool         // whether the manager must learn of each release at once
 

@@ -1,17 +1,3 @@
-// Package residency decides which chunks of a data set are on disk while it is read. A chunk is a
-// run of rows that the cache decodes, keeps and evicts as one.
-//
-// A [Table] loads the chunks that its readers need. If it knows the order of the steps, it also
-// prefetches the chunks that are needed next, and evicts those that are needed last. It shares
-// one budget with all other tables of the cache, in any process, and evicts chunks when they ask
-// for room. It never evicts a chunk that is being read.
-//
-// The package touches no file. A [Store] decodes and maps the chunks, and an [Account] reserves
-// their room and removes them.
-//
-// Readers of open chunks only update counters (readers.go). All decisions are made by one
-// goroutine for each table, the manager (manager.go). It sleeps while nobody reads or lacks room.
-// The tables of a process share its limits on loads and mappings (process.go).
 package residency
 
 import (

@@ -94,12 +94,12 @@ func Matrix(name string, columns []batch.Field, members []int) (batch.Field, err
 
 // List says how lists become rows of a batch.
 type List struct {
-	Most    int    // longer ones are cut
+	Most    int    // longer ones are truncated
 	Pad     []byte // an item that fills the shorter rows of a batch, or nil
 	Warning string // if Pad is rounded
 }
 
-// Lists returns how the rows of each column are cut and padded.
+// Lists returns how the rows of each column are truncated and padded.
 func (o Selection) Lists(columns []Column) ([]List, error) {
 	lists, some := make([]List, len(columns)), false
 	for i, c := range columns {

@@ -30,7 +30,7 @@ type copies struct {
 	idle  []*fileCopy // the oldest first
 }
 
-// fileCopy is the place for the copy of a file.
+// fileCopy is the temporary copy of a file, which may not be downloaded yet.
 type fileCopy struct {
 	key   fileKey
 	users int
@@ -38,7 +38,7 @@ type fileCopy struct {
 	file  *os.File // nil before the download
 }
 
-// acquire returns the place for a file. Call release with it.
+// acquire returns the copy of a file. Call release with it.
 func (s *copies) acquire(key fileKey) *fileCopy {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -164,7 +164,8 @@ func broken(err error) bool {
 	return reset || errors.Is(err, errBroken) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
-// partialProgress is the error of a try that has brought some bytes. The count of tries starts again.
+// partialProgress is the error of a try that has brought some bytes. The count of tries and the timeout
+// start again.
 type partialProgress struct{ error }
 
 // unanswered says why there is no response to a request.

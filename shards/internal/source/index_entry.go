@@ -18,7 +18,7 @@ const tailBytes = 4096
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// indexEntry ties a file to its entry in an index, and sums up the bytes that were downloaded.
+// indexEntry ties a file to its entry in an index, and computes the checksum of the bytes that were downloaded.
 type indexEntry struct {
 	*Located
 	number int

@@ -104,18 +104,18 @@ func (l *Located) Files(ctx context.Context, numbers []int) ([]File, error) {
 	return files, nil
 }
 
-// probe returns the home of file i, or of another file if that one is lost.
+// probe returns the directory of file i, or of another file if that one is lost.
 func (l *Located) probe(ctx context.Context, i int) (*dataDir, error) {
 	if len(l.candidates) == 1 {
 		return &l.candidates[0], nil
 	}
-	h, err := l.homeOf(ctx, i)
+	h, err := l.dirOfFile(ctx, i)
 	first, homeless := errors.AsType[notInAnyDir](err)
 	if !homeless {
 		return h, err
 	}
 	for _, k := range Witnesses(i, len(l.Names)-l.Beside) {
-		h, err := l.homeOf(ctx, k)
+		h, err := l.dirOfFile(ctx, k)
 		if _, homeless := errors.AsType[notInAnyDir](err); !homeless {
 			return h, err
 		}
@@ -123,7 +123,7 @@ func (l *Located) probe(ctx context.Context, i int) (*dataDir, error) {
 	return nil, l.unlocated(i, first.error)
 }
 
-// notInAnyDir says that no home has a file. It holds the error for the most likely one.
+// notInAnyDir says that no dataDir has a file. It holds the error for the most likely one.
 type notInAnyDir struct{ error }
 
 // unlocated returns the error for an index none of whose files was found. cause is the error for file i.
@@ -139,8 +139,8 @@ func (l *Located) unlocated(i int, cause error) error {
 		l.index.Name, l.Base, l.Names[i], cause, errNoneFound, advice)
 }
 
-// homeOf returns the first home that has file i, and prefers one where it has the right size.
-func (l *Located) homeOf(ctx context.Context, i int) (other *dataDir, err error) {
+// dirOfFile returns the first candidate that has file i, and prefers one where it has the right size.
+func (l *Located) dirOfFile(ctx context.Context, i int) (other *dataDir, err error) {
 	var first error
 	for k := range l.candidates {
 		f := l.file(&l.candidates[k], i)

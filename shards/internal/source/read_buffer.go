@@ -2,22 +2,23 @@ package source
 
 import "context"
 
-// Reads of less than blockSize bytes fetch more than they need.
+// Reads of less than smallRead bytes fetch more than they need.
 const (
 	minBuffer = 2 << 10
 	smallRead = 256 << 10
 	maxBuffer = 1 << 20
 )
 
-// readBuffer is the part of a remote file that a small read has fetched last. Decoders read many small
-// pieces, and each request takes long. Blocks grow while the reads follow each other closely.
+// readBuffer has the range of a remote file that a small read has fetched last. Decoders read many
+// small pieces, and each request takes long. The range doubles while the reads follow each other
+// closely.
 type readBuffer struct {
 	mutex
 	off  int64
 	data []byte
 }
 
-// read fills b with what lies at off in a file of a size.
+// read fills b with the bytes at off. size is the size of the file.
 func (k *readBuffer) read(ctx context.Context, b []byte, off, size int64, fetch func(b []byte, off int64) error) error {
 	if err := k.lock(ctx); err != nil {
 		return err

@@ -15,13 +15,15 @@ import (
 )
 
 const (
-	deadline       = 30 * time.Second // for the answer to a request, and then for each leastProgress
-	leastProgress  = 16 << 10         // bytes
+	// A request must be answered within deadline, and then bring leastProgress bytes in each further one.
+	deadline      = 30 * time.Second
+	leastProgress = 16 << 10
+
 	minWait        = 100 * time.Millisecond
 	maxWait        = 10 * time.Second
-	tries          = 14              // a minute of waiting
-	fewTries       = 4               // for a listing, when a typing error is likely
-	defaultTimeout = 5 * time.Minute // with a server that is down, unless WithTimeout sets another time
+	tries          = 14              // about a minute of waiting
+	fewTries       = 4               // for a request whose address may be mistyped
+	defaultTimeout = 5 * time.Minute // for an outage, unless WithTimeout sets another time
 
 	// A server may say how long to wait. The Hub's rate limits last 5 minutes.
 	maxRequestedWait  = 10 * time.Minute
@@ -262,8 +264,8 @@ type deadlineKey struct{}
 // isNested reports whether ctx belongs to a try, which needs a further request to do its own.
 func isNested(ctx context.Context) bool { return ctx.Value(deadlineKey{}) != nil }
 
-// once calls do with a deadline, and reports whether that has passed. It first waits until the
-// process has room for another request.
+// once is one try. It calls do with a deadline, and reports whether that has passed. It first waits
+// until the process has fewer than maxRequests under way.
 func once(ctx context.Context, do func(ctx context.Context) error) (late bool, err error) {
 	if !isNested(ctx) {
 		requests := network.requests

@@ -13,7 +13,7 @@ import (
 // partsAtOnce is how many parts of one object are sent at once. They are read as they are sent.
 const partsAtOnce = 4
 
-// partsOf cuts content into at most limit parts of the same size, apart from the last. The size is a
+// partsOf splits content into at most limit parts of the same size, apart from the last. The size is a
 // multiple of network.uploadPart. There is at least one part.
 func partsOf(content *io.SectionReader, limit int64) []*io.SectionReader {
 	unit := network.uploadPart

@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/timing"
 )
 
-// firstPeek is the size of the first request of a stream that is peeking.
+// firstPeek is the size of the first request of a reader that is peeking.
 const firstPeek = 4 << 10
 
 // sequentialReader reads some spans of a remote file one after the other, a few requests ahead.
@@ -38,7 +38,7 @@ type transfer struct {
 	err  error
 }
 
-// start fetches a span. If slots isn't nil, it has an element for each running transfer.
+// start fetches a span. running limits the transfers at a time, unless it is nil.
 func (r *remoteFile) start(s Span, running chan struct{}) *transfer {
 	t := &transfer{data: newBuffer(s.size()), done: make(chan struct{})}
 	go func() {
@@ -65,7 +65,7 @@ func (t *transfer) free() {
 	}
 }
 
-// newSequentialReader returns a stream of spans that aren't empty. It closes the file.
+// newSequentialReader returns a reader of spans that aren't empty. Closing it closes the file.
 func newSequentialReader(file *remoteFile, spans ...Span) *sequentialReader {
 	size := file.file.Size
 	s := &sequentialReader{file: file, spans: spans, whole: len(spans) == 1 && spans[0] == Span{0, size}}
@@ -76,7 +76,7 @@ func newSequentialReader(file *remoteFile, spans ...Span) *sequentialReader {
 	return s
 }
 
-// firstRangeSize returns the size of the first request of a stream that isn't peeking.
+// firstRangeSize returns the size of the first request of a reader that isn't peeking.
 func (r *remoteFile) firstRangeSize() int64 {
 	if isStreaming(r.ctx) {
 		return streamedFirstRange
@@ -125,7 +125,7 @@ func (s *sequentialReader) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// next waits for the next part.
+// next waits for the next range.
 func (s *sequentialReader) next() error {
 	s.current.free()
 	s.current = nil

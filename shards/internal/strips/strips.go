@@ -23,7 +23,7 @@ func Columns(size int) int {
 	return 1
 }
 
-// Row is the place of a row. Its memory must stay valid, and have all bytes that are copied.
+// Row is the address of a row. Its memory must stay valid, and have all bytes that are copied.
 type Row struct{ at unsafe.Pointer }
 
 // At returns the row that b begins with.

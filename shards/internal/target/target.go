@@ -1,4 +1,5 @@
-// Package target checks a place in an object store before any work for it.
+// Package target checks that a URL in an object store can be written and read back, before any
+// work is done for it.
 package target
 
 import (

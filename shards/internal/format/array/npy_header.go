@@ -47,7 +47,7 @@ func parseNPY(text []byte) (h npyHeader, err error) {
 	return h, err
 }
 
-// headerOfNPY returns the place of the header, given the first 12 bytes of a file.
+// headerOfNPY returns the position of the header, given the first 12 bytes of a file.
 func headerOfNPY(head []byte) (begin, size int, err error) {
 	begin, size = 12, int(binary.LittleEndian.Uint32(head[8:]))
 	if head[6] == 1 { // the version

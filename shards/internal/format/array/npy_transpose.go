@@ -13,7 +13,7 @@ type transposed struct {
 	io.ReaderAt
 	io.Closer
 	size, rows int   // of a value in bytes, and of the array
-	at         []int // for each value of a row, its place in the first dimension's order
+	at         []int // for each value of a row, its index in the first dimension's order
 	row        int   // the next one
 	block      []byte
 	left       []byte // of block

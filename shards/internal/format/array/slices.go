@@ -13,7 +13,7 @@ import (
 // positions depend on it.
 const sliceBytes = 32 << 20
 
-// sliced is sideBySide, but cuts large arrays into parts that can be fetched alone. It does so only
+// sliced is sideBySide, but splits large arrays into parts that can be fetched alone. It does so only
 // for Groups: other readers take all rows, and a whole file is checked against the server's checksum.
 func sliced(s *format.Set, arrays []array) ([]format.Part, error) {
 	whole, err := sideBySide(arrays)

@@ -115,7 +115,7 @@ func (f *tokenFile) byLength(ctx context.Context, in *bufio.Reader, use func(row
 
 // lengths calls use with the length of each document in Megatron's index. A document has
 // several sequences. The index has, after a header, the number of tokens in each sequence
-// as int32, its place as int64, and the sequence after the end of each document as int64,
+// as int32, its offset as int64, and the sequence after the end of each document as int64,
 // which begin with 0.
 func (f *tokenFile) lengths(ctx context.Context, use func(tokens int) error) error {
 	const header = 34

@@ -15,7 +15,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// Lines cuts the text of a file into records, such as lines.
+// Lines splits the text of a file into records, such as lines.
 type Lines struct {
 	File     *format.File
 	in       io.Reader

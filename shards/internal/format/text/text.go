@@ -1,4 +1,4 @@
-// Package text reads plain text, and has what the formats made of text share: [Lines] cuts a file
+// Package text reads plain text, and has what the formats made of text share: [Lines] splits a file
 // into records, and [InParallel] decodes them on all cores.
 package text
 

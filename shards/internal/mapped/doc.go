@@ -1,0 +1,37 @@
+// Package mapped reads rows from memory-mapped Arrow files, and writes such files. The rows of every
+// table come through it: local Arrow files directly, and all other data after package cache has decoded
+// it.
+//
+// # Reading
+//
+// [Open] maps the files, and has package ipcfile find where the values of each column lie in each
+// record batch. It copies no rows. [Table.Read] (read.go) then finds the record batch of each sample,
+// computes the layout of the batch, allocates one slab, and copies the values from the mapping into it.
+// That is the only copy of a row.
+//
+// For example, a table has record batches of 1,000 rows, and a step asks for the samples 2500, 2501 and
+// 7. These are two runs: rows 500 and 501 of the third record batch, and row 7 of the first. A column
+// of fixed size takes one copy for each run. For a ragged column, Read first adds up the lengths of the
+// rows, to size the slab.
+//
+// In a shuffled order, the time goes to cache misses, one for each column of each row. So Read
+// prefetches the next runs, and the cache stores narrow columns packed, with the values of a row side
+// by side. gather.go copies such rows to columns, by a plan from moves.go. A user's own files aren't
+// packed: after enough random reads, they get a row-wise copy in the cache (rowcopy.go, tuner.go).
+//
+// A mapped file may be truncated while it is read. Read turns the resulting fault into an error that
+// names the file and the row.
+//
+// # Many files
+//
+// A [Sparse] table reads across segments, which are tables of which only some are open. Package
+// residency makes each chunk a segment, and keeps those of a step open while it is read.
+//
+// The system limits the mappings of a process. A table whose files don't fit maps them on demand, and
+// unmaps them when it exceeds its share (limit.go).
+//
+// # Writing
+//
+// A [Writer] fills a temporary directory with shards and their index.json, and renames it in Close. It
+// decides where shards end. Saved positions depend on that, so its rules must not change.
+package mapped
