@@ -39,11 +39,8 @@ def _check(program: str, state: tuple[int, ...]) -> None:
 
 def _ask(program: str) -> str:
     """Ask a program for its version. Return what is wrong with it, or ""."""
-    # With the variable, the script that pip installs would start to check itself.
-    env = {name: value for name, value in os.environ.items() if name != "SHARDFEED_COMMAND"}
     try:
-        with starting_child:
-            answer = subprocess.run([program, "--version"], stdin=subprocess.DEVNULL, capture_output=True, env=env, timeout=_PATIENCE)
+        answer = _run_version(program)
     except subprocess.TimeoutExpired:
         return f"doesn't answer --version within {_PATIENCE} s"
     except OSError as error:
@@ -56,3 +53,18 @@ def _ask(program: str) -> str:
         return f"is damaged or isn't shardfeed (--version prints {said[:200]!r}, with status {answer.returncode})"
     version = found[1].decode()
     return "" if version == __version__ else f"is v{version}"
+
+
+def _run_version(program: str) -> subprocess.CompletedProcess[bytes]:
+    """Run a program with --version. Forks wait only while it starts, and not for its answer."""
+    # With the variable, the script that pip installs would start to check itself.
+    env = {name: value for name, value in os.environ.items() if name != "SHARDFEED_COMMAND"}
+    with starting_child:
+        process = subprocess.Popen([program, "--version"], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, env=env)
+    with process:
+        try:
+            stdout, stderr = process.communicate(timeout=_PATIENCE)
+        except BaseException:
+            process.kill()
+            raise
+    return subprocess.CompletedProcess(process.args, process.returncode, stdout, stderr)
