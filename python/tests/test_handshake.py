@@ -1,10 +1,12 @@
 """Python refuses a command that doesn't fit it."""
 
+import multiprocessing
 import os
 import re
 import struct
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -44,6 +46,24 @@ def test_the_right_command_is_asked_once(command, tmp_path, monkeypatch):
     assert _command.path() == str(tmp_path / "link")
     monkeypatch.delattr(subprocess, "Popen")
     assert _command.path() == str(tmp_path / "link")
+
+
+def test_a_fork_does_not_wait_for_the_answer(tmp_path, monkeypatch):
+    gate = tmp_path / "gate"
+    os.mkfifo(gate)
+    slow = script(tmp_path / "slow", f'read line < "{gate}"; echo shardfeed v{VERSION}')
+    monkeypatch.setenv("SHARDFEED_COMMAND", str(slow))
+    fork = multiprocessing.get_context("fork").Process(target=os._exit, args=[0])
+    with ThreadPoolExecutor(2) as threads:
+        checking = threads.submit(_command.path)
+        with open(gate, "wb", buffering=0) as to_script:  # opens once the script is running
+            try:
+                threads.submit(fork.start).result(timeout=20)
+                assert not checking.done()
+            finally:
+                to_script.write(b"answer\n")
+        assert checking.result() == str(slow)
+    fork.join()
 
 
 USES = {

@@ -47,6 +47,12 @@ def test_select_concat_and_split(data):
     assert sorted(ids(web.split(0.8, seed=2, stratify="kind")[1])) != sorted(ids(test))
 
 
+def test_a_long_selection_reaches_go_whole(tmp_path):
+    rows = np.random.default_rng(0).permutation(150_000)  # Python sends it in three pieces
+    shardfeed.write(tmp_path / "numbers", {"id": np.arange(len(rows))})
+    assert np.array_equal(Dataset(tmp_path / "numbers").select(rows).column("id"), rows)
+
+
 def test_weighted_is_torchs(data):
     torch = pytest.importorskip("torch")
     weights = torch.arange(100.0)

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import numpy
 import pytest
 
-from shardfeed import Loader
+from shardfeed import Loader, write
 from test_traps import warns_once
 
 torch = pytest.importorskip("torch")
@@ -108,6 +108,26 @@ def test_extra_pass_over_files(table):
     first, second = list(loader), list(loader)
     assert [batch.epoch for batch in first + second] == [0, 0, 1, 1]
     assert [row for batch in second for row in batch.samples.tolist()] == list(sampler)
+
+
+def test_extra_pass_over_files_has_its_own_crops(tmp_path):
+    image = pytest.importorskip("PIL.Image").fromarray(numpy.arange(256, dtype="uint8").reshape(16, 16))
+    write(tmp_path / "images", [{"image": image}] * 8, num_workers=0)
+
+    def start():
+        sampler = data_utils.DistributedSampler(range(8), 1, 0, shuffle=False)
+        return Loader(tmp_path / "images", 8, sampler=sampler, image_size=8, image_crop="random")
+
+    def crops(loader):
+        return [batch["image"].tolist() for batch in loader]
+
+    loader, plain = start(), start()
+    first, extra = crops(loader), crops(loader)
+    loader.sampler.set_epoch(1)
+    plain.sampler.set_epoch(1)
+    second = crops(loader)
+    assert second == crops(plain)
+    assert extra != first and extra != second
 
 
 def test_released_state_keeps_its_seeds_in_extra_passes():
