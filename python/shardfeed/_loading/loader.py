@@ -23,9 +23,7 @@ from .._options.images import Images
 from .._options.reading import Series
 from .._options.warning import warn
 from . import accumulation as accumulating
-from . import advice, arguments, counting, iteration, states
-from . import status as ending
-from . import status as facts
+from . import advice, arguments, counting, iteration, states, status
 from .lifetime import Loop
 from .position import Claim, Position, has_streams, is_endless
 from .ranks import Ranks, warn_if_launched
@@ -305,8 +303,8 @@ class Loader:
 
         Batches stay valid, and state_dict, stats and len still answer. A loop raises RuntimeError from now on.
         """
-        self._last_stats = self._last_stats or ending.last_answers(self._reader, self._position, self._times)
-        ending.close(self._reader)
+        self._last_stats = self._last_stats or status.last_answers(self._reader, self._position, self._times)
+        status.close(self._reader)
 
     def __enter__(self: _Self) -> _Self:
         self._reader.lifetime.check()
@@ -316,7 +314,7 @@ class Loader:
         self.close()
 
     def __repr__(self) -> str:
-        return summary(self, partial(facts.of_loader, self))
+        return summary(self, partial(status.of_loader, self))
 
     def _counted_pass(self, count: counting.Count) -> Generator[Any, None, None]:
         """Yield what a program that has resumed by its own count takes for the rest of an epoch."""

@@ -1,4 +1,4 @@
-"""What a Loader reports about itself: its repr, and the last answers of Go, which it keeps when it closes."""
+"""The parts of Loader.__repr__ and Loader.close. A closed Loader still reports its status, so close first asks Go for it."""
 
 from __future__ import annotations
 
