@@ -18,7 +18,7 @@ from .containers import leaves, map_leaves
 if TYPE_CHECKING:
     import torch
 
-LARGE = 1 << 16  # bytes from which a column may have minor ones beside it
+LARGE = 1 << 16  # bytes: is_minor holds only beside a column of at least this size
 
 _ALIGNMENT = 256  # as CUDA aligns allocations
 _SMALL = 1 << 14  # bytes

@@ -504,8 +504,8 @@ def _array(files: Files, name: str) -> NDArray[numpy.generic]:
     with closing(Feed({**files.request(), "Order": "sequential", "BatchSize": 4096}, files.folder, files.timeout, files.warned)) as feed:
         if not any(column["name"] == name and _is_number(column) and not _is_list(column) for column in feed.table["columns"]):
             raise ValueError(f"column {name!r} has no numbers of one shape")
-        layout, stream = Layout(feed.table["columns"], numpy.array, False), feed.start(0, 0, 1)
-        values = numpy.concatenate([layout.batch(*feed.take(stream))[name] for _ in range(feed.table["batches"])])
+        layout, queue = Layout(feed.table["columns"], numpy.array, False), feed.start(0, 0, 1)
+        values = numpy.concatenate([layout.batch(*feed.take(queue))[name] for _ in range(feed.table["batches"])])
         _refuse_lost(feed.calls(), name)
         return values
 

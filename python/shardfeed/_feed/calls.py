@@ -80,7 +80,7 @@ class _EncodedRequest:
 
 
 class Caller(ABC):
-    """The calls that open data answers, in a Loader's process or in the one that Datasets share."""
+    """The calls about one opened data set. Calls sends them to a Loader's process, and Table to the one that Datasets share."""
 
     @abstractmethod
     def exchange(self, request: Request, warn: Warn | None = None) -> bytearray:

@@ -60,7 +60,7 @@ def ordinary(pixels: Any, mode: str, size: tuple[int, int]) -> Any:
 
 def encoded_image(data: object, mode: str, size: tuple[int, int]) -> NoReturn:
     """Stand for an encoded image in the pickle of a row. rows.decode calls its make_image instead of this function."""
-    raise RuntimeError("a Stream's row has an undecoded photo, and its reader has no decoder: set SHARDFEED_NATIVE=0")
+    raise RuntimeError("a Stream's row has an undecoded image, and its reader has no decoder: set SHARDFEED_NATIVE=0")
 
 
 def lazy(content: Content) -> Any:

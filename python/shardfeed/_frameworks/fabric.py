@@ -38,7 +38,7 @@ def with_methods(original: Function) -> Function:
 
 
 def following_loaded_epoch(original: Function) -> Function:
-    # Fabric.load passes the wrapper by, so the count is set only when an iteration begins.
+    # Fabric.load bypasses the wrapper, so the count is set only when an iteration begins.
     def iterate(self: Any) -> Iterator[object]:
         loader = self._dataloader
         if dataloader_class(loader) is not None:

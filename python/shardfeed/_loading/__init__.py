@@ -49,9 +49,9 @@ Python only translates. Loader.load_state_dict makes one state from a list of th
 Position.load. There, _resume_in_go turns the state into Go's sampler.Cursor, and Reader.resume sends it to the feed,
 which was opened with the new rank, world size and batch size.
 
-Go decides. Pipeline.Resume (pipeline/resume.go) checks that the data fits, and sampler.Distributed.Resume
-(sampler/cursor.go) compares the order, seed and tail, and computes the step. The state above has read 10 * 32 = 320
-positions, so:
+Go decides. Pipeline.Resume (pipeline/pipeline.go, with the details in resume.go) checks that the data fits, and
+sampler.Distributed.Resume (sampler/cursor.go) compares the order, seed and tail, and computes the step. The state
+above has read 10 * 32 = 320 positions, so:
 
 - 2 ranks with batch_size=16 go on at batch 10. The global batch is still 32, so each later step has the same rows
   as in the old run, divided among 2 ranks.
@@ -76,7 +76,7 @@ The other modules
 
 lifetime.py lets any thread close a Loader, and starting.py starts its workers. allowed.py finds the rows that may
 replace a bad one. arguments.py and accumulation.py check options, and advice.py warns of valid but surprising ones.
-stats.py and status.py report. stepper.py is the only way in for write.
+stats.py has the timings, and status.py the parts of repr and close. stepper.py is the only way in for write.
 
 Loaders are pickled in checkpoints, so the classes that one refers to keep their module, class and attribute names:
 see _pickles.py.

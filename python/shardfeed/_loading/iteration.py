@@ -27,7 +27,7 @@ class Start(NamedTuple):
 
 
 def relabel(step: Step, batch: object, epoch: int) -> Step:
-    """Give a batch its true epoch in place of the number that has seeded it, and return its step with that epoch."""
+    """Give a batch its true epoch in place of the result of Position.seed_epoch, and return its step with that epoch."""
     if isinstance(batch, Batch):
         batch.epoch = epoch
     return step._replace(epoch=epoch)

@@ -253,7 +253,7 @@ class Position:
     def skip_own(self, batches: int, reader: Reader, length: int | None) -> None:
         """Do what skip does, for the user's sampler, whose epoch has length batches. It works only before an iteration."""
         if self.step is not None:
-            raise RuntimeError("skip can't move your own sampler within its pass: call next on the iterator, or call skip after load_state_dict")
+            raise RuntimeError("skip can't move your own sampler within a loop: call next on the iterator, or call skip after load_state_dict")
         epoch, batch, _ = self.start(reader)
         if length is not None and batch + batches > length:
             raise ValueError(f"batches is {batches}, and your own sampler has {length - batch} left in epoch {epoch}: skip the others in the next")

@@ -1,4 +1,13 @@
-"""Make steps of the indices that the user's own sampler yields."""
+"""Make steps from the indices that the user's own sampler yields, and resume such a sampler.
+
+A sampler has no state that the Loader could save, and can't jump to a batch. So each step carries a digest of all
+indices of its epoch up to that step, and state_dict saves the digest of the loop's last step. To resume after 10
+batches, OwnSampler.resume runs the sampler for 10 batches, without reading their rows, and compares the digests. If
+they differ, the sampler has another order now, and going on would repeat some rows and lose others.
+
+The digest is stored in states, so it must not change between releases. The sampler runs one batch ahead of the steps,
+because a step must say whether it is the epoch's last, and a sampler needn't have a len.
+"""
 
 from __future__ import annotations
 
@@ -11,12 +20,12 @@ from .._batches.step import Step
 from .._data.bad_rows import ALL, Allowed
 from .allowed import Recorder, known_rows
 
-_MAX_NESTED = 16
-_OF_RANKS = ("rank", "_rank", "global_rank", "process_index", "num_replicas", "world_size")
+_MAX_NESTED = 16  # samplers within one another
+_RANK_ATTRIBUTES = ("rank", "_rank", "global_rank", "process_index", "num_replicas", "world_size")  # of samplers that shard
 
 
 class OwnSampler:
-    """The user's sampler, or batch sampler if size is None."""
+    """The user's sampler, whose indices form batches of this size. If size is None, it is a batch sampler."""
 
     def __init__(self, sampler: Any, size: int | None, drop_last: bool) -> None:
         if not isinstance(sampler, Iterable):
@@ -25,29 +34,29 @@ class OwnSampler:
         self._size, self._drop_last = size, drop_last
 
     def batches(self) -> int:
-        """Return the number of steps in an epoch."""
+        """Return the number of steps in an epoch. Raise the sampler's error if it has no len."""
         whole, rest = divmod(len(self._sampler), self._size or 1)
         return whole + bool(rest and not self._drop_last)
 
     def frozen(self) -> OwnSampler:
-        """Return a sampler that repeats one epoch of this one, unless that may be endless."""
+        """Return a sampler that yields the same batches in each epoch. A sampler without a len may be endless, so it stays as it is."""
         return OwnSampler(list(self._kept(self._batches())), None, False) if isinstance(self._sampler, Sized) else self
 
     def length(self) -> int | None:
-        """Return the number of steps in an epoch, or None if the sampler doesn't tell."""
+        """Return the number of steps in an epoch, or None if the sampler has no len."""
         try:
             return self.batches()
         except (TypeError, NotImplementedError):
             return None
 
     def epoch(self) -> int | None:
-        """Return the epoch that set_epoch has given the sampler, or one within it. Return None if none has that method."""
+        """Return shown_epoch, or 0 if that is unknown. Return None if neither the sampler nor one that it wraps has set_epoch."""
         if not any(hasattr(sampler, "set_epoch") for sampler in self._nested()):
             return None
         return self.shown_epoch() or 0
 
     def shown_epoch(self) -> int | None:
-        """Return the epoch as epoch does, but None also if no sampler has an attribute for it."""
+        """Return the attribute epoch of the outermost sampler that has both it and set_epoch, or None if there is none."""
         for sampler in self._nested():
             epoch = _plain(getattr(sampler, "epoch", None)) if hasattr(sampler, "set_epoch") else None
             if isinstance(epoch, int) and 0 <= epoch < 2**62:
@@ -55,11 +64,11 @@ class OwnSampler:
         return None
 
     def has_rank(self) -> bool:
-        """Report whether the sampler, or one within it, knows of ranks."""
-        return any(hasattr(sampler, name) for sampler in self._nested() for name in _OF_RANKS)
+        """Report whether the sampler, or one that it wraps, seems to shard the data: it has an attribute such as rank."""
+        return any(hasattr(sampler, name) for sampler in self._nested() for name in _RANK_ATTRIBUTES)
 
     def indices(self) -> tuple[int, int]:
-        """Return about how many indices an epoch has, and how many a batch has, without drawing any."""
+        """Estimate the number of indices in an epoch and in a batch, without running the sampler."""
         batches = self.length()
         if not batches:
             return 0, 1
@@ -74,7 +83,7 @@ class OwnSampler:
         return min(batches * size, len(inner)) if isinstance(inner, Sized) else batches * size, size
 
     def set_epoch(self, epoch: int, at_any_depth: bool) -> None:
-        """Call set_epoch of the sampler, or of the first one within it that has that method."""
+        """Call set_epoch of the outermost sampler that has it. Without at_any_depth, try only the sampler and its attribute sampler."""
         for sampler in self._nested() if at_any_depth else (self._sampler, getattr(self._sampler, "sampler", None)):
             if sampler is not None and hasattr(sampler, "set_epoch"):
                 sampler.set_epoch(epoch)
@@ -85,20 +94,21 @@ class OwnSampler:
         return nested_samplers(self._sampler, _wrapped_samplers, _MAX_NESTED)
 
     def resume(self, epoch: int, skip: int, digest: str | None, rows: int = 0) -> tuple[int, int, Iterator[Step]]:
-        """Skip steps, which must have the digest. Return the epoch and batch that follow, and their steps.
+        """Start an epoch, and run the sampler for skip steps. Return the epoch and batch that come next, and the remaining steps.
 
-        rows is the length of the data if bad rows are to be replaced. The steps then say which rows are allowed.
+        Raise ValueError if digest is set, and the skipped steps have another. With skip_bad, rows is the length of the data.
+        The steps then say which rows may replace a bad one: see allowed.py.
         """
         steps, replayed = self._steps(epoch, rows), None
         for replayed in itertools.islice(steps, skip):  # noqa: B007
             pass
         if not skip or digest is None or (replayed and replayed.digest == digest):
             return epoch, skip, steps
-        if replayed and replayed.last and replayed.number == skip - 1:  # the epoch was over, and the sampler has moved on
+        if replayed and replayed.last and replayed.number == skip - 1:  # the state is from the epoch's end, and the sampler has the next order
             return epoch + 1, 0, self._steps(epoch + 1, rows)
         raise ValueError(
             f"the sampler's first {skip} batches differ from those before the state was saved, in epoch {epoch}: seed the sampler "
-            f"from the epoch, by sampler.set_epoch({epoch}) or generator.manual_seed(seed + epoch) before each pass, keep the "
+            f"from the epoch, by sampler.set_epoch({epoch}) or generator.manual_seed(seed + epoch) before each loop, keep the "
             "batch size, and give each rank its own state"
         )
 
@@ -119,7 +129,7 @@ class OwnSampler:
             samples = following
 
     def _with_allowed(self, rows: int) -> tuple[Iterator[list[Any]], Allowed | None]:
-        """Return the batches of an epoch, and the rows that it allows, or None for all."""
+        """Return the batches of an epoch, and the rows that may replace a bad one, or None if all may."""
         known = known_rows(self._sampler, rows) if rows else ALL
         if known is None:
             recorder = Recorder(self._batches(), rows)
@@ -162,5 +172,5 @@ def _wrapped_samplers(sampler: object) -> list[object]:
 
 
 def _plain(index: Any) -> Any:
-    """Return a number of numpy or torch as one of Python. A Dataset may also have other keys."""
+    """Convert a scalar of numpy or torch to a Python number. Other keys of a Dataset, such as strings, stay as they are."""
     return index.item() if getattr(index, "ndim", None) == 0 else index

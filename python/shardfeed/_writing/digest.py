@@ -1,8 +1,6 @@
 """Hash the user's data, code and settings whole, to notice that they have changed.
 
-This is one of four hashers of values. The results of each are stored, so none may change, and they can't be merged. Use
-one of them before you write a fifth: _writing/fingerprint.py (a sample of the data), _dataloader/fingerprint.py
-(batches and indices), digest in _workers/pickled.py (a Stream's rows).
+Unfinished writes store these hashes, so they must not change. fingerprint.py lists the package's other hashers.
 """
 
 from __future__ import annotations

@@ -61,7 +61,7 @@ class TaskRunner:
                 pending.clear()
             raise
         finally:
-            for future in reversed(pending.values()):  # the last ones first, or they would take the places of the first
+            for future in reversed(pending.values()):  # the last ones first, or the executor would start them as the first ones are cancelled
                 with suppress(Exception):  # it has no such method, or has ended
                     future.cancel()
 
