@@ -62,9 +62,21 @@ class Dataset(_Base):
     It takes the options of Loader that say how to read, such as columns, fill and image_size.
     shardfeed.Loader reads it in Go, as fast as its path, and shards it by itself. It also works in a DataLoader,
     PyTorch's or shardfeed's, which reads it through Python and needs a sampler for several ranks. It can be pickled.
-    select, split, weighted, pack and bucket return another Dataset, and copy no data.
     It keeps to the files that it saw first: newer ones aren't read, and a changed one is an error.
-    The option timeout limits the wait for a store while it opens, and for rows. What is made from it inherits that.
+
+    select, split, weighted, pack and bucket return another Dataset, and copy no data. But an operation with a value
+    for each row, such as weighted, takes up to a few tens of bytes a row in each process that opens the result.
+
+    Dataset(dataset, **options) overrides options, and None removes one. A Loader's options override them too, even with
+    a default such as image_flip=False. There, None keeps the Dataset's value, except for split, config, csv, field,
+    orient, marker and copy_files.
+
+    The option timeout limits the wait for rows. While the data opens, it counts only the time in which a remote store
+    sends nothing, or a stopped process blocks the cache: listing, decoding and packing may take any time. A Loader
+    inherits its Dataset's timeout, and the result of an operation inherits the longest among its sources.
+
+    For a type checker, it is a torch.utils.data.Dataset. At run time it is no subclass, and needs no torch. A subclass
+    that overrides __getitem__ annotates the index as SupportsIndex or Any.
     """
 
     _is_closed = False
@@ -163,10 +175,11 @@ class Dataset(_Base):
         """Return a random fraction of the rows, and the rest.
 
         stratify is the name of a column, or has a value for each row. The rows of each value are
-        then split by the fraction.
+        then split by the fraction, rounded to whole rows.
         by="shard" keeps each shard whole, so reading one part of remote data downloads nothing of the other.
         A shard is what is fetched at once, such as a row group of Parquet, a tar file, or a few small files.
         This works after concat, pack and an ascending select. To hold out a share of each source, split them separately.
+        It depends on the seed and the shards' numbers of rows, so it is the same on all ranks, with or without an index.
         """
         arguments: dict[str, Any] = {"Floats": operations.floats("fraction", [fraction]), "Seed": integer("seed", seed, 0, 2**64 - 1)}
         if not isinstance(by, str) or by not in ("row", "shard"):
@@ -181,7 +194,10 @@ class Dataset(_Base):
         return _apply(name, [self], **arguments), _apply(name, [self], Rest=True, **arguments)
 
     def weighted(self, weights: Numbers, length: int | None = None) -> Dataset:
-        """Draw length rows in each epoch, with replacement. weights has one for each row."""
+        """Draw length rows in each epoch, with replacement. weights has one for each row.
+
+        Call it last: dataset[i], your own sampler and later operations see the same draw in every epoch.
+        """
         return _apply("weighted", [self], Floats=operations.floats("weights", weights), Length=_epoch_length(length))
 
     def pack(
@@ -203,8 +219,11 @@ class Dataset(_Base):
         models with recurrent or convolutional layers need to keep documents apart. Use it only with
         flash attention or such layers' kernels, since other attention takes memory by the square of the length.
 
-        Other columns with a value for each token are packed too, and padded with 0. The first use reads the
-        lengths of all documents, and caches a plan of about 8 bytes for each.
+        column defaults to input_ids, tokens, or the only list of integers. A stored column labels replaces the tokens
+        as labels. Other columns with a value for each token are packed too, and padded with 0, but attention_mask is
+        left out. Each piece of a split document counts as a document, and so does a row's padding.
+
+        The first use reads the lengths of all documents, and caches a plan of about 8 bytes for each.
         """
         return _apply("pack", [self], **operations.packing(length, column, strategy, pad, loss_mask, flatten))
 
@@ -213,8 +232,10 @@ class Dataset(_Base):
 
         column names a column of lists, or one with the length of each row. It may also be an array
         of lengths. Lengths can have any unit, such as seconds of audio, and tokens is then in that unit.
-        Each machine reads a column of lengths once. For remote tar or JSON files, that downloads everything,
-        so prefer an array.
+        A group's number of rows times its longest length is at most tokens.
+
+        A column of lengths needn't be among the option columns. Each machine reads it once. For remote tar
+        or JSON files, that downloads everything, so prefer an array.
 
         Lists are padded with 0 and labels with -100, unless the Loader has pad. Batches get an attention_mask
         if they have input_ids. dataset[i] is a list of rows.
@@ -346,7 +367,10 @@ if TYPE_CHECKING:
 
 
 def concat(sets: Iterable[_Counted], *, timeout: float = 0) -> Dataset:
-    """Return the rows of several Datasets, in the order given. timeout is that of Dataset."""
+    """Return the rows of several Datasets or paths, in the order given. timeout is that of Dataset.
+
+    The columns must fit each other as for mix, and batch.sources says where each row is from.
+    """
     return _apply("concat", sets, timeout)
 
 
@@ -379,7 +403,12 @@ def mix(sets: Iterable[Any] | Mapping[str, Any], weights: Any, length: int | Non
 
     At any point, each source has its share to within one row, or with a streaming order to within a global batch.
     Weights are relative, and are rounded to a denominator of at most 65,536. For a smaller share, mix a mixture.
-    Integers of different widths become int64, and times get the finest unit among the sources.
+    batch.samples numbers the rows of all sources end to end. dataset[i] sees the same draw in every epoch.
+    mix(...).pack(...) packs each source separately, and keeps the shares of documents.
+
+    The sources need the same columns, types, classes and categories. But integers of different widths become int64, and
+    times get the finest unit among the sources. If a nested column has other fields in each source, a batch has a list
+    with each row's value, as JSON holds it: times are numbers, and bytes are base64.
     """
     if isinstance(sets, Mapping):
         names = operations.source_names(sets)

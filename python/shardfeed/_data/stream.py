@@ -37,7 +37,12 @@ class Stream:
     A Stream is not the Loader's order="streaming" or "streaming:auto". Those read a Dataset, whose rows are
     counted, a few shards at a time. Nor is it an IterableDataset: shardfeed.Loader reads it, and no DataLoader does.
 
-    It can be pickled. It keeps to the files that it saw first: newer ones aren't read, and a changed one is an error.
+    It can be pickled if its transform can. It keeps to the files that it saw first: newer ones aren't read, and a changed
+    one is an error. It holds no process, so it needs no close.
+
+    The transform never runs in a constructor. A Loader runs it in num_workers processes of its own, or with 0 in the
+    loop. These processes set TOKENIZERS_PARALLELISM=false, unless you have set that variable. To learn the columns, the
+    Loader may first call it for a few rows whose results aren't used.
 
     Args:
         path: The files.
@@ -46,7 +51,8 @@ class Stream:
             numpy and torch are seeded by source, pass, file and row.
         length: The number of rows in an epoch, or of packed rows after pack. The next epoch goes on where
             this one ended. Without it, the Loader has no len, and a loop over it never ends.
-        batched: The transform maps a list of rows to a list of rows, as fast tokenizers need.
+        batched: The transform maps a list of rows to a list of rows, as fast tokenizers need. A call gets up
+            to 256 rows with pack, and otherwise up to 32.
         lanes: How many files all ranks together read at a time. The default depends on the files and on the
             global batch size.
         window: How many rows of a lane are shuffled and packed together. The default depends on their size.

@@ -15,10 +15,12 @@ from .._native import Tally, describe
 class Stats(dict[str, Any]):
     """The result of a loader's method stats: a dict that prints as a short report.
 
+    It covers all loops over the loader so far.
+
     batches: How many the loops got.
     wait_share: The share of the loops' time that they waited for a batch, from 0 to 1.
     download, decode, gather, user_code: Seconds that batches spent in each stage, summed over the workers.
-    bottleneck: "download", "decode", "gather", "user code" or "none".
+    bottleneck: "download", "decode", "gather" or "user code". It is "none" if wait_share is below 0.05.
     advice: A sentence that names the bottleneck and what would help.
     native: None, or if the program has code that may run natively, a dict with
         samples, python_samples: How many were made natively, at least in part, and how many in Python alone.
