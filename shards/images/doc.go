@@ -28,7 +28,7 @@
 //
 // # How an image is made
 //
-// Decoding is the costly step, so each entry point first works out which pixels of the file it needs. A
+// Decoding costs the most, so each entry point first works out which pixels of the file it needs. A
 // Decoder gets them from its Crop. A Recipe and a [Replayer] apply their operations to a canvas
 // (package internal/canvas), which only notes crops, a resize and a flip until an operation needs
 // pixels. The codec (codec.go) then picks a decoder for the file and asks it for that region, and the
@@ -43,10 +43,10 @@
 // (replay.go).
 //
 // For example, Python has recorded a crop to (100, 50, 400, 350), a resize to 224×224 and a horizontal
-// flip, for a JPEG file of 500×375 pixels. Package internal/steps applies the three to a canvas, which
-// merges them. Replay computes only the 300×300 pixels of the crop, resizes and flips them in one pass,
-// and writes the result into memory that it shares with Python. A table from Python may turn each byte
-// into a normalized float on the way.
+// flip, for a JPEG file of 500×375 pixels. Package internal/operations applies the three to a canvas,
+// which merges them. Replay asks the decoder only for the 300×300 pixels of the crop, resizes and flips
+// them together, and writes the result into memory that it shares with Python. A table from Python may
+// turn each byte into a normalized float on the way.
 //
 // A result has Pillow's pixels bit for bit, or it is refused, as for an unusual or damaged file. Python
 // then runs the recorded operations in Pillow, so a refusal only costs time.

@@ -1,7 +1,7 @@
 package images
 
 // This file computes deferred images, which the package comment introduces. It avoids repeated work if
-// several results come from one source, such as the two views of a photo in contrastive training.
+// several results come from one input, such as the two views of a photo in contrastive training.
 //
 // The results are sorted by their operations, so those that begin alike are neighbors. They form a
 // branch, whose common operations run once. The image after these is a fork, from which the rest of
@@ -13,7 +13,7 @@ package images
 // has merged the leading crops, resize and flip. The bounding box of these requests is decoded.
 //
 // Python often asks for the views of one photo in successive calls. So a worker keeps its last file and
-// the decoded region (replayWorker.decode). If a call with one source needs more of that file, the
+// the decoded region (replayWorker.decode). If a call with one input needs more of that file, the
 // worker decodes all of it. It then decodes the next file whole at once, until a file comes only once.
 
 import (
@@ -31,8 +31,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/deferred"
 	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
+	"github.com/shardfeed/shardfeed/shards/images/internal/operations"
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
-	"github.com/shardfeed/shardfeed/shards/images/internal/steps"
 )
 
 // Replayer runs the operations of Pillow that the Python package has recorded: see the package comment.
@@ -51,20 +51,20 @@ const (
 )
 
 // Replay writes the output of each result, or sets its refusal. widthFirst is as in [augment.Resize].
-func (r *Replayer) Replay(sources []deferred.Input, widthFirst bool) {
+func (r *Replayer) Replay(inputs []deferred.Input, widthFirst bool) {
 	replay := func(_ context.Context, i int) error {
 		w := r.take()
 		w.widthFirst = widthFirst
-		w.alone = len(sources) == 1
-		w.replay(&sources[i])
+		w.alone = len(inputs) == 1
+		w.replay(&inputs[i])
 		r.release(w)
 		return nil
 	}
-	if workers := min(len(sources), runtime.GOMAXPROCS(0)); workers > 1 {
-		_ = parallel.For(context.Background(), len(sources), workers, replay)
+	if workers := min(len(inputs), runtime.GOMAXPROCS(0)); workers > 1 {
+		_ = parallel.For(context.Background(), len(inputs), workers, replay)
 		return
 	}
-	for i := range sources { // another goroutine would wake another thread
+	for i := range inputs { // another goroutine would wake another thread
 		_ = replay(context.Background(), i)
 	}
 }
@@ -90,10 +90,10 @@ func (r *Replayer) release(w *replayWorker) {
 	r.idle = append(r.idle, w)
 }
 
-// replayWorker is the memory for replaying one source. It is the Scaler of its canvas.
+// replayWorker is the memory for replaying one input. It is the Scaler of its canvas.
 type replayWorker struct {
 	widthFirst bool
-	alone      bool // whether the call has no other source
+	alone      bool // whether the call has no other input
 
 	codec     codec
 	canvas    canvas.Canvas
@@ -111,19 +111,19 @@ type decodedFile struct {
 	size     image.Point
 	part     image.Rectangle
 	read     readLine
-	repeated bool // whether it was the source of several calls
+	repeated bool // whether it was the input of several calls
 }
 
-// A branch is some results, and the steps that all of them take next.
+// A branch is some results, and the operations that all of them run next.
 type branch struct {
-	steps   []deferred.Operation
+	common  []deferred.Operation
 	results []*deferred.Result
 }
 
-func (w *replayWorker) replay(s *deferred.Input) {
-	results := make([]*deferred.Result, len(s.Results))
+func (w *replayWorker) replay(in *deferred.Input) {
+	results := make([]*deferred.Result, len(in.Results))
 	for i := range results {
-		results[i] = &s.Results[i]
+		results[i] = &in.Results[i]
 	}
 	if len(results) == 0 {
 		return
@@ -138,13 +138,13 @@ func (w *replayWorker) replay(s *deferred.Input) {
 		return slices.CompareFunc(a.Operations, b.Operations, compareOperations)
 	})
 	branches := branchesOf(results, 0, true)
-	read, err := w.open(s, branches)
+	read, err := w.open(in, branches)
 	if err != nil {
 		refuse(results, err)
 		return
 	}
 	for _, b := range branches {
-		w.follow(b, read, image.Pt(s.Width, s.Height), 0, 0)
+		w.follow(b, read, image.Pt(in.Width, in.Height), 0, 0)
 	}
 }
 
@@ -158,8 +158,8 @@ func compareOperations(a, b deferred.Operation) int {
 	return cmp.Or(cmp.Compare(a.Op, b.Op), slices.Compare(a.Args, b.Args), bytes.Compare(a.Table, b.Table))
 }
 
-// branchesOf groups sorted results by their next step, after done steps. Without share, each result
-// is a branch.
+// branchesOf groups sorted results by their next operation, after the first done operations. Without
+// share, each result is a branch.
 func branchesOf(results []*deferred.Result, done int, share bool) []branch {
 	var branches []branch
 	for len(results) > 0 {
@@ -185,7 +185,7 @@ func branchesOf(results []*deferred.Result, done int, share bool) []branch {
 func (w *replayWorker) follow(b branch, read readLine, size image.Point, done, forks int) {
 	w.read = read
 	w.doubtful = false
-	m, err := w.apply(w, size, b.steps)
+	m, err := w.apply(w, size, b.common)
 	if err == nil && w.doubtful {
 		err = errors.New("a weight of a resize depends on the last bit of a sine")
 	}
@@ -193,10 +193,10 @@ func (w *replayWorker) follow(b branch, read readLine, size image.Point, done, f
 		refuse(b.results, err)
 		return
 	}
-	done += len(b.steps)
+	done += len(b.common)
 	rest := b.results
 	for ; len(rest) > 0 && len(rest[0].Operations) == done; rest = rest[1:] {
-		rest[0].Refusal = steps.Store(rest[0], m)
+		rest[0].Refusal = operations.Store(rest[0], m)
 	}
 	if len(rest) == 0 {
 		return
@@ -209,10 +209,10 @@ func (w *replayWorker) follow(b branch, read readLine, size image.Point, done, f
 	}
 }
 
-// apply returns the result of steps. It is valid until the next call.
+// apply returns the result of a list of operations. It is valid until the next call.
 func (w *replayWorker) apply(s canvas.Scaler, size image.Point, list []deferred.Operation) (*pixels.Image, error) {
 	w.canvas.Begin(s, size)
-	if err := steps.Apply(&w.canvas, list, w.widthFirst); err != nil {
+	if err := operations.Apply(&w.canvas, list, w.widthFirst); err != nil {
 		return nil, err
 	}
 	return w.canvas.Pixels()
@@ -234,29 +234,29 @@ func linesOf(pix []byte, width int) readLine {
 	return func(_ []byte, x, y int) []byte { return pix[4*(y*width+x):] }
 }
 
-// open returns the pixels of a source. Only the part that the branches need is valid.
-func (w *replayWorker) open(s *deferred.Input, branches []branch) (readLine, error) {
-	size := image.Pt(s.Width, s.Height)
-	if err := steps.CheckSize(size); err != nil {
+// open returns the pixels of an input. Only the part that the branches need is valid.
+func (w *replayWorker) open(in *deferred.Input, branches []branch) (readLine, error) {
+	size := image.Pt(in.Width, in.Height)
+	if err := operations.CheckSize(size); err != nil {
 		return nil, err
 	}
-	switch s.Depth {
+	switch in.Depth {
 	case deferred.RGB:
-		return linesOf(slices.Clip(s.Data), s.Width), nil
+		return linesOf(slices.Clip(in.Data), in.Width), nil
 	case deferred.Gray:
 		return func(line []byte, x, y int) []byte {
-			pixels.SpreadGray(line, s.Data[y*s.Width+x:][:len(line)/4])
+			pixels.SpreadGray(line, in.Data[y*in.Width+x:][:len(line)/4])
 			return line
 		}, nil
 	}
 	var needed regionFinder
 	for _, b := range branches {
-		_, _ = w.apply(&needed, size, b.steps) // follow reports the errors of steps
+		_, _ = w.apply(&needed, size, b.common) // follow reports the errors of operations
 	}
 	if needed.part.Empty() {
 		return nil, nil // each branch fails before it reads
 	}
-	read, err := w.decode(s.Data, size, needed.part)
+	read, err := w.decode(in.Data, size, needed.part)
 	part := needed.part
 	if err != nil || needed.pixels < 3*part.Dx()*part.Dy()/2 {
 		return read, err

@@ -22,10 +22,10 @@ type replayCase struct {
 	File             string
 	Size             [2]int
 	Results          []struct {
-		Steps    []deferred.Operation
-		Channels int
-		Size     [2]int
-		CRC      uint32
+		Operations []deferred.Operation `json:"Steps"`
+		Channels   int
+		Size       [2]int
+		CRC        uint32
 	}
 }
 
@@ -51,7 +51,7 @@ func replayCases(t testing.TB) (cases []replayCase) {
 	return cases
 }
 
-func (c *replayCase) source(t testing.TB) deferred.Input {
+func (c *replayCase) input(t testing.TB) deferred.Input {
 	s := deferred.Input{Width: c.Size[0], Height: c.Size[1]}
 	switch m := noise(s.Width, s.Height); {
 	case c.File != "":
@@ -66,7 +66,7 @@ func (c *replayCase) source(t testing.TB) deferred.Input {
 	}
 	for _, r := range c.Results {
 		output := make([]byte, r.Channels*r.Size[0]*r.Size[1])
-		s.Results = append(s.Results, deferred.Result{Operations: r.Steps, Channels: r.Channels, Form: deferred.Interleaved, Output: output})
+		s.Results = append(s.Results, deferred.Result{Operations: r.Operations, Channels: r.Channels, Form: deferred.Interleaved, Output: output})
 	}
 	return s
 }
@@ -78,7 +78,7 @@ func TestReplayGivesPillowsPixels(t *testing.T) {
 		if c.File != "" && !FastBaseline() {
 			continue
 		}
-		s := c.source(t)
+		s := c.input(t)
 		before := bytes.Clone(s.Data)
 		replayer.Replay([]deferred.Input{s}, c.WidthFirst)
 		if !bytes.Equal(s.Data, before) {
@@ -100,17 +100,17 @@ func TestReplayGivesPillowsPixels(t *testing.T) {
 	}
 }
 
-func step(op string, args ...float64) deferred.Operation {
+func operation(op string, args ...float64) deferred.Operation {
 	return deferred.Operation{Op: op, Args: args}
 }
 
-// fileSource returns a source with one result of width×height pixels.
-func fileSource(t testing.TB, file []byte, width, height int, steps ...deferred.Operation) deferred.Input {
+// fileInput returns an input with one result of width×height pixels.
+func fileInput(t testing.TB, file []byte, width, height int, operations ...deferred.Operation) deferred.Input {
 	s, err := open(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	result := deferred.Result{Operations: steps, Channels: 3, Form: deferred.Planes, Output: make([]byte, 3*width*height)}
+	result := deferred.Result{Operations: operations, Channels: 3, Form: deferred.Planes, Output: make([]byte, 3*width*height)}
 	return deferred.Input{Data: file, Width: s.size.X, Height: s.size.Y, Results: []deferred.Result{result}}
 }
 
@@ -132,7 +132,7 @@ func TestReplayKeepsTheLastFile(t *testing.T) {
 		{"420.q90", 9, false}, // the last file had only one
 	} {
 		file := read(t, "baseline/"+c.name+".jpeg")
-		got, want := fileSource(t, file, 4, 4, step("crop", c.left, 0, c.left+4, 4)), fileSource(t, file, 4, 4, step("crop", c.left, 0, c.left+4, 4))
+		got, want := fileInput(t, file, 4, 4, operation("crop", c.left, 0, c.left+4, 4)), fileInput(t, file, 4, 4, operation("crop", c.left, 0, c.left+4, 4))
 		replayer.Replay([]deferred.Input{got}, false)
 		new(Replayer).Replay([]deferred.Input{want}, false)
 		if r := got.Results[0]; r.Refusal != nil || !bytes.Equal(r.Output, want.Results[0].Output) {
@@ -149,7 +149,7 @@ func TestReplayTellsFilesOfOneLengthApart(t *testing.T) {
 		t.Skip("the processor has no AVX2")
 	}
 	pixelsOf := func(r *Replayer, file []byte) []byte {
-		s := fileSource(t, file, 4, 4, step("resize", 4, 4, 2))
+		s := fileInput(t, file, 4, 4, operation("resize", 4, 4, 2))
 		r.Replay([]deferred.Input{s}, false)
 		if why := s.Results[0].Refusal; why != nil {
 			t.Fatal(why)
@@ -172,19 +172,19 @@ func TestReplayTellsFilesOfOneLengthApart(t *testing.T) {
 
 func TestReplayRefuses(t *testing.T) {
 	file := read(t, "baseline/420.q90.jpeg")
-	small := step("resize", 4, 4, 2)
-	cut, wider := fileSource(t, file, 4, 4, small), fileSource(t, file, 4, 4, small)
+	small := operation("resize", 4, 4, 2)
+	cut, wider := fileInput(t, file, 4, 4, small), fileInput(t, file, 4, 4, small)
 	cut.Data = file[:len(file)-40]
 	wider.Width++
 	sources := []deferred.Input{cut, wider}
 	for _, s := range []deferred.Operation{
-		step("emboss"), step("resize", 4, 4), step("resize", 4, 4, 6), step("resize", 4, 4, 2, 0, 0, 9999, 1), step("resize", 60000, 60000, 2),
-		step("crop", 2, 2, 2, 3), step("crop", 0, 0, 1.5, 2), step("point"), step("brightness", 1e39), step("gaussian_blur", -1, 1),
-		step("affine", 4, 4, 1, 0, 0, 0, 1, 0, 1, 0, 0, 0),
+		operation("emboss"), operation("resize", 4, 4), operation("resize", 4, 4, 6), operation("resize", 4, 4, 2, 0, 0, 9999, 1), operation("resize", 60000, 60000, 2),
+		operation("crop", 2, 2, 2, 3), operation("crop", 0, 0, 1.5, 2), operation("point"), operation("brightness", 1e39), operation("gaussian_blur", -1, 1),
+		operation("affine", 4, 4, 1, 0, 0, 0, 1, 0, 1, 0, 0, 0),
 	} {
-		sources = append(sources, fileSource(t, file, 4, 4, s, small))
+		sources = append(sources, fileInput(t, file, 4, 4, s, small))
 	}
-	sources = append(sources, fileSource(t, file, 4, 5, small))
+	sources = append(sources, fileInput(t, file, 4, 5, small))
 	new(Replayer).Replay(sources, false)
 	for i, s := range sources {
 		if why := s.Results[0].Refusal; why == nil || strings.Contains(why.Error(), "panic") {
@@ -195,17 +195,17 @@ func TestReplayRefuses(t *testing.T) {
 
 func TestReplayForgetsHugeImages(t *testing.T) {
 	var replayer Replayer
-	result := deferred.Result{Operations: []deferred.Operation{step("pad", 0, 0, 4100, 4100, 0, 0, 0), step("crop", 0, 0, 1, 1)}, Channels: 1, Form: deferred.Image, Output: []byte{0}}
+	result := deferred.Result{Operations: []deferred.Operation{operation("pad", 0, 0, 4100, 4100, 0, 0, 0), operation("crop", 0, 0, 1, 1)}, Channels: 1, Form: deferred.Image, Output: []byte{0}}
 	replayer.Replay([]deferred.Input{{Data: []byte{7}, Depth: deferred.Gray, Width: 1, Height: 1, Results: []deferred.Result{result}}}, false)
 	if kept := replayer.idle[0].canvas.Capacity(); result.Output[0] != 7 || kept > 0 {
 		t.Errorf("the pixel is %d, and memory for %d pixels is left", result.Output[0], kept)
 	}
 }
 
-// No steps cause a panic.
+// No operations cause a panic.
 func FuzzReplay(f *testing.F) {
 	for _, c := range replayCases(f)[:40] {
-		text, _ := json.Marshal(c.Results[0].Steps)
+		text, _ := json.Marshal(c.Results[0].Operations)
 		f.Add(text, uint8(c.Size[0]), uint8(c.Size[1]))
 	}
 	var replayer Replayer
@@ -226,18 +226,18 @@ func FuzzReplay(f *testing.F) {
 // BenchmarkReplay makes float32 planes of a photo, as common training programs do.
 func BenchmarkReplay(b *testing.B) {
 	file := photo(b)
-	whole := fileSource(b, file, 0, 0)
+	whole := fileInput(b, file, 0, 0)
 	r := rand.New(rand.NewPCG(1, 2))
 	crop := Random(func(_, _ int) *rand.Rand { return r })
-	result := func(width, height int, steps ...deferred.Operation) deferred.Result {
-		return deferred.Result{Operations: steps, Channels: 3, Form: deferred.Planes, Table: make([]byte, 3*256*4), Output: make([]byte, 12*width*height)}
+	result := func(width, height int, operations ...deferred.Operation) deferred.Result {
+		return deferred.Result{Operations: operations, Channels: 3, Form: deferred.Planes, Table: make([]byte, 3*256*4), Output: make([]byte, 12*width*height)}
 	}
 	view := func(side int, more ...deferred.Operation) deferred.Result {
 		p := crop(0, 0, image.Pt(whole.Width, whole.Height), image.Pt(side, side))
-		steps := []deferred.Operation{step("crop", float64(p.Min.X), float64(p.Min.Y), float64(p.Max.X), float64(p.Max.Y)), step("resize", float64(side), float64(side), 3), step("transpose", 0)}
-		return result(side, side, append(steps, more...)...)
+		operations := []deferred.Operation{operation("crop", float64(p.Min.X), float64(p.Min.Y), float64(p.Max.X), float64(p.Max.Y)), operation("resize", float64(side), float64(side), 3), operation("transpose", 0)}
+		return result(side, side, append(operations, more...)...)
 	}
-	colors := []deferred.Operation{step("brightness", 1.2), step("contrast", 0.8), step("color", 1.1), step("hue", 9), step("gaussian_blur", 1.1, 1.1)}
+	colors := []deferred.Operation{operation("brightness", 1.2), operation("contrast", 0.8), operation("color", 1.1), operation("hue", 9), operation("gaussian_blur", 1.1, 1.1)}
 	views := []deferred.Result{view(224, colors...), view(224, colors...)}
 	for range 8 {
 		views = append(views, view(96, colors...))
@@ -259,7 +259,7 @@ func BenchmarkReplay(b *testing.B) {
 	run("crop", view(224))
 	run("two views", views[:2]...)
 	run("ten views", views...)
-	run("affine", view(224, step("affine", 224, 224, 0.9, 0.4, -30, -0.4, 0.9, 50, 3, 124, 116, 104)))
-	run("enlarge", result(480, 480, step("resize", 853, 640, 2), step("transpose", 0), step("crop", 99, 99, 579, 579)))
-	run("lanczos", result(512, 512, step("resize", 682, 512, 1), step("crop", 85, 0, 597, 512)))
+	run("affine", view(224, operation("affine", 224, 224, 0.9, 0.4, -30, -0.4, 0.9, 50, 3, 124, 116, 104)))
+	run("enlarge", result(480, 480, operation("resize", 853, 640, 2), operation("transpose", 0), operation("crop", 99, 99, 579, 579)))
+	run("lanczos", result(512, 512, operation("resize", 682, 512, 1), operation("crop", 85, 0, 597, 512)))
 }

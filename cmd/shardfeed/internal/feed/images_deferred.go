@@ -26,7 +26,7 @@ type DeferredInput struct {
 
 // DeferredResult is a deferred.Result in Python's memory.
 type DeferredResult struct {
-	Operations []deferred.Operation `json:"Steps"`
+	Operations []deferred.Operation `json:"Steps"` // Pillow's calls, not training steps
 	Channels   int
 	Form       deferred.Form
 	Table      ByteRange

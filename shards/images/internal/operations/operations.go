@@ -1,6 +1,6 @@
-// Package steps applies the steps of deferred images to a canvas, and stores the results. It returns
-// an error for all that might not give Pillow's pixels.
-package steps
+// Package operations applies the recorded operations of a deferred image to a canvas, and stores the
+// result. It returns an error if the pixels might differ from Pillow's.
+package operations
 
 import (
 	"errors"
@@ -64,18 +64,18 @@ func CheckSize(size image.Point) error {
 	return canvas.CheckSize(size)
 }
 
-// Apply applies steps in their order. widthFirst is as in pixels.Resizing.
-func Apply(c *canvas.Canvas, steps []deferred.Operation, widthFirst bool) error {
-	for i := range steps {
-		if err := apply(c, &steps[i], widthFirst); err != nil {
-			return fmt.Errorf("%s: %w", steps[i].Op, err)
+// Apply applies operations in their order. widthFirst is as in pixels.Resizing.
+func Apply(c *canvas.Canvas, list []deferred.Operation, widthFirst bool) error {
+	for i := range list {
+		if err := apply(c, &list[i], widthFirst); err != nil {
+			return fmt.Errorf("%s: %w", list[i].Op, err)
 		}
 	}
 	return nil
 }
 
-func apply(c *canvas.Canvas, s *deferred.Operation, widthFirst bool) error {
-	switch op, a := s.Op, s.Args; {
+func apply(c *canvas.Canvas, o *deferred.Operation, widthFirst bool) error {
+	switch op, a := o.Op, o.Args; {
 	case op == "crop" && match(a, coordinate, coordinate, coordinate, coordinate):
 		return crop(c, image.Rectangle{pointOf(a), pointOf(a[2:])}, pixels.Color{})
 	case op == "pad" && match(a, margin, margin, margin, margin, level, level, level):
@@ -89,8 +89,8 @@ func apply(c *canvas.Canvas, s *deferred.Operation, widthFirst bool) error {
 		return transpose(c, int(a[0]))
 	case op == "affine" && match(a, side, side, slope, slope, shift, slope, slope, shift, filter, level, level, level):
 		return affine(c, pointOf(a), [6]float64(a[2:]), filters[int(a[8])], colorOf(a[9:]))
-	case op == "point" && match(a) && len(s.Table) == 3*256:
-		return c.Change(func(m *pixels.Image) { pixels.Point(m, s.Table) })
+	case op == "point" && match(a) && len(o.Table) == 3*256:
+		return c.Change(func(m *pixels.Image) { pixels.Point(m, o.Table) })
 	case op == "gray" && match(a):
 		return c.Change(pixels.Grayscale)
 	case op == "autocontrast" && match(a):
@@ -110,7 +110,7 @@ func apply(c *canvas.Canvas, s *deferred.Operation, widthFirst bool) error {
 	case op == "gaussian_blur" && match(a, distance, distance):
 		return c.Change(func(m *pixels.Image) { pixels.BoxBlur(m, float32(a[0]), float32(a[1])) })
 	}
-	return errors.New("the step is unknown, or its arguments are invalid or too large")
+	return errors.New("the operation is unknown, or its arguments are invalid or too large")
 }
 
 // crop keeps the part r. Pixels outside the image get the color fill.
