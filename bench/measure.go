@@ -29,11 +29,10 @@ type Options struct {
 type Report struct {
 	// FirstBatch is the time from the call of open to the first batch, or 0 if none came.
 	FirstBatch time.Duration
-	// FirstPass is the speed of the first epoch, or of its beginning if it is long. (It is not a pass of a
-	// stream's lane.) It includes opening the data and
-	// filling the cache, so it can't be compared with Settings.
+	// FirstPass is the speed of the first epoch, or of its beginning if it is long. It is not a pass of a
+	// stream's lane. It includes opening the data and filling the cache, so it can't be compared with Settings.
 	FirstPass Speed
-	// Settings were measured after FirstPass. The first is that of the given Config. Some or all
+	// Settings were measured after FirstPass. The first comes from the given Config. Some or all
 	// are missing if the time was too short.
 	Settings []Speed
 	// Best is the setting to use: the first of Settings, unless another was clearly faster.
@@ -63,7 +62,7 @@ type Speed struct {
 // It calls open several times, with cfg and each setting, and closes the pipelines. The method Open
 // of a pipeline.Dataset is such a function.
 //
-// A first pass fills the caches. Then each setting has two turns, in opposite orders. Each turn
+// The first epoch fills the caches. Then each setting has two turns, in opposite orders. Each turn
 // reads on from where the last one ended, and uses up the batches that were read ahead before it
 // starts its clock. Small data is read for many epochs. Over a pipeline.Stream, each turn begins
 // with the first row, and must wait for the first rows of all lanes.
@@ -138,7 +137,7 @@ const startSooner = "lower Streaming.Lanes or Streaming.Window"
 
 // Options.Time divided by these gives the durations.
 const (
-	firstEpochDivisor = 5  // for the first pass, after its first batch
+	firstEpochDivisor = 5  // for the first epoch, after its first batch
 	turnDivisor       = 36 // for a turn
 )
 
@@ -156,8 +155,8 @@ type measurement struct {
 	next int // the step at which the next turn starts, counted over all epochs
 
 	mu      sync.Mutex
-	warm    bool   // whether the first pass has read a whole epoch
-	streams bool   // whether the data has streams; the first pass sets it
+	warm    bool   // whether readFirstEpoch has reached the end of the epoch
+	streams bool   // whether the data has streams; readFirstEpoch sets it
 	report  Report // the results so far
 }
 
@@ -189,7 +188,7 @@ func (m *measurement) noBatch() error {
 	return errors.New(message)
 }
 
-// run makes the first pass, and compares the settings.
+// run reads the first epoch, and compares the settings.
 func (m *measurement) run(ctx context.Context) error {
 	m.Progress("reading the first epoch")
 	first, err := m.readFirstEpoch(ctx)

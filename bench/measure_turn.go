@@ -86,7 +86,7 @@ func (m *measurement) readFirstEpoch(ctx context.Context) (t turn, err error) {
 	return t, err
 }
 
-// firstEpochLoop is the loop of the first pass.
+// firstEpochLoop is the loop of readFirstEpoch.
 func (m *measurement) firstEpochLoop(ctx context.Context, p *pipeline.Pipeline, t *turn, began time.Time) error {
 	if p.Steps() == 0 {
 		return errors.New("bench: an epoch has no batches: the data has no samples, or too few for a step")

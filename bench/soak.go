@@ -147,8 +147,8 @@ func diskUsage(dir string) (bytes int64) {
 	return bytes
 }
 
-// judge checks that nothing grows. It compares the median of the last sixth of the readings with that of
-// the second sixth. The first sixth is the warm-up.
+// judge checks that nothing grows. It divides the readings into six equal periods, and skips the first as
+// the warm-up. The median in the last period may be at most 5 % above the median in the second.
 func (run soakRun) judge(readings []reading) []Result {
 	const tolerance = 1.05
 	sixth := len(readings) / 6

@@ -61,7 +61,7 @@ class Validation:
 
     def run(self) -> None:
         for loader in self.loaders:
-            next(iter(loader))  # a pass that ends early, as for a preview
+            next(iter(loader))  # a loop that ends early, as for a preview
             for batch in loader:
                 check_batch(batch, self.job["Rows"], self.job["ValidationStart"])
                 self.kept.append((batch["id"], batch["id"].tolist()))

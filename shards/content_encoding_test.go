@@ -149,7 +149,7 @@ func TestEncodedShards(t *testing.T) {
 	}
 }
 
-// Without a length, only a second download shows that the first was cut short.
+// Without a length, only a second download shows that the first was truncated.
 func TestUnsizedFileThatChanges(t *testing.T) {
 	gets := 0
 	server := testserver.Start(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -160,7 +160,7 @@ func TestUnsizedFileThatChanges(t *testing.T) {
 		}
 	}))
 	_, _, err := readAndListen(t, server.URL+"/a.jsonl", shards.Options{})
-	if err == nil || !strings.Contains(err.Error(), "cut short") {
+	if err == nil || !strings.Contains(err.Error(), "truncated") {
 		t.Error(err)
 	}
 }

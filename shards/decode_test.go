@@ -83,7 +83,7 @@ func TestDecode(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// A machine that crashes may leave files that are cut short.
+	// A machine that crashes may leave truncated files.
 	files, err := filepath.Glob(filepath.Join(opts.Cache, "*", "*", "shards", "part-00000.arrow"))
 	if err != nil || len(files) < len(rows) {
 		t.Fatal(files, err)

@@ -38,7 +38,7 @@ func TestLengths(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := s.Lengths("tokens"); got != nil || err == nil || !strings.Contains(err.Error(), name+": record batch 0: column \"tokens\": ") {
-			t.Errorf("a file that was cut short: %v, %v", got, err)
+			t.Errorf("a truncated file: %v, %v", got, err)
 		}
 		if err := s.Close(); err != nil {
 			t.Error(err)

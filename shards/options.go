@@ -162,7 +162,7 @@ type Progress struct {
 	// Waiting says for which process or store this one waits, if it does.
 	Waiting string
 	// Bytes were read from the files in the time Elapsed, of about TotalBytes, which is 0 if it is
-	// unknown. They start again with each pass over the data, and with each wait.
+	// unknown. They start again each time that the data is read, and with each wait.
 	Bytes, TotalBytes int64
 	Elapsed           time.Duration
 }

@@ -1,4 +1,4 @@
-"""Recipes that prepare data: they read rows, drop or cut some, and store the others as they are."""
+"""Recipes that prepare data: they read rows, drop or split some, and store the others as they are."""
 
 from __future__ import annotations
 
@@ -135,7 +135,7 @@ def text_turns(write: Callable[..., int], job: Job, workers: int) -> Iterator[Tu
         meter = Meter()
         rows = write(job, Path(folder), workers)
         speed = meter.rate(FILES * job.size(12_000, 200), "documents")
-    require(rows == int(piece_count(job).joinpath("count").read_text()), "the documents are not filtered and cut")
+    require(rows == int(piece_count(job).joinpath("count").read_text()), "the documents are not filtered and split")
     yield {"": speed}
 
 
@@ -146,7 +146,7 @@ def piece_count(job: Job, folder: Path) -> None:
 
 
 def peak_memory(source: Path, copies: int, transform: Callable[[Row], Any], job: Job) -> Figure:
-    """Return the most memory that a write takes, if the source has so many links to some of its files."""
+    """Return the most memory that a write takes, if the source has the given number of links to some of its files."""
     import shardfeed
 
     folder = Path(tempfile.mkdtemp(dir=job.scratch))
@@ -190,6 +190,6 @@ TEXT = [
 ]
 RECIPES = [
     Recipe("write-photos", "filter Parquet with photos by label", PHOTOS, photo_parquet, cold=True),
-    Recipe("write-text", "filter and cut JSON lines with metadata", TEXT, piece_count, cold=True),
+    Recipe("write-text", "filter and split JSON lines with metadata", TEXT, piece_count, cold=True),
     Recipe("write-memory", "memory of write", [ours(memory_turns)], lambda job: (photo_parquet(job), web_text(job)), cold=True, spawn=True),
 ]

@@ -65,7 +65,7 @@ def native_share(loader: Any) -> Figure:
 
 
 def passes(module: str, make: Callable[[Job], Any], batch: int, seeds: str, job: Job) -> Iterator[Turn]:
-    """Measure whole passes, so that all batches that the workers make are counted."""
+    """Measure whole epochs, so that all batches that the workers make are counted."""
     one_thread()
     if seeds:
         os.environ["SHARDFEED_SEEDS"] = seeds

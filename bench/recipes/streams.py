@@ -46,7 +46,7 @@ def speed(start: Callable[..., Iterator[Any]], tokenizer: Free | GPT2, job: Job,
         rate = meter.rate(after - before, "tokens")
         require(0 <= after - taken <= MOST_AHEAD, f"the tokenizer made {after} tokens, and the loop got {taken}")
         padding = 1 - taken / (count * BATCH * LENGTH)
-        yield {"": rate, "padding": Figure(100 * padding, "%"), "cut documents": Figure(100 * packing.cut, "%")}
+        yield {"": rate, "padding": Figure(100 * padding, "%"), "split documents": Figure(100 * packing.split, "%")}
 
 
 def allow_threads(allowed: bool) -> None:

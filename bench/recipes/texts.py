@@ -133,7 +133,7 @@ class Packing(NamedTuple):
     """What check has found in some batches."""
 
     tokens: int
-    cut: float  # the share of documents that lie in several rows
+    split: float  # the share of documents that lie in several rows
 
 
 def pieces(batch: Any) -> Iterator[tuple[Any, bool]]:
@@ -148,7 +148,7 @@ def pieces(batch: Any) -> Iterator[tuple[Any, bool]]:
 def check(tokenizer: Free | GPT2, batches: Iterable[Any], distinct: bool = True) -> Packing:
     """Check that batches have the filtered and shuffled documents. With distinct, none may come twice."""
     numbers: list[int] = []
-    tokens = cut = rests = 0
+    tokens = split = rests = 0
     for batch in batches:
         tokens += int(np.count_nonzero(check_layout(batch)))
         for piece, last in pieces(batch):
@@ -160,10 +160,10 @@ def check(tokenizer: Free | GPT2, batches: Iterable[Any], distinct: bool = True)
             require(first[1] == GOOD.encode(), "the documents are not filtered")
             whole = zlib.crc32(text[first.end() :].strip()) % 10_000 == int(first[3])
             require(whole or last, "documents are damaged")
-            cut += not whole
+            split += not whole
             numbers.append(int(first[2]))
     require(len(numbers) > 4 * rests, "documents are damaged")
     require(not distinct or len(set(numbers)) == len(numbers), "documents come twice")
     require(np.mean(np.diff(numbers) == 1) < 0.2, "the documents are not shuffled")
-    require(not distinct or len(numbers) < MANY or (cut and rests), "long documents are dropped or truncated")
-    return Packing(tokens, cut / len(numbers))
+    require(not distinct or len(numbers) < MANY or (split and rests), "long documents are dropped or truncated")
+    return Packing(tokens, split / len(numbers))

@@ -134,7 +134,7 @@ def pack_grain(job: Job, packer: str, workers: int) -> Iterator[Turn]:
 
 @kept
 def prepacked(job: Job, folder: Path) -> None:
-    """Mix, concatenate and cut the documents, and save them with datasets."""
+    """Mix, concatenate and split the documents, and save them with datasets."""
     import datasets
     import pyarrow as pa
 

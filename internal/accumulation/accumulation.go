@@ -15,14 +15,14 @@ const (
 	format = name + "1(batches=%d ranks=%d epoch=%d) over "
 )
 
-// Shape says how a run cuts its optimizer steps into batches.
+// Shape says how a run divides its optimizer steps into batches.
 type Shape struct {
 	Batches int // of a rank in a whole optimizer step; 1 if the run doesn't accumulate
 	Ranks   int
 	Epoch   int // the batches of a rank in an epoch; 0 if that never ends
 }
 
-// Order returns the sampler.Cursor.Order of a run from that of its optimizer.
+// Order returns the sampler.Cursor.Order of a run, given its optimizer's order.
 func (s Shape) Order(optimizer string) string {
 	if s.Batches <= 1 {
 		return optimizer

@@ -32,7 +32,7 @@ func Ensure(ctx context.Context, lock Lock, use func() error, build func(useErr 
 	if err == nil {
 		return nil
 	}
-	if ctx.Err() != nil { // use may have been cut short, and build would replace good files
+	if ctx.Err() != nil { // use may have been interrupted, and build would replace good files
 		return context.Cause(ctx)
 	}
 	return explainMount(filepath.Dir(lock.Dir), build(err))

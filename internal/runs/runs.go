@@ -1,4 +1,4 @@
-// Package runs compares two ways to cut the same rows into runs.
+// Package runs compares two ways to divide the same rows into runs.
 package runs
 
 // Join adds up the values of neighbouring runs, unless a unit ends between them. rows has the

@@ -102,7 +102,7 @@ func spoil(offset int, beforeCut func(*http.Request)) Fault {
 	}
 }
 
-// spoiler cuts a body at an offset. If beforeCut is nil, it flips a bit there instead.
+// spoiler ends a body at an offset. If beforeCut is nil, it flips a bit there instead.
 type spoiler struct {
 	http.ResponseWriter
 	request   *http.Request

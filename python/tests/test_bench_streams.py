@@ -41,7 +41,7 @@ def batch_of(documents, encode=FREE.encode):
 def test_other_work_is_rejected(rows, monkeypatch):
     packing = texts.check(FREE, [batch_of(good(rows))])
     assert packing.tokens == tokens.BATCH * tokens.LENGTH
-    assert 0.02 < packing.cut < 0.1
+    assert 0.02 < packing.split < 0.1
     for why, documents in {
         "not filtered": [row["text"] for row in reversed(rows)],
         "not shuffled": good(rows)[::-1],

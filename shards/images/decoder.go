@@ -41,7 +41,7 @@ type Decoder struct {
 	// goroutines may call it at once.
 	Warn func(message string)
 
-	// Resize resizes the shorter side of each image to this length, and then cuts out the
+	// Resize resizes the shorter side of each image to this length, and then crops the
 	// center, as torchvision's Resize and CenterCrop do. Set it instead of Crop.
 	Resize int
 	// Interpolation is the filter for resizing. The default is Bilinear.
@@ -158,7 +158,7 @@ func heads(r *rand.Rand) bool { return rand.New(rand.NewPCG(r.Uint64(), r.Uint64
 // wrong returns the error for a file that can't be decoded.
 func wrong(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return errors.New("images: the file is cut short")
+		return errors.New("images: the file is truncated")
 	}
 	if errors.Is(err, errWideTIFF) {
 		return fmt.Errorf("images: %w: read the column in a transform, which gets the exact values if the column has no mode, type or layout", err)
@@ -192,7 +192,7 @@ func (d Decoder) check(s source) error {
 	case pixels > limit:
 		return fmt.Errorf("images: the image has %d×%d pixels, more than the %d of MaxPixels", size.X, size.Y, limit)
 	case pixels/s.dense > len(s.file):
-		return fmt.Errorf("images: the file is cut short or corrupt: %d bytes cannot hold %d×%d pixels", len(s.file), size.X, size.Y)
+		return fmt.Errorf("images: the file is truncated or corrupt: %d bytes cannot hold %d×%d pixels", len(s.file), size.X, size.Y)
 	case s.format != jpegFormat:
 		return nil
 	}

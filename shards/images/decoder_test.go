@@ -236,7 +236,7 @@ func testRefuses(t *testing.T) {
 	}
 }
 
-// Files that are cut short are errors.
+// Files that are truncated are errors.
 func TestShort(t *testing.T) {
 	for _, name := range []string{"lossy.webp", "lossless.webp", "palette.gif", "inside.gif", "rgb.bmp", "palette.bmp", "rgb.tiff", "fax0.tiff", "rgb.ppm", "gray.pgm"} {
 		file := read(t, "good/"+name)
@@ -263,7 +263,7 @@ func TestClaims(t *testing.T) {
 		runtime.ReadMemStats(&before)
 		err := Decoder{Width: 8192, Height: 8192}.Decode(make([]byte, 3*8192*8192), file, 0, 0)
 		runtime.ReadMemStats(&after)
-		if n := after.TotalAlloc - before.TotalAlloc - 3*8192*8192; err == nil || !strings.Contains(err.Error(), "cut short") || n > 1<<20 {
+		if n := after.TotalAlloc - before.TotalAlloc - 3*8192*8192; err == nil || !strings.Contains(err.Error(), "truncated") || n > 1<<20 {
 			t.Errorf("%s: %v, %d bytes allocated", name, err, n)
 		}
 	}

@@ -57,14 +57,14 @@ func TestLibwebp(t *testing.T) {
 	}
 }
 
-// A file that is cut short is an error, even if the part is complete.
+// A file that is truncated is an error, even if the part is complete.
 func TestShortWebP(t *testing.T) {
 	both(t, func(t *testing.T) {
 		d := Decoder{Width: 1, Height: 1, Crop: only(image.Rect(0, 0, 1, 1))}
 		for _, name := range []string{"lossy.webp", "lossy.alpha.webp", "lossless.webp"} {
 			file := read(t, "good/"+name)
 			for _, n := range []int{len(file) / 2, len(file) - 20} {
-				if err := d.Decode(make([]byte, 3), file[:n], 0, 0); err == nil || !strings.Contains(err.Error(), "cut short") {
+				if err := d.Decode(make([]byte, 3), file[:n], 0, 0); err == nil || !strings.Contains(err.Error(), "truncated") {
 					t.Errorf("%s with %d of %d bytes: %v", name, n, len(file), err)
 				}
 			}

@@ -11,7 +11,7 @@ import (
 // target describes the result of decoding an image.
 type target struct {
 	width, height int
-	// Unless scaled is zero, the image is resized to it, and the result is cut out at offset.
+	// Unless scaled is zero, the image is resized to it, and the result is cropped at offset.
 	scaled, offset image.Point
 	// box is the exact part, in fine steps from the corner of its first pixel. It is zero if the
 	// part has whole pixels.
@@ -79,7 +79,7 @@ func (t target) blendsAlpha(part image.Rectangle) bool {
 	return t.mode == RGBA && t.interpolation != Nearest && t.resamples(part)
 }
 
-// resamples reports whether the pixels of the result differ from those of a part in size or place.
+// resamples reports whether the pixels of the result differ from those of a part in size or position.
 func (t target) resamples(part image.Rectangle) bool {
 	return part.Size() != t.resizedTo() || !t.box.Empty()
 }

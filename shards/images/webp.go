@@ -23,7 +23,7 @@ type webp struct {
 	data     []byte
 	alpha    []byte // of a lossy image
 	exif     []byte
-	// chunk is the chunk of data with its header and padding, or nil if it is cut short.
+	// chunk is the chunk of data with its header and padding, or nil if it is truncated.
 	// withAlpha has the same end, but begins with the chunk of alpha.
 	chunk, withAlpha []byte
 }

@@ -45,7 +45,7 @@ type record struct {
 	// written again, while an attempt from before still added a record.
 	After string `json:"after,omitempty"`
 	// Step is the record's index among the steps of the part. It equals the number in its name until an
-	// attempt starts the part again. Then it is lower, and the record reids the steps from there on.
+	// attempt starts the part again. Then it is lower, and the record replaces the steps from there on.
 	Step  int             `json:"step"`
 	Plan  plan            `json:"plan"`
 	Shard *storedShard    `json:"shard,omitempty"` // nil at the end

@@ -23,7 +23,7 @@ type store struct {
 
 func (s *store) Name() string { return s.Out }
 
-// receipt returns that of an output that is known to be finished.
+// receipt reads the receipt of an output that is known to be finished.
 func (s *store) receipt(ctx context.Context) ([]byte, error) {
 	text, err := upload.ReadFile(ctx, s.Out, s.Receipt)
 	if errors.Is(err, fs.ErrNotExist) {

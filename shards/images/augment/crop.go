@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
-// CenterCrop cuts out the middle of the image. It pads a smaller image with black.
+// CenterCrop keeps the middle of the image. It pads a smaller image with black.
 type CenterCrop struct {
 	Height, Width int
 }
@@ -48,7 +48,7 @@ var paddings = map[PaddingMode]pixels.Padding{
 	"": pixels.Constant, Constant: pixels.Constant, Edge: pixels.Edge, Reflect: pixels.Reflect, Symmetric: pixels.Symmetric,
 }
 
-// RandomCrop pads the image, and cuts out a box of Height×Width at a random place.
+// RandomCrop pads the image, and keeps a box of Height×Width at a random position.
 type RandomCrop struct {
 	Height, Width int
 	Padding       [4]int      // left, top, right and bottom

@@ -109,7 +109,7 @@ func unmarshalOp(fields map[string]json.RawMessage) (Op, error) {
 	return op.Interface().(Op), nil
 }
 
-// unmarshalField also checks the length of an array, which encoding/json would cut or pad.
+// unmarshalField also checks the length of an array, which encoding/json would truncate or pad.
 func unmarshalField(data []byte, field reflect.Value) error {
 	if err := json.Unmarshal(data, field.Addr().Interface()); err != nil {
 		return err

@@ -10,7 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
-// RandomResizedCrop cuts out a random box, and resizes it to Height×Width.
+// RandomResizedCrop crops a random box, and resizes it to Height×Width.
 type RandomResizedCrop struct {
 	Height, Width int
 	Scale         *Range        // the box's share of the area, 0.08 to 1 by default

@@ -1,4 +1,4 @@
-"""Writes what Pillow makes of random steps, for replay_test.go: python replay.py [CASES [SEED]] | gzip -9n > replay.jsonl.gz
+"""Writes what Pillow makes of random operations, for replay_test.go: python replay.py [CASES [SEED]] | gzip -9n > replay.jsonl.gz
 
 Each line is a source with its results. Set SHARDFEED_REPLAY to such a file to test more cases, or another Pillow.
 """
@@ -60,7 +60,7 @@ def draw_matrix(r, width, height):
     ])
 
 
-def draw_step(r, image):
+def draw_operation(r, image):
     op, (width, height), args = r.choice(OPS), image.size, []
     color = [r.randrange(256) for _ in range(3)] if image.mode == "RGB" else 3 * [r.randrange(256)]
     size = [r.choice([side, draw_side(r), draw_side(r)]) for side in image.size]
@@ -89,8 +89,8 @@ def draw_step(r, image):
     return {"Op": op, "Args": args}
 
 
-def apply(image, step):
-    op, a = step["Op"], step.get("Args", [])
+def apply(image, operation):
+    op, a = operation["Op"], operation.get("Args", [])
     color = tuple(a[-3:]) if image.mode == "RGB" else tuple(a[-1:])
     if op in ENHANCERS:
         return ENHANCERS[op](image).enhance(*a)
@@ -102,7 +102,7 @@ def apply(image, step):
         "resize": lambda: image.resize(a[:2], a[2], tuple(a[3:]) or None),
         "transpose": lambda: image.transpose(*a),
         "affine": lambda: image.transform(tuple(a[:2]), Image.AFFINE, a[2:8], a[8], fillcolor=color),
-        "point": lambda: image.point(list(base64.b64decode(step["Table"]))[: 256 * len(image.getbands())]),
+        "point": lambda: image.point(list(base64.b64decode(operation["Table"]))[: 256 * len(image.getbands())]),
         "gray": lambda: image.convert("L"),
         "hue": lambda: image,
         "autocontrast": lambda: ImageOps.autocontrast(image),
@@ -120,12 +120,12 @@ def draw_case(r):
     case = {"WidthFirst": int(PIL.__version__.split(".")[0]) < 13, "File": file, "Gray": image.mode == "L", "Size": image.size, "Results": []}
     known = [([], image)]  # a result may go on from a part of another
     for _ in range(r.randint(1, 4)):
-        steps, image = r.choice([known[0], r.choice(known)])
+        operations, image = r.choice([known[0], r.choice(known)])
         for _ in range(r.choice([0, 1, 1, 1, 2, 3, 4])):
-            steps = [*steps, draw_step(r, image)]
-            image = apply(image, steps[-1])
-            known.append((steps, image))
-        case["Results"].append({"Steps": steps, "Channels": len(image.getbands()), "Size": image.size, "CRC": zlib.crc32(image.tobytes())})
+            operations = [*operations, draw_operation(r, image)]
+            image = apply(image, operations[-1])
+            known.append((operations, image))
+        case["Results"].append({"Steps": operations, "Channels": len(image.getbands()), "Size": image.size, "CRC": zlib.crc32(image.tobytes())})
     return case
 
 

@@ -24,7 +24,7 @@ func (d *dataset) warnDamaged(err error) {
 
 // discard removes what is left of a directory that cachedir.Check has refused with an error.
 func (d *dataset) discard(ctx context.Context, dir string, checkErr error) error {
-	if ctx.Err() != nil { // the check may have been cut short
+	if ctx.Err() != nil { // the check may have been interrupted
 		return context.Cause(ctx)
 	}
 	d.warnDamaged(checkErr)

@@ -26,7 +26,7 @@
 // A scan logs what it learns about each file. After a kill it goes on from that log, and a new entry
 // takes the notes and the unchanged chunks of related entries (related.go). For example, if one file is
 // added to 100 CSV files, Open makes a new entry, links the 100 decoded chunks into it, and reads only
-// the new file. Irregular JSON takes a further pass, to plan its columns (plan.go).
+// the new file. Irregular JSON is read once more, to plan its columns (plan.go).
 //
 // # Reading
 //

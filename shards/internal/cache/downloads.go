@@ -17,7 +17,7 @@ import (
 )
 
 // downloads keeps remote files as they are, in an entry of their own. JSON with objects or nulls is
-// decoded once for whole values and once for flat columns, and the second pass reads these files.
+// decoded once for whole values and once for flat columns, and the second decoding reads these files.
 // They only save time, so they may be evicted, and most errors are ignored.
 type downloads struct {
 	dir     string
@@ -130,7 +130,7 @@ func download(ctx context.Context, f source.File, dir string) error {
 	return err
 }
 
-// close lets others evict the files. It removes them if no later pass can need them after this one.
+// close lets others evict the files. It removes them if no later decoding can need them.
 func (k *downloads) close(a planAttempt) {
 	if !k.opened {
 		return

@@ -95,7 +95,8 @@ func (s *scan) rowsByShard() [][]int {
 	return byShard
 }
 
-// measureAll returns the lengths in each cut. It reads the parts that have no note.
+// measureAll returns a histogram for each count of rowsByShard: the rows that one part has in one shard.
+// It reads the parts that have no note.
 func (s *scan) measureAll(columns []string) ([]histogram.Shard, error) {
 	if len(columns) == 0 {
 		return nil, nil
@@ -134,7 +135,7 @@ func (s *scan) measureAll(columns []string) ([]histogram.Shard, error) {
 	return slices.Concat(lengths...), err
 }
 
-// measure reads a part, and returns the lengths in each of its cuts.
+// measure reads a part, and returns a histogram for each shard that has rows of it.
 func (s *scan) measure(ctx context.Context, part format.Part, names []string, byShard []int) (lengths []histogram.Shard, err error) {
 	counts, have := make([]map[int]int, len(names)), 0
 	for i := range counts {

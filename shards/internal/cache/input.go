@@ -59,7 +59,7 @@ type openedGroups struct {
 	order  []int
 }
 
-// get returns a group, which may not be open yet. It keeps at most so many.
+// get returns a group, which may not be open yet. It keeps no more than most groups.
 func (o *openedGroups) get(i, most int) *group {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 )
 
 // layout says how the rows of a data set are spread over its files. Chunks and shards don't tell,
-// since they join small files and cut large ones.
+// since they join small files and split large ones.
 type layout struct {
 	Groups []int `json:"groups"` // of each part, ascending
 	Rows   []int `json:"rows"`   // of each part, without bad ones

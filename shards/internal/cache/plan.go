@@ -63,7 +63,7 @@ func (p planner) open(ctx context.Context) planAttempt {
 		return a
 	}
 	// A missing name may be in a map, or have only nulls. More often it is a typo, which isn't
-	// worth a pass over much data.
+	// worth reading much data again.
 	if absent := a.absent(names); len(absent) > 0 && (a.size() <= Small || a.plan != nil && slices.ContainsFunc(absent, a.plan.Hides)) {
 		if only := p.planned(ctx, plain.dataset, names); only.err == nil && len(only.absent(names)) == 0 {
 			return only
@@ -179,16 +179,16 @@ func (d *dataset) absent(names []string) []string {
 func heldBack(report func(error)) (add func(error), release func()) {
 	var mu sync.Mutex
 	var held []error
-	pass := func(err error) { held = append(held, err) }
+	handle := func(err error) { held = append(held, err) }
 	add = func(err error) {
 		mu.Lock()
 		defer mu.Unlock()
-		pass(err)
+		handle(err)
 	}
 	return add, func() {
 		mu.Lock()
 		defer mu.Unlock()
-		pass = report
+		handle = report
 		for _, err := range held {
 			report(err)
 		}

@@ -14,7 +14,7 @@ import (
 var quotedField = regexp.MustCompile(`^"([^"]|"")*"(\r\n)?`)
 
 // splitRow is the slow twin of Scanner. It returns the start of each field in the row at an offset,
-// and the end of the row. It returns nil if the row is cut short or has a stray quote.
+// and the end of the row. It returns nil if the row is incomplete or has a stray quote.
 func splitRow(text []byte, at int, separator byte) (starts []uint32) {
 	for {
 		starts = append(starts, uint32(at))

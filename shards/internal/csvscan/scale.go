@@ -17,14 +17,14 @@ type power struct {
 
 var powers = func() (all [2*maxPower + 1]power) {
 	one, exact := big.NewFloat(1), big.NewFloat(1).SetPrec(4*maxPower)
-	cut := func(a, b *big.Float) (p power) {
+	quotient := func(a, b *big.Float) (p power) {
 		f := new(big.Float).SetPrec(64).SetMode(big.ToZero).Quo(a, b)
 		p.exponent = f.MantExp(f)
 		p.mantissa, _ = f.SetMantExp(f, 64).Uint64()
 		return p
 	}
 	for i := range maxPower + 1 {
-		all[maxPower+i], all[maxPower-i] = cut(exact, one), cut(one, exact)
+		all[maxPower+i], all[maxPower-i] = quotient(exact, one), quotient(one, exact)
 		exact.Mul(exact, big.NewFloat(10))
 	}
 	return all
@@ -40,9 +40,9 @@ func Scale(n uint64, exponent int) (float64, bool) {
 	zeros := bits.LeadingZeros64(n)
 	// The exact product is at least high, and less than high+2. It has 63 or 64 bits, of which 53 stay.
 	high, _ := bits.Mul64(n<<(zeros&63), powers[i].mantissa)
-	cut := 10 + high>>63
-	half := uint64(1) << ((cut - 1) % 64)
-	rounded := (high>>((cut-1)%64) + 1) >> 1
-	biased := uint64(powers[i].exponent-zeros+52+1023) + cut
+	dropped := 10 + high>>63
+	half := uint64(1) << ((dropped - 1) % 64)
+	rounded := (high>>((dropped-1)%64) + 1) >> 1
+	biased := uint64(powers[i].exponent-zeros+52+1023) + dropped
 	return math.Float64frombits((biased-1)<<52 + rounded), (high+1-half)&(2*half-1) > 1 // the top bit of rounded adds 1
 }

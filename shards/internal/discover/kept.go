@@ -41,7 +41,7 @@ func (r *snapshotRecorder) keep(d *Found) []byte {
 }
 
 // restore adds stand-ins for the files that a stream had in the earlier snapshot, and that are gone.
-// It fails if they are more than skipBad. It leaves other differences to recorder.found.
+// It fails if they are more than skipBad. It leaves other differences to snapshotRecorder.found.
 func (r *snapshotRecorder) restore(d *Found, skipBad int) error {
 	if len(r.earlier.kept) == 0 || len(d.Files) == 0 {
 		return nil

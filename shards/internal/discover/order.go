@@ -13,7 +13,7 @@ import (
 
 const digits = "0123456789"
 
-// warnOfOrder warns if the order of names isn't that of the numbers in them.
+// warnOfOrder warns if names sort in another order than the numbers in them.
 func warnOfOrder(ctx context.Context, files []source.File) {
 	names := make([]string, len(files))
 	for i, f := range files {

@@ -12,7 +12,7 @@ import (
 type Faults map[string]error
 
 // Add notes an error in the current row, and returns nil. It returns the error if that isn't
-// about one column, if another pass avoids it, or if bad rows are left out instead.
+// about one column, if reading again avoids it, or if bad rows are left out instead.
 func (f Faults) Add(mode Mode, rows *Rows, column string, err error) error {
 	again := errors.Is(err, ErrAgain) || errors.Is(err, ErrIrregular) || errors.Is(err, ErrInColumn)
 	if err == nil || mode.Skip != nil || again || errors.Is(err, ErrWholeRow) || rows.bytes > MaxBlockBytes {

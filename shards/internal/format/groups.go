@@ -41,7 +41,7 @@ type SharedCSV struct {
 	Large    map[string]uint16 `json:"-"` // it only helps to find the types, which an index has
 }
 
-// Len returns the number of groups among so many files.
+// Len returns the number of groups, given the number of files.
 func (g Groups) Len(files int) int {
 	if g.All {
 		return 1
@@ -97,7 +97,7 @@ func (f *Format) Groups(ctx context.Context, set Set) (g Groups, parts [][]Part,
 	return g, parts, nil
 }
 
-// splitByCounts returns groups with so many parts each, or nil if the counts don't add up.
+// splitByCounts returns groups that have the given numbers of parts, or nil if the counts don't add up.
 func splitByCounts(parts []Part, counts []int) [][]Part {
 	groups := make([][]Part, len(counts))
 	for i, n := range counts {

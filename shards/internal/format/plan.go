@@ -7,7 +7,7 @@ import (
 
 // Plan says how irregular JSON becomes columns.
 //
-// Most JSON is read in one pass, without a plan. That pass fails with ErrIrregular if it meets
+// Most JSON is read once, without a plan. Reading fails with ErrIrregular if it meets
 // mixed types, objects used as maps, or numbers that it would round. json.NewPlan then looks at the
 // whole data set, so the columns don't depend on how the rows are divided among files.
 type Plan struct {

@@ -18,7 +18,7 @@ var limit struct {
 	spaces atomic.Pointer[[]*Table] // the tables that have a Space; mu guards its replacement
 }
 
-// Fits reports whether a new table can map so many files at once. Unless it is the only table, it
+// Fits reports whether a new table can map this number of files at once. Unless it is the only table, it
 // must leave some mappings for the next ones.
 func Fits(files int) bool {
 	used := int(limit.whole.Load() + limit.segments.Load())

@@ -37,7 +37,7 @@ type move struct {
 	piece, from int
 	size        int
 	typ         batch.Type // if it isn't 0, values of this type become float32
-	// The move prefetches its piece of the next rows from begin to end, of rowsAtOnce rows.
+	// While it runs, the move prefetches its piece of some of the next rowsAtOnce rows: from begin to end-1.
 	begin, end int
 }
 

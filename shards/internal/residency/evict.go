@@ -40,9 +40,9 @@ const (
 	keepAll  = never
 )
 
-// reserveForReader tries to reserve room for the absent chunks of a request, which has needed chunks in
-// all. The manager calls it again until it returns true. The urgency rises from Waiting to Starved, and
-// at last to Forced, which exceeds the budget, if waiting can't help.
+// reserveForReader tries to reserve room for the absent chunks of a request. needed also counts the
+// request's other chunks. The manager calls it again until it returns true. The urgency rises from Waiting
+// to Starved. If waiting can't help, it becomes Forced, which exceeds the budget.
 func (m *manager) reserveForReader(absent []int, needed int) bool {
 	now := time.Now()
 	if m.waitingSince.IsZero() {
@@ -148,12 +148,12 @@ func (m *manager) evictForOthers() (evicted bool) {
 	}
 }
 
-// released is called after a reader has released some chunks, if reportRelease is set. In a single
-// pass, it removes those that no later step needs.
+// released is called after a reader has released some chunks, if reportRelease is set. If the order
+// has one epoch, it removes those that no later step needs.
 func (m *manager) released(chunks []int) {
 	m.advance()
 	for _, i := range chunks {
-		if chunk := m.open[i]; m.singlePass && chunk != nil && chunk.decoded && m.schedule.done(i) {
+		if chunk := m.open[i]; m.singleEpoch && chunk != nil && chunk.decoded && m.schedule.done(i) {
 			m.closeChunk(i, true)
 		}
 	}

@@ -99,7 +99,7 @@ func (m *manager) unmap(i int) error {
 
 // mapWhole starts to map all chunks as one table, if all are open and are likely to stay.
 func (m *manager) mapWhole() {
-	staying := !m.singlePass && m.lastShortage.IsZero()
+	staying := !m.singleEpoch && m.lastShortage.IsZero()
 	if !m.allOpen() || !staying || 2*m.Process.mappings.Load() > m.MaxMappings() || m.whole.Load() != nil {
 		return
 	}

@@ -148,7 +148,7 @@ func (m *manager) work() {
 			m.Account.Withdraw()
 		}
 	}
-	m.reportRelease.Store(m.singlePass || m.overBudget || !admitted)
+	m.reportRelease.Store(m.singleEpoch || m.overBudget || !admitted)
 }
 
 // start runs job in a new goroutine, and then finish in the manager's goroutine.
@@ -177,7 +177,7 @@ func (m *manager) close() (err error) {
 	for i, chunk := range m.open {
 		m.refs[i].Add(-isOpen)
 		err = errors.Join(err, m.unmap(i))
-		if m.singlePass && chunk.decoded {
+		if m.singleEpoch && chunk.decoded {
 			m.Account.Release(m.Chunks[i].Dir, chunk.size, true)
 		}
 	}

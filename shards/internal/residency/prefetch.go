@@ -14,8 +14,8 @@ import (
 
 // prefetching is the manager's state for loading chunks ahead.
 type prefetching struct {
-	schedule   schedule
-	singlePass bool // whether the order has one epoch, so that no chunk is needed twice
+	schedule    schedule
+	singleEpoch bool // whether the order has one epoch, so that no chunk is needed twice
 
 	served     bool   // whether any step has got its chunks
 	paused     bool   // whether the last epoch evicted nothing, and this one has missed nothing
@@ -43,20 +43,20 @@ func (r *readers) follow(order order) error {
 			r.Name, disk.FormatSize(total), budget, steps, disk.FormatSize(needed))
 		return &footprint.Refusal{Problem: problem, Advice: r.advice()}
 	}
-	singlePass := true
+	singleEpoch := true
 	for range order(1, 0) {
-		singlePass = false
+		singleEpoch = false
 		break
 	}
 	return r.call(func(m *manager) {
 		m.schedule.close()
 		m.schedule = schedule{order: order, chunksOf: r.visitChunks}
 		m.progress.reset()
-		m.singlePass = singlePass
+		m.singleEpoch = singleEpoch
 		m.paused = false
 		m.prefetched = nil
 		m.victims = nil
-		m.reportRelease.Store(singlePass)
+		m.reportRelease.Store(singleEpoch)
 	})
 }
 

@@ -18,7 +18,7 @@ func (s *Stream) Locate(name string, row int) (file string, rowThere int) {
 	return u.path, s.bad.inFile(u.path, row)
 }
 
-// noteUndecodable remembers a row that decoding has left out. Each pass meets it again.
+// noteUndecodable remembers a row that decoding has left out. Each scan meets it again.
 func (b *badRows) noteUndecodable(file string, row int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -89,7 +89,7 @@ func (l *Log) write(key string, text []byte) {
 	defer l.mu.Unlock()
 	if !l.written[key] || !bytes.Equal(l.values[key], text) {
 		line := fmt.Appendf(nil, "%s %s", key, text)
-		_, err := fmt.Fprintf(l.file, "\n%s %s", checksum(line), line) // the last line may be cut short
+		_, err := fmt.Fprintf(l.file, "\n%s %s", checksum(line), line) // the last line may be incomplete
 		l.values[key] = text
 		l.written[key] = true
 		l.err = cmp.Or(l.err, err)

@@ -128,7 +128,7 @@ func (c *fileCopy) download(ctx context.Context, resp *http.Response) error {
 	} else if err != nil {
 		err = brokeOff(n, c.key.size, err)
 	} else if n != c.key.size {
-		err = fmt.Errorf("%w, or its download was cut short: the server doesn't send the %d bytes that it had", errChanged, c.key.size)
+		err = fmt.Errorf("%w, or its download was truncated: the server doesn't send the %d bytes that it had", errChanged, c.key.size)
 	} else if sum != nil {
 		err = sum.check()
 	}

@@ -66,6 +66,6 @@ func incomplete(why string) error {
 // noListing returns the error for an answer that has the status 200, and isn't a whole page. It
 // doesn't quote the answer, which may repeat the request with its signature.
 func noListing(check string) error {
-	text := "the server's answer isn't a listing, or is cut short: check " + check + ", and any proxy"
+	text := "the server's answer isn't a listing, or is truncated: check " + check + ", and any proxy"
 	return &refusal{status: http.StatusOK, text: text, doubt: true}
 }

@@ -36,8 +36,8 @@ func Peeking(ctx context.Context) context.Context {
 	return context.WithValue(ctx, purposeKey{}, peeking)
 }
 
-// Scanning returns a context for a pass that another may follow. That one uses the bytes of remote
-// files again, as far as they fit into maxCachedBytes.
+// Scanning returns a context for files that may soon be read again. The second reading reuses the
+// downloaded bytes, as far as they fit into maxCachedBytes.
 func Scanning(ctx context.Context) context.Context {
 	if isStreaming(ctx) {
 		return ctx

@@ -93,7 +93,7 @@ func (r dataResult) write(w io.Writer, asJSON bool) error {
 		fmt.Fprint(out, "\tbusy")
 	}
 	fmt.Fprintln(out, "\tbottleneck")
-	r.writeRow(out, "first pass", r.FirstPass)
+	r.writeRow(out, "first epoch", r.FirstPass)
 	for _, s := range r.Settings {
 		name := ""
 		if s == r.Best && len(r.Settings) > 1 {
@@ -121,7 +121,7 @@ func (r dataResult) writeAdvice(w io.Writer) {
 	lasted := float64(first.Samples) / first.SamplesPerSecond
 	slowStart := first.Bottleneck == "download" || first.Bottleneck != "none" && lasted > 1
 	if slowStart && first.Bottleneck != best.Bottleneck {
-		fmt.Fprintf(w, "Bottleneck of the first pass: %s. %s\n", first.Bottleneck, first.Advice)
+		fmt.Fprintf(w, "Bottleneck of the first epoch: %s. %s\n", first.Bottleneck, first.Advice)
 		title = "Bottleneck after it"
 	}
 	fmt.Fprintf(w, "%s: %s. %s\n", title, best.Bottleneck, best.Advice)
@@ -160,7 +160,7 @@ func inTimeUnit(seconds float64) string {
 func (r dataResult) draw(dir string) error {
 	panel := func(title, unit string, value func(dataSpeed) float64) chart.Panel {
 		p := chart.Panel{Title: title, X: chart.Axis{Label: unit}}
-		p.Bars = []chart.Bar{{Name: "first pass", Value: value(r.FirstPass), Color: limits}}
+		p.Bars = []chart.Bar{{Name: "first epoch", Value: value(r.FirstPass), Color: limits}}
 		for _, s := range r.Settings {
 			bar := chart.Bar{Name: fmt.Sprintf("workers %d, prefetch %d", s.Workers, s.Prefetch), Value: value(s), Color: limits}
 			if s == r.Best {

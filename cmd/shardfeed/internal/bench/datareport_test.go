@@ -27,7 +27,7 @@ func TestReportNamesBestSetting(t *testing.T) {
 	for _, want := range []string{
 		`photos\x1b, in batches of 64 First batch after 2 s`,
 		"use this 4 32 1500 0 B 1.25 ms",
-		"Bottleneck of the first pass: download.",
+		"Bottleneck of the first epoch: download.",
 		"Bottleneck after it: decode.",
 		"Use --workers 4 --prefetch 32: 1.50 times as fast",
 		"pipeline.Config{Workers: 4, Prefetch: 32}",

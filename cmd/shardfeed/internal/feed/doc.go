@@ -77,7 +77,9 @@
 //	→ 2, 1, 1                         the loop has taken batch 0
 //	← 1, 13, 32, 0, 25344, 0, 256     batch 2
 //	→ 2, 1, 1                         it has taken batch 1, while its variable still held batch 0
+//	← …                               batch 3, whose 4 rows go into a smaller buffer
 //	→ 2, 1, 1, 15                     it has taken batch 2, and buffer 15 is free
+//	← …                               batch 0 of epoch 1
 //	→ 1, 1                            end iteration 1
 //
 // # Errors and warnings

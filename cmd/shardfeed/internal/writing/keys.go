@@ -27,7 +27,8 @@ const (
 // Python's _writing/columns.py has the same limit.
 const maxFields = 256
 
-// traits describe the Python values of a column, where its stored type doesn't.
+// traits record what the stored type of a column doesn't tell about its Python values. For example, a
+// column of uint8 may hold booleans.
 type traits struct {
 	Key   string `json:"key,omitempty"`   // of the rows, if that isn't the column's name
 	Holds string `json:"holds,omitempty"` // the key's type: int, list, dict, Decimal or one of datetime's; "" for others

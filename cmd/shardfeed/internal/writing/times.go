@@ -17,8 +17,8 @@ type timeUnits struct {
 // unit returns the unit of the stored integers, or 0 if they aren't times.
 func (u timeUnits) unit() time.Duration { return cmp.Or(u.SourceUnit, u.Unit) }
 
-// inUnit converts a column of times to another unit. That is exact, because the new unit is that of the Python
-// values from which the column was made. If the units differ, the column must be int64.
+// inUnit converts a column of times to another unit. The caller only converts to the unit that Python's values
+// had, so no digits are lost. If the units differ, the column must be int64.
 func inUnit(c batch.Column, from, to time.Duration) batch.Column {
 	if from == to || from == 0 || to == 0 {
 		return c

@@ -55,10 +55,10 @@
 	ADDL    K, FIRST                 \
 	MOVBLZX 3(TABLE)(INDEX*8), K     \
 	ADDL    FIRST, K                 \
-	MOVBLZX (POSITIONS)(FIRST*1), R13   \
+	MOVBLZX (POSITIONS)(FIRST*1), R13 \
 	MOVWLZX 4(TABLE)(INDEX*8), R14   \
 	MOVW    R14, (BLOCK)(R13*2)      \
-	MOVBLZX (POSITIONS)(K*1), R13       \
+	MOVBLZX (POSITIONS)(K*1), R13    \
 	VALUE                            \
 	MOVW    R14, (BLOCK)(R13*2)      \
 	CMPL    K, $63                   \

@@ -25,7 +25,7 @@ func (c Chunk) intact() bool {
 }
 
 // Chunks returns the chunks that follow the signature. It stops after IEND, or before a chunk that
-// is cut short. It doesn't verify checksums.
+// is truncated. It doesn't verify checksums.
 func Chunks(file []byte) iter.Seq[Chunk] {
 	return func(yield func(Chunk) bool) {
 		rest := file[min(len(Signature), len(file)):]

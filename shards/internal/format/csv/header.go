@@ -88,7 +88,7 @@ func (t *table) findHeader(ctx context.Context) error {
 	return nil
 }
 
-// layout is what the head of a file shows. It serves each pass over the file.
+// layout is what the head of a file shows. It serves each reading of the file.
 type layout struct {
 	dialect
 	size, at       int // of the head, and the offset of the table there

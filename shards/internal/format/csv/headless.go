@@ -167,7 +167,7 @@ func formOfNumbered(text string) string {
 	return form
 }
 
-// abbreviation matches names that are often cut short.
+// abbreviation matches names that are often shortened.
 var abbreviation = lazy.Regexp(`(?i)\b(no|nr|abbr|desc|descr|def|ref|qty|amt|dept|addr|cat|pos|num|max|min|avg|temp|lang)\.$`)
 
 // formOfSentence tells statements from questions, since a survey has questions above statements.

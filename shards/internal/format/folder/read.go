@@ -82,7 +82,7 @@ func (d *folder) read(ctx context.Context, n int, row func(int) sample, write fu
 		for some = some[:0]; len(some) < min(n-done, 32) && size < 32*format.BlockBytes; { // together, since they may be remote
 			r := row(done + len(some))
 			if r.size()+r.inPlace > format.MaxBlockBytes {
-				return fmt.Errorf("%s is larger than 1 GiB, the limit of a row: cut it into pieces", r.main.Name)
+				return fmt.Errorf("%s is larger than 1 GiB, the limit of a row: split it into pieces", r.main.Name)
 			}
 			some = append(some, r)
 			files = append(files, r.files...)

@@ -110,7 +110,7 @@ func (d *dataSet) testWanted(t *testing.T) {
 // damages is how many damaged copies of a data set are read.
 const damages = 40
 
-// testDamage cuts the files short, and flips their bits.
+// testDamage truncates the files, and flips their bits.
 func (d *dataSet) testDamage(t *testing.T) {
 	path := d.write(t)
 	files, err := source.List(t.Context(), path)
@@ -121,9 +121,9 @@ func (d *dataSet) testDamage(t *testing.T) {
 	for i := range damages {
 		name := files[i/2%len(files)].Name
 		whole := parttest.Content(t, name)
-		at, cut := len(whole)*i/damages, i%2 == 0
+		at, truncate := len(whole)*i/damages, i%2 == 0
 		content := []byte(whole)
-		if cut {
+		if truncate {
 			content = content[:at]
 		} else {
 			content[at] ^= 1 << (i % 8)
@@ -137,16 +137,16 @@ func (d *dataSet) testDamage(t *testing.T) {
 			t.Errorf("%s, damaged at byte %d: %v", name, at, err)
 		case err != nil && !strings.Contains(err.Error(), path):
 			t.Errorf("%s, damaged at byte %d: the error doesn't name the file: %v", name, at, err)
-		case err == nil && cut && len(files) == 1 && !beginsAlike(columns, d.columns):
-			t.Errorf("%s, cut at byte %d, gives %.300q without an error", name, at, render(columns))
+		case err == nil && truncate && len(files) == 1 && !beginsAlike(columns, d.columns):
+			t.Errorf("%s, truncated at byte %d, gives %.300q without an error", name, at, render(columns))
 		}
 	}
 }
 
 // beginsAlike reports whether the columns of a truncated file have the first rows of the whole one. Not
-// all formats can notice that the last row was cut, which may also change names and types.
-func beginsAlike(cut, whole []format.Column) bool {
-	for i, c := range cut[:min(len(cut), len(whole))] {
+// all formats can notice that the last row is incomplete, which may also change names and types.
+func beginsAlike(truncated, whole []format.Column) bool {
+	for i, c := range truncated[:min(len(truncated), len(whole))] {
 		if c.Name != whole[i].Name || c.String() != whole[i].String() {
 			continue
 		}

@@ -24,7 +24,7 @@
 //     of them, over 1,000 and fill under 10 %, or 10,000. A column such as scores.user7 can still be chosen
 //     by name.
 //
-// Most data is read in one pass. Irregular data takes another, which makes a plan: see [NewPlan].
+// Most data is read once. Irregular data is read again, to make a plan: see [NewPlan].
 //
 // A lone surrogate becomes U+FFFD, 1e999 becomes infinity, and a repeated key keeps its last value. Each
 // gives a warning, and so do a few words among numbers. If bad rows are skipped, such rows count as bad,

@@ -182,7 +182,7 @@ func (s *scanner) entry() (key, value []byte, err error) {
 		}
 	}
 	begin := s.at
-	err = s.pass()
+	err = s.skipValue()
 	return key, s.text[begin:s.at], err
 }
 

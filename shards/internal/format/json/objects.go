@@ -134,7 +134,7 @@ func (o *Objects) object(m *member, depth int) error {
 			return err
 		case child == nil:
 			o.changed = ""
-			return o.pass()
+			return o.skipValue()
 		case child.visit == visit && o.mode.Plan != nil:
 			o.changed = "an object has this key twice: the last value is read"
 			o.unset(child)
@@ -216,7 +216,7 @@ func (o *Objects) value(m *member, depth int) (err error) {
 	}
 	switch {
 	case m.around && c != '{':
-		return o.pass()
+		return o.skipValue()
 	case c == 'n':
 		if err = o.word("null"); err == nil && m.null {
 			err = o.put(m, nil)

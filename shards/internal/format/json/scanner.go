@@ -128,8 +128,8 @@ func (s *scanner) key() ([]byte, error) {
 	return name, nil
 }
 
-// pass skips a value without checking it.
-func (s *scanner) pass() error {
+// skipValue skips a value without checking it.
+func (s *scanner) skipValue() error {
 	s.peek()
 	if s.at == len(s.text) {
 		return errEnd

@@ -117,17 +117,17 @@ func (s *survey) member(o *Objects, parent *usage, name []byte, position, depth 
 	u, top := parent.members[string(name)], parent == &s.root
 	if u == nil {
 		if parent.json {
-			return o.pass()
+			return o.skipValue()
 		}
 		column := memberColumn(parent.column, string(name))
 		if _, wanted := s.only[column]; s.only != nil && !wanted {
-			return o.pass()
+			return o.skipValue()
 		}
 		if top && len(parent.members) == maxNames {
 			return format.Mark(errNames, format.ErrType)
 		} else if !top && (len(parent.members) == maxNames || s.nodes >= maxNodes) {
 			s.keep(parent)
-			return o.pass()
+			return o.skipValue()
 		}
 		if parent.members == nil {
 			parent.members = map[string]*usage{}
@@ -153,7 +153,7 @@ func (s *survey) value(o *Objects, u *usage, top bool, depth int) (err error) {
 	}
 	if kind == 'n' || kind != '{' && s.only != nil && !s.only[u.column] {
 		u.values++
-		return o.pass()
+		return o.skipValue()
 	}
 	if u.kind != 0 && u.kind != kind || u.kind == 0 && kind == '{' && (s.only[u.column] || top && o.mode.Whole.Keeps(u.column)) {
 		s.keep(u)
@@ -177,14 +177,14 @@ func (u *usage) add(o *Objects, kind byte) (err error) {
 	o.numbers = 0
 	switch begin := o.at; {
 	case u.json || kind == '"' || kind == 't':
-		return o.pass()
+		return o.skipValue()
 	case kind == '0':
 		_, _, _, err = o.number()
 	default:
 		list, ok := o.list()
 		if !ok || list.Shape[0] != 0 && u.shape != nil && !slices.Equal(u.shape, list.Shape) {
 			u.json, o.at = true, begin
-			return o.pass()
+			return o.skipValue()
 		} else if list.Shape[0] != 0 {
 			u.shape = list.Shape
 		}

@@ -107,8 +107,8 @@ func (s *tokenReader) entries(yield func(key string) bool) {
 	s.expect(open + 2)
 }
 
-// pass skips a value. Only each of its entries must fit into memory.
-func (s *tokenReader) pass() {
+// skipValue skips a value. Only each of its entries must fit into memory.
+func (s *tokenReader) skipValue() {
 	if c := s.peek(); c != '{' && c != '[' {
 		s.value()
 		return
@@ -137,7 +137,7 @@ func (s *tokenReader) within(path string, read func()) {
 			found = true
 			s.within(path[len(key)+1:], read)
 		default:
-			s.pass()
+			s.skipValue()
 			if key != "" && len(others) < 20 {
 				others = append(others, key)
 			}

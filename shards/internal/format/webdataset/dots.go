@@ -48,7 +48,7 @@ func (d *dottedKeys) endSample(columns map[string]bool) {
 	}
 }
 
-// warning returns the warning about the first file that was cut, or "". usual is tarColumns.usual.
+// warning returns the warning about the first file whose key ends too early, or "". usual is tarColumns.usual.
 func (d *dottedKeys) warning(usual map[role]string) string {
 	for _, f := range d.firsts {
 		ending := path.Ext(format.Uncompressed(f.column))[1:]

@@ -161,7 +161,7 @@ func (r *tarReader) add(ctx context.Context, m tarMember) error {
 
 const (
 	maxExts = 10_000
-	// firstDot ends the messages about files whose dot has cut their key short.
+	// firstDot ends the messages about files whose dot has ended their key too early.
 	firstDot = "the name of a sample ends at its first dot, so rename files that have a dot in it"
 )
 
@@ -188,12 +188,12 @@ func (r *tarReader) end(ctx context.Context) error {
 
 // explain warns if the names of the files have probably made other samples than were meant.
 func (r *tarReader) explain(ctx context.Context) {
-	cut := r.dots.warning(r.columns.usual)
+	dotted := r.dots.warning(r.columns.usual)
 	switch columns := len(r.numbers); {
 	case !r.joins && columns > 16 && (len(r.before) == 1 || columns > 4*r.widest):
 		format.Warn(ctx, "the files of an archive have many endings, and each is a column: "+firstDot)
-	case cut != "":
-		format.Warn(ctx, r.Name+": "+cut)
+	case dotted != "":
+		format.Warn(ctx, r.Name+": "+dotted)
 	case r.joins:
 		format.Warn(ctx, "the files of some samples lie apart in their archive, and are joined: sorted archives are faster (tar --sort=name)")
 	case r.widest == 1 && columns > 1 && r.sample.rows.Width() > 2:
