@@ -1,9 +1,14 @@
 package discover
 
 import (
+	"errors"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
 // mayHaveKeyword has its own list of letters.
@@ -13,6 +18,37 @@ func TestEveryKeywordNamesItsSplit(t *testing.T) {
 			if got := splitsOf(name); !slices.Equal(got, []string{split}) {
 				t.Errorf("%s has the splits %q, want %s", name, got, split)
 			}
+		}
+	}
+}
+
+// A saved DatasetDict may give its splits any names.
+func TestSavedSplitsNeedNoKeyword(t *testing.T) {
+	dir := t.TempDir()
+	for name, content := range map[string]string{
+		"dataset_dict.json": `{"splits": ["easy", "hard"]}`,
+		"easy/0.arrow":      "ARROW1",
+		"hard/0.arrow":      "ARROW1",
+	} {
+		name = filepath.Join(dir, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o777), os.WriteFile(name, []byte(content), 0o666)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	opts := Options{Unread: func(file string) { t.Errorf("%s isn't read", file) }}
+	if _, err := Find(t.Context(), dir, opts); err == nil || !strings.Contains(err.Error(), `has the splits ["easy" "hard"]`) {
+		t.Errorf("without a split, the error is %v", err)
+	}
+	ctx := format.WithWarn(t.Context(), func(message string) { t.Errorf("warning: %s", message) })
+	easy, hard := filepath.Join(dir, "easy", "0.arrow"), filepath.Join(dir, "hard", "0.arrow")
+	for split, want := range map[string][]string{"hard": {hard}, "all": {easy, hard}} {
+		opts.Split = split
+		found, err := Find(ctx, dir, opts)
+		if err != nil {
+			t.Fatalf("%s: %v", split, err)
+		}
+		if !slices.Equal(found.Shards, want) {
+			t.Errorf("%s has %q, want %q", split, found.Shards, want)
 		}
 	}
 }

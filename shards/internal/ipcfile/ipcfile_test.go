@@ -712,6 +712,29 @@ func TestMissingInnerLists(t *testing.T) {
 	}
 }
 
+// Offsets needn't begin at 0. Lists of a fixed size below them then skip whole lists, and not single values.
+func TestFixedSizeListsBelowAnOffset(t *testing.T) {
+	pairs := listsOf(2, intOf("item", 32, true))
+	f := sample()
+	f.fields = []fieldOf{{name: "x", kind: list, children: []fieldOf{{name: "item", kind: list, children: []fieldOf{pairs}}}}}
+	f.nodes = [][2]int64{{2, 0}, {2, 0}, {3, 0}, {6, 0}}
+	f.buffers = [][2]int64{{0, 0}, {0, 12}, {0, 0}, {16, 12}, {0, 0}, {0, 0}, {32, 24}}
+	f.body = slices.Concat(int32s(0, 1, 2, 0), int32s(1, 2, 3, 0), int32s(10, 11, 20, 21, 30, 31))
+	file := open(t, write(t, f.bytes()))
+	columns, err := file.Columns(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	values, rows, err := file.Values(0, columns)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := [][]byte{int32s(20, 21), int32s(30, 31)}
+	if got := rowsOf(values[0], columns[0].Field, rows); !reflect.DeepEqual(got, want) {
+		t.Errorf("%v, want %v", got, want)
+	}
+}
+
 // tryAll reads a file from memory.
 func tryAll(content []byte, names ...string) error {
 	f := &File{Data: content}
