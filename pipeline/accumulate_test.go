@@ -136,3 +136,16 @@ func TestAccumulationRefuses(t *testing.T) {
 		}
 	}
 }
+
+// The first batches of the step were trained with the old weights, and the rest must match them.
+func TestNoChangeWithinAnOptimizerStep(t *testing.T) {
+	web, code := newFolder(t, "web", 0, 50), newFolder(t, "code", 1, 50)
+	cfg := pipeline.Config{BatchSize: 2, Accumulation: 3, AllowChanges: true}
+	before := openSet(t, named(48, web.at(1), code.at(1)), cfg)
+	after := openSet(t, named(48, web.at(5), code.at(1)), cfg)
+	_, _, err := after.Resume(before.Cursor(batch.Step{Index: 3}))
+	wantText(t, err, "Config.AllowChanges has no effect", "after batch 3 or 6")
+	if _, skip, err := after.Resume(before.Cursor(batch.Step{Index: 5})); err != nil || skip != 6 {
+		t.Errorf("at the end of the optimizer step, the run goes on with batch %d: %v", skip, err)
+	}
+}

@@ -142,3 +142,29 @@ func TestMeanOf255(t *testing.T) {
 		}
 	}
 }
+
+// After Weighted, the crop of a sample depends on the optimizer step, however that is split into batches.
+func TestRepeatedSampleGetsOtherCrops(t *testing.T) {
+	const length = 8
+	data := filesAt(write(t, ramps(t, "photo", 1, 40, 30))).Weighted([]float64{1}, length)
+	crops := func(size, accumulation int) (all []string) {
+		cfg := pipeline.Config{BatchSize: size, Accumulation: accumulation}
+		cfg.Images = pipeline.Images{Height: 4, Width: 4, Crop: "random"}
+		for b, err := range openSet(t, data, cfg).Epoch(t.Context(), 0, 0) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			for row := range b.Rows() {
+				all = append(all, string(b.Column("photo").Row(row).Data))
+			}
+		}
+		return all
+	}
+	want := crops(2, 1)
+	if !slices.Equal(crops(1, 2), want) {
+		t.Error("accumulation changes the crops")
+	}
+	if different := len(slices.Compact(want)); different != length/2 {
+		t.Errorf("%d steps have %d crops", length/2, different)
+	}
+}

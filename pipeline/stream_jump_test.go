@@ -2,6 +2,7 @@ package pipeline_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/pipeline"
@@ -48,4 +49,24 @@ func TestChangeLeavesTheBegunSectionOfTheFirstFormat(t *testing.T) {
 		after, _ := w.run(8)
 		checkNoRepeats(t, slices.Concat(before, after))
 	}
+}
+
+// If the Go process has ended, Python saves a later step with the bookmarks of an earlier one. The
+// steps between them were delivered, so a jump from those bookmarks would repeat their documents.
+func TestChangeRefusesStaleBookmarks(t *testing.T) {
+	c := newCorpus(t, 1, 400, 400)
+	data := func(length int) pipeline.Dataset {
+		return c.stream(pipeline.Streaming{Window: 10}, once).Pack(pipeline.Packing{Length: length})
+	}
+	cfg := pipeline.Config{GlobalBatch: 2, AllowChanges: true}
+	_, at := newWorld(t, data(64), cfg, 1).run(2)
+	words := strings.Fields(at.Bookmarks)
+	for i, word := range words {
+		if strings.HasPrefix(word, "#") {
+			words[i] += "@0.2" // see tally.RankCounts.Since
+		}
+	}
+	at.Bookmarks = strings.Join(words, " ")
+	at.Step = 20
+	wantText(t, newWorld(t, data(32), cfg, 1).resume(at), "the bookmarks of an earlier step")
 }
