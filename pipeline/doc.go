@@ -33,9 +33,9 @@
 // Planning. The plan (plan.go) lists the sample numbers of the top view that this rank reads in each
 // step. It reads no rows: package sampler computes any step from the seed, the epoch, the rank and
 // the step's index. accumulate.go splits a step into several batches for Config.Accumulation, and
-// streamplan.go makes the plan if there are streams. openData.follow (cachesize.go) then hands the plan
-// to the tables. From it they know which shards to fetch next, and which to evict: see
-// shards.Table.Follow.
+// streamplan.go keeps the bookmarks of streams. openData.arrange then hands the plan to the streams, and
+// openData.follow (cachesize.go) to the tables. From it, a table knows which shards to fetch next, and
+// which to evict: see shards.Table.Follow.
 //
 // Reading. Epochs runs a loader.Loader, whose workers call [Pipeline.Read] for the next steps, and
 // which yields the batches in order. batchReader (read.go) makes one batch. It replaces buckets by

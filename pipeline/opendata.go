@@ -8,6 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -36,6 +37,31 @@ func (d *openData) hasBuckets() bool { return d.reader.Tokens != "" }
 // hasForeign reports whether a stream has a Streaming.Foreign transform.
 func (d *openData) hasForeign() bool {
 	return slices.ContainsFunc(d.set.AllStreams(), func(s *stream.Stream) bool { return s.Foreign })
+}
+
+// arrange gives the streams the order and the bookmarks of a plan.
+func (d *openData) arrange(to *plan) {
+	if to.stream == nil {
+		return
+	}
+	workers := d.cfg.Workers
+	if d.hasForeign() {
+		workers *= 2 // so that the other processes find their next rows ready
+	}
+	if d.transforms == nil {
+		d.transforms = semaphore.NewWeighted(int64(workers))
+	}
+	steps := to.splitter.stepsOf(d.cfg.Prefetch + d.cfg.Prefetch/2 + 4) // that are read at the same time
+	for s, part := range to.stream.streams() {
+		lanes := to.stream.Sources[part.ID].Lanes
+		seed := sampler.Rand(d.cfg.Seed, 0, part.ID).Uint64()
+		rows := steps * to.sampler.Global * part.Weight / to.stream.weights()
+		slack := rows/lanes + to.stream.slack(part.ID, to.stream.starts[part.ID])
+		order := stream.Order{Seed: seed, Lanes: lanes, Sequential: d.cfg.Order == "sequential", Files: part.Files, Folder: part.Folder}
+		order.FullRows = to.stream.Sources[part.ID].FullRows
+		s.Arrange(order, stream.Pace{Slack: slack, Workers: d.transforms, Sections: max(2, workers)})
+		s.Resume(to.stream.starts[part.ID])
+	}
 }
 
 // imageFileName matches the names of image files.

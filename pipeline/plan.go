@@ -12,6 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/accumulation"
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
+	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -40,10 +41,14 @@ func newPlan(c Config, s *view.Set) (*plan, error) {
 		return nil, fault.Optionf("pipeline: Config.GlobalBatch is %d: use 1 or more", c.GlobalBatch)
 	}
 	data := c.runData(s)
-	if s.HasStreams() {
-		return newStreamPlan(c, data)
+	if !s.HasStreams() {
+		return planOf(c, data, runstate.New(data))
 	}
-	return planOf(c, data, runstate.New(data))
+	run, err := streamstate.New(streamstate.Data{Data: data, DropLast: c.DropLast})
+	if err != nil {
+		return nil, err
+	}
+	return streamPlanOf(c, data, run)
 }
 
 // checkPlanOptions reports mistakes in the batch size, the ranks and the order before any data is
@@ -75,6 +80,25 @@ func planOf(c Config, data runstate.Data, run runstate.State) (*plan, error) {
 		p.steps = wholeSteps(d)
 	}
 	p.splitSteps(c, false)
+	return p, nil
+}
+
+// streamPlanOf is planOf for data with streams.
+func streamPlanOf(c Config, data runstate.Data, run streamstate.Run) (*plan, error) {
+	order, err := run.Order(streamstate.Data{Data: data, DropLast: c.DropLast})
+	if err != nil {
+		return nil, err
+	}
+	d := sampler.Distributed{Order: order, Rank: c.Rank, World: c.World, Seed: c.Seed, Tail: c.Tail, Global: data.Global}
+	if err := d.Validate(); err != nil {
+		return nil, err
+	}
+	rank := order.Deal(c.Seed, c.Rank, c.World, c.Tail)
+	p := &plan{sampler: d, batches: d.Batches(), steps: rank.Steps(), stream: &streamPlan{Run: run, rank: rank}}
+	if c.DropLast {
+		p.steps = order.Len() / d.Global
+	}
+	p.splitSteps(c, data.Set.Endless())
 	return p, nil
 }
 

@@ -6,9 +6,6 @@ import (
 	"iter"
 	"slices"
 
-	"golang.org/x/sync/semaphore"
-
-	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/tally"
@@ -54,58 +51,6 @@ func (s *streamPlan) slack(id int, start stream.Start) int {
 		apart = max(apart, start.Reached[lane]-passed)
 	}
 	return apart + 4*s.Slots/s.Sources[id].Lanes + 2
-}
-
-// newStreamPlan is newPlan for data with streams.
-func newStreamPlan(c Config, data runstate.Data) (*plan, error) {
-	run, err := streamstate.New(streamstate.Data{Data: data, DropLast: c.DropLast})
-	if err != nil {
-		return nil, err
-	}
-	return streamPlanOf(c, data, run)
-}
-
-func streamPlanOf(c Config, data runstate.Data, run streamstate.Run) (*plan, error) {
-	order, err := run.Order(streamstate.Data{Data: data, DropLast: c.DropLast})
-	if err != nil {
-		return nil, err
-	}
-	d := sampler.Distributed{Order: order, Rank: c.Rank, World: c.World, Seed: c.Seed, Tail: c.Tail, Global: data.Global}
-	if err := d.Validate(); err != nil {
-		return nil, err
-	}
-	rank := order.Deal(c.Seed, c.Rank, c.World, c.Tail)
-	p := &plan{sampler: d, batches: d.Batches(), steps: rank.Steps(), stream: &streamPlan{Run: run, rank: rank}}
-	if c.DropLast {
-		p.steps = order.Len() / d.Global
-	}
-	p.splitSteps(c, data.Set.Endless())
-	return p, nil
-}
-
-// arrange gives the streams the order and the bookmarks of a plan.
-func (d *openData) arrange(to *plan) {
-	if to.stream == nil {
-		return
-	}
-	workers := d.cfg.Workers
-	if d.hasForeign() {
-		workers *= 2 // so that the other processes find their next rows ready
-	}
-	if d.transforms == nil {
-		d.transforms = semaphore.NewWeighted(int64(workers))
-	}
-	steps := to.splitter.stepsOf(d.cfg.Prefetch + d.cfg.Prefetch/2 + 4) // that are read at the same time
-	for s, part := range to.stream.streams() {
-		lanes := to.stream.Sources[part.ID].Lanes
-		seed := sampler.Rand(d.cfg.Seed, 0, part.ID).Uint64()
-		rows := steps * to.sampler.Global * part.Weight / to.stream.weights()
-		slack := rows/lanes + to.stream.slack(part.ID, to.stream.starts[part.ID])
-		order := stream.Order{Seed: seed, Lanes: lanes, Sequential: d.cfg.Order == "sequential", Files: part.Files, Folder: part.Folder}
-		order.FullRows = to.stream.Sources[part.ID].FullRows
-		s.Arrange(order, stream.Pace{Slack: slack, Workers: d.transforms, Sections: max(2, workers)})
-		s.Resume(to.stream.starts[part.ID])
-	}
 }
 
 // bookmarks returns sampler.Cursor.Bookmarks for the position before a step, without the counts.
