@@ -118,23 +118,23 @@ func (l *Loader[T]) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[
 
 // run is a range loop with its goroutines: a planner and the workers.
 //
-// There is an entry for each batch that may exist. The planner waits for a free
-// entry, puts the next step into it, and sends it first to the loop (queue) and
+// There is a task for each batch that may exist. The planner waits for a free
+// task, puts the next step into it, and sends it first to the loop (queue) and
 // then to the workers (todo). So the loop sees steps in order, and the workers
 // always take the oldest step first.
 type run[T any] struct {
-	loader  *Loader[T]
-	entries []*entry[T]
-	free    chan *entry[T] // has room for all entries, as queue and todo have
-	queue   chan *entry[T] // in the order of the plan; closed after the last step
-	todo    chan *entry[T] // the same entries for the workers
-	ready   atomic.Int64   // number of fetched batches that the loop hasn't taken yet
-	err     error          // error of the plan; set before queue is closed
-	wait    sync.WaitGroup
+	loader *Loader[T]
+	tasks  []*task[T]
+	free   chan *task[T] // has room for all tasks, as queue and todo have
+	queue  chan *task[T] // in the order of the plan; closed after the last step
+	todo   chan *task[T] // the same tasks for the workers
+	ready  atomic.Int64  // number of fetched batches that the loop hasn't taken yet
+	err    error         // error of the plan; set before queue is closed
+	wait   sync.WaitGroup
 }
 
-// entry holds a step from its planning until the loop is done with its batch.
-type entry[T any] struct {
+// task holds a step from its planning until the loop is done with its batch.
+type task[T any] struct {
 	step batch.Step
 	at   func(index int) batch.Step // computes the whole step, if it isn't nil
 	done chan result[T]             // has room for one result
@@ -153,7 +153,7 @@ const quick = 50 * time.Microsecond
 
 func (l *Loader[T]) start(ctx context.Context, epoch, skip, end int) *run[T] {
 	n := l.limit + 1
-	r := &run[T]{loader: l, free: make(chan *entry[T], n), queue: make(chan *entry[T], n), todo: make(chan *entry[T], n)}
+	r := &run[T]{loader: l, free: make(chan *task[T], n), queue: make(chan *task[T], n), todo: make(chan *task[T], n)}
 	for range max(l.cfg.Prefetch, 0) + 1 {
 		r.grow()
 	}
@@ -164,10 +164,10 @@ func (l *Loader[T]) start(ctx context.Context, epoch, skip, end int) *run[T] {
 	return r
 }
 
-// grow adds an entry.
+// grow adds a task.
 func (r *run[T]) grow() {
-	s := &entry[T]{done: make(chan result[T], 1)}
-	r.entries = append(r.entries, s)
+	s := &task[T]{done: make(chan result[T], 1)}
+	r.tasks = append(r.tasks, s)
 	r.free <- s
 }
 
@@ -227,8 +227,8 @@ func (r *run[T]) work(ctx context.Context) {
 	}
 }
 
-// fetch fetches the step of an entry and reports whether that succeeded.
-func (r *run[T]) fetch(ctx context.Context, s *entry[T], idle time.Duration, began time.Time) (ok bool) {
+// fetch fetches the step of a task and reports whether that succeeded.
+func (r *run[T]) fetch(ctx context.Context, s *task[T], idle time.Duration, began time.Time) (ok bool) {
 	res := result[T]{err: errors.New("the fetch called runtime.Goexit")} // replaced if it returns or panics
 	defer func() {
 		if p := recover(); p != nil {
@@ -269,15 +269,15 @@ func (r *run[T]) deliver(ctx context.Context, yield func(T, error) bool) error {
 		}
 		asked = time.Now()
 		r.free <- s
-		if ready == 0 && res.took < quick && len(r.entries) <= r.loader.limit {
+		if ready == 0 && res.took < quick && len(r.tasks) <= r.loader.limit {
 			r.grow()
 		}
 	}
 }
 
-// take waits for the entry's batch or the end of ctx. If both are there, ctx
+// take waits for the task's batch or the end of ctx. If both are there, ctx
 // wins.
-func (r *run[T]) take(ctx context.Context, s *entry[T]) result[T] {
+func (r *run[T]) take(ctx context.Context, s *task[T]) result[T] {
 	select {
 	case res := <-s.done:
 		if ctx.Err() == nil {
@@ -300,7 +300,7 @@ func (r *run[T]) body(value T, began time.Time, yield func(T, error) bool) bool 
 // use.
 func (r *run[T]) end() {
 	r.wait.Wait()
-	for _, s := range r.entries {
+	for _, s := range r.tasks {
 		select {
 		case res := <-s.done:
 			if res.err == nil {

@@ -20,11 +20,11 @@ import (
 type Source func(ctx context.Context, first, skip, end int) iter.Seq2[*batch.Batch, error]
 
 // Feeder copies the batches of a Source to device memory while the program uses
-// earlier ones. It has a few slots of device memory, one for each batch.
+// earlier ones. It has a few buffers in device memory, one for each batch.
 type Feeder struct {
-	source Source
-	dev    Device
-	slots  []Mem // zero until the first use; nil after Close
+	source  Source
+	dev     Device
+	buffers []Mem // zero until the first use; nil after Close
 
 	busy atomic.Bool // a loop or Close is running
 	late error       // device errors after the end of a loop, for Close to return
@@ -58,7 +58,7 @@ func NewFeeder(source Source, dev Device, cfg FeederConfig) *Feeder {
 	if cfg.Depth <= 0 {
 		cfg.Depth = 2
 	}
-	return &Feeder{source: source, dev: dev, slots: make([]Mem, cfg.Depth), patience: 5 * time.Second}
+	return &Feeder{source: source, dev: dev, buffers: make([]Mem, cfg.Depth), patience: 5 * time.Second}
 }
 
 // Stats returns the current statistics. It may be called at any time.
@@ -86,7 +86,7 @@ func (f *Feeder) Close() error {
 
 // settle waits for the compute queued so far.
 func (f *Feeder) settle() error {
-	i := slices.IndexFunc(f.slots, func(m Mem) bool { return m.Len > 0 })
+	i := slices.IndexFunc(f.buffers, func(m Mem) bool { return m.Len > 0 })
 	if i < 0 {
 		return nil // nothing was copied yet
 	}
@@ -94,7 +94,7 @@ func (f *Feeder) settle() error {
 		return fmt.Errorf("delay copies: %w", err)
 	}
 	// An empty copy ends when the compute does.
-	fence, err := f.dev.Copy(f.slots[i], nil)
+	fence, err := f.dev.Copy(f.buffers[i], nil)
 	if err == nil {
 		err = fence.Wait(context.Background())
 	}
@@ -104,10 +104,10 @@ func (f *Feeder) settle() error {
 	return nil
 }
 
-// free frees the slots. It keeps those that the device fails to free.
+// free frees the buffers. It keeps those that the device fails to free.
 func (f *Feeder) free() error {
 	var errs []error
-	f.slots = slices.DeleteFunc(f.slots, func(m Mem) bool {
+	f.buffers = slices.DeleteFunc(f.buffers, func(m Mem) bool {
 		if m.Len == 0 {
 			return true
 		}
@@ -144,7 +144,7 @@ func (f *Feeder) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*ba
 			return
 		}
 		defer f.busy.Store(false)
-		if len(f.slots) == 0 {
+		if len(f.buffers) == 0 {
 			yield(nil, errors.New("pinned: the feeder is closed"))
 			return
 		}
@@ -169,8 +169,8 @@ func (f *Feeder) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*ba
 type iteration struct {
 	*Feeder
 	yield   func(*batch.Batch, error) bool
-	pending []pendingCopy // running copies, in order; at most one for each slot
-	slot    int           // index of the next slot to fill
+	pending []pendingCopy // running copies, in order; at most one for each buffer
+	next    int           // index of the next buffer to fill
 	idle    time.Time     // when the loop began to wait
 	inBody  bool          // the body is running, or has panicked
 	over    bool          // the loop has ended or got its error
@@ -206,7 +206,7 @@ func (p *iteration) drain(ctx context.Context, first, skip, end int) (err error)
 		if err := p.start(host); err != nil {
 			return err
 		}
-		if len(p.pending) == len(p.slots) {
+		if len(p.pending) == len(p.buffers) {
 			p.deliver(ctx)
 			if p.over {
 				return nil
@@ -218,10 +218,10 @@ func (p *iteration) drain(ctx context.Context, first, skip, end int) (err error)
 
 // start starts to copy a batch.
 func (p *iteration) start(host *batch.Batch) error {
-	if err := p.grow(p.slot, host.Bytes()); err != nil {
+	if err := p.grow(p.next, host.Bytes()); err != nil {
 		return at(host.Step, "allocate device memory", err)
 	}
-	mem := p.slots[p.slot].Slice(0, host.Bytes())
+	mem := p.buffers[p.next].Slice(0, host.Bytes())
 	fence, err := p.dev.Copy(mem, host.Slab)
 	if err != nil {
 		p.unheard = at(host.Step, "copy", err)
@@ -229,14 +229,14 @@ func (p *iteration) start(host *batch.Batch) error {
 	}
 	host.Retain()
 	p.pending = append(p.pending, pendingCopy{&batch.Batch{Step: host.Step, Sources: host.Sources, Origins: host.Origins, Nulls: host.Nulls, Layout: host.Layout, Slab: mem.Bytes, Addr: mem.Addr}, host, fence})
-	p.slot = (p.slot + 1) % len(p.slots)
+	p.next = (p.next + 1) % len(p.buffers)
 	return nil
 }
 
-// grow makes a slot large enough for a batch. Ragged batches differ in size.
-// Slots have room to spare, because growing one waits for all compute.
-func (f *Feeder) grow(slot, bytes int) error {
-	now := f.slots[slot]
+// grow makes a buffer large enough for a batch. Ragged batches differ in size.
+// Buffers have room to spare, because growing one waits for all compute.
+func (f *Feeder) grow(buffer, bytes int) error {
+	now := f.buffers[buffer]
 	if now.Len >= max(1, bytes) {
 		return nil
 	}
@@ -247,12 +247,12 @@ func (f *Feeder) grow(slot, bytes int) error {
 		if err := f.dev.Free(now); err != nil {
 			return err
 		}
-		f.slots[slot] = Mem{}
+		f.buffers[buffer] = Mem{}
 		bytes += bytes / 8
 	}
 	m, err := f.dev.Alloc(max(1, bytes))
 	if err == nil {
-		f.slots[slot] = m
+		f.buffers[buffer] = m
 	}
 	return err
 }

@@ -2,11 +2,11 @@ package stream
 
 import "context"
 
-// Fill returns how many tokens a packed row has, and how much padding. It waits for the row.
-func (s *Stream) Fill(ctx context.Context, sample int) (tokens, padding int, err error) {
+// TokenCounts returns how many tokens a packed row has, and how much padding. It waits for the row.
+func (s *Stream) TokenCounts(ctx context.Context, sample int) (tokens, padding int, err error) {
 	pieces, err := s.awaitPieces(ctx, sample)
-	for _, c := range pieces {
-		tokens += c.length
+	for _, p := range pieces {
+		tokens += p.length
 	}
 	return tokens, s.packing.Length - tokens, err
 }

@@ -54,20 +54,20 @@ func (s *Stream) Origins(ctx context.Context, sample int, at func(file string, r
 	origins := make([]batch.Origin, len(pieces))
 	// The documents of a row are scattered in memory. This first loop only fetches their origins, so
 	// that the processor can overlap the cache misses.
-	for i, c := range pieces {
+	for i, p := range pieces {
 		origins[i].Row = unknownInput
-		if input := s.inputOf(c.result, c.row); input != unknownInput {
-			origins[i].File = c.origins[input].file
-			origins[i].Row = c.origins[input].row
+		if input := s.inputOf(p.result, p.row); input != unknownInput {
+			origins[i].File = p.origins[input].file
+			origins[i].Row = p.origins[input].row
 		}
 	}
-	for i, c := range pieces {
+	for i, p := range pieces {
 		if o := origins[i]; o.Row != unknownInput {
 			origins[i] = locate(origin{file: o.File, row: o.Row})
 			continue
 		}
 		origins[i] = at("", -1)
-		origins[i].Candidates = c.locateAll(locate)
+		origins[i].Candidates = p.locateAll(locate)
 	}
 	return origins, nil
 }

@@ -69,8 +69,8 @@ func (s *Stream) originOf(sample int) (origin, bool) {
 	if sec == nil {
 		return origin{}, false
 	}
-	c := sec.piecesOf(row)[0]
-	return c.origins[c.row], true
+	p := sec.piecesOf(row)[0]
+	return p.origins[p.row], true
 }
 
 // Read returns the rows of a step, on the heap. For a packed row, the step has its sample once for
@@ -105,9 +105,9 @@ func (s *Stream) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 	if s.packing != nil { // packed batches have no Nulls
 		return b, nil
 	}
-	for k, c := range all {
-		for column, nulls := range c.nulls {
-			b.SetNull(column, k, nulls[c.row])
+	for k, p := range all {
+		for column, nulls := range p.nulls {
+			b.SetNull(column, k, nulls[p.row])
 		}
 	}
 	return b, nil
@@ -123,8 +123,8 @@ func (s *Stream) fieldsOf(pieces []piece) []batch.Field {
 			continue
 		}
 		fields[i].Shape = s.columns[i].Shape
-		for _, c := range pieces {
-			if c.columns[i].Type != fields[i].Type {
+		for _, p := range pieces {
+			if p.columns[i].Type != fields[i].Type {
 				fields[i].Type = s.columns[i].Type
 			}
 		}
@@ -133,17 +133,17 @@ func (s *Stream) fieldsOf(pieces []piece) []batch.Field {
 }
 
 // rangeOf returns the first item that a piece has in column i, and the number of its items.
-func (s *Stream) rangeOf(c piece, i int) (first, n int) {
-	first, n = itemsOf(&c.columns[i], c.row)
+func (s *Stream) rangeOf(p piece, i int) (first, n int) {
+	first, n = itemsOf(&p.columns[i], p.row)
 	if s.packing != nil {
-		return first + c.offset, c.length
+		return first + p.offset, p.length
 	}
 	return first, n
 }
 
 func (s *Stream) countItems(pieces []piece, i int) (sum int) {
-	for _, c := range pieces {
-		_, n := s.rangeOf(c, i)
+	for _, p := range pieces {
+		_, n := s.rangeOf(p, i)
 		sum += n
 	}
 	return sum
@@ -155,9 +155,9 @@ func (s *Stream) copyColumn(to batch.Column, pieces []piece, i int) {
 		to.Offsets[0] = 0
 	}
 	rest, values := to.Data, to.Item().Values() // in an item
-	for k, c := range pieces {
-		from := &c.columns[i]
-		first, n := s.rangeOf(c, i)
+	for k, p := range pieces {
+		from := &p.columns[i]
+		first, n := s.rangeOf(p, i)
 		size := values * from.Type.Size()
 		data := from.Data[first*size:][:n*size]
 		if from.Type != to.Type {

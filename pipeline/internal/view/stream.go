@@ -243,7 +243,7 @@ func (s *Set) TokenCounts(ctx context.Context, sample int) (source, tokens, padd
 		s, sample = s.children[source], sample-s.childStarts[source]
 	}
 	if stream := s.Stream(); stream != nil && stream.Packed() {
-		tokens, padding, err = stream.Fill(ctx, sample)
+		tokens, padding, err = stream.TokenCounts(ctx, sample)
 	}
 	return source, tokens, padding, err
 }
