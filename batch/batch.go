@@ -40,7 +40,7 @@ type Batch struct {
 	Sources []int
 	// Origins is set if a pipeline has Config.Origins. For each sample, it says where its documents
 	// are stored, in their order in the row. A row that isn't packed has one document. A document
-	// that packing has cut is in each row that has a piece of it.
+	// that packing has split is in each row that has a piece of it.
 	Origins [][]Origin
 	// Nulls has an element for each row of the columns that had nulls in this batch. A table or
 	// pipeline sets it if shards.Options.Nulls is set, except for packed rows. See [Batch.Null].
@@ -133,7 +133,7 @@ func (c Column) items() (int, error) {
 	return int(c.Offsets[c.Rows]), nil
 }
 
-// checkData fails unless the column's values fill their place in a slab exactly.
+// checkData fails unless the column's values fill its span of a slab exactly.
 func (c Column) checkData(p columnSpan) error {
 	size := p.end - p.begin
 	if len(c.Data) == size {

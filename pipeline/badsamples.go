@@ -191,7 +191,8 @@ func (s *skipper) addLoss(lost *shards.LostError) error {
 		return nil
 	}
 	if needed := s.bad + after.Rows; needed > max(s.cfg.SkipBad, after.SkipBad) {
-		const option = "Options.SkipBad" // not fault.Optionf: the error must stay that of a missing file
+		// Don't use fault.Optionf here: callers must see a missing file, not a wrong option.
+		const option = "Options.SkipBad"
 		return fmt.Errorf("%d rows are lost: restore the file, or set %s to %d or more, so that other rows replace them", lost.End-lost.First, option, needed)
 	}
 	s.cfg.Warn(fmt.Sprintf("skipping the %d rows of a lost shard, which other rows replace: %v", lost.End-lost.First, lost))

@@ -19,8 +19,11 @@ import (
 )
 
 // StreamingAuto is the Config.Order for remote data. It is "streaming" with an automatic number of
-// lanes: the most for which the first batch needs at most a quarter of a machine's share of the data,
-// and at most 2 GB a rank. The cursor records that number. It has nothing to do with a [Stream].
+// lanes, which the cursor records. It has nothing to do with a [Stream].
+//
+// More lanes shuffle better, but the first batch must wait for a shard of each lane. So the order adds
+// lanes until that batch would need over a quarter of a machine's share of the data, or over 2 GB on
+// one rank.
 //
 // The choice goes by the stored size of the largest shards, and ignores the cache, so that all ranks choose
 // alike. A new run on another number of ranks may choose other lanes, and then reads in another order. A
@@ -77,14 +80,15 @@ type Config struct {
 	// outermost mixture can change. Later resumes don't need the option.
 	//
 	// A [Stream] may also have another transform, another packed length or a replaced file. That needs
-	// the cursors of all ranks, and each lane leaves out at most the rest of its window. Each rank then
-	// also makes the windows of up to 8 lanes of other ranks, so set the option only if you need it. If a
-	// lane's files fit into one window, it leaves out the rest of its pass, and the next repeats documents.
+	// the cursors of all ranks. A lane whose rows have changed leaves out the rest of its current window.
+	// If all its files fit into that window, it goes on with its next pass, so documents repeat early.
+	// To detect a change, each rank also reads and transforms a window of up to 8 lanes of other ranks.
+	// So set the option only if you need it.
 	AllowChanges bool
 	// Origins gives each batch its batch.Batch.Origins: where the documents of each row are stored.
 	//
-	// The cache doesn't record which rows were bad. So a process reads a file again when it first needs an
-	// origin in it, if that file or a small one beside it has had bad rows.
+	// Origins cost an extra read if a file, or a small file beside it, has had bad rows. The cache doesn't
+	// record which rows those were, so each process reads the file again for its first origin.
 	Origins bool
 
 	// Options say how to read the files. Open sets their Context.

@@ -27,8 +27,11 @@ func Borrowed(t *shards.Table, path string) Dataset {
 // snapshot holds a list of files from shards.Table.Snapshot, or nil.
 type snapshot = atomic.Pointer[[]byte]
 
-// files is a Dataset without operations. It lists its files anew at each Open, unless it is frozen. A
-// frozen copy keeps the latest listing from before it was frozen, or else that of its own first Open.
+// files is a Dataset without operations. It lists its files anew at each Open.
+//
+// Select, Split and Weighted need fixed row numbers, so they use a frozen copy, which always reads the
+// same files. If the original was opened before, the copy takes its latest listing. Otherwise the copy
+// lists the files once, at its first Open.
 type files struct {
 	path   string
 	opts   shards.Options

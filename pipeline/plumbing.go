@@ -7,8 +7,8 @@ import (
 	"github.com/shardfeed/shardfeed/loader"
 )
 
-// This file has the methods that only the command, which serves Python's Loader, and trainer/loop need.
-// They are exported because those are other packages.
+// This file has the methods that few programs need. They are exported for trainer/loop, and for the
+// command, which serves Python's Loader.
 
 // ReadReplaced is like [Pipeline.Read], but also returns the step that it has read: the resolved step,
 // in which the samples of lost shards are replaced. Single bad samples are replaced only in the batch.

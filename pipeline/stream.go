@@ -43,8 +43,8 @@ type Streaming struct {
 	Lanes int
 	// Window is the number of rows that a lane shuffles and packs together. The default is 8,192 rows
 	// or 8 MiB. For Pack, it is 768 bytes for each token of a packed row, from 1 to 32 MiB, or
-	// 131,072 rows. A packed default window then takes in the following ones until its rows have
-	// 0.25 % padding, it has 100 rows, or the pass ends. So rows stay full under a selective filter.
+	// 131,072 rows. If a filter leaves few documents, the default packs several windows together, so
+	// that rows stay full. It stops at 0.25 % padding, at 100 packed rows, or at the end of the pass.
 	Window int
 
 	// Foreign is plumbing for a Transform that another process runs. That gets its rows as with

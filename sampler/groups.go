@@ -21,7 +21,7 @@ import (
 // step, batch.Step.Groups tells them apart.
 //
 // The samples are sorted into buckets by length. In each epoch, the samples of
-// a bucket are shuffled and cut into batches, and all batches are shuffled.
+// a bucket are shuffled and split into batches, and all batches are shuffled.
 // There are about as many buckets as batches in a bucket: more buckets would
 // need less padding, but mix less. [Distributed.Waste] returns the share of
 // padding.
@@ -67,8 +67,8 @@ func Bucketed(lengths []int, tokens int) (Order, error) {
 // change places. [Distributed.Waste] returns the share of padding.
 //
 // Samples with a negative length are left out. Packed fails if a sample is
-// longer than a row. To cut such samples, give their length after the cut, and
-// cut them when you copy them into the row. Packed takes 16 bytes for each
+// longer than a row. To truncate such samples, give their truncated length, and
+// truncate them when you copy them into the row. Packed takes 16 bytes for each
 // sample.
 func Packed(lengths []int, tokens int) (Order, error) {
 	o, err := newGroups("packed", lengths, tokens)

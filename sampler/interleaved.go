@@ -14,7 +14,7 @@ import (
 // rows holds the number of rows of each shard, which may be 0. Samples are
 // numbered through the shards: sample 0 is the first row of the first shard.
 //
-// In each epoch, the shards are shuffled, laid end to end and cut into lanes of
+// In each epoch, the shards are shuffled, laid end to end and split into lanes of
 // equal length. Position p reads the next row of lane p modulo lanes. So each
 // batch has rows from all lanes, and as many shards as lanes are in use at
 // once. To spread shard changes over time, each lane starts in the middle of a

@@ -138,7 +138,7 @@ func pairs(width int) int {
 	return 2 + (10+half-1)/half
 }
 
-// forward maps a number to its place in the permutation. The same keys give an
+// forward maps a number to its position in the permutation. The same keys give an
 // unrelated permutation for each tweak.
 func (w *network) forward(keys *keys, tweak uint64, from int) int {
 	low, mask := w.low&63, uint64(1)<<(w.low&63)-1 // &63 lets the compiler omit a check of the shift

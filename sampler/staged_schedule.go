@@ -2,7 +2,7 @@ package sampler
 
 import "slices"
 
-// schedule says which part of a mixture each position draws from, for one seed. It counts the draws
+// schedule says which component of a mixture each position draws from, for one seed. It counts the draws
 // of a component for each slot. A mixture without slotted orders has one slot.
 //
 // A time is a position that is counted across epochs.

@@ -13,7 +13,7 @@ import (
 // rows of each shard, from shards.Table.Units. global is the size of the global batch, and must be
 // Distributed.Global.
 //
-// The seed shuffles the shards once. They are laid end to end, and cut into a lane for each slot
+// The seed shuffles the shards once. They are laid end to end, and split into a lane for each slot
 // of the global batch. [Distributed] gives a rank neighbouring slots. In each epoch, a lane reads
 // its shards one after the other in a new order, and shuffles their rows.
 //

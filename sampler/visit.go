@@ -7,8 +7,8 @@ import (
 	"sort"
 )
 
-// Visit is a place in an epoch: row Row in the batch that rank Rank reads in
-// step Step. All three count from 0.
+// Visit says where an epoch has a sample: in row Row of the batch that rank Rank
+// reads in step Step. All three count from 0.
 type Visit struct {
 	Step int `json:"step"`
 	Rank int `json:"rank"`
@@ -34,7 +34,7 @@ func (d Distributed) SampleAt(epoch, step, row int) (sample int, err error) {
 	return samples[row], nil
 }
 
-// Visits returns the places of a sample in the epoch, on all ranks. Most orders
+// Visits returns the visits of a sample in the epoch, on all ranks. Most orders
 // have one, but Drop may leave the sample out and Pad may repeat it.
 //
 // If the order is not Invertible, Visits searches all of it.
@@ -72,7 +72,7 @@ func (d Distributed) Visits(epoch, sample int) (visits []Visit) {
 	return visits
 }
 
-// slotVisits returns the place of a position in a slotted order, and those where it is padding.
+// slotVisits returns the visit of a position in a slotted order, and those where it is padding.
 func (d Distributed) slotVisits(pos int) (visits []Visit) {
 	var again []Visit
 	for d.Rank = range d.world() {
@@ -87,7 +87,7 @@ func (d Distributed) slotVisits(pos int) (visits []Visit) {
 	return append(visits, again...)
 }
 
-// search returns the places of a sample if the order has groups.
+// search returns the visits of a sample if the order has groups.
 func (d Distributed) search(epoch, sample int) (visits []Visit) {
 	for d.Rank = range d.world() {
 		for step := range d.steps(epoch, 0) {

@@ -33,7 +33,7 @@ func batchesOf(data any, order sampler.Distributed, dropLast bool) int {
 	return min(steps*shape.Batches, shape.Epoch)
 }
 
-// shapeOf returns how data cuts the steps of its order into batches. Only a pipeline with
+// shapeOf returns how data splits the steps of its order into batches. Only a pipeline with
 // Config.Accumulation does.
 func shapeOf(data any) accumulation.Shape {
 	if p, ok := data.(streamPipeline); ok {

@@ -7,11 +7,11 @@
 //
 // [Choose] starts each source with one lane. It then keeps raising the source that has the largest
 // share of the samples per lane. Where it can, it takes only numbers that are divisors or multiples of
-// the number of ranks, so that ranks share lanes evenly. A source stops when it has a lane for each
-// slot of its share of the batch (of at most 1,024 slots), though it may go on to a lane for each
-// rank. It stops earlier if the first batch would need more than a quarter of the data, or one rank
-// more than [RankBytes]. The cost assumes the worst case: that the lanes begin with the largest
-// units. A step that costs nothing more is always allowed.
+// the number of ranks, so that ranks share lanes evenly. A source wants its share of the global
+// batch in lanes, where a batch of over 1,024 counts as 1,024. It wants at least a lane for each rank.
+// It gets fewer if the first batch would need more than a quarter of the data, or one rank more than
+// [RankBytes]. The cost assumes the worst case: that the lanes begin with the largest units. Lanes
+// that add no cost are always allowed.
 //
 // Take 200 shards of 100 MB, 8 ranks and a global batch of 256. The lanes go 1, 2, 4, 8, 16, 24 and so
 // on up to 48, since 56 shards would be more than a quarter. With shards of 1 GB they stop at 16,

@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Read is how much of a source a run has consumed: the rows, and the complete passes over them. A
+// Read is how much of a source a run has consumed: the rows, and how often it has had all. A
 // number is -1 if the state can't tell it.
 type Read struct{ Rows, Passes int }
 
@@ -63,7 +63,7 @@ func (s State) drawn(seed uint64, slots int, at EpochPosition) ([]map[int]int, e
 }
 
 // read adds up the samples that a source has given in each stage. Rows that were appended lengthen the
-// pass that it has begun.
+// source's current epoch.
 func (s Source) read(id int, drawn []map[int]int) (r Read) {
 	begun := 0
 	for stage, samples := range drawn {
