@@ -166,9 +166,9 @@ func (l *Loader[T]) start(ctx context.Context, epoch, skip, end int) *run[T] {
 
 // grow adds a task.
 func (r *run[T]) grow() {
-	s := &task[T]{done: make(chan result[T], 1)}
-	r.tasks = append(r.tasks, s)
-	r.free <- s
+	t := &task[T]{done: make(chan result[T], 1)}
+	r.tasks = append(r.tasks, t)
+	r.free <- t
 }
 
 // plan queues the steps and sets r.err.
@@ -191,10 +191,10 @@ func (r *run[T]) plan(ctx context.Context, first, skip, end int) {
 		for step := range steps {
 			at.Epoch, at.Step, empty = step.Epoch, step.Index, false
 			select {
-			case s := <-r.free:
-				s.step, s.at = step, stepAt
-				r.queue <- s
-				r.todo <- s
+			case t := <-r.free:
+				t.step, t.at = step, stepAt
+				r.queue <- t
+				r.todo <- t
 			case <-ctx.Done():
 				at.Err = context.Cause(ctx)
 				return
@@ -213,12 +213,12 @@ func (r *run[T]) plan(ctx context.Context, first, skip, end int) {
 // already.
 func (r *run[T]) work(ctx context.Context) {
 	free := time.Now()
-	for s := range r.todo {
+	for t := range r.todo {
 		if ctx.Err() != nil {
 			return
 		}
 		began := time.Now()
-		if !r.fetch(ctx, s, began.Sub(free), began) {
+		if !r.fetch(ctx, t, began.Sub(free), began) {
 			return
 		}
 		if free = time.Now(); free.Sub(began) > quick {
@@ -228,7 +228,7 @@ func (r *run[T]) work(ctx context.Context) {
 }
 
 // fetch fetches the step of a task and reports whether that succeeded.
-func (r *run[T]) fetch(ctx context.Context, s *task[T], idle time.Duration, began time.Time) (ok bool) {
+func (r *run[T]) fetch(ctx context.Context, t *task[T], idle time.Duration, began time.Time) (ok bool) {
 	res := result[T]{err: errors.New("the fetch called runtime.Goexit")} // replaced if it returns or panics
 	defer func() {
 		if p := recover(); p != nil {
@@ -237,11 +237,11 @@ func (r *run[T]) fetch(ctx context.Context, s *task[T], idle time.Duration, bega
 		res.took = time.Since(began)
 		r.loader.fetched(idle, res.took)
 		r.ready.Add(1)
-		s.done <- res
+		t.done <- res
 	}()
-	step := s.step
-	if s.at != nil {
-		step = s.at(step.Index)
+	step := t.step
+	if t.at != nil {
+		step = t.at(step.Index)
 	}
 	res.rows = step.Rows()
 	res.value, res.err = r.loader.fetch(ctx, step)
@@ -254,13 +254,13 @@ func (r *run[T]) deliver(ctx context.Context, yield func(T, error) bool) error {
 	asked := time.Now()
 	for {
 		ready := r.ready.Load()
-		s, ok := <-r.queue
+		t, ok := <-r.queue
 		if !ok {
 			return r.err
 		}
-		res := r.take(ctx, s)
+		res := r.take(ctx, t)
 		if res.err != nil {
-			return &Error{s.step.Epoch, s.step.Index, res.err}
+			return &Error{t.step.Epoch, t.step.Index, res.err}
 		}
 		began := time.Now()
 		r.loader.delivered(res.rows, res.value, ready, began.Sub(asked))
@@ -268,7 +268,7 @@ func (r *run[T]) deliver(ctx context.Context, yield func(T, error) bool) error {
 			return nil
 		}
 		asked = time.Now()
-		r.free <- s
+		r.free <- t
 		if ready == 0 && res.took < quick && len(r.tasks) <= r.loader.limit {
 			r.grow()
 		}
@@ -277,14 +277,14 @@ func (r *run[T]) deliver(ctx context.Context, yield func(T, error) bool) error {
 
 // take waits for the task's batch or the end of ctx. If both are there, ctx
 // wins.
-func (r *run[T]) take(ctx context.Context, s *task[T]) result[T] {
+func (r *run[T]) take(ctx context.Context, t *task[T]) result[T] {
 	select {
-	case res := <-s.done:
+	case res := <-t.done:
 		if ctx.Err() == nil {
 			r.ready.Add(-1)
 			return res
 		}
-		s.done <- res // end releases it
+		t.done <- res // end releases it
 	case <-ctx.Done():
 	}
 	return result[T]{err: context.Cause(ctx)}
@@ -300,9 +300,9 @@ func (r *run[T]) body(value T, began time.Time, yield func(T, error) bool) bool 
 // use.
 func (r *run[T]) end() {
 	r.wait.Wait()
-	for _, s := range r.tasks {
+	for _, t := range r.tasks {
 		select {
-		case res := <-s.done:
+		case res := <-t.done:
 			if res.err == nil {
 				defer release(res.value) // deferred, so that all are released even if one Release panics
 			}

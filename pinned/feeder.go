@@ -113,7 +113,7 @@ func (f *Feeder) free() error {
 		}
 		err := f.dev.Free(m)
 		if err != nil {
-			errs = append(errs, fmt.Errorf("pinned: free a slot of %d bytes: %w", m.Len, err))
+			errs = append(errs, fmt.Errorf("pinned: free a buffer of %d bytes: %w", m.Len, err))
 		}
 		return err == nil
 	})
