@@ -189,6 +189,25 @@ def test_concatenation(root, workers, dtype):
     assert (stats["samples"], stats["python_samples"]) == (15, 5) and "Other" in stats["reason"]
 
 
+@pytest.mark.parametrize("workers", [0, 1])
+def test_an_image_from_python_is_copied_before_the_next_is_read(root, workers):
+    class OneBuffer(torch.utils.data.Dataset):
+        image = torch.zeros(3, 64, 64)
+
+        def __len__(self):
+            return 3
+
+        def __getitem__(self, row):
+            return self.image.fill_(row), 100 + row
+
+    dataset = ConcatDataset([OneBuffer(), ImageFolder(root, training(size=64))])
+    with DataLoader(dataset, 4, sampler=[0, 3, 1, 2], num_workers=workers) as loader:
+        ((images, targets),) = loader
+        assert loader.stats()["native"]["samples"] == 1
+    assert targets.tolist() == [100, 0, 101, 102]
+    assert [images[k].unique().tolist() for k in (0, 2, 3)] == [[0], [1], [2]]
+
+
 def test_concatenation_of_several_sizes(root):
     parts = [ImageFolder(root, training()), ImageFolder(root, training(noisy, size=33)), ImageFolder(root, v1.RandomCrop(20))]
     assert same_as_python(ConcatDataset(parts), collate_fn=collate_with_draws)["samples"] == 3 * ROWS

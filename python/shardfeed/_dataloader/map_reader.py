@@ -192,25 +192,27 @@ class MapReader:
     def _collate_stacked(self, task: BatchTask, rows: list[Index], folder_samples: FolderSamples) -> Collated:
         """Return default_collate's batch, with the images that Go has stacked. Python reads the rows that Go has left out."""
         native = folder_samples.native
-        targets = {}  # of Go's samples, by their offsets in the batch
-        from_python = {}  # whole samples
+        targets = []
+        misfits = {}  # whole samples whose images don't fit into the stack, by their offsets in the batch
 
         def begin(offset: int) -> None:
             self._begin_sample(task, offset, rows[offset])
 
         for offset, row in enumerate(rows):
             if native.has(offset):
-                targets[offset] = folder_samples.target(offset, begin)
-            else:
-                begin(offset)
-                from_python[offset] = self._item(row)
+                targets.append(folder_samples.target(offset, begin))
+                continue
+            begin(offset)
+            sample = self._item(row)
+            # Copy the image now: the Dataset may use its memory again for the next row.
+            fits = type(sample) is tuple and len(sample) == 2 and native.put(offset, sample[0])
+            targets.append(sample[1] if fits else None)
+            if not fits:
+                misfits[offset] = sample
         self._end_samples(task)
-        offsets = range(len(rows))
-        are_pairs = all(type(sample) is tuple and len(sample) == 2 for sample in from_python.values())
-        if are_pairs and native.complete({k: image for k, (image, _) in from_python.items()}):
-            return [native.stacked, self._collate(tuple(targets[k] if k in targets else from_python[k][1] for k in offsets))]
-        # The collator converts the samples that don't fit, or raises its error.
-        return self._collate([(native.stacked[k], targets[k]) if k in targets else from_python[k] for k in offsets])
+        if misfits:  # the collator converts them, or raises its error
+            return self._collate([misfits.get(offset, sample) for offset, sample in enumerate(zip(native.stacked, targets))])
+        return [native.stacked, self._collate(tuple(targets))]
 
     def _item(self, row: Index) -> Sample:
         dataset = self._spec.dataset

@@ -25,7 +25,7 @@ never copies it.
 
 Go takes over only if that can't change the result. Python runs all transforms if a library function is patched or a setting
 would be bypassed, which stock.py and originals.py check once in each iteration. It makes a single sample if Go refuses the
-file, so a damaged file raises the program's own error, and NativeBatch.complete puts such images among Go's. If the process
+file, so a damaged file raises the program's own error, and NativeBatch.put puts such images among Go's. If the process
 ends twice in a row, Python takes over with a warning. The reasons reach loader.stats() in a Report (report.py).
 
 metadata.py gives the rest the info that a Pillow image would have. interception.py diverts functions for _deferred.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from .._forks import cached_property
@@ -47,7 +47,7 @@ class NativeBatch:
 
     @cached_property
     def stacked(self) -> torch.Tensor:
-        """The tensor of all samples, if is_stacked. The rows that Go hasn't made are undefined until complete is called."""
+        """The tensor of all samples, if is_stacked. The rows that Go hasn't made are undefined until put has filled them."""
         assert self._rows is not None
         tensor: torch.Tensor = sys.modules["torch"].from_numpy(self._rows.array)
         return tensor.clone() if self._in_loop else tensor
@@ -80,13 +80,6 @@ class NativeBatch:
             value = transform(value)
         return value
 
-    def complete(self, from_python: Mapping[int, Sample]) -> bool:
-        """Copy the images that Python has made to their rows of stacked, and report whether all of them fit.
-
-        from_python has an image for each sample that Go hasn't made. If one doesn't fit, the caller must collate separate images.
-        """
-        return all(self.put(k, image) for k, image in from_python.items())
-
     def unstacked(self, k: int) -> Sample:
         """Return Go's image in row k of stacked, with the class and the strides that the transforms give it in Python."""
         job = self._jobs[k]
@@ -94,7 +87,10 @@ class NativeBatch:
         return job.plan.value(self.stacked[k].numpy(), None)
 
     def put(self, k: int, value: Sample) -> bool:
-        """Copy a sample that Python has made to its row of stacked. Report False if it doesn't fit."""
+        """Copy an image that Python has made to row k of stacked, and report whether it fits.
+
+        If it doesn't, the caller can't use stacked as the batch, and must collate separate images.
+        """
         torch = sys.modules["torch"]
         row = self.stacked[k]
         if type(value) not in (torch.Tensor, getattr(sys.modules.get("torchvision.tv_tensors"), "Image", None)):

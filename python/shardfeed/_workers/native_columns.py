@@ -116,7 +116,7 @@ class NativeColumns:
             if not native.is_stacked:
                 continue
             from_python = {k: _computed(row[name]) for k, row in enumerate(rows) if row[name] is not _IN_BATCH}
-            if native.complete(from_python):
+            if all(native.put(k, image) for k, image in from_python.items()):
                 for row, image in zip(rows, native.stacked):
                     row[name] = image
                 stacks[id(rows[0][name])] = native.stacked
