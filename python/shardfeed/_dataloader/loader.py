@@ -33,6 +33,14 @@ class DataLoader(torch.utils.data.DataLoader[_T_co]):
     program's generators, so with shuffle=True the epochs after the first have another order than PyTorch's.
     With SHARDFEED_SEEDS=pytorch, all random numbers are PyTorch's.
 
+    The augmentation differs between seeds, epochs, data-parallel ranks and repeated rows. If the sampler has set_epoch,
+    a restart with the same seed that sets epoch n repeats that epoch exactly. If it hasn't, seeding generator before each loop
+    repeats the augmentation, unless the workers persist. With batch_size=None, each sample is seeded as a batch.
+    With PyTorch's seeds, albumentations keeps its own generators, and sample_seed still works.
+
+    The fast paths see through a Subset, and those for images also through a ConcatDataset. They never bypass an overridden or
+    patched method. A TensorDataset is gathered only with the default collator, and plain CPU tensors without gradients.
+
     It is not shardfeed.Loader, which reads files in Go, shards them by itself, and resumes on another number of ranks.
     """
 
@@ -45,24 +53,59 @@ class DataLoader(torch.utils.data.DataLoader[_T_co]):
     def state_dict(self, back: int = 0) -> dict[str, Any]:
         """Return the position after the last batch that the loop got.
 
-        A loop that reads one batch ahead passes back=1.
+        The state has two keys, with a number and a string. With in_order=False, it names exactly the batches that the loop
+        got, so a resume gives each of the others once.
+
+        A loop that reads one batch ahead passes back=1. back counts up to 16 calls of next, including the one that ends
+        an epoch.
+
+        An IterableDataset's own state_dict is called after each batch, in each worker. A state of over 64 KiB is taken less
+        often, and a resume reads the batches since then again. Without workers, it is also called before each loop, so that
+        the loop can roll back to its start: save that state after iter(loader).
         """
         loader = _running(self)
         return loader._position().state(SamplerStack.of(loader), integer("back", back, 0))
 
     def load_state_dict(self, state_dict: Mapping[str, Any]) -> None:
-        """Start the next iteration at a saved position. If that is the end of an epoch, the next epoch begins."""
+        """Start the next iteration at a saved position. If that is the end of an epoch, the next epoch begins.
+
+        This sets the sampler's epoch. If the state is from within an epoch, a later set_epoch leaves out the rest of it, and
+        an earlier one is an error. The first batch uses the state up, so peek at a batch before you load it. An iterator that
+        has given batches raises RuntimeError afterwards, unless the state is its own position.
+
+        If the program doesn't restore the global generators, the samplers go on from copies of the saved ones, so they don't
+        repeat the first epochs.
+
+        An IterableDataset gets its own state from one batch earlier, and that batch is read again as a check. If it differs,
+        the epoch is read again from its start, and iter raises ValueError if it still differs. If the values differ on each
+        reading, as with a timestamp, the Dataset goes on from its state, with a warning. Without a state of its own, a resume
+        takes as long as reading the saved batches did.
+
+        With SHARDFEED_SEEDS=pytorch, resumed workers get new seeds. If they don't persist and the program restores the global
+        generators, the next epoch has PyTorch's random numbers again. Without workers, the augmentation is exact only if the
+        program restores those generators from before the next batch was read, which a loop that reads ahead doesn't.
+        """
         loader = _running(self)
         loader._position().load(state_dict, SamplerStack.of(loader))
 
     def stats(self) -> Stats:
-        """Return where the time of all iterations has gone, and what would help."""
+        """Return where the time of all iterations has gone, and what would help, as Loader.stats does.
+
+        The key native is None before the first batch, and then a dict:
+
+            samples: How many were made natively, at least in part. For a TensorDataset, how many rows were gathered.
+            python_samples: How many were made in Python alone.
+            transforms: The names of those that ran in Go in the last iteration.
+            reason: Names the transform, Dataset or patch that kept work in Python in the last iteration, or is "".
+            refused: The last file that Go has left to Python and why, or "".
+        """
         return self._position().times.stats_of_user_code()
 
     def close(self) -> None:
         """End the loader's workers, Go processes and threads, and free its shared memory. Any thread may call this, at any time.
 
-        Batches stay valid, and state_dict, stats and len still answer. A loop raises RuntimeError from now on.
+        Batches stay valid, and state_dict, stats and len still answer. A loop raises RuntimeError from now on, also over the
+        loader that Accelerate or Lightning has made from this one.
         """
         position = self._position()
         position.lifetime.close()
