@@ -434,7 +434,7 @@ def test_passes_that_take_from_one_endless_stream():
     with as_rank(0):
         state = state_after(DataLoader(Endless(), 2), None)
         assert rows_of(with_state(state, Endless(), 2)) == [5, 6, 7, 8]
-    with as_rank(1), pytest.warns(UserWarning, match="starts as in its first pass"):
+    with as_rank(1), pytest.warns(UserWarning, match="starts as in its first epoch"):
         iter(with_state(state, Endless(), 2))
 
 

@@ -18,11 +18,11 @@ from .sampler_stack import SamplerStack, TorchLoader
 _LONG_REPLAY = 100  # batches
 _WRONG_STATE = (
     "the IterableDataset's batches differ from those before the state was saved, both after its load_state_dict and from the start "
-    "of the pass: keep the data, the batch size and collate_fn, seed all that is random in it, and let state_dict save all that "
+    "of the epoch: keep the data, the batch size and collate_fn, seed all that is random in it, and let state_dict save all that "
     "decides its next rows. Without workers, the loop's random numbers may also disturb it"
 )
 _UNKNOWN_START = (
-    "the state is from before the first batch of a pass, and the IterableDataset has been read since. Its own state doesn't reliably "
+    "the state is from before the first batch of an epoch, and the IterableDataset has been read since. Its own state doesn't reliably "
     "bring it back there, so rows may be repeated or left out: load the state into a loader with a new Dataset"
 )
 
@@ -140,7 +140,7 @@ def _warn_of_replay(batches: int) -> None:
     warn(
         f"after load_state_dict, the IterableDataset gives other rows than before, so the resume reads its first {batches} batches again, "
         "which may be slow: let its state_dict save all that decides the next rows, such as the epoch and buffers, and count a row "
-        "before it is yielded. If it wraps a stream of datasets, call set_epoch on that with the epoch of the state"
+        "before it is yielded. If it wraps an IterableDataset of Hugging Face, call set_epoch on that with the epoch of the state"
     )
 
 

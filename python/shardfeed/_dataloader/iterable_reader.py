@@ -50,7 +50,7 @@ UNCHECKED = (
 class ResumeProblem(Enum):
     """What a resume has found wrong with the Dataset's own state. The Result of a BeginTask has it in place of a batch."""
 
-    WRONG = auto()  # it leads to another batch, and the reader waits for a Begin with from_start
+    WRONG = auto()  # it leads to another batch, and the reader waits for a BeginTask with from_start
     UNCHECKED = auto()  # the reader goes on from it, but couldn't compare a batch
     UNKNOWN_START = auto()  # the mark is before the first batch, and the state doesn't reliably lead there
 

@@ -59,7 +59,7 @@ class MapIteration:
         try:
             drew = self._replay(saved) if owns_generators() else self._replay_in_thread(saved)
             samplers.set_own_states(saved.now.own if has_generators else of_program.own)
-            problem = resume_checks.of_indexed(saved, self.record, drew and not has_generators)
+            problem = resume_checks.of_sampler(saved, self.record, drew and not has_generators)
             is_over = saved.over if problem else not self._has_more()
             if (may_be_empty or not is_over) and not resume_checks.has_moved_on(saved, of_program.epoch):
                 if problem:

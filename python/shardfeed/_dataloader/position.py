@@ -96,7 +96,7 @@ class Position:
         resumed, given = self._resumed or (None, 0)
         if resumed is record and record.given == given + 1 and not record.over and self.iterator() in (None, iterator):
             warn(
-                f"the loaded position, after {given} batches, was used up by a pass that took one batch, so the epoch starts again: "
+                f"the loaded position, after {given} batches, was used up by a loop that took one batch, so the epoch starts again: "
                 "call next(iter(loader)) before load_state_dict"
             )
 
@@ -137,7 +137,7 @@ class Position:
         saved = from_state(state)
         if saved is None and self._has_moved_a_dataset(samplers):
             warn(
-                "the state is from before the loader's first pass, and doesn't say where the IterableDataset was then, so it goes on "
+                "the state is from before the loader's first loop, and doesn't say where the IterableDataset was then, so it goes on "
                 "where it is now: load the state into a loader with a new Dataset, or save it after iter(loader)"
             )
         self.loaded = saved

@@ -134,7 +134,7 @@ def from_state(state: Mapping[str, Any]) -> Record | None:
     try:
         record = typed_json.loads(zlib.decompress(base64.b64decode(state["position"])).decode(), _CLASSES)
         if record is not None and not (isinstance(record, Record) and isinstance(record.now, Snapshot)):
-            raise ValueError("it has no record of a pass")
+            raise ValueError("it has no record of an iteration")
     except (ValueError, TypeError, KeyError, zlib.error) as error:
         raise ValueError(f"the state is damaged ({error}): load an earlier checkpoint") from None
     return record

@@ -38,13 +38,13 @@ def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, ha
     """Warn if the iteration after a finished one is going to repeat earlier rows."""
     if saved.key is not None and saved.key[2] == 0 and saved.epoch is not None and samplers.epoch() == saved.epoch and not saved.left:
         warn(
-            f"the state is from the end of epoch {saved.epoch}, and the sampler still has that epoch, so this pass repeats its rows: "
-            f"start the loop at epoch {saved.epoch + 1}, and call set_epoch before each pass"
+            f"the state is from the end of epoch {saved.epoch}, and the sampler still has that epoch, so this loop repeats its rows: "
+            f"start the loop at epoch {saved.epoch + 1}, and call set_epoch before each epoch"
         )
     if saved.drew and not has_generators and samplers.epoch_sampler is None:
         warn(f"the state is from rank {saved.rank}, whose seeds are others, so rank {record.rank} may repeat its first shuffles: {_OWN_STATE}")
     if saved.iterable and saved.rank != record.rank and (saved.persistent or not saved.workers) and _carries_state(samplers.outer):
-        warn(f"the state is from rank {saved.rank}, so the IterableDataset of rank {record.rank} starts as in its first pass: {_OWN_STATE}")
+        warn(f"the state is from rank {saved.rank}, so the IterableDataset of rank {record.rank} starts as in its first epoch: {_OWN_STATE}")
 
 
 def warn_of_sampler(saved: Record, replayed: Record) -> None:
@@ -53,7 +53,7 @@ def warn_of_sampler(saved: Record, replayed: Record) -> None:
         warn("the sampler doesn't give the saved epoch again, so its next epochs may repeat earlier ones: give it set_epoch and an attribute epoch")
 
 
-def of_indexed(saved: Record, replayed: Record, with_other_generators: bool) -> str:
+def of_sampler(saved: Record, replayed: Record, with_other_generators: bool) -> str:
     """Say why the replay of a sampler differs from the saved iteration, or return "".
 
     with_other_generators says that the sampler draws, and that the saved generators aren't this rank's.
@@ -77,7 +77,7 @@ def of_indexed(saved: Record, replayed: Record, with_other_generators: bool) -> 
         )
     return (
         f"the sampler's first {saved.drawn} batches differ from those before the state was saved: keep the data, the batch size, the "
-        f"ranks and the sampler's seed, set its epoch before the pass, let it draw from a generator that the loop doesn't use, and {_OWN_STATE}"
+        f"ranks and the sampler's seed, set its epoch before the loop, let it draw from a generator that the loop doesn't use, and {_OWN_STATE}"
     )
 
 

@@ -36,7 +36,7 @@ from .sampler_stack import SamplerStack, TorchLoader
 if TYPE_CHECKING:
     from .iterator import Iterator
 
-_MOST_SEEN = 16  # to remember
+_MOST_SEEN = 16  # iterations to remember
 _MOST_BATCHES = 8  # in which a reader looks for draws
 _MOST_AHEAD = 1  # batches. If a loop reads two loaders together, one may be this far ahead.
 _CURE = "Set SHARDFEED_SEEDS=pytorch to seed exactly as PyTorch does"
@@ -45,8 +45,8 @@ _EQUAL_VIEWS = (
     f"In PyTorch they differ. {_CURE}, or give each loader a generator with a seed of its own"
 )
 _NEW_NOISE = (
-    "the program gives each pass over these rows the same seed, as an evaluation with fixed noise does, but shardfeed seeds each "
-    f"batch itself, so this pass draws other random numbers than the last. {_CURE}"
+    "the program gives each loop over these rows the same seed, as an evaluation with fixed noise does, but shardfeed seeds each "
+    f"batch itself, so this loop draws other random numbers than the last. {_CURE}"
 )
 _EQUAL_RANKS = (
     "rank %d draws the same random numbers for the same rows as rank %d, since shardfeed's seeds follow from torch's alone. "

@@ -32,7 +32,7 @@ for a JPEG file of 640×480 pixels, and that a batch has 32 samples.
  8. The pending stack becomes an ordinary tensor in place. A worker's tensor is that shared memory, which the loop gets
     without a copy. Without workers it is copied once.
 
-If the Dataset returned the image of step 3, step 6 would compute that image, and give it ordinary pixels.
+If the Dataset returned the resized image instead of a tensor, Recording.finish would compute it, and give it ordinary pixels.
 
 
 When Pillow does the work

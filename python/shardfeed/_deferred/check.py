@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 import sys
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy
 
@@ -15,9 +15,6 @@ from .._native.runner import NativeRunner
 from . import handlers
 from .recording import Recording
 from .specs import ENHANCERS, pillow
-
-if TYPE_CHECKING:
-    pass
 
 Probe = Callable[[Any], Sample]  # takes a Pillow image
 

@@ -1,6 +1,6 @@
 """Estimate whether recording a batch saves time.
 
-It may not. A program that cuts a photo into small patches, and hands each to numpy, would pay a call to Go for work that takes
+It may not. A program that crops a photo into small patches, and hands each to numpy, would pay a call to Go for work that takes
 Pillow no time. The unit is the time of one pixel in a function of Pillow, which is some nanoseconds. We count pixels and not
 seconds, so that a busy machine decides alike.
 """

@@ -53,7 +53,7 @@ class ImageSpec(NamedTuple):
 
 @functools.cache
 def pillow(module: str = "Image") -> ModuleType:
-    """Return a module of Pillow, which calls.diversions has imported."""
+    """Return a module of Pillow, which handlers.diversions has imported."""
     return sys.modules[f"PIL.{module}"]
 
 

@@ -41,7 +41,7 @@ def compare(plan: Plan, engine: Engine) -> Verdict:
     results = engine.run(requests)
     made = [(request, result) for request, result in zip(requests, results) if not result.error]
     if not made:
-        return Verdict(f"the recipe fails on all pictures of the comparison with Python: {results[0].error}", is_compared=False)
+        return Verdict(f"the transforms fail on all pictures of the comparison with Python: {results[0].error}", is_compared=False)
     before = get_states() if threading.active_count() == 1 else None  # otherwise a change may be another thread's
     with private_torch_generator() as generator:
         verdicts = [_compare_sample(plan, request, result, generator) for request, result in made]
@@ -59,7 +59,7 @@ def _compare_arrays(plan: Plan, engine: Engine) -> Verdict:
     if not plan.shape.Height:
         return Verdict("the size of the images depends on the draws", is_compared=False)
     pixels = numpy.random.RandomState(0).randint(20, 236, (_ARRAYS, *plan.input_shape.dimensions()), "uint8")
-    verdict = Verdict("the recipe fails on all pictures of the comparison with Python", is_compared=False)
+    verdict = Verdict("the transforms fail on all pictures of the comparison with Python", is_compared=False)
     with private_torch_generator() as generator:
         generator.manual_seed(_SEEDS[0])
         for k, picture in enumerate(pixels):

@@ -134,7 +134,7 @@ class Series(NamedTuple):
     """Images in shared memory that Go transforms in order, with one generator for all."""
 
     request: Json  # a feed.RawImages
-    buffers: list[Buffer]  # all that the request names, which so keep their memory
+    buffers: list[Buffer]  # all that the request names. Holding them keeps their memory.
     generator: Buffer  # for the state of torch's generator
     rows: BatchArray
     draws: bool

@@ -16,7 +16,7 @@ else:
     Array = numpy.ndarray  # old versions of numpy have no type arguments
 
 UserDataset = Any  # a Dataset or an IterableDataset, or any object that works as one
-Index = Any  # what a sampler yields for one row. It needn't be a number.
+Index = Any  # what a sampler yields for one row or one batch. A row's needn't be a number.
 Sample = Any  # what a Dataset or a transform returns for one row, or one value in that
 Collated = Any  # what a collator returns: the batch that the loop gets
 Transform = Any  # a callable, whose attributes may be read as those of the torchvision transform that it is

@@ -1,6 +1,6 @@
 """What the loop tells its readers about native transforms, and what they tell it.
 
-A pickled Loader holds a Tally, and through it a Report and Verdicts, so these names must not change.
+A pickled Loader holds an empty Tally, so the names of that class and of this module must not change.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from .._options.warning import warn
 
 _Value = TypeVar("_Value")
 
-_MOST_REMEMBERED = 256  # to remember. A schedule may change the transforms for each batch.
+_MOST_REMEMBERED = 256  # entries of a cache. A schedule may change the transforms for each batch.
 
 
 def is_enabled() -> bool:

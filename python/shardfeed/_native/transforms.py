@@ -24,7 +24,7 @@ class Translation:
     """A transform as a flat list of transforms, with Go's operations for the leading ones."""
 
     def __init__(self, transforms: list[Transform], ops: list[Op], states: list[ImageState], reason: str, input_shape: Shape | None) -> None:
-        self.input_shape = input_shape  # the shape of the input, or None for files
+        self.input_shape = input_shape  # None for files
         self.transforms = transforms  # all of them, flattened up to the first without an op
         self.ops = ops  # one for each of the leading transforms that are proven stock
         self.reason = reason  # names the first transform without an op, and says why; "" if there is none

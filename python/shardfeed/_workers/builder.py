@@ -32,7 +32,7 @@ from .generators import GeneratorWatch
 from .image_decoder import ImageDecoder, NotDecoded
 from .native_columns import NativeColumns
 from .reach import code_of
-from .results import Stages, call_together
+from .results import WriteTransforms, call_together
 from .seeds import seed_loader_worker, seeder, torch_seeder
 from .stateful import StateWatch
 
@@ -107,7 +107,7 @@ class BatchBuilder:
         self._decoder = ImageDecoder(self._runner, stays_lazy=context.workers > 0 and not spec.drops)
         self._native = NativeColumns(self._source, self._runner, context.stacker) if self._source.native_columns else None
         transform = self._source.transform
-        self._is_batched = isinstance(transform, Stages) and transform.batched
+        self._is_batched = isinstance(transform, WriteTransforms) and transform.batched
         known = getattr(self._source.collator, "_known", passing.NOTHING) if spec.drops else passing.NOTHING
         self._call = partial(passing.call_batched, transform, known=known)
         if not self._is_batched:

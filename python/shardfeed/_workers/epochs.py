@@ -11,8 +11,8 @@ from .._data.source import Source
 from .reach import code_of, reachable
 
 WARNING = (
-    "%s.set_epoch has no effect on the workers, which keep their copy from an earlier pass: "
-    "give the Loader persistent_workers=False, so that each pass starts new ones"
+    "%s.set_epoch has no effect on the workers, which keep their copy from an earlier loop: "
+    "give the Loader persistent_workers=False, so that each loop starts new ones"
 )
 
 

@@ -152,7 +152,7 @@ class Transformer:
         self._keys: list[set[object]] = [set() for _ in transforms]  # of the rows for pack
         self._failures = 0
         readers = os.cpu_count() or 1  # so that Go takes only one core: it gets one image at a time
-        self._decoder = [ImageDecoder(NativeRunner(Settings("", 1, 1, {}), OwnMemory, readers)) for _ in transforms]
+        self._decoders = [ImageDecoder(NativeRunner(Settings("", 1, 1, {}), OwnMemory, readers)) for _ in transforms]
         self._rows = [0] * len(transforms)  # how many each transform has got
         self._trials = StreamTrials(transforms)
 
@@ -164,7 +164,7 @@ class Transformer:
         """Return the result of a job, and whether it has had bad rows."""
         began = perf_counter()
         self.generators.begin_batch()
-        run = self._run(job) if watch is None else self._watched_run(job, watch)
+        run = self._run(job) if watch is None else self._watched_attempt(job, watch)
         self.generators.look()
         columns = [] if run.has_failed() else run.output.columns()
         description = {"Bad": [self._describe(*bad) for bad in run.bad], "Seconds": perf_counter() - began}
@@ -180,9 +180,9 @@ class Transformer:
     def _defers(self, job: jobs.Job) -> bool:
         """Report whether the feed should leave the next images undecoded. That pays only if the transform looks at few of them."""
         self._rows[job.transform] += len(job.seeds)
-        return is_enabled() and 16 * self._decoder[job.transform].decoded <= self._rows[job.transform]
+        return is_enabled() and 16 * self._decoders[job.transform].decoded <= self._rows[job.transform]
 
-    def _watched_run(self, job: jobs.Job, watch: StateWatch) -> _Attempt:
+    def _watched_attempt(self, job: jobs.Job, watch: StateWatch) -> _Attempt:
         """Transform the rows of a trial through a watch, and seed each call."""
         seeds = cycle(job.seeds)
         transform = self._transforms[job.transform]
@@ -191,7 +191,7 @@ class Transformer:
             _SEED(next(seeds))
             return watch.call(argument)
 
-        run = self._new_run(job, transform._replace(function=call))
+        run = self._new_attempt(job, transform._replace(function=call))
         if transform.batched:
             run.together()
         else:
@@ -206,7 +206,7 @@ class Transformer:
         transform, draws = self._transforms[job.transform], self._draws[job.transform]
         had_torch = "torch" in sys.modules
         may_repeat = job.transform not in self._trials.remembering
-        run = self._new_run(job, transform)
+        run = self._new_attempt(job, transform)
         if transform.batched:
             run.together()
         elif may_repeat and draws.are_ruled_out():
@@ -221,11 +221,11 @@ class Transformer:
             return self._run(job)
         return run
 
-    def _new_run(self, job: jobs.Job, transform: StreamTransform) -> _Attempt:
+    def _new_attempt(self, job: jobs.Job, transform: StreamTransform) -> _Attempt:
         output = Tokens(job.keep, job.tokens, self._keys[job.transform]) if job.packed else PickledRows()
         if not job.packed:
             transform = transform._replace(function=partial(passing.call_batched if transform.batched else passing.call, transform.function))
-        return _Attempt(transform, job, output, self._status, self._decoder[job.transform])
+        return _Attempt(transform, job, output, self._status, self._decoders[job.transform])
 
     def _describe(self, row: int, error: Exception, fatal: bool) -> Json:
         """Return a jobs.Bad for Go, which knows where the row is from."""

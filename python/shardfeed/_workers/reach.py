@@ -14,7 +14,7 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 from .._data.source import Source
-from .results import Stages
+from .results import WriteTransforms
 
 _MOST_OBJECTS = 5000
 _MOST_ITEMS = 64  # of a container. A longer one holds data, and no code.
@@ -91,7 +91,7 @@ def _referents(value: Any) -> Iterable[object]:
         return itertools.islice(value.values(), 4 * _MOST_ITEMS)  # it may be an object's attributes
     if kind in (list, tuple, set, frozenset, deque):
         return itertools.islice(value, _MOST_ITEMS)
-    if kind is Stages:
+    if kind is WriteTransforms:
         return list(value.functions)
     if issubclass(kind, ModuleType) or str(kind.__module__).startswith("shardfeed."):
         return ()

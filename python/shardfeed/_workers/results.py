@@ -90,7 +90,7 @@ def _index(value: Sample, count: int) -> int:
     return index
 
 
-class Stage(NamedTuple):
+class WriteTransform(NamedTuple):
     """One of the transforms of a write."""
 
     function: Transform
@@ -123,27 +123,30 @@ def _is_numeric(item: object) -> bool:
     return not (item is None or isinstance(item, (Mapping, str, bytes)))
 
 
-class Stages:
+class WriteTransforms:
     """The transforms of a write as one: that of its Stream, and then its own. If one is batched, this is too."""
 
-    def __init__(self, stages: Sequence[Stage]) -> None:
-        self._stages = stages
-        self.functions = [stage.function for stage in stages]
-        self.batched = any(stage.batched for stage in stages)
-        self._only = stages[0] if len(stages) == 1 else None
+    def __init__(self, transforms: Sequence[WriteTransform]) -> None:
+        self._transforms = transforms
+        self.functions = [transform.function for transform in transforms]
+        self.batched = any(transform.batched for transform in transforms)
+        self._only = transforms[0] if len(transforms) == 1 else None
 
     def __call__(self, given: Sample) -> Sample:
-        """Return a list of rows for a list if this is batched, and otherwise what Stage.of_row does."""
+        """Return a list of rows for a list if this is batched, and otherwise what WriteTransform.of_row does."""
         if self._only is not None and not self.batched:
             return self._only.of_row(given)
         rows = given if self.batched else [given]
-        for stage in self._stages:
-            rows = stage.of_rows(rows)
+        for transform in self._transforms:
+            rows = transform.of_rows(rows)
         return rows if rows or self.batched else None
 
 
+Stage, Stages = WriteTransform, WriteTransforms  # the names that _writing imports
+
+
 def call_together(read: Callable[[], list[Sample]], call: Callable[[int, list[Sample]], list[Sample]], skip: Callable[[int, BaseException], object]) -> list[Sample]:
-    """Call batched Stages for the rows of a step, and return a result for each row.
+    """Call batched WriteTransforms for the rows of a step, and return a result for each row.
 
     If the call fails, call them for each row to find the bad ones. All rows that are made count as the first row's result, so
     that a resume begins with a whole call. read returns the rows, with None for a bad one. call and skip get the index of a row,

@@ -35,7 +35,7 @@ from .copying import copy_row
 from .generators import is_own
 from .pickled import digest
 from .reach import _referents, functions_in, is_concurrent, names_in, reachable, variables_of
-from .results import Stages
+from .results import WriteTransforms
 from .trial import Trial, end_at_errors, try_once
 
 _CALLS = 16  # to keep, of those that return rows and of those that don't
@@ -45,7 +45,7 @@ _EMPTY_ROUNDS = 64  # a random filter that drops all rows for so many rounds doe
 _SLOW = 0.5  # seconds of CPU time. If the kept calls took longer, as when they load a model, the reverse order isn't tried.
 _MOST_BYTES = 4 << 20  # of an array whose values are compared
 _CLOCKS = frozenset({"time", "now", "utcnow", "today", "strftime"})  # code with these names may give both forks the same time, and the first call another
-_STATELESS = (FunctionType, BuiltinFunctionType, CellType, tuple, frozenset, type, re.Pattern, Stages)
+_STATELESS = (FunctionType, BuiltinFunctionType, CellType, tuple, frozenset, type, re.Pattern, WriteTransforms)
 _CONTAINERS = (dict, list, set, deque, bytearray, array, numpy.ndarray, Iterator)
 _ROWS = None  # the key of the number of rows in a summary
 

@@ -18,11 +18,11 @@ from .results import drained
 from .stateful import StateWatch, may_remember
 from .trial import Trial
 
-_MOST_EMPTY_JOBS = 8  # jobs, or about 1,000 rows
+_MOST_EMPTY_JOBS = 8  # about 1,000 rows
 _WARNING = (
     "the transform %s remembers earlier rows: it gives other results if it gets the same rows again. Each worker has its own memory, "
     "and a resume loses it, so the rows can't be repeated, and a filter for duplicates lets some through, or drops all of the second pass: "
-    "let the result depend only on the row, or run that step once with shardfeed.write(..., num_workers=0), and stream its output"
+    "let the result depend only on the row, or run the transform once with shardfeed.write(..., num_workers=0), and stream its output"
 )
 
 Do = Callable[[Job, "StateWatch | None"], "tuple[list[Any], bool]"]  # returns the result of a job, and whether it has had bad rows
