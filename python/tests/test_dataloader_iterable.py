@@ -13,6 +13,7 @@ torch = pytest.importorskip("torch")
 from noisy import Stream, draws, generators, lists, rows_of, seed_all, set_generators  # noqa: E402
 from test_dataloader_resume import as_rank, state_after, stored, with_state  # noqa: E402
 from torch.utils.data import IterableDataset, get_worker_info  # noqa: E402
+from torch.utils.data.datapipes.iter import IterableWrapper  # noqa: E402
 
 from shardfeed import DataLoader  # noqa: E402
 from shardfeed._dataloader import typed_json  # noqa: E402
@@ -542,6 +543,16 @@ def test_state_of_rank_0_on_rank_1():
             loader.load_state_dict(saved)
             with pytest.raises(ValueError, match="give each rank its own state"):
                 iter(loader)
+
+
+def test_workers_shuffle_a_datapipe_alike():
+    def rows(loader_class):
+        torch.manual_seed(0)
+        return list(loader_class(IterableWrapper(range(40)).shuffle().sharding_filter(), None, num_workers=2))
+
+    ours = rows(DataLoader)
+    assert sorted(ours) == list(range(40))
+    assert ours == rows(torch.utils.data.DataLoader)
 
 
 def test_values_of_a_state_keep_their_types():

@@ -26,7 +26,7 @@ from torchvision.transforms import v2  # noqa: E402
 
 from shardfeed import DataLoader, sample_seed  # noqa: E402
 from shardfeed._feed.calls import Calls  # noqa: E402
-from shardfeed._native import check, stock  # noqa: E402
+from shardfeed._native import NativeRunner, Settings, check, stock  # noqa: E402
 from shardfeed._states import get_states  # noqa: E402
 
 ROWS = 12
@@ -277,6 +277,16 @@ def test_a_patch_between_passes(root, monkeypatch):
     stats = loader.stats()
     assert (stats["native"]["samples"], stats["native"]["python_samples"], stats["native"]["transforms"]) == (ROWS, ROWS, [])
     assert "normalize is patched" in stats["native"]["reason"] and "normalize is patched" in stats["advice"]
+
+
+def test_a_reader_looks_for_patches_when_an_epoch_repeats(monkeypatch):
+    runner = NativeRunner(Settings("", 1, 1, {}), None, 1)
+    runner.note_batch(0, 0)
+    assert runner.obstacle() == ""
+    monkeypatch.setattr(v1.functional, "normalize", lambda tensor, *rest: tensor * 0)
+    assert not runner.note_batch(0, 1)
+    assert runner.note_batch(0, 1)
+    assert "normalize is patched" in runner.obstacle()
 
 
 def test_a_subclass_is_named(root):

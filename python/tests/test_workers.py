@@ -151,6 +151,20 @@ def test_workers_look_like_torchs(persistent, processes):
     assert len(seen) == processes and {row[1:] for row in seen} == {(0, 0), (1, 1)}
 
 
+def test_each_worker_starts_with_its_own_seeds():
+    def init(number):
+        info = data_utils.get_worker_info()
+        seeds = info.seed, random.random(), numpy.random.rand(), torch.rand(()).item()
+        info.dataset.make = lambda i: seeds
+
+    def run():
+        return list(Loader(Samples(2, None), None, shuffle=False, num_workers=2, worker_init_fn=init, collate_fn=tuple))
+
+    first, second = run()
+    assert all(one != other for one, other in zip(first, second))
+    assert run() == [first, second]
+
+
 def test_collator_needs_no_dev_shm():
     assert list(Loader([torch.ones(9)] * 2, 2, collate_fn=lambda rows: data_utils.default_collate(rows).is_shared())) == [False]
 
