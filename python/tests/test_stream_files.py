@@ -135,3 +135,12 @@ def test_a_folder_of_classes(tmp_path, heard):
     assert heard() == []
     take(load(stream), 1, "label")
     assert ["few classes" in message and "Dataset" in message for message in heard()] == [True]
+
+
+def test_errors_about_categories_name_the_option_that_python_has(tmp_path):
+    write(tmp_path, [{"city": "Oslo"}, {"city": "Bern"}])
+    with pytest.raises(ValueError, match="list their names in types"):
+        first_rows(Stream(tmp_path, types={"city": "category"}), 2)
+    with pytest.raises(ValueError, match="add it to types"):
+        first_rows(Stream(tmp_path, types={"city": ["Oslo"]}), 2)
+    assert first_rows(Stream(tmp_path, types={"city": ["Bern", "Oslo"]}), 2) == [{"city": 1}, {"city": 0}]

@@ -77,6 +77,7 @@ var otherNames = map[string]string{
 	"workers":             "num_workers",
 	"prefetch":            "prefetch_factor",
 	"fill_text":           "fill",
+	"categories":          "types",
 	"image_height":        "image_size",
 	"image_scale":         "scale",
 	"image_ratio":         "ratio",
