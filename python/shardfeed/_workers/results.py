@@ -142,9 +142,6 @@ class WriteTransforms:
         return rows if rows or self.batched else None
 
 
-Stage, Stages = WriteTransform, WriteTransforms  # the names that _writing imports
-
-
 def call_together(read: Callable[[], list[Sample]], call: Callable[[int, list[Sample]], list[Sample]], skip: Callable[[int, BaseException], object]) -> list[Sample]:
     """Call batched WriteTransforms for the rows of a step, and return a result for each row.
 

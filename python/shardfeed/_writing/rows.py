@@ -15,7 +15,7 @@ from .._forks import cached_property
 from .._loading.loader import Loader
 from .._loading.stepper import Stepper
 from .._options.warning import warn
-from .._workers.results import Stages
+from .._workers.results import WriteTransforms
 from . import column_types, fingerprint, without_loader
 from .blocks import Block, Encoder, encode
 from .columns import RowError, from_arrays
@@ -67,9 +67,10 @@ class Rows:
         self.memory = TransformMemory()
         if identity is not None:
             self.identify()
-        self.is_batched = isinstance(transform, Stages) and transform.batched  # then a part must begin where a block does
+        self.is_batched = isinstance(transform, WriteTransforms) and transform.batched  # then a part must begin where a block does
         source = self._source = source_of(data, SourceOptions(names, transform, seed, keep, self.is_batched))
-        self._encoder = (ResultEncoder if isinstance(transform, Stages) else Encoder)(names, transform is not None or source.is_files)
+        encoder_class = ResultEncoder if isinstance(transform, WriteTransforms) else Encoder
+        self._encoder = encoder_class(names, transform is not None or source.is_files)
         if isinstance(self._encoder, ResultEncoder):
             self._encoder.batched, self._encoder.is_named = self.is_batched, bool(names)
         self.keeps_progress = keep or source.is_files  # whether the stored rows survive a kill

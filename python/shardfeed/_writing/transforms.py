@@ -13,40 +13,40 @@ from .._data.stream import Stream
 from .._data.streamed import Streamed
 from .._options.warning import warn
 from .._workers.passing import call_by_column
-from .._workers.results import BOOLEANS_WARNING, Stage, Stages, is_boolean
+from .._workers.results import BOOLEANS_WARNING, WriteTransform, WriteTransforms, is_boolean
 from .blocks import Block, Encoder
 from .columns import RowError
 
 
 def joined(data: object, transform: object, batched: bool, names: Sequence[str] | None) -> object:
-    """Return the transform of a Stream and that of write as Stages. Without a function, return transform: None, or a dict by column."""
+    """Join the transform of a Stream and that of write. If neither is a function, return transform: None, or a dict by column."""
     if not isinstance(batched, bool):
         raise TypeError(f"batched is {batched!r}: use True or False")
     if batched and not callable(transform):
         raise ValueError("batched=True says that write's transform is a function that takes a list of rows: give one, or leave out batched")
-    stages = []
+    transforms = []
     if isinstance(data, Stream) and isinstance(data._files, Streamed) and data._files.function is not None:
         for name in data._files.options.keys() & {"pad", "max_length"}:
             raise ValueError(f"{name} applies to a Loader's batches after the Stream's transform, and write stores rows: give it to the Loader")
-        stages.append(Stage(data._files.function, data._files.batched))
+        transforms.append(WriteTransform(data._files.function, data._files.batched))
     if callable(transform):
-        stages.append(Stage(transform, batched, len(names or ()) <= 1))
-    elif stages and isinstance(transform, Mapping):
-        stages.append(Stage(partial(call_by_column, transform), False))
+        transforms.append(WriteTransform(transform, batched, len(names or ()) <= 1))
+    elif transforms and isinstance(transform, Mapping):
+        transforms.append(WriteTransform(partial(call_by_column, transform), False))
     elif transform is not None:
         return transform  # the Loader checks it
-    return Stages(stages) if stages else None
+    return WriteTransforms(transforms) if transforms else None
 
 
 def users_code(transform: object) -> object:
     """Return what the user has given for a result of joined."""
-    if not isinstance(transform, Stages):
+    if not isinstance(transform, WriteTransforms):
         return transform
     return transform.functions[0] if len(transform.functions) == 1 else transform.functions
 
 
 class _Encoded(NamedTuple):
-    """The results of Stages for some rows of the source."""
+    """The results of WriteTransforms for some rows of the source."""
 
     block: Block | RowError | None  # None if they are only None and empty lists, which other results have to explain
     lists_are_values: bool | None  # None if they don't tell
@@ -55,7 +55,7 @@ class _Encoded(NamedTuple):
 
 
 class ResultEncoder(Encoder):
-    """The collator for the results of Stages.
+    """The collator for the results of WriteTransforms.
 
     A transform that returns the tokens of its only column, as a list, means a row without tokens by an empty list.
     One that returns a list of rows means no rows. So its other results decide.
