@@ -35,7 +35,8 @@
 // the step's index. accumulate.go splits a step into several batches for Config.Accumulation, and
 // streamplan.go keeps the bookmarks of streams. openData.arrange then hands the plan to the streams, and
 // openData.follow (cachesize.go) to the tables. From it, a table knows which shards to fetch next, and
-// which to evict: see shards.Table.Follow.
+// which to evict: see shards.Table.Follow. All this happens in Open, which fails if the cache can't
+// hold the shards of the first steps.
 //
 // Reading. Epochs runs a loader.Loader, whose workers call [Pipeline.Read] for the next steps, and
 // which yields the batches in order. batchReader (read.go) makes one batch. It replaces buckets by

@@ -32,8 +32,9 @@
 // everything. [Streaming] avoids that with slots. A slot is a fixed share of every global batch,
 // with a sequence of samples of its own. Each rank gets neighbouring slots, and those read the same
 // few shards in every epoch. On another number of ranks, the slots go to other ranks, and their
-// samples stay the same. In a streaming order, a slot has one row of each step. In [Endless], the
-// order for files that were never counted, it may have several.
+// samples stay the same. In a streaming order, a slot has one row of each step, so Resume allows
+// another global batch only between epochs. In [Endless], the order for files that were never
+// counted, a slot may have several rows.
 //
 // # Mixtures that change
 //

@@ -73,6 +73,7 @@
 // kill, another attempt can still clean the rest. An attempt checks its token before it creates a
 // record. So one that is still running after Clean removes its new shard, and gets ErrOvertaken.
 //
-// An attempt with Config.Temporary, as shards.Create makes, stores no plan and no records. It keeps its
-// steps in memory, and finishes in the same way.
+// An attempt with Config.Temporary stores no plan and no records. It keeps its steps in memory, and
+// finishes in the same way. shards.Create makes such attempts, and so does a Python write that keeps no
+// progress.
 package upload

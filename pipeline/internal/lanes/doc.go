@@ -20,6 +20,6 @@
 //
 // All ranks must choose the same number. So it depends only on the data, the global batch and the
 // number of ranks, and on no arithmetic that CPUs round differently. Package runstate calls Choose,
-// and saves the result in the cursor. A run that resumes in mid-epoch on other ranks therefore keeps
-// its lanes, and with them its order.
+// and saves the result in the cursor. A run that resumes on other ranks, with the same data and global
+// batch, therefore keeps its lanes and its order, also between epochs.
 package lanes

@@ -36,7 +36,8 @@
 // serves neighbouring slots, which take its rows in turn, and each rank reads neighbouring slots.
 // (If the lanes don't divide the slots, the slots at their borders alternate, so that all lanes are
 // read equally fast.) So a step has the same rows on any number of ranks, and a rank opens only the
-// lanes of its own slots. Ranks that share a lane each make all of its rows, and use their own.
+// lanes of its own slots. Ranks that share a lane each make all of its rows, and use their own. The
+// ranks needn't divide the slots: neighbouring ranks then share the rows of a slot.
 //
 // For example, take the files a, b and c with 6, 3 and 2 rows of one size, two lanes and windows of
 // 4 rows, without shuffling or a transform. The groups are {a} and {b, c}. Each window is one

@@ -1,8 +1,6 @@
 """Checksums of batches, indices and Datasets. States and seeds hold these numbers, so they must not change.
 
-This is one of four hashers of values. The results of each are stored, so none may change, and they can't be merged. Use
-one of them before you write a fifth: _writing/fingerprint.py (a sample of the data), _writing/digest.py (whole data,
-and code), digest in _workers/pickled.py (a Stream's rows).
+States store these hashes, so they must not change. _writing/fingerprint.py lists the package's other hashers.
 """
 
 from __future__ import annotations

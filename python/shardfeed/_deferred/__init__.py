@@ -8,8 +8,9 @@ those functions are replaced, by handlers that note the call and compute no pixe
 
 From the call to the pixels
 
-Each reader makes its batches within Recorder.batch (recorder.py). That starts a Recording (recording.py) for this thread, and
-diverts the functions to their handlers (handlers.py) until the batch ends. Suppose that a Dataset returns
+A reader is whatever makes batches, in a worker or in the loop: a Loader's BatchBuilder, or a DataLoader's MapReader or
+IterableReader. Each makes its batches within Recorder.batch (recorder.py). That starts a Recording (recording.py) for this
+thread, and diverts the functions to their handlers (handlers.py) until the batch ends. Suppose that a Dataset returns
 
     to_tensor(Image.open(path).convert("RGB").crop((100, 40, 500, 440)).resize((224, 224)))
 
@@ -33,6 +34,8 @@ for a JPEG file of 640×480 pixels, and that a batch has 32 samples.
     without a copy. Without workers it is copied once.
 
 If the Dataset returned the resized image instead of a tensor, Recording.finish would compute it, and give it ordinary pixels.
+Without convert, the handler of crop would load the file in the same way. A crop is recorded only for a deferred image, so
+Pillow crops a PNG file at once.
 
 
 When Pillow does the work

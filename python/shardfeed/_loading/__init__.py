@@ -58,9 +58,13 @@ above has read 10 * 32 = 320 positions, so:
 - 2 ranks with batch_size=8 go on at batch 320 / 16 = 20. The steps differ, but no row is repeated or lost.
 - 3 ranks with batch_size=8 get a ValueError, since 24 doesn't divide 320. It names steps and sizes that would fit.
 
+The second case needs an order that doesn't depend on the global batch. A table in a streaming order, such as
+"streaming:auto", must keep its global batch until the epoch ends.
+
 Position keeps the loaded state, and asks Go again when the iteration starts (Position.start), since the ranks may have
 changed once more. The feed then starts at that batch, and reads none of the earlier rows. The ranks don't communicate:
-each computes the same answer. With gradient accumulation, the global batch is that of an optimizer step.
+each computes the same answer. With gradient accumulation, the global batch is that of an optimizer step. A state from
+within such a step needs the same number of ranks, batch size and accumulation, also for a Stream.
 
 Three cases need more:
 

@@ -1,8 +1,6 @@
 """Pickle the rows of a Stream's transform, which Go keeps until a batch needs them.
 
-The function digest is one of four hashers of values. The results of each are stored, so none may change, and they can't
-be merged. Use one of them before you write a fifth: _writing/fingerprint.py (a sample of the data), _writing/digest.py
-(whole data, and code), _dataloader/fingerprint.py (batches and indices).
+States store the results of digest, so they must not change. _writing/fingerprint.py lists the package's other hashers.
 """
 
 from __future__ import annotations

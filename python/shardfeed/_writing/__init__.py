@@ -20,10 +20,18 @@ on a resume, unless the transform remembers earlier rows.
 Parts and resuming
 ------------------
 
+A write keeps its progress only with part, resume, an executor, a transform, or files that Go reads
+(Rows.keeps_progress). Any other write is temporary: it stores no records, and of two at once, the first to finish wins.
+
 A write is a job of one or more parts, and each part has a range of the source's rows. With 1,000 rows,
 rows_per_shard=100 and part=(1, 4), that range is from 200 up to 500, since parts get whole shards if they can. Suppose
 that the process is killed after Go has stored the results of 128 of those rows. With resume=True, Go reports that
 count, and job.run goes on at row 328.
+
+In an object store, two attempts at a part may run at once: Go's package upload decides which one stores each shard. If
+their shards differ, the loser gets Overtaken. _Attempt.finish (job.py) then starts again as a resume, even without
+resume=True, and goes on after the winner's shards. It can't do so in a temporary write, which raises the error. Nor can
+it read an iterable without a length again: that raises too, unless the same job is finished by then.
 
 Rows of two different sources or transforms must never end up in one output. Rows.identify computes what protects it:
 

@@ -16,7 +16,8 @@
 //
 // [Table.Follow] gives the table the order of the steps. An order is a pure function, so the manager
 // can compute the steps to come, and knows when each chunk is needed next (schedule.go). It prefetches
-// the chunks that are needed first (prefetch.go).
+// the chunks that are needed first (prefetch.go). It learns the current step from the readers, since each
+// read names its step. Prefetching begins once a step has got its chunks, and stays within the epoch.
 //
 // # Eviction
 //

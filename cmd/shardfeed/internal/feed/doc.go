@@ -44,7 +44,8 @@
 //
 // Seek. An iteration only moves forward. To go elsewhere, Python ends it, and starts another. To resume a
 // saved state, it first calls Call.Resume, which turns the cursor into an epoch and a number of batches
-// to skip. If the data has streams, it also calls Call.Seek before each loop.
+// to skip. If the data has streams, it also calls Call.Seek before each loop. That sets no position: it lets
+// failed lanes try again, and warns if reaching the first step is slow.
 //
 // End. No message marks the end of an epoch, because Python counts to Table.Batches. When Python ends an
 // iteration, Go cancels its reads. Some batches may be on their way by then. Python frees those unread.

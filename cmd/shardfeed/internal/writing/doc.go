@@ -37,7 +37,8 @@
 // A resume must neither lose nor repeat a row, although a row of the source may give no row, or several. So
 // the totals count both the stored rows and the rows of the source that are used up. In a folder, each batch of
 // the open table is also appended to a log (log.go), and a resume continues after the last intact batch
-// (restore.go). In an object store, it continues after the last finished table.
+// (restore.go). In an object store, it continues after the last finished table. If another attempt overtakes
+// this one there, [Write] returns [ErrOvertaken], and Python calls it again as a resume.
 //
 // For example, four rows of the source give 1, 0, 2 and 1 rows, which Python sends as one batch. With two rows
 // in a shard, the first table ends in the middle of source row 2. Its totals are Rows 2, Used 2 and Begun 1.
