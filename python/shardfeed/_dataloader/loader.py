@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 import torch.utils.data
 
@@ -112,7 +112,7 @@ class DataLoader(torch.utils.data.DataLoader[_T_co]):
         self._iterator = None
         end_process_of(self.dataset)
         if position.rebuilt is not None:
-            DataLoader.close(position.rebuilt)
+            DataLoader.close(cast("DataLoader[Any]", position.rebuilt))
 
     def __enter__(self: _Self) -> _Self:
         self._position().lifetime.check()
@@ -145,7 +145,7 @@ class DataLoader(torch.utils.data.DataLoader[_T_co]):
 def _running(loader: DataLoader[Any]) -> DataLoader[Any]:
     """Return a loader, or the copy that a framework runs in its place."""
     rebuilt = loader._position().rebuilt
-    return loader if rebuilt is None else _running(rebuilt)
+    return loader if rebuilt is None else _running(cast("DataLoader[Any]", rebuilt))
 
 
 def _facts(loader: Any) -> list[str]:

@@ -6,26 +6,22 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import torch
 from torch.utils.data.dataloader import _get_distributed_settings
 
 from .._loading.lifetime import Lifetime
 from .._loading.stats import Times
-from .._native.hints import Sample
 from .._options.warning import warn
 from .._workers.seeds import ThreadWarning
 from .dataset_state import DatasetState
 from .fingerprint import fingerprint, of_dataset
 from .identity import ByIdentity
 from .record import Progress, Record, from_state, to_state
-from .sampler_stack import SamplerStack, Snapshot
+from .sampler_stack import SamplerStack, Snapshot, TorchLoader
 from .seed_warnings import SeedComparer
 from .shuffling import Shuffling
-
-if TYPE_CHECKING:
-    from .loader import DataLoader
 
 _MOST_BACK = 16  # calls of next that state_dict(back=...) can always undo
 
@@ -58,7 +54,7 @@ class Position:
         self.current: Record | None = None  # of the iteration that began, or gave a batch, last
         self.iterator: Callable[[], object] = lambda: None  # a weak reference to the iterator of that iteration
         self.ahead = 0  # calls of next that a framework has made before the loop needs their batches
-        self.rebuilt: DataLoader[Sample] | None = None  # the copy of the loader that Lightning runs, which has the state
+        self.rebuilt: TorchLoader | None = None  # the copy of the loader that Lightning runs, which has the state
         self.times = Times()
         self.lifetime = Lifetime("DataLoader")
         self.has_warned = False  # of a generator that we don't seed

@@ -17,10 +17,11 @@ import os
 import weakref
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import torch
 from torch.utils import dlpack
+from torch.utils.data.dataloader import _BaseDataLoaderIter as TorchIterator
 
 from .._batches.containers import leaves
 from .._data.holdout import innermost
@@ -32,9 +33,6 @@ from . import augmenters
 from .fingerprint import fingerprint, of_dataset
 from .record import Record
 from .sampler_stack import SamplerStack, TorchLoader
-
-if TYPE_CHECKING:
-    from .iterator import Iterator
 
 _MOST_SEEN = 16  # iterations to remember
 _MOST_BATCHES = 8  # in which a reader looks for draws
@@ -147,7 +145,7 @@ class LoaderSetup:
 class _SeenIteration:
     """What is remembered of an iteration, to compare later ones with it."""
 
-    def __init__(self, batch: FirstBatch, record: Record, setup: LoaderSetup, iterator: Iterator, comparer: SeedComparer, is_first: bool) -> None:
+    def __init__(self, batch: FirstBatch, record: Record, setup: LoaderSetup, iterator: TorchIterator, comparer: SeedComparer, is_first: bool) -> None:
         self.batch = batch
         self.is_first = is_first  # of its loader
         self.in_loop = not record.workers
@@ -180,7 +178,7 @@ class SeedComparer:
     def __init__(self) -> None:
         self.has_warned = False
 
-    def add(self, batch: FirstBatch, record: Record, setup: LoaderSetup, iterator: Iterator, is_first: bool) -> None:
+    def add(self, batch: FirstBatch, record: Record, setup: LoaderSetup, iterator: TorchIterator, is_first: bool) -> None:
         """Take the first batch of an iteration. is_first says that the loader has had no other iteration."""
         this = _SeenIteration(batch, record, setup, iterator, self, is_first)
         warning = _difference_from_earlier(this)

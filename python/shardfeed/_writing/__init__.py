@@ -10,9 +10,9 @@ write (write.py) checks the destination (target.py), and wraps the data in Rows 
 the source's rows. sources.py has a class for each kind of data: files, arrays, tables, lists, map-style Datasets and
 other iterables. If files have to be read or the user's code has to run, Rows uses a Loader and its workers, through
 _loading/stepper.py. That Loader's collator is an Encoder (blocks.py), so a worker returns a finished block: the columns
-of up to 64 source rows, as bytes. columns.py converts the values, with column_types.py for numbers, images.py for
-images, and tagged.py for nested values. job.run (job.py) sends the blocks to Go in order. Arrow data without a
-transform skips all this: arrow.py sends its record batches.
+of up to 64 source rows, as bytes. columns.py converts the values, with widening.py for numbers, images.py for images,
+and tagged.py for nested values. column_types.py restores the source's types. job.run (job.py) sends the blocks to Go
+in order. Arrow data without a transform skips all this: arrow.py sends its record batches.
 
 Each row is seeded by its number in the source. So the stored rows don't depend on the number of workers or parts, or
 on a resume, unless the transform remembers earlier rows.

@@ -1,8 +1,4 @@
-"""Choose the type in which a column of numbers is stored, without changing a value.
-
-If its values differ in type, the column is widened. Go's writing.widen has the same rule for blocks of rows. If a
-transform has only passed the values on, the column keeps the type, unit and class names that it had in the source.
-"""
+"""Keep the type, unit and class names that a column had in the source, if a transform has only passed its values on."""
 
 from __future__ import annotations
 
@@ -16,54 +12,17 @@ import numpy
 from .._batches.stored import Code, ConvertedCode, StoredFloat, StoredInt, StoredList
 from .._feed.calls import ColumnInfo
 from .._workers.passing import Known
+from .columns import Column
 
 if TYPE_CHECKING:
     from numpy.typing import NDArray
-
-    from .columns import Column
 
 _Fact = TypeVar("_Fact")
 
 _PLAIN: dict[type, Callable[[Any], Any]] = {Code: int, ConvertedCode: attrgetter("converted"), StoredInt: int, StoredFloat: float, StoredList: list}
 _NARROW = ("int8", "int16", "int32", "uint8", "uint16", "uint32", "uint64", "float16", "float32")
-_EXACT = 2**53  # float64 holds all integers up to here
 _MILLISECOND = 10**6  # in nanoseconds, like all units
 _DAY = 86400 * 10**9
-
-
-def wider(one: numpy.dtype[Any], other: numpy.dtype[Any]) -> numpy.dtype[Any] | None:
-    """Return the type for values of two types, or None if there is none."""
-    if one == other:
-        return one
-    if "f" in (one.kind, other.kind):
-        return numpy.dtype(numpy.float64)
-    if "uint64" in (one.name, other.name):
-        return None
-    return numpy.dtype(numpy.int64)
-
-
-def widened(array: NDArray[Any], dtype: numpy.dtype[Any]) -> NDArray[Any]:
-    """Return an array with a type from wider. Raise ValueError if that would round an integer."""
-    if array.dtype.kind != "f" and dtype.kind == "f" and may_be_rounded(array):
-        check_exact(array)
-    return array.astype(dtype, copy=False)
-
-
-def may_be_rounded(array: NDArray[Any]) -> bool:
-    """Report whether an array has values so large that float64 may not hold integers of their size."""
-    return array.dtype.itemsize == 8 and bool((numpy.abs(array) >= _EXACT).any())
-
-
-def check_exact(value: Any) -> None:
-    """Raise ValueError if a number, an array or nested lists have an integer that float64 would round."""
-    if hasattr(value, "tolist"):
-        value = value.tolist()
-    if isinstance(value, int):
-        if float(value) != value:
-            raise ValueError(f"it needs the type float64, which would round the integer {value}: give its values one type, or convert it with float()")
-    elif not isinstance(value, float):
-        for item in value:
-            check_exact(item)
 
 
 def is_narrow(type_name: str) -> bool:

@@ -13,8 +13,8 @@ from typing import Any, Iterator, NamedTuple, Optional, Sequence, Union
 import numpy as np
 
 from . import tagged
-from .column_types import check_exact, may_be_rounded, widened, wider
 from .images import image_file
+from .widening import check_exact, may_be_rounded, widened, wider
 
 # What columns of bytes hold, in the words of Hugging Face's datasets.
 TEXT = {"dtype": "string", "_type": "Value"}
