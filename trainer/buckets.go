@@ -20,17 +20,17 @@ type gradient struct {
 // ranks start the all-reduces in the same order, even if gradients become ready
 // in another one. Each update uses it from Reset to Wait.
 type reduction struct {
-	params  []gradient
-	grad    Floats
-	sum     func(ctx context.Context, v Floats) (wait func() error, err error)
-	buckets []bucket
-	home    []int // index of each parameter's bucket; -1 if it is not trained
+	params   []gradient
+	grad     Floats
+	sum      func(ctx context.Context, v Floats) (wait func() error, err error)
+	buckets  []bucket
+	bucketOf []int // index of each parameter's bucket; -1 if it is not trained
 
 	mu      sync.Mutex
 	done    []bool // by parameter, in this pass
 	started int    // number of buckets whose all-reduce has started
-	misuse  error  // a wrong call of Ready or Note, or the error of an all-reduce that did not start
-	flights sync.WaitGroup
+	misuse  error  // a wrong call of Ready or ReadyNoSync, or the error of an all-reduce that did not start
+	waiters sync.WaitGroup
 }
 
 // bucket is a group of neighboring trained parameters whose gradients are
@@ -40,14 +40,14 @@ type bucket struct {
 
 	// The rest belongs to one update.
 	missing        int                 // parameters that are not ready
-	verdict        func() (int, error) // waits for the last value that is not finite; -1 if there is none
+	lastNonFinite  func() (int, error) // waits for the last value that is not finite; -1 if there is none
 	wait           func() error        // for the all-reduce
 	started, ended time.Time
 	err            error
 }
 
-// land waits for the all-reduce of a bucket.
-func (b *bucket) land() {
+// await waits for the all-reduce of a bucket.
+func (b *bucket) await() {
 	b.err = b.wait()
 	b.ended = time.Now()
 }
@@ -56,26 +56,26 @@ func (b *bucket) land() {
 // has room for first bytes, the others for rest bytes. sum starts to sum v over
 // all ranks.
 func newReduction(params []gradient, grad Floats, first, rest int, sum func(ctx context.Context, v Floats) (wait func() error, err error)) *reduction {
-	r := &reduction{params: params, grad: grad, sum: sum, buckets: plan(params, first, rest), home: make([]int, len(params)), done: make([]bool, len(params))}
-	for i := range r.home {
-		r.home[i] = -1
+	r := &reduction{params: params, grad: grad, sum: sum, buckets: planBuckets(params, first, rest), bucketOf: make([]int, len(params)), done: make([]bool, len(params))}
+	for i := range r.bucketOf {
+		r.bucketOf[i] = -1
 	}
 	for k, b := range r.buckets {
 		for _, i := range b.params {
-			r.home[i] = k
+			r.bucketOf[i] = k
 		}
 	}
 	return r
 }
 
-// plan divides the trained parameters into buckets. It starts with the last
+// planBuckets divides the trained parameters into buckets. It starts with the last
 // parameter, since the backward pass completes that first.
 //
 // A bucket is closed before a parameter that would make it too large. So small
 // gradients are sent while a large one is still being computed. But a bucket
 // that is less than 1/16 full takes the parameter as well, because a separate
 // all-reduce would take longer.
-func plan(params []gradient, first, rest int) (buckets []bucket) {
+func planBuckets(params []gradient, first, rest int) (buckets []bucket) {
 	var trained []int
 	for i, p := range params {
 		if p.trained {
@@ -103,13 +103,13 @@ func (r *reduction) Reset() {
 	r.started, r.misuse = 0, nil
 	for k := range r.buckets {
 		b := &r.buckets[k]
-		b.missing, b.verdict, b.err = len(b.params), nil, nil
+		b.missing, b.lastNonFinite, b.err = len(b.params), nil, nil
 	}
 }
 
-// Note records that the gradient of a parameter is complete, in a pass without
+// ReadyNoSync records that the gradient of a parameter is complete, in a pass without
 // communication.
-func (r *reduction) Note(param int) {
+func (r *reduction) ReadyNoSync(param int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mark(param)
@@ -132,7 +132,7 @@ func (r *reduction) mark(param int) bool {
 		return false
 	case param < 0 || param >= len(r.params):
 		r.misuse = fmt.Errorf("trainer: the model called ready(%d), but has %d parameters", param, len(r.params))
-	case r.home[param] < 0:
+	case r.bucketOf[param] < 0:
 		r.misuse = fmt.Errorf("trainer: the model called ready for %s, which is not trained: call it only for parameters with the Role Trained", r.params[param].Name)
 	case r.done[param]:
 		r.misuse = fmt.Errorf("trainer: the model called ready twice in a step for %s", r.params[param].Name)
@@ -142,7 +142,7 @@ func (r *reduction) mark(param int) bool {
 	return r.misuse == nil
 }
 
-// Misuse returns the error of a wrong call of Ready or Note, or of an
+// Misuse returns the error of a wrong call of Ready or ReadyNoSync, or of an
 // all-reduce that did not start.
 func (r *reduction) Misuse() error { return r.misuse }
 
@@ -152,19 +152,21 @@ func (r *reduction) Done() []bool { return r.done }
 // complete counts a ready parameter, and starts the all-reduces of all buckets
 // that are complete and next in order. The caller holds mu.
 func (r *reduction) complete(ctx context.Context, param int) {
-	r.buckets[r.home[param]].missing--
+	r.buckets[r.bucketOf[param]].missing--
 	for r.started < len(r.buckets) && r.buckets[r.started].missing == 0 {
 		b := &r.buckets[r.started]
 		var err error
 		if b.wait, err = r.start(ctx, b); err != nil {
-			r.misuse = r.blame(b, err)
+			r.misuse = r.bucketError(b, err)
 			return
 		}
 		b.started = time.Now()
-		// Whoever waits for an all-reduce does its work. A goroutine does that
-		// beside the backward pass, which has ended with the last bucket: Wait's.
-		if r.started++; r.started < len(r.buckets) {
-			r.flights.Go(b.land)
+		// An all-reduce may run only while it is waited for, so a goroutine waits
+		// beside the backward pass. The last bucket needs none: the backward pass
+		// has ended by then, and Wait takes it.
+		r.started++
+		if r.started < len(r.buckets) {
+			r.waiters.Go(b.await)
 		}
 	}
 }
@@ -173,23 +175,23 @@ func (r *reduction) complete(ctx context.Context, param int) {
 // finite before that: afterwards all ranks would have them.
 func (r *reduction) start(ctx context.Context, b *bucket) (wait func() error, err error) {
 	v := r.grad.Slice(r.params[b.params[0]].From, r.params[b.params[len(b.params)-1]].To)
-	if b.verdict, err = v.CheckFinite(); err != nil {
+	if b.lastNonFinite, err = v.CheckFinite(); err != nil {
 		return nil, err
 	}
 	return r.sum(ctx, v)
 }
 
-// Bad returns 1 + the last parameter whose gradient on this rank is not finite,
+// NonFiniteParam returns 1 + the last parameter whose gradient on this rank is not finite,
 // or 0 if all are finite.
-func (r *reduction) Bad() (int, error) {
+func (r *reduction) NonFiniteParam() (int, error) {
 	for k := range r.buckets {
 		b := &r.buckets[k]
-		if b.verdict == nil {
+		if b.lastNonFinite == nil {
 			continue
 		}
-		last, err := b.verdict()
+		last, err := b.lastNonFinite()
 		if err != nil {
-			return 0, r.blame(b, err)
+			return 0, r.bucketError(b, err)
 		}
 		last += r.params[b.params[0]].From
 		for _, i := range slices.Backward(b.params) {
@@ -220,23 +222,23 @@ func (r *reduction) Finish(ctx context.Context) error {
 // Wait returns when all gradients are summed over all ranks. Call it only after
 // Finish has succeeded.
 func (r *reduction) Wait() error {
-	r.buckets[len(r.buckets)-1].land()
-	r.flights.Wait()
+	r.buckets[len(r.buckets)-1].await()
+	r.waiters.Wait()
 	for k := range r.buckets {
 		if b := &r.buckets[k]; b.err != nil {
-			return r.blame(b, b.err)
+			return r.bucketError(b, b.err)
 		}
 	}
 	return nil
 }
 
-// blame adds the parameters of the bucket to an error.
-func (r *reduction) blame(b *bucket, err error) error {
+// bucketError adds the parameters of the bucket to an error.
+func (r *reduction) bucketError(b *bucket, err error) error {
 	names := make([]string, len(b.params))
 	for k, i := range b.params {
 		names[k] = r.params[i].Name
 	}
-	return fmt.Errorf("trainer: averaging the gradients of %s: %w", list(names), err)
+	return fmt.Errorf("trainer: averaging the gradients of %s: %w", joinNames(names), err)
 }
 
 // Times returns how long the all-reduces took, and how much of that was after
@@ -258,8 +260,8 @@ func (r *reduction) Times(computed time.Time) (all, after time.Duration) {
 	return all, after
 }
 
-// list joins names for an error, and shortens long lists.
-func list(names []string) string {
+// joinNames joins names for an error, and shortens long lists.
+func joinNames(names []string) string {
 	const most = 8
 	if more := len(names) - most; more > 0 {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), more)

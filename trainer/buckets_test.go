@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Buckets are filled from the last parameter to the first. See plan for the
+// Buckets are filled from the last parameter to the first. See planBuckets for the
 // rules. Parameters that are not trained are in no bucket.
 func TestPlan(t *testing.T) {
 	for _, c := range []struct {
@@ -31,7 +31,7 @@ func TestPlan(t *testing.T) {
 			at += n
 		}
 		var got [][2]int
-		for _, b := range plan(params, c.first, c.rest) {
+		for _, b := range planBuckets(params, c.first, c.rest) {
 			got = append(got, [2]int{b.params[0] / 2, b.params[len(b.params)-1] / 2})
 		}
 		if !slices.Equal(got, c.want) {
@@ -67,10 +67,10 @@ func TestTimes(t *testing.T) {
 }
 
 func TestList(t *testing.T) {
-	if got := list([]string{"a", "b"}); got != "a, b" {
+	if got := joinNames([]string{"a", "b"}); got != "a, b" {
 		t.Errorf("%q", got)
 	}
-	if got := list(make([]string, 10)); got != ", , , , , , ,  and 2 more" {
+	if got := joinNames(make([]string, 10)); got != ", , , , , , ,  and 2 more" {
 		t.Errorf("%q", got)
 	}
 }

@@ -88,7 +88,7 @@ type DDP[B any] struct {
 	value, grad Floats
 	buffers     Floats    // the buffers among the values
 	before      []float32 // the buffers before the running update
-	sums        *reduction
+	reduction   *reduction
 	message     []byte // scratch for exchange
 	stats       Stats
 	steps       int
@@ -99,9 +99,9 @@ type DDP[B any] struct {
 	rateWasZero     bool // in the last update
 	warnedOfRate    bool
 
-	// Ranks scale gradients by rows/nominal before the sum. apply corrects the sum
+	// Ranks scale gradients by rows/expectedRows before the sum. apply corrects the sum
 	// once the true number of rows is known.
-	nominal float64
+	expectedRows float64
 
 	// Since the last update, on this rank:
 	pending int // steps without communication
@@ -123,9 +123,9 @@ type DDP[B any] struct {
 // momenta. The parameters remain valid after g.Close.
 func New[B any](ctx context.Context, g Group, m Model[B], opt Optimizer, cfg Config) (*DDP[B], error) {
 	cfg.setDefaults()
-	d := &DDP[B]{group: g, model: m, opt: opt, builtin: builtin.Of(opt), cfg: cfg, nominal: float64(cfg.GlobalBatch)}
+	d := &DDP[B]{group: g, model: m, opt: opt, builtin: builtin.Of(opt), cfg: cfg, expectedRows: float64(cfg.GlobalBatch)}
 	if cfg.GlobalBatch <= 0 {
-		d.nominal = float64(g.Size() * cfg.Accumulate)
+		d.expectedRows = float64(g.Size() * cfg.Accumulate)
 	}
 	settings, release := d.register()
 	defer release()
@@ -180,7 +180,7 @@ func (d *DDP[B]) allocate() error {
 			p.Grad = d.grad.Slice(at.From, at.To)
 		}
 	}
-	d.sums = newReduction(gradients, d.grad, d.cfg.FirstBucket, d.cfg.Bucket, d.group.AllReduce)
+	d.reduction = newReduction(gradients, d.grad, d.cfg.FirstBucket, d.cfg.Bucket, d.group.AllReduce)
 	return nil
 }
 
@@ -238,7 +238,7 @@ func (d *DDP[B]) Step(ctx context.Context, b B) (loss float64, err error) {
 		return d.NoSync(ctx, b)
 	}
 	return d.update(ctx, func() error {
-		_, err := d.compute(ctx, b, func(param int) { d.sums.Ready(ctx, param) })
+		_, err := d.compute(ctx, b, func(param int) { d.reduction.Ready(ctx, param) })
 		return err
 	})
 }
@@ -247,8 +247,8 @@ func (d *DDP[B]) Step(ctx context.Context, b B) (loss float64, err error) {
 // communicates, even if it is the last of Accumulate steps. It returns the loss
 // of b.
 func (d *DDP[B]) NoSync(ctx context.Context, b B) (loss float64, err error) {
-	d.sums.Reset()
-	if loss, err = d.compute(ctx, b, d.sums.Note); err != nil {
+	d.reduction.Reset()
+	if loss, err = d.compute(ctx, b, d.reduction.ReadyNoSync); err != nil {
 		return 0, err
 	}
 	d.pending++
@@ -277,7 +277,7 @@ func (d *DDP[B]) StepEmpty(ctx context.Context) (loss float64, err error) {
 		d.pending++
 		return 0, err
 	}
-	return d.update(ctx, func() error { return step(func(param int) { d.sums.Ready(ctx, param) }) })
+	return d.update(ctx, func() error { return step(func(param int) { d.reduction.Ready(ctx, param) }) })
 }
 
 // Flush makes an update of the pending steps if there are any, for instance at
@@ -311,10 +311,10 @@ func (d *DDP[B]) compute(ctx context.Context, b B, ready func(param int)) (loss 
 		return 0, err
 	}
 	n := rows(b)
-	if loss, err = d.model.Step(ctx, b, float64(n)/d.nominal, ready); err != nil {
+	if loss, err = d.model.Step(ctx, b, float64(n)/d.expectedRows, ready); err != nil {
 		return 0, err
 	}
-	if err := d.sums.Misuse(); err != nil || n == 0 {
+	if err := d.reduction.Misuse(); err != nil || n == 0 {
 		return loss, err
 	}
 	d.rows += n
@@ -334,7 +334,7 @@ func rows[B any](b B) int {
 // FindUnused it returns an error if one had none.
 func (d *DDP[B]) noteUsed() error {
 	var missing []string
-	done := d.sums.Done()
+	done := d.reduction.Done()
 	for _, i := range d.trained {
 		if done[i] {
 			d.used[i] = 1
@@ -345,7 +345,7 @@ func (d *DDP[B]) noteUsed() error {
 	if missing == nil {
 		return nil
 	}
-	return fmt.Errorf("trainer: step %d gave no gradient for %s: set Config.FindUnused if steps may leave out parameters, or give these the Role Frozen", d.steps, list(missing))
+	return fmt.Errorf("trainer: step %d gave no gradient for %s: set Config.FindUnused if steps may leave out parameters, or give these the Role Frozen", d.steps, joinNames(missing))
 }
 
 // Stats counts what DDP has done on this rank since New.

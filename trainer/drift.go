@@ -44,7 +44,7 @@ func (d *DDP[B]) Compare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	digests, err := d.allGatherAlike(ctx, mine)
+	digests, err := d.allGatherSameLength(ctx, mine)
 	if err != nil {
 		return fmt.Errorf("trainer: comparing the ranks' parameters: %w", err)
 	}
@@ -101,7 +101,7 @@ func (d *DDP[B]) compareDigests(first, other []byte, rank int) error {
 		names = differ[Frozen]
 		advice = "their Role is Frozen, but something changes them: if the model does, give them the Role Buffer"
 	}
-	return fmt.Errorf("trainer: the ranks have drifted apart: after %d updates, rank %d and rank 0 have other values of %s: %s", d.steps, rank, list(names), advice)
+	return fmt.Errorf("trainer: the ranks have drifted apart: after %d updates, rank %d and rank 0 have other values of %s: %s", d.steps, rank, joinNames(names), advice)
 }
 
 // checkDrift fails if the ranks' values differ, or would after this update.

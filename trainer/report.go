@@ -20,7 +20,7 @@ type report struct {
 
 // exchange returns the reports of all ranks.
 func (d *DDP[B]) exchange(ctx context.Context, rate float64) ([]report, error) {
-	bad, err := d.sums.Bad()
+	bad, err := d.reduction.NonFiniteParam()
 	if err != nil {
 		return nil, err
 	}
@@ -45,7 +45,7 @@ func (d *DDP[B]) exchange(ctx context.Context, rate float64) ([]report, error) {
 		}
 	}
 	d.message = msg
-	texts, err := d.allGatherAlike(ctx, msg)
+	texts, err := d.allGatherSameLength(ctx, msg)
 	if err != nil {
 		return nil, err
 	}
@@ -64,8 +64,8 @@ func (d *DDP[B]) exchange(ctx context.Context, rate float64) ([]report, error) {
 	return all, nil
 }
 
-// allGatherAlike is AllGather for messages that must have one length.
-func (d *DDP[B]) allGatherAlike(ctx context.Context, mine []byte) ([][]byte, error) {
+// allGatherSameLength is AllGather for messages that must have one length.
+func (d *DDP[B]) allGatherSameLength(ctx context.Context, mine []byte) ([][]byte, error) {
 	all, err := d.group.AllGather(ctx, mine)
 	if err != nil {
 		return nil, err

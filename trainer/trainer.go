@@ -1,12 +1,3 @@
-// Package trainer trains a model on many ranks, as PyTorch's
-// DistributedDataParallel does. A loop of your own needs [Run], [New] and
-// [DDP.Step], and [Load] for trained weights. Package loop has a whole run, with
-// evaluation and checkpoints.
-//
-// A [Group] connects the ranks, a [Model] computes the loss and the gradients
-// of a batch, and an [Optimizer] applies the gradients. [DDP] drives the three.
-// It averages gradients in buckets while the backward pass is still running.
-// [Floats], [Device] and [Update] matter only if you write one of the three.
 package trainer
 
 import (

@@ -11,21 +11,21 @@ import (
 
 // update runs compute, averages the gradients over all ranks and applies them.
 func (d *DDP[B]) update(ctx context.Context, compute func() error) (loss float64, err error) {
-	d.sums.Reset()
+	d.reduction.Reset()
 	// Other ranks may already wait for this one in an all-reduce. They end when
 	// the caller fails the group.
 	if err := compute(); err != nil {
 		return 0, err
 	}
 	computed := time.Now()
-	if err := d.sums.Finish(ctx); err != nil {
+	if err := d.reduction.Finish(ctx); err != nil {
 		return 0, err
 	}
 	if err := d.takeOptimizer(); err != nil {
 		return 0, fmt.Errorf("trainer: step %d: %w", d.steps, err)
 	}
 	reports, err := d.exchange(ctx, d.fixRate())
-	if err := d.sums.Wait(); err != nil { // it explains a failed exchange
+	if err := d.reduction.Wait(); err != nil { // it explains a failed exchange
 		return 0, err
 	}
 	if err != nil {
@@ -34,7 +34,7 @@ func (d *DDP[B]) update(ctx context.Context, compute func() error) (loss float64
 	if err := d.checkDrift(reports); err != nil {
 		return 0, err
 	}
-	all, exposed := d.sums.Times(computed)
+	all, exposed := d.reduction.Times(computed)
 	d.stats.AllReduce += all
 	d.stats.Exposed += exposed
 	loss, err = d.apply(ctx, reports)
@@ -80,10 +80,10 @@ func (d *DDP[B]) reset() {
 
 // apply updates the parameters by the averaged gradients.
 func (d *DDP[B]) apply(ctx context.Context, all []report) (loss float64, err error) {
-	total, live := 0, 0
+	total, firstWithRows := 0, 0
 	for rank, r := range slices.Backward(all) {
 		if total += r.rows; r.rows > 0 {
-			live = rank
+			firstWithRows = rank
 		}
 	}
 	for _, r := range all {
@@ -99,7 +99,7 @@ func (d *DDP[B]) apply(ctx context.Context, all []report) (loss float64, err err
 	case bad != nil:
 		err = bad
 	case total > 0:
-		u := Update{Step: d.steps, Value: d.value.Slice(0, d.grad.Len()), Grad: d.grad, Scale: d.nominal / float64(total), Params: d.changing(all)}
+		u := Update{Step: d.steps, Value: d.value.Slice(0, d.grad.Len()), Grad: d.grad, Scale: d.expectedRows / float64(total), Params: d.usedParams(all)}
 		if err = d.opt.Update(u); err != nil {
 			err = fmt.Errorf("trainer: step %d: %w", d.steps, err)
 		} else if d.sharesOptimizer && len(d.opt.State()) > 0 {
@@ -114,15 +114,15 @@ func (d *DDP[B]) apply(ctx context.Context, all []report) (loss float64, err err
 	// Buffers hold statistics of one rank's batches. All ranks take those of the
 	// lowest rank that had rows.
 	if d.buffers.Len() > 0 {
-		if err := d.group.Broadcast(ctx, d.buffers, live); err != nil {
+		if err := d.group.Broadcast(ctx, d.buffers, firstWithRows); err != nil {
 			return 0, fmt.Errorf("trainer: sharing the buffers after step %d: %w", d.steps-1, err)
 		}
 	}
 	return loss, nil
 }
 
-// changing returns the trained parameters that had a gradient on any rank.
-func (d *DDP[B]) changing(all []report) []ParamRange {
+// usedParams returns the trained parameters that had a gradient on any rank.
+func (d *DDP[B]) usedParams(all []report) []ParamRange {
 	ranges := make([]ParamRange, 0, len(d.trained))
 	for _, i := range d.trained {
 		if !d.cfg.FindUnused || slices.ContainsFunc(all, func(r report) bool { return r.used[i] != 0 }) {

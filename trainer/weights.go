@@ -116,7 +116,7 @@ func weightsOf(params []*Param, tensors []Tensor, except []string) (weights, err
 	var faults []string
 	note := func(format string, names []string) {
 		if len(names) > 0 {
-			faults = append(faults, fmt.Sprintf(format, list(names)))
+			faults = append(faults, fmt.Sprintf(format, joinNames(names)))
 		}
 	}
 	note("the model has no %s", unknown)

@@ -1,9 +1,3 @@
-// Package loop trains a model on many ranks: fill in a [Run], and call [Run.Train]
-// on each rank. It runs epochs over shuffled data, evaluates the model, saves
-// checkpoints and resumes from them. Besides Run, most programs need only [Data]
-// for their own samples, and [Run.Updates] for the length of a schedule.
-//
-// If you need another loop, write it with [trainer.DDP], as this package does.
 package loop
 
 import (

@@ -59,8 +59,8 @@ func (r *Run) checkBest() error {
 
 // ranking is what rank 0 knows of the metrics so far.
 type ranking struct {
-	classifies bool   // a row was classified correctly
-	resumedBy  string // the newest metric before the resume, until there is a newer one
+	classifies         bool   // a row was classified correctly
+	metricBeforeResume string // the newest metric before the resume, until there is a newer one
 }
 
 // readRanking returns the ranking of the checkpoints in dir.
@@ -79,7 +79,7 @@ func readRanking(dir string) (r ranking, err error) {
 			continue
 		}
 		r.classifies = r.classifies || c.MetricName == ""
-		r.resumedBy = cmp.Or(c.MetricName, accuracyName)
+		r.metricBeforeResume = cmp.Or(c.MetricName, accuracyName)
 	}
 	return r, nil
 }
@@ -110,10 +110,10 @@ func (t *training) measure() (*float64, string) {
 		value = -value
 		name = "-" + name
 	}
-	if before := t.ranking.resumedBy; before != "" && before != name {
+	if before := t.ranking.metricBeforeResume; before != "" && before != name {
 		t.Log.Warn("the metric has changed, so the best checkpoint is chosen among the new ones: to compare all, set Run.Best as before", "before", before, "now", name)
 	}
-	t.ranking.resumedBy = ""
+	t.ranking.metricBeforeResume = ""
 	if name == accuracyName {
 		name = ""
 	}

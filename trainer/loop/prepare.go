@@ -70,7 +70,7 @@ func (r *Run) checkRanks(g trainer.Group) error {
 // checkSteps fails if an epoch has no step.
 func (r *Run) checkSteps() error {
 	samples := r.Order.Order.Len()
-	p, piped := r.Data.(pipeline)
+	p, isPipeline := r.Data.(pipeline)
 	switch {
 	case samples == 0 && r.Data.Len() == 0:
 		return errors.New("loop: Run.Data has no samples: check where it reads them from")
@@ -78,7 +78,7 @@ func (r *Run) checkSteps() error {
 		return fmt.Errorf("loop: the order has no samples, although Run.Data has %d: check its length and what it selects", r.Data.Len())
 	case r.Order.Steps() == 0:
 		return fmt.Errorf("loop: an epoch has no step, since the Tail Drop leaves none of %d samples for %d ranks: use fewer ranks or another Tail", samples, r.Order.World)
-	case epochSteps(r.Order, r.DropLast) == 0 || piped && dropsLast(p) && p.Steps() == 0:
+	case epochSteps(r.Order, r.DropLast) == 0 || isPipeline && dropsLast(p) && p.Steps() == 0:
 		return fmt.Errorf("loop: an epoch has no step, since DropLast omits all %d samples: use a global batch below %d, or leave out DropLast", samples, r.Order.Global)
 	}
 	return nil

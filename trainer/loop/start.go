@@ -76,7 +76,7 @@ func FindStartOf(dir string, data Resumer) (Start, error) {
 // findStart finds the start of the run, and takes the order that a pipeline has from there on.
 func (r *Run) findStart() (Start, error) {
 	data, ok := r.Data.(Resumer)
-	if _, piped := r.Data.(pipeline); !ok || !piped {
+	if _, isPipeline := r.Data.(pipeline); !ok || !isPipeline {
 		data = plainOrder{r.Order}
 	}
 	start, err := findStart(r.Checkpoint, data, r.DropLast)

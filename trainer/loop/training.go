@@ -150,7 +150,7 @@ func (t *training) resume(ctx context.Context, start Start) error {
 
 // run makes the remaining steps.
 func (t *training) run(ctx context.Context) error {
-	begun, aside := time.Now(), time.Duration(0)
+	begun, notTraining := time.Now(), time.Duration(0)
 	if t.ddp.Steps() < t.stop {
 		if data, ok := t.Data.(streamPipeline); ok {
 			data.Seek(t.at.Epoch, t.at.Step)
@@ -170,13 +170,13 @@ func (t *training) run(ctx context.Context) error {
 				return err
 			}
 			asked = time.Now()
-			aside += asked.Sub(paused)
+			notTraining += asked.Sub(paused)
 			if t.ddp.Steps() == t.stop {
 				break
 			}
 		}
 	}
-	t.result.Training = time.Since(begun) - aside
+	t.result.Training = time.Since(begun) - notTraining
 	if err := t.evaluateEnd(ctx); err != nil {
 		return err
 	}

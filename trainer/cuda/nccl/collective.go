@@ -70,7 +70,7 @@ func (g *Group) begin(ctx context.Context, op collective.Op, v trainer.Floats) (
 		g.mu.Unlock()
 	}
 	var f *pendingCall // nil if the GPU has no work
-	n, err := g.ranks.Start(&agreement.Call{Ctx: ctx, Op: op, Make: func(number uint64) (err error) {
+	n, err := g.ranks.Start(&agreement.Call{Ctx: ctx, Op: op, Perform: func(number uint64) (err error) {
 		defer g.release(ready)
 		if g.comm != nil && v.Len() > 0 {
 			f, err = g.perform(op, v, ready, number)

@@ -120,7 +120,7 @@ func TestDiffer(t *testing.T) {
 		for n := uint64(2); n < 4; n++ {
 			_, err := c.Await(t.Context(), n)
 			broken := new(BrokenError)
-			if !errors.As(err, &broken) || broken.Words != want {
+			if !errors.As(err, &broken) || broken.Reason != want {
 				t.Errorf("rank %d: %v\nwant %s", rank, err, want)
 			}
 		}

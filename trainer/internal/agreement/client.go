@@ -26,10 +26,10 @@ type Client struct {
 }
 
 // BrokenError says why a group is broken. It is the same on all ranks.
-type BrokenError struct{ Words string }
+type BrokenError struct{ Reason string }
 
 // Error returns the reason.
-func (e *BrokenError) Error() string { return e.Words }
+func (e *BrokenError) Error() string { return e.Reason }
 
 // ErrLost means that the connection to the hub has ended: rank 0 has died, or
 // has closed before the others had left.

@@ -14,8 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 
-// patience is how long a rank waits for an answer that should come at once.
-const patience = 5 * time.Second
+// replyTimeout is how long a rank waits for an answer that should come at once.
+const replyTimeout = 5 * time.Second
 
 // Group is one rank of a group whose collectives a library performs. It is the
 // part of a trainer.Group that doesn't depend on the library. Its methods may be
@@ -44,10 +44,10 @@ type Call struct {
 	collective.Op
 	Ctx  context.Context
 	Data []byte // of an all-gather
-	// Make performs the call. It runs when all ranks have made the call, one at a
+	// Perform performs the call. It runs when all ranks have made the call, one at a
 	// time. number is 1 for the first call after that of Join. An error ends the
 	// group on this rank.
-	Make func(number uint64) error
+	Perform func(number uint64) error
 
 	all [][]byte // the result of an all-gather
 }
@@ -218,10 +218,10 @@ func (g *Group) perform(c *Call, number uint64) (err error) {
 			return err
 		}
 	}
-	if c.Make == nil {
+	if c.Perform == nil {
 		return nil
 	}
-	return c.Make(number)
+	return c.Perform(number)
 }
 
 // await waits until all ranks have made a call. For an all-gather, it returns the
@@ -247,7 +247,7 @@ func (g *Group) await(c *Call, number uint64) (all [][]byte, err error) {
 	case errors.Is(err, ErrLost):
 		return nil, g.lostHub(c, number)
 	}
-	soon, done := context.WithTimeout(context.Background(), patience)
+	soon, done := context.WithTimeout(context.Background(), replyTimeout)
 	defer done()
 	missing, unknown := g.client.Late(soon, number)
 	if err == late && errors.Is(unknown, ErrLost) { // rank 0 may have timed out first, and knows who is late
@@ -279,7 +279,7 @@ func (g *Group) Reason(err error) error {
 	select {
 	case <-g.calls.Failed():
 		return g.calls.Err()
-	case <-time.After(patience):
+	case <-time.After(replyTimeout):
 		return err
 	}
 }
@@ -339,7 +339,7 @@ func (g *Group) Leave() error {
 // leave tells the hub that this rank leaves. Rank 0 waits until the others have
 // left.
 func (g *Group) leave() error {
-	wait := cmp.Or(g.timeout, patience)
+	wait := cmp.Or(g.timeout, replyTimeout)
 	ctx, cancel := context.WithTimeout(g.alive, wait)
 	defer cancel()
 	g.client.Leave(ctx)

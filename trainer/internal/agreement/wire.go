@@ -1,8 +1,3 @@
-// Package agreement lets the ranks of a group compare their calls before a
-// library performs them. NCCL and MPI hang if ranks make different calls, or if
-// one has died. So each rank first posts its call to a hub on rank 0, and gives
-// it to the library once the hub says that all ranks have made it. The hub also
-// exchanges small pieces of data.
 package agreement
 
 import (

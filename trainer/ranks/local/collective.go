@@ -68,7 +68,7 @@ func (g *Group) onVectors(c call, number uint64) error {
 	var err error
 	if c.Kind == collective.AllReduce {
 		if err = g.reducePart(c); err != nil {
-			g.failAndTell(err)
+			g.failAndSend(err)
 		}
 	} else if g.rank != int(c.Root) {
 		copy(c.vector, g.arenas[c.Root].At(c.Offset, c.Length))

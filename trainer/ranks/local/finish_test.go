@@ -39,7 +39,7 @@ func (g *Group) SetTimeout(d time.Duration) { g.timeout = d }
 // Fail nor after a timeout.
 func TestFailureWaitsForOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newHub(2, time.Second)
+		h := newSharedState(2, time.Second)
 		reducing, resume := make(chan struct{}), make(chan struct{})
 		h.groups[1].InReduce(func() {
 			reducing <- struct{}{}

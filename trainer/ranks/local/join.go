@@ -39,7 +39,7 @@ func (c Config) Join(ctx context.Context, w rendezvous.World) (*Group, error) {
 	case w.LocalSize != 0 && w.LocalSize != w.Size:
 		return nil, fmt.Errorf("local: only %d of %d ranks are on this machine, but they must share memory: start all ranks on one machine, or use package mpi, or package nccl on GPUs", w.LocalSize, w.Size)
 	case w.Size == 1:
-		return newHub(1, c.Timeout).groups[0], nil
+		return newSharedState(1, c.Timeout).groups[0], nil
 	}
 	return c.joinProcesses(ctx, w)
 }

@@ -36,8 +36,8 @@ func (c Config) joinProcesses(ctx context.Context, w rendezvous.World) (*Group, 
 			case <-time.After(time.Second):
 			}
 		}
-		briefly(func() {
-			p.tell(err)
+		withSendTimeout(func() {
+			p.sendFailure(err)
 			store.Close()
 		})
 		return nil, err
@@ -86,9 +86,9 @@ type process struct {
 	watching sync.WaitGroup
 }
 
-// tell sends err through the store. For a timeout, the launcher must report the
+// sendFailure sends err through the store. For a timeout, the launcher must report the
 // late rank and not this one.
-func (p *process) tell(err error) {
+func (p *process) sendFailure(err error) {
 	var late *TimeoutError
 	if errors.As(err, &late) {
 		p.store.FailRank(late.Ranks[0], err)

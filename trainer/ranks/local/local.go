@@ -1,11 +1,3 @@
-// Package local implements [trainer.Group] for ranks on one machine. A program needs one of two
-// functions: [Spawn] starts ranks as goroutines of one process, and [Join] connects processes,
-// which share memory.
-//
-// Both kinds use the same code, so they compute the same bits. All ranks can
-// reach the memory of every rank. In an all-reduce each rank adds up one part
-// of the vector, in the order of the ranks, and writes the sum to all of them.
-// So nothing is copied in between, and the result doesn't depend on timing.
 package local
 
 import (
@@ -56,7 +48,7 @@ type Group struct {
 	left     bool       // the barrier must not be used any more
 	pids     []int      // by rank, for processes
 	closeErr error      // calls were pending when Close was called
-	telling  sync.WaitGroup
+	sending  sync.WaitGroup
 }
 
 // backend is what differs between goroutines and processes.
@@ -70,8 +62,8 @@ type backend interface {
 	Sleep(ctx context.Context, wakes uint32, d time.Duration)
 	// Yield lets other ranks run on this processor.
 	Yield()
-	// tell sends the reason why this rank ends to the others.
-	tell(err error)
+	// sendFailure sends the reason why this rank ends to the others.
+	sendFailure(err error)
 	close() error
 }
 
@@ -167,7 +159,7 @@ func (g *Group) AllGather(ctx context.Context, mine []byte) (all [][]byte, err e
 func (g *Group) Fail(err error) {
 	if err != nil && g.fail(err) {
 		g.Err() // marks the error as seen
-		g.backend.tell(err)
+		g.backend.sendFailure(err)
 	}
 }
 
@@ -194,11 +186,11 @@ func (g *Group) Close() error {
 	if g.processes {
 		g.leave()
 	}
-	g.telling.Wait()
+	g.sending.Wait()
 	err, intact := cmp.Or(g.closeErr, g.queue.Unreported()), g.intact()
 	switch {
 	case g.processes && g.closeErr != nil:
-		g.backend.tell(g.closeErr)
+		g.backend.sendFailure(g.closeErr)
 	case g.processes && g.rank == 0 && intact:
 		err = g.awaitOthers()
 	}
@@ -222,7 +214,7 @@ func (g *Group) leave() {
 // awaitOthers blocks until all ranks have left. Rank 0 calls it, since the
 // others get their messages through it.
 func (g *Group) awaitOthers() error {
-	timeout := cmp.Or(g.timeout, patience)
+	timeout := cmp.Or(g.timeout, replyTimeout)
 	for waited := time.Duration(0); ; {
 		wakes := g.backend.Wakes()
 		present := g.barrier.Present()

@@ -17,9 +17,9 @@ import (
 
 // Ranks are ranks that Spawn has started.
 type Ranks struct {
-	hub  *hub
-	done chan struct{}
-	err  error // set before done is closed
+	shared *sharedState
+	done   chan struct{}
+	err    error // set before done is closed
 }
 
 // Spawn calls [Config.Spawn] with the zero Config.
@@ -38,16 +38,16 @@ func (c Config) Spawn(ctx context.Context, size int, f func(context.Context, *Gr
 		close(r.done)
 		return r
 	}
-	r.hub = newHub(size, c.Timeout)
-	ctx, r.hub.cancel = context.WithCancelCause(ctx)
+	r.shared = newSharedState(size, c.Timeout)
+	ctx, r.shared.cancel = context.WithCancelCause(ctx)
 	var ranks sync.WaitGroup
-	for _, g := range r.hub.groups {
-		ranks.Go(func() { r.hub.run(ctx, g, f) })
+	for _, g := range r.shared.groups {
+		ranks.Go(func() { r.shared.run(ctx, g, f) })
 	}
 	go func() {
 		ranks.Wait()
-		r.hub.stop(nil) // a later Stop has no effect
-		r.err = r.hub.cause
+		r.shared.stop(nil) // a later Stop has no effect
+		r.err = r.shared.cause
 		close(r.done)
 	}()
 	return r
@@ -67,8 +67,8 @@ func (r *Ranks) Done() <-chan struct{} { return r.done }
 // context.Canceled if cause is nil. It returns at once, and does nothing if a
 // rank has failed before.
 func (r *Ranks) Stop(cause error) {
-	if r.hub != nil {
-		r.hub.stop(cmp.Or(cause, context.Canceled))
+	if r.shared != nil {
+		r.shared.stop(cmp.Or(cause, context.Canceled))
 	}
 }
 
@@ -84,8 +84,8 @@ func (e *rankError) Error() string {
 
 func (e *rankError) Unwrap() error { return e.err }
 
-// hub is what the ranks of a group share if they are goroutines.
-type hub struct {
+// sharedState is what the ranks of a group share if they are goroutines.
+type sharedState struct {
 	groups  []*Group
 	timeout time.Duration
 	wakes   []chan struct{} // by rank
@@ -94,24 +94,24 @@ type hub struct {
 	cause   error // of the first stop
 }
 
-func newHub(size int, timeout time.Duration) *hub {
-	h := &hub{timeout: timeout, cancel: func(error) {}}
+func newSharedState(size int, timeout time.Duration) *sharedState {
+	s := &sharedState{timeout: timeout, cancel: func(error) {}}
 	b := barrier.New(size)
 	var arenas []arena.Arena
 	for range size {
 		arenas = append(arenas, new(arena.Heap))
 	}
 	for rank := range size {
-		h.wakes = append(h.wakes, make(chan struct{}, 1))
-		g := newGroup(rank, size, b, arenas, goroutine{h, rank})
+		s.wakes = append(s.wakes, make(chan struct{}, 1))
+		g := newGroup(rank, size, b, arenas, goroutine{s, rank})
 		g.timeout = timeout
-		h.groups = append(h.groups, g)
+		s.groups = append(s.groups, g)
 	}
-	return h
+	return s
 }
 
 // run runs f on a rank and closes its group.
-func (h *hub) run(ctx context.Context, g *Group, f func(context.Context, *Group) error) {
+func (s *sharedState) run(ctx context.Context, g *Group, f func(context.Context, *Group) error) {
 	err := errors.New("ended by runtime.Goexit, as t.FailNow does")
 	defer func() {
 		if p := recover(); p != nil {
@@ -125,7 +125,7 @@ func (h *hub) run(ctx context.Context, g *Group, f func(context.Context, *Group)
 			err = g.closeErr
 		}
 		if err != nil {
-			g.backend.tell(err)
+			g.backend.sendFailure(err)
 		}
 		g.leave()
 	}()
@@ -133,19 +133,19 @@ func (h *hub) run(ctx context.Context, g *Group, f func(context.Context, *Group)
 }
 
 // stop ends all ranks because of cause. Only the first call has an effect.
-func (h *hub) stop(cause error) {
-	h.stopped.Do(func() {
-		h.cause = cause
-		for _, g := range h.groups {
+func (s *sharedState) stop(cause error) {
+	s.stopped.Do(func() {
+		s.cause = cause
+		for _, g := range s.groups {
 			g.fail(cause)
 		}
-		h.cancel(cause)
+		s.cancel(cause)
 	})
 }
 
 // goroutine is the backend of a rank that is a goroutine.
 type goroutine struct {
-	*hub
+	*sharedState
 	rank int
 }
 
@@ -176,7 +176,7 @@ func (r goroutine) Sleep(ctx context.Context, _ uint32, d time.Duration) {
 
 func (r goroutine) Yield() { runtime.Gosched() }
 
-func (r goroutine) tell(err error) {
+func (r goroutine) sendFailure(err error) {
 	var late *TimeoutError
 	if errors.As(err, &late) {
 		r.stop(late) // it names the late ranks itself

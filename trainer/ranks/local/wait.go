@@ -34,12 +34,12 @@ func (e *TimeoutError) Unwrap() error { return context.DeadlineExceeded }
 const (
 	// maxSleep limits a sleep. After it a rank checks its timeout.
 	maxSleep = 50 * time.Millisecond
-	// tellTime limits how long a rank sends an error to the others before it
+	// sendTimeout limits how long a rank sends an error to the others before it
 	// returns that error.
-	tellTime = 4 * maxSleep
-	// patience limits the wait for the reason of a failure, and for the other
+	sendTimeout = 4 * maxSleep
+	// replyTimeout limits the wait for the reason of a failure, and for the other
 	// ranks in Close, if Config.Timeout doesn't.
-	patience = 5 * time.Second
+	replyTimeout = 5 * time.Second
 )
 
 // wait arrives at the next round of the barrier and returns once it is
@@ -69,10 +69,10 @@ func (g *Group) wait(ctx context.Context, op collective.Op, number uint64, force
 		case broken:
 			return g.reason(op, number)
 		case expired && g.barrier.Abort(g.rank, round, barrier.Reason{Call: number, Timeout: g.timeout}):
-			return g.failAndTell(g.timeoutError())
+			return g.failAndSend(g.timeoutError())
 		case ctx.Err() != nil && g.barrier.Abort(g.rank, round, barrier.Reason{Call: number}):
 			missing, _, _ := g.barrier.Aborted()
-			return g.failAndTell(fmt.Errorf("local: %v (call %d): %w; %s not arrived%s", op, number, context.Cause(ctx), collective.RanksHave(missing), g.pidsOf(missing)))
+			return g.failAndSend(fmt.Errorf("local: %v (call %d): %w; %s not arrived%s", op, number, context.Cause(ctx), collective.RanksHave(missing), g.pidsOf(missing)))
 		}
 		waited += g.sleep(ctx, wakes, maxSleep)
 	}
@@ -102,28 +102,28 @@ func (g *Group) sleep(ctx context.Context, wakes uint32, d time.Duration) time.D
 	return min(time.Since(began), 2*maxSleep)
 }
 
-// failAndTell ends the group because of err, sends err to the others and
+// failAndSend ends the group because of err, sends err to the others and
 // returns it.
-func (g *Group) failAndTell(err error) error {
+func (g *Group) failAndSend(err error) error {
 	if g.fail(err) {
-		g.telling.Add(1)
-		briefly(func() {
-			defer g.telling.Done()
-			g.backend.tell(err)
+		g.sending.Add(1)
+		withSendTimeout(func() {
+			defer g.sending.Done()
+			g.backend.sendFailure(err)
 		})
 	}
 	return err
 }
 
-// briefly runs f and returns after tellTime at the latest: f waits for rank 0,
+// withSendTimeout runs f and returns after sendTimeout at the latest: f waits for rank 0,
 // which may be stopped.
-func briefly(f func()) {
+func withSendTimeout(f func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		f()
 	}()
-	timeout := time.NewTimer(tellTime)
+	timeout := time.NewTimer(sendTimeout)
 	defer timeout.Stop()
 	select {
 	case <-done:
@@ -134,7 +134,7 @@ func briefly(f func()) {
 // reason returns why the barrier is broken.
 func (g *Group) reason(op collective.Op, number uint64) error {
 	if err := g.timeoutError(); err != nil {
-		return g.failAndTell(err) // the rank that found it may have ended
+		return g.failAndSend(err) // the rank that found it may have ended
 	}
 	if err := g.Err(); err != nil {
 		return err
@@ -143,9 +143,9 @@ func (g *Group) reason(op collective.Op, number uint64) error {
 		return fmt.Errorf("local: %v (call %d): %s left%s", op, number, collective.RanksHave(left), g.pidsOf(left))
 	}
 	// The reason arrives by another way than the barrier's state.
-	timeout := time.NewTimer(patience)
+	timeout := time.NewTimer(replyTimeout)
 	if g.timeout > 0 {
-		timeout.Reset(min(g.timeout, patience))
+		timeout.Reset(min(g.timeout, replyTimeout))
 	}
 	defer timeout.Stop()
 	select {

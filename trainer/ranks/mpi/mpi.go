@@ -287,7 +287,7 @@ func (g *Group) begin(ctx context.Context, op collective.Op, v trainer.Floats, p
 	if op.Offset, err = g.ranks.Offset(v); err != nil {
 		return nil, err
 	}
-	n, err := g.ranks.Start(&agreement.Call{Ctx: ctx, Op: op, Make: func(number uint64) error {
+	n, err := g.ranks.Start(&agreement.Call{Ctx: ctx, Op: op, Perform: func(number uint64) error {
 		if !g.ranks.Intact() {
 			return g.ranks.Err()
 		}
