@@ -1,5 +1,3 @@
-// Package atomicdir creates directories atomically, with all their files or not
-// at all. It also locks directories.
 package atomicdir
 
 import (
@@ -41,7 +39,7 @@ func New(target string) (*Dir, error) {
 		return nil, err
 	}
 	prefix := "." + base + ".tmp-"
-	if err := sweep(parent, prefix); err != nil {
+	if err := removeAbandoned(parent, prefix); err != nil {
 		return nil, err
 	}
 	for range 10 {
@@ -63,9 +61,9 @@ func New(target string) (*Dir, error) {
 	return nil, fmt.Errorf("%s: other processes keep removing the temporary directory", target)
 }
 
-// sweep removes directories that New created with the prefix and that no
+// removeAbandoned removes directories that New created with the prefix and that no
 // process has locked.
-func sweep(parent, prefix string) error {
+func removeAbandoned(parent, prefix string) error {
 	siblings, err := os.ReadDir(parent)
 	if err != nil || !canLock {
 		return err
@@ -92,7 +90,7 @@ func sweep(parent, prefix string) error {
 //
 // If the file system can't rename the directory, see Move. After ErrKept, Remove removes nothing.
 func (d *Dir) Rename(target string) error {
-	if err := d.forget(); err != nil {
+	if err := d.removeLockFile(); err != nil {
 		return err
 	}
 	if err := d.sync(d.Name); err != nil {
@@ -141,15 +139,15 @@ func (d *Dir) sync(dir string) error {
 // Remove removes the directory and its files.
 func (d *Dir) Remove() error {
 	if d.kept {
-		return errors.Join(d.forget(), d.unlock())
+		return errors.Join(d.removeLockFile(), d.unlock())
 	}
 	// Remove the lock file first, so that nobody who waits for it takes it for
 	// a lock on the directory. Then close it, because NFS keeps open files.
-	return errors.Join(d.forget(), d.unlock(), os.RemoveAll(d.Name))
+	return errors.Join(d.removeLockFile(), d.unlock(), os.RemoveAll(d.Name))
 }
 
-// forget removes the lock file. It stays locked until unlock.
-func (d *Dir) forget() error {
+// removeLockFile removes the lock file. It stays locked until unlock.
+func (d *Dir) removeLockFile() error {
 	if d.lock == nil {
 		return nil
 	}

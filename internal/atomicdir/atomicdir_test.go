@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 		io.Copy(io.Discard, os.Stdin)
 		os.Exit(0)
 	}
-	patience = 0
+	lockTimeout = 0
 	if dir := os.Getenv("ATOMICDIR_LOCK"); dir != "" {
 		holdLock(dir)
 	}

@@ -18,9 +18,9 @@ import (
 // lock.
 const lockName = ".lock"
 
-// patience is how long Lock waits for another process, because a killed process
+// lockTimeout is how long Lock waits for another process, because a killed process
 // keeps its locks until its memory is freed. Tests change it.
-var patience = 2 * time.Second
+var lockTimeout = 2 * time.Second
 
 var errReplaced = errors.New("another process has replaced the lock file")
 
@@ -38,7 +38,7 @@ var locks struct {
 // system doesn't support locks, the error wraps errors.ErrUnsupported.
 func Lock(dir string) error {
 	for began := time.Now(); ; time.Sleep(20 * time.Millisecond) {
-		if err := TryLock(dir); !errors.Is(err, ErrBusy) || time.Since(began) >= patience {
+		if err := TryLock(dir); !errors.Is(err, ErrBusy) || time.Since(began) >= lockTimeout {
 			return err
 		}
 	}

@@ -1,6 +1,16 @@
 // Package value encodes the value of a row in a column, which may be nested. A value is a tag,
 // the length of its body in 4 bytes, and the body. The cache stores values, so its version must
 // change with this encoding.
+//
+// A batch has only flat columns, but Python's rows keep their dicts, lists, times and nulls. This
+// encoding carries such a value as plain bytes, from a decoder to Python. The length lets a reader
+// skip a value without parsing it. Take {"id": 7}, where the numbers in brackets are lengths:
+//
+//	Struct [21]  Text [2] "id"  Number [9] int64 7
+//
+// A [Buffer] writes values, and [Next] reads them. Numbers have the machine's byte order, so shards
+// don't store this encoding. They have tagged JSON (tagged.go), and a [Meaning] for each column that
+// needs one. [Joined] makes a nested value again from the flat columns of its fields.
 package value
 
 import (

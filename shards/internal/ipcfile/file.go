@@ -1,8 +1,3 @@
-// Package ipcfile reads Arrow IPC files and streams, and writes files.
-//
-// Arrow's own reader copies the data and trusts the file: a schema that contains
-// itself overflows the stack. [File] finds the values in a memory-mapped file,
-// without a copy, and checks every offset and count. Malformed input is an error.
 package ipcfile
 
 import (

@@ -106,7 +106,7 @@ func (f *file) read(in io.ReaderAt, group int, chosen ipcfile.Choice) (blocks it
 	if all := runtime.GOMAXPROCS(0); len(f.meta.RowGroups) < all { // others may be idle
 		cores = min(all, len(leaves))
 	}
-	chunks := make([]*chunk, len(leaves))
+	columns := make([]*columnReader, len(leaves))
 	bodies := make([]*[]byte, cores)
 	size := 1.0
 	for i := range bodies {
@@ -114,8 +114,8 @@ func (f *file) read(in io.ReaderAt, group int, chosen ipcfile.Choice) (blocks it
 	}
 	stored := f.meta.RowGroups[group].Columns
 	for i, leaf := range leaves {
-		chunks[i] = chunkPool.Get().(*chunk)
-		chunks[i].start(f.leaves[leaf], &pages[i], &stored[leaf].MetaData, bodies[i%cores])
+		columns[i] = columnReaderPool.Get().(*columnReader)
+		columns[i].start(f.leaves[leaf], &pages[i], &stored[leaf].MetaData, bodies[i%cores])
 	}
 	for i := range f.leaves { // the first rows tell some types, which must not depend on the choice
 		size += float64(max(stored[i].MetaData.TotalUncompressedSize, 0))
@@ -125,16 +125,16 @@ func (f *file) read(in io.ReaderAt, group int, chosen ipcfile.Choice) (blocks it
 		for _, b := range bodies {
 			bodyPool.Put(b)
 		}
-		for _, c := range chunks {
+		for _, c := range columns {
 			c.in.Reset(nil)
-			chunkPool.Put(c)
+			columnReaderPool.Put(c)
 		}
 	}
 	return func(yield func([]arrow.Array, error) bool) {
 		left := f.rows(group)
 		limit := max(format.BlockBytes, len(f.leaves)<<10) // each block takes time for each column
 		for rows := min(left, 1024, max(1, int(float64(left)*float64(limit)/size))); left > 0; {
-			arrays, size, err := readFields(fields, chunks, rows, cores)
+			arrays, size, err := readFields(fields, columns, rows, cores)
 			if err != nil {
 				yield(nil, fmt.Errorf("row group %d: %w", group, err))
 				return
@@ -149,10 +149,10 @@ func (f *file) read(in io.ReaderAt, group int, chosen ipcfile.Choice) (blocks it
 }
 
 // readFields reads some rows on some cores, and returns their size in bytes.
-func readFields(fields []*node, chunks []*chunk, rows, cores int) (arrays []arrow.Array, size int, err error) {
+func readFields(fields []*node, columns []*columnReader, rows, cores int) (arrays []arrow.Array, size int, err error) {
 	err = parallel.For(context.Background(), cores, cores, func(_ context.Context, core int) error {
-		for i := core; i < len(chunks); i += cores { // these share the buffer for pages
-			c := chunks[i]
+		for i := core; i < len(columns); i += cores { // these share the buffer for pages
+			c := columns[i]
 			if err := ipcfile.Guard(func() error { return c.read(rows) }); err != nil {
 				return fmt.Errorf("column %q: %w", strings.Join(c.column.Path(), "."), err)
 			}
@@ -162,7 +162,7 @@ func readFields(fields []*node, chunks []*chunk, rows, cores int) (arrays []arro
 	if err != nil {
 		return nil, 0, err
 	}
-	for _, c := range chunks {
+	for _, c := range columns {
 		size += len(c.rows.data)
 	}
 	err = ipcfile.Guard(func() error {
@@ -171,7 +171,7 @@ func readFields(fields []*node, chunks []*chunk, rows, cores int) (arrays []arro
 				arrays = append(arrays, nullArray(rows))
 				continue
 			}
-			a := n.array(chunks)
+			a := n.array(columns)
 			if a.Len() != rows {
 				return fmt.Errorf("malformed: column %q has %d rows, expected %d", n.Name, a.Len(), rows)
 			}

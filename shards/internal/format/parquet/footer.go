@@ -56,9 +56,9 @@ func (f *file) span(group, leaf int) source.Span {
 	return source.Span{Begin: begin, End: begin + meta.TotalCompressedSize}
 }
 
-// forgotten is the number of bytes that a column may have after its span: old writers forgot the
+// dictionaryHeaderSlack is the number of bytes that a column may have after its span: old writers forgot the
 // header of the dictionary.
-const forgotten = 100
+const dictionaryHeaderSlack = 100
 
 // pagesOf returns a reader of the pages of each of some columns, and the most bytes that it has.
 func (f *file) pagesOf(in io.ReaderAt, group int, leaves []int) (pages []io.LimitedReader, release func()) {
@@ -68,8 +68,8 @@ func (f *file) pagesOf(in io.ReaderAt, group int, leaves []int) (pages []io.Limi
 	}
 	readers, release := source.Sections(in, spans)
 	for i, s := range spans {
-		all := io.MultiReader(readers[i], io.NewSectionReader(in, s.End, forgotten))
-		pages = append(pages, io.LimitedReader{R: all, N: min(s.End+forgotten, f.size) - max(s.Begin, 0)})
+		all := io.MultiReader(readers[i], io.NewSectionReader(in, s.End, dictionaryHeaderSlack))
+		pages = append(pages, io.LimitedReader{R: all, N: min(s.End+dictionaryHeaderSlack, f.size) - max(s.Begin, 0)})
 	}
 	return pages, release
 }

@@ -35,7 +35,7 @@ type pages struct {
 
 	// The dictionary of texts is as in the file: each text follows its length. offsets says
 	// where each begins.
-	dictionary words
+	dictionary valueBuffer
 	page       page
 
 	body *[]byte // memory for a page as it is in the file
@@ -56,14 +56,14 @@ type page struct {
 	rows       int    // the number of levels, or of values if it has none
 	repetition []byte // levels
 	definition []byte
-	full       bool   // whether all levels of definition are the highest, and left out
-	indexed    bool   // whether it has indices of values in the dictionary
-	texts      []byte // plain texts, each after its length
-	words      words  // other values
+	full       bool        // whether all levels of definition are the highest, and left out
+	indexed    bool        // whether it has indices of values in the dictionary
+	texts      []byte      // plain texts, each after its length
+	decoded    valueBuffer // other values
 }
 
-// mostValues limits the number of values on a page.
-const mostValues = 1 << 26
+// maxPageValues limits the number of values on a page.
+const maxPageValues = 1 << 26
 
 // unzstd returns a decoder that limits the size of a page.
 var unzstd = sync.OnceValue(func() *zstd.Decoder {
@@ -114,8 +114,8 @@ func (p *pages) readPage() (found bool, err error) {
 	}
 	v1, v2 := header.DataPageHeader.V, header.DataPageHeaderV2.V
 	n, size := max(v1.NumValues, v2.NumValues, header.DictionaryPageHeader.V.NumValues), int(header.UncompressedPageSize)
-	if n < 0 || n > mostValues || size < 0 || size > format.MaxBlockBytes || header.CompressedPageSize < 0 {
-		return false, fmt.Errorf("a page has %d values and %d bytes: at most %d values and %d bytes are read", n, size, mostValues, format.MaxBlockBytes)
+	if n < 0 || n > maxPageValues || size < 0 || size > format.MaxBlockBytes || header.CompressedPageSize < 0 {
+		return false, fmt.Errorf("a page has %d values and %d bytes: at most %d values and %d bytes are read", n, size, maxPageValues, format.MaxBlockBytes)
 	}
 	if int64(header.CompressedPageSize) > p.most {
 		return false, io.ErrUnexpectedEOF
@@ -204,13 +204,13 @@ func (p *pages) open(data []byte, encoding pq.Encoding) (err error) {
 	case encoding == pq.Plain && p.width == 0 && p.convert == nil:
 		p.page.texts = slices.Clip(data)
 	default:
-		p.page.words, err = p.decode(data, n, encoding)
+		p.page.decoded, err = p.decode(data, n, encoding)
 	}
 	return err
 }
 
 // decode decodes n values without nulls.
-func (p *pages) decode(data []byte, n int, encoding pq.Encoding) (w words, err error) {
+func (p *pages) decode(data []byte, n int, encoding pq.Encoding) (w valueBuffer, err error) {
 	t, decoder := p.column.Type(), parquet.LookupEncoding(encoding)
 	if encoding == pq.RLE { // booleans
 		if err := checkRuns(data[min(4, len(data)):], 1); err != nil {
@@ -243,12 +243,12 @@ func (p *pages) decode(data []byte, n int, encoding pq.Encoding) (w words, err e
 			return w, err
 		}
 		p.values, p.offsets = values.Data()
-		w = words{p.values, arrow.GetData[int32](arrow.GetBytes(p.offsets))}
+		w = valueBuffer{p.values, arrow.GetData[int32](arrow.GetBytes(p.offsets))}
 	}
 	if p.convert != nil {
 		w = p.convert(w)
 	}
-	return words{slices.Clip(w.data), slices.Clip(w.offsets)}, nil
+	return valueBuffer{slices.Clip(w.data), slices.Clip(w.offsets)}, nil
 }
 
 // checkDelta fails if a page has more differences than values: it could claim 2 billion.
@@ -337,7 +337,7 @@ func checkRuns(data []byte, width int) error {
 			count *= 8
 		}
 		total += count
-		if count > mostValues || total > mostValues || bytes > uint64(len(data)) {
+		if count > maxPageValues || total > maxPageValues || bytes > uint64(len(data)) {
 			return fmt.Errorf("malformed: a run of %d numbers", count)
 		}
 		data = data[bytes:]

@@ -1,9 +1,3 @@
-// Package parquet reads Apache Parquet. It decodes the pages to Arrow arrays, and package arrow
-// turns those into columns.
-//
-// Opening reads the footer of each file (footer.go), and makes a part of each row group. Reading a part
-// asks only for the byte ranges of the columns in format.Wanted (file.pagesOf), and decodes them about
-// 1 MiB at a time (file.go, pages.go, rows.go).
 package parquet
 
 import (

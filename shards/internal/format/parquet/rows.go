@@ -16,35 +16,32 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// chunk reads the values of a column of a Parquet file in a row group.
-//
-// Parquet stores two levels for each value, from which lists and nulls follow: whether
-// it begins a row, or a list in it, and how much of the types around it isn't null.
-type chunk struct {
+// columnReader reads the values of a column of a Parquet file in a row group, with their levels.
+type columnReader struct {
 	pages
 	// The rows that were read last.
 	repetitions, definitions []byte
 	full                     int // levels that definitions leaves out, since all so far are the highest
-	rows                     words
-	spread                   words    // with nulls
-	used                     [2]words // rows and spread of the time before, which may be in use
+	rows                     valueBuffer
+	spread                   valueBuffer    // with nulls
+	used                     [2]valueBuffer // rows and spread of the time before, which may be in use
 }
 
 // These have memory that can be used again.
 var (
-	chunkPool = sync.Pool{New: func() any { return new(chunk) }}
-	bodyPool  = sync.Pool{New: func() any { return new([]byte) }}
+	columnReaderPool = sync.Pool{New: func() any { return new(columnReader) }}
+	bodyPool         = sync.Pool{New: func() any { return new([]byte) }}
 )
 
-// words are values. If their size varies, there is an offset for each, and one for the
+// valueBuffer holds decoded values. If their size varies, there is an offset for each, and one for the
 // end.
-type words struct {
+type valueBuffer struct {
 	data    []byte
 	offsets []int32
 }
 
 // read reads some rows. It fails if there are fewer.
-func (c *chunk) read(rows int) error {
+func (c *columnReader) read(rows int) error {
 	c.rows, c.used[0] = c.used[0], c.rows
 	c.spread, c.used[1] = c.used[1], c.spread
 	c.repetitions = c.repetitions[:0]
@@ -65,7 +62,7 @@ func (c *chunk) read(rows int) error {
 		}
 		n := min(rows, c.page.rows)
 		if c.repeated {
-			n = c.upTo(&rows)
+			n = c.valuesOfRows(&rows)
 		} else {
 			rows -= n
 		}
@@ -79,8 +76,8 @@ func (c *chunk) read(rows int) error {
 	return nil
 }
 
-// upTo returns the number of values in the next rows, as far as they are on this page.
-func (c *chunk) upTo(rows *int) int {
+// valuesOfRows returns the number of values in the next rows, as far as they are on this page.
+func (c *columnReader) valuesOfRows(rows *int) int {
 	for n := 0; n < c.page.rows; {
 		if c.page.repetition[n] == 0 {
 			if *rows == 0 {
@@ -98,7 +95,7 @@ func (c *chunk) upTo(rows *int) int {
 }
 
 // take adds n values of the page, nulls included, to the rows.
-func (c *chunk) take(n int) error {
+func (c *columnReader) take(n int) error {
 	p, to := &c.page, &c.rows
 	p.rows -= n
 	if c.repeated {
@@ -127,8 +124,8 @@ func (c *chunk) take(n int) error {
 			n -= len(index)
 		}
 	case c.width > 0:
-		to.data = append(to.data, p.words.data[:n*c.width]...)
-		p.words.data = p.words.data[n*c.width:]
+		to.data = append(to.data, p.decoded.data[:n*c.width]...)
+		p.decoded.data = p.decoded.data[n*c.width:]
 	default:
 		return c.takeTexts(n)
 	}
@@ -136,14 +133,14 @@ func (c *chunk) take(n int) error {
 }
 
 // fill adds the levels that were left out.
-func (c *chunk) fill() {
+func (c *columnReader) fill() {
 	for ; c.full > 0; c.full-- {
 		c.definitions = append(c.definitions, c.definition)
 	}
 }
 
 // takeTexts adds n values whose length varies.
-func (c *chunk) takeTexts(n int) error {
+func (c *columnReader) takeTexts(n int) error {
 	p := &c.page
 	data := c.rows.data
 	offsets := c.rows.offsets
@@ -177,9 +174,9 @@ func (c *chunk) takeTexts(n int) error {
 		}
 	default:
 		for i := range n {
-			add(p.words.data[p.words.offsets[i]:p.words.offsets[i+1]])
+			add(p.decoded.data[p.decoded.offsets[i]:p.decoded.offsets[i+1]])
 		}
-		p.words.offsets = p.words.offsets[n:]
+		p.decoded.offsets = p.decoded.offsets[n:]
 	}
 	c.rows.data, c.rows.offsets = data, offsets
 	if len(data) > format.MaxBlockBytes {
@@ -194,9 +191,9 @@ func lookUp(to, dictionary []byte, index []int32, width int) []byte {
 	to = slices.Grow(to, len(index)*width)[:begin+len(index)*width]
 	switch width {
 	case 4:
-		copyWords(arrow.GetData[uint32](to[begin:]), arrow.GetData[uint32](dictionary), index)
+		gather(arrow.GetData[uint32](to[begin:]), arrow.GetData[uint32](dictionary), index)
 	case 8:
-		copyWords(arrow.GetData[uint64](to[begin:]), arrow.GetData[uint64](dictionary), index)
+		gather(arrow.GetData[uint64](to[begin:]), arrow.GetData[uint64](dictionary), index)
 	default:
 		for i, k := range index {
 			copy(to[begin+i*width:][:width], dictionary[int(k)*width:])
@@ -205,7 +202,7 @@ func lookUp(to, dictionary []byte, index []int32, width int) []byte {
 	return to
 }
 
-func copyWords[T any](to, dictionary []T, index []int32) {
+func gather[T any](to, dictionary []T, index []int32) {
 	for ; len(index) >= 4; to, index = to[4:], index[4:] { // four at once take two thirds of the time
 		to[3] = dictionary[index[3]]
 		to[0] = dictionary[index[0]]
@@ -219,7 +216,7 @@ func copyWords[T any](to, dictionary []T, index []int32) {
 
 // array returns the rows that were read last. Those whose level is below outer belong to
 // lists without items.
-func (c *chunk) array(outer byte) arrow.Array {
+func (c *columnReader) array(outer byte) arrow.Array {
 	n := len(c.definitions)
 	w := c.rows
 	valid := []byte(nil)
@@ -261,7 +258,7 @@ func (c *chunk) array(outer byte) arrow.Array {
 
 // spreadRows returns the rows with nulls between them, which are zero or empty, and the
 // bitmap of those that aren't null.
-func (c *chunk) spreadRows(outer byte) (w words, valid []byte, n int) {
+func (c *columnReader) spreadRows(outer byte) (w valueBuffer, valid []byte, n int) {
 	levels := c.definitions
 	if outer > 0 {
 		levels = slices.DeleteFunc(slices.Clone(levels), func(level byte) bool { return level < outer })
@@ -271,7 +268,7 @@ func (c *chunk) spreadRows(outer byte) (w words, valid []byte, n int) {
 	from := append(c.rows.data, make([]byte, c.width)...) // for the nulls at the end
 	switch c.width {
 	case 0:
-		w = words{c.rows.data, format.Sized(c.spread.offsets, n+1)}
+		w = valueBuffer{c.rows.data, format.Sized(c.spread.offsets, n+1)}
 		w.offsets[0], c.spread.offsets = 0, w.offsets
 		spread(w.offsets[1:], append(c.rows.offsets, 0)[1:], levels, c.definition, valid)
 		for i, end := range w.offsets[1:] {

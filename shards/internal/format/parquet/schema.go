@@ -116,8 +116,8 @@ func (n *node) only(chosen ipcfile.Choice, leaves *[]int) *node {
 func nullArray(rows int) arrow.Array { return arrays.NewNull(rows) }
 
 // array returns the values of the node in the rows that were read last.
-func (n *node) array(chunks []*chunk) arrow.Array {
-	c := chunks[n.leaf]
+func (n *node) array(columns []*columnReader) arrow.Array {
+	c := columns[n.leaf]
 	if len(n.below) == 0 {
 		return c.array(n.outer)
 	}
@@ -125,7 +125,7 @@ func (n *node) array(chunks []*chunk) arrow.Array {
 	items := 0
 	for i, b := range n.below {
 		if b != nil {
-			below[i] = b.array(chunks).Data()
+			below[i] = b.array(columns).Data()
 			items = below[i].Len()
 		}
 	}

@@ -16,9 +16,9 @@ import (
 type leaf struct {
 	column     *parquet.Column
 	typ        arrow.DataType
-	width      int                 // the size of a value in bytes, or 0 if it varies
-	size       int                 // of a value in a batch, or 0 if it varies
-	convert    func(w words) words // from Parquet's values to Arrow's, or nil if they are the same
+	width      int                             // the size of a value in bytes, or 0 if it varies
+	size       int                             // of a value in a batch, or 0 if it varies
+	convert    func(w valueBuffer) valueBuffer // from Parquet's values to Arrow's, or nil if they are the same
 	repeated   bool
 	definition byte // the level of values that aren't null
 }
@@ -63,15 +63,15 @@ func newLeaf(c *parquet.Column) *leaf {
 		case *pq.IntType:
 			l.typ = integers[*t]
 			if t.BitWidth < 32 {
-				l.convert = func(w words) words { return narrow(w, int(t.BitWidth)/8) }
+				l.convert = func(w valueBuffer) valueBuffer { return narrow(w, int(t.BitWidth)/8) }
 			}
 		case *pq.DecimalType:
 			kind, width := c.Type().Kind(), c.Type().Length()
 			l.typ = &arrow.Decimal128Type{Precision: t.Precision, Scale: t.Scale}
-			l.convert = func(w words) words { return decimalsAs(w, kind, width, decimal128.FromBigInt) }
+			l.convert = func(w valueBuffer) valueBuffer { return decimalsAs(w, kind, width, decimal128.FromBigInt) }
 			if t.Precision > decimal128.MaxPrecision {
 				l.typ = &arrow.Decimal256Type{Precision: t.Precision, Scale: t.Scale}
-				l.convert = func(w words) words { return decimalsAs(w, kind, width, decimal256.FromBigInt) }
+				l.convert = func(w valueBuffer) valueBuffer { return decimalsAs(w, kind, width, decimal256.FromBigInt) }
 			}
 		}
 	}
@@ -114,7 +114,7 @@ var integers = map[pq.IntType]arrow.DataType{
 }
 
 // unpack returns a byte for each bit.
-func unpack(w words) words {
+func unpack(w valueBuffer) valueBuffer {
 	bits := w.data
 	w.data = make([]byte, 8*len(bits))
 	for i := range w.data {
@@ -124,7 +124,7 @@ func unpack(w words) words {
 }
 
 // narrow returns the lower bytes of values of 4 bytes.
-func narrow(w words, width int) words {
+func narrow(w valueBuffer, width int) valueBuffer {
 	wide := w.data
 	w.data = make([]byte, 0, len(wide)/4*width)
 	for ; len(wide) >= 4; wide = wide[4:] {
@@ -156,7 +156,7 @@ func int96Times(data []byte) ([]byte, arrow.TimeUnit) {
 }
 
 // decimalsAs converts the digits of decimal numbers.
-func decimalsAs[T decimal128.Num | decimal256.Num](w words, kind parquet.Kind, width int, convert func(*big.Int) T) words {
+func decimalsAs[T decimal128.Num | decimal256.Num](w valueBuffer, kind parquet.Kind, width int, convert func(*big.Int) T) valueBuffer {
 	var numbers []T
 	add := func(v *big.Int) { numbers = append(numbers, convert(v)) }
 	bytes := func(b []byte) { // a signed number, in big-endian order
@@ -184,5 +184,5 @@ func decimalsAs[T decimal128.Num | decimal256.Num](w words, kind parquet.Kind, w
 			bytes(w.data[w.offsets[i]:w.offsets[i+1]])
 		}
 	}
-	return words{data: arrow.GetBytes(numbers)}
+	return valueBuffer{data: arrow.GetBytes(numbers)}
 }
