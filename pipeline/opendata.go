@@ -36,7 +36,7 @@ func (d *openData) hasBuckets() bool { return d.reader.Tokens != "" }
 
 // hasForeign reports whether a stream has a Streaming.Foreign transform.
 func (d *openData) hasForeign() bool {
-	return slices.ContainsFunc(d.set.AllStreams(), func(s *stream.Stream) bool { return s.Foreign })
+	return slices.ContainsFunc(d.set.Streams(), func(s *stream.Stream) bool { return s.Foreign })
 }
 
 // arrange gives the streams the order and the bookmarks of a plan.

@@ -70,7 +70,7 @@ func (t *stageTimes) stats(loop loader.Stats, set *view.Set) Stats {
 	s.Gather = max(0, time.Duration(t.gather.Load())-blocked)
 	s.Transform = time.Duration(t.transform.Load())
 	s.streams = set.HasStreams()
-	for _, stream := range set.AllStreams() {
+	for _, stream := range set.Streams() {
 		if !stream.Foreign { // the process that runs a foreign transform measures it
 			s.Transform += time.Duration(stream.Transforming.Load())
 		}

@@ -26,7 +26,7 @@ func (d *openData) warnOfOrder(p *plan) {
 	remote := 0
 	for i, t := range d.set.Tables() {
 		isHead := func(s *stream.Stream) bool { return s.Head() == t }
-		if !t.Remote() || slices.ContainsFunc(d.set.AllStreams(), isHead) {
+		if !t.Remote() || slices.ContainsFunc(d.set.Streams(), isHead) {
 			continue
 		}
 		remote += max(len(t.Rows()), len(t.Units()))

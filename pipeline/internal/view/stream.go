@@ -65,8 +65,8 @@ func (s *Set) Stream() *stream.Stream {
 	return s.table.stream
 }
 
-// AllStreams returns the streams at the leaves of the set, from left to right.
-func (s *Set) AllStreams() (all []*stream.Stream) {
+// Streams returns the streams at the leaves of the set, from left to right.
+func (s *Set) Streams() (all []*stream.Stream) {
 	for _, t := range s.tables() {
 		if t.stream != nil {
 			all = append(all, t.stream)
