@@ -3,6 +3,7 @@
 import base64
 import hashlib
 import json
+import os
 import pathlib
 
 import numpy
@@ -14,12 +15,12 @@ from test_loader import make
 SETS = pathlib.Path(__file__).parents[2] / "shards/testdata/huggingface"
 
 
-CORPUS = SETS.parents[3] / "shared/corpus/huggingface"
+CORPUS = [pathlib.Path(os.environ["SHARDFEED_CORPUS"], "huggingface")] if os.environ.get("SHARDFEED_CORPUS") else []
 PADS = {"mixed": ["flags", "tags", "big"], "tensors": ["rows", "pairs", "lists"], "tokens": ["input_ids", "attention_mask"]}
 
 
 def sets():
-    for folder in [SETS, CORPUS]:
+    for folder in [SETS, *CORPUS]:
         if (folder / "expected.json").exists():
             for name, about in json.loads((folder / "expected.json").read_text()).items():
                 if about.get("columns") and name != "photos":  # decoders differ a little
