@@ -24,16 +24,16 @@
 // it holds mapped, and what it was refused. A process locks byte 0, reads the file, changes the totals
 // and its own record, and unlocks it. The last process removes the file.
 //
-// What must not outlive a process is stated by a byte-range lock on that file, because the kernel
-// releases those when the process dies. A record counts only while its byte is locked. Two more bytes,
+// Byte-range locks on that file mark the live records, claims and reservations, because the kernel
+// releases them when a process dies. A record counts only while its byte is locked. Two more bytes,
 // far beyond the end of the file, stand for each chunk: one says that an account has claimed the chunk,
 // and one that an account has reserved its room. So eight ranks that need one chunk pay for it once.
 //
 // After a kill, the dead process's reservations and claims therefore vanish by themselves. The used
 // bytes may be wrong then, as they are if the user removes files. They are only a running sum:
 // Account.count lists the cache again after a process has joined, and from time to time while room is
-// short. It also removes half-written chunks. A process that is stopped and not dead keeps its locks,
-// so the others wait at most 10 seconds for byte 0.
+// short. It also removes half-written chunks. A stopped process keeps its locks. So the others wait
+// 10 seconds for byte 0, and then go on without that lock.
 //
 // # Eviction
 //
@@ -41,7 +41,8 @@
 // reservation doesn't fit, room is made in this order:
 //
 //  1. Reserve removes whole entries that have no account, the least recently used first.
-//  2. Unless its urgency is [Idle], it removes chunks that nobody has mapped, the oldest first.
+//  2. Unless its urgency is [Idle], it removes chunks that nobody has mapped, the oldest first. Idle
+//     is for room that no step needs yet, and other tables evict nothing for it.
 //  3. It writes the demand into its record, and returns how many bytes it lacks. A goroutine in each
 //     process watches the ledger, and wakes the accounts that hold chunks (watch.go).
 //

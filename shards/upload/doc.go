@@ -34,7 +34,7 @@
 // An uploaded shard counts only once a record names it. The records of a part are an append-only log
 // (record.go). Each has one step of the part: a shard with its size and checksum, or the part's end.
 // Their names are consecutive numbers without a token, so attempts compete for each number, and all see
-// the same log.
+// the same log. A record may also have a note, in which the caller stores its progress.
 //
 // Add (add.go) uploads the shard, and then tries to create the next record. The attempt that creates it
 // wins that step. One that finds the name taken reads the winner's record, and removes its own shard.
@@ -57,8 +57,9 @@
 // the part again. It reuses recorded shards for as long as they and their notes equal its own. At the
 // first difference it appends a record with an earlier step number, which replaces the steps from there
 // on. An older attempt that still runs then finds that its last step is no longer in effect, and gets
-// ErrOvertaken. One of several parts can't start again once it is done, since another attempt may be
-// joining it.
+// ErrOvertaken. An attempt can replace only steps that were recorded before its own Begin. For later
+// ones, the first record wins, as above. If the output has several parts, a finished part can't start
+// again, since another attempt may be joining it.
 //
 // # Finishing
 //

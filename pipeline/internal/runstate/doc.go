@@ -56,7 +56,8 @@
 // Build hands all stages to sampler.Staged. That computes how many samples each stage has drawn
 // from each source, which takes only the stage's weights and extent, and not the files of sources
 // that were removed. Each source then goes on in its own order where it was. So no row of a source
-// repeats until all of its rows have come.
+// repeats until all of its rows have come. The exception is a new global batch in a streaming order:
+// that moves the lanes, and Continue warns that some rows may repeat early.
 //
 // For example, web has 6 rows, code has 4 and math has 2. They are read in their stored order, in
 // epochs of 8 samples:
@@ -79,8 +80,8 @@
 //
 // Continue fails for any difference that would move rows which were already read: fewer rows, other
 // rows under an old name, another order, selection or packing, or appended rows under a selection.
-// A source that is being read may grow only between epochs. Without a mixture, growth needs no
-// stage, since epochs then don't depend on each other.
+// A source that is being read may grow only between epochs, and in a mixture only if it is plain
+// files. Without a mixture, growth needs no stage, since epochs then don't depend on each other.
 //
 // With "streaming:auto", a new stage chooses new lanes for the new weights, and a source switches
 // to them when it has been read to its end. A mixture within the mixture keeps its lanes for good,

@@ -98,7 +98,8 @@
 // A section that differs from its bookmark is an error, unless the resume allows changes. Then,
 // before any row is read, findChanges (change.go) makes the bookmarked sections again. That is the
 // only way to detect a new transform. A lane whose sections agree with their bookmarks goes on
-// exactly.
+// exactly. A lane that has skipped a lost file needs no option: it accepts the different section,
+// and drops its bookmarks from there on.
 //
 // In a lane that differs, the old rows can't be made again, so it is unknown which documents of the
 // current window were delivered. The lane therefore jumps: it leaves out the rest of that window,

@@ -9,7 +9,8 @@
 //
 //   - The number of slots, and the number of lanes of each stream (lanes.go). They are chosen once
 //     and don't depend on the number of ranks. They are stored because the choice does depend on
-//     the global batch and the weights, which may change.
+//     the global batch and the weights, which may change. The number of slots is usually the largest
+//     divisor of the global batch up to 64: see chooseSlots.
 //   - Every source that the run has had, with the settings that must stay the same (sources.go). A
 //     source's index is its ID, which selects its seed. Counted data sets may be mixed with the
 //     streams.

@@ -47,9 +47,10 @@ batches. The workers are two batches ahead, so given is 2 and drawn is 4. The re
 and submits 2 and 3. Batch 4 comes from the same iterator of the sampler, as in a run that never stopped.
 
 resume_checks.py then compares the checksum, the number of batches in the epoch, and a checksum of the Dataset's length and
-parts with the saved ones, and a difference raises ValueError. The state of another rank has other indices, so it isn't
-compared. It is refused if the number of ranks has changed, or if the sampler draws from generators with other seeds.
-If nothing is left of the saved iteration, or the program has set a later epoch, the next epoch begins instead.
+parts with the saved ones, and a difference raises ValueError. So a resume in mid-epoch needs the saved number of ranks.
+Another rank's indices can't be compared. Its state is refused if the number of ranks has changed, or if the sampler's
+generators have other seeds. If nothing is left of the saved iteration, or the program has set a later epoch, the next epoch
+begins instead, on any number of ranks.
 
 Augmentation needs no replay. Each task has a key that names its position in the run, and MapReader seeds the global
 generators from that key, so a batch has the same random numbers in any worker and after a restart.
@@ -68,15 +69,17 @@ For example, the loop has got five batches from two workers, so their marks have
 loads its state from after two batches, reads the third again, and compares the checksum. Without, it restores the
 generators and reads all three again. Worker 1 does the same for its two, and then gives the next batch.
 
-IterableIteration.resume drives this. If a loaded state leads to another batch, the copy is read again from the start, and
-if that differs too, the resume raises ValueError. If the batches differ on every reading, as with a timestamp, it goes on
-with a warning. iterable_reader.py has these cases. The numbers of ranks and workers must be the saved ones.
+IterableIteration.resume drives this. If a loaded state leads to another batch, the copy is read again from the start.
+If that misses the saved batch too, and the two readings disagree, the resume raises ValueError. If they agree, the state
+was right, and it goes on with a warning. So it does if the batches differ on every reading, as with a timestamp.
+iterable_reader.py has these cases. The numbers of ranks and workers must be the saved ones.
 
 
 What must stay true
 
   - The fields of a Record, the fingerprints and the seeds are stored formats.
-  - A replay leaves no trace in the program's global generators, unless only an IterableDataset in the loop draws from one.
+  - A replay restores the program's global generators. Without workers, one that only the IterableDataset uses keeps its
+    replayed state.
   - A loader has only PyTorch's attributes. Its Position is kept beside it (identity.py).
   - Only this package imports torch when it is imported itself.
 

@@ -34,8 +34,8 @@ for a JPEG file of 640×480 pixels, and that a batch has 32 samples.
     without a copy. Without workers it is copied once.
 
 If the Dataset returned the resized image instead of a tensor, Recording.finish would compute it, and give it ordinary pixels.
-Without convert, the handler of crop would load the file in the same way. A crop is recorded only for a deferred image, so
-Pillow crops a PNG file at once.
+Without convert, the handler of crop would load the JPEG file, which defers it, and then record the crop. Loading a PNG file
+decodes it, so Pillow would crop that at once.
 
 
 When Pillow does the work
@@ -49,7 +49,7 @@ When Pillow does the work
     goes into the same memory. Pillow also does that if the Go process fails, and if another thread or a fork needs the pixels.
   - Nothing is deferred if SHARDFEED_NATIVE is 0 or a library is patched. Nor is it if Go and Pillow differ in a comparison of
     each kind of operation, which runs before the first image is deferred (check.py).
-  - Recording takes time too. If cost.py estimates that a batch has gained nothing, the Recorder leaves out the next ones.
+  - Recording takes time too. If cost.py estimates that a batch has gained nothing, the Recorder pauses for some batches.
 
 
 What must stay true

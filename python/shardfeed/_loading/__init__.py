@@ -22,7 +22,7 @@ takes the batches in one of three ways:
   which Go sends only row numbers, or from the user's sampler. A worker process (see _workers) gets a step, reads its
   rows from the feed or the Dataset, and transforms and collates them. With num_workers=0, the loop does that itself.
 
-The transform of a Stream runs earlier than all three, because Go shuffles and packs its results: see transforming.py.
+The transform of a Stream runs earlier than all three, because Go packs and batches its results: see transforming.py.
 
 _pass then moves the batch to its device (_batches/device.py), calls the collate_fn of files (iteration.py), records
 the step in the Position, and yields the batch. The position moves only at that point, so batches that were read

@@ -28,9 +28,9 @@
 // Account.Release. That deletes the files, unless another table in any process has pinned or claimed
 // the chunk. In that case they stay, and free no room until that table gives them up too.
 //
-// A reservation that fails is also a demand on all other tables of the machine. Their managers wake up,
-// and evict in the same way (manager.evictForOthers). The urgency of the demand says how much they give
-// up:
+// A reservation that fails is also a demand on all other tables of the machine, unless its urgency is
+// Idle. Their managers wake up, and evict in the same way (manager.evictForOthers). The urgency says how
+// much they give up:
 //
 //	Ahead    a prefetch lacks room   chunks needed later than their own prefetches
 //	Waiting  a reader waits          also prefetched chunks, but none for the next 8 steps

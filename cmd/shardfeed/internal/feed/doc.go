@@ -15,7 +15,8 @@
 // # Sockets and shared memory
 //
 // The child inherits the message socket, a Unix socket that keeps messages whole (SOCK_SEQPACKET). A
-// message is a list of int64 in the machine's byte order, and has no answer. protocol.go lists them all.
+// message is a list of int64 in the machine's byte order, and has no answer. In a failure or a warning,
+// text follows the numbers. protocol.go lists all messages.
 //
 // Requests that need an answer use call sockets (SOCK_STREAM). Python makes each as a socket pair, and
 // passes one end with a message. Each of its workers has its own, and a goroutine serves each (calls.go).
@@ -66,7 +67,8 @@
 // A Loader reads 100 rows in batches of 32. Each row has an int64 label and 28×28 bytes of pixels. So a
 // batch has 256 bytes of labels, then 25,088 bytes of pixels, and then the numbers of its samples, from
 // byte 25,344. That needs a buffer of 32 KiB. With 2 workers that prefetch 2 batches each, MaxAhead is 2.
-// An arrow to the right goes from Python to Go:
+// The message of a batch has the iteration, the buffer, the rows, the padding rows, the offset of the sample
+// numbers, and the offset of each column. An arrow to the right goes from Python to Go:
 //
 //	→ 3                               here is a call socket
 //	→ {"Path": "data", …}             the Request, on that socket

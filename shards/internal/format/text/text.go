@@ -1,5 +1,5 @@
 // Package text reads plain text, and has what the formats made of text share: [Lines] splits a file
-// into records, and [InParallel] decodes them on all cores.
+// into records, and [Parallel] decodes them on all cores.
 package text
 
 import (
