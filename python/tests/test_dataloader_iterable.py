@@ -128,6 +128,16 @@ def test_generator_that_only_the_dataset_draws_from():
     assert lists(with_state(state, Stream(), 2)) == rest
 
 
+def test_resume_keeps_generators_that_the_dataset_does_not_draw_from():
+    seed_all(0)
+    state = state_after(DataLoader(Plain(), 2), 2)
+    seed_all(5)
+    want = draws()
+    seed_all(5)
+    assert rows_of(with_state(state, Plain(), 2)) == list(range(4, 12))
+    assert draws() == want
+
+
 @pytest.mark.parametrize("taken", [1, 3])
 def test_loop_that_reads_ahead_without_workers(taken):
     seed_all(0)
