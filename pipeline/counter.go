@@ -123,8 +123,8 @@ func (c *counter) record(ctx context.Context, step batch.Step) error {
 func (c *counter) shareOf(ctx context.Context, step batch.Step) (tally.Counts, error) {
 	run := c.plan.stream
 	share := make(tally.Counts, len(run.Sources))
-	if len(run.Parts) == 1 && !c.data.set.Packed() {
-		share[run.Parts[0].ID].Rows = step.Rows()
+	if len(run.Components) == 1 && !c.data.set.Packed() {
+		share[run.Components[0].ID].Rows = step.Rows()
 		return share, nil
 	}
 	for _, sample := range step.Samples[:step.Rows()] {
@@ -132,7 +132,7 @@ func (c *counter) shareOf(ctx context.Context, step batch.Step) (tally.Counts, e
 		if err != nil {
 			return nil, err
 		}
-		count := &share[run.Parts[source].ID]
+		count := &share[run.Components[source].ID]
 		count.Rows++
 		count.Tokens += tokens
 		count.Padding += padding

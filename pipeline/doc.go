@@ -36,12 +36,12 @@
 // streamplan.go keeps the bookmarks of streams. openData.arrange then hands the plan to the streams, and
 // openData.follow (cachesize.go) to the tables. From it, a table knows which shards to fetch next, and
 // which to evict: see shards.Table.Follow. All this happens in Open, which fails if the cache can't
-// hold the shards of the first steps.
+// hold the shards of the first steps. With Config.Select or the order "sequential", it only warns.
 //
 // Reading. Epochs runs a loader.Loader, whose workers call [Pipeline.Read] for the next steps, and
 // which yields the batches in order. batchReader (read.go) makes one batch. It replaces buckets by
 // their rows, waits for streams, and has view.Reader copy the rows from the tables. Then it runs the
-// pipeline stages: package internal/imaging decodes images, and usercode.go calls Config.Transform.
+// processors: package internal/imaging decodes images, and usercode.go calls Config.Transform.
 // If a sample can't be read and Options.SkipBad allows it, the skipper (badsamples.go) chooses another
 // one (replacements.go), and reads the step again. With streams, counter.go counts the rows and tokens
 // that the loop gets, which [Consumed] (consumption.go) reads from saved cursors.

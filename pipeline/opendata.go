@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// openData is the opened data of a pipeline, with its options. The components of a Pipeline share it,
+// openData is the opened data of a pipeline, with its options. The helpers of a Pipeline share it,
 // so none of them needs the Pipeline itself. It doesn't change after Open or New.
 type openData struct {
 	cfg    Config       // with its defaults

@@ -21,9 +21,9 @@ import (
 type Pipeline struct {
 	// Opening sets these.
 	openData
-	columns []shards.Column    // of the batches, before Config.Transform
-	images  *imaging.Stage     // nil after New, and if only a stream's transform sees images
-	cancel  context.CancelFunc // frees the contexts of the sources; nil after New
+	columns []shards.Column       // of the batches, before Config.Transform
+	images  *imaging.BatchDecoder // nil after New, and if only a stream's transform sees images
+	cancel  context.CancelFunc    // frees the contexts of the sources; nil after New
 
 	// The plan says which samples each step has.
 	fresh    *plan // of a run that begins
@@ -163,11 +163,11 @@ func (p *Pipeline) describeStreams(ctx context.Context) error {
 	return nil
 }
 
-// addImages sets the columns of the batches, and adds the stage that decodes images if they have any.
+// addImages sets the columns of the batches, and adds the processor that decodes images if they have any.
 func (p *Pipeline) addImages(tableAlloc *switchableAllocator) error {
 	c := &p.cfg
 	cfg := imaging.Config{Images: c.Images.options(), Seed: c.Seed, Whole: c.Whole, Pad: c.Pad, Workers: c.Workers, Alloc: c.Alloc, Warn: c.Warn}
-	images, err := imaging.NewStage(cfg, p.reader.Columns)
+	images, err := imaging.NewBatchDecoder(cfg, p.reader.Columns)
 	if err != nil {
 		return err
 	}
@@ -175,7 +175,7 @@ func (p *Pipeline) addImages(tableAlloc *switchableAllocator) error {
 	p.columns = images.Columns
 	if images.Decodes() {
 		tableAlloc.Allocator = batch.Heap // only the pixels go to the program's memory, which may be pinned or shared
-		p.batches.addImageStage(images)
+		p.batches.addImageDecoder(images)
 	}
 	return nil
 }
@@ -201,7 +201,7 @@ func (p *Pipeline) assemble() (err error) {
 	p.current.Store(p.fresh)
 	p.warnOfLanes(p.fresh)
 	if p.cfg.Transform != nil {
-		p.batches.stages = append(p.batches.stages, stage{p.cfg.transform, &p.batches.times.transform})
+		p.batches.processors = append(p.batches.processors, processor{p.cfg.transform, &p.batches.times.transform})
 	}
 	if p.cfg.Prefetch == 0 {
 		p.cfg.Prefetch = p.defaultPrefetch()
@@ -241,7 +241,7 @@ func (p *Pipeline) defaultPrefetch() int {
 		small = 32 << 20
 	}
 	n := max(2*p.cfg.Workers, min(32, batchesIn(small)))
-	if len(p.batches.stages) > 0 && p.cfg.Transform == nil { // the images of one batch keep all cores busy
+	if len(p.batches.processors) > 0 && p.cfg.Transform == nil { // the images of one batch keep all cores busy
 		n = min(n, max(4, batchesIn(1<<30)))
 	}
 	return n

@@ -37,6 +37,7 @@ func (p *Pipeline) Sources(ctx context.Context, step batch.Step) ([]int, error) 
 //
 // Jump only corrects those counts. It doesn't change what is read: for that, pass a position to Epochs.
 // Only a program with a loader of its own calls it, since Epochs and Resume notice jumps themselves.
+// It has nothing to do with the rows that a lane leaves out after a change: see Config.AllowChanges.
 func (p *Pipeline) Jump(after, next batch.Step) {
 	if c := p.batches.counter.Load(); c != nil {
 		c.Jump(c.Position(after.Epoch, after.Index+1), c.Position(next.Epoch, next.Index))

@@ -14,14 +14,14 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// batchReader makes the batch of a step: it gathers the rows, and then applies the stages. It fails at
+// batchReader makes the batch of a step: it gathers the rows, and then applies the processors. It fails at
 // a bad sample, which the skipper above it replaces. Several goroutines may use it at once.
 type batchReader struct {
 	*openData
-	plan    *currentPlan
-	stages  []stage // decoding images and Config.Transform, if there are any
-	counter atomic.Pointer[counter]
-	times   stageTimes
+	plan       *currentPlan
+	processors []processor // decoding images and Config.Transform, if there are any
+	counter    atomic.Pointer[counter]
+	times      stageTimes
 }
 
 // resolve returns a step with rows instead of buckets.
@@ -37,7 +37,7 @@ func (r *batchReader) resolve(ctx context.Context, step batch.Step) (batch.Step,
 // read returns the batch of a resolved step.
 func (r *batchReader) read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	b, err := r.gather(ctx, step)
-	for _, s := range r.stages {
+	for _, s := range r.processors {
 		if err != nil {
 			return nil, err
 		}
@@ -107,14 +107,14 @@ func (r *batchReader) setOrigins(ctx context.Context, b *batch.Batch, samples []
 	return nil
 }
 
-// stage changes a batch after its rows are gathered.
-type stage struct {
+// processor changes a batch after its rows are gathered.
+type processor struct {
 	apply func(context.Context, *batch.Batch) (*batch.Batch, error) // as Config.Transform
 	spent *atomic.Int64
 }
 
-// run applies the stage. It releases in, unless it returns it.
-func (s stage) run(ctx context.Context, in *batch.Batch) (out *batch.Batch, err error) {
+// run applies the processor. It releases in, unless it returns it.
+func (s processor) run(ctx context.Context, in *batch.Batch) (out *batch.Batch, err error) {
 	defer addSince(s.spent, time.Now())
 	defer func() { // also after a panic
 		if out != in {
@@ -124,8 +124,8 @@ func (s stage) run(ctx context.Context, in *batch.Batch) (out *batch.Batch, err 
 	return s.apply(ctx, in)
 }
 
-// addImageStage appends the stage that decodes images.
-func (r *batchReader) addImageStage(images *imaging.Stage) {
+// addImageDecoder appends the processor that decodes images.
+func (r *batchReader) addImageDecoder(images *imaging.BatchDecoder) {
 	decode := func(ctx context.Context, files *batch.Batch) (*batch.Batch, error) {
 		b, column, err := images.Decode(ctx, files, r.imageEpoch(files.Step))
 		if bad, ok := errors.AsType[*batch.SampleError](err); ok {
@@ -133,7 +133,7 @@ func (r *batchReader) addImageStage(images *imaging.Stage) {
 		}
 		return b, err
 	}
-	r.stages = append(r.stages, stage{decode, &r.times.images})
+	r.processors = append(r.processors, processor{decode, &r.times.images})
 }
 
 // imageEpoch returns the epoch that seeds the crops and flips of a step. If an epoch may repeat a sample,

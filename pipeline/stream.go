@@ -93,7 +93,7 @@ func (s Streaming) config(path string, common shards.Options) stream.Config {
 	}
 	cfg.Foreign = s.Foreign
 	cfg.Name = cmp.Or(s.Name, runtime.FuncForPC(reflect.ValueOf(s.Transform).Pointer()).Name())
-	cfg.Transform = func(ctx context.Context, c *stream.Chunk) ([]batch.Column, error) {
+	cfg.Transform = func(ctx context.Context, c *stream.TransformBatch) ([]batch.Column, error) {
 		return s.Transform(ctx, rowsOf(c))
 	}
 	return cfg
@@ -108,11 +108,11 @@ type Rows struct {
 	Packed bool
 	Keep   []string
 
-	chunk *stream.Chunk
+	input *stream.TransformBatch
 }
 
-func rowsOf(c *stream.Chunk) Rows {
-	rows := Rows{Batch: c.Batch, Packed: c.Stream().Packed(), chunk: c}
+func rowsOf(c *stream.TransformBatch) Rows {
+	rows := Rows{Batch: c.Batch, Packed: c.Stream().Packed(), input: c}
 	if rows.Packed {
 		for _, column := range c.Stream().Columns() {
 			rows.Keep = append(rows.Keep, column.Name)
@@ -128,29 +128,29 @@ func (r Rows) Len() int { return len(r.Samples) }
 func (r Rows) Text(column string, i int) string { return string(r.Column(column).Row(i).Data) }
 
 // Seed returns a number that depends only on Config.Seed, the source, the pass, the file and the row.
-func (r Rows) Seed(i int) uint64 { return r.chunk.Seed(i) }
+func (r Rows) Seed(i int) uint64 { return r.input.Seed(i) }
 
 // Rand returns a random number generator for row i, from its Seed.
 func (r Rows) Rand(i int) *rand.Rand { return sampler.Rand(r.Seed(i), 0, 0) }
 
 // Origin returns the file that has row i, and the number of the row there.
-func (r Rows) Origin(i int) (file string, row int) { return r.chunk.Origin(i) }
+func (r Rows) Origin(i int) (file string, row int) { return r.input.Origin(i) }
 
 // Skip counts row i as bad. If it returns nil, Options.SkipBad allows that, and the transform leaves
 // the row out. Otherwise, the transform returns the error.
-func (r Rows) Skip(i int, why error) error { return r.chunk.Skip(i, why) }
+func (r Rows) Skip(i int, why error) error { return r.input.Skip(i, why) }
 
 // SetInputs says which rows the result of the transform is made of: its row k comes from row
 // inputs[k] of r, or from an unknown one if that is -1. It serves batch.Batch.Origins, and changes no
 // row. Without it, each row of the result has all rows of r as its batch.Origin.Candidates.
-func (r Rows) SetInputs(inputs []int) { r.chunk.SetInputs(inputs) }
+func (r Rows) SetInputs(inputs []int) { r.input.SetInputs(inputs) }
 
 // Head returns the first rows of the stream's files, which have the columns of r. It is valid until
 // the pipeline is closed. It is plumbing.
 func (r Rows) Head() Dataset {
 	var d Dataset
 	d.frozen = func() Dataset { return d }
-	d.open = func(shards.Options, view.Use) (*view.Set, error) { return view.Head(r.chunk.Stream()), nil }
+	d.open = func(shards.Options, view.Use) (*view.Set, error) { return view.Head(r.input.Stream()), nil }
 	return d
 }
 

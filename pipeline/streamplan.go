@@ -23,21 +23,21 @@ type streamPlan struct {
 	starts map[int]stream.Start // by source ID; nil unless the run has resumed
 }
 
-// streams yields each stream of the run, with its part.
-func (s *streamPlan) streams() iter.Seq2[*stream.Stream, streamstate.Part] {
-	return func(yield func(*stream.Stream, streamstate.Part) bool) {
-		for _, part := range s.Parts {
-			if part.Stream() != nil && !yield(part.Stream(), part) {
+// streams yields each stream of the run, with its component.
+func (s *streamPlan) streams() iter.Seq2[*stream.Stream, streamstate.Component] {
+	return func(yield func(*stream.Stream, streamstate.Component) bool) {
+		for _, component := range s.Components {
+			if component.Stream() != nil && !yield(component.Stream(), component) {
 				return
 			}
 		}
 	}
 }
 
-// weights returns the sum of the weights of the parts.
+// weights returns the sum of the weights of the components.
 func (s *streamPlan) weights() (sum int) {
-	for _, part := range s.Parts {
-		sum += part.Weight
+	for _, component := range s.Components {
+		sum += component.Weight
 	}
 	return sum
 }
@@ -64,16 +64,16 @@ func (s *streamPlan) bookmarks(epoch, step int, begun bool) string {
 	}
 	reached := s.rank.Reached(epoch, next)
 	read := map[int]bool{}
-	for source, part := range s.streams() {
-		read[part.ID] = true
-		first, end := s.rank.Lanes(len(passed[part.ID]))
+	for source, component := range s.streams() {
+		read[component.ID] = true
+		first, end := s.rank.Lanes(len(passed[component.ID]))
 		for lane := first; lane < end; lane++ {
-			for _, mark := range source.Bookmarks(lane, passed[part.ID][lane], reached[part.ID][lane]) {
-				words.Marks = append(words.Marks, streamstate.Bookmark{ID: part.ID, Bookmark: mark})
+			for _, mark := range source.Bookmarks(lane, passed[component.ID][lane], reached[component.ID][lane]) {
+				words.Marks = append(words.Marks, streamstate.Bookmark{ID: component.ID, Bookmark: mark})
 			}
 		}
 		if source.Changed() {
-			words.Changed = append(words.Changed, part.ID)
+			words.Changed = append(words.Changed, component.ID)
 		}
 	}
 	for _, mark := range s.loaded.Marks {
@@ -98,8 +98,8 @@ func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.RunCounts, a
 		Stale:     slices.ContainsFunc(counts, func(w tally.RankCounts) bool { return w.Since != nil }),
 	}
 	hasAllCounts := counted && !coverage.LacksRank && !coverage.Stale
-	for _, part := range s.streams() {
-		id := part.ID
+	for _, component := range s.streams() {
+		id := component.ID
 		start := stream.Start{Marks: words.Of(id), Passed: passed[id], Reached: reached[id], OwnOnly: words.OwnOnly, AllowChanges: allowChanges}
 		start.FirstLane, start.EndLane = s.rank.Lanes(len(start.Passed))
 		start.Coverage = coverage
@@ -112,7 +112,7 @@ func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.RunCounts, a
 		}
 		s.starts[id] = start
 		if err := checkStart(start, changedBefore, slices.Contains(words.Allowed, id)); err != nil {
-			return fmt.Errorf("sampler: %s %w", part.Label(), err)
+			return fmt.Errorf("sampler: %s %w", component.Label(), err)
 		}
 		if start.LeavesUnchecked() {
 			s.loaded.Allowed = append(s.loaded.Allowed, id)

@@ -16,14 +16,14 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 	}
 	passed := plan.rank.Passed(epoch, current.finishedSteps(skip))
 	replayed := 0
-	for s, part := range plan.streams() {
+	for s, component := range plan.streams() {
 		s.Retry()
-		if part.Weight == 0 {
+		if component.Weight == 0 {
 			continue
 		}
-		lanes := passed[part.ID]
-		d.warnOfFewFiles(s, part, len(lanes))
-		d.warnOfSorting(current, s, part)
+		lanes := passed[component.ID]
+		d.warnOfFewFiles(s, component, len(lanes))
+		d.warnOfSorting(current, s, component)
 		s.CompareBookmarks()
 		first, end := plan.rank.Lanes(len(lanes))
 		for lane := first; lane < end; lane++ {
@@ -40,51 +40,51 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 const longReplay = 16
 
 // warnOfFewFiles warns if the files of a stream don't suffice for its lanes.
-func (d *openData) warnOfFewFiles(s *stream.Stream, part streamstate.Part, lanes int) {
-	files := plural(len(part.Files), "file")
-	if s.Lanes > lanes && lanes == len(part.Files) {
-		d.cfg.Warn(fmt.Sprintf("%s has only %s, so it has %s in place of %d, and shuffles less", part.Label(), files, plural(lanes, "lane"), s.Lanes))
+func (d *openData) warnOfFewFiles(s *stream.Stream, component streamstate.Component, lanes int) {
+	files := plural(len(component.Files), "file")
+	if s.Lanes > lanes && lanes == len(component.Files) {
+		d.cfg.Warn(fmt.Sprintf("%s has only %s, so it has %s in place of %d, and shuffles less", component.Label(), files, plural(lanes, "lane"), s.Lanes))
 	}
-	if even := stream.Evenness(part.Files, lanes); even < 80 {
-		d.cfg.Warn(fmt.Sprintf("the %s of %s are too few or too uneven for %d lanes: rows begin to repeat when about %d %% of all have come. Use fewer Streaming.Lanes, or smaller files", files, part.Label(), lanes, even))
+	if even := stream.Evenness(component.Files, lanes); even < 80 {
+		d.cfg.Warn(fmt.Sprintf("the %s of %s are too few or too uneven for %d lanes: rows begin to repeat when about %d %% of all have come. Use fewer Streaming.Lanes, or smaller files", files, component.Label(), lanes, even))
 	}
 }
 
 // warnOfSorting warns if the files of a stream are sorted, and it reads too few of them at a time.
-func (d *openData) warnOfSorting(current *plan, s *stream.Stream, part streamstate.Part) {
+func (d *openData) warnOfSorting(current *plan, s *stream.Stream, component streamstate.Component) {
 	if d.cfg.Order == "sequential" {
 		return
 	}
 	if s.ByClass() {
-		d.cfg.Warn(fmt.Sprintf("%s has a folder for each class, and a stream shuffles only neighboring files, so a batch may have few classes: to train on it, use a Dataset (in Go, pipeline.Files), which shuffles all rows", part.Label()))
+		d.cfg.Warn(fmt.Sprintf("%s has a folder for each class, and a stream shuffles only neighboring files, so a batch may have few classes: to train on it, use a Dataset (in Go, pipeline.Files), which shuffles all rows", component.Label()))
 		return
 	}
 	plan := current.stream
-	count, global := plan.Sources[part.ID].Lanes, current.sampler.Global
-	if !lanes.TooFew(count*plan.weights()/part.Weight, global) {
+	count, global := plan.Sources[component.ID].Lanes, current.sampler.Global
+	if !lanes.TooFew(count*plan.weights()/component.Weight, global) {
 		return
 	}
 	s.WatchSorting(func(column string) {
-		d.cfg.Warn(fmt.Sprintf("%s seems to be sorted by %q, and has only %s for a global batch of %d, so a batch has few of that column's values: that spoils training. Make smaller, shuffled shards once with shardfeed convert --shuffle, or use a Dataset (in Go, pipeline.Files), which shuffles all rows", part.Label(), column, plural(count, "lane"), global))
+		d.cfg.Warn(fmt.Sprintf("%s seems to be sorted by %q, and has only %s for a global batch of %d, so a batch has few of that column's values: that spoils training. Make smaller, shuffled shards once with shardfeed convert --shuffle, or use a Dataset (in Go, pipeline.Files), which shuffles all rows", component.Label(), column, plural(count, "lane"), global))
 	})
 }
 
 // warnOfSharedLanes warns if the rank repeats much work of others. It names the source that costs most.
 func (d *openData) warnOfSharedLanes(plan *streamPlan) {
 	world := max(1, d.cfg.World)
-	var worst streamstate.Part
+	var worst streamstate.Component
 	var worstTimes, worstWaste, waste float64 // as a share of the rank's rows
-	for _, part := range plan.streams() {
-		lanes := plan.Sources[part.ID].Lanes
+	for _, component := range plan.streams() {
+		lanes := plan.Sources[component.ID].Lanes
 		first, end := plan.rank.Lanes(lanes)
 		times := float64(end-first) * float64(world) / float64(lanes)
 		if times < 1.5 {
 			continue
 		}
-		own := (times - 1) * float64(part.Weight) / float64(plan.weights())
+		own := (times - 1) * float64(component.Weight) / float64(plan.weights())
 		waste += own
 		if own > worstWaste {
-			worst, worstTimes, worstWaste = part, times, own
+			worst, worstTimes, worstWaste = component, times, own
 		}
 	}
 	if waste < 0.1 {
@@ -97,7 +97,7 @@ func (d *openData) warnOfSharedLanes(plan *streamPlan) {
 		advice = fmt.Sprintf("set Streaming.Lanes to %d", world)
 	}
 	cost := fmt.Sprintf("%.3g times its share", worstTimes)
-	if len(plan.Parts) > 1 {
+	if len(plan.Components) > 1 {
 		cost += fmt.Sprintf(" of it, and %.0f %% more rows in all", 100*waste)
 	}
 	lanes := plural(plan.Sources[worst.ID].Lanes, "lane")

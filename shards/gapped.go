@@ -20,7 +20,7 @@ type gapped struct {
 
 	names  []string // of all shards
 	rows   []int
-	shards *mapped.Segments
+	shards *mapped.Subtables
 	firsts []int // the first row of each shard in Reader, or -1 if it is lost
 }
 
@@ -51,7 +51,7 @@ func withGaps(left mapped.Reader, names []string, lost map[string]int) *gapped {
 		first += sizes[0]
 		sizes = sizes[1:]
 	}
-	g.shards = mapped.NewSegments(g.rows)
+	g.shards = mapped.NewSubtables(g.rows)
 	return g
 }
 

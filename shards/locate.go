@@ -40,7 +40,7 @@ func locatorOf(rows mapped.Reader) locator {
 	if l := cache.NewLocator(rows); l != nil {
 		return l.Locate
 	}
-	shards := sync.OnceValue(func() *mapped.Segments { return mapped.NewSegments(rows.Rows()) })
+	shards := sync.OnceValue(func() *mapped.Subtables { return mapped.NewSubtables(rows.Rows()) })
 	var names sync.Map // by shard, since Reader.File takes longer the more there are
 	return func(row int) (string, int, error) {
 		i := shards().At(row)

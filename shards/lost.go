@@ -65,7 +65,7 @@ func (t *Table) mappedLoss(ctx context.Context, row int, err error) error {
 	if _, missing := os.Stat(name); !errors.Is(missing, fs.ErrNotExist) {
 		return err
 	}
-	shards := mapped.NewSegments(t.Rows())
+	shards := mapped.NewSubtables(t.Rows())
 	var witnesses []source.File
 	for _, i := range source.Witnesses(shards.At(row), len(shards.All)) {
 		witnesses = append(witnesses, source.File{Name: t.File(shards.All[i].First)})

@@ -75,6 +75,6 @@
 // record. So one that is still running after Clean removes its new shard, and gets ErrOvertaken.
 //
 // An attempt with Config.Temporary stores no plan and no records. It keeps its steps in memory, and
-// finishes in the same way. shards.Create makes such attempts, and so does a Python write that keeps no
-// progress.
+// finishes in the same way. shards.Create makes such attempts, and so do a conversion with one part,
+// and a Python write that keeps no progress.
 package upload

@@ -80,7 +80,7 @@ type Frames struct {
 	pictures []picture
 }
 
-// frames implements Stage.Frames. a may be nil.
+// frames implements BatchDecoder.Frames. a may be nil.
 func (a *aligner) frames(files *batch.Batch, row int) Frames {
 	if a == nil {
 		return Frames{}

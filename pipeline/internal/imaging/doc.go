@@ -1,4 +1,4 @@
-// Package imaging is the pipeline stage that decodes the image columns of a batch.
+// Package imaging decodes the image columns of a batch.
 //
 // Package shards/images decodes one column. This package decides which columns get a decoder, and
 // keeps the images and masks of a row aligned. It knows nothing of plans, tables or file names: it
@@ -8,8 +8,8 @@
 //
 // [Options.Decoders] (options.go) checks the options against the columns, and returns an
 // images.Decoder for each column of images or masks. One column is the row's photo. A column in the
-// mode labels is a mask: it gets the crop and the flip of the photo. [NewStage] (stage.go) orders the
-// decoders, masks first, since a mask needs the photo's file to learn its size. [Stage.Decode] runs
+// mode labels is a mask: it gets the crop and the flip of the photo. [NewBatchDecoder] (batchdecoder.go) orders the
+// decoders, masks first, since a mask needs the photo's file to learn its size. [BatchDecoder.Decode] runs
 // them one after the other, and each makes a new batch.
 //
 // The crop and the flip are drawn from sampler.Rand(seed, epoch, sample). They don't depend on the
@@ -22,9 +22,9 @@
 // the size of the largest. The crop is chosen within the frame, and then scaled to each image.
 // Take a row with a photo of 800×600 pixels and a depth image of 400×300. Both have the frame 800×600.
 // If the crop is (200,100)-(600,500) there, it is (100,50)-(300,250) in the depth image.
-// [Stage.Frames] (align.go) finds the frames of a row from the headers of its files.
+// [BatchDecoder.Frames] (align.go) finds the frames of a row from the headers of its files.
 //
-// With shards.Options.Whole, the stage decodes nothing. The command then decodes single images for
+// With shards.Options.Whole, the BatchDecoder decodes nothing. The command then decodes single images for
 // Python's workers, with the same decoders and frames.
 //
 // # Warnings

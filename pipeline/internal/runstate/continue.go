@@ -77,7 +77,7 @@ func (c *comparison) alone() error {
 		return err
 	}
 	c.notePaths("the data", then, now)
-	lanes := c.saved.last().Parts[0].Lanes
+	lanes := c.saved.last().Components[0].Lanes
 	order, err := c.data.orderOf(c.data.Set, c.data.Set.Rows(), lanes)
 	switch {
 	case err != nil:
@@ -100,9 +100,9 @@ func (c *comparison) mixture() error {
 	c.State = c.saved.upTo(c.at)
 	stage := c.now.last()
 	stage.Epoch, stage.Position = c.at.Epoch, c.at.Position
-	stage.Parts = slices.Clone(stage.Parts)
+	stage.Components = slices.Clone(stage.Components)
 	for i, id := range ids {
-		stage.Parts[i].ID = id
+		stage.Components[i].ID = id
 		if id == len(c.Sources) {
 			c.add(i)
 			continue
@@ -112,7 +112,7 @@ func (c *comparison) mixture() error {
 		}
 		// A nested mixture keeps its saved lanes: its sources may be in mid-epoch, where lanes can't change.
 		if c.sources[i].Sources() != nil {
-			stage.Parts[i].Lanes = c.saved.latestPart(id).Lanes
+			stage.Components[i].Lanes = c.saved.latestComponent(id).Lanes
 		}
 	}
 	c.noteStage(stage)
@@ -178,16 +178,16 @@ func (c *comparison) noteStage(stage Stage) {
 		return
 	}
 	var kept []int
-	for _, part := range stage.Parts {
-		if i := before.index(part.ID); i >= 0 {
+	for _, component := range stage.Components {
+		if i := before.index(component.ID); i >= 0 {
 			kept = append(kept, i)
 		} else {
-			c.note("%s is added", c.Sources[part.ID].label(part.ID))
+			c.note("%s is added", c.Sources[component.ID].label(component.ID))
 		}
 	}
-	for _, part := range before.Parts {
-		if stage.index(part.ID) < 0 {
-			c.note("%s is removed", c.Sources[part.ID].label(part.ID))
+	for _, component := range before.Components {
+		if stage.index(component.ID) < 0 {
+			c.note("%s is removed", c.Sources[component.ID].label(component.ID))
 		}
 	}
 	if !slices.IsSorted(kept) {
@@ -196,15 +196,15 @@ func (c *comparison) noteStage(stage Stage) {
 	c.Changes = append(c.Changes, before.mix().Changes(stage.mix())...)
 }
 
-// index returns the index of a source's part, or -1.
+// index returns the index of a source's component, or -1.
 func (s Stage) index(id int) int {
-	return slices.IndexFunc(s.Parts, func(p Part) bool { return p.ID == id })
+	return slices.IndexFunc(s.Components, func(p Component) bool { return p.ID == id })
 }
 
 func (s Stage) mix() Mix {
 	m := Mix{Length: s.Length}
-	for _, part := range s.Parts {
-		m.Weights = append(m.Weights, part.Weight)
+	for _, component := range s.Components {
+		m.Weights = append(m.Weights, component.Weight)
 	}
 	return m
 }
@@ -212,8 +212,8 @@ func (s Stage) mix() Mix {
 // savedBatch returns the global batch for which the streaming orders of the saved run were made. It
 // returns 0 if the run reads no source in a streaming order.
 func (c *comparison) savedBatch() int {
-	for _, part := range c.saved.last().Parts {
-		if batch := c.saved.Sources[part.ID].Order.Global; batch > 0 && part.Weight > 0 {
+	for _, component := range c.saved.last().Components {
+		if batch := c.saved.Sources[component.ID].Order.Global; batch > 0 && component.Weight > 0 {
 			return batch
 		}
 	}

@@ -77,7 +77,7 @@ func TestNestedMixtureKeepsItsLanes(t *testing.T) {
 		{"a new run", begin(t, data(1, 7)).last(), []int{1, 1}, []int{14}},
 		{"the second stage", second.last(), []int{7, 7}, []int{14}},
 	} {
-		if parts := c.stage.Parts; !slices.Equal(parts[0].Lanes, c.text) || !slices.Equal(parts[1].Lanes, c.code) {
+		if parts := c.stage.Components; !slices.Equal(parts[0].Lanes, c.text) || !slices.Equal(parts[1].Lanes, c.code) {
 			t.Errorf("%s has the parts %+v, want the lanes %v and %v", c.name, parts, c.text, c.code)
 		}
 	}

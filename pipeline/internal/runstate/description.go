@@ -25,7 +25,7 @@ func parseDescription(order, description string) (State, error) {
 	if description == "" {
 		source.Facts = []Fact{parseFact(strconv.Itoa(length) + " rows")}
 	}
-	stage := Stage{Length: length, Alone: true, Parts: []Part{{Weight: 1}}}
+	stage := Stage{Length: length, Alone: true, Components: []Component{{Weight: 1}}}
 	return State{[]Source{source}, []Stage{stage}}, nil
 }
 
@@ -39,7 +39,7 @@ func parseMixture(parts []string, facts []Fact, paths []string) (State, error) {
 	}
 	s := State{Stages: []Stage{{Length: facts[n+1].count}}}
 	for id, share := range strings.Fields(facts[n].shares) {
-		source, part := Source{}, Part{ID: id}
+		source, component := Source{}, Component{ID: id}
 		if share != "0" {
 			if len(parts) == 0 {
 				return State{}, ErrUnknown
@@ -49,11 +49,11 @@ func parseMixture(parts []string, facts []Fact, paths []string) (State, error) {
 			if weight < 0 || end < 0 {
 				return State{}, ErrUnknown
 			}
-			part.Weight, source.Order = weight, parseOrder(rest[:end])
+			component.Weight, source.Order = weight, parseOrder(rest[:end])
 			parts = parts[1:]
 		}
 		s.Sources = append(s.Sources, source)
-		s.Stages[0].Parts = append(s.Stages[0].Parts, part)
+		s.Stages[0].Components = append(s.Stages[0].Components, component)
 	}
 	for _, fact := range facts[:n] {
 		id, text := cutSource(fact.text)

@@ -12,10 +12,10 @@
 //
 // For most runs, the options define the order, and that text only describes it and the data, so
 // that a resume notices a difference. An example is "keyed/1(60000)". If the sources have names,
-// the order is "streaming:auto", or the mixture has changed, the text goes on with " over course/1
-// " and a [State] as JSON. ("course/1" is the stored name of that format.) [State.Text] writes the
-// data's part of the text. [Parse] returns a State for either form: for the first, it reads the
-// description (description.go).
+// the order is "streaming:auto", or the mixture has changed, the text goes on with
+// " over course/1 " and a [State] as JSON. ("course/1" is the stored name of that format.)
+// [State.Text] writes the data's part of the text. [Parse] returns a State for either form: for the
+// first, it reads the description (description.go).
 //
 // A State has two lists. Sources has every source that the run has ever had, and its index there is
 // its ID. A source keeps its ID when others come and go, and the ID selects its seed. Stages has
@@ -40,7 +40,7 @@
 // the tail pads or drops at the end of an epoch differ.
 //
 // One choice does depend on the ranks: the lanes of "streaming:auto" (package lanes). That is why
-// [Part] stores them, and Build uses the stored ones. For example, 24 rows in 12 files at a global
+// [Component] stores them, and Build uses the stored ones. For example, 24 rows in 12 files at a global
 // batch of 8 get 3 lanes on one rank, and 2 lanes on two ranks. A run that began on one rank keeps
 // its 3 lanes when it resumes on two.
 //
@@ -71,7 +71,7 @@
 // code returns under its name, and goes on with row 2. Before that stage, a file with two rows was
 // also appended to web. Its [Growth] records that it had 6 rows until stage 2, so Build can still
 // make the orders of the earlier stages. In stage 2, web gives its last old row and then the new
-// ones, before it starts again. The stages are stored as follows, with each part as an ID and a
+// ones, before it starts again. The stages are stored as follows, with each component as an ID and a
 // weight:
 //
 //	[{"length":8,"parts":[[0,1],[1,1]]},

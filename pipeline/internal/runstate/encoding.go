@@ -85,27 +85,27 @@ func (s State) check() error {
 		return errors.New("it has no stage")
 	}
 	for i, stage := range s.Stages {
-		if stage.Length < 0 || len(stage.Parts) == 0 || stage.Alone && (i > 0 || len(stage.Parts) > 1) {
-			return fmt.Errorf("stage %d has the length %d and %d sources", i, stage.Length, len(stage.Parts))
+		if stage.Length < 0 || len(stage.Components) == 0 || stage.Alone && (i > 0 || len(stage.Components) > 1) {
+			return fmt.Errorf("stage %d has the length %d and %d sources", i, stage.Length, len(stage.Components))
 		}
 		seen := map[int]bool{}
-		for _, part := range stage.Parts {
-			if part.ID >= len(s.Sources) || seen[part.ID] {
-				return fmt.Errorf("stage %d has source %d, which is unknown or comes twice", i, part.ID)
+		for _, component := range stage.Components {
+			if component.ID >= len(s.Sources) || seen[component.ID] {
+				return fmt.Errorf("stage %d has source %d, which is unknown or comes twice", i, component.ID)
 			}
-			seen[part.ID] = true
+			seen[component.ID] = true
 		}
 	}
 	return nil
 }
 
-// MarshalJSON returns the ID, the weight and the lanes as one list, since a run may have many parts.
-func (p Part) MarshalJSON() ([]byte, error) {
+// MarshalJSON returns the ID, the weight and the lanes as one list, since a run may have many components.
+func (p Component) MarshalJSON() ([]byte, error) {
 	return json.Marshal(append([]int{p.ID, p.Weight}, p.Lanes...))
 }
 
 // UnmarshalJSON undoes MarshalJSON.
-func (p *Part) UnmarshalJSON(text []byte) error {
+func (p *Component) UnmarshalJSON(text []byte) error {
 	var numbers []int
 	if err := json.Unmarshal(text, &numbers); err != nil {
 		return err
@@ -113,6 +113,6 @@ func (p *Part) UnmarshalJSON(text []byte) error {
 	if len(numbers) < 2 || slices.Min(numbers) < 0 {
 		return fmt.Errorf("a stage has the part %v", numbers)
 	}
-	*p = Part{ID: numbers[0], Weight: numbers[1], Lanes: numbers[2:]}
+	*p = Component{ID: numbers[0], Weight: numbers[1], Lanes: numbers[2:]}
 	return nil
 }

@@ -12,7 +12,7 @@ func (c *comparison) match() (ids []int, err error) {
 	if !c.saved.Mixes() {
 		return c.matchAlone()
 	}
-	before := c.saved.last().Parts
+	before := c.saved.last().Components
 	byName := c.now.Sources[0].Name != "" && c.saved.Sources[before[0].ID].Name != ""
 	if !byName && len(c.now.Sources) < len(before) {
 		return nil, fmt.Errorf("that had %d sources, and this one has %d: without names, sources can only be added at the end, so keep the others, with the weight 0", len(before), len(c.now.Sources))

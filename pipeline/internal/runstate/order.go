@@ -38,7 +38,7 @@ func (d Data) byLength() bool {
 	return sorted && d.Order != "sequential" && d.Sampler == nil
 }
 
-// chooseLanes returns Part.Lanes for each source.
+// chooseLanes returns Component.Lanes for each source.
 func (d Data) chooseLanes() [][]int {
 	sources := d.Sources()
 	bySource := make([][]int, len(sources))
@@ -63,7 +63,7 @@ func (d Data) ChooseLanes() []int { return slices.Concat(d.chooseLanes()...) }
 // OrderWith returns the order of the set, with a result of ChooseLanes.
 func (d Data) OrderWith(lanes []int) (sampler.Order, error) { return d.order(d.Set, lanes) }
 
-// order returns the order of a source. chosen is its Part.Lanes.
+// order returns the order of a source. chosen is its Component.Lanes.
 func (d Data) order(source *view.Set, chosen []int) (sampler.Order, error) {
 	if d.byLength() {
 		return view.Neighbours{N: source.Len(), Global: d.Global}, nil
@@ -112,7 +112,7 @@ func (d Data) orderOf(source *view.Set, rows int, lanes []int) (Order, error) {
 // The last stage must describe data, as it does after New and Continue.
 func (s *State) Build(data Data) (sampler.Order, error) {
 	if !s.Mixes() {
-		order, err := data.order(data.Set, s.last().Parts[0].Lanes)
+		order, err := data.order(data.Set, s.last().Components[0].Lanes)
 		if err == nil {
 			s.Sources[0].Order = parseOrder(order.String())
 		}
@@ -125,17 +125,17 @@ func (s *State) Build(data Data) (sampler.Order, error) {
 	if len(stages) == 1 {
 		stages[0].Length = data.Set.GivenLength() // it is part of the order's name
 	}
-	present := map[int]*history{}
+	present := map[int]*sourceOrders{}
 	for i, source := range data.Sources() {
-		id := s.last().Parts[i].ID
-		present[id] = &history{data: data, set: source.Set, Source: s.Sources[id]}
+		id := s.last().Components[i].ID
+		present[id] = &sourceOrders{data: data, set: source.Set, Source: s.Sources[id]}
 	}
 	for i, stage := range s.Stages {
-		for _, part := range stage.Parts {
-			source := sampler.Source{ID: part.ID, Dataset: sampler.Dataset{Weight: part.Weight}}
-			if h := present[part.ID]; h != nil {
-				if err := h.advance(i, part.Lanes); err != nil {
-					return nil, fmt.Errorf("%s: %w", h.label(part.ID), err)
+		for _, component := range stage.Components {
+			source := sampler.Source{ID: component.ID, Dataset: sampler.Dataset{Weight: component.Weight}}
+			if h := present[component.ID]; h != nil {
+				if err := h.advance(i, component.Lanes); err != nil {
+					return nil, fmt.Errorf("%s: %w", h.label(component.ID), err)
 				}
 				source.Rows, source.Order, source.Added = h.rows, h.order, h.added
 			}
@@ -148,8 +148,8 @@ func (s *State) Build(data Data) (sampler.Order, error) {
 	return sampler.Staged(stages...)
 }
 
-// history rebuilds the orders that a present source had in each stage.
-type history struct {
+// sourceOrders rebuilds the orders that a present source had in each stage.
+type sourceOrders struct {
 	Source
 	data Data
 	set  *view.Set
@@ -162,7 +162,7 @@ type history struct {
 }
 
 // advance moves on to the next stage that has the source.
-func (h *history) advance(stage int, lanes []int) (err error) {
+func (h *sourceOrders) advance(stage int, lanes []int) (err error) {
 	before := h.rows
 	h.rows = h.rowsIn(stage, h.set.Rows())
 	h.added = nil

@@ -41,7 +41,7 @@ func (s State) Read(seed uint64, global int, at EpochPosition, within int) ([]Re
 
 // readsIn reports whether the last stage reads a source in some kind of order.
 func (s State) readsIn(is func(Order) bool) bool {
-	return slices.ContainsFunc(s.last().Parts, func(p Part) bool { return p.Weight > 0 && is(s.Sources[p.ID].Order) })
+	return slices.ContainsFunc(s.last().Components, func(p Component) bool { return p.Weight > 0 && is(s.Sources[p.ID].Order) })
 }
 
 func (o Order) streams() bool       { return o.Global > 0 }
@@ -55,8 +55,8 @@ func (s State) drawn(seed uint64, slots int, at EpochPosition) ([]map[int]int, e
 	stages := make([]sampler.Stage, len(s.Stages))
 	for i, stage := range s.Stages {
 		stages[i] = sampler.Stage{Epoch: stage.Epoch, Position: stage.Position, Length: stage.Length}
-		for _, part := range stage.Parts {
-			stages[i].Sources = append(stages[i].Sources, sampler.Source{ID: part.ID, Dataset: sampler.Dataset{Weight: part.Weight}})
+		for _, component := range stage.Components {
+			stages[i].Sources = append(stages[i].Sources, sampler.Source{ID: component.ID, Dataset: sampler.Dataset{Weight: component.Weight}})
 		}
 	}
 	return sampler.Drawn(stages, slots, s.readsIn(Order.streamsEvenly), seed, at.Epoch, at.Position)

@@ -47,7 +47,7 @@ func (c *comparison) keep(i, id int) error {
 	}
 	c.notePaths(label, then, now)
 	if then.Order != (Order{}) {
-		order, err := c.data.orderOf(set, rows, c.saved.latestPart(id).Lanes)
+		order, err := c.data.orderOf(set, rows, c.saved.latestComponent(id).Lanes)
 		if err == nil {
 			err = c.checkOrder(label, then.Order, order)
 		}

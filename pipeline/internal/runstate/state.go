@@ -35,15 +35,15 @@ type Growth struct {
 // sampler.Stage. It begins at Position of Epoch, and its epochs have Length samples. Alone says
 // that the run read one source without a mixture, which only the first stage can.
 type Stage struct {
-	Epoch    int    `json:"epoch,omitempty"`
-	Position int    `json:"position,omitempty"`
-	Length   int    `json:"length"`
-	Alone    bool   `json:"alone,omitempty"`
-	Parts    []Part `json:"parts"`
+	Epoch      int         `json:"epoch,omitempty"`
+	Position   int         `json:"position,omitempty"`
+	Length     int         `json:"length"`
+	Alone      bool        `json:"alone,omitempty"`
+	Components []Component `json:"parts"`
 }
 
-// Part is a source in a stage.
-type Part struct {
+// Component is a source in a stage.
+type Component struct {
 	ID, Weight int
 	Lanes      []int // for each of its view.Set.OrderedSets, if the order is "streaming:auto"
 }
@@ -55,7 +55,7 @@ func New(data Data) (s State) {
 	chosen := data.chooseLanes()
 	for id, source := range data.Sources() {
 		s.Sources = append(s.Sources, Source{Name: source.Name, Facts: parseFacts(source.Facts()), Paths: source.Paths()})
-		stage.Parts = append(stage.Parts, Part{ID: id, Weight: source.Weight, Lanes: chosen[id]})
+		stage.Components = append(stage.Components, Component{ID: id, Weight: source.Weight, Lanes: chosen[id]})
 	}
 	s.Stages = []Stage{stage}
 	if s.Mixes() && s.needsRecord() {
@@ -77,9 +77,9 @@ func (s State) Mixes() bool { return !s.last().Alone }
 // Lanes returns the sum of the lanes that "streaming:auto" has chosen for the sources that are read
 // now. It returns 0 for other orders.
 func (s State) Lanes() (sum int) {
-	for _, part := range s.last().Parts {
-		for _, n := range part.Lanes {
-			if part.Weight > 0 {
+	for _, component := range s.last().Components {
+		for _, n := range component.Lanes {
+			if component.Weight > 0 {
 				sum += n
 			}
 		}
@@ -91,9 +91,9 @@ func (s State) Lanes() (sum int) {
 // batch needs, or "".
 func (s State) Starved(global int) (label string, chosen int) {
 	shares := s.last().mix().shares()
-	for i, part := range s.last().Parts {
-		if len(part.Lanes) == 1 && lanes.TooFew(int(2*float64(part.Lanes[0])/max(shares[i], 1e-6)), global) {
-			return s.Sources[part.ID].label(part.ID), part.Lanes[0]
+	for i, component := range s.last().Components {
+		if len(component.Lanes) == 1 && lanes.TooFew(int(2*float64(component.Lanes[0])/max(shares[i], 1e-6)), global) {
+			return s.Sources[component.ID].label(component.ID), component.Lanes[0]
 		}
 	}
 	return "", 0
@@ -115,12 +115,12 @@ func (s Source) rowsIn(stage, now int) int {
 	return now
 }
 
-// latestPart returns the part of a source in the last stage that had it.
-func (s State) latestPart(id int) Part {
+// latestComponent returns the component of a source in the last stage that had it.
+func (s State) latestComponent(id int) Component {
 	for _, stage := range slices.Backward(s.Stages) {
 		if i := stage.index(id); i >= 0 {
-			return stage.Parts[i]
+			return stage.Components[i]
 		}
 	}
-	return Part{ID: id}
+	return Component{ID: id}
 }

@@ -16,18 +16,18 @@
 // than the others. Each lane counts its own passes, and they have no connection to epochs.
 //
 // A lane reads a pass in windows (window.go). A window is a run of stored rows that is held in
-// memory and shuffled. It may span files, but not passes. The shuffled window goes to the transform
-// in chunks, and the transform may return any number of rows for each.
+// memory and shuffled. It may span files, but not passes. Its shuffled rows go to the transform
+// a few at a time, as a [TransformBatch], and the transform may return any number of rows for each.
 //
 // A section (section.go) is the consecutive rows of a lane that are made, kept in memory and
-// bookmarked as one. Without packing, it is the result of one chunk. With packing, it is the packed
+// bookmarked as one. Without packing, it is the result of one TransformBatch. With packing, it is the packed
 // rows of a whole window, or of several windows if one gives too few (fullrows.go). A packed row
 // consists of pieces, each a document or a part of one.
 //
 // Nothing carries over from one section to the next. So row r of a lane depends only on the files,
 // the [Config], the [Packing] and the [Order], and never on the rank, the timing or an earlier
 // resume. Everything below relies on that. Saved positions also rely on the exact deal, window
-// limits, chunk sizes and seeds: to change one of them, add a format version in package
+// limits, transform batch sizes and seeds: to change one of them, add a format version in package
 // streamstate.
 //
 // # Slots and ranks
@@ -65,7 +65,7 @@
 //
 // A lane is idle until one of its rows is requested. It then starts a production (lane.go) at its
 // last bookmark before that row, or at row 0 if it has none. A producer (produce.go) reads windows,
-// transforms their chunks in parallel, and adds the sections in order. It stays about one section
+// transforms their rows in parallel, and adds the sections in order. It stays about one section
 // ahead of the readers, and the lane evicts the sections behind them. A request for an evicted row
 // starts a new production. After an error, the lane returns that error for all later rows until
 // [Stream.Retry].
@@ -103,8 +103,9 @@
 //
 // In a lane that differs, the old rows can't be made again, so it is unknown which documents of the
 // current window were delivered. The lane therefore jumps: it leaves out the rest of that window,
-// and its next row is the first of the next window. No document repeats, and the row numbers go on
-// without a gap. If the example resumes after step 2 with a transform that changes all rows, lane 1
+// and its next row is the first of the next window. No document repeats within the pass, and the
+// row numbers go on without a gap. If that window was the pass's last, the next pass begins early.
+// If the example resumes after step 2 with a transform that changes all rows, lane 1
 // leaves out a1, a2 and a3, and step 3 is b0 b1 | a4 a5. A jump depends only on the bookmarks and
 // the step, so ranks that share a lane agree on it. It is stored as a bookmark without rows.
 //

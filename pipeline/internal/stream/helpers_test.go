@@ -59,8 +59,8 @@ func open(t *testing.T, cfg Config, packing *Packing, order Order) *Stream {
 }
 
 // renaming returns a transform that replaces the name of each row, and drops the row if it gets "".
-func renaming(rename func(name string) string) func(context.Context, *Chunk) ([]batch.Column, error) {
-	return func(_ context.Context, c *Chunk) ([]batch.Column, error) {
+func renaming(rename func(name string) string) func(context.Context, *TransformBatch) ([]batch.Column, error) {
+	return func(_ context.Context, c *TransformBatch) ([]batch.Column, error) {
 		var rows [][]byte
 		for _, name := range namesIn(c.Batch) {
 			if name = rename(name); name != "" {

@@ -11,11 +11,11 @@ import (
 // unknownInput stands for the input of a row that the transform hasn't named.
 const unknownInput = -1
 
-// SetInputs says which row of the chunk has made each row of the transform's result.
-func (c *Chunk) SetInputs(inputs []int) { c.inputs = slices.Clone(inputs) }
+// SetInputs says which row of c has made each row of the transform's result.
+func (c *TransformBatch) SetInputs(inputs []int) { c.inputs = slices.Clone(inputs) }
 
 // checkInputs checks the argument of SetInputs, if the transform has called it.
-func (c *Chunk) checkInputs(result []batch.Column) error {
+func (c *TransformBatch) checkInputs(result []batch.Column) error {
 	if c.inputs == nil || len(result) == 0 {
 		return nil
 	}

@@ -123,7 +123,7 @@ func TestPackedRows(t *testing.T) {
 func TestLaneKeepsItsErrorUntilRetry(t *testing.T) {
 	var failing atomic.Bool
 	errTransform := errors.New("the tokenizer is gone")
-	transform := func(ctx context.Context, c *Chunk) ([]batch.Column, error) {
+	transform := func(ctx context.Context, c *TransformBatch) ([]batch.Column, error) {
 		if failing.Load() {
 			return nil, errTransform
 		}

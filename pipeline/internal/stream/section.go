@@ -65,7 +65,7 @@ func (sec *laneSection) piecesOf(row int) []piece {
 // makeSection transforms the shuffled rows of a window from first to end-1, and returns them as a
 // section that isn't packed yet. until is the stored row after the window.
 func (s *Stream) makeSection(ctx context.Context, w *window, first, end int, until fileRow) (*laneSection, error) {
-	results, err := s.transformAll(ctx, w, slices.Collect(slices.Chunk(w.rows[first:end], s.chunkRows(w))))
+	results, err := s.transformAll(ctx, w, slices.Collect(slices.Chunk(w.rows[first:end], s.transformBatchRows(w))))
 	if err != nil {
 		return nil, err
 	}
@@ -84,12 +84,12 @@ func (s *Stream) makeSection(ctx context.Context, w *window, first, end int, unt
 	return sec, s.measure(sec)
 }
 
-// transformAll transforms some chunks in parallel. Of several errors, it returns the earliest chunk's.
-func (s *Stream) transformAll(ctx context.Context, w *window, chunks [][]int) ([]*result, error) {
-	results, errs := make([]*result, len(chunks)), make([]error, len(chunks))
+// transformAll calls the transform for each batch of rows, in parallel. Of several errors, it returns the earliest.
+func (s *Stream) transformAll(ctx context.Context, w *window, batches [][]int) ([]*result, error) {
+	results, errs := make([]*result, len(batches)), make([]error, len(batches))
 	workers := w.order.pace.Load().Workers
 	group, starting := errgroup.WithContext(ctx)
-	for i, rows := range chunks {
+	for i, rows := range batches {
 		if errs[i] = workers.Acquire(starting, 1); errs[i] != nil {
 			break
 		}

@@ -26,7 +26,7 @@ const Samples = MaxLanes * sampler.LaneRows
 type Config struct {
 	Path          string
 	Options       shards.Options
-	Transform     func(context.Context, *Chunk) ([]batch.Column, error) // or nil
+	Transform     func(context.Context, *TransformBatch) ([]batch.Column, error) // or nil
 	Name          string
 	Lanes, Window int
 	Foreign       bool
@@ -136,7 +136,7 @@ type Pace struct {
 	// Slack is the number of rows of a lane between the oldest and the newest step that may be read at
 	// the same time. A lane keeps that many rows behind the highest one that was requested.
 	Slack int
-	// Workers limits the chunks that are transformed at a time. The streams of a pipeline share it.
+	// Workers limits the calls of the transform at a time. The streams of a pipeline share it.
 	Workers *semaphore.Weighted
 	// Sections is the most sections that a lane makes at a time.
 	Sections int

@@ -14,8 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Chunk is the rows that one call of the transform gets.
-type Chunk struct {
+// TransformBatch is the rows that one call of the transform gets.
+type TransformBatch struct {
 	*batch.Batch
 	stream  *Stream
 	origins []origin
@@ -23,28 +23,28 @@ type Chunk struct {
 }
 
 // Stream returns the stream that has read the rows.
-func (c *Chunk) Stream() *Stream { return c.stream }
+func (c *TransformBatch) Stream() *Stream { return c.stream }
 
 // Seed returns the seed of row i.
-func (c *Chunk) Seed(i int) uint64 { return c.origins[i].seed }
+func (c *TransformBatch) Seed(i int) uint64 { return c.origins[i].seed }
 
 // Origin returns the file that has row i, and the number of the row there.
-func (c *Chunk) Origin(i int) (file string, row int) {
+func (c *TransformBatch) Origin(i int) (file string, row int) {
 	return c.stream.files.Path(c.origins[i].file), c.origins[i].row
 }
 
 // Skip counts row i as bad. It returns an error if Options.SkipBad doesn't allow that.
-func (c *Chunk) Skip(i int, why error) error {
+func (c *TransformBatch) Skip(i int, why error) error {
 	return c.stream.files.Skip(c.origins[i].file, c.origins[i].row, why)
 }
 
-// result is the rows that the transform has returned for a chunk, or the chunk's own rows if there
+// result is the rows that the transform has returned for a TransformBatch, or its own rows if there
 // is no transform. It owns its memory.
 type result struct {
 	columns []batch.Column
 	nulls   map[string][]batch.Null // nil after a transform
 	origins []origin                // of the rows that were read
-	inputs  []int                   // see Chunk.SetInputs; nil if the transform hasn't called it
+	inputs  []int                   // see TransformBatch.SetInputs; nil if the transform hasn't called it
 
 	locating sync.Once
 	located  []batch.Origin // see locateAll
@@ -93,8 +93,8 @@ func columnsOf(b *batch.Batch) []batch.Column {
 	return columns
 }
 
-// call calls the transform, and releases the chunk.
-func (s *Stream) call(ctx context.Context, c *Chunk) (*result, error) {
+// call calls the transform, and releases c.
+func (s *Stream) call(ctx context.Context, c *TransformBatch) (*result, error) {
 	defer c.Release()
 	r := &result{origins: c.origins}
 	failed := make(chan error, 1)

@@ -68,10 +68,10 @@ func scramble(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// chunkRows returns how many rows of a window are transformed together: a power of two, and about
+// transformBatchRows returns how many rows of a window are transformed together: a power of two, and about
 // 256 KiB at most. A transform without packing gets fewer rows, because its results may be far
 // larger than its input, as decoded images are.
-func (s *Stream) chunkRows(w *window) int {
+func (s *Stream) transformBatchRows(w *window) int {
 	most := 256
 	if s.Transform != nil && s.packing == nil {
 		most = 32
@@ -85,7 +85,7 @@ func (s *Stream) sectionRows(w *window) int {
 	if s.packing != nil {
 		return len(w.rows)
 	}
-	return s.chunkRows(w)
+	return s.transformBatchRows(w)
 }
 
 // readComplete returns a batch with some rows of a window. It leaves out incomplete rows, such as a
@@ -110,12 +110,12 @@ func (s *Stream) readComplete(ctx context.Context, w *window, rows []int) (*batc
 }
 
 // read returns some rows of a window, on the heap. It may leave out bad ones.
-func (s *Stream) read(ctx context.Context, w *window, rows []int) (*Chunk, error) {
+func (s *Stream) read(ctx context.Context, w *window, rows []int) (*TransformBatch, error) {
 	b, err := s.readComplete(ctx, w, rows)
 	if err != nil {
 		return nil, err
 	}
-	c := &Chunk{Batch: b, stream: s, origins: make([]origin, len(b.Samples))}
+	c := &TransformBatch{Batch: b, stream: s, origins: make([]origin, len(b.Samples))}
 	for i, row := range b.Samples {
 		c.origins[i] = w.originOf(row)
 		b.Samples[i] = c.origins[i].sample()

@@ -54,14 +54,14 @@ func (s Source) Rows() int { return runstate.SplitFacts(s.Facts).Rows() }
 // add adds a source that the run hasn't had.
 func (r *Run) add(d Data, source view.Source) (err error) {
 	added := Source{Name: source.Name, Path: pathOf(source)}
-	part := Part{Source: source, ID: len(r.Sources)}
+	component := Component{Source: source, ID: len(r.Sources)}
 	if s := source.Stream(); s != nil {
-		part.Folder = commonFolder(s.Files())
-		part.Files = within(part.Folder, s.Files())
+		component.Folder = commonFolder(s.Files())
+		component.Files = within(component.Folder, s.Files())
 		added.FullRows = s.Packed() && s.Window == 0
 		added.Lanes = d.lanes(source, r.Slots)
-		added.Listing = newListing(part.Files, cellsFor(len(d.Sources())))
-		added.Listing.Folder = part.Folder
+		added.Listing = newListing(component.Files, cellsFor(len(d.Sources())))
+		added.Listing.Folder = component.Folder
 	} else {
 		added.AutoLanes = d.alone(source, r.Slots).ChooseLanes()
 	}
@@ -69,7 +69,7 @@ func (r *Run) add(d Data, source view.Source) (err error) {
 		return err
 	}
 	r.Sources = append(r.Sources, added)
-	r.Parts = append(r.Parts, part)
+	r.Components = append(r.Components, component)
 	return nil
 }
 
@@ -143,7 +143,7 @@ func (n *Next) hasData(d Data, source view.Source, id int) bool {
 	return facts == saved.Facts
 }
 
-// keep checks that a present source can go on as the saved source id, and adds its part.
+// keep checks that a present source can go on as the saved source id, and adds its component.
 func (n *Next) keep(d Data, source view.Source, id int) error {
 	saved := &n.Sources[id]
 	saved.Name = cmp.Or(source.Name, saved.Name)
@@ -157,17 +157,17 @@ func (n *Next) keep(d Data, source view.Source, id int) error {
 	if path := pathOf(source); path != saved.Path {
 		n.Warnings = append(n.Warnings, fmt.Sprintf("the position was saved with the source %s, and goes on with %s, which has the same sizes", saved.Path, path))
 	}
-	part := Part{Source: source, ID: id}
+	component := Component{Source: source, ID: id}
 	if s := source.Stream(); s != nil {
-		part.Folder = saved.Listing.folderOf(s.Files())
-		if part.Files, err = n.keepFiles(source, saved, within(part.Folder, s.Files())); err != nil {
+		component.Folder = saved.Listing.folderOf(s.Files())
+		if component.Files, err = n.keepFiles(source, saved, within(component.Folder, s.Files())); err != nil {
 			return err
 		}
 		if lanes := min(s.Lanes, len(s.Files())); lanes != 0 && lanes != saved.Lanes {
 			n.Warnings = append(n.Warnings, fmt.Sprintf("%s keeps the %d lanes of the saved run, in place of %d", source.Label(), saved.Lanes, s.Lanes))
 		}
 	}
-	n.Parts = append(n.Parts, part)
+	n.Components = append(n.Components, component)
 	return nil
 }
 

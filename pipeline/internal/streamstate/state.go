@@ -52,11 +52,11 @@ type Data struct {
 // Run is a State with the sources that are read now.
 type Run struct {
 	State
-	Parts []Part // in the order of the mixture
+	Components []Component // in the order of the mixture
 }
 
-// Part is a source that is read now.
-type Part struct {
+// Component is a source that is read now.
+type Component struct {
 	view.Source
 	ID int
 	// A stream has these: see stream.Order.
@@ -93,8 +93,8 @@ func (r *Run) stage(d Data) sampler.EndlessStage {
 	if d.DropLast && !d.Set.Endless() && s.Length >= d.Global {
 		s.Length -= s.Length % d.Global
 	}
-	for _, part := range r.Parts {
-		s.Weights[part.ID] = part.Weight
+	for _, component := range r.Components {
+		s.Weights[component.ID] = component.Weight
 	}
 	return s
 }
@@ -106,14 +106,14 @@ func (r Run) Order(d Data) (_ *sampler.Endless, err error) {
 		o.Sources = append(o.Sources, sampler.EndlessSource{Lanes: source.Lanes})
 	}
 	first := 0
-	for _, part := range r.Parts {
-		source := &o.Sources[part.ID]
+	for _, component := range r.Components {
+		source := &o.Sources[component.ID]
 		source.First = first
-		first += part.Rows()
-		if part.Stream() != nil || part.Weight == 0 {
+		first += component.Rows()
+		if component.Stream() != nil || component.Weight == 0 {
 			continue
 		}
-		if source.Order, err = d.alone(part.Source, r.Slots).OrderWith(r.Sources[part.ID].AutoLanes); err != nil {
+		if source.Order, err = d.alone(component.Source, r.Slots).OrderWith(r.Sources[component.ID].AutoLanes); err != nil {
 			return nil, err
 		}
 	}

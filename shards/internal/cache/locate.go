@@ -41,7 +41,7 @@ func (s *scan) layout() *layout {
 type Locator struct {
 	set    *dataset
 	layout *layout
-	parts  func() *mapped.Segments // the rows of the parts in layout
+	parts  func() *mapped.Subtables // the rows of the parts in layout
 
 	opened retried[[]format.Part] // if all files are one group
 	bad    sync.Map               // a *retried[format.BadRows] by group
@@ -74,7 +74,7 @@ func NewLocator(r mapped.Reader) *Locator {
 	if d.index != nil {
 		l.layout = &layout{Groups: d.view.Parts.Groups, Rows: d.view.Parts.Rows}
 	}
-	l.parts = sync.OnceValue(func() *mapped.Segments { return mapped.NewSegments(l.layout.Rows) })
+	l.parts = sync.OnceValue(func() *mapped.Subtables { return mapped.NewSubtables(l.layout.Rows) })
 	return l
 }
 

@@ -153,6 +153,6 @@ func (s *store) residencyConfig() residency.Config {
 		Account:     s.account,
 		Process:     &process,
 		Workers:     min(d.workers(), max(1, disk.MaxOpen()/32)), // a load takes several files and sockets
-		MaxMappings: mapped.MaxSegmentMappings,
+		MaxMappings: mapped.MaxSubtableMappings,
 	}
 }

@@ -24,8 +24,8 @@
 //
 // # Many files
 //
-// A [Sparse] table reads across segments, which are tables of which only some are open. Package
-// residency makes each chunk a segment, and keeps those of a step open while it is read.
+// A [Sparse] table reads across subtables, which are tables of which only some are open. Package
+// residency makes each chunk a subtable, and keeps those of a step open while it is read.
 //
 // The system limits the mappings of a process. A table whose files don't fit maps them on demand, and
 // unmaps them when it exceeds its share (limit.go).

@@ -117,9 +117,9 @@ func (r *reader) locatePacked(s *scratch, to *sourceRows, samples []int) error {
 			return r.outOfRange(sample)
 		}
 		before := 0
-		if r.segments != nil {
-			segment := r.segments.Of(sample)
-			t, before, sample = segment.Table, segment.First, sample-segment.First
+		if r.subtables != nil {
+			subtable := r.subtables.Of(sample)
+			t, before, sample = subtable.Table, subtable.First, sample-subtable.First
 		}
 		in := &t.records[t.recordOf(sample)]
 		rows[k] = in.packed.Add((sample-in.first)*stride + begin)

@@ -11,8 +11,8 @@ import (
 // The system limits the memory mappings of a process, so all its tables share MaxFiles. A table maps
 // all its shards if they fit. Later tables get a mmap.Space each, and these share what is left.
 var limit struct {
-	whole    atomic.Int64 // the mappings of tables that have mapped all their shards
-	segments atomic.Int64 // the mappings of the segments of Sparse tables
+	whole     atomic.Int64 // the mappings of tables that have mapped all their shards
+	subtables atomic.Int64 // the mappings of the subtables of Sparse tables
 
 	mu     sync.Mutex
 	spaces atomic.Pointer[[]*Table] // the tables that have a Space; mu guards its replacement
@@ -21,7 +21,7 @@ var limit struct {
 // Fits reports whether a new table can map this number of files at once. Unless it is the only table, it
 // must leave some mappings for the next ones.
 func Fits(files int) bool {
-	used := int(limit.whole.Load() + limit.segments.Load())
+	used := int(limit.whole.Load() + limit.subtables.Load())
 	most := MaxFiles()
 	if used > 0 {
 		most -= most / 16
@@ -29,8 +29,8 @@ func Fits(files int) bool {
 	return used+files <= most
 }
 
-// MaxSegmentMappings returns how many mappings the segments of all Sparse tables may have.
-func MaxSegmentMappings() int64 {
+// MaxSubtableMappings returns how many mappings the subtables of all Sparse tables may have.
+func MaxSubtableMappings() int64 {
 	most := int64(MaxFiles())
 	return max(most/4*3-limit.whole.Load(), most/32)
 }
@@ -38,7 +38,7 @@ func MaxSegmentMappings() int64 {
 // spaceFiles returns how many files all spaces may map. Each takes two mappings, with the gap after it.
 func spaceFiles() int {
 	most := MaxFiles()
-	return max((most-int(limit.whole.Load()+limit.segments.Load()))/2, most/64, 1)
+	return max((most-int(limit.whole.Load()+limit.subtables.Load()))/2, most/64, 1)
 }
 
 func spaces() []*Table {
@@ -62,7 +62,7 @@ func (t *Table) takeMappings(files Files) (err error) {
 	others := spaces()
 	switch {
 	case t.opts.InSparse:
-		t.counter, t.mappings = &limit.segments, int64(n+1) // the cache pins it with one more
+		t.counter, t.mappings = &limit.subtables, int64(n+1) // the cache pins it with one more
 	case Fits(n):
 		t.counter, t.mappings = &limit.whole, int64(n)
 	default:

@@ -10,10 +10,10 @@ import (
 )
 
 // readMasked is readFrom, and with Options.Nulls it also sets batch.Batch.Nulls.
-func (t *Table) readMasked(ctx context.Context, step batch.Step, segments *Segments) (*batch.Batch, error) {
-	b, err := t.readFrom(ctx, step, segments)
+func (t *Table) readMasked(ctx context.Context, step batch.Step, subtables *Subtables) (*batch.Batch, error) {
+	b, err := t.readFrom(ctx, step, subtables)
 	if err == nil && t.opts.nullsAreBadRows() {
-		if err := t.checkComplete(step, segments); err != nil {
+		if err := t.checkComplete(step, subtables); err != nil {
 			b.Release()
 			return nil, err
 		}
@@ -22,7 +22,7 @@ func (t *Table) readMasked(ctx context.Context, step batch.Step, segments *Segme
 		return b, err
 	}
 	for i, row := range step.Samples {
-		from, at := t.locate(row, segments)
+		from, at := t.locate(row, subtables)
 		for column, n := range from.nulls {
 			if n == 0 {
 				continue
@@ -39,9 +39,9 @@ func (t *Table) readMasked(ctx context.Context, step batch.Step, segments *Segme
 }
 
 // checkComplete returns a *batch.SampleError for the first row that has a null without a value in Fill.
-func (t *Table) checkComplete(step batch.Step, segments *Segments) error {
+func (t *Table) checkComplete(step batch.Step, subtables *Subtables) error {
 	for _, row := range step.Samples {
-		from, at := t.locate(row, segments)
+		from, at := t.locate(row, subtables)
 		for column, n := range from.nulls {
 			if n == 0 || from.filled(column) {
 				continue

@@ -63,11 +63,11 @@ func (t *Table) inRecord(row int, read func(r *record, row int)) error {
 }
 
 // locate returns the table that has a row, and the number of the row there.
-func (t *Table) locate(row int, segments *Segments) (*Table, int) {
-	if segments == nil {
+func (t *Table) locate(row int, subtables *Subtables) (*Table, int) {
+	if subtables == nil {
 		return t, row
 	}
-	p := segments.Of(row)
+	p := subtables.Of(row)
 	return p.Table, row - p.First
 }
 
@@ -76,15 +76,15 @@ func (t *Table) ReadNulls(ctx context.Context, step batch.Step) (*batch.Batch, [
 	return t.readNulls(ctx, step, nil)
 }
 
-func (t *Table) readNulls(ctx context.Context, step batch.Step, segments *Segments) (*batch.Batch, []ipcfile.Null, error) {
+func (t *Table) readNulls(ctx context.Context, step batch.Step, subtables *Subtables) (*batch.Batch, []ipcfile.Null, error) {
 	if t.opts.Whole {
 		return nil, nil, fault.Optionf("shards: a table with Options.Whole can't be copied: leave it out")
 	}
-	b, err := t.readFrom(ctx, step, segments)
+	b, err := t.readFrom(ctx, step, subtables)
 	if err != nil {
 		return nil, nil, err
 	}
-	null, err := t.nullRows(b, step.Samples, segments)
+	null, err := t.nullRows(b, step.Samples, subtables)
 	if err != nil {
 		b.Release()
 		return nil, nil, err
@@ -94,10 +94,10 @@ func (t *Table) readNulls(ctx context.Context, step batch.Step, segments *Segmen
 
 // nullRows says for each column which rows of a batch are null, and which values in lists. A
 // column without nulls has no entry.
-func (t *Table) nullRows(b *batch.Batch, rows []int, segments *Segments) ([]ipcfile.Null, error) {
+func (t *Table) nullRows(b *batch.Batch, rows []int, subtables *Subtables) ([]ipcfile.Null, error) {
 	null := make([]ipcfile.Null, len(t.fields))
 	for i, row := range rows {
-		from, at := t.locate(row, segments)
+		from, at := t.locate(row, subtables)
 		for column, n := range from.nulls {
 			if n == 0 || t.filled(column) {
 				continue

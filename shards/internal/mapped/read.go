@@ -24,29 +24,29 @@ func (t *Table) Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
 	return b, err
 }
 
-// readFrom reads a batch from the segments, or from the table's own shards if segments is nil.
-func (t *Table) readFrom(ctx context.Context, step batch.Step, segments *Segments) (*batch.Batch, error) {
-	b, err := t.readShared(ctx, step, segments)
+// readFrom reads a batch from the subtables, or from the table's own shards if subtables is nil.
+func (t *Table) readFrom(ctx context.Context, step batch.Step, subtables *Subtables) (*batch.Batch, error) {
+	b, err := t.readShared(ctx, step, subtables)
 	if err == errCopyLost {
 		t.tuner.ready.Store(nil)
-		b, err = t.readShared(ctx, step, segments)
+		b, err = t.readShared(ctx, step, subtables)
 	}
 	if errors.Is(err, mmap.ErrFull) {
-		b, err = t.readAlone(ctx, step, segments)
+		b, err = t.readAlone(ctx, step, subtables)
 	}
 	t.trimSpace()
 	return b, err
 }
 
 // readShared reads a batch while other calls may do the same.
-func (t *Table) readShared(ctx context.Context, step batch.Step, segments *Segments) (*batch.Batch, error) {
+func (t *Table) readShared(ctx context.Context, step batch.Step, subtables *Subtables) (*batch.Batch, error) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	return t.read(ctx, step, segments)
+	return t.read(ctx, step, subtables)
 }
 
 // readAlone waits for other calls, unmaps all shards to make room, and reads a batch.
-func (t *Table) readAlone(ctx context.Context, step batch.Step, segments *Segments) (*batch.Batch, error) {
+func (t *Table) readAlone(ctx context.Context, step batch.Step, subtables *Subtables) (*batch.Batch, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.closed {
@@ -57,18 +57,18 @@ func (t *Table) readAlone(ctx context.Context, step batch.Step, segments *Segmen
 	}
 	t.wide = true
 	defer func() { t.wide = false }()
-	return t.read(ctx, step, segments)
+	return t.read(ctx, step, subtables)
 }
 
 // read reads a batch. The caller holds t.mu.
-func (t *Table) read(ctx context.Context, step batch.Step, segments *Segments) (b *batch.Batch, err error) {
+func (t *Table) read(ctx context.Context, step batch.Step, subtables *Subtables) (b *batch.Batch, err error) {
 	if t.closed {
 		return nil, ErrClosed
 	}
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	r := reader{Table: t, segments: segments, alone: t.alone, gather: &t.gather}
+	r := reader{Table: t, subtables: subtables, alone: t.alone, gather: &t.gather}
 	copied := t.tuner.suited(step.Samples)
 	if copied != nil {
 		r.alone, r.gather = copied.alone, &copied.gather
@@ -141,9 +141,9 @@ func (r *reader) wasReading(addr uintptr, samples []int) bool {
 // reader reads one batch.
 type reader struct {
 	*Table
-	rowLocation           // that is being read, for errors
-	ask         bool      // whether the rows may be on the disk, so that willNeed must start reading them
-	segments    *Segments // nil if the table has the rows itself
+	rowLocation            // that is being read, for errors
+	ask         bool       // whether the rows may be on the disk, so that willNeed must start reading them
+	subtables   *Subtables // nil if the table has the rows itself
 
 	reads []fileRead // that copyRun leaves to readFiles
 
@@ -155,7 +155,7 @@ type reader struct {
 // rowLocation says in which record batch a row of the table is.
 type rowLocation struct {
 	record *record
-	before int // rows of the table before the segment that has the record
+	before int // rows of the table before the subtable that has the record
 	row    int // counted in the record
 }
 
@@ -171,9 +171,9 @@ func (r *reader) at(sample int, p *rowLocation) error {
 		return r.outOfRange(sample)
 	}
 	t := r.Table
-	if p.before = 0; r.segments != nil {
-		segment := r.segments.Of(sample)
-		t, p.before = segment.Table, segment.First
+	if p.before = 0; r.subtables != nil {
+		subtable := r.subtables.Of(sample)
+		t, p.before = subtable.Table, subtable.First
 	}
 	p.record = &t.records[t.recordOf(sample-p.before)]
 	p.row = sample - p.before - p.record.first

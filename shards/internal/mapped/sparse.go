@@ -9,34 +9,34 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
 )
 
-// Segment is a range of the rows of a Sparse table.
-type Segment struct {
+// Subtable is a range of the rows of a Sparse table.
+type Subtable struct {
 	First, End int
 	Table      *Table // nil if it isn't loaded
 }
 
-// Segments are ranges of rows that follow each other.
-type Segments struct {
-	All []Segment
+// Subtables are ranges of rows that follow each other.
+type Subtables struct {
+	All []Subtable
 
-	// The segment of a row is one of buckets[row>>shift] to buckets[row>>shift+1].
+	// The subtable of a row is one of buckets[row>>shift] to buckets[row>>shift+1].
 	buckets []int32
 	shift   uint8
 }
 
-// NewSegments returns one or more segments with these numbers of rows.
-func NewSegments(rows []int) *Segments {
-	p, end := &Segments{All: make([]Segment, len(rows))}, 0
+// NewSubtables returns one or more subtables with these numbers of rows.
+func NewSubtables(rows []int) *Subtables {
+	p, end := &Subtables{All: make([]Subtable, len(rows))}, 0
 	for i, n := range rows {
-		p.All[i] = Segment{First: end, End: end + n}
+		p.All[i] = Subtable{First: end, End: end + n}
 		end += n
 	}
-	for end>>p.shift > 32*len(rows) { // if a bucket has one segment, At is fast
+	for end>>p.shift > 32*len(rows) { // if a bucket has one subtable, At is fast
 		p.shift++
 	}
 	p.buckets = make([]int32, 0, end>>p.shift+2)
-	for i, segment := range p.All {
-		for len(p.buckets) <= (segment.End-1)>>p.shift {
+	for i, subtable := range p.All {
+		for len(p.buckets) <= (subtable.End-1)>>p.shift {
 			p.buckets = append(p.buckets, int32(i))
 		}
 	}
@@ -45,10 +45,10 @@ func NewSegments(rows []int) *Segments {
 }
 
 // Len returns the number of rows.
-func (p *Segments) Len() int { return p.All[len(p.All)-1].End }
+func (p *Subtables) Len() int { return p.All[len(p.All)-1].End }
 
-// At returns the index of the segment that has the row, which must exist.
-func (p *Segments) At(row int) int {
+// At returns the index of the subtable that has the row, which must exist.
+func (p *Subtables) At(row int) int {
 	b := p.buckets[row>>(p.shift&63):]
 	i, last := b[0], b[1]
 	for i < last {
@@ -61,56 +61,56 @@ func (p *Segments) At(row int) int {
 	return int(i)
 }
 
-// Of returns the segment that has the row, which must exist.
-func (p *Segments) Of(row int) *Segment { return &p.All[p.At(row)] }
+// Of returns the subtable that has the row, which must exist.
+func (p *Subtables) Of(row int) *Subtable { return &p.All[p.At(row)] }
 
 // Sparse reads batches across tables of which only some are open. The caller opens and
 // closes them, and keeps those that a step needs open while it is read.
 type Sparse struct {
-	head     *Table // has the columns, and no rows
-	segments *Segments
-	memory   int64
+	head      *Table // has the columns, and no rows
+	subtables *Subtables
+	memory    int64
 }
 
-// NewSparse returns a table over the segments. It takes over head, a table without rows that has the
+// NewSparse returns a table over the subtables. It takes over head, a table without rows that has the
 // same columns and options.
-func NewSparse(head *Table, segments *Segments) *Sparse {
-	head.rows, head.onDisk = segments.Len(), false
+func NewSparse(head *Table, subtables *Subtables) *Sparse {
+	head.rows, head.onDisk = subtables.Len(), false
 	head.cold.Store(0)
-	return &Sparse{head, segments, Memory()}
+	return &Sparse{head, subtables, Memory()}
 }
 
-// Opened prepares a segment before it is read. all is the size of all open segments. Like Open, it decides
-// for how long Read asks the system for each row. A segment that was just written is in memory.
-func (s *Sparse) Opened(segment *Table, written bool, all int64) {
-	// The buckets of many segments must fit into the CPU's cache together.
-	for segment.rows>>segment.shift > 16*max(0, len(segment.records)-1) {
-		segment.shift++
+// Opened prepares a subtable before it is read. all is the size of all open subtables. Like Open, it decides
+// for how long Read asks the system for each row. A subtable that was just written is in memory.
+func (s *Sparse) Opened(subtable *Table, written bool, all int64) {
+	// The buckets of many subtables must fit into the CPU's cache together.
+	for subtable.rows>>subtable.shift > 16*max(0, len(subtable.records)-1) {
+		subtable.shift++
 	}
-	segment.buckets = nil
-	segment.fillBuckets()
+	subtable.buckets = nil
+	subtable.fillBuckets()
 
 	const always = math.MaxInt64 / 2
 	if cold := s.head.cold.Load(); all > s.memory {
 		s.head.cold.Store(always)
-	} else if segment.cold.Load() > 0 && (!written || segment.Bytes() > segment.ShardBytes()) {
-		s.head.cold.Store(min(always, max(0, cold)+int64(segment.rows)))
+	} else if subtable.cold.Load() > 0 && (!written || subtable.Bytes() > subtable.ShardBytes()) {
+		s.head.cold.Store(min(always, max(0, cold)+int64(subtable.rows)))
 	} else {
-		segment.readAhead(true)
+		subtable.readAhead(true)
 	}
 }
 
 // Read is like Reader.Read.
 func (s *Sparse) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	return s.head.readMasked(ctx, step, s.segments)
+	return s.head.readMasked(ctx, step, s.subtables)
 }
 
 // ReadNulls is like Reader.ReadNulls.
 func (s *Sparse) ReadNulls(ctx context.Context, step batch.Step) (*batch.Batch, []ipcfile.Null, error) {
-	return s.head.readNulls(ctx, step, s.segments)
+	return s.head.readNulls(ctx, step, s.subtables)
 }
 
-// Len returns the number of rows of all segments.
+// Len returns the number of rows of all subtables.
 func (s *Sparse) Len() int { return s.head.rows }
 
 // Fields returns the columns of batches.
@@ -128,5 +128,5 @@ func (s *Sparse) Paths() ipcfile.Paths { return s.head.Paths() }
 // Verify checks the shard that has the columns.
 func (s *Sparse) Verify(ctx context.Context) error { return s.head.Verify(ctx) }
 
-// Close waits for calls of Read to return. It leaves the segments open.
+// Close waits for calls of Read to return. It leaves the subtables open.
 func (s *Sparse) Close() error { return s.head.Close() }

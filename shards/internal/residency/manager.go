@@ -58,7 +58,7 @@ func newManager(ctx context.Context, cfg Config) *manager {
 	}
 	r := &readers{
 		Config: cfg,
-		rows:   mapped.NewSegments(rows),
+		rows:   mapped.NewSubtables(rows),
 		refs:   make([]atomic.Int32, len(rows)),
 		wake:   make(chan struct{}, 1),
 		calls:  make(chan func(*manager)),

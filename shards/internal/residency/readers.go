@@ -17,7 +17,7 @@ import (
 // chunks by incrementing their reference counts. It asks the manager only for the other chunks.
 type readers struct {
 	Config
-	rows  *mapped.Segments        // the rows of each chunk, and its table while it is open
+	rows  *mapped.Subtables       // the rows of each chunk, and its table while it is open
 	refs  []atomic.Int32          // for each chunk, the number of its readers, plus isOpen
 	whole atomic.Pointer[Mapping] // all chunks as one table, which is faster; or nil
 	sets  sync.Pool               // of *chunkSet
@@ -98,7 +98,7 @@ func (r *readers) read(ctx context.Context, step batch.Step, f func() error) err
 }
 
 // holdRow keeps the chunk of a row open until release is called. It causes no prefetching.
-func (r *readers) holdRow(ctx context.Context, row int) (chunk *mapped.Segment, release func(), err error) {
+func (r *readers) holdRow(ctx context.Context, row int) (chunk *mapped.Subtable, release func(), err error) {
 	needed := []int{r.rows.At(row)}
 	if !r.tryAcquire(needed) {
 		if err := r.acquire(ctx, needed, nil); err != nil {

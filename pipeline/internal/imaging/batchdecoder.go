@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
-// Config has the fields of pipeline.Config that a Stage needs.
+// Config has the fields of pipeline.Config that a BatchDecoder needs.
 type Config struct {
 	Images  Options
 	Seed    uint64
@@ -23,8 +23,8 @@ type Config struct {
 	Warn    func(string)
 }
 
-// Stage decodes the image columns of batches. Several goroutines may use it at once.
-type Stage struct {
+// BatchDecoder decodes the image columns of batches. Several goroutines may use it at once.
+type BatchDecoder struct {
 	// Columns describes the batches after Decode.
 	Columns []shards.Column
 
@@ -39,9 +39,9 @@ type columnDecoder struct {
 	decode func(ctx context.Context, in *batch.Batch, frames []image.Point) (*batch.Batch, error)
 }
 
-// NewStage returns the stage for batches with these columns. It fails if the options don't fit the
+// NewBatchDecoder returns the BatchDecoder for batches with these columns. It fails if the options don't fit the
 // columns, and gives the warnings that need no rows.
-func NewStage(cfg Config, columns []shards.Column) (*Stage, error) {
+func NewBatchDecoder(cfg Config, columns []shards.Column) (*BatchDecoder, error) {
 	decoders, err := cfg.Images.Decoders(cfg.Seed, columns)
 	if err != nil {
 		return nil, err
@@ -51,7 +51,7 @@ func NewStage(cfg Config, columns []shards.Column) (*Stage, error) {
 	}
 	warnOfScale(columns, decoders, cfg.Warn)
 	warnings := &columnWarnings{to: cfg.Warn}
-	s := &Stage{aligner: newAligner(cfg, columns, decoders, warnings)}
+	s := &BatchDecoder{aligner: newAligner(cfg, columns, decoders, warnings)}
 	if s.aligner != nil {
 		s.aligner.warnOfColumns(columns)
 	}
@@ -124,16 +124,18 @@ func columnDecoders(cfg Config, decoders []images.Decoder) (all []columnDecoder)
 }
 
 // Decodes reports whether there is any column to decode. If not, don't call Decode.
-func (s *Stage) Decodes() bool { return len(s.decoders) > 0 }
+func (s *BatchDecoder) Decodes() bool { return len(s.decoders) > 0 }
 
 // Frames compares the images in one row of a batch of files, and warns of columns that don't follow
 // their photo. The result is valid as long as the batch.
-func (s *Stage) Frames(files *batch.Batch, row int) Frames { return s.aligner.frames(files, row) }
+func (s *BatchDecoder) Frames(files *batch.Batch, row int) Frames {
+	return s.aligner.frames(files, row)
+}
 
 // Decode returns a new batch that has pixels instead of image files. The caller releases both batches.
 // The random choices are those for randomEpoch, which may differ from the batch's epoch. If Decode
 // fails, it also returns the name of the column.
-func (s *Stage) Decode(ctx context.Context, files *batch.Batch, randomEpoch int) (_ *batch.Batch, column string, err error) {
+func (s *BatchDecoder) Decode(ctx context.Context, files *batch.Batch, randomEpoch int) (_ *batch.Batch, column string, err error) {
 	s.checkMasks(files)
 	rows := make([]Frames, len(files.Samples))
 	for row := range rows {
