@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from copy import copy
 from functools import partial
 from typing import Any
 
 from .._batches import buckets, collate
+from .._native.hints import Collator
 from .._options import images as image_options
 from .._options.checks import one_split
 from .._options.reading import config_of, without_defaults
@@ -18,8 +19,6 @@ from .files import Files
 from .operations import describe
 from .stream import Stream
 from .streamed import StreamTransform, check_max_length, transforms_of
-
-Collator = Callable[[Any], object]  # the user's collate_fn or collate_rows
 
 
 class Source:

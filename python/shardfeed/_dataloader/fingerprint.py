@@ -1,6 +1,6 @@
 """Checksums of batches, indices and Datasets. States and seeds hold these numbers, so they must not change.
 
-States store these hashes, so they must not change. _writing/fingerprint.py lists the package's other hashers.
+_writing/fingerprint.py lists the package's other hashers.
 """
 
 from __future__ import annotations

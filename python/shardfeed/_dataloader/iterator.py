@@ -173,8 +173,8 @@ class Iterator(_BaseDataLoaderIter):
             self._iteration = iterable = IterableIteration(loader, samplers, record)
             iterable.begin(fetcher, position.current, self._loaded)
         else:
-            self._iteration = indexed = MapIteration(loader, samplers, position, record, unrestored_generators)
-            indexed.begin(fetcher, self._sampler_iter)
+            self._iteration = iteration = MapIteration(loader, samplers, position, record, unrestored_generators)
+            iteration.begin(fetcher, self._sampler_iter)
 
     def _draw_as_torch(self, loader: TorchLoader, samplers: SamplerStack, passes: int) -> Snapshot:
         """Call iter(sampler), draw the base seed, and with workers call iter(sampler) again.
@@ -220,12 +220,12 @@ class Iterator(_BaseDataLoaderIter):
             self._iteration = iterable = IterableIteration(loader, samplers, record)
             iterable.resume(fetcher, saved)
             return True
-        indexed = MapIteration(loader, samplers, self._position, record, self._position.shuffling.unrestored_generators())
-        if not indexed.resume(saved, may_be_empty):
+        iteration = MapIteration(loader, samplers, self._position, record, self._position.shuffling.unrestored_generators())
+        if not iteration.resume(saved, may_be_empty):
             return False
         fetcher = self._start_fetcher(loader, record)
-        self._iteration = indexed
-        fetcher.begin(indexed)
+        self._iteration = iteration
+        fetcher.begin(iteration)
         return True
 
     def _record(self, loader: TorchLoader, samplers: SamplerStack, passes: int, start: Snapshot) -> Record:

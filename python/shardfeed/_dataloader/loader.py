@@ -1,4 +1,4 @@
-"""The class DataLoader. Its methods work on any DataLoader of PyTorch, so that the launcher can add them to that class."""
+"""The class DataLoader. Its methods work on any DataLoader of PyTorch, since python -m shardfeed gives that our iterator."""
 
 from __future__ import annotations
 

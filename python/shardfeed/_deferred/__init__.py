@@ -20,7 +20,7 @@ for a JPEG file of 640×480 pixels, and that a batch has 32 samples.
  2. The handler of convert loads the image. The handler of load reads the file's bytes, and jpeg.py checks that Pillow would
     decode them without an error. The image then gets an ImageSpec (specs.py) instead of pixels: those bytes, and no operations.
     It remains an ordinary Image object with the right mode, size and info (images.py). convert has nothing to add for RGB.
- 3. crop and resize each return a new such image, whose spec has one more Operation: ("crop", (100, 40, 500, 440)), and then
+ 3. crop and resize each return a new such image, whose spec has one more ImageOperation: ("crop", (100, 40, 500, 440)), and then
     ("resize", (224, 224, 3)), where 3 is the bicubic filter.
  4. to_tensor returns a pending tensor (tensors.py), which has a shape and no memory. It holds the spec, and a LookupTable
     (tables.py) with the float that each of a channel's 256 values becomes. A later normalize would only change the table.

@@ -16,20 +16,20 @@ from . import handlers
 from .recording import Recording
 from .specs import ENHANCERS, pillow
 
-Probe = Callable[[Any], Sample]  # takes a Pillow image
+ImageCall = Callable[[Any], Sample]  # takes a Pillow image
 
 
 def difference(runner: NativeRunner) -> str:
     """Name a call whose deferred result differs from its usual one, or return "". The functions must be diverted."""
-    probes = {**_pillow_probes(), **(_torchvision_probes() if handlers.has_torchvision() else {})}
+    calls = {**_pillow_calls(), **(_torchvision_calls() if handlers.has_torchvision() else {})}
     with recording_into(None):
         files = _files()
-        usual = _results(probes, files)
+        usual = _results(calls, files)
     recording = Recording(runner, lambda: True)
-    recording.cost.insist()  # or the later probes would compare Pillow with itself
+    recording.cost.insist()  # or the later calls would compare Pillow with itself
     with recording_into(recording):
         try:
-            deferred = _results(probes, files)
+            deferred = _results(calls, files)
             recording.finish()
         except Exception as error:
             return f"only the deferred calls raise {type(error).__name__}: {error}"
@@ -49,9 +49,9 @@ def _files() -> list[bytes]:
     return files
 
 
-def _results(probes: dict[str, Probe], files: list[bytes]) -> list[tuple[str, Sample]]:
+def _results(calls: dict[str, ImageCall], files: list[bytes]) -> list[tuple[str, Sample]]:
     pictures = [pillow().open(io.BytesIO(file)).copy() for file in files]
-    results = [(f"{name} in mode {picture.mode}", probe(picture)) for picture in pictures for name, probe in probes.items()]
+    results = [(f"{name} in mode {picture.mode}", call(picture)) for picture in pictures for name, call in calls.items()]
     for picture in pictures:  # the ways from a spec to pixels, and back
         ordinary = pillow().frombytes(picture.mode, picture.size, picture.copy().tobytes())
         results.append((f"tobytes and frombytes in mode {picture.mode}", ordinary.resize((90, 90))))
@@ -64,16 +64,16 @@ def _content(value: Sample) -> tuple[object, ...]:
     return type(value), value.dtype, value.shape, value.stride(), value.numpy().tobytes()
 
 
-def _pillow_probes() -> dict[str, Probe]:
+def _pillow_calls() -> dict[str, ImageCall]:
     ops = pillow("ImageOps")
 
-    def resize(size: tuple[int, int], resample: int) -> Probe:
+    def resize(size: tuple[int, int], resample: int) -> ImageCall:
         return lambda image: image.resize(size, resample)
 
-    def rotate(resample: int) -> Probe:
+    def rotate(resample: int) -> ImageCall:
         return lambda image: image.rotate(17, resample, expand=True, fillcolor=(1, 2, 3) if image.mode == "RGB" else 4)
 
-    def enhance(name: str, factor: float) -> Probe:
+    def enhance(name: str, factor: float) -> ImageCall:
         return lambda image: getattr(pillow("ImageEnhance"), name)(image).enhance(factor)
 
     return {
@@ -92,7 +92,7 @@ def _pillow_probes() -> dict[str, Probe]:
     }
 
 
-def _torchvision_probes() -> dict[str, Probe]:
+def _torchvision_calls() -> dict[str, ImageCall]:
     functions = sys.modules["torchvision.transforms.functional"]
     stack = sys.modules["torch"].stack
     return {

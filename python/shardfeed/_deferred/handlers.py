@@ -27,7 +27,7 @@ from .._native.interception import Diversion, Handler
 from . import images, jpeg
 from .cost import area
 from .recording import Recording, is_pending
-from .specs import DEPTHS, ENHANCERS, ImageSpec, Operation, pillow
+from .specs import DEPTHS, ENHANCERS, ImageOperation, ImageSpec, pillow
 
 if TYPE_CHECKING:
     from PIL.Image import Image
@@ -172,7 +172,7 @@ def _convert(recording: Recording, self: Image, mode: object = None) -> object:
 
 
 def _in_mode(spec: ImageSpec, mode: str) -> ImageSpec:
-    return spec if mode == spec.mode else spec.then(Operation("gray" if mode == "L" else "rgb"), mode=mode)
+    return spec if mode == spec.mode else spec.then(ImageOperation("gray" if mode == "L" else "rgb"), mode=mode)
 
 
 def _crop(recording: Recording, self: Image, box: object = None) -> object:
@@ -184,7 +184,7 @@ def _crop(recording: Recording, self: Image, box: object = None) -> object:
     spec = _spec_of(recording, self) if _is_size(size) else None
     if spec is None:
         return NotImplemented
-    return images.new_image(recording, spec.then(Operation("crop", (left, top, right, bottom)), size), self)
+    return images.new_image(recording, spec.then(ImageOperation("crop", (left, top, right, bottom)), size), self)
 
 
 def _resize(recording: Recording, self: Image, size: Any, resample: Any = None, box: object = None, reducing_gap: object = None) -> object:
@@ -199,7 +199,7 @@ def _resize(recording: Recording, self: Image, size: Any, resample: Any = None, 
     spec = _spec_of(recording, self, work=max(read, area(size)))
     if spec is None:
         return NotImplemented
-    return images.new_image(recording, spec.then(Operation("resize", (*size, resample, *part)), size), self)
+    return images.new_image(recording, spec.then(ImageOperation("resize", (*size, resample, *part)), size), self)
 
 
 def _transpose(recording: Recording, self: Image, method: Any) -> object:
@@ -209,7 +209,7 @@ def _transpose(recording: Recording, self: Image, method: Any) -> object:
         return NotImplemented
     width, height = spec.size
     size = (height, width) if method in _TURNING else spec.size
-    return images.new_image(recording, spec.then(Operation("transpose", (method,)), size), self)
+    return images.new_image(recording, spec.then(ImageOperation("transpose", (method,)), size), self)
 
 
 def _transform(recording: Recording, self: Image, size: Any, method: object, data: object = None, resample: object = 0, fill: object = 1, fillcolor: object = None) -> object:
@@ -223,7 +223,7 @@ def _transform(recording: Recording, self: Image, size: Any, method: object, dat
     spec = _spec_of(recording, self, work=area(size))
     if spec is None or spec.mode != mode:
         return NotImplemented
-    return images.new_image(recording, spec.then(Operation("affine", (*size, *matrix, resample, *color)), size), self)
+    return images.new_image(recording, spec.then(ImageOperation("affine", (*size, *matrix, resample, *color)), size), self)
 
 
 def _point(recording: Recording, self: Image, lut: Any, mode: object = None) -> object:
@@ -244,7 +244,7 @@ def _point(recording: Recording, self: Image, lut: Any, mode: object = None) -> 
         table = bytes(lut) * (3 // bands)
     except ValueError:  # Pillow clips such values
         return NotImplemented
-    return images.new_image(recording, spec.then(Operation("point", table=table)), self)
+    return images.new_image(recording, spec.then(ImageOperation("point", table=table)), self)
 
 
 def _filter(recording: Recording, self: Image, filter: Any) -> object:
@@ -253,7 +253,7 @@ def _filter(recording: Recording, self: Image, filter: Any) -> object:
     spec = _spec_of(recording, self, work=None) if 0 < filter.radius <= 1000 else None
     if spec is None:
         return NotImplemented
-    return images.new_image(recording, spec.then(Operation("gaussian_blur", (filter.radius, filter.radius))), self)
+    return images.new_image(recording, spec.then(ImageOperation("gaussian_blur", (filter.radius, filter.radius))), self)
 
 
 def _enhancer(op: str) -> Handler:
@@ -267,7 +267,7 @@ def _enhancer(op: str) -> Handler:
         if op == "color":
             self.intermediate_mode = "L"
         keeps_info = op in ("color", "sharpness")
-        self.degenerate = images.new_image(recording, spec.then(Operation(op, (0.0,))), image if keeps_info else None)
+        self.degenerate = images.new_image(recording, spec.then(ImageOperation(op, (0.0,))), image if keeps_info else None)
         return None
 
     return initialize
@@ -280,15 +280,15 @@ def _blend(recording: Recording, im1: Image, im2: Image, alpha: object) -> objec
         return NotImplemented
     degenerate, spec = _spec_of(recording, im1), _spec_of(recording, im2)
     op = degenerate.operations[-1].op if degenerate is not None and degenerate.operations else ""
-    if spec is None or op not in ENHANCERS or degenerate != spec.then(Operation(op, (0.0,))):
+    if spec is None or op not in ENHANCERS or degenerate != spec.then(ImageOperation(op, (0.0,))):
         return NotImplemented
-    return images.new_image(recording, spec.then(Operation(op, factor)), im1)
+    return images.new_image(recording, spec.then(ImageOperation(op, factor)), im1)
 
 
 def _by_histogram(op: str) -> Handler:
     def handle(recording: Recording, image: Image) -> object:
         spec = _spec_of(recording, image)
-        return NotImplemented if spec is None else images.new_image(recording, spec.then(Operation(op)), image)
+        return NotImplemented if spec is None else images.new_image(recording, spec.then(ImageOperation(op)), image)
 
     return handle
 
@@ -304,7 +304,7 @@ def _expand(recording: Recording, image: Image, border: Any = 0, fill: object = 
     spec = _spec_of(recording, image)
     if spec is None or color is None or not _is_size(size):
         return NotImplemented
-    return images.new_image(recording, spec.then(Operation("pad", (*sides, *color)), size))
+    return images.new_image(recording, spec.then(ImageOperation("pad", (*sides, *color)), size))
 
 
 def _adjust_hue(recording: Recording, img: Image, hue_factor: object) -> object:
@@ -313,7 +313,7 @@ def _adjust_hue(recording: Recording, img: Image, hue_factor: object) -> object:
     spec = _spec_of(recording, img, work=None)
     if spec is None or spec.mode != "RGB":
         return NotImplemented
-    return images.new_image(recording, spec.then(Operation("hue", (int(hue_factor * 255) % 256,))))
+    return images.new_image(recording, spec.then(ImageOperation("hue", (int(hue_factor * 255) % 256,))))
 
 
 @functools.cache

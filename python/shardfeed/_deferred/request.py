@@ -11,7 +11,7 @@ from .._native.engine import Buffer
 from .._native.hints import Json
 from .._native.operations import resizes_width_first
 from .._native.runner import NativeRunner
-from .specs import DEPTHS, Core, ImageSpec, Operation, SourceImage, copy_in
+from .specs import DEPTHS, Core, ImageOperation, ImageSpec, SourceImage, copy_in
 
 if TYPE_CHECKING:
     from PIL.Image import Image
@@ -75,5 +75,5 @@ class Request:
         return result
 
 
-def _operation(operation: Operation) -> Json:
+def _operation(operation: ImageOperation) -> Json:
     return {"Op": operation.op, "Table": b64encode(operation.table).decode()} if operation.table else {"Op": operation.op, "Args": operation.args}

@@ -30,7 +30,7 @@ class SourceImage:
     size: Size
 
 
-class Operation(NamedTuple):
+class ImageOperation(NamedTuple):
     """An operation, as Go's package internal/deferred lists them. Only Python knows rgb, which makes a gray image RGB."""
 
     op: str
@@ -42,11 +42,11 @@ class ImageSpec(NamedTuple):
     """How to compute an image. mode and size are those of the result."""
 
     source: SourceImage
-    operations: tuple[Operation, ...]
+    operations: tuple[ImageOperation, ...]
     mode: str
     size: Size
 
-    def then(self, operation: Operation, size: Size | None = None, mode: str | None = None) -> ImageSpec:
+    def then(self, operation: ImageOperation, size: Size | None = None, mode: str | None = None) -> ImageSpec:
         """Return the spec with one more operation."""
         return ImageSpec(self.source, (*self.operations, operation), mode or self.mode, size or self.size)
 
@@ -82,7 +82,7 @@ def decode(source: SourceImage) -> Image:
     return image
 
 
-def replay(image: Image, operations: tuple[Operation, ...]) -> Image:
+def replay(image: Image, operations: tuple[ImageOperation, ...]) -> Image:
     """Return a new image after some operations. The thread must have no recording."""
     for op, args, table in operations:
         image = image.point(list(table[: 256 * len(image.getbands())])) if op == "point" else _IN_PILLOW[op](image, *args)

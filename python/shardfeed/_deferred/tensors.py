@@ -357,7 +357,7 @@ def _name_of(function: _Function) -> str:
 
 
 def _value_of(tensor: Any, call: str) -> torch.Tensor:
-    """Return an ordinary tensor with the values of one that has the class Pending."""
+    """Return an ordinary tensor with the values of one that has the class PendingTensor."""
     if tensor._shardfeed_values is not None:
         value: torch.Tensor = tensor._shardfeed_values.get(call)
         return value

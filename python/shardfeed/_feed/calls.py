@@ -31,7 +31,7 @@ _MOST_PIECES = 512  # of one system call
 _PATIENCE = 300  # seconds: the default of Go's shards.Options.Timeout
 
 Warn = Callable[[str], None]
-Request = Mapping[str, object]  # fields of Go's feed.Request or feed.Call
+RequestFields = Mapping[str, object]  # fields of Go's feed.Request or feed.Call
 
 
 class ColumnInfo(TypedDict, total=False):
@@ -61,7 +61,7 @@ _TIMED = ("Rows", "Origins", "Resolve", "Waiting", "Describe", "Bookmarks")
 class _EncodedRequest:
     """A request as JSON, in which a number and a length stand for each numpy array. Go asks for the values: see its feed.Array."""
 
-    def __init__(self, request: Request) -> None:
+    def __init__(self, request: RequestFields) -> None:
         self._arrays: list[NDArray[numpy.generic]] = []
         self.text = json.dumps(request, default=self._refer).encode()
 
@@ -83,10 +83,10 @@ class Caller(ABC):
     """The calls about one opened data set. Calls sends them to a Loader's process, and Table to the one that Datasets share."""
 
     @abstractmethod
-    def exchange(self, request: Request, warn: Warn | None = None) -> bytearray:
+    def exchange(self, request: RequestFields, warn: Warn | None = None) -> bytearray:
         """Return the result of a call, or raise its error. If warn is set, it gets the warnings in place of the user."""
 
-    def call(self, request: Request) -> Any:
+    def call(self, request: RequestFields) -> Any:
         """Return the result of a call that is answered in JSON."""
         return json.loads(self.exchange(request))
 
@@ -155,7 +155,7 @@ class Calls(Caller):
         self._timeout, self._timed_out = timeout, timed_out
         self._limits_all = all_calls
 
-    def exchange(self, request: Request, warn: Warn | None = None) -> bytearray:
+    def exchange(self, request: RequestFields, warn: Warn | None = None) -> bytearray:
         message = _EncodedRequest(request)
         may_wait = self._limits_all or not request.keys().isdisjoint(_TIMED)
         with self._lock, self._closing_on_error():

@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from .calls import Caller, Calls, Ended, Request, Warn, awaited, timeout_error, timeout_fields, warn_once
+from .calls import Caller, Calls, Ended, RequestFields, Warn, awaited, timeout_error, timeout_fields, warn_once
 from .launch import connect, died, launch, program, usable_folder
 
 _SOCKET, _OPEN, _CLOSE = 3, 5, 6  # the messages to the process
@@ -37,8 +37,8 @@ class _SharedProcess:
 
     def retire(self) -> None:
         """Let later Datasets start another process."""
-        if _hosts.get(self._setting) is self:
-            _hosts.pop(self._setting, None)
+        if _shared_processes.get(self._setting) is self:
+            _shared_processes.pop(self._setting, None)
 
     def remove(self, number: int) -> None:
         """Close a table. A finalizer may call this at any time, so it takes no lock."""
@@ -58,22 +58,22 @@ class _SharedProcess:
 class Table(Caller):
     """Data that is open for its rows. Threads and forks may share it. Its calls raise Ended if it has to be opened again."""
 
-    def __init__(self, request: Request, folder: str, warned: set[str], timeout: float = 0) -> None:
+    def __init__(self, request: RequestFields, folder: str, warned: set[str], timeout: float = 0) -> None:
         self._warned = warned
         self._timeout = timeout
         self.table: dict[str, Any] = {}  # the process's description of the data: see Go's feed.Table
         while True:
             self._number = next(_numbers)
-            self._host, is_new = _join(folder, self._number)
-            self.process = self._host.process
+            self._shared, is_new = _join(folder, self._number)
+            self.process = self._shared.process
             try:
-                calls = connect(self._host.socket, warned, _OPEN, self._number)
+                calls = connect(self._shared.socket, warned, _OPEN, self._number)
                 calls.limit(timeout, self._timed_out)
                 with calls.socket:
                     self.table = calls.call({**request, **timeout_fields(timeout)})
                 return
             except Ended:
-                self._host.retire()
+                self._shared.retire()
                 error = died(self.process, "make the Dataset again")
                 self.close()
                 if is_new:  # an older process may have ended for a reason that has nothing to do with this data
@@ -82,25 +82,25 @@ class Table(Caller):
                 self.close()
                 raise
 
-    def exchange(self, request: Request, warn: Warn | None = None) -> bytearray:
-        calls = self._host.borrow()
+    def exchange(self, request: RequestFields, warn: Warn | None = None) -> bytearray:
+        calls = self._shared.borrow()
         calls.limit(self._timeout, self._timed_out)
         try:
             return calls.exchange({"Table": self._number, **request}, warn or partial(warn_once, warned=self._warned))
         finally:
-            self._host.idle.append(calls)
+            self._shared.idle.append(calls)
 
     def _timed_out(self, cause: str) -> RuntimeError:
-        cause = cause or awaited(connect(self._host.socket, self._warned, _SOCKET), self.process.pid, Table=self._number)
+        cause = cause or awaited(connect(self._shared.socket, self._warned, _SOCKET), self.process.pid, Table=self._number)
         return timeout_error("Dataset", self._timeout, bool(self.table), cause)
 
     def close(self) -> None:
         """Close the table, unless this is a fork of the process that has opened it."""
-        if self._host.pid == os.getpid():
-            self._host.remove(self._number)
+        if self._shared.pid == os.getpid():
+            self._shared.remove(self._number)
 
 
-_hosts: dict[tuple[object, ...], _SharedProcess] = {}  # of this process, by their settings
+_shared_processes: dict[tuple[object, ...], _SharedProcess] = {}  # of this process, by their settings
 _numbers = itertools.count(1)
 _joining = threading.RLock()
 
@@ -110,19 +110,19 @@ def _join(folder: str, number: int) -> tuple[_SharedProcess, bool]:
     directory = os.stat(usable_folder(folder) or "/proc/self/cwd")[1:3]  # inode and device: it may have been made anew
     setting = program(), folder, directory, frozenset(os.environ.items())
     with _joining:
-        host = _hosts.get(setting)
-        is_new = host is None
-        if host is None:
-            host = _hosts[setting] = _SharedProcess(folder, setting)
-        host.tables.add(number)
-    return host, is_new
+        shared = _shared_processes.get(setting)
+        is_new = shared is None
+        if shared is None:
+            shared = _shared_processes[setting] = _SharedProcess(folder, setting)
+        shared.tables.add(number)
+    return shared, is_new
 
 
 def _after_fork() -> None:
     """Give a fork processes of its own for the Datasets that it opens. They then end with it."""
     global _joining
     _joining = threading.RLock()
-    _hosts.clear()
+    _shared_processes.clear()
 
 
 if hasattr(os, "register_at_fork"):  # Windows has none

@@ -56,7 +56,7 @@ def _is(sampler: object, name: str) -> bool:
     return kind is not None and isinstance(sampler, kind) and type(sampler).__iter__ is kind.__iter__
 
 
-class Recorder:
+class SampledRows:
     """Passes on the batches of one epoch of a sampler, and notes their rows.
 
     A sampler can't be run twice, since it may draw random numbers. So the method rows runs it ahead, and keeps the
@@ -69,7 +69,7 @@ class Recorder:
         self._left = min(max(_PER_ROW * rows, _FEWEST), _MOST)  # indices that still count
         self._ahead: deque[list[object] | Exception] = deque()
 
-    def __iter__(self) -> Recorder:
+    def __iter__(self) -> SampledRows:
         return self
 
     def __next__(self) -> list[object]:

@@ -149,11 +149,11 @@ class Reader:
         if not running:
             self._end_ahead()  # reading ahead has failed with the workers
         source = self.source
-        work = TransformSpec(source.transforms, self.request["Seed"], epoch, self.place.rank, self.tensors, workers.init, source.dataset)
+        spec = TransformSpec(source.transforms, self.request["Seed"], epoch, self.place.rank, self.tensors, workers.init, source.dataset)
         feed.workers = None
         try:
             if workers.are_wanted() and not self._in_loop:
-                feed.workers = InWorkers.start(work, workers, feed)
+                feed.workers = InWorkers.start(spec, workers, feed)
         finally:
             if earlier is not None:
                 earlier.close()

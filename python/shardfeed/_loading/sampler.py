@@ -18,7 +18,7 @@ from typing import Any
 
 from .._batches.step import Step
 from .._data.bad_rows import ALL, Allowed
-from .allowed import Recorder, known_rows
+from .allowed import SampledRows, known_rows
 
 _MAX_NESTED = 16  # samplers within one another
 _RANK_ATTRIBUTES = ("rank", "_rank", "global_rank", "process_index", "num_replicas", "world_size")  # of samplers that shard
@@ -132,8 +132,8 @@ class OwnSampler:
         """Return the batches of an epoch, and the rows that may replace a bad one, or None if all may."""
         known = known_rows(self._sampler, rows) if rows else ALL
         if known is None:
-            recorder = Recorder(self._batches(), rows)
-            return recorder, Allowed(recorder.rows)
+            sampled = SampledRows(self._batches(), rows)
+            return sampled, Allowed(sampled.rows)
         return self._batches(), None if known == ALL else Allowed(lambda: known)
 
     def _kept(self, batches: Iterator[list[Any]]) -> Iterator[list[Any]]:

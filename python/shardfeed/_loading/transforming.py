@@ -1,6 +1,6 @@
 """Run the transforms of Streams for a Go process: in workers, or in the loop.
 
-Go must have the results before it can shuffle and pack a window, so it drives this work. A worker enlists on a socket
+Go must have the results before it can pack a window, so it drives this work. A worker enlists on a socket
 of its own, and then asks Go for jobs until there are no more (_feed/jobs.py). Without workers, the loop enlists, and does
 jobs whenever it would otherwise wait for Go.
 """
@@ -48,10 +48,10 @@ class InWorkers:
         self._tickets = [pool.submit(self._task, number) for number in range(len(pool.workers))]
 
     @staticmethod
-    def start(work: TransformSpec, workers: Workers, feed: Feed) -> InWorkers | None:
+    def start(spec: TransformSpec, workers: Workers, feed: Feed) -> InWorkers | None:
         """Start workers, which replace all earlier ones in Go. Return None if the loop has to do without."""
-        pool = workers.start(work, feed.table["workers"], partial(_enlisted, feed), 0)
-        return None if pool is None else InWorkers(pool, [transform.name for transform in work.transforms])
+        pool = workers.start(spec, feed.table["workers"], partial(_enlisted, feed), 0)
+        return None if pool is None else InWorkers(pool, [transform.name for transform in spec.transforms])
 
     def are_running(self) -> bool:
         """Report whether the workers haven't been closed. Some may have died."""

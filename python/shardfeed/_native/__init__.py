@@ -23,7 +23,7 @@ AddNoise is the program's class. For each batch:
 If there is no rest and the batch has the default collator, the memory that Go has filled is the batch's tensor, and a worker
 never copies it.
 
-Go takes over only if that can't change the result. Python runs all transforms if a library function is patched or a setting
+Go takes over only from unchanged library code. Python runs all transforms if a library function is patched or a setting
 would be bypassed, which stock.py and originals.py check once in each iteration. It makes a single sample if Go refuses the
 file, so a damaged file raises the program's own error, and NativeBatch.put puts such images among Go's. If the process
 ends twice in a row, Python takes over with a warning. The reasons reach loader.stats() in a Report (report.py).

@@ -30,8 +30,8 @@ if TYPE_CHECKING:
 _SOCKET, _SHARE = 3, 7  # the messages to the process
 _STATE_SIZE = 5056  # of torch's generator, in bytes
 
-Content = Union[bytes, bytearray, memoryview]
-File = Union[str, Content]  # a path, or the content
+FileBytes = Union[bytes, bytearray, memoryview]
+File = Union[str, FileBytes]  # a path, or the content
 
 
 class Unavailable(Exception):
@@ -224,7 +224,7 @@ class Engine:
         count = int.from_bytes(answer[:8], sys.byteorder)
         return numpy.frombuffer(answer, "int64", count, 8).tolist(), answer[8 + 8 * count :].decode()
 
-    def decode_images(self, images: Sequence[Content], sizes: Sequence[int]) -> tuple[list[Array], list[str]]:
+    def decode_images(self, images: Sequence[FileBytes], sizes: Sequence[int]) -> tuple[list[Array], list[str]]:
         """Decode images from rows, whose pixels take sizes bytes. Return the pixels of each, and its error or ""."""
         self.end_batch()
         inputs = self.pack(images)
@@ -240,7 +240,7 @@ class Engine:
         array = memory.allocate(size)
         return Buffer(array, memory.locate(array))
 
-    def pack(self, contents: Sequence[Content]) -> list[Buffer]:
+    def pack(self, contents: Sequence[FileBytes]) -> list[Buffer]:
         """Copy some contents to one buffer, each at a multiple of 64 bytes, and return their slices of it."""
         sizes = [len(content) + -len(content) % 64 for content in contents]
         whole = self.buffer(sum(sizes))
@@ -331,7 +331,7 @@ def _end(process: subprocess.Popen[bytes], messages: socket.socket, calls: Calls
     calls.socket.close()
 
 
-def _contents(files: Sequence[File]) -> list[Content]:
+def _contents(files: Sequence[File]) -> list[FileBytes]:
     """Return the bytes to send for each file. Paths become absolute, since the program may change its folder."""
     try:
         folder = os.path.join(os.getcwd(), "")

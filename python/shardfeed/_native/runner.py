@@ -13,7 +13,7 @@ from .._handshake import Misfit
 from . import check, stock
 from .arrays import ImageRows
 from .batch import NativeBatch, SampleJob
-from .engine import BatchArray, Buffer, Content, Engine, FileRequest, FileResult, Memory, Series, Shape, Unavailable
+from .engine import BatchArray, Buffer, Engine, FileBytes, FileRequest, FileResult, Memory, Series, Shape, Unavailable
 from .hints import Array, Json, Transform
 from .interception import recording_into
 from .plan import Plan, input_operations
@@ -87,7 +87,7 @@ class NativeRunner:
         """Divide a transform, as it is now, between Go and Python. Return None if Python must run all of it.
 
         upright applies the EXIF orientation. With only_rgb, Go refuses files that have another mode.
-        source is the shape of the input, if that is an array and not a file.
+        input_shape is the shape of the input, if that is an array and not a file.
         """
         plan, reason = None, self.obstacle()
         if not reason:
@@ -134,7 +134,7 @@ class NativeRunner:
         """Return memory that Go can see."""
         return self._engine.buffer(size)
 
-    def pack(self, contents: Sequence[Content]) -> list[Buffer]:
+    def pack(self, contents: Sequence[FileBytes]) -> list[Buffer]:
         """Copy some bytes to memory that Go can see."""
         return self._engine.pack(contents)
 
@@ -149,7 +149,7 @@ class NativeRunner:
             self._report.seconds += perf_counter() - began
         return None
 
-    def decode_images(self, images: Sequence[Content], sizes: Sequence[int]) -> tuple[list[Array | None], str]:
+    def decode_images(self, images: Sequence[FileBytes], sizes: Sequence[int]) -> tuple[list[Array | None], str]:
         """Decode images as Engine.decode_images does. Return the pixels of each, or None if it has failed, and the first error or ""."""
         try:
             arrays, errors = self._engine.decode_images(images, sizes)

@@ -390,7 +390,7 @@ class BatchBuilder:
         return self._allowed.rows or ALL
 
     def _origin(self, row: Index) -> str:
-        """Name the file and the row of a stream's sample, which has another number in each iteration. Return "" for other rows."""
+        """Name the file and the row of a stream's sample, which has another number in each pass. Return "" for other rows."""
         if self._calls is None or not self._has_streams:
             return ""
         return str(json.loads(self._calls.exchange({"Origin": row}, self._warnings.append)))

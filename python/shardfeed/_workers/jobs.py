@@ -164,25 +164,25 @@ class Transformer:
         """Return the result of a job, and whether it has had bad rows."""
         began = perf_counter()
         self.generators.begin_batch()
-        run = self._run(job) if watch is None else self._watched_attempt(job, watch)
+        attempt = self._run(job) if watch is None else self._watched_attempt(job, watch)
         self.generators.look()
-        columns = [] if run.has_failed() else run.output.columns()
-        description = {"Bad": [self._describe(*bad) for bad in run.bad], "Seconds": perf_counter() - began}
+        columns = [] if attempt.has_failed() else attempt.output.columns()
+        description = {"Bad": [self._describe(*bad) for bad in attempt.bad], "Seconds": perf_counter() - began}
         if job.origins:
-            description["Inputs"] = b64encode(array("i", run.inputs)).decode()
+            description["Inputs"] = b64encode(array("i", attempt.inputs)).decode()
         description["Defer"] = self._defers(job)
         if self.generators.unseeded:
             description["Warning"] = generators.WARNING % self.generators.unseeded
-        if watch is not None and not run.has_failed() and (warning := self._trials.warning(job, watch)):
+        if watch is not None and not attempt.has_failed() and (warning := self._trials.warning(job, watch)):
             description["Warning"] = warning
-        return jobs.encode(description, columns), bool(run.bad)
+        return jobs.encode(description, columns), bool(attempt.bad)
 
     def _defers(self, job: jobs.Job) -> bool:
         """Report whether the feed should leave the next images undecoded. That pays only if the transform looks at few of them."""
         self._rows[job.transform] += len(job.seeds)
         return is_enabled() and 16 * self._decoders[job.transform].decoded <= self._rows[job.transform]
 
-    def _watched_attempt(self, job: jobs.Job, watch: StateWatch) -> _Attempt:
+    def _watched_attempt(self, job: jobs.Job, watch: StateWatch) -> _TransformAttempt:
         """Transform the rows of a trial through a watch, and seed each call."""
         seeds = cycle(job.seeds)
         transform = self._transforms[job.transform]
@@ -191,14 +191,14 @@ class Transformer:
             _SEED(next(seeds))
             return watch.call(argument)
 
-        run = self._new_attempt(job, transform._replace(function=call))
+        attempt = self._new_attempt(job, transform._replace(function=call))
         if transform.batched:
-            run.together()
+            attempt.together()
         else:
-            run.singly(None)
-        return run
+            attempt.singly(None)
+        return attempt
 
-    def _run(self, job: jobs.Job) -> _Attempt:
+    def _run(self, job: jobs.Job) -> _TransformAttempt:
         """Transform the rows of a job, with the result that seeding each call would give.
 
         If the transform hasn't drawn so far, it runs without that. If it then draws after all, the job is done again with seeds.
@@ -206,26 +206,26 @@ class Transformer:
         transform, draws = self._transforms[job.transform], self._draws[job.transform]
         had_torch = "torch" in sys.modules
         may_repeat = job.transform not in self._trials.remembering
-        run = self._new_attempt(job, transform)
+        attempt = self._new_attempt(job, transform)
         if transform.batched:
-            run.together()
+            attempt.together()
         elif may_repeat and draws.are_ruled_out():
             _SEED(job.seeds[0])
             with draws.watching():
-                run.singly(None)
+                attempt.singly(None)
             if draws.seen:
                 return self._run(job)
         else:
-            run.singly(draws)
+            attempt.singly(draws)
         if may_repeat and not had_torch and "torch" in sys.modules:  # the transform has imported it, after it would have been seeded
             return self._run(job)
-        return run
+        return attempt
 
-    def _new_attempt(self, job: jobs.Job, transform: StreamTransform) -> _Attempt:
+    def _new_attempt(self, job: jobs.Job, transform: StreamTransform) -> _TransformAttempt:
         output = Tokens(job.keep, job.tokens, self._keys[job.transform]) if job.packed else PickledRows()
         if not job.packed:
             transform = transform._replace(function=partial(passing.call_batched if transform.batched else passing.call, transform.function))
-        return _Attempt(transform, job, output, self._status, self._decoders[job.transform])
+        return _TransformAttempt(transform, job, output, self._status, self._decoders[job.transform])
 
     def _describe(self, row: int, error: Exception, fatal: bool) -> Json:
         """Return a jobs.Bad for Go, which knows where the row is from."""
@@ -238,7 +238,7 @@ class Transformer:
         return {"Row": row, "Why": why, "Pickle": b64encode(pickle.dumps(failure)).decode(), "Fatal": fatal}
 
 
-class _Attempt:
+class _TransformAttempt:
     """One attempt at a job. It collects the transform's rows in output, and the rows that have failed in bad."""
 
     def __init__(self, transform: StreamTransform, job: jobs.Job, output: Output, status: Status, decoder: ImageDecoder) -> None:

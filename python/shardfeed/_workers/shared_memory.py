@@ -161,7 +161,7 @@ class Outbox(_Files):
 
 
 class OwnMemory(Outbox):
-    """Shared memory for a reader in the loop's process, which only its Go process fills."""
+    """Memory that a reader shares only with its Go process, and never lends to the loop."""
 
     def __init__(self) -> None:
         super().__init__()

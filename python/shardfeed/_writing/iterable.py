@@ -15,7 +15,7 @@ from .program import BLOCK
 NO_END = sys.maxsize  # the end of a range that goes to the last row
 
 
-class IterableReader:
+class SequentialRows:
     """Reads an iterable in this process. To go back by more than a block, it starts the iterable again."""
 
     def __init__(self, data: Iterable[object], length: int | None) -> None:

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from .._data.bad_rows import samples_in
 from .._data.files import Files
-from .._feed.calls import ColumnInfo, Request
+from .._feed.calls import ColumnInfo, RequestFields
 from .._feed.rows import in_pieces
 from .._feed.tables import Table
 from .program import BLOCK
@@ -139,12 +139,12 @@ class FileShare:
                 yield row
 
 
-def open_files(files: Files, request: Request) -> Table:
+def open_files(files: Files, request: RequestFields) -> Table:
     """Open files for a request with the field Scan."""
     return Table({**files.request(), **request}, files.folder, files.warned, files.timeout)
 
 
-def open_like(files: Files, request: Request, wanted: Columns) -> tuple[Files, Table]:
+def open_like(files: Files, request: RequestFields, wanted: Columns) -> tuple[Files, Table]:
     """Open files, and check that their first rows have the wanted columns. Also return the files with any types that this had to declare."""
     feed = open_files(files, request)
     differing = _differing(feed, wanted)

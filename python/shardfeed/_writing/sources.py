@@ -24,7 +24,7 @@ from . import fingerprint
 from .columns import is_arrow
 from .division import Division, divide, files_of_stream
 from .images import for_pickle
-from .iterable import IterableReader
+from .iterable import SequentialRows
 from .program import BLOCK
 from .scanning import FileRow, FileRows, FileShare, within_files
 
@@ -114,7 +114,7 @@ def _of_kind(data: Any, options: SourceOptions) -> Source:
         return Arrays(data, options)
     if is_arrow(data) or _is_of_datasets(data):
         _refuse_names(options)
-        return HuggingFace(data, options) if _is_of_datasets(data) else Table(data, options)
+        return HuggingFace(data, options) if _is_of_datasets(data) else ArrowTable(data, options)
     if isinstance(data, (list, tuple, range)):
         return Listed(data)
     length = len(data) if isinstance(data, Sized) and not isinstance(data, Iterator) else None
@@ -138,7 +138,7 @@ class Source:
     may_hold_file = False  # whether it may have an open file, which workers would share
     first = 0  # the rows before an excerpt
     skip_bad = 0  # how often the transform may fail
-    iterable: IterableReader | None = None  # if the rows can only be read in sequence
+    iterable: SequentialRows | None = None  # if the rows can only be read in sequence
     arrow: Any = None  # the data, if Go can copy it
     arrays: dict[Any, Any] | None = None  # the columns, if they needn't become rows
 
@@ -222,13 +222,13 @@ class UncountedFiles(Source):
     """Files that are read from first row to last: all of a division, or the share of a task, which has no division."""
 
     is_files = True
-    iterable: IterableReader
+    iterable: SequentialRows
 
     def __init__(self, share: FileShare, division: Division | None, options: SourceOptions) -> None:
         super().__init__(share, FileRows(), None)
         self._division = division
         self._is_batched = options.is_batched
-        self.iterable = IterableReader(share, None)
+        self.iterable = SequentialRows(share, None)
         self.skip_bad = share.skip_bad
         self.stored, self.classes = share.columns.stored, share.columns.classes
         if division is not None:
@@ -279,7 +279,7 @@ class Arrays(Source):
         return list(islice(self.data, BLOCK)) if _is_array(self.data) and len(self.data.shape) == 1 else ()
 
 
-class Table(Source):
+class ArrowTable(Source):
     """Data in memory that exports Arrow."""
 
     in_memory = True
@@ -348,11 +348,11 @@ class Iterated(Source):
     """Any other iterable. Its length may be an estimate."""
 
     has_code = True
-    iterable: IterableReader
+    iterable: SequentialRows
 
     def __init__(self, data: Iterable[object], length: int | None) -> None:
         super().__init__(data, _Indexed(_SentRow.unpack, 1), length)
-        self.iterable = IterableReader(data, length)
+        self.iterable = SequentialRows(data, length)
 
     def sample(self) -> object:
         return self.iterable.head

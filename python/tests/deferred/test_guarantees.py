@@ -643,7 +643,7 @@ def test_a_patch_between_two_passes(monkeypatch):
 
 
 def test_a_failed_self_check(monkeypatch):
-    monkeypatch.setattr(check, "_pillow_probes", lambda: {"a trial": lambda image: image.rotate(90 if is_deferred(image) else 180)})
+    monkeypatch.setattr(check, "_pillow_calls", lambda: {"a trial": lambda image: image.rotate(90 if is_deferred(image) else 180)})
     with pytest.warns(UserWarning, match="Go's results differ from theirs.*a trial") as caught:
         assert_python_runs("a trial")
     assert len(caught) == 1
