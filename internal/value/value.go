@@ -4,7 +4,7 @@
 //
 // A batch has only flat columns, but Python's rows keep their dicts, lists, times and nulls. This
 // encoding carries such a value as plain bytes, from a decoder to Python. The length lets a reader
-// skip a value without parsing it. Take {"id": 7}, where the numbers in brackets are lengths:
+// skip a value without parsing it. Take {"id": 7}, with the lengths in brackets:
 //
 //	Struct [21]  Text [2] "id"  Number [9] int64 7
 //
