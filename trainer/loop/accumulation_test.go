@@ -43,7 +43,7 @@ func TestResumesWithAnotherAccumulation(t *testing.T) {
 
 func TestRefusesTwoAccumulations(t *testing.T) {
 	_, err := train(t.Context(), 1, func(_ int, r *loop.Run) {
-		r.Data, r.Order = isPipeline(t, r.Data, pipeline.Config{BatchSize: 2, Accumulation: 3}), sampler.Distributed{}
+		r.Data, r.Order = newPipeline(t, r.Data, pipeline.Config{BatchSize: 2, Accumulation: 3}), sampler.Distributed{}
 		r.DDP.Accumulate = 2
 	})
 	if err == nil || !strings.Contains(err.Error(), "leave out DDP.Accumulate") {

@@ -92,8 +92,8 @@ func (p slowly) Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
 func TestStatsOfPipelines(t *testing.T) {
 	for _, device := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			data := isPipeline(t, points(samples), pipeline.Config{GlobalBatch: global, Seed: 5, Workers: 1})
-			test := isPipeline(t, points(37), pipeline.Config{BatchSize: 20})
+			data := newPipeline(t, points(samples), pipeline.Config{GlobalBatch: global, Seed: 5, Workers: 1})
+			test := newPipeline(t, points(37), pipeline.Config{BatchSize: 20})
 			got := mustTrain(t, 1, func(_ int, r *loop.Run) {
 				r.Data, r.Test = slowly{data}, test
 				r.OnStep = func(loop.Step) error { time.Sleep(time.Second); return nil }

@@ -84,7 +84,7 @@ func TestRankAndWorldThatAgree(t *testing.T) {
 }
 
 func TestConflicts(t *testing.T) {
-	pipe := func(r *loop.Run) { r.Data = isPipeline(t, r.Data, pipeline.Config{GlobalBatch: global, Seed: 5}) }
+	pipe := func(r *loop.Run) { r.Data = newPipeline(t, r.Data, pipeline.Config{GlobalBatch: global, Seed: 5}) }
 	for want, change := range map[string]func(*loop.Run){
 		"Rank 0 and World 4, but this is rank 0 of 1": func(r *loop.Run) { r.Order.World = 4 },
 		"Rank 1 and World 0, but this is rank 0 of 1": func(r *loop.Run) { r.Order.Rank = 1; pipe(r) },

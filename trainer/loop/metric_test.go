@@ -121,7 +121,7 @@ func TestEachSampleCountsOnce(t *testing.T) {
 		got := mustTrain(t, 3, func(rank int, r *loop.Run) {
 			r.Epochs = 1
 			if cfg.BatchSize > 0 {
-				r.Test = isPipeline(t, r.Test, pipeline.Config{BatchSize: cfg.BatchSize, Rank: rank, World: 3})
+				r.Test = newPipeline(t, r.Test, pipeline.Config{BatchSize: cfg.BatchSize, Rank: rank, World: 3})
 			}
 			r.Model = scoring{r.Model, func(b *batch.Batch, s *nn.Score) {
 				for _, sample := range b.Samples {

@@ -17,7 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/loop"
 )
 
-func isPipeline(t *testing.T, data loop.Data, cfg pipeline.Config) *pipeline.Pipeline {
+func newPipeline(t *testing.T, data loop.Data, cfg pipeline.Config) *pipeline.Pipeline {
 	p, err := pipeline.New(data, cfg)
 	if err != nil {
 		t.Error(err)
@@ -33,9 +33,9 @@ func TestPipelines(t *testing.T) {
 		t.Fatal(err)
 	}
 	got, err := train(t.Context(), ranks, func(rank int, r *loop.Run) {
-		data := isPipeline(t, r.Data, pipeline.Config{GlobalBatch: global, Seed: 5, Rank: rank, World: ranks})
+		data := newPipeline(t, r.Data, pipeline.Config{GlobalBatch: global, Seed: 5, Rank: rank, World: ranks})
 		r.Data, r.Order = data, sampler.Distributed{}
-		r.Test = isPipeline(t, r.Test, pipeline.Config{BatchSize: 4, Rank: rank, World: ranks})
+		r.Test = newPipeline(t, r.Test, pipeline.Config{BatchSize: 4, Rank: rank, World: ranks})
 		if rank == 1 {
 			device := pinned.NewHost()
 			t.Cleanup(func() { device.Close() })
@@ -54,7 +54,7 @@ func TestPipelineMistakes(t *testing.T) {
 		"Run.Order differs":                    {GlobalBatch: global, Seed: 6},
 		"Run.Test drops samples":               {GlobalBatch: global, Seed: 5, Tail: sampler.Drop},
 	} {
-		_, err := train(t.Context(), 1, func(_ int, r *loop.Run) { r.Data, r.Test = isPipeline(t, r.Data, cfg), isPipeline(t, r.Test, cfg) })
+		_, err := train(t.Context(), 1, func(_ int, r *loop.Run) { r.Data, r.Test = newPipeline(t, r.Data, cfg), newPipeline(t, r.Test, cfg) })
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
@@ -101,7 +101,7 @@ func TestBadSamplesCountNoOtherTwice(t *testing.T) {
 			}
 			return b, nil
 		}
-		r.Test = isPipeline(t, r.Test, cfg)
+		r.Test = newPipeline(t, r.Test, cfg)
 	})
 	if rows := got.Score.All().Rows; rows != want {
 		t.Errorf("the score has %d rows, and %d are good", rows, want)

@@ -44,7 +44,7 @@ func TestRunsWithoutTheirRows(t *testing.T) {
 		{"set the pipeline's Config.DropLast", func(rank int, r *loop.Run) { r.Data, r.DropLast = stream(rank, 27, false), true }},
 		{"rank 1 has DropLast true, rank 0 has DropLast false", func(rank int, r *loop.Run) { r.DropLast = rank == 1 }},
 		{"rank 1 has DropLast true, rank 0 has DropLast false", func(rank int, r *loop.Run) {
-			r.Data = isPipeline(t, r.Data, pipeline.Config{GlobalBatch: global, Seed: 5, Tail: sampler.Uneven, DropLast: rank == 1, Rank: rank, World: 2})
+			r.Data = newPipeline(t, r.Data, pipeline.Config{GlobalBatch: global, Seed: 5, Tail: sampler.Uneven, DropLast: rank == 1, Rank: rank, World: 2})
 		}},
 		{"rank 1 has Run.Epochs and Run.MaxUpdates for 5 updates", func(rank int, r *loop.Run) { r.MaxUpdates = 5 * rank }},
 	} {

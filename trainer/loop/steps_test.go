@@ -74,7 +74,7 @@ func TestDropLastAsInPyTorch(t *testing.T) {
 						r.DDP.Accumulate = 1 + n%3
 						if how != "own data" {
 							r.Order = sampler.Distributed{}
-							r.Data = isPipeline(t, r.Data, pipeline.Config{Order: "sequential", BatchSize: size, Tail: tail, Rank: g.Rank(), World: world, DropLast: !r.DropLast})
+							r.Data = newPipeline(t, r.Data, pipeline.Config{Order: "sequential", BatchSize: size, Tail: tail, Rank: g.Rank(), World: world, DropLast: !r.DropLast})
 						}
 						var got [][]int
 						r.OnStep = func(s loop.Step) error {
@@ -181,7 +181,7 @@ func TestDropLastChangesAtAResume(t *testing.T) {
 // Rank 1 has no sample in the last step, so its Steps don't show DropLast.
 func TestTotalUpdatesOfAPipelineWithDropLast(t *testing.T) {
 	for rank := range 2 {
-		data := isPipeline(t, points(samples), pipeline.Config{GlobalBatch: global, Tail: sampler.Uneven, DropLast: true, Rank: rank, World: 2})
+		data := newPipeline(t, points(samples), pipeline.Config{GlobalBatch: global, Tail: sampler.Uneven, DropLast: true, Rank: rank, World: 2})
 		start, err := loop.FindStartOf("", data)
 		if got := start.TotalUpdates(data.Sampler(), 3, 1); err != nil || got != 30 {
 			t.Errorf("rank %d: %d updates and the error %v, want 30", rank, got, err)

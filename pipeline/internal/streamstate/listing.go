@@ -50,8 +50,8 @@ func toggle(cells [][]byte, f shards.StreamFile) {
 	r := record(f)
 	parts := min(3, len(cells))
 	size := len(cells) / parts
-	for component, hash := range r[:parts] {
-		i := component*size + int(hash)%size
+	for part, hash := range r[:parts] {
+		i := part*size + int(hash)%size
 		cells[i] = xor(cells[i], r)
 	}
 }

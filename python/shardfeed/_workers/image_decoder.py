@@ -84,7 +84,7 @@ class ImageDecoder:
     def _decode(self, contents: list[Content]) -> None:
         if error := self._try([content for content in contents if content.pixels is None]):
             # skip_bad never covers a ConnectionError.
-            raise ConnectionError(f"the process that decodes images has failed: {error}: set SHARDFEED_NATIVE=0 to do without it")
+            raise ConnectionError(f"the process that decodes photos has failed: {error}: set SHARDFEED_NATIVE=0 to do without it")
 
     def _try(self, contents: list[Content]) -> str:
         """Decode some images. Return the first error, or ""."""
