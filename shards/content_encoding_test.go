@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/internal/testserver"
@@ -151,13 +152,14 @@ func TestEncodedShards(t *testing.T) {
 
 // Without a length, only a second download shows that the first was truncated.
 func TestUnsizedFileThatChanges(t *testing.T) {
-	gets := 0
+	var gets atomic.Int32
 	server := testserver.Start(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		http.NewResponseController(w).Flush()
+		rows := 0
 		if r.Method == http.MethodGet {
-			gets++
-			fmt.Fprint(w, strings.Repeat("{\"x\":1}\n", min(gets, 2)))
+			rows = min(int(gets.Add(1)), 2)
 		}
+		http.NewResponseController(w).Flush()
+		fmt.Fprint(w, strings.Repeat("{\"x\":1}\n", rows))
 	}))
 	_, _, err := readAndListen(t, server.URL+"/a.jsonl", shards.Options{})
 	if err == nil || !strings.Contains(err.Error(), "truncated") {
@@ -167,12 +169,12 @@ func TestUnsizedFileThatChanges(t *testing.T) {
 
 // Other content of the same size has another ETag.
 func TestUnsizedFileThatIsReplaced(t *testing.T) {
-	gets := 0
+	var gets atomic.Int32
 	server := testserver.Start(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {
-			gets++
+			gets.Add(1)
 		}
-		version := min(max(gets, 1), 2)
+		version := min(max(gets.Load(), 1), 2)
 		w.Header().Set("ETag", fmt.Sprintf(`"%d"`, version))
 		http.NewResponseController(w).Flush()
 		fmt.Fprintf(w, "{\"x\":%d}\n", version)
