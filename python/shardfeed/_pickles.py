@@ -8,6 +8,7 @@ import sys
 
 from ._batches import batch, collate, device
 from ._data import dataset, files, operations, source
+from ._imaging import report
 from ._loading import loader, position, ranks, reader, runner, sampler, stats
 from ._options import images
 from ._writing import write
@@ -19,6 +20,7 @@ _MOVED = {
     "shardfeed._device": device,
     "shardfeed._images": images,
     "shardfeed._loader": loader,
+    "shardfeed._native.report": report,
     "shardfeed._operations": operations,
     "shardfeed._position": position,
     "shardfeed._ranks": ranks,

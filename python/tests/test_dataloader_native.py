@@ -26,7 +26,8 @@ from torchvision.transforms import v2  # noqa: E402
 
 from shardfeed import DataLoader, sample_seed  # noqa: E402
 from shardfeed._feed.calls import Calls  # noqa: E402
-from shardfeed._native import NativeRunner, Settings, check, stock  # noqa: E402
+from shardfeed._imaging import NativeRunner, Settings, stock  # noqa: E402
+from shardfeed._native import check  # noqa: E402
 from shardfeed._states import get_states  # noqa: E402
 
 ROWS = 12

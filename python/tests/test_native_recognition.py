@@ -21,7 +21,8 @@ from torchvision import transforms as v1  # noqa: E402
 from torchvision.datasets import DatasetFolder, ImageFolder, ImageNet, folder  # noqa: E402
 from torchvision.transforms import InterpolationMode, v2  # noqa: E402
 
-from shardfeed._native import folders, metadata, stock  # noqa: E402
+from shardfeed._imaging import stock  # noqa: E402
+from shardfeed._native import folders, metadata  # noqa: E402
 from shardfeed._native.transforms import translate  # noqa: E402
 
 CASES = int(os.environ.get("SHARDFEED_CASES", 100))
@@ -456,7 +457,8 @@ import functools, sys
 from PIL import Image
 original = Image.open
 Image.open = functools.wraps(original)(lambda *arguments: original(*arguments))
-from shardfeed._native import folders, stock, transforms
+from shardfeed._imaging import stock
+from shardfeed._native import folders, transforms
 print(stock.changed(), transforms.translate(abs).reason, folders.refusal([1]), folders.locate([1], 0), "torch" in sys.modules, sep="\\n")
 """
     assert subprocess.check_output([sys.executable, "-c", program], text=True).splitlines() == [

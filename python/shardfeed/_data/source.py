@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any
 
 from .._batches import buckets, collate
-from .._native.hints import Collator
+from .._hints import Collator
 from .._options import images as image_options
 from .._options.checks import one_split
 from .._options.reading import config_of, without_defaults

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 import numpy
 
-from .._native.hints import RandomGenerator
+from .._hints import RandomGenerator
 from .._threads import BySample
 
 _MAKERS: dict[str, Callable[[int], RandomGenerator]] = {"random_generator": numpy.random.default_rng, "py_random": random.Random}

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import torch
 
-from .._native.hints import UserDataset
+from .._hints import UserDataset
 from .._workers.reach import reachable
 from . import typed_json
 from .identity import ByIdentity

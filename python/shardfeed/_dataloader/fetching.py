@@ -14,7 +14,7 @@ from typing import Protocol, Union
 from torch._utils import ExceptionWrapper
 
 from .._batches.device import pin, pin_thread
-from .._native.hints import Collated
+from .._hints import Collated
 from .._workers.errors import Failure
 from .._workers.pool import Pool
 from .._workers.seeds import ThreadWarning

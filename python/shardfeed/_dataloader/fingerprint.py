@@ -18,7 +18,7 @@ import torch
 from torch.utils.data import ConcatDataset, Subset
 
 from .._batches.memory import is_dense
-from .._native.hints import Array, UserDataset
+from .._hints import Array, UserDataset
 
 _MOST_NUMBERS = 128  # of an array
 _MOST_ITEMS = 8  # of a list

@@ -15,10 +15,10 @@ import numpy
 import torch
 from torch.utils.data import ConcatDataset, Subset
 
-from .._native import NativeRunner, Plan, arrays, folders
+from .._hints import Array, Index, Sample, Transform, UserDataset
+from .._imaging.engine import ImageRows, Series, Shape
+from .._native import Plan, Planner, arrays, folders
 from .._native.arguments import Refusal
-from .._native.engine import Series, Shape
-from .._native.hints import Array, Index, Sample, Transform, UserDataset
 from .._native.plan import skip_draws
 from .._states import torch_state
 from .._threads import owns_generators
@@ -63,8 +63,11 @@ def has_image_arrays(dataset: UserDataset) -> bool:
 class ImageArrayReader:
     """Inspects the reader's copy of the Dataset for each batch. With in_loop, results are copied out of shared memory."""
 
-    def __init__(self, dataset: UserDataset, runner: NativeRunner, in_loop: bool) -> None:
-        self._dataset, self._runner, self._in_loop = dataset, runner, in_loop
+    def __init__(self, dataset: UserDataset, planner: Planner) -> None:
+        self._dataset = dataset
+        self._planner = planner
+        self._runner = planner.runner
+        self._in_loop = not planner.runner.is_worker()
         self._obstacle = ""  # why Python reads the rest of this iteration, or ""
 
     def begin_iteration(self) -> None:
@@ -80,14 +83,14 @@ class ImageArrayReader:
         try:
             batch = self._prepare(indices)
         except Refusal as refusal:
-            self._runner.drop_plans(str(refusal))
+            self._planner.drop_plans(str(refusal))
             return None
         plans = set(batch.plans)
         stacks = stacks and all(plan.shape.Form != "picture" and not plan.rest for plan in plans)
         values: dict[int, Sample] = {}  # whole samples
         count, offset, native = len(batch.plans), 0, 0
         while offset < count:
-            drawn = [] if self._obstacle else self._runner.run_series(batch.series, offset)
+            drawn = [] if self._obstacle else self._planner.run_series(batch.series, offset)
             if stacks and all(each is None for each in batch.target_transforms):
                 skip_draws(sum(drawn))
                 used = len(drawn)
@@ -153,13 +156,13 @@ class ImageArrayReader:
         if len(parts) > 1:
             targets = [targets[k] for k in numpy.concatenate([part.offsets for part in parts]).argsort().tolist()]
         target_transforms = [part.dataset.target_transform for part in parts]
-        series = self._runner.series(sources, numbers, plans[0].shape, draws)
+        series = self._runner.engine.series(sources, numbers, plans[0].shape, draws)
         return _Batch(series, [plans[k] for k in numbers], targets, [target_transforms[k] for k in numbers])
 
-    def _plan(self, dataset: UserDataset, images: arrays.ImageRows) -> Plan:
-        plan = self._runner.plan(dataset.transform, input_shape=Shape("picture", *map(images.side, "cyx")))
+    def _plan(self, dataset: UserDataset, images: ImageRows) -> Plan:
+        plan = self._planner.plan(dataset.transform, input_shape=Shape("picture", *map(images.side, "cyx")))
         if plan is None:
-            raise Refusal("")  # the runner has noted why
+            raise Refusal("")  # the planner has noted why
         if not plan.shape.Height:
             raise Refusal("the size of the images depends on the draws")
         if plan.rest and plan.shape.Form == "picture":

@@ -9,8 +9,9 @@ from pathlib import PosixPath
 
 from torch.utils.data import ConcatDataset, Subset
 
-from .._native import NativeBatch, NativeRunner, Plan, SampleJob, folders
-from .._native.hints import Index, Sample, Transform, UserDataset
+from .._hints import Index, Sample, Transform, UserDataset
+from .._imaging import NativeRunner
+from .._native import NativeBatch, Plan, Planner, SampleJob, folders
 from .image_arrays import ImageArrayReader, has_image_arrays
 
 
@@ -60,8 +61,9 @@ class ImageFolderReader:
     def __init__(self, dataset: UserDataset, runner: NativeRunner) -> None:
         self._dataset = dataset
         self._runner = runner
+        self._planner = Planner(runner)
         self._refusal = ""
-        self.array_reader = ImageArrayReader(dataset, self._runner, not runner.is_worker()) if uses_array_reader(dataset) else None
+        self.array_reader = ImageArrayReader(dataset, self._planner) if uses_array_reader(dataset) else None
 
     def begin_iteration(self) -> None:
         """Look for patches of the Dataset's classes."""
@@ -83,7 +85,7 @@ class ImageFolderReader:
                 continue
             folder, index = found
             if id(folder.transform) not in plans:
-                plans[id(folder.transform)] = self._runner.plan(folder.transform)
+                plans[id(folder.transform)] = self._planner.plan(folder.transform)
             plan, entry = plans[id(folder.transform)], folder.samples[index]
             if plan is None:
                 continue
@@ -92,8 +94,8 @@ class ImageFolderReader:
                 continue
             path = os.fspath(entry[0])
             if not plan.admits(path):
-                self._runner.refuse(path, "it may have metadata, which the transforms keep or drop by chance before your code sees it")
+                self._planner.refuse(path, "it may have metadata, which the transforms keep or drop by chance before your code sees it")
                 continue
             jobs[offset] = SampleJob(plan, path, seed_of(offset))
             labels[offset] = entry[1], folder.target_transform
-        return FolderSamples(self._runner.run(jobs), labels)
+        return FolderSamples(self._planner.run(jobs), labels)

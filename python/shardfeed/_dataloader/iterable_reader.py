@@ -23,8 +23,8 @@ from typing import Any, NamedTuple
 from torch.utils.data._utils import fetch
 
 from .._deferred import Recorder
-from .._native import NativeRunner
-from .._native.hints import Collated
+from .._hints import Collated
+from .._imaging import NativeRunner
 from .._options.warning import warn
 from .._states import States, get_states, set_states
 from .._threads import owns_generators

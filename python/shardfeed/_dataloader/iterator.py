@@ -12,10 +12,10 @@ import torch
 from torch.utils.data import IterableDataset
 from torch.utils.data.dataloader import _BaseDataLoaderIter
 
+from .._hints import Collated
+from .._imaging import describe
 from .._loading.position import OLD_ITERATOR
 from .._loading.stats import are_shown, show
-from .._native import describe
-from .._native.hints import Collated
 from .._options.warning import warn
 from .._workers import generators
 from . import resume_checks

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 
 from torch.utils.data import DataLoader, Subset
 
-from .._native.hints import Index
+from .._hints import Index
 from .._states import get_states, set_states
 from .._threads import owns_generators, settable_torch_generator
 from .._workers.copying import copy_row

@@ -19,10 +19,10 @@ from .._data.bad_rows import ALL
 from .._data.holdout import Holdout, replaces_rows
 from .._deferred import Recorder
 from .._feed.launch import check_before_forks
+from .._hints import Collated, Index, Sample, UserDataset
+from .._imaging import NativeRunner, Report, Settings, Tally, stock
 from .._loading.allowed import known_rows
 from .._loading.ranks import local_ranks, ranks_on_my_cores
-from .._native import NativeRunner, Report, Settings, Tally, stock
-from .._native.hints import Collated, Index, Sample, UserDataset
 from .._threads import owns_generators
 from .._workers.context import CURRENT_ROW, MUST_EXIT, NO_ROW, WorkerContext
 from .._workers.errors import Failure

@@ -15,8 +15,8 @@ from torch.utils.data._utils import collate, worker
 from .._batches.memory import is_dense
 from .._data.bad_rows import ALL
 from .._deferred import is_pending
-from .._native import Report, Settings
-from .._native.hints import Collated, Collator, UserDataset, WorkerInit
+from .._hints import Collated, Collator, UserDataset, WorkerInit
+from .._imaging import Report, Settings
 from .._workers.context import WorkerContext, prepare_worker
 from .._workers.errors import Failure
 from .._workers.generators import GeneratorWatch

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from .._native.hints import UserDataset
+from .._hints import UserDataset
 from .._options.warning import warn
 from .dataset_state import DatasetState
 from .record import Record

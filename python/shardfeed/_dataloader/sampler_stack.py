@@ -13,8 +13,8 @@ import numpy
 import torch
 from torch.utils.data import DataLoader, IterableDataset, Sampler
 
+from .._hints import RandomGenerator, Sample, UserDataset
 from .._loading.sampler import nested_samplers
-from .._native.hints import RandomGenerator, Sample, UserDataset
 from .._states import States, get_states, set_states, set_torch_state, torch_state, without_arrays
 from .._threads import settable_torch_generator
 from .._workers.generators import is_own

@@ -25,7 +25,7 @@ from torch.utils.data.dataloader import _BaseDataLoaderIter as TorchIterator
 
 from .._batches.containers import leaves
 from .._data.holdout import innermost
-from .._native.hints import Collated, UserDataset
+from .._hints import Collated, UserDataset
 from .._options.warning import warn
 from .._states import States, checksums, get_states
 from .._workers.generators import drawn_from

@@ -7,8 +7,8 @@ import torch
 from torch.utils.data import Subset, TensorDataset
 
 from .._batches.memory import is_dense
-from .._native import originals
-from .._native.hints import Array, Index, UserDataset
+from .._hints import Array, Index, UserDataset
+from .._imaging import originals
 from .._workers.context import WorkerContext
 from .._workers.shared_memory import LARGE
 from .fingerprint import as_int64

@@ -9,9 +9,9 @@ from typing import Any
 
 import numpy
 
-from .._native.hints import Sample
-from .._native.interception import recording_into
-from .._native.runner import NativeRunner
+from .._hints import Sample
+from .._imaging.interception import recording_into
+from .._imaging.runner import NativeRunner
 from . import handlers
 from .recording import Recording
 from .specs import ENHANCERS, pillow

@@ -21,9 +21,9 @@ from typing import TYPE_CHECKING, Any
 
 import numpy
 
+from .._imaging import originals
+from .._imaging.interception import Diversion, Handler
 from .._lazy_pixels import has_core
-from .._native import originals
-from .._native.interception import Diversion, Handler
 from . import images, jpeg
 from .cost import area
 from .recording import Recording, is_pending

@@ -6,11 +6,11 @@ import sys
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 
+from .._hints import Collated, Collator, Sample
+from .._imaging.interception import Diversion, diverting, recording_into, thread
+from .._imaging.report import Report, Verdict
+from .._imaging.runner import NativeRunner
 from .._lazy_pixels import unknown_version
-from .._native.hints import Collated, Collator, Sample
-from .._native.interception import Diversion, diverting, recording_into, thread
-from .._native.report import Report, Verdict
-from .._native.runner import NativeRunner
 from . import check, handlers
 from .recording import Recording
 
@@ -55,7 +55,7 @@ class Recorder:
 
     def report(self, report: Report | None = None) -> Report:
         """Return the NativeRunner's report, with the deferred images of the last batch. Pass that report if you have taken it already."""
-        report = report or self._runner.report()
+        report = report or self._runner.take_report()
         last, self._last = self._last, Report()
         if report.reason or not report.transforms:
             report.forced = last.forced
@@ -104,7 +104,7 @@ class Recorder:
                 recording.finish()
         finally:
             self._recording = None
-            self._runner.end_batch()
+            self._runner.engine.end_batch()
             self._judge(recording, obstacle or "".join(answer))
 
     def _obstacle(self) -> str:
@@ -112,7 +112,7 @@ class Recorder:
         runner = self._runner
         key = f"deferred images, with torchvision: {handlers.has_torchvision()}"
         with recording_into(None):
-            obstacle = runner.obstacle() or runner.difference(key, "Pillow's functions", lambda: Verdict(check.difference(runner)))
+            obstacle = runner.obstacle() or runner.difference(runner.verdict(key, lambda: Verdict(check.difference(runner))), "Pillow's functions")
         return obstacle or runner.any_difference()
 
     def _judge(self, recording: Recording, obstacle: str) -> None:

@@ -12,9 +12,9 @@ from typing import Any
 
 import numpy
 
-from .._native.engine import Buffer
-from .._native.interception import recording_into, thread
-from .._native.runner import NativeRunner
+from .._imaging.engine import Buffer
+from .._imaging.interception import recording_into, thread
+from .._imaging.runner import NativeRunner
 from .cost import CostEstimate
 from .request import Output, Request
 from .specs import DEPTHS, Core, ImageSpec, SourceImage, copy_out, decode, replay
@@ -75,7 +75,7 @@ class Recording:
 
     def buffer(self, size: int) -> Buffer:
         """Return memory for an Output."""
-        return self.runner.buffer(size) if thread.recording is self else Buffer(numpy.empty(size, "uint8"), None)
+        return self.runner.engine.buffer(size) if thread.recording is self else Buffer(numpy.empty(size, "uint8"), None)
 
     def copy_of(self, core: Core) -> ImageSpec:
         """Copy the pixels of an image's core, and return a spec that begins with the copy."""

@@ -7,10 +7,9 @@ from typing import TYPE_CHECKING
 
 import numpy
 
-from .._native.engine import Buffer
-from .._native.hints import Json
-from .._native.operations import resizes_width_first
-from .._native.runner import NativeRunner
+from .._hints import Json
+from .._imaging.engine import Buffer, resizes_width_first
+from .._imaging.runner import NativeRunner
 from .specs import DEPTHS, Core, ImageOperation, ImageSpec, SourceImage, copy_in
 
 if TYPE_CHECKING:
@@ -52,7 +51,7 @@ class Request:
     def __init__(self, runner: NativeRunner, by_source: dict[SourceImage, list[Output]]) -> None:
         files = {source: source.data for source in by_source if isinstance(source.data, bytes)}
         tables = list({output.table: None for outputs in by_source.values() for output in outputs if output.table})
-        packed = runner.pack([*files.values(), *tables])
+        packed = runner.engine.pack([*files.values(), *tables])
         self.buffers = packed[:1]
         self._files = dict(zip(files, packed))
         self._tables = dict(zip(tables, packed[len(files) :]))

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from .._native.engine import Buffer
-from .._native.hints import Array
+from .._hints import Array
+from .._imaging.engine import Buffer
 
 if TYPE_CHECKING:
     from PIL.Image import Image

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 import torch
 
 from .._forks import cached_property
-from .._native.interception import recording_into
+from .._imaging.interception import recording_into
 from .specs import Size, pillow
 
 if TYPE_CHECKING:

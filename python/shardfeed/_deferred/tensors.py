@@ -19,10 +19,10 @@ import torch
 from torch.overrides import resolve_name
 from torch.utils._pytree import tree_map
 
-from .._native import interception
-from .._native.engine import Buffer
-from .._native.hints import Array
-from .._native.interception import thread
+from .._hints import Array
+from .._imaging import interception
+from .._imaging.engine import Buffer
+from .._imaging.interception import thread
 from .recording import Deferred, Recording
 from .request import Output
 from .specs import ImageSpec

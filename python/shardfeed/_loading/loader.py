@@ -17,7 +17,7 @@ from .._data.source import Source
 from .._data.summary import summary
 from .._forks import cached_property
 from .._frameworks import strategies
-from .._native import describe
+from .._imaging import describe
 from .._options.checks import integer, seconds
 from .._options.images import Images
 from .._options.reading import Series

@@ -15,7 +15,7 @@ from .._batches.step import Step
 from .._data.bad_rows import may_skip, too_many
 from .._data.source import Source
 from .._feed.process import Feed
-from .._native import stock
+from .._imaging import stock
 from .._options.warning import warn
 from .._workers import epochs, generators
 from .._workers.builder import BatchBuilder, BatchSpec, Result

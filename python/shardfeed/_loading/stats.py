@@ -9,7 +9,7 @@ from time import perf_counter
 from typing import Any
 
 from .._feed.calls import Calls
-from .._native import Tally, describe
+from .._imaging import Tally, describe
 
 
 class Stats(dict[str, Any]):

@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy
 
-from .hints import Transform
+from .._hints import Transform
 
 _NUMBERS = (int, float, numpy.floating, numpy.integer)
 _FILTERS = {0: "nearest", 2: "bilinear", 3: "bicubic"}  # by Pillow's constants

@@ -7,10 +7,11 @@ from typing import Any, NamedTuple
 
 import numpy
 
-from . import originals
+from .._hints import Array, Sample, UserDataset
+from .._imaging import originals
+from .._imaging.engine import ImageRows
 from .arguments import Refusal
 from .folders import is_sequence
-from .hints import Array, Sample, UserDataset
 
 
 class _Kind(NamedTuple):
@@ -34,27 +35,6 @@ _KINDS = {
 # A subclass that defines one of these may run its own code for each row.
 _HOOKS = frozenset("__getattribute__ __getitems__ data targets labels compat transform target_transform".split())
 _LARGEST = 1024  # side of an image
-
-
-class ImageRows(NamedTuple):
-    """Some rows of an array."""
-
-    array: Array  # with the axes of an image in the order that they have in memory
-    axes: str  # their names
-    rows: Array
-
-    def side(self, axis: str) -> int:
-        """Return the length of the axis y, x or c."""
-        return int(self.array.shape[1 + self.axes.index(axis)]) if axis in self.axes else 1
-
-    def layout(self) -> dict[str, int]:
-        """Return Go's rawimage.Layout for a contiguous copy."""
-        strides, size = {"c": 0}, 1
-        for axis in reversed(self.axes):
-            strides[axis] = size
-            size *= self.side(axis)
-        sides = {"Height": self.side("y"), "Width": self.side("x"), "Channels": self.side("c")}
-        return {**sides, "LineStride": strides["y"], "PixelStride": strides["x"], "ChannelStride": strides["c"]}
 
 
 def kind_of(dataset: UserDataset) -> str:

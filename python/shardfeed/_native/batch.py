@@ -7,8 +7,8 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from .._forks import cached_property
-from .engine import BatchArray, File, FileRequest, FileResult
-from .hints import Sample
+from .._hints import Sample
+from .._imaging.engine import BatchArray, File, FileRequest, FileResult
 from .plan import Plan, skip_draws
 
 if TYPE_CHECKING:

@@ -13,13 +13,12 @@ from typing import TYPE_CHECKING
 
 import numpy
 
+from .._hints import Array, Sample
+from .._imaging.engine import Engine, FileRequest, FileResult, ImageRows
+from .._imaging.report import Verdict
 from .._states import get_states, set_states, torch_state
 from .._threads import private_torch_generator
-from .arrays import ImageRows
-from .engine import Engine, FileRequest, FileResult
-from .hints import Array, Sample
 from .plan import Plan, all_of, skip_draws
-from .report import Verdict
 
 if TYPE_CHECKING:
     import torch

@@ -9,8 +9,8 @@ from typing import Any
 
 import numpy
 
-from . import originals
-from .hints import Index, UserDataset
+from .._hints import Index, UserDataset
+from .._imaging import originals
 
 _FOLDERS = "torchvision.datasets.folder"
 _DATASETS = "torch.utils.data.dataset"

@@ -8,7 +8,7 @@ import struct
 import sys
 from typing import Any, BinaryIO
 
-from .engine import File
+from .._imaging.engine import File
 
 Info = dict[Any, Any]
 

@@ -5,9 +5,11 @@ from __future__ import annotations
 import sys
 from typing import Any, Callable, NamedTuple
 
-from . import arguments, originals
+from .._hints import Json, Transform
+from .._imaging import originals
+from .._imaging.engine import resizes_width_first
+from . import arguments
 from .arguments import Refusal, integer, interval, number, unsupported
-from .hints import Json, Transform
 
 PICTURE, BYTES, FLOATS = "picture", "bytes", "floats"
 _FORM_NAMES = {PICTURE: "a Pillow image", BYTES: "a tensor of uint8", FLOATS: "a tensor of floats"}
@@ -45,11 +47,6 @@ def _resampling(transform: Transform, v2: bool, state: ImageState) -> Op:
     if state.form != PICTURE and name != "nearest" and transform.antialias is not True:
         raise unsupported("antialias", transform.antialias)
     return {"Interpolation": name, "WidthFirst": state.form == PICTURE and resizes_width_first(), "V2": v2}
-
-
-def resizes_width_first() -> bool:
-    """Report whether the imported Pillow always resizes the width before the height."""
-    return int(sys.modules["PIL"].__version__.partition(".")[0]) < 13
 
 
 def _fill(transform: Transform, v2: bool, state: ImageState, takes_colors: bool = True) -> list[int]:

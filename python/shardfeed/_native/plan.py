@@ -7,9 +7,9 @@ from collections.abc import Iterator
 
 import numpy
 
+from .._hints import Array, Json, Sample
+from .._imaging.engine import File, Shape
 from .._threads import owns_generators, private_generator
-from .engine import File, Shape
-from .hints import Array, Json, Sample
 from .transforms import Translation
 
 _FIXED = frozenset({"CenterCrop", "Compose", "Grayscale", "Identity", "Normalize", "Resize", "ToBytes", "ToFloats"})  # they draw nothing

@@ -7,10 +7,11 @@ import sys
 from types import CodeType, FunctionType
 from typing import Any
 
-from . import metadata, operations, originals, stock
+from .._hints import Array, Sample, Transform
+from .._imaging import originals, stock
+from .._imaging.engine import File, Shape
+from . import metadata, operations
 from .arguments import Refusal, number
-from .engine import File, Shape
-from .hints import Array, Sample, Transform
 from .operations import DROPPED, KEPT, PICTURE, UNKNOWN, ImageState, Op, Translated
 
 _V1, _V2, _TORCH = "v1", "v2", "torch"

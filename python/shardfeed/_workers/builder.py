@@ -20,9 +20,9 @@ from .._data.holdout import Holdout
 from .._data.source import Source
 from .._deferred import Recorder
 from .._feed.rows import decode
-from .._native.hints import Collated, Index, Sample, Transform, UserDataset, WorkerInit
-from .._native.report import Report, Settings
-from .._native.runner import NativeRunner
+from .._hints import Collated, Index, Sample, Transform, UserDataset, WorkerInit
+from .._imaging.report import Report, Settings
+from .._imaging.runner import NativeRunner
 from .._states import get_states
 from . import passing
 from .context import CURRENT_ROW, MUST_EXIT, NO_ROW, WorkerContext, prepare_worker

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, Protocol, Union
 import numpy
 
 from .._feed.calls import Calls
-from .._native.hints import Collated, UserDataset, WorkerInit
+from .._hints import Collated, UserDataset, WorkerInit
 from .generators import GeneratorWatch
 from .shared_memory import Outbox, OwnMemory
 from .stack import Stacker

@@ -13,7 +13,7 @@ import numpy
 
 from .._batches.stored import Code, StoredFloat, StoredInt, StoredList
 from .._feed import lazy_images, originals
-from .._native.hints import Sample
+from .._hints import Sample
 
 _IMMUTABLE = frozenset({int, float, bool, str, bytes, type(None), Code, StoredInt, StoredFloat})
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy
 
-from .._native.hints import RandomGenerator
+from .._hints import RandomGenerator
 from .._states import States, copies, get_states
 from .reach import reachable
 

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any
 from .. import _lazy_pixels
 from .._feed import lazy_images, rows
 from .._feed.lazy_images import Content
-from .._native.hints import Sample
-from .._native.runner import NativeRunner
+from .._hints import Sample
+from .._imaging.runner import NativeRunner
 
 if TYPE_CHECKING:
     from PIL.Image import Image

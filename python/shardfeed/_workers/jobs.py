@@ -23,9 +23,9 @@ from .._data.blame import as_exception, is_bad_row
 from .._data.streamed import StreamTransform
 from .._feed import jobs, rows
 from .._feed.calls import Calls, Ended
-from .._native.hints import Json, Sample, Transform, UserDataset, WorkerInit
-from .._native.report import Settings, is_enabled
-from .._native.runner import NativeRunner
+from .._hints import Json, Sample, Transform, UserDataset, WorkerInit
+from .._imaging.report import Settings, is_enabled
+from .._imaging.runner import NativeRunner
 from .._states import get_states
 from . import generators, passing
 from .context import MUST_EXIT, Status, WorkerContext, prepare_worker

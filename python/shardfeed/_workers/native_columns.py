@@ -8,11 +8,10 @@ from collections.abc import Callable, Mapping, Sequence
 from .._data.source import Source
 from .._deferred import is_pending
 from .._feed.rows import Undecoded, undecoded
-from .._native.batch import NativeBatch, SampleJob
-from .._native.hints import Collated, Sample, Transform
-from .._native.plan import Plan
-from .._native.report import Report, is_enabled
-from .._native.runner import NativeRunner
+from .._hints import Collated, Sample, Transform
+from .._imaging.report import Report, is_enabled
+from .._imaging.runner import NativeRunner
+from .._native import NativeBatch, Plan, Planner, SampleJob
 from .._states import torch_state
 from . import passing
 from .stack import Stacker
@@ -33,6 +32,7 @@ class NativeColumns:
 
     def __init__(self, source: Source, runner: NativeRunner, stacker: Stacker) -> None:
         self._runner = runner
+        self._planner = Planner(runner)
         self._transforms: Mapping[str, Transform] = source.transform
         self._columns = source.native_columns
         self._source, self._stacker = source, stacker
@@ -45,7 +45,7 @@ class NativeColumns:
         self._plans = {}
         random_column = None
         for name in self._columns:
-            plan = self._runner.plan(self._transforms[name], upright=True)
+            plan = self._planner.plan(self._transforms[name], upright=True)
             if plan is None:
                 continue
             if plan.is_random and random_column is not None:
@@ -60,13 +60,13 @@ class NativeColumns:
         """Hand the undecoded images of a payload to Go. seeds has torch's seed for each row."""
         for name in self._columns:
             jobs = self._jobs(name, payload, seeds) if name in self._plans else [None] * len(seeds)
-            self._batches[name] = self._runner.run(jobs)
+            self._batches[name] = self._planner.run(jobs)
 
     def _jobs(self, name: str, payload: bytearray, seeds: Sequence[int]) -> list[SampleJob | None]:
         images = undecoded(payload, name)
         own_mode = None
         if any(image and not image.rgb for image in images):
-            own_mode = self._runner.plan(self._transforms[name], upright=True, only_rgb=True)
+            own_mode = self._planner.plan(self._transforms[name], upright=True, only_rgb=True)
         jobs: list[SampleJob | None] = []
         for image, seed in zip(images, seeds):
             plan = self._plans[name] if image and image.rgb else own_mode
@@ -132,7 +132,7 @@ class NativeColumns:
 
     def finish(self) -> Report:
         """Let go of the batch, and return what has happened since the last call."""
-        report = self._runner.report()
+        report = self._runner.take_report()
         report.transforms = [type(each).__name__ for plan in self._plans.values() for each in plan.native]
         report.samples -= self._discarded
         report.python_samples += self._discarded

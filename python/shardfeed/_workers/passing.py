@@ -18,7 +18,7 @@ from typing import Any
 import numpy
 
 from .._batches.stored import Code, ConvertedCode, StoredFloat, StoredInt, StoredList
-from .._native.hints import Sample, Transform
+from .._hints import Sample, Transform
 from .copying import copy_row
 
 _Row = dict[Any, Sample]  # the keys of a user's row needn't be text

@@ -15,7 +15,7 @@ import numpy
 
 from .._batches.memory import is_dense
 from .._feed.jobs import Column
-from .._native.hints import Array, Sample
+from .._hints import Array, Sample
 from .errors import Failure
 from .tensor_pickling import dumps
 

@@ -11,7 +11,7 @@ from typing import NamedTuple
 import numpy
 
 from .._data.blame import as_exception, is_bad_row
-from .._native.hints import Sample, Transform
+from .._hints import Sample, Transform
 from .copying import copy_row
 
 BOOLEANS_WARNING = (

@@ -27,8 +27,8 @@ import numpy
 
 from .._batches.memory import is_minor
 from .._feed.leases import Leases, free_pages
-from .._native import Location
-from .._native.hints import Array
+from .._hints import Array
+from .._imaging import Location
 from .tensor_pickling import dumps
 
 LARGE = 1 << 14  # bytes from which an array is shared instead of copied

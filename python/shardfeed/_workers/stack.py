@@ -9,7 +9,7 @@ from contextlib import suppress
 import numpy
 
 from .._batches.memory import is_dense
-from .._native.hints import Array, Collated, Sample
+from .._hints import Array, Collated, Sample
 from .shared_memory import LARGE
 from .tensor_pickling import explain_numpy
 

@@ -27,7 +27,7 @@ from zlib import crc32
 
 import numpy
 
-from .._native.hints import Sample, Transform
+from .._hints import Sample, Transform
 from .._states import States, get_states, set_states
 from .._threads import owns_generators
 from . import seeds

@@ -12,7 +12,7 @@ from typing import Any
 
 from .._data.streamed import StreamTransform
 from .._feed.jobs import Job
-from .._native.hints import Sample, Transform
+from .._hints import Sample, Transform
 from .reach import is_concurrent
 from .results import drained
 from .stateful import StateWatch, may_remember

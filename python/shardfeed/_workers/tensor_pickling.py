@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from .._batches.memory import is_dense
 from .._feed import lazy_images, originals
-from .._native.hints import Array
+from .._hints import Array
 from .errors import Failure
 
 if TYPE_CHECKING:

@@ -14,7 +14,7 @@ import numpy
 from numpy import ndarray
 
 from .._feed.jobs import Column
-from .._native.hints import Array, Sample
+from .._hints import Array, Sample
 
 _TOKEN_NAMES = ("input_ids", "tokens")  # that pack takes by default
 _INT32, _UINT32, _INT64 = (numpy.dtype(name) for name in ("int32", "uint32", "int64"))

@@ -28,7 +28,7 @@ from torchvision.transforms import functional, v2  # noqa: E402
 
 from shardfeed import DataLoader  # noqa: E402
 from shardfeed._deferred import check, images, is_pending, specs, recording, tensors  # noqa: E402
-from shardfeed._native.runner import NativeRunner  # noqa: E402
+from shardfeed._imaging.runner import NativeRunner  # noqa: E402
 
 ROWS, BATCH = 12, 4
 SIZE = 64, 56

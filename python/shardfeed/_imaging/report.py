@@ -1,7 +1,4 @@
-"""What the loop tells its readers about native transforms, and what they tell it.
-
-A pickled Loader holds an empty Tally, so the names of that class and of this module must not change.
-"""
+"""What the loop tells its readers about native transforms, and what they tell it."""
 
 from __future__ import annotations
 

@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from types import BuiltinFunctionType, ModuleType
 from typing import Any, NamedTuple
 
+from .._hints import Transform
 from .._options.oldest import upgrade_advice
 from . import originals
-from .hints import Transform
 
 _V2_FUNCTIONS = "torchvision.transforms.v2.functional"
 _PLUGINS = {"JPEG": "PIL.JpegImagePlugin", "PNG": "PIL.PngImagePlugin", "WEBP": "PIL.WebPImagePlugin"}

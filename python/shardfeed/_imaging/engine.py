@@ -21,8 +21,7 @@ import numpy
 
 from .._feed.calls import Calls, Ended
 from .._feed.launch import connect, launch
-from .arrays import ImageRows
-from .hints import Array, Json
+from .._hints import Array, Json
 
 if TYPE_CHECKING:
     import torch
@@ -128,6 +127,27 @@ class BatchArray:
         self.buffer = buffer
         self.shape = shape
         self.array = buffer.array.view(shape.dtype()).reshape(count, *shape.dimensions())
+
+
+class ImageRows(NamedTuple):
+    """Some rows of an array."""
+
+    array: Array  # with the axes of an image in the order that they have in memory
+    axes: str  # their names
+    rows: Array
+
+    def side(self, axis: str) -> int:
+        """Return the length of the axis y, x or c."""
+        return int(self.array.shape[1 + self.axes.index(axis)]) if axis in self.axes else 1
+
+    def layout(self) -> dict[str, int]:
+        """Return Go's rawimage.Layout for a contiguous copy."""
+        strides, size = {"c": 0}, 1
+        for axis in reversed(self.axes):
+            strides[axis] = size
+            size *= self.side(axis)
+        sides = {"Height": self.side("y"), "Width": self.side("x"), "Channels": self.side("c")}
+        return {**sides, "LineStride": strides["y"], "PixelStride": strides["x"], "ChannelStride": strides["c"]}
 
 
 class Series(NamedTuple):
@@ -322,6 +342,11 @@ class _Process:
             with suppress(ConnectionError):  # the next call reports that the process has ended
                 socket.send_fds(self._socket, [array.array("q", [_SHARE, number])], [descriptor])
             self._shared.add(number)
+
+
+def resizes_width_first() -> bool:
+    """Report whether the imported Pillow always resizes the width before the height."""
+    return int(sys.modules["PIL"].__version__.partition(".")[0]) < 13
 
 
 def _end(process: subprocess.Popen[bytes], messages: socket.socket, calls: Calls) -> None:

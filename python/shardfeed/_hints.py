@@ -1,4 +1,4 @@
-"""Names for the types that _native, _deferred, _workers and _dataloader pass around.
+"""Names for the types that this package's parts pass around.
 
 Most are the user's own values, of which nothing is known. They are Any and not object, since the code looks at their types
 at run time in ways that a type checker can't follow.

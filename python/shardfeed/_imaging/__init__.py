@@ -1,0 +1,24 @@
+"""The base of the two fast paths for images: _native, which replaces stock transforms, and _deferred, which records calls.
+
+A reader is whatever makes batches: a worker, or the loop without workers. Each has one NativeRunner (runner.py), which both
+paths share. It owns an Engine (engine.py), a small Go process that starts when it is first needed. Files and pixels travel
+to that process in the reader's shared memory.
+
+The NativeRunner also decides whether Go may take over at all. Go must bypass nothing that the program has changed, so once in
+each iteration stock.py looks for patches and settings of torch, torchvision and Pillow. originals.py tells a patch from the
+library's own function, by its source. A reason against Go is called an obstacle. Each path also compares Go's results with
+Python's before it trusts them, and the NativeRunner keeps that Verdict. If the process ends twice in a row, Python takes
+over with a warning.
+
+With each batch, the reader sends the loop a Report (report.py) of what Go has done, and of the obstacles. The loop adds the
+reports up in a Tally, which gives the warnings, hands the verdicts to later readers, and appears in loader.stats().
+
+interception.py diverts a library's functions for one thread. Nothing here imports torch, torchvision or Pillow before the
+program has.
+"""
+
+from .engine import Location
+from .report import Report, Settings, Tally, describe, is_enabled
+from .runner import NativeRunner
+
+__all__ = ["Location", "NativeRunner", "Report", "Settings", "Tally", "describe", "is_enabled"]

@@ -1,0 +1,150 @@
+"""Decide whether Go may make the images of one reader, and collect what happens."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Sequence
+from time import perf_counter
+
+from .._feed.calls import Ended
+from .._handshake import Misfit
+from .._hints import Array, Json
+from . import stock
+from .engine import Buffer, Engine, FileBytes, Memory, Unavailable
+from .interception import recording_into
+from .report import Report, Settings, Verdict, remember
+
+_DIFFERS = (
+    "these transforms run in Python, which is slower, because Go's results differ from theirs: %s. Your batches are right. "
+    "Please report this with your versions of torchvision and Pillow. SHARDFEED_NATIVE=0 chooses Python without this warning"
+)
+_ENDS = (
+    "the shardfeed process that runs the transforms has ended twice in a row, so Python runs them in its place, which is slower. "
+    "The machine may be out of memory"
+)
+
+
+class NativeRunner:
+    """The Engine of one reader, its obstacle, and its Report. workers is their number in this rank, or 0.
+
+    new_memory returns the memory for the results.
+    """
+
+    def __init__(self, settings: Settings, new_memory: Callable[[], Memory], workers: int) -> None:
+        share = {"LocalRanks": settings.local_ranks, "RanksOnCores": settings.ranks_on_cores, "Readers": workers}
+        self.engine = Engine(new_memory, share)
+        self.report = Report()  # of the current batch
+        self.readers = max(1, workers) * settings.local_ranks  # on this machine
+        self._settings = settings
+        self._workers = workers
+        self._verdicts = dict(settings.verdicts)
+        self._obstacle: str | None = None  # why nothing runs natively in this iteration. None if that isn't known yet.
+        self._last_batch: tuple[object, int] | None = None  # the arguments of note_batch
+
+    def begin_iteration(self) -> None:
+        """Look for patches and settings again when Go is next needed."""
+        self._obstacle = None
+
+    def note_batch(self, epoch: object, number: int) -> bool:
+        """Call begin_iteration if a batch is the first that this reader gets of an iteration, and report whether it is.
+
+        Workers aren't told when an iteration begins. They see it by another epoch, or by a batch number that hasn't grown.
+        """
+        last = self._last_batch
+        self._last_batch = epoch, number
+        is_first = last is None or epoch != last[0] or number <= last[1]
+        if is_first:
+            self.begin_iteration()
+        return is_first
+
+    def obstacle(self) -> str:
+        """Say why nothing runs natively in this iteration, or return "". The first answer of an iteration takes some milliseconds."""
+        if self._obstacle is None:
+            self._obstacle = self._find_obstacle()
+        return self._obstacle
+
+    def known_obstacle(self) -> str:
+        """Return the obstacle without looking for patches."""
+        return self._obstacle or self._settings.obstacle
+
+    def give_up(self, error: Exception) -> str:
+        """Make an error of the Engine the obstacle of this iteration, and return that."""
+        self._obstacle = self.explain(error)
+        return self._obstacle
+
+    def explain(self, error: Exception) -> str:
+        """Return the reason for an error of the Engine. Warn if it is unexpected."""
+        if isinstance(error, ValueError):  # the command has another version
+            return str(error)
+        if isinstance(error, Ended):
+            self.report.warning = _ENDS
+            return "the shardfeed process has ended twice in a row"
+        if isinstance(error.args[0], Misfit):
+            self.report.warning = f"the transforms run in Python, which is slower: {error}"
+        return f"the shardfeed process can't start: {error}"
+
+    def is_worker(self) -> bool:
+        """Report whether the reader is a worker, whose memory the loop gets without a copy."""
+        return self._workers > 0
+
+    def compute(self, deferred: Json, buffers: Sequence[Buffer]) -> list[Json] | None:
+        """Compute deferred images, as Engine.compute does. Return None if Go has computed none."""
+        began = perf_counter()
+        try:
+            return None if self._obstacle else self.engine.compute(deferred, buffers)
+        except (Unavailable, Ended, ValueError) as error:
+            self.give_up(error)
+        finally:
+            self.report.seconds += perf_counter() - began
+        return None
+
+    def decode_images(self, images: Sequence[FileBytes], sizes: Sequence[int]) -> tuple[list[Array | None], str]:
+        """Decode images as Engine.decode_images does. Return the pixels of each, or None if it has failed, and the first error or ""."""
+        try:
+            arrays, errors = self.engine.decode_images(images, sizes)
+        except (Unavailable, Ended, ValueError) as error:
+            return [None] * len(images), self.give_up(error)
+        return [None if error else array for array, error in zip(arrays, errors)], next(filter(None, errors), "")
+
+    def verdict(self, key: str, compare: Callable[[], Verdict]) -> Verdict:
+        """Return the result of compare. It runs only if this reader has no Verdict for the key, of its own or from an earlier reader."""
+        if key not in self._verdicts:
+            with recording_into(None):
+                self.report.verdicts[key] = compare()
+            remember(self._verdicts, key, self.report.verdicts[key])
+        return self._verdicts[key]
+
+    def difference(self, verdict: Verdict, names: str) -> str:
+        """Say how Go's results differ from those of the named functions, and warn, or return ""."""
+        if not verdict.difference:
+            return ""
+        self.report.warning = _DIFFERS % f"{names} ({verdict.difference})"
+        return f"Go's results differ from those of {names}: {verdict.difference}"
+
+    def any_difference(self) -> str:
+        """Say how Go's results have differed in any comparison with Python, or return ""."""
+        differences = (verdict.difference for verdict in self._verdicts.values() if verdict.is_compared)
+        return next(filter(None, differences), "")
+
+    def count(self, native: int, python: int) -> None:
+        """Add samples to the report."""
+        self.report.samples += native
+        self.report.python_samples += python
+
+    def note(self, reason: str) -> None:
+        """Add to the report why something runs in Python."""
+        self.report.reason = self.report.reason or reason
+
+    def take_report(self) -> Report:
+        """Return what has happened since the last call."""
+        report, self.report = self.report, Report()
+        return report
+
+    def close(self) -> None:
+        """End the Go process."""
+        self.engine.close()
+
+    def _find_obstacle(self) -> str:
+        if self._settings.obstacle:
+            return self._settings.obstacle
+        return stock.changed() if sys.platform.startswith("linux") else "native transforms need Linux"

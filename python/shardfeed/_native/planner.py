@@ -1,0 +1,151 @@
+"""Decide which transforms run in Go, and run them there for one reader."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from collections.abc import Sequence
+from time import perf_counter
+
+from .._feed.calls import Ended
+from .._hints import Json, Transform
+from .._imaging import NativeRunner
+from .._imaging.engine import BatchArray, FileRequest, FileResult, Series, Shape, Unavailable
+from .._imaging.report import remember
+from . import check
+from .batch import NativeBatch, SampleJob
+from .plan import Plan, input_operations
+from .transforms import Translation, name_of, translate
+
+
+class Planner:
+    """Plans and runs the native transforms of one reader, and adds what happens to the report of its NativeRunner."""
+
+    def __init__(self, runner: NativeRunner) -> None:
+        self.runner = runner
+        self._engine = runner.engine
+        self._supported: dict[str, tuple[int, str, Shape]] = {}  # by the JSON of the operations
+        self._last_shape: Shape | None = None  # of all results of the last call, if they had the same
+
+    def plan(self, transform: Transform, upright: bool = False, only_rgb: bool = False, input_shape: Shape | None = None) -> Plan | None:
+        """Divide a transform, as it is now, between Go and Python. Return None if Python must run all of it.
+
+        upright applies the EXIF orientation. With only_rgb, Go refuses files that have another mode.
+        input_shape is the shape of the input, if that is an array and not a file.
+        """
+        plan, reason = None, self.runner.obstacle()
+        if not reason:
+            try:
+                plan, reason = self._divide(translate(transform, not upright, input_shape), {"Upright": upright, "OnlyRGB": only_rgb})
+            except (Unavailable, Ended) as error:
+                reason = self.runner.give_up(error)
+        self.runner.note(reason)
+        if plan is not None:
+            self.runner.report.transforms = _names(plan.native)
+        return plan
+
+    def run(self, jobs: Sequence[SampleJob | None]) -> NativeBatch:
+        """Make the samples of a batch. The caller makes those that have no job."""
+        plans = {job.plan for job in jobs if job is not None}
+        self.runner.count(0, sum(job is None for job in jobs))
+        has_rest = any(plan.rest for plan in plans)
+        in_loop = not self.runner.is_worker()
+        shape = self._expected_shape(plans, has_rest)
+        if shape is not None:
+            return NativeBatch(jobs, self._engine.rows(len(jobs), shape), len(jobs), self._run, in_loop)
+        # Go's images may be far larger than what the rest makes of them, so only a few are in memory at once.
+        group = max(4, (os.cpu_count() or 1) // self.runner.readers) if has_rest else len(jobs)
+        return NativeBatch(jobs, None, group, self._run, in_loop)
+
+    def run_series(self, series: Series, start: int) -> list[int]:
+        """Make the images from start, until Go refuses one. Return the words that each would take from torch's generator."""
+        if self.runner.known_obstacle():
+            return []
+        began, report = perf_counter(), self.runner.report
+        try:
+            drawn, why = self._engine.run_series(series, start, sys.modules["torch"].default_generator)
+        except (Unavailable, Ended) as error:
+            drawn = []
+            why = self.runner.give_up(error)
+        report.seconds += perf_counter() - began
+        report.refused = why.removeprefix("images: ") or report.refused
+        return drawn
+
+    def drop_plans(self, reason: str) -> None:
+        """Note why the plans for this batch aren't used, and take their transforms out of the report."""
+        self.runner.report.transforms = []
+        self.runner.note(reason)
+
+    def refuse(self, file: str, why: str) -> None:
+        """Add to the report why a file has no job."""
+        self.runner.report.refused = f"{file}: {why}"
+
+    def _divide(self, translation: Translation, options: Json) -> tuple[Plan | None, str]:
+        """Return the plan, if there is one, and why Python runs the rest."""
+        if not translation.ops:
+            return None, translation.reason or "there is no transform"
+        count, why, shape = self._ask(input_operations(translation.input_shape) + translation.ops)
+        count = max(0, count - len(input_operations(translation.input_shape)))
+        reason = translation.reason if count == len(translation.ops) else _refusal(translation, count, why)
+        if all(op["Op"] == "Identity" for op in translation.ops[:count]):
+            return None, reason or "the transform changes nothing"
+        limit = sys.modules["PIL.Image"].MAX_IMAGE_PIXELS  # above which Pillow warns
+        plan = Plan(translation, count, shape, {**options, "MaxPixels": max(1, int(min(limit, 2**62))) if limit is not None else 0})
+        key = f"{[type(each) for each in plan.native]} {plan.spec['Ops']}"
+        verdict = self.runner.verdict(key, lambda: check.compare(plan, self._engine))
+        plan.interleaves = verdict.interleaves
+        if not verdict.is_compared:
+            return None, verdict.difference
+        if verdict.difference:
+            return None, self.runner.difference(verdict, ", ".join(_names(plan.native)))
+        return plan, reason
+
+    def _ask(self, ops: list[Json]) -> tuple[int, str, Shape]:
+        key = json.dumps(ops)
+        if key not in self._supported:
+            try:
+                remember(self._supported, key, self._engine.supported(ops))
+            except ValueError as error:  # the command has another version
+                remember(self._supported, key, (0, str(error), Shape("picture", 0, 0, 0)))
+        return self._supported[key]
+
+    def _expected_shape(self, plans: set[Plan], has_rest: bool) -> Shape | None:
+        """Return the shape that the results will probably have."""
+        shapes = {plan.shape for plan in plans}
+        if len(shapes) != 1:
+            return None
+        shape = shapes.pop()
+        if shape.Height and shape.Width:
+            return shape
+        # The files of a folder often have one size.
+        last = self._last_shape
+        return last if last is not None and last[:2] == shape[:2] and not has_rest else None
+
+    def _run(self, requests: list[FileRequest], rows: BatchArray | None) -> list[FileResult]:
+        began, report = perf_counter(), self.runner.report
+        try:
+            results = self._engine.run(requests, rows)
+        except (Unavailable, Ended) as error:
+            results = [FileResult(0, None, self.runner.explain(error))] * len(requests)
+        report.seconds += perf_counter() - began
+        refused = [(request.file, result.error) for request, result in zip(requests, results) if result.error]
+        report.samples += len(requests) - len(refused)
+        report.python_samples += len(refused)
+        if refused:
+            file, why = refused[0]
+            why = why.removeprefix("images: ")
+            report.refused = f"{file}: {why}" if isinstance(file, str) else why
+        shapes = {Shape.of(request.form, result.array) for request, result in zip(requests, results) if result.array is not None}
+        if shapes:
+            self._last_shape = shapes.pop() if len(shapes) == 1 else None
+        return results
+
+
+def _refusal(translation: Translation, count: int, why: str) -> str:
+    """Return Go's reason against an operation, with the name of its transform instead of its own."""
+    return f"{name_of(translation.transforms[count])}: {why.removeprefix(translation.ops[count]['Op'] + ': ')}"
+
+
+def _names(transforms: Sequence[Transform]) -> list[str]:
+    return list(map(name_of, transforms))
