@@ -1,10 +1,11 @@
-# shellcheck shell=bash
-# What .ci/run installs. All but the system's packages stay in the user's cache directory for the next run.
+#!/usr/bin/env bash
+# install.sh WHAT installs something that the gate needs. The last lines list the choices.
+# All but the system's packages stay in the user's cache directory for the next run.
+set -euo pipefail
+cd "$(dirname "$0")/.."
 
-add() {
-	{ apt-get update && apt-get install -y --no-install-recommends "$@"; } &>"$temp/apt.log" ||
-		{ tail "$temp/apt.log" >&2 && false; }
-}
+skip() { echo "SKIPPED $1: $2"; }
+add() { apt-get update && apt-get install -y --no-install-recommends "$@"; }
 has_library() { ldconfig -p | grep -F "$1" >/dev/null; }
 has_mpi() { command -v mpicc >/dev/null && command -v mpirun >/dev/null; }
 install_system_packages() {
@@ -13,7 +14,7 @@ install_system_packages() {
 	has_library libturbojpeg.so.0 || add libturbojpeg0 || skip "the tests of libjpeg-turbo" "$why"
 	has_library libdeflate.so.0 || add libdeflate0 || skip "the tests of libdeflate" "$why"
 	has_library libwebp.so.7 || add libwebp7 || skip "the tests of libwebp" "$why"
-	has_mpi || add libopenmpi-dev openmpi-bin || required "the tests of MPI" "$why"
+	has_mpi || add libopenmpi-dev openmpi-bin || skip "the package openmpi-bin" "$why"
 	command -v slurmctld >/dev/null || add slurmctld slurmd slurm-client || skip "the tests of Slurm" "$why"
 	command -v ip >/dev/null || add iproute2 || skip "the package iproute2" "$why"
 }
@@ -22,9 +23,8 @@ packages=python/tests/requirements.txt
 venv=${XDG_CACHE_HOME:-$HOME/.cache}/shardfeed/python
 python=${SHARDFEED_PYTHON:-$venv/bin/python}
 install_python() {
-	[ -z "${SHARDFEED_PYTHON:-}" ] || return 0
 	# The list is copied last. If it is missing, an earlier run was interrupted.
-	if cmp -s "$packages" "$venv/requirements.txt" && "$python" -c 'import torch'; then
+	if cmp -s "$packages" "$venv/requirements.txt" && "$python" -c ''; then
 		return
 	fi
 	python3 -m venv --clear "$venv"
@@ -38,7 +38,6 @@ install_python() {
 	"$python" -c 'import torch'
 	cp "$packages" "$venv"
 }
-has_python() { "$python" -c 'import numpy, safetensors, pytest, PIL, pyarrow, hatchling, ruff, mypy'; }
 
 # The tests load a tokenizer and a ResNet from Hugging Face's cache. Without them, two are skipped, or fail in CI.
 fetch_models() {
@@ -82,22 +81,16 @@ install_azurite() {
 	fi
 	ln -sf ../azurite/node_modules/.bin/azurite-blob "$bin"
 }
-start_installing_emulators() {
-	background install_go github.com/versity/versitygw/cmd/versitygw v1.8.0 &>"$temp/versitygw.log"
-	installing_s3=$!
-	background install_go github.com/fsouza/fake-gcs-server v1.56.1 &>"$temp/fake-gcs-server.log"
-	installing_gcs=$!
-	background install_azurite &>"$temp/Azurite.log"
-	installing_azure=$!
-}
-# await_emulator JOB NAME STORE waits for one of these.
-await_emulator() {
-	wait "$1" && return
-	tail "$temp/$2.log" >&2
-	required "the tests of $3" "$2 could not be installed"
-}
-await_emulators() {
-	await_emulator "$installing_s3" versitygw S3
-	await_emulator "$installing_gcs" fake-gcs-server "Google Cloud Storage"
-	await_emulator "$installing_azure" Azurite Azure
-}
+
+case ${1:-} in
+system) install_system_packages ;;
+python) [ -n "${SHARDFEED_PYTHON:-}" ] || install_python ;;
+downloads)
+	fetch_models
+	fetch_numpy
+	;;
+versitygw) install_go github.com/versity/versitygw/cmd/versitygw v1.8.0 ;;
+fake-gcs-server) install_go github.com/fsouza/fake-gcs-server v1.56.1 ;;
+azurite) install_azurite ;;
+*) echo "usage: .ci/install.sh system|python|downloads|versitygw|fake-gcs-server|azurite" >&2 && exit 2 ;;
+esac

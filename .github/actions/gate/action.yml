@@ -23,7 +23,7 @@ runs:
         path: |
           ~/.cache/shardfeed
           ~/.cache/huggingface/hub
-        key: gate${{ inputs.option }}-${{ runner.os }}-${{ steps.python.outputs.version }}-${{ hashFiles('python/tests/requirements.txt', '.ci/install.sh', '.ci/azurite/package-lock.json', '.ci/old-stack*') }}
+        key: gate${{ inputs.option }}-${{ runner.os }}-${{ steps.python.outputs.version }}-${{ hashFiles('python/tests/requirements.txt', '.ci/install.sh', '.ci/azurite/package-lock.json', '.ci/*stack*') }}
         restore-keys: gate-${{ runner.os }}-${{ steps.python.outputs.version }}-
     # The gate needs root for system packages and namespaces. It keeps the runner's home, where the caches are.
     - shell: bash
@@ -34,3 +34,9 @@ runs:
     - if: always()
       shell: bash
       run: sudo chown -R "$(id -u):$(id -g)" ~/.cache "$(go env GOPATH)"
+    - if: failure()
+      uses: actions/upload-artifact@v4
+      with:
+        name: logs-${{ github.job }}
+        path: .ci/logs/*.log
+        include-hidden-files: true

@@ -1,0 +1,81 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"testing"
+)
+
+// goTestFile returns a test that adds its package to the trace, which is outside the module, and then runs some code.
+func goTestFile(name, imports, code string) string {
+	return fmt.Sprintf(`package %s
+import ("os"; "testing"; %s)
+func Test(t *testing.T) {
+	f, _ := os.OpenFile(os.Getenv("TRACE"), os.O_APPEND|os.O_WRONLY, 0)
+	f.WriteString("%[1]s ")
+	%[3]s
+}`, name, imports, code)
+}
+
+func TestGoRunsOnlyPackagesThatAreNotGreen(t *testing.T) {
+	c := newClone(t, map[string]string{
+		"go.mod":      "module " + module + "\ngo 1.26\n",
+		"a/a_test.go": goTestFile("a", "", `t.Skip("no tool")`),
+		"b/b_test.go": goTestFile("b", `"os/exec"`, `if exec.Command("sh", "../script.sh").Run() != nil { t.Error("the script fails") }`),
+		"script.sh":   "true",
+	})
+	tools := t.TempDir()
+	t.Setenv("PATH", os.Getenv("PATH")+":"+tools)
+	packages, err := listPackages()
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := cachedGoTest("go", "go test -vet=off", "./...", packages)
+	c.contains(c.check(true, "a b", s), "ok  \t"+module+"/a\t")
+
+	c.write("README.md", "no test reads this")
+	c.contains(c.check(true, "", s), "(cached)", "a Test: a_test.go:6: no tool")
+
+	c.write("script.sh", "false") // which Go's cache doesn't notice
+	c.contains(c.check(false, "b", s), "the script fails")
+	c.check(false, "b", s)
+
+	c.write("script.sh", "exit 0")
+	c.check(true, "b", s)
+	c.write(tools+"/versitygw", "")
+	c.check(true, "a b", s)
+}
+
+func TestGoInputs(t *testing.T) {
+	inputs := goInputs("./pinned/cuda/... ./cmd/shardfeed")
+	for file, want := range map[string]bool{
+		"pinned/cuda/a_test.go":            true,
+		"pinned/cuda/internal/a_test.go":   true,
+		"cmd/shardfeed/a_test.go":          true,
+		"loader/loader.go":                 true,
+		"docs/README.md":                   true,
+		"python/shardfeed/_version.py":     true,
+		"pinned/cudax/a_test.go":           false,
+		"cmd/shardfeed/internal/a_test.go": false,
+		"python/tests/test_a.py":           false,
+	} {
+		if inputs(file) != want {
+			t.Errorf("%s: want %v", file, want)
+		}
+	}
+}
+
+func TestQuickPackages(t *testing.T) {
+	var packages []goPackage
+	for _, name := range []string{"", "/loader", "/shards", "/shards/internal/scan", "/shards/images", "/trainer"} {
+		packages = append(packages, goPackage{ImportPath: module + name})
+	}
+	plain, raced := quickPackages(packages, []string{"shards/internal/scan/scan.go", "trainer/testdata/a.json"})
+	if want := []string{"./loader", "./shards", "./shards/internal/scan", "./trainer"}; !slices.Equal(plain, want) {
+		t.Errorf("plain: %v, want %v", plain, want)
+	}
+	if want := []string{"./shards/internal/scan"}; !slices.Equal(raced, want) {
+		t.Errorf("with the race detector: %v, want %v", raced, want)
+	}
+}

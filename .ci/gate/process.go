@@ -1,0 +1,97 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// grace is how long an interrupted command may take to clean up.
+const grace = 3 * time.Second
+
+var errInterrupted = errors.New("interrupted")
+
+// execute runs a command in a new shell and process group. If the gate is interrupted, it ends all processes of the command.
+func (j *job) execute(command string, out *os.File) error {
+	ctx := j.gate.ctx
+	if ctx.Err() != nil {
+		return errInterrupted
+	}
+	cmd := exec.Command("bash", "-euo", "pipefail", "-c", command)
+	cmd.Stdout = out
+	cmd.Stderr = out
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	group := cmd.Process.Pid
+	defer syscall.Kill(-group, syscall.SIGKILL)
+	ended := make(chan error, 1)
+	go func() { ended <- cmd.Wait() }()
+	select {
+	case err := <-ended:
+		if state := cmd.ProcessState; state != nil {
+			j.cpu += state.UserTime() + state.SystemTime()
+		}
+		return err
+	case <-ctx.Done():
+	}
+
+	// Tests start processes in other groups too. Those can be found only while their parents live.
+	started := descendants(group)
+	syscall.Kill(-group, syscall.SIGINT)
+	select {
+	case <-ended:
+	case <-time.After(grace):
+		started = append(started, descendants(group)...)
+	}
+	for _, process := range started {
+		process.Kill()
+	}
+	return errInterrupted
+}
+
+// descendants returns the processes below one, on systems that have /proc.
+func descendants(pid int) (all []*os.Process) {
+	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
+	for _, list := range lists {
+		text, _ := os.ReadFile(list) // the thread may have ended
+		for field := range strings.FieldsSeq(string(text)) {
+			child, _ := strconv.Atoi(field)
+			if process, err := os.FindProcess(child); err == nil {
+				all = append(all, process)
+				all = append(all, descendants(child)...)
+			}
+		}
+	}
+	return all
+}
+
+// output returns what a short command prints.
+func output(program string, args ...string) (string, error) {
+	var stderr strings.Builder
+	cmd := exec.Command(program, args...)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("%s: %w: %s", program, err, strings.TrimSpace(stderr.String()))
+	}
+	return strings.TrimSpace(string(out)), nil
+}
+
+// succeeds reports whether a short command of the shell succeeds.
+func succeeds(command string) bool {
+	_, err := output("bash", "-c", command)
+	return err == nil
+}
+
+// quote returns a word for the shell.
+func quote(word string) string {
+	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+}

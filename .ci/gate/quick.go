@@ -1,0 +1,85 @@
+package main
+
+import (
+	"os"
+	"path"
+	"slices"
+	"strings"
+)
+
+// These always run with --quick.
+var (
+	corePackages = []string{"./internal/lint", "./batch", "./loader", "./sampler", "./pipeline"}
+	coreTests    = []string{"test_loader.py", "test_dataloader.py", "test_stream.py", "test_write.py", "test_packages.py"}
+)
+
+// quick runs the lint, the short tests of the core, and the tests of what has changed. They need no emulator.
+func (p *plan) quick() {
+	os.Unsetenv("CI") // so that the tests of missing emulators and models are skipped
+	p.skip("most tests", "they need .ci/run without --quick")
+	changed, err := changedFiles()
+	if err != nil {
+		p.skip("the tests of changed files", "git can't tell which have changed")
+	}
+	together(p.installPython, func() {
+		p.run(step{name: "build", command: "go build -o .ci/logs/shardfeed ./cmd/shardfeed"})
+	})
+	p.survey()
+	plain, raced := quickPackages(p.packages, changed)
+	p.beside(
+		func() {
+			// The tests import the package from this tree, so nothing is installed.
+			variables := `PYTHONPATH="$PWD/python" SHARDFEED_COMMAND="$PWD/.ci/logs/shardfeed" `
+			p.testPython("quick-python", variables, quickTests(p.sources, changed), "build")
+		},
+		func() {
+			p.lintPython()
+			p.runBuilt(step{name: "quick-vet", command: "go vet " + strings.Join(plain, " "), inputs: compiled})
+			p.runBuilt(cachedGoTest("quick-go", p.onLoopback+"go test -vet=off -short", strings.Join(plain, " "), p.packages))
+			if slices.ContainsFunc(changed, func(file string) bool { return strings.HasPrefix(file, ".ci/") }) {
+				p.testGate()
+			}
+		},
+	)
+	p.testRaces("quick-race", "", raced) // some have deadlines, so nothing runs beside them
+}
+
+// changedFiles returns the files that differ from the commit at which this branch has left main,
+// committed or not. If there are none, it returns those of the last commit.
+func changedFiles() ([]string, error) {
+	text, err := output("bash", "-c", `
+		base=$(git merge-base HEAD main || git merge-base HEAD origin/main || echo HEAD)
+		{ git diff --no-renames --name-only "$base" && git ls-files --others --exclude-standard; } | grep . ||
+			git diff --no-renames --name-only HEAD~1 HEAD`)
+	return strings.Split(text, "\n"), err
+}
+
+// quickPackages returns the Go packages to test plainly, and those to test with the race detector.
+// The first are the core, the changed packages, and all above those, since a package in an
+// internal folder is often tested only through its parent. The second have a changed Go file.
+func quickPackages(packages []goPackage, changed []string) (plain, raced []string) {
+	for _, p := range packages {
+		name := folder(p.ImportPath)
+		isBelow := func(file string) bool { return strings.HasPrefix(file, path.Clean(name)+"/") }
+		isOwn := func(file string) bool { return path.Ext(file) == ".go" && path.Dir(file) == path.Clean(name) }
+		if slices.Contains(corePackages, name) || slices.ContainsFunc(changed, isBelow) {
+			plain = append(plain, name)
+		}
+		if slices.ContainsFunc(changed, isOwn) {
+			raced = append(raced, name)
+		}
+	}
+	return plain, raced
+}
+
+// quickTests returns the test files of Python's core and of the changed files.
+func quickTests(sources pythonSources, changed []string) (tests []string) {
+	for _, name := range coreTests {
+		tests = append(tests, pythonTests+name)
+	}
+	for _, file := range changed {
+		tests = append(tests, sources.testsOf(file)...)
+	}
+	slices.Sort(tests)
+	return slices.Compact(tests)
+}

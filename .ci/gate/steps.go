@@ -1,0 +1,310 @@
+package main
+
+import (
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// A plan chooses the steps that this machine can run, and their order.
+type plan struct {
+	*gate
+	cache  string // the folder of what the gate installs
+	python string
+
+	// survey sets these, after the installation.
+	onLoopback string // a prefix for a command that other machines can't reach, and that can't reach them
+	inMemory   string // a prefix for a command that gets its own /dev/shm, with its temporary files there
+	hasPython  bool
+	packages   []goPackage
+	sources    pythonSources
+}
+
+func everything(string) bool { return true }
+
+// allButPythonTests and the filters below select the inputs of steps.
+func allButPythonTests(file string) bool { return !isPythonTest(file) }
+func allButGoTests(file string) bool     { return !strings.HasSuffix(file, "_test.go") }
+
+// compiled leaves out what no compiler reads.
+func compiled(file string) bool { return !isPythonTest(file) && !isPage(file) }
+
+// together runs functions at the same time.
+func together(functions ...func()) {
+	var group sync.WaitGroup
+	for _, function := range functions {
+		group.Go(function)
+	}
+	group.Wait()
+}
+
+// full runs the gate. With all, it adds the steps of --all.
+func (p *plan) full(all bool) {
+	p.install()
+	p.survey()
+	if !all {
+		p.skip("other versions of Python's libraries, trials of the benchmarks, and the race detector for the tests of "+
+			"benchmarks, samplers, images and Arrow files", "they need --all")
+	}
+	p.run(step{name: "build", command: "go version; go build ./...", inputs: func(file string) bool {
+		return compiled(file) && allButGoTests(file)
+	}})
+	if p.hasPython {
+		p.run(step{
+			name:    "install-shardfeed",
+			command: quote(p.python) + " -m pip install -q --force-reinstall --no-deps --no-build-isolation ./python",
+		})
+	}
+	forking, others := p.pythonFiles(all)
+	relaxed, timed := p.concurrentPackages(all)
+
+	// Python's tests take the longest, so they start first.
+	p.beside(
+		func() {
+			p.lintPython()
+			p.testPython("python", "", others, "install-shardfeed")
+		},
+		func() {
+			p.testPython("python-forking", "", forking, "install-shardfeed")
+		},
+		func() {
+			p.lintGo()
+			p.testGo()
+			p.testGPUs(all)
+			p.testRaces("race", "nice -n 5 ", relaxed) // these have no tight deadlines
+		},
+	)
+
+	// The remaining tests start ranks that wait for each other with deadlines, so they need the cores for themselves.
+	p.testRaces("race-timed", "", timed)
+	p.testMPI()
+	if all {
+		p.run(step{
+			name:    "benchmarks",
+			command: p.onLoopback + "go test -run '^$' -bench . -benchtime 1x ./bench ./trainer/ranks/local",
+			needs:   []string{"build"},
+			inputs:  goInputs("./bench ./trainer/ranks/local"),
+		})
+		p.run(step{name: "old-stack", command: ".ci/stack old", needs: []string{"build"}, inputs: allButGoTests, verbose: true})
+		// It has no record, since a library may have a new release.
+		p.run(step{name: "new-stack", command: ".ci/stack new", needs: []string{"build"}, verbose: true})
+	}
+}
+
+// install gets what the tests need, since they have no network.
+func (p *plan) install() {
+	if p.ci && succeeds("command -v apt-get") {
+		p.run(step{name: "install-system", command: ".ci/install.sh system"})
+	}
+	emulator := func(name, store string) func() {
+		return func() {
+			p.run(step{name: "install-" + name, command: ".ci/install.sh " + name, optional: "the tests of " + store})
+		}
+	}
+	together(
+		emulator("versitygw", "S3"),
+		emulator("fake-gcs-server", "Google Cloud Storage"),
+		emulator("azurite", "Azure"),
+		func() {
+			p.installPython()
+			if p.hasPython {
+				p.run(step{name: "downloads", command: ".ci/install.sh downloads"})
+			}
+		},
+		func() {
+			p.run(step{name: "modules", command: "for module in . adapters/gomlx examples/stream; do go -C $module list -deps -test ./...; done"})
+		},
+	)
+}
+
+func (p *plan) installPython() {
+	p.run(step{name: "install-python", command: ".ci/install.sh python", optional: "the tests of Python's frameworks"})
+	p.hasPython = succeeds(quote(p.python) + " -c 'import numpy, safetensors, pytest, PIL, pyarrow, hatchling, ruff, mypy'")
+	if p.hasPython {
+		os.Setenv("SHARDFEED_PYTHON", p.python) // for Go's tests
+	} else {
+		p.require("the tests of Python, ruff and mypy", "they need python3 with venv, and the packages in python/tests/requirements.txt")
+	}
+}
+
+// survey finds what the machine allows, and what there is to test.
+func (p *plan) survey() {
+	if succeeds(".ci/on-loopback true") {
+		p.onLoopback = ".ci/on-loopback "
+	} else {
+		p.skip("a network namespace for each step", "it needs root, unshare and ip")
+	}
+	if succeeds(".ci/in-memory true") {
+		p.inMemory = ".ci/in-memory "
+	}
+	p.machine = describeMachine(p.python, p.cache)
+	var err error
+	if p.packages, err = listPackages(); err != nil {
+		p.fail(failure{step: "the list of Go's packages", why: err.Error()})
+	}
+	if p.sources, err = readPythonSources(os.DirFS(".")); err != nil {
+		p.fail(failure{step: "the list of Python's tests", why: err.Error()})
+	}
+}
+
+// beside runs series of steps at the same time, if Python's tests can have their own /dev/shm. Go's tests look for leaks there.
+func (p *plan) beside(series ...func()) {
+	if p.inMemory != "" {
+		together(series...)
+		return
+	}
+	for _, steps := range series {
+		steps()
+	}
+}
+
+// These tests fork often. That takes a third less time in a process without the libraries that the others import.
+var forksOften = regexp.MustCompile(`^python/tests/test_(close|loader_bad|machines|memory|metamorphic|operations|samplers|stream|timeout|` +
+	`workers|workers_bad|dataloader_(differential|iterable|resume|seeds)|stream_(bad|files|workers)|write_(executor|resume|stores|transform))\.py$`)
+
+func (p *plan) pythonFiles(all bool) (forking, others []string) {
+	for _, file := range p.sources.tests() {
+		if forksOften.MatchString(file) {
+			forking = append(forking, file)
+		} else if all || !strings.Contains(file, "/test_bench_") {
+			others = append(others, file)
+		}
+	}
+	return forking, others
+}
+
+// testPython runs test files, with more variables.
+func (p *plan) testPython(name, variables string, files []string, needs string) {
+	if !p.hasPython {
+		return
+	}
+	// The command runs with its default heap. By default, PyTorch's idle threads spin, and take the core of Go's tests.
+	command := p.onLoopback + p.inMemory + "env -u GOGC OMP_WAIT_POLICY=passive " + variables +
+		quote(p.python) + " -m pytest -q -rfE --durations 10 -p no:cacheprovider"
+	s := pytestStep(name, command, files, p.sources)
+	s.needs = []string{needs}
+	p.run(s)
+}
+
+func (p *plan) lintPython() {
+	if p.hasPython {
+		p.run(step{name: "lint-python", command: ".ci/lint-python " + quote(p.python), inputs: allButGoTests})
+	}
+}
+
+// runBuilt runs a step that needs the module to compile.
+func (p *plan) runBuilt(s step) {
+	s.needs = append(s.needs, "build")
+	p.run(s)
+}
+
+func (p *plan) lintGo() {
+	p.run(step{name: "tidy", command: "go mod tidy -diff", inputs: compiled})
+	p.runBuilt(step{name: "staticcheck", command: "go tool staticcheck ./... ./.ci/gate", inputs: compiled})
+	// The tag changes only this package.
+	p.runBuilt(step{name: "nocloud", command: "go build -tags nocloud ./shards/internal/source", inputs: compiled})
+	p.runBuilt(uncachedGoTest("other-systems", p.onLoopback+"go test ./internal/lint -run OtherSystems -systems darwin,windows", compiled))
+	// It has no record, since the database grows.
+	p.runBuilt(step{name: "vulnerabilities", command: ".ci/vulnerabilities"})
+}
+
+// testGo runs the README's command, with temporary files on the disk, and the tests of the other modules and of the gate.
+func (p *plan) testGo() {
+	p.runBuilt(cachedGoTest("go", p.onLoopback+"go test", "./...", p.packages))
+	p.runBuilt(uncachedGoTest("gomlx", p.onLoopback+"go -C adapters/gomlx test ./...", goInputs("./adapters/gomlx/...")))
+	p.runBuilt(uncachedGoTest("stream-example", p.onLoopback+"go -C examples/stream test ./...", goInputs("./examples/stream/...")))
+	p.testGate()
+}
+
+func (p *plan) testGate() {
+	p.run(uncachedGoTest("gate", p.onLoopback+"go test ./.ci/gate", func(file string) bool {
+		return strings.HasPrefix(file, ".ci/") || strings.HasPrefix(file, "python/")
+	}))
+}
+
+// The GPU path runs on a simulated driver, so no file of NVIDIA's is needed. These are the packages that its tag changes.
+const gpuPackages = "./pinned/cuda/... ./trainer/cuda/... ./trainer/backend ./internal/cudasim"
+
+func (p *plan) testGPUs(all bool) {
+	if !succeeds("command -v gcc && command -v g++") {
+		p.skip("the tests of GPUs", "the simulated driver needs gcc and g++")
+		return
+	}
+	// The step gpu-vet runs vet, so the tests needn't.
+	test := func(name, variables, flags, packages string) {
+		command := p.onLoopback + "env " + variables + " internal/cudasim/run go test -vet=off -tags cuda " + flags + packages
+		p.runBuilt(uncachedGoTest(name, command, goInputs(packages)))
+	}
+	test("gpu", "SIM_DEVICES=2", "-race ", gpuPackages)
+	test("gpu-command", "SIM_DEVICES=2", "-race -run GPU ", "./cmd/shardfeed") // the tests that the tag adds
+	test("gpu-chain", "SIM_DEVICES=3", "-race ", "./examples/chain")
+	test("gpu-lazy", "SIM_DEVICES=2 SIM_POLICY=lazy", "", "./pinned/cuda ./trainer/cuda/gpu ./trainer/cuda/nccl")
+
+	simulated := p.inMemory + "nice -n 5 env SIM_DEVICES=2 "
+	tagged := " -tags cuda " + gpuPackages + " ./bench/gpu ./cmd/shardfeed/... ./examples/chain"
+	p.runBuilt(step{name: "gpu-vet", command: simulated + "internal/cudasim/run go vet" + tagged, inputs: compiled})
+	p.runBuilt(step{name: "gpu-staticcheck", command: simulated + "internal/cudasim/run go tool staticcheck" + tagged, inputs: compiled})
+	p.run(step{name: "gpu-header", command: "internal/cudasim/check-header | sed '/has no cuda.h/s/^/SKIPPED the comparison of cuda.h: /'"})
+	if all {
+		p.runBuilt(step{name: "gpu-benchmarks", command: p.onLoopback + simulated + withCgo + "bench/gpu.sh smoke", inputs: goInputs("./bench/...")})
+	}
+}
+
+var (
+	// The tests of shards and pipeline run all of these on several goroutines, except the benchmarks.
+	racedWithAll = regexp.MustCompile(`^\./(bench|sampler|shards/images|shards/internal/(format/arrow|ipcfile))(/|$)`)
+	// The tests of these packages have deadlines on the real clock, which the race detector makes tight.
+	hasDeadlines = regexp.MustCompile(`/(bench|cmd/shardfeed|shards/internal/source|trainer/ranks/.*)$`)
+)
+
+// concurrentPackages returns the packages for the race detector, without and with tight deadlines.
+// Packages that don't import sync start no goroutines. The command's tests reach those of all others.
+func (p *plan) concurrentPackages(all bool) (relaxed, timed []string) {
+	for _, pkg := range p.packages {
+		name := folder(pkg.ImportPath)
+		concurrent := name == "./cmd/shardfeed" || slices.ContainsFunc(pkg.Imports, func(imported string) bool {
+			return slices.Contains(strings.Split(imported, "/"), "sync")
+		})
+		switch {
+		case !concurrent || !all && racedWithAll.MatchString(name):
+		case hasDeadlines.MatchString(name):
+			timed = append(timed, name)
+		default:
+			relaxed = append(relaxed, name)
+		}
+	}
+	return relaxed, timed
+}
+
+// withCgo is a prefix for a command that needs cgo.
+const withCgo = ".ci/with-cgo "
+
+// testRaces runs the short tests of some packages with the race detector. Another step has run vet on them.
+func (p *plan) testRaces(name, prefix string, packages []string) {
+	if !succeeds(`command -v "${CC:-gcc}"`) {
+		p.skip("the race detector", "there is no C compiler")
+		return
+	}
+	if len(packages) == 0 {
+		return
+	}
+	command := p.onLoopback + p.inMemory + prefix + withCgo + "go test -vet=off -race -short"
+	s := cachedGoTest(name, command, strings.Join(packages, " "), p.packages)
+	s.inputs = allButPythonTests
+	p.runBuilt(s)
+}
+
+// testMPI tests ranks on the CPUs of several machines, which are simulated.
+func (p *plan) testMPI() {
+	if !succeeds("command -v mpicc && command -v mpirun") {
+		p.require("the tests of MPI", "mpicc or mpirun is missing")
+		return
+	}
+	mpicc := withCgo + "env CC=mpicc "
+	p.runBuilt(step{name: "mpi-staticcheck", command: mpicc + "go tool staticcheck -tags mpi ./trainer/ranks/mpi/... ./trainer/backend", inputs: compiled})
+	test := p.onLoopback + mpicc + "go test -tags mpi "
+	p.runBuilt(uncachedGoTest("mpi", test+"./trainer/ranks/mpi", goInputs("./trainer/ranks/mpi")))
+	p.runBuilt(uncachedGoTest("mpi-command", test+"-run 'MPI|Launchers/machines' ./cmd/shardfeed", goInputs("./cmd/shardfeed")))
+}
