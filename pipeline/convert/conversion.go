@@ -67,7 +67,7 @@ func (c *conversion) write(ctx context.Context, a output.Attempt, recorded outpu
 	if recorded.Done {
 		tables = nil
 	}
-	if err := c.copy(ctx, a, tables[min(len(tables), len(recorded.Steps)):]); err != nil {
+	if err := c.copy(ctx, a, tables[min(len(tables), len(recorded.Segments)):]); err != nil {
 		return err
 	}
 	return a.Done(nil)
@@ -101,14 +101,14 @@ func (c *conversion) copy(ctx context.Context, a output.Attempt, tables []output
 		if err := finish(w); err != nil || last < 0 {
 			return err
 		}
-		return a.Add(tables[last].step, tables[last].split.name, nil)
+		return a.Add(tables[last].segment, tables[last].split.name, nil)
 	}
 	for i, step := range c.steps(tables) {
 		if i != last {
 			if err := next(); err != nil {
 				return err
 			}
-			if w, err = shards.Create(filepath.Join(a.Dir(tables[i].step), output.TableName), shards.WriterConfig{RowsPerShard: c.shardRows}); errors.Is(err, fs.ErrExist) {
+			if w, err = shards.Create(filepath.Join(a.Dir(tables[i].segment), output.TableName), shards.WriterConfig{RowsPerShard: c.shardRows}); errors.Is(err, fs.ErrExist) {
 				w = nil // another process has just written it
 			} else if err != nil {
 				return err

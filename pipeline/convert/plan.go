@@ -76,7 +76,7 @@ func singleEpoch(steps iter.Seq[batch.Step]) func(epoch, skip int) iter.Seq[batc
 // outputTable is a table that one process writes: the rows from first to end-1 of a split.
 type outputTable struct {
 	split      *split
-	step       int // its index among the tables of this part, which package output calls a step
+	segment    int // its index among the tables of this part
 	first, end int
 }
 

@@ -17,8 +17,8 @@ import (
 //
 //	job.json        the plan, if the job is announced or repeatable
 //	3/part.json     the record of part 3, which also has the keys of the plan
-//	3/0/table/      the table of its step 0
-//	3/0/shard.json  the record of that step
+//	3/0/table/      the table of its segment 0
+//	3/0/shard.json  the record of that segment
 //	3/0/fitted/     the table again, after Rewrite
 //	joined/         becomes the output
 const (
@@ -27,16 +27,16 @@ const (
 	fittedName = "fitted"
 	joinedName = "joined"
 
-	// StepName is the name of a step's record in the step's directory.
-	StepName = "shard.json"
+	// RecordName is the name of a segment's record in the segment's directory.
+	RecordName = "shard.json"
 )
 
-// record is a file of a part or of a step. Its own keys are in one object with those of the note.
+// record is a file of a part or of a segment. Its own keys are in one object with those of the note.
 type record struct {
-	Parts int    `json:"parts,omitempty"`
-	Done  bool   `json:"done,omitempty"`
-	Steps int    `json:"shards,omitempty"` // of a part that is done
-	Table string `json:"table,omitempty"`  // of a step
+	Parts    int    `json:"parts,omitempty"`
+	Done     bool   `json:"done,omitempty"`
+	Segments int    `json:"shards,omitempty"` // of a part that is done
+	Table    string `json:"table,omitempty"`  // of a segment
 
 	text json.RawMessage // the whole object; nil if the file is missing
 	file fs.FileInfo     // set by Status
@@ -85,8 +85,8 @@ func (f *folder) partDir(part int) string { return filepath.Join(f.dir, strconv.
 
 func (f *folder) partFile(part int) string { return filepath.Join(f.partDir(part), partName) }
 
-func (f *folder) stepDir(part, step int) string {
-	return filepath.Join(f.partDir(part), strconv.Itoa(step))
+func (f *folder) segmentDir(part, segment int) string {
+	return filepath.Join(f.partDir(part), strconv.Itoa(segment))
 }
 
 // receipt returns nil unless the output is finished.
@@ -225,19 +225,19 @@ func (f *folder) lock(part int, waiting func(why error) error) error {
 	}
 }
 
-// empty removes the record and the steps of a part. The record goes first, in case of a kill.
+// empty removes the record and the segments of a part. The record goes first, in case of a kill.
 func (f *folder) empty(part int) error {
 	if err := os.RemoveAll(f.partFile(part)); err != nil {
 		return err
 	}
-	return f.removeSteps(part, 0)
+	return f.removeSegments(part, 0)
 }
 
-func (f *folder) removeSteps(part, first int) error {
-	steps, err := numbersIn(f.partDir(part))
-	for _, step := range steps {
-		if step >= first {
-			err = errors.Join(err, os.RemoveAll(f.stepDir(part, step)))
+func (f *folder) removeSegments(part, first int) error {
+	segments, err := numbersIn(f.partDir(part))
+	for _, segment := range segments {
+		if segment >= first {
+			err = errors.Join(err, os.RemoveAll(f.segmentDir(part, segment)))
 		}
 	}
 	return err

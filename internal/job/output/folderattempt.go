@@ -12,18 +12,18 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// folderAttempt writes its steps where they stay until the join.
+// folderAttempt writes its segments where they stay until the join.
 type folderAttempt struct {
 	*folder
-	ctx    context.Context
-	temp   *atomicdir.Dir // is the hidden directory, if the job is temporary
-	done   bool           // whether the part's record says so
-	steps  int            // how many are recorded
-	joined [][]joinedStep // by part
+	ctx      context.Context
+	temp     *atomicdir.Dir    // is the hidden directory, if the job is temporary
+	done     bool              // whether the part's record says so
+	segments int               // how many are recorded
+	joined   [][]joinedSegment // by part
 }
 
-// joinedStep is the directory of a step's table, and the one of Job.Tables that gets its shards.
-type joinedStep struct{ dir, table string }
+// joinedSegment is the directory of a segment's table, and the one of Job.Tables that gets its shards.
+type joinedSegment struct{ dir, table string }
 
 func (f *folder) begin(ctx context.Context) (_ attempt, err error) {
 	if err := atomicdir.Check(f.Out); err != nil {
@@ -105,12 +105,12 @@ func (a *folderAttempt) resume() (Part, error) {
 		return part, nil
 	}
 	if a.Repeatable || a.Resume && r.text != nil {
-		for ; ; a.steps++ {
-			step, err := readRecord(filepath.Join(a.Dir(a.steps), StepName))
-			if step.text == nil {
+		for ; ; a.segments++ {
+			segment, err := readRecord(filepath.Join(a.Dir(a.segments), RecordName))
+			if segment.text == nil {
 				return part, err
 			}
-			part.Steps = append(part.Steps, step.text)
+			part.Segments = append(part.Segments, segment.text)
 		}
 	}
 	a.done = false
@@ -159,11 +159,11 @@ func (a *folderAttempt) admit(r record) error {
 	return err
 }
 
-func (a *folderAttempt) Dir(step int) string { return a.stepDir(a.Part, step) }
+func (a *folderAttempt) Dir(segment int) string { return a.segmentDir(a.Part, segment) }
 
-func (a *folderAttempt) Add(step int, table string, note json.RawMessage) error {
-	a.steps = step + 1
-	return a.writeRecord(filepath.Join(a.Dir(step), StepName), record{Table: table}, note)
+func (a *folderAttempt) Add(segment int, table string, note json.RawMessage) error {
+	a.segments = segment + 1
+	return a.writeRecord(filepath.Join(a.Dir(segment), RecordName), record{Table: table}, note)
 }
 
 func (a *folderAttempt) Save(note json.RawMessage) error {
@@ -175,12 +175,12 @@ func (a *folderAttempt) Done(note json.RawMessage) error {
 		return nil
 	}
 	a.done = true
-	return a.writeRecord(a.partFile(a.Part), record{Parts: a.Parts, Done: true, Steps: a.steps}, a.Plan, note)
+	return a.writeRecord(a.partFile(a.Part), record{Parts: a.Parts, Done: true, Segments: a.segments}, a.Plan, note)
 }
 
-func (a *folderAttempt) Truncate(step int) error {
-	a.steps = min(a.steps, step)
-	return a.removeSteps(a.Part, step)
+func (a *folderAttempt) Truncate(segment int) error {
+	a.segments = min(a.segments, segment)
+	return a.removeSegments(a.Part, segment)
 }
 
 func (a *folderAttempt) parts() ([]Part, error) {
@@ -193,41 +193,41 @@ func (a *folderAttempt) parts() ([]Part, error) {
 		if err != nil || !r.Done {
 			return nil, err
 		}
-		parts[i] = Part{Name: a.partDir(i), Done: true, Note: r.text, Steps: make([]json.RawMessage, r.Steps)}
+		parts[i] = Part{Name: a.partDir(i), Done: true, Note: r.text, Segments: make([]json.RawMessage, r.Segments)}
 	}
-	a.joined = make([][]joinedStep, a.Parts)
+	a.joined = make([][]joinedSegment, a.Parts)
 	for i, part := range parts {
-		for k := range part.Steps {
-			r, err := readRecord(filepath.Join(a.stepDir(i, k), StepName))
+		for k := range part.Segments {
+			r, err := readRecord(filepath.Join(a.segmentDir(i, k), RecordName))
 			if err != nil {
 				return nil, err
 			}
 			if r.text == nil {
-				return nil, fmt.Errorf("%s lacks its %s: remove %s to write its rows again", a.stepDir(i, k), StepName, part.Name)
+				return nil, fmt.Errorf("%s lacks its %s: remove %s to write its rows again", a.segmentDir(i, k), RecordName, part.Name)
 			}
-			part.Steps[k] = r.text
-			a.joined[i] = append(a.joined[i], joinedStep{filepath.Join(a.stepDir(i, k), TableName), r.Table})
+			part.Segments[k] = r.text
+			a.joined[i] = append(a.joined[i], joinedSegment{filepath.Join(a.segmentDir(i, k), TableName), r.Table})
 		}
 	}
 	return parts, nil
 }
 
-func (a *folderAttempt) Rewrite(part, step int, write func(from, to string) error) error {
-	from, to := a.joined[part][step].dir, filepath.Join(a.stepDir(part, step), fittedName)
+func (a *folderAttempt) Rewrite(part, segment int, write func(from, to string) error) error {
+	from, to := a.joined[part][segment].dir, filepath.Join(a.segmentDir(part, segment), fittedName)
 	err := write(from, to)
 	if err != nil && !exists(to) { // or else another attempt has written it
 		return err
 	}
-	a.joined[part][step].dir = to
+	a.joined[part][segment].dir = to
 	_ = os.RemoveAll(from) // only to make room
 	return nil
 }
 
 func (a *folderAttempt) join(receipt []byte) error {
 	tables := map[string][]string{}
-	for _, steps := range a.joined {
-		for _, step := range steps {
-			tables[step.table] = append(tables[step.table], step.dir)
+	for _, segments := range a.joined {
+		for _, segment := range segments {
+			tables[segment.table] = append(tables[segment.table], segment.dir)
 		}
 	}
 	joined := atomicdir.Dir{Name: filepath.Join(a.dir, joinedName)}

@@ -1,32 +1,30 @@
-// Package output writes tables in parts, to a folder or to an object store. It is the mechanism
-// behind convert and Python's write, which only supply the rows.
+// Package output writes tables in parts, to a folder or to an object store. It is the mechanism behind
+// convert and Python's write, which only supply the rows.
 //
-// A [Job] has one or more parts, and each process makes an [Attempt] at one of them. First it
-// compares its plan, which says what is written, with the stored one. Then it writes its rows as a
-// series of small tables, the steps. A step counts once it is recorded, together with a note of the
-// caller, such as how many rows of the source are used up. A last record says that the part is
-// done. The attempt that finds all parts done joins their steps in order, and removes the records.
-// Only then do readers see the output. It has a receipt: a hidden file by which a late attempt
-// tells its own finished job from another's.
+// A [Job] has one or more parts, and each process makes an [Attempt] at one of them. First it compares
+// its plan, which says what is written, with the stored one. Then it writes its rows as a series of
+// small tables, the segments. A segment counts once it is recorded, together with a note of the caller,
+// such as how many rows of the source are used up. A last record says that the part is done. The
+// attempt that finds all parts done joins their segments in order, and removes the records. Only then
+// do readers see the output. It has a receipt: a hidden file by which a late attempt tells its own
+// finished job from another's.
 //
-// For example, part 0 of 2 records three steps and is done, and part 1 is killed during its second
-// step. The next attempt at part 1 gets the note of its first step, and goes on from there. When it
-// is done, it joins both parts. If a scheduler then runs part 0 again, that finds the receipt, and
+// For example, part 0 of 2 records three segments and is done, and part 1 is killed during its second
+// segment. The next attempt at part 1 gets the note of its first segment, and goes on from there. When
+// it is done, it joins both parts. If a scheduler then runs part 0 again, that finds the receipt, and
 // has nothing to do.
 //
-// A step is a piece of the output here, and has nothing to do with a training step.
-//
-// A [Target] keeps the steps and the records. A folder (folder.go, folderattempt.go) keeps them in a
+// A [Target] keeps the segments and the records. A folder (folder.go, folderattempt.go) keeps them in a
 // hidden directory beside it, and appears by one rename. A lock gives each part to one attempt at a
 // time, so a second attempt waits. A Repeatable job needs no lock, since all its attempts write the
 // same.
 //
 // An object store has neither locks nor renames, so two attempts at a part both run. store.go passes
-// their work to package [upload], whose comment explains who wins and what is cleaned. Each step is one
-// shard of upload.Attempt.Add, and its note goes into that shard's record. The receipt is a hidden file
-// of upload.Attempt.Join. An attempt that loses a step to one with other rows gets upload.ErrOvertaken.
-// [Job.Run] returns that error, unless the job is finished by then and Writer.Accept accepts its
-// receipt.
+// their work to package [upload], whose comment explains who wins and what is cleaned. Each segment is
+// one shard of upload.Attempt.Add, and its note goes into that shard's record. The receipt is a hidden
+// file of upload.Attempt.Join. An attempt that loses a segment to one with other rows gets
+// upload.ErrOvertaken. [Job.Run] returns that error, unless the job is finished by then and
+// Writer.Accept accepts its receipt.
 package output
 
 import (
@@ -47,7 +45,7 @@ type Job struct {
 	Receipt string // the name of that file in the output. A temporary job has none.
 	upload.Config
 
-	// Repeatable says that all attempts at a part write the same steps, and resume. They then need
+	// Repeatable says that all attempts at a part write the same segments, and resume. They then need
 	// no lock, and the first attempt at any part stores the plan.
 	Repeatable bool
 	// Waiting is called again and again while another process has the part's lock, until it fails.
@@ -84,34 +82,34 @@ func (j Job) Target() Target {
 type Status struct {
 	Receipt []byte          // nil unless the output is finished
 	Plan    json.RawMessage // nil if no part has begun
-	Parts   map[int]Part    // those that have a note, without their Steps
+	Parts   map[int]Part    // those that have a note, without their Segments
 }
 
 // Part is what a part has recorded.
 type Part struct {
-	Name  string // what to remove to write the part again
-	Done  bool
-	Note  json.RawMessage   // the last one
-	Steps []json.RawMessage // their notes. Writer.Write may not get them if the part is done.
+	Name     string // what to remove to write the part again
+	Done     bool
+	Note     json.RawMessage   // the last one
+	Segments []json.RawMessage // their notes. Writer.Write may not get them if the part is done.
 }
 
-// TableName is the name of a step's table in the step's directory.
+// TableName is the name of a segment's table in the segment's directory.
 const TableName = "table"
 
-// Attempt writes the steps of one part.
+// Attempt writes the segments of one part.
 type Attempt interface {
-	// Dir returns the local directory of a step. For a folder, its files survive a kill.
-	Dir(step int) string
-	// Add records the next step as rows of one of Job.Tables. In a store, a step has one shard.
-	Add(step int, table string, note json.RawMessage) error
-	// Save notes progress between steps, if the target can. It may run beside Add.
+	// Dir returns the local directory of a segment. For a folder, its files survive a kill.
+	Dir(segment int) string
+	// Add records the next segment as rows of one of Job.Tables. In a store, a segment has one shard.
+	Add(segment int, table string, note json.RawMessage) error
+	// Save notes progress between segments, if the target can. It may run beside Add.
 	Save(note json.RawMessage) error
-	// Done records that the part has all its steps, unless it was done before.
+	// Done records that the part has all its segments, unless it was done before.
 	Done(note json.RawMessage) error
-	// Truncate removes a folder's steps from this one on.
-	Truncate(step int) error
-	// Rewrite replaces a step of any part for the join, by the table that write makes of it.
-	Rewrite(part, step int, write func(from, to string) error) error
+	// Truncate removes a folder's segments from this one on.
+	Truncate(segment int) error
+	// Rewrite replaces a segment of any part for the join, by the table that write makes of it.
+	Rewrite(part, segment int, write func(from, to string) error) error
 	// Clean removes the job, once the output is complete or has turned out to have no rows.
 	Clean() error
 }
@@ -125,17 +123,17 @@ type attempt interface {
 	work(write func(Part) error) error
 	// parts returns all parts, or nil if one isn't done.
 	parts() ([]Part, error)
-	// join makes the output of the steps that parts has found.
+	// join makes the output of the segments that parts has found.
 	join(receipt []byte) error
-	// close ends the attempt. With abort, a store removes the steps that no other attempt may need.
+	// close ends the attempt. With abort, a store removes the segments that no other attempt may need.
 	close(err error, abort bool)
 }
 
 // Writer is what a command adds to a Job.
 type Writer struct {
-	// Write adds the steps that the part lacks, and calls Done. If it is nil, Run only joins.
+	// Write adds the segments that the part lacks, and calls Done. If it is nil, Run only joins.
 	Write func(a Attempt, recorded Part) error
-	// Join prepares the steps of all parts, and returns the receipt. If it is nil, Run doesn't join.
+	// Join prepares the segments of all parts, and returns the receipt. If it is nil, Run doesn't join.
 	Join func(a Attempt, parts []Part) (receipt []byte, err error)
 	// Accept fails unless the receipt of a finished output is of this job.
 	Accept func(receipt []byte) error

@@ -20,9 +20,9 @@ var (
 	errOtherJob = errors.New("another job")
 )
 
-const stepsOfPart = 3
+const segmentsOfPart = 3
 
-// runPart runs one of two parts, whose steps have one row each. It is killed before the step
+// runPart runs one of two parts, whose segments have one row each. It is killed before the segment
 // killedAt. It returns the values that it has written.
 func runPart(t *testing.T, j Job, seed, part, killedAt int) (written []int64, complete bool, err error) {
 	j.Suffix, j.Receipt = ".parts", ".receipt"
@@ -35,17 +35,17 @@ func runPart(t *testing.T, j Job, seed, part, killedAt int) (written []int64, co
 		return nil
 	}
 	write := func(a Attempt, recorded Part) error {
-		for step := len(recorded.Steps); step < stepsOfPart && !recorded.Done; step++ {
-			if step == killedAt {
+		for segment := len(recorded.Segments); segment < segmentsOfPart && !recorded.Done; segment++ {
+			if segment == killedAt {
 				return errKilled
 			}
-			w, err := shards.Create(filepath.Join(a.Dir(step), TableName), shards.WriterConfig{})
+			w, err := shards.Create(filepath.Join(a.Dir(segment), TableName), shards.WriterConfig{})
 			if err != nil {
 				return err
 			}
-			value := int64(10*part + step)
+			value := int64(10*part + segment)
 			written = append(written, value)
-			if err := errors.Join(w.Write(batch.Values("n", []int64{value})), w.Close(), a.Add(step, "", nil)); err != nil {
+			if err := errors.Join(w.Write(batch.Values("n", []int64{value})), w.Close(), a.Add(segment, "", nil)); err != nil {
 				return err
 			}
 		}

@@ -66,7 +66,7 @@ func (s *store) Status(ctx context.Context) (Status, error) {
 func (s *store) partOf(p upload.Part) Part {
 	part := Part{Name: s.Out, Done: p.Done, Note: p.Note}
 	for _, shard := range p.Shards {
-		part.Steps = append(part.Steps, shard.Note)
+		part.Segments = append(part.Segments, shard.Note)
 	}
 	return part
 }
@@ -88,7 +88,7 @@ func (s *store) begin(ctx context.Context) (attempt, error) {
 	return &storeAttempt{store: s, ctx: ctx, upload: a}, nil
 }
 
-// storeAttempt has only a few steps on the local disk at a time.
+// storeAttempt has only a few segments on the local disk at a time.
 type storeAttempt struct {
 	*store
 	ctx    context.Context
@@ -118,14 +118,16 @@ func (a *storeAttempt) work(write func(Part) error) error {
 	return write(a.partOf(a.upload.Part()))
 }
 
-func (a *storeAttempt) Dir(step int) string { return filepath.Join(a.upload.Dir(), strconv.Itoa(step)) }
+func (a *storeAttempt) Dir(segment int) string {
+	return filepath.Join(a.upload.Dir(), strconv.Itoa(segment))
+}
 
-func (a *storeAttempt) Add(step int, table string, note json.RawMessage) error {
-	moved := a.Dir(step) + "." + TableName // the upload removes it, so that no directory stays for each step
-	if err := os.Rename(filepath.Join(a.Dir(step), TableName), moved); err != nil {
+func (a *storeAttempt) Add(segment int, table string, note json.RawMessage) error {
+	moved := a.Dir(segment) + "." + TableName // the upload removes it, so that no directory stays for each segment
+	if err := os.Rename(filepath.Join(a.Dir(segment), TableName), moved); err != nil {
 		return err
 	}
-	if err := os.Remove(a.Dir(step)); err != nil {
+	if err := os.Remove(a.Dir(segment)); err != nil {
 		return err
 	}
 	return a.upload.Add(table, moved, note)
@@ -145,8 +147,8 @@ func (a *storeAttempt) parts() (parts []Part, err error) {
 	return parts, err
 }
 
-func (a *storeAttempt) Rewrite(part, step int, write func(from, to string) error) error {
-	return a.upload.Rewrite(&a.joined[part].Shards[step], write)
+func (a *storeAttempt) Rewrite(part, segment int, write func(from, to string) error) error {
+	return a.upload.Rewrite(&a.joined[part].Shards[segment], write)
 }
 
 func (a *storeAttempt) join(receipt []byte) error {

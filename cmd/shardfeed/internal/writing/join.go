@@ -57,7 +57,7 @@ func fitTables(ctx context.Context, a output.Attempt, parts []output.Part) (err 
 	var all []column
 	tables := make([][][]column, len(parts))
 	for i, recorded := range parts {
-		for _, text := range recorded.Steps {
+		for _, text := range recorded.Segments {
 			var t totals
 			if err := decode(recorded.Name, text, &t); err != nil {
 				return err

@@ -22,7 +22,7 @@ func (p *part) restore(ctx context.Context, recorded output.Part) (err error) {
 		p.state, p.work.tables = p.newState(), 0
 		return p.work.Truncate(0)
 	}
-	for _, text := range recorded.Steps {
+	for _, text := range recorded.Segments {
 		var t totals
 		if err := decode(recorded.Name, text, &t); err != nil {
 			return err
@@ -55,7 +55,7 @@ func (p *part) replayLogs(ctx context.Context) error {
 
 // reopen writes the batches of the log in dir to the open table.
 func (p *part) reopen(ctx context.Context, dir string) error {
-	for _, left := range []string{output.StepName, tableName, oldName} { // by a killed run
+	for _, left := range []string{output.RecordName, tableName, oldName} { // by a killed run
 		if err := os.RemoveAll(filepath.Join(dir, left)); err != nil {
 			return err
 		}

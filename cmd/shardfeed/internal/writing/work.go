@@ -9,7 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/job/output"
 )
 
-// Each table of a part is a step of package output. Its directory has these files.
+// Each table of a part is a segment of package output. Its directory has these files.
 const (
 	tableName = output.TableName
 	logName   = "log" // the batches of the table, until that is full
@@ -61,7 +61,7 @@ func decode(dir string, text []byte, v any) error {
 func stateOf(blank state, p output.Part) (state, totals, error) {
 	var n note
 	err := decode(p.Name, p.Note, &n)
-	blank.Probe, blank.Tables = n.Probe, len(p.Steps)
+	blank.Probe, blank.Tables = n.Probe, len(p.Segments)
 	blank.progress = progress{Rows: n.Rows, Used: n.Used, Done: p.Done}
 	return blank, n.totals, err
 }

@@ -10,27 +10,27 @@ import (
 	"github.com/shardfeed/shardfeed/internal/job/output"
 )
 
-// addedSteps is an attempt that only notes the steps that are added.
-type addedSteps struct {
+// addedSegments is an attempt that only notes the segments that are added.
+type addedSegments struct {
 	output.Attempt
-	dir   string
-	steps []int
+	dir      string
+	segments []int
 }
 
-func (a *addedSteps) Dir(step int) string { return filepath.Join(a.dir, strconv.Itoa(step)) }
+func (a *addedSegments) Dir(segment int) string { return filepath.Join(a.dir, strconv.Itoa(segment)) }
 
-func (a *addedSteps) Add(step int, _ string, _ json.RawMessage) error {
-	a.steps = append(a.steps, step)
+func (a *addedSegments) Add(segment int, _ string, _ json.RawMessage) error {
+	a.segments = append(a.segments, segment)
 	return nil
 }
 
 // Table 2 may be full before the failure of table 1 is noticed.
 func TestNoTableIsRecordedAfterAGap(t *testing.T) {
-	a := &addedSteps{dir: t.TempDir()}
+	a := &addedSegments{dir: t.TempDir()}
 	w := work{Attempt: a, inStore: true}
 	first := w.keep(a.Dir(0), totals{Rows: 5, Used: 5}, nil)
 	third := w.keep(a.Dir(2), totals{Rows: 5, Used: 5}, nil)
-	if first != nil || third == nil || !slices.Equal(a.steps, []int{0}) {
-		t.Errorf("the steps %v are recorded, with the errors %v and %v", a.steps, first, third)
+	if first != nil || third == nil || !slices.Equal(a.segments, []int{0}) {
+		t.Errorf("the segments %v are recorded, with the errors %v and %v", a.segments, first, third)
 	}
 }
