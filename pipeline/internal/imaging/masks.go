@@ -14,28 +14,42 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
-// warnOfWholeRowMasks warns of columns that look like masks but aren't in the mode labels, if the
-// program decodes the images itself (shards.Options.Whole). Such a mask keeps its class numbers and
-// lines up with its photo only if both columns have the same options, and these only crop and flip.
+// This file warns if a segmentation mask is decoded like a photo. It changes no pixel.
+//
+// A mask's pixels are class numbers. Converting them to RGB or interpolating them gives other numbers, and
+// training goes wrong without an error. The mode "labels" keeps the numbers, and crops the mask like its
+// photo. So the checks here look for columns that seem to be masks, but have another mode.
+
+// warnOfWholeRowMasks checks the columns of a program that decodes the images itself
+// (shards.Options.Whole). Only their names tell which are masks. If all columns have the same options,
+// and these only crop and flip, a mask keeps its numbers and lines up with its photo. Any other option
+// causes a warning.
 func warnOfWholeRowMasks(columns []shards.Column, decoders map[string]images.Decoder, byColumn map[string]Options, warnings *columnWarnings) {
 	for _, c := range columns {
 		d := decoders[c.Name]
-		changed := len(byColumn) > 0 || d.Mode != "" || d.Planar || d.Type.Size() > 1 || d.Interpolation != ""
-		if c.Kind == "image" && changed && spatialName().MatchString(c.Name) && d.Mode != images.Labels && !modeIsDeliberate(d, byColumn) {
+		mayAlter := len(byColumn) > 0 || d.Mode != "" || d.Planar || d.Type.Size() > 1 || d.Interpolation != ""
+		if c.Kind == "image" && mayAlter && spatialName().MatchString(c.Name) && d.Mode != images.Labels && !modeIsDeliberate(d, byColumn) {
 			warnings.warn(c.Name, fmt.Sprintf("column %q looks like masks, which can lose their class numbers or the crop of their photo: %s", c.Name, asLabels))
 		}
 	}
 }
 
-// modeIsDeliberate reports whether the user has set a mode for the column by name, so that a warning
-// would be noise. That doesn't hold if the name suggests class numbers and the decoder interpolates them.
+// modeIsDeliberate reports whether the user chose a mode for this very column, and so needs no warning.
+// It returns false if the column is named like a mask and is interpolated, since that spoils class numbers
+// in any mode. Depth maps hold no classes, so they may be interpolated.
 func modeIsDeliberate(d images.Decoder, byColumn map[string]Options) bool {
-	classes := spatialName().MatchString(d.Column) && !strings.Contains(strings.ToLower(d.Column), "depth")
-	return byColumn[d.Column].Mode != "" && !(classes && interpolates(d))
+	hasClasses := spatialName().MatchString(d.Column) && !strings.Contains(strings.ToLower(d.Column), "depth")
+	return byColumn[d.Column].Mode != "" && !(hasClasses && interpolates(d))
 }
 
-// newMaskCheck returns a function that looks at the first row of a batch of image files. It warns if one
-// of the decoders, none of which is in the mode labels, seems to get the masks of another column.
+// newMaskCheck returns a function that checks the first row of a batch of image files. decoders has the
+// columns whose mode isn't "labels". A mask needs a photo, so a single column is never reported. Of
+// several, the function warns of a column in two cases:
+//
+//   - Its file has one channel, and another column seems to be the photo. That is a column whose file
+//     doesn't have one channel. If no column is named like a mask, it may also be the first column.
+//   - It is named like a mask, and it has one channel, or is interpolated, or some column has options of
+//     its own.
 func newMaskCheck(decoders []images.Decoder, byColumn map[string]Options, warnings *columnWarnings) func(files *batch.Batch) {
 	var names []string
 	for _, d := range decoders {
@@ -59,15 +73,17 @@ func newMaskCheck(decoders []images.Decoder, byColumn map[string]Options, warnin
 				change += " and resized with interpolation"
 			}
 			besidePhoto := slices.Contains(oneChannel, false) || i > 0 && !anyNamed
-			if oneChannel[i] && besidePhoto || spatialName().MatchString(name) && (oneChannel[i] || resized || len(byColumn) > 0) {
+			byPixels := oneChannel[i] && besidePhoto
+			byName := spatialName().MatchString(name) && (oneChannel[i] || resized || len(byColumn) > 0)
+			if byPixels || byName {
 				warnings.warn(name, fmt.Sprintf("column %q looks like masks, and is %s, which can change class numbers: %s", name, change, asLabels))
 			}
 		}
 	}
 }
 
-// isGrayOrPalette reports whether an image file has one channel, as masks do. A gray JPEG file doesn't
-// count: it is almost always a photo.
+// isGrayOrPalette reports whether an image file has one channel, as masks do. It returns false for a gray
+// JPEG file, which is almost always a photo.
 func isGrayOrPalette(file []byte) bool {
 	if bytes.HasPrefix(file, []byte("P5")) || bytes.HasPrefix(file, []byte("P4")) || bytes.HasPrefix(file, []byte("GIF8")) {
 		return true

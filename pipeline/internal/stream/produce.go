@@ -194,7 +194,7 @@ func (p *producer) readPass(ctx context.Context, from readPosition) (windows int
 	}
 	scanner := s.files.Scan(ctx, files[from.file:], from.row, s.windowLimit(s.length()))
 	defer scanner.Close()
-	var opening classes
+	var opening histograms
 	for ; ; windows++ {
 		if err := p.claim(ctx); err != nil {
 			return windows, err

@@ -10,83 +10,90 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// This file only detects sorted files for a warning, and changes no row.
+// This file detects files that are sorted by class, so that the user gets a warning. It changes no row.
 //
-// A stream shuffles only within a window. So if its files are sorted by class, a batch has only the
-// classes of one window of each lane. The sign is a column that has few values in one window, and
-// other values in a later window of the same pass. A column of IDs doesn't match, since it has many
-// values. Nor does one of shuffled classes, since each window has the same ones.
+// A stream shuffles only within a window. If its files are sorted by class, each window holds only a few
+// classes, and so does each batch. That harms training.
+//
+// To detect this, probe reads some rows of a window, and builds a histogram for each column that has few
+// distinct values. The files count as sorted if a later window of the same pass has a very different
+// histogram. For example, label is always 0 in the first window, and 3 or 4 in a later one. A column of
+// IDs has too many values to get a histogram. Shuffled labels have similar histograms in all windows.
 
 const (
-	probedRows     = 64 // of a window, evenly spaced
-	fewestProbed   = 32 // a window with fewer rows isn't probed
-	longestClass   = 64 // bytes
-	leastRepeating = 4  // in a column of classes, a value is in at least so many probed rows on average
+	probedRows       = 64   // how many evenly spaced rows probe reads from a window
+	minProbedRows    = 32   // a window with fewer rows isn't probed
+	maxClassBytes    = 64   // a longer value is not a class
+	minRowsPerClass  = 4    // on average. A column with more distinct values doesn't hold classes.
+	maxSortedOverlap = 0.25 // the files are sorted if two histograms have at most this fraction in common
 )
 
-// bookkeeping matches the columns that say where or when a row was stored.
+// bookkeeping matches the names of columns that say where or when a row was stored. Such columns are
+// sorted in well-shuffled data too, so probe ignores them.
 var bookkeeping = lazy.Regexp(`[a-z]I[dD]$|(?i)(^|[-_. ])(id|idx|index|key|file|filename|path|url|shard|part|dump|date|day|month|year|time|timestamp|created|added|at)_*$`)
 
 // classID matches the exceptions to bookkeeping, such as class_id.
 var classID = lazy.Regexp(`(?i)class|label|category|target`)
 
-// classes has the share of each value in the probed rows of a window, for each column with few
-// values.
-type classes map[string]map[string]float64
+// histograms describes the columns of a window that hold classes. It maps a column's name and a value to
+// the fraction of the probed rows that have this value.
+type histograms map[string]map[string]float64
 
-// probe returns the classes of the rows from first to end-1, or nil if they are too few or can't be read.
-func probe(ctx context.Context, t *shards.Table, first, end int) classes {
+// probe returns the histograms of rows first to end-1. It returns nil if the rows are too few or can't be read.
+func probe(ctx context.Context, t *shards.Table, first, end int) histograms {
 	rows := make([]int, min(probedRows, end-first))
-	if len(rows) < fewestProbed {
+	if len(rows) < minProbedRows {
 		return nil
 	}
 	for i := range rows {
 		rows[i] = first + i*(end-first)/len(rows)
 	}
 	b, err := t.Read(ctx, batch.Step{Samples: rows})
-	if err != nil { // the lane reports it, if it matters
+	if err != nil { // the lane reports the error when it reads these rows
 		return nil
 	}
 	defer b.Release()
-	found := classes{}
+	found := histograms{}
 	for _, c := range columnsOf(b) {
 		if bookkeeping().MatchString(c.Name) && !classID().MatchString(c.Name) {
 			continue
 		}
-		if shares := sharesOf(c, b.Nulls[c.Name]); shares != nil {
-			found[c.Name] = shares
+		if histogram := histogramOf(c, b.Nulls[c.Name]); histogram != nil {
+			found[c.Name] = histogram
 		}
 	}
 	return found
 }
 
-// sharesOf returns the share of each value of a column, or nil if the values don't look like classes.
-func sharesOf(c batch.Column, nulls []batch.Null) map[string]float64 {
+// histogramOf returns the fraction of rows that have each value. It returns nil if the column doesn't look
+// like classes: a value is null, empty or long, or there are too many distinct values.
+func histogramOf(c batch.Column, nulls []batch.Null) map[string]float64 {
 	if slices.ContainsFunc(nulls, func(null batch.Null) bool { return null.Row }) {
 		return nil
 	}
-	shares := map[string]float64{}
+	histogram := map[string]float64{}
 	for row := range c.Rows {
 		value := c.Row(row).Data
-		if len(value) == 0 || len(value) > longestClass {
+		if len(value) == 0 || len(value) > maxClassBytes {
 			return nil
 		}
-		shares[string(value)] += 1 / float64(c.Rows)
+		histogram[string(value)] += 1 / float64(c.Rows)
 	}
-	if leastRepeating*len(shares) > c.Rows {
+	if minRowsPerClass*len(histogram) > c.Rows {
 		return nil
 	}
-	return shares
+	return histogram
 }
 
-// changed returns the first column in which most rows of a later window have other classes, or "".
-func (c classes) changed(later classes) (column string) {
-	for name, shares := range later {
-		common := 0.0
-		for value, share := range shares {
-			common += min(share, c[name][value])
+// sortedColumn returns a column whose histogram is very different in a later window, or "" if there is
+// none. Of several, it returns the first by name.
+func (h histograms) sortedColumn(later histograms) (column string) {
+	for name, histogram := range later {
+		overlap := 0.0
+		for value, fraction := range histogram {
+			overlap += min(fraction, h[name][value])
 		}
-		if c[name] != nil && common <= 0.25 && (column == "" || name < column) {
+		if h[name] != nil && overlap <= maxSortedOverlap && (column == "" || name < column) {
 			column = name
 		}
 	}
@@ -99,6 +106,7 @@ type sortWatch struct {
 	report atomic.Pointer[func(column string)]
 }
 
+// found calls the callback, unless column is "" or it was called before.
 func (w *sortWatch) found(column string) {
 	if column == "" {
 		return
@@ -108,8 +116,9 @@ func (w *sortWatch) found(column string) {
 	}
 }
 
-// WatchSorting calls report once if the files turn out to be sorted by a column: at once if the head
-// shows it, or else when a lane does. Only the first call has an effect.
+// WatchSorting calls report at most once, with a column by which the files are sorted. It checks the rows
+// of [Stream.Head] before it returns, if they fill two windows. After that, the lanes check each window
+// that they read. Only the first call of WatchSorting has an effect.
 func (s *Stream) WatchSorting(report func(column string)) {
 	if s.sorting.began.Swap(true) {
 		return
@@ -122,13 +131,13 @@ func (s *Stream) WatchSorting(report func(column string)) {
 	}
 	first := probe(s.ctx, head, 0, rows)
 	for _, end := range []int{2 * rows, head.Len()} {
-		s.sorting.found(first.changed(probe(s.ctx, head, end-rows, end)))
+		s.sorting.found(first.sortedColumn(probe(s.ctx, head, end-rows, end)))
 	}
 }
 
-// watchSorting compares a window with the first one that the production has probed in this pass. It
-// takes and returns the classes of that first window, which are nil until they are known.
-func (s *Stream) watchSorting(ctx context.Context, first classes, w *shards.Window) classes {
+// watchSorting compares w with the first window that the caller probed in this pass. first holds the
+// histograms of that window, or is nil if there is none yet. The caller passes the result to the next call.
+func (s *Stream) watchSorting(ctx context.Context, first histograms, w *shards.Window) histograms {
 	if s.sorting.report.Load() == nil || first != nil && len(first) == 0 {
 		return first
 	}
@@ -136,6 +145,6 @@ func (s *Stream) watchSorting(ctx context.Context, first classes, w *shards.Wind
 	if first == nil {
 		return now
 	}
-	s.sorting.found(first.changed(now))
+	s.sorting.found(first.sortedColumn(now))
 	return first
 }

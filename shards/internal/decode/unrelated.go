@@ -10,45 +10,51 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// Schemas finds files that belong to different tables, such as documents and their attributes. Reading
-// them as one gives rows in which most values are null. The zero value has no files.
+// Schemas compares the columns of files, to warn if the files belong to different tables. An example is
+// a folder with documents in some files and their attributes in others. Read as one table, it gives rows
+// in which most values are null. The zero value is ready to use.
 //
-// The files of one table may differ, too: columns are added and removed over time. So two files are
-// unrelated only if each has a column that the other lacks, and the columns that they share say little.
-// They do if all are keys such as id and source. Keys and single numbers, such as a label, say little
-// only if they are fewer than the columns that either file has of its own.
+// The files of one table may differ too, because columns are added and removed over time. So a file
+// belongs to the table of a wider file, one with at least as many columns, in each of these cases:
+//
+//   - It adds no column.
+//   - Both files have images. The names may differ, as jpg and png do in WebDataset.
+//   - They share a content column, such as text.
+//   - They share a number, such as label, and the file adds no more columns than it shares.
+//
+// Sharing only keys, such as id and source, isn't enough.
 type Schemas struct {
-	files   []string
-	columns [][]format.Column // of each of these files
-	seen    map[string]bool   // the outermost names of each of these files
-	last    []format.Column
+	files   []string          // the first file with each set of top-level column names
+	columns [][]format.Column // columns[i] belongs to files[i]
+	seen    map[string]bool   // those sets of names, each sorted and joined
+	last    []format.Column   // the previous file's columns, which the next file usually repeats
 }
 
-// maxSchemas limits the work for data in which each file has other columns.
+// maxSchemas is the most schemas to compare. It limits the work if every file has different columns.
 const maxSchemas = 1000
 
-// fileSchema is the outermost columns of a file.
+// fileSchema holds the top-level columns of a file.
 type fileSchema struct {
 	file  string
 	names []string
 	roles map[string]role
 }
 
-// role is how much it says about two files if both have a column.
+// role classifies a column. Sharing a column with a higher role is stronger evidence of one table.
 type role int
 
 const (
-	roleKey role = iota + 1
-	roleNumber
-	roleContent
-	roleImage // also if the names differ, as jpg and png of WebDataset do
+	roleKey     role = iota + 1 // the name matches keyName
+	roleNumber                  // one number in each row
+	roleContent                 // anything else but an image, such as text, a list or a struct
+	roleImage
 )
 
-// keyName matches the columns that many tables have: they identify a row, or say where it is from.
+// keyName matches the names of columns that identify a row or its source. Unrelated tables often share them.
 var keyName = lazy.Regexp(`[a-z]I[dD]$|(?i)(^|[-_ ])(id|uu?id|guid|docid|key|idx|index|hash|name|source|url|path|file|filename|` +
 	`split|version|lang|language|date|time|timestamp|added|created|updated|at|meta|metadata)_*$`)
 
-// Add adds the columns of a file.
+// Add records the columns of a file, unless an earlier file had the same top-level names.
 func (s *Schemas) Add(file string, columns []format.Column) {
 	sameName := func(a, b format.Column) bool { return a.Name == b.Name }
 	if len(s.files) == maxSchemas || slices.EqualFunc(s.last, columns, sameName) {
@@ -72,6 +78,7 @@ func (s *Schemas) Add(file string, columns []format.Column) {
 	s.columns = append(s.columns, columns)
 }
 
+// schemaOf gives each top-level column of a file its role. A struct's first field decides for the struct.
 func schemaOf(file string, columns []format.Column) fileSchema {
 	s := fileSchema{file: file, roles: map[string]role{}}
 	for _, c := range columns {
@@ -94,8 +101,9 @@ func schemaOf(file string, columns []format.Column) fileSchema {
 	return s
 }
 
-// Warning names two files that are unrelated, or is "". A file that is related to both makes them
-// related, if it has more columns.
+// Warning returns a message that names two files of different tables, or "" if all files seem to belong
+// to one. Each file but the widest must be related to some wider file. So two files that share nothing
+// cause no warning if a third has the columns of both.
 func (s *Schemas) Warning() string {
 	if len(s.files) < 2 {
 		return ""
@@ -116,15 +124,15 @@ func (s *Schemas) Warning() string {
 	return ""
 }
 
-// isRelated reports whether s may belong to the same table as a file that has at least as many columns.
+// isRelated reports whether s belongs to the table of a wider file, by the rules of [Schemas].
 func (s fileSchema) isRelated(wide fileSchema) bool {
-	own, keys, numbers := 0, 0, 0
+	added, keys, numbers := 0, 0, 0
 	for name, r := range s.roles {
 		switch other := wide.roles[name]; {
 		case r == roleImage && wide.hasImage():
 			return true
 		case other == 0:
-			own++
+			added++
 		case max(r, other) >= roleContent:
 			return true
 		case r == roleNumber:
@@ -133,14 +141,14 @@ func (s fileSchema) isRelated(wide fileSchema) bool {
 			keys++
 		}
 	}
-	return own == 0 || numbers > 0 && keys+numbers >= own
+	return added == 0 || numbers > 0 && keys+numbers >= added
 }
 
 func (s fileSchema) hasImage() bool {
 	return slices.ContainsFunc(s.names, func(name string) bool { return s.roles[name] == roleImage })
 }
 
-// without returns at most limit of the columns that another file lacks.
+// without returns the names of up to limit columns that s has and other lacks.
 func (s fileSchema) without(other fileSchema, limit int) []string {
 	names := slices.DeleteFunc(slices.Clone(s.names), func(name string) bool { return other.roles[name] != 0 })
 	return names[:min(len(names), limit)]
