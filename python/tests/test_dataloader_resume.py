@@ -390,7 +390,7 @@ def test_refuses_other_data(data):
 def test_warns_if_a_peek_uses_the_state_up():
     loader = with_state(state_after(DataLoader(Noisy(), 4), 2))
     next(iter(loader))
-    with pytest.warns(UserWarning, match="used up by a loop that took one batch"):
+    with pytest.warns(UserWarning, match="used up by an iteration that took one batch"):
         iter(loader)
 
 

@@ -161,5 +161,5 @@ def test_a_state_from_before_the_first_pass_cannot_rewind_a_dataset():
     unstarted = loader.state_dict()
     loader.load_state_dict(unstarted)
     next(iter(loader))
-    with pytest.warns(UserWarning, match="before the loader's first loop"):
+    with pytest.warns(UserWarning, match="before the loader's first iteration"):
         loader.load_state_dict(unstarted)

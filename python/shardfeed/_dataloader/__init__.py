@@ -1,6 +1,6 @@
 """The class DataLoader: PyTorch's, with another iterator, which can save its position and resume from it.
 
-An iteration is one `for batch in loader`. Messages call it a loop, and Record a pass. For each, Iterator (iterator.py)
+An iteration is one `for batch in loader`, and the loop is the user's training loop. For each iteration, Iterator (iterator.py)
 makes an Iteration, which produces tasks and notes their results in a Record. A fetcher (fetching.py) has a reader do the
 tasks: in the worker processes of _workers, or in the loop's process. No feed is involved, and nothing is sharded.
 

@@ -15,7 +15,7 @@ from .identity import ByIdentity
 
 # The state that each Dataset had when a loader first used it, or "" if it had none.
 _first_states: ByIdentity[str] = ByIdentity()
-_read: ByIdentity[bool] = ByIdentity()  # the Datasets from which a loop has taken batches
+_read: ByIdentity[bool] = ByIdentity()  # the Datasets from which the loop has taken batches
 
 
 class _LoadedDataset(NamedTuple):
@@ -59,7 +59,7 @@ class DatasetState:
         return _first_states.get(self._dataset) or None
 
     def note_read(self) -> None:
-        """Note that a loop takes a batch from this copy of the Dataset."""
+        """Note that the loop takes a batch from this copy of the Dataset."""
         _read.set(self._dataset, True)
 
     def was_read(self) -> bool:

@@ -84,7 +84,7 @@ class Iterator(_BaseDataLoaderIter):
                 if not self._persistent_workers:
                     self._shutdown_workers()
                 if self._shows_stats:
-                    self._show("all passes so far", position.times.stats_of_user_code())
+                    self._show("all iterations so far", position.times.stats_of_user_code())
                 raise StopIteration
             if position.loaded is not None:
                 self._go_on_after_load(position.loaded, record, before.given)
@@ -161,13 +161,13 @@ class Iterator(_BaseDataLoaderIter):
         position.begin(self._iteration.record, self)
         position.times.wait += perf_counter() - began
 
-    def _begin_epoch(self, loader: TorchLoader, samplers: SamplerStack, passes: int) -> None:
-        """Begin an iteration at its first batch. passes is the number of earlier ones that had the same workers."""
+    def _begin_epoch(self, loader: TorchLoader, samplers: SamplerStack, earlier: int) -> None:
+        """Begin an iteration at its first batch. earlier counts the iterations that the same workers have had."""
         position = self._position
         unrestored_generators = position.shuffling.begin()
         with position.shuffling.drawing(unrestored_generators):
-            start = self._draw_as_torch(loader, samplers, passes)
-        record = self._record(loader, samplers, passes, start)
+            start = self._draw_as_torch(loader, samplers, earlier)
+        record = self._record(loader, samplers, earlier, start)
         fetcher = self._start_fetcher(loader, record)
         if record.iterable:
             self._iteration = iterable = IterableIteration(loader, samplers, record)
@@ -176,7 +176,7 @@ class Iterator(_BaseDataLoaderIter):
             self._iteration = iteration = MapIteration(loader, samplers, position, record, unrestored_generators)
             iteration.begin(fetcher, self._sampler_iter)
 
-    def _draw_as_torch(self, loader: TorchLoader, samplers: SamplerStack, passes: int) -> Snapshot:
+    def _draw_as_torch(self, loader: TorchLoader, samplers: SamplerStack, earlier: int) -> Snapshot:
         """Call iter(sampler), draw the base seed, and with workers call iter(sampler) again.
 
         Return the snapshot from before the last iter(sampler). Persistent workers keep their base seed after the first iteration.
@@ -185,11 +185,11 @@ class Iterator(_BaseDataLoaderIter):
             start = samplers.snapshot()
             super().__init__(loader)
             return start
-        if passes == 0:
+        if earlier == 0:
             super().__init__(loader)
         start, shared_seed = samplers.snapshot(), self._shared_seed
         super()._reset(loader)
-        if passes == 0:  # new workers get the first of the two seeds that a DataPipe draws
+        if earlier == 0:  # new workers get the first of the two seeds that a DataPipe draws
             self._shared_seed = shared_seed
         return start
 
@@ -228,7 +228,7 @@ class Iterator(_BaseDataLoaderIter):
         fetcher.begin(iteration)
         return True
 
-    def _record(self, loader: TorchLoader, samplers: SamplerStack, passes: int, start: Snapshot) -> Record:
+    def _record(self, loader: TorchLoader, samplers: SamplerStack, earlier: int, start: Snapshot) -> Record:
         rank, world_size = rank_and_world_size()
         return Record(
             iterable=isinstance(loader.dataset, IterableDataset),
@@ -239,7 +239,7 @@ class Iterator(_BaseDataLoaderIter):
             seeds=self._position.seeds(samplers),
             base_seed=int(self._base_seed),
             shared_seed=self._shared_seed,
-            passes=passes,
+            passes=earlier,
             start=start,
         )
 

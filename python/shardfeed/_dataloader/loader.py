@@ -34,7 +34,7 @@ class DataLoader(torch.utils.data.DataLoader[_T_co]):
     With SHARDFEED_SEEDS=pytorch, all random numbers are PyTorch's.
 
     The augmentation differs between seeds, epochs, data-parallel ranks and repeated rows. If the sampler has set_epoch,
-    a restart with the same seed that sets epoch n repeats that epoch exactly. If it hasn't, seeding generator before each loop
+    a restart with the same seed that sets epoch n repeats that epoch exactly. If it hasn't, seeding generator before each iteration
     repeats the augmentation, unless the workers persist. With batch_size=None, each sample is seeded as a batch.
     With PyTorch's seeds, albumentations keeps its own generators, and sample_seed still works.
 
@@ -60,8 +60,8 @@ class DataLoader(torch.utils.data.DataLoader[_T_co]):
         an epoch.
 
         An IterableDataset's own state_dict is called after each batch, in each worker. A state of over 64 KiB is taken less
-        often, and a resume reads the batches since then again. Without workers, it is also called before each loop, so that
-        the loop can roll back to its start: save that state after iter(loader).
+        often, and a resume reads the batches since then again. Without workers, it is also called before each iteration, so
+        that the loop can roll back to its start: save that state after iter(loader).
         """
         loader = _running(self)
         return loader._position().state(SamplerStack.of(loader), integer("back", back, 0))
@@ -104,7 +104,7 @@ class DataLoader(torch.utils.data.DataLoader[_T_co]):
     def close(self) -> None:
         """End the loader's workers, Go processes and threads, and free its shared memory. Any thread may call this, at any time.
 
-        Batches stay valid, and state_dict, stats and len still answer. A loop raises RuntimeError from now on, also over the
+        Batches stay valid, and state_dict, stats and len still answer. Iterating raises RuntimeError from now on, also over the
         loader that Accelerate or Lightning has made from this one.
         """
         position = self._position()
@@ -131,7 +131,7 @@ class DataLoader(torch.utils.data.DataLoader[_T_co]):
         return position
 
     def __getstate__(self) -> dict[str, Any]:
-        """Include a loaded state that no loop has used yet, so that a copy, such as a spawned rank's, resumes too."""
+        """Include a loaded state that no iteration has used yet, so that a copy, such as a spawned rank's, resumes too."""
         if self._position().loaded is None:
             return vars(self)
         return {**vars(self), "_loaded_state": self.state_dict()}

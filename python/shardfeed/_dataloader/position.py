@@ -92,7 +92,7 @@ class Position:
         resumed, given = self._resumed or (None, 0)
         if resumed is record and record.given == given + 1 and not record.over and self.iterator() in (None, iterator):
             warn(
-                f"the loaded position, after {given} batches, was used up by a loop that took one batch, so the epoch starts again: "
+                f"the loaded position, after {given} batches, was used up by an iteration that took one batch, so the epoch starts again: "
                 "call next(iter(loader)) before load_state_dict"
             )
 
@@ -133,7 +133,7 @@ class Position:
         saved = from_state(state)
         if saved is None and self._has_moved_a_dataset(samplers):
             warn(
-                "the state is from before the loader's first loop, and doesn't say where the IterableDataset was then, so it goes on "
+                "the state is from before the loader's first iteration, and doesn't say where the IterableDataset was then, so it goes on "
                 "where it is now: load the state into a loader with a new Dataset, or save it after iter(loader)"
             )
         self.loaded = saved
@@ -186,7 +186,7 @@ class Position:
         return (record.persistent or not record.workers) and DatasetState(samplers.outer).is_usable
 
     def _forget_peek(self) -> None:
-        """Make a running loop's iteration the current one again, if the newest was only a next(iter(loader)) within that loop."""
+        """Make a running iteration the current one again, if the newest was only a next(iter(loader)) within it."""
         if self._outer is None or self.current is None or self.iterator() is not None:
             return
         iterator, record, ahead = self._outer

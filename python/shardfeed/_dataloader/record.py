@@ -63,7 +63,7 @@ class Record:
     seeds: list[int]  # from Position.seeds. They tell whether two ranks have the same generators.
     base_seed: int  # which PyTorch draws for the workers
     shared_seed: int | None  # which PyTorch draws for DataPipes, and all ranks share
-    passes: int  # earlier iterations of the same persistent workers
+    passes: int  # the number of earlier iterations of the same persistent workers
     start: Snapshot  # before the last iter(sampler)
     progress: Progress = Progress()
     drawn: int = 0  # batches that the sampler has yielded, or an IterableDataset has given

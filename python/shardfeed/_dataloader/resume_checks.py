@@ -38,7 +38,7 @@ def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, ha
     """Warn if the iteration after a finished one is going to repeat earlier rows."""
     if saved.key is not None and saved.key[2] == 0 and saved.epoch is not None and samplers.epoch() == saved.epoch and not saved.left:
         warn(
-            f"the state is from the end of epoch {saved.epoch}, and the sampler still has that epoch, so this loop repeats its rows: "
+            f"the state is from the end of epoch {saved.epoch}, and the sampler still has that epoch, so this iteration repeats its rows: "
             f"start the loop at epoch {saved.epoch + 1}, and call set_epoch before each epoch"
         )
     if saved.drew and not has_generators and samplers.epoch_sampler is None:
@@ -77,7 +77,7 @@ def of_sampler(saved: Record, replayed: Record, with_other_generators: bool) -> 
         )
     return (
         f"the sampler's first {saved.drawn} batches differ from those before the state was saved: keep the data, the batch size, the "
-        f"ranks and the sampler's seed, set its epoch before the loop, let it draw from a generator that the loop doesn't use, and {_OWN_STATE}"
+        f"ranks and the sampler's seed, set its epoch before iterating, let it draw from a generator that the loop doesn't use, and {_OWN_STATE}"
     )
 
 

@@ -43,8 +43,8 @@ _EQUAL_VIEWS = (
     f"In PyTorch they differ. {_CURE}, or give each loader a generator with a seed of its own"
 )
 _NEW_NOISE = (
-    "the program gives each loop over these rows the same seed, as an evaluation with fixed noise does, but shardfeed seeds each "
-    f"batch itself, so this loop draws other random numbers than the last. {_CURE}"
+    "the program gives each iteration over these rows the same seed, as an evaluation with fixed noise does, but shardfeed seeds each "
+    f"batch itself, so this iteration draws other random numbers than the last. {_CURE}"
 )
 _EQUAL_RANKS = (
     "rank %d draws the same random numbers for the same rows as rank %d, since shardfeed's seeds follow from torch's alone. "
