@@ -127,10 +127,11 @@ type Group interface {
 	// Alloc returns n zeros in memory that AllReduce can use without a copy.
 	// After Close the memory belongs to this rank alone.
 	Alloc(n int) (Floats, error)
-	// AllReduce starts to replace v by its sum over all ranks. The bits are the
-	// same on every rank and in every run. v belongs to the group until wait
-	// returns. Every rank must call wait, which may do all the work: call it in a
-	// goroutine to compute meanwhile. Calls run in the order in which they start.
+	// AllReduce starts to replace v by its sum over all ranks. Every rank gets the
+	// same bits. Package local adds in rank order, so every run does too. NCCL and
+	// MPI choose their own order. v belongs to the group until wait returns. Every
+	// rank must call wait, which may do all the work: call it in a goroutine to
+	// compute meanwhile. Calls run in the order in which they start.
 	AllReduce(ctx context.Context, v Floats) (wait func() error, err error)
 	// Broadcast replaces v by the v of rank root.
 	Broadcast(ctx context.Context, v Floats, root int) error

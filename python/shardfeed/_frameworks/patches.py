@@ -84,7 +84,8 @@ _ACCELERATE_SCHEDULES = Feature((ACCELERATE,), "A schedule that is sized from a 
     ),
 ])
 
-_ACCELERATE_SAVES = Feature((ACCELERATE,), "A loader resumes with the same rows only if you pass it to register_for_checkpointing", [
+_REGISTER = "A loader resumes with the same rows only if you remove your own skipping of batches, and pass it to register_for_checkpointing"
+_ACCELERATE_SAVES = Feature((ACCELERATE,), _REGISTER, [
     Patch(
         "checkpointing", "save_accelerator_state", "output_dir model_states optimizers schedulers dataloaders process_index step",
         accelerate_checkpoints.saving, "It saves no state of a loader that isn't registered.", in_place=True,
