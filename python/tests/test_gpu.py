@@ -13,11 +13,22 @@ from gpu import standin
 torch = pytest.importorskip("torch")
 
 
-def test_on_the_stand_in(tmp_path):
+@pytest.fixture(scope="module")
+def variables(tmp_path_factory):
+    """Return the environment of a process with the stand-in."""
     if not os.environ.get("CI") and not (shutil.which("g++") and (torch.version.cuda or "").startswith("13.")):
         pytest.skip("the stand-in needs g++, and a PyTorch for CUDA 13")
-    variables = dict(os.environ, LD_PRELOAD=str(standin.build(tmp_path)))
+    variables = dict(os.environ, LD_PRELOAD=str(standin.build(tmp_path_factory.mktemp("standin"))))
     variables.pop("CUDA_VISIBLE_DEVICES", None)
+    return variables
+
+
+def test_cuda_starts_with_the_first_iteration(variables, tmp_path):
+    command = [sys.executable, "-m", "gpu.before_iterating", tmp_path]
+    assert subprocess.run(command, env=variables, cwd=Path(__file__).parent, timeout=600).returncode == 0
+
+
+def test_on_the_stand_in(variables, tmp_path):
     files = sorted(Path(standin.__file__).parent.glob("check_*.py"))
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", f"--basetemp={tmp_path / 'checks'}", *files]
     assert subprocess.run(command, env=variables, timeout=600).returncode == 0

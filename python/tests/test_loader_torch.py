@@ -110,9 +110,10 @@ def test_device(table):
 
 @pytest.mark.skipif(torch.cuda.is_available(), reason="there is a GPU")
 def test_pin_memory_without_gpu(table):
-    with pytest.warns(UserWarning, match="no GPU"):
-        loader = Loader(table(100), 10, pin_memory=True)
-    assert len(list(loader)) == 10
+    loader = Loader(table(100), 10, pin_memory=True)
+    with pytest.warns(UserWarning, match="no GPU") as caught:
+        assert len(list(loader)) == 10
+    assert [warning.filename for warning in caught] == [__file__]
 
 
 def test_jax(table):

@@ -1,16 +1,16 @@
 """Move batches to pinned memory or to a device.
 
-Pickled Loaders name each, _to, _pin_ahead and _copy_ahead.
+Pickled Loaders name each, _to, _pin_if_possible, _pin_ahead and _copy_ahead.
 """
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import MutableMapping
 from dataclasses import is_dataclass
 from functools import lru_cache, partial
-from typing import TYPE_CHECKING, Any, Callable, Iterator, Optional, Tuple
+from typing import TYPE_CHECKING, Any, Callable, Iterator, Tuple
 
+from .._options.warning import warn
 from .ahead import ahead
 from .batch import apply
 from .containers import map_leaves
@@ -26,10 +26,11 @@ Batches = Iterator[Tuple[Step, Any]]
 _CANNOT_PIN = ("cannot pin", "more than one element of the written-to tensor")
 
 
-def mover(pin_memory: bool, device: Any) -> Optional[Callable[..., Batches]]:
-    """Return a function that moves batches to pinned memory or to a device.
+def mover(device: Any) -> Callable[..., Batches]:
+    """Return a function that moves batches to a device, or to pinned memory if device is None.
 
     It takes the batches, and a function that reports whether the next of them can be had without waiting.
+    Only that function may ask CUDA: after any question, even is_available, the program's forks can't use a GPU.
     """
     import torch
 
@@ -38,10 +39,7 @@ def mover(pin_memory: bool, device: Any) -> Optional[Callable[..., Batches]]:
         if target.type == "cuda":
             return partial(_copy_ahead, device=target)
         return partial(each, partial(_to, device=target))
-    if not torch.cuda.is_available() and _accelerator() is None:
-        warnings.warn("pin_memory does nothing: PyTorch finds no GPU", stacklevel=3)
-        return None
-    return _pin_ahead
+    return _pin_if_possible
 
 
 def _never() -> bool:
@@ -132,6 +130,14 @@ def _pin_leaf(leaf: Any) -> Any:
         if any(text in str(error) for text in _CANNOT_PIN):
             return leaf
         raise
+
+
+def _pin_if_possible(batches: Batches, next_is_ready: Callable[[], bool] = _never) -> Batches:
+    """Pin the batches, or warn if there is no accelerator."""
+    if _accelerator() is None:
+        warn("pin_memory does nothing: PyTorch finds no GPU")
+        return batches
+    return _pin_ahead(batches, next_is_ready)
 
 
 def _pin_ahead(batches: Batches, next_is_ready: Callable[[], bool] = _never) -> Batches:

@@ -211,7 +211,7 @@ class Loader:
         self._accumulation = accumulating.checked(accumulation, self._own is not None)
         self._tensors = as_ == "torch"
         arguments.import_library(as_)
-        self._mover = mover(bool(pin_memory), device) if pin_memory or device is not None else None
+        self._mover = mover(device) if pin_memory or device is not None else None
         self._device = device
         if as_ == "jax":
             self._mover = partial(each, _frameworks.to_jax)
@@ -653,7 +653,7 @@ class Loader:
         if self._reader.source.files and self.collate_fn is not None:  # which may need the CPU
             self._device_after_collate = device
         else:
-            self._mover = mover(self.pin_memory, device)
+            self._mover = mover(device)
 
     def _stepper(self) -> Stepper:
         """Return what write uses in place of passes. The Loader must have a collator."""

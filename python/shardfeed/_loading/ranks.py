@@ -7,7 +7,7 @@ import re
 import sys
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from .._options.checks import integer
 from .._options.warning import warn
@@ -104,11 +104,19 @@ def local_ranks() -> int:
         if here:
             return here * max(1, size // (total or size or 1))  # a task may start several ranks
     if torch:  # Lightning and mp.spawn start one rank for each GPU
-        return min(size, int(sys.modules["torch"].cuda.device_count()) or size)
+        return min(size, _gpus() or size)
     if jax:
         address = sys.modules["jax._src.distributed"].global_state.coordinator_address or ""
         return size if address.startswith(("localhost:", "127.", "[::1]:")) else 1
     return 1
+
+
+def _gpus() -> int:
+    """Return the number of GPUs, or 0 if counting them would start CUDA, which the program's forks then couldn't use."""
+    torch = sys.modules["torch"]
+    # device_count asks the driver's management library first, and CUDA only if that fails.
+    without_cuda = getattr(torch.cuda, "_device_count_amdsmi" if torch.version.hip else "_device_count_nvml", lambda: -1)
+    return int(torch.cuda.device_count()) if torch.cuda.is_initialized() or without_cuda() >= 0 else 0
 
 
 def ranks_on_my_cores(local: int) -> float:
@@ -173,11 +181,15 @@ def _of_fabric() -> tuple[int, int] | None:
 
 
 def _of_jax() -> tuple[int, int] | None:
-    # process_count starts JAX's backend, and jax.distributed.initialize fails after that.
-    state = getattr(sys.modules.get("jax._src.distributed"), "global_state", None)
+    # process_count starts JAX's backends. That takes the GPUs, and jax.distributed.initialize fails afterwards.
+    state: Any = getattr(sys.modules.get("jax._src.distributed"), "global_state", None)
     started = getattr(sys.modules.get("jax._src.xla_bridge"), "backends_are_initialized", lambda: False)
-    if getattr(state, "client", None) is None and not started():
-        return None
+    if not started():
+        if getattr(state, "client", None) is None:
+            return None
+        # Only the backend of TPUs numbers the processes itself. The others take these numbers.
+        if not getattr(sys.modules.get("jax._src.cloud_tpu_init"), "running_in_cloud_tpu_vm", True):
+            return (state.process_id, state.num_processes) if state.num_processes > 1 else None
     jax = sys.modules["jax"]
     return (jax.process_index(), jax.process_count()) if jax.process_count() > 1 else None
 

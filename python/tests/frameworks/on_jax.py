@@ -15,7 +15,10 @@ def check(rank, address):
     resumed.load_state_dict({"epoch": 1, "batch": 3, "global_batch": 128})
     jax.config.update("jax_cpu_collectives_implementation", None)  # gloo would use the host's address
     jax.distributed.initialize(address, 2, rank, coordinator_bind_address=address, cluster_detection_method="deactivate")
+    assert len(Loader("data/train", 64, as_="jax")) == len(train) == 8
+    assert not jax._src.xla_bridge.backends_are_initialized()
     assert rows(train) + rows(train) == share(rank, 2)
+    assert jax.process_index() == rank
     assert train._reader.request["LocalRanks"] == 2
     assert rows(resumed) == share(rank, 2)[11:]
     seen = [row for batch in test for row in batch["image"][: len(batch.samples) - batch.padded, 27, 27].tolist()]

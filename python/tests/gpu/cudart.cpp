@@ -77,6 +77,7 @@ struct State {
 	int64_t pageableUploads;   // those of them that block the host
 	int64_t streamWaits;
 	int64_t hostWaits;
+	int64_t deviceCounts;  // calls of cudaGetDeviceCount, with which every use of CUDA begins
 	int64_t hasContext[deviceCount];
 } standinState;
 
@@ -156,6 +157,7 @@ extern "C" {
 // Devices
 
 Error cudaGetDeviceCount(int *count) {
+	standinState.deviceCounts++;
 	*count = deviceCount;
 	return success;
 }

@@ -23,6 +23,7 @@ class State(ctypes.Structure):
         ("pageable_uploads", ctypes.c_int64),
         ("stream_waits", ctypes.c_int64),
         ("host_waits", ctypes.c_int64),
+        ("device_counts", ctypes.c_int64),
         ("has_context", ctypes.c_int64 * 2),
     ]
 

@@ -1,0 +1,62 @@
+"""Nothing before the first iteration asks CUDA, so a program can make its loaders and then fork its ranks.
+
+The first question can't be undone, so this is a program of its own. Its argument is an empty folder.
+"""
+
+import os
+import pickle
+import sys
+
+import torch
+
+import shardfeed
+
+from . import standin
+
+
+def check_untouched(after):
+    pid = os.fork()
+    if pid == 0:
+        os._exit(torch.cuda._is_in_bad_fork())
+    assert os.waitpid(pid, 0)[1] == 0, f"forks can't use CUDA after {after}"
+    assert standin.state().device_counts == 0, f"CUDA was asked in {after}"
+
+
+def make_loaders(path):
+    """Return loaders on which all but iteration has been tried."""
+    sources = [path, shardfeed.Dataset(path), shardfeed.Stream(path, dict, length=8), [{"n": n} for n in range(8)]]
+    options = [{"pin_memory": True}, {"device": "cuda"}, {"device": "cuda:1", "pin_memory": True}, {"device": 0}]
+    loaders = [shardfeed.Loader(source, 2, num_workers=1, **each) for source, each in zip(sources, options)]
+    loaders.append(shardfeed.DataLoader(sources[-1], 2, shuffle=True, num_workers=1, pin_memory=True))
+    check_untouched("the constructors")
+    for loader in loaders:
+        assert len(loader) == 4
+        loader.load_state_dict(loader.state_dict())
+        if isinstance(loader, shardfeed.Loader):
+            loader.set_epoch(1)
+            loader.skip(1)
+        assert loader.stats()["batches"] == 0
+        assert len(pickle.loads(pickle.dumps(loader))) == 4
+        check_untouched(f"the methods of {loader!r}")
+    return loaders
+
+
+def main():
+    check_untouched("the imports")
+    path = os.path.join(sys.argv[1], "rows")
+    shardfeed.write(path, [{"n": n} for n in range(8)], transform=dict, num_workers=1)
+    check_untouched("write")
+
+    # Without a launcher's variables, the number of ranks on this machine is estimated from its GPUs.
+    torch.distributed.init_process_group("gloo", store=torch.distributed.HashStore(), rank=0, world_size=1)
+    pinning, *moving, dataloader = make_loaders(path)
+    torch.distributed.destroy_process_group()
+
+    assert next(iter(pinning))["n"].is_pinned()
+    assert standin.state().device_counts > 0
+    assert [next(iter(loader))["n"].device.index for loader in moving] == [0, 1, 0]
+    assert next(iter(dataloader))["n"].is_pinned()
+
+
+if __name__ == "__main__":
+    main()
