@@ -114,8 +114,9 @@ class Original:
         return self._lazy(pillow().ImageOps.exif_transpose(pixel).info)  # which has lost the orientation
 
     def _lazy(self, info: dict[Any, Any]) -> Image:
+        empty = pillow().Image.Image()
         if _lazy_pixels.knows_version():
-            image: Image = pillow().Image.Image()._new(self)
+            image: Image = empty._new(self)
             _lazy_pixels.make_lazy(image, self)
         else:
             image = self.decoded().copy()
