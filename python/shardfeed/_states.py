@@ -18,6 +18,7 @@ from zlib import crc32
 
 import numpy.random
 
+from ._importing import after_import
 from ._threads import owns_generators, private_generator
 
 if TYPE_CHECKING:
@@ -28,6 +29,7 @@ _WORDS = 624
 _WORDS_AND_INDEX = struct.Struct(f"<{_WORDS + 1}I")  # numpy has the index last, and random first
 _RANDOM = vars(random)["_inst"]
 _NUMPY = numpy.random.mtrand._rand
+_seed_at_import: int | None = None  # for torch, while it isn't imported
 
 
 class States(NamedTuple):
@@ -46,16 +48,34 @@ def get_states() -> States:
 
 def set_states(states: States) -> None:
     """Set the states of the global generators, as far as this thread may."""
+    global _seed_at_import
     generator = private_generator()
     if states.torch is not None and (generator is not None or owns_generators()):
         set_torch_state(generator or sys.modules["torch"].default_generator, states.torch)
     if not owns_generators():
         return
+    _seed_at_import = None
     _set_random(*states.random)
     if isinstance(states.numpy, dict):
         _NUMPY.set_state(states.numpy)
     else:
         _set_numpy(*states.numpy)
+
+
+def seed_torch(seed: int) -> None:
+    """Seed torch's global generator. If torch isn't imported, seed it when the user's code imports it, unless set_states comes first."""
+    global _seed_at_import
+    torch = sys.modules.get("torch")
+    if torch is not None:
+        torch.default_generator.manual_seed(seed)  # torch.manual_seed also seeds all GPUs, which is slow
+    else:
+        _seed_at_import = seed
+        _watch_import_of_torch()
+
+
+@functools.cache
+def _watch_import_of_torch() -> None:
+    after_import("torch", lambda _: None if _seed_at_import is None else seed_torch(_seed_at_import))
 
 
 def checksums(states: States) -> dict[str, int]:

@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import Any
 from weakref import WeakKeyDictionary, ref
 
+from .._importing import ACCELERATE
 from .._options.warning import warn
 from .accelerate_dataloader import is_a, is_hooked, is_running
-from .importing import ACCELERATE
 from .wrapping import Function
 
 _offered: WeakKeyDictionary[object, object] = WeakKeyDictionary()  # by adapter, a state from the middle of an iteration

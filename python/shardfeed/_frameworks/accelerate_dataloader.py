@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from .._importing import ACCELERATE
 from .._options.warning import warn
-from .importing import ACCELERATE
 from .versions import warn_of_version
 from .wrapping import Function, dataloader_class
 

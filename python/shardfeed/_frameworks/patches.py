@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from .._importing import ACCELERATE, FABRIC, LIGHTNING, TRAINER
 from . import accelerate, accelerate_checkpoints, accelerate_dataloader, fabric, lightning, lightning_dataloader, strategies, trainer_checkpoints
-from .importing import ACCELERATE, FABRIC, LIGHTNING, TRAINER
 from .versions import Patch
 
 

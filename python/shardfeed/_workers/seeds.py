@@ -12,7 +12,7 @@ from hashlib import blake2b
 import numpy.random
 
 from .._options.warning import warn
-from .._states import get_states, set_states
+from .._states import get_states, seed_torch, set_states
 from .._threads import BySample, claim_warning, claiming_generators, owns_generators
 
 _IN_THREAD = (
@@ -82,9 +82,7 @@ def seed_from(text: bytes, torch_mask: int = 2**64 - 1) -> None:
     _seed_random(for_random)
     _generator.gauss_next = None
     numpy.random.seed(for_numpy)
-    torch = sys.modules.get("torch")
-    if torch is not None:  # torch.manual_seed also seeds all GPUs, which is slow
-        torch.default_generator.manual_seed(for_torch & torch_mask)
+    seed_torch(for_torch & torch_mask)
 
 
 def set_sample_seed(text: bytes) -> None:
