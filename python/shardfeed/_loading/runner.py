@@ -24,15 +24,12 @@ from .._workers.errors import Failure
 from .._workers.pool import Pool
 from .._workers.reach import code_of
 from .._workers.seeds import like_a_worker
-from .._workers.stateful import has_own_state
+from .._workers.stateful import Finding
 from .reader import Reader, explained
 from .starting import Workers
 from .stats import Times
 
-_MEMORY_WARNING = (
-    "the %s remembers earlier rows: it gives other results if it gets the same rows again. Each worker has its own memory, "
-    "and a resume loses it: let the result depend only on the row"
-)
+_MEMORY_WARNING = "%s Each worker has its own memory, and a resume loses it: let the result depend only on the row"
 
 
 class Runner:
@@ -40,8 +37,8 @@ class Runner:
 
     drops = False  # see BatchSpec
     seed_warning = ""  # is given if the first row draws random numbers
-    notes_memory = False  # see BatchSpec
-    remembers: bool | None = None  # whether the transform remembers rows, once that is known
+    has_one_worker = False  # whether to start at most one, which then gets all steps
+    finding = Finding()  # whether the transform remembers rows
     _epochs: epochs.EpochWatch | None = None  # as the workers have copied them
     _latest: weakref.ref[Pool] | None = None  # the workers of the latest iteration
     _warned: frozenset[str] = frozenset()
@@ -63,8 +60,7 @@ class Runner:
         native = times.native.settings(request["LocalRanks"], request["RanksOnCores"])
         spec = BatchSpec(source, reader.table["samples"], request["Seed"], reader.place.rank, request["OwnSampler"], reader.tensors, native, self.drops)
         spec.notes_draws = bool(self.seed_warning)
-        warns_of_memory = not self.drops and bool(source.files and source.files.streams())  # write has its own warning
-        spec.notes_memory = self.remembers is None and (self.notes_memory or (warns_of_memory and has_own_state(source.transform)))
+        spec.notes_memory = self.drops or bool(source.files and source.files.streams())
         spec.origins = request.get("Origins", False)
         spec.epoch = epoch
         spec.init = self._init
@@ -82,10 +78,9 @@ class Runner:
                     is_first = False
                     if result.unseeded:
                         self._warn_once(generators.WARNING, result.unseeded)
-                    if result.remembers is not None:
-                        self.remembers = self.remembers or result.remembers
-                    if result.remembers and warns_of_memory:
-                        self._warn_once(_MEMORY_WARNING, "Loader's transform")
+                    self.finding = max(self.finding, result.finding)
+                    if self.finding.is_certain and not self.drops:  # write has its own warning
+                        self._warn_once(_MEMORY_WARNING, self.finding.warning("the Loader's transform"))
                     if result.drew:
                         warn(self.seed_warning)
                     if result.skipped:
@@ -142,7 +137,8 @@ class Runner:
 
     def _new_pool(self, spec: BatchSpec, feed: Feed) -> Pool:
         """Start workers. If the program hasn't asked for any, and they can't start, go on without them."""
-        pool = self._settings().start(spec, feed.table["workers"], lambda _: feed.connect() if spec.source.files else None, self._timeout)
+        count = 1 if self.has_one_worker else feed.table["workers"]
+        pool = self._settings().start(spec, count, lambda _: feed.connect() if spec.source.files else None, self._timeout)
         if pool is not None:
             return pool
         self._workers = 0

@@ -8,6 +8,7 @@ from itertools import islice
 from typing import Any
 
 from .._batches.step import Step
+from .._workers.stateful import Finding
 from .reader import Reader
 from .runner import Runner
 from .stats import Times
@@ -24,9 +25,9 @@ class Stepper:
         runner.drops = True
 
     @property
-    def remembers(self) -> bool | None:
-        """Whether the transform remembers rows, once that is known."""
-        return self._runner.remembers
+    def finding(self) -> Finding:
+        """Whether the transform remembers rows."""
+        return self._runner.finding
 
     @property
     def skipped(self) -> int:
@@ -46,9 +47,9 @@ class Stepper:
             if step.samples[within]:
                 yield step._replace(samples=step.samples[within], positions=step.positions[within])
 
-    def run(self, steps: Iterator[Step], notes_memory: bool, seed_warning: str) -> Generator[tuple[Step, Any], None, None]:
+    def run(self, steps: Iterator[Step], has_one_worker: bool, seed_warning: str) -> Generator[tuple[Step, Any], None, None]:
         """Yield what the collator makes of each step. Runner explains the other arguments."""
-        self._runner.notes_memory = notes_memory
+        self._runner.has_one_worker = has_one_worker
         self._runner.seed_warning = seed_warning
         with closing(self._runner.batches(self._reader, 0, steps, self._times)) as batches:
             yield from batches

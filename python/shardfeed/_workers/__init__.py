@@ -43,6 +43,9 @@ What must stay true
   - Shared memory is reused only when neither side refers to it, and no process or memory outlives its Pool and its batches.
 
 User code can break the first rule in three ways, and each gets a warning: a random generator of its own (generators.py),
-a set_epoch that persistent workers miss (epochs.py), and a transform that remembers rows (stateful.py, and for Streams
-stream_trials.py). reach.py finds the objects that these inspect, and trial.py repeats calls in a fork that leaves no trace.
+a set_epoch that persistent workers miss (epochs.py), and a transform that remembers rows (stateful.py). reach.py finds
+the objects that these inspect. None of them calls the user's code: they look at its objects around the real calls.
+
+The user's code runs once for each row, except as docs/guides/transforms.md lists. One exception is the search for a
+Stream's columns, whose calls a fork makes and forgets (stream_trials.py and trial.py).
 """

@@ -6,7 +6,7 @@ import json
 import numbers
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from time import perf_counter
@@ -34,7 +34,7 @@ from .native_columns import NativeColumns
 from .reach import code_of
 from .results import WriteTransforms, call_together
 from .seeds import seed_loader_worker, seeder, torch_seeder
-from .stateful import StateWatch
+from .stateful import Finding, StateWatch
 
 
 @dataclass
@@ -50,7 +50,7 @@ class BatchSpec:
     native: Settings
     drops: bool = False  # for write: the collator gets None for bad rows, and for those that the transform drops
     notes_draws: bool = False  # whether to set Result.drew
-    notes_memory: bool = False  # whether to set Result.remembers
+    notes_memory: bool = False  # whether to set Result.finding
     origins: bool = False  # whether to set Result.origins
     epoch: int = 0  # in which the workers start
     init: WorkerInit | None = None  # the worker_init_fn
@@ -75,7 +75,7 @@ class Result(NamedTuple):
     drew: bool  # whether the first sample of the epoch has drawn from a global generator
     warnings_wait: bool  # whether the Go process has warnings for the loop
     native: Report
-    remembers: bool | None = None  # whether the transform remembers rows, in the first result that can tell
+    finding: Finding  # whether the transform remembers rows
     origins: Origins | None = None
 
 
@@ -112,7 +112,7 @@ class BatchBuilder:
         self._call = partial(passing.call_batched, transform, known=known)
         if not self._is_batched:
             self._call = partial(_transformed, transform, drops=spec.drops, known=known)
-        self._watch = StateWatch(self._call, transform, self._is_batched) if spec.notes_memory else None
+        self._watch = StateWatch(transform if spec.notes_memory else None, in_loop=not context.workers)
 
     def close(self) -> None:
         """End the Go process that decodes and transforms images."""
@@ -129,9 +129,10 @@ class BatchBuilder:
         self._drew = self._lost = False
         self._warnings = []
         self._generators.begin_batch()
+        self._watch.begin_batch(len(rows))
         self._runner.note_batch(step.epoch, step.number)
         try:
-            with self._recording(len(rows)):
+            with self._recorder.batch(len(rows)):
                 batch = self._batch(step, rows)
             origins = self._origins(rows)
         except _NeedsAllowed:
@@ -152,7 +153,8 @@ class BatchBuilder:
         user = perf_counter() - began - self._waited - self._decoded
         replaced = rows if self._skipped or self._lost else None
         warned = bool(self._warnings)
-        return Result(batch, self._skipped, replaced, user, self._decoded, self._generators.unseeded, self._drew, warned, report, self._remembers(), origins)
+        unseeded, finding = self._generators.unseeded, self._watch.end_batch()
+        return Result(batch, self._skipped, replaced, user, self._decoded, unseeded, self._drew, warned, report, finding, origins)
 
     def _origins(self, rows: list[Index]) -> Origins | None:
         if not self._spec.origins:
@@ -163,13 +165,6 @@ class BatchBuilder:
         encoded = self._calls.origins(rows, self._warnings)
         self._waited += perf_counter() - began
         return Origins(encoded)
-
-    def _recording(self, rows: int) -> AbstractContextManager[None]:
-        """Return the context that defers images. While a StateWatch compares results with those of forks, nothing is deferred."""
-        if self._watch is None:
-            return self._recorder.batch(rows)
-        self._runner.count(0, rows)
-        return nullcontext()
 
     def _batch(self, step: Step, rows: list[Index]) -> Collated:
         """Return the batch. The samples must be freed when this call ends, or their deferred images would be computed a second time."""
@@ -187,18 +182,14 @@ class BatchBuilder:
         def call(k: int, samples: list[Sample]) -> Sample:
             self._status[CURRENT_ROW] = NO_ROW
             seed(step.positions[k])
-            return self._call(samples) if self._watch is None else self._watch.call(samples)
+            made = self._call(samples)
+            self._watch.after_call(len(samples))
+            return made
 
         def skip(k: int, error: BaseException) -> None:
             self._skipped[int(rows[k])] = self._skippable(rows[k], error)
 
         return call_together(partial(self._samples, step, rows), call, skip)
-
-    def _remembers(self) -> bool | None:
-        remembers = None if self._watch is None else self._watch.remembers()
-        if remembers is not None:
-            self._watch = None
-        return remembers
 
     def _join(self, samples: Sample) -> Collated:
         if self._source.collator is not None:
@@ -239,14 +230,14 @@ class BatchBuilder:
                 sample = data[row] if together is None else self._item_or_error(step, row, together, k)
                 if self._native is not None:
                     sample = self._native.transformed(sample, k, partial(self._read_one, step, row))
-                elif self._watch is not None and transform is not None:
-                    sample = self._watch.call(sample)
                 elif transform is not None:
                     sample = self._call(sample)
                 if spec.drops and runs_code:
                     sample = copy_row(sample)
             except BaseException as error:
                 rows[k], sample = self._replace(step, row, error, lambda: seed(position))  # noqa: B023
+            if spec.notes_memory and transform is not None:
+                self._watch.after_call()
             if before is not None:
                 self._drew = before != get_states()
             if k < 2:  # after a whole batch, a generator may be too far on to recognize

@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
-from itertools import cycle
 from time import perf_counter
 from typing import Any, Protocol
 
@@ -46,6 +45,10 @@ _KEPT_FAILURES = 64
 _HEAP = 16 << 20  # bytes
 _YOUNG = 5000  # objects between collections. With Python's 700, each job would trigger useless ones.
 _SEED = seeder("stream")
+_MEMORY_ADVICE = (
+    " Each worker has its own memory, and a resume loses it, so the rows can't be repeated, and a filter for duplicates lets some through, "
+    "or drops all of the second pass: run such a transform once with shardfeed.write(..., num_workers=0), and stream its output"
+)
 _FIRST_ROWS = 16  # rows that are seeded even if the transform hasn't drawn
 # Code with these names may depend on a generator without changing it.
 _READERS = frozenset({"getstate", "get_state", "get_rng_state", "fork_rng", "initial_seed"})
@@ -155,16 +158,23 @@ class Transformer:
         self._decoders = [ImageDecoder(NativeRunner(Settings("", 1, 1, {}), OwnMemory, readers)) for _ in transforms]
         self._rows = [0] * len(transforms)  # how many each transform has got
         self._trials = StreamTrials(transforms)
+        watches = {id(transform.function): StateWatch(transform.function, in_loop) for transform in transforms}
+        self._watches = [watches[id(transform.function)] for transform in transforms]  # the sources of a mixture often share one
 
     def do(self, job: jobs.Job) -> list[Any]:
         """Return the result of a job."""
-        return self._trials.do(job, self._do)
+        if job.is_trial:
+            return self._trials.do(job, self._do)
+        self._trials.end()
+        return jobs.encode(*self._do(job))
 
-    def _do(self, job: jobs.Job, watch: StateWatch | None) -> tuple[list[Any], bool]:
-        """Return the result of a job, and whether it has had bad rows."""
+    def _do(self, job: jobs.Job) -> tuple[Json, list[jobs.Column]]:
+        """Do a job in this process, and return the description and the columns of its result."""
         began = perf_counter()
+        watch = self._watches[job.transform]
+        was_certain = watch.finding.is_certain
         self.generators.begin_batch()
-        attempt = self._run(job) if watch is None else self._watched_attempt(job, watch)
+        attempt = self._run(job)
         self.generators.look()
         columns = [] if attempt.has_failed() else attempt.output.columns()
         description = {"Bad": [self._describe(*bad) for bad in attempt.bad], "Seconds": perf_counter() - began}
@@ -173,51 +183,39 @@ class Transformer:
         description["Defer"] = self._defers(job)
         if self.generators.unseeded:
             description["Warning"] = generators.WARNING % self.generators.unseeded
-        if watch is not None and not attempt.has_failed() and (warning := self._trials.warning(job, watch)):
-            description["Warning"] = warning
-        return jobs.encode(description, columns), bool(attempt.bad)
+        if watch.finding.is_certain and not was_certain:
+            description["Remembers"] = watch.finding.warning(f"the transform {self._transforms[job.transform].name}") + _MEMORY_ADVICE
+        return description, columns
 
     def _defers(self, job: jobs.Job) -> bool:
         """Report whether the feed should leave the next images undecoded. That pays only if the transform looks at few of them."""
         self._rows[job.transform] += len(job.seeds)
         return is_enabled() and 16 * self._decoders[job.transform].decoded <= self._rows[job.transform]
 
-    def _watched_attempt(self, job: jobs.Job, watch: StateWatch) -> _TransformAttempt:
-        """Transform the rows of a trial through a watch, and seed each call."""
-        seeds = cycle(job.seeds)
-        transform = self._transforms[job.transform]
-
-        def call(argument: Sample) -> Sample:
-            _SEED(next(seeds))
-            return watch.call(argument)
-
-        attempt = self._new_attempt(job, transform._replace(function=call))
-        if transform.batched:
-            attempt.together()
-        else:
-            attempt.singly(None)
-        return attempt
-
     def _run(self, job: jobs.Job) -> _TransformAttempt:
         """Transform the rows of a job, with the result that seeding each call would give.
 
         If the transform hasn't drawn so far, it runs without that. If it then draws after all, the job is done again with seeds.
+        So is the job in which it imports torch. Each happens at most once in a process. A transform that is known to remember
+        rows would lose them in a repeat, so it is always seeded.
         """
-        transform, draws = self._transforms[job.transform], self._draws[job.transform]
+        transform, draws, watch = self._transforms[job.transform], self._draws[job.transform], self._watches[job.transform]
         had_torch = "torch" in sys.modules
-        may_repeat = job.transform not in self._trials.remembering
+        draws.seen = draws.seen or watch.finding.is_certain
+        is_seeded = transform.batched or not draws.are_ruled_out()
         attempt = self._new_attempt(job, transform)
+        watch.begin_batch(len(job.seeds))
         if transform.batched:
             attempt.together()
-        elif may_repeat and draws.are_ruled_out():
+        elif is_seeded:
+            attempt.singly(draws)
+        else:
             _SEED(job.seeds[0])
             with draws.watching():
                 attempt.singly(None)
-            if draws.seen:
-                return self._run(job)
-        else:
-            attempt.singly(draws)
-        if may_repeat and not had_torch and "torch" in sys.modules:  # the transform has imported it, after it would have been seeded
+        finding = watch.end_batch()
+        has_imported_torch = not had_torch and "torch" in sys.modules  # after it would have been seeded
+        if (draws.seen and not is_seeded) or (has_imported_torch and not finding.variable):
             return self._run(job)
         return attempt
 
@@ -225,7 +223,7 @@ class Transformer:
         output = Tokens(job.keep, job.tokens, self._keys[job.transform]) if job.packed else PickledRows()
         if not job.packed:
             transform = transform._replace(function=partial(passing.call_batched if transform.batched else passing.call, transform.function))
-        return _TransformAttempt(transform, job, output, self._status, self._decoders[job.transform])
+        return _TransformAttempt(transform, job, output, self._status, self._decoders[job.transform], self._watches[job.transform])
 
     def _describe(self, row: int, error: Exception, fatal: bool) -> Json:
         """Return a jobs.Bad for Go, which knows where the row is from."""
@@ -241,10 +239,12 @@ class Transformer:
 class _TransformAttempt:
     """One attempt at a job. It collects the transform's rows in output, and the rows that have failed in bad."""
 
-    def __init__(self, transform: StreamTransform, job: jobs.Job, output: Output, status: Status, decoder: ImageDecoder) -> None:
+    def __init__(
+        self, transform: StreamTransform, job: jobs.Job, output: Output, status: Status, decoder: ImageDecoder, watch: StateWatch
+    ) -> None:
         self.output = output
         self.inputs: list[int] = []  # the row that has made each of the output's, if the job asks for that
-        self._decoder = decoder
+        self._decoder, self._watch = decoder, watch
         self.bad: list[tuple[int, Exception, bool]] = []  # the row, its error, and whether that is fatal because skip_bad doesn't cover it
         self._transform, self._job, self._status = transform, job, status
 
@@ -255,7 +255,7 @@ class _TransformAttempt:
     def singly(self, draws: DrawWatch | None) -> None:
         """Call the transform for each row. With draws, seed each call."""
         function, add, status, seeds = self._transform.function, self.output.add, self._status, self._job.seeds
-        origins = self._job.origins
+        origins, after_call = self._job.origins, self._watch.after_call
         for k, row in enumerate(rows.each(self._job.payload, self._decoder.undecoded)):
             if status[MUST_EXIT]:
                 raise SystemExit
@@ -274,6 +274,7 @@ class _TransformAttempt:
                 if self._skip(k, error):
                     continue
                 return
+            after_call()
             try:
                 if type(result) is dict:
                     add(result)
@@ -312,7 +313,9 @@ class _TransformAttempt:
 
     def _call(self, batch: dict[int, Sample]) -> Sample:
         _SEED(self._job.seeds[next(iter(batch))])
-        return drained(self._transform.function(list(batch.values())))
+        result = drained(self._transform.function(list(batch.values())))
+        self._watch.after_call(len(batch))
+        return result
 
     def _retry(self, error: Exception) -> None:
         if not is_bad_row(error):

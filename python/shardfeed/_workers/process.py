@@ -32,7 +32,7 @@ def main(end: socket.socket, lifeline: Connection, calls: Calls | None, spec: Wo
     message lends the loop its Status. Each later one is (ticket, packed result or Failure).
     """
     gc.freeze()  # or the collector would copy all pages that a fork shares
-    _end_with(lifeline)
+    end_with(lifeline)
     signals.leave_to_loop()
     channel, outbox = Channel(end), Outbox()
 
@@ -82,7 +82,7 @@ def _answer(do: Callable[[Task], object], outbox: Outbox, task: Task) -> tuple[b
         return outbox.pack(Failure(error, f"pickling {task.describe()}: return values that can be pickled, or use num_workers=0"))
 
 
-def _end_with(lifeline: Connection) -> None:
+def end_with(lifeline: Connection) -> None:
     """Have the kernel kill this process and its children when the loop's end of a pipe closes, even if user code hangs."""
     import fcntl
 

@@ -10,7 +10,8 @@ import sys
 import sysconfig
 from collections import deque
 from collections.abc import Iterable, Iterator
-from types import CodeType, FunctionType, ModuleType
+from functools import lru_cache
+from types import CodeType, FunctionType, GeneratorType, MethodType, ModuleType
 from typing import Any
 
 from .._data.source import Source
@@ -18,16 +19,13 @@ from .results import WriteTransforms
 
 _MOST_OBJECTS = 5000
 _MOST_ITEMS = 64  # of a container. A longer one holds data, and no code.
-# The classes whose objects hand work to other threads or processes.
-_CONCURRENT = frozenset({
-    "concurrent.futures._base.Executor", "threading.Thread", "multiprocessing.pool.Pool", "multiprocessing.queues.Queue",
-    "multiprocessing.queues.SimpleQueue", "multiprocessing.managers.BaseManager", "multiprocessing.managers.BaseProxy",
-})
+_SHARED_QUEUES = frozenset({"multiprocessing.queues.Queue", "multiprocessing.queues.SimpleQueue"})
 _PLAIN = (str, bytes, int, float, bool, type(None), ModuleType)
 _STANDARD = os.path.join(sysconfig.get_path("stdlib"), "")
 _OWN = os.path.join(os.path.dirname(os.path.dirname(__file__)), "")
 
 
+@lru_cache(maxsize=1024)
 def origin(file: str) -> str:
     """Say where a file is from: "standard" for the standard library, "package" for an installed package, or "user"."""
     if re.search(r"[/\\](site|dist)-packages[/\\]", file) or file.startswith(_OWN):
@@ -40,6 +38,19 @@ def origin_of(module: ModuleType | None) -> str:
     if getattr(module, "__name__", "") in sys.builtin_module_names:
         return "standard"
     return origin(getattr(module, "__file__", None) or "")
+
+
+def is_users(value: Any) -> bool:
+    """Report whether a function, method, generator, module or class is the user's own. For another object, its class decides."""
+    kind = type(value)
+    if kind is MethodType:
+        return is_users(value.__func__)
+    if kind in (FunctionType, GeneratorType):
+        return origin((value.__code__ if kind is FunctionType else value.gi_code).co_filename) == "user"
+    if issubclass(kind, ModuleType):
+        return origin_of(value) == "user"
+    name = str((value if issubclass(kind, type) else kind).__module__)
+    return name == "__main__" or origin_of(sys.modules.get(name)) == "user"  # an executor's worker has another __main__ than the driver
 
 
 def code_of(source: Source) -> list[object]:
@@ -61,24 +72,15 @@ def reachable(code: Iterable[object]) -> Iterator[Any]:
 
 def names_in(code: Iterable[object]) -> Iterator[str]:
     """Yield the names of globals and attributes in those functions of the user's that reachable finds."""
-    for function in functions_in(code):
-        yield from _names(function.__code__)
+    for value in reachable(code):
+        if type(value) is FunctionType and is_users(value):
+            yield from names_of(value.__code__)
 
 
-def functions_in(code: Iterable[object]) -> list[FunctionType]:
-    """Return the functions of the user's that reachable finds."""
-    return [value for value in reachable(code) if type(value) is FunctionType and origin(value.__code__.co_filename) == "user"]
-
-
-def variables_of(function: FunctionType) -> list[object]:
-    """Return the values of the globals, outer variables and defaults of a function of the user's."""
-    return [*_globals_of(function), *gc.get_referents(*function.__closure__ or (), function.__defaults__, function.__kwdefaults__)]
-
-
-def is_concurrent(code: Iterable[object]) -> bool:
-    """Report whether code can reach an executor, a thread, or a pool, queue or manager of multiprocessing."""
+def has_shared_queue(code: Iterable[object]) -> bool:
+    """Report whether code can reach a queue of multiprocessing, such as that of a process pool."""
     kinds = {id(base): base for value in reachable(code) for base in type(value).__mro__}
-    return any(f"{kind.__module__}.{kind.__name__}" in _CONCURRENT for kind in kinds.values())
+    return any(f"{kind.__module__}.{kind.__name__}" in _SHARED_QUEUES for kind in kinds.values())
 
 
 def _referents(value: Any) -> Iterable[object]:
@@ -86,7 +88,7 @@ def _referents(value: Any) -> Iterable[object]:
     if kind is FunctionType:
         return [value.__closure__, value.__defaults__, value.__kwdefaults__, *_globals_of(value)]
     if issubclass(kind, type):
-        return [member for base in value.__mro__ if origin_of(sys.modules.get(base.__module__)) == "user" for member in vars(base).values()]
+        return [member for base in value.__mro__ if is_users(base) for member in vars(base).values()]
     if kind is dict:
         return itertools.islice(value.values(), 4 * _MOST_ITEMS)  # it may be an object's attributes
     if kind in (list, tuple, set, frozenset, deque):
@@ -100,16 +102,17 @@ def _referents(value: Any) -> Iterable[object]:
 
 def _globals_of(function: FunctionType) -> list[object]:
     """Return the globals that a function of the user's names, also those of the modules that it names."""
-    if origin(function.__code__.co_filename) != "user":  # following the code of libraries would never end
+    if not is_users(function):  # following the code of libraries would never end
         return []
-    names = list(_names(function.__code__))
+    names = list(names_of(function.__code__))
     values = [function.__globals__.get(name) for name in names]
     modules = [vars(value) for value in values if type(value) is ModuleType]
     return values + [module.get(name) for module in modules for name in names]
 
 
-def _names(code: CodeType) -> Iterator[str]:
+def names_of(code: CodeType) -> Iterator[str]:
+    """Yield the names of the globals and attributes in some code, and in its inner functions."""
     yield from code.co_names
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
-            yield from _names(constant)
+            yield from names_of(constant)

@@ -1,282 +1,290 @@
 """Notice a transform that remembers rows, as one does to drop duplicates, to number rows, or to carry tokens to its next call.
 
-A StateWatch keeps the first rows that the transform gets, with their seeds and results. If the objects that the transform
-can reach have changed by then, a fork gives it the same rows again. A transform that only has a cache, or counts for
-statistics, gives the same results. One that remembers rows gives others. A second fork must find the same differences,
-or they are chance, like a UUID.
+A StateWatch never calls the transform. It looks at the transform's own variables before and after the real calls, and
+reports one that has changed twice. A variable that changes once is set-up, such as a tokenizer that the first call loads.
+If a container gains an item for several of the rows between two looks, as in a batched call, that counts as twice.
 
-Code that numbers labels as they come gives the same results again, but they depend on the order of the rows. To see
-that, a StateWatch keeps a fork from before the first call. There, the transform first gets the rows in reverse order.
+The transform's own variables are the globals, outer variables, defaults and attributes of the user's functions, the
+arguments of their partials, and the attributes of the user's classes, objects and modules. A container that one of them
+holds counts as part of it. What an object of a library holds doesn't count, so a tokenizer may fill its cache.
+
+A look takes some microseconds for each variable, and reads only the start of a container. The first looks come after
+each call. Later ones come after a batch, and so rarely that they cost under a microsecond for each row. Batches 1, 2, 4,
+8 and so on get a deep look, which reads more of large containers.
 """
 
 from __future__ import annotations
 
-import dis
+import itertools
 import operator
-import re
 import sys
-import time
+from argparse import Namespace
 from array import array
-from collections import deque
-from collections.abc import Iterator, Mapping
+from collections import UserDict, UserList, deque
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from enum import IntEnum
 from functools import partial
-from types import BuiltinFunctionType, CellType, FunctionType
-from typing import Any, NamedTuple, Optional
+from types import BuiltinMethodType, FunctionType, GeneratorType, MemberDescriptorType, MethodWrapperType, ModuleType, SimpleNamespace
+from typing import Any, NamedTuple
 from zlib import crc32
 
 import numpy
 
-from .._hints import Sample, Transform
-from .._states import States, get_states, set_states
-from .._threads import owns_generators
-from . import seeds
-from .copying import copy_row
 from .generators import is_own
-from .pickled import digest
-from .reach import _referents, functions_in, is_concurrent, names_in, reachable, variables_of
-from .results import WriteTransforms
-from .trial import Trial, end_at_errors, try_once
+from .reach import is_users, names_in, names_of, reachable
 
-_CALLS = 16  # to keep, of those that return rows and of those that don't
-_ROUNDS = 256  # of repeating them: a filter may drop only one row in thousands
-_SECONDS = 0.03  # of CPU time, after which no more rounds begin. The first two always run.
-_EMPTY_ROUNDS = 64  # a random filter that drops all rows for so many rounds doesn't do so by chance
-_SLOW = 0.5  # seconds of CPU time. If the kept calls took longer, as when they load a model, the reverse order isn't tried.
-_MOST_BYTES = 4 << 20  # of an array whose values are compared
-_CLOCKS = frozenset({"time", "now", "utcnow", "today", "strftime"})  # code with these names may give both forks the same time, and the first call another
-_STATELESS = (FunctionType, BuiltinFunctionType, CellType, tuple, frozenset, type, re.Pattern, WriteTransforms)
-_CONTAINERS = (dict, list, set, deque, bytearray, array, numpy.ndarray, Iterator)
-_ROWS = None  # the key of the number of rows in a summary
+_MOST_VALUES = 400  # that one look visits
+_CLOSE_MARKS = 3000  # that the looks after single calls take in all
+_ROWS_PER_MARK = 32  # later, a look that takes n marks comes after 32 n rows
+_FEW_ITEMS = 32  # of each container, in an ordinary look
+_SAMPLED_ITEMS = 2  # of a longer container, whose variables and items are read too
+_DEEP_ITEMS = 1 << 15  # of all containers, in a deep look
+_MOST_GAIN = 256  # items between two looks. A container that gains more may have been loaded.
+_ITEM_BYTES = 64  # of an array, which cost as much as an item
 
-_Summary = dict[Optional[str], Any]  # the number of rows, and a list of checksums for each column
-_Differences = dict[Optional[str], dict[int, object]]  # the values that differ from the first call's, by key of the summary and by call
+_PLAIN = frozenset({int, float, complex, str, bytes, bool, type(None)})
+_CONTAINERS = (dict, list, set, deque, tuple)
+_RECORDS = (SimpleNamespace, Namespace, UserDict, UserList)  # they hold only what the user has put there
 
-
-class _Call(NamedTuple):
-    """A call of the transform."""
-
-    argument: Sample  # a copy
-    states: States  # of the global generators before it
-    sample_seed: int | None
-    summary: _Summary  # of its result
+_Variables = Iterable[tuple[str, Any]]  # names and values
+_Marks = dict[tuple[str, int, str], Any]  # by the name of a variable, the id of its owner or container, and what was read
 
 
-class _Repeat(NamedTuple):
-    """What a fork has found."""
+class Evidence(IntEnum):
+    """What the calls have shown. A higher value overrules a lower one."""
 
-    rounds: int
-    differences: _Differences  # in the last round
+    NONE = 0
+    SUSPECTED = 1  # the only call has changed a container or a number, which may be set-up
+    CLEARED = 2  # no variable has changed twice
+    CERTAIN = 3
+
+
+class Finding(NamedTuple):
+    """Whether a transform remembers rows. max joins the findings of several workers."""
+
+    evidence: Evidence = Evidence.NONE
+    variable: str = ""  # that has changed, if the evidence is SUSPECTED or CERTAIN
+
+    @property
+    def is_certain(self) -> bool:
+        return self.evidence is Evidence.CERTAIN
+
+    def warning(self, transform: str) -> str:
+        """Return the first sentences of a warning. The caller adds what to do."""
+        return (
+            f"{transform} remembers earlier rows: its calls change the variable {self.variable!r}. "
+            "This matters only if its results depend on it, as when it drops duplicates or numbers rows."
+        )
 
 
 class StateWatch:
-    """Stands in for a transform, and tells whether it remembers rows. function calls it, and code is the user's own object."""
+    """Watches the variables of a transform. in_loop says that it runs in the program's process, which may change them between batches."""
 
-    def __init__(self, function: Transform, code: object, batched: bool = False) -> None:
-        self._function, self._code, self._batched = function, code, batched
-        self._before = _Contents(code)
-        self._has_changed = False
-        self._calls: list[_Call] = []
-        self._calls_with_rows = 0  # calls that have returned rows
-        self._compares_values = True  # or only the numbers of rows
-        self._is_unseeded = False  # whether a call may have drawn numbers in a thread that can't seed
-        self._seconds = 0.0
-        self._unused_fork: Trial[bool] | None = None  # a fork from before the first call
+    def __init__(self, transform: object, in_loop: bool) -> None:
+        self.finding = Finding()
+        self._transform, self._in_loop = transform, in_loop
+        self._variables = _OwnVariables(None)
+        self._marks: _Marks = {}
+        self._changed: set[object] = set()  # the keys of the marks that have changed once
+        self._batches = self._calls = 0
+        self._rows = 0  # since the last batch that was watched
+        self._unseen = 0  # rows that the calls have got since the last look
+        self._marks_left = _CLOSE_MARKS
+        self._is_watching = self._is_deep = False  # in this batch
 
-    def call(self, argument: Sample) -> Sample:
-        """Return the function's result. Seed the generators first."""
-        if self._calls_with_rows >= _CALLS:
-            return self._function(argument)
-        kept, states, sample_seed = copy_row(argument), get_states(), seeds._current.get()
-        if _shares_objects(kept, argument):  # which the function may change
-            self._compares_values = False
-        if not self._calls and self._unused_fork is None and may_remember(self._code) and not is_concurrent([self._code]):
-            self._unused_fork = Trial(self._depends_on_order)
-        began = time.process_time()
-        result = self._function(argument)
-        self._seconds += time.process_time() - began
-        if not owns_generators() and get_states() != states:
-            self._is_unseeded = True
-        if not self._calls:  # a flag that alternates is back after an even number of rows
-            self._look()
-        summary = self._summary(result)
-        is_seeded = states.torch is not None or "torch" not in sys.modules
-        if is_seeded and (summary[_ROWS] or len(self._calls) - self._calls_with_rows < _CALLS):
-            self._calls.append(_Call(kept, states, sample_seed, summary))
-            self._calls_with_rows += bool(summary[_ROWS])
-        return result
+    def begin_batch(self, rows: int) -> None:
+        """Decide whether to watch a batch, and look at the variables before it."""
+        self._batches += 1
+        self._rows += rows
+        self._is_deep = self._batches & (self._batches - 1) == 0
+        is_due = self._is_deep or self._marks_left > 0 or self._rows >= _ROWS_PER_MARK * len(self._marks)
+        self._is_watching = is_due and not self.finding.is_certain
+        if not self._is_watching:
+            return
+        self._rows = 0
+        if self._batches == 1:
+            self._variables = _OwnVariables(self._transform)
+        if self._in_loop or self._batches == 1:
+            self._marks, self._unseen = self._variables.marks(self._is_deep), 0
 
-    def remembers(self) -> bool | None:
-        """Report whether the function remembers rows. Return None if it has returned none so far."""
-        if not self._calls_with_rows:
-            return None
-        try:
-            return self._judge()
-        finally:
-            if self._unused_fork is not None:
-                self._unused_fork.close()
+    def after_call(self, rows: int = 1) -> None:
+        """Count a call of the transform that got so many rows, and look at the variables if that is due."""
+        self._calls += 1
+        self._unseen += rows
+        if self._is_watching and self._marks_left > 0:
+            self._look(self._calls == 1)
 
-    def _judge(self) -> bool:
-        if not self._look() and not self._batched:  # a batch may have brought a count back to where it was
-            return False
-        first = None if is_concurrent([self._code]) else try_once(self._repeat, None)
-        if first is None:
-            return False
-        if first.differences:
-            second = try_once(self._confirm, first.rounds)
-            if second is None:
-                return False
-            if _common(first.differences, second.differences):
-                return True
-        if self._unused_fork is None or not self._has_changed or self._seconds > _SLOW or not self._has_repeatable_values():
-            return False
-        return bool(self._unused_fork.call(self._calls))
+    def end_batch(self) -> Finding:
+        """Look at the variables after a batch, and return what all calls have shown."""
+        if self._is_watching and self._calls:
+            self._look(self._is_deep)
+        return self.finding
 
-    def _draws_freely(self) -> bool:
-        """Report whether the function may draw other random numbers when it is called again, because we can't seed them."""
-        return self._is_unseeded or any(map(is_own, _objects(self._code)))
-
-    def _has_repeatable_values(self) -> bool:
-        return self._compares_values and not self._draws_freely() and _CLOCKS.isdisjoint(names_in([self._code]))
-
-    def _look(self) -> bool:
-        """Report whether the objects of the code have been seen to change."""
-        self._has_changed = self._has_changed or self._before.differs_from(_Contents(self._code))
-        return self._has_changed
-
-    def _repeat(self, rounds: int | None) -> _Repeat:
-        """Repeat the calls until a result differs, or for so many rounds."""
-        if not self._has_changed:
-            self._shift()
-            if not self._look():
-                return _Repeat(0, {})
-        if self._draws_freely():
-            for _ in range(_EMPTY_ROUNDS):
-                if any(self._summary(self._again(call))[_ROWS] for call in self._calls):
-                    return _Repeat(0, {})
-            return _Repeat(_EMPTY_ROUNDS, {_ROWS: dict.fromkeys(range(len(self._calls)), 0)})
-        compares_values = self._has_repeatable_values()
-        end = time.process_time() + _SECONDS
-        for done in range(1, (rounds or _ROUNDS) + 1):
-            differences = {key: values for key, values in self._round(self._calls).items() if compares_values or key is _ROWS}
-            if differences:
-                return _Repeat(done, differences)
-            if rounds is None and done >= 2 and time.process_time() > end:
-                break
-            self._shift()
-        return _Repeat(0, {})
-
-    def _confirm(self, rounds: int) -> _Repeat:
-        end_at_errors()
-        return self._repeat(rounds)
-
-    def _depends_on_order(self, calls: list[_Call]) -> bool:
-        """In the unused fork, report whether a column changes after the rows have come in reverse order, and only then."""
-        after_reverse = partial(try_once, self._round_after_reverse, calls)
-        first = after_reverse()
-        if not first:
-            return False
-        unchanged = try_once(self._round, calls)
-        return unchanged is not None and any(key not in unchanged for key in _common(first, after_reverse() or {}))
-
-    def _round_after_reverse(self, calls: list[_Call]) -> _Differences:
-        for call in reversed(calls):
-            self._again(call._replace(argument=call.argument[::-1]) if self._batched else call)
-        return self._round(calls)
-
-    def _round(self, calls: list[_Call]) -> _Differences:
-        """Make each call again."""
-        differences: _Differences = {}
-        for k, call in enumerate(calls):
-            for key, value in self._summary(self._again(call)).items():
-                if call.summary.get(key, value) != value:
-                    differences.setdefault(key, {})[k] = value
-        return differences
-
-    def _again(self, call: _Call) -> Sample:
-        set_states(call.states)
-        seeds._current.replace(call.sample_seed)
-        return self._function(copy_row(call.argument))
-
-    def _shift(self) -> None:
-        """Give the function one more row, so that a filter of every n-th row doesn't meet the same ones in each round."""
-        call = self._calls[0]
-        self._again(call._replace(argument=call.argument[:1]) if self._batched else call)
-
-    def _summary(self, result: Sample) -> _Summary:
-        """Return the number of rows in a result, and the checksums of the values in each column."""
-        is_list = isinstance(result, list) or (self._batched and isinstance(result, tuple))
-        rows = [row for row in (result if is_list else [result]) if row is not None]
-        summary: _Summary = {_ROWS: len(rows)}
-        for row in rows:
-            columns = row.items() if isinstance(row, Mapping) else enumerate(row if isinstance(row, tuple) else [row])
-            for name, value in columns:
-                with suppress(Exception):  # it is for the caller to refuse a value
-                    summary.setdefault(str(name), []).append(f"{value:.4g}" if isinstance(value, float) else digest(value))
-        return summary
+    def _look(self, is_deep: bool) -> None:
+        before, now = self._marks, self._variables.marks(is_deep)
+        most_gain, self._unseen = min(self._unseen, _MOST_GAIN), 0
+        self._marks_left -= len(now) + 4  # a look takes time even if there are no variables
+        changed = [key for key, mark in now.items() if before.get(key, mark) != mark]
+        again = [key for key in changed if key in self._changed or (key[2] == "start" and 1 < now[key][0] - before[key][0] <= most_gain)]
+        suspects = [key for key in changed if not isinstance(before[key], (bool, type(None)))]
+        if again:
+            self.finding = Finding(Evidence.CERTAIN, again[0][0])
+            self._is_watching = False
+        elif self._calls == 1 and suspects:
+            self.finding = Finding(Evidence.SUSPECTED, suspects[0][0])
+        elif self._calls > 1 or self.finding.evidence is Evidence.NONE:
+            self.finding = Finding(Evidence.CLEARED)
+        self._changed.update(changed)
+        self._marks = now if is_deep else {**{key: mark for key, mark in before.items() if key[2] == "deep"}, **now}
 
 
-def _common(first: _Differences, second: _Differences) -> list[str | None]:
-    """Return the keys for which two forks have found the same. Single values may agree by chance, so all must."""
-    return [key for key, values in first.items() if second.get(key) == values]
+class _OwnVariables:
+    """Reads the variables of a transform. It runs none of the user's code, and keeps no row alive."""
+
+    def __init__(self, transform: object) -> None:
+        self._names = set(names_in([transform]))
+        # A library's object may hold the user's, as a Compose does.
+        owners = [value for value in reachable([transform]) if type(value) is partial or is_users(value)]
+        self._owners = sorted(owners, key=lambda owner: not callable(owner))[: _MOST_VALUES // 4]  # code comes before data
+
+    def marks(self, is_deep: bool) -> _Marks:
+        """Return values that change when the variables do."""
+        marks: _Marks = {}
+        waiting = deque(("", owner) for owner in self._owners)
+        seen: dict[int, object] = {}  # it keeps the values, so that their ids stay theirs
+        items_left = _DEEP_ITEMS if is_deep else 0
+        while waiting and len(seen) < _MOST_VALUES:
+            name, value = waiting.popleft()
+            with suppress(Exception):  # no object is so unusual that the run should fail
+                if type(value) in _PLAIN or id(value) in seen:
+                    continue
+                seen[id(value)] = value
+                for variable, held in self._variables_of(value, name):
+                    marks[variable, id(value), "value"] = _mark(held)
+                    waiting.append((variable, held))
+                if (contents := _contents(value, _FEW_ITEMS)) is None:
+                    continue
+                name = name or type(value).__name__
+                marks[name, id(value), "start"] = contents[:2]
+                waiting.extend((name, item) for item in contents.objects[-_SAMPLED_ITEMS if contents.length > _FEW_ITEMS else 0 :])
+                most = min(contents.length, items_left // 2)
+                if most > _FEW_ITEMS and (deep := _contents(value, most)):
+                    marks[name, id(value), "deep"] = deep[:2]
+                    items_left -= most
+        return marks
+
+    def _variables_of(self, value: Any, name: str) -> _Variables:
+        """Return the variables that a value owns. name is that of the variable that holds it."""
+        kind = type(value)
+        if kind is partial:
+            return _arguments_of(value) if is_users(value.func) else ()
+        if kind in (BuiltinMethodType, MethodWrapperType):  # such as seen.add
+            return [(name, value.__self__)]
+        if kind in _CONTAINERS:
+            return ()
+        if kind in _RECORDS:
+            return _prefixed(name, vars(value))
+        if not is_users(value):
+            return ()
+        if kind is FunctionType:
+            return _variables_of_function(value)
+        if kind is GeneratorType:
+            return _prefixed(value.__name__, value.gi_frame.f_locals) if value.gi_frame else ()
+        if issubclass(kind, ModuleType):
+            return _prefixed(value.__name__, self._named(vars(value)))
+        if issubclass(kind, type):
+            return [variable for base in value.__mro__ if is_users(base) for variable in _prefixed(base.__name__, vars(base))]
+        attributes = _attributes_of(value)
+        return _prefixed(kind.__name__, self._named(attributes) if _extends_library(kind) else attributes)
+
+    def _named(self, variables: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the variables whose names occur in the user's code."""
+        return {name: value for name, value in list(variables.items()) if name in self._names}
 
 
-def may_remember(code: object) -> bool:
-    """Report whether code can reach an object that can change, or assigns to a variable that outlasts its call."""
-    objects = _objects(code)
-    if any(type(value) not in _STATELESS for value in objects):
-        return True
-    return any(_assigns(value) for value in objects if type(value) is FunctionType)
+def _prefixed(owner: str, variables: Mapping[str, Any]) -> _Variables:
+    return [(f"{owner}.{name}", value) for name, value in list(variables.items()) if not str(name).startswith("__")]
 
 
-def has_own_state(code: object) -> bool:
-    """Report whether a function of the user's names a container or assigns to a lasting variable. Unlike may_remember, it trusts libraries."""
-    return any(_assigns(each) or any(issubclass(type(value), _CONTAINERS) for value in variables_of(each)) for each in functions_in([code]))
+def _variables_of_function(function: FunctionType) -> Iterator[tuple[str, Any]]:
+    code = function.__code__
+    for name, cell in zip(code.co_freevars, function.__closure__ or ()):
+        with suppress(ValueError):  # the variable has no value yet
+            yield name, cell.cell_contents
+    for name in names_of(code):
+        if name in function.__globals__:
+            yield name, function.__globals__[name]
+        elif name in sys.modules and is_users(sys.modules[name]):  # the function imports it
+            yield name, sys.modules[name]
+    yield from zip(reversed(code.co_varnames[: code.co_argcount]), reversed(function.__defaults__ or ()))
+    yield from (function.__kwdefaults__ or {}).items()
+    yield from _prefixed(function.__name__, vars(function))
 
 
-def _assigns(function: FunctionType) -> bool:
-    outer = function.__code__.co_freevars
-    instructions = dis.get_instructions(function)
-    return any(instruction.opname in ("STORE_GLOBAL", "STORE_ATTR") or (instruction.opname == "STORE_DEREF" and instruction.argval in outer) for instruction in instructions)
+def _arguments_of(call: partial[Any]) -> _Variables:
+    names = call.func.__code__.co_varnames if type(call.func) is FunctionType else ()
+    numbered = (f"argument {number} of partial" for number in itertools.count(len(names)))
+    return [*zip(itertools.chain(names, numbered), call.args), *call.keywords.items()]
 
 
-def _objects(code: object) -> list[Any]:
-    """Return the objects that code can reach, also through the attributes of functions."""
-    objects = list(reachable([code]))
-    return [*objects, *reachable(vars(value) for value in objects if type(value) is FunctionType and vars(value))]
+def _attributes_of(value: object) -> dict[str, Any]:
+    attributes: dict[str, Any] = {}
+    with suppress(AttributeError):  # it has only slots
+        attributes.update(object.__getattribute__(value, "__dict__"))
+    for base in type(value).__mro__:
+        for name, slot in vars(base).items() if "__slots__" in vars(base) else ():
+            if type(slot) is MemberDescriptorType:
+                with suppress(AttributeError):  # it has no value yet
+                    attributes[name] = slot.__get__(value)
+    return attributes
 
 
-class _Contents:
-    """A shallow picture of the objects that some code can reach. It takes milliseconds, since it looks only at the start of a container."""
-
-    def __init__(self, code: object) -> None:
-        objects = _objects(code)
-        self._parts = [part for value in objects for part in _referents(value)]
-        self._measures = [_measure(value) for value in objects]
-
-    def differs_from(self, other: _Contents) -> bool:
-        """Report whether an object may have changed."""
-        if self._measures != other._measures or len(self._parts) != len(other._parts):
-            return True
-        return any(map(operator.is_not, self._parts, other._parts))
+def _extends_library(kind: type) -> bool:
+    """Report whether a library's base class, such as that of a tokenizer, gives the objects of a class attributes of its own."""
+    return any(type(vars(base).get("__init__")) is FunctionType and not is_users(base) and base not in _RECORDS for base in kind.__mro__)
 
 
-def _measure(value: Any) -> object:
-    """Return an object's length or checksum, which shows changes that its parts don't. If those can't be seen, return a unique object."""
+class _Contents(NamedTuple):
+    """The size of a container or the position of a counter, and its first items."""
+
+    length: int
+    checksum: int = 0
+    objects: Sequence[object] = ()  # the items, unless all are numbers or text
+
+
+def _contents(value: Any, most: int) -> _Contents | None:
+    """Read at most so many items of a container, an array or a counter. Return None for any other value."""
     kind = type(value)
-    for container in dict, list, set, deque:
-        if issubclass(kind, container):
-            return container.__len__(value)
-    if kind in (bytearray, array) or (kind is numpy.ndarray and value.flags.writeable and value.dtype.kind in "biuf"):
-        return crc32(bytes(memoryview(value))) if memoryview(value).nbytes <= _MOST_BYTES else object()
-    is_like_a_set = hasattr(kind, "add") and hasattr(kind, "__contains__") and not hasattr(kind, "shape")  # such as a Bloom filter
-    return object() if is_like_a_set or hasattr(kind, "__next__") else None
+    if issubclass(kind, _CONTAINERS):
+        base: Any = next(base for base in _CONTAINERS if issubclass(kind, base))  # a subclass may have methods of the user's
+        items = list(itertools.islice(base.__iter__(value), most))
+        if base is dict:
+            items += itertools.islice(dict.values(value), most)
+        if _PLAIN.issuperset(map(type, items)):
+            return _Contents(base.__len__(value), hash(tuple(items)))
+        return _Contents(base.__len__(value), hash(tuple(map(_mark, items))), items)
+    if kind in (bytearray, array):
+        return _Contents(len(value), crc32(value[: most * _ITEM_BYTES]))
+    if kind is numpy.ndarray and _is_private(value):
+        return _Contents(value.size, crc32(value.flat[: most * _ITEM_BYTES // value.itemsize].tobytes()))
+    if kind is itertools.count:
+        return _Contents(0, hash(repr(value)))
+    if kind.__module__ == "builtins" and hasattr(kind, "__length_hint__"):  # such as iter(range(n))
+        return _Contents(0, operator.length_hint(value))
+    return None
 
 
-def _shares_objects(copied: Sample, value: Sample) -> bool:
-    """Report whether copy_row has left an object that can change in both rows."""
-    if isinstance(value, dict):
-        return any(_shares_objects(copied[name], item) for name, item in value.items())
-    if isinstance(value, (list, tuple)):
-        return any(map(_shares_objects, copied[:_CALLS], value[:_CALLS]))
-    return copied is value and not (value is None or isinstance(value, (str, bytes, int, float, numpy.generic)))
+def _is_private(values: numpy.ndarray[Any, Any]) -> bool:
+    """Report whether an array has values that only this process can change, unlike one in shared memory or in a file."""
+    owner = values if values.base is None else values.base
+    return type(owner) is numpy.ndarray and owner.base is None and values.flags.writeable and values.itemsize > 0
+
+
+def _mark(value: Any) -> object:
+    """Return something that changes if a variable gets another value. Random generators have a warning of their own."""
+    if value is None or type(value) is bool:
+        return value
+    if type(value) in _PLAIN or issubclass(type(value), numpy.number):
+        return hash(value)
+    return id(value) if type(value) in _CONTAINERS or not is_own(value) else None

@@ -1,84 +1,84 @@
-"""Run the trial jobs of a Stream in a fork, and warn if its transform remembers rows.
+"""Do the trial jobs of Streams in a fork, so that finding the columns costs no row.
 
 The feed learns a Stream's columns from trial jobs, which transform some rows that come again later. A transform that
 remembers rows, such as a filter for duplicates, would then drop them. So a fork does those jobs, and is thrown away.
+
+Some code fails in a fork, as on a GPU. For a packed Stream, this process then does the job, which also gives the user
+the transform's own error. Any other Stream has pickled rows, whose columns are always the same, so it needs no call.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from .._data.streamed import StreamTransform
-from .._feed.jobs import Job
-from .._hints import Sample, Transform
-from .reach import is_concurrent
-from .results import drained
-from .stateful import StateWatch, may_remember
+from .._feed import jobs
+from .._hints import Json
+from .pickled import PickledRows
+from .reach import has_shared_queue
 from .trial import Trial
 
 _MOST_EMPTY_JOBS = 8  # about 1,000 rows
-_WARNING = (
-    "the transform %s remembers earlier rows: it gives other results if it gets the same rows again. Each worker has its own memory, "
-    "and a resume loses it, so the rows can't be repeated, and a filter for duplicates lets some through, or drops all of the second pass: "
-    "let the result depend only on the row, or run the transform once with shardfeed.write(..., num_workers=0), and stream its output"
-)
 
-Do = Callable[[Job, "StateWatch | None"], "tuple[list[Any], bool]"]  # returns the result of a job, and whether it has had bad rows
+Do = Callable[[jobs.Job], tuple[Json, list[jobs.Column]]]  # returns the arguments of jobs.encode
+
+
+class _Answer(NamedTuple):
+    """What the fork has made of a job."""
+
+    result: bytes
+    has_rows: bool
+    has_bad_rows: bool
 
 
 class StreamTrials:
-    """Has one fork do all trial jobs. They come before the others."""
+    """Has one fork do the trial jobs, which come before the others."""
 
     def __init__(self, transforms: Sequence[StreamTransform]) -> None:
-        self.remembering: set[int] = set()  # the numbers of the transforms that remember rows
         self._transforms = transforms
-        self._judged: set[int] = set()  # the ids of functions, since the sources of a mixture often share one
+        self._unknown = set(range(len(transforms)))  # the transforms that have given no rows in the fork
         self._empty_jobs = 0  # jobs in a row that have given no rows
-        self._has_timed_out = False
-        self._fork: Trial[tuple[bytes, set[int]] | None] | None = None
+        self._fork: Trial[_Answer] | None = None
 
-    def do(self, job: Job, do: Do) -> list[Any]:
-        """Return the result of any job. If the fork fails, this process does the trial, and so has the transform's own error."""
-        if not job.is_trial:
-            self._fork = None  # which ends it
-            return do(job, None)[0]
-        function = self._transforms[job.transform].function
-        if self._has_timed_out or not may_remember(function) or is_concurrent([function]):
-            return do(job, None)[0]
-        self._fork = self._fork or Trial(partial(self._in_fork, do))
-        answer = self._fork.call(job._replace(payload=bytearray(job.payload)))  # type: ignore[arg-type]
-        if answer is None:
-            self._has_timed_out = self._fork.has_timed_out
-            return do(job, None if self._has_timed_out else self._watch(job))[0]
-        result, self.remembering = answer
-        return [result]
+    def do(self, job: jobs.Job, do: Do) -> list[Any]:
+        """Return the result of a trial job."""
+        answer = self._ask(job, do)
+        if answer is None or (answer.has_bad_rows and not answer.has_rows):
+            return jobs.encode(*do(job)) if job.packed else _result_without_call()
+        if answer.has_rows:
+            self._empty_jobs = 0
+            self._unknown.discard(job.transform)
+            if not self._unknown:
+                self.end()
+            return [answer.result]
+        self._empty_jobs += 1
+        # The transform may catch the errors that it has only in a fork, and drop those rows.
+        return jobs.encode(*do(job)) if self._empty_jobs > _MOST_EMPTY_JOBS else [answer.result]
 
-    def warning(self, job: Job, watch: StateWatch) -> str:
-        """Return the warning for a transform that remembers rows, or ""."""
-        transform = self._transforms[job.transform]
-        remembers = watch.remembers()
-        if remembers is not None:
-            self._judged.add(id(transform.function))
-        if not remembers:
-            return ""
-        self.remembering.update(k for k, other in enumerate(self._transforms) if other.function is transform.function)
-        return _WARNING % transform.name
+    def end(self) -> None:
+        """End the fork, if there is one."""
+        if self._fork is not None:
+            self._fork.close()
+            self._fork = None
 
-    def _in_fork(self, do: Do, job: Job) -> tuple[bytes, set[int]] | None:
-        """Do a trial job. Errors, and a long time without rows, may be the fault of the fork, which can't use a GPU."""
-        result, has_bad_rows = do(job._replace(payload=memoryview(job.payload)), self._watch(job))
-        is_judged = id(self._transforms[job.transform].function) in self._judged
-        self._empty_jobs = 0 if is_judged else self._empty_jobs + 1
-        if (has_bad_rows and job.transform not in self.remembering) or self._empty_jobs > _MOST_EMPTY_JOBS:
+    def _ask(self, job: jobs.Job, do: Do) -> _Answer | None:
+        if has_shared_queue([self._transforms[job.transform].function]):  # what a fork puts there would fill it, and never arrive
             return None
-        return b"".join(result), self.remembering
-
-    def _watch(self, job: Job) -> StateWatch | None:
-        function, batched = self._transforms[job.transform][:2]
-        return None if id(function) in self._judged else StateWatch(partial(_drained, function), function, batched)
+        self._fork = self._fork or Trial(partial(_in_fork, do))
+        return self._fork.call(job._replace(payload=bytearray(job.payload)))  # type: ignore[arg-type]
 
 
-def _drained(function: Transform, argument: Sample) -> Sample:
-    return drained(function(argument))
+def _in_fork(do: Do, job: jobs.Job) -> _Answer:
+    """Do a job. Its bad rows and warnings may be the fault of the fork, so they are left to the real calls."""
+    description, columns = do(job._replace(payload=memoryview(job.payload)))
+    result = b"".join(jobs.encode({"Seconds": description["Seconds"]}, columns))
+    return _Answer(result, any(len(column.values) for column in columns), bool(description["Bad"]))
+
+
+def _result_without_call() -> list[Any]:
+    """Return a result that shows the columns of pickled rows."""
+    rows = PickledRows()
+    rows.add(None)
+    return jobs.encode({}, rows.columns())

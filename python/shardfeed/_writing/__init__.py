@@ -15,7 +15,8 @@ and tagged.py for nested values. column_types.py restores the source's types. jo
 in order. Arrow data without a transform skips all this: arrow.py sends its record batches.
 
 Each row is seeded by its number in the source. So the stored rows don't depend on the number of workers or parts, or
-on a resume, unless the transform remembers earlier rows.
+on a resume, unless the transform remembers earlier rows. The workers watch its variables (_workers/stateful.py), and
+write warns if one keeps changing while other workers, tasks or calls have some of the rows.
 
 Parts and resuming
 ------------------
@@ -41,6 +42,7 @@ Rows of two different sources or transforms must never end up in one output. Row
   stay the same, as after a fix for one bad row. So a difference only makes write compare more probes.
 - A probe (probes.py) is the hash of a stored block. A resume computes some of those blocks again, and raises
   ValueError if one differs. If they are equal but a fingerprint has changed, it may warn that other rows could differ.
+  Before it goes on with a transform, it computes the first block twice. If those differ, probes prove nothing, and it warns.
 
 These hashes are stored with unfinished writes, so they must not change between releases.
 

@@ -11,10 +11,9 @@ from pathlib import Path
 from typing import Any
 
 from .._options.checks import integer
-from .._options.warning import warn
 from .blocks import Block
 from .iterable import NO_END
-from .probes import REMEMBERS, ProbeRecord, check_other_parts, check_own, warn_of
+from .probes import ProbeRecord, check_other_parts, check_own, warn_of, warn_of_memory
 from .program import BLOCK, Overtaken, Program
 from .rows import Rows
 from .target import StatusWatcher, is_url
@@ -110,10 +109,14 @@ class _Attempt:
         rows.is_partial = rows.is_partial or stored.used > 0
         with closing(rows.blocks([self._span[stored.used :]])) as blocks:
             for number, block in enumerate(blocks):
-                if rows.memory.remembers and (rows.is_partial or number > 0):  # one worker transforms a whole block
+                if number > 0 and rows.workers > 1:  # one worker transforms a whole block
+                    rows.is_partial = True
+                if rows.memory.finding.is_certain and not self._driven:
                     stored.warn_of_memory()
                 stored.add(self._span.start + stored.used, block)
                 show(stored.used, max(0, stored.used - stored.rows))
+        if not self._driven:  # the driver warns for all tasks
+            stored.warn_of_memory()
 
 
 def _show_nothing(done: int, dropped: int = 0) -> None:
@@ -174,16 +177,17 @@ class _StoredPart:
         if doubts:
             self._warned = True
             self._warned_of_memory = "state" in doubts
-            warn_of(doubts, f"{kept} in {status['dir']}")
+            warn_of(doubts, f"{kept} in {status['dir']}", self._source.memory.finding)
         own.continue_with(self._source)
         self._record = own
         self._program.line({})
 
     def warn_of_memory(self) -> None:
-        """Warn, once, that the transform remembers rows, though it doesn't see all."""
-        if not self._warned_of_memory:
+        """Warn, once, if the transform remembers rows, and doesn't see all."""
+        finding = self._source.memory.finding
+        if finding.variable and self._source.is_partial and not self._warned_of_memory:
             self._warned_of_memory = True
-            warn(REMEMBERS)
+            warn_of_memory(finding)
 
     def add(self, first: int, block: Block) -> None:
         """Send the block that the source has given from row first on."""
@@ -202,7 +206,7 @@ class _StoredPart:
             return
         doubts = check_other_parts(self._source, [ProbeRecord(probe) for probe in status["probes"]], status["dir"])
         if doubts and not self._warned:
-            warn_of(doubts, f"the other parts in {status['dir']}")
+            warn_of(doubts, f"the other parts in {status['dir']}", self._source.memory.finding)
         self._program.line({})
 
 

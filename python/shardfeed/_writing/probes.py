@@ -7,6 +7,7 @@ from hashlib import blake2b
 from typing import Any, NamedTuple
 
 from .._options.warning import warn
+from .._workers.stateful import Finding
 from .blocks import Block
 from .fingerprint import spread
 from .program import BLOCK
@@ -14,10 +15,10 @@ from .rows import Rows
 
 _MOST = 128  # probes of a part
 
-REMEMBERS = (
-    "the transform remembers earlier rows: it gives other results if it gets the same rows again. Each worker, task, part and resumed call "
-    "has its own memory, so a filter for duplicates lets some through, a counter repeats numbers, and a buffer loses its rest: remove the "
-    "output, and write it in one call with num_workers=0 and without executor or part, or let the result depend only on the row"
+_MEMORY_ADVICE = (
+    " Each worker, task, part and resumed call has its own memory, so a filter for duplicates lets some through, a counter repeats "
+    "numbers, and a buffer loses its rest: in that case, remove the output, and write it in one call with num_workers=0 and without "
+    "executor or part"
 )
 
 
@@ -107,7 +108,8 @@ def check_own(rows: Rows, record: ProbeRecord, stored: range, status: dict[str, 
     if rows.is_sequential and not changes and not status["done"]:
         others = record.others[-1:]  # it shows whether the iterable has gained or lost rows
     goes_on = rows.has_transform and not status["done"]
-    if not _compare(rows, record.main, others, bool(changes), status["dir"], "before", goes_on) and goes_on:
+    is_proven = _compare(rows, record.main, others, bool(changes), status["dir"], "before", goes_on)
+    if not is_proven and (goes_on or rows.memory.finding.variable):
         return {"state"}
     if goes_on and not record.fingerprints:
         return {"code"}
@@ -134,7 +136,7 @@ def check_other_parts(rows: Rows, records: Sequence[ProbeRecord], folder: str) -
 def is_repeatable(rows: Rows, probe: Probe) -> bool:
     """Report whether the rows of a probe give the same values twice. Code that remembers rows, as to drop duplicates, gives others or none."""
     try:
-        blocks = list(rows.blocks([probe.span, probe.span]))
+        blocks = _computed(rows, probe, 2)
     except Exception:  # it may refuse a row that it has seen
         return False
     return len(set(map(_hash, blocks))) == 1 and blocks[0].rows > 0
@@ -146,20 +148,21 @@ def _compare(rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, fo
     Return False if the transform gives other rows at each call, so that the probes prove nothing. With twice, it tests
     for that even if the first call gives the stored rows.
     """
-    is_filled = rows.memory.remembers  # by an earlier task of this process, or by the driver's check
-    repeated = [main] * (max(1, rows.workers) + 1)  # one worker computes it twice
+    is_filled = bool(rows.memory.finding.variable)  # by an earlier task of this process, or by an earlier check
     try:
-        hashes = _hashes(rows, repeated if twice else [main])
+        blocks = _computed(rows, main, 2 if twice else 1)
     except Exception:
         if changed:
             raise
         return True  # nothing suggests a change, and the input of finished rows may have been removed
-    equal = hashes[:1] == [main.hash]
-    if not equal and not changed and not twice:
-        hashes = _hashes(rows, repeated)
-    if len(set(hashes)) > 1 and (equal or not changed):
-        return False  # so they tell nothing
-    if not equal and is_filled:
+    equal = bool(blocks) and _hash(blocks[0]) == main.hash
+    if not equal and not twice and (is_filled or not changed):
+        blocks = _computed(rows, main, 2)
+    varies = len(set(map(_hash, blocks))) > 1
+    if varies and (equal or not changed):
+        return False
+    # What a transform remembers excuses other rows only if it shows in them. A count for statistics doesn't.
+    if not equal and is_filled and (varies or not any(block.rows for block in blocks)):
         return False
     different = main
     if equal:
@@ -169,23 +172,36 @@ def _compare(rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, fo
         if not wrong:
             return True
         different = wrong[0]
-    may_remember = rows.has_transform and not rows.is_sequential and not is_repeatable(rows, different)
+    variable = rows.memory.finding.variable
+    advice = f". If the transform remembers earlier rows in {variable!r}, as to drop duplicates, write in one call, with num_workers=0"
     raise ValueError(
         f"{folder} has rows of a different write: the transform or the source has changed, and rows {different.first} to "
         f"{different.span[-1]} give other values than {when}: use the same source, transform and settings, or remove {folder} to start again"
-        + (". If the transform remembers earlier rows, as to drop duplicates, write in one call, with num_workers=0" if may_remember else "")
+        + (advice if variable else "")
     )
 
 
-def warn_of(doubts: set[str], kept: str) -> None:
+def warn_of_memory(finding: Finding) -> None:
+    """Warn that the transform remembers rows, though it doesn't see all."""
+    warn(finding.warning("the transform") + _MEMORY_ADVICE)
+
+
+def warn_of(doubts: set[str], kept: str, finding: Finding) -> None:
     """Warn of the changes that check_own or check_other_parts has returned. kept names the stored rows."""
     if "files" in doubts:
         what = "a file of the source was replaced or touched, and has the same size and time. If it has other rows now,"
+    elif "state" in doubts and finding.variable:
+        what = finding.warning("the transform") + " It gives other rows when it is called again, and a resume has lost its memory, so"
     elif "state" in doubts:
         what = "the transform gives other rows when it is called again. If it remembers earlier rows, as to drop duplicates, it has lost them, so"
     else:
         what = "the transform or the source may have changed. The rows that were computed again are the same. If others would differ,"
     warn(f"{what} remove the {'prefix' if '://' in kept else 'folder'} and start again: write keeps {kept}")
+
+
+def _computed(rows: Rows, probe: Probe, times: int) -> list[Block]:
+    """Compute a probe so many times in one process, whose transform has then seen the rows before."""
+    return list(rows.blocks([probe.span] * times, in_one_process=True))
 
 
 def _hashes(rows: Rows, probes: Sequence[Probe]) -> list[str]:

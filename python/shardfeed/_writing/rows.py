@@ -16,6 +16,7 @@ from .._loading.loader import Loader
 from .._loading.stepper import Stepper
 from .._options.warning import warn
 from .._workers.results import WriteTransforms
+from .._workers.stateful import Finding
 from . import column_types, fingerprint, without_loader
 from .blocks import Block, Encoder, encode
 from .columns import RowError, from_arrays
@@ -44,7 +45,7 @@ class Identity(NamedTuple):
 class TransformMemory:
     """What is known of the transform. The tasks of a write that run in one process share it."""
 
-    remembers: bool | None = None  # whether it remembers rows
+    finding: Finding = Finding()  # whether it remembers rows
 
 
 class Rows:
@@ -171,7 +172,7 @@ class Rows:
     def _stepper(self) -> Stepper:
         return self._loader._stepper()
 
-    def blocks(self, spans: Sequence[range]) -> Generator[Block, None, None]:
+    def blocks(self, spans: Sequence[range], in_one_process: bool = False) -> Generator[Block, None, None]:
         """Yield the rows of some ranges. A range may end beyond the last row."""
         source = self._source
         if source.iterable is None:
@@ -182,7 +183,7 @@ class Rows:
                 for columns in self._encoder.image_format.during(blocks_of_span):
                     yield encode(columns)
             return
-        with closing(self._encoded(spans)) as blocks:
+        with closing(self._encoded(spans, in_one_process)) as blocks:
             while True:
                 with self.task_lock:
                     positions, block = next(blocks, ((), None))
@@ -194,7 +195,7 @@ class Rows:
                     raise ValueError(f"row {positions[block.row]}: {block.problem}")
                 yield block
 
-    def _encoded(self, spans: Sequence[range]) -> Generator[tuple[Sequence[int], Any], None, None]:
+    def _encoded(self, spans: Sequence[range], in_one_process: bool) -> Generator[tuple[Sequence[int], Any], None, None]:
         """Yield the numbers of some rows at a time, with what the encoder makes of them."""
         source = self._source
         read = source.read(spans) if self._transform is None else None
@@ -204,18 +205,16 @@ class Rows:
         elif self._transform is None and not isinstance(source, CountedFiles) and not _HAS_LOADER:
             yield from without_loader.blocks(source.indexed, spans, self._encoder, self._workers, self._seed or 0)
         else:
-            with closing(self._from_loader(spans)) as steps:
+            with closing(self._from_loader(spans, in_one_process)) as steps:
                 yield from self._encoder.finished(steps) if isinstance(self._encoder, ResultEncoder) else steps
 
-    def _from_loader(self, spans: Sequence[range]) -> Generator[tuple[Sequence[int], Any], None, None]:
+    def _from_loader(self, spans: Sequence[range], in_one_process: bool) -> Generator[tuple[Sequence[int], Any], None, None]:
         stepper = self._stepper
-        notes_memory = self.has_transform and self.memory.remembers is None and (self.is_partial or self.workers > 1)
         seed_warning = _SEED_WARNING if self._seed is None and not self.keeps_progress else ""
-        with closing(self._steps(spans)) as steps, closing(stepper.run(steps, notes_memory, seed_warning)) as blocks:
+        with closing(self._steps(spans)) as steps, closing(stepper.run(steps, in_one_process, seed_warning)) as blocks:
             try:
                 for step, block in blocks:
-                    if stepper.remembers is not None:
-                        self.memory.remembers = stepper.remembers
+                    self.memory.finding = max(self.memory.finding, stepper.finding)
                     yield self._source.numbers(step), block
             except RuntimeError as error:
                 if isinstance(error.__cause__, StopIteration):  # Python's own message doesn't name the row

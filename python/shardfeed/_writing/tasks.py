@@ -17,6 +17,7 @@ from .._data.blame import as_exception, is_from_signal
 from .._threads import claiming_generators
 from .._version import __version__
 from .._workers.errors import Failure
+from .._workers.stateful import Finding
 from . import executor_random, job
 from .images import ImageFormat
 from .probes import ProbeRecord, check_own, is_repeatable
@@ -55,6 +56,7 @@ class Outcome:
         self.failure: Failure | None = None
         self.warnings: dict[tuple[str, type[Warning]], None] = {}
         self.doubts: set[str] = set()  # see probes.check_own
+        self.finding = Finding()  # whether the transform remembers rows, if it doesn't see all
         self.checker = ""  # the hash of the worker's code, if it has compared stored rows
         self.undecodable = 0  # rows that skip_bad has left out
         self.failed = 0  # rows that it has left out because the transform has failed
@@ -74,6 +76,8 @@ class Task:
             with suppress(Overtaken):  # by a task of an earlier driver
                 job.run(settings.path, rows, settings.rows_per_shard, (self.number, settings.parts), True, span=self.span, driven=True)
                 outcome.undecodable, outcome.failed = rows.skipped()
+                if rows.is_partial:
+                    outcome.finding = rows.memory.finding
                 return
 
     def _rows(self) -> Rows:
@@ -86,7 +90,7 @@ class Task:
                 _code_hashes[token] = rows.hash_code()
         rows.worker = _code_hashes[token]
         rows.memory = _memories.setdefault(token, TransformMemory())
-        rows.is_partial = settings.parts > 1 or isinstance(self, Check)
+        rows.is_partial = settings.parts > 1
         return rows
 
 
@@ -114,7 +118,7 @@ class Check(Task):
                     return
                 record.fingerprints = {**record.fingerprints, "workers": "differ"}  # as a change, it makes all probes count
             outcome.doubts = check_own(source, record, rows, {"done": self.stored.done, "dir": path})
-            outcome.checker = source.worker
+            outcome.checker, outcome.finding = source.worker, source.memory.finding
 
 
 def _can_compare(source: Rows, record: ProbeRecord) -> bool:

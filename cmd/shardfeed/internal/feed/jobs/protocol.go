@@ -62,6 +62,9 @@ type Result struct {
 	Bad     []Bad
 	Seconds float64 // how long the job has taken
 	Warning string
+	// Remembers is a warning that the transform remembers rows. Each worker may name another variable,
+	// so only the first is passed on.
+	Remembers string
 	// Defer asks Go to leave JPEG files undecoded in later jobs. It is false if the transform needs their pixels.
 	Defer bool
 }

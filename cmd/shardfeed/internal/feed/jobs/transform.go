@@ -36,7 +36,8 @@ type Transform struct {
 	// Config says how to read the rows. Its Warn also gets the warnings of the workers.
 	Config pipeline.Config
 
-	defers atomic.Bool // the latest Result.Defer
+	defers    atomic.Bool // the latest Result.Defer
+	remembers atomic.Bool // whether a result has had Remembers
 
 	mu     sync.Mutex
 	reader *rows.Reader
@@ -70,6 +71,9 @@ func (t *Transform) Run(ctx context.Context, in pipeline.Rows) ([]batch.Column, 
 	t.defers.Store(result.Defer)
 	if result.Warning != "" {
 		t.Config.Warn(result.Warning)
+	}
+	if result.Remembers != "" && !t.remembers.Swap(true) {
+		t.Config.Warn(result.Remembers)
 	}
 	for _, bad := range result.Bad {
 		if err := t.skip(in, bad); err != nil {

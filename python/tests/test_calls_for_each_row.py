@@ -1,0 +1,166 @@
+"""The user's code runs once for each row, except as guides/transforms.md lists."""
+
+import collections
+import functools
+import itertools
+import json
+import multiprocessing
+import os
+import random
+from concurrent.futures import ProcessPoolExecutor
+
+import pytest
+
+from shardfeed import Dataset, Loader, Stream, mix, write
+
+pa = pytest.importorskip("pyarrow")
+pytestmark = pytest.mark.filterwarnings("ignore:.*remembers earlier rows")
+
+ROWS = 200
+ONCE = dict.fromkeys(range(ROWS), 1)
+STATISTICS = collections.Counter()
+
+
+def logged(log, row, opener=pa.OSFile):
+    """Append the row's id to a file, by default from native code."""
+    STATISTICS["rows"] += 1
+    with opener(str(log), "ab") as file:
+        file.write(b"%d\n" % row["id"])
+    if os.environ.get("FAIL_AT") == str(row["id"]):
+        raise KeyError("text")
+    return {"id": row["id"], "input_ids": [1 + row["id"]] * 4}
+
+
+def in_batches(transform, rows):
+    return [transform(row) for row in rows]
+
+
+@pytest.fixture
+def raw(tmp_path):
+    (tmp_path / "raw.jsonl").write_text("".join(json.dumps({"id": n}) + "\n" for n in range(ROWS)))
+    return tmp_path / "raw.jsonl"
+
+
+@pytest.fixture
+def transform(tmp_path):
+    return functools.partial(logged, tmp_path / "log")
+
+
+@pytest.fixture
+def calls(tmp_path):
+    """Return a function that counts the calls for each row since it was last called."""
+
+    def count():
+        counts = collections.Counter(map(int, (tmp_path / "log").read_text().split()))
+        (tmp_path / "log").unlink()
+        return dict(counts)
+
+    return count
+
+
+@pytest.mark.parametrize("opener", [pa.OSFile, open])
+@pytest.mark.parametrize("workers", [0, 2])
+@pytest.mark.parametrize("batched", [False, True])
+def test_a_fresh_write(tmp_path, raw, transform, calls, opener, workers, batched):
+    transform = functools.partial(transform, opener=opener)
+    if batched:
+        transform = functools.partial(in_batches, transform)
+    write(tmp_path / "out", raw, transform=transform, batched=batched, num_workers=workers)
+    assert calls() == ONCE
+
+
+def test_a_write_of_a_stream(tmp_path, raw, transform, calls):
+    write(tmp_path / "out", Stream(raw, transform), num_workers=2)
+    assert calls() == ONCE
+
+
+@pytest.mark.filterwarnings("error:the workers differ")
+def test_a_write_with_an_executor(tmp_path, transform, calls):
+    with ProcessPoolExecutor(2, multiprocessing.get_context("fork")) as executor:
+        write(tmp_path / "out", [{"id": n} for n in range(ROWS)], transform=transform, executor=executor, tasks=4)
+    assert calls() == ONCE
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+def test_a_loader_of_a_dataset(raw, transform, calls, workers):
+    with Loader(Dataset(raw), 8, transform=transform, num_workers=workers) as loader:
+        assert len(list(loader)) == ROWS // 8
+    assert calls() == ONCE
+
+
+@pytest.mark.parametrize("workers", [0, 3])
+def test_a_resume_checks_the_first_block_twice(tmp_path, raw, transform, calls, monkeypatch, workers):
+    monkeypatch.setenv("FAIL_AT", "150")
+    STATISTICS.clear()
+    with pytest.raises(KeyError):
+        write(tmp_path / "out", raw, transform=transform, num_workers=workers, resume=True)
+    calls()
+    monkeypatch.delenv("FAIL_AT")
+    STATISTICS.clear()  # as in a new process
+    write(tmp_path / "out", raw, transform=transform, num_workers=workers, resume=True)
+    assert calls() == {**dict.fromkeys(range(64), 2), **dict.fromkeys(range(128, ROWS), 1)}
+
+
+def test_a_part_checks_the_first_block_of_another(tmp_path, raw, transform, calls):
+    write(tmp_path / "out", raw, transform=transform, num_workers=2, part=(0, 2))
+    assert calls() == dict.fromkeys(range(100), 1)
+    write(tmp_path / "out", raw, transform=transform, num_workers=2, part=(1, 2))
+    assert calls() == {**dict.fromkeys(range(64), 2), **dict.fromkeys(range(100, ROWS), 1)}
+
+
+@pytest.mark.filterwarnings("ignore:skipping")
+def test_a_batched_call_that_fails(tmp_path, raw, transform, calls, monkeypatch):
+    monkeypatch.setenv("FAIL_AT", "127")
+    write(tmp_path / "out", Dataset(raw, skip_bad=1), transform=functools.partial(in_batches, transform), batched=True, num_workers=2)
+    assert calls() == {**ONCE, **dict.fromkeys(range(64, 128), 2)}
+
+
+@pytest.fixture
+def long(tmp_path):
+    """Return a file whose second pass no test reaches."""
+    (tmp_path / "long.jsonl").write_text("".join(json.dumps({"id": n}) + "\n" for n in range(20_000)))
+    return tmp_path / "long.jsonl"
+
+
+def repeated(counts):
+    return {row: count for row, count in counts.items() if count > 1}
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+@pytest.mark.parametrize("form", ["rows", "batched", "packed", "mixed"])
+def test_a_stream_repeats_its_first_16_rows(long, raw, transform, calls, workers, form):
+    batched = form == "batched"
+    stream = Stream(long, functools.partial(in_batches, transform) if batched else transform, batched=batched, window=50)
+    if form in ("packed", "mixed"):
+        stream = stream.pack(4)
+    if form == "mixed":
+        stream = mix([stream, Stream(raw, lambda row: {"input_ids": [1] * 4}).pack(4)], [1, 1])
+    with Loader(stream, 10, shuffle=False, num_workers=workers) as loader:
+        assert len(list(itertools.islice(loader, 30))) == 30
+    assert repeated(calls()) == dict.fromkeys(range(16), 2)
+
+
+def test_a_late_draw_repeats_one_window(long, tmp_path, calls):
+    def draws_late(row):
+        with open(tmp_path / "log", "a") as log:
+            print(row["id"], file=log)
+        return {"x": random.random() if row["id"] >= 120 else 0.0}
+
+    with Loader(Stream(long, draws_late, window=50), 10, shuffle=False, num_workers=0) as loader:
+        assert len(list(itertools.islice(loader, 30))) == 30
+    counts = repeated(calls())
+    assert set(counts.values()) == {2} and 120 in counts and len(counts) <= 16 + 50
+
+
+def test_a_stream_resumes_within_a_window(long, transform, calls):
+    def loader():
+        return Loader(Stream(long, transform, window=50), 10, shuffle=False, num_workers=0)
+
+    with loader() as first:
+        list(itertools.islice(first, 32))
+        state = first.state_dict()
+    calls()
+    with loader() as second:
+        second.load_state_dict(state)
+        assert next(iter(second))["id"].tolist() == list(range(320, 330))
+    assert {row: count for row, count in calls().items() if row < 320} == dict.fromkeys([*range(16), *range(300, 320)], 1)
