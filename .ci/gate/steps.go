@@ -48,9 +48,7 @@ func (p *plan) full(all bool) {
 		p.skip("other versions of Python's libraries, trials of the benchmarks, and the race detector for the tests of "+
 			"benchmarks, samplers, images and Arrow files", "they need --all")
 	}
-	p.run(step{name: "build", command: "go version; go build ./...", inputs: func(file string) bool {
-		return compiled(file) && allButGoTests(file)
-	}})
+	p.build()
 	if p.hasPython {
 		p.run(step{
 			name:    "install-shardfeed",
@@ -117,6 +115,16 @@ func (p *plan) install() {
 			p.run(step{name: "modules", command: "for module in . adapters/gomlx examples/stream; do go -C $module list -deps -test ./...; done"})
 		},
 	)
+}
+
+// build compiles all packages. It links only the programs without tests, since go test links the others.
+func (p *plan) build() {
+	untested := `$(go list -f '{{if and (eq .Name "main") (not .TestGoFiles)}}{{.ImportPath}}{{end}}' ./...)`
+	p.run(step{
+		name:    "build",
+		command: "go version; go list -export ./... >/dev/null; go build -o /dev/null " + untested,
+		inputs:  compiled,
+	})
 }
 
 func (p *plan) installPython() {
