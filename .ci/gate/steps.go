@@ -40,6 +40,9 @@ func together(functions ...func()) {
 	group.Wait()
 }
 
+// asInWheel sets Go's flags as a wheel's build does by default. With them, the cache also serves a wheel that a test builds in a new folder.
+const asInWheel = `GOFLAGS="-trimpath $GOFLAGS" CGO_ENABLED=0 `
+
 // full runs the gate. With all, it adds the steps of --all.
 func (p *plan) full(all bool) {
 	p.install()
@@ -52,7 +55,7 @@ func (p *plan) full(all bool) {
 	if p.hasPython {
 		p.run(step{
 			name:    "install-shardfeed",
-			command: quote(p.python) + " -m pip install -q --force-reinstall --no-deps --no-build-isolation ./python",
+			command: asInWheel + quote(p.python) + " -m pip install -q --force-reinstall --no-deps --no-build-isolation ./python",
 		})
 	}
 	forking, others := p.pythonFiles(all)
@@ -189,7 +192,7 @@ func (p *plan) testPython(name, variables string, files []string, needs string) 
 		return
 	}
 	// The command runs with its default heap. By default, PyTorch's idle threads spin, and take the core of Go's tests.
-	command := p.onLoopback + p.inMemory + "env -u GOGC OMP_WAIT_POLICY=passive " + variables +
+	command := p.onLoopback + p.inMemory + "env -u GOGC OMP_WAIT_POLICY=passive " + asInWheel + variables +
 		quote(p.python) + " -m pytest -q -rfE --durations 10 -p no:cacheprovider"
 	s := pytestStep(name, command, files, p.sources)
 	s.needs = []string{needs}
