@@ -77,7 +77,8 @@ def of_sampler(saved: Record, replayed: Record, with_other_generators: bool) -> 
         )
     return (
         f"the sampler's first {saved.drawn} batches differ from those before the state was saved: keep the data, the batch size, the "
-        f"ranks and the sampler's seed, set its epoch before iterating, let it draw from a generator that the loop doesn't use, and {_OWN_STATE}"
+        f"ranks and the sampler's seed, set its epoch before iterating, let it draw from a generator that the loop doesn't use, "
+        f"and {_OWN_STATE}"
     )
 
 
