@@ -14,10 +14,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// concatOf returns the first rows of the concatenation of some files, which it writes.
-func concatOf(t *testing.T, opts shards.Options, rows []int, base string, contents ...string) *batch.Batch {
+// joinFiles writes a file for each content, and returns their concatenation.
+func joinFiles(t *testing.T, base string, contents ...string) pipeline.Dataset {
 	t.Helper()
-	opts.Cache = t.TempDir()
 	var sets []pipeline.Dataset
 	for _, content := range contents {
 		name := filepath.Join(t.TempDir(), base)
@@ -26,7 +25,14 @@ func concatOf(t *testing.T, opts shards.Options, rows []int, base string, conten
 		}
 		sets = append(sets, pipeline.Files(name, shards.Options{}))
 	}
-	p, err := pipeline.Concat(sets...).Open(t.Context(), pipeline.Config{BatchSize: len(rows), Options: opts})
+	return pipeline.Concat(sets...)
+}
+
+// concatOf returns the first rows of the concatenation of some files, which it writes.
+func concatOf(t *testing.T, opts shards.Options, rows []int, base string, contents ...string) *batch.Batch {
+	t.Helper()
+	opts.Cache = t.TempDir()
+	p, err := joinFiles(t, base, contents...).Open(t.Context(), pipeline.Config{BatchSize: len(rows), Options: opts})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,18 +59,32 @@ func TestNestedColumnsKeepTheirNulls(t *testing.T) {
 	}
 }
 
+// npyOfFive returns a .npy file with the number 5, in a type of 8 bytes.
+func npyOfFive(descr string) string {
+	header := fmt.Sprintf("%-117s\n", "{'descr': '"+descr+"', 'fortran_order': False, 'shape': (1,), }")
+	return string(binary.LittleEndian.AppendUint64([]byte("\x93NUMPY\x01\x00\x76\x00"+header), 5))
+}
+
 func TestTimesBesideNumbersWarn(t *testing.T) {
-	npy := func(descr string) string {
-		header := fmt.Sprintf("%-117s\n", "{'descr': '"+descr+"', 'fortran_order': False, 'shape': (1,), }")
-		return string(binary.LittleEndian.AppendUint64([]byte("\x93NUMPY\x01\x00\x76\x00"+header), 5))
-	}
 	var warnings []string
 	opts := shards.Options{Warn: func(message string) { warnings = append(warnings, message) }}
-	b := concatOf(t, opts, []int{0, 1, 2}, "at.npy", npy("<M8[s]"), npy("<M8[ms]"), npy("<i8"))
+	b := concatOf(t, opts, []int{0, 1, 2}, "at.npy", npyOfFive("<M8[s]"), npyOfFive("<M8[ms]"), npyOfFive("<i8"))
 	if got := batch.Append([]int64(nil), b.Layout.At(b.Slab, 0)); !slices.Equal(got, []int64{5000, 5, 5}) {
 		t.Errorf("the times are %v", got)
 	}
 	if len(warnings) != 1 || !strings.Contains(warnings[0], "plain numbers in source 2") {
 		t.Errorf("the warnings are %q", warnings)
+	}
+}
+
+func TestMatrixOfAllColumnsRefusesTimesInTwoUnits(t *testing.T) {
+	opts := shards.Options{Cache: t.TempDir(), Matrices: map[string][]string{"x": nil}}
+	data := joinFiles(t, "at.npy", npyOfFive("<M8[s]"), npyOfFive("<M8[ms]"))
+	p, err := data.Open(t.Context(), pipeline.Config{BatchSize: 2, Options: opts})
+	if err == nil {
+		p.Close()
+	}
+	if err == nil || !strings.Contains(err.Error(), "in a matrix") {
+		t.Fatalf("the error is %v, want one about times in a matrix", err)
 	}
 }

@@ -119,6 +119,38 @@ func TestPaddingThatRemainsHasAWarning(t *testing.T) {
 	}
 }
 
+// A cursor of the first format has one bookmark for a lane, which may have given rows of its next section too.
+// A rare filter may change only that section, and the lane must still jump.
+func TestRareFilterAfterTheFirstFormatRepeatsNothing(t *testing.T) {
+	a := newCorpus(t, 1, 400, 400, 400, 400)
+	b := newCorpus(t, 10_001, 400, 400)
+	data := func(copies func(int) int) pipeline.Dataset {
+		packing := pipeline.Packing{Length: 64}
+		first := a.stream(pipeline.Streaming{Lanes: 4, Window: 12}, copies).Pack(packing)
+		second := b.stream(pipeline.Streaming{Lanes: 1, Window: 12}, once).Pack(packing)
+		return pipeline.Mix([]pipeline.Dataset{first, second}, []float64{0.7, 0.3}, 0)
+	}
+	cfg := pipeline.Config{GlobalBatch: 16, AllowChanges: true}
+	old := newWorld(t, data(once), cfg, 1)
+	var before [][][]int
+	for i := range 10 {
+		var step [][][]int
+		var at sampler.Cursor
+		step, at = old.run(1)
+		before = append(before, step...)
+		for _, n := range []int{11, 17} {
+			t.Run(fmt.Sprintf("step %d, without each %dth", i, n), func(t *testing.T) {
+				w := newWorld(t, data(without(n)), cfg, 1)
+				if err := w.resume(inFirstFormat(at)); err != nil {
+					t.Fatal(err)
+				}
+				after, _ := w.run(3)
+				checkNoRepeats(t, slices.Concat(before, after))
+			})
+		}
+	}
+}
+
 // checkNoRepeats fails if a token, or the id of an unpacked row, has come twice.
 func checkNoRepeats(t *testing.T, steps [][][]int) {
 	t.Helper()

@@ -59,6 +59,18 @@ func runPart(t *testing.T, j Job, seed, part, killedAt int) (written []int64, co
 	return written, complete, err
 }
 
+// Two parts with different plans must not be joined. Without Job.Compare, only the join can see that.
+func TestJoinRefusesPartsOfAnotherPlan(t *testing.T) {
+	t.Setenv("SHARDFEED_CACHE", t.TempDir())
+	j := Job{Out: filepath.Join(t.TempDir(), "out")}
+	if _, _, err := runPart(t, j, 1, 0, -1); err != nil {
+		t.Fatal(err)
+	}
+	if _, complete, err := runPart(t, j, 2, 1, -1); complete || !errors.Is(err, errOtherJob) {
+		t.Fatalf("complete is %t and the error is %v, want errOtherJob", complete, err)
+	}
+}
+
 // This is the example of the package comment, with repeated parts and another job in between.
 func TestTargetsBehaveAlike(t *testing.T) {
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
