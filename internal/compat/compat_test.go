@@ -22,8 +22,9 @@ var (
 	first  = release{"082d2ce", "testdata"}
 	second = release{"462510b", "testdata/462510b"}
 	third  = release{"332288a", "testdata/332288a"}
+	fourth = release{"39bebf54", "testdata/39bebf54"}
 
-	releases = []release{first, second, third}
+	releases = []release{first, second, third, fourth}
 )
 
 // since runs a test for the oldest release that has a feature and for each later one, or only

@@ -30,18 +30,22 @@ func writeTexts(t *testing.T, name string, files, rows, words int) string {
 	return dir
 }
 
-// tokenize drops a fifth of the rows. The tokens of the others tell their row, their seed, and their
-// place in the call. A zero for each word follows.
-func tokenize(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
-	var documents [][]int32
-	for i, id := range batch.Append[int32](nil, rows.Column("id")) {
-		if id%5 != 0 {
-			tokens := []int32{id, rows.Rand(i).Int32(), int32(i)}
-			documents = append(documents, append(tokens, make([]int32, len(rows.Text("text", i))/len("word "))...))
+// tokenizeWithout returns a transform that drops each n-th row. The tokens of the others tell their row,
+// their seed, and their place in the call. A zero for each word follows.
+func tokenizeWithout(n int32) func(context.Context, pipeline.Rows) ([]batch.Column, error) {
+	return func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
+		var documents [][]int32
+		for i, id := range batch.Append[int32](nil, rows.Column("id")) {
+			if id%n != 0 {
+				tokens := []int32{id, rows.Rand(i).Int32(), int32(i)}
+				documents = append(documents, append(tokens, make([]int32, len(rows.Text("text", i))/len("word "))...))
+			}
 		}
+		return []batch.Column{batch.Ragged("input_ids", documents)}, nil
 	}
-	return []batch.Column{batch.Ragged("input_ids", documents)}, nil
 }
+
+var tokenize = tokenizeWithout(5)
 
 type streamCase struct {
 	name   string
@@ -127,6 +131,11 @@ func testStreams(t *testing.T, r release) {
 func readSteps(t *testing.T, p *pipeline.Pipeline, from sampler.Cursor, steps int) (after sampler.Cursor, line string) {
 	epoch, skip, err := p.Resume(from)
 	check(t, err)
+	return readFrom(t, p, epoch, skip, steps)
+}
+
+// readFrom is readSteps from a step of an epoch on.
+func readFrom(t *testing.T, p *pipeline.Pipeline, epoch, skip, steps int) (after sampler.Cursor, line string) {
 	for b, err := range p.Epochs(t.Context(), epoch, skip, epoch+2) {
 		check(t, err)
 		var columns []batch.Column

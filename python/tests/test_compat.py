@@ -19,9 +19,9 @@ from compat_data import DATA
 import shardfeed
 
 FIXTURES = pathlib.Path(__file__).parents[2] / "internal/compat/testdata"
-RELEASES = {"082d2ce": FIXTURES, "462510b": FIXTURES / "462510b", "332288a": FIXTURES / "332288a"}
+RELEASES = {"082d2ce": FIXTURES, **{commit: FIXTURES / commit for commit in ("462510b", "332288a", "39bebf54")}}
 # The releases that have recorded the states of each order, and the shard boundaries.
-WITH_ORDERS = ["082d2ce", "332288a"]
+WITH_ORDERS = ["082d2ce", "332288a", "39bebf54"]
 ORDERS = {
     "default": {},
     "sequential": {"shuffle": False},
@@ -45,6 +45,16 @@ def released_case(kind, release, name):
     return case
 
 
+def distinct(cases):
+    """Return each case once, since releases often record the same."""
+    return [case for i, case in enumerate(cases) if case not in cases[:i]]
+
+
+def released_cases(kind, oldest, name):
+    """Return the different records of a case, by a release and all later ones."""
+    return distinct([released_case(kind, release, name) for release in since(oldest)])
+
+
 def record(name, release, cases):
     (RELEASES[release] / f"python-{name}.jsonl").write_text("".join(json.dumps(case) + "\n" for case in cases))
 
@@ -60,13 +70,13 @@ def two_passes(loader, state):
     return [[[b.epoch, b.index, b.padded, b["image"][:, 0, 0].tolist()] for b in loader] for _ in range(2)]
 
 
-@pytest.mark.parametrize("release", WITH_ORDERS)
 @pytest.mark.parametrize("order", ORDERS)
-def test_state(order, release):
-    cases = [case for case in released("orders", release) if case["order"] == order]
+def test_state(order):
+    cases = [case for release in WITH_ORDERS for case in released("orders", release) if case["order"] == order]
     assert cases
-    for case in cases:
-        assert two_passes(stored(case["options"], release), case["state"]) == case["passes"], case["options"]
+    for case in distinct(cases):
+        loader = stored(case["options"], "082d2ce")  # the shards of all releases have the same rows
+        assert two_passes(loader, case["state"]) == case["passes"], case["options"]
 
 
 def interleaved(data):
@@ -95,7 +105,7 @@ def test_shard_boundaries(name, monkeypatch):
         monkeypatch.setenv("SHARDFEED_CACHE", cache)
         data = DATA[name](pathlib.Path(folder))
         assert rest_of_epoch(interleaved(data), cases[0]["state"]) == cases[0]["rows"], "with an empty cache"
-        for case in cases:
+        for case in distinct(cases):
             assert rest_of_epoch(interleaved(data), case["state"]) == case["rows"], "with a filled cache"
 
 

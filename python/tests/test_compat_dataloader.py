@@ -13,17 +13,14 @@ import warnings
 
 import numpy
 import pytest
-from test_compat import record, released_case, since
+from test_compat import record, released_cases
 from test_compat_datasets import digest
 
 import shardfeed
 
 torch = pytest.importorskip("torch")
 data = torch.utils.data
-pytestmark = [
-    pytest.mark.parametrize("release", since("332288a")),
-    pytest.mark.filterwarnings("ignore"),  # a release may add warnings
-]
+pytestmark = pytest.mark.filterwarnings("ignore")  # a release may add warnings
 
 
 def seed_all(seed):
@@ -163,8 +160,9 @@ def seeded(name, workers):
 
 
 @pytest.mark.parametrize("name, workers", SEEDS)
-def test_seeds(name, workers, release):
-    assert seeded(name, workers) == released_case("dataloader-seeds", release, [name, workers])["passes"]
+def test_seeds(name, workers):
+    for case in released_cases("dataloader-seeds", "332288a", [name, workers]):
+        assert seeded(name, workers) == case["passes"]
 
 
 def state_of(name, workers, steps):
@@ -187,9 +185,9 @@ def resumed(name, workers, steps, state):
 
 
 @pytest.mark.parametrize("name, workers, steps", STATES)
-def test_state(name, workers, steps, release):
-    case = released_case("dataloader-states", release, [name, workers, steps])
-    assert resumed(name, workers, steps, case["state"]) == case["passes"]
+def test_state(name, workers, steps):
+    for case in released_cases("dataloader-states", "332288a", [name, workers, steps]):
+        assert resumed(name, workers, steps, case["state"]) == case["passes"]
 
 
 def write_photos(folder):
@@ -233,12 +231,12 @@ def native_passes(folder, recipe, version, workers=0):
 
 
 @pytest.mark.parametrize("recipe, version, workers", [*((*case, 0) for case in PIXELS), ("training", "transforms", 2)])
-def test_native_pixels(recipe, version, workers, release, tmp_path):
+def test_native_pixels(recipe, version, workers, tmp_path):
     if recipe in ONLY_X86 and platform.machine() != "x86_64":
         pytest.skip("the release has recorded the pixels of x86-64")
     write_photos(tmp_path)
-    want = released_case("dataloader-pixels", release, [recipe, version])["passes"]
-    assert native_passes(tmp_path, recipe, version, workers) == want
+    for case in released_cases("dataloader-pixels", "332288a", [recipe, version]):
+        assert native_passes(tmp_path, recipe, version, workers) == case["passes"]
 
 
 def record_states():

@@ -16,7 +16,7 @@ import warnings
 
 import numpy
 import pytest
-from test_compat import RELEASES, record, released, released_case, since
+from test_compat import RELEASES, record, released, released_case, released_cases, since
 
 import shardfeed
 from shardfeed import Dataset, Images, Loader, concat, mix
@@ -155,15 +155,14 @@ def keys_of_states(loader):
     return [sorted(state) for state in [*states, during[0], during[-1], loader.state_dict()]]
 
 
-@each_release
 @pytest.mark.parametrize("name", CASES)
-def test_state(name, release, folder):
-    case = released_case("states", release, name)
-    loader = loader_of(name, folder)
-    # torch.distributed.checkpoint fails on a key that its checkpoint lacks, so a state never gains one.
-    assert keys_of_states(loader) == case["keys"]
-    loader.load_state_dict(case["state"])
-    assert next_rows(loader) == case["rows"]
+def test_state(name, folder):
+    for case in released_cases("states", "462510b", name):
+        loader = loader_of(name, folder)
+        # torch.distributed.checkpoint fails on a key that its checkpoint lacks, so a state never gains one.
+        assert keys_of_states(loader) == case["keys"]
+        loader.load_state_dict(case["state"])
+        assert next_rows(loader) == case["rows"]
 
 
 def checkpoint_of(name, steps):

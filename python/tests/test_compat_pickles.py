@@ -22,8 +22,12 @@ import shardfeed
 from shardfeed import Dataset, Images, Loader
 
 MEDIA = RELEASES["462510b"] / "data/images"
-NAMES = "dataset images started transform sampler packed buckets list single skipped batch with-jax others".split()
-LATER = "stream stream-mixture named-mixture dataloader".split()  # since 332288a
+# By the first release that has pickled them.
+NAMES = {
+    "462510b": "dataset images started transform sampler packed buckets list single skipped batch with-jax others".split(),
+    "332288a": "stream stream-mixture named-mixture dataloader".split(),
+    "39bebf54": "accumulating after-skip changed-stream origins with-consumed resumed-dataloader".split(),
+}
 
 
 def put_data(folder):
@@ -75,6 +79,27 @@ def make_later():
     }
 
 
+def make_long_runs():
+    """Return such objects for accumulation, skip, changed Streams and origins, and a DataLoader with a loaded state."""
+    load = functools.partial(Loader, batch_size=2, seed=3, as_="numpy", num_workers=0)
+    stream = shardfeed.Stream("rows.jsonl", dict, length=10, window=4)
+    skipping = started(load(stream.pack(4, "tokens")))
+    skipping.skip(2)
+    changed = load(stream.pack(6, "tokens"), allow_changes=True)
+    changed.load_state_dict(started(load(stream.pack(4, "tokens"))).state_dict())
+    dataloader = functools.partial(shardfeed.DataLoader, range(9), 2, sampler=[7, 3, 8, 0, 2, 5])
+    resumed = dataloader()
+    resumed.load_state_dict(started(dataloader()).state_dict())
+    return {
+        "accumulating": started(load("rows.jsonl", accumulation=2, pad={"tokens": 0})),
+        "after-skip": skipping,
+        "changed-stream": started(changed),
+        "origins": started(load("rows.jsonl", origins=True, transform=dict, pad={"tokens": 0})),
+        "with-consumed": [shardfeed.consumed],
+        "resumed-dataloader": resumed,
+    }
+
+
 def summary(value):
     """Return rows, batches and other objects as plain values."""
     if isinstance(value, dict):
@@ -103,9 +128,9 @@ def released(tmp_path_factory):
 
 
 @pytest.mark.filterwarnings("ignore::UserWarning")  # a release may add warnings
-@pytest.mark.parametrize("release, name", [*itertools.product(since("462510b"), NAMES), *itertools.product(since("332288a"), LATER)])
+@pytest.mark.parametrize("release, name", [case for oldest, names in NAMES.items() for case in itertools.product(since(oldest), names)])
 def test_pickle(released, release, name):
-    for library in {"list": ["torch"], "dataloader": ["torch"], "with-jax": ["jax"]}.get(name, []):
+    if library := {"list": "torch", "dataloader": "torch", "resumed-dataloader": "torch", "with-jax": "jax"}.get(name):
         pytest.importorskip(library)
     pickled, want = released[release][name]
     assert [summary(item) for item in pickle.loads(pickled)] == want
@@ -136,6 +161,8 @@ if __name__ == "__main__":
         objects = make()
         if release in since("332288a"):
             objects |= make_later()
+        if release in since("39bebf54"):
+            objects |= make_long_runs()
         for name, value in objects.items():
             pickled = pickle.dumps(value, 2)
             cases[name] = pickled.replace(as_pickled(os.getcwd()), as_pickled("FOLDER")), [summary(item) for item in pickle.loads(pickled)]

@@ -13,7 +13,7 @@ import warnings
 
 import numpy
 import pytest
-from test_compat import record, released_case, since
+from test_compat import record, released_cases
 from test_compat_datasets import PAD, digest, folder, write_data  # noqa: F401
 
 import shardfeed
@@ -98,11 +98,10 @@ def next_rows(name, folder, states, workers=0):
     return rows
 
 
-@pytest.mark.parametrize("release", since("332288a"))
 @pytest.mark.parametrize("name, workers", [*((name, 0) for name in CASES), ("transform", 2), ("mixed-changed", 2)])
-def test_state(name, workers, release, folder):
-    case = released_case("streams", release, name)
-    assert next_rows(name, folder, case["states"], workers) == case["rows"]
+def test_state(name, workers, folder):
+    for case in released_cases("streams", "332288a", name):
+        assert next_rows(name, folder, case["states"], workers) == case["rows"]
 
 
 def states_of(name, folder):

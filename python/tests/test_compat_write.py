@@ -3,13 +3,22 @@
 The releases wrote the fixtures: see internal/compat/testdata/record. If a test fails, change the code, not the fixtures.
 """
 
-import contextlib
+from __future__ import annotations
+
+import copy
+import json
 import os
 import pathlib
 import random
 import shutil
+import subprocess
 import sys
 import tempfile
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from datetime import date
+from decimal import Decimal
+from typing import Any
 
 import pytest
 from stores import KEY, SECRET, S3Bucket, s3, versitygw  # noqa: F401
@@ -17,15 +26,15 @@ from test_compat import RELEASES, record, released_case, since
 from test_compat_datasets import digest
 
 import shardfeed
+from shardfeed import _command
 
-pytestmark = [
-    pytest.mark.parametrize("release", since("332288a")),
-    pytest.mark.filterwarnings("ignore"),  # another Python has other bytecode, which gives a warning
-]
+pytestmark = pytest.mark.filterwarnings("ignore")  # another Python has other bytecode, which gives a warning
 
 # ruff: noqa: F811
 
 ROWS = 900
+# A write of files resumes only with the same URL and the same working directory, so neither can be temporary.
+SOURCE, WORKING_DIRECTORY = "s3://source/rows", "/"
 
 
 def transform(n):
@@ -34,8 +43,80 @@ def transform(n):
     return {"n": n, "tokens": [random.randrange(100)] * (n % 3)} if n % 50 == 0 else None
 
 
-def write(path, part):
-    shardfeed.write(path, list(range(ROWS)), transform=transform, rows_per_shard=4, num_workers=0, seed=7, part=(part, 2), resume=True)
+def objects(n: int) -> Iterator[dict[str, object]]:
+    """Give several rows with exact columns. The last ones need wider columns than the stored shards have."""
+    row = transform(n)
+    if row and n % 150 == 0 or n == ROWS - 1:
+        meta = {"day": date(2020, 1, 1 + n % 28), "draw": random.randrange(100)}
+        yield {"n": n, "price": Decimal(n) / 8, "meta": meta}
+        yield {"n": n + 0.5 if n == ROWS - 1 else n, "price": None, "meta": {"late": (n,)} if n == ROWS - 1 else meta}
+
+
+def batched(numbers: list[int]) -> list[object]:
+    return [{**row, "call": len(numbers)} for row in map(transform, numbers) if row]
+
+
+def of_line(row: dict[str, int]) -> object:
+    return transform(row["n"])
+
+
+class InPlace:
+    """An executor that runs each task at once."""
+
+    def submit(self, function: Callable[[Any], object], argument: object) -> Future[object]:
+        future: Future[object] = Future()
+        try:
+            future.set_result(function(argument))
+        except OSError as error:
+            future.set_exception(error)
+        return future
+
+
+def put_source(beside: S3Bucket) -> None:
+    """Store two files at SOURCE, on the server of another bucket."""
+    bucket = copy.copy(beside)
+    bucket.name = "source"
+    bucket.put("", b"")  # creates the bucket
+    for number, rows in enumerate((range(ROWS // 2), range(ROWS // 2, ROWS))):
+        bucket.put(f"rows/{number}.jsonl", "".join(json.dumps({"n": n}) + "\n" for n in rows).encode())
+
+
+def write(path: str, data: object, **options: Any) -> None:
+    shardfeed.write(path, data, rows_per_shard=4, num_workers=0, seed=7, resume=True, **options)
+
+
+def write_parts(path: str, first: int) -> None:
+    for part in range(first, 2):
+        write(path, list(range(ROWS)), transform=transform, part=(part, 2))
+
+
+def convert(path: str, first: int) -> None:
+    for part in range(first, 2):
+        if part == 1:
+            transform(ROWS - 1)  # which fails, as for the other jobs
+        subprocess.run([_command.path(), "convert", SOURCE, "--out", path, "--rows=450", f"--part={part}/2"], check=True)
+
+
+# Each writes to a path, from a part on. With FAIL_AT, it fails near the end of the last part.
+JOBS: dict[str, Callable[[str, int], None]] = {
+    "whole": write_parts,
+    "objects": lambda path, first: write(path, range(ROWS), transform=objects),
+    "batched": lambda path, first: write(path, range(ROWS), transform=batched, batched=True),
+    "stream": lambda path, first: write(path, shardfeed.Stream(SOURCE, of_line)),
+    "executor": lambda path, first: write(path, SOURCE, transform=of_line, executor=InPlace(), tasks=2),
+    "convert": convert,
+}
+
+
+def jobs_of(release: str) -> list[str]:
+    return list(JOBS) if release in since("39bebf54") else ["whole"]
+
+
+each_job = pytest.mark.parametrize("release, name", [(release, name) for release in since("332288a") for name in jobs_of(release)])
+
+
+def fixture_of(release: str, name: str, place: str) -> pathlib.Path:
+    return RELEASES[release] / "writes" / ("" if name == "whole" else name) / place
 
 
 def rows_of(path):
@@ -43,53 +124,65 @@ def rows_of(path):
     return {"rows": len(data), "sha256": digest(data.__getitems__(range(len(data))))}
 
 
-def test_folder(release, tmp_path):
-    shutil.copytree(RELEASES[release] / "writes/folder", tmp_path / "folder")
-    write(tmp_path / "folder/out", 1)
-    assert rows_of(tmp_path / "folder/out") == released_case("writes", release, "whole")["table"]
-    assert os.listdir(tmp_path / "folder") == ["out"]
+def check_kept(name: str, stored: set[Any], now: set[Any]) -> None:
+    """Check that a job has kept the stored shards. The one that widens its columns must copy them."""
+    assert stored
+    assert stored <= now or name == "objects"
 
 
-def test_bucket(release, s3):
-    stored = RELEASES[release] / "writes/bucket"
+@each_job
+def test_folder(release, name, s3, tmp_path, monkeypatch):
+    put_source(s3)
+    monkeypatch.chdir(WORKING_DIRECTORY)
+    folder = shutil.copytree(fixture_of(release, name, "folder"), tmp_path / "folder")
+    links = shutil.copytree(folder, tmp_path / "links", copy_function=os.link)
+    JOBS[name](f"{folder}/out", 1)
+    assert rows_of(folder / "out") == released_case("writes", release, name)["table"]
+    assert os.listdir(folder) == ["out"]
+    stored, now = ({path.stat().st_ino for path in top.rglob("*.arrow")} for top in (links, folder))
+    check_kept(name, stored, now)
+
+
+@each_job
+def test_bucket(release, name, s3, monkeypatch):
+    put_source(s3)
+    monkeypatch.chdir(WORKING_DIRECTORY)
+    stored = fixture_of(release, name, "bucket")
     for path in stored.rglob("*"):
         if path.is_file():
             s3.put(path.relative_to(stored).as_posix(), path.read_bytes())
     shards = {key for key in s3.objects() if key.endswith(".arrow")}
-    assert any("part-00001" in key for key in shards)
-    write(f"{s3.url}/out", 1)
-    assert rows_of(f"{s3.url}/out") == released_case("writes", release, "whole")["table"]
-    assert shards <= set(s3.objects()), "the stored shards are kept"
+    JOBS[name](f"{s3.url}/out", 1)
+    assert rows_of(f"{s3.url}/out") == released_case("writes", release, name)["table"]
+    check_kept(name, shards, set(s3.objects()))
     assert not s3.objects("out/.upload/")
 
 
-def leave_unfinished(path):
-    """Write the first part, and fail near the end of the second."""
-    write(path, 0)
+def leave_unfinished(name: str, path: str) -> None:
     with pytest.MonkeyPatch.context() as patch, pytest.raises(OSError, match="the disk went away"):
         patch.setenv("FAIL_AT", str(ROWS - 1))
-        write(path, 1)
+        JOBS[name](path, 0)
 
 
-def record_bucket(root, fixture):
-    with versitygw(root) as address:
-        os.environ.update(AWS_ENDPOINT_URL=f"http://{address}", AWS_ACCESS_KEY_ID=KEY, AWS_SECRET_ACCESS_KEY=SECRET)
-        os.environ.update(AWS_CONFIG_FILE=os.devnull, AWS_SHARED_CREDENTIALS_FILE=os.devnull, AWS_EC2_METADATA_DISABLED="true")
-        bucket = S3Bucket(address, root)
-        leave_unfinished(f"{bucket.url}/out")
+def record_job(release: str, name: str, bucket: S3Bucket) -> dict[str, object]:
+    folder = fixture_of(release, name, "folder")
+    folder.mkdir(parents=True)
+    leave_unfinished(name, f"{folder}/out")
+    leave_unfinished(name, f"{bucket.url}/out")
     for key, content in bucket.objects().items():
-        (fixture / key).parent.mkdir(parents=True, exist_ok=True)
-        (fixture / key).write_bytes(content)
+        file = fixture_of(release, name, "bucket") / key
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_bytes(content)
+    with tempfile.TemporaryDirectory() as temporary:
+        JOBS[name](f"{temporary}/whole", 0)
+        return {"name": name, "table": rows_of(f"{temporary}/whole")}
 
 
 if __name__ == "__main__":
     release = sys.argv[1]
-    fixtures = RELEASES[release] / "writes"
-    (fixtures / "folder").mkdir(parents=True)
-    with contextlib.chdir(fixtures / "folder"):
-        leave_unfinished("out")
-    with tempfile.TemporaryDirectory() as temporary:
-        record_bucket(pathlib.Path(temporary), fixtures / "bucket")
-        for part in range(2):
-            write(f"{temporary}/whole", part)
-        record("writes", release, [{"name": "whole", "table": rows_of(f"{temporary}/whole")}])
+    os.chdir(WORKING_DIRECTORY)
+    with tempfile.TemporaryDirectory() as root, versitygw(pathlib.Path(root)) as address:
+        os.environ.update(AWS_ENDPOINT_URL=f"http://{address}", AWS_ACCESS_KEY_ID=KEY, AWS_SECRET_ACCESS_KEY=SECRET)
+        os.environ.update(AWS_CONFIG_FILE=os.devnull, AWS_SHARED_CREDENTIALS_FILE=os.devnull, AWS_EC2_METADATA_DISABLED="true")
+        put_source(S3Bucket(address, pathlib.Path(root)))
+        record("writes", release, [record_job(release, name, S3Bucket(address, pathlib.Path(root))) for name in jobs_of(release)])

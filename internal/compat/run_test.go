@@ -1,0 +1,166 @@
+package compat
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// stage is a part of a run on two ranks, which ends with their cursors.
+type stage struct {
+	data                 pipeline.Dataset
+	order                string
+	global, accumulation int
+	batches              int // that each rank reads
+	skipped              int // the batches that it leaves out before those
+}
+
+type runCase struct {
+	name   string
+	stages []stage
+}
+
+// repairedTexts returns a copy of a folder of writeTexts whose first file has more rows.
+func repairedTexts(t *testing.T, dir string) string {
+	repaired := filepath.Join(t.TempDir(), filepath.Base(dir))
+	check(t, os.CopyFS(repaired, os.DirFS(dir)))
+	file := filepath.Join(repaired, "0.jsonl")
+	text := strings.ReplaceAll(readText(t, file), `word "`, `word word "`) + `{"id": 99999, "text": "word "}` + "\n"
+	check(t, os.WriteFile(file, []byte(text), 0o666))
+	return repaired
+}
+
+func runCases(t *testing.T) []runCase {
+	web := writeTexts(t, "web", 4, 60, 9)
+	code := writeTexts(t, "code", 3, 40, 9)
+	books := documents(t, "books", 90, 8, 30_000)
+	notes := documents(t, "notes", 50, 7, 40_000)
+	streaming := pipeline.Streaming{Transform: tokenize, Lanes: 2, Window: 20}
+	packed := func(path string, length int) pipeline.Dataset {
+		return pipeline.Stream(path, streaming).Pack(pipeline.Packing{Length: length})
+	}
+	mix := func(first, second pipeline.Dataset, weight float64, length int) pipeline.Dataset {
+		return pipeline.MixNamed([]pipeline.Source{{Name: "a", Data: first, Weight: weight}, {Name: "b", Data: second, Weight: 1}}, length)
+	}
+	steps := func(data pipeline.Dataset) stage { return stage{data: data, global: 8, accumulation: 2, batches: 6} }
+	begun := steps(packed(web, 32))
+	filtered := pipeline.Stream(web, pipeline.Streaming{Transform: tokenizeWithout(3), Lanes: 2, Window: 20})
+	skipping := begun
+	skipping.skipped = 10
+	return []runCase{
+		{"dataset", []stage{steps(books)}},
+		{"dataset, within a step", []stage{{data: books, global: 12, accumulation: 3, batches: 4}}},
+		{"dataset, before a short step", []stage{{data: notes, order: "streaming", global: 12, accumulation: 3, batches: 12}}},
+		{"dataset, other global batch", []stage{steps(books), {data: books, global: 12, accumulation: 3, batches: 6}}},
+		{"datasets, other weights", []stage{steps(mix(books, notes, 3, 80)), steps(mix(books, notes, 0.5, 80))}},
+		{"stream", []stage{steps(pipeline.Stream(web, streaming))}},
+		{"stream, within a step", []stage{{data: packed(web, 32), global: 12, accumulation: 3, batches: 4}}},
+		{"stream with epochs", []stage{steps(pipeline.Stream(web, pipeline.Streaming{Length: 20}))}},
+		{"other transform", []stage{steps(pipeline.Stream(web, streaming)), steps(filtered)}},
+		{"other transform, packed", []stage{begun, steps(filtered.Pack(pipeline.Packing{Length: 32}))}},
+		{"other packed length", []stage{begun, steps(packed(web, 48))}},
+		{"other global batch", []stage{begun, {data: begun.data, global: 10, accumulation: 1, batches: 3}}},
+		{"repaired file", []stage{begun, steps(packed(repairedTexts(t, web), 32))}},
+		{"skip", []stage{begun, skipping}},
+		{"change after a skip", []stage{skipping, steps(packed(web, 48))}},
+		{"streams, other weights", []stage{steps(mix(begun.data, packed(code, 32), 3, 0)), steps(mix(begun.data, packed(code, 32), 0.5, 0))}},
+		{"stream beside a dataset", []stage{steps(mix(begun.data, books.Pack(pipeline.Packing{Length: 32}), 2, 0))}},
+	}
+}
+
+// runOn runs a stage on some ranks, from the cursors of all earlier ranks. It returns the new cursors,
+// and describes the batches and what the run has consumed.
+func (s stage) runOn(t *testing.T, world int, from []sampler.Cursor, allowChanges bool) (after []sampler.Cursor, lines []string) {
+	var joined sampler.Cursor
+	if from != nil {
+		var err error
+		joined, err = pipeline.JoinCursors(from...)
+		check(t, err)
+	}
+	for rank := range world {
+		cfg := pipeline.Config{GlobalBatch: s.global, Accumulation: s.accumulation, Rank: rank, World: world, Order: s.order}
+		cfg.Seed = 1<<63 + 5
+		cfg.AllowChanges = allowChanges
+		cfg.Warn = func(string) {}
+		p, err := s.data.Open(t.Context(), cfg)
+		check(t, err)
+		epoch, skip, err := p.Resume(joined)
+		check(t, err)
+		cursor, rows := readFrom(t, p, epoch, skip+s.skipped, s.batches)
+		check(t, p.Close())
+		after = append(after, cursor)
+		lines = append(lines, fmt.Sprintf("rank %d of %d:%s", rank, world, rows))
+	}
+	return after, append(lines, describeConsumed(t, after))
+}
+
+func describeConsumed(t *testing.T, cursors []sampler.Cursor) string {
+	sources, err := pipeline.Consumed(cursors...)
+	check(t, err)
+	line := "consumed:"
+	for _, s := range sources {
+		line += fmt.Sprintf(" %q has %d rows, %d passes, %d tokens, %d padding;", s.Name, s.Rows, s.Passes, s.Tokens, s.Padding)
+	}
+	return line
+}
+
+// cursorsOf returns the cursors of two ranks after each stage, as JSON.
+func cursorsOf(t *testing.T, c runCase) string {
+	var all [][]sampler.Cursor
+	var cursors []sampler.Cursor
+	for i, s := range c.stages {
+		cursors, _ = s.runOn(t, 2, cursors, i > 0)
+		all = append(all, cursors)
+	}
+	text, err := json.Marshal(all)
+	check(t, err)
+	return string(text)
+}
+
+// The cursors of a run with accumulation, skipped steps or a changed stream go on with the same rows and
+// counts, on the same ranks and on others. So does a run that makes its change from the cursors before it.
+func TestRuns(t *testing.T) { since(t, fourth, testRuns) }
+
+func testRuns(t *testing.T, r release) {
+	t.Setenv("SHARDFEED_CACHE", t.TempDir())
+	cases := runCases(t)
+	var cursors []string
+	if r.recording() {
+		for _, c := range cases {
+			cursors = append(cursors, cursorsOf(t, c))
+		}
+	}
+	var got []string
+	for i, text := range r.lines(t, "runs.jsonl", cursors) {
+		var saved [][]sampler.Cursor
+		check(t, json.Unmarshal([]byte(text), &saved))
+		c, last := cases[i], len(saved)-1
+		goOn := func(how string, s stage, world int, from []sampler.Cursor, allowChanges bool) {
+			s.batches = 12
+			_, lines := s.runOn(t, world, from, allowChanges)
+			for _, line := range lines {
+				got = append(got, fmt.Sprintf("%s, %s, %s", c.name, how, line))
+			}
+		}
+		got = append(got, fmt.Sprintf("%s, saved, %s", c.name, describeConsumed(t, saved[last])))
+		s := c.stages[last]
+		if last > 0 {
+			goOn("changed now", s, 2, saved[last-1], true)
+		}
+		s.skipped = 0
+		goOn("same shape", s, 2, saved[last], false)
+		if saved[last][0].Step%s.accumulation == 0 { // the shape can't change within an optimizer step
+			s.accumulation = 1
+			goOn("more ranks", s, 4, saved[last], false)
+			s.accumulation = 4
+			goOn("more accumulation", s, 1, saved[last], false)
+		}
+	}
+	r.same(t, "runs.txt", got)
+}

@@ -1,0 +1,137 @@
+"""States of runs with accumulation, skipped batches or a changed Stream go on with the same rows and counts.
+
+The releases wrote the fixtures: see internal/compat/testdata/record. If a test fails, change the code, not the fixtures.
+"""
+
+from __future__ import annotations
+
+import itertools
+import json
+import pathlib
+import shutil
+import sys
+import tempfile
+import warnings
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+import pytest
+from test_compat import record, released_cases
+from test_compat_datasets import PAD, Draws, digest, folder, write_data  # noqa: F401
+from test_compat_streams import add_draws, datasets, streams, tokenize, tokenize_all
+
+from shardfeed import Loader, Stream, consumed
+
+pytestmark = pytest.mark.filterwarnings("ignore")  # a release may add warnings
+
+# ruff: noqa: F811
+
+States = list[dict[str, Any]]  # of all ranks
+
+
+class Stage(NamedTuple):
+    """A part of a run, which ends with the states of its ranks."""
+
+    data: object
+    options: dict[str, Any] = {}
+    ranks: int = 2
+    batch_size: int = 2
+    accumulation: int = 2
+    batches: int = 6  # that each rank takes
+    skipped: int = 0  # the batches that it leaves out after those
+
+
+def tokenize_fewer(row: dict[str, Any]) -> object:
+    return None if row["label"] == "b" else tokenize(row)
+
+
+def web(f: pathlib.Path, transform: Callable[[Any], object] | None = tokenize, **options: Any) -> Stream:
+    return Stream(f / "web", transform, lanes=2, window=12, **options)
+
+
+def repaired(f: pathlib.Path) -> pathlib.Path:
+    """Return a folder with a copy of web, in which each file has other rows and one more."""
+    shutil.copytree(f / "web", f / "repaired/web", dirs_exist_ok=True)
+    for file in (f / "repaired/web").iterdir():
+        file.write_text(file.read_text().replace("[", "[7, ") + '{"label": "a", "input_ids": [9]}\n')
+    return f / "repaired"
+
+
+DRAWS = {"transform": add_draws, **PAD}
+# Each returns the stages of a run.
+CASES = {
+    "dataset": lambda f: [Stage(f / "web", DRAWS)],
+    "dataset-within-a-step": lambda f: [Stage(f / "books", {"order": "streaming", **PAD}, accumulation=3, batches=8)],
+    "map-style": lambda f: [Stage(Draws())],
+    "other-weights": lambda f: [Stage(datasets(f, 80, web=7, code=3), DRAWS), Stage(datasets(f, 120, web=1, books=1), DRAWS)],
+    "stream-within-a-step": lambda f: [Stage(web(f).pack(32), accumulation=3, batches=4)],
+    "stream-epochs": lambda f: [Stage(web(f, None, length=36), DRAWS)],
+    "other-transform": lambda f: [Stage(web(f), PAD), Stage(web(f, tokenize_fewer), PAD)],
+    "other-batched-transform": lambda f: [Stage(web(f).pack(32)), Stage(web(f, tokenize_all, batched=True).pack(32))],
+    "other-packed-length": lambda f: [Stage(web(f).pack(32)), Stage(web(f).pack(48))],
+    "other-global-batch": lambda f: [Stage(web(f).pack(32)), Stage(web(f).pack(32), batch_size=5, accumulation=1, batches=3)],
+    "repaired-file": lambda f: [Stage(web(f).pack(32)), Stage(web(repaired(f)).pack(32))],
+    "skip": lambda f: [Stage(streams(f, web=5, books=2), skipped=10)],
+    "change-after-skip": lambda f: [Stage(web(f).pack(32), skipped=10), Stage(web(f, tokenize_fewer).pack(32))],
+}
+
+
+def run(stage: Stage, states: States | None, allow_changes: bool, workers: int = 0) -> tuple[States, list[list[str]]]:
+    """Run a stage from the states of all earlier ranks. Return for each rank its state, and a hash of each batch."""
+    options = {"accumulation": stage.accumulation, "allow_changes": allow_changes, "num_workers": workers, **stage.options}
+    after, rows = [], []
+    for rank in range(stage.ranks):
+        with Loader(stage.data, stage.batch_size, seed=5, rank=rank, world_size=stage.ranks, as_="numpy", **options) as loader:
+            keys = [sorted(loader.state_dict())]
+            if states:
+                loader.load_state_dict(states if "bookmarks" in states[0] else states[0])
+                keys += [sorted(states[0]), sorted(loader.state_dict())]
+            batches = itertools.chain.from_iterable(itertools.repeat(loader))
+            rows.append([digest(dict(batch)) for batch in itertools.islice(batches, stage.batches)])
+            if stage.skipped:
+                loader.skip(stage.skipped)
+            after.append(json.loads(json.dumps(loader.state_dict())))
+        assert all(each == sorted(after[-1]) for each in keys), "a state never gains a key"
+    return after, rows
+
+
+def counts(states: States) -> dict[str, object]:
+    return {str(source): each for source, each in consumed(states).items()}
+
+
+def what_follows(stages: list[Stage], saved: list[States], workers: int = 0) -> dict[str, object]:
+    """Go on from the states after each stage, and return the batches and the counts."""
+    last = stages[-1]._replace(batches=12, skipped=0)
+    one_rank = last._replace(ranks=1, accumulation=last.ranks * last.accumulation)
+    ways = {"same shape": (last, saved[-1], False)}
+    if saved[-1][0]["batch"] % last.accumulation == 0:  # the shape can't change within an optimizer step
+        ways["one rank"] = one_rank, saved[-1], False
+    if len(stages) > 1:
+        ways["changed now"] = one_rank, saved[-2], True
+    found: dict[str, object] = {"consumed": counts(saved[-1])}
+    for way, start in ways.items():
+        states, rows = run(*start, workers)
+        found[way] = {"rows": rows, "epoch": states[0]["epoch"], "batch": states[0]["batch"], "consumed": counts(states)}
+    return found
+
+
+@pytest.mark.parametrize("name, workers", [*((name, 0) for name in CASES), ("change-after-skip", 2)])
+def test_states(name: str, workers: int, folder: pathlib.Path) -> None:
+    for case in released_cases("runs", "39bebf54", name):
+        assert what_follows(CASES[name](folder), case["states"], workers) == case["follows"]
+
+
+def record_run(name: str, folder: pathlib.Path) -> dict[str, object]:
+    stages = CASES[name](folder)
+    saved: list[States] = []
+    for stage in stages:
+        states, _ = run(stage, saved[-1] if saved else None, allow_changes=bool(saved))
+        saved.append(states)
+    return {"name": name, "states": saved, "follows": what_follows(stages, saved)}
+
+
+if __name__ == "__main__":
+    warnings.simplefilter("ignore")
+    with tempfile.TemporaryDirectory() as temporary:
+        write_data(pathlib.Path(temporary))
+        record("runs", sys.argv[1], [record_run(name, pathlib.Path(temporary)) for name in CASES])
