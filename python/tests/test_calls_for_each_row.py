@@ -7,6 +7,8 @@ import json
 import multiprocessing
 import os
 import random
+import subprocess
+import sys
 from concurrent.futures import ProcessPoolExecutor
 
 import pytest
@@ -164,3 +166,22 @@ def test_a_stream_resumes_within_a_window(long, transform, calls):
         second.load_state_dict(state)
         assert next(iter(second))["id"].tolist() == list(range(320, 330))
     assert {row: count for row, count in calls().items() if row < 320} == dict.fromkeys([*range(16), *range(300, 320)], 1)
+
+
+IMPORTS_TORCH = """
+import sys, shardfeed
+def noise(row):
+    import torch
+    print(row["id"], file=sys.stderr)
+    return {"x": torch.rand(1).item()}
+for _ in range(2):  # only the first imports torch
+    with shardfeed.Loader(shardfeed.Stream(sys.argv[1], noise, window=50), 10, shuffle=False, num_workers=0, as_="numpy") as loader:
+        print(next(iter(loader))["x"].tolist())
+"""
+
+
+def test_an_import_of_torch_repeats_no_row(long):
+    pytest.importorskip("torch")
+    done = subprocess.run([sys.executable, "-c", IMPORTS_TORCH, long], capture_output=True, text=True, check=True)
+    first, second = done.stdout.splitlines()
+    assert first == second and done.stderr.split().count("20") == 2

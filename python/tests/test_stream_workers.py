@@ -95,6 +95,7 @@ def test_workers_give_the_same_batches(corpus, expected, tmp_path, monkeypatch, 
     assert loader.stats()["user_code"] > 0
 
 
+@pytest.mark.filterwarnings("ignore:.*remembers earlier rows")
 def test_all_forms_of_a_result_give_the_same_batches(corpus, expected):
     buffer, reused = numpy.zeros(8, "int16"), {}
 
@@ -250,10 +251,11 @@ def test_seeds_are_the_same_if_the_first_rows_draw_nothing(corpus, monkeypatch, 
     assert name != "random" or rows != rows_of(in_order(corpus, transform, seed=1), 10)
 
 
+@pytest.mark.filterwarnings("ignore:.*remembers earlier rows")
 def test_rows_that_draw_nothing_are_transformed_once(corpus):
     calls = []
     rows_of(in_order(corpus, lambda row: calls.append(row["id"]) or row), 10)
-    assert [calls.count(i) for i in range(50, 100)] == [1] * 50  # the first rows also show the columns
+    assert [calls.count(i) for i in range(100)] == [1] * 100
 
 
 def test_a_transform_that_restores_the_generator(corpus):
@@ -453,6 +455,7 @@ def test_ctrl_c(corpus, expected, tmp_path, workers):
     assert take(loader, 5) == expected[done : done + 5]
 
 
+@pytest.mark.filterwarnings("ignore:.*remembers earlier rows")
 def test_a_break_repeats_no_work(corpus):
     calls = []
 
@@ -468,6 +471,7 @@ def test_a_break_repeats_no_work(corpus):
     assert len(calls) > 400 and len(set(calls)) == len(calls)
 
 
+@pytest.mark.filterwarnings("ignore:.*remembers earlier rows")
 def test_the_bookmarks_outlast_the_process(corpus):
     seeds = []
 

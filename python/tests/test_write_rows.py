@@ -9,6 +9,7 @@ import os
 import random
 import sys
 from pathlib import Path
+import warnings
 
 import numpy as np
 import pytest
@@ -253,6 +254,7 @@ class Reusing:
 
 @pytest.mark.parametrize("workers", [0, 2])
 def test_reused_objects(tmp_path, workers):
+    warnings.filterwarnings("ignore", "the transform remembers.*Reusing")
     source = Reusing()
     calls = [(source, {}), (range(100), {"transform": source.__getitem__})]
     calls += [((source[n] for n in range(100)), options) for options in ({}, {"resume": True}, {"transform": dict})]

@@ -8,7 +8,6 @@ from __future__ import annotations
 import gc
 import os
 import pickle
-import sys
 from array import array
 from base64 import b64encode
 from collections.abc import Callable, Iterator, Sequence
@@ -196,11 +195,9 @@ class Transformer:
         """Transform the rows of a job, with the result that seeding each call would give.
 
         If the transform hasn't drawn so far, it runs without that. If it then draws after all, the job is done again with seeds.
-        So is the job in which it imports torch. Each happens at most once in a process. A transform that is known to remember
-        rows would lose them in a repeat, so it is always seeded.
+        That happens at most once in a process. A transform that is known to remember rows would lose them, so it is always seeded.
         """
         transform, draws, watch = self._transforms[job.transform], self._draws[job.transform], self._watches[job.transform]
-        had_torch = "torch" in sys.modules
         draws.seen = draws.seen or watch.finding.is_certain
         is_seeded = transform.batched or not draws.are_ruled_out()
         attempt = self._new_attempt(job, transform)
@@ -213,11 +210,8 @@ class Transformer:
             _SEED(job.seeds[0])
             with draws.watching():
                 attempt.singly(None)
-        finding = watch.end_batch()
-        has_imported_torch = not had_torch and "torch" in sys.modules  # after it would have been seeded
-        if (draws.seen and not is_seeded) or (has_imported_torch and not finding.variable):
-            return self._run(job)
-        return attempt
+        watch.end_batch()
+        return self._run(job) if draws.seen and not is_seeded else attempt
 
     def _new_attempt(self, job: jobs.Job, transform: StreamTransform) -> _TransformAttempt:
         output = Tokens(job.keep, job.tokens, self._keys[job.transform]) if job.packed else PickledRows()
