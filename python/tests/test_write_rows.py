@@ -8,8 +8,8 @@ import multiprocessing
 import os
 import random
 import sys
-from pathlib import Path
 import warnings
+from pathlib import Path
 
 import numpy as np
 import pytest
