@@ -2,7 +2,7 @@
 
 A seed makes a table, and cases that combine the values of DIMENSIONS at random. To try other seeds:
 
-    SHARDFEED_CASES=36 SHARDFEED_SEEDS="$(seq 2 50)" python -m pytest python/tests/test_metamorphic.py
+    SHARDFEED_CASES=36 SHARDFEED_TEST_METAMORPHIC=2:50 python -m pytest python/tests/test_metamorphic.py
 """
 
 import glob
@@ -20,6 +20,7 @@ from types import SimpleNamespace
 
 import numpy
 import pytest
+from random_seeds import seeds
 
 import shardfeed
 
@@ -356,7 +357,7 @@ class Run:
 
 
 @pytest.mark.filterwarnings("ignore")  # small and damaged caches warn
-@pytest.mark.parametrize("seed", [int(seed) for seed in os.environ.get("SHARDFEED_SEEDS", "1").split()])
+@pytest.mark.parametrize("seed", seeds("SHARDFEED_TEST_METAMORPHIC", "1:2"))
 def test_same_rows(seed, tmp_path, command, server, monkeypatch):
     rng = random.Random(seed)
     files = random_files(rng)

@@ -4,7 +4,7 @@ A history has several periods. Each has a shape, may begin with a change, and ma
 A token says which document and position it is, and carries the row's seed, which differs in each pass.
 So a token that comes twice is a repeat within a pass, and counting tells what was lost.
 
-SHARDFEED_TEST_HISTORIES=100:400 runs these seeds in place of the usual few.
+SHARDFEED_TEST_STREAMS=100:400 runs these seeds in place of the usual few.
 """
 
 from __future__ import annotations
@@ -12,26 +12,87 @@ from __future__ import annotations
 import json
 import os
 import random
+import zlib
 from collections import Counter
 from dataclasses import dataclass, field
 from functools import lru_cache, partial
 from itertools import groupby, islice, product
 from pathlib import Path
+from typing import NamedTuple
 
 import numpy as np
 import pytest
+from random_seeds import seeds
 
 import shardfeed
 from shardfeed import Loader, Stream, mix
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # few, small files
 
-SEEDS = range(*map(int, os.environ.get("SHARDFEED_TEST_HISTORIES", "1:5").split(":")))
+SEEDS = seeds("SHARDFEED_TEST_STREAMS", "9:11")
 SHAPES = list(product((1, 2, 3), repeat=3))  # ranks, batch size, accumulation
 LENGTHS = 16, 24, 40  # of packed rows; a document has up to 20 tokens
 BALLAST = 40_000  # bytes in each row, so that a default window of 1 MiB has 27 of them
 FULL_WINDOW = 100  # packed rows, up to which a default window takes in the next ones
-FILTERS = (), (7,), (2,), (3, 5), (2, 3, 5)  # each blocks the multiples of these
+
+
+class Scale(NamedTuple):
+    """The ranges from which a history draws."""
+
+    files: tuple[int, int]  # of a source
+    rows: tuple[int, int]  # of a file
+    window: tuple[int, int]
+    default_windows: float  # the share of packed sources that have one
+    filters: tuple[tuple[int, ...], ...]  # each blocks the multiples of its numbers
+    shapes: list[tuple[int, ...]]
+    steps: int  # of a period, at most
+    ids: int  # between the first documents of two sources
+    unrepaired: int  # where the first file ends until it is repaired, as an index of its lines
+    rounds: int  # how often all documents come after the last change
+
+
+# Small sources go through many passes, and a change may cost them a whole one. Large ones have so many windows that it can't.
+SCALES = {
+    "small": Scale(
+        files=(1, 5),
+        rows=(20, 70),
+        window=(4, 30),
+        default_windows=0.4,
+        filters=((), (7,), (2,), (3, 5), (2, 3, 5)),
+        shapes=SHAPES,
+        steps=25,
+        ids=1000,
+        unrepaired=12,
+        rounds=1,
+    ),
+    "large": Scale(
+        files=(3, 4),
+        rows=(300, 400),
+        window=(20, 40),
+        default_windows=0,
+        filters=((), (11,), (13,)),
+        shapes=[shape for shape in SHAPES if np.prod(shape) <= 6],
+        steps=8,
+        ids=10_000,
+        unrepaired=-12,
+        rounds=2,
+    ),
+}
+
+# Small histories with a case that few have, by seed. The checksum of their events shows that a seed still gives that history.
+RARE = {
+    0: 3473403762,  # a stricter filter follows skipped steps, which then pass over more of the files
+    6: 3281086923,  # a filter changes while slots are rows ahead of others, and those rows are lost besides the window
+    11: 1533455605,  # after a smaller global batch, some slots are two passes ahead of the slowest, which decides passes
+    18: 2058400907,  # in a mixture with changed weights, slots are ahead by more than a pass of 7 documents
+    27: 3774857343,  # other weights and other global batches add up to a lead of more than a pass
+    29: 3173072975,  # 18 slots share a source of 6 documents, so one turn has three passes
+    38: 588054551,  # the slots are more windows apart than a state has bookmarks for a lane
+    44: 1340755296,  # global batches of 2 in a mixture of 8 slots leave some of them more than a pass ahead
+    54: 599711341,  # a weaker filter follows skipped steps, and some of their documents come
+    61: 3290518917,  # another length follows a skipped step that began a window, and one of its documents comes
+    63: 3659553975,  # a pass has come whole, but the slowest slot's last turn began before its end
+}
 
 
 def token(document, position, seed):
@@ -40,6 +101,11 @@ def token(document, position, seed):
 
 def document_of(value):
     return value >> 5 & 2**15 - 1
+
+
+def first_token(value: int) -> int:
+    """Return the first token of the document that has a token."""
+    return value >> 5 << 5
 
 
 def is_kept(document, blocked):
@@ -62,15 +128,18 @@ def parsed(path, size):
     return [json.loads(line) for line in Path(path).read_text().splitlines()]
 
 
-@dataclass
+@dataclass(repr=False)
 class Source:
     folder: Path
     lanes: int
     window: int | None
     blocked: tuple
     weight: int
-    tail: str = field(default="", repr=False)  # the lines that its first file lacks until it is repaired
+    tail: str = ""  # the lines that its first file lacks until it is repaired
     cuts: int = 0  # changes that may leave out a window of each lane
+    renumbered: int = 0  # the tokens that these may leave out besides: see History.cut
+    skipped: list = field(default_factory=list)  # the rows of the steps that the run has skipped since its last batch
+    given: list = field(default_factory=list)  # the rows that the loop has got
     always: set = field(default_factory=set)  # the documents that it has had in all periods
     fresh: set = field(default_factory=set)  # those that have come since the last change
     counts: Counter = field(default_factory=Counter)  # what the loop has got
@@ -80,43 +149,55 @@ class Source:
         rows = [row for path in self.folder.iterdir() for row in rows_of(path)]
         return {row["id"]: len(row["text"]) for row in rows if is_kept(row["id"], self.blocked)}
 
+    def beyond_windows(self, lost: Counter[tuple[int, int]]) -> int:
+        """Return how many lost tokens the windows that changes leave out can't explain. lost counts them by document and pass."""
+        window = self.window or FULL_WINDOW * max(LENGTHS) // 8  # a document has 10 tokens on average
+        return sum(sorted(lost.values(), reverse=True)[self.cuts * self.lanes * window :])
+
 
 class History:
-    def __init__(self, seed, folder):
+    def __init__(self, seed, scale, folder):
         self.draw = draw = random.Random(seed)
         self.seed = seed
-        self.shape = draw.choice(SHAPES)
+        self.scale = scale
+        self.shape = draw.choice(scale.shapes)
         self.length = draw.choice((None, *LENGTHS))
         self.strategy = draw.choice(({}, {}, {"strategy": "concat"}))
         self.names = draw.choice(([0], ["web"], ["web", "code"], ["web", "code"]))
-        self.sources = {name: self.write(folder / str(name), 1 + 1000 * i) for i, name in enumerate(self.names)}
+        self.sources = {name: self.write(folder / str(name), 1 + scale.ids * i) for i, name in enumerate(self.names)}
         self.states = None
         self.seen = set()  # all tokens of the run, also those that it has skipped
-        self.skipped = set()
-        self.may_return = set()  # skipped tokens: after a change, a lane may skip as many rows, but other ones
-        self.slots = self.global_batch()  # at most. They take a lane's rows in turn, and may be a few turns apart.
-        self.events = [f"length {self.length} {self.strategy}", *map(repr, self.sources.values())]
-        for source in self.sources.values():
+        self.may_return = set()  # see cut
+        self.slots = self.global_batch()  # which take the rows of a lane in turn
+        self.turns = 0  # by which one slot may be ahead of another in a source
+        self.stage = None, None  # the global batch and the weights
+        self.events = [f"length {self.length} {self.strategy}"]
+        for name, source in self.sources.items():
+            self.events.append(f"{name}: {source.lanes} lanes, window {source.window}, blocked {source.blocked}, weight {source.weight}")
             source.always = set(source.documents())
 
     def write(self, folder, first):
-        draw = self.draw
+        draw, scale = self.draw, self.scale
         folder.mkdir()
-        files = draw.randint(1, 5)
-        window = None if self.length and draw.random() < 0.4 else draw.randint(4, 30)
+        files = draw.randint(*scale.files)
+        window = None if self.length and draw.random() < scale.default_windows else draw.randint(*scale.window)
         ballast = "" if window else "." * BALLAST
-        source = Source(folder, draw.randint(1, min(files, self.global_batch())), window, draw.choice(FILTERS), draw.randint(1, 3))
+        source = Source(folder, draw.randint(1, min(files, self.global_batch())), window, draw.choice(scale.filters), draw.randint(1, 3))
         for file in range(files):
-            count = draw.randint(20, 70)
+            count = draw.randint(*scale.rows)
             lines = [json.dumps({"id": first + i, "text": "x" * draw.randint(1, 20), "notes": ballast}) + "\n" for i in range(count)]
             first += count
             if file == 0:
-                lines, source.tail = lines[:12], "".join(lines[12:])
+                lines, source.tail = lines[: scale.unrepaired], "".join(lines[scale.unrepaired :])
             (folder / f"{file}.jsonl").write_text("".join(lines))
         return source
 
     def global_batch(self):
         return int(np.prod(self.shape))
+
+    def name_of(self, value: int) -> str | int:
+        """Return the name of the source that has a token."""
+        return self.names[document_of(value) // self.scale.ids]
 
     def loader(self, shape, rank, states, allow_changes):
         streams = {}
@@ -140,7 +221,7 @@ class History:
         kind = draw.choice(("nothing", "nothing", "allowed", "filter", "length", "weight", "repair"))
         cut = []
         if kind == "filter":
-            source.blocked = draw.choice([other for other in FILTERS if other != source.blocked])
+            source.blocked = draw.choice([other for other in self.scale.filters if other != source.blocked])
             cut = [source]
         elif kind == "length" and self.length:
             self.length = draw.choice([other for other in LENGTHS if other != self.length])
@@ -152,18 +233,36 @@ class History:
                 file.write(source.tail)
             source.tail = ""
             cut = [source]
-        if cut:
-            self.may_return |= self.skipped
         for each in cut:
-            each.cuts += 1
-            each.always &= set(each.documents())
-            each.fresh.clear()
+            self.cut(each)
         self.events.append(f"change {kind} in {source.folder.name}: length {self.length}, blocked {source.blocked}, weight {source.weight}")
         return kind != "nothing"
 
+    def cut(self, source: Source) -> None:
+        """Note what a change may do to a source, besides leaving out a window of each lane.
+
+        The rows of a lane keep their numbers, but get other documents. So the rows that some slots have taken ahead of
+        the others are lost. And if the run has just skipped steps, a lane goes back to its last batch and skips as many
+        rows again. These may have more documents, or fewer, and only then may a skipped token come after all.
+        """
+        source.cuts += 1
+        source.renumbered += (self.slots * self.turns + len(source.skipped)) * (max(LENGTHS) if self.length else 1)
+        self.may_return.update(*source.skipped)
+        source.always &= set(source.documents())
+        source.fresh.clear()
+
     def reshape(self):
-        alike = [shape for shape in SHAPES if np.prod(shape) == self.global_batch()]
-        self.shape = self.draw.choice(self.draw.choice((alike, SHAPES)))
+        alike = [shape for shape in self.scale.shapes if np.prod(shape) == self.global_batch()]
+        self.shape = self.draw.choice(self.draw.choice((alike, self.scale.shapes)))
+
+    def drift(self) -> None:
+        """Add a turn if the slots begin to mix sources anew, and one if they begin to share a step unequally."""
+        stage = self.global_batch(), [source.weight for source in self.sources.values()]
+        if len(self.sources) > 1 and stage[1] != self.stage[1]:
+            self.turns += 1
+        if self.global_batch() % self.slots and stage != self.stage:
+            self.turns += 1
+        self.stage = stage
 
     def rows(self, batch):
         """Return the source and the tokens of each row, and check its origins against the files."""
@@ -171,7 +270,7 @@ class History:
         for values, origins in zip(batch["input_ids"].tolist(), batch.origins):
             documents = [document for document, _ in groupby(document_of(value) for value in values if value)]
             assert documents, "a row has only padding"
-            name = self.names[documents[0] // 1000]
+            name = self.name_of(values[0])
             assert [(source, rows_of(file)[row]["id"]) for source, file, row in origins] == [(name, document) for document in documents]
             assert len(values) == (self.length or 1)
             found.append((name, tuple(values)))
@@ -180,19 +279,18 @@ class History:
 
     def note(self, rows):
         """Check rows that the run has given or skipped."""
-        kept = {name: source.documents() for name, source in self.sources.items()}
         for name, values in rows:
             for value in filter(None, values):
-                assert document_of(value) in kept[name], f"the blocked document {document_of(value)} has come"
+                assert is_kept(document_of(value), self.sources[name].blocked), f"the blocked document {document_of(value)} has come"
                 assert value not in self.seen or value in self.may_return, f"document {document_of(value)} has come twice in one pass"
                 self.may_return.discard(value)
-                self.skipped.discard(value)
                 self.seen.add(value)
                 self.sources[name].fresh.add(document_of(value))
 
     def count(self, rows):
         for name, values in rows:
             self.sources[name].counts.update(rows=1, tokens=len(values) - values.count(0), padding=values.count(0))
+            self.sources[name].given.append(values)
 
     def save(self, loaders):
         texts = [json.dumps(loader.state_dict()) for loader in loaders]
@@ -207,8 +305,9 @@ class History:
     def period(self, allow_changes):
         """Take some steps on the current shape, and compare them with those of one rank that is left alone."""
         draw = self.draw
+        self.drift()
         ranks, _, accumulation = self.shape
-        steps = draw.choice((1, 2, draw.randint(3, 25), draw.randint(3, 25)))
+        steps = draw.choice((1, 2, draw.randint(3, self.scale.steps), draw.randint(3, self.scale.steps)))
         first = draw.randint(1, steps)
         skipped = range(first, draw.choice((first, draw.randint(first, steps))))
         batches = [i for i in range(steps * accumulation) if i // accumulation not in skipped]
@@ -218,7 +317,9 @@ class History:
         with self.loader((1, self.global_batch(), 1), 0, self.states, allow_changes) as alone:
             expected = [self.rows(batch) for batch in islice(alone, steps)]
         self.note([row for rows in expected for row in rows])
-        self.skipped.update(value for step in skipped for _, values in expected[step] for value in values)
+        last_skipped = [row for step in skipped for row in expected[step]] if skipped.stop == steps else []
+        for name, source in self.sources.items():
+            source.skipped = [values for of, values in last_skipped if of == name]
 
         got = {i // accumulation: [] for i in batches}
         loaders = []
@@ -245,43 +346,92 @@ class History:
             assert sorted(rows, key=str) == sorted(expected[step], key=str), f"step {step} depends on the shape"
 
     def finish(self):
-        """Go on until all documents have come since the last change, and count what the finished passes lack."""
+        """Go on until all documents have come since the last change, and return what the run has consumed."""
         self.events.append("finish")
-        wanted = {name: source.documents() for name, source in self.sources.items()}
-        with self.loader((1, 16, 1), 0, self.states, False) as loader:
-            for batch in islice(loader, 1000):
-                rows = self.rows(batch)
-                self.note(rows)
-                self.count(rows)
-                if all(source.fresh >= wanted[name].keys() for name, source in self.sources.items()):
-                    break
-            else:
-                pytest.fail("some documents never come")
-            consumed = self.save([loader])
+        self.shape = 1, 16, 1
+        self.drift()
+        wanted = {name: source.documents().keys() for name, source in self.sources.items()}
+        with self.loader(self.shape, 0, self.states, False) as loader:
+            batches = islice(loader, 3000)
+            for _ in range(self.scale.rounds):
+                for batch in batches:
+                    rows = self.rows(batch)
+                    self.note(rows)
+                    self.count(rows)
+                    if all(source.fresh >= wanted[name] for name, source in self.sources.items()):
+                        break
+                else:
+                    pytest.fail("some documents never come")
+                for source in self.sources.values():
+                    source.fresh.clear()
+            return self.save([loader])
 
-        pieces = Counter(value >> 5 for value in self.seen)  # by pass and document
-        for name, source in self.sources.items():
-            lengths = {document: wanted[name][document] if self.length else 1 for document in source.always}
-            times = Counter(key % 2**15 for key, count in pieces.items() if count == lengths.get(key % 2**15))
-            passes = consumed[name]["passes"]
-            lost = sum(max(0, passes - times[document]) for document in source.always)
-            window = source.window or FULL_WINDOW * max(LENGTHS) // 8  # a document has 10 tokens on average
-            apart = 4 * self.slots  # rows
-            assert lost <= source.cuts * (source.lanes * window + apart), f"{passes} passes of {name} lack {lost} documents"
-            if source.lanes == 1 and not source.cuts:
-                lag = 1 + apart * (passes + 1) // source.counts["rows"]  # passes
-                assert passes >= min(times[document] for document in source.always) - lag
-                assert max(times.values()) <= passes + 1 + lag
+    def passes_of(self, name: str | int) -> dict[int, int]:
+        """Return the pass of each document that a source has given, by its first token.
+
+        A run in the stored order gives one pass after another. It has the same seeds if the source has the same place in the mixture.
+        """
+        streams = {each: Stream(str(source.folder), partial(tokenize, (), False)) for each, source in self.sources.items()}
+        data = streams[0] if 0 in streams else mix(streams, [1 if each == name else 1e-12 for each in streams])
+        missing = {first_token(value) for value in self.seen if self.name_of(value) == name}
+        passes, times = {}, Counter()
+        with Loader(data, 256, shuffle=False, seed=self.seed, as_="numpy", num_workers=0) as loader:
+            for batch in islice(loader, 100):
+                for (value,) in batch["input_ids"].tolist():
+                    passes[value] = times[document_of(value)]
+                    times[document_of(value)] += 1
+                    missing.discard(value)
+                if not missing:
+                    return passes
+        pytest.fail(f"{len(missing)} documents of {name} have come with a seed that they have in no pass")
+
+    def pass_begun(self, source: Source, pass_of: dict[int, int]) -> int:
+        """Return a pass that all slots of a source have reached. A few rows may have come ahead of the slowest slot."""
+        ahead = (self.slots - 1) * self.turns
+        file_of = {row["id"]: path for path in source.folder.iterdir() for row in rows_of(path)}
+        given = [(pass_of[first_token(row[0])], file_of[document_of(row[0])]) for row in source.given]
+        if source.lanes == 1:
+            return max((number for number, _ in sorted(given)[: max(0, len(given) - ahead)]), default=0)
+        # The lanes of the files aren't known. But once each file has given a row in a pass, all lanes have begun it.
+        files = Counter(number for number, _ in set(given[: max(0, len(given) - 2 * ahead)]))
+        return max((number for number in files if files[number] == len(set(file_of.values()))), default=0)
+
+    def check_passes(self, name: str | int, passes: int) -> None:
+        """Check a source's number of finished passes: they lack no more than its changes allow, and no later one is finished."""
+        source, pass_of = self.sources[name], self.passes_of(name)
+        lengths = {document: length if self.length else 1 for document, length in source.documents().items()}
+        whole = Counter({(document, number): lengths[document] for document in source.always for number in range(passes)})
+        came = Counter((document_of(value), pass_of[first_token(value)]) for value in self.seen if self.name_of(value) == name)
+        lost = whole - came
+        assert source.beyond_windows(lost) <= source.renumbered, f"{passes} passes of {name} lack {len(lost)} documents"
+
+        begun = self.pass_begun(source, pass_of)
+        assert passes >= begun, f"all lanes of {name} have begun pass {begun}"
+        if self.scale is SCALES["large"]:
+            assert begun > 0 and source.beyond_windows(whole) > source.renumbered, "the source is too small for these checks to fail"
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-def test_history(seed, tmp_path):
-    history = History(seed, tmp_path)
+def run(seed: int, scale: str, folder: Path) -> History:
+    history = History(seed, SCALES[scale], folder)
     try:
         history.period(False)
         for _ in range(3):
             history.reshape()
             history.period(history.change())
-        history.finish()
+        for name, counts in history.finish().items():
+            history.check_passes(name, counts["passes"])
     finally:
         print(*history.events, sep="\n")  # which pytest shows if the test fails
+    return history
+
+
+@pytest.mark.parametrize("scale", SCALES)
+@pytest.mark.parametrize("seed", SEEDS)
+def test_history(seed, scale, tmp_path):
+    run(seed, scale, tmp_path)
+
+
+@pytest.mark.parametrize("seed", RARE)
+def test_rare_history(seed: int, tmp_path: Path) -> None:
+    events = "\n".join(run(seed, "small", tmp_path).events)
+    assert zlib.crc32(events.encode()) == RARE[seed], "the seed gives another history now: keep the order and ranges of the draws"
