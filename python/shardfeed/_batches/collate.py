@@ -104,8 +104,8 @@ class Columns:
     def _stacked(self, name: str, values: list[Any], stack: Stack) -> object:
         first = values[0]
         if _is_array(first):
-            kind, shape = _final_type(first), first.shape
-            if all(_final_type(value) is kind and value.shape == shape for value in values):
+            kind, shape = first.__class__, first.shape  # for a pending tensor, type() would give another class
+            if all(value.__class__ is kind and value.shape == shape for value in values):
                 return self._convert(stack(values))
             return [self._convert(value) if _is_array(value) else value for value in values]
         dtype = self.types.get(name) or stored_type(values)
@@ -173,11 +173,6 @@ def flattened(join: Columns, rows: Sequence[Any], stack: Stack) -> Batch:
     lengths = numpy.diff(numpy.asarray(batch["cu_seq_lens_q"]))
     batch["seq_idx"] = join._convert(numpy.arange(len(lengths), dtype="int32").repeat(lengths)[None])
     return batch
-
-
-def _final_type(value: object) -> type:
-    """Return the type of a value. For a pending tensor of _deferred, return the type that it will have once it is computed."""
-    return getattr(type(value), "_shardfeed_ordinary", type(value))
 
 
 def _is_array(value: Any) -> bool:

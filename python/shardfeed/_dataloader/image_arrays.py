@@ -83,7 +83,7 @@ class ImageArrayReader:
         try:
             batch = self._prepare(indices)
         except Refusal as refusal:
-            self._planner.drop_plans(str(refusal))
+            self._planner.drop_plans(refusal.args[0])
             return None
         plans = set(batch.plans)
         stacks = stacks and all(plan.shape.Form != "picture" and not plan.rest for plan in plans)

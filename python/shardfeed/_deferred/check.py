@@ -25,7 +25,7 @@ def difference(runner: NativeRunner) -> str:
     with recording_into(None):
         files = _files()
         usual = _results(calls, files)
-    recording = Recording(runner, lambda: True)
+    recording = Recording(runner, lambda: "")
     recording.cost.insist()  # or the later calls would compare Pillow with itself
     with recording_into(recording):
         try:

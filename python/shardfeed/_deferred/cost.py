@@ -68,7 +68,7 @@ class CostEstimate:
         if isinstance(sources[-1].data, bytes):
             self._last_file = sources[-1]
 
-    def add_refusal(self, spec: ImageSpec) -> None:
+    def add_replay(self, spec: ImageSpec) -> None:
         """Take back about what was counted for a spec that Pillow has to replay."""
         self._gain -= area(spec.source.size) + 2 * area(spec.size) * (len(spec.operations) + 1)
 

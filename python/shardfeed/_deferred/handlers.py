@@ -4,6 +4,9 @@ Each handler has the parameters of its function. It returns NotImplemented for a
 then runs as usual, and raises its own errors. Other functions, such as rotate, ImageOps.fit, exif_transpose and most of
 torchvision, end in these, so they need no handler.
 
+No function that works on tensors has a handler: a model may call it too, and torch.compile would notice other code. Pending
+tensors see such calls by themselves.
+
 Cheap operations are recorded only for an image that is deferred already. A costly one also copies the pixels of an ordinary image.
 """
 
@@ -21,7 +24,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy
 
-from .._imaging import originals
+from .._imaging import blame, originals
 from .._imaging.interception import Diversion, Handler
 from .._lazy_pixels import has_core
 from . import images, jpeg
@@ -147,9 +150,12 @@ def _load_file(recording: Recording, self: Any) -> object:
     return images.PixelAccess(images.defer_file(recording, self, file))
 
 
-def _tobytes(recording: Recording, self: Image) -> object:
+def _tobytes(recording: Recording, self: Image, *args: object, **kwargs: object) -> object:
     """Have Go make the bytes, which is faster than making an image first. numpy calls this."""
     pixels = images.pixels_of(self)
+    if pixels is not None and (args or kwargs):  # a raw mode such as RGBX shows the fourth byte of a pixel, which Go doesn't compute
+        recording.replay(pixels, "PIL.Image.tobytes")
+        return NotImplemented
     spec = None if pixels is None or pixels.was_read else _spec_of(recording, self)
     if pixels is None or spec is None:
         return NotImplemented
@@ -220,10 +226,11 @@ def _transform(recording: Recording, self: Image, size: Any, method: object, dat
     if size is None or not _is_size(size) or _integer(method) != 0 or matrix is None or resample not in _AFFINE_FILTERS or color is None:
         return NotImplemented
     mode = self.mode
+    unloaded = self._new(pillow().core.new("L", (1, 1)))  # Pillow copies the info before it loads the image, which may add to it
     spec = _spec_of(recording, self, work=area(size))
     if spec is None or spec.mode != mode:
         return NotImplemented
-    return images.new_image(recording, spec.then(ImageOperation("affine", (*size, *matrix, resample, *color)), size), self)
+    return images.new_image(recording, spec.then(ImageOperation("affine", (*size, *matrix, resample, *color)), size), unloaded)
 
 
 def _point(recording: Recording, self: Image, lut: Any, mode: object = None) -> object:
@@ -345,10 +352,11 @@ def _to_tensor(name: str) -> Handler:
     return convert
 
 
-def _normalize(recording: Recording, tensor: object, mean: object, std: object, inplace: object = False) -> object:
-    if not is_pending(tensor):
-        return NotImplemented
-    return _tensors().normalized(_diversion("torchvision.transforms.functional", "normalize").original, tensor, mean, std, inplace)
+def _parameter(recording: Recording, cls: type, data: object = None, requires_grad: object = True) -> object:
+    """Make the tensor ordinary, since Parameter tests its class with `is`."""
+    if is_pending(data):
+        _tensors().make_ordinary(data, "torch.nn.Parameter")
+    return NotImplemented
 
 
 @functools.cache
@@ -375,8 +383,9 @@ _HANDLERS: dict[str, dict[str, Handler]] = {
     "PIL.ImageFile": {"ImageFile.load": _load_file},
     "PIL.ImageEnhance": {f"{name}.__init__": _enhancer(op) for op, name in ENHANCERS.items()},
     "PIL.ImageOps": {"autocontrast": _by_histogram("autocontrast"), "equalize": _by_histogram("equalize"), "expand": _expand},
+    "torch.nn.parameter": {"Parameter.__new__": _parameter},
     "torchvision.transforms._functional_pil": {"adjust_hue": _adjust_hue, "to_grayscale": _to_grayscale},
-    "torchvision.transforms.functional": {"normalize": _normalize, "pil_to_tensor": _to_tensor("pil_to_tensor"), "to_tensor": _to_tensor("to_tensor")},
+    "torchvision.transforms.functional": {"pil_to_tensor": _to_tensor("pil_to_tensor"), "to_tensor": _to_tensor("to_tensor")},
 }
 
 
@@ -385,20 +394,32 @@ def has_torchvision() -> bool:
     return hasattr(sys.modules.get("torchvision.transforms.functional"), "to_tensor")
 
 
+def diversions() -> tuple[list[Diversion], str]:
+    """Return the diversions of the functions that aren't patched. Also say which one is patched or missing, or return ""."""
+    possible, obstacle = [], ""
+    for module, path in _diverted(has_torchvision()):
+        try:
+            diversion = _diversion(module, path)
+        except LookupError:
+            diversion = None
+        if diversion is not None and diversion.is_possible():
+            possible.append(diversion)
+        else:
+            obstacle = obstacle or blame.patched(f"{module}.{path}", originals.member(sys.modules.get(module), path))
+    return possible, obstacle
+
+
 @functools.cache
-def diversions(with_torchvision: bool) -> list[Diversion]:
-    """Return the diversions of all functions. Raise LookupError with the name of one that is patched or missing."""
+def _diverted(with_torchvision: bool) -> list[tuple[str, str]]:
     for module in ("ImageEnhance", "ImageFile", "ImageFilter", "ImageOps", "JpegImagePlugin"):
         importlib.import_module(f"PIL.{module}")
-    modules = [module for module in _HANDLERS if with_torchvision or module.startswith("PIL.")]
-    return [_diversion(module, name) for module in modules for name in _HANDLERS[module]]
+    return [(module, path) for module in _HANDLERS if with_torchvision or module.startswith("PIL.") for path in _HANDLERS[module]]
 
 
 @functools.cache
 def _diversion(module: str, path: str) -> Diversion:
     cls, _, name = path.rpartition(".")
-    owner = getattr(sys.modules[module], cls, None) if cls else sys.modules[module]
-    function: Any = getattr(owner, name, None)
+    function = originals.member(sys.modules.get(module), path)
     if not originals.is_original(function, module, cls, name) or function.__closure__:
-        raise LookupError(f"{module}.{path}")
+        raise LookupError(path)
     return Diversion(function, _HANDLERS[module][path])

@@ -19,6 +19,7 @@ class Pixels(Deferred):
     def __init__(self, recording: Recording, spec: ImageSpec) -> None:
         super().__init__(recording)
         self.spec = spec
+        self.source = spec.source
         self.mode = spec.mode
         self.size = spec.size
         self.was_read = False  # by tobytes. The next use computes the image itself, so that Go doesn't compute it again and again.
@@ -82,6 +83,7 @@ def new_image(recording: Recording, spec: ImageSpec, like: Any = None) -> Image:
 
 def defer_file(recording: Recording, image: Image, file: bytes) -> Pixels:
     """Give an image that isn't loaded the spec of its file."""
+    recording.make_room(len(file))
     recording.cost.add_file(image.size)
     pixels = Pixels(recording, ImageSpec(SourceImage(file, image.mode, image.size), (), image.mode, image.size))
     _defer(image, pixels)

@@ -5,9 +5,11 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from dataclasses import dataclass, field
 
 from .._hints import Collated, Collator, Sample
-from .._imaging.interception import Diversion, diverting, recording_into, thread
+from .._imaging.blame import LibraryObstacle
+from .._imaging.interception import diverting, recording_into, thread
 from .._imaging.report import Report, Verdict
 from .._imaging.runner import NativeRunner
 from .._lazy_pixels import unknown_version
@@ -16,8 +18,22 @@ from .recording import Recording
 
 _LONGEST_PAUSE = 32  # batches
 
-_NO_IMAGES = "no function of Pillow or torchvision that Go can take over is called while a batch is made"
-_NO_GAIN = "the images are too small, or their pixels are needed too early, for Go to be faster"
+# Why a batch has gained nothing.
+_NO_CALLS = "no function of Pillow or torchvision that Go can take over is called while a batch is made"
+_FEW_CALLS = "only some batches call a function of Pillow or torchvision that Go can take over"
+_CHEAP_CALLS = "the calls of Pillow are too cheap for Go to be faster, or Go doesn't have them for these images"
+_NO_GAIN = "Go would be no faster, since the images are small or have to be copied, or their pixels are needed too early"
+
+
+@dataclass
+class _Outcome:
+    """What has happened to the images of one batch."""
+
+    rows: int = 0
+    deferred: int = 0  # how many sources Go has computed. A row usually has one.
+    reason: str = ""  # why the batch, or the next one, is left to Python
+    refused: str = ""  # as in a Report
+    forced: dict[str, int] = field(default_factory=dict)  # as in a Report
 
 
 class Recorder:
@@ -31,41 +47,45 @@ class Recorder:
         self._runner = runner
         self._recording: Recording | None = None
         self._pause = 0  # the length of the last pause, in batches
-        self._rest = 0  # batches that are left of the pause
-        self._idle_reason = _NO_IMAGES
+        self._batches_to_wait = 0  # until the pause ends
+        self._reason_to_pause = ""
         self._lasting_obstacle = ""
-        self._last = Report()  # of the last batch. Its samples are those that Go has computed, and its python_samples are all.
+        self._has_seen_calls = False  # of diverted functions, in any batch
+        self._last = _Outcome()
 
     def batch(self, rows: int) -> AbstractContextManager[None]:
         """Return the context in which to make a batch.
 
         At its end, all deferred images and tensors that are alive are computed. So drop the samples before, and keep only the batch.
         """
-        if thread.recording is not None:  # a Dataset reads another loader
+        if thread.recording is not None:
             reason = "the loader is read by another loader's Dataset"
-        elif self._rest:
-            self._rest -= 1
-            reason = self._runner.known_obstacle() or self._idle_reason
+        elif self._batches_to_wait:
+            self._batches_to_wait -= 1
+            reason = self._runner.known_obstacle() or self._reason_to_pause
         elif not hasattr(sys.modules.get("PIL.Image"), "Image"):
-            reason = self._runner.known_obstacle() or _NO_IMAGES
+            reason = self._runner.known_obstacle() or _NO_CALLS
         else:
-            reason = self._runner.known_obstacle() or self._lasting_obstacle or unknown_version()
-        self._last = Report(python_samples=rows, reason=reason)
+            reason = self._runner.known_obstacle() or self._lasting_obstacle
+        self._last = _Outcome(rows, reason=reason)
         return nullcontext() if reason else self._record()
 
     def report(self, report: Report | None = None) -> Report:
         """Return the NativeRunner's report, with the deferred images of the last batch. Pass that report if you have taken it already."""
         report = report or self._runner.take_report()
-        last, self._last = self._last, Report()
+        last, self._last = self._last, _Outcome()
         if report.reason or not report.transforms:
             report.forced = last.forced
-        if report.transforms:  # a plan has counted the samples, and says why it leaves any to Python
+        if report.transforms:  # a plan has counted the samples, and says which transforms it leaves to Python
+            if report.reason and last.deferred:
+                report.reason += ", but Go computes the deferred calls of Pillow and torchvision from there on"
             return report
-        rows = report.python_samples if report.samples or report.python_samples else last.python_samples
-        deferred = min(last.samples, rows)
+        rows = report.python_samples if report.samples or report.python_samples else last.rows
+        deferred = min(last.deferred, rows)
         report.samples += deferred
         report.python_samples = rows - deferred
-        report.reason = report.reason or last.reason
+        # If Go has computed the images, the reason against a plan is no reason for work in Python.
+        report.reason = last.reason if deferred else report.reason or last.reason
         report.refused = report.refused or last.refused
         return report
 
@@ -85,52 +105,54 @@ class Recorder:
 
     @contextmanager
     def _record(self) -> Iterator[None]:
-        diversions, obstacle = _diversions()
-        answer: list[str] = []  # the obstacle, once a handler has asked
-
-        def permit() -> bool:
-            if not answer:
-                answer.append(self._obstacle())
-            return not answer[0]
-
-        recording = self._recording = Recording(self._runner, permit)
+        diversions, obstacle = handlers.diversions()
+        if version := unknown_version():
+            obstacle = LibraryObstacle(version)
+        # With an obstacle, the functions are still diverted, to learn whether the program calls them.
+        recording = self._recording = Recording(self._runner, self._find_obstacle, obstacle)
+        has_ended = False
         try:
             with diverting(diversions), recording_into(recording):
                 try:
                     yield
-                except Exception:  # the Dataset may have kept something
-                    recording.finish()
+                except Exception as error:
+                    has_ended = isinstance(error, StopIteration)
+                    recording.finish()  # the Dataset may have kept something
                     raise
                 recording.finish()
         finally:
             self._recording = None
             self._runner.engine.end_batch()
-            self._judge(recording, obstacle or "".join(answer))
+            if not has_ended:  # the end of an IterableDataset is no batch
+                self._judge(recording)
 
-    def _obstacle(self) -> str:
+    def _find_obstacle(self) -> str:
         """Say why nothing may be deferred, or return "". The first answer of an iteration takes some milliseconds."""
         runner = self._runner
         key = f"deferred images, with torchvision: {handlers.has_torchvision()}"
         with recording_into(None):
-            obstacle = runner.obstacle() or runner.difference(runner.verdict(key, lambda: Verdict(check.difference(runner))), "Pillow's functions")
-        return obstacle or runner.any_difference()
+            if obstacle := runner.obstacle():
+                return obstacle
+            verdict = runner.verdict(key, lambda: Verdict(check.difference(runner)))
+        return runner.difference(verdict, "Pillow's functions") or runner.any_difference()
 
-    def _judge(self, recording: Recording, obstacle: str) -> None:
-        """After a batch, decide whether to pause, and note its statistics."""
+    def _judge(self, recording: Recording) -> None:
+        """After a batch, decide whether to pause, and note its outcome."""
         self._lasting_obstacle = recording.lasting_obstacle
-        self._idle_reason = obstacle or self._lasting_obstacle or self._runner.known_obstacle() or (_NO_GAIN if recording.calls else _NO_IMAGES)
+        self._has_seen_calls = self._has_seen_calls or recording.was_called
         self._pause = 0 if recording.cost.has_gained() else min(max(1, 2 * self._pause), _LONGEST_PAUSE)
-        self._rest = self._pause
-        self._last.samples = recording.sources
-        self._last.reason = "" if recording.sources and not self._pause else self._idle_reason
+        self._batches_to_wait = self._pause
+        self._reason_to_pause = self._reason_of(recording)
+        if isinstance(self._reason_to_pause, LibraryObstacle):
+            self._runner.note(self._reason_to_pause)
+        self._last.deferred = recording.sources
+        self._last.reason = "" if recording.sources and not self._pause else str(self._reason_to_pause)
         self._last.forced = dict(recording.forced)
         self._last.refused = recording.refused
 
-
-def _diversions() -> tuple[list[Diversion], str]:
-    """Return all diversions, or none and the reason."""
-    try:
-        diversions = handlers.diversions(handlers.has_torchvision())
-    except LookupError as error:
-        return [], f"{error.args[0]} is patched"
-    return (diversions, "") if all(each.is_possible() for each in diversions) else ([], "a function of Pillow or torchvision is patched")
+    def _reason_of(self, recording: Recording) -> str:
+        """Say why a batch has gained nothing, if it hasn't."""
+        if not recording.was_called:
+            return self._runner.known_obstacle() or (_FEW_CALLS if self._has_seen_calls else _NO_CALLS)
+        obstacle = recording.obstacle or self._lasting_obstacle or self._runner.known_obstacle()
+        return obstacle or (_NO_GAIN if recording.has_computed else _CHEAP_CALLS)

@@ -6,28 +6,32 @@ import sys
 import weakref
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from types import FrameType
 from typing import Any
 
 import numpy
 
+from .._imaging import interception
 from .._imaging.engine import Buffer
 from .._imaging.interception import recording_into, thread
 from .._imaging.runner import NativeRunner
 from .cost import CostEstimate
 from .request import Output, Request
-from .specs import DEPTHS, Core, ImageSpec, SourceImage, copy_out, decode, replay
+from .specs import DEPTHS, Core, ImageSpec, SourceImage, copy_out, replay
 
 Holder = Any  # a deferred Pillow image or a pending tensor
+BySource = dict[SourceImage, list[Output]]
 
-_MOST_BYTES = 1 << 26  # of copied pixels that wait for Go, and of results that wait for their copy
+_MOST_WAITING = 32 << 20  # bytes of files and copied pixels that wait for Go
+_MOST_IN_CALL = 8 << 20  # bytes of files, and of results without memory of their own, that one call to Go needs in shared memory
 
 
 class Deferred(ABC):
     """The pixels of an image or the values of a tensor, which are computed once."""
 
     value: Any = None
+    source: SourceImage | None = None  # if the value is a single image
     has_memory = False  # whether the memory for its outputs is reserved from the start
 
     def __init__(self, recording: Recording) -> None:
@@ -38,6 +42,10 @@ class Deferred(ABC):
         if self.value is None:
             self.recording.force(self, call)
         return self.value
+
+    def is_like(self, other: Deferred) -> bool:
+        """Report whether a collator that needs the other value will probably need this one."""
+        return False
 
     @abstractmethod
     def outputs(self) -> list[Output]:
@@ -52,22 +60,38 @@ class Recording:
     """The deferred values of one batch. It holds weak references, so a value that the program drops is never computed.
 
     Go computes only for the thread that has the recording. For other threads, and after the batch, Pillow replays the specs.
-    permit reports whether recording is safe. It is asked late, so that Datasets without images never pay for the answer.
+    find_obstacle says why recording isn't safe, or returns "". It is asked late, so that Datasets without images never pay for
+    the answer.
     """
 
-    def __init__(self, runner: NativeRunner, permit: Callable[[], bool]) -> None:
+    def __init__(self, runner: NativeRunner, find_obstacle: Callable[[], str], obstacle: str = "") -> None:
         self.runner = runner
-        self.permit = permit
-        self.is_collating = False
+        self.obstacle = obstacle  # why nothing may be deferred, as far as that is known
         self.lasting_obstacle = ""  # why the reader mustn't record again
+        self.is_collating = False
+        self.was_called = False  # whether the program has called a diverted function
         self.cost = CostEstimate()
-        self.calls = 0  # to Go
-        self.sources = 0  # that Go has computed
+        self.has_computed = False  # whether Go or Pillow has computed a deferred value
+        self.sources = 0  # how many sources Go has computed
         self.forced: Counter[str] = Counter()  # the calls that have needed pixels early
         self.refused = ""  # why Pillow has decoded a file or replayed a spec
+        self.settle_strays: Callable[[Recording], None] | None = None  # set with the first pending tensor
+        self._find_obstacle: Callable[[], str] | None = find_obstacle
         self._watched: list[tuple[weakref.ref[Holder], Callable[[Holder], Deferred | None], Callable[[Holder], None]]] = []
         self._computed: weakref.WeakSet[SourceImage] = weakref.WeakSet()
-        self._copied = 0  # bytes
+        self._waiting = 0  # bytes of sources
+
+    def accepts_call(self) -> bool:
+        """Note the call of a diverted function, and report whether its handler should run."""
+        self.was_called = True
+        return not self.obstacle
+
+    def permit(self) -> bool:
+        """Report whether an image may be deferred."""
+        if self._find_obstacle is not None:
+            find, self._find_obstacle = self._find_obstacle, None
+            self.obstacle = find()
+        return not self.obstacle
 
     def watch(self, holder: Holder, deferred_of: Callable[[Holder], Deferred | None], make_ordinary: Callable[[Holder], None]) -> None:
         """Note an image or a tensor that must be ordinary at the end, if it is alive then."""
@@ -81,44 +105,60 @@ class Recording:
         """Copy the pixels of an image's core, and return a spec that begins with the copy."""
         width, height = core.size
         size = DEPTHS[core.mode] * width * height
-        if self._copied + size > _MOST_BYTES:  # copies of large images mustn't pile up
-            self._copied = 0
-            self.settle(is_pending)
-        self._copied += size
+        self.make_room(size)
         self.cost.add_copy(core.size)
         buffer = self.buffer(size)
         copy_out(core, buffer.array)
         return ImageSpec(SourceImage(buffer, core.mode, core.size), (), core.mode, core.size)
 
+    def make_room(self, size: int) -> None:
+        """Count the bytes of a new source. If too many wait for Go, first compute all that is alive, which frees the sources."""
+        if self._waiting + size > _MOST_WAITING:
+            self._waiting = 0
+            self._settle()
+        self._waiting += size
+
     def force(self, deferred: Deferred, call: str) -> None:
         """Compute a value that is needed now. A collator will need the other tensors too, so they share the call."""
-        together = [deferred]
-        if thread.recording is self and self.is_collating:
-            together += self._alive(lambda holder: is_pending(holder) and holder._shardfeed_values.is_like(deferred))
-        elif thread.recording is self:
+        if thread.recording is not self:
+            self.replay(deferred, f"{call or _library_call()} in another thread")
+        elif self.is_collating:
+            self._compute([deferred, *(other for other in self._alive() if other.is_like(deferred))])
+        else:
             self.forced[call or _library_call()] += 1
             self.cost.add_forcing()
-        self._compute(together)
+            self._compute([deferred])
+
+    def replay(self, deferred: Deferred, call: str) -> None:
+        """Have Pillow compute a value, and all others that are alive and have its source. So the source is decoded only once."""
+        with interception.lock:
+            if deferred.value is None:
+                self.forced[call] += 1
+                siblings = [other for other in self._alive() if other.source is not None and other.source is deferred.source]
+                self._compute([deferred, *siblings], uses_go=False)
 
     def finish(self) -> None:
         """Make all images and tensors that are alive ordinary."""
-        self.settle(lambda _: True)
-        self._watched = []
+        self._settle()
+        if self.settle_strays is not None:
+            self.settle_strays(self)
 
-    def settle(self, is_wanted: Callable[[Holder], bool]) -> None:
-        """Compute the images and tensors that are alive and wanted, and make them ordinary."""
-        self._compute(self._alive(is_wanted))
-        for reference, _, make_ordinary in self._watched:
-            if (holder := reference()) is not None and is_wanted(holder):
+    def _settle(self) -> None:
+        self._compute(self._alive(), uses_go=thread.recording is self)
+        watched, self._watched = self._watched, []
+        for reference, _, make_ordinary in watched:
+            if (holder := reference()) is not None:
                 make_ordinary(holder)
 
-    def _alive(self, is_wanted: Callable[[Holder], bool]) -> list[Deferred]:
-        self._watched = [entry for entry in self._watched if entry[0]() is not None]
-        holders = ((reference(), deferred_of) for reference, deferred_of, _ in self._watched)
-        found = (deferred_of(holder) for holder, deferred_of in holders if holder is not None and is_wanted(holder))
+    def _alive(self) -> list[Deferred]:
+        """Return the values that aren't computed, and that the program can still use. Any thread may call this."""
+        if thread.recording is self:  # no other thread adds to the list
+            self._watched = [entry for entry in self._watched if entry[0]() is not None]
+        holders = ((reference(), deferred_of) for reference, deferred_of, _ in self._watched[:])
+        found = (deferred_of(holder) for holder, deferred_of in holders if holder is not None)
         return [deferred for deferred in found if deferred is not None]
 
-    def _compute(self, values: Iterable[Deferred]) -> None:
+    def _compute(self, values: Iterable[Deferred], uses_go: bool = True) -> None:
         """Compute some values, in groups that need little shared memory. A shuffle buffer may have thousands."""
         jobs: dict[Deferred, list[Output]] = {}
         size = 0
@@ -127,47 +167,63 @@ class Recording:
                 continue
             jobs[deferred] = deferred.outputs()
             size += 0 if deferred.has_memory else sum(output.buffer.array.nbytes for output in jobs[deferred])
-            if size > _MOST_BYTES:
-                self._compute_group(jobs)
+            if size > _MOST_IN_CALL and uses_go:
+                self._compute_group(jobs, uses_go)
                 jobs = {}
                 size = 0
-        self._compute_group(jobs)
+        if jobs:
+            self._compute_group(jobs, uses_go)
 
-    def _compute_group(self, jobs: dict[Deferred, list[Output]]) -> None:
-        by_source: dict[SourceImage, list[Output]] = {}
+    def _compute_group(self, jobs: dict[Deferred, list[Output]], uses_go: bool) -> None:
+        self.has_computed = True
+        left: BySource = {}
         for outputs in jobs.values():
             for output in outputs:
-                by_source.setdefault(output.spec.source, []).append(output)
-        left = self._ask_go(by_source) if by_source and thread.recording is self else by_source
+                left.setdefault(output.spec.source, []).append(output)
+        if uses_go:
+            left = {source: outputs for part in _in_calls(left) for source, outputs in self._ask_go(part).items()}
         with recording_into(None):
             for source, outputs in left.items():
-                image = decode(source)
-                for output in outputs:
-                    output.store(replay(image, output.spec.operations))
+                for output, image in zip(outputs, replay(source, (output.spec.operations for output in outputs))):
+                    self.cost.add_replay(output.spec)
+                    output.store(image)
             for deferred, outputs in jobs.items():
                 vars(deferred).setdefault("value", deferred.value_of(outputs))  # of two threads, the first wins
 
-    def _ask_go(self, by_source: dict[SourceImage, list[Output]]) -> dict[SourceImage, list[Output]]:
+    def _ask_go(self, by_source: BySource) -> BySource:
         """Have Go compute some outputs, and return those that it refuses."""
-        self.calls += 1
         sources = list(by_source)
         self.cost.add_call(sources, [source for source in sources if source in self._computed])
         request = Request(self.runner, by_source)
         refusals = self.runner.compute(request.fields, request.buffers)
         if refusals is None:
             return by_source
-        left: dict[SourceImage, list[Output]] = {}
+        left: BySource = {}
         for refusal in refusals:
             source = sources[refusal["Source"]]
-            output = by_source[source][refusal["Result"]]
-            left.setdefault(source, []).append(output)
-            self.cost.add_refusal(output.spec)
+            left.setdefault(source, []).append(by_source[source][refusal["Result"]])
             self.refused = refusal["Error"].removeprefix("images: ")
         for source in sources:
             if source not in left and source not in self._computed:
                 self.sources += 1
                 self._computed.add(source)
         return left
+
+
+def _in_calls(by_source: BySource) -> Iterator[BySource]:
+    """Divide some sources among calls to Go, each of which copies its files to shared memory."""
+    part: BySource = {}
+    size = 0
+    for source, outputs in by_source.items():
+        file_size = len(source.data) if isinstance(source.data, bytes) else 0
+        if part and size + file_size > _MOST_IN_CALL:
+            yield part
+            part = {}
+            size = 0
+        part[source] = outputs
+        size += file_size
+    if part:
+        yield part
 
 
 def _library_call() -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -38,11 +38,14 @@ class ImageOperation(NamedTuple):
     table: bytes = b""
 
 
+Operations = tuple[ImageOperation, ...]
+
+
 class ImageSpec(NamedTuple):
     """How to compute an image. mode and size are those of the result."""
 
     source: SourceImage
-    operations: tuple[ImageOperation, ...]
+    operations: Operations
     mode: str
     size: Size
 
@@ -82,11 +85,23 @@ def decode(source: SourceImage) -> Image:
     return image
 
 
-def replay(image: Image, operations: tuple[ImageOperation, ...]) -> Image:
-    """Return a new image after some operations. The thread must have no recording."""
-    for op, args, table in operations:
-        image = image.point(list(table[: 256 * len(image.getbands())])) if op == "point" else _IN_PILLOW[op](image, *args)
-    return image if operations else image.copy()
+def replay(source: SourceImage, chains: Iterable[Operations]) -> Iterator[Image]:
+    """Yield a new image for each chain of operations on a source. The thread must have no recording.
+
+    The source is decoded once, and a chain doesn't repeat the operations with which it and the one before it begin.
+    """
+    done: Operations = ()
+    images = [decode(source)]  # before each of those operations, and after the last
+    for chain in chains:
+        shared = 0
+        while shared < min(len(chain), len(done)) and chain[shared] == done[shared]:
+            shared += 1
+        del images[shared + 1 :]
+        for op, args, table in chain[shared:]:
+            image = images[-1]
+            images.append(image.point(list(table[: 256 * len(image.getbands())])) if op == "point" else _IN_PILLOW[op](image, *args))
+        done = chain
+        yield images[-1].copy()
 
 
 def _resize(image: Image, width: int, height: int, resample: int, *box: Any) -> Image:

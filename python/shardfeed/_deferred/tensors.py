@@ -2,7 +2,8 @@
 
 A pending tensor is an ImageSpec and a LookupTable. It has a shape, and no memory. Operations that treat all pixels alike give another
 table, and torch.stack gives a pending stack. Any other operation computes it first, and turns it into an ordinary tensor in
-place. C++ code that bypasses Python's hook gets the values through the dispatcher, or an error if it asks for the memory.
+place. C++ code that bypasses Python's hook gets the values through the dispatcher, or when it asks for the tensor's device.
+If it asks for the memory first, it gets an error. tensor_classes.py explains the class of a pending tensor.
 """
 
 from __future__ import annotations
@@ -10,7 +11,6 @@ from __future__ import annotations
 import functools
 import math
 import sys
-import weakref
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Any
@@ -21,8 +21,10 @@ from torch.utils._pytree import tree_map
 
 from .._hints import Array
 from .._imaging import interception
+from .._imaging.blame import package_of
 from .._imaging.engine import Buffer
 from .._imaging.interception import thread
+from . import tensor_classes
 from .recording import Deferred, Recording
 from .request import Output
 from .specs import ImageSpec
@@ -31,14 +33,16 @@ from .tables import LookupTable, first_table
 if TYPE_CHECKING:
     from PIL.Image import Image
 
-_NO_MEMORY = "shardfeed hasn't computed this tensor yet, and an extension asks for its memory: set SHARDFEED_NATIVE=0"
+_NO_MEMORY = "shardfeed hasn't computed this tensor yet, and C++ code asks for its memory: set SHARDFEED_NATIVE=0"
 _CAN_DEFER = hasattr(torch._C, "_swap_tensor_impl") and hasattr(torch._C, "_set_storage_access_error_msg")  # since PyTorch 2.3
 
 _Function = Callable[..., Any]  # a function of torch, or a method of Tensor
 _Tensor: Any = torch.Tensor
 _without_subclass_hooks: Any = torch._C.DisableTorchFunctionSubclass
+_without_dispatch: Any = torch._C._DisableTorchDispatch  # type: ignore[attr-defined, unused-ignore]
+_CPU = torch.device("cpu")
 _METADATA_CALLS = frozenset({
-    *(getattr(_Tensor, name).__get__ for name in "device dtype is_cpu is_cuda is_nested is_quantized is_sparse layout ndim requires_grad shape".split()),
+    *(getattr(_Tensor, name).__get__ for name in "is_nested is_quantized is_sparse layout requires_grad".split()),
     *(getattr(_Tensor, name) for name in "__len__ dim is_contiguous is_floating_point ndimension numel size stride".split()),
     torch.is_floating_point,
 })
@@ -51,16 +55,19 @@ _IN_PLACE = frozenset(getattr(_Tensor, name) for name in "__idiv__ add_ clamp_ d
 class _Values(Deferred):
     """The values of one or more pending tensors. Several share them if they would share memory, as after as_subclass."""
 
+    device = _CPU
+    is_cpu = True
+    is_cuda = False
+
     def __init__(self, recording: Recording, shape: tuple[int, ...], strides: tuple[int, ...], dtype: torch.dtype) -> None:
         super().__init__(recording)
-        self.shape = shape
+        self.shape = torch.Size(shape)
+        self.ndim = len(shape)
         self.strides = strides
         self.dtype = dtype
         self.is_inference = torch.is_inference_mode_enabled()
-        self.tensors: list[weakref.ref[Any]] = []
 
     def is_like(self, other: Deferred) -> bool:
-        """Report whether a collator that needs the other value will probably need this one."""
         return type(other) is type(self)
 
     def nbytes(self) -> int:
@@ -68,16 +75,16 @@ class _Values(Deferred):
 
     def tensor_in(self, memory: Array, copies: bool) -> torch.Tensor:
         """Return the ordinary tensor of some bytes."""
-        with self.own_mode():
+        with _inference_mode(self.is_inference):
             if not copies:
                 return torch.from_numpy(memory).view(self.dtype).view(self.shape).detach()
             tensor = torch.empty_strided(self.shape, self.strides, dtype=self.dtype, device="cpu")
             tensor.as_strided((tensor.numel(),), (1,)).view(torch.uint8).numpy()[:] = memory  # torch would wake its threads
             return tensor
 
-    def own_mode(self) -> AbstractContextManager[object]:
-        """Return a context in which new tensors are for inference only if the pending ones are."""
-        return nullcontext() if torch.is_inference_mode_enabled() == self.is_inference else torch.inference_mode(self.is_inference)
+
+def _inference_mode(is_on: bool) -> AbstractContextManager[object]:
+    return nullcontext() if torch.is_inference_mode_enabled() == is_on else torch.inference_mode(is_on)
 
 
 class _Image(_Values):
@@ -87,6 +94,7 @@ class _Image(_Values):
         width, height = spec.size
         super().__init__(recording, (len(spec.mode), height, width), table.strides(spec.size), table.dtype)
         self.spec = spec
+        self.source = spec.source
         self.table = table
 
     def outputs(self) -> list[Output]:
@@ -138,14 +146,40 @@ class _Stack(_Values):
         return self.tensor_in(whole, copies=True)
 
 
+def _metadata(name: str) -> Any:
+    """Return a property that is answered without torch, whose hooks take some microseconds."""
+
+    def get(tensor: Any) -> object:
+        values = tensor._shardfeed_values
+        return getattr(super(PendingTensor, tensor) if values is None else values, name)
+
+    return property(get)
+
+
 class PendingTensor(torch.Tensor):
-    """A tensor without memory. _shardfeed_ordinary is the class that it will have once it is computed."""
+    """The hooks of a tensor without memory. _shardfeed_ordinary is the class that it will have once it is computed.
+
+    If _shardfeed_values is None, the tensor has memory already: it is a stray, or C++ code has needed its values.
+    """
 
     _shardfeed_values: Any = None
     _shardfeed_ordinary: Any = torch.Tensor
 
-    def __new__(cls, *args: Any, **kwargs: Any) -> Any:
-        return cls._shardfeed_ordinary(*args, **kwargs)  # a program calls type(tensor)
+    device = _metadata("device")
+    dtype = _metadata("dtype")
+    is_cpu = _metadata("is_cpu")
+    is_cuda = _metadata("is_cuda")
+    ndim = _metadata("ndim")
+    shape = _metadata("shape")
+
+    @property
+    def __class__(self) -> Any:
+        return self._shardfeed_ordinary
+
+    @__class__.setter
+    def __class__(self, cls: Any) -> None:
+        make_ordinary(self, "torch.Tensor.__class__")
+        self.__class__ = cls
 
     @classmethod
     def __torch_function__(cls, function: _Function, types: object, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
@@ -161,8 +195,15 @@ class PendingTensor(torch.Tensor):
 
     @classmethod
     def __torch_dispatch__(cls, function: Any, types: object, args: Sequence[Any] = (), kwargs: Any = None) -> Any:  # type: ignore[override, unused-ignore]
-        if torch.Tag.inplace_view in function.tags and isinstance(args[0], PendingTensor):  # the pending tensor would keep its shape
-            raise RuntimeError(_NO_MEMORY)
+        if function is torch.ops.prim.device.default:
+            # tv_tensors.Image calls torch.as_tensor, which asks for the device and not for the memory.
+            if sys._getframe(1).f_globals.get("__name__") != "torchvision.tv_tensors._tv_tensor":
+                _give_memory(args[0], "C++ code")
+            return _CPU
+        if torch.Tag.inplace_view in function.tags and isinstance(args[0], PendingTensor):  # it changes the C++ tensor itself
+            tree_map(lambda value: _give_memory(value, str(function)), (args, kwargs))
+            with _without_subclass_hooks(), _without_dispatch():
+                return function(*args, **kwargs or {})
 
         def ordinary(value: Any) -> Any:
             return _value_of(value, str(function)) if isinstance(value, PendingTensor) else value
@@ -193,7 +234,7 @@ def _may_be_pending() -> bool:
 
 def _is_of_library(cls: type) -> bool:
     file = getattr(sys.modules.get(cls.__module__), "__file__", None) or ""
-    return cls.__module__.startswith(("torch.", __name__)) or "-packages" in file
+    return cls.__module__.startswith(("torch.", "torchvision.", __name__)) or bool(package_of(file))
 
 
 def _before_compiling(*details: object) -> None:
@@ -212,20 +253,19 @@ def _tv_image() -> Any:
     return getattr(sys.modules.get("torchvision.tv_tensors"), "Image", None)
 
 
-@functools.cache
-def _pending_class(ordinary: type) -> Any:
-    """Return the class of pending tensors that will have an ordinary one. It has that one's name, for the messages of errors."""
-    bases = (PendingTensor,) if ordinary is torch.Tensor else (PendingTensor, ordinary)
-    return type(ordinary)(ordinary.__name__, bases, {"__module__": ordinary.__module__, "_shardfeed_ordinary": ordinary})
-
-
 def _pending(values: _Values, ordinary: type) -> Any:
-    tensor = _Tensor._make_wrapper_subclass(_pending_class(ordinary), values.shape, values.strides, dtype=values.dtype, device="cpu")
+    cls = tensor_classes.pending_class(PendingTensor, ordinary)
+    tensor = _Tensor._make_wrapper_subclass(cls, values.shape, values.strides, dtype=values.dtype, device=_CPU, dispatch_device=True)
     torch._C._set_storage_access_error_msg(tensor, _NO_MEMORY)  # type: ignore[attr-defined, unused-ignore]
     tensor._shardfeed_values = values
-    values.tensors.append(weakref.ref(tensor))
     values.recording.watch(tensor, values_of, make_ordinary)
+    values.recording.settle_strays = _settle_strays
     return tensor
+
+
+def _settle_strays(recording: Recording) -> None:
+    if tensor_classes.settle_strays(make_ordinary):
+        recording.cost.give_up()
 
 
 def values_of(tensor: object) -> _Values | None:
@@ -257,14 +297,6 @@ def _record(function: _Function, args: Sequence[Any], kwargs: dict[str, Any]) ->
     return _apply(function, args[0], args[1:], kwargs, in_place=function in _IN_PLACE)
 
 
-def normalized(function: _Function, tensor: Any, mean: object, std: object, in_place: Any) -> object:
-    """Record torchvision's normalize at once. Its operations would be recorded one by one too, but that takes longer."""
-    image = _changeable_image(tensor)
-    if image is None or type(in_place) is not bool or not _is_by_channel(mean) or not _is_by_channel(std):
-        return NotImplemented
-    return _apply(function, tensor, (mean, std, in_place), {}, in_place)
-
-
 def _changeable_image(tensor: Any) -> _Image | None:
     image = _image_of(tensor)
     is_plain = image is not None and tensor._shardfeed_ordinary is torch.Tensor and image.is_inference == torch.is_inference_mode_enabled()
@@ -276,16 +308,14 @@ def _apply(function: _Function, tensor: Any, args: Sequence[Any], kwargs: dict[s
     table = image.table.after(function, args, kwargs, in_place)
     if table is None:
         return NotImplemented
-    if in_place or table is image.table:
-        image.table = table
+    if in_place:
+        with interception.lock:  # another thread may be computing the old values
+            if image.value is not None:
+                return NotImplemented
+            image.table = table
+    if table is image.table:
         return tensor
     return _pending(_Image(image.recording, image.spec, table), torch.Tensor)
-
-
-def _is_by_channel(values: Any) -> bool:
-    if type(values) is torch.Tensor:
-        return _is_plain(values) and values.shape in ((1,), (3,))
-    return type(values) in (list, tuple) and len(values) in (1, 3) and all(type(value) in (int, float) for value in values)
 
 
 def _is_option(value: object) -> bool:
@@ -330,25 +360,12 @@ def _stack(tensors: Any, dim: object = 0, *, out: object = None, **others: objec
 def _compute_all(value: object, function: _Function) -> None:
     """Make the pending tensors among some arguments ordinary."""
     if isinstance(value, PendingTensor):
-        values = _image_of(value)
         make_ordinary(value, _name_of(function))
-        if values is not None:
-            _settle_tv_images(values)
     elif isinstance(value, (list, tuple, dict, set)):
         for item in value.values() if isinstance(value, dict) else value:
             _compute_all(item, function)
     elif isinstance(value, slice):
         _compute_all((value.start, value.stop, value.step), function)
-
-
-def _settle_tv_images(computed: _Image) -> None:
-    """Compute the tv_tensors.Image from which a tensor may be derived. v2 gives its results the class that their input has by then."""
-
-    def is_input(holder: Any) -> bool:
-        is_tv_image = isinstance(holder, PendingTensor) and holder._shardfeed_ordinary is not torch.Tensor
-        return is_tv_image and getattr(holder._shardfeed_values, "spec", None) is computed.spec
-
-    computed.recording.settle(is_input)
 
 
 @functools.lru_cache(256)
@@ -361,25 +378,31 @@ def _value_of(tensor: Any, call: str) -> torch.Tensor:
     if tensor._shardfeed_values is not None:
         value: torch.Tensor = tensor._shardfeed_values.get(call)
         return value
-    # It has memory. A program has made it with as_subclass(type(other)), as torchvision's wrap does.
-    with _without_subclass_hooks(), torch._C._DisableTorchDispatch():  # type: ignore[attr-defined, unused-ignore]
-        return _Tensor.as_subclass(tensor, torch.Tensor).detach()  # type: ignore[no-any-return]
+    with _without_subclass_hooks(), _without_dispatch():
+        value = _Tensor.as_subclass(tensor, torch.Tensor)
+    return value if value.requires_grad else value.detach()
+
+
+def _give_memory(tensor: Any, call: str) -> None:
+    """Compute a pending tensor, and give its C++ tensor the memory. Unlike make_ordinary, this is safe while C++ code uses it."""
+    values = tensor._shardfeed_values if isinstance(tensor, PendingTensor) else None
+    if values is not None:
+        value = values.get(call)
+        tensor._shardfeed_values = None
+        with _without_subclass_hooks(), _without_dispatch():
+            tensor.data = value
 
 
 def make_ordinary(tensor: object, call: str = "") -> None:
-    """Compute a pending tensor, and turn it and those that share its values into ordinary ones."""
+    """Compute a pending tensor, and make it ordinary in place."""
     if not isinstance(tensor, PendingTensor):
         return
     values = tensor._shardfeed_values
     value = _value_of(tensor, call)
-    with interception.lock, nullcontext() if values is None else values.own_mode():
-        for each in [tensor] if values is None else [reference() for reference in values.tensors]:
-            if isinstance(each, PendingTensor):
-                _swap(each, _Tensor._make_subclass(each._shardfeed_ordinary, value))
-
-
-def _swap(pending: Any, ordinary: Any) -> None:
-    """Exchange the classes and the C++ tensors of two Python objects. The program's own attributes stay with the first."""
-    ordinary._shardfeed_values = vars(pending).pop("_shardfeed_values", None)  # C++ may still refer to the pending tensor
-    pending.__class__, ordinary.__class__ = type(ordinary), type(pending)
-    torch._C._swap_tensor_impl(pending, ordinary)  # type: ignore[attr-defined, unused-ignore]
+    with interception.lock, _inference_mode(value.is_inference()):
+        if isinstance(tensor, PendingTensor):  # unless another thread was faster
+            ordinary = tensor._shardfeed_ordinary
+            other = value.as_subclass(ordinary) if value.requires_grad else _Tensor._make_subclass(ordinary, value)
+            vars(tensor).pop("_shardfeed_values", None)
+            other._shardfeed_values = values  # C++ code may still refer to the pending tensor
+            tensor_classes.swap(tensor, other)

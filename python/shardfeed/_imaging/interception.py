@@ -25,6 +25,7 @@ class _Thread(threading.local):
 thread = _Thread()
 lock = threading.RLock()
 _users: dict[Diversion, int] = {}  # how many threads need each
+dispatchers: dict[str, Callable[..., object]] = {}  # which the new code calls, by a key that it has as a constant
 _replaced: dict[int, CodeType] = {}  # the old code, by the id of the new
 
 
@@ -40,7 +41,9 @@ class Diversion:
         self._old = function.__code__
         self.original = FunctionType(self._old, function.__globals__, function.__name__, function.__defaults__)
         self.original.__kwdefaults__ = function.__kwdefaults__
-        self._new = _code_that_calls(_dispatcher(self.original, handler), self._old.co_name)
+        key = f"{function.__module__}.{function.__qualname__} {len(dispatchers)}"
+        dispatchers[key] = _dispatcher(self.original, handler)
+        self._new = _code_that_calls(key, self._old.co_name)
         _replaced[id(self._new)] = self._old
 
     def is_possible(self) -> bool:
@@ -97,7 +100,7 @@ def recording_into(recording: object) -> Iterator[None]:
 def _dispatcher(original: Callable[..., object], handler: Handler) -> Callable[..., object]:
     def dispatch(*args: object, **kwargs: object) -> object:
         recording = thread.recording
-        if recording is not None:
+        if recording is not None and recording.accepts_call():
             try:
                 result = handler(recording, *args, **kwargs)
             except TypeError as error:
@@ -112,14 +115,18 @@ def _dispatcher(original: Callable[..., object], handler: Handler) -> Callable[.
     return dispatch
 
 
-def _code_that_calls(function: Callable[..., object], name: str) -> CodeType:
-    """Return code that has a function as a constant, since it will run with the globals of another module."""
+def _code_that_calls(key: str, name: str) -> CodeType:
+    """Return code that calls a dispatcher, and that works with the globals of any module.
+
+    Another thread may run torch.compile on the code. That follows an import, but fails if a constant is a function.
+    """
 
     def forward(*args: object, **kwargs: object) -> object:
-        target: Any = "the function"
-        return target(*args, **kwargs)
+        from shardfeed._imaging.interception import dispatchers
 
-    constants = tuple(function if each == "the function" else each for each in forward.__code__.co_consts)
+        return dispatchers["the key"](*args, **kwargs)
+
+    constants = tuple(key if each == "the key" else each for each in forward.__code__.co_consts)
     return forward.__code__.replace(co_consts=constants, co_name=name)
 
 

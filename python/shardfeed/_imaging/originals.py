@@ -20,6 +20,8 @@ from .interception import own_code
 _LIBRARIES = frozenset(("PIL", "numpy", "torch", "torchvision", "abc", "collections", "contextlib", "enum", "pathlib", "types", "typing"))
 _LIBRARIES |= getattr(sys, "stdlib_module_names", frozenset()) - {"unittest"}
 
+_ANNOTATORS = ("__annotate__", "__annotate_func__")  # since Python 3.14, these functions compute the annotations of a module or class
+
 
 @functools.cache
 def _module_code(name: str) -> CodeType | None:
@@ -42,7 +44,7 @@ def functions(module: str, cls: str = "") -> dict[str, list[CodeType]]:
         body = next((each for each in _nested(body) if each.co_name == cls), None)
     found: dict[str, list[CodeType]] = {}
     for code in _nested(body):
-        if code.co_flags & inspect.CO_NEWLOCALS:  # which the body of a class doesn't have
+        if code.co_flags & inspect.CO_NEWLOCALS and code.co_name not in _ANNOTATORS:  # the body of a class doesn't have the flag
             found.setdefault(code.co_name, []).append(code)
     return found
 
@@ -58,6 +60,13 @@ def is_original(value: Any, module: str, cls: str, name: str) -> bool:
     return type(value) is FunctionType and own_code(value) in functions(module, cls).get(name, ())
 
 
+def member(owner: object, path: str) -> Any:
+    """Return what a module or class has under a dotted name, or None."""
+    for name in path.split("."):
+        owner = getattr(owner, name, None)
+    return owner
+
+
 def replaced(owner: type | ModuleType) -> list[str]:
     """Return the names of the functions of a module or class that differ from its source, or are gone."""
     module, cls = (owner.__module__, owner.__name__) if isinstance(owner, type) else (owner.__name__, "")
@@ -65,8 +74,8 @@ def replaced(owner: type | ModuleType) -> list[str]:
     names = []
     for name in functions(module, cls):
         is_private = bool(cls) and name.startswith("__") and not name.endswith("__")
-        member = members.get(f"_{cls.lstrip('_')}{name}" if is_private else name)
-        if name.isidentifier() and not is_original(member, module, cls, name):
+        value = members.get(f"_{cls.lstrip('_')}{name}" if is_private else name)
+        if name.isidentifier() and not is_original(value, module, cls, name):
             names.append(name)
     return names
 
@@ -79,11 +88,13 @@ def rebound(module: ModuleType) -> list[str]:
 
 def _is_imported_from(value: object, name: str, path: str) -> bool:
     """Report whether a global has the value that an import of a dotted path gives. Other libraries' functions aren't judged."""
+    if type(value).__name__ == "lazy_import":  # since Python 3.15, an import may wait for its first use
+        return True
     if sys.modules.get(path) is not None:
         if path.startswith(f"{name}."):  # import PIL.Image binds PIL, and code reaches the module through that
             if value is not sys.modules.get(name):
                 return False
-            value = functools.reduce(lambda parent, part: getattr(parent, part, None), path.split(".")[1:], value)
+            value = member(value, path.partition(".")[2])
         if path.startswith(("PIL.", "torchvision.")) and (type(value) is not ModuleType or value.__name__ != path):
             return False  # although sys.modules may have the replacement too
         return value is sys.modules[path]
@@ -132,7 +143,7 @@ def overridden(cls: type) -> list[str]:
     own = functions(cls.__module__, cls.__name__)
     names = []
     for name, value in vars(cls).items():
-        if name in own or name in ("__dict__", "__weakref__") or isinstance(value, type):
+        if name in own or name in ("__dict__", "__weakref__", *_ANNOTATORS) or isinstance(value, type):
             continue
         is_method = callable(value) or hasattr(value, "__get__")
         if hasattr(value, "__set__") or (is_method and any(name in vars(base) for base in cls.__mro__[1:])):

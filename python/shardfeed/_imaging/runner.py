@@ -10,6 +10,7 @@ from .._feed.calls import Ended
 from .._handshake import Misfit
 from .._hints import Array, Json
 from . import stock
+from .blame import LibraryObstacle
 from .engine import Buffer, Engine, FileBytes, Memory, Unavailable
 from .interception import recording_into
 from .report import Report, Settings, Verdict, remember
@@ -17,6 +18,10 @@ from .report import Report, Settings, Verdict, remember
 _DIFFERS = (
     "these transforms run in Python, which is slower, because Go's results differ from theirs: %s. Your batches are right. "
     "Please report this with your versions of torchvision and Pillow. SHARDFEED_NATIVE=0 chooses Python without this warning"
+)
+_BY_LIBRARY = (
+    "images are made in Python, which is slower, since %s. Your batches are right. "
+    "A newer shardfeed may help, and SHARDFEED_NATIVE=0 chooses Python without this warning"
 )
 _ENDS = (
     "the shardfeed process that runs the transforms has ended twice in a row, so Python runs them in its place, which is slower. "
@@ -132,8 +137,10 @@ class NativeRunner:
         self.report.python_samples += python
 
     def note(self, reason: str) -> None:
-        """Add to the report why something runs in Python."""
-        self.report.reason = self.report.reason or reason
+        """Add to the report why something runs in Python. Warn if a library is the cause."""
+        self.report.reason = self.report.reason or str(reason)
+        if isinstance(reason, LibraryObstacle):
+            self.report.warning = _BY_LIBRARY % reason
 
     def take_report(self) -> Report:
         """Return what has happened since the last call."""

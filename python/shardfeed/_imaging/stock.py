@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from .._hints import Transform
 from .._options.oldest import upgrade_advice
-from . import originals
+from . import blame, originals
 
 _V2_FUNCTIONS = "torchvision.transforms.v2.functional"
 _PLUGINS = {"JPEG": "PIL.JpegImagePlugin", "PNG": "PIL.PngImagePlugin", "WEBP": "PIL.WebPImagePlugin"}
@@ -41,7 +41,7 @@ class _Finding(NamedTuple):
     views: Sequence[Mapping[str, object]]  # of the members, now
     copies: list[dict[str, object]]  # of the members, then
     names: frozenset[str]  # of attributes with which an instance would override its class
-    patch: str
+    patch: str  # the reason against Go, or ""
 
 
 _findings: dict[type, _Finding] = {}
@@ -53,8 +53,9 @@ def changed() -> str:
     try:
         return next(_changes(), "")
     except (AttributeError, KeyError, TypeError) as error:  # we look at private parts, which other versions may lack
-        problem = f"this version of torch, torchvision or Pillow can't be checked for patches ({error!r})"
-        return ". ".join(filter(None, [problem, *map(upgrade_advice, ("torch", "torchvision", "PIL"))]))
+        libraries = "torch", "torchvision", "PIL"
+        problem = blame.unknown(f"how to look for patches ({error!r})", *libraries)
+        return blame.LibraryObstacle(". ".join(filter(None, [problem, *map(upgrade_advice, libraries)])))
 
 
 def patched(transform: Transform) -> str:
@@ -64,7 +65,7 @@ def patched(transform: Transform) -> str:
     if finding is None or not _holds(finding):
         finding = _findings[cls] = _examine(cls)
     if finding.patch:
-        return f"{finding.patch} is patched"
+        return finding.patch
     members = vars(transform)
     if not finding.names.isdisjoint(members):
         return f"its {min(finding.names.intersection(members))} is patched"
@@ -87,7 +88,7 @@ def _holds(finding: _Finding) -> bool:
 
 def _examine(cls: type) -> _Finding:
     classes = [each for each in cls.__mro__ if each.__module__ not in ("builtins", "typing")]
-    patches = [f"{each.__name__}.{name}" for each in classes for name in _patches_of(each)]
+    patches = [blame.patched(f"{each.__name__}.{name}", getattr(each, name, None)) for each in classes for name in _patches_of(each)]
     views = [vars(each) for each in classes]
     return _Finding(views, [dict(view) for view in views], frozenset(dir(cls)) - _HARMLESS, patches[0] if patches else "")
 
@@ -106,7 +107,7 @@ def _patches_of(cls: type) -> list[str]:
 def _changes() -> Iterator[str]:
     modules = sys.modules
     if type(builtins.open) is not BuiltinFunctionType:
-        yield "open is patched"
+        yield blame.patched("open", builtins.open)
     if "torch" in modules:
         yield from _changes_of_torch(modules["torch"])
     if "PIL.Image" in modules:
@@ -118,7 +119,8 @@ def _changes() -> Iterator[str]:
     for name, module in modules.copy().items():
         has_transforms = name.startswith("torchvision.transforms.") and name != "torchvision.transforms.v2"
         if module is not None and (has_transforms or name in _MODULES or name == "torchvision.datasets.folder"):
-            yield from (f"{name}.{member} is patched" for member in _patches_in(module, with_classes=name in _MODULES))
+            for path in _patches_in(module, with_classes=name in _MODULES):
+                yield blame.patched(f"{name}.{path}", originals.member(module, path))
     if f"{_V2_FUNCTIONS}._utils" in modules:
         yield from _foreign_kernels(modules[f"{_V2_FUNCTIONS}._utils"]._KERNEL_REGISTRY)
 
@@ -126,10 +128,10 @@ def _changes() -> Iterator[str]:
 def _changes_of_torch(torch: ModuleType) -> Iterator[str]:
     for name in _TORCH_FUNCTIONS:
         if getattr(torch, name) != getattr(torch._C._VariableFunctions, name):
-            yield f"torch.{name} is patched"
+            yield blame.patched(f"torch.{name}", getattr(torch, name))
     for name in _TENSOR_METHODS:
         if name in vars(torch.Tensor):
-            yield f"torch.Tensor.{name} is patched"
+            yield blame.patched(f"torch.Tensor.{name}", getattr(torch.Tensor, name))
     if torch.get_default_dtype() != torch.float32:
         yield f"the default dtype is {torch.get_default_dtype()}"
     if _has_cpu_autocast(torch):  # which narrows the sums of a blur
@@ -158,10 +160,10 @@ def _changes_of_plugins(image: ModuleType) -> Iterator[str]:
         else:
             is_own = getattr(factory, "__module__", "").startswith("PIL.") or not _accepts_ordinary_files(accept)
         if not is_own:
-            yield f"Pillow's plug-in {name} may open JPEG, PNG or WebP files"
+            yield blame.by(factory, f"Pillow's plug-in {name} may open JPEG, PNG or WebP files")
     for name in ("jpeg", "zip", "raw"):
         if name in image.DECODERS:
-            yield f"Pillow's decoder {name} is replaced"
+            yield blame.by(image.DECODERS[name], f"Pillow's decoder {name} is replaced")
 
 
 def _accepts_ordinary_files(accept: Callable[[bytes], object] | None) -> bool:
@@ -176,7 +178,7 @@ def _patches_in(module: ModuleType, with_classes: bool) -> Iterator[str]:
     yield from originals.rebound(module)
     defined = originals.functions(module.__name__)
     for name, value in vars(module).copy().items():
-        if name in defined or not callable(value):
+        if name in defined or name.startswith("__") or not callable(value):  # Python and torch.compile add such names
             continue
         if not isinstance(value, type):
             if not originals.is_from_library(value):
@@ -200,4 +202,4 @@ def _foreign_kernels(registry: dict[Any, dict[type, Any]]) -> Iterator[str]:
             if getattr(kernel, "__globals__", {}).get("__name__") == f"{_V2_FUNCTIONS}._utils":
                 kernel = getattr(kernel, "__wrapped__", None)
             if not originals.is_from_library(kernel):
-                yield f"a kernel is registered for {function.__name__}"
+                yield blame.by(kernel, f"a kernel is registered for {function.__name__}")

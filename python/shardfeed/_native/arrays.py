@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 import numpy
 
 from .._hints import Array, Sample, UserDataset
-from .._imaging import originals
+from .._imaging import blame, originals
 from .._imaging.engine import ImageRows
 from .arguments import Refusal
 from .folders import is_sequence
@@ -57,17 +57,21 @@ def _check_code(dataset: UserDataset, name: str) -> None:
     if not name:
         raise Refusal(f"{cls.__module__}.{cls.__qualname__} is not one of torchvision's Datasets in memory")
     module = _KINDS[name].module
-    if not originals.is_original(cls.__getitem__, module, name, "__getitem__") or hasattr(dataset, "__getitems__"):
+    stock_reader = getattr(sys.modules[module], name).__getitem__
+    if not originals.is_original(stock_reader, module, name, "__getitem__"):
+        raise Refusal(blame.patched(f"{name}.__getitem__", stock_reader))
+    if cls.__getitem__ is not stock_reader or hasattr(dataset, "__getitems__"):
         raise Refusal(f"{cls.__name__} has its own way to read a row")
     for base in cls.__mro__[:-1]:
         if not _HOOKS.isdisjoint(vars(base)):
             raise Refusal(f"the class {base.__name__} defines {min(_HOOKS.intersection(vars(base)))}")
-    names = cls.__getitem__.__globals__
+    names = vars(sys.modules[module])
     converter = names.get("_Image_fromarray")
-    has_converter = converter is None or originals.is_original(converter, "torchvision.utils", "", "_Image_fromarray")
-    pillow = sys.modules["PIL.Image"]
-    if not has_converter or names.get("Image", pillow) is not pillow or names.get("np", numpy) is not numpy:
-        raise Refusal(f"{module} is patched")
+    if converter is not None and not originals.is_original(converter, "torchvision.utils", "", "_Image_fromarray"):
+        raise Refusal(blame.patched(f"{module}._Image_fromarray", converter))
+    for alias, expected in ("Image", sys.modules["PIL.Image"]), ("np", numpy):
+        if names.get(alias, expected) is not expected:
+            raise Refusal(blame.patched(f"{module}.{alias}", names[alias]))
 
 
 def _images(data: Any, kind: _Kind, rows: Array) -> ImageRows:

@@ -80,7 +80,8 @@ def translate(transform: Transform, keeps_info: bool = True, input_shape: Shape 
         try:
             op, state = _translate_one(each, states[-1])
         except Refusal as refusal:
-            reason = f"{name_of(each)}: {refusal}"
+            (why,) = refusal.args
+            reason = type(why)(f"{name_of(each)}: {why}")  # a LibraryObstacle stays one
             break
         ops.append(op)
         states.append(state)

@@ -114,7 +114,8 @@ TO_TENSOR = [
     "{F}.pil_to_tensor({x})",
     "{T}.ToTensor()({x})",
     "{T}.PILToTensor()({x})",
-    "v2.ToImage()({x})",
+    *3 * ["v2.ToImage()({x})"],
+    "tv_tensors.Image({x})",
     "v2.Compose([v2.ToImage(), v2.ToDtype(torch.float32, scale=True), v2.Normalize({means}, {deviations})])({x})",
     "T.Compose([T.ToTensor(), T.Normalize({means}, {deviations})])({x})",
 ]
@@ -146,11 +147,46 @@ ARITHMETIC = [
     "torch.stack([{x}, {other}], {axis})",
 ]
 
+# Calls in which a library looks at the class of a tensor.
+BY_TYPE = [
+    "v2.Pad({small}, fill={fills})({x})",
+    "v2.Pad({small}, fill={fills})({x}, tv_tensors.Mask(torch.ones({x}.shape[-2:], dtype=torch.uint8)))",
+    "v2.RandomZoomOut({fills}, (1.0, 1.5), p=1)({x})",
+    "v2.RandomRotation(30, fill={fills})({x})",
+    "v2.RandomAffine(20, fill={fills})({x})",
+    "v2.RandomPerspective(p=1, fill={fills})({x})",
+    "v2.RandomCrop({side}, pad_if_needed=True, fill={fills})({x})",
+    "v2.RandAugment(magnitude=20, fill={fills})({x})",
+    *2 * ["v2.ToDtype({dtypes}, scale={flag})({x})"],
+    "v2.functional.five_crop({x}, 9)",
+    "v2.functional.adjust_gamma({x}, {factor})",
+    "tv_tensors.wrap(torch.ones(3, 4, 4), like=tv_tensors.Image({x}))",
+    "tv_tensors.wrap({x} * 2, like=tv_tensors.Image({other}))",
+    "torch.ones(3, 4, 4).as_subclass(type({x}))",
+    "collate_by_type([{x}, {x}.clone()])",
+    "collate_by_type([({x}, 1), ({other}, 2)])[0]",
+    "kind_of({x})",
+    "(type({x}) == type({other}), type({x}) != torch.Tensor, {x}.__class__ is torch.Tensor, repr(type({x})))",
+    "(isinstance(torch.ones(1), type({x})), isinstance({other}, type({x})), repickle([torch.Tensor]) == [type({x})])",
+    "torch.nn.Parameter({x}, requires_grad=False)",
+    "torch.ones({x}.shape) ** {x}",
+    "torch.broadcast_tensors(tv_tensors.Image(torch.ones(1, 1, 1)), {x})",
+]
+
+# Calls on images that other threads finish.
+IN_POOL = [
+    "in_pool(F.to_tensor, [{x}.crop({box}), {x}.resize({size}), {x}.resize({size}).transpose(0)])",
+    "in_pool(lambda side: {x}.resize((side, side)), [{side}, {side}])",
+    "image = {x}.resize({size})\nin_pool(lambda tensor: tensor.mul_(2), [F.to_tensor(image), F.to_tensor(image.transpose(1))])",
+    "in_pool(np.array, [{x}.rotate({angle}), {other}.copy()])",
+]
+
 UNKNOWN_ON_IMAGES = [
     "np.asarray({x})",
     "Image.fromarray(np.array({x})[1:, 2:])",
     "torch.as_tensor(np.array({x}))",
     "{x}.tobytes()",
+    "{x}.tobytes('raw', 'BGR')",
     "{x}.getpixel(({small}, {small}))",
     "{x}.putpixel((0, 0), {color})",
     "{x}.load()[{small}, {small}]",
@@ -247,6 +283,7 @@ UNKNOWN_ON_TENSORS = [
     "({x}.is_contiguous(), {x}.storage_offset(), {x}.numel(), len({x}), {x}.device, {x}.layout)",
     "str({x})",
     "scripted({x})",
+    "scripted({x}, add_axis)",
     "copy.copy({x})",
     "copy.deepcopy({x})",
     "repickle({x})",
@@ -428,6 +465,17 @@ class Arguments:
 
     def per_channel(self):
         return f"torch.tensor({self.deviations()}{self.rng.choice(['', '', ', dtype=torch.float64'])}).view(-1, 1, 1)"
+
+    def by_type(self, value):
+        """Return a dictionary by the classes of v2, with some of its usual keys."""
+        keys = self.rng.sample(["tv_tensors.Image", "torch.Tensor", "tv_tensors.Mask", "'others'"], self.rng.randint(2, 4))
+        return f"{{{', '.join(f'{key}: {value()}' for key in keys)}}}"
+
+    def fills(self):
+        return self.by_type(lambda: self.rng.randrange(256))
+
+    def dtypes(self):
+        return self.by_type(lambda: self["dtype"])
 
     def operand(self):
         return self.rng.choice([self.factor(), self.byte(), "255", "127.5", self.per_channel(), f"torch.tensor({self.fraction()})"])

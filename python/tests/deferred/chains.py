@@ -14,12 +14,14 @@ import random
 import re
 import warnings
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 
 import numpy as np
 import pytest
 import torch
 import torchvision
 from PIL import Image, ImageChops, ImageDraw, ImageEnhance, ImageFile, ImageFilter, ImageOps, ImageStat
+from torch.utils.data._utils import collate
 from torchvision import transforms, tv_tensors
 from torchvision.transforms import v2
 
@@ -27,6 +29,7 @@ import chain_calls as calls
 from chain_files import encode, picture
 
 MOST_PIXELS = 500_000  # of an image that a chain goes on with. A damaged header may claim far more.
+CLASSES = {cls: cls.__name__ for cls in (torch.Tensor, torch.nn.Parameter, tv_tensors.Image, tv_tensors.Mask)}
 
 
 @pytest.fixture(autouse=True)
@@ -53,8 +56,7 @@ def outline(value):
         is_file = isinstance(value, ImageFile.ImageFile)
         return f"image({value.mode}, {value.size}, {value.format}, is_file={is_file}, info={outline(value.info)})"
     if isinstance(value, torch.Tensor):
-        kinds = [kind.__name__ for kind in (tv_tensors.Image, tv_tensors.Mask) if isinstance(value, kind)]
-        return f"tensor({tuple(value.shape)}, {value.dtype}, strides={value.stride()}, {kinds})"
+        return f"tensor({tuple(value.shape)}, {value.dtype}, strides={value.stride()}, {CLASSES.get(type(value))})"
     if isinstance(value, np.ndarray):
         return f"array({value.shape}, {value.dtype}, {value.strides}, writeable={value.flags.writeable}, {digest(value.tobytes())})"
     if isinstance(value, bytes):
@@ -103,20 +105,50 @@ def overwrite(path):
 
 
 @functools.cache
-def scripted_module():
+def script(code):
+    """Compile a module or function with TorchScript, which PyTorch 2.16 doesn't have."""
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
-        return torch.jit.script(torch.nn.Sequential(torch.nn.Identity(), torch.nn.ZeroPad2d(1)))
+        return torch.jit.script(code) if hasattr(torch.jit, "script") else code
 
 
-def scripted(tensor):
-    with torch.jit.optimized_execution(False):  # or its first calls differ from later ones
-        return scripted_module()(tensor)
+PADDING = torch.nn.Sequential(torch.nn.Identity(), torch.nn.ZeroPad2d(1))
 
+
+def add_axis(tensor):
+    tensor.unsqueeze_(0)
+    return tensor + tensor.size(0)
+
+
+def scripted(tensor, code=PADDING):
+    with getattr(torch.jit, "optimized_execution", nullcontext)(False):  # or its first calls differ from later ones
+        return script(code)(tensor)
+
+
+def in_pool(function, values):
+    with ThreadPoolExecutor(2) as pool:
+        return list(pool.map(function, values))
+
+
+def collate_by_type(values):
+    """Collate as programs for detection do: images stay a list, and other tensors are stacked."""
+    functions = dict(collate.default_collate_fn_map)
+    functions[tv_tensors.Image] = lambda batch, collate_fn_map: list(batch)
+    functions[torch.Tensor] = lambda batch, collate_fn_map: torch.stack(batch)  # torch's own has other errors in a worker
+    return collate.collate(values, collate_fn_map=functions)
+
+
+@functools.singledispatch
+def kind_of(value):
+    return "other"
+
+
+kind_of.register(torch.Tensor, lambda value: "tensor")
+kind_of.register(tv_tensors.Image, lambda value: "image")
 
 MODULES = [copy, io, random, torch, torchvision, tv_tensors, v2]
 MODULES += [Image, ImageChops, ImageDraw, ImageEnhance, ImageFile, ImageFilter, ImageOps, ImageStat]
-FUNCTIONS = [encode, in_thread, overwrite, picture, pixels, read_memory, repickle, scripted]
+FUNCTIONS = [add_axis, collate_by_type, encode, in_pool, in_thread, kind_of, overwrite, picture, pixels, read_memory, repickle, scripted]
 GLOBALS = {each.__name__.rpartition(".")[2]: each for each in MODULES + FUNCTIONS}
 GLOBALS.update(np=np, T=transforms, F=transforms.functional)
 
@@ -208,9 +240,9 @@ class Chain:
             x = rng.choice([x, rng.choice(self.named(Image.Image if is_image else torch.Tensor))])
             self.choose(calls.UNKNOWN_ON_IMAGES if is_image else calls.UNKNOWN_ON_TENSORS, x)
         elif is_image:
-            self.choose(rng.choices([calls.PILLOW, calls.TORCHVISION, calls.TO_TENSOR], [6, 2, 1.5])[0], x)
+            self.choose(rng.choices([calls.PILLOW, calls.TORCHVISION, calls.TO_TENSOR, calls.IN_POOL], [6, 2, 2, 0.2])[0], x)
         else:
-            self.choose(calls.ARITHMETIC, x)
+            self.choose(rng.choices([calls.ARITHMETIC, calls.BY_TYPE], [3, 2])[0], x)
         if x != self.names[-1] and rng.random() < 0.3:
             self.forget(x)
 

@@ -13,7 +13,7 @@ torch = pytest.importorskip("torch")
 pytest.importorskip("torchvision")
 
 from chain_files import Files  # noqa: E402
-from chains import Chain, always_recording, outline, pixels, scripted_module  # noqa: E402, F401
+from chains import PADDING, Chain, add_axis, always_recording, collate_by_type, outline, pixels, script  # noqa: E402, F401
 
 import shardfeed  # noqa: E402
 
@@ -26,6 +26,8 @@ ENDINGS = [
     "F.pil_to_tensor({})",
     "v2.ToDtype(torch.float32, scale=True)(v2.ToImage()({}))",
     "F.to_tensor({}).half() * 2 - 1",
+    "v2.ToImage()({})",
+    "v2.ToDtype({{tv_tensors.Image: torch.float32, 'others': None}}, scale=True)(v2.ToImage()({}))",
 ]
 
 
@@ -68,7 +70,7 @@ def describe(results, has_strides):
     for name, value in results.items() if isinstance(results, dict) else [("row", results)]:
         if not isinstance(value, str):
             shown = value if has_strides or not torch.is_tensor(value) else value.clone(memory_format=torch.contiguous_format)
-            value = f"{type(value)} {outline(shown)} {pixels(value)}"
+            value = f"{type(value).__mro__} {outline(shown)} {pixels(value)}"
         lines.append([f"# {name} in the batch", value])
     return lines
 
@@ -104,7 +106,8 @@ def repeatable_torch():
     threads, warns_always = torch.get_num_threads(), torch.is_warn_always_enabled()
     torch.set_num_threads(1)
     torch.set_warn_always(True)
-    scripted_module()
+    script(PADDING)
+    script(add_axis)
     yield
     torch.set_num_threads(threads)
     torch.set_warn_always(warns_always)
@@ -116,9 +119,10 @@ def repeatable_torch():
         (0, as_they_are, 0, "", 256),
         (1, as_they_are, 1, "pytorch", 64),
         (2, look, 0, "pytorch", 64),
-        (3, torch.utils.data.default_collate, 0, "", 64),
+        (3, torch.utils.data.default_collate, 0, "", 96),
         (4, torch.utils.data.default_collate, 1, "", 64),
-        (5, stack_and_change, 0, "", 64),
+        (5, stack_and_change, 0, "", 96),
+        (6, collate_by_type, 1, "", 96),
     ],
 )
 def test_chains(files, monkeypatch, case, collate, workers, seeding, count):

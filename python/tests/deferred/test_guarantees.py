@@ -6,8 +6,10 @@ import gc
 import io
 import multiprocessing
 import os
+import pickle
 import random
 import signal
+import weakref
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple
 
@@ -18,12 +20,12 @@ torch = pytest.importorskip("torch")
 pytest.importorskip("torchvision")
 
 from chain_files import encode, picture  # noqa: E402
-from chains import always_recording, failure, in_thread, outline, overwrite, pixels, read_memory, repickle, scripted  # noqa: E402, F401
+from chains import add_axis, always_recording, failure, in_thread, outline, overwrite, pixels, read_memory, repickle, scripted  # noqa: E402, F401
 from PIL import Image, ImageDraw, ImageFilter, ImageOps  # noqa: E402
 from test_dataloader_native import engines, no_warnings  # noqa: E402, F401
 from torch.utils import data  # noqa: E402
 from torch.utils.dlpack import to_dlpack  # noqa: E402
-from torchvision import tv_tensors  # noqa: E402
+from torchvision import datasets, transforms, tv_tensors  # noqa: E402
 from torchvision.transforms import functional, v2  # noqa: E402
 
 from shardfeed import DataLoader  # noqa: E402
@@ -73,7 +75,7 @@ class Rows(data.Dataset):
 def exact(value):
     """Return a batch as values that are equal only if its types, attributes and bits are."""
     if isinstance(value, torch.Tensor):
-        return type(value), value.dtype, value.shape, value.is_inference(), sorted(vars(value)), pixels(value)
+        return id(type(value)), value.dtype, value.shape, value.is_inference(), sorted(vars(value)), pixels(value)
     if isinstance(value, Image.Image):
         return type(value), outline(value), sorted(vars(value)), pixels(value)
     if isinstance(value, (list, tuple)):
@@ -139,7 +141,7 @@ def test_caches_survive_a_loop_that_changes_its_batches(make_dataset, options):
 
 @pytest.mark.parametrize("make_dataset", [cached_images, cached_tensors])
 def test_cached_files_are_decoded_in_the_first_epoch_only(make_dataset, requests, monkeypatch):
-    monkeypatch.setattr("shardfeed._deferred.recording.decode", None)  # Pillow replays nothing
+    monkeypatch.setattr("shardfeed._deferred.specs.decode", None)  # Pillow replays nothing
     monkeypatch.setattr("shardfeed._deferred.cost.CostEstimate.has_gained", lambda _: True)
     with DataLoader(make_dataset(), BATCH) as loader:
         list(loader)
@@ -323,6 +325,7 @@ IMAGE_USES = {
     "pixel access": lambda image: (image.copy(), image.load().__setitem__((1, 1), (1, 2, 3)), image.copy()),
     "thumbnail": lambda image: image.thumbnail((20, 20)),
     "pickle": repickle,
+    "fourth byte": lambda image: image.tobytes("raw", "RGBX"),
     "thread": lambda image: in_thread(lambda: image.rotate(10)),
 }
 
@@ -347,6 +350,12 @@ TENSOR_USES = {
     "from_dlpack": lambda value: torch.from_dlpack(value).add_(1),
     "numpy": lambda value: value.numpy().fill(3),
     "TorchScript": scripted,
+    "TorchScript that changes the shape": lambda value: scripted(value, add_axis),
+    "Parameter": torch.nn.Parameter,
+    "assignment of the class": lambda value: setattr(value, "__class__", tv_tensors.Mask),
+    "pickle of the class": lambda value: pickle.loads(pickle.dumps(type(value))) is torch.Tensor,
+    "stray": lambda value: torch.ones(2).as_subclass(type(value)),
+    "stray with a gradient": lambda value: torch.ones(2, requires_grad=True).as_subclass(type(value)).sum().requires_grad,
     "as_tensor": lambda value: torch.as_tensor(value).add_(1),
     "as_tensor with a dtype": lambda value: torch.as_tensor(value, dtype=torch.float64).add_(1),
     "torch.Tensor": lambda value: torch.Tensor(value).add_(1),
@@ -400,19 +409,63 @@ def test_a_programs_own_class_of_tensors():
     gc.collect()  # or the class would stay for later tests
 
 
-@needs_pending_tensors
-def test_an_extension_gets_the_values_or_an_error_with_advice():
-    def read(row):
-        value = tensor(row)
-        assert is_pending(value)
-        try:
-            return torch.from_dlpack(to_dlpack(value))
-        except RuntimeError as error:
-            assert "SHARDFEED_NATIVE=0" in str(error)
-        return torch.from_dlpack(to_dlpack(value.clone().view_as(value)))
+@pytest.mark.skipif(torch.__version__ < "2.15", reason="older versions may ask for the memory before the device")
+def test_an_extension_gets_the_values():
+    compare_use(tensor, lambda value: torch.from_dlpack(to_dlpack(value)).add_(1))
 
-    with DataLoader(Rows(read, BATCH), BATCH) as loader:
-        assert exact(list(loader)) == exact(list(data.DataLoader(Rows(tensor, BATCH), BATCH)))
+
+@needs_pending_tensors
+def test_code_that_takes_the_memory_unnoticed_gets_an_error_with_advice():
+    def read(row):
+        other = torch.zeros(1)
+        other.data = tensor(row)
+        return other + 1
+
+    with DataLoader(Rows(read), BATCH) as loader, pytest.raises(RuntimeError, match="SHARDFEED_NATIVE=0"):
+        list(loader)
+
+
+@both_readers
+@pytest.mark.parametrize(
+    "transform",
+    [
+        v2.Pad(4, fill={tv_tensors.Image: 127, tv_tensors.Mask: 255}),
+        v2.ToDtype({tv_tensors.Image: torch.float32, tv_tensors.Mask: torch.int64, "others": None}, scale=True),
+        lambda image, mask: (tv_tensors.wrap(mask + 1, like=image), mask),
+    ],
+)
+def test_v2_finds_the_class_of_an_image(transform, workers):
+    def read(row):
+        return transform(v2.ToImage()(thumbnail(row)), tv_tensors.Mask(torch.ones(SIZE[::-1], dtype=torch.uint8)))
+
+    assert compare(lambda: Rows(lambda row: (read(row), tensor(row)), BATCH), workers, collate_fn=list)["samples"] == BATCH
+
+
+@needs_pending_tensors
+def test_an_old_stray_is_found():
+    def read(row):
+        stray = torch.ones(2).as_subclass(type(tensor(row)))
+        gc.collect()  # which moves it to the oldest generation
+        return stray, tensor(row)
+
+    assert compare(lambda: Rows(read, 2), batch_size=1, collate_fn=list)["samples"] == 1  # and recording pauses
+
+
+@both_readers
+def test_the_default_collator_finds_the_class_of_an_image(workers, monkeypatch):
+    monkeypatch.setitem(data._utils.collate.default_collate_fn_map, tv_tensors.Image, lambda batch, collate_fn_map: list(batch))
+    assert compare_rows(lambda row: v2.ToImage()(thumbnail(row)), workers)["samples"] == ROWS
+
+
+@needs_pending_tensors
+def test_a_tv_image_stays_pending():
+    steps = v2.Compose([v2.ToImage(), v2.ToDtype(torch.float32, scale=True), v2.Normalize([0.5], [0.2])])
+    assert compare_rows(lambda row: steps(thumbnail(row)))["reason"] == ""
+
+
+def test_a_transformed_image_has_the_info_from_before_loading():
+    file = encode(picture(0, (200, 160)), "WEBP")
+    assert compare_rows(lambda row: Image.open(io.BytesIO(file)).rotate(10), collate_fn=list)["samples"] == ROWS
 
 
 @both_readers
@@ -506,7 +559,9 @@ def test_a_datasets_own_try_catches_damaged_files(workers):
 
 
 @both_readers
-def test_a_dataset_with_a_thread_pool(workers):
+def test_a_dataset_with_a_thread_pool(workers, monkeypatch):
+    monkeypatch.setattr("shardfeed._deferred.cost.CostEstimate.has_gained", lambda _: True)
+
     def read(row):
         image = photo(row)
         with ThreadPoolExecutor(3) as pool:
@@ -514,6 +569,53 @@ def test_a_dataset_with_a_thread_pool(workers):
             return views, functional.to_tensor(pool.submit(photo, row).result().resize(SIZE)), tensor(row)
 
     assert compare_rows(read, workers)["samples"] == ROWS
+
+
+@pytest.mark.parametrize("convert", [lambda tile: tile, functional.to_tensor])
+def test_threads_decode_and_resize_a_photo_once(convert, monkeypatch):
+    calls = []
+    decode, resize = specs.decode, specs._IN_PILLOW["resize"]
+
+    def read(row):
+        image = photo(row).resize((180, 180))
+        tiles = [convert(image.crop((left, 0, left + 20, 20))) for left in range(24)]
+        del image
+        with monkeypatch.context() as patch, ThreadPoolExecutor(3) as pool:
+            patch.setattr(specs, "decode", lambda source: calls.append("decode") or decode(source))
+            patch.setitem(specs._IN_PILLOW, "resize", lambda *args: calls.append("resize") or resize(*args))
+            return list(pool.map(numpy.asarray, tiles))
+
+    stats = compare(lambda: Rows(read, 2), batch_size=1, collate_fn=list)
+    if tensors._CAN_DEFER or convert is not functional.to_tensor:
+        assert calls == ["decode", "resize"]  # and the second batch isn't recorded
+        assert "in another thread, 1 times" in stats["reason"]
+
+
+def compile_beside_a_batch():
+    """Return how many graphs each function needs while another thread is in the middle of a batch."""
+    graphs = []
+    calls = [(transforms.Normalize([0.5], [0.2]), torch.ones(3, 4, 4)), (lambda array: functional.to_tensor(array) * 2, numpy.ones((4, 4, 3), "uint8"))]
+    calls = [(torch.compile(function, backend=lambda graph, _: graphs.append(graph) or graph), value) for function, value in calls]
+    want = [function(value) for function, value in calls]
+    counts = []
+
+    def read(row):
+        value = tensor(row)
+        for (function, argument), result in zip(calls, want):
+            graphs.clear()
+            assert torch.equal(in_thread(functools.partial(function, argument)), result)
+            counts.append(len(graphs))
+        return value
+
+    with DataLoader(Rows(read, 1), 1) as loader:
+        list(loader)
+        return counts[0], loader.stats()["native"]["samples"]
+
+
+def test_a_compiled_model_in_another_thread():
+    """It compiles in a fork. After compiling in this process, the forks of later tests couldn't run autograd."""
+    with multiprocessing.get_context("fork").Pool(1, torch.set_num_threads, [1]) as pool:
+        assert pool.apply(compile_beside_a_batch) == (0, 1)
 
 
 def test_a_fork_keeps_its_images_while_the_parent_goes_on():
@@ -619,12 +721,6 @@ def test_the_switch(monkeypatch):
     assert_python_runs("SHARDFEED_NATIVE is 0")
 
 
-@pytest.mark.parametrize("version", ["8.4.0", "99.0.0"])
-def test_an_unknown_version_of_pillow(version, monkeypatch):
-    monkeypatch.setattr("PIL.__version__", version)
-    assert_python_runs(f"version {version} of Pillow")
-
-
 @pytest.mark.parametrize("owner, name", [(Image.Image, "resize"), (Image.Image, "_new"), (ImageOps, "expand"), (functional, "to_tensor")])
 def test_a_patched_function(owner, name, monkeypatch):
     assert compare_rows(tensor)["samples"] == ROWS
@@ -652,7 +748,8 @@ def test_a_failed_self_check(monkeypatch):
 def test_pillow_replays_if_go_is_gone(monkeypatch):
     replayed = []
     monkeypatch.setattr(NativeRunner, "compute", lambda *_: None)
-    monkeypatch.setattr("shardfeed._deferred.recording.decode", lambda source: replayed.append(source.size) or specs.decode(source))
+    decode = specs.decode
+    monkeypatch.setattr(specs, "decode", lambda source: replayed.append(source.size) or decode(source))
     assert compare_rows(nested)["samples"] == 0
     assert (200, 160) in replayed
 
@@ -687,6 +784,36 @@ def test_the_statistics_of_a_dataset_without_images():
     assert "no function of Pillow" in stats["reason"]
 
 
+def test_the_statistics_of_cheap_calls():
+    assert "too cheap" in compare_rows(lambda row: Image.new("RGB", (9, 9)).transpose(0), collate_fn=list)["reason"]
+
+
+class Batches(data.IterableDataset):
+    def __iter__(self):
+        for _ in range(3):
+            yield torch.stack([tensor(row) for row in range(BATCH)])
+
+
+@both_readers
+def test_the_end_of_a_stream_starts_no_pause(workers):
+    stats = compare(Batches, workers, passes=3, batch_size=None, persistent_workers=workers > 0)
+    assert (stats["samples"], stats["python_samples"]) == (9, 0)
+    assert "no function of Pillow" not in stats["reason"]
+
+
+def test_the_statistics_of_a_cached_dataset_are_true():
+    stats = compare(cached_tensors, passes=2, workers=1, persistent_workers=True)
+    assert "only some batches" in stats["reason"]
+
+
+@needs_pending_tensors
+def test_a_deferred_transform_isnt_said_to_run_in_python(tmp_path):
+    (tmp_path / "cats").mkdir()
+    (tmp_path / "cats" / "0.jpg").write_bytes(file_of(0))
+    stats = compare(lambda: datasets.ImageFolder(tmp_path, lambda image: functional.to_tensor(image.resize(SIZE))))
+    assert (stats["samples"], stats["python_samples"], stats["reason"]) == (1, 0, "")
+
+
 def test_the_statistics_are_printed(monkeypatch, capfd):
     monkeypatch.setenv("SHARDFEED_STATS", "1")
     compare_rows(lambda row: numpy.array(thumbnail(row)))
@@ -719,14 +846,34 @@ def test_recording_pauses_if_small_photos_are_needed_at_once(monkeypatch):
     assert "too early" in native["reason"]
 
 
-def test_many_kept_images_are_computed_in_groups(monkeypatch):
-    sizes = []
-    compute = recording.Recording._compute_group
-    monkeypatch.setattr(recording.Recording, "_compute_group", lambda self, jobs: [sizes.append(len(jobs)), compute(self, jobs)])
+def test_many_kept_images_are_computed_in_groups(monkeypatch, requests):
     width, height = photo(0).size
-    monkeypatch.setattr(recording, "_MOST_BYTES", 2 * 4 * width * height)
+    monkeypatch.setattr(recording, "_MOST_IN_CALL", 2 * 4 * width * height)
     assert compare(lambda: Rows(lambda row: photo(row).resize((width, height + 1)), 6), batch_size=6, collate_fn=list)["samples"] == 6
-    assert sizes[-4:] == [2, 2, 2, 0]
+    assert list(map(len, requests)) == [2, 2, 2]
+
+
+@pytest.mark.parametrize("read, collate", [(tensor, None), (thumbnail, list)])
+def test_few_files_wait_for_go(read, collate, monkeypatch):
+    size = max(len(file_of(row)) for row in range(ROWS))
+    monkeypatch.setattr(recording, "_MOST_WAITING", 3 * size)
+    alive, counts = weakref.WeakSet(), []
+    source = specs.SourceImage
+    monkeypatch.setattr(images, "SourceImage", lambda *args: alive.add(new := source(*args)) or new)
+
+    def count_and_read(row):
+        counts.append(len(alive))
+        return read(row)
+
+    assert compare_rows(count_and_read, batch_size=ROWS, collate_fn=collate)["samples"] == ROWS
+    assert max(counts) <= 4
+
+
+@needs_pending_tensors
+def test_the_files_of_a_stack_go_in_several_calls(monkeypatch, requests):
+    monkeypatch.setattr(recording, "_MOST_IN_CALL", 2 * max(len(file_of(row)) for row in range(BATCH)))
+    assert compare(lambda: Rows(tensor, BATCH))["samples"] == BATCH
+    assert list(map(len, requests)) == [2, 2]
 
 
 def test_patches_for_numpy_are_soon_left_to_pillow(monkeypatch):

@@ -1,0 +1,114 @@
+"""The installed libraries run natively. If a version or a library turns that off, one warning names it."""
+
+import functools
+import warnings
+
+import pytest
+
+torch = pytest.importorskip("torch")
+torchvision = pytest.importorskip("torchvision")
+
+import PIL  # noqa: E402
+from PIL import Image  # noqa: E402
+from test_dataloader_small import build  # noqa: E402
+from test_guarantees import ROWS, SIZE, Rows, exact, file_of, tensor  # noqa: E402
+from torchvision import datasets, transforms  # noqa: E402
+from torchvision.transforms import functional, v2  # noqa: E402
+
+from shardfeed import DataLoader  # noqa: E402
+
+WRAPPER = "def wrap(function):\n    return lambda *args, **kwargs: function(*args, **kwargs)\n"
+
+
+@pytest.fixture
+def folder(tmp_path):
+    (tmp_path / "photos" / "cats").mkdir(parents=True)
+    for row in range(ROWS):
+        (tmp_path / "photos" / "cats" / f"{row}.jpg").write_bytes(file_of(row))
+    return tmp_path / "photos"
+
+
+@pytest.fixture(params=["own", "folder", "folder with v2", "arrays"])
+def dataset(request, folder):
+    steps = transforms.Compose([transforms.Resize(SIZE), transforms.ToTensor()])
+    if request.param == "folder with v2":
+        steps = v2.Compose([v2.Resize(SIZE, antialias=True), v2.ToImage(), v2.ToDtype(torch.float32, scale=True)])
+    if request.param == "arrays":
+        return build("CIFAR10", transforms.ToTensor())
+    return Rows(tensor) if request.param == "own" else datasets.ImageFolder(folder, steps)
+
+
+def read_twice(dataset, **options):
+    """Check two epochs against PyTorch's loader. Return the statistics and the warnings."""
+    want = exact(list(torch.utils.data.DataLoader(dataset, 4)))
+    with warnings.catch_warnings(record=True) as caught, DataLoader(dataset, 4, **options) as loader:
+        warnings.simplefilter("always")
+        for _ in range(2):
+            assert exact(list(loader)) == want
+        return loader.stats()["native"], [str(each.message) for each in caught if each.category is UserWarning]
+
+
+def wrapped_in(file, function):
+    """Return a wrapper of a function whose code is from a file."""
+    names = {}
+    exec(compile(WRAPPER, str(file), "exec"), names)
+    return functools.wraps(function)(names["wrap"](function))
+
+
+def test_the_installed_versions_run_natively(dataset):
+    stats, warned = read_twice(dataset)
+    assert (stats["samples"], stats["python_samples"], warned) == (2 * len(dataset), 0, [])
+
+
+def test_a_worker_of_the_default_kind_runs_natively():
+    stats, warned = read_twice(Rows(tensor, 4), num_workers=1, persistent_workers=True)
+    assert stats["samples"] >= 4
+    assert warned == []
+
+
+@pytest.mark.parametrize("version", ["8.4.0", "99.0.0"])
+@pytest.mark.parametrize("options", [{}, {"num_workers": 2, "multiprocessing_context": "fork"}])
+def test_an_unknown_pillow_is_named_once(version, options, monkeypatch):
+    monkeypatch.setattr(PIL, "__version__", version)
+    stats, (warning,) = read_twice(Rows(tensor), **options)
+    assert stats["samples"] == 0
+    assert f"version {version} of Pillow" in warning
+    assert f"version {version} of Pillow" in stats["reason"]
+
+
+def test_a_dataset_without_images_gets_no_warning(monkeypatch):
+    monkeypatch.setattr(PIL, "__version__", "99.0.0")
+    monkeypatch.setattr(functional, "to_tensor", wrapped_in(functional.__file__, functional.to_tensor))
+    assert read_twice(Rows(str))[1] == []
+
+
+def test_the_switch_ends_the_warning(monkeypatch):
+    monkeypatch.setattr(PIL, "__version__", "99.0.0")
+    monkeypatch.setenv("SHARDFEED_NATIVE", "0")
+    assert read_twice(Rows(tensor))[1] == []
+
+
+@pytest.mark.parametrize("name", ["to_tensor", "normalize"])
+def test_a_decorator_of_a_new_torchvision_is_named_once(dataset, name, monkeypatch):
+    monkeypatch.setattr(functional, name, wrapped_in(functional.__file__, getattr(functional, name)))
+    stats, (warning,) = read_twice(dataset)
+    assert stats["samples"] == 0
+    assert name in warning
+    assert f"torchvision {torchvision.__version__}" in warning
+
+
+@pytest.mark.parametrize(
+    "owner, name, make",
+    [
+        (transforms.Resize, "forward", lambda folder: datasets.ImageFolder(folder, transforms.Compose([transforms.Resize(SIZE), transforms.ToTensor()]))),
+        (datasets.DatasetFolder, "__getitem__", lambda folder: datasets.ImageFolder(folder, lambda image: image.size)),
+        (datasets.CIFAR10, "__getitem__", lambda folder: build("CIFAR10", transforms.ToTensor())),
+        (Image.Image, "resize", lambda folder: Rows(tensor)),
+        (Image, "open", lambda folder: Rows(tensor)),
+    ],
+)
+@pytest.mark.parametrize("file, culprits", [("/env/site-packages/helpers/images.py", 1), ("/project/train.py", 0)])
+def test_only_a_librarys_patch_gets_a_warning(owner, name, make, file, culprits, folder, monkeypatch):
+    monkeypatch.setattr(owner, name, wrapped_in(file, getattr(owner, name)))
+    _, warned = read_twice(make(folder))
+    assert ["is patched, because of helpers" in warning for warning in warned] == [True] * culprits
