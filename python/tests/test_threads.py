@@ -103,6 +103,7 @@ def test_the_loop_keeps_its_draws_beside_a_stream(tmp_path):
     with Loader(shardfeed.Stream(tmp_path / "rows.jsonl", transform, window=8), 4, num_workers=0) as loader:
         pauses.append(True)
         with pytest.warns(UserWarning, match="thread.*won't repeat") as caught:
+            warnings.filterwarnings("ignore", ".*remembers earlier rows")  # the transform counts its pauses
             loop.run(lambda: list(itertools.islice(loader, 12)))
     assert len(caught) == 1
     assert not loop.has_repeats()

@@ -47,6 +47,7 @@ When Pillow does the work
     This is called forcing. The program's image or tensor stays the same object.
   - Go refuses a result if it isn't sure of Pillow's bits. specs.replay then runs the same operations in Pillow, and the result
     goes into the same memory. Pillow also does that if the Go process fails, and if another thread or a fork needs the pixels.
+    It then computes all living images of that source at once, so that a pool of threads doesn't decode a photo for each tile.
   - Nothing is deferred if SHARDFEED_NATIVE is 0 or a library is patched. Nor is it if Go and Pillow differ in a comparison of
     each kind of operation, which runs before the first image is deferred (check.py).
   - Recording takes time too. If cost.py estimates that a batch has gained nothing, the Recorder pauses for some batches.
@@ -57,9 +58,10 @@ What must stay true
   - The program can't tell: it gets Pillow's bits, and Pillow's errors at the same call.
   - A spec never changes, and owns a copy of its source. So the program may change or delete the file or the first image.
   - Pillow can replay every spec.
+  - The sources that wait for Go have a limit in bytes. At the limit, all that is alive is computed in mid-batch.
   - Nothing deferred outlives its batch: all that is alive at the end is computed.
 
-tensors.py and tables.py import torch, so handlers.py imports them only when the program converts an image to a tensor.
+tensors.py, tensor_classes.py and tables.py import torch, so handlers.py imports them only when the program converts an image to a tensor.
 """
 
 from .recorder import Recorder

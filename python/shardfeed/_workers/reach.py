@@ -5,7 +5,6 @@ from __future__ import annotations
 import gc
 import itertools
 import os
-import re
 import sys
 import sysconfig
 from collections import deque
@@ -15,6 +14,7 @@ from types import CodeType, FunctionType, GeneratorType, MethodType, ModuleType
 from typing import Any
 
 from .._data.source import Source
+from .._imaging.blame import package_of
 from .results import WriteTransforms
 
 _MOST_OBJECTS = 5000
@@ -28,7 +28,7 @@ _OWN = os.path.join(os.path.dirname(os.path.dirname(__file__)), "")
 @lru_cache(maxsize=1024)
 def origin(file: str) -> str:
     """Say where a file is from: "standard" for the standard library, "package" for an installed package, or "user"."""
-    if re.search(r"[/\\](site|dist)-packages[/\\]", file) or file.startswith(_OWN):
+    if package_of(file) or file.startswith(_OWN):
         return "package"
     return "standard" if file.startswith((_STANDARD, "<frozen")) else "user"
 
