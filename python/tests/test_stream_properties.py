@@ -33,6 +33,7 @@ SEEDS = seeds("SHARDFEED_TEST_STREAMS", "9:11")
 SHAPES = list(product((1, 2, 3), repeat=3))  # ranks, batch size, accumulation
 LENGTHS = 16, 24, 40  # of packed rows; a document has up to 20 tokens
 BALLAST = 40_000  # bytes in each row, so that a default window of 1 MiB has 27 of them
+LANE_ROWS = 2**40  # the samples of a lane are consecutive, and begin at a multiple of this
 FULL_WINDOW = 100  # packed rows, up to which a default window takes in the next ones
 
 
@@ -92,6 +93,7 @@ RARE = {
     54: 599711341,  # a weaker filter follows skipped steps, and some of their documents come
     61: 3290518917,  # another length follows a skipped step that began a window, and one of its documents comes
     63: 3659553975,  # a pass has come whole, but the slowest slot's last turn began before its end
+    147: 3849274491,  # two steps lie between a skip and another length, but one lane has no row in them
 }
 
 
@@ -138,7 +140,7 @@ class Source:
     tail: str = ""  # the lines that its first file lacks until it is repaired
     cuts: int = 0  # changes that may leave out a window of each lane
     renumbered: int = 0  # the tokens that these may leave out besides: see History.cut
-    skipped: list = field(default_factory=list)  # the rows of the steps that the run has skipped since its last batch
+    skipped: dict = field(default_factory=dict)  # by sample, the skipped rows after which their lane has given none
     given: list = field(default_factory=list)  # the rows that the loop has got
     always: set = field(default_factory=set)  # the documents that it has had in all periods
     fresh: set = field(default_factory=set)  # those that have come since the last change
@@ -148,6 +150,13 @@ class Source:
         """Return the length of each document that the filter keeps."""
         rows = [row for path in self.folder.iterdir() for row in rows_of(path)]
         return {row["id"]: len(row["text"]) for row in rows if is_kept(row["id"], self.blocked)}
+
+    def follow(self, sample: int, values: tuple[int, ...], is_skipped: bool) -> None:
+        """Update skipped for the next row of the run."""
+        if is_skipped:
+            self.skipped[sample] = values
+        else:
+            self.skipped = {other: row for other, row in self.skipped.items() if not sample - sample % LANE_ROWS <= other < sample}
 
     def beyond_windows(self, lost: Counter[tuple[int, int]]) -> int:
         """Return how many lost tokens the windows that changes leave out can't explain. lost counts them by document and pass."""
@@ -242,12 +251,12 @@ class History:
         """Note what a change may do to a source, besides leaving out a window of each lane.
 
         The rows of a lane keep their numbers, but get other documents. So the rows that some slots have taken ahead of
-        the others are lost. And if the run has just skipped steps, a lane goes back to its last batch and skips as many
-        rows again. These may have more documents, or fewer, and only then may a skipped token come after all.
+        the others are lost. And a lane that has given no row since a skip goes back to its last row, and skips as many
+        again. These may have more documents, or fewer, and only then may a skipped token come after all.
         """
         source.cuts += 1
         source.renumbered += (self.slots * self.turns + len(source.skipped)) * (max(LENGTHS) if self.length else 1)
-        self.may_return.update(*source.skipped)
+        self.may_return.update(*source.skipped.values())
         source.always &= set(source.documents())
         source.fresh.clear()
 
@@ -315,11 +324,11 @@ class History:
         self.events.append(f"shape {self.shape}, {steps} steps, skips {skipped}, killed after batch {kill}, allow_changes={allow_changes}")
 
         with self.loader((1, self.global_batch(), 1), 0, self.states, allow_changes) as alone:
-            expected = [self.rows(batch) for batch in islice(alone, steps)]
+            expected, samples = zip(*[(self.rows(batch), list(alone.samples)) for batch in islice(alone, steps)])
         self.note([row for rows in expected for row in rows])
-        last_skipped = [row for step in skipped for row in expected[step]] if skipped.stop == steps else []
-        for name, source in self.sources.items():
-            source.skipped = [values for of, values in last_skipped if of == name]
+        for step in range(steps):
+            for (name, values), sample in zip(expected[step], samples[step]):
+                self.sources[name].follow(sample, values, step in skipped)
 
         got = {i // accumulation: [] for i in batches}
         loaders = []
