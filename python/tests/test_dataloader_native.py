@@ -547,7 +547,8 @@ def test_a_turned_size_does_not_fit_the_rows_of_the_last_batch(tmp_path):
 
 def test_a_version_that_cant_be_checked_runs_in_python(root, monkeypatch):
     monkeypatch.delattr(torch._C, "_len_torch_dispatch_stack")
-    assert "can't be checked" in same_as_python(ImageFolder(root, training()))["reason"]
+    with pytest.warns(UserWarning, match="with Pillow .*, torch .*can't be checked"):
+        assert "can't be checked" in same_as_python(ImageFolder(root, training()))["reason"]
 
 
 class Lazy:

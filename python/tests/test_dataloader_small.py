@@ -108,7 +108,7 @@ def test_what_stays_in_python(monkeypatch):
     with pytest.raises(IndexError):
         list(DataLoader(build("CIFAR10", augment()), sampler=[ROWS]))
     monkeypatch.setattr(datasets.CIFAR10, "__getitem__", lambda self, row: row)
-    assert "own way" in same_as_python(build("CIFAR10", augment()))["reason"]
+    assert "CIFAR10.__getitem__ is patched" in same_as_python(build("CIFAR10", augment()))["reason"]
 
 
 def invert_in_place(data):

@@ -58,7 +58,8 @@ What must stay true
   - The program can't tell: it gets Pillow's bits, and Pillow's errors at the same call.
   - A spec never changes, and owns a copy of its source. So the program may change or delete the file or the first image.
   - Pillow can replay every spec.
-  - The sources that wait for Go have a limit in bytes. At the limit, all that is alive is computed in mid-batch.
+  - The sources that wait for Go have a limit in bytes. At the limit, Go computes the living images in mid-batch. A pending
+    tensor stays pending, with its computed image as its new source.
   - Nothing deferred outlives its batch: all that is alive at the end is computed.
 
 tensors.py, tensor_classes.py and tables.py import torch, so handlers.py imports them only when the program converts an image to a tensor.

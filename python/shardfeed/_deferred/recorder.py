@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
 
 from .._hints import Collated, Collator, Sample
-from .._imaging.blame import LibraryObstacle
+from .._imaging import blame
 from .._imaging.interception import diverting, recording_into, thread
 from .._imaging.report import Report, Verdict
 from .._imaging.runner import NativeRunner
@@ -67,7 +67,7 @@ class Recorder:
             reason = self._runner.known_obstacle() or _NO_CALLS
         else:
             reason = self._runner.known_obstacle() or self._lasting_obstacle
-        self._last = _Outcome(rows, reason=reason)
+        self._last = _Outcome(rows, reason=str(reason))
         return nullcontext() if reason else self._record()
 
     def report(self, report: Report | None = None) -> Report:
@@ -84,8 +84,9 @@ class Recorder:
         deferred = min(last.deferred, rows)
         report.samples += deferred
         report.python_samples = rows - deferred
-        # If Go has computed the images, the reason against a plan is no reason for work in Python.
-        report.reason = last.reason if deferred else report.reason or last.reason
+        if deferred and not last.reason:  # Go has computed the images, so the reason against a plan is none for work in Python
+            report.reason = ""
+        report.reason = report.reason or last.reason
         report.refused = report.refused or last.refused
         return report
 
@@ -107,7 +108,7 @@ class Recorder:
     def _record(self) -> Iterator[None]:
         diversions, obstacle = handlers.diversions()
         if version := unknown_version():
-            obstacle = LibraryObstacle(version)
+            obstacle = blame.of_libraries(version, "PIL")
         # With an obstacle, the functions are still diverted, to learn whether the program calls them.
         recording = self._recording = Recording(self._runner, self._find_obstacle, obstacle)
         has_ended = False
@@ -143,7 +144,7 @@ class Recorder:
         self._pause = 0 if recording.cost.has_gained() else min(max(1, 2 * self._pause), _LONGEST_PAUSE)
         self._batches_to_wait = self._pause
         self._reason_to_pause = self._reason_of(recording)
-        if isinstance(self._reason_to_pause, LibraryObstacle):
+        if isinstance(self._reason_to_pause, blame.LibraryObstacle):
             self._runner.note(self._reason_to_pause)
         self._last.deferred = recording.sources
         self._last.reason = "" if recording.sources and not self._pause else str(self._reason_to_pause)

@@ -47,6 +47,10 @@ class Deferred(ABC):
         """Report whether a collator that needs the other value will probably need this one."""
         return False
 
+    def relief(self) -> Deferred | None:
+        """Return what to compute so that the value no longer needs a large source, or None if it has none."""
+        return self
+
     @abstractmethod
     def outputs(self) -> list[Output]:
         """Return the images that make up the value."""
@@ -112,11 +116,18 @@ class Recording:
         return ImageSpec(SourceImage(buffer, core.mode, core.size), (), core.mode, core.size)
 
     def make_room(self, size: int) -> None:
-        """Count the bytes of a new source. If too many wait for Go, first compute all that is alive, which frees the sources."""
+        """Count the bytes of a new source. If too many wait for Go, first free the earlier sources."""
         if self._waiting + size > _MOST_WAITING:
             self._waiting = 0
-            self._settle()
+            self._compute(filter(None, (deferred.relief() for deferred in self._alive())))
+            self._make_computed_ordinary()
         self._waiting += size
+
+    def spec_of_result(self, output: Output) -> ImageSpec:
+        """Return a spec that begins with a computed image."""
+        source = output.as_source()
+        self._computed.add(source)  # it is no new sample
+        return ImageSpec(source, (), source.mode, source.size)
 
     def force(self, deferred: Deferred, call: str) -> None:
         """Compute a value that is needed now. A collator will need the other tensors too, so they share the call."""
@@ -139,15 +150,14 @@ class Recording:
 
     def finish(self) -> None:
         """Make all images and tensors that are alive ordinary."""
-        self._settle()
+        self._compute(self._alive(), uses_go=thread.recording is self)
+        self._make_computed_ordinary()
         if self.settle_strays is not None:
             self.settle_strays(self)
 
-    def _settle(self) -> None:
-        self._compute(self._alive(), uses_go=thread.recording is self)
-        watched, self._watched = self._watched, []
-        for reference, _, make_ordinary in watched:
-            if (holder := reference()) is not None:
+    def _make_computed_ordinary(self) -> None:
+        for reference, deferred_of, make_ordinary in self._watched:
+            if (holder := reference()) is not None and deferred_of(holder) is None:
                 make_ordinary(holder)
 
     def _alive(self) -> list[Deferred]:

@@ -10,7 +10,7 @@ import numpy
 from .._hints import Json
 from .._imaging.engine import Buffer, resizes_width_first
 from .._imaging.runner import NativeRunner
-from .specs import DEPTHS, Core, ImageOperation, ImageSpec, SourceImage, copy_in
+from .specs import DEPTHS, Core, ImageOperation, ImageSpec, SourceImage, copy_in, copy_out
 
 if TYPE_CHECKING:
     from PIL.Image import Image
@@ -43,6 +43,12 @@ class Output:
     def core(self) -> Core:
         """Return the core of a computed image."""
         return copy_in(self.buffer.array, self.spec.mode, self.spec.size) if self._replayed is None else self._replayed
+
+    def as_source(self) -> SourceImage:
+        """Return a computed image as the source of other specs."""
+        if self._replayed is not None:
+            copy_out(self._replayed, self.buffer.array)
+        return SourceImage(self.buffer, self.spec.mode, self.spec.size)
 
 
 class Request:

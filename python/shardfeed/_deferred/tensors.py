@@ -25,6 +25,7 @@ from .._imaging.blame import package_of
 from .._imaging.engine import Buffer
 from .._imaging.interception import thread
 from . import tensor_classes
+from .images import Pixels
 from .recording import Deferred, Recording
 from .request import Output
 from .specs import ImageSpec
@@ -103,6 +104,23 @@ class _Image(_Values):
 
     def value_of(self, outputs: list[Output]) -> torch.Tensor:
         return self.tensor_in(outputs[0].buffer.array, copies=True)
+
+    def relief(self) -> Deferred | None:
+        is_own_source = not self.spec.operations and isinstance(self.spec.source.data, Buffer)
+        return None if is_own_source else _NewSource(self)
+
+
+class _NewSource(Pixels):
+    """The image of a pending tensor, which becomes its source. It is smaller than floats, and Go can still fill the stack."""
+
+    def __init__(self, image: _Image) -> None:
+        super().__init__(image.recording, image.spec)
+        self._image = image
+
+    def value_of(self, outputs: list[Output]) -> ImageSpec:
+        spec = self._image.spec = self.recording.spec_of_result(outputs[0])
+        self._image.source = spec.source
+        return spec
 
 
 class _Stack(_Values):

@@ -1,7 +1,7 @@
-"""Tell whether the program or a library has made a change that keeps work in Python.
+"""Tell whether the program or a library is behind a change that keeps work in Python.
 
 A program's own patch is its choice, and appears only in the statistics. But nobody expects that an upgrade, or the import of
-some library, makes a run slower. So such a reason is a LibraryObstacle, for which the NativeRunner warns.
+some library, makes a run slower. So if the changed code is a library's, the reason is a LibraryObstacle, and gets a warning.
 """
 
 from __future__ import annotations
@@ -15,46 +15,55 @@ from typing import Any
 
 from .interception import own_code
 
-_CHECKED = ("PIL", "torchvision", "torch")  # the libraries whose work Go takes over
+CHECKED = ("PIL", "torchvision", "torch")  # the libraries whose work Go takes over
 
 
 class LibraryObstacle(str):
-    """A reason against Go that names a library or its version."""
+    """A reason against Go. versions names the libraries that may be its cause, and Python."""
+
+    versions: str
+
+
+def of_libraries(reason: str, *libraries: str) -> LibraryObstacle:
+    """Return a reason whose cause is one of some libraries, or the version of Python."""
+    obstacle = LibraryObstacle(reason)
+    obstacle.versions = f"{', '.join(map(_with_version, libraries))} on Python {platform.python_version()}"
+    return obstacle
+
+
+def of_code(reason: str, value: object) -> str:
+    """Return a reason whose cause is the code of a function, class, module or other object. None stands for a missing one.
+
+    A new version of a library may have removed a function, or given it a decorator of its own or of the standard library.
+    """
+    file = _file_of(value)
+    for library in CHECKED:
+        if any(file.startswith(os.path.join(folder, "")) for folder in getattr(sys.modules.get(library), "__path__", ())):
+            return of_libraries(reason, *CHECKED)
+    if package := package_of(file):
+        return of_libraries(reason, package)
+    is_standard = file.startswith((os.path.dirname(os.__file__), "<frozen")) and "unittest" not in file
+    return of_libraries(reason, *CHECKED) if value is None or (is_standard and hasattr(value, "__wrapped__")) else reason
 
 
 def patched(name: str, value: object) -> str:
-    """Say that a function, class or module of a checked library isn't the expected one. value is what has its name now.
-
-    A new version of the library may have removed it, or given it a decorator of its own or of the standard library.
-    """
-    file = _file_of(value)
-    is_standard = file.startswith((os.path.dirname(os.__file__), "<frozen")) and not package_of(file) and "unittest" not in file
-    is_own = any(file.startswith(folder) for library in _CHECKED for folder in _folders_of(library))
-    if value is None or is_own or (is_standard and hasattr(value, "__wrapped__")):
-        return unknown(f"the code of {name}", *_CHECKED)
-    return by(value, f"{name} is patched")
+    """Say that something in a checked library isn't what its source defines. value is what has its name now."""
+    return of_code(f"{name} is patched", value)
 
 
-def by(value: object, reason: str) -> str:
-    """Return a reason whose cause is a function or class. If that is from an installed package, name the package."""
-    package = package_of(_file_of(value))
-    return LibraryObstacle(f"{reason}, because of {_with_version(package)}") if package else reason
-
-
-def unknown(what: str, *libraries: str) -> LibraryObstacle:
-    """Say that something in these libraries, or in this Python, isn't as in the versions that shardfeed knows."""
-    versions = [_with_version(library) for library in libraries if library in sys.modules]
-    return LibraryObstacle(f"shardfeed doesn't know {what} with {', '.join(versions)} on Python {platform.python_version()}")
+def prefixed(prefix: str, reason: str) -> str:
+    """Put some text before a reason, which stays a LibraryObstacle if it is one."""
+    if not isinstance(reason, LibraryObstacle):
+        return prefix + reason
+    obstacle = LibraryObstacle(prefix + reason)
+    obstacle.versions = reason.versions
+    return obstacle
 
 
 def package_of(file: str) -> str:
     """Return the name of the installed package that a file belongs to, or ""."""
     found = re.search(r".*[/\\](?:site|dist)-packages[/\\]([^/\\.]+)", file)
     return found[1] if found else ""
-
-
-def _folders_of(library: str) -> list[str]:
-    return [os.path.join(folder, "") for folder in getattr(sys.modules.get(library), "__path__", ())]
 
 
 def _with_version(library: str) -> str:
@@ -64,7 +73,7 @@ def _with_version(library: str) -> str:
 
 def _file_of(value: Any) -> str:
     """Return the file that has the code of a function, module, class or other object, or ""."""
-    if type(value) in (staticmethod, classmethod, MethodType):
+    if type(value) is MethodType:
         value = value.__func__
     elif type(value) is property:
         value = value.fget

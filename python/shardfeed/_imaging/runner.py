@@ -20,7 +20,7 @@ _DIFFERS = (
     "Please report this with your versions of torchvision and Pillow. SHARDFEED_NATIVE=0 chooses Python without this warning"
 )
 _BY_LIBRARY = (
-    "images are made in Python, which is slower, since %s. Your batches are right. "
+    "with %s, Python makes images in place of Go, which is slower: %s. Your batches are right. "
     "A newer shardfeed may help, and SHARDFEED_NATIVE=0 chooses Python without this warning"
 )
 _ENDS = (
@@ -140,7 +140,7 @@ class NativeRunner:
         """Add to the report why something runs in Python. Warn if a library is the cause."""
         self.report.reason = self.report.reason or str(reason)
         if isinstance(reason, LibraryObstacle):
-            self.report.warning = _BY_LIBRARY % reason
+            self.report.warning = _BY_LIBRARY % (reason.versions, reason)
 
     def take_report(self) -> Report:
         """Return what has happened since the last call."""

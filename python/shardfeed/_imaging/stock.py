@@ -53,9 +53,8 @@ def changed() -> str:
     try:
         return next(_changes(), "")
     except (AttributeError, KeyError, TypeError) as error:  # we look at private parts, which other versions may lack
-        libraries = "torch", "torchvision", "PIL"
-        problem = blame.unknown(f"how to look for patches ({error!r})", *libraries)
-        return blame.LibraryObstacle(". ".join(filter(None, [problem, *map(upgrade_advice, libraries)])))
+        problem = f"this version of torch, torchvision or Pillow can't be checked for patches ({error!r})"
+        return blame.of_libraries(". ".join(filter(None, [problem, *map(upgrade_advice, blame.CHECKED)])), *blame.CHECKED)
 
 
 def patched(transform: Transform) -> str:
@@ -160,10 +159,10 @@ def _changes_of_plugins(image: ModuleType) -> Iterator[str]:
         else:
             is_own = getattr(factory, "__module__", "").startswith("PIL.") or not _accepts_ordinary_files(accept)
         if not is_own:
-            yield blame.by(factory, f"Pillow's plug-in {name} may open JPEG, PNG or WebP files")
+            yield blame.of_code(f"Pillow's plug-in {name} may open JPEG, PNG or WebP files", factory)
     for name in ("jpeg", "zip", "raw"):
         if name in image.DECODERS:
-            yield blame.by(image.DECODERS[name], f"Pillow's decoder {name} is replaced")
+            yield blame.of_code(f"Pillow's decoder {name} is replaced", image.DECODERS[name])
 
 
 def _accepts_ordinary_files(accept: Callable[[bytes], object] | None) -> bool:
@@ -202,4 +201,4 @@ def _foreign_kernels(registry: dict[Any, dict[type, Any]]) -> Iterator[str]:
             if getattr(kernel, "__globals__", {}).get("__name__") == f"{_V2_FUNCTIONS}._utils":
                 kernel = getattr(kernel, "__wrapped__", None)
             if not originals.is_from_library(kernel):
-                yield blame.by(kernel, f"a kernel is registered for {function.__name__}")
+                yield blame.of_code(f"a kernel is registered for {function.__name__}", kernel)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import sys
 
-# By the name that a program imports. docs/start/install.md shows these, and .ci/old-stack tests them.
+# By the name that a program imports. docs/start/install.md shows these, and .ci/stack tests them.
 OLDEST: dict[str, tuple[int, int]] = {
     "numpy": (1, 26),
     "torch": (2, 1),

@@ -8,9 +8,11 @@ import multiprocessing
 import os
 import pickle
 import random
+import re
 import signal
 import weakref
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any, NamedTuple
 
 import numpy
@@ -853,20 +855,46 @@ def test_many_kept_images_are_computed_in_groups(monkeypatch, requests):
     assert list(map(len, requests)) == [2, 2, 2]
 
 
-@pytest.mark.parametrize("read, collate", [(tensor, None), (thumbnail, list)])
+@pytest.mark.parametrize("read, collate", [(tensor, None), (thumbnail, list), (nested, None), (in_dataclass, list)])
 def test_few_files_wait_for_go(read, collate, monkeypatch):
     size = max(len(file_of(row)) for row in range(ROWS))
     monkeypatch.setattr(recording, "_MOST_WAITING", 3 * size)
-    alive, counts = weakref.WeakSet(), []
+    alive, sizes = weakref.WeakSet(), []
     source = specs.SourceImage
     monkeypatch.setattr(images, "SourceImage", lambda *args: alive.add(new := source(*args)) or new)
 
-    def count_and_read(row):
-        counts.append(len(alive))
+    def measure_and_read(row):
+        sizes.append(sum(len(each.data) for each in alive))
         return read(row)
 
-    assert compare_rows(count_and_read, batch_size=ROWS, collate_fn=collate)["samples"] == ROWS
-    assert max(counts) <= 4
+    assert compare_rows(measure_and_read, batch_size=ROWS, collate_fn=collate)["samples"] == ROWS
+    assert size < max(sizes) <= 4 * size  # the estimate of the cost refers to Go's last file
+
+
+def test_pillow_makes_room_if_go_is_gone(monkeypatch):
+    monkeypatch.setattr(recording, "_MOST_WAITING", 1)
+    monkeypatch.setattr(NativeRunner, "compute", lambda *_: None)
+    assert compare_rows(nested)["samples"] == 0
+
+
+@needs_pending_tensors
+def test_large_files_add_little_to_the_peak_of_memory(tmp_path):
+    Image.fromarray(numpy.random.default_rng(0).integers(0, 255, (1200, 1600, 3), "uint8")).save(tmp_path / "large.jpg", quality=100, subsampling=0)
+    assert (tmp_path / "large.jpg").stat().st_size > 6e6
+
+    def peak_in_worker(kind):
+        def stack_and_measure(samples):
+            torch.stack(samples).sum()
+            return int(re.search(r"VmHWM:\s*(\d+)", Path("/proc/self/status").read_text())[1]) >> 10
+
+        rows = Rows(lambda row: functional.to_tensor(Image.open(tmp_path / "large.jpg").crop((0, 0, 64, 64))), 16)
+        loader = kind(rows, 16, num_workers=1, collate_fn=stack_and_measure, multiprocessing_context="fork")
+        return next(iter(loader)), loader
+
+    ours, loader = peak_in_worker(DataLoader)
+    with loader:
+        assert loader.stats()["native"]["samples"] == 16
+    assert ours <= peak_in_worker(data.DataLoader)[0] + 100
 
 
 @needs_pending_tensors

@@ -111,4 +111,4 @@ def test_a_decorator_of_a_new_torchvision_is_named_once(dataset, name, monkeypat
 def test_only_a_librarys_patch_gets_a_warning(owner, name, make, file, culprits, folder, monkeypatch):
     monkeypatch.setattr(owner, name, wrapped_in(file, getattr(owner, name)))
     _, warned = read_twice(make(folder))
-    assert ["is patched, because of helpers" in warning for warning in warned] == [True] * culprits
+    assert ["with helpers on Python" in warning and "is patched" in warning for warning in warned] == [True] * culprits
