@@ -62,7 +62,7 @@ What must stay true
     tensor stays pending, with its computed image as its new source.
   - Nothing deferred outlives its batch: all that is alive at the end is computed.
 
-tensors.py, tensor_classes.py and tables.py import torch, so handlers.py imports them only when the program converts an image to a tensor.
+tensors.py and the files that only it uses import torch, so handlers.py imports them only when the program converts an image to a tensor.
 """
 
 from .recorder import Recorder

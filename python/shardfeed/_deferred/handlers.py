@@ -4,9 +4,6 @@ Each handler has the parameters of its function. It returns NotImplemented for a
 then runs as usual, and raises its own errors. Other functions, such as rotate, ImageOps.fit, exif_transpose and most of
 torchvision, end in these, so they need no handler.
 
-No function that works on tensors has a handler: a model may call it too, and torch.compile would notice other code. Pending
-tensors see such calls by themselves.
-
 Cheap operations are recorded only for an image that is deferred already. A costly one also copies the pixels of an ordinary image.
 """
 
@@ -24,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy
 
-from .._imaging import blame, originals
+from .._imaging import causes, originals
 from .._imaging.interception import Diversion, Handler
 from .._lazy_pixels import has_core
 from . import images, jpeg
@@ -352,6 +349,12 @@ def _to_tensor(name: str) -> Handler:
     return convert
 
 
+def _normalize(recording: Recording, tensor: object, mean: object, std: object, inplace: object = False) -> object:
+    if not is_pending(tensor):
+        return NotImplemented
+    return _tensors().normalized(_diversion("torchvision.transforms.functional", "normalize").original, tensor, mean, std, inplace)
+
+
 def _parameter(recording: Recording, cls: type, data: object = None, requires_grad: object = True) -> object:
     """Make the tensor ordinary, since Parameter tests its class with `is`."""
     if is_pending(data):
@@ -385,8 +388,10 @@ _HANDLERS: dict[str, dict[str, Handler]] = {
     "PIL.ImageOps": {"autocontrast": _by_histogram("autocontrast"), "equalize": _by_histogram("equalize"), "expand": _expand},
     "torch.nn.parameter": {"Parameter.__new__": _parameter},
     "torchvision.transforms._functional_pil": {"adjust_hue": _adjust_hue, "to_grayscale": _to_grayscale},
-    "torchvision.transforms.functional": {"pil_to_tensor": _to_tensor("pil_to_tensor"), "to_tensor": _to_tensor("to_tensor")},
+    "torchvision.transforms.functional": {"normalize": _normalize, "pil_to_tensor": _to_tensor("pil_to_tensor"), "to_tensor": _to_tensor("to_tensor")},
 }
+# A model may call these too, and torch.compile would compile it again for their other code. Pending tensors do without them.
+_ONLY_IN_WORKERS = frozenset({"normalize"})
 
 
 def has_torchvision() -> bool:
@@ -394,10 +399,12 @@ def has_torchvision() -> bool:
     return hasattr(sys.modules.get("torchvision.transforms.functional"), "to_tensor")
 
 
-def diversions() -> tuple[list[Diversion], str]:
+def diversions(in_worker: bool) -> tuple[list[Diversion], str]:
     """Return the diversions of the functions that aren't patched. Also say which one is patched or missing, or return ""."""
     possible, obstacle = [], ""
     for module, path in _diverted(has_torchvision()):
+        if path in _ONLY_IN_WORKERS and not in_worker:
+            continue
         try:
             diversion = _diversion(module, path)
         except LookupError:
@@ -405,7 +412,7 @@ def diversions() -> tuple[list[Diversion], str]:
         if diversion is not None and diversion.is_possible():
             possible.append(diversion)
         else:
-            obstacle = obstacle or blame.patched(f"{module}.{path}", originals.member(sys.modules.get(module), path))
+            obstacle = obstacle or causes.patched(f"{module}.{path}", originals.member(sys.modules.get(module), path))
     return possible, obstacle
 
 

@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
 
 from .._hints import Collated, Collator, Sample
-from .._imaging import blame
+from .._imaging import causes
 from .._imaging.interception import diverting, recording_into, thread
 from .._imaging.report import Report, Verdict
 from .._imaging.runner import NativeRunner
@@ -106,9 +106,9 @@ class Recorder:
 
     @contextmanager
     def _record(self) -> Iterator[None]:
-        diversions, obstacle = handlers.diversions()
+        diversions, obstacle = handlers.diversions(self._runner.is_worker())
         if version := unknown_version():
-            obstacle = blame.of_libraries(version, "PIL")
+            obstacle = causes.of_libraries(version, "PIL")
         # With an obstacle, the functions are still diverted, to learn whether the program calls them.
         recording = self._recording = Recording(self._runner, self._find_obstacle, obstacle)
         has_ended = False
@@ -144,7 +144,7 @@ class Recorder:
         self._pause = 0 if recording.cost.has_gained() else min(max(1, 2 * self._pause), _LONGEST_PAUSE)
         self._batches_to_wait = self._pause
         self._reason_to_pause = self._reason_of(recording)
-        if isinstance(self._reason_to_pause, blame.LibraryObstacle):
+        if isinstance(self._reason_to_pause, causes.LibraryObstacle):
             self._runner.note(self._reason_to_pause)
         self._last.deferred = recording.sources
         self._last.reason = "" if recording.sources and not self._pause else str(self._reason_to_pause)

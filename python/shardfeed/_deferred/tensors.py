@@ -3,33 +3,28 @@
 A pending tensor is an ImageSpec and a LookupTable. It has a shape, and no memory. Operations that treat all pixels alike give another
 table, and torch.stack gives a pending stack. Any other operation computes it first, and turns it into an ordinary tensor in
 place. C++ code that bypasses Python's hook gets the values through the dispatcher, or when it asks for the tensor's device.
-If it asks for the memory first, it gets an error. tensor_classes.py explains the class of a pending tensor.
+If it asks for the memory first, it gets an error. tensor_classes.py has the class of a pending tensor, and tensor_values.py its values.
 """
 
 from __future__ import annotations
 
 import functools
-import math
 import sys
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Any
 
 import torch
 from torch.overrides import resolve_name
 from torch.utils._pytree import tree_map
 
-from .._hints import Array
 from .._imaging import interception
-from .._imaging.blame import package_of
-from .._imaging.engine import Buffer
+from .._imaging.causes import package_of
 from .._imaging.interception import thread
 from . import tensor_classes
-from .images import Pixels
-from .recording import Deferred, Recording
-from .request import Output
+from .recording import Recording
 from .specs import ImageSpec
-from .tables import LookupTable, first_table
+from .tables import first_table
+from .tensor_values import CPU, ImageValues, StackValues, Values, inference_mode
 
 if TYPE_CHECKING:
     from PIL.Image import Image
@@ -41,7 +36,6 @@ _Function = Callable[..., Any]  # a function of torch, or a method of Tensor
 _Tensor: Any = torch.Tensor
 _without_subclass_hooks: Any = torch._C.DisableTorchFunctionSubclass
 _without_dispatch: Any = torch._C._DisableTorchDispatch  # type: ignore[attr-defined, unused-ignore]
-_CPU = torch.device("cpu")
 _METADATA_CALLS = frozenset({
     *(getattr(_Tensor, name).__get__ for name in "is_nested is_quantized is_sparse layout requires_grad".split()),
     *(getattr(_Tensor, name) for name in "__len__ dim is_contiguous is_floating_point ndimension numel size stride".split()),
@@ -51,117 +45,6 @@ _METADATA_CALLS = frozenset({
 _CONVERSIONS = frozenset(getattr(_Tensor, name) for name in "bfloat16 clone contiguous double float half long to".split())
 _ARITHMETIC = frozenset(getattr(_Tensor, name) for name in "__rsub__ add clamp div mul sub".split())
 _IN_PLACE = frozenset(getattr(_Tensor, name) for name in "__idiv__ add_ clamp_ div_ mul_ sub_".split())
-
-
-class _Values(Deferred):
-    """The values of one or more pending tensors. Several share them if they would share memory, as after as_subclass."""
-
-    device = _CPU
-    is_cpu = True
-    is_cuda = False
-
-    def __init__(self, recording: Recording, shape: tuple[int, ...], strides: tuple[int, ...], dtype: torch.dtype) -> None:
-        super().__init__(recording)
-        self.shape = torch.Size(shape)
-        self.ndim = len(shape)
-        self.strides = strides
-        self.dtype = dtype
-        self.is_inference = torch.is_inference_mode_enabled()
-
-    def is_like(self, other: Deferred) -> bool:
-        return type(other) is type(self)
-
-    def nbytes(self) -> int:
-        return math.prod(self.shape) * self.dtype.itemsize
-
-    def tensor_in(self, memory: Array, copies: bool) -> torch.Tensor:
-        """Return the ordinary tensor of some bytes."""
-        with _inference_mode(self.is_inference):
-            if not copies:
-                return torch.from_numpy(memory).view(self.dtype).view(self.shape).detach()
-            tensor = torch.empty_strided(self.shape, self.strides, dtype=self.dtype, device="cpu")
-            tensor.as_strided((tensor.numel(),), (1,)).view(torch.uint8).numpy()[:] = memory  # torch would wake its threads
-            return tensor
-
-
-def _inference_mode(is_on: bool) -> AbstractContextManager[object]:
-    return nullcontext() if torch.is_inference_mode_enabled() == is_on else torch.inference_mode(is_on)
-
-
-class _Image(_Values):
-    """The values of one image."""
-
-    def __init__(self, recording: Recording, spec: ImageSpec, table: LookupTable) -> None:
-        width, height = spec.size
-        super().__init__(recording, (len(spec.mode), height, width), table.strides(spec.size), table.dtype)
-        self.spec = spec
-        self.source = spec.source
-        self.table = table
-
-    def outputs(self) -> list[Output]:
-        form = "interleaved" if self.table.is_interleaved else "planes"
-        return [Output(self.spec, form, self.table.content, self.recording.buffer(self.nbytes()))]
-
-    def value_of(self, outputs: list[Output]) -> torch.Tensor:
-        return self.tensor_in(outputs[0].buffer.array, copies=True)
-
-    def relief(self) -> Deferred | None:
-        is_own_source = not self.spec.operations and isinstance(self.spec.source.data, Buffer)
-        return None if is_own_source else _NewSource(self)
-
-
-class _NewSource(Pixels):
-    """The image of a pending tensor, which becomes its source. It is smaller than floats, and Go can still fill the stack."""
-
-    def __init__(self, image: _Image) -> None:
-        super().__init__(image.recording, image.spec)
-        self._image = image
-
-    def value_of(self, outputs: list[Output]) -> ImageSpec:
-        spec = self._image.spec = self.recording.spec_of_result(outputs[0])
-        self._image.source = spec.source
-        return spec
-
-
-class _Stack(_Values):
-    """The values of stacked images. Those that were computed already are in their rows of the buffer."""
-
-    has_memory = True
-
-    def __init__(self, recording: Recording, parts: Sequence[torch.Tensor]) -> None:
-        channels, height, width = parts[0].shape
-        super().__init__(recording, (len(parts), channels, height, width), (channels * height * width, height * width, width, 1), parts[0].dtype)
-        self._buffer = recording.buffer(self.nbytes())
-        # A worker's batch goes to the loop in this memory. Other tensors own theirs, since they may be kept or changed.
-        self._is_batch = recording.is_collating and recording.runner.is_worker()
-        self._outputs = []
-        size = self.nbytes() // len(parts)
-        for row, part in enumerate(parts):
-            memory = self._buffer.slice(row * size, size)
-            if (image := _image_of(part)) is not None:
-                self._outputs.append(Output(image.spec, "planes", image.table.content, memory))
-            else:
-                memory.array[:] = part.contiguous().view(-1).view(torch.uint8).numpy()
-
-    def outputs(self) -> list[Output]:
-        if thread.recording is not self.recording:  # a fork mustn't write into its parent's memory, nor two threads into one
-            return self._private_outputs()
-        return self._outputs
-
-    def _private_outputs(self) -> list[Output]:
-        whole = Buffer(self._buffer.array.copy(), None)
-        outputs = []
-        for output in self._outputs:
-            start = output.buffer.array.ctypes.data - self._buffer.array.ctypes.data
-            outputs.append(Output(output.spec, output.form, output.table, whole.slice(start, output.buffer.array.nbytes)))
-        return outputs
-
-    def value_of(self, outputs: list[Output]) -> torch.Tensor:
-        if outputs is self._outputs:
-            return self.tensor_in(self._buffer.array, copies=not self._is_batch)
-        whole = outputs[0].buffer.array.base  # the copy that _private_outputs has made
-        assert whole is not None
-        return self.tensor_in(whole, copies=True)
 
 
 def _metadata(name: str) -> Any:
@@ -217,7 +100,7 @@ class PendingTensor(torch.Tensor):
             # tv_tensors.Image calls torch.as_tensor, which asks for the device and not for the memory.
             if sys._getframe(1).f_globals.get("__name__") != "torchvision.tv_tensors._tv_tensor":
                 _give_memory(args[0], "C++ code")
-            return _CPU
+            return CPU
         if torch.Tag.inplace_view in function.tags and isinstance(args[0], PendingTensor):  # it changes the C++ tensor itself
             tree_map(lambda value: _give_memory(value, str(function)), (args, kwargs))
             with _without_subclass_hooks(), _without_dispatch():
@@ -241,7 +124,7 @@ class PendingTensor(torch.Tensor):
 def of_image(recording: Recording, spec: ImageSpec, convert: Callable[[Image], torch.Tensor]) -> Any:
     """Return the tensor that torchvision's function convert makes of an image."""
     table = first_table(convert, spec.mode, torch.get_default_dtype())
-    values = _Image(recording, spec, table)
+    values = ImageValues(recording, spec, table)
     return _pending(values, torch.Tensor) if _may_be_pending() else values.get(f"torchvision's {convert.__name__}")
 
 
@@ -271,9 +154,9 @@ def _tv_image() -> Any:
     return getattr(sys.modules.get("torchvision.tv_tensors"), "Image", None)
 
 
-def _pending(values: _Values, ordinary: type) -> Any:
+def _pending(values: Values, ordinary: type) -> Any:
     cls = tensor_classes.pending_class(PendingTensor, ordinary)
-    tensor = _Tensor._make_wrapper_subclass(cls, values.shape, values.strides, dtype=values.dtype, device=_CPU, dispatch_device=True)
+    tensor = _Tensor._make_wrapper_subclass(cls, values.shape, values.strides, dtype=values.dtype, device=CPU, dispatch_device=True)
     torch._C._set_storage_access_error_msg(tensor, _NO_MEMORY)  # type: ignore[attr-defined, unused-ignore]
     tensor._shardfeed_values = values
     values.recording.watch(tensor, values_of, make_ordinary)
@@ -286,15 +169,15 @@ def _settle_strays(recording: Recording) -> None:
         recording.cost.give_up()
 
 
-def values_of(tensor: object) -> _Values | None:
+def values_of(tensor: object) -> Values | None:
     """Return the values of a tensor that is pending, or None."""
-    values: _Values | None = tensor._shardfeed_values if isinstance(tensor, PendingTensor) else None
+    values: Values | None = tensor._shardfeed_values if isinstance(tensor, PendingTensor) else None
     return values if values is not None and values.value is None else None
 
 
-def _image_of(tensor: object) -> _Image | None:
+def _image_of(tensor: object) -> ImageValues | None:
     values = values_of(tensor)
-    return values if type(values) is _Image and values.recording is thread.recording else None
+    return values if type(values) is ImageValues and values.recording is thread.recording else None
 
 
 def _record(function: _Function, args: Sequence[Any], kwargs: dict[str, Any]) -> object:
@@ -315,7 +198,15 @@ def _record(function: _Function, args: Sequence[Any], kwargs: dict[str, Any]) ->
     return _apply(function, args[0], args[1:], kwargs, in_place=function in _IN_PLACE)
 
 
-def _changeable_image(tensor: Any) -> _Image | None:
+def normalized(function: _Function, tensor: Any, mean: object, std: object, in_place: Any) -> object:
+    """Record torchvision's normalize at once. Its operations would be recorded one by one too, but that takes longer."""
+    image = _changeable_image(tensor)
+    if image is None or type(in_place) is not bool or not _is_by_channel(mean) or not _is_by_channel(std):
+        return NotImplemented
+    return _apply(function, tensor, (mean, std, in_place), {}, in_place)
+
+
+def _changeable_image(tensor: Any) -> ImageValues | None:
     image = _image_of(tensor)
     is_plain = image is not None and tensor._shardfeed_ordinary is torch.Tensor and image.is_inference == torch.is_inference_mode_enabled()
     return image if is_plain else None
@@ -333,7 +224,13 @@ def _apply(function: _Function, tensor: Any, args: Sequence[Any], kwargs: dict[s
             image.table = table
     if table is image.table:
         return tensor
-    return _pending(_Image(image.recording, image.spec, table), torch.Tensor)
+    return _pending(ImageValues(image.recording, image.spec, table), torch.Tensor)
+
+
+def _is_by_channel(values: Any) -> bool:
+    if type(values) is torch.Tensor:
+        return _is_plain(values) and values.shape in ((1,), (3,))
+    return type(values) in (list, tuple) and len(values) in (1, 3) and all(type(value) in (int, float) for value in values)
 
 
 def _is_option(value: object) -> bool:
@@ -372,7 +269,7 @@ def _stack(tensors: Any, dim: object = 0, *, out: object = None, **others: objec
             fits = type(tensor) in (torch.Tensor, _tv_image()) and _is_plain(tensor) and (tensor.shape, tensor.dtype) == (first.shape, first.dtype)
         if not fits:
             return NotImplemented
-    return _pending(_Stack(first.recording, tensors), torch.Tensor)
+    return _pending(StackValues(first.recording, [image or tensor for tensor, image in zip(tensors, images)]), torch.Tensor)
 
 
 def _compute_all(value: object, function: _Function) -> None:
@@ -417,7 +314,7 @@ def make_ordinary(tensor: object, call: str = "") -> None:
         return
     values = tensor._shardfeed_values
     value = _value_of(tensor, call)
-    with interception.lock, _inference_mode(value.is_inference()):
+    with interception.lock, inference_mode(value.is_inference()):
         if isinstance(tensor, PendingTensor):  # unless another thread was faster
             ordinary = tensor._shardfeed_ordinary
             other = value.as_subclass(ordinary) if value.requires_grad else _Tensor._make_subclass(ordinary, value)

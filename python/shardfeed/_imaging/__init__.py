@@ -8,7 +8,7 @@ The NativeRunner also decides whether Go may take over at all. Go must bypass no
 each iteration stock.py looks for patches and settings of torch, torchvision and Pillow. originals.py tells a patch from the
 library's own function, by its source. A reason against Go is called an obstacle. Each path also compares Go's results with
 Python's before it trusts them, and the NativeRunner keeps that Verdict. If the process ends twice in a row, Python takes
-over with a warning. An obstacle gets a warning too, if blame.py finds that a library is its cause.
+over with a warning. An obstacle gets a warning too, if causes.py finds that a library is its cause.
 
 With each batch, the reader sends the loop a Report (report.py) of what Go has done, and of the obstacles. The loop adds the
 reports up in a Tally, which gives the warnings, hands the verdicts to later readers, and appears in loader.stats().

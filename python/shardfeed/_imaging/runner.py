@@ -10,7 +10,7 @@ from .._feed.calls import Ended
 from .._handshake import Misfit
 from .._hints import Array, Json
 from . import stock
-from .blame import LibraryObstacle
+from .causes import LibraryObstacle
 from .engine import Buffer, Engine, FileBytes, Memory, Unavailable
 from .interception import recording_into
 from .report import Report, Settings, Verdict, remember

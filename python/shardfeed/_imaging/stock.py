@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from .._hints import Transform
 from .._options.oldest import upgrade_advice
-from . import blame, originals
+from . import causes, originals
 
 _V2_FUNCTIONS = "torchvision.transforms.v2.functional"
 _PLUGINS = {"JPEG": "PIL.JpegImagePlugin", "PNG": "PIL.PngImagePlugin", "WEBP": "PIL.WebPImagePlugin"}
@@ -54,7 +54,7 @@ def changed() -> str:
         return next(_changes(), "")
     except (AttributeError, KeyError, TypeError) as error:  # we look at private parts, which other versions may lack
         problem = f"this version of torch, torchvision or Pillow can't be checked for patches ({error!r})"
-        return blame.of_libraries(". ".join(filter(None, [problem, *map(upgrade_advice, blame.CHECKED)])), *blame.CHECKED)
+        return causes.of_libraries(". ".join(filter(None, [problem, *map(upgrade_advice, causes.CHECKED)])), *causes.CHECKED)
 
 
 def patched(transform: Transform) -> str:
@@ -87,7 +87,7 @@ def _holds(finding: _Finding) -> bool:
 
 def _examine(cls: type) -> _Finding:
     classes = [each for each in cls.__mro__ if each.__module__ not in ("builtins", "typing")]
-    patches = [blame.patched(f"{each.__name__}.{name}", getattr(each, name, None)) for each in classes for name in _patches_of(each)]
+    patches = [causes.patched(f"{each.__name__}.{name}", getattr(each, name, None)) for each in classes for name in _patches_of(each)]
     views = [vars(each) for each in classes]
     return _Finding(views, [dict(view) for view in views], frozenset(dir(cls)) - _HARMLESS, patches[0] if patches else "")
 
@@ -106,7 +106,7 @@ def _patches_of(cls: type) -> list[str]:
 def _changes() -> Iterator[str]:
     modules = sys.modules
     if type(builtins.open) is not BuiltinFunctionType:
-        yield blame.patched("open", builtins.open)
+        yield causes.patched("open", builtins.open)
     if "torch" in modules:
         yield from _changes_of_torch(modules["torch"])
     if "PIL.Image" in modules:
@@ -119,7 +119,7 @@ def _changes() -> Iterator[str]:
         has_transforms = name.startswith("torchvision.transforms.") and name != "torchvision.transforms.v2"
         if module is not None and (has_transforms or name in _MODULES or name == "torchvision.datasets.folder"):
             for path in _patches_in(module, with_classes=name in _MODULES):
-                yield blame.patched(f"{name}.{path}", originals.member(module, path))
+                yield causes.patched(f"{name}.{path}", originals.member(module, path))
     if f"{_V2_FUNCTIONS}._utils" in modules:
         yield from _foreign_kernels(modules[f"{_V2_FUNCTIONS}._utils"]._KERNEL_REGISTRY)
 
@@ -127,10 +127,10 @@ def _changes() -> Iterator[str]:
 def _changes_of_torch(torch: ModuleType) -> Iterator[str]:
     for name in _TORCH_FUNCTIONS:
         if getattr(torch, name) != getattr(torch._C._VariableFunctions, name):
-            yield blame.patched(f"torch.{name}", getattr(torch, name))
+            yield causes.patched(f"torch.{name}", getattr(torch, name))
     for name in _TENSOR_METHODS:
         if name in vars(torch.Tensor):
-            yield blame.patched(f"torch.Tensor.{name}", getattr(torch.Tensor, name))
+            yield causes.patched(f"torch.Tensor.{name}", getattr(torch.Tensor, name))
     if torch.get_default_dtype() != torch.float32:
         yield f"the default dtype is {torch.get_default_dtype()}"
     if _has_cpu_autocast(torch):  # which narrows the sums of a blur
@@ -159,10 +159,10 @@ def _changes_of_plugins(image: ModuleType) -> Iterator[str]:
         else:
             is_own = getattr(factory, "__module__", "").startswith("PIL.") or not _accepts_ordinary_files(accept)
         if not is_own:
-            yield blame.of_code(f"Pillow's plug-in {name} may open JPEG, PNG or WebP files", factory)
+            yield causes.of_code(f"Pillow's plug-in {name} may open JPEG, PNG or WebP files", factory)
     for name in ("jpeg", "zip", "raw"):
         if name in image.DECODERS:
-            yield blame.of_code(f"Pillow's decoder {name} is replaced", image.DECODERS[name])
+            yield causes.of_code(f"Pillow's decoder {name} is replaced", image.DECODERS[name])
 
 
 def _accepts_ordinary_files(accept: Callable[[bytes], object] | None) -> bool:
@@ -201,4 +201,4 @@ def _foreign_kernels(registry: dict[Any, dict[type, Any]]) -> Iterator[str]:
             if getattr(kernel, "__globals__", {}).get("__name__") == f"{_V2_FUNCTIONS}._utils":
                 kernel = getattr(kernel, "__wrapped__", None)
             if not originals.is_from_library(kernel):
-                yield blame.of_code(f"a kernel is registered for {function.__name__}", kernel)
+                yield causes.of_code(f"a kernel is registered for {function.__name__}", kernel)

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 import numpy
 
 from .._hints import Array, Sample, UserDataset
-from .._imaging import blame, originals
+from .._imaging import causes, originals
 from .._imaging.engine import ImageRows
 from .arguments import Refusal
 from .folders import is_sequence
@@ -59,7 +59,7 @@ def _check_code(dataset: UserDataset, name: str) -> None:
     module = _KINDS[name].module
     stock_reader = getattr(sys.modules[module], name).__getitem__
     if not originals.is_original(stock_reader, module, name, "__getitem__"):
-        raise Refusal(blame.patched(f"{name}.__getitem__", stock_reader))
+        raise Refusal(causes.patched(f"{name}.__getitem__", stock_reader))
     if cls.__getitem__ is not stock_reader or hasattr(dataset, "__getitems__"):
         raise Refusal(f"{cls.__name__} has its own way to read a row")
     for base in cls.__mro__[:-1]:
@@ -68,10 +68,10 @@ def _check_code(dataset: UserDataset, name: str) -> None:
     names = vars(sys.modules[module])
     converter = names.get("_Image_fromarray")
     if converter is not None and not originals.is_original(converter, "torchvision.utils", "", "_Image_fromarray"):
-        raise Refusal(blame.patched(f"{module}._Image_fromarray", converter))
+        raise Refusal(causes.patched(f"{module}._Image_fromarray", converter))
     for alias, expected in ("Image", sys.modules["PIL.Image"]), ("np", numpy):
         if names.get(alias, expected) is not expected:
-            raise Refusal(blame.patched(f"{module}.{alias}", names[alias]))
+            raise Refusal(causes.patched(f"{module}.{alias}", names[alias]))
 
 
 def _images(data: Any, kind: _Kind, rows: Array) -> ImageRows:

@@ -10,7 +10,7 @@ from typing import Any
 import numpy
 
 from .._hints import Index, UserDataset
-from .._imaging import blame, originals
+from .._imaging import causes, originals
 
 _FOLDERS = "torchvision.datasets.folder"
 _DATASETS = "torch.utils.data.dataset"
@@ -124,7 +124,7 @@ def _refusal_of_part(dataset: UserDataset) -> str:
         return f"the indices of a Subset are a {type(dataset.indices).__name__}"
     if (cls.__module__, cls.__qualname__) in _READERS:
         is_stock = originals.is_original(cls.__getitem__, *_READERS[cls.__module__, cls.__qualname__], "__getitem__")
-        return blame.patched(cls.__name__, getattr(dataset, "__getitems__", cls) if is_stock else cls.__getitem__)
+        return causes.patched(cls.__name__, getattr(dataset, "__getitems__", cls) if is_stock else cls.__getitem__)
     for base in cls.__mro__:
         if (base.__module__, base.__qualname__) in _READERS:
             return f"{cls.__module__}.{cls.__qualname__} is a subclass of {base.__name__}"

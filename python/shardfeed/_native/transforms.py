@@ -8,7 +8,7 @@ from types import CodeType, FunctionType
 from typing import Any
 
 from .._hints import Array, Sample, Transform
-from .._imaging import blame, originals, stock
+from .._imaging import causes, originals, stock
 from .._imaging.engine import File, Shape
 from . import metadata, operations
 from .arguments import Refusal, number
@@ -80,7 +80,7 @@ def translate(transform: Transform, keeps_info: bool = True, input_shape: Shape 
         try:
             op, state = _translate_one(each, states[-1])
         except Refusal as refusal:
-            reason = blame.prefixed(f"{name_of(each)}: ", refusal.args[0])
+            reason = causes.prefixed(f"{name_of(each)}: ", refusal.args[0])
             break
         ops.append(op)
         states.append(state)
@@ -221,7 +221,7 @@ def _translate_all(transforms: list[Transform], state: ImageState) -> tuple[list
         try:
             op, state = _translate_one(each, state)
         except Refusal as refusal:
-            raise Refusal(blame.prefixed(f"{name_of(each)}: ", refusal.args[0])) from None
+            raise Refusal(causes.prefixed(f"{name_of(each)}: ", refusal.args[0])) from None
         ops.append(op)
     return ops, state
 

@@ -14,7 +14,7 @@ from types import CodeType, FunctionType, GeneratorType, MethodType, ModuleType
 from typing import Any
 
 from .._data.source import Source
-from .._imaging.blame import package_of
+from .._imaging.causes import package_of
 from .results import WriteTransforms
 
 _MOST_OBJECTS = 5000

@@ -374,12 +374,13 @@ def test_unknown_uses_of_tensors(use):
     compare_use(tensor, TENSOR_USES[use])
 
 
-def test_operands_that_print_alike_give_their_own_results():
+@both_readers
+def test_operands_that_print_alike_give_their_own_results(workers):
     def read(row):
         operand = torch.tensor([0.5, 0.4, 0.3]) + row * 1e-6
         return tensor(row) * operand.view(3, 1, 1), functional.normalize(tensor(row), operand, [0.2])
 
-    assert compare_rows(read)["samples"] == ROWS
+    assert compare_rows(read, workers)["samples"] == ROWS
 
 
 @needs_pending_tensors
