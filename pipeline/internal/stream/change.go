@@ -182,7 +182,10 @@ func (s *Stream) applyJumps(o *order, c *check, jumps []*Bookmark) {
 	}
 	o.checking.Unlock()
 	if current {
-		s.Options.Warn(fmt.Sprintf("%s gives other rows than before, since its transform, its packed length or a file has changed. So that no document repeats, a lane leaves out the rest of its current window: at most one window for each of %d lanes. If that window ends its pass, the next pass begins. From now on, a resume needs the saved positions of all ranks", s.name, o.Lanes))
+		s.Options.Warn(fmt.Sprintf("%s gives other rows than before, since its transform, its packed length or a file has changed. "+
+			"So that no document repeats, a lane leaves out the rest of its current window: at most one window for each of %d lanes. "+
+			"In a mixture, or after a change of the global batch, some rows after it may be left out too. "+
+			"If that window ends its pass, the next pass begins. From now on, a resume needs the saved positions of all ranks", s.name, o.Lanes))
 	}
 }
 
