@@ -5,7 +5,6 @@ SHARDFEED_TEST_WRITES=FIRST:END runs other seeds.
 
 import json
 import multiprocessing
-import os
 import random
 import subprocess
 from concurrent.futures import ProcessPoolExecutor
@@ -14,6 +13,7 @@ from datetime import datetime
 
 import numpy as np
 import pytest
+from random_seeds import seeds
 
 import shardfeed
 
@@ -24,7 +24,7 @@ from random_tables import CLASSES, FORMATS, TYPED, WRITERS, Photo, arrow_table, 
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 
-SEEDS = range(*map(int, os.environ.get("SHARDFEED_TEST_WRITES", "0:1").split(":")))
+SEEDS = seeds("SHARDFEED_TEST_WRITES", "0:1")
 PLACES = ("alone", "workers", "executor")
 
 
