@@ -2,7 +2,7 @@ package images
 
 import (
 	"bytes"
-	"encoding/binary"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards/images/internal/fastpng"
@@ -44,25 +44,13 @@ func hasOtherEXIF(file []byte) bool {
 // plainOrientation reports whether EXIF data has an orientation. plain is false unless its first
 // directory is whole, and has at most one orientation, which is one number of 16 bits.
 func plainOrientation(exif []byte) (has, plain bool) {
-	const short, entrySize = 3, 12
-	var order binary.ByteOrder
-	switch {
-	case exif == nil:
-		return false, true
-	case len(exif) >= 8 && string(exif[:4]) == "II*\x00":
-		order = binary.LittleEndian
-	case len(exif) >= 8 && string(exif[:4]) == "MM\x00*":
-		order = binary.BigEndian
-	default:
-		return false, false
+	const short = 3
+	order, entries, whole := tiffDirectory(exif)
+	if !whole {
+		return false, exif == nil
 	}
 	size := uint64(len(exif))
-	at := uint64(order.Uint32(exif[4:]))
-	if at+2 > size || at+2+entrySize*uint64(order.Uint16(exif[at:])) > size {
-		return false, false
-	}
-	for i := range uint64(order.Uint16(exif[at:])) {
-		entry := exif[at+2+entrySize*i:]
+	for entry := range slices.Chunk(entries, tiffEntrySize) {
 		kind, count := order.Uint16(entry[2:]), uint64(order.Uint32(entry[4:]))
 		if n := count * exifValueSize(kind); n > 4 && uint64(order.Uint32(entry[8:]))+n > size {
 			return false, false // Pillow stops at a value that lies outside

@@ -2,7 +2,7 @@ package images
 
 import (
 	"bytes"
-	"encoding/binary"
+	"slices"
 )
 
 // plainJPEG reports whether a file has only Huffman coding, and only metadata that Pillow's parser accepts.
@@ -93,31 +93,12 @@ func plainEXIF(exif []byte) bool {
 		resolution, unit = 0x11a, 0x128 // tags
 		short, rational  = 3, 5         // types, with long between them
 	)
-	var order binary.ByteOrder
-	switch {
-	case len(exif) < 8:
-		return false
-	case string(exif[:4]) == "II*\x00":
-		order = binary.LittleEndian
-	case string(exif[:4]) == "MM\x00*":
-		order = binary.BigEndian
-	default:
-		return false
-	}
-	at := uint64(order.Uint32(exif[4:]))
-	if at+2 > uint64(len(exif)) {
-		return false
-	}
-	entries := exif[at+2:]
-	for range order.Uint16(exif[at:]) {
-		if len(entries) < 12 {
-			return false
-		}
-		tag, typ, count := order.Uint16(entries), order.Uint16(entries[2:]), order.Uint32(entries[4:])
+	order, entries, whole := tiffDirectory(exif)
+	for entry := range slices.Chunk(entries, tiffEntrySize) {
+		tag, typ, count := order.Uint16(entry), order.Uint16(entry[2:]), order.Uint32(entry[4:])
 		if (tag == resolution || tag == unit) && (typ < short || typ > rational || count != 1) {
 			return false
 		}
-		entries = entries[12:]
 	}
-	return true
+	return whole
 }

@@ -13,29 +13,38 @@ import (
 	"golang.org/x/image/tiff"
 )
 
-// tiffTag returns a number of 16 bits from the first directory of a TIFF file, or 0 if it
-// isn't there.
-func tiffTag(file []byte, tag uint16) uint16 {
+// tiffEntrySize is the size of an entry in a directory: its tag, type, count and value.
+const tiffEntrySize = 12
+
+// tiffDirectory returns the byte order of a TIFF file, and the entries of its first directory that lie
+// within the file. whole is false if some don't, or if the file doesn't begin as a TIFF file does.
+func tiffDirectory(file []byte) (order binary.ByteOrder, entries []byte, whole bool) {
 	if len(file) < 8 {
-		return 0
+		return nil, nil, false
 	}
-	var order binary.ByteOrder = binary.BigEndian
+	order = binary.BigEndian
 	if file[0] == 'I' {
 		order = binary.LittleEndian
 	}
 	at := uint64(order.Uint32(file[4:]))
 	if at+2 > uint64(len(file)) {
-		return 0
+		return nil, nil, false
 	}
-	entries := file[at+2:]
-	for range order.Uint16(file[at:]) {
-		if len(entries) < 12 {
-			break
+	count := int(order.Uint16(file[at:]))
+	entries = file[at+2:]
+	present := min(count, len(entries)/tiffEntrySize)
+	hasMagic := string(file[:4]) == "II*\x00" || string(file[:4]) == "MM\x00*"
+	return order, entries[:present*tiffEntrySize], hasMagic && present == count
+}
+
+// tiffTag returns a number of 16 bits from the first directory of a TIFF file, or 0 if it
+// isn't there.
+func tiffTag(file []byte, tag uint16) uint16 {
+	order, entries, _ := tiffDirectory(file)
+	for entry := range slices.Chunk(entries, tiffEntrySize) {
+		if order.Uint16(entry) == tag {
+			return order.Uint16(entry[8:])
 		}
-		if order.Uint16(entries) == tag {
-			return order.Uint16(entries[8:])
-		}
-		entries = entries[12:]
 	}
 	return 0
 }
