@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
+	"math"
 	"path/filepath"
 
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -106,12 +106,7 @@ func readBeside(ctx context.Context, other source.File, name string) (path strin
 	key := f
 	key.Name += "#whole"
 	data, err = source.Head(ctx, key, func() ([]byte, error) {
-		r, err := (&format.File{File: f}).OpenSequential(ctx)
-		if err != nil {
-			return nil, err
-		}
-		defer r.Close()
-		data, err := io.ReadAll(r)
+		data, err := readUpTo(ctx, f, math.MaxInt64)
 		if err == nil && name == histogram.FileName { // so that a damaged one isn't stored
 			_, err = histogram.Parse(data, 0)
 		}

@@ -107,14 +107,17 @@ func readIndex(ctx context.Context, f source.File, shards []string, mayLack bool
 func download(ctx context.Context, f source.File) ([]byte, error) {
 	key := f
 	key.Name += "#whole" // all.Find stores the first bytes under the plain name
-	return source.Head(ctx, key, func() ([]byte, error) {
-		r, err := (&format.File{File: f}).OpenSequential(ctx) // it may be stored with Content-Encoding: gzip
-		if err != nil {
-			return nil, err
-		}
-		defer r.Close()
-		return io.ReadAll(io.LimitReader(r, manifest.MaxSize))
-	})
+	return source.Head(ctx, key, func() ([]byte, error) { return readUpTo(ctx, f, manifest.MaxSize) })
+}
+
+// readUpTo returns the content of a file, or its first limit bytes.
+func readUpTo(ctx context.Context, f source.File, limit int64) ([]byte, error) {
+	r, err := (&format.File{File: f}).OpenSequential(ctx) // it may be stored with Content-Encoding: gzip
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	return io.ReadAll(io.LimitReader(r, limit))
 }
 
 // warnUnlisted tells the user which files an index leaves out.

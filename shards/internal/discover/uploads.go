@@ -1,10 +1,10 @@
 package discover
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"path/filepath"
 	"slices"
@@ -125,12 +125,7 @@ func (u *uploads) fetchIndex(ctx context.Context, shard source.File) ([]byte, er
 		if err != nil {
 			return nil, err
 		}
-		r, err := (&format.File{File: f}).OpenSequential(ctx)
-		if err != nil {
-			return nil, err
-		}
-		defer r.Close()
-		text, err := io.ReadAll(io.LimitReader(r, manifest.MaxSize))
+		text, err := readUpTo(ctx, f, manifest.MaxSize)
 		if err != nil {
 			return nil, err
 		}
@@ -168,10 +163,7 @@ func (u *uploads) checkComplete(ctx context.Context) error {
 }
 
 func unfinished(dir string) error {
-	dir = strings.TrimSuffix(dir, "/")
-	if dir == "" {
-		dir = "."
-	}
+	dir = cmp.Or(strings.TrimSuffix(dir, "/"), ".")
 	advice := "wait for its end, or run the write or convert again to finish it, or remove all objects of that prefix"
 	if !scheme.IsStore(dir) {
 		advice = "copy it again with its " + manifest.Name + ", once the write or convert has ended, or remove it"
