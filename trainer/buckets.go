@@ -56,10 +56,7 @@ func (b *bucket) await() {
 // has room for first bytes, the others for rest bytes. sum starts to sum v over
 // all ranks.
 func newReduction(params []gradient, grad Floats, first, rest int, sum func(ctx context.Context, v Floats) (wait func() error, err error)) *reduction {
-	r := &reduction{params: params, grad: grad, sum: sum, buckets: planBuckets(params, first, rest), bucketOf: make([]int, len(params)), done: make([]bool, len(params))}
-	for i := range r.bucketOf {
-		r.bucketOf[i] = -1
-	}
+	r := &reduction{params: params, grad: grad, sum: sum, buckets: planBuckets(params, first, rest), bucketOf: slices.Repeat([]int{-1}, len(params)), done: make([]bool, len(params))}
 	for k, b := range r.buckets {
 		for _, i := range b.params {
 			r.bucketOf[i] = k

@@ -1,6 +1,7 @@
 package trainer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,9 +56,7 @@ func (c *Config) setDefaults() {
 		c.Bucket = 25 << 20
 	}
 	c.Accumulate = max(1, c.Accumulate)
-	if c.Log == nil {
-		c.Log = slog.Default()
-	}
+	c.Log = cmp.Or(c.Log, slog.Default())
 }
 
 // DDP trains a model on all ranks of a group. Each rank computes the gradient

@@ -2,6 +2,7 @@
 package splitname
 
 import (
+	"slices"
 	"strings"
 	"unicode"
 )
@@ -22,10 +23,5 @@ func Words(name string) []string {
 
 // Has reports whether a name has a keyword of a split.
 func Has(name, split string) bool {
-	for _, word := range Words(name) {
-		if Keywords[word] == split {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(Words(name), func(word string) bool { return Keywords[word] == split })
 }

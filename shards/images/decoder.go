@@ -1,6 +1,7 @@
 package images
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"image"
@@ -181,10 +182,7 @@ const (
 // check returns an error for files that would take far more memory or time than
 // normal images.
 func (d Decoder) check(s source) error {
-	limit := d.MaxPixels
-	if limit == 0 {
-		limit = 1 << 27
-	}
+	limit := cmp.Or(d.MaxPixels, 1<<27)
 	size, pixels := s.size, s.size.X*s.size.Y
 	switch {
 	case pixels < 1:

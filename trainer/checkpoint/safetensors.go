@@ -122,11 +122,7 @@ func readHeader(r io.Reader, size int64) ([]entry, error) {
 		}
 		return nil, fmt.Errorf("the header has a length of %d bytes, but the limit is %d, and the file has only %d more: it is truncated, or not a safetensors file", n, maxHeader, size-8)
 	}
-	entries, err := parseHeader(io.LimitReader(r, int64(n)), size-8-int64(n))
-	if err != nil {
-		return nil, err
-	}
-	return entries, nil
+	return parseHeader(io.LimitReader(r, int64(n)), size-8-int64(n))
 }
 
 // readTensors reads a safetensors file of size bytes. The tensors have the

@@ -1,6 +1,7 @@
 package optim
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 
@@ -42,18 +43,13 @@ const (
 // Update changes the parameters in u.Params. Other parameters keep their
 // values, gradients and state. If Update fails, nothing has changed.
 func (o *AdamW) Update(u trainer.Update) error {
-	betas, eps := o.Betas, o.Eps
-	if betas == [2]float64{} {
-		betas = [2]float64{0.9, 0.999}
-	}
+	betas := cmp.Or(o.Betas, [2]float64{0.9, 0.999})
 	for i, beta := range betas {
 		if !(beta >= 0 && beta < 1) {
 			return fmt.Errorf("optim: Betas[%d] is %v: it must be 0 or more, and below 1", i, beta)
 		}
 	}
-	if eps == 0 {
-		eps = 1e-8
-	}
+	eps := cmp.Or(o.Eps, 1e-8)
 	if err := notNegative("Eps", eps); err != nil {
 		return err
 	}

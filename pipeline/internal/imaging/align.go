@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"image"
+	"maps"
 	"math"
 	"slices"
 	"sync/atomic"
@@ -55,11 +56,7 @@ func newAligner(cfg Config, columns []shards.Column, decoders map[string]images.
 			sharing[limits]++
 		}
 	}
-	for name, limits := range a.crops {
-		if sharing[limits] == 1 {
-			delete(a.crops, name)
-		}
-	}
+	maps.DeleteFunc(a.crops, func(_, limits string) bool { return sharing[limits] == 1 })
 	return a
 }
 

@@ -1,6 +1,7 @@
 package runstate
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -15,9 +16,7 @@ const asNewSource = "keep it to its old files, and add the new ones to a mixture
 // ones. It updates that source in the result.
 func (c *comparison) keep(i, id int) error {
 	then, now, set := c.Sources[id], c.now.Sources[i], c.sources[i].Set
-	if now.Name != "" {
-		then.Name = now.Name
-	}
+	then.Name = cmp.Or(now.Name, then.Name)
 	label, rows := then.label(id), set.Rows()
 	if err := c.checkPaths(id, then, now); err != nil {
 		return err
@@ -56,9 +55,7 @@ func (c *comparison) keep(i, id int) error {
 		}
 	}
 	then.Facts, then.Paths = now.Facts, now.Paths
-	if now.Files != (Listing{}) {
-		then.Files = now.Files
-	}
+	then.Files = cmp.Or(now.Files, then.Files)
 	c.Sources[id] = then
 	return nil
 }

@@ -74,12 +74,7 @@ func (l *Losses) With(lost *shards.LostError) *Losses {
 
 // overlaps reports whether one of the rows of a table from first to end-1 is lost.
 func (l *Losses) overlaps(t *table, first, end int) bool {
-	for _, lost := range l.files[t] {
-		if first < lost.End && lost.First < end {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(l.files[t], func(lost *shards.LostError) bool { return first < lost.End && lost.First < end })
 }
 
 // Has reports whether a sample of a batch is lost.

@@ -39,11 +39,7 @@ func (d *dataset) check(shard string, columns []ipcfile.Column) error {
 // file returns the name of the file that has a row, or "".
 func (d *dataset) file(row int) string {
 	for i, p := range d.meta.Chunks {
-		rows := 0
-		for _, n := range p.Rows {
-			rows += n
-		}
-		if row >= rows {
+		if rows := sum(p.Rows); row >= rows {
 			row -= rows
 			continue
 		}

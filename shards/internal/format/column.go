@@ -75,11 +75,7 @@ var unitNames = map[time.Duration]string{
 
 // Nulls returns a column whose n rows are all null.
 func Nulls(name string, n int) Column {
-	null := make([]bool, n)
-	for i := range null {
-		null[i] = true
-	}
-	return Column{Column: batch.Column{Field: batch.Field{Name: name}, Rows: n}, Null: null}
+	return Column{Column: batch.Column{Field: batch.Field{Name: name}, Rows: n}, Null: slices.Repeat([]bool{true}, n)}
 }
 
 // Faulty returns n rows of a column that can't be read. They are null.

@@ -2,6 +2,7 @@ package train
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -31,9 +32,7 @@ func overlay(flags *pflag.FlagSet, getenv func(string) string, file string) erro
 			}
 		}
 	})
-	if file == "" {
-		file = getenv(variable("config"))
-	}
+	file = cmp.Or(file, getenv(variable("config")))
 	if file != "" {
 		errs = append(errs, overlayFile(flags, file))
 	}

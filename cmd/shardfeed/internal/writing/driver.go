@@ -1,6 +1,7 @@
 package writing
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -67,9 +68,7 @@ func (o *overview) describe(s state) {
 
 func (o *overview) add(part int, s state) {
 	o.describe(s)
-	if s.Used == 0 { // earlier releases didn't store it
-		s.Used = s.Rows
-	}
+	s.Used = cmp.Or(s.Used, s.Rows) // earlier releases didn't store it
 	o.Progress[part] = partOverview{s.progress, s.Probe}
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/shards/internal/csvscan"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -119,12 +120,7 @@ func isBlankLine(line []byte) bool { return len(bytes.TrimLeft(line, " \r\n")) =
 // isEmpty reports whether the last record has only separators and spaces.
 func (t *table) isEmpty(text []byte) bool {
 	if t.quotes && t.closed && t.quoteAll && len(t.fields) > 1 {
-		for _, field := range t.fields {
-			if len(field) > 0 {
-				return false
-			}
-		}
-		return true
+		return !slices.ContainsFunc(t.fields, func(field []byte) bool { return len(field) > 0 })
 	}
 	for _, c := range text {
 		if c != t.separator && c != ' ' && c != '\r' && c != '\n' {

@@ -2,6 +2,7 @@ package parquet
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -49,10 +50,7 @@ func footerLength(tail []byte) int64 {
 // span returns where the pages of a column are in a row group.
 func (f *file) span(group, leaf int) source.Span {
 	meta := &f.meta.RowGroups[group].Columns[leaf].MetaData
-	begin := meta.DataPageOffset
-	if meta.DictionaryPageOffset != 0 {
-		begin = meta.DictionaryPageOffset
-	}
+	begin := cmp.Or(meta.DictionaryPageOffset, meta.DataPageOffset)
 	return source.Span{Begin: begin, End: begin + meta.TotalCompressedSize}
 }
 
