@@ -29,7 +29,6 @@ import (
 type skipper struct {
 	*openData
 	batches  *batchReader
-	plan     *currentPlan
 	replacer view.Replacer
 	allowed  allowedRows
 	losses   atomic.Pointer[view.Losses]
@@ -43,8 +42,8 @@ type skipper struct {
 }
 
 func newSkipper(batches *batchReader) *skipper {
-	s := &skipper{openData: batches.openData, batches: batches, plan: batches.plan, known: map[int]error{}, origins: map[string]bool{}}
-	s.allowed = allowedRows{openData: s.openData, plan: s.plan}
+	s := &skipper{openData: batches.openData, batches: batches, known: map[int]error{}, origins: map[string]bool{}}
+	s.allowed = allowedRows{openData: s.openData, plan: batches.plan}
 	s.replacer.Seed = s.cfg.Seed
 	s.replacer.Everywhere = s.cfg.Sampler == nil && slices.Contains([]string{"shuffled", "torch"}, s.cfg.orderName())
 	s.losses.Store(s.reader.NoLosses())
@@ -197,7 +196,7 @@ func (s *skipper) addLoss(lost *shards.LostError) error {
 	}
 	s.cfg.Warn(fmt.Sprintf("skipping the %d rows of a lost shard, which other rows replace: %v", lost.End-lost.First, lost))
 	s.losses.Store(after) // after the warning, since other reads then replace these rows at once
-	if p := s.plan.Load(); p.steps > 0 && !s.own {
+	if p := s.batches.plan.Load(); p.steps > 0 && !s.own {
 		// The cache would evict the replacements first, since the plan doesn't have them.
 		_ = s.reader.Follow(s.replacing(p.lookAhead())) // on an error, it follows the old steps
 	}

@@ -121,9 +121,7 @@ const maxPrefetch = 4096
 
 // prepare sets defaults, and checks the options that don't concern the plan.
 func (c *Config) prepare() error {
-	if c.Workers == 0 {
-		c.Workers = runtime.GOMAXPROCS(0)
-	}
+	c.Workers = cmp.Or(c.Workers, runtime.GOMAXPROCS(0))
 	if c.Warn == nil {
 		c.Warn = func(message string) { slog.Warn(message) }
 	}

@@ -23,7 +23,7 @@ import (
 type Dataset struct {
 	// open returns the top of the tree of views. common has the defaults for the options of all tables.
 	open   func(common shards.Options, use view.Use) (*view.Set, error)
-	frozen func() Dataset // returns a Dataset that always reads the same files
+	frozen func() Dataset // returns a Dataset that always reads the same files; nil if this one serves
 }
 
 // Select returns the samples with these numbers, in this order. Keep them ascending for the
@@ -175,7 +175,7 @@ func (d Dataset) refusingStreams(operation, instead string) Dataset {
 
 // freeze returns a Dataset that always reads the same files, so that the numbers of its rows stay.
 func freeze(d Dataset) Dataset {
-	if d.frozen == nil { // Open reports it
+	if d.frozen == nil {
 		return d
 	}
 	return d.frozen()

@@ -18,10 +18,7 @@ func Files(path string, opts shards.Options) Dataset {
 // Borrowed returns the rows of a table that is open already. path is what it was opened with. The
 // pipeline doesn't close the table: the caller does, after the pipeline. It is plumbing.
 func Borrowed(t *shards.Table, path string) Dataset {
-	var d Dataset
-	d.frozen = func() Dataset { return d }
-	d.open = func(opts shards.Options, _ view.Use) (*view.Set, error) { return view.Borrowed(t, path, opts), nil }
-	return d
+	return Dataset{open: func(opts shards.Options, _ view.Use) (*view.Set, error) { return view.Borrowed(t, path, opts), nil }}
 }
 
 // snapshot holds a list of files from shards.Table.Snapshot, or nil.

@@ -151,12 +151,6 @@ func (p *plan) cursor(epoch, done int) sampler.Cursor {
 	return c
 }
 
-// finishedSteps returns how many optimizer steps are over after some batches of an epoch.
-func (p *plan) finishedSteps(done int) int {
-	steps, _ := p.splitter.Steps(done)
-	return steps
-}
-
 // Epoch yields the steps of the epoch without the first skip.
 func (p *plan) Epoch(epoch, skip int) iter.Seq[batch.Step] {
 	return func(yield func(batch.Step) bool) {

@@ -63,15 +63,12 @@ type Streaming struct {
 //
 // A Stream is not the order "streaming" of Config.Order, which is for counted rows.
 func Stream(path string, s Streaming) Dataset {
-	var d Dataset
-	d.frozen = func() Dataset { return d }
-	d.open = func(common shards.Options, use view.Use) (*view.Set, error) {
+	return Dataset{open: func(common shards.Options, use view.Use) (*view.Set, error) {
 		if err := s.check(); err != nil {
 			return nil, err
 		}
 		return view.OpenStream(s.config(path, common), s.Length, use)
-	}
-	return d
+	}}
 }
 
 func (s Streaming) check() error {
@@ -148,10 +145,7 @@ func (r Rows) SetInputs(inputs []int) { r.input.SetInputs(inputs) }
 // Head returns the first rows of the stream's files, which have the columns of r. It is valid until
 // the pipeline is closed. It is plumbing.
 func (r Rows) Head() Dataset {
-	var d Dataset
-	d.frozen = func() Dataset { return d }
-	d.open = func(shards.Options, view.Use) (*view.Set, error) { return view.Head(r.input.Stream()), nil }
-	return d
+	return Dataset{open: func(shards.Options, view.Use) (*view.Set, error) { return view.Head(r.input.Stream()), nil }}
 }
 
 // HasStreams reports whether the data is a [Stream], or a mixture with one.

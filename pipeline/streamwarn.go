@@ -14,7 +14,8 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 	if plan == nil || epoch < 0 || skip < 0 || epoch > 0 && d.set.Endless() {
 		return
 	}
-	passed := plan.rank.Passed(epoch, current.finishedSteps(skip))
+	finished, _ := current.splitter.Steps(skip)
+	passed := plan.rank.Passed(epoch, finished)
 	replayed := 0
 	for s, component := range plan.streams() {
 		s.Retry()

@@ -32,7 +32,7 @@ type aligner struct {
 
 // newAligner returns nil if no image is cropped or flipped.
 func newAligner(cfg Config, columns []shards.Column, decoders map[string]images.Decoder, warnings *columnWarnings) *aligner {
-	if !anyMoves(decoders) {
+	if !anyDecoder(decoders, moves) {
 		return nil
 	}
 	a := &aligner{decoders: decoders, photo: cfg.Images.photoColumn(columns), whole: cfg.Whole, crops: map[string]string{}, warnings: warnings}

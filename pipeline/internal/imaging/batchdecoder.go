@@ -46,7 +46,7 @@ func NewBatchDecoder(cfg Config, columns []shards.Column) (*BatchDecoder, error)
 	if err != nil {
 		return nil, err
 	}
-	if cfg.Whole && anyAugments(decoders) {
+	if cfg.Whole && anyDecoder(decoders, augments) {
 		return nil, fault.Optionf("pipeline: Images.Augment is set, but with Options.Whole the program decodes the images: leave out one")
 	}
 	warnOfScale(columns, decoders, cfg.Warn)

@@ -51,32 +51,28 @@ func modeIsDeliberate(d images.Decoder, byColumn map[string]Options) bool {
 //   - It is named like a mask, and it has one channel, or is interpolated, or some column has options of
 //     its own.
 func newMaskCheck(decoders []images.Decoder, byColumn map[string]Options, warnings *columnWarnings) func(files *batch.Batch) {
-	var names []string
-	for _, d := range decoders {
-		names = append(names, d.Column)
-	}
 	return func(files *batch.Batch) {
-		if len(names) < 2 || len(files.Samples) == 0 {
+		if len(decoders) < 2 || len(files.Samples) == 0 {
 			return
 		}
-		oneChannel := make([]bool, len(names))
-		for i, name := range names {
-			oneChannel[i] = isGrayOrPalette(files.Column(name).Row(0).Data)
+		oneChannel := make([]bool, len(decoders))
+		for i, d := range decoders {
+			oneChannel[i] = isGrayOrPalette(files.Column(d.Column).Row(0).Data)
 		}
-		anyNamed := slices.ContainsFunc(names, spatialName().MatchString)
-		for i, name := range names {
-			if modeIsDeliberate(decoders[i], byColumn) {
+		anyNamed := slices.ContainsFunc(decoders, func(d images.Decoder) bool { return spatialName().MatchString(d.Column) })
+		for i, d := range decoders {
+			if modeIsDeliberate(d, byColumn) {
 				continue
 			}
-			resized, change := interpolates(decoders[i]), "turned to "+strings.ToUpper(string(cmp.Or(decoders[i].Mode, images.RGB)))
+			resized, change := interpolates(d), "turned to "+strings.ToUpper(string(cmp.Or(d.Mode, images.RGB)))
 			if resized {
 				change += " and resized with interpolation"
 			}
 			besidePhoto := slices.Contains(oneChannel, false) || i > 0 && !anyNamed
 			byPixels := oneChannel[i] && besidePhoto
-			byName := spatialName().MatchString(name) && (oneChannel[i] || resized || len(byColumn) > 0)
+			byName := spatialName().MatchString(d.Column) && (oneChannel[i] || resized || len(byColumn) > 0)
 			if byPixels || byName {
-				warnings.warn(name, fmt.Sprintf("column %q looks like masks, and is %s, which can change class numbers: %s", name, change, asLabels))
+				warnings.warn(d.Column, fmt.Sprintf("column %q looks like masks, and is %s, which can change class numbers: %s", d.Column, change, asLabels))
 			}
 		}
 	}

@@ -262,18 +262,14 @@ func decodedFields(d images.Decoder, f batch.Field) ([]batch.Field, error) {
 
 func augments(d images.Decoder) bool { return len(d.Augment) > 0 }
 
-func anyAugments(decoders map[string]images.Decoder) bool {
-	return slices.ContainsFunc(slices.Collect(maps.Values(decoders)), augments)
+func anyDecoder(decoders map[string]images.Decoder, does func(images.Decoder) bool) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(decoders)), does)
 }
 
 func resizes(d images.Decoder) bool { return d.Crop != nil || d.Resize > 0 }
 
 // moves reports whether a decoder changes the coordinates of pixels.
 func moves(d images.Decoder) bool { return resizes(d) || d.Flip != nil || d.Augment.Geometric() != "" }
-
-func anyMoves(decoders map[string]images.Decoder) bool {
-	return slices.ContainsFunc(slices.Collect(maps.Values(decoders)), moves)
-}
 
 // interpolates reports whether a decoder mixes neighboring pixels, which spoils class numbers.
 func interpolates(d images.Decoder) bool { return resizes(d) && d.Interpolation != images.Nearest }

@@ -26,24 +26,20 @@ type Source struct {
 // batch, and world the number of ranks.
 func Choose(sources []Source, global, world int) []int {
 	var all []*choice
-	var limit cost
+	var limit, spent cost
 	for _, s := range sources {
 		c := &choice{Source: s, lanes: 1, rows: sumsOfLargest(s.Rows), bytes: sumsOfLargest(s.Bytes)}
 		c.wanted = min(global, max(world, int(math.Ceil(s.Share*float64(min(global, maxLanes))))))
 		if s.Share == 0 {
 			c.wanted = 1
-		} else {
-			limit = limit.plus(c.cost(math.MaxInt32, 1), 1)
 		}
+		limit = limit.plus(c.cost(math.MaxInt32, 1), 1)
+		spent = spent.plus(c.cost(1, world), 1)
 		all = append(all, c)
 	}
 	limit = cost{rows: limit.rows / firstBatchDivisor, bytes: limit.bytes / firstBatchDivisor, rankBytes: RankBytes}
 	if limit.bytes > 0 && len(sources) > 1 {
 		limit.rows = math.MaxInt64 // the rows of different sources don't compare
-	}
-	var spent cost
-	for _, c := range all {
-		spent = spent.plus(c.cost(1, world), 1)
 	}
 	for c := neediest(all); c != nil; c = neediest(all) {
 		next := min(global, nextLaneCount(c.lanes, world))

@@ -20,12 +20,14 @@ type Listing struct {
 // listing returns the Listing of up to count files.
 func listing(s *view.Set, count int) (l Listing) {
 	hash := sha256.New()
-	for name, size := range s.Files() {
-		if l.Count == count {
-			break
+	for _, table := range s.Tables() {
+		for name, size := range table.Files() {
+			if l.Count == count {
+				break
+			}
+			fmt.Fprintf(hash, "%q %d\n", name, size)
+			l.Count++
 		}
-		fmt.Fprintf(hash, "%q %d\n", name, size)
-		l.Count++
 	}
 	if l.Count > 0 {
 		l.Hash = fmt.Sprintf("%.6x", hash.Sum(nil))

@@ -78,6 +78,10 @@ func (b Bookmark) end() int { return b.before + b.rows }
 // Lane returns the number of the bookmark's lane.
 func (b Bookmark) Lane() int { return b.lane }
 
+// Pass returns the pass of the bookmark's section, and whether a lane that has given so many rows
+// has reached it. A section that begins with the next row counts as reached, as after a jump.
+func (b Bookmark) Pass(rows int) (pass int, reached bool) { return b.pass, b.before <= rows }
+
 // agrees reports whether two bookmarks describe the same section. It ignores the hashes if one is
 // of storedRows and the other of storedWholeRows. A Python program switches between these when it
 // gains or loses a collator, and that changes no row.

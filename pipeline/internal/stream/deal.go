@@ -15,7 +15,7 @@ import (
 // adds each to the group with the fewest bytes. Unless the order is sequential, a hash of the name
 // breaks ties, so the order of the listing doesn't matter.
 func deal(o Order) [][]string {
-	sizes, tie := make([]int64, len(o.Files)), make([]uint64, len(o.Files))
+	tie := make([]uint64, len(o.Files))
 	byBytes := make([]int, len(o.Files))
 	for i, f := range o.Files {
 		byBytes[i] = i
@@ -26,11 +26,8 @@ func deal(o Order) [][]string {
 	slices.SortStableFunc(byBytes, func(a, b int) int {
 		return cmp.Or(cmp.Compare(o.Files[b].Bytes, o.Files[a].Bytes), cmp.Compare(tie[a], tie[b]))
 	})
-	for k, i := range byBytes {
-		sizes[k] = o.Files[i].Bytes
-	}
 	members := make([][]int, o.Lanes)
-	fill(sizes, o.Lanes, func(k, group int) { members[group] = append(members[group], byBytes[k]) })
+	fill(descending(o.Files), o.Lanes, func(k, group int) { members[group] = append(members[group], byBytes[k]) })
 	groups := make([][]string, o.Lanes)
 	for group, files := range members {
 		if o.Sequential {

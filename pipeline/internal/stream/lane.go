@@ -44,10 +44,6 @@ type production struct {
 
 var errRetired = errors.New("pipeline: Resume has changed the order while a loop was reading: start the loop again")
 
-func newLane(s *Stream, o *order, number int) *lane {
-	return &lane{stream: s, order: o, number: number, changed: make(chan struct{})}
-}
-
 // want requests a row. It returns the section that has the row, or nil if that isn't ready.
 func (l *lane) want(row int) *laneSection {
 	l.mu.Lock()

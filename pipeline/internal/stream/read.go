@@ -33,6 +33,15 @@ func (s *Stream) Pieces(ctx context.Context, sample int) (int, error) {
 	return len(pieces), err
 }
 
+// TokenCounts returns how many tokens a packed row has, and how much padding. It waits for the row.
+func (s *Stream) TokenCounts(ctx context.Context, sample int) (tokens, padding int, err error) {
+	pieces, err := s.awaitPieces(ctx, sample)
+	for _, p := range pieces {
+		tokens += p.length
+	}
+	return tokens, s.packing.Length - tokens, err
+}
+
 // Bytes returns a row of an Opaque stream. The caller must not change it.
 func (s *Stream) Bytes(ctx context.Context, sample int) ([]byte, error) {
 	pieces, err := s.awaitPieces(ctx, sample)

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -104,10 +105,8 @@ func (s *Stream) transformAll(ctx context.Context, w *window, batches [][]int) (
 		})
 	}
 	_ = group.Wait() // errs has it
-	for _, err := range errs {
-		if err != nil {
-			return nil, s.blameOmitted(w, err)
-		}
+	if err := cmp.Or(errs...); err != nil {
+		return nil, s.blameOmitted(w, err)
 	}
 	return results, nil
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/semaphore"
 
@@ -97,6 +98,9 @@ func (s *Stream) Files() []shards.StreamFile { return s.files.Files() }
 // ByClass reports whether the files are a folder for each class.
 func (s *Stream) ByClass() bool { return s.files.ByClass() }
 
+// TimeUnits returns the unit of each column of the files that has times.
+func (s *Stream) TimeUnits() map[string]time.Duration { return s.files.TimeUnits() }
+
 // Columns describes the rows. It returns nil before Describe.
 func (s *Stream) Columns() []shards.Column { return s.columns }
 
@@ -166,7 +170,7 @@ func (s *Stream) Arrange(to Order, pace Pace) {
 	o := &order{Order: to, groups: deal(to)}
 	o.pace.Store(&pace)
 	for number := range to.Lanes {
-		o.lanes = append(o.lanes, newLane(s, o, number))
+		o.lanes = append(o.lanes, &lane{stream: s, order: o, number: number, changed: make(chan struct{})})
 	}
 	if old = s.order.Swap(o); old != nil {
 		for _, l := range old.lanes {

@@ -27,14 +27,10 @@ type listing struct {
 // A record has a checksum in 4 bytes, the size in 8, and then the name.
 const recordHead = 12
 
-func checksum(f shards.StreamFile) uint32 {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%d %s", f.Bytes, f.Name))
-	return binary.BigEndian.Uint32(sum[:])
-}
-
 func record(f shards.StreamFile) []byte {
-	head := binary.BigEndian.AppendUint32(nil, checksum(f))
-	return append(binary.BigEndian.AppendUint64(head, uint64(f.Bytes)), f.Name...)
+	checksum := sha256.Sum256(fmt.Appendf(nil, "%d %s", f.Bytes, f.Name))
+	head := binary.BigEndian.AppendUint64(checksum[:4], uint64(f.Bytes))
+	return append(head, f.Name...)
 }
 
 // cellsFor returns the number of cells for one of so many sources. A cell takes about 50 bytes.

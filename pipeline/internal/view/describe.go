@@ -17,10 +17,7 @@ func (s *Set) Describe() string {
 	if len(s.facts) < 2 {
 		return ""
 	}
-	var names []string
-	for _, t := range s.tables() {
-		names = append(names, shortName(t.name))
-	}
+	names := s.Paths()
 	if len(names) == 1 {
 		return strings.Join(s.facts, "; ")
 	}

@@ -134,10 +134,9 @@ func (t *table) readNumbers(ctx context.Context, flat *shards.Table, rows []int,
 	defer b.Release()
 	column := flat.Columns()[0].Name
 	batch.Append(to[:0], b.Column(column))
-	_, filled := t.opts.Fill[column]
-	_, allFilled := t.opts.Fill["*"]
+	_, filled := t.fillOf(column)
 	for k, null := range b.Nulls[column] {
-		if null.Any() && !filled && !allFilled {
+		if null.Any() && !filled {
 			to[k] = math.NaN()
 		}
 	}

@@ -47,7 +47,7 @@ func (s *Set) group(strategy groups.Strategy, size int) (*Set, error) {
 		Stored: func() (func(int) (map[int]int, error), error) { return s.storedLengths(strategy) },
 	}
 	if len(s.sizes.Units) > len(cfg.Shards) && len(tables) == 1 { // slices of arrays, whose rows have one length
-		cfg.Shards, cfg.Stored = s.sizes.Units, func() (func(int) (map[int]int, error), error) { return nil, nil }
+		cfg.Shards, cfg.Stored = s.sizes.Units, nil
 	}
 	return s.planned(cfg)
 }

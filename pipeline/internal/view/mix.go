@@ -49,8 +49,7 @@ func Mix(children []*Set, names []string, weights []float64, length int) (*Set, 
 
 // mix makes the set draw these shares of its children.
 func (s *Set) mix(shares []float64, length int) error {
-	weights := wholeNumbers(shares)
-	s.warnOfRounding(shares, weights)
+	s.setShares(shares)
 	s.draw = func(by Orderer) (sampler.Order, error) {
 		sets := make([]sampler.Dataset, len(s.children))
 		for i, child := range s.children {
@@ -58,7 +57,7 @@ func (s *Set) mix(shares []float64, length int) error {
 			if err != nil {
 				return nil, err
 			}
-			sets[i] = sampler.Dataset{Rows: child.n, Weight: weights[i], Order: order}
+			sets[i] = sampler.Dataset{Rows: child.n, Weight: s.weights[i], Order: order}
 		}
 		return sampler.MixtureN(length, sets...)
 	}
@@ -66,7 +65,6 @@ func (s *Set) mix(shares []float64, length int) error {
 	if err != nil {
 		return err
 	}
-	s.shares, s.weights = shares, weights
 	s.givenLength, s.length = length, order.Len()
 	s.traits = s.withFact("an epoch length of %d", s.length)
 	for i, child := range s.children {
@@ -75,11 +73,12 @@ func (s *Set) mix(shares []float64, length int) error {
 	return nil
 }
 
-// warnOfRounding warns if the whole weights miss the share of a source by more than a tenth.
-func (s *Set) warnOfRounding(shares []float64, weights []int) {
-	sum := float64(starts(weights)[len(weights)])
+// setShares sets the shares and their whole weights. It warns if these miss a share by more than a tenth.
+func (s *Set) setShares(shares []float64) {
+	s.shares, s.weights = shares, wholeNumbers(shares)
+	sum := float64(starts(s.weights)[len(s.weights)])
 	for i, share := range shares {
-		drawn := float64(weights[i]) / sum
+		drawn := float64(s.weights[i]) / sum
 		if math.Abs(drawn-share) > share/10 {
 			s.warn(fmt.Sprintf("the weight of source %d (%s) is rounded from %.3g to %.3g of the mixture: for so small a share, mix it with a small source first, and then mix the result with the others", i, s.children[i].name, share, drawn))
 			return

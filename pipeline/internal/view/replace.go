@@ -30,11 +30,7 @@ const replacementSalt = 0x6c6f73745f726f77
 // Replace returns the step with other samples in place of the lost ones. Each comes from the same
 // source and selection, and is one of those that allowed returns, which is called only if a sample is lost.
 func (r *Replacer) Replace(step batch.Step, lost *Losses, allowed func() (*Allowed, error)) (batch.Step, error) {
-	if lost.files == nil { // the usual case needs no look at each sample
-		return step, nil
-	}
-	first := slices.IndexFunc(step.Samples, lost.Has)
-	if first < 0 {
+	if lost.files == nil || !slices.ContainsFunc(step.Samples, lost.Has) { // the usual case needs no look at each sample
 		return step, nil
 	}
 	among, err := allowed()
@@ -42,15 +38,13 @@ func (r *Replacer) Replace(step batch.Step, lost *Losses, allowed func() (*Allow
 		return step, err
 	}
 	samples := slices.Clone(step.Samples)
-	for k := first; k < len(samples); k++ {
-		if !lost.Has(samples[k]) {
+	for k, sample := range step.Samples {
+		if !lost.Has(sample) {
 			continue
 		}
-		other, err := r.replacement(samples[k], step.Epoch, lost, among)
-		if err != nil {
+		if samples[k], err = r.replacement(sample, step.Epoch, lost, among); err != nil {
 			return step, err
 		}
-		samples[k] = other
 	}
 	step.Samples = samples
 	return step, nil

@@ -30,17 +30,11 @@ func pickRows[T int | int32](s *Set, rows []T) *Set {
 		some.sizes, some.sorted, some.scattered = oneShard(len(rows)), false, "a selection that isn't ascending"
 		return some
 	}
-	some.sizes = Sizes{countIn(s.sizes.Shards, rows), countIn(s.sizes.Units, rows)}
-	return some
-}
-
-// countIn returns how many of the ascending rows lie in each shard.
-func countIn[T int | int32](shards []int, rows []T) (counts []int) {
-	for _, end := range starts(shards)[1:] {
+	some.sizes = s.sizes.picked(func(end int) int {
 		n, _ := slices.BinarySearch(rows, T(end))
-		counts, rows = append(counts, n), rows[n:]
-	}
-	return counts
+		return n
+	})
+	return some
 }
 
 // Fixed returns a set that has the same samples in each epoch. If this one draws them, they are

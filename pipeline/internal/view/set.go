@@ -45,6 +45,18 @@ type Sizes struct{ Shards, Units []int }
 
 func oneShard(n int) Sizes { return Sizes{[]int{n}, []int{n}} }
 
+// picked returns the sizes of an ascending selection. below returns how many of its samples lie below end.
+func (s Sizes) picked(below func(end int) int) Sizes {
+	countIn := func(shards []int) (counts []int) {
+		ends := starts(shards)
+		for i := range shards {
+			counts = append(counts, below(ends[i+1])-below(ends[i]))
+		}
+		return counts
+	}
+	return Sizes{countIn(s.Shards), countIn(s.Units)}
+}
+
 // traits are the properties that a set inherits from its child.
 type traits struct {
 	name      string   // for messages

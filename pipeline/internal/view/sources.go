@@ -2,7 +2,6 @@ package view
 
 import (
 	"fmt"
-	"iter"
 	"strings"
 )
 
@@ -57,36 +56,14 @@ func (s *Set) Paths() (names []string) {
 	return names
 }
 
-// Files yields the name and the size of each file of each table.
-func (s *Set) Files() iter.Seq2[string, int64] {
-	return func(yield func(string, int64) bool) {
-		for _, t := range s.Tables() {
-			for name, size := range t.Files() {
-				if !yield(name, size) {
-					return
-				}
-			}
-		}
-	}
-}
-
 // Between returns a set that has the shard sizes of the rows from first to end-1. Use it only to make
 // an order, and not to read. It returns nil unless s is one table that has these rows.
 func (s *Set) Between(first, end int) *Set {
 	if s.table == nil || first < 0 || first > end || end > s.n {
 		return nil
 	}
-	sizes := Sizes{Shards: between(s.sizes.Shards, first, end), Units: between(s.sizes.Units, first, end)}
+	sizes := s.sizes.picked(func(row int) int { return max(0, min(row, end)-first) })
 	return &Set{table: s.table, n: end - first, sizes: sizes, traits: s.traits}
-}
-
-// between returns how many of the rows from first to end-1 lie in each shard.
-func between(shards []int, first, end int) []int {
-	sums, counts := starts(shards), make([]int, len(shards))
-	for i := range counts {
-		counts[i] = max(0, min(end, sums[i+1])-max(first, sums[i]))
-	}
-	return counts
 }
 
 // OrderedSet is a set of counted rows that gets an order of its own, such as a source of a mixture.

@@ -68,9 +68,6 @@ func (s *Set) checkFraction(fraction float64) error {
 
 // warnOfLostClasses warns if the rows of one side of a split lack some classes.
 func (s *Set) warnOfLostClasses(classes []int, chosen []bool, rest bool) {
-	if classes == nil {
-		return
-	}
 	present, lost := map[int]bool{}, map[int]bool{}
 	for row, class := range classes {
 		if chosen[row] != rest {

@@ -123,14 +123,7 @@ func (s *Set) pickRuns(firsts, counts []int) *Set {
 		}
 		return before[run] + min(counts[run], end-firsts[run])
 	}
-	pickedIn := func(shards []int) []int {
-		ends, picked := starts(shards), make([]int, len(shards))
-		for i := range picked {
-			picked[i] = pickedBelow(ends[i+1]) - pickedBelow(ends[i])
-		}
-		return picked
-	}
-	return &Set{child: s, pick: pick, n: before[len(counts)], sizes: Sizes{pickedIn(s.sizes.Shards), pickedIn(s.sizes.Units)}, traits: s.traits}
+	return &Set{child: s, pick: pick, n: before[len(counts)], sizes: s.sizes.picked(pickedBelow), traits: s.traits}
 }
 
 // warnOfDownloads warns if one side of a split by rows downloads over five times what it reads, and

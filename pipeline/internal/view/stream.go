@@ -95,9 +95,7 @@ func (s *Set) mixStreams(shares []float64, length int) error {
 		}
 		sum = min(sum+child.Len(), sampler.LaneRows)
 	}
-	s.shares = shares
-	s.weights = wholeNumbers(shares)
-	s.warnOfRounding(shares, s.weights)
+	s.setShares(shares)
 	s.length = min(cmp.Or(length, sum), sampler.LaneRows)
 	return nil
 }
