@@ -4,6 +4,7 @@
 package bench
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -106,20 +107,15 @@ and --time is 1s by default.`,
 
 // run does what the flags ask for.
 func (o *options) run(cmd *cobra.Command) error {
-	if err := o.data.check(cmd.Flags()); err != nil {
-		return cli.Usage(err)
-	}
-	if err := o.recipes.check(cmd.Flags()); err != nil {
-		return cli.Usage(err)
-	}
-	if err := o.remoteOptions(cmd.Flags()); err != nil {
+	f := cmd.Flags()
+	if err := cmp.Or(o.data.check(f), o.recipes.check(f), o.remoteOptions(f)); err != nil {
 		return cli.Usage(err)
 	}
 	switch {
-	case cmd.Flags().Changed("data"):
+	case f.Changed("data"):
 		return o.runData(cmd)
-	case cmd.Flags().Changed("recipes"):
-		return o.runRecipes(cmd.Context(), cmd.Flags())
+	case f.Changed("recipes"):
+		return o.runRecipes(cmd.Context(), f)
 	case o.rank:
 		return bench.Rank(cmd.Context())
 	case o.list:

@@ -25,7 +25,6 @@ type dataOptions struct {
 	path     string
 	input    *input.Flags
 	cfg      pipeline.Config
-	columns  []string
 	lanes    int
 	stepTime time.Duration
 	flags    *pflag.FlagSet // those that need --data
@@ -44,8 +43,8 @@ func (d *dataOptions) add(cmd *cobra.Command) {
 	f.IntVar(&d.cfg.Images.Height, "image-size", 0, "scale image files to this height and width (default: each keeps its size)")
 	cli.OneOfVar(f, &d.cfg.Images.Crop, "image-crop", "with --image-size: the part that is scaled", []string{"center", "random", "whole", "none"})
 	f.BoolVar(&d.cfg.Images.Flip, "image-flip", false, "flip half of the images horizontally")
-	f.StringSliceVar(&d.columns, "columns", nil, "names of the columns to read (default all)")
 	d.input = input.New(cmd)
+	f.StringSliceVar(&d.input.Columns, "columns", nil, "names of the columns to read (default all)")
 	d.input.Define(f)
 	cmd.Flags().AddFlagSet(f)
 	d.flags = f
@@ -102,7 +101,6 @@ func (o *options) runData(cmd *cobra.Command) error {
 	d := &o.data
 	cfg := d.cfg
 	cfg.Options = d.input.Options
-	cfg.Columns = d.columns
 	cfg.Seed = o.Seed
 	cfg.Images.Width = cfg.Images.Height
 	if d.lanes > 0 {

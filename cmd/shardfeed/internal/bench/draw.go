@@ -68,14 +68,11 @@ var (
 // barPanels returns a panel for each workload, with a bar for each measure and
 // for each limit or peer.
 func barPanels(results []bench.Result) (panels []chart.Panel) {
-	stages := distinct(results, func(r bench.Result) string { return r.Measure })
-	for _, workload := range distinct(results, func(r bench.Result) string { return r.Workload }) {
-		p := chart.Panel{Title: workload}
+	stages := groupBy(results, func(r bench.Result) string { return r.Measure })
+	for _, group := range groupBy(results, func(r bench.Result) string { return r.Workload }) {
+		p := chart.Panel{Title: group[0].Workload}
 		var others []chart.Bar
-		for _, r := range results {
-			if r.Workload != workload {
-				continue
-			}
+		for _, r := range group {
 			p.X.Label = r.Unit
 			name := "shardfeed"
 			if len(stages) > 1 {
@@ -108,13 +105,10 @@ func addBar(bars []chart.Bar, b chart.Bar) []chart.Bar {
 // loaders relative to shardfeed's. Each pair was measured in turns, so a ratio
 // says more than an absolute figure.
 func loaderPanels(results []bench.Result) (panels []chart.Panel) {
-	for _, workload := range distinct(results, func(r bench.Result) string { return r.Workload }) {
-		p := chart.Panel{Title: workload, X: chart.Axis{Label: "loaded samples/s, relative to shardfeed"}}
+	for _, group := range groupBy(results, func(r bench.Result) string { return r.Workload }) {
+		p := chart.Panel{Title: group[0].Workload, X: chart.Axis{Label: "loaded samples/s, relative to shardfeed"}}
 		p.Bars = []chart.Bar{{Name: "shardfeed", Value: 1, Color: ours}}
-		for _, r := range results {
-			if r.Workload != workload {
-				continue
-			}
+		for _, r := range group {
 			name, _, _ := strings.Cut(r.Against, ", ")
 			bar := chart.Bar{Name: name, Color: peers}
 			bar.Value, _ = strconv.ParseFloat(strconv.FormatFloat(1/r.Ratio, 'g', 2, 64), 64)
@@ -132,8 +126,8 @@ func loaderPanels(results []bench.Result) (panels []chart.Panel) {
 // linePanels returns a panel for each thing that was measured at several sizes,
 // with a line for each kind of it.
 func linePanels(results []bench.Result) (panels []chart.Panel) {
-	for _, title := range distinct(results, func(r bench.Result) string { return sizeOf(r).title }) {
-		p := chart.Panel{Title: title, X: chart.Axis{Log: true}, Y: chart.Axis{Log: true}}
+	for _, group := range groupBy(results, func(r bench.Result) string { return sizeOf(r).title }) {
+		p := chart.Panel{Title: sizeOf(group[0]).title, X: chart.Axis{Log: true}, Y: chart.Axis{Log: true}}
 		add := func(name string, size chart.Tick, y float64) {
 			i := slices.IndexFunc(p.Lines, func(l chart.Line) bool { return l.Name == name })
 			if i < 0 {
@@ -152,11 +146,8 @@ func linePanels(results []bench.Result) (panels []chart.Panel) {
 				p.X.Ticks = append(p.X.Ticks, size)
 			}
 		}
-		for _, r := range results {
+		for _, r := range group {
 			s := sizeOf(r)
-			if s.title != title {
-				continue
-			}
 			p.X.Label, p.Y.Label = s.unit, r.Unit
 			add(s.kind, s.Tick, r.Value)
 			if against, _, _ := strings.Cut(r.Against, ", "); against != "" && against != "the smallest" {
@@ -197,12 +188,14 @@ func sizeOf(r bench.Result) (s sized) {
 	return s
 }
 
-// distinct returns the different values of a function, in order.
-func distinct(results []bench.Result, of func(bench.Result) string) (all []string) {
+// groupBy groups the results that have the same key, and keeps their order.
+func groupBy(results []bench.Result, key func(bench.Result) string) (groups [][]bench.Result) {
 	for _, r := range results {
-		if v := of(r); !slices.Contains(all, v) {
-			all = append(all, v)
+		if i := slices.IndexFunc(groups, func(group []bench.Result) bool { return key(group[0]) == key(r) }); i >= 0 {
+			groups[i] = append(groups[i], r)
+		} else {
+			groups = append(groups, []bench.Result{r})
 		}
 	}
-	return all
+	return groups
 }

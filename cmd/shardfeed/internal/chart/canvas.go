@@ -88,27 +88,21 @@ func (c *svgCanvas) text(s string, x, y, size float64, at anchor, col color.NRGB
 // scale is the number of pixels of a PNG for each unit.
 const scale = 2
 
-type pngCanvas struct {
-	*image.RGBA
-	faces map[float64]font.Face // by size
-}
+type pngCanvas struct{ *image.RGBA }
 
-func newPNG(width, height float64) (*pngCanvas, error) {
-	c := &pngCanvas{image.NewRGBA(image.Rect(0, 0, int(scale*width), int(scale*height))), map[float64]font.Face{}}
+func newPNG(width, height float64) *pngCanvas {
+	c := &pngCanvas{image.NewRGBA(image.Rect(0, 0, int(scale*width), int(scale*height)))}
 	draw.Draw(c, c.Rect, image.White, image.Point{}, draw.Src)
-	for _, size := range []float64{titleSize, textSize} {
-		face, err := Face(scale * size)
-		if err != nil {
-			return nil, err
-		}
-		c.faces[size] = face
-	}
-	return c, nil
+	return c
 }
 
 // Face returns a font whose letters are about size pixels high.
-func Face(size float64) (font.Face, error) {
-	return opentype.NewFace(goFont(), &opentype.FaceOptions{Size: size, DPI: 72})
+func Face(size float64) font.Face {
+	face, err := opentype.NewFace(goFont(), &opentype.FaceOptions{Size: size, DPI: 72})
+	if err != nil {
+		panic(err)
+	}
+	return face
 }
 
 var goFont = sync.OnceValue(func() *opentype.Font {
@@ -204,7 +198,7 @@ func (c *pngCanvas) line(points []Point, col color.NRGBA, width float64, dashes 
 }
 
 func (c *pngCanvas) text(s string, x, y, size float64, at anchor, col color.NRGBA) {
-	d := font.Drawer{Dst: c, Src: image.NewUniform(col), Face: c.faces[size]}
+	d := font.Drawer{Dst: c, Src: image.NewUniform(col), Face: Face(scale * size)}
 	switch width := float64(d.MeasureString(s)) / 64 / scale; at {
 	case middle:
 		x -= width / 2
@@ -217,9 +211,5 @@ func (c *pngCanvas) text(s string, x, y, size float64, at anchor, col color.NRGB
 
 // textWidth returns the width of a text, for both formats.
 func textWidth(s string, size float64) float64 {
-	face, err := opentype.NewFace(goFont(), &opentype.FaceOptions{Size: size, DPI: 72})
-	if err != nil {
-		panic(err)
-	}
-	return float64(font.MeasureString(face, s)) / 64
+	return float64(font.MeasureString(Face(size), s)) / 64
 }

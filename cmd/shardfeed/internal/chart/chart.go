@@ -69,10 +69,7 @@ func Draw(panels []Panel, columns int, width, height float64) (png, svg []byte, 
 	columns = min(columns, len(panels))
 	rows := (len(panels) + columns - 1) / columns
 	vector := newSVG(width*float64(columns), height*float64(rows))
-	dots, err := newPNG(width*float64(columns), height*float64(rows))
-	if err != nil {
-		return nil, nil, err
-	}
+	dots := newPNG(width*float64(columns), height*float64(rows))
 	for i, p := range panels {
 		x, y := width*float64(i%columns), height*float64(i/columns)
 		for _, c := range []canvas{vector, dots} {

@@ -22,48 +22,41 @@ func NewFlagSet() *pflag.FlagSet {
 // OneOfVar defines a flag with a fixed set of values. The first is the default.
 func OneOfVar(f *pflag.FlagSet, p *string, name, usage string, values []string) {
 	*p = values[0]
-	f.Var(&oneOfValue{p, values}, name, usage+": "+strings.Join(values, ", "))
-}
-
-type oneOfValue struct {
-	value   *string
-	allowed []string
-}
-
-func (v *oneOfValue) String() string { return *v.value }
-func (v *oneOfValue) Type() string   { return "name" }
-
-func (v *oneOfValue) Set(value string) error {
-	if !slices.Contains(v.allowed, value) {
-		return fmt.Errorf("use one of %s", strings.Join(v.allowed, ", "))
+	list := strings.Join(values, ", ")
+	check := func(value string) error {
+		if !slices.Contains(values, value) {
+			return fmt.Errorf("use one of %s", list)
+		}
+		return nil
 	}
-	*v.value = value
-	return nil
+	f.Var(checkedValue{p, "name", check}, name, usage+": "+list)
 }
 
 // OutputVar defines a flag that names a file or directory to write. It refuses URLs.
 func OutputVar(f *pflag.FlagSet, p *string, name, usage string) {
-	f.Var(outputValue{p, disk.CheckOutput}, name, usage)
+	f.Var(checkedValue{p, "string", disk.CheckOutput}, name, usage)
 }
 
 // TargetVar is OutputVar for an output that may also be in an object store.
 func TargetVar(f *pflag.FlagSet, p *string, name, usage string) {
-	f.Var(outputValue{p, disk.CheckTarget}, name, usage)
+	f.Var(checkedValue{p, "string", disk.CheckTarget}, name, usage)
 }
 
-type outputValue struct {
-	name  *string
-	check func(name string) error
+// checkedValue is a text that check must accept.
+type checkedValue struct {
+	value *string
+	kind  string // for the help
+	check func(value string) error
 }
 
-func (v outputValue) String() string { return *v.name }
-func (v outputValue) Type() string   { return "string" }
+func (v checkedValue) String() string { return *v.value }
+func (v checkedValue) Type() string   { return v.kind }
 
-func (v outputValue) Set(name string) error {
-	if err := v.check(name); err != nil {
+func (v checkedValue) Set(value string) error {
+	if err := v.check(value); err != nil {
 		return err
 	}
-	*v.name = name
+	*v.value = value
 	return nil
 }
 

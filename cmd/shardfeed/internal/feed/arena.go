@@ -45,9 +45,12 @@ func (a *arena) Get(n int) ([]byte, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	c := a.classes[size]
-	if c == nil || len(c.free) == 0 {
-		var err error
-		if c, err = a.grow(size); err != nil {
+	if c == nil {
+		c = &sizeClass{}
+		a.classes[size] = c
+	}
+	if len(c.free) == 0 {
+		if err := a.grow(c, size); err != nil {
 			return nil, err
 		}
 	}
@@ -80,19 +83,11 @@ func (a *arena) Number(slab []byte) int {
 
 // grow doubles the number of buffers of a size, so that a million buffers need few
 // files.
-func (a *arena) grow(size int) (*sizeClass, error) {
-	if a.buffers == nil {
-		a.buffers, a.classes = map[*byte]*buffer{}, map[int]*sizeClass{}
-	}
-	c := a.classes[size]
-	if c == nil {
-		c = &sizeClass{}
-		a.classes[size] = c
-	}
+func (a *arena) grow(c *sizeClass, size int) error {
 	count := max(1, min(max(16, c.buffers), maxFileSize/size))
 	memory, err := sharedMemory(size*count, func(fd int) error { return a.Share(fd, size, count) })
 	if err != nil {
-		return nil, fmt.Errorf("allocate %d bytes of shared memory: %w", size*count, err)
+		return fmt.Errorf("allocate %d bytes of shared memory: %w", size*count, err)
 	}
 	for i := range count {
 		b := &buffer{memory: memory[i*size : (i+1)*size : (i+1)*size], number: len(a.buffers), empty: true}
@@ -100,5 +95,5 @@ func (a *arena) grow(size int) (*sizeClass, error) {
 		c.free = append(c.free, b)
 	}
 	c.buffers += count
-	return c, nil
+	return nil
 }

@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"cmp"
 	"errors"
 	"reflect"
 	"strings"
@@ -101,8 +102,5 @@ func pythonName(owner, field string) string {
 	if owner == "Images" {
 		name = "image_" + name
 	}
-	if other, ok := otherNames[name]; ok {
-		return other
-	}
-	return name
+	return cmp.Or(otherNames[name], name)
 }

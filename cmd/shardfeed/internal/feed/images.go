@@ -66,9 +66,7 @@ func ServeImages(socket, parent int) error {
 		return err
 	}
 	defer conn.Close()
-	if parent != 0 {
-		go exitWith(parent)
-	}
+	go exitWith(parent)
 	next, stop := iter.Pull2(messages(conn))
 	defer stop()
 	m, err, ok := next()
@@ -115,6 +113,13 @@ func (s *imageServer) call(c ImageCall) ([][]byte, error) {
 		return s.runDeferred(c.Deferred)
 	}
 	return nil, errUnknownCall
+}
+
+// recoverInto is for defer statements. It turns a panic into an error: Python can still make that sample.
+func recoverInto(err *error) {
+	if cause := recover(); cause != nil {
+		*err = fmt.Errorf("panic: %v", cause)
+	}
 }
 
 // cores returns a reader's share of the cores, rounded up. cpus is as in Request.cores.

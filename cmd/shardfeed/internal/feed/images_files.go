@@ -117,13 +117,9 @@ func (s *imageServer) fileJobs(all *FileImages) ([]fileJob, error) {
 	return jobs, nil
 }
 
-// runFile runs a job. A panic is an error too: Python can still make that sample.
+// runFile runs a job.
 func (s *imageServer) runFile(j *fileJob, ofRows augment.Shape) (err error) {
-	defer func() {
-		if cause := recover(); cause != nil {
-			err = fmt.Errorf("panic: %v", cause)
-		}
-	}()
+	defer recoverInto(&err)
 	file := j.input
 	if j.isPath {
 		buffer := s.files.Get().(*bytes.Buffer)

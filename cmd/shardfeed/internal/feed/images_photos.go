@@ -3,7 +3,6 @@ package feed
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"runtime"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
@@ -28,17 +27,16 @@ func (s *imageServer) decodePhotos(photos []Photo) (_ [][]byte, err error) {
 			return nil, err
 		}
 	}
-	failures := make([]string, len(photos))
-	_ = parallel.For(context.Background(), len(photos), runtime.GOMAXPROCS(0), func(_ context.Context, i int) error {
-		defer func() {
-			if cause := recover(); cause != nil {
-				failures[i] = truncated(fmt.Sprint("panic: ", cause))
-			}
-		}()
+	decode := func(i int) (err error) {
+		defer recoverInto(&err)
 		if photos[i].Fresh {
 			populate(outputs[i])
 		}
-		if err := rows.DecodePhoto(outputs[i], inputs[i]); err != nil {
+		return rows.DecodePhoto(outputs[i], inputs[i])
+	}
+	failures := make([]string, len(photos))
+	_ = parallel.For(context.Background(), len(photos), runtime.GOMAXPROCS(0), func(_ context.Context, i int) error {
+		if err := decode(i); err != nil {
 			failures[i] = truncated(err.Error())
 		}
 		return nil

@@ -83,13 +83,9 @@ func (s *imageServer) runRaw(all *RawImages) ([][]byte, error) {
 	return [][]byte{append(encode(encode(nil, int64(len(drawn))), drawn...), failure...)}, nil
 }
 
-// run makes the image. A panic is an error too: Python can still make that sample.
+// run makes the image.
 func (m rawImage) run(rand *torchrand.MT19937) (err error) {
-	defer func() {
-		if cause := recover(); cause != nil {
-			err = fmt.Errorf("panic: %v", cause)
-		}
-	}()
+	defer recoverInto(&err)
 	return m.transform(m.row, m.input, *m.layout, rand)
 }
 

@@ -22,17 +22,15 @@ import (
 // answerRequest reads the Request, opens the pipeline and answers. It reports whether all that succeeded.
 func (s *server) answerRequest(ctx context.Context, c caller, show Show) bool {
 	r := &s.request
-	if err := c.calls.Decode(r); err != nil {
+	err := c.calls.Decode(r)
+	if err == nil {
+		err = r.receiveArrays(c)
+	}
+	if err != nil {
 		s.answer(c, nil, invalidRequest{err})
 		return false
 	}
-	if err := r.receiveArrays(c); err != nil {
-		s.answer(c, nil, invalidRequest{err})
-		return false
-	}
-	if r.Parent != 0 {
-		go exitWith(r.Parent)
-	}
+	go exitWith(r.Parent)
 	shown := show(&r.Options)
 	s.warnOfExceptions(&r.Options)
 	if r.Timeout != 0 {
@@ -40,9 +38,9 @@ func (s *server) answerRequest(ctx context.Context, c caller, show Show) bool {
 	}
 	restore := s.warnings.redirect(c.warn)
 	r.Warn = func(message string) { s.warnings.add(r.inPython(message)) }
-	err := s.openWatched(ctx, c)
-	if err == nil {
-		s.warnWithBatches()
+	err = s.open(ctx, c)
+	if err == nil && r.hasColumns() { // Go makes the batches, so later warnings go on the message socket
+		s.warnings.sendTo(func(text string) { _ = s.write(append(encode(nil, warningMessage, 0), truncated(text)...)) })
 	}
 	restore()
 	shown()
@@ -55,36 +53,27 @@ func (s *server) answerRequest(ctx context.Context, c caller, show Show) bool {
 	return err == nil
 }
 
-// warnWithBatches sends later warnings on the message socket, if Go makes the batches.
-func (s *server) warnWithBatches() {
-	if s.request.hasColumns() {
-		s.warnings.sendTo(func(text string) { _ = s.write(append(encode(nil, warningMessage, 0), truncated(text)...)) })
-	}
-}
-
 // hasColumns reports whether the batches have more than the numbers of their samples.
 func (r *Request) hasColumns() bool { return r.Length == nil && !r.AsRows && r.Scan == nil }
 
 // exitWith ends this process when its parent has ended. The socket may not show that, because forks of the
-// parent may keep it open.
+// parent may keep it open. It does nothing if parent is 0.
 func exitWith(parent int) {
-	awaitExit(parent)
-	os.Exit(0)
-}
-
-// openWatched calls open, and tells the caller if it makes no progress for Request.OpenTimeout.
-func (s *server) openWatched(ctx context.Context, c caller) error {
-	if s.request.OpenTimeout == 0 {
-		return s.open(ctx)
+	if parent != 0 {
+		awaitExit(parent)
+		os.Exit(0)
 	}
-	ctx, stop := stall.Watch(ctx, s.request.OpenTimeout, func(cause string) { c.send(stuckAnswer, []byte(truncated(cause))) })
-	defer stop()
-	return s.open(ctx)
 }
 
-// open opens the pipeline and describes it in s.table.
-func (s *server) open(ctx context.Context) error {
+// open opens the pipeline and describes it in s.table. It tells the caller if it makes no progress for
+// Request.OpenTimeout.
+func (s *server) open(ctx context.Context, c caller) error {
 	r, t := s.request, &s.table
+	if r.OpenTimeout != 0 {
+		var stop func()
+		ctx, stop = stall.Watch(ctx, r.OpenTimeout, func(cause string) { c.send(stuckAnswer, []byte(truncated(cause))) })
+		defer stop()
+	}
 	cfg, err := r.config()
 	if err != nil {
 		return err
@@ -93,7 +82,7 @@ func (s *server) open(ctx context.Context) error {
 		return s.openScan(ctx, cfg)
 	}
 	data := pipeline.Files(r.Path, shards.Options{})
-	s.arena = &arena{Share: s.share, Extra: 8*r.BatchSize + batch.Align}
+	s.arena = &arena{Share: s.share, Extra: 8*r.BatchSize + batch.Align, buffers: map[*byte]*buffer{}, classes: map[int]*sizeClass{}}
 	if r.Operation != nil || r.Stream != nil {
 		if data, err = s.dataset(r, ""); err != nil {
 			return err

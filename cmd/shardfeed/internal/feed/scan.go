@@ -2,14 +2,13 @@ package feed
 
 import (
 	"context"
-	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"io"
 	"sync/atomic"
 
-	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/pipeline"
@@ -111,7 +110,7 @@ func (s *server) nextRows(ctx context.Context) ([]byte, error) {
 	result.Names = s.table.Names
 	result.Bad = s.scan.bad.Load()
 	text, err := json.Marshal(result)
-	return append(append(binary.NativeEndian.AppendUint64(nil, uint64(len(text))), text...), payload...), err
+	return append(append(encode(nil, int64(len(text))), text...), payload...), err
 }
 
 // encodeWindow returns the payload with the rows of a window of the current file, and closes the window,
@@ -126,11 +125,7 @@ func (s *server) encodeWindow(ctx context.Context, w *shards.Window) ([]byte, er
 	} else {
 		defer w.Close()
 	}
-	step := batch.Step{Samples: make([]int, w.Len())}
-	for i := range step.Samples {
-		step.Samples[i] = i
-	}
-	b, err := w.Read(ctx, step)
+	b, err := input.ReadRows(ctx, w.Table, 0, w.Len())
 	if err != nil {
 		return nil, err
 	}
@@ -138,7 +133,7 @@ func (s *server) encodeWindow(ctx context.Context, w *shards.Window) ([]byte, er
 	for i := range b.Samples { // random crops depend on them
 		b.Samples[i] = c.files[0]<<rowBits | (w.Spans[0].Row + i)
 	}
-	return s.rows.EncodeBatch(ctx, b, w.File)
+	return s.rows.Encode(ctx, b, false, w.File)
 }
 
 // name returns the name of the current file.

@@ -30,9 +30,7 @@ func ServeTables(socket, parent int, show Show) error {
 	if err != nil {
 		return err
 	}
-	if parent != 0 {
-		go exitWith(parent)
-	}
+	go exitWith(parent)
 	ts := &tables{open: map[int64]*table{}}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer func() {

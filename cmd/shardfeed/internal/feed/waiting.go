@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"cmp"
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/shards"
@@ -18,7 +19,7 @@ func (w *stallCause) follow(opts *shards.Options) {
 		if stalled != nil {
 			stalled(p, over)
 		}
-		cause := causeOf(p)
+		cause := truncated(cmp.Or(p.Waiting, p.Source))
 		if over {
 			cause = ""
 		}
@@ -32,11 +33,4 @@ func (w *stallCause) cause() string {
 		return *cause
 	}
 	return ""
-}
-
-func causeOf(p shards.Progress) string {
-	if p.Waiting != "" {
-		return truncated(p.Waiting)
-	}
-	return truncated(p.Source)
 }

@@ -43,14 +43,10 @@ func contactSheet(ctx context.Context, table *shards.Table) ([]byte, error) {
 	if labels < 0 {
 		labels = slices.IndexFunc(columns, func(c shards.Column) bool { return c.Name == "label" })
 	}
-	face, err := chart.Face(12)
-	if err != nil {
-		return nil, err
-	}
 	n := min(table.Len(), sheetImages)
 	sheet := image.NewRGBA(image.Rect(0, 0, min(max(n, 1), sheetColumns)*cellSize, (n+sheetColumns-1)/sheetColumns*(cellSize+labelHeight)))
 	draw.Draw(sheet, sheet.Rect, image.White, image.Point{}, draw.Src)
-	text := font.Drawer{Dst: sheet, Src: image.Black, Face: face}
+	text := font.Drawer{Dst: sheet, Src: image.Black, Face: chart.Face(12)}
 	for i := range n {
 		row := i * table.Len() / n
 		b, err := input.ReadRows(ctx, table, row, 1)
@@ -78,7 +74,7 @@ func contactSheet(ctx context.Context, table *shards.Table) ([]byte, error) {
 		text.DrawString(label)
 	}
 	var file bytes.Buffer
-	err = png.Encode(&file, sheet)
+	err := png.Encode(&file, sheet)
 	return file.Bytes(), err
 }
 

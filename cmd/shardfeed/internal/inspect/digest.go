@@ -15,8 +15,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images"
 )
 
-// digests returns the SHA-256 of each column.
-func digests(ctx context.Context, table *shards.Table, path string) (sums []string, err error) {
+// setDigests sets the SHA-256 of each column.
+func setDigests(ctx context.Context, table *shards.Table, path string, columns []inspectedColumn) error {
 	var hashes []hash.Hash
 	for range table.Columns() {
 		hashes = append(hashes, sha256.New())
@@ -28,7 +28,7 @@ func digests(ctx context.Context, table *shards.Table, path string) (sums []stri
 		bar.Set(first, table.Len())
 		b, err := input.ReadRows(ctx, table, first, min(rows, table.Len()-first))
 		if err != nil {
-			return nil, err
+			return err
 		}
 		addRow := func(row int, err error) error { return input.RowError(table, path, first+row, err) }
 		for i, c := range table.Columns() {
@@ -39,13 +39,13 @@ func digests(ctx context.Context, table *shards.Table, path string) (sums []stri
 		}
 		b.Release()
 		if err != nil {
-			return nil, err
+			return err
 		}
 	}
-	for _, h := range hashes {
-		sums = append(sums, hex.EncodeToString(h.Sum(nil)))
+	for i, h := range hashes {
+		columns[i].SHA256 = hex.EncodeToString(h.Sum(nil))
 	}
-	return sums, nil
+	return nil
 }
 
 // hashColumn adds the rows of a batch to a hash. addRow adds the row to an error.

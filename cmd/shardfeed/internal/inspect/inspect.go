@@ -88,12 +88,8 @@ func (o *inspectOptions) run(ctx context.Context, path string) error {
 		all.Columns = append(all.Columns, describeColumn(c))
 	}
 	if o.digest {
-		sums, err := digests(ctx, table, path)
-		if err != nil {
+		if err := setDigests(ctx, table, path, all.Columns); err != nil {
 			return err
-		}
-		for i, sum := range sums {
-			all.Columns[i].SHA256 = sum
 		}
 	}
 	for i, n := range table.Nulls() {

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -112,16 +111,11 @@ func download(ctx context.Context, moduleVersion string) (string, error) {
 // check verifies the SHA-256 of a file.
 func (f file) check(dir string) error {
 	path := filepath.Join(dir, f.name)
-	in, err := os.Open(path)
+	content, err := os.ReadFile(path)
 	if err != nil {
 		return fmt.Errorf("mnist: %w", err)
 	}
-	defer in.Close()
-	sum := sha256.New()
-	if _, err := io.Copy(sum, in); err != nil {
-		return fmt.Errorf("mnist: %w", err)
-	}
-	if got := fmt.Sprintf("%x", sum.Sum(nil)); got != f.sum {
+	if got := fmt.Sprintf("%x", sha256.Sum256(content)); got != f.sum {
 		return fmt.Errorf("mnist: %s is damaged: its SHA-256 is %s, want %s: remove %s and run `go mod download %s@%s`", path, got, f.sum, filepath.Dir(dir), module, builtWith())
 	}
 	return nil

@@ -168,10 +168,7 @@ func (o *options) prepare() (err error) {
 	if o.d.Tail, err = sampler.ParseTail(o.tail); err != nil {
 		return cli.Usage(err)
 	}
-	if err := o.d.Validate(); err != nil {
-		return cli.Usage(err)
-	}
-	return nil
+	return cli.Usage(o.d.Validate())
 }
 
 // chosenOrder returns the order that a pipeline chooses for the data.
@@ -245,30 +242,23 @@ type visit struct {
 }
 
 func (o *options) printWhere() error {
-	var v visit
-	step, row, found := strings.Cut(o.where, ":")
-	v.Step, v.Row = -1, -1
-	if s, err := strconv.Atoi(step); err == nil && found {
-		v.Step = s
-	}
-	if r, err := strconv.Atoi(row); err == nil {
-		v.Row = r
-	}
-	if v.Step < 0 || v.Row < 0 {
+	stepText, rowText, _ := strings.Cut(o.where, ":")
+	step, stepErr := strconv.Atoi(stepText)
+	row, rowErr := strconv.Atoi(rowText)
+	if stepErr != nil || rowErr != nil || step < 0 || row < 0 {
 		return cli.Usagef("--where is %q: give STEP:ROW, as in 340:17; both count from 0", o.where)
 	}
-	var err error
-	if v.Sample, err = o.d.SampleAt(o.epoch, v.Step, v.Row); err != nil {
+	sample, err := o.d.SampleAt(o.epoch, step, row)
+	if err != nil {
 		if o.d.Global == 0 {
 			err = fmt.Errorf("%w; without --global a step is one sample of each rank", err)
 		}
 		return cli.Usage(err)
 	}
-	v.Epoch, v.Rank = o.epoch, o.d.Rank
 	if o.json {
-		return json.NewEncoder(os.Stdout).Encode(v)
+		return json.NewEncoder(os.Stdout).Encode(visit{sample, o.epoch, sampler.Visit{Step: step, Rank: o.d.Rank, Row: row}})
 	}
-	_, err = fmt.Println(v.Sample)
+	_, err = fmt.Println(sample)
 	return err
 }
 

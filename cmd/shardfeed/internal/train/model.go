@@ -34,21 +34,18 @@ func (o *options) net(set *images, group trainer.AllGatherer) (net []nn.Layer, e
 	switch o.model {
 	case "mlp":
 		net = nn.MLP(batch.Field{Shape: set.shape}.Values(), hidden, o.classes)
-	case "cnn":
+	case "cnn", "resnet":
 		channels, height, width, err := o.planes(set.shape)
-		if err == nil && min(height, width) < smallest {
-			err = fmt.Errorf("images of %d×%d: --model cnn needs at least %d×%d; use --model mlp", height, width, smallest, smallest)
-		}
-		if err != nil {
+		switch {
+		case err != nil:
 			return nil, fmt.Errorf("%s: %w", set.path, err)
+		case o.model == "resnet":
+			net = nn.SmallResNet(channels, height, width, o.classes)
+		case min(height, width) < smallest:
+			return nil, fmt.Errorf("%s: images of %d×%d: --model cnn needs at least %d×%d; use --model mlp", set.path, height, width, smallest, smallest)
+		default:
+			net = nn.CNN(channels, height, width, o.classes)
 		}
-		net = nn.CNN(channels, height, width, o.classes)
-	case "resnet":
-		channels, height, width, err := o.planes(set.shape)
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", set.path, err)
-		}
-		net = nn.SmallResNet(channels, height, width, o.classes)
 	}
 	if o.dropout > 0 { // before the last layer
 		net = slices.Insert(net, len(net)-1, nn.Layer(&nn.Dropout{P: o.dropout}))

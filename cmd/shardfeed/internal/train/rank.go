@@ -13,6 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/device"
 	"github.com/shardfeed/shardfeed/pinned"
 	"github.com/shardfeed/shardfeed/trainer"
+	"github.com/shardfeed/shardfeed/trainer/backend"
 	"github.com/shardfeed/shardfeed/trainer/loop"
 	"github.com/shardfeed/shardfeed/trainer/nn"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
@@ -92,7 +93,7 @@ func (o *options) train(ctx context.Context, world rendezvous.World, b device.Ba
 		Epochs:     o.epochs,
 		MaxUpdates: o.steps,
 		Device:     b.Device,
-		Model:      testedModel{b.NewModel(net), o.failpoint},
+		Model:      testedModel{b.Classifier(net), o.failpoint},
 		Optimizer:  o.newOptimizer(updates),
 		DDP:        o.ddp(b.Choice),
 		Checkpoint: o.checkpoint,
@@ -156,7 +157,7 @@ func logger(world rendezvous.World) *slog.Logger {
 
 // testedModel adds a failpoint to a model.
 type testedModel struct {
-	device.Classifier
+	backend.Classifier
 	failpoint func(name string)
 }
 

@@ -65,7 +65,7 @@ func (o *options) splitPaths(ctx context.Context) (train dataSplit, tests []data
 	if chosen == "*" || chosen == "all" {
 		return train, nil, nil
 	}
-	err = o.openUnsplit(ctx, o.data)
+	err = o.openUnsplit(ctx)
 	if err == nil {
 		return train, nil, nil
 	}
@@ -82,11 +82,11 @@ func (o *options) splitPaths(ctx context.Context) (train dataSplit, tests []data
 	return train, tests, nil
 }
 
-// openUnsplit opens data without choosing a split. If it has several, the error names them.
-func (o *options) openUnsplit(ctx context.Context, path string) error {
+// openUnsplit opens --data without choosing a split. If it has several, the error names them.
+func (o *options) openUnsplit(ctx context.Context) error {
 	unsplit := *o.input
 	unsplit.Split = ""
-	table, err := unsplit.Open(ctx, path, shards.Options{Nulls: true, Warn: quiet})
+	table, err := unsplit.Open(ctx, o.data, shards.Options{Nulls: true, Warn: quiet})
 	if err != nil {
 		return err
 	}
@@ -119,7 +119,7 @@ func (o *options) testsBeside(ctx context.Context, split string) (tests []dataSp
 		for _, folder := range folders {
 			tests = append(tests, dataSplit{filepath.Join(o.data, folder), split})
 		}
-		if folders == nil && others && o.hasSplit(ctx, o.data, name) {
+		if folders == nil && others && o.hasSplit(ctx, name) {
 			tests = append(tests, dataSplit{o.data, name})
 		}
 	}
@@ -136,9 +136,9 @@ func folderRank(name string) int {
 	return i
 }
 
-// hasSplit reports whether the data at path has a split beside others.
-func (o *options) hasSplit(ctx context.Context, path, name string) bool {
-	found, ok := errors.AsType[*shards.SplitError](o.openUnsplit(ctx, path))
+// hasSplit reports whether --data has a split beside others.
+func (o *options) hasSplit(ctx context.Context, name string) bool {
+	found, ok := errors.AsType[*shards.SplitError](o.openUnsplit(ctx))
 	return ok && found.Splits[name] != ""
 }
 
@@ -175,9 +175,8 @@ func (o *options) findSets(ctx context.Context) (s trainSets, err error) {
 // unlabeled returns "" if the data has labels of these classes, and otherwise says what it lacks. Public data sets
 // often withhold the labels of a split.
 func (o *options) unlabeled(ctx context.Context, data dataSplit, classes []string) string {
-	path := data.path
-	table, err := o.input.Open(ctx, path, shards.Options{Split: data.split, Nulls: true, Warn: quiet})
-	if err != nil && ctx.Err() == nil && exists(path) && mayHoldAnything(path) {
+	table, err := o.input.Open(ctx, data.path, shards.Options{Split: data.split, Nulls: true, Warn: quiet})
+	if err != nil && ctx.Err() == nil && exists(data.path) && mayHoldAnything(data.path) {
 		return err.Error()
 	}
 	if err != nil {

@@ -29,7 +29,7 @@ type arrowRows struct{ Rows, First int }
 // receiveArrow writes a table for each message.
 func (p *part) receiveArrow(ctx context.Context) error {
 	for {
-		dir := p.work.tableDir(p.state.Tables)
+		dir := p.work.Dir(p.state.Tables)
 		rows, err := p.receiveArrowTable(ctx, dir)
 		if err != nil || rows == 0 {
 			return errors.Join(err, os.RemoveAll(dir))

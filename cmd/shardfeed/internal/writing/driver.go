@@ -72,11 +72,6 @@ func (o *overview) add(part int, s state) {
 	o.Progress[part] = partOverview{s.progress, s.Probe}
 }
 
-// job returns the state of a part without rows.
-func (o overview) job() state {
-	return state{Version: o.version, Parts: o.Parts, Fingerprint: o.Fingerprint}
-}
-
 func (o overview) dropProbes() {
 	for i, part := range o.Progress {
 		o.Progress[i] = partOverview{progress: part.progress}
@@ -141,7 +136,7 @@ func Begin(ctx context.Context, out string, input io.Reader, answers io.Writer) 
 	}
 	o, err := overviewOf(ctx, out, target)
 	if err == nil && o.Parts > 0 {
-		err = j.check(o.job(), o.dir)
+		err = j.check(state{Version: o.version, Parts: o.Parts, Fingerprint: o.Fingerprint}, o.dir)
 	}
 	if err != nil || o.Finished {
 		return err

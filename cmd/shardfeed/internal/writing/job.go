@@ -188,7 +188,7 @@ func (p *part) accept(receipt []byte) error {
 // takeProbe keeps the probe in the note of another part, and reports whether there is one.
 func (p *part) takeProbe(text json.RawMessage) (bool, error) {
 	var n note
-	err := decode(p.work.name(), text, &n)
+	err := decode(p.work.dir, text, &n)
 	p.other = n.Probe
 	return p.other != nil, err
 }
@@ -207,7 +207,7 @@ func (p *part) write(ctx context.Context, a output.Attempt, recorded output.Part
 	if p.state.Done {
 		stored = progress{Rows: p.state.Rows, Done: true}
 	}
-	err = p.offer(status{stored, []json.RawMessage{p.state.Probe, p.other}, p.work.name(), p.giveUp})
+	err = p.offer(status{stored, []json.RawMessage{p.state.Probe, p.other}, p.work.dir, p.giveUp})
 	if err != nil || stored.Done {
 		return err
 	}

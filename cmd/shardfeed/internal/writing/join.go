@@ -49,7 +49,7 @@ func (p *part) compare(states []state) error {
 	if len(probes) == 1 || p.arrow || p.Driven {
 		return nil
 	}
-	return p.offer(status{progress: progress{Done: true}, Probes: probes, Dir: p.work.name()})
+	return p.offer(status{progress: progress{Done: true}, Probes: probes, Dir: p.work.dir})
 }
 
 // fitTables gives the tables of all parts the same columns.

@@ -37,7 +37,7 @@ func (p *part) restore(ctx context.Context, recorded output.Part) (err error) {
 // replayLogs writes the unfinished tables of a folder again. It removes what comes after a damaged batch.
 func (p *part) replayLogs(ctx context.Context) error {
 	for {
-		dir := p.work.tableDir(p.state.Tables)
+		dir := p.work.Dir(p.state.Tables)
 		if _, err := os.Lstat(filepath.Join(dir, logName)); os.IsNotExist(err) {
 			return p.work.Truncate(p.state.Tables)
 		}
@@ -62,7 +62,7 @@ func (p *part) reopen(ctx context.Context, dir string) error {
 	}
 	name := filepath.Join(dir, logName)
 	end, err := replay(name, func(b rowBatch) error {
-		if err := p.all.addBatch(b); err != nil {
+		if err := p.all.add(b.totals()); err != nil {
 			return err
 		}
 		return p.put(ctx, b)

@@ -42,7 +42,7 @@ func (p *part) withoutStored(b rowBatch) (rowBatch, error) {
 	}
 	if b.Rows <= stored || b.sourceRow(stored) > 0 {
 		return b, refuse("row %d gave more than %d rows before, and doesn't now: use the same source and transform, or remove %s to start again",
-			p.First+p.all.Used, stored, p.work.name())
+			p.First+p.all.Used, stored, p.work.dir)
 	}
 	_, rest := b.split(stored)
 	return rest, nil

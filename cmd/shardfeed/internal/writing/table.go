@@ -49,10 +49,6 @@ func (t *totals) add(more totals) (err error) {
 	return err
 }
 
-func (t *totals) addBatch(b rowBatch) error {
-	return t.add(b.totals())
-}
-
 // table is a table that is being written. Its columns may become ragged or wider with any batch.
 type table struct {
 	totals
@@ -139,7 +135,7 @@ func (p *part) append(ctx context.Context, b rowBatch, finish func()) error {
 		return err
 	}
 	first := p.First + p.all.Used
-	if err := p.all.addBatch(b); err != nil {
+	if err := p.all.add(b.totals()); err != nil {
 		row := 0
 		if c, ok := errors.AsType[clash](err); ok {
 			row = b.firstValue(c.key)
@@ -167,7 +163,7 @@ func (p *part) append(ctx context.Context, b rowBatch, finish func()) error {
 // put writes a batch to the open table, with the columns that fit all rows so far.
 func (p *part) put(ctx context.Context, b rowBatch) error {
 	t := &p.open
-	t.dir = p.work.tableDir(p.state.Tables)
+	t.dir = p.work.Dir(p.state.Tables)
 	t.count(b.totals())
 	if b.Rows == 0 {
 		return nil

@@ -89,7 +89,6 @@ func valuesAs(c batch.Column, t batch.Type) ([]byte, error) {
 	if c.Type != batch.Float16 {
 		return batch.Values(c.Name, batch.Append([]float64(nil), c)).Data, nil
 	}
-	c.Type = batch.Uint16
 	var values []float64
 	for _, half := range batch.View[uint16](c) {
 		values = append(values, float64(float16.Float32(half)))

@@ -75,10 +75,6 @@ type work struct {
 	kept    totals // of the recorded tables; only in a store
 }
 
-func (w *work) name() string { return w.dir }
-
-func (w *work) tableDir(table int) string { return w.Dir(table) }
-
 // keep records the finished table in dir. It may run at the same time as part.save, unless the part is done.
 func (w *work) keep(dir string, t totals, probe json.RawMessage) error {
 	if dir != w.Dir(w.tables) { // a resume would take its rows for those of the missing table

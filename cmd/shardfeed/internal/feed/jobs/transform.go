@@ -120,11 +120,15 @@ func (t *Transform) encode(ctx context.Context, in pipeline.Rows) (head, payload
 	if err != nil {
 		return nil, nil, err
 	}
-	if payload, err = reader.Encode(ctx, in, t.defers.Load() && ctx.Value(trialKey{}) == nil); err != nil {
+	trial := ctx.Value(trialKey{}) != nil
+	fileOf := func(row int) string {
+		file, _ := in.Origin(row)
+		return file
+	}
+	if payload, err = reader.Encode(ctx, in.Batch, t.defers.Load() && !trial, fileOf); err != nil {
 		return nil, nil, err
 	}
-	job := Job{Transform: t.Index, Packed: in.Packed, Keep: in.Keep, Tokens: t.Tokens, Trial: ctx.Value(trialKey{}) != nil}
-	job.Origins = t.Origins && !job.Trial
+	job := Job{Transform: t.Index, Packed: in.Packed, Keep: in.Keep, Tokens: t.Tokens, Trial: trial, Origins: t.Origins && !trial}
 	text, err := json.Marshal(job)
 	if err != nil {
 		return nil, nil, err

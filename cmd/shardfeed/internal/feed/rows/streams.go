@@ -4,30 +4,16 @@ import (
 	"context"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/pipeline"
 )
 
-// Encode returns the payload with the rows that a stream gives its transform. The Reader must have
-// been opened on their Head. If defers is set, intact JPEG files may stay undecoded: see DecodePhoto.
-func (r *Reader) Encode(ctx context.Context, rows pipeline.Rows, defers bool) ([]byte, error) {
-	photos := noPhotos
-	if defers {
-		photos = intactPhotos
-	}
-	return r.encode(ctx, rows.Batch, photos, func(row int) string {
-		file, _ := rows.Origin(row)
-		return file
-	})
-}
-
-// EncodeBatch returns the payload with the rows of a batch that has the Reader's columns. fileOf names
+// Encode returns the payload with the rows of a batch that has the Reader's columns, such as those that a stream
+// gives its transform. If defers is set, intact JPEG files may stay undecoded: see DecodePhoto. fileOf names
 // the file of a row.
-func (r *Reader) EncodeBatch(ctx context.Context, rows *batch.Batch, fileOf func(row int) string) ([]byte, error) {
-	return r.encode(ctx, rows, noPhotos, fileOf)
-}
-
-func (r *Reader) encode(ctx context.Context, rows *batch.Batch, defers deferral, fileOf func(row int) string) ([]byte, error) {
-	e := encoder{Reader: r, batch: rows, step: rows.Step, epoch: rows.Epoch, defers: defers}
+func (r *Reader) Encode(ctx context.Context, rows *batch.Batch, defers bool, fileOf func(row int) string) ([]byte, error) {
+	e := encoder{Reader: r, batch: rows, step: rows.Step, epoch: rows.Epoch}
+	if defers {
+		e.defers = intactPhotos
+	}
 	e.fileOf = func(string) string { return fileOf(e.k) }
 	offsets, err := e.rows(ctx)
 	if err != nil {

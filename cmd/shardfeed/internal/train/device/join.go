@@ -32,9 +32,6 @@ type Backend struct {
 	Choice
 }
 
-// NewModel returns the model of a run.
-func (b Backend) NewModel(net []nn.Layer) Classifier { return b.Classifier(net) }
-
 // Overflows returns how many gradients of this rank were too large for bfloat16.
 func (b Backend) Overflows(ctx context.Context) (int, error) {
 	group, ok := b.Group.(interface {
@@ -45,9 +42,6 @@ func (b Backend) Overflows(ctx context.Context) (int, error) {
 	}
 	return group.Overflows(ctx)
 }
-
-// Classifier is the model of a run.
-type Classifier = backend.Classifier
 
 // Join chooses the device together with the other ranks, and joins their group.
 //
