@@ -64,6 +64,13 @@ def test_users_code_is_told_from_ours():
     assert origin(__file__) == "user"
 
 
+def test_a_package_may_be_installed_into_any_folder(tmp_path, monkeypatch):
+    (tmp_path / "tokens-1.0.dist-info").mkdir()
+    monkeypatch.syspath_prepend(tmp_path)
+    assert origin(str(tmp_path / "tokens" / "slow.py")) == "package"
+    assert origin(str(tmp_path / "train.py")) == "user"
+
+
 def test_an_open_iterator_is_silent_at_exit():
     program = "import shardfeed\ndef f(): pass\nit = iter(shardfeed.Loader(list(range(12)), 4, num_workers=0))\nnext(it)"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)

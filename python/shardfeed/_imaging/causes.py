@@ -6,10 +6,11 @@ some library, makes a run slower. So if the changed code is a library's, the rea
 
 from __future__ import annotations
 
+import functools
 import os
 import platform
-import re
 import sys
+from pathlib import Path
 from types import FunctionType, MethodType, ModuleType
 from typing import Any
 
@@ -60,10 +61,16 @@ def prefixed(prefix: str, reason: str) -> str:
     return obstacle
 
 
+@functools.lru_cache(1024)
 def package_of(file: str) -> str:
-    """Return the name of the installed package that a file belongs to, or ""."""
-    found = re.search(r".*[/\\](?:site|dist)-packages[/\\]([^/\\.]+)", file)
-    return found[1] if found else ""
+    """Return the name of the installed package that a file belongs to, or "". pip may have installed it into any folder."""
+    for child in Path(file), *Path(file).parents:
+        name = child.name.partition(".")[0]
+        if child.parent.name in ("site-packages", "dist-packages"):
+            return name
+        if name.isidentifier() and str(child.parent) in sys.path and any(child.parent.glob(f"{name}-*.dist-info")):
+            return name
+    return ""
 
 
 def _with_version(library: str) -> str:
