@@ -64,11 +64,11 @@ func (p *plan) full(all bool) {
 	// Python's tests take the longest, so they start first.
 	p.beside(
 		func() {
-			p.lintPython()
 			p.testPython("python", "", others, "install-shardfeed")
 		},
 		func() {
 			p.testPython("python-forking", "", forking, "install-shardfeed")
+			p.lintPython()
 		},
 		func() {
 			p.lintGo()
