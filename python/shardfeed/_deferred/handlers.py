@@ -121,10 +121,10 @@ def _load_file(recording: Recording, self: Any) -> object:
     """Read the bytes of a JPEG file, and give the image their spec. Its other attributes become what loading would make them."""
     if has_core(self):
         return _load(recording, self)
-    if type(self) is not pillow("JpegImagePlugin").JpegImageFile or not isinstance(self.fp, io.IOBase) or self.decoderconfig:
-        return NotImplemented
     mode, size = self.mode, self.size
-    if mode not in DEPTHS or self.tile != [("jpeg", (0, 0, *size), 0, (mode, ""))] or not _is_size(size):
+    is_jpeg = type(self) is pillow("JpegImagePlugin").JpegImageFile and isinstance(self.fp, io.IOBase) and not self.decoderconfig
+    if not is_jpeg or mode not in DEPTHS or self.tile != [("jpeg", (0, 0, *size), 0, (mode, ""))] or not _is_size(size):
+        recording.refused = f"{getattr(self, 'filename', '') or 'a file'}: it is no plain JPEG file, so Pillow has decoded it"
         return NotImplemented
     if recording.cost.is_hopeless() or not recording.permit():
         return NotImplemented

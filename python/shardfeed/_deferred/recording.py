@@ -132,11 +132,11 @@ class Recording:
     def force(self, deferred: Deferred, call: str) -> None:
         """Compute a value that is needed now. A collator will need the other tensors too, so they share the call."""
         if thread.recording is not self:
-            self.replay(deferred, f"{call or _library_call()} in another thread")
+            self.replay(deferred, f"{_name_of(call)} in another thread")
         elif self.is_collating:
             self._compute([deferred, *(other for other in self._alive() if other.is_like(deferred))])
         else:
-            self.forced[call or _library_call()] += 1
+            self.forced[_name_of(call)] += 1
             self.cost.add_forcing()
             self._compute([deferred])
 
@@ -194,7 +194,7 @@ class Recording:
             left = {source: outputs for part in _in_calls(left) for source, outputs in self._ask_go(part).items()}
         with recording_into(None):
             for source, outputs in left.items():
-                for output, image in zip(outputs, replay(source, (output.spec.operations for output in outputs))):
+                for output, image in zip(outputs, replay(source, [output.spec.operations for output in outputs])):
                     self.cost.add_replay(output.spec)
                     output.store(image)
             for deferred, outputs in jobs.items():
@@ -236,15 +236,19 @@ def _in_calls(by_source: BySource) -> Iterator[BySource]:
         yield part
 
 
-def _library_call() -> str:
-    """Name the function of Pillow through which the program has reached us."""
+def _name_of(call: str) -> str:
+    """Name a call that needs pixels, and the function of torchvision that has made it. Without a call, name Pillow's function."""
     frame: FrameType | None = sys._getframe()
-    name = "PIL.Image.load"
-    while frame is not None and (module := frame.f_globals.get("__name__", "")).startswith(("PIL.", "shardfeed.")):
+    of_pillow = "PIL.Image.load"
+    within = ""
+    while frame is not None and (module := frame.f_globals.get("__name__", "")).startswith(("PIL.", "shardfeed.", "torch.", "torchvision.")):
+        function = frame.f_code.co_name
         if module.startswith("PIL."):
-            name = f"{module}.{frame.f_code.co_name}"
+            of_pillow = "numpy.asarray" if function == "__array_interface__" else f"{module}.{function}"
+        elif module.startswith("torchvision.") and not function.startswith("_"):
+            within = within or f" in torchvision's {function}"
         frame = frame.f_back
-    return "numpy.asarray" if name == "PIL.Image.__array_interface__" else name
+    return (call or of_pillow) + within
 
 
 def is_pending(value: object) -> bool:

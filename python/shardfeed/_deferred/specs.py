@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import functools
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -85,23 +86,25 @@ def decode(source: SourceImage) -> Image:
     return image
 
 
-def replay(source: SourceImage, chains: Iterable[Operations]) -> Iterator[Image]:
+def replay(source: SourceImage, chains: Sequence[Operations]) -> Iterator[Image]:
     """Yield a new image for each chain of operations on a source. The thread must have no recording.
 
-    The source is decoded once, and a chain doesn't repeat the operations with which it and the one before it begin.
+    The source is decoded once, and the operations with which several chains begin run once. Only the images at which chains
+    part are kept.
     """
-    done: Operations = ()
-    images = [decode(source)]  # before each of those operations, and after the last
+    uses = Counter(chain[:end] for chain in chains for end in range(len(chain) + 1))
+    kept: dict[Operations, Image] = {}
     for chain in chains:
-        shared = 0
-        while shared < min(len(chain), len(done)) and chain[shared] == done[shared]:
-            shared += 1
-        del images[shared + 1 :]
-        for op, args, table in chain[shared:]:
-            image = images[-1]
-            images.append(image.point(list(table[: 256 * len(image.getbands())])) if op == "point" else _IN_PILLOW[op](image, *args))
-        done = chain
-        yield images[-1].copy()
+        start = max((end for end in range(len(chain) + 1) if chain[:end] in kept), default=0)
+        image = kept[chain[:start]] if chain[:start] in kept else decode(source)
+        for done, (op, args, table) in enumerate(chain[start:], start):
+            if uses[chain[:done]] > uses[chain[: done + 1]]:
+                kept[chain[:done]] = image
+            image = image.point(list(table[: 256 * len(image.getbands())])) if op == "point" else _IN_PILLOW[op](image, *args)
+        if uses[chain] > 1:
+            kept[chain] = image
+            image = image.copy()
+        yield image
 
 
 def _resize(image: Image, width: int, height: int, resample: int, *box: Any) -> Image:
@@ -110,7 +113,7 @@ def _resize(image: Image, width: int, height: int, resample: int, *box: Any) -> 
 
 def _affine(image: Image, width: int, height: int, *args: Any) -> Image:
     matrix, resample, color = args[:6], args[6], args[7:]
-    return image.transform((width, height), pillow().Transform.AFFINE, matrix, resample, fillcolor=_fill(image, color))
+    return image.transform((width, height), pillow().Transform.AFFINE, matrix, resample, fillcolor=_fill(image, color) if any(color) else None)
 
 
 def _pad(image: Image, *args: int) -> Any:

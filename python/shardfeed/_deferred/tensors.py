@@ -125,7 +125,7 @@ def of_image(recording: Recording, spec: ImageSpec, convert: Callable[[Image], t
     """Return the tensor that torchvision's function convert makes of an image."""
     table = first_table(convert, spec.mode, torch.get_default_dtype())
     values = ImageValues(recording, spec, table)
-    return _pending(values, torch.Tensor) if _may_be_pending() else values.get(f"torchvision's {convert.__name__}")
+    return _pending(values, torch.Tensor) if _may_be_pending() else values.get("the conversion to a tensor")
 
 
 def _may_be_pending() -> bool:
@@ -290,8 +290,9 @@ def _name_of(function: _Function) -> str:
 
 def _value_of(tensor: Any, call: str) -> torch.Tensor:
     """Return an ordinary tensor with the values of one that has the class PendingTensor."""
+    value: torch.Tensor
     if tensor._shardfeed_values is not None:
-        value: torch.Tensor = tensor._shardfeed_values.get(call)
+        value = tensor._shardfeed_values.get(call)
         return value
     with _without_subclass_hooks(), _without_dispatch():
         value = _Tensor.as_subclass(tensor, torch.Tensor)

@@ -1,4 +1,7 @@
-"""What the loop tells its readers about native transforms, and what they tell it."""
+"""What the loop tells its readers about native transforms, and what they tell it.
+
+A pickled Loader holds an empty Tally. If that class moves, add this module to _pickles.
+"""
 
 from __future__ import annotations
 

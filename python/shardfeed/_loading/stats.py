@@ -84,7 +84,7 @@ class Times:
             advice = f", mostly for user code: raise num_workers if cores are idle, or let more of it run natively ({native['reason']})"
         elif native is not None and native["refused"]:
             bottleneck = "user code"
-            advice = ", mostly for files that Go leaves to Python: raise num_workers if cores are idle, or store them as plain JPEG or PNG"
+            advice = ", mostly for user code, with the files that Go leaves to it: raise num_workers if cores are idle, or store plain JPEG files"
         else:
             bottleneck = "user code"
             advice = ", mostly for user code: raise num_workers if cores are idle, or store the result of the steps that aren't random"

@@ -176,7 +176,7 @@ BY_TYPE = [
 # Calls on images that other threads finish.
 IN_POOL = [
     "in_pool(F.to_tensor, [{x}.crop({box}), {x}.resize({size}), {x}.resize({size}).transpose(0)])",
-    "in_pool(lambda side: {x}.resize((side, side)), [{side}, {side}])",
+    "image = {x}.copy()\nin_pool(lambda side: image.resize((side, side)), [{side}, {side}])",
     "image = {x}.resize({size})\nin_pool(lambda tensor: tensor.mul_(2), [F.to_tensor(image), F.to_tensor(image.transpose(1))])",
     "in_pool(np.array, [{x}.rotate({angle}), {other}.copy()])",
 ]

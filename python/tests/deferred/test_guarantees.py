@@ -327,7 +327,7 @@ IMAGE_USES = {
     "pixel access": lambda image: (image.copy(), image.load().__setitem__((1, 1), (1, 2, 3)), image.copy()),
     "thumbnail": lambda image: image.thumbnail((20, 20)),
     "pickle": repickle,
-    "fourth byte": lambda image: image.tobytes("raw", "RGBX"),
+    "fourth byte": lambda image: [each.tobytes("raw", "RGBX") for each in (image.rotate(10), image)],
     "thread": lambda image: in_thread(lambda: image.rotate(10)),
 }
 
@@ -594,6 +594,33 @@ def test_threads_decode_and_resize_a_photo_once(convert, monkeypatch):
         assert "in another thread, 1 times" in stats["reason"]
 
 
+def test_replayed_copies_share_no_pixels():
+    def read(row):
+        first = thumbnail(row)
+        second = first.copy()
+        in_thread(lambda: first.putpixel((0, 0), (1, 2, 3)))
+        return first, second
+
+    compare_rows(read, collate_fn=list)
+
+
+def test_a_replay_keeps_only_the_images_at_which_chains_part(monkeypatch):
+    made, alive = [], []
+
+    def transpose(image, method):
+        alive.append(sum(each() is not None for each in made))
+        made.append(weakref.ref(result := image.transpose(method)))
+        return result
+
+    monkeypatch.setitem(specs._IN_PILLOW, "transpose", transpose)
+    chains = [[0, 1, 2, 3, 4], [0, 1, 5], [0, 1], [6], [0, 1, 5]]
+    operations = [tuple(specs.ImageOperation("transpose", (method,)) for method in chain) for chain in chains]
+    got = list(map(pixels, specs.replay(specs.SourceImage(file_of(0), "RGB", (200, 160)), operations)))
+    assert got == [pixels(functools.reduce(Image.Image.transpose, chain, photo(0))) for chain in chains]
+    assert alive[:5] == [0, 1, 1, 2, 2]
+    assert len(alive) == 7
+
+
 def compile_beside_a_batch():
     """Return how many graphs each function needs while another thread is in the middle of a batch."""
     graphs = []
@@ -775,6 +802,7 @@ def test_the_statistics_have_the_share(workers):
         (lambda row: numpy.array(thumbnail(row)), "numpy.asarray"),
         (lambda row: thumbnail(row).getpixel((0, 0)), "PIL.Image.getpixel"),
         pytest.param(lambda row: tensor(row).flip(2), "torch.Tensor.flip", marks=needs_pending_tensors),
+        pytest.param(lambda row: functional.hflip(tensor(row)), "torch.Tensor.flip in torchvision's hflip", marks=needs_pending_tensors),
     ],
 )
 def test_the_statistics_name_the_forcing_call(read, call, workers):
@@ -785,6 +813,13 @@ def test_the_statistics_of_a_dataset_without_images():
     stats = compare_rows(str)
     assert (stats["samples"], stats["python_samples"]) == (0, ROWS)
     assert "no function of Pillow" in stats["reason"]
+
+
+@pytest.mark.parametrize("format, mode", [("PNG", "RGB"), ("WEBP", "RGB"), ("JPEG", "CMYK")])
+def test_the_statistics_say_that_pillow_has_decoded_a_file(format, mode):
+    file = encode(photo(0).convert(mode), format)
+    stats = compare_rows(lambda row: Image.open(io.BytesIO(file)).convert("RGB").resize(SIZE), collate_fn=list)
+    assert "Pillow has decoded it" in stats["refused"]
 
 
 def test_the_statistics_of_cheap_calls():
@@ -870,6 +905,13 @@ def test_few_files_wait_for_go(read, collate, monkeypatch):
 
     assert compare_rows(measure_and_read, batch_size=ROWS, collate_fn=collate)["samples"] == ROWS
     assert size < max(sizes) <= 4 * size  # the estimate of the cost refers to Go's last file
+
+
+@needs_pending_tensors
+def test_pillow_replays_what_any_call_refuses(monkeypatch):
+    monkeypatch.setattr(recording, "_MOST_IN_CALL", 1)
+    monkeypatch.setattr(NativeRunner, "compute", lambda *_: None)
+    assert compare_rows(tensor)["samples"] == 0
 
 
 def test_pillow_makes_room_if_go_is_gone(monkeypatch):
