@@ -11,7 +11,7 @@ import numpy
 from .._batches.step import Step, slots
 from .._options.warning import warn
 from . import accelerate_checkpoints, schedule
-from .wrapping import Function, has_wrapper, is_loader
+from .wrapping import Function, around, has_wrapper, is_loader
 
 SPLIT_BATCHES = (
     "split_batches has no effect on a Loader, whose batch_size is that of one rank: turn split_batches off and divide batch_size by "
@@ -20,26 +20,22 @@ SPLIT_BATCHES = (
 _MICRO_BATCH = "train_micro_batch_size_per_gpu"
 
 
-def preparing(original: Function) -> Function:
-    def prepare(accelerator: Any, *objects: Any, **kwargs: Any) -> object:
-        placements = kwargs.get("device_placement") or [None] * len(objects)
-        for each, placement in zip(objects, placements):
-            if is_loader(each):
-                _prepare(accelerator, each, placement)
-        _tell_deepspeed(accelerator, objects)
-        return original(accelerator, *objects, **kwargs)
-
-    return prepare
+@around
+def preparing(original: Function, accelerator: Any, *objects: Any, **kwargs: Any) -> object:
+    placements = kwargs.get("device_placement") or [None] * len(objects)
+    for each, placement in zip(objects, placements):
+        if is_loader(each):
+            _prepare(accelerator, each, placement)
+    _tell_deepspeed(accelerator, objects)
+    return original(accelerator, *objects, **kwargs)
 
 
-def preparing_one(original: Function) -> Function:
-    def prepare_data_loader(accelerator: Any, data_loader: Any, *args: Any, **kwargs: Any) -> object:
-        if not is_loader(data_loader):
-            return original(accelerator, data_loader, *args, **kwargs)
-        _prepare(accelerator, data_loader, args[0] if args else kwargs.get("device_placement"))
-        return data_loader
-
-    return prepare_data_loader
+@around
+def preparing_one(original: Function, accelerator: Any, data_loader: Any, *args: Any, **kwargs: Any) -> object:
+    if not is_loader(data_loader):
+        return original(accelerator, data_loader, *args, **kwargs)
+    _prepare(accelerator, data_loader, args[0] if args else kwargs.get("device_placement"))
+    return data_loader
 
 
 def _prepare(accelerator: Any, loader: Any, placement: bool | None) -> None:
@@ -63,27 +59,23 @@ def _tell_deepspeed(accelerator: Any, objects: tuple[Any, ...]) -> None:
         plugin.deepspeed_config[_MICRO_BATCH] = min(sizes) if plugin.is_train_batch_min else max(sizes)
 
 
-def stepping(original: Function) -> Function:
-    def step(scheduler: Any, *args: object, **kwargs: object) -> object:
-        state = scheduler.gradient_state
-        current = state.active_dataloader
-        for_each_process = scheduler.step_with_optimizer and not scheduler.split_batches
-        if isinstance(current, ActiveIteration) and current.told_length and for_each_process and state.sync_gradients:
-            processes = sys.modules["accelerate"].PartialState().num_processes
-            if processes > 1:
-                schedule.check(scheduler, current.told_length, processes, state.num_steps)
-        return original(scheduler, *args, **kwargs)
-
-    return step
+@around
+def stepping(original: Function, scheduler: Any, *args: object, **kwargs: object) -> object:
+    state = scheduler.gradient_state
+    current = state.active_dataloader
+    for_each_process = scheduler.step_with_optimizer and not scheduler.split_batches
+    if isinstance(current, ActiveIteration) and current.told_length and for_each_process and state.sync_gradients:
+        processes = sys.modules["accelerate"].PartialState().num_processes
+        if processes > 1:
+            schedule.check(scheduler, current.told_length, processes, state.num_steps)
+    return original(scheduler, *args, **kwargs)
 
 
-def skipping(original: Function) -> Function:
-    def skip_first_batches(dataloader: Any, num_batches: int = 0, *args: object, **kwargs: object) -> object:
-        if is_loader(dataloader):
-            return Rest(dataloader, num_batches)
-        return original(dataloader, num_batches, *args, **kwargs)
-
-    return skip_first_batches
+@around
+def skipping(original: Function, dataloader: Any, num_batches: int = 0, *args: object, **kwargs: object) -> object:
+    if is_loader(dataloader):
+        return Rest(dataloader, num_batches)
+    return original(dataloader, num_batches, *args, **kwargs)
 
 
 class Rest:
@@ -106,20 +98,18 @@ class Rest:
         return getattr(object.__getattribute__(self, "_loader"), name)
 
 
-def gathering(original: Function) -> Function:
-    def gather(*args: object, **kwargs: object) -> object:
-        gathered = original(*args, **kwargs)
-        if sys._getframe(1).f_code.co_name != "gather_for_metrics":
-            return gathered
-        accelerate = sys.modules["accelerate"]
-        current = getattr(_gradient_state(), "active_dataloader", None)
-        if not isinstance(current, ActiveIteration) or current.world_size != accelerate.PartialState().num_processes:
-            return gathered
-        if original.__name__ == "gather_object":
-            return current.true_rows(gathered) if current.world_size > 1 else gathered
-        return accelerate.utils.recursively_apply(current.true_rows, gathered)
-
-    return gather
+@around
+def gathering(original: Function, *args: object, **kwargs: object) -> object:
+    gathered = original(*args, **kwargs)
+    if sys._getframe(2).f_code.co_name != "gather_for_metrics":  # frame 1 is the function that wrap has made
+        return gathered
+    accelerate = sys.modules["accelerate"]
+    current = getattr(_gradient_state(), "active_dataloader", None)
+    if not isinstance(current, ActiveIteration) or current.world_size != accelerate.PartialState().num_processes:
+        return gathered
+    if original.__name__ == "gather_object":
+        return current.true_rows(gathered) if current.world_size > 1 else gathered
+    return accelerate.utils.recursively_apply(current.true_rows, gathered)
 
 
 class ActiveIteration:

@@ -18,7 +18,7 @@ from weakref import WeakKeyDictionary, ref
 from .._importing import ACCELERATE
 from .._options.warning import warn
 from .accelerate_dataloader import is_a, is_hooked, is_running
-from .wrapping import Function
+from .wrapping import Function, around
 
 _offered: WeakKeyDictionary[object, object] = WeakKeyDictionary()  # by adapter, a state from the middle of an iteration
 # By Accelerator, its list of DataLoaders, which the wrapped functions get, and references to the Loaders that it has prepared.
@@ -114,30 +114,26 @@ def _read(file: Path) -> dict[str, Any]:
     return json.loads(file.read_text(encoding="utf-8")) if file.exists() else {}
 
 
-def saving(original: Function) -> Function:
-    def save_accelerator_state(
-        output_dir: str, model_states: object, optimizers: object, schedulers: object, dataloaders: list[Any], process_index: int, *args: object, **kwargs: object
-    ) -> object:
-        result = original(output_dir, model_states, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
-        save_states(output_dir, process_index, dataloaders, _kept_with(dataloaders))
-        return result
-
-    return save_accelerator_state
+@around
+def saving(
+    original: Function, output_dir: str, model_states: object, optimizers: object, schedulers: object, dataloaders: list[Any], process_index: int, *args: object, **kwargs: object
+) -> object:
+    result = original(output_dir, model_states, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
+    save_states(output_dir, process_index, dataloaders, _kept_with(dataloaders))
+    return result
 
 
-def loading(original: Function) -> Function:
-    def load_accelerator_state(
-        input_dir: str, models: object, optimizers: object, schedulers: object, dataloaders: list[Any], process_index: int, *args: object, **kwargs: object
-    ) -> object:
-        result = original(input_dir, models, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
-        load_states(input_dir, process_index, dataloaders)
-        loaders = _kept_with(dataloaders)
-        offer_states(input_dir, process_index, loaders)
-        if isinstance(result, dict) and "step" in result and _has_other_accumulation(input_dir, loaders):
-            result["step"] = 0  # Accelerate ends an optimizer step at each multiple of this count of batches
-        return result
-
-    return load_accelerator_state
+@around
+def loading(
+    original: Function, input_dir: str, models: object, optimizers: object, schedulers: object, dataloaders: list[Any], process_index: int, *args: object, **kwargs: object
+) -> object:
+    result = original(input_dir, models, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
+    load_states(input_dir, process_index, dataloaders)
+    loaders = _kept_with(dataloaders)
+    offer_states(input_dir, process_index, loaders)
+    if isinstance(result, dict) and "step" in result and _has_other_accumulation(input_dir, loaders):
+        result["step"] = 0  # Accelerate ends an optimizer step at each multiple of this count of batches
+    return result
 
 
 def _has_other_accumulation(folder: str, loaders: list[Any]) -> bool:
@@ -158,21 +154,19 @@ def _load(adapter: Any, state: object) -> None:
         position.loaded = None
 
 
-def skipping(original: Function) -> Function:
-    def skip_first_batches(dataloader: Any, num_batches: int = 0, *args: object, **kwargs: object) -> object:
-        if is_a(dataloader, "DataLoaderShard") and is_hooked(dataloader):
-            state = _offered.pop(dataloader, None)
-            loaded = dataloader.base_dataloader._position().loaded
-            if loaded is None and state is not None and num_batches:
-                _try_state(dataloader, state, num_batches)
-            elif loaded is not None and loaded.over and 0 < num_batches < loaded.given and _needs_state(dataloader):
-                warn(
-                    f"the loaded state is from the end of an epoch of {loaded.given} batches, so skip_first_batches leaves out the first "
-                    f"{num_batches} of the next epoch: pass the number of batches that the loop had"
-                )
-        return original(dataloader, num_batches, *args, **kwargs)
-
-    return skip_first_batches
+@around
+def skipping(original: Function, dataloader: Any, num_batches: int = 0, *args: object, **kwargs: object) -> object:
+    if is_a(dataloader, "DataLoaderShard") and is_hooked(dataloader):
+        state = _offered.pop(dataloader, None)
+        loaded = dataloader.base_dataloader._position().loaded
+        if loaded is None and state is not None and num_batches:
+            _try_state(dataloader, state, num_batches)
+        elif loaded is not None and loaded.over and 0 < num_batches < loaded.given and _needs_state(dataloader):
+            warn(
+                f"the loaded state is from the end of an epoch of {loaded.given} batches, so skip_first_batches leaves out the first "
+                f"{num_batches} of the next epoch: pass the number of batches that the loop had"
+            )
+    return original(dataloader, num_batches, *args, **kwargs)
 
 
 def _try_state(adapter: Any, state: object, skipped: int) -> None:

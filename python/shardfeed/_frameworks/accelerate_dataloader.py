@@ -15,7 +15,7 @@ from weakref import WeakKeyDictionary
 from .._importing import ACCELERATE
 from .._options.warning import warn
 from .versions import warn_of_version
-from .wrapping import Function, dataloader_class
+from .wrapping import Function, around, dataloader_class
 
 LOSS = "Prepared loaders may use PyTorch's iterator, and may not resume with the same rows and augmentation"
 
@@ -34,29 +34,25 @@ class _Notes:
 _notes: WeakKeyDictionary[object, _Notes] = WeakKeyDictionary()
 
 
-def preparing(original: Function) -> Function:
-    def prepare_data_loader(dataloader: Any, *args: object, **kwargs: object) -> object:
-        prepared = original(dataloader, *args, **kwargs)
-        if _keep_iterator(dataloader, prepared):
-            _follow_loaded_epoch(_adapter(prepared))
-        return prepared
-
-    return prepare_data_loader
+@around
+def preparing(original: Function, dataloader: Any, *args: object, **kwargs: object) -> object:
+    prepared = original(dataloader, *args, **kwargs)
+    if _keep_iterator(dataloader, prepared):
+        _follow_loaded_epoch(_adapter(prepared))
+    return prepared
 
 
-def skipping(original: Function) -> Function:
-    def skip_first_batches(dataloader: Any, num_batches: int = 0, *args: object, **kwargs: object) -> object:
-        rest = original(dataloader, num_batches, *args, **kwargs)
-        if _keep_iterator(dataloader, rest):
-            source = _adapter(dataloader)
-            notes = _notes[_adapter(rest)] = _Notes(skipped=num_batches)
-            if source in _notes and hasattr(type(source), "set_epoch"):
-                notes.source = source
-                notes.followed = _notes[source].followed
-                _adapter(rest).iteration = source.iteration  # before Accelerate 1.15, it would start at epoch 0
-        return rest
-
-    return skip_first_batches
+@around
+def skipping(original: Function, dataloader: Any, num_batches: int = 0, *args: object, **kwargs: object) -> object:
+    rest = original(dataloader, num_batches, *args, **kwargs)
+    if _keep_iterator(dataloader, rest):
+        source = _adapter(dataloader)
+        notes = _notes[_adapter(rest)] = _Notes(skipped=num_batches)
+        if source in _notes and hasattr(type(source), "set_epoch"):
+            notes.source = source
+            notes.followed = _notes[source].followed
+            _adapter(rest).iteration = source.iteration  # before Accelerate 1.15, it would start at epoch 0
+    return rest
 
 
 def _adapter(loader: Any) -> Any:
@@ -89,36 +85,30 @@ def _keep_iterator(source: Any, built: Any) -> bool:
     return True
 
 
-def without_pickle_methods(original: Function) -> Function:
+@around
+def without_pickle_methods(original: Function, self: object, name: str) -> object:
     # An adapter takes missing attributes from its DataLoader.
-    def get_attribute(self: object, name: str) -> object:
-        if name in ("__getstate__", "__setstate__") and dataloader_class(_base(self)) is not None:
-            raise AttributeError(name)
-        return original(self, name)
-
-    return get_attribute
+    if name in ("__getstate__", "__setstate__") and dataloader_class(_base(self)) is not None:
+        raise AttributeError(name)
+    return original(self, name)
 
 
-def saving(original: Function) -> Function:
-    def state_dict(self: Any, *args: object, **kwargs: object) -> object:
-        ours = dataloader_class(self.base_dataloader)
-        if ours is None:
-            return original(self, *args, **kwargs)
-        return ours.state_dict(self.base_dataloader, *args, **kwargs)
-
-    return state_dict
+@around
+def saving(original: Function, self: Any, *args: object, **kwargs: object) -> object:
+    ours = dataloader_class(self.base_dataloader)
+    if ours is None:
+        return original(self, *args, **kwargs)
+    return ours.state_dict(self.base_dataloader, *args, **kwargs)
 
 
-def loading(original: Function) -> Function:
-    def load_state_dict(self: Any, state_dict: object, *args: object, **kwargs: object) -> None:
-        ours = dataloader_class(self.base_dataloader)
-        if ours is None:
-            original(self, state_dict, *args, **kwargs)
-            return
-        ours.load_state_dict(self.base_dataloader, state_dict)
-        _follow_loaded_epoch(self)
-
-    return load_state_dict
+@around
+def loading(original: Function, self: Any, state_dict: object, *args: object, **kwargs: object) -> None:
+    ours = dataloader_class(self.base_dataloader)
+    if ours is None:
+        original(self, state_dict, *args, **kwargs)
+        return
+    ours.load_state_dict(self.base_dataloader, state_dict)
+    _follow_loaded_epoch(self)
 
 
 def _follow_loaded_epoch(adapter: Any) -> None:
@@ -131,34 +121,28 @@ def _follow_loaded_epoch(adapter: Any) -> None:
     adapter.iteration = loaded.next_epoch
 
 
-def counting_ahead(original: Function) -> Function:
-    def update_state_dict(self: Any, *args: object, **kwargs: object) -> None:
-        if dataloader_class(self.base_dataloader) is None:
-            original(self, *args, **kwargs)
-        else:
-            self.base_dataloader._position().ahead += 1
-
-    return update_state_dict
+@around
+def counting_ahead(original: Function, self: Any, *args: object, **kwargs: object) -> None:
+    if dataloader_class(self.base_dataloader) is None:
+        original(self, *args, **kwargs)
+    else:
+        self.base_dataloader._position().ahead += 1
 
 
-def fetching(original: Function) -> Function:
-    def fetch_batches(self: Any, *args: object, **kwargs: object) -> object:
-        if dataloader_class(self.base_dataloader) is None:
-            return original(self, *args, **kwargs)
-        position = self.base_dataloader._position()
-        before = position.ahead
-        batches = original(self, *args, **kwargs)
-        _notes[self].fetched = position.ahead - before
-        return batches
-
-    return fetch_batches
+@around
+def fetching(original: Function, self: Any, *args: object, **kwargs: object) -> object:
+    if dataloader_class(self.base_dataloader) is None:
+        return original(self, *args, **kwargs)
+    position = self.base_dataloader._position()
+    before = position.ahead
+    batches = original(self, *args, **kwargs)
+    _notes[self].fetched = position.ahead - before
+    return batches
 
 
-def iterating(original: Function) -> Function:
-    def iterate(self: Any) -> object:
-        return original(self) if dataloader_class(self.base_dataloader) is None else _iterate(self, original)
-
-    return iterate
+@around
+def iterating(original: Function, self: Any) -> object:
+    return original(self) if dataloader_class(self.base_dataloader) is None else _iterate(self, original)
 
 
 def _iterate(adapter: Any, original: Function) -> Iterator[object]:

@@ -9,42 +9,35 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from .lightning_dataloader import forward_state, share_stats
-from .wrapping import Function, dataloader_class
+from .lightning_dataloader import link
+from .wrapping import Function, around, dataloader_class
 
 LOSS = "A loader from setup_dataloaders may not resume with the same rows and augmentation"
 
 
-def rebuilding(original: Function) -> Function:
-    def update_dataloader(dataloader: object, *args: object, **kwargs: object) -> object:
-        rebuilt = original(dataloader, *args, **kwargs)
-        share_stats(dataloader, rebuilt)
-        forward_state(dataloader, rebuilt)
-        return rebuilt
-
-    return update_dataloader
+@around
+def rebuilding(original: Function, dataloader: object, *args: object, **kwargs: object) -> object:
+    rebuilt = original(dataloader, *args, **kwargs)
+    link(dataloader, rebuilt, with_state=True)
+    return rebuilt
 
 
-def with_methods(original: Function) -> Function:
+@around
+def with_methods(original: Function, self: Any, dataloader: Any, *args: object, **kwargs: object) -> None:
     # PyTorch's class has no such methods under python -m shardfeed. Its wrapper gets none either, so that a program saves what it always did.
-    def initialize(self: Any, dataloader: Any, *args: object, **kwargs: object) -> None:
-        original(self, dataloader, *args, **kwargs)
-        if isinstance(dataloader, dataloader_class(dataloader) or ()):
-            self.state_dict = dataloader.state_dict
-            self.load_state_dict = dataloader.load_state_dict
-            self.stats = dataloader.stats
-
-    return initialize
+    original(self, dataloader, *args, **kwargs)
+    if isinstance(dataloader, dataloader_class(dataloader) or ()):
+        self.state_dict = dataloader.state_dict
+        self.load_state_dict = dataloader.load_state_dict
+        self.stats = dataloader.stats
 
 
-def following_loaded_epoch(original: Function) -> Function:
+@around
+def following_loaded_epoch(original: Function, self: Any) -> Iterator[object]:
     # Fabric.load bypasses the wrapper, so the count is set only when an iteration begins.
-    def iterate(self: Any) -> Iterator[object]:
-        loader = self._dataloader
-        if dataloader_class(loader) is not None:
-            loaded = loader._position().loaded
-            if loaded is not None and loaded.epoch is not None:
-                self._num_iter_calls = loaded.next_epoch
-        yield from original(self)
-
-    return iterate
+    loader = self._dataloader
+    if dataloader_class(loader) is not None:
+        loaded = loader._position().loaded
+        if loaded is not None and loaded.epoch is not None:
+            self._num_iter_calls = loaded.next_epoch
+    yield from original(self)

@@ -7,67 +7,57 @@ from weakref import WeakKeyDictionary
 
 from .._options.warning import warn
 from .lightning_dataloader import is_ours, lags_by_a_batch
-from .wrapping import Function, is_loader
+from .wrapping import Function, around, is_loader
 
 _used: WeakKeyDictionary[object, list[object]] = WeakKeyDictionary()  # by fit loop, the states that were loaded between epochs
 
 
-def overfitting(original: Function) -> Function:
+@around
+def overfitting(original: Function, dataloader: Any, *args: object, **kwargs: object) -> object:
     # For anything but a DataLoader, Lightning calls this only for overfit_batches.
-    def update(dataloader: Any, *args: object, **kwargs: object) -> object:
-        return dataloader._in_fixed_order() if is_loader(dataloader) else original(dataloader, *args, **kwargs)
-
-    return update
+    return dataloader._in_fixed_order() if is_loader(dataloader) else original(dataloader, *args, **kwargs)
 
 
-def setting_epoch(original: Function) -> Function:
-    def set_sampler_epoch(dataloader: Any, epoch: int, *args: object, **kwargs: object) -> None:
-        original(dataloader, epoch, *args, **kwargs)
-        if is_loader(dataloader) and not dataloader._endless:
-            dataloader._position.set_epoch(epoch)
-
-    return set_sampler_epoch
+@around
+def setting_epoch(original: Function, dataloader: Any, epoch: int, *args: object, **kwargs: object) -> None:
+    original(dataloader, epoch, *args, **kwargs)
+    if is_loader(dataloader) and not dataloader._endless:
+        dataloader._position.set_epoch(epoch)
 
 
-def without_prefetch(original: Function) -> Function:
-    def iterate(fetcher: Any) -> object:
-        if any(is_loader(loader) and loader._endless for loader in fetcher.combined_loader.flattened):
-            fetcher.prefetch_batches = 0
-        return original(fetcher)
-
-    return iterate
+@around
+def without_prefetch(original: Function, fetcher: Any) -> object:
+    if any(is_loader(loader) and loader._endless for loader in fetcher.combined_loader.flattened):
+        fetcher.prefetch_batches = 0
+    return original(fetcher)
 
 
-def loading_between_epochs(original: Function) -> Function:
-    def load_combined_loader_states(loop: Any, *args: object, **kwargs: object) -> None:
-        original(loop, *args, **kwargs)
-        states = loop._combined_loader_states_to_load  # empty if Lightning has loaded them
-        if not states or loop._combined_loader is None or _used.get(loop) is states:
-            return
-        _used[loop] = states
-        stateful = [loader for loader in loop._combined_loader.flattened if _has_state(loader)]
-        for index, loader in enumerate(stateful):
-            if not is_loader(loader) or loader._own is not None:
-                continue
-            of_ranks = _as_list(states[index]) if len(states) == len(stateful) else []
-            if of_ranks and "global_batch" in of_ranks[0]:
-                _begin_epoch(loop, loader, of_ranks)
-            else:  # the checkpoint is from other loaders
-                loader._offer(None, 1, "")
-
-    return load_combined_loader_states
+@around
+def loading_between_epochs(original: Function, loop: Any, *args: object, **kwargs: object) -> None:
+    original(loop, *args, **kwargs)
+    states = loop._combined_loader_states_to_load  # empty if Lightning has loaded them
+    if not states or loop._combined_loader is None or _used.get(loop) is states:
+        return
+    _used[loop] = states
+    stateful = [loader for loader in loop._combined_loader.flattened if _has_state(loader)]
+    for index, loader in enumerate(stateful):
+        if not is_loader(loader) or loader._own is not None:
+            continue
+        of_ranks = _as_list(states[index]) if len(states) == len(stateful) else []
+        if of_ranks and "global_batch" in of_ranks[0]:
+            _begin_epoch(loop, loader, of_ranks)
+        else:  # the checkpoint is from other loaders
+            loader._offer(None, 1, "")
 
 
-def loading_late(original: Function) -> Function:
-    def setup_data(loop: Any, *args: object, **kwargs: object) -> None:
-        original(loop, *args, **kwargs)
-        if loop._combined_loader is None:
-            return
-        stateful = list(filter(_has_state, loop._combined_loader.flattened))
-        if stateful and all(is_loader(loader) and loader._position.owner is None for loader in stateful):
-            loop._load_combined_loader_states()
-
-    return setup_data
+@around
+def loading_late(original: Function, loop: Any, *args: object, **kwargs: object) -> None:
+    original(loop, *args, **kwargs)
+    if loop._combined_loader is None:
+        return
+    stateful = list(filter(_has_state, loop._combined_loader.flattened))
+    if stateful and all(is_loader(loader) and loader._position.owner is None for loader in stateful):
+        loop._load_combined_loader_states()
 
 
 def _has_state(loader: object) -> bool:
@@ -109,24 +99,22 @@ def _warn_of_the_rest(loop: Any, loader: Any, state: dict[str, Any]) -> None:
         )
 
 
-def following(original: Function) -> Function:
+@around
+def following(original: Function, loop: Any, *args: object, **kwargs: object) -> None:
     # Lightning ends an epoch by the count of batches in its checkpoint. With another length of the mixture or
     # another global batch size, that count isn't the Loader's, and the rest of the epoch would be left out.
     # With max_steps, it also keeps the count of an epoch that has ended, and would leave out all of the next.
-    def reset(loop: Any, *args: object, **kwargs: object) -> None:
-        loaders = loop.trainer.fit_loop._combined_loader.flattened
-        for loader in filter(is_loader, loaders):
-            if loop.trainer.lightning_module.automatic_optimization:
-                loader._compare_accumulation(loop.trainer.accumulate_grad_batches, "Lightning's accumulate_grad_batches")
-        lags = lags_by_a_batch(loop) and any(is_loader(loader) and loader._position.is_loaded() for loader in loaders)
-        if lags:
-            loop.batch_progress.increment_completed()
-        original(loop, *args, **kwargs)
-        _follow_position(loop, loaders)
-        if lags and loop.batch_progress.is_last_batch:  # Lightning enters the epoch again to end it, and would train on one more batch
-            loop.trainer.fit_loop._data_fetcher.done = True
-
-    return reset
+    loaders = loop.trainer.fit_loop._combined_loader.flattened
+    for loader in filter(is_loader, loaders):
+        if loop.trainer.lightning_module.automatic_optimization:
+            loader._compare_accumulation(loop.trainer.accumulate_grad_batches, "Lightning's accumulate_grad_batches")
+    lags = lags_by_a_batch(loop) and any(is_loader(loader) and loader._position.is_loaded() for loader in loaders)
+    if lags:
+        loop.batch_progress.increment_completed()
+    original(loop, *args, **kwargs)
+    _follow_position(loop, loaders)
+    if lags and loop.batch_progress.is_last_batch:  # Lightning enters the epoch again to end it, and would train on one more batch
+        loop.trainer.fit_loop._data_fetcher.done = True
 
 
 def _follow_position(loop: Any, loaders: list[Any]) -> None:

@@ -20,7 +20,7 @@ from weakref import WeakKeyDictionary
 
 from .._options.oldest import is_before
 from .._options.warning import warn
-from .wrapping import Function, dataloader_class
+from .wrapping import Function, around, dataloader_class
 
 _KEY = "shardfeed"
 LOSS = "A run that resumes from a checkpoint may get other rows and augmentation"
@@ -38,42 +38,32 @@ class _Checkpoint:
 _pending: WeakKeyDictionary[object, _Checkpoint] = WeakKeyDictionary()  # by fit loop, until its first batch
 
 
-def rebuilding(original: Function) -> Function:
-    def update_dataloader(dataloader: object, sampler: object, mode: object = None, *args: object, **kwargs: object) -> object:
-        rebuilt = original(dataloader, sampler, mode, *args, **kwargs)
-        share_stats(dataloader, rebuilt)
-        if mode == "train":  # the same loader may also be rebuilt for validation
-            forward_state(dataloader, rebuilt)
-        return rebuilt
-
-    return update_dataloader
+@around
+def rebuilding(original: Function, dataloader: object, sampler: object, mode: object = None, *args: object, **kwargs: object) -> object:
+    rebuilt = original(dataloader, sampler, mode, *args, **kwargs)
+    link(dataloader, rebuilt, with_state=mode == "train")  # the same loader may also be rebuilt for validation
+    return rebuilt
 
 
-def share_stats(original: Any, rebuilt: Any) -> None:
-    """Count the iterations of a rebuilt loader in the stats of the original."""
-    if _are_ours(original, rebuilt):
-        rebuilt._position().times = original._position().times
+def link(original: Any, rebuilt: Any, with_state: bool) -> None:
+    """Count the iterations of a rebuilt loader in the stats of the original.
 
-
-def forward_state(original: Any, rebuilt: Any) -> None:
-    """Make state_dict and load_state_dict of the original act on the rebuilt loader, and hand over a loaded state.
-
+    with_state also makes state_dict and load_state_dict of the original act on the rebuilt loader, and hands over a loaded state.
     Lightning runs a copy with a DistributedSampler in place of the user's loader. The two can't share one position: only
     the copy's sampler can say what a state holds, and taking a batch from the original must not move the copy.
     """
-    if not _are_ours(original, rebuilt):
-        return
     ours = dataloader_class(original)
+    if ours is None or dataloader_class(rebuilt) is None:
+        return
     position = original._position()
+    rebuilt._position().times = position.times
+    if not with_state:
+        return
     running = original if position.rebuilt is None else position.rebuilt  # a loader may be rebuilt many times
     if running._position().loaded is not None:
         ours.load_state_dict(rebuilt, ours.state_dict(running))
         running._position().loaded = None
     position.rebuilt = rebuilt
-
-
-def _are_ours(original: object, rebuilt: object) -> bool:
-    return dataloader_class(original) is not None and dataloader_class(rebuilt) is not None
 
 
 def is_ours(loader: object) -> bool:
@@ -82,14 +72,12 @@ def is_ours(loader: object) -> bool:
     return ours is not None and getattr(type(loader), "state_dict", ours.state_dict) is ours.state_dict
 
 
-def without_ours(original: Function) -> Function:
-    def method(self: Any, *args: object, **kwargs: object) -> object:
-        others = [loader for loader in self.flattened if not is_ours(loader)]
-        if len(others) < len(self.flattened):
-            self = type(self)(others)
-        return original(self, *args, **kwargs)
-
-    return method
+@around
+def without_ours(original: Function, self: Any, *args: object, **kwargs: object) -> object:
+    others = [loader for loader in self.flattened if not is_ours(loader)]
+    if len(others) < len(self.flattened):
+        self = type(self)(others)
+    return original(self, *args, **kwargs)
 
 
 def _package(loop: object) -> str:
@@ -102,18 +90,16 @@ def _loaders(fit_loop: Any) -> list[Any]:
     return [] if fit_loop._combined_loader is None else fit_loop._combined_loader.flattened
 
 
-def saving(original: Function) -> Function:
-    def on_save_checkpoint(self: Any, *args: object, **kwargs: object) -> object:
-        state = original(self, *args, **kwargs)
-        pending = _pending.get(self)
-        if pending is not None:  # no batch has been taken since the checkpoint was loaded
-            return state if pending.ours is None else {**state, _KEY: pending.ours}
-        loaders = list(filter(is_ours, _loaders(self)))
-        if loaders:
-            state[_KEY] = _collect(self.trainer, loaders, _batches_ahead(self))
-        return state
-
-    return on_save_checkpoint
+@around
+def saving(original: Function, self: Any, *args: object, **kwargs: object) -> object:
+    state = original(self, *args, **kwargs)
+    pending = _pending.get(self)
+    if pending is not None:  # no batch has been taken since the checkpoint was loaded
+        return state if pending.ours is None else {**state, _KEY: pending.ours}
+    loaders = list(filter(is_ours, _loaders(self)))
+    if loaders:
+        state[_KEY] = _collect(self.trainer, loaders, _batches_ahead(self))
+    return state
 
 
 def _batches_ahead(fit_loop: Any) -> int:
@@ -143,26 +129,22 @@ def _collect(trainer: Any, loaders: list[Any], back: int) -> dict[str, object]:
     return {"world_size": trainer.world_size, "ranks": ranks, "generator": generator}
 
 
-def loading(original: Function) -> Function:
-    def on_load_checkpoint(self: Any, state_dict: dict[str, Any], *args: object, **kwargs: object) -> None:
-        original(self, state_dict, *args, **kwargs)
-        epoch = self.epoch_progress.current.started - 1
-        _pending[self] = _Checkpoint(state_dict.get(_KEY), state_dict.get("combined_loader", []), epoch)
-
-    return on_load_checkpoint
+@around
+def loading(original: Function, self: Any, state_dict: dict[str, Any], *args: object, **kwargs: object) -> None:
+    original(self, state_dict, *args, **kwargs)
+    epoch = self.epoch_progress.current.started - 1
+    _pending[self] = _Checkpoint(state_dict.get(_KEY), state_dict.get("combined_loader", []), epoch)
 
 
-def starting_next_epoch(original: Function) -> Function:
+@around
+def starting_next_epoch(original: Function, self: Any, *args: object, **kwargs: object) -> None:
     # After a checkpoint from an epoch's last batch, Lightning ends that epoch, but treats the next as started. It would
     # leave out on_train_epoch_start, and count one start too few, so that later checkpoints resume at the wrong batch.
-    def reset(self: Any, *args: object, **kwargs: object) -> None:
-        original(self, *args, **kwargs)
-        epochs = self.epoch_progress.total
-        has_ours = any(dataloader_class(loader) is not None for loader in _loaders(self))
-        if has_ours and self.restarted_mid_epoch and epochs.processed == epochs.started:
-            self.reset_restart_stage()
-
-    return reset
+    original(self, *args, **kwargs)
+    epochs = self.epoch_progress.total
+    has_ours = any(dataloader_class(loader) is not None for loader in _loaders(self))
+    if has_ours and self.restarted_mid_epoch and epochs.processed == epochs.started:
+        self.reset_restart_stage()
 
 
 def lags_by_a_batch(epoch_loop: Any) -> bool:
@@ -175,55 +157,51 @@ def lags_by_a_batch(epoch_loop: Any) -> bool:
     return bool(epoch_loop.restarting and count.processed > count.completed and is_before(_package(epoch_loop).partition(".")[0], (2, 5)))
 
 
-def resetting(original: Function) -> Function:
-    def reset(self: Any, *args: object, **kwargs: object) -> None:
-        fit_loop = self.trainer.fit_loop
-        pending = _pending.get(fit_loop)
-        has_states = pending is not None and pending.ours is not None
-        if has_states and lags_by_a_batch(self):
-            self.batch_progress.increment_completed()
-        if not has_states or not all(map(is_ours, _loaders(fit_loop))):
-            original(self, *args, **kwargs)
-            return
-        with warnings.catch_warnings():
-            warnings.filterwarnings("ignore", ".*a checkpoint that ended before the epoch ended")
-            original(self, *args, **kwargs)
-
-    return reset
+@around
+def resetting(original: Function, self: Any, *args: object, **kwargs: object) -> None:
+    fit_loop = self.trainer.fit_loop
+    pending = _pending.get(fit_loop)
+    has_states = pending is not None and pending.ours is not None
+    if has_states and lags_by_a_batch(self):
+        self.batch_progress.increment_completed()
+    if not has_states or not all(map(is_ours, _loaders(fit_loop))):
+        original(self, *args, **kwargs)
+        return
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", ".*a checkpoint that ended before the epoch ended")
+        original(self, *args, **kwargs)
 
 
-def resuming(original: Function) -> Function:
-    def on_run_start(self: Any, data_fetcher: Any, *args: object, **kwargs: object) -> None:
-        checkpoint = _take_checkpoint(self, data_fetcher)
-        if checkpoint is None:
-            original(self, data_fetcher, *args, **kwargs)
-            return
-        combined = self.trainer.fit_loop._combined_loader
-        loaders = list(filter(is_ours, combined.flattened))
-        trained = self.batch_progress.current.ready
-        if checkpoint.ours is not None:
-            _load(self.trainer, loaders, checkpoint.ours, trained)
-        _rewind(self, checkpoint)
-        first_iterator = combined._iterator
+@around
+def resuming(original: Function, self: Any, data_fetcher: Any, *args: object, **kwargs: object) -> None:
+    checkpoint = _take_checkpoint(self, data_fetcher)
+    if checkpoint is None:
         original(self, data_fetcher, *args, **kwargs)
-        if combined._iterator is not first_iterator:  # in later epochs, the original starts an iteration itself
-            return
-        try:
-            iter(data_fetcher)
-        except ValueError as error:
-            if all(loader._position().loaded is None for loader in loaders):
-                raise
-            # The user can't leave a refused state out, so go on as Lightning does without one.
-            _warn_of_repeats(str(error))
-            for loader in loaders:
-                loader._position().loaded = None
-            _rewind(self, checkpoint)
-            iter(data_fetcher)
-        data_fetcher.fetched += trained
-        if trained and combined._mode == "max_size":
-            _keep_exhausted(combined)
-
-    return on_run_start
+        return
+    combined = self.trainer.fit_loop._combined_loader
+    loaders = list(filter(is_ours, combined.flattened))
+    trained = self.batch_progress.current.ready
+    if checkpoint.ours is not None:
+        _load(self.trainer, loaders, checkpoint.ours, trained)
+    _rewind(self, checkpoint)
+    first_iterator = combined._iterator
+    original(self, data_fetcher, *args, **kwargs)
+    if combined._iterator is not first_iterator:  # in later epochs, the original starts an iteration itself
+        return
+    try:
+        iter(data_fetcher)
+    except ValueError as error:
+        if all(loader._position().loaded is None for loader in loaders):
+            raise
+        # The user can't leave a refused state out, so go on as Lightning does without one.
+        _warn_of_repeats(str(error))
+        for loader in loaders:
+            loader._position().loaded = None
+        _rewind(self, checkpoint)
+        iter(data_fetcher)
+    data_fetcher.fetched += trained
+    if trained and combined._mode == "max_size":
+        _keep_exhausted(combined)
 
 
 def _rewind(epoch_loop: Any, checkpoint: _Checkpoint) -> None:

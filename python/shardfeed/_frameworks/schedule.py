@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import weakref
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
 from .._options.warning import warn
@@ -62,8 +63,6 @@ def _captured(function: Any) -> list[tuple[str, object]]:
     values = [("", value) for value in function.__defaults__ or ()]
     values += [(name, function.__globals__.get(name)) for name in code.co_names]
     for name, cell in zip(code.co_freevars, function.__closure__ or ()):
-        try:
+        with suppress(ValueError):  # the variable has no value yet
             values.append((name, cell.cell_contents))
-        except ValueError:  # the variable has no value yet
-            continue
     return values

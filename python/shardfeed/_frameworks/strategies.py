@@ -6,19 +6,17 @@ import sys
 from types import SimpleNamespace
 from typing import Any
 
-from .wrapping import Function, is_loader
+from .wrapping import Function, around, is_loader
 
 
-def sharding(original: Function) -> Function:
+@around
+def sharding(original: Function, connector: Any, dataloader: Any, *args: object, **kwargs: object) -> object:
     # With tensor parallelism, a strategy shards by the data-parallel dimension of its mesh.
-    def prepare_dataloader(connector: Any, dataloader: Any, *args: object, **kwargs: object) -> object:
-        if is_loader(dataloader):
-            shard = connector.trainer.distributed_sampler_kwargs or {}
-            known = "rank" in shard and "num_replicas" in shard
-            dataloader._reader.ranks.of_strategy = (shard["rank"], shard["num_replicas"]) if known else None
-        return original(connector, dataloader, *args, **kwargs)
-
-    return prepare_dataloader
+    if is_loader(dataloader):
+        shard = connector.trainer.distributed_sampler_kwargs or {}
+        known = "rank" in shard and "num_replicas" in shard
+        dataloader._reader.ranks.of_strategy = (shard["rank"], shard["num_replicas"]) if known else None
+    return original(connector, dataloader, *args, **kwargs)
 
 
 class NoBatchSampler:

@@ -10,7 +10,7 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from .accelerate_checkpoints import load_states, offer_states, save_states
-from .wrapping import Function, is_loader
+from .wrapping import Function, around, is_loader
 
 LOSS = "A sampler without set_epoch, as for group_by_length, or a Loader whose data has changed, may give other rows after a resume"
 
@@ -28,34 +28,28 @@ def _loaders(handler: object) -> list[Any]:
     return [loader] if is_loader(loader) else []
 
 
-def saving(original: Function) -> Function:
-    def save_rng_state(self: Any, output_dir: str, *args: object, **kwargs: object) -> object:
-        result = original(self, output_dir, *args, **kwargs)
-        loaders = _loaders(self.callback_handler)
-        save_states(output_dir, self.args.process_index, _training_loaders(self), loaders, self.args.gradient_accumulation_steps)
-        return result
-
-    return save_rng_state
+@around
+def saving(original: Function, self: Any, output_dir: str, *args: object, **kwargs: object) -> object:
+    result = original(self, output_dir, *args, **kwargs)
+    loaders = _loaders(self.callback_handler)
+    save_states(output_dir, self.args.process_index, _training_loaders(self), loaders, self.args.gradient_accumulation_steps)
+    return result
 
 
-def loading(original: Function) -> Function:
-    def load_optimizer_and_scheduler(self: Any, checkpoint: str | None, *args: object, **kwargs: object) -> object:
-        _resumed.pop(self.callback_handler, None)
-        if checkpoint is not None and not self.args.ignore_data_skip:
-            load_states(checkpoint, self.args.process_index, _training_loaders(self))
-            _resumed[self.callback_handler] = checkpoint
-        return original(self, checkpoint, *args, **kwargs)
-
-    return load_optimizer_and_scheduler
+@around
+def loading(original: Function, self: Any, checkpoint: str | None, *args: object, **kwargs: object) -> object:
+    _resumed.pop(self.callback_handler, None)
+    if checkpoint is not None and not self.args.ignore_data_skip:
+        load_states(checkpoint, self.args.process_index, _training_loaders(self))
+        _resumed[self.callback_handler] = checkpoint
+    return original(self, checkpoint, *args, **kwargs)
 
 
-def beginning(original: Function) -> Function:
-    def on_train_begin(self: Any, args: Any, *others: object, **kwargs: object) -> object:
-        checkpoint = _resumed.pop(self, None)
-        for loader in _loaders(self):
-            loader._compare_accumulation(args.gradient_accumulation_steps, "Trainer's gradient_accumulation_steps")
-        if checkpoint is not None:
-            offer_states(checkpoint, args.process_index, _loaders(self), args.gradient_accumulation_steps)
-        return original(self, args, *others, **kwargs)
-
-    return on_train_begin
+@around
+def beginning(original: Function, self: Any, args: Any, *others: object, **kwargs: object) -> object:
+    checkpoint = _resumed.pop(self, None)
+    for loader in _loaders(self):
+        loader._compare_accumulation(args.gradient_accumulation_steps, "Trainer's gradient_accumulation_steps")
+    if checkpoint is not None:
+        offer_states(checkpoint, args.process_index, _loaders(self), args.gradient_accumulation_steps)
+    return original(self, args, *others, **kwargs)

@@ -13,12 +13,22 @@ Function = Callable[..., Any]  # of a framework, or its replacement
 Wrapper = Callable[[Function], Function]
 
 
+def around(function: Function) -> Wrapper:
+    """Make a wrapper of a function that takes the original, and then the arguments of a call."""
+    return lambda original: functools.partial(function, original)
+
+
 def wrap(owner: object, name: str, wrapper: Wrapper) -> None:
     """Replace a function of a module or class by wrapper(function). Do nothing if it is missing, or has this wrapper."""
     original = getattr(owner, name, None)
     if original is None or has_wrapper(original, wrapper):
         return
-    wrapped: Any = functools.wraps(original)(wrapper(original))
+    replacement = wrapper(original)
+
+    def forward(*args: object, **kwargs: object) -> object:  # a partial can't be a method
+        return replacement(*args, **kwargs)
+
+    wrapped: Any = functools.wraps(original)(forward)
     wrapped._shardfeed_wrappers = (*_wrappers(original), wrapper)
     setattr(owner, name, wrapped)
 
