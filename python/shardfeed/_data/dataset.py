@@ -477,17 +477,23 @@ def is_plain(data: Any) -> bool:
     return isinstance(data, Dataset) and kind.__getitem__ is Dataset.__getitem__ and kind.__len__ is Dataset.__len__
 
 
-def end_process_of(data: object) -> None:
-    """Close the files of the Datasets in some data, such as a Subset. They open them again when they are read."""
+def parts_of(data: object) -> Iterator[object]:
+    """Yield the data sets within any Subsets and ConcatDatasets of PyTorch, or else the data itself."""
     torch_data = sys.modules.get("torch.utils.data")
-    if isinstance(data, Dataset):
-        if "_feed" in vars(data):  # a subclass may not have called the constructor
-            data._close_feed()
-    elif torch_data is not None and isinstance(data, torch_data.Subset):
-        end_process_of(data.dataset)
+    if torch_data is not None and isinstance(data, torch_data.Subset):
+        yield from parts_of(data.dataset)
     elif torch_data is not None and isinstance(data, torch_data.ConcatDataset):
         for part in data.datasets:
-            end_process_of(part)
+            yield from parts_of(part)
+    else:
+        yield data
+
+
+def end_process_of(data: object) -> None:
+    """Close the files of the Datasets in some data, such as a Subset. They open them again when they are read."""
+    for part in parts_of(data):
+        if isinstance(part, Dataset) and "_feed" in vars(part):  # a subclass may not have called the constructor
+            part._close_feed()
 
 
 def _within(column: str, name: str) -> bool:

@@ -69,10 +69,8 @@ For example, the loop has got five batches from two workers, so their marks have
 loads its state from after two batches, reads the third again, and compares the checksum. Without, it restores the
 generators and reads all three again. Worker 1 does the same for its two, and then gives the next batch.
 
-IterableIteration.resume drives this. If a loaded state leads to another batch, the copy is read again from the start.
-If that misses the saved batch too, and the two readings disagree, the resume raises ValueError. If they agree, the state
-was right, and it goes on with a warning. So it does if the batches differ on every reading, as with a timestamp.
-iterable_reader.py has these cases. The numbers of ranks and workers must be the saved ones.
+IterableIteration.resume drives this. If a loaded state leads to another batch, DataLoader.load_state_dict says what
+happens, and iterable_reader.py how. The numbers of ranks and workers must be the saved ones.
 
 
 What must stay true

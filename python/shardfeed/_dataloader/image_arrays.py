@@ -13,7 +13,6 @@ from typing import NamedTuple
 
 import numpy
 import torch
-from torch.utils.data import ConcatDataset, Subset
 
 from .._hints import Array, Index, Sample, Transform, UserDataset
 from .._imaging.engine import ImageRows, Series, Shape
@@ -49,15 +48,6 @@ class ArraySamples(NamedTuple):
 
     stacked: torch.Tensor | None  # the tensor of all images, or None if they are separate
     values: list[Sample]  # the targets if there is a stack, and else the whole samples
-
-
-def has_image_arrays(dataset: UserDataset) -> bool:
-    """Report whether a Dataset, or a part of it, is one of torchvision's in memory."""
-    if isinstance(dataset, Subset):
-        return has_image_arrays(dataset.dataset)
-    if isinstance(dataset, ConcatDataset):
-        return any(map(has_image_arrays, dataset.datasets))
-    return bool(arrays.kind_of(dataset))
 
 
 class ImageArrayReader:

@@ -7,26 +7,22 @@ import sys
 from collections.abc import Callable, Sequence
 from pathlib import PosixPath
 
-from torch.utils.data import ConcatDataset, Subset
-
+from .._data.dataset import parts_of
 from .._hints import Index, Sample, Transform, UserDataset
 from .._imaging import NativeRunner
-from .._native import NativeBatch, Plan, Planner, SampleJob, folders
-from .image_arrays import ImageArrayReader, has_image_arrays
+from .._native import NativeBatch, Plan, Planner, SampleJob, arrays, folders
+from .image_arrays import ImageArrayReader
 
 
 def has_image_folder(dataset: UserDataset) -> bool:
     """Report whether a Dataset, or a part of it, is an ImageFolder."""
-    if isinstance(dataset, Subset):
-        return has_image_folder(dataset.dataset)
-    if isinstance(dataset, ConcatDataset):
-        return any(map(has_image_folder, dataset.datasets))
-    return isinstance(dataset, getattr(sys.modules.get("torchvision.datasets"), "ImageFolder", ()))
+    kind = getattr(sys.modules.get("torchvision.datasets"), "ImageFolder", ())
+    return any(isinstance(part, kind) for part in parts_of(dataset))
 
 
 def uses_array_reader(dataset: UserDataset) -> bool:
-    """Report whether ImageArrayReader reads a Dataset. It can't if a part is an ImageFolder, since each sample then has its own seed."""
-    return has_image_arrays(dataset) and not has_image_folder(dataset)
+    """Report whether a part is one of torchvision's Datasets in memory, and none is an ImageFolder, whose samples have their own seeds."""
+    return any(map(arrays.kind_of, parts_of(dataset))) and not has_image_folder(dataset)
 
 
 class FolderSamples:

@@ -122,15 +122,12 @@ class Iterator(_BaseDataLoaderIter):
         if fetcher is not None:
             fetcher.abort()
 
-    def _dataset_name(self) -> str:
-        name = type(self._dataset).__name__
-        root = root_of(self._dataset)
-        return name if root is None else f"{name}({root!r})"
-
     def _show(self, after: str, stats: object) -> None:
         """Print statistics, for a program that can't ask for them."""
         if self._iteration.record.rank == 0:
-            show(f"DataLoader of {self._dataset_name()}", after, stats)
+            name = f"DataLoader of {type(self._dataset).__name__}"
+            root = root_of(self._dataset)
+            show(name if root is None else f"{name}({root!r})", after, stats)
 
     def _take_loaded_state(self) -> None:
         """Mark the loaded state as used, at the first batch. If it was loaded after this iterator was made, begin again from it."""

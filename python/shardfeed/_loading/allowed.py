@@ -1,9 +1,9 @@
 """Find the rows that the user's sampler allows. Only those may replace a bad one.
 
 RandomSampler, SequentialSampler and DistributedSampler allow all rows of their data, and WeightedRandomSampler those
-with a weight above 0. Any other sampler allows the rows that it yields in this epoch. To learn those, the Loader runs
-it ahead at the epoch's first bad row, and keeps the indices for their turn. So a sampler that reacts to the loop has
-no effect on those indices.
+with a weight above 0. Any other sampler allows the rows that it yields in this epoch. It can't be run twice to learn
+those, since it may draw random numbers. So the Loader runs it ahead, and keeps the indices for their turn. That happens
+only at the epoch's first bad row, since a sampler that reacts to the loop has no effect on those indices.
 """
 
 from __future__ import annotations
@@ -57,11 +57,7 @@ def _is(sampler: object, name: str) -> bool:
 
 
 class SampledRows:
-    """Passes on the batches of one epoch of a sampler, and notes their rows.
-
-    A sampler can't be run twice, since it may draw random numbers. So the method rows runs it ahead, and keeps the
-    batches until the loop asks for them. That happens only at the first bad row, since the sampler may react to the loop.
-    """
+    """Passes on the batches of one epoch of a sampler, and notes their rows. The method rows runs it ahead, as described above."""
 
     def __init__(self, batches: Iterator[list[object]], rows: int) -> None:
         self._batches, self._rows = batches, rows

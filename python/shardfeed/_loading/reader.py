@@ -316,7 +316,7 @@ class Reader:
             files.remember(iter(feed.table.pop("snapshots")))
         self.feed, self.table, self._ahead = feed, feed.table, None
         self._close = weakref.finalize(self, feed.close)
-        self.lifetime.own(feed, _end, _kill)
+        self.lifetime.own(feed, _end, lambda each: each.process.kill())
         self.lifetime.own(self, Reader._forget_transforms)
         self._is_new = True
         if feed.table["streams"] and self._bookmarks is None:
@@ -352,10 +352,6 @@ def explained(error: Failure | WorkerEnded, feed: Feed) -> BaseException:
     in_loop = feed.in_loop()
     failure: Failure = error if in_loop is None else in_loop.original(error)
     return failure.explained(_NO_CUDA if failure.trace and _CUDA_IN_FORK.search(str(failure.error)) else "")
-
-
-def _kill(feed: Feed) -> None:
-    feed.process.kill()
 
 
 def _end(feed: Feed) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator
-from contextlib import closing
 from itertools import islice
 from typing import Any
 
@@ -51,8 +50,7 @@ class Stepper:
         """Yield what the collator makes of each step. Runner explains the other arguments."""
         self._runner.has_one_worker = has_one_worker
         self._runner.seed_warning = seed_warning
-        with closing(self._runner.batches(self._reader, 0, steps, self._times)) as batches:
-            yield from batches
+        yield from self._runner.batches(self._reader, 0, steps, self._times)
 
     def close(self) -> None:
         """End the Loader's process."""
