@@ -15,7 +15,6 @@ from .step import Step
 if TYPE_CHECKING:
     from concurrent.futures import Executor
 
-
 _Batch = TypeVar("_Batch")
 _Result = TypeVar("_Result")
 

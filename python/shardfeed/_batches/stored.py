@@ -21,11 +21,13 @@ class _StoredNumber:
     """The base of the numbers that know their stored type."""
 
     stored: str  # numpy's name for that type
+    column: str | None  # of the source, which has the names if this is a Code
 
     @classmethod
-    def of(cls: Callable[[float], _Number], value: float, stored: str) -> _Number:
+    def of(cls: Callable[[float], _Number], value: float, stored: str, column: str | None = None) -> _Number:
         number = cls(value)
         number.stored = stored
+        number.column = column
         return number
 
 
@@ -37,18 +39,8 @@ class StoredInt(int, _StoredNumber):
     """An integer that a transform of write has passed on."""
 
 
-class Code(int):
+class Code(int, _StoredNumber):
     """The number of a class or category, as a transform of write gets it. Arithmetic gives plain integers."""
-
-    stored: str
-    column: str  # of the source, which has the names
-
-    @classmethod
-    def of(cls, value: int, stored: str, column: str) -> Code:
-        code = cls(value)
-        code.stored = stored
-        code.column = column
-        return code
 
 
 class ConvertedCode(Code):
@@ -57,10 +49,8 @@ class ConvertedCode(Code):
     converted: Any
 
     @classmethod
-    def around(cls, converted: Any, column: str) -> ConvertedCode:
-        code = cls(converted)
-        code.stored = str(converted.dtype).removeprefix("torch.")
-        code.column = column
+    def around(cls, converted: Any, column: str | None) -> ConvertedCode:
+        code = cls.of(converted, str(converted.dtype).removeprefix("torch."), column)
         code.converted = converted
         return code
 

@@ -15,14 +15,12 @@ from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypedDict
+from typing import Any, TypedDict
 
 import numpy
 
+from .._hints import Array
 from .._options.warning import warn
-
-if TYPE_CHECKING:
-    from numpy.typing import NDArray
 
 _RESULT, _FAILURE, _WARNING, _WANTS_ARRAY, _STUCK = range(5)  # the kinds of answers
 
@@ -62,7 +60,7 @@ class _EncodedRequest:
     """A request as JSON, in which a number and a length stand for each numpy array. Go asks for the values: see its feed.Array."""
 
     def __init__(self, request: RequestFields) -> None:
-        self._arrays: list[NDArray[numpy.generic]] = []
+        self._arrays: list[Array] = []
         self.text = json.dumps(request, default=self._refer).encode()
 
     def _refer(self, value: object) -> dict[str, int]:

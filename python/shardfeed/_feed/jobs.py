@@ -22,7 +22,7 @@ class Job(NamedTuple):
     keep: list[str] | None  # the columns that pack takes, if they are known
     tokens: str  # the column that pack was given, or ""
     seeds: list[int]  # of each row
-    payload: memoryview  # for rows.decode
+    payload: memoryview | bytearray  # for rows.decode
     is_trial: bool = False  # whether the result only shows Go the columns
     origins: bool = False  # whether Go wants to know which row has made which
 

@@ -28,13 +28,13 @@ class Content:
     encoded: Any  # an image file, and how to crop it
     mode: str
     size: tuple[int, int]
-    decode: Callable[[Content], None]  # sets pixels
+    decode: Callable[[list[Content]], None]  # sets their pixels
     pixels: Any = None
 
     def image(self) -> Any:
         """Return an ordinary image."""
         if self.pixels is None:
-            self.decode(self)
+            self.decode([self])
         return ordinary(self.pixels, self.mode, self.size)
 
     def get(self) -> object:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 from itertools import repeat, zip_longest
-from typing import Any, NamedTuple, NoReturn
+from typing import Any, NamedTuple, NoReturn, Union
 from zoneinfo import ZoneInfo
 
 import numpy
@@ -20,6 +20,8 @@ from .._options.warning import warn
 from . import lazy_images, originals
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+
+_Payload = Union[bytes, bytearray, memoryview]
 
 
 class Undecoded(NamedTuple):
@@ -37,7 +39,7 @@ def decode(payload: bytearray, streams: bool = False, make_image: lazy_images.Ma
     with Streams, whose transforms may have made rows of any type. make_image makes the images that are still encoded. It
     gets their bytes, or for an unchecked file, its start and end in the payload.
     """
-    return (_StreamRows if streams else _Rows)(memoryview(payload), _Unpickler, make_image)
+    return (_StreamRows if streams else _Rows)(payload, _Unpickler, make_image)
 
 
 def in_pieces(payload: bytearray, size: int) -> Iterator[tuple[Sequence[dict[str, Any]], int]]:
@@ -45,7 +47,7 @@ def in_pieces(payload: bytearray, size: int) -> Iterator[tuple[Sequence[dict[str
 
     The sequences can be pickled for a worker. Each has at most size rows, unless the payload has images.
     """
-    whole = _Rows(memoryview(payload), _Unpickler)
+    whole = _Rows(payload, _Unpickler)
     for first in range(0, len(whole), size):
         end = min(first + size, len(whole))
         if whole.has_attachments():  # the rows refer to them by their offsets
@@ -54,7 +56,7 @@ def in_pieces(payload: bytearray, size: int) -> Iterator[tuple[Sequence[dict[str
             yield from zip(repeat(whole.piece(first, end)), range(end - first))
 
 
-def each(payload: memoryview, make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> Iterator[Any]:
+def each(payload: _Payload, make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> Iterator[Any]:
     """Yield the rows of a payload in turn, or the exception of a bad row. This takes less time than decode."""
     rows = _Rows(payload, _Unpickler, make_image)
     load = rows.loader(0)
@@ -66,7 +68,7 @@ def each(payload: memoryview, make_image: lazy_images.MakeImage = lazy_images.en
         yield row
 
 
-def all_good(payload: memoryview, make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> list[Any] | None:
+def all_good(payload: _Payload, make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> list[Any] | None:
     """Return the rows of a payload, or None if one is bad. This takes less time than each."""
     rows = _Rows(payload, _Unpickler, make_image)
     load = rows.loader(0)
@@ -78,7 +80,7 @@ def all_good(payload: memoryview, make_image: lazy_images.MakeImage = lazy_image
 
 def undecoded(payload: bytearray, column: str) -> list[Undecoded | None]:
     """Return the undecoded image that each row has in a column, or None. It makes no other image, and raises no error of a row."""
-    values = [row and row[column] for row in _Rows(memoryview(payload), _Skimmer)]
+    values = [row and row[column] for row in _Rows(payload, _Skimmer)]
     return [value if isinstance(value, Undecoded) else None for value in values]
 
 
@@ -89,23 +91,23 @@ def unchecked(payload: bytearray) -> dict[tuple[int, int], tuple[memoryview, str
     def note(span: tuple[int, int], mode: str, size: tuple[int, int]) -> None:
         found[span] = memoryview(payload)[span[0] : span[1]], mode, size
 
-    list(_Rows(memoryview(payload), _Skimmer, note))
+    list(_Rows(payload, _Skimmer, note))
     return found
 
 
 class _Rows(Sequence[dict[str, Any]]):
     """The rows of a payload. The payload ends with the offsets of their pickles, and their number."""
 
-    def __init__(self, payload: memoryview, unpickler: type[_Unpickler], make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> None:
+    def __init__(self, payload: _Payload, unpickler: type[_Unpickler], make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> None:
         self._make_image = make_image
-        self._payload = payload
+        self._payload = memoryview(payload)
         self._unpickler = unpickler
-        self._rows = range(payload[-8:].cast("q")[0])
-        self._offsets = payload[-8 * (len(self._rows) + 2) : -8].cast("q")
+        self._rows = range(self._payload[-8:].cast("q")[0])
+        self._offsets = self._payload[-8 * (len(self._rows) + 2) : -8].cast("q")
 
     def __reduce__(self) -> tuple[object, ...]:
         """Pickle the payload, so that the process that needs a row makes it."""
-        return _unpickled, (type(self), self._payload.obj, self._unpickler, self._make_image)
+        return type(self), (self._payload.obj, self._unpickler, self._make_image)
 
     def __len__(self) -> int:
         return len(self._rows)
@@ -127,7 +129,7 @@ class _Rows(Sequence[dict[str, Any]]):
         """Return a copy of some rows. They must have no attachments."""
         offsets = self._offsets[first : end + 1]
         numbers = array("q", [*(offset - offsets[0] for offset in offsets), end - first])
-        return _Rows(memoryview(b"".join([self._payload[offsets[0] : offsets[-1]], numbers])), self._unpickler, self._make_image)
+        return _Rows(b"".join([self._payload[offsets[0] : offsets[-1]], numbers]), self._unpickler, self._make_image)
 
     def loader(self, first: int) -> Callable[[], Any]:
         """Return a function that makes the next row at each call, until one fails."""
@@ -135,10 +137,6 @@ class _Rows(Sequence[dict[str, Any]]):
         rows.payload = self._payload
         rows.make_image = self._make_image
         return rows.load
-
-
-def _unpickled(kind: type[_Rows], payload: bytearray, unpickler: type[_Unpickler], make_image: lazy_images.MakeImage) -> _Rows:
-    return kind(memoryview(payload), unpickler, make_image)
 
 
 class _StreamRows(_Rows):

@@ -39,14 +39,14 @@ class ImageDecoder:
 
     def undecoded(self, encoded: memoryview, mode: str, size: tuple[int, int]) -> Sample:
         """Return an image for a Stream's transform, which is decoded if it is used."""
-        return lazy_images.lazy(Content(bytes(encoded), mode, size, self._decode_one))
+        return lazy_images.lazy(Content(bytes(encoded), mode, size, self._decode))
 
     def stream_rows(self, payload: bytearray) -> Sequence[Sample]:
         """Return the rows of a payload with streams. Call finish after the batch."""
         new: list[Content] = []
 
         def image(encoded: memoryview, mode: str, size: tuple[int, int]) -> Sample:
-            new.append(Content(encoded, mode, size, self._decode_one))
+            new.append(Content(encoded, mode, size, self._decode))
             made = lazy_images.lazy(new[-1])
             if not self._stays_lazy:
                 self._images.append(weakref.ref(made))
@@ -65,7 +65,7 @@ class ImageDecoder:
 
     def counted_rows(self, payload: bytearray) -> Sequence[Sample]:
         """Decode the unchecked images of a payload, and return its rows. A row may raise NotDecoded."""
-        contents = {key: Content(*encoded, self._decode_one) for key, encoded in rows.unchecked(payload).items()}
+        contents = {key: Content(*encoded, self._decode) for key, encoded in rows.unchecked(payload).items()}
         self._try(list(contents.values()))
         for content in contents.values():
             content.encoded = None  # or a kept image would keep the payload
@@ -77,9 +77,6 @@ class ImageDecoder:
             return lazy_images.lazy(content) if self._stays_lazy else content.image()
 
         return rows.decode(payload, make_image=image)
-
-    def _decode_one(self, content: Content) -> None:
-        self._decode([content])
 
     def _decode(self, contents: list[Content]) -> None:
         if error := self._try([content for content in contents if content.pixels is None]):

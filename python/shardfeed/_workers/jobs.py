@@ -15,7 +15,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from time import perf_counter
-from typing import Any, Protocol
+from typing import Any, Union
 
 from .._data.blame import as_exception, is_bad_row
 from .._data.streamed import StreamTransform
@@ -51,6 +51,8 @@ _MEMORY_ADVICE = (
 _FIRST_ROWS = 16  # rows that are seeded even if the transform hasn't drawn
 # Code with these names may depend on a generator without changing it.
 _READERS = frozenset({"getstate", "get_state", "get_rng_state", "fork_rng", "initial_seed"})
+
+Output = Union[Tokens, PickledRows]  # takes what it needs of a row at once, since the transform may reuse it
 
 
 @dataclass
@@ -102,19 +104,6 @@ def _serve(calls: Calls, transformer: Transformer) -> bool:
                 raise Failure(error, "a worker of a Stream") from None
             flush_output()
     return True
-
-
-class Output(Protocol):
-    """Collects the rows that a transform returns."""
-
-    def add(self, row: Sample) -> None:
-        """Take what is needed of a row at once, since the transform may reuse it. Raise an error if it is unfit."""
-
-    def add_all(self, rows: list[Sample]) -> None:
-        """Add several rows."""
-
-    def columns(self) -> list[jobs.Column]:
-        """Return the columns for Go."""
 
 
 class DrawWatch:
@@ -200,7 +189,10 @@ class Transformer:
         transform, draws, watch = self._transforms[job.transform], self._draws[job.transform], self._watches[job.transform]
         draws.seen = draws.seen or watch.finding.is_certain
         is_seeded = transform.batched or not draws.are_ruled_out()
-        attempt = self._new_attempt(job, transform)
+        output = Tokens(job.keep, job.tokens, self._keys[job.transform]) if job.packed else PickledRows()
+        if not job.packed:
+            transform = transform._replace(function=partial(passing.call_batched if transform.batched else passing.call, transform.function))
+        attempt = _TransformAttempt(transform, job, output, self._status, self._decoders[job.transform], watch)
         watch.begin_batch(len(job.seeds))
         if transform.batched:
             attempt.together()
@@ -212,12 +204,6 @@ class Transformer:
                 attempt.singly(None)
         watch.end_batch()
         return self._run(job) if draws.seen and not is_seeded else attempt
-
-    def _new_attempt(self, job: jobs.Job, transform: StreamTransform) -> _TransformAttempt:
-        output = Tokens(job.keep, job.tokens, self._keys[job.transform]) if job.packed else PickledRows()
-        if not job.packed:
-            transform = transform._replace(function=partial(passing.call_batched if transform.batched else passing.call, transform.function))
-        return _TransformAttempt(transform, job, output, self._status, self._decoders[job.transform], self._watches[job.transform])
 
     def _describe(self, row: int, error: Exception, fatal: bool) -> Json:
         """Return a jobs.Bad for Go, which knows where the row is from."""
@@ -272,14 +258,17 @@ class _TransformAttempt:
             try:
                 if type(result) is dict:
                     add(result)
-                    made = 1
+                    count = 1
                 else:
-                    made = self._add_each(rows_of(result))
+                    made = rows_of(result)
+                    for each in made:
+                        add(each)
+                    count = len(made)
             except Exception as error:
                 self.bad.append((k, error, True))
                 return
             if origins:
-                self.inputs += [k] * made
+                self.inputs += [k] * count
 
     def together(self) -> None:
         """Call a batched transform for all rows. If it fails, call it for each to find the bad ones."""
@@ -341,12 +330,6 @@ class _TransformAttempt:
                 self.inputs += inputs_of(made, given)
         except Exception as error:
             self.bad.append((k, error, True))
-
-    def _add_each(self, made: list[Sample]) -> int:
-        """Add the rows that a transform has made of one, and return their number."""
-        for row in made:
-            self.output.add(row)
-        return len(made)
 
     def _skip(self, k: int, raised: BaseException) -> bool:
         """Note that a row has failed, and report whether the job goes on."""

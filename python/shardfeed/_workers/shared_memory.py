@@ -83,7 +83,8 @@ class Outbox(_Files):
 
     def allocate(self, size: int) -> Array:
         """Return an array of bytes that pack sends without a copy."""
-        self._collect()
+        for free in self._leases.ended():
+            self._warm[free[2]].append((self._batches, free))
         rounded = 1 << (max(size, mmap.PAGESIZE) - 1).bit_length()  # only pages that are used take memory
         warm, cold = self._warm[rounded], self._cold[rounded]
         self._is_cold = not warm
@@ -132,10 +133,6 @@ class Outbox(_Files):
         """End the loans that Inbox.returned has named."""
         for number in loans:
             del self._lent[number]
-
-    def _collect(self) -> None:
-        for segment in self._leases.ended():
-            self._warm[segment[2]].append((self._batches, segment))
 
     def _end_batch(self) -> None:
         self._fresh.clear()

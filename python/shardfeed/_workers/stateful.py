@@ -23,7 +23,6 @@ from array import array
 from collections import UserDict, UserList, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from enum import IntEnum
 from functools import partial
 from types import BuiltinMethodType, FunctionType, GeneratorType, MemberDescriptorType, MethodWrapperType, ModuleType, SimpleNamespace
 from typing import Any, NamedTuple
@@ -51,24 +50,12 @@ _Variables = Iterable[tuple[str, Any]]  # names and values
 _Marks = dict[tuple[str, int, str], Any]  # by the name of a variable, the id of its owner or container, and what was read
 
 
-class Evidence(IntEnum):
-    """What the calls have shown. A higher value overrules a lower one."""
-
-    NONE = 0
-    SUSPECTED = 1  # the only call has changed a container or a number, which may be set-up
-    CLEARED = 2  # no variable has changed twice
-    CERTAIN = 3
-
-
 class Finding(NamedTuple):
-    """Whether a transform remembers rows. max joins the findings of several workers."""
+    """Whether a transform remembers rows. max joins the findings of several workers, so an earlier field overrules a later one."""
 
-    evidence: Evidence = Evidence.NONE
-    variable: str = ""  # that has changed, if the evidence is SUSPECTED or CERTAIN
-
-    @property
-    def is_certain(self) -> bool:
-        return self.evidence is Evidence.CERTAIN
+    is_certain: bool = False  # a variable has changed twice
+    is_cleared: bool = False  # the calls have shown nothing but set-up
+    variable: str = ""  # that has changed twice, or else a container or number that the only call has changed, which may be set-up
 
     def warning(self, transform: str) -> str:
         """Return the first sentences of a warning. The caller adds what to do."""
@@ -129,12 +116,12 @@ class StateWatch:
         again = [key for key in changed if key in self._changed or (key[2] == "start" and 1 < now[key][0] - before[key][0] <= most_gain)]
         suspects = [key for key in changed if not isinstance(before[key], (bool, type(None)))]
         if again:
-            self.finding = Finding(Evidence.CERTAIN, again[0][0])
+            self.finding = Finding(is_certain=True, variable=again[0][0])
             self._is_watching = False
         elif self._calls == 1 and suspects:
-            self.finding = Finding(Evidence.SUSPECTED, suspects[0][0])
-        elif self._calls > 1 or self.finding.evidence is Evidence.NONE:
-            self.finding = Finding(Evidence.CLEARED)
+            self.finding = Finding(variable=suspects[0][0])
+        elif self._calls > 1 or not self.finding.variable:
+            self.finding = Finding(is_cleared=True)
         self._changed.update(changed)
         self._marks = now if is_deep else {**{key: mark for key, mark in before.items() if key[2] == "deep"}, **now}
 

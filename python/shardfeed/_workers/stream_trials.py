@@ -40,11 +40,14 @@ class StreamTrials:
         self._transforms = transforms
         self._unknown = set(range(len(transforms)))  # the transforms that have given no rows in the fork
         self._empty_jobs = 0  # jobs in a row that have given no rows
-        self._fork: Trial[_Answer] | None = None
+        self._fork: Trial | None = None
 
     def do(self, job: jobs.Job, do: Do) -> list[Any]:
         """Return the result of a trial job."""
-        answer = self._ask(job, do)
+        answer: _Answer | None = None
+        if not has_shared_queue([self._transforms[job.transform].function]):  # what a fork puts there would fill it, and never arrive
+            self._fork = self._fork or Trial(partial(_in_fork, do))
+            answer = self._fork.call(job._replace(payload=bytearray(job.payload)))
         if answer is None or (answer.has_bad_rows and not answer.has_rows):
             return jobs.encode(*do(job)) if job.packed else _result_without_call()
         if answer.has_rows:
@@ -63,16 +66,10 @@ class StreamTrials:
             self._fork.close()
             self._fork = None
 
-    def _ask(self, job: jobs.Job, do: Do) -> _Answer | None:
-        if has_shared_queue([self._transforms[job.transform].function]):  # what a fork puts there would fill it, and never arrive
-            return None
-        self._fork = self._fork or Trial(partial(_in_fork, do))
-        return self._fork.call(job._replace(payload=bytearray(job.payload)))  # type: ignore[arg-type]
-
 
 def _in_fork(do: Do, job: jobs.Job) -> _Answer:
     """Do a job. Its bad rows and warnings may be the fault of the fork, so they are left to the real calls."""
-    description, columns = do(job._replace(payload=memoryview(job.payload)))
+    description, columns = do(job)
     result = b"".join(jobs.encode({"Seconds": description["Seconds"]}, columns))
     return _Answer(result, any(len(column.values) for column in columns), bool(description["Bad"]))
 

@@ -8,7 +8,7 @@ from array import array
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from operator import attrgetter, itemgetter
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Any, NoReturn
 
 import numpy
 from numpy import ndarray
@@ -19,9 +19,6 @@ from .._hints import Array, Sample
 _TOKEN_NAMES = ("input_ids", "tokens")  # that pack takes by default
 _INT32, _UINT32, _INT64 = (numpy.dtype(name) for name in ("int32", "uint32", "int64"))
 _DTYPE, _NDIM = attrgetter("dtype"), attrgetter("ndim")
-
-if TYPE_CHECKING:
-    _DType = numpy.dtype[Any]
 
 
 class Tokens:
@@ -110,9 +107,9 @@ class _Numbers:
     def __init__(self, name: str, is_tokens: bool) -> None:
         self.name = name
         self.is_needed = True  # whether pack may take it. If not, rows without numbers count as empty.
-        self.dtype: _DType | None = None  # of the last run
+        self.dtype: numpy.dtype[Any] | None = None  # of the last run
         self.parts: list[bytes] = []  # its rows
-        self._runs: list[tuple[_DType, list[bytes]]] = []
+        self._runs: list[tuple[numpy.dtype[Any], list[bytes]]] = []
         self._is_tokens = is_tokens
 
     def add(self, value: Sample) -> None:
@@ -137,7 +134,7 @@ class _Numbers:
         values = runs[0].astype(common, copy=False) if len(runs) == 1 else numpy.concatenate(runs, dtype=common, casting="unsafe")
         return Column(self.name, common, numpy.concatenate(lengths).cumsum().astype("int32"), values)
 
-    def _of_other(self, value: Sample) -> tuple[_DType, bytes]:
+    def _of_other(self, value: Sample) -> tuple[numpy.dtype[Any], bytes]:
         """Return the type and the bytes of an array, a tensor or a list of other numbers than int64."""
         if not self.is_needed and not _length(value):
             return _INT32, b""
@@ -168,7 +165,7 @@ class _Numbers:
         raise TypeError(f"{column} is {value!r:.60}, and pack needs a list or an array of numbers")
 
 
-def _integers(values: list[Sample]) -> tuple[_DType, bytes] | None:
+def _integers(values: list[Sample]) -> tuple[numpy.dtype[Any], bytes] | None:
     """Return the type and the bytes of a list of integers, or None. Both ways take less than half of numpy's time."""
     try:
         return _UINT32, array("I", values).tobytes()

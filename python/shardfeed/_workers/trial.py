@@ -25,22 +25,20 @@ from collections.abc import Callable
 from contextlib import suppress
 from multiprocessing import Pipe
 from multiprocessing.connection import Connection
-from typing import Any, Generic, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from . import signals
 from .process import end_with
-
-_Answer = TypeVar("_Answer")
 
 _PATIENCE = 20  # seconds for a call
 _BLOCKED = 2  # seconds in which no thread of the fork has run
 _GRACE = 1  # seconds for an interrupted call to release its locks
 
 
-class Trial(Generic[_Answer]):
+class Trial:
     """A fork of this process that calls a function. It ends with this object."""
 
-    def __init__(self, function: Callable[[Any], _Answer]) -> None:
+    def __init__(self, function: Callable[[Any], object]) -> None:
         self._pipe, theirs = map(_connection, socket.socketpair())
         watched, lifeline = Pipe(duplex=False)
         pid = None
@@ -54,9 +52,9 @@ class Trial(Generic[_Answer]):
         self._pid = pid
         self.close = weakref.finalize(self, _end, os.getpid(), pid, self._pipe, lifeline)
 
-    def call(self, argument: object) -> _Answer | None:
+    def call(self, argument: object) -> Any:
         """Return the function's result, or None if the fork has failed, now or earlier."""
-        answer: _Answer | None = None
+        answer = None
         try:
             with suppress(EOFError, OSError):
                 self._pipe.send_bytes(pickle.dumps(argument))
@@ -67,7 +65,7 @@ class Trial(Generic[_Answer]):
                 self.close()
         return answer
 
-    def _wait(self) -> _Answer | None:
+    def _wait(self) -> Any:
         """Return the answer, or None if the fork is blocked or too slow."""
         began = last_ran = time.monotonic()
         switches = None
@@ -77,8 +75,7 @@ class Trial(Generic[_Answer]):
                 last_ran = now
             if now - last_ran > _BLOCKED or now - began > _PATIENCE:
                 return None
-        answer: _Answer = pickle.loads(self._pipe.recv_bytes())
-        return answer
+        return self._pipe.recv()
 
     def _interrupt(self) -> None:
         """Let a running call unwind. It may hold a lock of multiprocessing, which this process needs next."""

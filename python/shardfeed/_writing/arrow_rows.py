@@ -13,7 +13,7 @@ from pyarrow import types  # type: ignore[import-untyped, unused-ignore]
 from .._batches.stored import StoredList
 from .._feed import originals
 from .._feed.calls import ColumnInfo
-from .column_types import is_narrow
+from .column_types import NARROW
 
 if TYPE_CHECKING:
     import datasets
@@ -37,7 +37,7 @@ class ArrowRows:
                 self.stored.append({"name": field.name, "kind": "time", "unit": _unit_of(field.type)})
             elif types.is_struct(field.type):
                 self.stored.append({"name": field.name, "kind": "object", "fields": _flat_types(field)})
-            if is_narrow(name) and item != field.type:
+            if name in NARROW and item != field.type:
                 self._lists[field.name] = name
 
     def __call__(self, number: int) -> dict[str, Any]:

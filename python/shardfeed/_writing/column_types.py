@@ -5,34 +5,28 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import chain
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import numpy
 
 from .._batches.stored import Code, ConvertedCode, StoredFloat, StoredInt, StoredList
 from .._feed.calls import ColumnInfo
+from .._hints import Array
 from .._workers.passing import Known
 from .columns import Column
-
-if TYPE_CHECKING:
-    from numpy.typing import NDArray
 
 _Fact = TypeVar("_Fact")
 
 _PLAIN: dict[type, Callable[[Any], Any]] = {Code: int, ConvertedCode: attrgetter("converted"), StoredInt: int, StoredFloat: float, StoredList: list}
-_NARROW = ("int8", "int16", "int32", "uint8", "uint16", "uint32", "uint64", "float16", "float32")
+# The types that would be lost if their numbers became Python's, which are stored as int64 or float64.
+NARROW = ("int8", "int16", "int32", "uint8", "uint16", "uint32", "uint64", "float16", "float32")
 _MILLISECOND = 10**6  # in nanoseconds, like all units
 _DAY = 86400 * 10**9
 
 
-def is_narrow(type_name: str) -> bool:
-    """Report whether a type would be lost if its numbers became Python's, which are stored as int64 or float64."""
-    return type_name in _NARROW
-
-
 def known_of(stored: Sequence[ColumnInfo], classes: Collection[str]) -> Known:
     """Return what is known about some columns, which are described as in Go's feed.Table."""
-    types = {column["name"]: column["type"] for column in stored if column["kind"] == "number" and is_narrow(column["type"])}
+    types = {column["name"]: column["type"] for column in stored if column["kind"] == "number" and column["type"] in NARROW}
     return Known(types, list(classes))
 
 
@@ -42,12 +36,12 @@ class Kept(NamedTuple):
     types: dict[str, str]
     classes_of: dict[str, str]  # the column of the source that has the names
 
-    def typed(self, name: str, numbers: NDArray[numpy.generic]) -> NDArray[numpy.generic]:
+    def typed(self, name: str, numbers: Array) -> Array:
         """Return the numbers of a column with their stored type, if that holds them."""
         return _narrowed(numbers, self.types[name]) if name in self.types else numbers
 
 
-def _narrowed(numbers: NDArray[numpy.generic], stored: str) -> NDArray[numpy.generic]:
+def _narrowed(numbers: Array, stored: str) -> Array:
     if numbers.dtype == stored or numbers.dtype not in ("int64", "uint64", "float64"):
         return numbers
     with numpy.errstate(all="ignore"):
@@ -73,7 +67,7 @@ def field_types(stored: Sequence[ColumnInfo], transform: Any) -> dict[str, str]:
     fields = {column["name"]: column.get("fields", {}) for column in stored}
     safe = untouched(fields, transform)
     # A transform may give negative numbers in a later block, and no type holds both those and uint64.
-    return {name: kind for key, types in fields.items() for name, kind in types.items() if is_narrow(kind) and (kind != "uint64" or key in safe)}
+    return {name: kind for key, types in fields.items() for name, kind in types.items() if kind in NARROW and (kind != "uint64" or key in safe)}
 
 
 def in_source_type(column: Column, types: Mapping[str, str]) -> Column:
@@ -109,7 +103,7 @@ def taken_from(rows: list[Any], names: Sequence[str] | None, types: dict[str, st
             continue
         if len(stored := {value.stored for value in present}) == 1:
             kept.types[name] = stored.pop()
-        if len(sources := {getattr(value, "column", None) for value in present}) == 1 and None not in sources:
+        if len(sources := {value.column for value in present}) == 1 and None not in sources:
             kept.classes_of[name] = str(sources.pop())
     return [_plain(row) for row in rows], kept
 

@@ -87,6 +87,7 @@ class Division:
             columns = self._add(number, listing, columns)
         assert columns is not None
         self.columns = columns
+        self.size = sum(each.size for each in self._inputs)  # the bytes of all files
         for name in transform.keys() - set(columns.names) if isinstance(transform, Mapping) else ():
             raise ValueError(f"transform names column {name!r}, and the rows have {columns.names}")
 
@@ -111,11 +112,6 @@ class Division:
     def __len__(self) -> int:
         """Return the most tasks that the files allow."""
         return len(self._inputs)
-
-    @property
-    def size(self) -> int:
-        """The bytes of all files."""
-        return sum(each.size for each in self._inputs)
 
     def spans(self, parts: int) -> list[range]:
         """Return the inputs of each part: at least one, and about equally many bytes."""

@@ -13,7 +13,6 @@ from .._data.dataset import is_plain
 from .._data.stream import Stream
 from .._options.warning import warn
 from .._version import __version__
-from .._workers.stateful import Finding
 from . import Executor, job, target
 from .division import Division, divide
 from .executors import TaskLost, TaskRunner, died, unsendable
@@ -102,8 +101,7 @@ class _Driver:
         self._length = rows.length if division is None else division.length
         self._checked: dict[int, object] = {}  # the probe of each changed part that _check has seen
         self._checkers: set[str] = set()  # the hashes of the code of the workers that _check has used
-        self._finding = Finding()  # of all tasks and checks
-        self._warned_of_memory = False
+        self._memory = rows.memory  # as all tasks and checks have found it
         self._next_look = 0.0  # when _show may ask for the status again
 
     def try_out(self, earlier: target.Status, data: object) -> None:
@@ -131,11 +129,11 @@ class _Driver:
             with closing(self._runner.outcomes(tasks, lambda: self._show(progress))) as outcomes:
                 for outcome in outcomes:
                     self._count_skipped(total, outcome)
-                    self._finding = max(self._finding, outcome.finding)
+                    self._memory.finding = max(self._memory.finding, outcome.finding)
                     if outcome.finding.is_certain:
-                        self._warn_of_memory()
-        if self._finding.variable and not self._finding.is_certain:
-            self._warn_of_memory()
+                        warn_of_memory(self._memory)
+        if not self._memory.finding.is_certain:
+            warn_of_memory(self._memory)
         parts = self._watch.status(probes=True).progress
         self._check_changed(self._changed(parts))  # tasks of an earlier driver may have written them meanwhile
         self._compare_workers(parts)
@@ -148,11 +146,6 @@ class _Driver:
                 f"the Dataset has {self._length} rows, and its files have {used} if each is read alone, as when skip_bad leaves out rows "
                 "for their types: run shardfeed index, and give write the index"
             )
-
-    def _warn_of_memory(self) -> None:
-        if not self._warned_of_memory:
-            self._warned_of_memory = True
-            warn_of_memory(self._finding)
 
     def _compare_workers(self, parts: dict[int, target.PartStatus]) -> None:
         """If the workers that stored the parts differed in code or settings, compute some stored rows again.
@@ -204,12 +197,11 @@ class _Driver:
         for outcome in self._runner.outcomes(checks, lambda: None):
             doubts |= outcome.doubts
             self._checkers.add(outcome.checker)
-            self._finding = max(self._finding, outcome.finding)
+            self._memory.finding = max(self._memory.finding, outcome.finding)
         if len(checks) < len(parts):
             doubts = doubts.union(*(ProbeRecord(part.probe).changes(self._rows) for part in parts.values()))
         if doubts:
-            self._warned_of_memory = self._warned_of_memory or "state" in doubts
-            warn_of(doubts, f"the rows in {self._settings.path}", self._finding)
+            warn_of(doubts, f"the rows in {self._settings.path}", self._memory)
 
     def _check_changed(self, changed: dict[int, target.PartStatus]) -> None:
         """Check the result of _changed, and remember that."""

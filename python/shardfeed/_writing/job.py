@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Callable
 from contextlib import closing, suppress
 from datetime import timedelta
 from pathlib import Path
@@ -27,7 +26,7 @@ def run(path: str, rows: Rows, rows_per_shard: int, part: object, resume: bool, 
     """
     with closing(rows):
         number, parts = _checked(part)
-        rows.is_partial = rows.is_partial or parts > 1
+        rows.is_partial = parts > 1
         if span is None:
             span = _span(number, parts, rows, rows_per_shard)
         job: dict[str, Any] | None = None  # without one, Go keeps no progress
@@ -88,13 +87,12 @@ class _Attempt:
             try:
                 if not stored.done:
                     self._begun = True
-                    with closing(ProgressLine(len(self._expected), stored.used)) as progress:
-                        show = _show_nothing if self._driven else progress.show
+                    with closing(ProgressLine(len(self._expected), stored.used, self._driven)) as progress:
                         if arrow is not None:
                             shard = self._rows_per_shard if is_url(self._path) else None
-                            arrow.send(self._expected[stored.used :], shard, program.input, lambda sent: show(stored.used + sent))
+                            arrow.send(self._expected[stored.used :], shard, program.input, lambda sent: progress.show(stored.used + sent))
                             return len(self._expected)
-                        self._send_blocks(stored, show)
+                        self._send_blocks(stored, progress)
                     program.line({"rows": 0})
                 stored.check_before_join()
                 return stored.rows
@@ -104,23 +102,19 @@ class _Attempt:
                         Path(stored.give_up).touch()
                 raise
 
-    def _send_blocks(self, stored: _StoredPart, show: Callable[[int, int], None]) -> None:
+    def _send_blocks(self, stored: _StoredPart, progress: ProgressLine) -> None:
         rows = self._rows
         rows.is_partial = rows.is_partial or stored.used > 0
         with closing(rows.blocks([self._span[stored.used :]])) as blocks:
             for number, block in enumerate(blocks):
                 if number > 0 and rows.workers > 1:  # one worker transforms a whole block
                     rows.is_partial = True
-                if rows.memory.finding.is_certain and not self._driven:
-                    stored.warn_of_memory()
+                if rows.memory.finding.is_certain and rows.is_partial and not self._driven:
+                    warn_of_memory(rows.memory)
                 stored.add(self._span.start + stored.used, block)
-                show(stored.used, max(0, stored.used - stored.rows))
-        if not self._driven:  # the driver warns for all tasks
-            stored.warn_of_memory()
-
-
-def _show_nothing(done: int, dropped: int = 0) -> None:
-    """Stand in for ProgressLine.show."""
+                progress.show(stored.used, max(0, stored.used - stored.rows))
+        if rows.is_partial and not self._driven:  # the driver warns for all tasks
+            warn_of_memory(rows.memory)
 
 
 def _checked(part: object) -> tuple[int, int]:
@@ -159,7 +153,6 @@ class _StoredPart:
         self.give_up = ""  # a file that tells an exception from a kill
         self._record: ProbeRecord | None = None  # if progress is kept
         self._warned = False
-        self._warned_of_memory = False
 
     def check(self, first: int) -> None:
         """Learn how far earlier runs have come, and check this part and another."""
@@ -176,18 +169,10 @@ class _StoredPart:
         doubts |= check_other_parts(self._source, others, status["dir"])
         if doubts:
             self._warned = True
-            self._warned_of_memory = "state" in doubts
-            warn_of(doubts, f"{kept} in {status['dir']}", self._source.memory.finding)
+            warn_of(doubts, f"{kept} in {status['dir']}", self._source.memory)
         own.continue_with(self._source)
         self._record = own
         self._program.line({})
-
-    def warn_of_memory(self) -> None:
-        """Warn, once, if the transform remembers rows, and doesn't see all."""
-        finding = self._source.memory.finding
-        if finding.variable and self._source.is_partial and not self._warned_of_memory:
-            self._warned_of_memory = True
-            warn_of_memory(finding)
 
     def add(self, first: int, block: Block) -> None:
         """Send the block that the source has given from row first on."""
@@ -206,15 +191,15 @@ class _StoredPart:
             return
         doubts = check_other_parts(self._source, [ProbeRecord(probe) for probe in status["probes"]], status["dir"])
         if doubts and not self._warned:
-            warn_of(doubts, f"the other parts in {status['dir']}", self._source.memory.finding)
+            warn_of(doubts, f"the other parts in {status['dir']}", self._source.memory)
         self._program.line({})
 
 
 class ProgressLine:
     """A line with the number of rows. If standard error is no terminal, it gets one now and then."""
 
-    def __init__(self, total: int | None, before: int = 0) -> None:
-        self.total, self.before = total, before
+    def __init__(self, total: int | None, before: int, is_hidden: bool = False) -> None:
+        self.total, self.before, self.is_hidden = total, before, is_hidden
         self.began = self.shown = time.monotonic()
         self.visible = False
         self.terminal = sys.stderr is not None and sys.stderr.isatty()
@@ -225,7 +210,7 @@ class ProgressLine:
 
     def show(self, done: int, dropped: int = 0, prefix: str = "") -> None:
         now = time.monotonic()
-        if not self.is_due(now):
+        if self.is_hidden or not self.is_due(now):
             return
         self.shown, self.visible = now, self.terminal
         rate = (done - self.before) / (now - self.began)

@@ -7,11 +7,10 @@ from hashlib import blake2b
 from typing import Any, NamedTuple
 
 from .._options.warning import warn
-from .._workers.stateful import Finding
 from .blocks import Block
 from .fingerprint import spread
 from .program import BLOCK
-from .rows import Rows
+from .rows import Rows, TransformMemory
 
 _MOST = 128  # probes of a part
 
@@ -181,17 +180,20 @@ def _compare(rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, fo
     )
 
 
-def warn_of_memory(finding: Finding) -> None:
-    """Warn that the transform remembers rows, though it doesn't see all."""
-    warn(finding.warning("the transform") + _MEMORY_ADVICE)
+def warn_of_memory(memory: TransformMemory) -> None:
+    """Warn, once, if the transform remembers rows. Call it only if the transform doesn't see all."""
+    if memory.finding.variable and not memory.has_warned:
+        memory.has_warned = True
+        warn(memory.finding.warning("the transform") + _MEMORY_ADVICE)
 
 
-def warn_of(doubts: set[str], kept: str, finding: Finding) -> None:
+def warn_of(doubts: set[str], kept: str, memory: TransformMemory) -> None:
     """Warn of the changes that check_own or check_other_parts has returned. kept names the stored rows."""
+    memory.has_warned = memory.has_warned or "state" in doubts
     if "files" in doubts:
         what = "a file of the source was replaced or touched, and has the same size and time. If it has other rows now,"
-    elif "state" in doubts and finding.variable:
-        what = finding.warning("the transform") + " It gives other rows when it is called again, and a resume has lost its memory, so"
+    elif "state" in doubts and memory.finding.variable:
+        what = memory.finding.warning("the transform") + " It gives other rows when it is called again, and a resume has lost its memory, so"
     elif "state" in doubts:
         what = "the transform gives other rows when it is called again. If it remembers earlier rows, as to drop duplicates, it has lost them, so"
     else:

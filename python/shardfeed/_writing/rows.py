@@ -46,6 +46,7 @@ class TransformMemory:
     """What is known of the transform. The tasks of a write that run in one process share it."""
 
     finding: Finding = Finding()  # whether it remembers rows
+    has_warned: bool = False  # of that
 
 
 class Rows:
@@ -63,11 +64,11 @@ class Rows:
         image_format: ImageFormat = LOSSLESS,
     ) -> None:
         self._names, self._transform, self._workers, self._seed = names, transform, workers, seed
-        self._identity = identity
+        self._has_identity = identity is not None
         self.worker = ""  # in a task: see hash_code
         self.memory = TransformMemory()
         if identity is not None:
-            self.identify()
+            self.plan, self.checks, self.fingerprints = identity
         self.is_batched = isinstance(transform, WriteTransforms) and transform.batched  # then a part must begin where a block does
         source = self._source = source_of(data, SourceOptions(names, transform, seed, keep, self.is_batched))
         encoder_class = ResultEncoder if isinstance(transform, WriteTransforms) else Encoder
@@ -78,6 +79,9 @@ class Rows:
         if isinstance(source, CountedFiles):
             source.learn(self._stepper)
         self.length, self.skip_bad, self.arrow = source.length, source.skip_bad, source.arrow
+        self.is_sequential = source.iterable is not None
+        self.is_table_copy = source.arrow is not None and source.in_memory  # Arrow data in memory, which Go copies
+        self.has_transform = transform is not None
         self._encoder.image_format = image_format
         self._keep_types(source.stored, source.classes)
         self._encoder.allow_any_type(source.stored)
@@ -101,27 +105,13 @@ class Rows:
             self._workers = 0
 
     @property
-    def is_sequential(self) -> bool:
-        return self._source.iterable is not None
-
-    @property
-    def is_table_copy(self) -> bool:
-        """Whether the source is Arrow data in memory, which Go copies."""
-        return self.arrow is not None and self._source.in_memory
-
-    @property
-    def has_transform(self) -> bool:
-        return self._transform is not None
-
-    @property
     def workers(self) -> int:
         """The number of processes that run the user's code."""
         return self._loader.num_workers if "_loader" in vars(self) else 0
 
     def identify(self) -> None:
         """Compute the plan, the checks and the fingerprints: see the package's docstring. Call it before any rows are read."""
-        if self._identity is not None:
-            self.plan, self.checks, self.fingerprints = self._identity
+        if self._has_identity:
             return
         source = self._source
         whole = DataDigest(source.data if source.in_memory else None)

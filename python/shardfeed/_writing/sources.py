@@ -170,7 +170,12 @@ class Source:
         """Return the data for a task, which reads only these rows."""
         if not self.in_memory or self.has_code:
             return Excerpt(self.data, 0)
-        return _excerpt_of(self.data, range(self.length or 0)[span.start : span.stop], _has_columns(self.data))
+        span = range(self.length or 0)[span.start : span.stop]
+        if isinstance(self.data, dict):
+            return Excerpt({name: _slice(values, span) for name, values in self.data.items()}, span.start)
+        if isinstance(self.data, tuple) and _has_columns(self.data):
+            return Excerpt(tuple(_slice(values, span) for values in self.data), span.start)
+        return Excerpt(_slice(self.data, span), span.start)
 
     def read(self, spans: Sequence[range]) -> Blocks | None:
         """Return the rows of some ranges, or None if that takes a Loader."""
@@ -395,25 +400,13 @@ def _is_array(data: object) -> bool:
     return hasattr(type(data), "dtype") and hasattr(data, "shape")
 
 
-def _is_tuple_of_arrays(data: object) -> bool:
-    return isinstance(data, tuple) and bool(data) and all(map(_is_array, data))
-
-
 def _has_columns(data: object) -> bool:
-    return isinstance(data, dict) or _is_array(data) or _is_tuple_of_arrays(data)
+    is_tuple_of_arrays = isinstance(data, tuple) and bool(data) and all(map(_is_array, data))
+    return isinstance(data, dict) or _is_array(data) or is_tuple_of_arrays
 
 
 def _is_of_datasets(data: object) -> bool:
     return type(data).__module__ == "datasets.arrow_dataset"
-
-
-def _excerpt_of(data: Any, span: range, has_columns: bool) -> Excerpt:
-    """Return some rows of a list, a pyarrow.Table, an array, or a dict or tuple of columns."""
-    if has_columns and isinstance(data, dict):
-        return Excerpt({name: _slice(values, span) for name, values in data.items()}, span.start)
-    if has_columns and isinstance(data, tuple):
-        return Excerpt(tuple(_slice(values, span) for values in data), span.start)
-    return Excerpt(_slice(data, span), span.start)
 
 
 def _slice(values: Any, span: range) -> Any:

@@ -90,7 +90,6 @@ class Task:
                 _code_hashes[token] = rows.hash_code()
         rows.worker = _code_hashes[token]
         rows.memory = _memories.setdefault(token, TransformMemory())
-        rows.is_partial = settings.parts > 1
         return rows
 
 

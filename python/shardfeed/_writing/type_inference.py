@@ -8,15 +8,13 @@ if Go also sees the rows with the extreme lengths and values.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING
 
 import numpy
 import pyarrow as pa  # type: ignore[import-untyped, unused-ignore]
 import pyarrow.compute as pc  # type: ignore[import-untyped, unused-ignore]
 from pyarrow import types
 
-if TYPE_CHECKING:
-    from numpy.typing import NDArray
+from .._hints import Array
 
 _FLOAT_DIGITS = 15  # float64 holds all integers of this length
 
@@ -53,7 +51,7 @@ def deciding_rows(blocks: Iterable[pa.Table]) -> list[int]:
     return sorted({row for _, row in best.values()})
 
 
-def _candidates(array: pa.Array, rows: NDArray[numpy.int64], path: tuple[int, ...], within: bool) -> Iterator[tuple[tuple[object, ...], int, int]]:
+def _candidates(array: pa.Array, rows: Array, path: tuple[int, ...], within: bool) -> Iterator[tuple[tuple[object, ...], int, int]]:
     """Yield what a row may decide, its score, and its number. rows has the row of each item of the array."""
     if not values_decide(array.type, within):
         return

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy
 
-if TYPE_CHECKING:
-    from numpy.typing import NDArray
+from .._hints import Array
 
 _EXACT = 2**53  # float64 holds all integers up to here
 
@@ -23,14 +22,14 @@ def wider(one: numpy.dtype[Any], other: numpy.dtype[Any]) -> numpy.dtype[Any] | 
     return numpy.dtype(numpy.int64)
 
 
-def widened(array: NDArray[Any], dtype: numpy.dtype[Any]) -> NDArray[Any]:
+def widened(array: Array, dtype: numpy.dtype[Any]) -> Array:
     """Return an array with a type from wider. Raise ValueError if that would round an integer."""
     if array.dtype.kind != "f" and dtype.kind == "f" and may_be_rounded(array):
         check_exact(array)
     return array.astype(dtype, copy=False)
 
 
-def may_be_rounded(array: NDArray[Any]) -> bool:
+def may_be_rounded(array: Array) -> bool:
     """Report whether an array has values so large that float64 may not hold integers of their size."""
     return array.dtype.itemsize == 8 and bool((numpy.abs(array) >= _EXACT).any())
 
