@@ -130,7 +130,7 @@ def repeated(counts):
 
 @pytest.mark.parametrize("workers", [0, 2])
 @pytest.mark.parametrize("form", ["rows", "batched", "packed", "mixed"])
-def test_a_stream_repeats_its_first_16_rows(long, raw, transform, calls, workers, form):
+def test_only_a_packed_stream_repeats_its_first_16_rows(long, raw, transform, calls, workers, form):
     batched = form == "batched"
     stream = Stream(long, functools.partial(in_batches, transform) if batched else transform, batched=batched, window=50)
     if form in ("packed", "mixed"):
@@ -139,7 +139,7 @@ def test_a_stream_repeats_its_first_16_rows(long, raw, transform, calls, workers
         stream = mix([stream, Stream(raw, lambda row: {"input_ids": [1] * 4}).pack(4)], [1, 1])
     with Loader(stream, 10, shuffle=False, num_workers=workers) as loader:
         assert len(list(itertools.islice(loader, 30))) == 30
-    assert repeated(calls()) == dict.fromkeys(range(16), 2)
+    assert repeated(calls()) == (dict.fromkeys(range(16), 2) if form in ("packed", "mixed") else {})
 
 
 def test_a_late_draw_repeats_one_window(long, tmp_path, calls):
@@ -151,7 +151,7 @@ def test_a_late_draw_repeats_one_window(long, tmp_path, calls):
     with Loader(Stream(long, draws_late, window=50), 10, shuffle=False, num_workers=0) as loader:
         assert len(list(itertools.islice(loader, 30))) == 30
     counts = repeated(calls())
-    assert set(counts.values()) == {2} and 120 in counts and len(counts) <= 16 + 50
+    assert set(counts.values()) == {2} and 120 in counts and len(counts) <= 50
 
 
 def test_a_stream_resumes_within_a_window(long, transform, calls):
@@ -165,7 +165,7 @@ def test_a_stream_resumes_within_a_window(long, transform, calls):
     with loader() as second:
         second.load_state_dict(state)
         assert next(iter(second))["id"].tolist() == list(range(320, 330))
-    assert {row: count for row, count in calls().items() if row < 320} == dict.fromkeys([*range(16), *range(300, 320)], 1)
+    assert {row: count for row, count in calls().items() if row < 320} == dict.fromkeys(range(300, 320), 1)
 
 
 IMPORTS_TORCH = """

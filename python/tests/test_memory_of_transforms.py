@@ -577,9 +577,9 @@ def test_the_children_of_a_trial_end_with_it():
 def test_no_fork_outlasts_the_search(path, tmp_path):
     def logged(row):
         (tmp_path / f"{os.getpid()}.pid").touch()
-        return row
+        return {"input_ids": [1]}
 
-    with Loader(Stream(path, logged), 1, num_workers=0) as loader:
+    with Loader(Stream(path, logged).pack(4), 1, num_workers=0) as loader:
         next(iter(loader))
         pids = {int(file.stem) for file in tmp_path.glob("*.pid")}
         assert len(pids) == 2 and {pid for pid in pids if os.path.exists(f"/proc/{pid}")} == {os.getpid()}
@@ -621,6 +621,16 @@ def test_a_fork_fills_no_shared_queue(path):
     assert packed(path, lambda row: progress.put(1, timeout=20) or row, 20) == list(range(20))
     progress.put(None)
     reader.join()
+
+
+def test_a_stream_that_isnt_packed_costs_a_shared_memory_no_row(path):
+    total = multiprocessing.Value("q", 0)
+
+    def numbered(row):
+        total.value += 1
+        return {"n": total.value}
+
+    assert streamed(path, numbered, 5) == [1, 2, 3, 4, 5]
 
 
 def test_shared_memory_counts_each_row_once(tmp_path):

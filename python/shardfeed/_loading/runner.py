@@ -52,7 +52,9 @@ class Runner:
         self._skipped: set[int | str] = set()
 
     def __getstate__(self) -> dict[str, object]:
-        return {**vars(self), "_running": None, "_epochs": None, "_latest": None, "_skipped": set()}
+        state = {**vars(self), "_running": None, "_epochs": None, "_latest": None, "_skipped": set()}
+        state.pop("finding", None)  # a copy may get another transform
+        return state
 
     def batches(self, reader: Reader, epoch: int, steps: Iterator[Step], times: Times) -> Generator[tuple[Step, Any], None, None]:
         """Yield the batch of each step."""

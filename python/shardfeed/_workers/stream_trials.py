@@ -1,10 +1,10 @@
 """Do the trial jobs of Streams in a fork, so that finding the columns costs no row.
 
-The feed learns a Stream's columns from trial jobs, which transform some rows that come again later. A transform that
+The feed learns a packed Stream's columns from trial jobs, which transform some rows that come again later. A transform that
 remembers rows, such as a filter for duplicates, would then drop them. So a fork does those jobs, and is thrown away.
 
-Some code fails in a fork, as on a GPU. For a packed Stream, this process then does the job, which also gives the user
-the transform's own error. Any other Stream has pickled rows, whose columns are always the same, so it needs no call.
+Some code fails in a fork, as on a GPU. This process then does the job, which also gives the user the transform's own
+error. A Stream that isn't packed has pickled rows, whose columns are always the same, so it needs no call.
 """
 
 from __future__ import annotations
@@ -44,12 +44,15 @@ class StreamTrials:
 
     def do(self, job: jobs.Job, do: Do) -> list[Any]:
         """Return the result of a trial job."""
+        if not job.packed:
+            self._unknown.discard(job.transform)
+            return _result_without_call()
         answer: _Answer | None = None
         if not has_shared_queue([self._transforms[job.transform].function]):  # what a fork puts there would fill it, and never arrive
             self._fork = self._fork or Trial(partial(_in_fork, do))
             answer = self._fork.call(job._replace(payload=bytearray(job.payload)))
         if answer is None or (answer.has_bad_rows and not answer.has_rows):
-            return jobs.encode(*do(job)) if job.packed else _result_without_call()
+            return jobs.encode(*do(job))
         if answer.has_rows:
             self._empty_jobs = 0
             self._unknown.discard(job.transform)
