@@ -18,6 +18,13 @@ _T = TypeVar("_T")
 starting_child = threading.RLock()
 
 
+def after_fork(function: Callable[[], None]) -> Callable[[], None]:
+    """Have each child of a fork call a function."""
+    if hasattr(os, "register_at_fork"):  # Windows has none
+        os.register_at_fork(after_in_child=function)
+    return function
+
+
 class cached_property(Generic[_T]):
     """Like functools.cached_property, which before Python 3.12 has one lock for all objects of a class."""
 

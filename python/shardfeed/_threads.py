@@ -13,12 +13,13 @@ thread a generator of its own. random and numpy offer no such way.
 from __future__ import annotations
 
 import functools
-import os
 import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
+
+from ._forks import after_fork
 
 if TYPE_CHECKING:
     import torch
@@ -44,14 +45,11 @@ class _Thread(threading.local):
 _thread = _Thread()
 
 
+@after_fork
 def _after_fork() -> None:
     """Make the thread that has forked the owner, since it is the main thread of the new process."""
     _thread.owns = True
     _thread.claim_warning = ""
-
-
-if hasattr(os, "register_at_fork"):  # Windows has none
-    os.register_at_fork(after_in_child=_after_fork)
 
 
 def owns_generators() -> bool:

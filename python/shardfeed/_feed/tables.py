@@ -11,6 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
+from .._forks import after_fork
 from .calls import Caller, Calls, Ended, RequestFields, Warn, awaited, timeout_error, timeout_fields, warn_once
 from .launch import connect, died, launch, program, usable_folder
 
@@ -118,12 +119,9 @@ def _join(folder: str, number: int) -> tuple[_SharedProcess, bool]:
     return shared, is_new
 
 
+@after_fork
 def _after_fork() -> None:
     """Give a fork processes of its own for the Datasets that it opens. They then end with it."""
     global _joining
     _joining = threading.RLock()
     _shared_processes.clear()
-
-
-if hasattr(os, "register_at_fork"):  # Windows has none
-    os.register_at_fork(after_in_child=_after_fork)

@@ -14,6 +14,8 @@ from contextlib import contextmanager
 from types import CodeType, FunctionType
 from typing import Any
 
+from .._forks import after_fork
+
 # It takes the recording and the function's arguments. It returns the result, or NotImplemented to let the function run.
 Handler = Callable[..., object]
 
@@ -130,12 +132,9 @@ def _code_that_calls(key: str, name: str) -> CodeType:
     return forward.__code__.replace(co_consts=constants, co_name=name)
 
 
+@after_fork
 def _after_fork() -> None:
     """End the recording, whose Go process and memory are the parent's."""
     global lock
     lock = threading.RLock()
     thread.recording = None
-
-
-if hasattr(os, "register_at_fork"):  # Windows has none
-    os.register_at_fork(after_in_child=_after_fork)

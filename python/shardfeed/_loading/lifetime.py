@@ -6,13 +6,14 @@ wait for a batch, and the last of them to leave releases everything.
 
 from __future__ import annotations
 
-import os
 import sys
 import threading
 import weakref
 from collections.abc import Callable, Generator
 from threading import get_ident
 from typing import Any, NamedTuple, TypeVar
+
+from .._forks import after_fork
 
 _T = TypeVar("_T")
 
@@ -143,12 +144,9 @@ class Loop(Generator[Any, None, None]):
 _lifetimes: weakref.WeakSet[Lifetime] = weakref.WeakSet()
 
 
+@after_fork
 def _after_fork() -> None:
     """Leave the resources to the parent, and forget its other threads."""
     for lifetime in list(_lifetimes):
         lifetime._busy[:] = [thread for thread in lifetime._busy if thread == get_ident()]
         lifetime._own_nothing()
-
-
-if hasattr(os, "register_at_fork"):  # Windows has none
-    os.register_at_fork(after_in_child=_after_fork)

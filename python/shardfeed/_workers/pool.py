@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any
 
 from .._batches.step import Step
 from .._feed.calls import Calls
+from .._forks import after_fork
 from . import process, signals
 from .channel import Channel
 from .context import CURRENT_ROW, MUST_EXIT, NO_ROW, Status, Task, WorkerSpec
@@ -290,12 +291,9 @@ def _stop(workers: list[_Worker], patience: float = 3) -> None:
 _pools: weakref.WeakSet[Pool] = weakref.WeakSet()
 
 
+@after_fork
 def _after_fork() -> None:
     for pool in list(_pools):
         for worker in pool.workers:
             worker.process = None  # it stays the parent's, and so does its memory
         pool.close()
-
-
-if hasattr(os, "register_at_fork"):  # Windows has none
-    os.register_at_fork(after_in_child=_after_fork)

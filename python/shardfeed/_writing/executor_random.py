@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 import sys
 import threading
@@ -11,6 +10,8 @@ from functools import cache
 from importlib.util import module_from_spec
 from types import BuiltinMethodType, MethodType, ModuleType
 from typing import Any
+
+from .._forks import after_fork
 
 _EXECUTOR_PACKAGES = ("dask", "distributed", "tornado")  # a Dask worker's event loop draws for heartbeats, sizes and compression
 
@@ -44,10 +45,7 @@ def _other_random() -> ModuleType:
     return module
 
 
+@after_fork
 def _after_fork() -> None:
     global _task_lock
     _task_lock = threading.RLock()
-
-
-if hasattr(os, "register_at_fork"):  # Windows has none
-    os.register_at_fork(after_in_child=_after_fork)

@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Any
 
 from .. import _command
-from .._forks import starting_child
+from .._forks import after_fork, starting_child
 
 BLOCK = 64  # rows that are converted together
 
@@ -119,13 +119,10 @@ def _copy_of_stderr() -> tuple[int, ...]:
     return ()
 
 
+@after_fork
 def _after_fork() -> None:
     """Let go of the programs' input. While a fork holds it open, they can't see that it has ended."""
     for program in _running:
         if not program.input.closed:
             with open(os.devnull, "wb") as null:
                 os.dup2(null.fileno(), program.input.fileno(), inheritable=False)
-
-
-if hasattr(os, "register_at_fork"):  # Windows has none
-    os.register_at_fork(after_in_child=_after_fork)

@@ -14,6 +14,7 @@ from contextlib import closing, contextmanager, nullcontext, suppress
 from typing import Any, NamedTuple
 
 from .._data.blame import as_exception, is_from_signal
+from .._forks import after_fork
 from .._threads import claiming_generators
 from .._version import __version__
 from .._workers.errors import Failure
@@ -204,10 +205,7 @@ _IMPORT = uuid.uuid4().hex  # processes of other machines may have the same pid
 _warnings = _Warnings()
 
 
+@after_fork
 def _after_fork() -> None:
     global _warnings
     _warnings = _Warnings()
-
-
-if hasattr(os, "register_at_fork"):  # Windows has none
-    os.register_at_fork(after_in_child=_after_fork)
