@@ -27,7 +27,7 @@ type reduction struct {
 	bucketOf []int // index of each parameter's bucket; -1 if it is not trained
 
 	mu      sync.Mutex
-	done    []bool // by parameter, in this pass
+	done    []bool // by parameter: whether it was ready in the last pass
 	started int    // number of buckets whose all-reduce has started
 	misuse  error  // a wrong call of Ready or ReadyNoSync, or the error of an all-reduce that did not start
 	waiters sync.WaitGroup
@@ -138,13 +138,6 @@ func (r *reduction) mark(param int) bool {
 	}
 	return r.misuse == nil
 }
-
-// Misuse returns the error of a wrong call of Ready or ReadyNoSync, or of an
-// all-reduce that did not start.
-func (r *reduction) Misuse() error { return r.misuse }
-
-// Done reports for each parameter whether it was ready in the last pass.
-func (r *reduction) Done() []bool { return r.done }
 
 // complete counts a ready parameter, and starts the all-reduces of all buckets
 // that are complete and next in order. The caller holds mu.

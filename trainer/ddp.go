@@ -313,7 +313,7 @@ func (d *DDP[B]) compute(ctx context.Context, b B, ready func(param int)) (loss 
 	if loss, err = d.model.Step(ctx, b, float64(n)/d.expectedRows, ready); err != nil {
 		return 0, err
 	}
-	if err := d.reduction.Misuse(); err != nil || n == 0 {
+	if err := d.reduction.misuse; err != nil || n == 0 {
 		return loss, err
 	}
 	d.rows += n
@@ -333,9 +333,8 @@ func rows[B any](b B) int {
 // FindUnused it returns an error if one had none.
 func (d *DDP[B]) noteUsed() error {
 	var missing []string
-	done := d.reduction.Done()
 	for _, i := range d.trained {
-		if done[i] {
+		if d.reduction.done[i] {
 			d.used[i] = 1
 		} else if !d.cfg.FindUnused {
 			missing = append(missing, d.params[i].Name)

@@ -81,12 +81,11 @@ func (d *DDP[B]) reset() {
 // apply updates the parameters by the averaged gradients.
 func (d *DDP[B]) apply(ctx context.Context, all []report) (loss float64, err error) {
 	total, firstWithRows := 0, 0
-	for rank, r := range slices.Backward(all) {
-		if total += r.rows; r.rows > 0 {
+	for rank, r := range all {
+		if total == 0 && r.rows > 0 {
 			firstWithRows = rank
 		}
-	}
-	for _, r := range all {
+		total += r.rows
 		loss += r.loss
 		d.stopping = d.stopping || r.stop
 	}

@@ -178,9 +178,8 @@ func stepName(step int) string { return fmt.Sprintf("step-%d", step) }
 
 // parseName is the inverse of stepName.
 func parseName(name string) (step int, ok bool) {
-	digits, ok := strings.CutPrefix(name, "step-")
-	step, err := strconv.Atoi(digits)
-	return step, ok && err == nil && step >= 0 && stepName(step) == name
+	step, err := strconv.Atoi(strings.TrimPrefix(name, "step-"))
+	return step, err == nil && step >= 0 && stepName(step) == name
 }
 
 func isStep(name string) bool {
@@ -218,7 +217,7 @@ func find(dir, name string) (step int, err error) {
 	default:
 		err = fmt.Errorf("invalid checkpoint name %q: use latest, best, or a name such as step-500", name)
 	}
-	if _, isStep := parseName(filepath.Base(dir)); err == nil && len(steps) == 0 && isStep && hasState(dir) {
+	if err == nil && len(steps) == 0 && isStep(filepath.Base(dir)) && hasState(dir) {
 		return none, fmt.Errorf("%s is one checkpoint: pass the directory above it, and the name %s", dir, filepath.Base(dir))
 	}
 	if err == nil && step == none {

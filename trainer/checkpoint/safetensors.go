@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"cmp"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -191,10 +192,7 @@ func parseHeader(text io.Reader, size int64) ([]entry, error) {
 		return nil, err
 	}
 	slices.SortFunc(entries, func(a, b entry) int {
-		if c := slices.Compare(a.Offsets, b.Offsets); c != 0 {
-			return c
-		}
-		return strings.Compare(a.name, b.name) // empty tensors have equal offsets
+		return cmp.Or(slices.Compare(a.Offsets, b.Offsets), strings.Compare(a.name, b.name)) // empty tensors have equal offsets
 	})
 	end := 0
 	for _, e := range entries {

@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -400,16 +401,10 @@ func (s saver) prune(dir string, keep, saved int) error {
 	if err := s.markBest(dir, bestOf(all)); err != nil {
 		return err
 	}
-	best := map[string]int{} // by the name of the metric
-	for _, c := range all {
-		if _, known := best[c.MetricName]; !known {
-			best[c.MetricName] = bestBy(all, c.MetricName)
-		}
-	}
-	all = slices.DeleteFunc(all, func(c stateFile) bool { return c.Step == saved })
 	if keep > 0 {
-		for _, c := range all[:max(0, len(all)-(keep-1))] {
-			if c.Step == best[c.MetricName] {
+		others := slices.DeleteFunc(slices.Clone(all), func(c stateFile) bool { return c.Step == saved })
+		for _, c := range others[:max(0, len(others)-(keep-1))] {
+			if c.Step == bestBy(all, c.MetricName) {
 				continue
 			}
 			name := stepName(c.Step)
@@ -432,10 +427,7 @@ func (s saver) write(path string, content func(w io.Writer) error) error {
 	if err == nil {
 		err = s.do("sync", path, f.Sync)
 	}
-	if cerr := f.Close(); err == nil {
-		err = cerr
-	}
-	return err
+	return cmp.Or(err, f.Close())
 }
 
 // writer makes each Write to a file an operation of the saver.

@@ -15,9 +15,7 @@ func (r *Run) prepare(g trainer.Group) error {
 	if r.Data == nil || r.Model == nil || r.Optimizer == nil {
 		return errors.New("loop: set Run.Data, Run.Model and Run.Optimizer")
 	}
-	if r.Log == nil {
-		r.Log = slog.Default()
-	}
+	r.Log = cmp.Or(r.Log, slog.Default())
 	if err := r.checkBest(); err != nil {
 		return err
 	}

@@ -42,9 +42,7 @@ type training struct {
 // close releases what the run holds.
 func (t *training) close(err *error) {
 	for _, close := range t.closers {
-		if e := close(); *err == nil {
-			*err = e
-		}
+		*err = cmp.Or(*err, close())
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/trainer"
@@ -52,7 +53,7 @@ type Classifier struct {
 }
 
 // Params returns the parameters of all layers in order of use.
-func (c *Classifier) Params() []*trainer.Param { return c.passes.parameters(c.Net) }
+func (c *Classifier) Params() []*trainer.Param { return c.passes.params.of(c.Net) }
 
 // Init sets the first values of all parameters. Dropout uses the same seed.
 // trainer.New calls Init after it has allocated the parameters.
@@ -70,11 +71,7 @@ func (c *Classifier) Step(ctx context.Context, b *batch.Batch, scale float64, re
 		return 0, err
 	}
 	defer c.passes.end()
-	scores, labels, err := c.scores(ctx, b, true)
-	if err != nil {
-		return 0, err
-	}
-	if loss, err = c.compare(scores, labels, scale, nil); err != nil {
+	if loss, err = c.compare(ctx, b, true, scale, nil); err != nil {
 		return 0, err
 	}
 	return loss, c.passes.backward(c.Net, c.dy, ready)
@@ -94,10 +91,7 @@ func (c *Classifier) Evaluate(ctx context.Context, b *batch.Batch, score *Score)
 		return err
 	}
 	defer c.passes.end()
-	scores, labels, err := c.scores(ctx, b, false)
-	if err == nil {
-		_, err = c.compare(scores, labels, 0, score)
-	}
+	_, err := c.compare(ctx, b, false, 0, score)
 	return err
 }
 
@@ -134,23 +128,6 @@ func (c *Classifier) Logits(ctx context.Context, b *batch.Batch, values []float3
 	return append(values, y.Data[:y.Rows*y.Cols]...), nil
 }
 
-// scores returns the outputs of the net and the labels, without padding.
-func (c *Classifier) scores(ctx context.Context, b *batch.Batch, train bool) (Matrix, []int, error) {
-	column, err := columnOf(b, cmp.Or(c.Label, "label"), "Classifier.Label")
-	if err != nil {
-		return Matrix{}, nil, err
-	}
-	if len(column.Shape) > 0 || column.Type >= batch.Float16 {
-		return Matrix{}, nil, fmt.Errorf("nn: the column %v can't be the label: it must have one integer per row", column.Field)
-	}
-	c.labels = batch.Append(c.labels[:0], column)
-	if err := columns.RefuseNulls(b, column.Name, c.labels, 1); err != nil {
-		return Matrix{}, nil, fmt.Errorf("nn: %w", err)
-	}
-	scores, err := c.run(ctx, b, train)
-	return scores, c.labels[:b.Rows()], err
-}
-
 // run returns the outputs of the net, without padding.
 func (c *Classifier) run(ctx context.Context, b *batch.Batch, train bool) (Matrix, error) {
 	column, err := columnOf(b, cmp.Or(c.Image, "image"), "Classifier.Image")
@@ -164,9 +141,25 @@ func (c *Classifier) run(ctx context.Context, b *batch.Batch, train bool) (Matri
 	return y, c.passes.output.checkGroups(flat(y.Cols))
 }
 
-// compare returns the mean loss of the scores, and sets dy to its gradient
-// times scale. If score is not nil, compare adds the results to it.
-func (c *Classifier) compare(scores Matrix, labels []int, scale float64, score *Score) (loss float64, err error) {
+// compare runs the net and returns the mean loss, without padding. It sets dy to its
+// gradient times scale. If score is not nil, compare adds the results to it.
+func (c *Classifier) compare(ctx context.Context, b *batch.Batch, train bool, scale float64, score *Score) (loss float64, err error) {
+	column, err := columnOf(b, cmp.Or(c.Label, "label"), "Classifier.Label")
+	if err != nil {
+		return 0, err
+	}
+	if len(column.Shape) > 0 || column.Type >= batch.Float16 {
+		return 0, fmt.Errorf("nn: the column %v can't be the label: it must have one integer per row", column.Field)
+	}
+	c.labels = batch.Append(c.labels[:0], column)
+	if err := columns.RefuseNulls(b, column.Name, c.labels, 1); err != nil {
+		return 0, fmt.Errorf("nn: %w", err)
+	}
+	scores, err := c.run(ctx, b, train)
+	if err != nil {
+		return 0, err
+	}
+	labels := c.labels[:b.Rows()]
 	for row, label := range labels {
 		if label < 0 || label >= scores.Cols {
 			return 0, &LabelError{row, label, scores.Cols}
@@ -194,10 +187,7 @@ func (c *Classifier) compare(scores Matrix, labels []int, scale float64, score *
 // with respect to the scores, softmax(scores) - onehot(label), times scale.
 // Subtracting the highest score first prevents an overflow.
 func crossEntropy(scores []float32, label int, scale float64, d []float32) float64 {
-	top := float64(scores[0])
-	for _, s := range scores {
-		top = max(top, float64(s))
-	}
+	top := float64(slices.Max(scores))
 	sum := 0.0
 	for _, s := range scores {
 		sum += math.Exp(float64(s) - top)

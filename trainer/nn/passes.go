@@ -29,16 +29,13 @@ type passes struct {
 	trace       trace
 }
 
-// parameters returns the parameters of all layers in order of use.
-func (m *passes) parameters(net []Layer) []*trainer.Param { return m.params.of(net) }
-
 // init sets the first values of all parameters.
 func (m *passes) init(net []Layer, seed uint64) error {
 	err := checkLayers(net)
 	if err != nil && !errors.Is(err, errUsedTwice) {
 		return err
 	}
-	params := m.parameters(net)
+	params := m.params.of(net)
 	if err := checkValues(params); err != nil {
 		return err
 	}
@@ -86,7 +83,7 @@ func (m *passes) prepare(ctx context.Context, net []Layer, train bool) error {
 	if err := m.holder.Claim(ctx, m.survey.exclusive); err != nil {
 		return fmt.Errorf("nn: %w", err)
 	}
-	params := m.parameters(net)
+	params := m.params.of(net)
 	err := m.survey.check(net, params)
 	if err != nil && (train || !errors.Is(err, errUsedTwice)) {
 		return err

@@ -31,7 +31,7 @@ type Regressor struct {
 }
 
 // Params returns the parameters of all layers in order of use.
-func (r *Regressor) Params() []*trainer.Param { return r.passes.parameters(r.Net) }
+func (r *Regressor) Params() []*trainer.Param { return r.passes.params.of(r.Net) }
 
 // Init sets the first values of all parameters, as [Classifier.Init] does.
 func (r *Regressor) Init(seed uint64) error { return r.passes.init(r.Net, seed) }

@@ -8,6 +8,7 @@
 package optim
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -163,13 +164,9 @@ func (m *memory) begin(u trainer.Update, s settings) (step Step, rate float64, e
 	if err := m.check(u); err != nil {
 		return Step{}, 0, err
 	}
-	for _, field := range [...]struct {
-		name  string
-		value float64
-	}{{"WeightDecay", s.weightDecay}, {"Clip.Norm", s.clip.Norm}, {"Clip.Value", s.clip.Value}} {
-		if err := notNegative(field.name, field.value); err != nil {
-			return Step{}, 0, err
-		}
+	err = cmp.Or(notNegative("WeightDecay", s.weightDecay), notNegative("Clip.Norm", s.clip.Norm), notNegative("Clip.Value", s.clip.Value))
+	if err != nil {
+		return Step{}, 0, err
 	}
 	rate = m.rate(u.Step, s.lr)
 	if math.IsNaN(rate) {

@@ -13,10 +13,9 @@ import (
 // Client posts the calls of one rank to the hub. Its methods may be called from
 // several goroutines.
 type Client struct {
-	ranks   int
-	out     *outbox
-	ended   chan struct{} // closed when the connection has ended
-	reading sync.WaitGroup
+	ranks int
+	out   *outbox
+	ended chan struct{} // closed when the connection has ended
 
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced when a field below changes
@@ -39,7 +38,7 @@ var ErrLost = errors.New("agreement: the connection to rank 0 is lost")
 // client owns c.
 func NewClient(c net.Conn, ranks int) *Client {
 	k := &Client{ranks: ranks, out: newOutbox(c), ended: make(chan struct{}), changed: make(chan struct{}), agreed: map[uint64][]byte{}, late: map[uint64][]int{}}
-	k.reading.Go(func() {
+	go func() {
 		defer close(k.ended)
 		for {
 			m, err := read(c, maxSize)
@@ -48,7 +47,7 @@ func NewClient(c net.Conn, ranks int) *Client {
 			}
 			k.handle(m)
 		}
-	})
+	}()
 	return k
 }
 
@@ -135,5 +134,5 @@ func (k *Client) Leave(ctx context.Context) {
 // Close ends the connection.
 func (k *Client) Close() {
 	k.out.close()
-	k.reading.Wait()
+	<-k.ended
 }

@@ -149,13 +149,11 @@ func (e *Error) Error() string {
 	if len(e.Earlier) == 0 {
 		return "launch: " + e.attempt()
 	}
-	var text strings.Builder
-	text.WriteString("launch: ")
-	for n, earlier := range e.Earlier {
-		fmt.Fprintf(&text, "attempt %d: %s\n", n, earlier.attempt())
+	var lines []string
+	for n, each := range append(slices.Clone(e.Earlier), e) {
+		lines = append(lines, fmt.Sprintf("attempt %d: %s", n, each.attempt()))
 	}
-	fmt.Fprintf(&text, "attempt %d: %s", len(e.Earlier), e.attempt())
-	return text.String()
+	return "launch: " + strings.Join(lines, "\n")
 }
 
 func (e *Error) attempt() string {

@@ -207,7 +207,6 @@ type nodeLayout struct {
 	addresses
 	listener     *net.TCPListener // for rank 0; nil if it runs on another node
 	world, first int              // the number of all ranks, and the first one here
-	node, nodes  int
 }
 
 func (p *nodeLayout) close() {
@@ -219,12 +218,12 @@ func (p *nodeLayout) close() {
 // layOut opens the listener of rank 0 on node 0, and gets the addresses from
 // there on others.
 func (r *run) layOut(ctx context.Context) (*nodeLayout, error) {
-	p := &nodeLayout{world: r.cfg.Nproc, nodes: 1}
+	p := &nodeLayout{world: r.cfg.Nproc}
 	if r.nodes != nil {
-		p.world, p.first, p.node, p.nodes = r.nodes.world, r.nodes.first, r.cfg.Node, r.cfg.Nodes
+		p.world, p.first = r.nodes.world, r.nodes.first
 	}
 	var err error
-	if p.node == 0 {
+	if r.cfg.Node == 0 {
 		if p.listener, p.addresses, err = r.cfg.listen(); err != nil {
 			return nil, err
 		}
@@ -254,8 +253,8 @@ func (r *run) start(p *nodeLayout, mark string) error {
 		rank := p.first + local
 		number := strconv.Itoa(rank)
 		own := map[string]string{
-			"RANK": number, "LOCAL_RANK": strconv.Itoa(local), "ROLE_RANK": number, "GROUP_RANK": strconv.Itoa(p.node), "ROLE_NAME": "default",
-			"WORLD_SIZE": world, "LOCAL_WORLD_SIZE": strconv.Itoa(r.cfg.Nproc), "ROLE_WORLD_SIZE": world, "GROUP_WORLD_SIZE": strconv.Itoa(p.nodes),
+			"RANK": number, "LOCAL_RANK": strconv.Itoa(local), "ROLE_RANK": number, "GROUP_RANK": strconv.Itoa(r.cfg.Node), "ROLE_NAME": "default",
+			"WORLD_SIZE": world, "LOCAL_WORLD_SIZE": strconv.Itoa(r.cfg.Nproc), "ROLE_WORLD_SIZE": world, "GROUP_WORLD_SIZE": strconv.Itoa(max(r.cfg.Nodes, 1)),
 			"TORCHELASTIC_RESTART_COUNT": strconv.Itoa(r.attempt), "TORCHELASTIC_MAX_RESTARTS": strconv.Itoa(r.cfg.MaxRestarts),
 			"TORCHELASTIC_RUN_ID": p.ID, "MASTER_ADDR": p.Master, "MASTER_PORT": p.Foreign,
 			"SHARDFEED_ADDR": p.Ours, tokenVariable: p.Token,
@@ -429,7 +428,9 @@ func (r *run) readReports(reports *os.File) {
 		r.mu.Lock()
 		switch _, known := r.joined[rank]; what {
 		case "failed":
-			r.setReported(rank)
+			if !r.told && r.reported < 0 { // only the first counts, and none after the ranks were told to end
+				r.reported = rank
+			}
 		case "join":
 			if !known {
 				r.joined[rank] = false
@@ -448,20 +449,12 @@ func (r *run) readReports(reports *os.File) {
 	io.Copy(io.Discard, reports) // Scan stops at an overlong line, but writers must not block
 }
 
-// setReported records the first rank that failed, unless the ranks were told to
-// end before. The caller holds mu.
-func (r *run) setReported(rank int) {
-	if !r.told && r.reported < 0 {
-		r.reported = rank
-	}
-}
-
 // checkEarly closes hopeless if a rank waits for one that ended before it
 // joined. The caller holds mu.
 func (r *run) checkEarly() {
 	for _, joined := range r.joined {
 		if !joined && len(r.early) > 0 && !r.told && r.reported < 0 {
-			r.setReported(r.early[0])
+			r.reported = r.early[0]
 			close(r.hopeless)
 			return
 		}

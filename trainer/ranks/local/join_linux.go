@@ -89,8 +89,7 @@ type process struct {
 // sendFailure sends err through the store. For a timeout, the launcher must report the
 // late rank and not this one.
 func (p *process) sendFailure(err error) {
-	var late *TimeoutError
-	if errors.As(err, &late) {
+	if late, ok := errors.AsType[*TimeoutError](err); ok {
 		p.store.FailRank(late.Ranks[0], err)
 		return
 	}

@@ -117,9 +117,7 @@ func (s *sharedState) run(ctx context.Context, g *Group, f func(context.Context,
 		if p := recover(); p != nil {
 			err = fmt.Errorf("panic: %v\n\n%s", p, debug.Stack())
 		}
-		if err != nil {
-			g.fail(err)
-		}
+		g.fail(err)
 		g.Close()
 		if err == nil {
 			err = g.closeErr
@@ -163,9 +161,7 @@ func (r goroutine) Wakes() uint32 { return 0 } // the channel remembers a Wake
 func (r goroutine) Sleep(ctx context.Context, _ uint32, d time.Duration) {
 	var expired <-chan time.Time
 	if r.timeout > 0 {
-		timer := time.NewTimer(d)
-		defer timer.Stop()
-		expired = timer.C
+		expired = time.After(d)
 	}
 	select {
 	case <-r.wakes[r.rank]:
@@ -177,8 +173,7 @@ func (r goroutine) Sleep(ctx context.Context, _ uint32, d time.Duration) {
 func (r goroutine) Yield() { runtime.Gosched() }
 
 func (r goroutine) sendFailure(err error) {
-	var late *TimeoutError
-	if errors.As(err, &late) {
+	if late, ok := errors.AsType[*TimeoutError](err); ok {
 		r.stop(late) // it names the late ranks itself
 	} else {
 		r.stop(&rankError{r.rank, err})

@@ -123,11 +123,9 @@ func withSendTimeout(f func()) {
 		defer close(done)
 		f()
 	}()
-	timeout := time.NewTimer(sendTimeout)
-	defer timeout.Stop()
 	select {
 	case <-done:
-	case <-timeout.C:
+	case <-time.After(sendTimeout):
 	}
 }
 
@@ -143,15 +141,14 @@ func (g *Group) reason(op collective.Op, number uint64) error {
 		return fmt.Errorf("local: %v (call %d): %s left%s", op, number, collective.RanksHave(left), g.pidsOf(left))
 	}
 	// The reason arrives by another way than the barrier's state.
-	timeout := time.NewTimer(replyTimeout)
+	timeout := replyTimeout
 	if g.timeout > 0 {
-		timeout.Reset(min(g.timeout, replyTimeout))
+		timeout = min(g.timeout, replyTimeout)
 	}
-	defer timeout.Stop()
 	select {
 	case <-g.queue.Failed():
 		return g.Err()
-	case <-timeout.C:
+	case <-time.After(timeout):
 		return fmt.Errorf("local: %v (call %d): rank %d has ended the group, but the reason has not arrived: rank 0, which sends it, is stuck or stopped", op, number, g.barrier.Breaker())
 	}
 }

@@ -40,8 +40,5 @@ func (s *Store) dialAgent(ctx context.Context) (first wire.Message, retry, err e
 	s.world.Addr = n.Addr
 	s.secrets = wire.Secrets{Run: n.Secret, Token: s.world.Token}
 	s.link, first, retry = wire.Dial(ctx, n.Addr, s.world.hello(), s.secrets)
-	if retry == nil {
-		err = s.rejected(first)
-	}
-	return first, retry, err
+	return first, retry, s.rejected(first)
 }

@@ -95,13 +95,12 @@ func (s *Store) handle(m wire.Message) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch m.Kind {
-	case "accepted", "start":
+	case "accepted":
 		s.zero = rankError(m)
-		if m.Kind == "start" {
-			close(s.started)
-		} else {
-			s.pass = m.Pass
-		}
+		s.pass = m.Pass
+	case "start":
+		s.zero = rankError(m)
+		close(s.started)
 	case "failed":
 		s.fail(rankError(m), m.Late)
 	case "value":

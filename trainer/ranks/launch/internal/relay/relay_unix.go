@@ -158,7 +158,8 @@ func (s *outputCopier) copy() {
 	buf := make([]byte, pipeSize)
 	for last := false; ; {
 		n, err := s.pipe.Read(buf)
-		s.pass(buf[:n], s.lines.add(buf[:n]))
+		s.write(s.log, buf[:n])
+		s.write(s.to, s.lines.add(buf[:n]))
 		switch {
 		case err == nil:
 		case errors.Is(err, os.ErrDeadlineExceeded) && !last:
@@ -166,24 +167,19 @@ func (s *outputCopier) copy() {
 			last = true
 			s.pipe.SetReadDeadline(time.Now().Add(lastTime))
 		default:
-			s.pass(nil, s.lines.end())
+			s.write(s.to, s.lines.end())
 			return
 		}
 	}
 }
 
-// pass writes raw to the log and lines to the output. After an error copying
-// goes on, since a full pipe would block the rank.
-func (s *outputCopier) pass(raw, lines []byte) {
-	for _, c := range []struct {
-		to   *os.File
-		text []byte
-	}{{s.log, raw}, {s.to, lines}} {
-		if c.to == nil || len(c.text) == 0 {
-			continue
-		}
-		if _, err := c.to.Write(c.text); err != nil {
-			s.failed(err)
-		}
+// write writes text to the log or the output. After an error copying goes on,
+// since a full pipe would block the rank.
+func (s *outputCopier) write(to *os.File, text []byte) {
+	if to == nil || len(text) == 0 {
+		return
+	}
+	if _, err := to.Write(text); err != nil {
+		s.failed(err)
 	}
 }

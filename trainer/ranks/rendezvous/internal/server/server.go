@@ -11,12 +11,11 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/shardfeed/shardfeed/trainer/internal/collective"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/wire"
 )
 
@@ -342,19 +341,16 @@ func (s *Server) tell(msg wire.Message, but ...*member) {
 func (s *Server) ranks(of func(*member) bool) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var names []string
+	var ranks []int
 	for rank, m := range s.members {
 		if of(m) {
-			names = append(names, strconv.Itoa(rank))
+			ranks = append(ranks, rank)
 		}
 	}
-	switch len(names) {
-	case 0:
+	if ranks == nil {
 		return ""
-	case 1:
-		return "rank " + names[0]
 	}
-	return "ranks " + strings.Join(names, ", ")
+	return collective.Ranks(ranks)
 }
 
 // Wait waits until all ranks have left or one has failed. After
