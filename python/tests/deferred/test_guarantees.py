@@ -624,8 +624,13 @@ def test_a_replay_keeps_only_the_images_at_which_chains_part(monkeypatch):
 def compile_beside_a_batch():
     """Return how many graphs each function needs while another thread is in the middle of a batch."""
     graphs = []
+
+    def backend(graph, _):
+        graphs.append(graph)
+        return graph
+
     calls = [(transforms.Normalize([0.5], [0.2]), torch.ones(3, 4, 4)), (lambda array: functional.to_tensor(array) * 2, numpy.ones((4, 4, 3), "uint8"))]
-    calls = [(torch.compile(function, backend=lambda graph, _: graphs.append(graph) or graph), value) for function, value in calls]
+    calls = [(torch.compile(function, backend=backend), value) for function, value in calls]
     want = [function(value) for function, value in calls]
     counts = []
 
@@ -891,6 +896,7 @@ def test_many_kept_images_are_computed_in_groups(monkeypatch, requests):
     assert list(map(len, requests)) == [2, 2, 2]
 
 
+@needs_pending_tensors
 @pytest.mark.parametrize("read, collate", [(tensor, None), (thumbnail, list), (nested, None), (in_dataclass, list)])
 def test_few_files_wait_for_go(read, collate, monkeypatch):
     size = max(len(file_of(row)) for row in range(ROWS))
