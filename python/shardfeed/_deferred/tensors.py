@@ -290,13 +290,12 @@ def _name_of(function: _Function) -> str:
 
 def _value_of(tensor: Any, call: str) -> torch.Tensor:
     """Return an ordinary tensor with the values of one that has the class PendingTensor."""
-    value: torch.Tensor
     if tensor._shardfeed_values is not None:
-        value = tensor._shardfeed_values.get(call)
+        value: torch.Tensor = tensor._shardfeed_values.get(call)
         return value
     with _without_subclass_hooks(), _without_dispatch():
-        value = _Tensor.as_subclass(tensor, torch.Tensor)
-    return value if value.requires_grad else value.detach()
+        alias: torch.Tensor = _Tensor.as_subclass(tensor, torch.Tensor)
+    return alias if alias.requires_grad else alias.detach()
 
 
 def _give_memory(tensor: Any, call: str) -> None:

@@ -168,7 +168,8 @@ def undecoded_original(image: Any) -> Original | None:
     original = _original_of(image)
     if original is None:
         return None
-    if _lazy_pixels.promise_of(image) is original:
+    is_promised = _lazy_pixels.promise_of(image) is original
+    if is_promised:
         return original
     is_as_opened = not _lazy_pixels.has_core(image) and image.tell() == 0 and not getattr(image, "decoderconfig", ())  # see Image.draft
     return original if is_as_opened and image.mode != "P" and "transparency" not in image.info else None

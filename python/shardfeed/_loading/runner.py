@@ -52,7 +52,7 @@ class Runner:
         self._skipped: set[int | str] = set()
 
     def __getstate__(self) -> dict[str, object]:
-        state = {**vars(self), "_running": None, "_epochs": None, "_latest": None, "_skipped": set()}
+        state: dict[str, object] = {**vars(self), "_running": None, "_epochs": None, "_latest": None, "_skipped": set()}
         state.pop("finding", None)  # a copy may get another transform
         return state
 
