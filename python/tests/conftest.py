@@ -87,6 +87,14 @@ def table(command, tmp_path_factory):
     return make
 
 
+@pytest.fixture(scope="session", autouse=True)
+def no_trials():
+    """Stop the clock by which readers decide whether to defer images, so that no statistics depend on timing."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("shardfeed._deferred.recorder.cpu_time", lambda _: 0.0)
+        yield
+
+
 @pytest.fixture(autouse=True)
 def pending_tensors(monkeypatch):
     """Ignore the subclasses of Tensor that other tests have defined. With those, no tensor would be pending."""

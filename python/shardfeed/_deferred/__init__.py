@@ -50,7 +50,8 @@ When Pillow does the work
     It then computes all living images of that source at once, so that a pool of threads doesn't decode a photo for each tile.
   - Nothing is deferred if SHARDFEED_NATIVE is 0 or a library is patched. Nor is it if Go and Pillow differ in a comparison of
     each kind of operation, which runs before the first image is deferred (check.py).
-  - Recording takes time too. If cost.py estimates that a batch has gained nothing, the Recorder pauses for some batches.
+  - Recording takes time too. cost.py counts whether a batch is certain to gain or to lose, and after a loss the Recorder pauses.
+    In all other cases, trials.py measures the CPU time of batches with recording and without, and chooses the faster way.
 
 
 What must stay true

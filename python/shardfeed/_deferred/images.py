@@ -74,7 +74,7 @@ def pixels_of(image: Image) -> Pixels | None:
 
 def new_image(recording: Recording, spec: ImageSpec, like: Any = None) -> Image:
     """Return a deferred image. If like is an image, the new one gets its info."""
-    recording.cost.add_image(spec)
+    recording.cost.add_image(spec, spec.size if like is None else like.size)
     pixels = Pixels(recording, spec)
     image: Image = (pillow().Image() if like is None else like)._new(pixels)
     _defer(image, pixels)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
@@ -15,6 +16,7 @@ from .._imaging.runner import NativeRunner
 from .._lazy_pixels import unknown_version
 from . import check, handlers
 from .recording import Recording
+from .trials import Trials
 
 _LONGEST_PAUSE = 32  # batches
 
@@ -23,6 +25,7 @@ _NO_CALLS = "no function of Pillow or torchvision that Go can take over is calle
 _FEW_CALLS = "only some batches call a function of Pillow or torchvision that Go can take over"
 _CHEAP_CALLS = "the calls of Pillow are too cheap for Go to be faster, or Go doesn't have them for these images"
 _NO_GAIN = "Go would be no faster, since the images are small or have to be copied, or their pixels are needed too early"
+_ON_TRIAL = "a few batches are left to Python, to measure whether Go is faster"
 
 
 @dataclass
@@ -39,8 +42,8 @@ class _Outcome:
 class Recorder:
     """Records the batches of one reader, and shares its NativeRunner.
 
-    Recording costs time too. After a batch that hasn't gained from it, the recorder pauses for one batch, then for two, four
-    and so on. The results are the same either way.
+    Recording costs time too. After a batch that is certain to have gained nothing, the recorder pauses for one batch, then for
+    two, four and so on. Trials decides about all other batches. The results are the same either way.
     """
 
     def __init__(self, runner: NativeRunner) -> None:
@@ -49,6 +52,7 @@ class Recorder:
         self._pause = 0  # the length of the last pause, in batches
         self._batches_to_wait = 0  # until the pause ends
         self._reason_to_pause = ""
+        self._trials = Trials()
         self._lasting_obstacle = ""
         self._has_seen_calls = False  # of diverted functions, in any batch
         self._last = _Outcome()
@@ -68,7 +72,9 @@ class Recorder:
         else:
             reason = self._runner.known_obstacle() or self._lasting_obstacle
         self._last = _Outcome(rows, reason=str(reason))
-        return nullcontext() if reason else self._record()
+        if reason:
+            return nullcontext()
+        return self._record() if self._trials.should_record() else self._measure()
 
     def report(self, report: Report | None = None) -> Report:
         """Return the NativeRunner's report, with the deferred images of the last batch. Pass that report if you have taken it already."""
@@ -105,7 +111,16 @@ class Recorder:
         return join
 
     @contextmanager
+    def _measure(self) -> Iterator[None]:
+        """Make a batch without recording, and count its time."""
+        self._last.reason = _ON_TRIAL if self._trials.recording_wins else _NO_GAIN
+        began = cpu_time(self._runner)
+        yield
+        self._trials.add(cpu_time(self._runner) - began, self._last.rows, has_gained=False)
+
+    @contextmanager
     def _record(self) -> Iterator[None]:
+        began = cpu_time(self._runner)
         diversions, obstacle = handlers.diversions(self._runner.is_worker())
         if version := unknown_version():
             obstacle = causes.of_libraries(version, "PIL")
@@ -126,6 +141,8 @@ class Recorder:
             self._runner.engine.end_batch()
             if not has_ended:  # the end of an IterableDataset is no batch
                 self._judge(recording)
+        if not self._pause:
+            self._trials.add(cpu_time(self._runner) - began, self._last.rows, recording.cost.has_gained())
 
     def _find_obstacle(self) -> str:
         """Say why nothing may be deferred, or return "". The first answer of an iteration takes some milliseconds."""
@@ -141,7 +158,7 @@ class Recorder:
         """After a batch, decide whether to pause, and note its outcome."""
         self._lasting_obstacle = recording.lasting_obstacle
         self._has_seen_calls = self._has_seen_calls or recording.was_called
-        self._pause = 0 if recording.cost.has_gained() else min(max(1, 2 * self._pause), _LONGEST_PAUSE)
+        self._pause = min(max(1, 2 * self._pause), _LONGEST_PAUSE) if recording.cost.has_lost() else 0
         self._batches_to_wait = self._pause
         self._reason_to_pause = self._reason_of(recording)
         if isinstance(self._reason_to_pause, causes.LibraryObstacle):
@@ -157,3 +174,9 @@ class Recorder:
             return self._runner.known_obstacle() or (_FEW_CALLS if self._has_seen_calls else _NO_CALLS)
         obstacle = recording.obstacle or self._lasting_obstacle or self._runner.known_obstacle()
         return obstacle or (_NO_GAIN if recording.has_computed else _CHEAP_CALLS)
+
+
+def cpu_time(runner: NativeRunner) -> float:
+    """Return the CPU seconds of a reader and its Go process. In the loop's process, other threads do other work."""
+    own = time.process_time() if runner.is_worker() else time.thread_time()
+    return own + runner.engine.cpu_time()

@@ -195,7 +195,7 @@ class Recording:
         with recording_into(None):
             for source, outputs in left.items():
                 for output, image in zip(outputs, replay(source, [output.spec.operations for output in outputs])):
-                    self.cost.add_replay(output.spec)
+                    self.cost.add_replay()
                     output.store(image)
             for deferred, outputs in jobs.items():
                 vars(deferred).setdefault("value", deferred.value_of(outputs))  # of two threads, the first wins

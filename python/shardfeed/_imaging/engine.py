@@ -13,6 +13,7 @@ import os
 import socket
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple, Protocol, Union
@@ -282,6 +283,13 @@ class Engine:
         if self._memory is not None:
             self._memory.end_batch()
 
+    def cpu_time(self) -> float:
+        """Return the seconds that the process has computed, or 0 if there is none."""
+        try:
+            return 0.0 if self._process is None else time.clock_gettime(self._process.clock)
+        except OSError:
+            return 0.0
+
     def close(self) -> None:
         """End the process. Results stay valid."""
         self._end_process()
@@ -332,6 +340,7 @@ class _Process:
             process, self._socket = launch("/", f"--recipes-of={os.getpid()}")
         except OSError as error:
             raise Unavailable(error) from None
+        self.clock = ~process.pid << 3 | 2  # of its CPU time, as clock_getcpuclockid gives it on Linux
         self._shared: set[int] = set()
         self.calls = connect(self._socket, set(), _SOCKET)
         # Unlike weakref.finalize, this also runs when a worker exits, so no zombie is left. In a fork it does nothing.

@@ -35,9 +35,6 @@ CLASSES = {cls: cls.__name__ for cls in (torch.Tensor, torch.nn.Parameter, tv_te
 @pytest.fixture(autouse=True)
 def always_recording(monkeypatch):
     """Go on recording although the small images of these tests make that a loss."""
-    monkeypatch.setattr("shardfeed._deferred.cost._FORCING", 0)
-    monkeypatch.setattr("shardfeed._deferred.cost._TENSOR", 0)
-    monkeypatch.setattr("shardfeed._deferred.cost._COPY", 0)
     monkeypatch.setattr("shardfeed._deferred.cost._MOST_LOSS", 1 << 60)
     monkeypatch.setattr("shardfeed._deferred.handlers._FEWEST_PIXELS", 1)
 

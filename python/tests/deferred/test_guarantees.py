@@ -32,6 +32,7 @@ from torchvision.transforms import functional, v2  # noqa: E402
 
 from shardfeed import DataLoader  # noqa: E402
 from shardfeed._deferred import check, images, is_pending, specs, recording, tensors  # noqa: E402
+from shardfeed._imaging.interception import thread  # noqa: E402
 from shardfeed._imaging.runner import NativeRunner  # noqa: E402
 
 ROWS, BATCH = 12, 4
@@ -144,7 +145,7 @@ def test_caches_survive_a_loop_that_changes_its_batches(make_dataset, options):
 @pytest.mark.parametrize("make_dataset", [cached_images, cached_tensors])
 def test_cached_files_are_decoded_in_the_first_epoch_only(make_dataset, requests, monkeypatch):
     monkeypatch.setattr("shardfeed._deferred.specs.decode", None)  # Pillow replays nothing
-    monkeypatch.setattr("shardfeed._deferred.cost.CostEstimate.has_gained", lambda _: True)
+    monkeypatch.setattr("shardfeed._deferred.cost.CostEstimate.has_lost", lambda _: False)
     with DataLoader(make_dataset(), BATCH) as loader:
         list(loader)
         assert loader.stats()["native"]["samples"] == ROWS
@@ -563,7 +564,7 @@ def test_a_datasets_own_try_catches_damaged_files(workers):
 
 @both_readers
 def test_a_dataset_with_a_thread_pool(workers, monkeypatch):
-    monkeypatch.setattr("shardfeed._deferred.cost.CostEstimate.has_gained", lambda _: True)
+    monkeypatch.setattr("shardfeed._deferred.cost.CostEstimate.has_lost", lambda _: False)
 
     def read(row):
         image = photo(row)
@@ -866,27 +867,14 @@ def test_the_statistics_are_printed(monkeypatch, capfd):
 
 
 def test_recording_pauses_while_it_gains_nothing():
-    tiny = encode(picture(0, (16, 16)), "JPEG")
-
     def read(row):
-        image = Image.open(io.BytesIO(tiny)).copy() if row < 12 else photo(0)
-        if is_deferred(image):
+        if thread.recording is not None:
             recorded.append(row)
-        return image
+        return row if row < 12 else photo(0)
 
     recorded = []
     compare(lambda: Rows(read, 22), batch_size=1, collate_fn=list)
     assert recorded == [0, 2, 5, 10, 19, 20, 21]
-
-
-def test_recording_pauses_if_small_photos_are_needed_at_once(monkeypatch):
-    monkeypatch.undo()
-    file = encode(picture(0, (128, 128)), "JPEG")
-    with DataLoader(Rows(lambda row: numpy.array(Image.open(io.BytesIO(file))), 8), batch_size=4) as loader:
-        list(loader)
-        native = loader.stats()["native"]
-    assert (native["samples"], native["python_samples"]) == (4, 4)
-    assert "too early" in native["reason"]
 
 
 def test_many_kept_images_are_computed_in_groups(monkeypatch, requests):

@@ -1,0 +1,82 @@
+"""Measure whether a reader is faster with recording or without it.
+
+The unit is a round: consecutive batches that are made in the same way, and are enough for a measurement. A trial is one round
+in the slower way. It gives a ratio: the CPU time of a row with recording over that without, in the trial and the round before it.
+Neighboring rounds meet the same load on the machine, and the median of some ratios evens out rows of different cost.
+
+The rounds between two trials double for as long as the same way wins. They are also enough to keep the loss by trials small.
+"""
+
+from __future__ import annotations
+
+import math
+import statistics
+from collections import deque
+
+_FEWEST_ROWS = 32  # of a round
+_SHORTEST = 0.02  # seconds of a round
+_LONG_ENOUGH = 0.25  # seconds, after which a round ends with any number of rows
+_RATIOS = 5  # that are remembered
+_LEAST_GAIN = 0.97  # the ratio below which recording wins. Go's process also works a little between batches.
+_NOISE = 0.25  # by which a single ratio may be off
+_ALLOWED_LOSS = 0.02  # by trials, as a share of the time
+_LONGEST_WAIT = 128  # rounds
+
+
+class Trials:
+    """Chooses the way for each batch of one reader. Recording counts as faster until a trial says otherwise."""
+
+    def __init__(self) -> None:
+        self.recording_wins = True
+        self._is_trial = False
+        self._is_warm = False
+        self._wait = 1  # rounds between the last trial and the next
+        self._rounds_left = 1
+        self._ratios: deque[float] = deque(maxlen=_RATIOS)
+        self._usual = 0.0  # seconds a row, in the last round that was no trial
+        self._seconds = 0.0  # of this round
+        self._rows = 0
+        self._is_in_doubt = False  # whether any batch of this round may have lost
+
+    def should_record(self) -> bool:
+        """Report whether to record the next batch."""
+        return self.recording_wins != self._is_trial
+
+    def add(self, seconds: float, rows: int, has_gained: bool) -> None:
+        """Count a batch that was made as should_record said. has_gained means that it is certain to have gained from recording."""
+        if not self._is_warm or seconds <= 0:  # Go's process has started, or has started again
+            self._is_warm = True
+            return
+        self._seconds += seconds
+        self._rows += max(rows, 1)
+        self._is_in_doubt = self._is_in_doubt or not has_gained
+        if self._seconds >= (_SHORTEST if self._rows >= _FEWEST_ROWS else _LONG_ENOUGH):
+            self._end_round(self._seconds / self._rows)
+            self._seconds = 0.0
+            self._rows = 0
+            self._is_in_doubt = False
+
+    def _end_round(self, row_seconds: float) -> None:
+        if not self._is_in_doubt:
+            self.recording_wins = True
+            self._is_trial = False
+            self._ratios.clear()
+        elif self._is_trial:
+            self._end_trial(self._usual / row_seconds if self.recording_wins else row_seconds / self._usual)
+        else:
+            self._usual = row_seconds
+            self._rounds_left -= 1
+            self._is_trial = self._rounds_left <= 0
+
+    def _end_trial(self, ratio: float) -> None:
+        self._ratios.append(ratio)
+        median = statistics.median(self._ratios)
+        recording_wins = median < _LEAST_GAIN
+        loss = min(max(each, 1 / each) for each in (median, ratio)) - 1 - _NOISE / len(self._ratios)  # that a trial is sure to cause, in rounds
+        if (ratio < _LEAST_GAIN) != recording_wins:  # the rows may have changed, so look again soon
+            self._wait = 2
+        else:
+            self._wait = min(max(2 * self._wait, math.ceil(loss / _ALLOWED_LOSS)), _LONGEST_WAIT)
+        self._rounds_left = self._wait
+        self.recording_wins = recording_wins
+        self._is_trial = False

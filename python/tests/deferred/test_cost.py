@@ -1,0 +1,108 @@
+"""A reader defers images only while that saves time. The clocks of these tests are made up."""
+
+import io
+import random
+import time
+
+import numpy
+import pytest
+
+pytest.importorskip("torch")
+pytest.importorskip("torchvision")
+
+from chain_files import encode, picture  # noqa: E402
+from PIL import Image  # noqa: E402
+from test_guarantees import Rows, compare, photo, thumbnail  # noqa: E402
+from torchvision.transforms import functional  # noqa: E402
+
+from shardfeed import DataLoader  # noqa: E402
+from shardfeed._deferred.recorder import cpu_time  # noqa: E402
+from shardfeed._deferred.trials import Trials  # noqa: E402
+from shardfeed._imaging.interception import thread  # noqa: E402
+
+
+def simulate(ratio, batches, rows=32, spread=0.0, seed=0):
+    """Return the time that Trials takes over that of the faster way. Recording multiplies the time of batch k by ratio(k)."""
+    trials = Trials()
+    generator = random.Random(seed)
+    taken = best = 0.0
+    for number in range(batches):
+        load = 1 + number // 37 % 2  # another program comes and goes
+        usual = 0.002 * load * sum(generator.lognormvariate(0, spread) for _ in range(rows))
+        seconds = usual * ratio(number) if trials.should_record() else usual
+        trials.add(seconds + (number == 0), rows, has_gained=False)  # the first batch starts a process
+        taken += seconds
+        best += usual * min(ratio(number), 1)
+    return taken / best
+
+
+@pytest.mark.parametrize("ratio", [0.3, 0.7, 0.9, 1.0, 1.1, 1.3, 3])
+@pytest.mark.parametrize("rows, spread", [(32, 0), (32, 0.5), (1, 0.5)])
+def test_the_faster_way_makes_nearly_all_batches(ratio, rows, spread):
+    losses = [simulate(lambda _: ratio, 12_800 // rows, rows, spread, seed) for seed in range(3)]
+    assert sum(losses) / len(losses) < 1.04
+
+
+@pytest.mark.parametrize("first, then", [(0.5, 2), (2, 0.5)])
+def test_the_choice_follows_rows_that_change(first, then):
+    assert simulate(lambda number: first if number < 500 else then, 4000) < 1.05
+
+
+def read_with_clock(monkeypatch, read, recorded_seconds):
+    """Read 12 batches, in which a row takes 0.1 seconds without recording. Return the numbers of the recorded ones, and the statistics."""
+    recorded = set()
+    times = []
+
+    def timed(row):
+        times.append(0.1 if thread.recording is None else recorded_seconds)
+        if thread.recording is not None:
+            recorded.add(row // 4)
+        return read(row)
+
+    monkeypatch.setattr("shardfeed._deferred.recorder.cpu_time", lambda _: sum(times))
+    stats = compare(lambda: Rows(timed, 48))
+    return sorted(recorded), stats
+
+
+def small_array(row):
+    return numpy.array(thumbnail(row))
+
+
+def test_recording_that_is_measured_to_lose_stops(monkeypatch):
+    recorded, stats = read_with_clock(monkeypatch, small_array, 0.111)
+    assert recorded == [0, 1, 5, 10]
+    assert (stats["samples"], stats["python_samples"]) == (16, 32)
+    assert "too early" in stats["reason"]
+
+
+def test_recording_that_is_measured_to_gain_goes_on(monkeypatch):
+    recorded, stats = read_with_clock(monkeypatch, small_array, 0.07)
+    assert recorded == [0, 1, *range(3, 12)]
+    assert "to measure" in stats["reason"]
+
+
+@pytest.mark.parametrize("format", ["JPEG", "BMP"])
+def test_a_large_file_that_becomes_a_small_tensor_needs_no_trial(monkeypatch, format):
+    file = encode(picture(0, (640, 480)), format)
+    recorded, stats = read_with_clock(monkeypatch, lambda _: functional.to_tensor(Image.open(io.BytesIO(file)).resize((32, 32))), 0.2)
+    assert recorded == list(range(12))
+    assert (stats["samples"], stats["reason"]) == (48, "")
+
+
+def test_a_hopeless_batch_ends_in_pillow():
+    def patches(row):
+        image = photo(row)
+        return numpy.stack([numpy.asarray(image.crop((x, 0, x + 8, 8))) for x in range(40)])
+
+    stats = compare(lambda: Rows(patches, 8), batch_size=8)
+    assert (stats["samples"], stats["python_samples"]) == (1, 7)
+
+
+def test_the_clock_counts_the_time_of_go(monkeypatch):
+    readings = []
+    monkeypatch.setattr(time, "thread_time", lambda: 0.0)
+    monkeypatch.setattr("shardfeed._deferred.recorder.cpu_time", lambda runner: readings.append(cpu_time(runner)) or 0.0)
+    with DataLoader(Rows(small_array, 4), 4) as loader:
+        list(loader)
+    before, after = readings
+    assert 0 == before < after
