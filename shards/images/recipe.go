@@ -24,6 +24,8 @@ type Recipe struct {
 	Strict bool
 	// OnlyRGB refuses files that Pillow opens in another mode than RGB.
 	OnlyRGB bool
+	// OnlyJPEG refuses all but gray and RGB JPEG files, which torchvision.io decodes as Pillow does.
+	OnlyJPEG bool
 	// MaxPixels is as in [Decoder].
 	MaxPixels int
 }
@@ -44,6 +46,9 @@ func (r Recipe) Run(file []byte, seed uint64, alloc func(augment.Shape) []byte) 
 	}
 	if r.OnlyRGB && !s.isRGB() {
 		return augment.Result{}, errors.New("images: the file's mode isn't RGB, and it must keep its mode")
+	}
+	if r.OnlyJPEG && (s.format != jpegFormat || s.cmyk) {
+		return augment.Result{}, errors.New("images: it is no gray or RGB JPEG file")
 	}
 	if r.Strict && r.Upright && !s.turnsAsPillow() {
 		return augment.Result{}, fmt.Errorf("images: its orientation is stored in an unusual way: %w", ErrNotAsPillow)

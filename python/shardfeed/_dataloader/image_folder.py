@@ -10,7 +10,7 @@ from pathlib import PosixPath
 from .._data.dataset import parts_of
 from .._hints import Index, Sample, Transform, UserDataset
 from .._imaging import NativeRunner
-from .._native import NativeBatch, Plan, Planner, SampleJob, arrays, folders
+from .._native import NativeBatch, Plan, Planner, SampleJob, arrays, folders, loaders
 from .image_arrays import ImageArrayReader
 
 
@@ -71,7 +71,7 @@ class ImageFolderReader:
 
     def read(self, rows: Sequence[Index], seed_of: Callable[[int], int]) -> FolderSamples:
         """Read some rows. seed_of returns torch's seed for an offset in the batch."""
-        plans: dict[int, Plan | None] = {}  # by the id of a transform
+        plans: dict[tuple[int, int], Plan | None] = {}  # by the ids of a transform and a loader
         jobs: list[SampleJob | None] = [None] * len(rows)
         labels: list[tuple[Sample, Transform]] = [(None, None)] * len(rows)
         for offset, row in enumerate(rows):
@@ -80,9 +80,10 @@ class ImageFolderReader:
                 self._runner.note(self._refusal or "the Dataset has changed, or the sampler gives unusual indices")
                 continue
             folder, index = found
-            if id(folder.transform) not in plans:
-                plans[id(folder.transform)] = self._planner.plan(folder.transform)
-            plan, entry = plans[id(folder.transform)], folder.samples[index]
+            key = id(folder.transform), id(folder.loader)
+            if key not in plans:
+                plans[key] = self._planner.plan(folder.transform, loader=loaders.tensor_loader(folder.loader))
+            plan, entry = plans[key], folder.samples[index]
             if plan is None:
                 continue
             if type(entry) not in (tuple, list) or len(entry) != 2 or type(entry[0]) not in (str, PosixPath):

@@ -22,6 +22,9 @@ AddNoise is the program's class. For each batch:
 If there is no rest and the batch has the default collator, the memory that Go has filled is the batch's tensor, and a worker
 never copies it.
 
+If the loader is torchvision's decode_image (loaders.py), the transforms begin with a tensor, and Go takes only JPEG files. That
+loader, and PyTorch's resize of tensors, depend on the build and the processor. So check.py also compares them bit for bit.
+
 Python makes a single sample if Go refuses the file, so a damaged file raises the program's own error. NativeBatch.put puts
 such images among Go's. metadata.py gives the rest the info that a Pillow image would have.
 """

@@ -6,18 +6,22 @@ from a private generator, so other threads neither disturb the comparison nor no
 
 from __future__ import annotations
 
+import functools
 import io
 import sys
 import threading
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 import numpy
 
-from .._hints import Array, Sample
+from .._hints import Array, Json, Sample
 from .._imaging.engine import Engine, FileRequest, FileResult, ImageRows
+from .._imaging.interception import recording_into
 from .._imaging.report import Verdict
 from .._states import get_states, set_states, torch_state
 from .._threads import private_torch_generator
+from .loaders import TensorLoader
 from .plan import Plan, all_of, skip_draws
 
 if TYPE_CHECKING:
@@ -32,10 +36,14 @@ _OTHER_NUMBERS = "they draw other random numbers"
 
 def compare(plan: Plan, engine: Engine) -> Verdict:
     """Compare Go's results with those of the transforms. The generators stay as they were."""
+    if difference := _difference_of_build(plan, engine):
+        return Verdict(difference, is_compared=False)
     if plan.input_shape is not None:
         return _compare_arrays(plan, engine)
     crops = [max(op["Height"], op["Width"]) + 8 for op in all_of(plan.ops) if op["Op"] == "RandomCrop"]  # which must fit
     files = _files(max([_SIDE, *crops]))
+    if plan.loader is not None:
+        files = files[:1]
     requests = [FileRequest(plan.spec, plan.shape.Form, files[k % len(files)], seed, k) for k, seed in enumerate(_SEEDS)]
     results = engine.run(requests)
     made = [(request, result) for request, result in zip(requests, results) if not result.error]
@@ -48,6 +56,46 @@ def compare(plan: Plan, engine: Engine) -> Verdict:
         set_states(before)
         return Verdict(_OTHER_NUMBERS)
     return Verdict(next((each.difference for each in verdicts if each.difference), ""), all(each.interleaves for each in verdicts))
+
+
+def failure_of(loader: TensorLoader) -> str:
+    """Call a loader for a small file, and name its error, or return "". So it gives its warnings, which a filter may make errors."""
+    try:
+        with recording_into(None):
+            loader.load(_small_file())
+    except Exception as error:
+        return f"the loader raises {type(error).__name__}: {error}"
+    return ""
+
+
+@functools.cache
+def _small_file() -> bytes:
+    return _files(48)[0]
+
+
+def _difference_of_build(plan: Plan, engine: Engine) -> str:
+    """Compare the steps whose last bits depend on the build of a library, or on the processor. Such a difference is no fault."""
+    file = _small_file()
+
+    def differs(ops: list[Json], compute: Callable[[], Sample]) -> bool:
+        (result,) = engine.run([FileRequest({"Ops": [{"Op": "ToBytes"}, *ops]}, "bytes", file, 0, 0)])
+        return result.array is None or not numpy.array_equal(result.array, compute().numpy())
+
+    def resize(name: str) -> Sample:
+        functions = sys.modules["torchvision.transforms.v2.functional"]
+        mode = sys.modules["torchvision.transforms"].InterpolationMode(name)
+        return functions.resize(functions.pil_to_tensor(sys.modules["PIL.Image"].open(io.BytesIO(file))), [37, 75], mode, antialias=True)
+
+    if plan.loader is not None and differs([], functools.partial(plan.loader.load, file)):
+        return "this build of torchvision decodes JPEG files to other pixels than Go"
+    is_tensor = False
+    for op in all_of(plan.spec["Ops"]):
+        is_tensor = is_tensor or op["Op"] == "ToBytes"
+        if is_tensor and op["Op"] in ("Resize", "RandomResizedCrop") and op["Interpolation"] != "nearest":
+            probe = {"Op": "Resize", "Height": 37, "Width": 75, "Interpolation": op["Interpolation"], "V2": True}
+            if differs([probe], functools.partial(resize, op["Interpolation"])):
+                return "PyTorch resizes tensors with other rounding than Go on this processor"
+    return ""
 
 
 def _compare_arrays(plan: Plan, engine: Engine) -> Verdict:
@@ -108,7 +156,7 @@ def _compare_sample(plan: Plan, request: FileRequest, result: FileResult, genera
     generator.manual_seed(request.seed)
     assert isinstance(request.file, bytes)
     try:
-        theirs: Sample = Image.open(io.BytesIO(request.file)).convert("RGB")
+        theirs: Sample = Image.open(io.BytesIO(request.file)).convert("RGB") if plan.loader is None else plan.loader.load(request.file)
         for transform in plan.native:
             theirs = transform(theirs)
     except Exception as error:

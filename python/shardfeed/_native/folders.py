@@ -11,6 +11,7 @@ import numpy
 
 from .._hints import Index, UserDataset
 from .._imaging import causes, originals
+from .loaders import tensor_loader
 
 _FOLDERS = "torchvision.datasets.folder"
 _DATASETS = "torch.utils.data.dataset"
@@ -133,7 +134,7 @@ def _refusal_of_part(dataset: UserDataset) -> str:
 
 def _refusal_of_folder(folder: UserDataset) -> str:
     module = sys.modules[_FOLDERS]  # stock.changed vouches for its functions
-    if folder.loader is not module.default_loader and folder.loader is not module.pil_loader:
+    if folder.loader is not module.default_loader and folder.loader is not module.pil_loader and tensor_loader(folder.loader) is None:
         return "the ImageFolder has its own loader"
     if type(folder.samples) not in _SEQUENCES:
         return f"the samples of the ImageFolder are a {type(folder.samples).__name__}"

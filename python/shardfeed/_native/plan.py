@@ -10,6 +10,7 @@ import numpy
 from .._hints import Array, Json, Sample
 from .._imaging.engine import File, Shape
 from .._threads import owns_generators, private_generator
+from .loaders import TensorLoader
 from .transforms import Translation
 
 _FIXED = frozenset({"CenterCrop", "Compose", "Grayscale", "Identity", "Normalize", "Resize", "ToBytes", "ToFloats"})  # they draw nothing
@@ -21,11 +22,12 @@ class Plan:
     options are more fields of Go's images.Recipe.
     """
 
-    def __init__(self, translation: Translation, count: int, shape: Shape, options: Json) -> None:
+    def __init__(self, translation: Translation, count: int, shape: Shape, options: Json, loader: TensorLoader | None) -> None:
+        self.loader = loader  # None for Pillow
         self.shape = shape
         self.input_shape = translation.input_shape
         self.ops = translation.ops[:count]
-        self.spec = {"Ops": input_operations(translation.input_shape) + self.ops, "Strict": True, **options}
+        self.spec = {"Ops": input_operations(translation.input_shape, loader) + self.ops, "Strict": True, **options}
         self.native = translation.transforms[:count]  # the transforms that Go replaces
         self.rest = translation.transforms[count:]
         self.is_random = any(op["Op"] not in _FIXED for op in all_of(self.ops))
@@ -43,10 +45,10 @@ class Plan:
         return self._translation.value(len(self.native), array, file)
 
 
-def input_operations(input_shape: Shape | None) -> list[Json]:
-    """Return operations that change no pixel of an array, and tell Go its size and channels."""
+def input_operations(input_shape: Shape | None, loader: TensorLoader | None) -> list[Json]:
+    """Return operations that change no pixel, and tell Go the form of the input, or the size and channels of an array."""
     if input_shape is None:
-        return []
+        return [] if loader is None else [{"Op": "ToBytes"}]
     size = {"Op": "CenterCrop", "Height": input_shape.Height, "Width": input_shape.Width}
     return [size, {"Op": "Grayscale", "Channels": 1}] if input_shape.Channels == 1 else [size]
 

@@ -13,8 +13,9 @@ from .._hints import Json, Transform
 from .._imaging import NativeRunner
 from .._imaging.engine import BatchArray, FileRequest, FileResult, Series, Shape, Unavailable
 from .._imaging.report import remember
-from . import check
+from . import check, loaders
 from .batch import NativeBatch, SampleJob
+from .loaders import TensorLoader
 from .plan import Plan, input_operations
 from .transforms import Translation, name_of, translate
 
@@ -28,16 +29,27 @@ class Planner:
         self._supported: dict[str, tuple[int, str, Shape]] = {}  # by the JSON of the operations
         self._last_shape: Shape | None = None  # of all results of the last call, if they had the same
 
-    def plan(self, transform: Transform, upright: bool = False, only_rgb: bool = False, input_shape: Shape | None = None) -> Plan | None:
+    def plan(
+        self,
+        transform: Transform,
+        upright: bool = False,
+        only_rgb: bool = False,
+        input_shape: Shape | None = None,
+        loader: TensorLoader | None = None,
+    ) -> Plan | None:
         """Divide a transform, as it is now, between Go and Python. Return None if Python must run all of it.
 
         upright applies the EXIF orientation. With only_rgb, Go refuses files that have another mode.
-        input_shape is the shape of the input, if that is an array and not a file.
+        input_shape is the shape of the input, if that is an array and not a file. loader decodes the files, if Pillow doesn't.
         """
         plan, reason = None, self.runner.obstacle()
+        options = {"Upright": upright, "OnlyRGB": only_rgb}
+        if loader is not None:
+            reason = reason or loaders.patch() or check.failure_of(loader)
+            options.update(OnlyJPEG=True, OnlyRGB=loader.keeps_gray)
         if not reason:
             try:
-                plan, reason = self._divide(translate(transform, not upright, input_shape), {"Upright": upright, "OnlyRGB": only_rgb})
+                plan, reason = self._divide(translate(transform, not upright, input_shape, loader is not None), options, loader)
             except (Unavailable, Ended) as error:
                 reason = self.runner.give_up(error)
         self.runner.note(reason)
@@ -81,18 +93,19 @@ class Planner:
         """Add to the report why a file has no job."""
         self.runner.report.refused = f"{file}: {why}"
 
-    def _divide(self, translation: Translation, options: Json) -> tuple[Plan | None, str]:
+    def _divide(self, translation: Translation, options: Json, loader: TensorLoader | None) -> tuple[Plan | None, str]:
         """Return the plan, if there is one, and why Python runs the rest."""
         if not translation.ops:
             return None, translation.reason or "there is no transform"
-        count, why, shape = self._ask(input_operations(translation.input_shape) + translation.ops)
-        count = max(0, count - len(input_operations(translation.input_shape)))
+        leading = input_operations(translation.input_shape, loader)
+        count, why, shape = self._ask(leading + translation.ops)
+        count = max(0, count - len(leading))
         reason = translation.reason if count == len(translation.ops) else _refusal(translation, count, why)
         if all(op["Op"] == "Identity" for op in translation.ops[:count]):
             return None, reason or "the transform changes nothing"
         limit = sys.modules["PIL.Image"].MAX_IMAGE_PIXELS  # above which Pillow warns
-        plan = Plan(translation, count, shape, {**options, "MaxPixels": max(1, int(min(limit, 2**62))) if limit is not None else 0})
-        key = f"{[type(each) for each in plan.native]} {plan.spec['Ops']}"
+        plan = Plan(translation, count, shape, {**options, "MaxPixels": max(1, int(min(limit, 2**62))) if limit is not None else 0}, loader)
+        key = f"{[type(each) for each in plan.native]} {plan.spec['Ops']} {loader and loader.name}"
         verdict = self.runner.verdict(key, lambda: check.compare(plan, self._engine))
         plan.interleaves = verdict.interleaves
         if not verdict.is_compared:

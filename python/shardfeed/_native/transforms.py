@@ -12,7 +12,7 @@ from .._imaging import causes, originals, stock
 from .._imaging.engine import File, Shape
 from . import metadata, operations
 from .arguments import Refusal, number
-from .operations import DROPPED, KEPT, PICTURE, UNKNOWN, ImageState, Op, Translated
+from .operations import BYTES, DROPPED, KEPT, PICTURE, UNKNOWN, ImageState, Op, Translated
 
 _V1, _V2, _TORCH = "v1", "v2", "torch"
 _TO_TENSORS = ("PILToTensor", "ToImage", "ToTensor")
@@ -60,14 +60,15 @@ class Translation:
         return self._shows_info[n]
 
 
-def translate(transform: Transform, keeps_info: bool = True, input_shape: Shape | None = None) -> Translation:
+def translate(transform: Transform, keeps_info: bool = True, input_shape: Shape | None = None, is_tensor: bool = False) -> Translation:
     """Translate a transform as it is now. None means no transforms. Without keeps_info, the input may lack its file's info.
 
     input_shape is given if the input is an array. Then only operations with exactly Python's bits are used.
+    is_tensor means that a file is decoded to a tensor of uint8.
     """
     transforms = [] if transform is None else [transform]
     ops: list[Op] = []
-    states = [ImageState(info=KEPT if keeps_info else UNKNOWN)]
+    states = [ImageState(BYTES, info=DROPPED) if is_tensor else ImageState(info=KEPT if keeps_info else UNKNOWN)]
     if input_shape is not None:
         states = [ImageState(channels=input_shape.Channels, least=(input_shape.Height, input_shape.Width), info=DROPPED, exact=True)]
     reason = ""

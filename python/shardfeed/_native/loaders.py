@@ -1,0 +1,51 @@
+"""Recognize decode_image and read_image of torchvision.io as the loader of an ImageFolder. They give a tensor of uint8."""
+
+from __future__ import annotations
+
+import functools
+import os
+import sys
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from .._hints import Sample
+from .._imaging import causes, originals
+
+_MODULE = "torchvision.io.image"
+
+
+class TensorLoader(NamedTuple):
+    """A loader that Go can replace for JPEG files."""
+
+    function: Callable[[str], Sample]
+    name: str
+    keeps_gray: bool
+
+    def load(self, content: bytes) -> Sample:
+        """Call the function for a file with this content."""
+        with open(os.memfd_create("picture"), "wb") as file:
+            file.write(content)
+            file.flush()
+            return self.function(f"/proc/self/fd/{file.fileno()}")
+
+
+def tensor_loader(loader: Any) -> TensorLoader | None:
+    """Describe a loader, or return None if it is another function or has other arguments."""
+    module = sys.modules.get(_MODULE)
+    is_partial = type(loader) is functools.partial and not loader.args
+    function, options = (loader.func, loader.keywords) if is_partial else (loader, {})
+    if module is None or not options.keys() <= {"mode"}:
+        return None
+    name = next((name for name in ("decode_image", "read_image") if function is getattr(module, name, None)), None)
+    mode = options.get("mode", "UNCHANGED")
+    mode = mode.name if type(mode) is module.ImageReadMode else mode.upper() if type(mode) is str else None
+    if name is None or mode not in ("RGB", "UNCHANGED"):
+        return None
+    return TensorLoader(loader, f"{name} with {options}", mode == "UNCHANGED")
+
+
+def patch() -> str:
+    """Name a patch of torchvision.io, or return ""."""
+    module = sys.modules[_MODULE]
+    names = originals.replaced(module) + originals.rebound(module)
+    return causes.patched(f"{_MODULE}.{names[0]}", originals.member(module, names[0])) if names else ""
