@@ -20,7 +20,6 @@ _RATIOS = 5  # that are remembered
 _LEAST_GAIN = 0.97  # the ratio below which recording wins. Go's process also works a little between batches.
 _NOISE = 0.25  # by which a single ratio may be off
 _ALLOWED_LOSS = 0.02  # by trials, as a share of the time
-_FASTEST_GROWTH = 12  # of the wait, so that one wrong ratio is soon corrected
 _LONGEST_WAIT = 128  # rounds
 
 
@@ -77,7 +76,7 @@ class Trials:
         if (ratio < _LEAST_GAIN) != recording_wins:  # the rows may have changed, so look again soon
             self._wait = 2
         else:
-            self._wait = min(max(2 * self._wait, math.ceil(loss / _ALLOWED_LOSS)), _FASTEST_GROWTH * self._wait, _LONGEST_WAIT)
+            self._wait = min(max(2 * self._wait, math.ceil(loss / _ALLOWED_LOSS)), _LONGEST_WAIT)
         self._rounds_left = self._wait
         self.recording_wins = recording_wins
         self._is_trial = False
