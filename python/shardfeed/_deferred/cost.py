@@ -42,7 +42,7 @@ class CostEstimate:
 
     def give_up(self) -> None:
         """Leave the rest of this batch to Pillow."""
-        self._added = 1 << 61
+        self._most_saved = -(1 << 50)
 
     def add_image(self, spec: ImageSpec, before: Size = (0, 0)) -> None:
         """Count the last operation of a spec. before is the size of its input."""
