@@ -32,10 +32,10 @@ from . import (
     user_code,
 )
 from .recipe import Job
+from .shapes import GROUPS
 
 MODULES = (shapes, unchanged, images, remote, tokens, streams, remote_streams, tables, user_code, drop_in, stored, preparing)
 RECIPES = {recipe.name: recipe for module in MODULES for recipe in module.RECIPES}
-GROUPS = {"shapes": [recipe.name for recipe in shapes.TEN]}  # names that stand for several recipes
 INCOMPLETE = 3  # the exit status if shardfeed itself has no result in a recipe
 OFFLINE = {
     "AWS_EC2_METADATA_DISABLED": "true",
@@ -102,7 +102,7 @@ def main() -> None:
         sys.exit(f'no recipe is called "{name}": there are {", ".join([*GROUPS, *RECIPES])}')
     if args.action == "list":
         for recipe in RECIPES.values():
-            print(f"{recipe.name:16}{recipe.title} ({', '.join(system.name for system in recipe.systems)})")
+            print(f"{recipe.name:22}{recipe.title} ({', '.join(system.name for system in recipe.systems)})")
     elif args.action == "clean":
         print(f"{store.clean(args.root) // 10**6} MB removed from {args.root}")
     elif args.action == "print":

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 import importlib.metadata
+import re
 import sys
 from contextlib import ExitStack
 from math import inf
@@ -34,6 +35,26 @@ def take_turn(recipe: Recipe, runner: Runner) -> Turn:
     if recipe.cold:
         runner.close()
     return turn
+
+
+def release(version: str) -> list[int]:
+    """Return the first two numbers of a version."""
+    return [int(number) for number in re.findall(r"\d+", version)[:2]]
+
+
+def lacking(needs: tuple[str, ...]) -> dict[str, str]:
+    """Import the modules that a recipe needs. Return a reason for each that is absent or too old."""
+    reasons = {}
+    for need in needs:
+        name, _, least = need.partition(">=")
+        try:
+            module = importlib.import_module(name)
+        except ImportError as error:
+            reasons[need] = f"not installed; run bench/peers/setup ({error})"
+            continue
+        if least and release(module.__version__) < release(least):
+            reasons[need] = f"version {module.__version__} is too old; run bench/peers/setup"
+    return reasons
 
 
 def enter(recipe: Recipe, system: System, job: Job, earlier: dict[str, Any], stack: ExitStack) -> tuple[Runner, dict[str, Any]]:
@@ -88,12 +109,13 @@ def pair(turns: dict[str, list[Turn]]) -> list[dict[str, Any]]:
 
 def measure(recipe: Recipe, job: Job, rounds: int, earlier: dict[str, Any]) -> dict[str, Any]:
     """Run a recipe and return its result. earlier is its last result, or empty."""
-    runners, searches, missing = {}, {}, {}
+    runners, searches = {}, {}
+    missing = lacking(recipe.needs)
+    if missing:
+        return {"name": recipe.name, "title": recipe.title, "rows": [], "searches": {}, "missing": missing}
     with ExitStack() as stack:
         systems = recipe.systems
         try:
-            for module in recipe.needs:
-                importlib.import_module(module)
             recipe.data(job)
             stack.enter_context(recipe.around(job))
         except ImportError as error:

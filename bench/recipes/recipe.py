@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any
 
 CORES = len(os.sched_getaffinity(0))
-SHAPE = "shape-"  # begins the names of the recipes whose median the report gives
 COST, NATIVE = "CPU time", "native share"  # the figures of recipes that compare CPU times
 
 
@@ -63,7 +62,7 @@ class Recipe:
     around: Callable[[Job], AbstractContextManager[object]] = nullcontext  # a context for all rounds, such as a server
     cold: bool = False  # each turn has a new process with an empty cache
     spawn: bool = False  # processes inherit no memory, so that theirs can be measured
-    needs: tuple[str, ...] = ()  # modules without which the recipe is left out
+    needs: tuple[str, ...] = ()  # modules without which the recipe is left out, such as "cv2" or "transformers>=5"
 
 
 def ours(run: Callable[..., Iterator[Turn]]) -> System:

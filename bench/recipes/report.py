@@ -5,7 +5,8 @@ from __future__ import annotations
 from statistics import median
 from typing import Any
 
-from .recipe import COST, NATIVE, SHAPE
+from .recipe import COST, NATIVE
+from .shapes import GROUPS
 
 # Samples a second that one B200 takes in MLPerf Storage 3.0, by our nearest recipe.
 MLPERF = {"train": ("RetinaNet", 505), "matrix": ("DLRM", 43.7e6)}
@@ -32,9 +33,20 @@ def table(head: list[str], rows: list[list[str]]) -> str:
     return "\n".join([lines[0], "|---" * len(head) + "|", *lines[1:]]) if rows else ""
 
 
+def medians(results: list[dict[str, Any]], gains: dict[str, float]) -> str:
+    """Return a line for each group of shapes, and one that names the shapes without a ratio."""
+    lines = []
+    for group, names in GROUPS.items():
+        if values := [gains[name] for name in names if name in gains]:
+            lines.append(f"- Median of `{group}`, {len(values)} of {len(names)}: {spread(values, '×')}.")
+    if skipped := [f"`{result['name']}`" for result in results if result["name"] in GROUPS["shapes"] and result["name"] not in gains]:
+        lines.append(f"- Skipped, and not counted: {', '.join(skipped)}.")
+    return "\n".join(lines)
+
+
 def costs(results: list[dict[str, Any]]) -> list[str]:
-    """Return a table of the recipes that compare the CPU times of two systems, and a line about the shapes among them."""
-    rows, gains = [], []
+    """Return a table of the recipes that compare the CPU times of two systems, and the medians of the shapes among them."""
+    rows, gains = [], {}
     for result in results:
         figures = {row["figure"]: row["systems"] for row in result["rows"]}
         if len(figures.get(COST, ())) != 2:
@@ -43,10 +55,9 @@ def costs(results: list[dict[str, Any]]) -> list[str]:
         share = f"{figures[NATIVE][0]['median']:.0f} %" if NATIVE in figures else ""
         times = [duration(entry["median"]) for entry in (theirs, ours)]
         rows.append([f"`{result['name']}`: {result['title']}", *times, spread(theirs["ratios"], "×"), share])
-        if result["name"].startswith(SHAPE):
-            gains.append(median(theirs["ratios"]))
+        gains[result["name"]] = median(theirs["ratios"])
     head = ["recipe", "PyTorch's CPU time a sample", "shardfeed's", "ratio (range)", "native share"]
-    return [table(head, rows), f"Median of {len(gains)} shapes: {spread(gains, '×')}." if gains else ""]
+    return [table(head, rows), medians(results, gains)]
 
 
 def markdown(results: list[dict[str, Any]]) -> str:

@@ -1,4 +1,4 @@
-"""Recipes that compare the CPU time of shardfeed.DataLoader and PyTorch's, on the Datasets of shape_datasets.py."""
+"""Recipes that compare the CPU time of shardfeed.DataLoader and PyTorch's, on the Datasets of shape_datasets.py and tensor_datasets.py."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ from unittest import mock
 import numpy as np
 
 from . import shape_datasets as datasets
+from . import tensor_datasets as tensors
 from .meter import Meter
 from .photos import photos
-from .recipe import CORES, COST, NATIVE, SHAPE, Figure, Job, Recipe, System, Turn, require
+from .recipe import CORES, COST, NATIVE, Figure, Job, Recipe, System, Turn, require
 from .user_code import one_thread
 
 
@@ -99,20 +100,37 @@ def recipe(name: str, title: str, make: Callable[[Job], Any], batch: int, *needs
     return Recipe(name, title, systems, lambda job: (photos(job), datasets.masks(job)), needs=needs)
 
 
-TEN = [
-    recipe(f"{SHAPE}folder", "ImageFolder with stock transforms", datasets.stock, 32),
-    recipe(f"{SHAPE}timm", "ImageFolder with timm's recipe", datasets.timm_recipe, 32, "timm.data"),
-    recipe(f"{SHAPE}function", "ImageFolder with a function first", datasets.function_first, 32),
-    recipe(f"{SHAPE}2-views", "two views, with Pillow's blur", partial(datasets.views, 0.08, 0), 8),
-    recipe(f"{SHAPE}10-views", "two large and eight small views", partial(datasets.views, 0.4, 8), 8),
-    recipe(f"{SHAPE}own", "a Dataset that calls Image.open", datasets.own, 32),
-    recipe(f"{SHAPE}datasets", "Hugging Face's datasets with a transform", datasets.hugging_face, 16, "datasets"),
-    recipe(f"{SHAPE}mask", "a photo and its mask", datasets.segmentation, 8),
-    recipe(f"{SHAPE}cifar", "CIFAR10 with crop and flip", datasets.cifar, 128),
-    recipe(f"{SHAPE}opencv", "OpenCV and albumentations", datasets.opencv, 32, "cv2", "albumentations"),
+CLASSIC = [
+    recipe("shape-folder", "ImageFolder with stock transforms", datasets.stock, 32),
+    recipe("shape-timm", "ImageFolder with timm's recipe", datasets.timm_recipe, 32, "timm.data"),
+    recipe("shape-function", "ImageFolder with a function first", datasets.function_first, 32),
+    recipe("shape-2-views", "two views, with Pillow's blur", partial(datasets.views, 0.08, 0), 8),
+    recipe("shape-10-views", "two large and eight small views", partial(datasets.views, 0.4, 8), 8),
+    recipe("shape-own", "a Dataset that calls Image.open", datasets.own, 32),
+    recipe("shape-datasets", "Hugging Face's datasets with a transform", datasets.hugging_face, 16, "datasets"),
+    recipe("shape-mask", "a photo and its mask", datasets.segmentation, 8),
+    recipe("shape-cifar", "CIFAR10 with crop and flip", datasets.cifar, 128),
+    recipe("shape-opencv", "OpenCV and albumentations", datasets.opencv, 32, "cv2", "albumentations"),
 ]
+TENSORS = [
+    recipe("shape-processor", "an image processor of transformers, after paste", tensors.processor, 16, "transformers>=5"),
+    recipe("shape-slow-processor", "the same with a processor that uses Pillow", tensors.slow_processor, 16, "transformers"),
+    recipe("shape-patches", "an image processor that cuts patches", tensors.patches, 4, "transformers>=5"),
+    recipe("shape-decode", "a Dataset with decode_image and v2", tensors.decoded, 32, "torchvision>=0.20"),
+    recipe("shape-decode-folder", "ImageFolder with decode_image and v2", tensors.decoded_folder, 32, "torchvision>=0.20"),
+    recipe("shape-to-image", "a Dataset with ToImage first", tensors.to_image_first, 32, "torchvision>=0.17"),
+    recipe("shape-tensor-blur", "ten views, with torchvision's blur", tensors.blurred_views, 4),
+    recipe("shape-small-views", "two views of a small image, blurred as tensors", tensors.small_views, 32),
+    recipe("shape-numpy", "a Dataset that crops and scales with numpy", tensors.through_numpy, 16),
+]
+GROUPS = {  # names that stand for several recipes
+    "shapes": [each.name for each in CLASSIC + TENSORS],
+    "classic-shapes": [each.name for each in CLASSIC],
+    "tensor-shapes": [each.name for each in TENSORS],
+}
 RECIPES = [
-    *TEN,
+    *CLASSIC,
+    *TENSORS,
     recipe("torch-seeds", "ImageFolder with stock transforms and PyTorch's seeds", datasets.stock, 32, seeds="pytorch"),
     recipe("own-text", "a Dataset of texts", datasets.text, 64),
 ]
