@@ -107,11 +107,18 @@ def matrix_shardfeed(job: Job) -> Iterator[Turn]:
     return gathered({"x": NAMES}, job, later_epochs(table(job) / "table.parquet", matrices={"x": None}, as_="numpy"))
 
 
+def shuffled_rows(job: Job) -> Iterator[Any]:
+    """Yield the rows of each batch, and shuffle them anew for each epoch."""
+    rng = np.random.default_rng(0)
+    while True:
+        yield from rng.permutation(length(job)).reshape(-1, BATCH)
+
+
 def matrix_numpy(job: Job, output: str) -> Iterator[Turn]:
-    arrays, order = in_memory({"x": NAMES}, job)
+    arrays, _ = in_memory({"x": NAMES}, job)
     matrix = arrays["x"]
     options: dict[str, Any] = {"out": matrix[:BATCH].copy(), "mode": "clip"} if output == "reused" else {}  # "raise" would copy twice
-    return gathered({"x": NAMES}, job, ({"x": np.take(matrix, rows, 0, **options)} for rows in itertools.cycle(order)))
+    return gathered({"x": NAMES}, job, ({"x": np.take(matrix, rows, 0, **options)} for rows in shuffled_rows(job)))
 
 
 def csv_shardfeed(job: Job) -> Iterator[Turn]:

@@ -111,9 +111,9 @@ def footprint(batches: Callable[..., Iterator[Any]], job: Job, **setting: int) -
         yield {"": Figure(statistics.mean(sizes), "MB")}
 
 
-def recipe(work: str, title: str) -> Recipe:
-    workers: list[Setting] = [{"workers": 0}, {"workers": CORES}]
-    threads: list[Setting] = [{"threads": 1}, {"threads": CORES}]
+def recipe(work: str, title: str, *, only_workers: bool) -> Recipe:
+    workers: list[Setting] = [{"workers": CORES}] if only_workers else [{"workers": 0}, {"workers": CORES}]
+    threads: list[Setting] = [] if only_workers else [{"threads": 1}, {"threads": CORES}]
     systems = [
         System("shardfeed", "shardfeed", partial(speed, of_shardfeed, work), workers, "shardfeed"),
         System("DataLoader", "torch", partial(speed, of_torch, work), workers),
@@ -124,8 +124,8 @@ def recipe(work: str, title: str) -> Recipe:
 
 
 RECIPES = [
-    recipe("small", "your Dataset of 784 floats"),
-    recipe("large", "your Dataset of 3×224×224 floats"),
+    recipe("small", "your Dataset of 784 floats, in workers", only_workers=True),
+    recipe("large", "your Dataset of 3×224×224 floats", only_workers=False),
     Recipe(
         "memory",
         "memory for 3×224×224 floats",
