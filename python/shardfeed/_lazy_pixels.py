@@ -65,9 +65,9 @@ def knows_version() -> bool:
 
 
 def make_lazy(image: Image, promise: Promise) -> None:
-    """Replace the core of an image by a promise."""
+    """Replace the core of an image, or its promise, by a promise."""
     members = vars(image)
-    del members[_core_name()]
+    members.pop(_core_name(), None)
     members[_PROMISE] = promise
 
 

@@ -76,6 +76,11 @@ def _pillow_calls() -> dict[str, ImageCall]:
     def enhance(name: str, factor: float) -> ImageCall:
         return lambda image: getattr(pillow("ImageEnhance"), name)(image).enhance(factor)
 
+    def paste(image: Any) -> Sample:
+        canvas = pillow().new(image.mode, (60, 110), "teal")
+        canvas.paste(image, (-3, 20))
+        return canvas
+
     return {
         **{f"resize to {size} with filter {resample}": resize(size, resample) for size in ((81, 60), (60, 19)) for resample in range(6)},
         **{f"rotate with filter {resample}": rotate(resample) for resample in (0, 2, 3)},
@@ -86,6 +91,7 @@ def _pillow_calls() -> dict[str, ImageCall]:
         "GaussianBlur": lambda image: image.filter(pillow("ImageFilter").GaussianBlur(1.3)),
         "fit": lambda image: ops.fit(image, (30, 30)),
         "expand": lambda image: ops.expand(image, 2),
+        "paste": paste,
         "autocontrast": ops.autocontrast,
         "equalize": ops.equalize,
         "solarize": ops.solarize,

@@ -311,6 +311,42 @@ def _expand(recording: Recording, image: Image, border: Any = 0, fill: object = 
     return images.new_image(recording, spec.then(ImageOperation("pad", (*sides, *color)), size))
 
 
+def _new(recording: Recording, mode: object, size: Any, color: object = 0) -> object:
+    size = _integers(size, 2)
+    if type(mode) is not str or mode not in DEPTHS or size is None or not _is_size(size) or area(size) < _FEWEST_PIXELS:
+        return NotImplemented
+    fill = pillow("ImageColor").getcolor(color, mode) if type(color) is str else color
+    plain = None if fill is None else _color(fill, mode)
+    if plain is None or recording.cost.is_hopeless() or not recording.permit():
+        return NotImplemented
+    return images.new_canvas(recording, images.Canvas(mode, size, fill, plain))
+
+
+def _paste(recording: Recording, self: Image, im: Any, box: Any = None, mask: object = None) -> object:
+    """Record the paste of a deferred image on a canvas of one color. That crops what overhangs, and pads the rest."""
+    box = (0, 0) if box is None else box
+    corners = _integers(box, len(box)) if type(box) is tuple and len(box) in (2, 4) else None
+    if corners is None or mask is not None or images.canvas_of(self) is None or self.palette is not None:
+        return NotImplemented
+    spec = _spec_of(recording, im)
+    canvas = images.canvas_of(self)
+    if spec is None or canvas is None or "transparency" in im.info:
+        return NotImplemented
+    x, y = corners[:2]
+    width, height = spec.size
+    left, top, right, bottom = max(x, 0), max(y, 0), min(x + width, self.width), min(y + height, self.height)
+    if corners[2:] not in ((), (x + width, y + height)) or left >= right or top >= bottom:
+        return NotImplemented
+    spec = _in_mode(spec, canvas.mode)
+    visible = right - left, bottom - top
+    if visible != spec.size:
+        spec = spec.then(ImageOperation("crop", (left - x, top - y, right - x, bottom - y)), visible)
+    if visible != canvas.size:
+        spec = spec.then(ImageOperation("pad", (left, top, self.width - right, self.height - bottom, *canvas.color)), canvas.size)
+    images.defer_canvas(recording, self, spec)
+    return None
+
+
 def _adjust_hue(recording: Recording, img: Image, hue_factor: object) -> object:
     if type(hue_factor) is not float or not -0.5 <= hue_factor <= 0.5 or getattr(img, "mode", None) != "RGB" or not _wraps_hue():
         return NotImplemented
@@ -376,12 +412,14 @@ _HANDLERS: dict[str, dict[str, Handler]] = {
         "Image.crop": _crop,
         "Image.filter": _filter,
         "Image.load": _load,
+        "Image.paste": _paste,
         "Image.point": _point,
         "Image.resize": _resize,
         "Image.tobytes": _tobytes,
         "Image.transform": _transform,
         "Image.transpose": _transpose,
         "blend": _blend,
+        "new": _new,
     },
     "PIL.ImageFile": {"ImageFile.load": _load_file},
     "PIL.ImageEnhance": {f"{name}.__init__": _enhancer(op) for op, name in ENHANCERS.items()},
@@ -418,7 +456,7 @@ def diversions(in_worker: bool) -> tuple[list[Diversion], str]:
 
 @functools.cache
 def _diverted(with_torchvision: bool) -> list[tuple[str, str]]:
-    for module in ("ImageEnhance", "ImageFile", "ImageFilter", "ImageOps", "JpegImagePlugin"):
+    for module in ("ImageColor", "ImageEnhance", "ImageFile", "ImageFilter", "ImageOps", "JpegImagePlugin"):
         importlib.import_module(f"PIL.{module}")
     return [(module, path) for module in _HANDLERS if with_torchvision or module.startswith("PIL.") for path in _HANDLERS[module]]
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from .. import _lazy_pixels
 from .recording import Deferred, Recording
 from .request import Output
-from .specs import DEPTHS, Core, ImageSpec, SourceImage, pillow
+from .specs import DEPTHS, Core, ImageSpec, Size, SourceImage, pillow
 
 if TYPE_CHECKING:
     from PIL.Image import Image
@@ -30,6 +30,20 @@ class Pixels(Deferred):
 
     def value_of(self, outputs: list[Output]) -> Core:
         return outputs[0].core()
+
+
+class Canvas:
+    """Stands in for the core of an image of one color, so that a photo can be pasted on it without any pixels. Pillow fills it."""
+
+    def __init__(self, mode: str, size: Size, fill: object, color: tuple[int, ...]) -> None:
+        self.mode = mode
+        self.size = size
+        self.color = color  # the red, green and blue of the fill
+        self._fill = fill
+
+    def get(self) -> Core:
+        """Return a core with the color."""
+        return pillow().core.fill(self.mode, self.size, self._fill)
 
 
 class Bytes(Deferred):
@@ -79,6 +93,26 @@ def new_image(recording: Recording, spec: ImageSpec, like: Any = None) -> Image:
     image: Image = (pillow().Image() if like is None else like)._new(pixels)
     _defer(image, pixels)
     return image
+
+
+def new_canvas(recording: Recording, canvas: Canvas) -> Image:
+    """Return a lazy image of one color."""
+    image: Image = pillow().Image()._new(canvas)
+    _lazy_pixels.make_lazy(image, canvas)
+    recording.watch(image, pixels_of, _lazy_pixels.make_ordinary)
+    return image
+
+
+def canvas_of(image: Image) -> Canvas | None:
+    """Return the core of an image that nothing has used since Image.new, or None."""
+    canvas = _lazy_pixels.promise_of(image)
+    return canvas if type(canvas) is Canvas and (image.mode, image.size) == (canvas.mode, canvas.size) else None
+
+
+def defer_canvas(recording: Recording, image: Image, spec: ImageSpec) -> None:
+    """Give a spec to an image that has a Canvas."""
+    recording.cost.add_image(spec)
+    _defer(image, Pixels(recording, spec))
 
 
 def defer_file(recording: Recording, image: Image, file: bytes) -> Pixels:
