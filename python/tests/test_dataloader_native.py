@@ -504,7 +504,9 @@ def test_a_batch_without_workers_is_the_loops_own(root, options):
     descriptors = len(os.listdir("/proc/self/fd"))
     loader = make(ImageFolder(root, training()), **options)
     images = next(iter(loader))[0]
-    assert loader.stats()["native"]["samples"] == 4 and len(os.listdir("/proc/self/fd")) == descriptors
+    assert loader.stats()["native"]["samples"] == 4
+    del loader
+    assert len(os.listdir("/proc/self/fd")) == descriptors
     before = images.clone()
     if (child := os.fork()) == 0:
         images.numpy(force=True)[...] = 0

@@ -9,12 +9,16 @@ import weakref
 from collections.abc import Collection, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import nullcontext
+from dataclasses import replace
 from typing import Protocol, Union
 
 from torch._utils import ExceptionWrapper
 
 from .._batches.device import pin, pin_thread
 from .._hints import Collated
+from .._imaging.engine import Engine, end_idle
+from .._imaging.report import SharedVerdicts
+from .._loading.lifetime import Lifetime
 from .._workers.errors import Failure
 from .._workers.pool import Pool
 from .._workers.seeds import ThreadWarning
@@ -41,12 +45,18 @@ class Iteration(Protocol):
 
 
 class InLoopFetcher:
-    """Reads each batch when the loop asks for it. warning is None if the reader doesn't seed the generators."""
+    """Reads each batch when the loop asks for it. warning is None if the reader doesn't seed the generators.
+
+    The reader's Go process stays for the next iteration, and ends with the loader's lifetime.
+    """
 
     processes = ()
 
-    def __init__(self, spec: ReaderSpec, pins: bool, warning: ThreadWarning | None) -> None:
+    def __init__(self, spec: ReaderSpec, pins: bool, warning: ThreadWarning | None, lifetime: Lifetime) -> None:
         self._read = spec.start_in_loop()
+        self.close = weakref.finalize(self, _leave_idle, self._read.runner.engine, lifetime)
+        self.close.atexit = False
+        lifetime.own(lifetime, end_idle)
         self._watching = warning.watching if warning is not None and may_draw(spec) else nullcontext
         self._pins = pins
         self._iteration: Iteration  # from begin
@@ -83,11 +93,9 @@ class InLoopFetcher:
         """Return the exception that PyTorch would raise."""
         return failure.error
 
-    def close(self) -> None:
+    def abort(self) -> None:
         """End the reader's Go process, if it has one."""
-        self._read.close()
-
-    abort = close
+        self._read.runner.close()
 
     def wake(self) -> None:
         """Do nothing: the loop runs the user's code, and waits for no worker."""
@@ -225,11 +233,20 @@ class WorkerFetcher:
 Fetcher = Union[InLoopFetcher, WorkerFetcher]
 
 
+def _leave_idle(engine: Engine, lifetime: Lifetime) -> None:
+    engine.leave_idle(lifetime)
+    if lifetime.closed:
+        end_idle(lifetime)
+
+
 def _start(loader: TorchLoader, spec: ReaderSpec) -> Pool:
     pool = Pool(loader.timeout)
+    context = loader.multiprocessing_context or multiprocessing
     try:
-        for _ in range(loader.num_workers):
-            pool.start(loader.multiprocessing_context or multiprocessing, spec, loader.num_workers)
+        with SharedVerdicts.for_forks() if context.get_start_method() == "fork" else nullcontext() as shared:
+            spec = replace(spec, native=spec.native._replace(shared=shared))
+            for _ in range(loader.num_workers):
+                pool.start(context, spec, loader.num_workers)
     except BaseException:
         pool.abort()
         raise

@@ -87,8 +87,8 @@ class IterableReader:
 
     def __init__(self, spec: ReaderSpec, context: WorkerContext, generators: GeneratorWatch | None) -> None:
         self._spec, self._context = spec, context
-        self._runner = NativeRunner(spec.native, context.memory, context.workers)
-        self._recorder = Recorder(self._runner)
+        self.runner = NativeRunner(spec.native, context.memory, context.workers)
+        self._recorder = Recorder(self.runner)
         self._samplers = SamplerStack(spec.dataset)
         self._state = DatasetState(spec.dataset)
         self._fetcher: Any = None
@@ -102,10 +102,6 @@ class IterableReader:
         self._pending: deque[Result] = deque()  # batches that a replay has read beyond the mark
         self._unread: str | None = None  # the Dataset's state before a resume loaded another
         self._missed: tuple[int, int, str | None] | None = None  # the _outcome of loading that other state, if it missed the mark
-
-    def close(self) -> None:
-        """End the Go process, if there is one."""
-        self._runner.close()
 
     def __call__(self, task: BeginTask | ReadTask) -> Result:
         if isinstance(task, BeginTask):
@@ -136,7 +132,7 @@ class IterableReader:
 
     def _begin(self, task: BeginTask) -> Result:
         self._failure = self._sent = None
-        self._runner.begin_iteration()
+        self.runner.begin_iteration()
         first = None if self._context.workers else self._state.first()
         if task.previous is not None or self._samplers.epoch_sampler is not None:  # the iteration may have begun in another state
             first = None

@@ -272,7 +272,7 @@ class Iterator(_BaseDataLoaderIter):
         if record.workers:
             fetcher = WorkerFetcher(loader, spec, self._pin_memory)
         else:
-            fetcher = InLoopFetcher(spec, self._pin_memory, position.thread_warning if has_our_seeds else None)
+            fetcher = InLoopFetcher(spec, self._pin_memory, position.thread_warning if has_our_seeds else None, position.lifetime)
         self._fetcher = fetcher
         position.lifetime.own(self, Iterator._release, Iterator._wake)
         return fetcher

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 import os
 import sys
 from collections.abc import Callable, Sequence
@@ -66,8 +67,8 @@ class MapReader:
     def __init__(self, spec: ReaderSpec, context: WorkerContext, generators: GeneratorWatch | None) -> None:
         self._spec, self._context, self._generators = spec, context, generators
         is_default = spec.batched and _is_default(spec.collate_fn)
-        self._runner = NativeRunner(spec.native, context.memory, context.workers)
-        self._recorder = Recorder(self._runner)
+        self.runner = NativeRunner(spec.native, context.memory, context.workers)
+        self._recorder = Recorder(self.runner)
         self._collate = self._recorder.collator(torch_collator(stacking(context) if context.workers else _stack) if is_default else spec.collate_fn)
         self._fetcher: Any = fetch._MapDatasetFetcher(spec.dataset, spec.batched, self._collate, spec.drop_last)
         by_row = spec.batched and _reads_by_row(spec.dataset)
@@ -79,14 +80,10 @@ class MapReader:
         self._gathers = self._stacks and not self._may_draw and not spec.native.obstacle
         # Go needs a seed for each file, and PyTorch's seeds give none. Such an ImageFolder gets deferred images instead.
         has_images = (has_image_folder(spec.dataset) and not spec.torch_seeds) or uses_array_reader(spec.dataset)
-        self._images = ImageFolderReader(spec.dataset, self._runner) if has_images else None
+        self._images = ImageFolderReader(spec.dataset, self.runner) if has_images else None
         self._holdout = Holdout(spec.dataset, spec.sampled)
         self._last_number: int | None = None  # of a task
         self._finder: FirstBatchFinder | None = None
-
-    def close(self) -> None:
-        """End the Go process, if there is one."""
-        self._runner.close()
 
     def __call__(self, task: BatchTask) -> Result:
         if self._gathers:
@@ -102,7 +99,7 @@ class MapReader:
     def _answer(self, task: BatchTask) -> Result:
         began, context, generators = perf_counter(), self._context, self._generators
         epoch = task.key.rpartition(" ")[0]  # the key ends in the batch's number
-        if self._runner.note_batch(epoch, task.number) and self._images is not None:
+        if self.runner.note_batch(epoch, task.number) and self._images is not None:
             self._images.begin_iteration()
         finder = self._finder = self._finder_for(task)
         try:
@@ -265,9 +262,9 @@ def native_settings(loader: TorchLoader, tally: Tally) -> Settings:
     local = local_ranks()
     settings = tally.settings(local, ranks_on_my_cores(local) if hasattr(os, "sched_getaffinity") else local)
     has_images = bool(settings.verdicts) or has_image_folder(loader.dataset) or uses_array_reader(loader.dataset)
-    if not settings.obstacle and loader.num_workers and has_images:
-        stock.changed()  # it reads the libraries' code once, and the forks of each iteration inherit that
     if not settings.obstacle and loader.num_workers and (has_images or "PIL.Image" in sys.modules):
+        stock.search_before_forks()
+        importlib.import_module(".._deferred.tensors", __package__)  # or each worker would, in each iteration
         check_before_forks()
     return settings
 

@@ -16,7 +16,7 @@ from .._batches.memory import is_dense
 from .._data.bad_rows import ALL
 from .._deferred import is_pending
 from .._hints import Collated, Collator, UserDataset, WorkerInit
-from .._imaging import Report, Settings
+from .._imaging import NativeRunner, Report, Settings
 from .._workers.context import WorkerContext, prepare_worker
 from .._workers.errors import Failure
 from .._workers.generators import GeneratorWatch
@@ -41,11 +41,10 @@ class Result(NamedTuple):
 class Reader(Protocol):
     """Does the tasks of a worker, or of the loop."""
 
+    runner: NativeRunner
+
     def __call__(self, task: Task) -> Result:
         """Do a task."""
-
-    def close(self) -> None:
-        """End the Go process, if there is one."""
 
 
 @dataclass

@@ -14,6 +14,7 @@ import socket
 import subprocess
 import sys
 import time
+import weakref
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple, Protocol, Union
@@ -21,7 +22,8 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol, Union
 import numpy
 
 from .._feed.calls import Calls, Ended
-from .._feed.launch import connect, launch
+from .._feed.launch import Share, connect, launch
+from .._forks import after_fork
 from .._hints import Array, Json
 
 if TYPE_CHECKING:
@@ -58,6 +60,9 @@ class Memory(Protocol):
 
     def end_batch(self) -> None:
         """Note that a batch is complete. Memory that stays free for some batches gives its pages back."""
+
+    def trim(self) -> None:
+        """Give back the pages of all free memory."""
 
 
 class Buffer(NamedTuple):
@@ -161,15 +166,27 @@ class Series(NamedTuple):
     draws: bool
 
 
+class _Idle(NamedTuple):
+    """What an Engine has left for the next one."""
+
+    share: Share
+    process: _Process
+    memory: Memory | None  # which the process has mapped
+
+
+# By the owner that it ends with. There is at most one, since a program may keep hundreds of loaders.
+_idle: weakref.WeakKeyDictionary[object, _Idle] = weakref.WeakKeyDictionary()
+
+
 class Engine:
-    """Starts the process at the first call, and again if it has ended. The process ends with the Engine.
+    """Starts the process at the first call, and again if it has ended. The process ends with the Engine, unless leave_idle is called.
 
     Its methods raise Unavailable if the process can't start, and Ended if it ends twice in one call.
     """
 
-    def __init__(self, new_memory: Callable[[], Memory], share: Json) -> None:
+    def __init__(self, new_memory: Callable[[], Memory], share: Share) -> None:
         self._new_memory = new_memory
-        self._share = share  # a feed.Share
+        self._share = share
         self._pid = os.getpid()
         self._memory: Memory | None = None
         self._process: _Process | None = None
@@ -285,10 +302,19 @@ class Engine:
 
     def cpu_time(self) -> float:
         """Return the seconds that the process has computed, or 0 if there is none."""
-        try:
-            return 0.0 if self._process is None else time.clock_gettime(self._process.clock)
-        except OSError:
-            return 0.0
+        return 0.0 if self._process is None else self._process.cpu_time()
+
+    def leave_idle(self, owner: object) -> None:
+        """Close, but leave the process to the next Engine with the same share. Until then, it ends with owner, or by end_idle."""
+        self._leave_parent()
+        process, self._process = self._process, None
+        if process is not None:
+            if self._memory is not None:
+                self._memory.trim()
+            process.reset_cpu_time()
+            _idle.clear()
+            _idle[owner] = _Idle(self._share, process, self._memory)
+        self.close()
 
     def close(self) -> None:
         """End the process. Results stay valid."""
@@ -297,9 +323,17 @@ class Engine:
 
     def _own_memory(self) -> Memory:
         self._leave_parent()
+        self._take_idle()
         if self._memory is None:
             self._memory = self._new_memory()
         return self._memory
+
+    def _take_idle(self) -> None:
+        """Go on with the process and the memory of an earlier Engine, unless this one has its own."""
+        if self._process is None and self._memory is None:
+            for owner, idle in list(_idle.items()):
+                if idle.share == self._share and _idle.pop(owner, None) is idle:  # another thread may be faster
+                    self._process, self._memory = idle.process, idle.memory
 
     def _leave_parent(self) -> None:
         """In a fork, forget the parent's process and memory."""
@@ -309,6 +343,7 @@ class Engine:
 
     def _exchange(self, request: Json, buffers: Sequence[Buffer]) -> bytearray:
         self._leave_parent()
+        self._take_idle()
         locations = _locations(buffers)
         with suppress(Ended):
             return self._attempt(request, locations)
@@ -317,8 +352,7 @@ class Engine:
     def _attempt(self, request: Json, locations: list[Location]) -> bytearray:
         try:
             if self._process is None:
-                self._process = _Process()
-                self._process.calls.exchange({"Share": self._share})
+                self._process = _Process(self._share)
             for location in locations:
                 self._process.share(location.file, location.descriptor)
             return self._process.calls.exchange(request)
@@ -335,12 +369,13 @@ class Engine:
 class _Process:
     """One start of the Go process."""
 
-    def __init__(self) -> None:
+    def __init__(self, share: Share) -> None:
         try:
-            process, self._socket = launch("/", f"--recipes-of={os.getpid()}")
+            process, self._socket = launch("/", f"--recipes-of={os.getpid()}", share=share)
         except OSError as error:
             raise Unavailable(error) from None
-        self.clock = ~process.pid << 3 | 2  # of its CPU time, as clock_getcpuclockid gives it on Linux
+        self._clock = ~process.pid << 3 | 2  # of its CPU time, as clock_getcpuclockid gives it on Linux
+        self._earlier_seconds = 0.0
         self._shared: set[int] = set()
         self.calls = connect(self._socket, set(), _SOCKET)
         # Unlike weakref.finalize, this also runs when a worker exits, so no zombie is left. In a fork it does nothing.
@@ -351,6 +386,27 @@ class _Process:
             with suppress(ConnectionError):  # the next call reports that the process has ended
                 socket.send_fds(self._socket, [array.array("q", [_SHARE, number])], [descriptor])
             self._shared.add(number)
+
+    def cpu_time(self) -> float:
+        try:
+            return time.clock_gettime(self._clock) - self._earlier_seconds
+        except OSError:
+            return 0.0
+
+    def reset_cpu_time(self) -> None:
+        self._earlier_seconds += self.cpu_time()
+
+
+def end_idle(owner: object) -> None:
+    """End the idle process, if it is this owner's."""
+    if (idle := _idle.pop(owner, None)) is not None:
+        idle.process.end()
+
+
+@after_fork
+def _after_fork() -> None:
+    """Leave the idle process to the parent."""
+    _idle.clear()
 
 
 def resizes_width_first() -> bool:

@@ -2,6 +2,8 @@
 
 A patch may be older than this package, and may copy the name of what it replaces. So we compare code objects with
 those that the module's loader reads from the file.
+
+That is slow in a new fork, which copies the page of each object that it touches. A Snapshot lets it rely on its parent's answer.
 """
 
 from __future__ import annotations
@@ -10,8 +12,10 @@ import dis
 import functools
 import importlib.util
 import inspect
+import itertools
+import operator
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any
 
@@ -23,13 +27,43 @@ _LIBRARIES |= getattr(sys, "stdlib_module_names", frozenset()) - {"unittest"}
 _ANNOTATORS = ("__annotate__", "__annotate_func__")  # since Python 3.14, these functions compute the annotations of a module or class
 
 
+class Snapshot:
+    """The members of some modules and classes, and the code of their functions, at one moment."""
+
+    def __init__(self, owners: Sequence[type | ModuleType]) -> None:
+        self._views = [vars(owner).values() for owner in owners]
+        self._sizes = list(map(len, self._views))
+        self._members = list(itertools.chain.from_iterable(self._views))
+        self._functions = [function for function in map(_unwrapped, self._members) if type(function) is FunctionType]
+        self._codes = list(map(own_code, self._functions))
+
+    def holds(self) -> bool:
+        """Report whether all are still the same objects. Only ints may differ, since Pillow keeps the state of its plug-ins in one."""
+        members = list(itertools.chain.from_iterable(self._views))
+        if list(map(len, self._views)) != self._sizes:
+            return False
+        changed = itertools.compress(zip(members, self._members), map(operator.is_not, members, self._members))
+        if not all(type(now) is int and type(then) is int for now, then in changed):
+            return False
+        return all(map(operator.is_, map(own_code, self._functions), self._codes))
+
+
 @functools.cache
 def _module_code(name: str) -> CodeType | None:
     try:
-        code: CodeType | None = sys.modules[name].__spec__.loader.get_code(name)  # type: ignore[union-attr]
-    except (AttributeError, ImportError, KeyError, OSError, SyntaxError):
+        code: CodeType | None = importlib.util.find_spec(name).loader.get_code(name)  # type: ignore[union-attr]
+    except (AttributeError, ImportError, OSError, SyntaxError, ValueError):
         return None
     return code
+
+
+def read_source(module: str) -> None:
+    """Read and keep all that is needed to judge a module, without importing it."""
+    functions(module)
+    _imports(module)
+    for code in _nested(_module_code(module)):
+        if not code.co_flags & inspect.CO_NEWLOCALS:
+            functions(module, code.co_name)
 
 
 def _nested(code: CodeType | None) -> list[CodeType]:
@@ -51,13 +85,17 @@ def functions(module: str, cls: str = "") -> dict[str, list[CodeType]]:
 
 def is_original(value: Any, module: str, cls: str, name: str) -> bool:
     """Report whether value is the function that the source defines under that name. cls is "" for the module's own."""
-    if type(value) in (staticmethod, classmethod):
-        value = value.__func__
-    elif type(value) is property:
-        value = value.fget
-    elif type(value) is functools.cached_property:
-        value = value.func
+    value = _unwrapped(value)
     return type(value) is FunctionType and own_code(value) in functions(module, cls).get(name, ())
+
+
+def _unwrapped(value: Any) -> Any:
+    """Return the function of a method or property, and any other value as it is."""
+    if type(value) in (staticmethod, classmethod):
+        return value.__func__
+    if type(value) is property:
+        return value.fget
+    return value.func if type(value) is functools.cached_property else value
 
 
 def member(owner: object, path: str) -> Any:
@@ -80,10 +118,14 @@ def replaced(owner: type | ModuleType) -> list[str]:
     return names
 
 
-def rebound(module: ModuleType) -> list[str]:
-    """Return the globals of a module that no longer hold what it has imported under their names, such as F in torchvision."""
+def rebound(module: ModuleType, only_packages: bool = False) -> list[str]:
+    """Return the globals of a module that no longer hold what it has imported under their names, such as F in torchvision.
+
+    only_packages asks only about imports like that of PIL.Image, which can be patched without a change of the module's globals.
+    """
     members = vars(module)
-    return [name for name, path in _imports(module.__name__) if name in members and not _is_imported_from(members[name], name, path)]
+    imports = _imports_of_packages(module.__name__) if only_packages else _imports(module.__name__)
+    return [name for name, path in imports if name in members and not _is_imported_from(members[name], name, path)]
 
 
 def _is_imported_from(value: object, name: str, path: str) -> bool:
@@ -114,7 +156,7 @@ def _imports(module: str) -> list[tuple[str, str]]:
     for instruction in _until_last_import(_module_code(module)):
         if instruction.opname == "IMPORT_NAME":
             level, names = operands
-            path = importlib.util.resolve_name("." * level + instruction.argval, sys.modules[module].__package__)
+            path = importlib.util.resolve_name("." * level + instruction.argval, importlib.util.find_spec(module).parent)  # type: ignore[union-attr]
             source = path if names else ""
         elif instruction.opname == "IMPORT_FROM" and source:
             path = f"{source}.{instruction.argval}"
@@ -125,6 +167,11 @@ def _imports(module: str) -> list[tuple[str, str]]:
             operands = [operands[1], instruction.argval]
             path = ""
     return found
+
+
+@functools.cache
+def _imports_of_packages(module: str) -> list[tuple[str, str]]:
+    return [(name, path) for name, path in _imports(module) if path.startswith(f"{name}.")]
 
 
 def _until_last_import(code: CodeType | None) -> Iterator[dis.Instruction]:

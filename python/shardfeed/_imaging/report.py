@@ -5,8 +5,12 @@ A pickled Loader holds an empty Tally. If that class moves, add this module to _
 
 from __future__ import annotations
 
+import json
 import os
+import zlib
 from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, TypeVar
 
@@ -37,6 +41,51 @@ class Verdict(NamedTuple):
     is_compared: bool = True  # False if the plan doesn't fit the test pictures, which is no cause for a warning
 
 
+class SharedVerdicts:
+    """A file in memory through which forked workers share their verdicts. The first that needs one compares, and the others wait for it.
+
+    Each line has a key and its Verdict. Each key has a byte whose lock the kernel releases if its holder dies.
+    """
+
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+
+    @staticmethod
+    @contextmanager
+    def for_forks() -> Iterator[SharedVerdicts | None]:
+        """Return the context in which to fork the workers. It gives None if the system has no such files."""
+        import fcntl
+
+        try:
+            descriptor = os.memfd_create("shardfeed-verdicts")
+        except (AttributeError, OSError):
+            yield None
+            return
+        try:
+            fcntl.fcntl(descriptor, fcntl.F_SETFL, os.O_APPEND)
+            yield SharedVerdicts(descriptor)
+        finally:
+            os.close(descriptor)
+
+    def verdict(self, key: str, compare: Callable[[], Verdict]) -> Verdict:
+        """Return another worker's Verdict for a key, or else that of compare."""
+        import fcntl
+
+        byte = zlib.crc32(key.encode())
+        with ExitStack() as stack:
+            with suppress(OSError, ValueError):  # comparing again is always right
+                fcntl.lockf(self._descriptor, fcntl.LOCK_EX, 1, byte)
+                stack.callback(fcntl.lockf, self._descriptor, fcntl.LOCK_UN, 1, byte)
+                lines = os.pread(self._descriptor, os.fstat(self._descriptor).st_size, 0).splitlines()
+                for known, *fields in map(json.loads, lines):
+                    if known == key:
+                        return Verdict(*fields)
+            verdict = compare()
+            with suppress(OSError):
+                os.write(self._descriptor, json.dumps([key, *verdict]).encode() + b"\n")
+            return verdict
+
+
 class Settings(NamedTuple):
     """The loop's settings for a NativeRunner."""
 
@@ -44,6 +93,7 @@ class Settings(NamedTuple):
     local_ranks: int
     ranks_on_cores: float  # how many of those share the cores of this one
     verdicts: dict[str, Verdict]  # of the plans that earlier readers have compared
+    shared: SharedVerdicts | None = None  # only for workers that are forked
 
 
 @dataclass

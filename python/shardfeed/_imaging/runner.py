@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from time import perf_counter
 
 from .._feed.calls import Ended
+from .._feed.launch import Share
 from .._handshake import Misfit
 from .._hints import Array, Json
 from . import stock
@@ -36,8 +37,7 @@ class NativeRunner:
     """
 
     def __init__(self, settings: Settings, new_memory: Callable[[], Memory], workers: int) -> None:
-        share = {"LocalRanks": settings.local_ranks, "RanksOnCores": settings.ranks_on_cores, "Readers": workers}
-        self.engine = Engine(new_memory, share)
+        self.engine = Engine(new_memory, Share(settings.local_ranks, settings.ranks_on_cores, workers))
         self.report = Report()  # of the current batch
         self.readers = max(1, workers) * settings.local_ranks  # on this machine
         self._settings = settings
@@ -112,10 +112,11 @@ class NativeRunner:
         return [None if error else array for array, error in zip(arrays, errors)], next(filter(None, errors), "")
 
     def verdict(self, key: str, compare: Callable[[], Verdict]) -> Verdict:
-        """Return the result of compare. It runs only if this reader has no Verdict for the key, of its own or from an earlier reader."""
+        """Return the result of compare. It runs only if there is no Verdict for the key from this reader, an earlier one or another worker."""
         if key not in self._verdicts:
+            shared = self._settings.shared
             with recording_into(None):
-                self.report.verdicts[key] = compare()
+                self.report.verdicts[key] = compare() if shared is None else shared.verdict(key, compare)
             remember(self._verdicts, key, self.report.verdicts[key])
         return self._verdicts[key]
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import builtins
+import itertools
 import operator
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -44,11 +45,28 @@ class _Finding(NamedTuple):
     patch: str  # the reason against Go, or ""
 
 
+class _ModuleNames(NamedTuple):
+    """The names of the modules to search, when sys.modules had a certain length and last key."""
+
+    names: tuple[str, ...] = ()
+    length: int = 0
+    last: str = ""
+
+
 _findings: dict[type, _Finding] = {}
+_unpatched: dict[ModuleType, originals.Snapshot] = {}  # modules as they were when a search found no patch
+_module_names = _ModuleNames()
+
+
+def search_before_forks() -> None:
+    """Search the libraries now, so that forked workers need only check that nothing has changed since."""
+    changed()
+    for name in _PLUGINS.values():  # Pillow imports them for the first file. An earlier import would change their order.
+        originals.read_source(name)
 
 
 def changed() -> str:
-    """Name a patch or a setting that Go would bypass, or return "". It takes some milliseconds."""
+    """Name a patch or a setting that Go would bypass, or return "". It searches only the modules that are new or have changed."""
     _findings.clear()  # the cache would miss a function whose code was replaced in place
     try:
         return next(_changes(), "")
@@ -115,13 +133,29 @@ def _changes() -> Iterator[str]:
         yield f"torchvision's image backend is {modules['torchvision'].get_image_backend()}"
     if getattr(modules.get("torchvision.tv_tensors._torch_function_helpers"), "_TORCHFUNCTION_SUBCLASS", False):
         yield "the return type of tv_tensors is TVTensor"
-    for name, module in modules.copy().items():
-        has_transforms = name.startswith("torchvision.transforms.") and name != "torchvision.transforms.v2"
-        if module is not None and (has_transforms or name in _MODULES or name == "torchvision.datasets.folder"):
+    for name in _names_to_search():
+        if (module := modules.get(name)) is not None:
             for path in _patches_in(module, with_classes=name in _MODULES):
                 yield causes.patched(f"{name}.{path}", originals.member(module, path))
     if f"{_V2_FUNCTIONS}._utils" in modules:
         yield from _foreign_kernels(modules[f"{_V2_FUNCTIONS}._utils"]._KERNEL_REGISTRY)
+
+
+def _names_to_search() -> tuple[str, ...]:
+    """Return the names of the imported modules that make a sample. If modules were only added since the last call, it reads only those."""
+    global _module_names
+    known, length = _module_names, len(sys.modules)
+    newest = list(itertools.islice(reversed(sys.modules), max(0, length - known.length) + 1))
+    if length < known.length or newest[-1] != known.last:
+        known, newest = _ModuleNames(), list(reversed(sys.modules))
+    added = [name for name in reversed(newest) if name != known.last and _makes_samples(name)]
+    _module_names = _ModuleNames((*known.names, *added), length, newest[0])
+    return _module_names.names
+
+
+def _makes_samples(module: str) -> bool:
+    has_transforms = module.startswith("torchvision.transforms.") and module != "torchvision.transforms.v2"
+    return has_transforms or module in _MODULES or module == "torchvision.datasets.folder"
 
 
 def _changes_of_torch(torch: ModuleType) -> Iterator[str]:
@@ -172,7 +206,18 @@ def _accepts_ordinary_files(accept: Callable[[bytes], object] | None) -> bool:
         return True
 
 
-def _patches_in(module: ModuleType, with_classes: bool) -> Iterator[str]:
+def _patches_in(module: ModuleType, with_classes: bool) -> list[str]:
+    if module in _unpatched and _unpatched[module].holds():
+        return originals.rebound(module, only_packages=True)
+    classes = [value for value in list(vars(module).values()) if with_classes and _is_class_of(module, value)]
+    snapshot = originals.Snapshot([module, *classes])  # first, since another thread may patch during the search
+    patches = list(_search(module, with_classes))
+    if not patches:
+        _unpatched[module] = snapshot
+    return patches
+
+
+def _search(module: ModuleType, with_classes: bool) -> Iterator[str]:
     yield from (name for name in originals.replaced(module) if name not in _HARMLESS)
     yield from originals.rebound(module)
     defined = originals.functions(module.__name__)
@@ -184,8 +229,12 @@ def _patches_in(module: ModuleType, with_classes: bool) -> Iterator[str]:
                 yield name
         elif with_classes and not originals.is_from_library(value):
             yield name
-        elif with_classes and value.__module__ == module.__name__ and _has_behaviour(value):
+        elif with_classes and _is_class_of(module, value):
             yield from (f"{name}.{method}" for method in _patches_of(value))
+
+
+def _is_class_of(module: ModuleType, value: object) -> bool:
+    return isinstance(value, type) and value.__module__ == module.__name__ and _has_behaviour(value)
 
 
 def _has_behaviour(cls: type) -> bool:

@@ -83,8 +83,7 @@ class Outbox(_Files):
 
     def allocate(self, size: int) -> Array:
         """Return an array of bytes that pack sends without a copy."""
-        for free in self._leases.ended():
-            self._warm[free[2]].append((self._batches, free))
+        self._collect()
         rounded = 1 << (max(size, mmap.PAGESIZE) - 1).bit_length()  # only pages that are used take memory
         warm, cold = self._warm[rounded], self._cold[rounded]
         self._is_cold = not warm
@@ -100,6 +99,11 @@ class Outbox(_Files):
 
     def end_batch(self) -> None:
         """Do nothing: a worker's batch ends in pack."""
+
+    def trim(self) -> None:
+        """Give back the pages of all free segments."""
+        self._collect()
+        self._cool(self._batches + 1)
 
     def pack(self, value: object) -> tuple[bytes, list[Loan]]:
         """Return the arguments of Inbox.unpack."""
@@ -137,8 +141,16 @@ class Outbox(_Files):
     def _end_batch(self) -> None:
         self._fresh.clear()
         self._batches += 1
+        self._cool(self._batches - _PATIENCE)
+
+    def _collect(self) -> None:
+        for free in self._leases.ended():
+            self._warm[free[2]].append((self._batches, free))
+
+    def _cool(self, batch: int) -> None:
+        """Give back the pages of the segments that were freed before a batch."""
         for size, warm in self._warm.items():
-            while warm and warm[0][0] < self._batches - _PATIENCE:
+            while warm and warm[0][0] < batch:
                 segment = warm.popleft()[1]
                 with suppress(OSError):  # gVisor doesn't implement it
                     self._maps[segment[0]].madvise(mmap.MADV_REMOVE, segment[1], size)

@@ -1,0 +1,49 @@
+"""A recipe that compares the CPU time with which shardfeed.DataLoader and PyTorch's start an epoch."""
+
+from __future__ import annotations
+
+import importlib
+from collections.abc import Iterator
+from functools import partial
+
+from . import shape_datasets as datasets
+from .meter import Meter
+from .photos import photos
+from .recipe import COST, NATIVE, Figure, Job, Recipe, System, Turn, require
+from .shapes import Draws, check, leaves, native_share
+from .user_code import one_thread
+
+WORKERS = 4
+BATCH = 2
+
+
+def starts(module: str, job: Job) -> Iterator[Turn]:
+    """Measure epochs in which each new worker makes only its first batch. All processes count, from their start to their end."""
+    one_thread()
+    dataset = datasets.own(job)
+    if module == "shardfeed":
+        check(dataset, BATCH)
+    sampler = Draws(len(dataset), WORKERS * BATCH)
+    loader = importlib.import_module(module).DataLoader(dataset, BATCH, sampler=sampler, num_workers=WORKERS)
+
+    def one_epoch() -> int:
+        require(sum(len(leaves(batch)[0]) for batch in loader) == len(sampler), "samples are missing")
+        return len(sampler)
+
+    one_epoch()  # in which shardfeed compares its results with Pillow's
+    while True:
+        meter = Meter()
+        samples = one_epoch()
+        while meter.seconds() < job.seconds:
+            samples += one_epoch()
+        turn = {COST: Figure(meter.rate(samples, "samples").cpu or 0, "s")}
+        if module == "shardfeed":
+            turn[NATIVE] = native_share(loader)
+        yield turn
+
+
+SYSTEMS = [
+    System("shardfeed", "shardfeed", partial(starts, "shardfeed"), module="shardfeed"),
+    System("DataLoader", "torch", partial(starts, "torch.utils.data")),
+]
+RECIPES = [Recipe("epoch-start", f"the first batches of {WORKERS} new workers, with {BATCH} photos each", SYSTEMS, photos)]

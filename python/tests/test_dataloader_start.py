@@ -1,0 +1,189 @@
+"""An iteration repeats little of the work of starting, and still notices what the program has changed."""
+
+import gc
+import io
+import os
+import sys
+import types
+
+import pytest
+
+torch = pytest.importorskip("torch")
+pytest.importorskip("torchvision")
+
+from PIL import Image, ImageOps  # noqa: E402
+from torchvision.transforms import functional  # noqa: E402
+
+from shardfeed import DataLoader  # noqa: E402
+from shardfeed._deferred import check  # noqa: E402
+from shardfeed._feed import launch  # noqa: E402
+from shardfeed._imaging import engine, stock  # noqa: E402
+from shardfeed._imaging.report import SharedVerdicts, Verdict  # noqa: E402
+from test_close import left  # noqa: E402, F401
+
+pytestmark = pytest.mark.filterwarnings("ignore:This DataLoader will create")
+
+
+class Photos:
+    def __init__(self, first=lambda: None):
+        self.first = first
+        file = io.BytesIO()
+        Image.radial_gradient("L").crop((0, 0, 200, 150)).convert("RGB").save(file, "JPEG")
+        self.file = file.getvalue()
+
+    def __len__(self):
+        return 6
+
+    def __getitem__(self, row):
+        self.first()
+        return functional.to_tensor(ImageOps.mirror(Image.open(io.BytesIO(self.file)).convert("RGB").resize((90 + row, 90)).crop((0, 0, 80, 80))))
+
+
+def same_as_torch(loader, **options):
+    wanted = list(torch.utils.data.DataLoader(loader.dataset, 2, **options))
+    torch.testing.assert_close(list(loader), wanted, rtol=0, atol=0)
+    return loader.stats()["native"]
+
+
+def unchanged(image, *rest):
+    return image
+
+
+class Proxy:
+    """Equals the function that it replaces, as the wrappers of wrapt do."""
+
+    __call__ = staticmethod(unchanged)
+
+    def __eq__(self, other):
+        return True
+
+
+PATCHES = {
+    "function": lambda: setattr(ImageOps, "mirror", unchanged),
+    "method": lambda: setattr(Image.Image, "transpose", unchanged),
+    "code": lambda: setattr(ImageOps.mirror, "__code__", unchanged.__code__),
+    "proxy": lambda: setattr(ImageOps, "mirror", Proxy()),
+    "added method": lambda: setattr(sys.modules["PIL.JpegImagePlugin"].JpegImageFile, "transpose", unchanged),
+}
+
+
+@pytest.mark.parametrize("place", ["worker_init_fn", "Dataset"])
+@pytest.mark.parametrize("patch", PATCHES)
+def test_a_worker_notices_its_own_patch(patch, place):
+    options = {"num_workers": 1, "worker_init_fn": (lambda _: PATCHES[patch]()) if place == "worker_init_fn" else None}
+    native = same_as_torch(DataLoader(Photos(PATCHES[patch]) if place == "Dataset" else Photos(), 2, **options), **options)
+    assert native["samples"] == 0 and "is patched" in native["reason"]
+
+
+def test_only_changed_and_new_modules_are_searched_again(monkeypatch):
+    searched, search = [], stock._search
+    stock.changed()
+    monkeypatch.setattr(stock, "_search", lambda module, with_classes: searched.append(module.__name__) or search(module, with_classes))
+    assert stock.changed() == "" and searched == []
+    monkeypatch.setattr(ImageOps, "note", "harmless", raising=False)
+    assert stock.changed() == "" and searched == ["PIL.ImageOps"]
+    added = types.ModuleType("torchvision.transforms.added")
+    added.resize = unchanged
+    monkeypatch.delitem(sys.modules, "PIL.ImageOps")  # so that their number stays
+    monkeypatch.setitem(sys.modules, added.__name__, added)
+    monkeypatch.setattr(stock.originals, "rebound", lambda *args, **options: [])
+    assert stock.changed() == "torchvision.transforms.added.resize is patched"
+
+
+def test_workers_compare_with_pillow_once(tmp_path, monkeypatch):
+    def difference(runner):
+        with open(tmp_path / "log", "a") as log:
+            log.write("x")
+        return "resize"
+
+    monkeypatch.setattr(check, "difference", difference)
+    with pytest.warns(UserWarning, match="differ from theirs.*resize"):
+        assert same_as_torch(DataLoader(Photos(), 2, num_workers=3))["samples"] == 0
+    assert (tmp_path / "log").read_text() == "x"
+
+
+def test_a_worker_that_dies_in_a_comparison_leaves_it_to_the_next():
+    with SharedVerdicts.for_forks() as shared:
+        if (pid := os.fork()) == 0:
+            shared.verdict("first", lambda: Verdict("differs", True, False))
+            shared.verdict("second", lambda: os._exit(0))
+            os._exit(1)
+        assert os.waitpid(pid, 0)[1] == 0
+        assert shared.verdict("first", pytest.fail) == Verdict("differs", True, False)
+        assert shared.verdict("second", lambda: Verdict("mine")) == Verdict("mine")
+
+
+@pytest.fixture
+def launches(monkeypatch):
+    """Return the Go processes that readers in this process start."""
+    processes = []
+
+    def noting(*args, **options):
+        process, messages = launch.launch(*args, **options)
+        processes.append(process)
+        return process, messages
+
+    gc.collect()
+    engine._idle.clear()
+    monkeypatch.setattr(engine, "launch", noting)
+    return processes
+
+
+@pytest.mark.parametrize("closes", [True, False])
+def test_without_workers_one_go_process_serves_all_iterations(launches, left, closes):  # noqa: F811
+    loaders = [DataLoader(Photos(), 2), DataLoader(Photos(), 2)]
+    kept = next(iter(loaders[0]))
+    assert [same_as_torch(loader)["python_samples"] for loader in 2 * loaders] == [0, 0, 0, 0]
+    assert kept.equal(next(iter(loaders[1])))
+    assert len(launches) == 1 and launches[0].poll() is None
+    if closes:
+        loaders[1].close()
+    else:
+        loaders.clear()
+    assert launches[0].poll() is not None and not left()
+
+
+def test_iterations_at_the_same_time_have_their_own_go_processes(launches):
+    loader = DataLoader(Photos(), 2)
+    list(loader)
+    assert [first.equal(second) for first, second in zip(loader, loader)] == [True] * 3
+    assert sorted(process.poll() is None for process in launches) == [False, True]
+
+
+def test_an_idle_go_process_that_was_killed_is_replaced(launches):
+    loader = DataLoader(Photos(), 2)
+    list(loader)
+    launches[0].kill()
+    launches[0].wait()
+    assert same_as_torch(loader)["python_samples"] == 0 and len(launches) == 2
+
+
+def test_a_go_process_starts_with_its_share(monkeypatch, capfd):
+    monkeypatch.setenv("GOMAXPROCS", "96")
+    monkeypatch.setenv("GODEBUG", "schedtrace=100000")  # Go's runtime prints its settings when it starts
+    reader = engine.Engine(None, launch.Share(8, 8, 4))
+    reader.supported([])
+    reader.close()
+    assert "gomaxprocs=3 " in capfd.readouterr().err
+
+
+@pytest.mark.parametrize(
+    "groups, files, share, cores",
+    [
+        ("0::/job", {}, (8, 8, 5), 3),
+        ("0::/job", {"job/cpu.max": "max 100000"}, (8, 1, 0), 96),
+        ("0::/job", {"job/cpu.max": "3150000 100000"}, (8, 1, 0), 4),
+        ("0::/", {"cpu.max": "50000 100000"}, (1, 1, 0), 2),
+        ("3:cpuset:/\n2:cpu,cpuacct:/host/job\n0::/", {"cpu,cpuacct/cpu.cfs_quota_us": "800", "cpu,cpuacct/cpu.cfs_period_us": "100"}, (1, 1, 2), 4),
+        ("2:cpu:/", {"cpu/cpu.cfs_quota_us": "-1", "cpu/cpu.cfs_period_us": "100"}, (1, 1, 200), 1),
+    ],
+)
+def test_the_share_follows_a_containers_quota(tmp_path, monkeypatch, groups, files, share, cores):
+    for name, text in {**files, "groups": groups}.items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(text + "\n")
+    monkeypatch.setattr(launch, "_CGROUPS", tmp_path)
+    monkeypatch.setattr(launch, "_OWN_CGROUPS", tmp_path / "groups")
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: range(96))
+    monkeypatch.delenv("GOMAXPROCS", raising=False)
+    assert launch.Share(*share).cores() == cores
