@@ -23,6 +23,7 @@ from . import (
     remote_streams,
     report,
     shapes,
+    starts,
     store,
     stored,
     streams,
@@ -34,7 +35,7 @@ from . import (
 from .recipe import Job
 from .shapes import GROUPS
 
-MODULES = (shapes, unchanged, images, remote, tokens, streams, remote_streams, tables, user_code, drop_in, stored, preparing)
+MODULES = (shapes, starts, unchanged, images, remote, tokens, streams, remote_streams, tables, user_code, drop_in, stored, preparing)
 RECIPES = {recipe.name: recipe for module in MODULES for recipe in module.RECIPES}
 INCOMPLETE = 3  # the exit status if shardfeed itself has no result in a recipe
 OFFLINE = {

@@ -5,6 +5,7 @@ import io
 import os
 import sys
 import types
+from pathlib import Path
 
 import pytest
 
@@ -187,3 +188,12 @@ def test_the_share_follows_a_containers_quota(tmp_path, monkeypatch, groups, fil
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: range(96))
     monkeypatch.delenv("GOMAXPROCS", raising=False)
     assert launch.Share(*share).cores() == cores
+
+
+def test_the_benchmark_of_starts_runs(tmp_path, monkeypatch):
+    pytest.importorskip("psutil")
+    monkeypatch.syspath_prepend(Path(__file__).parents[2] / "bench")
+    from recipes import contest, recipe, report, starts
+
+    result = contest.measure(starts.RECIPES[0], recipe.Job(tmp_path, tmp_path, 0, True), 1, {})
+    assert result["missing"] == {} and "| `epoch-start`: " in report.markdown([result])
