@@ -45,10 +45,11 @@ type Input struct {
 	Results       []Result
 }
 
-// Operation is one recorded call of Pillow. These are the values of Op, and their Args:
+// Operation is one recorded call of Pillow or PyTorch. These are the values of Op, and their Args:
 //
 //	crop           left, top, right, bottom; pixels outside the image are black
 //	resize         width, height, filter, and optionally the box x0, y0, x1, y1
+//	tensor_resize  width, height, filter: PyTorch's antialiased interpolate of uint8, which rounds differently
 //	transpose      Pillow's method
 //	affine         width, height, a, b, c, d, e, f, filter, red, green, blue
 //	pad            left, top, right, bottom, red, green, blue
@@ -72,14 +73,27 @@ const (
 	Image       Form = "image"       // as in Pillow's memory: a byte for gray, or red, green, blue and 255
 	Planes      Form = "planes"      // channels×height×width
 	Interleaved Form = "interleaved" // height×width×channels
+	Strided     Form = "strided"     // as [Result.Axes] say
 )
+
+// Axis is one of the nested loops that store a [Strided] result, such as the patches of an image, or
+// an image within a larger tensor. Each of its steps advances in the image, and in the output.
+type Axis struct {
+	Length int // the number of steps
+	Source int // 1 is the next channel, 4 the next pixel, and 4×width the next line. It may be 0 or negative.
+	Target int // in values
+}
 
 // Result is an image to compute from an [Input].
 type Result struct {
 	Operations []Operation
 	Channels   int // 1 or 3
 	Form       Form
-	// Table is an optional lookup table for Planes and Interleaved. It has 256 values for each channel,
+	// Origin and Axes are for Strided. Origin is the place in the image of the first value of Output, in the
+	// unit of [Axis.Source]. The last axis is the innermost loop. Values that no step reaches aren't written.
+	Origin int
+	Axes   []Axis
+	// Table is an optional lookup table for all forms but Image. It has 256 values for each channel,
 	// of 1, 2, 4 or 8 bytes each. Output gets these values instead of the image's bytes.
 	Table  []byte
 	Output []byte

@@ -107,7 +107,7 @@ def stacking(context: WorkerContext) -> Callable[..., Collated]:
     def stack(values: Any, collate_fn_map: Any = None) -> Any:
         first = values[0]
         if is_pending(first):
-            return torch.stack(values)
+            return torch.stack(values).contiguous()
         if isinstance(first, numpy.ndarray) or (is_dense(first) and all(getattr(value, "dtype", None) is first.dtype for value in values)):
             return context.stacker.stack(values)
         return collate.collate_tensor_fn(values, collate_fn_map=collate_fn_map)

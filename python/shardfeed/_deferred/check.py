@@ -18,18 +18,20 @@ from .specs import ENHANCERS, pillow
 
 ImageCall = Callable[[Any], Sample]  # takes a Pillow image
 
+SIZE = 67, 53  # of the pictures
+
 
 def difference(runner: NativeRunner) -> str:
     """Name a call whose deferred result differs from its usual one, or return "". The functions must be diverted."""
     calls = {**_pillow_calls(), **(_torchvision_calls() if handlers.has_torchvision() else {})}
     with recording_into(None):
-        files = _files()
-        usual = _results(calls, files)
+        pictures = files()
+        usual = _results(calls, pictures)
     recording = Recording(runner, lambda: "")
     recording.cost.insist()  # or the later calls would compare Pillow with itself
     with recording_into(recording):
         try:
-            deferred = _results(calls, files)
+            deferred = _results(calls, pictures)
             recording.finish()
         except Exception as error:
             return f"only the deferred calls raise {type(error).__name__}: {error}"
@@ -37,10 +39,10 @@ def difference(runner: NativeRunner) -> str:
         return next((name for (name, ours), (_, theirs) in zip(deferred, usual) if _content(ours) != _content(theirs)), "")
 
 
-def _files() -> list[bytes]:
+def files() -> list[bytes]:
     """Return an RGB and a gray JPEG file, with metadata."""
     colors = numpy.random.RandomState(0).randint(10, 240, (13, 17, 3), "uint8")
-    picture = pillow().fromarray(colors).resize((67, 53))
+    picture = pillow().fromarray(colors).resize(SIZE)
     files = []
     for image in picture, picture.convert("L"):
         file = io.BytesIO()

@@ -63,6 +63,10 @@ class CostEstimate:
         self._add_step(2 * area(size))
         self._least_saved += area(size)
 
+    def add_tensor_call(self) -> None:
+        """Count a recorded call on a pending tensor."""
+        self._add_step(0)
+
     def add_copy(self, size: Size) -> None:
         """Count a copy of an ordinary image."""
         self._added += _STEP + area(size) // 4

@@ -15,7 +15,6 @@ import importlib
 import io
 import math
 import sys
-from collections.abc import Sequence
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
@@ -27,18 +26,16 @@ from .._lazy_pixels import has_core
 from . import images, jpeg
 from .cost import area
 from .recording import Recording, is_pending
-from .specs import DEPTHS, ENHANCERS, ImageOperation, ImageSpec, pillow
+from .specs import DEPTHS, ENHANCERS, LARGEST, ImageOperation, ImageSpec, is_size, pillow
 
 if TYPE_CHECKING:
     from PIL.Image import Image
 
-_MOST_PIXELS = 1 << 26  # of an image. Pillow warns of larger ones, and may run out of memory.
-_MOST_OPERATIONS = 64  # of a spec. A loop that works on one image could make thousands.
-_LARGEST = 1 << 15  # side, coordinate or factor
 _FEWEST_PIXELS = 80 * 80  # of an ordinary image that is worth a copy
 _REALS = frozenset({int, float, numpy.float64, numpy.int64})
 _RESIZE_FILTERS = range(6)
 _AFFINE_FILTERS = (0, 2, 3)
+_DECODERS = "torchvision.io.image"  # which torchvision has deprecated. If they are gone or patched, all else is still recorded.
 _NEAREST = 0
 _BICUBIC = 3
 _TURNING = (2, 4, 5, 6)  # the methods of transpose that exchange width and height
@@ -60,12 +57,12 @@ def _spec_of(recording: Recording, image: Image, work: int | None = 0) -> ImageS
     if pixels is not None:
         spec = pixels.spec
         is_same = (image.mode, image.size) == (spec.mode, spec.size) and image.palette is None
-        return spec if is_same and pixels.recording is recording and len(spec.operations) < _MOST_OPERATIONS else None
+        return spec if is_same and pixels.recording is recording and spec.is_short() else None
     if work == 0 or image.mode not in DEPTHS or image.palette is not None:
         return None
     core = image.im
     work = work or area(image.size)
-    is_worth = work >= max(_FEWEST_PIXELS, area(image.size) // 2) and _is_size(image.size) and (core.mode, core.size) == (image.mode, image.size)
+    is_worth = work >= max(_FEWEST_PIXELS, area(image.size) // 2) and is_size(image.size) and (core.mode, core.size) == (image.mode, image.size)
     return recording.copy_of(core) if is_worth and recording.permit() else None
 
 
@@ -82,7 +79,7 @@ def _integers(values: Any, count: int) -> tuple[Any, ...] | None:
     if type(values) not in (tuple, list) or len(values) != count:
         return None
     numbers: tuple[Any, ...] = tuple(map(_integer, values))
-    return None if None in numbers or max(map(abs, numbers)) > _LARGEST else numbers
+    return None if None in numbers or max(map(abs, numbers)) > LARGEST else numbers
 
 
 def _reals(values: Any, count: int) -> tuple[float, ...] | None:
@@ -90,15 +87,9 @@ def _reals(values: Any, count: int) -> tuple[float, ...] | None:
     if type(values) not in (tuple, list) or len(values) != count:
         return None
     for value in values:
-        if type(value) not in _REALS or not -_LARGEST <= value <= _LARGEST:
+        if type(value) not in _REALS or not -LARGEST <= value <= LARGEST:
             return None
     return tuple(map(float, values))
-
-
-def _is_size(size: Sequence[int]) -> bool:
-    width, height = size
-    limit = pillow().MAX_IMAGE_PIXELS
-    return 0 < width <= _LARGEST and 0 < height <= _LARGEST and width * height <= _MOST_PIXELS and (limit is None or width * height <= limit)
 
 
 def _color(fill: Any, mode: str) -> tuple[int, ...] | None:
@@ -123,7 +114,7 @@ def _load_file(recording: Recording, self: Any) -> object:
         return _load(recording, self)
     mode, size = self.mode, self.size
     is_jpeg = type(self) is pillow("JpegImagePlugin").JpegImageFile and isinstance(self.fp, io.IOBase) and not self.decoderconfig
-    if not is_jpeg or mode not in DEPTHS or self.tile != [("jpeg", (0, 0, *size), 0, (mode, ""))] or not _is_size(size):
+    if not is_jpeg or mode not in DEPTHS or self.tile != [("jpeg", (0, 0, *size), 0, (mode, ""))] or not is_size(size):
         recording.refused = f"{getattr(self, 'filename', '') or 'a file'}: it is no plain JPEG file, so Pillow has decoded it"
         return NotImplemented
     if recording.cost.is_hopeless() or not recording.permit():
@@ -184,7 +175,7 @@ def _crop(recording: Recording, self: Image, box: object = None) -> object:
         return NotImplemented
     left, top, right, bottom = map(round, corners)
     size = right - left, bottom - top
-    spec = _spec_of(recording, self) if _is_size(size) else None
+    spec = _spec_of(recording, self) if is_size(size) else None
     if spec is None:
         return NotImplemented
     return images.new_image(recording, spec.then(ImageOperation("crop", (left, top, right, bottom)), size), self)
@@ -193,7 +184,7 @@ def _crop(recording: Recording, self: Image, box: object = None) -> object:
 def _resize(recording: Recording, self: Image, size: Any, resample: Any = None, box: object = None, reducing_gap: object = None) -> object:
     size = _integers(size, 2)
     resample = _BICUBIC if resample is None else _integer(resample)
-    if size is None or not _is_size(size) or resample not in _RESIZE_FILTERS or reducing_gap is not None or size == self.size:
+    if size is None or not is_size(size) or resample not in _RESIZE_FILTERS or reducing_gap is not None or size == self.size:
         return NotImplemented
     part = () if box is None else _reals(box, 4) if type(box) is tuple else None
     if part is None or (part and not (0 <= part[0] <= part[2] - 1 <= self.width - 1 and 0 <= part[1] <= part[3] - 1 <= self.height - 1)):
@@ -220,7 +211,7 @@ def _transform(recording: Recording, self: Image, size: Any, method: object, dat
     matrix = _reals(data, 6)
     resample = _integer(resample)
     color = _color(fillcolor, self.mode)
-    if size is None or not _is_size(size) or _integer(method) != 0 or matrix is None or resample not in _AFFINE_FILTERS or color is None:
+    if size is None or not is_size(size) or _integer(method) != 0 or matrix is None or resample not in _AFFINE_FILTERS or color is None:
         return NotImplemented
     mode = self.mode
     unloaded = self._new(pillow().core.new("L", (1, 1)))  # Pillow copies the info before it loads the image, which may add to it
@@ -306,14 +297,14 @@ def _expand(recording: Recording, image: Image, border: Any = 0, fill: object = 
     size = sides[0] + image.width + sides[2], sides[1] + image.height + sides[3]
     color = _color(fill, image.mode)
     spec = _spec_of(recording, image)
-    if spec is None or color is None or not _is_size(size):
+    if spec is None or color is None or not is_size(size):
         return NotImplemented
     return images.new_image(recording, spec.then(ImageOperation("pad", (*sides, *color)), size))
 
 
 def _new(recording: Recording, mode: object, size: Any, color: object = 0) -> object:
     size = _integers(size, 2)
-    if type(mode) is not str or mode not in DEPTHS or size is None or not _is_size(size) or area(size) < _FEWEST_PIXELS:
+    if type(mode) is not str or mode not in DEPTHS or size is None or not is_size(size) or area(size) < _FEWEST_PIXELS:
         return NotImplemented
     fill = pillow("ImageColor").getcolor(color, mode) if type(color) is str else color
     plain = None if fill is None else _color(fill, mode)
@@ -391,6 +382,15 @@ def _normalize(recording: Recording, tensor: object, mean: object, std: object, 
     return _tensors().normalized(_diversion("torchvision.transforms.functional", "normalize").original, tensor, mean, std, inplace)
 
 
+def _decoder(name: str) -> Handler:
+    def decode(recording: Recording, input: object, *args: object, **kwargs: object) -> object:
+        from . import decoding
+
+        return decoding.decode(recording, _diversion(_DECODERS, name).original, input, *args, **kwargs)
+
+    return decode
+
+
 def _parameter(recording: Recording, cls: type, data: object = None, requires_grad: object = True) -> object:
     """Make the tensor ordinary, since Parameter tests its class with `is`."""
     if is_pending(data):
@@ -425,6 +425,7 @@ _HANDLERS: dict[str, dict[str, Handler]] = {
     "PIL.ImageEnhance": {f"{name}.__init__": _enhancer(op) for op, name in ENHANCERS.items()},
     "PIL.ImageOps": {"autocontrast": _by_histogram("autocontrast"), "equalize": _by_histogram("equalize"), "expand": _expand},
     "torch.nn.parameter": {"Parameter.__new__": _parameter},
+    _DECODERS: {"decode_image": _decoder("decode_image"), "decode_jpeg": _decoder("decode_jpeg")},
     "torchvision.transforms._functional_pil": {"adjust_hue": _adjust_hue, "to_grayscale": _to_grayscale},
     "torchvision.transforms.functional": {"normalize": _normalize, "pil_to_tensor": _to_tensor("pil_to_tensor"), "to_tensor": _to_tensor("to_tensor")},
 }
@@ -449,7 +450,7 @@ def diversions(in_worker: bool) -> tuple[list[Diversion], str]:
             diversion = None
         if diversion is not None and diversion.is_possible():
             possible.append(diversion)
-        else:
+        elif module != _DECODERS:
             obstacle = obstacle or causes.patched(f"{module}.{path}", originals.member(sys.modules.get(module), path))
     return possible, obstacle
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from .. import _lazy_pixels
 from .recording import Deferred, Recording
 from .request import Output
-from .specs import DEPTHS, Core, ImageSpec, Size, SourceImage, pillow
+from .specs import Core, ImageSpec, Size, SourceImage, pillow
 
 if TYPE_CHECKING:
     from PIL.Image import Image
@@ -25,8 +25,7 @@ class Pixels(Deferred):
         self.was_read = False  # by tobytes. The next use computes the image itself, so that Go doesn't compute it again and again.
 
     def outputs(self) -> list[Output]:
-        width, height = self.size
-        return [Output(self.spec, "image", b"", self.recording.buffer(DEPTHS[self.mode] * width * height))]
+        return [Output.of_image(self.spec, self.recording.buffer)]
 
     def value_of(self, outputs: list[Output]) -> Core:
         return outputs[0].core()

@@ -7,22 +7,45 @@ a scan only gives wrong pixels. So a file loads if libjpeg takes its header, and
 from __future__ import annotations
 
 import functools
+from collections.abc import Iterator
+from typing import NamedTuple
 
 import numpy
 
 from .specs import Size, pillow
 
-END = b"\xff\xd9"  # the marker
+START = b"\xff\xd8"  # the markers
+END = b"\xff\xd9"
 
 _SEQUENTIAL_FRAMES = (0xC0, 0xC1)
 _START_OF_SCAN = 0xDA
+_EXIF = 0xE1
+_MODES = {1: "L", 3: "RGB"}  # by the number of components
 _SHORT_HEADER = 1024  # bytes. The files of one encoder and size have the same header, unless it has metadata.
 _FIRST_RESTART = 0xD0  # of eight
 _OTHER_SEGMENTS = frozenset({0xC4, 0xDB, 0xDD, 0xFE, *range(0xE0, 0xF0)})  # tables, the restart interval, and metadata
 
 
+class Frame(NamedTuple):
+    """What the header of a file says."""
+
+    mode: str
+    size: Size
+    has_exif: bool
+
+
+def frame_of(file: bytes) -> Frame | None:
+    """Return the frame of a gray or color file with 8 bits, or None."""
+    segments = list(_segments(file)) if file.startswith(START + b"\xff") else []
+    frames = [file[start:end] for marker, start, end in segments if marker in _SEQUENTIAL_FRAMES]
+    if len(frames) != 1 or len(frames[0]) < 6 or frames[0][0] != 8 or frames[0][5] not in _MODES:
+        return None
+    size = int.from_bytes(frames[0][3:5], "big"), int.from_bytes(frames[0][1:3], "big")
+    return Frame(_MODES[frames[0][5]], size, any(marker == _EXIF for marker, _, _ in segments))
+
+
 def will_load(file: bytes, mode: str, size: Size) -> bool:
-    """Report whether it is certain that a file loads. Pillow has found this mode and size in its header."""
+    """Report whether it is certain that a file loads. Its header has this mode and size."""
     start = _start_of_pixels(file)
     takes = _libjpeg_takes_again if start <= _SHORT_HEADER else _libjpeg_takes
     return start > 0 and _ends_well(file, start) and takes(file[:start], mode, size)
@@ -30,18 +53,21 @@ def will_load(file: bytes, mode: str, size: Size) -> bool:
 
 def _start_of_pixels(file: bytes) -> int:
     """Return where the compressed pixels begin, or 0 unless the header is a plain list of segments."""
+    return next((end for marker, _, end in _segments(file) if marker == _START_OF_SCAN), 0)
+
+
+def _segments(file: bytes) -> Iterator[tuple[int, int, int]]:
+    """Yield the marker of each segment of the header, and where its content starts and ends. Stop early at an unusual one."""
     position = 2
     while position + 4 <= len(file) and file[position] == 0xFF:
         marker = file[position + 1]
         length = file[position + 2] << 8 | file[position + 3]
-        position += 2 + length
-        if length < 2:
-            return 0
+        if length < 2 or not (marker in _OTHER_SEGMENTS or marker in _SEQUENTIAL_FRAMES or marker == _START_OF_SCAN):
+            return
+        yield marker, position + 4, position + 2 + length
         if marker == _START_OF_SCAN:
-            return position
-        if marker not in _OTHER_SEGMENTS and marker not in _SEQUENTIAL_FRAMES:
-            return 0
-    return 0
+            return
+        position += 2 + length
 
 
 def _ends_well(file: bytes, start: int) -> bool:

@@ -119,7 +119,7 @@ class Recording:
         """Count the bytes of a new source. If too many wait for Go, first free the earlier sources."""
         if self._waiting + size > _MOST_WAITING:
             self._waiting = 0
-            self._compute(filter(None, (deferred.relief() for deferred in self._alive())))
+            self.compute(filter(None, (deferred.relief() for deferred in self._alive())))
             self._make_computed_ordinary()
         self._waiting += size
 
@@ -134,11 +134,11 @@ class Recording:
         if thread.recording is not self:
             self.replay(deferred, f"{_name_of(call)} in another thread")
         elif self.is_collating:
-            self._compute([deferred, *(other for other in self._alive() if other.is_like(deferred))])
+            self.compute([deferred, *(other for other in self._alive() if other.is_like(deferred))])
         else:
             self.forced[_name_of(call)] += 1
             self.cost.add_forcing()
-            self._compute([deferred])
+            self.compute([deferred])
 
     def replay(self, deferred: Deferred, call: str) -> None:
         """Have Pillow compute a value, and all others that are alive and have its source. So the source is decoded only once."""
@@ -146,11 +146,11 @@ class Recording:
             if deferred.value is None:
                 self.forced[call] += 1
                 siblings = [other for other in self._alive() if other.source is not None and other.source is deferred.source]
-                self._compute([deferred, *siblings], uses_go=False)
+                self.compute([deferred, *siblings], uses_go=False)
 
     def finish(self) -> None:
         """Make all images and tensors that are alive ordinary."""
-        self._compute(self._alive(), uses_go=thread.recording is self)
+        self.compute(self._alive(), uses_go=thread.recording is self)
         self._make_computed_ordinary()
         if self.settle_strays is not None:
             self.settle_strays(self)
@@ -168,7 +168,7 @@ class Recording:
         found = (deferred_of(holder) for holder, deferred_of in holders if holder is not None)
         return [deferred for deferred in found if deferred is not None]
 
-    def _compute(self, values: Iterable[Deferred], uses_go: bool = True) -> None:
+    def compute(self, values: Iterable[Deferred], uses_go: bool = True) -> None:
         """Compute some values, in groups that need little shared memory. A shuffle buffer may have thousands."""
         jobs: dict[Deferred, list[Output]] = {}
         size = 0

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from base64 import b64encode
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, NamedTuple
 
 import numpy
 
-from .._hints import Json
+from .._hints import Array, Json
 from .._imaging.engine import Buffer, resizes_width_first
 from .._imaging.runner import NativeRunner
 from .specs import DEPTHS, Core, ImageOperation, ImageSpec, SourceImage, copy_in, copy_out
@@ -15,16 +16,41 @@ from .specs import DEPTHS, Core, ImageOperation, ImageSpec, SourceImage, copy_in
 if TYPE_CHECKING:
     from PIL.Image import Image
 
+PIXEL = 4  # how far the source of an Axis moves from one pixel to the next
+
+
+class Axis(NamedTuple):
+    """One loop of a strided copy, as in Go's deferred.Axis: its number of steps, and how far each goes in the source and the target."""
+
+    length: int
+    source: int
+    target: int
+
+    @staticmethod
+    def copy(target: Array, source: Array, origin: int, axes: Sequence[Axis]) -> None:
+        """Copy values between two flat arrays. The first comes from origin, and goes to 0."""
+        shape = [axis.length for axis in axes]
+        values = numpy.ndarray(shape, source.dtype, source, origin * source.itemsize, [axis.source * source.itemsize for axis in axes])
+        numpy.ndarray(shape, target.dtype, target, 0, [axis.target * target.itemsize for axis in axes])[...] = values
+
 
 class Output:
-    """An image for Go to compute, and the memory for it. form and table are as in Go's deferred.Result."""
+    """An image for Go to compute, and the memory for it. form, table, origin and axes are as in Go's deferred.Result."""
 
-    def __init__(self, spec: ImageSpec, form: str, table: bytes, buffer: Buffer) -> None:
+    def __init__(self, spec: ImageSpec, form: str, table: bytes, buffer: Buffer, origin: int = 0, axes: Sequence[Axis] = ()) -> None:
         self.spec = spec
         self.form = form
         self.table = table
         self.buffer = buffer
+        self.origin = origin
+        self.axes = axes
         self._replayed: Core = None
+
+    @classmethod
+    def of_image(cls, spec: ImageSpec, reserve: Callable[[int], Buffer]) -> Output:
+        """Return the output for the pixels of a Pillow image. reserve returns some bytes of memory."""
+        width, height = spec.size
+        return cls(spec, "image", b"", reserve(DEPTHS[spec.mode] * width * height))
 
     def store(self, image: Image) -> None:
         """Write an image that Pillow has replayed, in the form and with the table that Go would have used."""
@@ -36,9 +62,16 @@ class Output:
         content = self.table or bytes(range(256)) * bands
         table = numpy.frombuffer(content, f"u{len(content) // (256 * bands)}").reshape(bands, 256)
         values = self.buffer.array.view(table.dtype)
-        planes = values.reshape(bands, *pixels.shape[:2]) if self.form == "planes" else values.reshape(pixels.shape).transpose(2, 0, 1)
+        if self.form == "strided":
+            looked_up = numpy.empty((image.height, image.width, PIXEL), table.dtype)
+        elif self.form == "planes":
+            looked_up = values.reshape(bands, image.height, image.width).transpose(1, 2, 0)
+        else:
+            looked_up = values.reshape(pixels.shape)
         for band in range(bands):
-            planes[band] = table[band][pixels[..., band]]
+            looked_up[..., band] = table[band][pixels[..., band]]
+        if self.form == "strided":
+            Axis.copy(values, looked_up.reshape(-1), self.origin, self.axes)
 
     def core(self) -> Core:
         """Return the core of a computed image."""
@@ -77,6 +110,9 @@ class Request:
         result = {"Steps": operations, "Channels": len(output.spec.mode), "Form": output.form, "Output": buffer.describe(), "Fresh": buffer.is_fresh()}
         if output.table:
             result["Table"] = self._tables[output.table].describe()
+        if output.form == "strided":
+            result["Origin"] = output.origin
+            result["Axes"] = [{"Length": length, "Source": source, "Target": target} for length, source, target in output.axes]
         return result
 
 

@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+import numpy
+
 from .._hints import Array
 from .._imaging.engine import Buffer
 
@@ -20,15 +22,21 @@ Size = tuple[int, int]  # width, height
 Core = Any  # the C object in which Pillow keeps the pixels of an image
 
 DEPTHS = {"L": 1, "RGB": 4}  # the modes that a spec may have, and the bytes of a pixel in Pillow's memory
+TENSOR_FILTERS = {"lanczos": 1, "bilinear": 2, "bicubic": 3}  # the modes of torch's interpolate, and Pillow's numbers for them
+LARGEST = 1 << 15  # side, coordinate or factor
+
+_MOST_PIXELS = 1 << 26  # of an image. Pillow warns of larger ones, and may run out of memory.
+_MOST_OPERATIONS = 64  # of a spec. A loop that works on one image could make thousands.
 
 
 @dataclass(eq=False)
 class SourceImage:
-    """The bytes of a JPEG file, or a copy of an image's pixels."""
+    """The bytes of a JPEG file, or a copy of an image's pixels. decoder is None unless another library than Pillow reads the file."""
 
     data: bytes | Buffer
     mode: str
     size: Size
+    decoder: Callable[[bytes], Image] | None = None
 
 
 class ImageOperation(NamedTuple):
@@ -53,6 +61,17 @@ class ImageSpec(NamedTuple):
     def then(self, operation: ImageOperation, size: Size | None = None, mode: str | None = None) -> ImageSpec:
         """Return the spec with one more operation."""
         return ImageSpec(self.source, (*self.operations, operation), mode or self.mode, size or self.size)
+
+    def is_short(self) -> bool:
+        """Report whether the spec may get more operations."""
+        return len(self.operations) < _MOST_OPERATIONS
+
+
+def is_size(size: Sequence[int]) -> bool:
+    """Report whether a deferred image may have this size."""
+    width, height = size
+    limit = pillow().MAX_IMAGE_PIXELS
+    return 0 < width <= LARGEST and 0 < height <= LARGEST and width * height <= _MOST_PIXELS and (limit is None or width * height <= limit)
 
 
 @functools.cache
@@ -79,8 +98,10 @@ def _mapped(memory: Array, mode: str, size: Size) -> Core:
 
 def decode(source: SourceImage) -> Image:
     """Return the image of a source. The thread must have no recording."""
-    if isinstance(source.data, bytes):
-        image: Image = pillow().frombytes(source.mode, source.size, source.data, "jpeg", source.mode, "")
+    if isinstance(source.data, bytes) and source.decoder is not None:
+        image: Image = source.decoder(source.data)
+    elif isinstance(source.data, bytes):
+        image = pillow().frombytes(source.mode, source.size, source.data, "jpeg", source.mode, "")
     else:
         image = pillow().Image()._new(copy_in(source.data.array, source.mode, source.size))
     return image
@@ -109,6 +130,20 @@ def replay(source: SourceImage, chains: Sequence[Operations]) -> Iterator[Image]
 
 def _resize(image: Image, width: int, height: int, resample: int, *box: Any) -> Image:
     return image.resize((width, height), resample, box or None)
+
+
+def of_tensor(tensor: Any) -> Image:
+    """Return the image of a tensor of bytes, which is channels × height × width."""
+    channels, height, width = tensor.shape
+    image: Image = pillow().frombytes("RGB" if channels == 3 else "L", (width, height), tensor.permute(1, 2, 0).numpy().tobytes())
+    return image
+
+
+def _tensor_resize(image: Image, width: int, height: int, resample: int) -> Image:
+    torch = sys.modules["torch"]
+    mode = next(name for name, number in TENSOR_FILTERS.items() if number == resample)
+    batch = torch.from_numpy(numpy.array(image)).view(1, image.height, image.width, -1).permute(0, 3, 1, 2)
+    return of_tensor(torch.nn.functional.interpolate(batch, (height, width), mode=mode, antialias=True)[0])
 
 
 def _affine(image: Image, width: int, height: int, *args: Any) -> Image:
@@ -151,6 +186,7 @@ _IN_PILLOW: dict[str, Callable[..., Image]] = {
     "pad": _pad,
     "resize": _resize,
     "rgb": lambda image: image.convert("RGB"),
+    "tensor_resize": _tensor_resize,
     "transpose": lambda image, method: image.transpose(method),
     **{op: _enhancer(name) for op, name in ENHANCERS.items()},
 }

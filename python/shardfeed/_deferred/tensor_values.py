@@ -1,54 +1,85 @@
-"""The values of pending tensors: what Go must compute for one image or for a stack, and how the result becomes a tensor."""
+"""The values of pending tensors: what Go must compute for them, and how the result becomes a tensor.
+
+As in torch, a tensor is a View of a Storage, and all views of a storage see each other's changes. Both have pieces (pieces.py). Those of a
+storage say how to fill its memory. Those of a view say how to fill a copy of it, so that a storage which is only copied is never computed.
+"""
 
 from __future__ import annotations
 
+import functools
 import math
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass
 
 import torch
 
 from .._hints import Array
 from .._imaging.engine import Buffer
-from .._imaging.interception import thread
-from .images import Pixels
+from .miniatures import Miniature, miniature_of
+from .pieces import Digit, Digits, Piece, Shape, whole, with_strides
 from .recording import Deferred, Recording
-from .request import Output
-from .specs import ImageSpec
+from .request import PIXEL, Axis, Output
+from .specs import ImageOperation, ImageSpec, Size, SourceImage
 from .tables import LookupTable
 
 CPU = torch.device("cpu")
 
+_CHANNEL, _Y, _X = range(3)  # the axes of an ImagePart
+_FLIPS = {_X: ImageOperation("transpose", (0,)), _Y: ImageOperation("transpose", (1,))}
 
-class Values(Deferred):
-    """The values of one or more pending tensors. Several share them if they would share memory, as after as_subclass."""
 
-    device = CPU
-    is_cpu = True
-    is_cuda = False
+@dataclass(eq=False)
+class ImagePart:
+    """An image as channels × height × width values. One storage owns it, and its views share it. Other parts are ordinary tensors."""
 
-    def __init__(self, recording: Recording, shape: tuple[int, ...], strides: tuple[int, ...], dtype: torch.dtype) -> None:
-        super().__init__(recording)
-        self.shape = torch.Size(shape)
-        self.ndim = len(shape)
-        self.strides = strides
-        self.dtype = dtype
-        self.is_inference = torch.is_inference_mode_enabled()
+    spec: ImageSpec
+    table: LookupTable
 
-    def is_like(self, other: Deferred) -> bool:
-        return type(other) is type(self)
 
-    def nbytes(self) -> int:
-        return math.prod(self.shape) * self.dtype.itemsize
+def image_piece(spec: ImageSpec, table: LookupTable) -> Piece:
+    """Return the piece of a whole image."""
+    return Piece(ImagePart(spec, table), (0, 0, 0), (0, 0, 0), _image_digits(spec.mode, spec.size))
 
-    def tensor_in(self, memory: Array, copies: bool) -> torch.Tensor:
-        """Return the ordinary tensor of some bytes."""
-        with inference_mode(self.is_inference):
-            if not copies:
-                return torch.from_numpy(memory).view(self.dtype).view(self.shape).detach()
-            tensor = torch.empty_strided(self.shape, self.strides, dtype=self.dtype, device="cpu")
-            tensor.as_strided((tensor.numel(),), (1,)).view(torch.uint8).numpy()[:] = memory  # torch would wake its threads
-            return tensor
+
+@functools.lru_cache(256)
+def _image_digits(mode: str, size: Size) -> tuple[Digits, ...]:
+    return whole(None, (len(mode), size[1], size[0])).digits
+
+
+def is_whole_image(piece: Piece) -> bool:
+    """Report whether a piece is all of one image, in its last three dimensions."""
+    part = piece.part
+    return type(part) is ImagePart and piece.digits[-3:] == _image_digits(part.spec.mode, part.spec.size) and not any(piece.digits[:-3])
+
+
+def copied(piece: Piece) -> Piece:
+    """Return a piece for another storage. Its image is cropped to the pixels that it uses, and flipped if it reads them backwards."""
+    part = piece.part
+    if type(part) is not ImagePart:
+        return piece
+    spec = part.spec
+    if is_whole_image(piece):
+        return Piece(ImagePart(spec, part.table), piece.origin, piece.starts, piece.digits)
+    low = list(piece.origin)
+    high = list(piece.origin)
+    for digits in piece.digits:
+        for length, axis, step in digits:
+            (high if step > 0 else low)[axis] += (length - 1) * step
+    size = high[_X] + 1 - low[_X], high[_Y] + 1 - low[_Y]
+    if size != spec.size:
+        spec = spec.then(ImageOperation("crop", (low[_X], low[_Y], high[_X] + 1, high[_Y] + 1)), size)
+    origin = list(piece.origin)
+    signs = [1, 1, 1]
+    for axis, flip in _FLIPS.items():
+        if origin[axis] == high[axis] != low[axis]:
+            spec = spec.then(flip)
+            signs[axis] = -1
+            origin[axis] = 0
+        else:
+            origin[axis] -= low[axis]
+    forwards = tuple([tuple([Digit(length, axis, step * signs[axis]) for length, axis, step in digits]) for digits in piece.digits])
+    return Piece(ImagePart(spec, part.table), tuple(origin), piece.starts, forwards)
 
 
 def inference_mode(is_on: bool) -> AbstractContextManager[object]:
@@ -56,78 +87,145 @@ def inference_mode(is_on: bool) -> AbstractContextManager[object]:
     return nullcontext() if torch.is_inference_mode_enabled() == is_on else torch.inference_mode(is_on)
 
 
-class ImageValues(Values):
-    """The values of one image."""
+class _Outputs(list[Output]):
+    """The images of a storage, and all of its memory."""
 
-    def __init__(self, recording: Recording, spec: ImageSpec, table: LookupTable) -> None:
-        width, height = spec.size
-        super().__init__(recording, (len(spec.mode), height, width), table.strides(spec.size), table.dtype)
-        self.spec = spec
-        self.source = spec.source
-        self.table = table
+    memory: Array
 
-    def outputs(self) -> list[Output]:
-        form = "interleaved" if self.table.is_interleaved else "planes"
-        return [Output(self.spec, form, self.table.content, self.recording.buffer(self.nbytes()))]
 
-    def value_of(self, outputs: list[Output]) -> torch.Tensor:
-        return self.tensor_in(outputs[0].buffer.array, copies=True)
+class Storage(Deferred):
+    """The memory of a dense tensor. Its value is a tensor of one dimension."""
+
+    def __init__(self, recording: Recording, shape: Shape, strides: Shape, dtype: torch.dtype, pieces: Sequence[Piece]) -> None:
+        self.recording = recording
+        self.strides = strides
+        self.size = math.prod(shape)
+        self.dtype = dtype
+        self.pieces = pieces
+        self.is_inference = torch.is_inference_mode_enabled()
+        # A worker's batch goes to the loop in Go's memory. Other tensors own theirs, since they may be kept or changed.
+        self.has_memory = recording.is_collating and recording.runner.is_worker()
+
+    @property
+    def source(self) -> SourceImage | None:  # type: ignore[override]
+        """The source, if the storage has a single image."""
+        parts = self.image_parts()
+        return parts[0].spec.source if len(parts) == 1 else None
+
+    def image_parts(self) -> list[ImagePart]:
+        """Return the parts that Go computes."""
+        return [piece.part for piece in self.pieces if type(piece.part) is ImagePart]
+
+    def is_like(self, other: Deferred) -> bool:
+        return type(other) is Storage and other.dtype is self.dtype and len(other.strides) == len(self.strides)
 
     def relief(self) -> Deferred | None:
-        is_own_source = not self.spec.operations and isinstance(self.spec.source.data, Buffer)
-        return None if is_own_source else _NewSource(self)
-
-
-class _NewSource(Pixels):
-    """The image of a pending tensor, which becomes its source. It is smaller than floats, and Go can still fill the stack."""
-
-    def __init__(self, image: ImageValues) -> None:
-        super().__init__(image.recording, image.spec)
-        self._image = image
-
-    def value_of(self, outputs: list[Output]) -> ImageSpec:
-        spec = self._image.spec = self.recording.spec_of_result(outputs[0])
-        self._image.source = spec.source
-        return spec
-
-
-class StackValues(Values):
-    """The values of stacked images. Those that were computed already are in their rows of the buffer."""
-
-    has_memory = True
-
-    def __init__(self, recording: Recording, parts: Sequence[ImageValues | torch.Tensor]) -> None:
-        channels, height, width = parts[0].shape
-        strides = channels * height * width, height * width, width, 1
-        super().__init__(recording, (len(parts), channels, height, width), strides, parts[0].dtype)
-        self._buffer = recording.buffer(self.nbytes())
-        # A worker's batch goes to the loop in this memory. Other tensors own theirs, since they may be kept or changed.
-        self._is_batch = recording.is_collating and recording.runner.is_worker()
-        self._outputs = []
-        size = self.nbytes() // len(parts)
-        for row, part in enumerate(parts):
-            memory = self._buffer.slice(row * size, size)
-            if isinstance(part, ImageValues):
-                self._outputs.append(Output(part.spec, "planes", part.table.content, memory))
-            else:
-                memory.array[:] = part.contiguous().view(-1).view(torch.uint8).numpy()
+        parts = [part for part in self.image_parts() if part.spec.operations or not isinstance(part.spec.source.data, Buffer)]
+        return _NewSources(self.recording, parts) if parts else None
 
     def outputs(self) -> list[Output]:
-        if thread.recording is not self.recording:  # a fork mustn't write into its parent's memory, nor two threads into one
-            return self._private_outputs()
-        return self._outputs
-
-    def _private_outputs(self) -> list[Output]:
-        whole = Buffer(self._buffer.array.copy(), None)
-        outputs = []
-        for output in self._outputs:
-            start = output.buffer.array.ctypes.data - self._buffer.array.ctypes.data
-            outputs.append(Output(output.spec, output.form, output.table, whole.slice(start, output.buffer.array.nbytes)))
+        width = self.dtype.itemsize
+        buffer = self.recording.buffer(self.size * width)
+        outputs = _Outputs()
+        outputs.memory = buffer.array
+        for piece in self.pieces:
+            part = piece.part
+            first = sum([start * stride for start, stride in zip(piece.starts, self.strides)])
+            if type(part) is not ImagePart:
+                self._fill(buffer.array, first, piece)
+                continue
+            form, axes, span = _layout(piece.digits, self.strides, part.spec.mode, part.spec.size)
+            channel, y, x = piece.origin
+            origin = channel + PIXEL * (x + y * part.spec.size[0])
+            outputs.append(Output(part.spec, form, part.table.content, buffer.slice(first * width, span * width), origin, axes))
         return outputs
 
+    def _fill(self, memory: Array, first: int, piece: Piece) -> None:
+        """Copy the piece of an ordinary tensor. numpy does it, since torch would wake its threads."""
+        kind = f"u{self.dtype.itemsize}"
+        strides = piece.part.stride()
+        origin = sum([index * stride for index, stride in zip(piece.origin, strides)])
+        axes = [Axis(digit.length, digit.step * strides[digit.axis], stride) for digit, stride in with_strides(piece.digits, self.strides)]
+        Axis.copy(memory.view(kind)[first:], piece.part.view(-1).view(torch.uint8).numpy().view(kind), origin, axes)
+
     def value_of(self, outputs: list[Output]) -> torch.Tensor:
-        if outputs is self._outputs:
-            return self.tensor_in(self._buffer.array, copies=not self._is_batch)
-        whole = outputs[0].buffer.array.base  # the copy that _private_outputs has made
-        assert whole is not None
-        return self.tensor_in(whole, copies=True)
+        assert isinstance(outputs, _Outputs)
+        with inference_mode(self.is_inference):
+            if self.has_memory and outputs[0].buffer.location is not None:
+                return torch.from_numpy(outputs.memory).view(self.dtype)
+            tensor = torch.empty(self.size, dtype=self.dtype, device="cpu")
+            tensor.view(torch.uint8).numpy()[:] = outputs.memory  # torch would wake its threads
+            return tensor
+
+
+@functools.lru_cache(256)
+def _layout(digits: tuple[Digits, ...], strides: Shape, mode: str, size: Size) -> tuple[str, tuple[Axis, ...], int]:
+    """Return the form and the axes of the Output for a piece, and how many values it spans."""
+    steps = 1, PIXEL * size[0], PIXEL
+    axes: list[Axis] = []
+    for digit, stride in sorted(with_strides(digits, strides), key=lambda entry: entry[1]):
+        axis = Axis(digit.length, digit.step * steps[digit.axis], stride)
+        if axes and (axis.source, axis.target) == (axes[0].length * axes[0].source, axes[0].length * axes[0].target):
+            axes[0] = axes[0]._replace(length=axes[0].length * axis.length)
+        else:
+            axes.insert(0, axis)
+    span = 1 + sum((axis.length - 1) * axis.target for axis in axes)
+    pixels = size[0] * size[1]
+    if axes == ([(pixels, PIXEL, 1)] if mode == "L" else [(3, 1, pixels), (pixels, PIXEL, 1)]):
+        return "planes", (), span
+    if mode == "RGB" and axes == [(pixels, PIXEL, 3), (3, 1, 1)]:
+        return "interleaved", (), span
+    return "strided", tuple(axes), span
+
+
+class _NewSources(Deferred):
+    """The images of a storage, which become their sources. They are smaller than floats, and Go can still fill the stack."""
+
+    def __init__(self, recording: Recording, parts: list[ImagePart]) -> None:
+        super().__init__(recording)
+        self._parts = parts
+
+    def outputs(self) -> list[Output]:
+        return [Output.of_image(part.spec, self.recording.buffer) for part in self._parts]
+
+    def value_of(self, outputs: list[Output]) -> bool:
+        for part, output in zip(self._parts, outputs):
+            part.spec = self.recording.spec_of_result(output)
+        return True
+
+
+class View:
+    """The values of a pending tensor. pieces is None if it is unknown where they come from, and a copy then computes the storage."""
+
+    __slots__ = ("_value", "dtype", "ndim", "offset", "pieces", "shape", "storage", "strides")
+
+    device = CPU
+    is_cpu = True
+    is_cuda = False
+
+    def __init__(self, storage: Storage, shape: Shape, strides: Shape, offset: int, pieces: Sequence[Piece] | None) -> None:
+        self.storage = storage
+        self.shape = torch.Size(shape)
+        self.ndim = len(shape)
+        self.strides = strides
+        self.offset = offset
+        self.dtype = storage.dtype
+        self.pieces = pieces
+        self._value: torch.Tensor | None = None
+
+    @classmethod
+    def of_new_storage(cls, recording: Recording, shape: Shape, strides: Shape, dtype: torch.dtype, pieces: Sequence[Piece]) -> View:
+        """Return a dense tensor. No other storage may have the images of its pieces."""
+        return cls(Storage(recording, shape, strides, dtype, pieces), shape, strides, 0, pieces)
+
+    def miniature(self) -> Miniature | None:
+        """Return a small tensor for which torch chooses strides as for this one."""
+        return miniature_of(self.shape, self.strides, self.dtype)
+
+    def get(self, call: str) -> torch.Tensor:
+        """Return the ordinary tensor. call is as in Deferred.get."""
+        if self._value is None:
+            memory = self.storage.get(call)
+            with inference_mode(self.storage.is_inference):
+                self._value = memory.as_strided(self.shape, self.strides, self.offset).detach()
+        return self._value

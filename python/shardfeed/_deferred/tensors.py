@@ -1,9 +1,9 @@
 """Pending tensors: torchvision's tensors of deferred images.
 
-A pending tensor is an ImageSpec and a LookupTable. It has a shape, and no memory. Operations that treat all pixels alike give another
-table, and torch.stack gives a pending stack. Any other operation computes it first, and turns it into an ordinary tensor in
-place. C++ code that bypasses Python's hook gets the values through the dispatcher, or when it asks for the tensor's device.
-If it asks for the memory first, it gets an error. tensor_classes.py has the class of a pending tensor, and tensor_values.py its values.
+A pending tensor has a shape, strides and no memory. Its View (tensor_values.py) says from which images its values come. The functions in
+_RECORDERS give another pending tensor. Any other operation computes it first, and turns it into an ordinary tensor in place. C++ code that
+bypasses Python's hook gets the values through the dispatcher, or when it asks for the tensor's device. If it asks for the memory first, it
+gets an error. tensor_classes.py has the class of a pending tensor.
 """
 
 from __future__ import annotations
@@ -17,14 +17,16 @@ import torch
 from torch.overrides import resolve_name
 from torch.utils._pytree import tree_map
 
-from .._imaging import interception
+from .._imaging import interception, originals
 from .._imaging.causes import package_of
 from .._imaging.interception import thread
-from . import tensor_classes
+from . import tensor_arithmetic, tensor_classes, tensor_copies, tensor_views
+from .miniatures import scaled_strides
 from .recording import Recording
 from .specs import ImageSpec
 from .tables import first_table
-from .tensor_values import CPU, ImageValues, StackValues, Values, inference_mode
+from .tensor_values import CPU, Storage, View, image_piece, inference_mode
+from .tensor_views import Function
 
 if TYPE_CHECKING:
     from PIL.Image import Image
@@ -32,19 +34,38 @@ if TYPE_CHECKING:
 _NO_MEMORY = "shardfeed hasn't computed this tensor yet, and C++ code asks for its memory: set SHARDFEED_NATIVE=0"
 _CAN_DEFER = hasattr(torch._C, "_swap_tensor_impl") and hasattr(torch._C, "_set_storage_access_error_msg")  # since PyTorch 2.3
 
-_Function = Callable[..., Any]  # a function of torch, or a method of Tensor
 _Tensor: Any = torch.Tensor
-_without_subclass_hooks: Any = torch._C.DisableTorchFunctionSubclass
+without_subclass_hooks: Any = torch._C.DisableTorchFunctionSubclass
 _without_dispatch: Any = torch._C._DisableTorchDispatch  # type: ignore[attr-defined, unused-ignore]
 _METADATA_CALLS = frozenset({
     *(getattr(_Tensor, name).__get__ for name in "is_nested is_quantized is_sparse layout requires_grad".split()),
-    *(getattr(_Tensor, name) for name in "__len__ dim is_contiguous is_floating_point ndimension numel size stride".split()),
+    *(getattr(_Tensor, name) for name in "__len__ dim element_size is_contiguous is_floating_point ndimension numel size storage_offset stride".split()),
     torch.is_floating_point,
 })
-# These round each value once, so the result doesn't depend on the value's position in a vector. Conversions take no tensors.
-_CONVERSIONS = frozenset(getattr(_Tensor, name) for name in "bfloat16 clone contiguous double float half long to".split())
-_ARITHMETIC = frozenset(getattr(_Tensor, name) for name in "__rsub__ add clamp div mul sub".split())
-_IN_PLACE = frozenset(getattr(_Tensor, name) for name in "__idiv__ add_ clamp_ div_ mul_ sub_".split())
+
+
+def _functions(methods: str, functions: str = "") -> list[Function]:
+    return [*(getattr(_Tensor, name) for name in methods.split()), *(getattr(torch, name) for name in functions.split())]
+
+
+_SELECTING = "chunk movedim moveaxis narrow permute select split squeeze swapaxes transpose unbind unsqueeze"
+# Each gets the function, the View of its first argument, and the other arguments. It returns the View of the result, or None.
+_RECORDERS: dict[Function, Callable[..., View | tuple[View, ...] | None]] = {
+    **dict.fromkeys(_functions("bfloat16 byte clone contiguous cpu double float half int long to", "clone"), tensor_arithmetic.converted),
+    **dict.fromkeys(_functions("__idiv__ __rsub__ add add_ clamp clamp_ div div_ mul mul_ sub sub_", "add clamp div mul sub"), tensor_arithmetic.computed),
+    **dict.fromkeys(_functions(f"{_SELECTING} expand", _SELECTING), tensor_views.selected),
+    **dict.fromkeys(_functions("flatten reshape unflatten view", "flatten reshape unflatten"), tensor_views.reshaped),
+    **dict.fromkeys(_functions("flip", "flip"), tensor_copies.flipped),
+    _Tensor.__getitem__: tensor_views.indexed,
+    _Tensor.as_strided: tensor_views.restrided,
+    _Tensor.repeat: tensor_copies.repeated,
+    _Tensor.unfold: tensor_views.unfolded,
+}
+for _name, _recorder in ("interpolate", tensor_copies.interpolated), ("pad", tensor_copies.padded):
+    if originals.is_original(getattr(torch.nn.functional, _name), "torch.nn.functional", "", _name):
+        _RECORDERS[getattr(torch.nn.functional, _name)] = _recorder
+_JOINING = frozenset(_functions("", "cat concat concatenate stack"))
+_WITHOUT_VALUES = frozenset(_functions("new_empty new_full new_ones new_zeros", "empty_like full_like ones_like rand_like randn_like zeros_like"))
 
 
 def _metadata(name: str) -> Any:
@@ -83,10 +104,10 @@ class PendingTensor(torch.Tensor):
         self.__class__ = cls
 
     @classmethod
-    def __torch_function__(cls, function: _Function, types: object, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
+    def __torch_function__(cls, function: Function, types: object, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
         kwargs = kwargs or {}
         if function in _METADATA_CALLS:
-            with _without_subclass_hooks():
+            with without_subclass_hooks():
                 return function(*args, **kwargs)
         result = _record(function, args, kwargs)
         if result is not NotImplemented:
@@ -103,7 +124,7 @@ class PendingTensor(torch.Tensor):
             return CPU
         if torch.Tag.inplace_view in function.tags and isinstance(args[0], PendingTensor):  # it changes the C++ tensor itself
             tree_map(lambda value: _give_memory(value, str(function)), (args, kwargs))
-            with _without_subclass_hooks(), _without_dispatch():
+            with without_subclass_hooks(), _without_dispatch():
                 return function(*args, **kwargs or {})
 
         def ordinary(value: Any) -> Any:
@@ -115,27 +136,31 @@ class PendingTensor(torch.Tensor):
         """Return a tensor with the same memory. torch has no hook for this method."""
         ordinary = getattr(cls, "_shardfeed_ordinary", cls)
         values = values_of(self)
-        if values is not None and values.recording is thread.recording and ordinary in (torch.Tensor, _tv_image()):
+        if values is not None and values.storage.recording is thread.recording and ordinary in (torch.Tensor, _tv_image()):
             return _pending(values, ordinary)
         make_ordinary(self, "torch.Tensor.as_subclass")
         return self.as_subclass(ordinary)
 
 
 def of_image(recording: Recording, spec: ImageSpec, convert: Callable[[Image], torch.Tensor]) -> Any:
-    """Return the tensor that torchvision's function convert makes of an image."""
+    """Return the tensor that a library's function convert makes of an image. Both of its sides must be longer than 1."""
     table = first_table(convert, spec.mode, torch.get_default_dtype())
-    values = ImageValues(recording, spec, table)
-    return _pending(values, torch.Tensor) if _may_be_pending() else values.get("the conversion to a tensor")
+    shape = len(spec.mode), spec.size[1], spec.size[0]
+    strides = scaled_strides(table.layout, shape)
+    assert strides is not None
+    view = View.of_new_storage(recording, shape, strides, table.layout.dtype, [image_piece(spec, table)])
+    return _pending(view, torch.Tensor) if may_be_pending() else view.get("the conversion to a tensor")
 
 
-def _may_be_pending() -> bool:
+def may_be_pending() -> bool:
     """Report whether tensors may be pending. A program's own subclass of Tensor couldn't be made from one."""
-    return _CAN_DEFER and all(map(_is_of_library, torch.Tensor.__subclasses__()))
+    return _CAN_DEFER and all([_is_of_library(cls.__module__) for cls in torch.Tensor.__subclasses__()])
 
 
-def _is_of_library(cls: type) -> bool:
-    file = getattr(sys.modules.get(cls.__module__), "__file__", None) or ""
-    return cls.__module__.startswith(("torch.", "torchvision.", __name__)) or bool(package_of(file))
+@functools.cache
+def _is_of_library(module: str) -> bool:
+    file = getattr(sys.modules.get(module), "__file__", None) or ""
+    return f"{module}.".startswith(("torch.", "torchvision.", "shardfeed.")) or bool(package_of(file))
 
 
 def _before_compiling(*details: object) -> None:
@@ -154,13 +179,14 @@ def _tv_image() -> Any:
     return getattr(sys.modules.get("torchvision.tv_tensors"), "Image", None)
 
 
-def _pending(values: Values, ordinary: type) -> Any:
+def _pending(view: View, ordinary: type) -> Any:
     cls = tensor_classes.pending_class(PendingTensor, ordinary)
-    tensor = _Tensor._make_wrapper_subclass(cls, values.shape, values.strides, dtype=values.dtype, device=CPU, dispatch_device=True)
+    tensor = _Tensor._make_wrapper_subclass(cls, view.shape, view.strides, view.offset, dtype=view.dtype, device=CPU, dispatch_device=True)
     torch._C._set_storage_access_error_msg(tensor, _NO_MEMORY)  # type: ignore[attr-defined, unused-ignore]
-    tensor._shardfeed_values = values
-    values.recording.watch(tensor, values_of, make_ordinary)
-    values.recording.settle_strays = _settle_strays
+    tensor._shardfeed_values = view
+    recording = view.storage.recording
+    recording.watch(tensor, _storage_of, make_ordinary)
+    recording.settle_strays = _settle_strays
     return tensor
 
 
@@ -169,110 +195,88 @@ def _settle_strays(recording: Recording) -> None:
         recording.cost.give_up()
 
 
-def values_of(tensor: object) -> Values | None:
-    """Return the values of a tensor that is pending, or None."""
-    values: Values | None = tensor._shardfeed_values if isinstance(tensor, PendingTensor) else None
-    return values if values is not None and values.value is None else None
+def values_of(tensor: object) -> View | None:
+    """Return the View of a tensor that is pending, or None."""
+    view: View | None = tensor._shardfeed_values if isinstance(tensor, PendingTensor) else None
+    return view if view is not None and view.storage.value is None else None
 
 
-def _image_of(tensor: object) -> ImageValues | None:
-    values = values_of(tensor)
-    return values if type(values) is ImageValues and values.recording is thread.recording else None
+def _storage_of(tensor: object) -> Storage | None:
+    view = values_of(tensor)
+    return None if view is None else view.storage
 
 
-def _record(function: _Function, args: Sequence[Any], kwargs: dict[str, Any]) -> object:
+def _recordable(tensor: object) -> View | None:
+    """Return the View of a pending tensor, if calls on it may be recorded now."""
+    view = values_of(tensor)
+    if view is None or view.storage.recording is not thread.recording or view.storage.is_inference != torch.is_inference_mode_enabled():
+        return None
+    return view
+
+
+def _tv_rules() -> Any:
+    """Return torchvision's module that says which results of a tv_tensors.Image are images too."""
+    return sys.modules.get("torchvision.tv_tensors._torch_function_helpers")
+
+
+def _record(function: Function, args: Sequence[Any], kwargs: dict[str, Any]) -> object:
     """Return the result of a call without computing any pixels, or NotImplemented."""
-    if function is torch.stack:
-        return _stack(*args, **kwargs)
-    image = _changeable_image(args[0]) if args else None
-    if image is None:
+    if function in _JOINING:
+        return _join(function, args, kwargs)
+    view = _recordable(args[0]) if args else None
+    if view is None:
         return NotImplemented
     if function is _Tensor.requires_grad_:  # tv_tensors.Image calls it
         return args[0] if args[1:] == (False,) else NotImplemented
-    if function in _CONVERSIONS:
-        fits = all(map(_is_option, [*args[1:], *kwargs.values()]))
-    else:
-        fits = (function in _ARITHMETIC or function in _IN_PLACE) and not kwargs and _are_operands(function, args[1:], image.shape[0])
-    if not fits:
-        return NotImplemented
-    return _apply(function, args[0], args[1:], kwargs, in_place=function in _IN_PLACE)
+    if function in _WITHOUT_VALUES and args[0]._shardfeed_ordinary is torch.Tensor:
+        return function(torch.empty_strided(view.shape, view.strides, dtype=view.dtype, device=CPU), *args[1:], **kwargs)
+    recorder = _RECORDERS.get(function)
+    return NotImplemented if recorder is None else _run(recorder, function, args[0], view, args[1:], kwargs)
 
 
-def normalized(function: _Function, tensor: Any, mean: object, std: object, in_place: Any) -> object:
-    """Record torchvision's normalize at once. Its operations would be recorded one by one too, but that takes longer."""
-    image = _changeable_image(tensor)
-    if image is None or type(in_place) is not bool or not _is_by_channel(mean) or not _is_by_channel(std):
-        return NotImplemented
-    return _apply(function, tensor, (mean, std, in_place), {}, in_place)
-
-
-def _changeable_image(tensor: Any) -> ImageValues | None:
-    image = _image_of(tensor)
-    is_plain = image is not None and tensor._shardfeed_ordinary is torch.Tensor and image.is_inference == torch.is_inference_mode_enabled()
-    return image if is_plain else None
-
-
-def _apply(function: _Function, tensor: Any, args: Sequence[Any], kwargs: dict[str, Any], in_place: bool) -> object:
-    image = tensor._shardfeed_values
-    table = image.table.after(function, args, kwargs, in_place)
-    if table is None:
-        return NotImplemented
-    if in_place:
-        with interception.lock:  # another thread may be computing the old values
-            if image.value is not None:
-                return NotImplemented
-            image.table = table
-    if table is image.table:
-        return tensor
-    return _pending(ImageValues(image.recording, image.spec, table), torch.Tensor)
-
-
-def _is_by_channel(values: Any) -> bool:
-    if type(values) is torch.Tensor:
-        return _is_plain(values) and values.shape in ((1,), (3,))
-    return type(values) in (list, tuple) and len(values) in (1, 3) and all(type(value) in (int, float) for value in values)
-
-
-def _is_option(value: object) -> bool:
-    return value is None or type(value) in (bool, torch.dtype, torch.memory_format) or (type(value) in (str, torch.device) and str(value) == "cpu")
-
-
-def _are_operands(function: _Function, operands: Sequence[object], channels: int) -> bool:
-    """Report whether some operands have one value, or one for each channel."""
-    if len(operands) != (2 if function in (_Tensor.clamp, _Tensor.clamp_) else 1):
-        return False
-    for operand in operands:
-        if type(operand) is torch.Tensor:
-            if not _is_plain(operand) or operand.shape not in ((), (1, 1, 1), (channels, 1, 1)):
-                return False
-        elif type(operand) not in (int, float):
-            return False
-    return True
-
-
-def _is_plain(tensor: torch.Tensor) -> bool:
-    return tensor.is_cpu and tensor.layout is torch.strided and not (tensor.requires_grad or tensor.is_nested or tensor.is_neg())
-
-
-def _stack(tensors: Any, dim: object = 0, *, out: object = None, **others: object) -> object:
-    keeps_class = getattr(sys.modules.get("torchvision.tv_tensors._torch_function_helpers"), "_TORCHFUNCTION_SUBCLASS", False)
-    if type(dim) is not int or dim != 0 or out is not None or others or keeps_class:
-        return NotImplemented
-    images = [_image_of(tensor) for tensor in tensors]
-    first = next(filter(None, images), None)
-    if first is None:
-        return NotImplemented
-    for tensor, image in zip(tensors, images):
-        if image is not None:
-            fits = (image.shape, image.dtype) == (first.shape, first.dtype)
-        else:
-            fits = type(tensor) in (torch.Tensor, _tv_image()) and _is_plain(tensor) and (tensor.shape, tensor.dtype) == (first.shape, first.dtype)
-        if not fits:
+def _run(recorder: Callable[..., Any], function: Function, tensor: Any, view: View, args: Sequence[Any], kwargs: dict[str, Any]) -> object:
+    """Record a call, and return its tensors."""
+    cls = torch.Tensor
+    if tensor._shardfeed_ordinary is not cls:
+        if _tv_rules()._TORCHFUNCTION_SUBCLASS:
             return NotImplemented
-    return _pending(StackValues(first.recording, [image or tensor for tensor, image in zip(tensors, images)]), torch.Tensor)
+        if function in _tv_rules()._FORCE_TORCHFUNCTION_SUBCLASS:
+            cls = tensor._shardfeed_ordinary
+    result = recorder(function, view, args, kwargs)
+    if result is None:
+        return NotImplemented
+    view.storage.recording.cost.add_tensor_call()
+    if result is view and cls is tensor._shardfeed_ordinary:
+        return tensor
+    return tuple([_pending(each, cls) for each in result]) if type(result) is tuple else _pending(result, cls)
 
 
-def _compute_all(value: object, function: _Function) -> None:
+def normalized(function: Function, tensor: Any, mean: object, std: object, in_place: object) -> object:
+    """Return the result of torchvision's normalize, or NotImplemented."""
+    view = _recordable(tensor)
+    if view is None or tensor._shardfeed_ordinary is not torch.Tensor:
+        return NotImplemented
+    return _run(tensor_arithmetic.normalized, function, tensor, view, (mean, std, in_place), {})
+
+
+def _join(function: Function, args: Sequence[Any], kwargs: dict[str, Any]) -> object:
+    """Record torch.stack or torch.cat."""
+    options = {name: value for name, value in kwargs.items() if name != "out" or value is not None}
+    dimensions = [*args[1:], *options.values()] or [0]
+    if not args or not options.keys() <= {"dim", "axis"} or list(map(type, dimensions)) != [int]:
+        return NotImplemented
+    views = list(map(_recordable, args[0]))
+    if not any(views) or getattr(_tv_rules(), "_TORCHFUNCTION_SUBCLASS", False):
+        return NotImplemented
+    for tensor, view in zip(args[0], views):
+        if view is None and not (type(tensor) in (torch.Tensor, _tv_image()) and tensor_arithmetic.is_plain(tensor)):
+            return NotImplemented
+    inputs = [view or tensor.as_subclass(torch.Tensor) for tensor, view in zip(args[0], views)]
+    result = tensor_copies.joined(function, inputs, dimensions[0])
+    return NotImplemented if result is None else _pending(result, torch.Tensor)
+
+
+def _compute_all(value: object, function: Function) -> None:
     """Make the pending tensors among some arguments ordinary."""
     if isinstance(value, PendingTensor):
         make_ordinary(value, _name_of(function))
@@ -284,7 +288,7 @@ def _compute_all(value: object, function: _Function) -> None:
 
 
 @functools.lru_cache(256)
-def _name_of(function: _Function) -> str:
+def _name_of(function: Function) -> str:
     return resolve_name(function) or str(getattr(function, "__name__", function))
 
 
@@ -293,7 +297,7 @@ def _value_of(tensor: Any, call: str) -> torch.Tensor:
     if tensor._shardfeed_values is not None:
         value: torch.Tensor = tensor._shardfeed_values.get(call)
         return value
-    with _without_subclass_hooks(), _without_dispatch():
+    with without_subclass_hooks(), _without_dispatch():
         alias: torch.Tensor = _Tensor.as_subclass(tensor, torch.Tensor)
     return alias if alias.requires_grad else alias.detach()
 
@@ -304,7 +308,7 @@ def _give_memory(tensor: Any, call: str) -> None:
     if values is not None:
         value = values.get(call)
         tensor._shardfeed_values = None
-        with _without_subclass_hooks(), _without_dispatch():
+        with without_subclass_hooks(), _without_dispatch():
             tensor.data = value
 
 

@@ -29,6 +29,8 @@ type DeferredResult struct {
 	Operations []deferred.Operation `json:"Steps"` // Pillow's calls, not training steps
 	Channels   int
 	Form       deferred.Form
+	Origin     int
+	Axes       []deferred.Axis
 	Table      ByteRange
 	Output     ByteRange
 	Fresh      bool // whether Output has no pages yet
@@ -88,7 +90,7 @@ func (s *imageServer) deferredInput(d *DeferredInput) (input deferred.Input, err
 
 // deferredResult checks a result, and finds its memory.
 func (s *imageServer) deferredResult(d *DeferredResult) (r deferred.Result, err error) {
-	r = deferred.Result{Operations: d.Operations, Channels: d.Channels, Form: d.Form}
+	r = deferred.Result{Operations: d.Operations, Channels: d.Channels, Form: d.Form, Origin: d.Origin, Axes: d.Axes}
 	if r.Table, err = s.bytesOf(d.Table); err != nil {
 		return r, err
 	}
@@ -98,7 +100,7 @@ func (s *imageServer) deferredResult(d *DeferredResult) (r deferred.Result, err 
 	switch {
 	case r.Channels != 1 && r.Channels != 3:
 		return r, fmt.Errorf("it has %d channels, and not 1 or 3", r.Channels)
-	case r.Form != deferred.Image && r.Form != deferred.Planes && r.Form != deferred.Interleaved:
+	case !slices.Contains([]deferred.Form{deferred.Image, deferred.Planes, deferred.Interleaved, deferred.Strided}, r.Form):
 		return r, fmt.Errorf("its form %q is unknown", r.Form)
 	case len(r.Table) == 0:
 	case r.Form == deferred.Image:

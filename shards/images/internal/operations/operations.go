@@ -25,16 +25,17 @@ type argument struct {
 }
 
 var (
-	side       = argument{1, maxSide, true}
-	coordinate = argument{-maxSide, maxSide, true}
-	margin     = argument{0, maxSide, true}
-	level      = argument{0, 255, true}
-	method     = argument{0, 6, true}
-	filter     = argument{0, 5, true}
-	distance   = argument{0, maxSide, false}
-	slope      = argument{-1 << 14, 1 << 14, false} // fits Pillow's fixed point
-	shift      = argument{-1 << 30, 1 << 30, false}
-	factor     = argument{-1e30, 1e30, false} // its products are finite in float32
+	side        = argument{1, maxSide, true}
+	coordinate  = argument{-maxSide, maxSide, true}
+	margin      = argument{0, maxSide, true}
+	level       = argument{0, 255, true}
+	method      = argument{0, 6, true}
+	filter      = argument{0, 5, true}
+	antialiased = argument{1, 3, true} // the filters that PyTorch has
+	distance    = argument{0, maxSide, false}
+	slope       = argument{-1 << 14, 1 << 14, false} // fits Pillow's fixed point
+	shift       = argument{-1 << 30, 1 << 30, false}
+	factor      = argument{-1e30, 1e30, false} // its products are finite in float32
 )
 
 // match reports whether there is a value for each argument, and it is in its range.
@@ -85,6 +86,10 @@ func apply(c *canvas.Canvas, o *deferred.Operation, widthFirst bool) error {
 	case op == "resize" && match(a, side, side, filter, distance, distance, distance, distance):
 		box := pixels.Area{Left: float32(a[3]), Top: float32(a[4]), Right: float32(a[5]), Bottom: float32(a[6])}
 		return resize(c, pointOf(a), filters[int(a[2])], box, widthFirst)
+	case op == "tensor_resize" && match(a, side, side, antialiased):
+		c.Tensor = true
+		defer func() { c.Tensor = false }()
+		return resize(c, pointOf(a), filters[int(a[2])], pixels.WholeArea(c.Size()), false)
 	case op == "transpose" && match(a, method):
 		return transpose(c, int(a[0]))
 	case op == "affine" && match(a, side, side, slope, slope, shift, slope, slope, shift, filter, level, level, level):
@@ -185,29 +190,4 @@ func affine(c *canvas.Canvas, size image.Point, matrix [6]float64, f pixels.Filt
 		return err
 	}
 	return c.Replace(func(dst, src *pixels.Image) { pixels.AffineTo(dst, src, size, matrix, f, fill) })
-}
-
-// Store writes an image to the output of a result.
-func Store(r *deferred.Result, m *pixels.Image) error {
-	depth := r.Channels * r.ValueSize()
-	if r.Form == deferred.Image && r.Channels == 3 {
-		depth = 4
-	}
-	if len(r.Output) != depth*m.Width*m.Height {
-		return fmt.Errorf("the output has %d bytes for %d×%d pixels of %d bytes", len(r.Output), m.Width, m.Height, depth)
-	}
-	if r.Prepare != nil {
-		r.Prepare()
-	}
-	switch {
-	case len(r.Table) > 0:
-		pixels.LookUp(r.Output, m, r.Table, r.Channels, r.Form == deferred.Planes)
-	case depth == 4:
-		pixels.Opaque(r.Output, m)
-	case r.Form == deferred.Interleaved:
-		pixels.Interleave(r.Output, m, r.Channels)
-	default:
-		pixels.Planes(r.Output, m, r.Channels)
-	}
-	return nil
 }

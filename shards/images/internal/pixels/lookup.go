@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/deferred"
 )
 
 // LookUp stores the entry of a table for each value of an image, as channels×height×width if planar
@@ -19,6 +20,48 @@ func LookUp(dst []byte, m *Image, table []byte, channels int, planar bool) {
 		lookUp(valuesOf[int32](dst, batch.Int32), m, valuesOf[int32](table, batch.Int32), channels, planar)
 	default:
 		lookUp(valuesOf[int64](dst, batch.Int64), m, valuesOf[int64](table, batch.Int64), channels, planar)
+	}
+}
+
+// LookUpStrided is LookUp for the values that some nested loops reach from origin. They must stay
+// within the image and dst.
+func LookUpStrided(dst []byte, m *Image, table []byte, channels, origin int, axes []deferred.Axis) {
+	pix := m.Pix[:cap(m.Pix)]
+	switch len(table) / (256 * channels) {
+	case 1:
+		lookUpAxes(dst, pix, table, origin, axes)
+	case 2:
+		lookUpAxes(valuesOf[uint16](dst, batch.Uint16), pix, valuesOf[uint16](table, batch.Uint16), origin, axes)
+	case 4:
+		lookUpAxes(valuesOf[int32](dst, batch.Int32), pix, valuesOf[int32](table, batch.Int32), origin, axes)
+	default:
+		lookUpAxes(valuesOf[int64](dst, batch.Int64), pix, valuesOf[int64](table, batch.Int64), origin, axes)
+	}
+}
+
+// lookUpAxes runs the first loop. at is an index in pix.
+func lookUpAxes[T any](dst []T, pix []byte, table []T, at int, axes []deferred.Axis) {
+	if len(axes) == 0 {
+		dst[0] = table[256*(at&3)+int(pix[at])]
+		return
+	}
+	a, inner := axes[0], axes[1:]
+	switch {
+	case len(axes) == 1:
+		for i := range a.Length {
+			dst[i*a.Target] = table[256*(at&3)+int(pix[at])]
+			at += a.Source
+		}
+	case len(axes) == 2 && inner[0].Source == 4 && inner[0].Target == 1: // runs of pixels
+		n := inner[0].Length
+		for i := range a.Length {
+			lookUpPlane(dst[i*a.Target:][:n], pix[at:], (*[256]T)(table[256*(at&3):]))
+			at += a.Source
+		}
+	default:
+		for i := range a.Length {
+			lookUpAxes(dst[i*a.Target:], pix, table, at+i*a.Source, inner)
+		}
 	}
 }
 

@@ -1,0 +1,136 @@
+"""Record the functions of torch that treat all pixels of a channel alike. They change the tables of a tensor's images (tables.py).
+
+These functions round each value once, so a result doesn't depend on the value's position in a vector.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from typing import Any
+
+import torch
+
+from .._imaging import interception
+from . import miniatures
+from .pieces import Digit
+from .tables import LookupTable
+from .tensor_values import ImagePart, View, copied
+from .tensor_views import Arguments, Function, Keywords
+
+_Change = Callable[[torch.Tensor], torch.Tensor]
+
+_ALL_CHANNELS = (Digit(3, 0, 1),)
+_NUMBERS = (int, float)
+
+
+def is_plain(tensor: torch.Tensor) -> bool:
+    """Report whether an ordinary tensor is nothing but its values."""
+    return tensor.is_cpu and tensor.layout is torch.strided and not (tensor.requires_grad or tensor.is_nested or tensor.is_neg())
+
+
+def converted(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
+    """Record a change of the dtype or of the strides, or a clone."""
+    if not all(map(_is_option, [*args, *kwargs.values()])):
+        return None
+    return _changed(view, (function, *args, *kwargs.items()), lambda tensor: function(tensor, *args, **kwargs), None, None, False)
+
+
+def _is_option(value: object) -> bool:
+    return value is None or type(value) in (bool, torch.dtype, torch.memory_format) or (type(value) in (str, torch.device) and str(value) == "cpu")
+
+
+def computed(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
+    """Record arithmetic whose operands have one value, or one for each channel."""
+    name = function.__name__
+    if kwargs or len(args) != (2 if name.startswith("clamp") else 1):
+        return None
+    dimensions = set()  # in which an operand has several values, counted from the end
+    for operand in args:
+        if type(operand) is torch.Tensor and is_plain(operand) and operand.ndim <= view.ndim and operand.numel() in (1, 3):
+            dimensions.update([index - operand.ndim for index, size in enumerate(operand.shape) if size > 1])
+        elif type(operand) not in _NUMBERS:
+            return None
+    if len(dimensions) > 1:
+        return None
+
+    def change_table(table: torch.Tensor) -> Any:
+        return function(table, *[each.reshape(-1, 1, 1) if isinstance(each, torch.Tensor) and each.ndim else each for each in args])
+
+    in_place = name == "__idiv__" or (name.endswith("_") and not name.endswith("__"))
+    key = function, _described(args)
+    return _changed(view, key, lambda tensor: function(tensor, *args), change_table, dimensions.pop() if dimensions else None, in_place)
+
+
+def normalized(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
+    """Record torchvision's normalize at once. Its operations would be recorded one by one too, but that takes longer."""
+    mean, std, in_place = args
+    if type(in_place) is not bool or not _is_by_channel(mean) or not _is_by_channel(std):
+        return None
+
+    def change(tensor: torch.Tensor) -> Any:
+        return function(tensor, *args)
+
+    return _changed(view, (function, _described(args)), change, change, -3 if max(len(mean), len(std)) > 1 else None, in_place)
+
+
+def _is_by_channel(values: Any) -> bool:
+    if type(values) is torch.Tensor:
+        return is_plain(values) and values.shape in ((1,), (3,))
+    return type(values) in (list, tuple) and len(values) in (1, 3) and all(type(value) in _NUMBERS for value in values)
+
+
+def _described(operands: Arguments) -> str:
+    """Return an exact description, which tells 1 from 1.0, and 0.0 from -0.0."""
+    return repr([(each.dtype, each.stride(), each.tolist()) if isinstance(each, torch.Tensor) else each for each in operands])
+
+
+def _changed(view: View, key: object, change: _Change, change_table: _Change | None, channels: int | None, in_place: bool) -> View | None:
+    """Return a view after a change. change_table does the same to a table, and is None for a conversion.
+
+    channels is the dimension in which the operands differ, if there is one.
+    """
+    small = view.miniature()
+    outcome = None if small is None else miniatures.outcome(key, change, [small])
+    if outcome is None or outcome.result.shape != small.shape:  # type: ignore[union-attr]
+        return None
+    if outcome.is_input and not in_place:
+        return view
+    if view.pieces is None or (channels is not None and view.shape[channels] != 3):
+        return None
+    dtype = outcome.result.dtype
+    is_clone = change_table is None and dtype is view.dtype
+    if change_table is None:
+        key = dtype
+    tables: dict[LookupTable, Any] = {}
+    for piece in () if is_clone else view.pieces:
+        part = piece.part
+        if type(part) is not ImagePart or (channels is not None and piece.digits[channels] != _ALL_CHANNELS):
+            return None
+        if part.table not in tables:
+            tables[part.table] = part.table.after(key, change_table or (lambda table: table.to(dtype)))
+    if any(table is None or table.layout.dtype is not dtype for table in tables.values()):
+        return None
+    if in_place:
+        return _in_place(view, tables)
+    strides = miniatures.scaled_strides(outcome.result, view.shape)
+    found = list(map(copied, view.pieces))
+    parts = [piece.part for piece in found if type(piece.part) is ImagePart]
+    if strides is None or not parts:
+        return None
+    for part in parts:
+        part.table = tables.get(part.table, part.table)
+    return View.of_new_storage(view.storage.recording, view.shape, strides, dtype, found)
+
+
+def _in_place(view: View, tables: dict[LookupTable, LookupTable]) -> View | None:
+    """Give the images of a storage other tables, if the view has each of its values once."""
+    storage = view.storage
+    if math.prod(view.shape) != storage.size or any(size > 1 and not stride for size, stride in zip(view.shape, view.strides)):
+        return None
+    with interception.lock:  # another thread may be computing the old values
+        if storage.value is not None:
+            return None
+        for part in storage.image_parts():
+            part.table = tables[part.table]
+    return view

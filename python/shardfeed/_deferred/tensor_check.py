@@ -1,0 +1,54 @@
+"""Compare Go with torch and torchvision, where their results depend on the machine or on how they were built.
+
+torch resizes bytes with other rounding without AVX2, and torchvision may have another libjpeg than Pillow. Neither is a fault, so there
+is no warning: the library then runs that one call. Each comparison runs when a reader first needs it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from .._imaging.interception import recording_into
+from .._imaging.report import Verdict
+from .._imaging.runner import NativeRunner
+from . import check
+from .images import Bytes
+from .recording import Recording
+from .specs import TENSOR_FILTERS, ImageOperation, ImageSpec, SourceImage, replay
+
+_SIZES = (224, 224), (81, 60), (60, 19), (13, 53), (67, 90), (5, 3)
+
+
+def resizes_as_torch(runner: NativeRunner, mode: str) -> bool:
+    """Report whether Go gives the bytes of interpolate in a mode."""
+
+    def specs() -> Iterable[ImageSpec]:
+        for spec in _pictures(None):
+            yield from (spec.then(ImageOperation("tensor_resize", (*size, TENSOR_FILTERS[mode])), size) for size in _SIZES)
+
+    return _agree(runner, f"interpolate in mode {mode}", specs)
+
+
+def decodes_as(runner: NativeRunner, decoder: Callable[..., object]) -> bool:
+    """Report whether Go gives the pixels of the decoder of a SourceImage."""
+    return _agree(runner, "decode_image", lambda: _pictures(decoder))
+
+
+def _pictures(decoder: Callable[..., object] | None) -> Iterable[ImageSpec]:
+    for file, mode in zip(check.files(), ("RGB", "L")):
+        yield ImageSpec(SourceImage(file, mode, check.SIZE, decoder), (), mode, check.SIZE)  # type: ignore[arg-type]
+
+
+def _agree(runner: NativeRunner, name: str, specs: Callable[[], Iterable[ImageSpec]]) -> bool:
+    def compare() -> Verdict:
+        recording = Recording(runner, lambda: "")
+        values = {Bytes(recording, spec): spec for spec in specs()}
+        try:
+            theirs = [next(replay(spec.source, [spec.operations])).tobytes() for spec in values.values()]
+        except Exception as error:  # such as a mode that this version lacks
+            return Verdict(str(error) or name, is_compared=False)
+        with recording_into(recording):
+            recording.compute(values)
+        return Verdict("" if [value.value for value in values] == theirs else name, is_compared=False)
+
+    return not runner.verdict(f"deferred {name}", compare).difference

@@ -1,0 +1,168 @@
+"""Record the functions of torch that copy values to other places: flip, repeat, cat, stack, pad and interpolate.
+
+Each returns a new storage, whose strides come from a miniature, or None if torch must run the call.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import torch
+
+from . import miniatures, pieces, tensor_check
+from .miniatures import Miniature
+from .pieces import Dimension, Piece, Shape
+from .specs import TENSOR_FILTERS, ImageOperation, is_size
+from .tensor_values import View, copied, image_piece, is_whole_image
+from .tensor_views import Arguments, Function, Keywords, copy_of
+
+
+def _strides(key: object, call: Callable[..., torch.Tensor], inputs: Sequence[Miniature | None], shape: Shape) -> Shape | None:
+    """Return the strides of a call's result, or None if the call fails or they are unknown."""
+    outcome = None if None in inputs else miniatures.outcome(key, call, inputs)  # type: ignore[arg-type]
+    return None if outcome is None else miniatures.scaled_strides(outcome.result, shape)
+
+
+def _integers(args: Arguments, kwargs: Keywords) -> Shape | None:
+    """Return the integers of a call that takes them one by one, or in a list."""
+    values = [*args, *kwargs.values()]
+    numbers = values[0] if len(values) == 1 and isinstance(values[0], (list, tuple)) else values
+    return tuple(numbers) if set(map(type, numbers)) == {int} else None
+
+
+def flipped(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
+    """Record flip."""
+    dimensions = _integers(args, kwargs)
+    if dimensions is None or view.pieces is None:
+        return None
+    strides = _strides((function, repr(args), repr(kwargs)), lambda small: function(small, *args, **kwargs), [view.miniature()], view.shape)
+    if strides is None:
+        return None
+    found = view.pieces
+    for dimension in dimensions:
+        found = [pieces.flipped(piece, dimension % view.ndim, view.shape[dimension]) for piece in found]
+    return copy_of(view, view.shape, strides, found)
+
+
+def repeated(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
+    """Record repeat, whose result is contiguous."""
+    repeats = None if kwargs else _integers(args, {})
+    if repeats is None or len(repeats) < view.ndim or min(repeats) < 1 or view.pieces is None:
+        return None
+    old = (1,) * (len(repeats) - view.ndim) + view.shape
+    found = pieces.reshaped(view.pieces, view.shape, old)
+    shape = tuple([size * times for size, times in zip(old, repeats)])
+    return copy_of(view, shape, pieces.row_major(shape), found and pieces.repeated(found, old, repeats))
+
+
+def joined(function: Function, inputs: Sequence[View | torch.Tensor], dimension: int) -> View | None:
+    """Record torch.stack or torch.cat. Ordinary tensors among the inputs are copied at once."""
+    view = next(each for each in inputs if type(each) is View)
+    is_stack = function is torch.stack
+    ndim = view.ndim + is_stack
+    if not -ndim <= dimension < ndim or any(each.ndim != view.ndim or each.dtype is not view.dtype or 0 in each.shape for each in inputs):
+        return None
+    dimension %= ndim
+    shapes = [(*each.shape[:dimension], 1, *each.shape[dimension:]) if is_stack else each.shape for each in inputs]
+    if len({pieces.replaced(shape, dimension, 0) for shape in shapes}) != 1:
+        return None
+    shape = pieces.replaced(shapes[0], dimension, sum(shape[dimension] for shape in shapes))
+    small = list(dict.fromkeys(_miniature(each) for each in inputs))
+    small *= 2 if len(small) == 1 < len(inputs) else 1  # the strides don't depend on how many more there are
+    strides = _strides((function, dimension), lambda *tensors: function(tensors, dimension), small, shape)
+    if strides is None or any(type(each) is View and each.pieces is None for each in inputs):
+        return None
+    found: list[Piece] = []
+    start = 0
+    for each, own_shape in zip(inputs, shapes):
+        own: Any = each.pieces if isinstance(each, View) else [pieces.whole(each.clone(memory_format=torch.contiguous_format), each.shape)]
+        found += [pieces.stacked(piece, dimension, start) if is_stack else pieces.moved(piece, dimension, start) for piece in own]
+        start += own_shape[dimension]
+    return copy_of(view, shape, strides, found)
+
+
+def _miniature(tensor: View | torch.Tensor) -> Miniature | None:
+    return tensor.miniature() if isinstance(tensor, View) else miniatures.miniature_of(tensor.shape, tensor.stride(), tensor.dtype)
+
+
+def _images(view: View) -> list[Piece] | None:
+    """Return the pieces of a tensor whose last two dimensions are those of images with their own bytes, or None."""
+    if view.pieces is None or view.dtype is not torch.uint8 or view.ndim < 3:
+        return None
+    found = list(map(copied, view.pieces))
+    size = view.shape[-1], view.shape[-2]
+    return found if all(is_whole_image(piece) and piece.part.spec.size == size and not piece.part.table.content for piece in found) else None
+
+
+def _with_operation(view: View, images: list[Piece], operation: ImageOperation, shape: Shape, strides: Shape) -> View | None:
+    """Return a tensor whose images have one more operation, which gives them the size in the shape."""
+    size = shape[-1], shape[-2]
+    recording = view.storage.recording
+    found = []
+    for piece in images:
+        spec = piece.part.spec.then(operation, size)
+        if not is_size(size) or not spec.is_short():
+            return None
+        recording.cost.add_image(spec, piece.part.spec.size)
+        new = image_piece(spec, piece.part.table)
+        found.append(Piece(new.part, new.origin, piece.starts, piece.digits[:-3] + new.digits))
+    return View.of_new_storage(recording, shape, strides, view.dtype, found)
+
+
+def interpolated(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
+    """Record the antialiased resize of uint8. torch passes all of interpolate's arguments by name."""
+    size = kwargs.get("size")
+    mode = kwargs.get("mode")
+    others = {name: value for name, value in kwargs.items() if name not in ("size", "mode") and value is not None and value is not False}
+    if args or list(others) != ["antialias"] or others["antialias"] is not True or type(mode) is not str or mode not in TENSOR_FILTERS:
+        return None
+    if view.ndim != 4 or type(size) not in (list, tuple, torch.Size) or len(size) != 2 or set(map(type, size)) != {int}:
+        return None
+    images = _images(view)
+    if images is None or min(*size, *view.shape[-2:]) < 2 or not tensor_check.resizes_as_torch(view.storage.recording.runner, mode):
+        return None
+    shape = (*view.shape[:-2], *size)
+    small = {**kwargs, "size": (4, 4)}
+    strides = _strides((function, repr(small)), lambda tensor: function(tensor, **small), [view.miniature()], shape)
+    operation = ImageOperation("tensor_resize", (size[1], size[0], TENSOR_FILTERS[mode]))
+    return None if strides is None else _with_operation(view, images, operation, shape, strides)
+
+
+def padded(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
+    """Record a constant padding. Images of bytes grow, so that they can still be resized. Otherwise the margins are pieces of their own."""
+    margins = kwargs.get("pad", args[0] if args else None)
+    value = kwargs.get("value")
+    if len(args) > 1 or kwargs.get("mode") != "constant" or type(value) not in (type(None), int, float) or view.pieces is None:
+        return None
+    if type(margins) not in (list, tuple) or set(map(type, margins)) != {int} or min(margins) < 0 or len(margins) > 2 * view.ndim:
+        return None
+    sides = list(zip(margins[::2], margins[1::2]))  # from the last dimension on
+    sides = [(0, 0)] * (view.ndim - len(sides)) + sides[::-1]
+    shape = tuple([before + size + after for size, (before, after) in zip(view.shape, sides)])
+    small = [min(margin, 1) for margin in margins]
+    key = function, repr(small), repr(value)
+    strides = _strides(key, lambda tensor: function(tensor, small, "constant", value), [view.miniature()], shape)
+    if strides is None:
+        return None
+    fill = function(torch.zeros(1, dtype=view.dtype, device="cpu"), (1, 0), "constant", value)[:1]
+    images = _images(view) if math.prod(shape[:-2]) == math.prod(view.shape[:-2]) else None
+    if images is None:
+        return copy_of(view, shape, strides, _with_margins(view.pieces, view.shape, sides, fill))
+    (top, bottom), (left, right) = sides[-2:]
+    return _with_operation(view, images, ImageOperation("pad", (left, top, right, bottom, *[int(fill)] * 3)), shape, strides)
+
+
+def _with_margins(inner: Sequence[Piece], shape: Shape, sides: list[tuple[int, int]], fill: torch.Tensor) -> list[Piece]:
+    found = list(inner)
+    for dimension in reversed(range(len(shape))):
+        before, after = sides[dimension]
+        found = [pieces.moved(piece, dimension, before) for piece in found]
+        for start, width in (0, before), (before + shape[dimension], after):
+            if width:
+                sizes = pieces.replaced(shape, dimension, width)
+                margin: Any = pieces.viewed([pieces.whole(fill, (1,))], (0,), [Dimension(size, 0, 0) for size in sizes])
+                found.append(pieces.moved(margin[0], dimension, start))
+        shape = pieces.replaced(shape, dimension, before + shape[dimension] + after)
+    return found

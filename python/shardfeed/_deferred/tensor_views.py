@@ -1,0 +1,163 @@
+"""Record the functions of torch that return views, such as indexing, permute and reshape.
+
+torch itself runs them on tensors of the device meta, which have strides and no memory. That checks the arguments, and gives the view's shape
+and strides. A second run, on a probe whose strides all differ, shows which dimension of the input each dimension of the view follows.
+"""
+
+from __future__ import annotations
+
+import functools
+import math
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import numpy
+import torch
+
+from . import pieces
+from .pieces import Dimension, Piece, Shape
+from .tensor_values import View, copied
+
+Function = Callable[..., Any]  # a function of torch, or a method of Tensor
+Arguments = Sequence[Any]  # of a call, after the tensor
+Keywords = dict[str, Any]
+
+_MOST_VIEWS = 256  # that one call of unbind or split makes
+_MOST_PROBED = 1 << 60  # values that a probe may span
+_MOST_COPIED = 1 << 32  # values. torch may fail to allocate more, and must do so at the same call.
+_INTEGERS = frozenset({int, numpy.int64, numpy.int32})
+_MAY_COPY = frozenset({torch.Tensor.reshape, torch.Tensor.flatten, torch.reshape, torch.flatten})
+
+with torch.inference_mode(False):
+    _META = torch.empty(1 << 61, dtype=torch.uint8, device="meta")
+
+
+def are_integers(values: Sequence[Any]) -> bool:
+    """Report whether some arguments are integers, or lists of them."""
+    return all(type(value) in _INTEGERS or (type(value) in (list, tuple, torch.Size) and are_integers(value)) for value in values)
+
+
+def _is_basic(index: Any) -> bool:
+    """Report whether an index selects a view. Lists and tensors select a copy."""
+    if type(index) is slice:
+        return all(value is None or type(value) in _INTEGERS for value in (index.start, index.stop, index.step))
+    return index is None or index is Ellipsis or type(index) in _INTEGERS
+
+
+def indexed(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | tuple[View, ...] | None:
+    """Record tensor[index]."""
+    indexes = args[0] if type(args[0]) is tuple else args
+    return _selected(function, view, args, kwargs) if all(map(_is_basic, indexes)) else None
+
+
+def selected(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | tuple[View, ...] | None:
+    """Record a function that slices, selects, permutes or expands."""
+    return _selected(function, view, args, kwargs) if are_integers([*args, *kwargs.values()]) else None
+
+
+def _selected(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | tuple[View, ...] | None:
+    probe_strides = pieces.row_major([2 * size for size in view.shape])  # with gaps, so that no two strides are equal
+    if probe_strides[0] * view.shape[0] > _MOST_PROBED:
+        return None
+    meta = _META.as_strided(view.shape, view.strides, view.offset)
+    try:
+        result = function(meta, *args, **kwargs)
+        probed = function(_META.as_strided(view.shape, probe_strides, 0), *args, **kwargs)
+    except Exception:  # the program gets the error for its own tensor
+        return None
+    if result is meta:
+        return view
+    if type(result) is not tuple:
+        return _view_like(view, result, probed, probe_strides)
+    views: list[Any] = [_view_like(view, *pair, probe_strides) for pair in zip(result[:_MOST_VIEWS], probed)]
+    return tuple(views) if len(views) == len(result) and None not in views else None
+
+
+def _view_like(view: View, result: torch.Tensor, probed: torch.Tensor, probe_strides: Shape) -> View | None:
+    shape = result.shape
+    if not shape or 0 in shape:
+        return None
+    found = None
+    if view.pieces is not None:
+        first = []
+        offset = int(probed.storage_offset())
+        for stride in probe_strides:
+            index, offset = divmod(offset, stride)
+            first.append(index)
+        dimensions = [_dimension(size, stride, probe_strides) for size, stride in zip(shape, probed.stride())]
+        found = pieces.viewed(view.pieces, tuple(first), dimensions)
+    return View(view.storage, shape, result.stride(), int(result.storage_offset()), found)
+
+
+def _dimension(size: int, stride: int, probe_strides: Shape) -> Dimension:
+    for base, unit in enumerate(probe_strides):
+        if size > 1 and stride >= unit:
+            return Dimension(size, base, stride // unit)
+    return Dimension(size, 0, 0)
+
+
+def reshaped(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
+    """Record a function that gives the values another shape. It returns a view if it can, and otherwise a copy or an error."""
+    if not are_integers([*args, *kwargs.values()]):
+        return None
+    meta = _META.as_strided(view.shape, view.strides, view.offset)
+    is_contiguous = meta.is_contiguous()
+    try:
+        result = function(meta if is_contiguous else _META.as_strided(view.shape, pieces.row_major(view.shape), 0), *args, **kwargs)
+    except Exception:
+        return None
+    shape = tuple(result.shape)
+    if not shape:
+        return None
+    found = None if view.pieces is None else pieces.reshaped(view.pieces, view.shape, shape)
+    if not is_contiguous:
+        if not _can_view(view.shape, view.strides, shape):
+            if found is None or function not in _MAY_COPY:
+                return None
+            return copy_of(view, shape, pieces.row_major(shape), found)
+        result = function(meta, *args, **kwargs)
+    return view if result is meta else View(view.storage, shape, result.stride(), view.offset, found)
+
+
+@functools.lru_cache(256)
+def _can_view(shape: Shape, strides: Shape, new_shape: Shape) -> bool:
+    try:
+        _META.as_strided(shape, strides, 0).view(new_shape)
+    except RuntimeError:
+        return False
+    return True
+
+
+def unfolded(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
+    """Record an unfold whose windows are tiles: they don't overlap, and leave nothing out."""
+    if kwargs or [type(value) for value in args] != [int] * 3 or not -view.ndim <= args[0] < view.ndim or view.pieces is None:
+        return None
+    dimension = args[0] % view.ndim
+    size, step = args[1:]
+    if size != step or size < 1 or view.shape[dimension] % size:
+        return None
+    result = function(_META.as_strided(view.shape, view.strides, view.offset), *args)
+    split = (*view.shape[:dimension], view.shape[dimension] // size, size, *view.shape[dimension + 1 :])
+    order = [*range(dimension + 1), *range(dimension + 2, len(split)), dimension + 1]
+    found = pieces.reshaped(view.pieces, view.shape, split)
+    found = found and pieces.viewed(found, (0,) * len(split), [Dimension(split[base], base, 1) for base in order])
+    return View(view.storage, result.shape, result.stride(), view.offset, found)
+
+
+def restrided(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
+    """Record an as_strided that only changes the strides of dimensions of size 1, as torchvision's resize does."""
+    if kwargs or len(args) != 2 or any(type(value) not in (list, tuple) or set(map(type, value)) != {int} for value in args):
+        return None
+    shape, strides = map(tuple, args)
+    if shape != view.shape or len(strides) != view.ndim or min(strides) < 0 or max(strides) > _MOST_PROBED:
+        return None
+    is_same = all(size == 1 or new == old for size, new, old in zip(shape, strides, view.strides))
+    return View(view.storage, shape, strides, view.offset, view.pieces) if is_same else None
+
+
+def copy_of(view: View, shape: Shape, strides: Shape | None, found: Sequence[Piece] | None) -> View | None:
+    """Return a new tensor with some pieces, and otherwise like a view. Return None if it is unknown, huge, or has no work for Go."""
+    if strides is None or found is None or math.prod(shape) > _MOST_COPIED or all(isinstance(piece.part, torch.Tensor) for piece in found):
+        return None
+    return View.of_new_storage(view.storage.recording, shape, strides, view.dtype, list(map(copied, found)))
+

@@ -1,0 +1,95 @@
+package operations
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/internal/deferred"
+	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
+)
+
+// maxAxes limits the loops of a strided result. Each has at least 2 steps, so no tensor needs more.
+const maxAxes = 32
+
+// identity is the table that leaves the bytes of three channels as they are.
+var identity = func() (table [3 * 256]byte) {
+	for i := range table {
+		table[i] = byte(i)
+	}
+	return table
+}()
+
+// Store writes an image to the output of a result.
+func Store(r *deferred.Result, m *pixels.Image) error {
+	if r.Form == deferred.Strided {
+		return storeStrided(r, m)
+	}
+	depth := r.Channels * r.ValueSize()
+	if r.Form == deferred.Image && r.Channels == 3 {
+		depth = 4
+	}
+	if len(r.Output) != depth*m.Width*m.Height {
+		return fmt.Errorf("the output has %d bytes for %d×%d pixels of %d bytes", len(r.Output), m.Width, m.Height, depth)
+	}
+	if r.Prepare != nil {
+		r.Prepare()
+	}
+	switch {
+	case len(r.Table) > 0:
+		pixels.LookUp(r.Output, m, r.Table, r.Channels, r.Form == deferred.Planes)
+	case depth == 4:
+		pixels.Opaque(r.Output, m)
+	case r.Form == deferred.Interleaved:
+		pixels.Interleave(r.Output, m, r.Channels)
+	default:
+		pixels.Planes(r.Output, m, r.Channels)
+	}
+	return nil
+}
+
+func storeStrided(r *deferred.Result, m *pixels.Image) error {
+	if err := checkAxes(r, 4*m.Width*m.Height); err != nil {
+		return err
+	}
+	if r.Prepare != nil {
+		r.Prepare()
+	}
+	table := r.Table
+	if len(table) == 0 {
+		table = identity[:256*r.Channels]
+	}
+	pixels.LookUpStrided(r.Output, m, table, r.Channels, r.Origin, r.Axes)
+	return nil
+}
+
+// checkAxes returns an error unless the loops of a result stay within the channels of an image of
+// size bytes, and end with the output.
+func checkAxes(r *deferred.Result, size int) error {
+	errOutside := errors.New("the axes leave the image or the output")
+	values := len(r.Output) / r.ValueSize()
+	if len(r.Axes) > maxAxes || len(r.Output)%r.ValueSize() != 0 || r.Origin < 0 || r.Origin >= size {
+		return errOutside
+	}
+	low, high := r.Origin, r.Origin
+	lowChannel, highChannel := r.Origin%4, r.Origin%4
+	last, written := 0, 1
+	for _, a := range r.Axes {
+		steps := a.Length - 1
+		if steps < 1 || a.Length > values/written || a.Target < 1 || a.Target > values/steps || a.Source > size/steps || a.Source < -size/steps {
+			return errOutside
+		}
+		written *= a.Length
+		last += steps * a.Target
+		distance := steps * a.Source
+		low += min(distance, 0)
+		high += max(distance, 0)
+		if a.Source%4 != 0 { // then it only moves among the channels of a pixel
+			lowChannel += min(distance, 0)
+			highChannel += max(distance, 0)
+		}
+	}
+	if low < 0 || high >= size || lowChannel < 0 || highChannel >= r.Channels || last != values-1 {
+		return errOutside
+	}
+	return nil
+}
