@@ -13,9 +13,9 @@ import torch
 
 from . import miniatures, pieces, tensor_check
 from .miniatures import Miniature
-from .pieces import Dimension, Piece, Shape
+from .pieces import Digit, Dimension, Piece, Shape
 from .specs import TENSOR_FILTERS, ImageOperation, is_size
-from .tensor_values import View, copied, image_piece, is_whole_image
+from .tensor_values import ImagePart, View, copied, image_piece, is_whole_image
 from .tensor_views import Arguments, Function, Keywords, copy_of
 
 
@@ -80,7 +80,25 @@ def joined(function: Function, inputs: Sequence[View | torch.Tensor], dimension:
         own: Any = each.pieces if isinstance(each, View) else [pieces.whole(each.clone(memory_format=torch.contiguous_format), each.shape)]
         found += [pieces.stacked(piece, dimension, start) if is_stack else pieces.moved(piece, dimension, start) for piece in own]
         start += own_shape[dimension]
-    return copy_of(view, shape, strides, found)
+    return copy_of(view, shape, strides, found if is_stack else _with_repeats(found, dimension))
+
+
+def _with_repeats(found: list[Piece], dimension: int) -> list[Piece]:
+    """Make one piece of neighbors that have the same values, such as the frames of a still video. Only that can be cut into patches."""
+    result: list[Piece] = []
+    last: dict[object, int] = {}  # the index in result of the last piece with some values
+    for piece in found:
+        part, origin, starts, digits = piece
+        if type(part) is ImagePart and not any(digit.step for digit in digits[dimension]):
+            key = part.spec, part.table, origin, pieces.replaced(starts, dimension, 0), pieces.replaced(digits, dimension, ())
+            earlier = result[last[key]] if key in last else None
+            if earlier is not None and earlier.starts[dimension] + pieces.extent(earlier.digits[dimension]) == starts[dimension]:
+                length = pieces.extent(earlier.digits[dimension]) + pieces.extent(digits[dimension])
+                result[last[key]] = earlier._replace(digits=pieces.replaced(digits, dimension, (Digit(length, 0, 0),)))
+                continue
+            last[key] = len(result)
+        result.append(piece)
+    return result
 
 
 def _miniature(tensor: View | torch.Tensor) -> Miniature | None:
@@ -136,7 +154,7 @@ def padded(function: Function, view: View, args: Arguments, kwargs: Keywords) ->
     value = kwargs.get("value")
     if len(args) > 1 or kwargs.get("mode") != "constant" or type(value) not in (type(None), int, float) or view.pieces is None:
         return None
-    if type(margins) not in (list, tuple) or set(map(type, margins)) != {int} or min(margins) < 0 or len(margins) > 2 * view.ndim:
+    if type(margins) not in (list, tuple) or set(map(type, margins)) != {int} or min(margins) < 0 or not any(margins) or len(margins) > 2 * view.ndim:
         return None
     sides = list(zip(margins[::2], margins[1::2]))  # from the last dimension on
     sides = [(0, 0)] * (view.ndim - len(sides)) + sides[::-1]

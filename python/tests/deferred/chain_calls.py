@@ -18,6 +18,9 @@ FILE_SOURCES = [
     "with Image.open(path({file})) as image:\n    image.load()\nimage",
     "image = Image.open(path({file}))\nimage.load()\nImageOps.exif_transpose(image)",
     "torchvision.datasets.folder.pil_loader(path({file}))",
+    *2 * ["torchvision.io.read_image(str(path({file})), torchvision.io.ImageReadMode.{read_mode})"],
+    "torchvision.io.decode_image(path({file}), mode='{read_mode}', apply_exif_orientation={flag})",
+    "data = torchvision.io.read_file(str(path({file})))\ntensor = torchvision.io.decode_{decoder}(data)\ndata.zero_()\ntensor",
 ]
 
 MEMORY_SOURCES = [
@@ -147,6 +150,32 @@ ARITHMETIC = [
     "torch.stack([{x}, {other}], {axis})",
 ]
 
+# Calls on tensors that only move values, or resize bytes.
+MOVING = [
+    "{x}[0]",
+    "{x}[None]",
+    "{x}[..., {small}:, :{side}:2]",
+    "{x}.permute(1, 2, 0)",
+    "{x}.transpose(-1, -2).contiguous()",
+    "{x}.unsqueeze(0)",
+    "{x}.view(-1)",
+    "{x}.reshape({x}.shape[0], -1)",
+    "{x}.expand(3, -1, -1)",
+    "{x}.repeat(3, 1, 1)",
+    "{x}.flip({axis})",
+    "torch.cat([{x}, {x}], {axis})",
+    "torch.cat([{x}, torch.ones_like({x}), {other}])",
+    "torch.nn.functional.pad({x}, ({small}, {small}, {offset}, {small}), value={byte})",
+    "{F}.hflip({x})",
+    "{F}.vflip({x})",
+    "{F}.pad({x}, {border}, {byte})",
+    "{F}.center_crop({x}, {size})",
+    "{F}.crop({x}, {offset}, {offset}, {side}, {side})",
+    "{F}.resize({x}, {size}, antialias=True)",
+    *4 * ["v2.functional.resize({x}, {size}, {interpolation}, antialias=True)"],
+    *2 * ["v2.RandomResizedCrop({side}, antialias={flag})({x})"],
+]
+
 # Calls in which a library looks at the class of a tensor.
 BY_TYPE = [
     "v2.Pad({small}, fill={fills})({x})",
@@ -239,13 +268,6 @@ UNKNOWN_ON_IMAGES = [
 ]
 
 UNKNOWN_ON_TENSORS = [
-    "{x}[0]",
-    "{x}[..., 1:, ::2]",
-    "{x}.permute(1, 2, 0)",
-    "{x}.unsqueeze(0)",
-    "{x}.view(-1)",
-    "{x}.expand(3, -1, -1)",
-    "{x}.flip(-1)",
     "{x}.detach()",
     "{x}.data",
     "{x}.unbind()",
@@ -264,7 +286,6 @@ UNKNOWN_ON_TENSORS = [
     "{x}.max().item()",
     "{x}.flatten()[:5].tolist()",
     "torch.equal({x}, {other})",
-    "torch.cat([{x}, {x}])",
     "torch.as_tensor({x})",
     "torch.as_tensor({x}, dtype=torch.float64)",
     "torch.tensor({x})",
@@ -289,8 +310,6 @@ UNKNOWN_ON_TENSORS = [
     "repickle({x})",
     "file_ = io.BytesIO()\ntorch.save({x}, file_)\ntorch.load(io.BytesIO(file_.getvalue()), weights_only=False)",
     "{F}.to_pil_image({x})",
-    "{F}.hflip({x})",
-    "{F}.resize({x}, {size}, antialias=True)",
     "{T}.RandomErasing(1, inplace={flag})({x})",
     "in_thread(lambda: {x} * 2)",
 ]
@@ -302,6 +321,7 @@ CHOICES = {
     "adjustment": ["brightness", "contrast", "saturation", "sharpness", "gamma"],
     "any_mode": [repr(mode) for mode in "1 L LA P RGB RGBA RGBX CMYK YCbCr HSV I F I;16".split()],
     "axis": ["0", "0", "1", "-1"],
+    "decoder": ["image", "jpeg"],
     "dtype": [f"torch.{name}" for name in "float32 float32 float32 float64 float16 bfloat16 uint8 int16 int64 bool".split()],
     "enhancer": ["Brightness", "Color", "Contrast", "Sharpness"],
     "flag": ["False", "True"],
@@ -312,6 +332,7 @@ CHOICES = {
     "operator": ["+", "-", "*", "/"],
     "padding": ["'edge'", "'reflect'", "'symmetric'"],
     "policy": ["AutoAugment", "RandAugment", "TrivialAugmentWide"],
+    "read_mode": ["UNCHANGED", "RGB", "RGB", "RGB", "GRAY", "RGB_ALPHA"],
     "unknown_filter": ["SMOOTH", "FIND_EDGES", "MinFilter(3)", "BoxBlur(1.5)", "UnsharpMask()", "GaussianBlur((1, 2))"],
     "wrapper": ["Image", "Mask"],
 }

@@ -239,7 +239,7 @@ class Chain:
         elif is_image:
             self.choose(rng.choices([calls.PILLOW, calls.TORCHVISION, calls.TO_TENSOR, calls.IN_POOL], [6, 2, 2, 0.2])[0], x)
         else:
-            self.choose(rng.choices([calls.ARITHMETIC, calls.BY_TYPE], [3, 2])[0], x)
+            self.choose(rng.choices([calls.ARITHMETIC, calls.MOVING, calls.BY_TYPE], [3, 4, 2])[0], x)
         if x != self.names[-1] and rng.random() < 0.3:
             self.forget(x)
 

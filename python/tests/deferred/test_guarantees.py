@@ -107,7 +107,7 @@ def compare_rows(read, workers=0, **options):
 def requests(monkeypatch):
     """Return a list that gets the sources of each call to Go, apart from the self-check's."""
     calls, compute = [], NativeRunner.compute
-    width_of_check = Image.open(io.BytesIO(check._files()[0])).width
+    width_of_check = Image.open(io.BytesIO(check.files()[0])).width
 
     def note(self, fields, buffers):
         if fields["Sources"][0]["Width"] != width_of_check:
@@ -807,8 +807,8 @@ def test_the_statistics_have_the_share(workers):
     [
         (lambda row: numpy.array(thumbnail(row)), "numpy.asarray"),
         (lambda row: thumbnail(row).getpixel((0, 0)), "PIL.Image.getpixel"),
-        pytest.param(lambda row: tensor(row).flip(2), "torch.Tensor.flip", marks=needs_pending_tensors),
-        pytest.param(lambda row: functional.hflip(tensor(row)), "torch.Tensor.flip in torchvision's hflip", marks=needs_pending_tensors),
+        pytest.param(lambda row: tensor(row).sum(), "torch.Tensor.sum", marks=needs_pending_tensors),
+        pytest.param(lambda row: functional.rgb_to_grayscale(tensor(row)), "torch.Tensor.add in torchvision's rgb_to_grayscale", marks=needs_pending_tensors),
     ],
 )
 def test_the_statistics_name_the_forcing_call(read, call, workers):
