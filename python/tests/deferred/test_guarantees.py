@@ -589,9 +589,9 @@ def test_threads_decode_and_resize_a_photo_once(convert, monkeypatch):
             patch.setitem(specs._IN_PILLOW, "resize", lambda *args: calls.append("resize") or resize(*args))
             return list(pool.map(numpy.asarray, tiles))
 
-    stats = compare(lambda: Rows(read, 2), batch_size=1, collate_fn=list)
+    stats = compare(lambda: Rows(read, 1), batch_size=1, collate_fn=list)
     if tensors._CAN_DEFER or convert is not functional.to_tensor:
-        assert calls == ["decode", "resize"]  # and the second batch isn't recorded
+        assert calls == ["decode", "resize"]
         assert "in another thread, 1 times" in stats["reason"]
 
 

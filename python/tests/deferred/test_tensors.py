@@ -72,6 +72,7 @@ def draw_call(rng, x, other, shape):
     operand = rng.choice(["3", "0.5", "torch.tensor(1.5)", per_channel, per_channel])
     margins = [rng.choice([0, 0, 1, 4]) for _ in range(2 * rng.randint(1, min(ndim, 3)))]
     sides = [rng.choice([2, 6, 12, 17, 24, 30]) for _ in range(2)]
+    resizes = 3 if min(shape[-2:]) > 1 else 0  # for a single column with gaps, torch reads memory that it hasn't written
     return rng.choice([
         *3 * [f"{x}[{', '.join(index(rng, each) for each in shape[: rng.randint(1, ndim)])}]"],
         f"{x}[..., {rng.randrange(3)}:, {rng.randrange(3)}:]",
@@ -98,7 +99,7 @@ def draw_call(rng, x, other, shape):
         f"torch.cat([{x}, torch.ones_like({x})], {dim})",
         f"torch.stack([{x}, {x} + 1, {x}, torch.full_like({x}, 7)][:{rng.randint(1, 4)}], {rng.choice([0, 0, dim])})",
         f"torch.nn.functional.pad({x}, {margins}, value={rng.choice([None, 9, 200.0, -1.5])})",
-        *3 * [f"v2.functional.resize({x}, {sides}, {rng.choice([2, 3])}, antialias=True)"],
+        *resizes * [f"v2.functional.resize({x}, {sides}, {rng.choice([2, 3])}, antialias=True)"],
         f"{x}.contiguous()",
         f"{x}.contiguous(memory_format=torch.channels_last)",
         f"{x}.clone()",
