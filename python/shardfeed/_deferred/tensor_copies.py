@@ -131,7 +131,7 @@ def _with_operation(view: View, images: list[Piece], operation: ImageOperation, 
 
 def interpolated(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
     """Record the antialiased resize of uint8. torch passes all of interpolate's arguments by name."""
-    size = kwargs.get("size")
+    size: Any = kwargs.get("size")
     mode = kwargs.get("mode")
     others = {name: value for name, value in kwargs.items() if name not in ("size", "mode") and value is not None and value is not False}
     if args or list(others) != ["antialias"] or others["antialias"] is not True or type(mode) is not str or mode not in TENSOR_FILTERS:
@@ -150,7 +150,7 @@ def interpolated(function: Function, view: View, args: Arguments, kwargs: Keywor
 
 def padded(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
     """Record a constant padding. Images of bytes grow, so that they can still be resized. Otherwise the margins are pieces of their own."""
-    margins = kwargs.get("pad", args[0] if args else None)
+    margins: Any = kwargs.get("pad", args[0] if args else None)
     value = kwargs.get("value")
     if len(args) > 1 or kwargs.get("mode") != "constant" or type(value) not in (type(None), int, float) or view.pieces is None:
         return None
