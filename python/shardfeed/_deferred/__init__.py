@@ -37,6 +37,9 @@ If the Dataset returned the resized image instead of a tensor, Recording.finish 
 Without convert, the handler of crop would load the JPEG file, which defers it, and then record the crop. Loading a PNG file
 decodes it, so Pillow would crop that at once.
 
+Image.new returns a lazy canvas, so that the paste of a deferred photo on it is only a crop and a padding. The image processors of
+transformers would begin with numpy.array(image). processors.py explains how they keep an image deferred.
+
 
 When Pillow does the work
 

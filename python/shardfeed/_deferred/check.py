@@ -21,9 +21,12 @@ ImageCall = Callable[[Any], Sample]  # takes a Pillow image
 SIZE = 67, 53  # of the pictures
 
 
-def difference(runner: NativeRunner) -> str:
-    """Name a call whose deferred result differs from its usual one, or return "". The functions must be diverted."""
-    calls = {**_pillow_calls(), **(_torchvision_calls() if handlers.has_torchvision() else {})}
+def difference(runner: NativeRunner, calls: dict[str, ImageCall] | None = None) -> str:
+    """Name a call whose deferred result differs from its usual one, or return "". The functions must be diverted.
+
+    By default, the calls are those of Pillow and torchvision.
+    """
+    calls = calls or {**_pillow_calls(), **(_torchvision_calls() if handlers.has_torchvision() else {})}
     with recording_into(None):
         pictures = files()
         usual = _results(calls, pictures)
@@ -63,6 +66,8 @@ def _results(calls: dict[str, ImageCall], files: list[bytes]) -> list[tuple[str,
 def _content(value: Sample) -> tuple[object, ...]:
     if isinstance(value, pillow().Image):
         return type(value), value.mode, value.size, value.info, value.tobytes()
+    if isinstance(value, numpy.ndarray):
+        return type(value), value.dtype, value.shape, value.strides, value.tobytes()
     return type(value), value.dtype, value.shape, value.stride(), value.numpy().tobytes()
 
 

@@ -22,6 +22,7 @@ import numpy
 
 from .._imaging import causes, originals
 from .._imaging.interception import Diversion, Handler
+from .._importing import is_imported
 from .._lazy_pixels import has_core
 from . import images, jpeg
 from .cost import area
@@ -365,12 +366,20 @@ def _to_grayscale(recording: Recording, img: Image, num_output_channels: object)
     return images.new_image(recording, _in_mode(_in_mode(spec, "L"), "RGB"))
 
 
+def spec_to_convert(recording: Recording, image: Image) -> ImageSpec | None:
+    """Return the spec of an image that is to become a tensor, or None if the library should convert it."""
+    spec = _spec_of(recording, image, work=None)
+    if spec is None or min(spec.size) < 2:  # the strides of a single line follow other rules
+        return None
+    recording.cost.add_tensor(spec.size)
+    return spec
+
+
 def _to_tensor(name: str) -> Handler:
     def convert(recording: Recording, pic: Image) -> object:
-        spec = _spec_of(recording, pic, work=None)
-        if spec is None or min(spec.size) < 2:  # the strides of a single line follow other rules
+        spec = spec_to_convert(recording, pic)
+        if spec is None:
             return NotImplemented
-        recording.cost.add_tensor(spec.size)
         return _tensors().of_image(recording, spec, _diversion("torchvision.transforms.functional", name).original)
 
     return convert
@@ -452,6 +461,10 @@ def diversions(in_worker: bool) -> tuple[list[Diversion], str]:
             possible.append(diversion)
         elif module != _DECODERS:
             obstacle = obstacle or causes.patched(f"{module}.{path}", originals.member(sys.modules.get(module), path))
+    if is_imported("transformers.image_processing_utils"):
+        from . import processors
+
+        possible += processors.diversions()
     return possible, obstacle
 
 
@@ -462,10 +475,15 @@ def _diverted(with_torchvision: bool) -> list[tuple[str, str]]:
     return [(module, path) for module in _HANDLERS if with_torchvision or module.startswith("PIL.") for path in _HANDLERS[module]]
 
 
-@functools.cache
 def _diversion(module: str, path: str) -> Diversion:
+    return diversion_to(_HANDLERS[module][path], module, path)
+
+
+@functools.cache
+def diversion_to(handler: Handler, module: str, path: str) -> Diversion:
+    """Return the diversion of a library's function. Raise LookupError if the function is patched or missing."""
     cls, _, name = path.rpartition(".")
     function = originals.member(sys.modules.get(module), path)
     if not originals.is_original(function, module, cls, name) or function.__closure__:
         raise LookupError(path)
-    return Diversion(function, _HANDLERS[module][path])
+    return Diversion(function, handler)

@@ -1,7 +1,8 @@
 """The table of all functions of other libraries that shardfeed patches permanently. The package's docstring explains its use.
 
 If several patches wrap one function, the later one is called first. python -m shardfeed applies its patch itself, since
-it runs before this table can be imported. _deferred diverts some functions of Pillow too, but only during a batch.
+it runs before this table can be imported. _deferred diverts functions too, but only during a batch. Its handlers.py lists those of
+Pillow and torchvision. Those of transformers are declared here, so that a version that doesn't fit gets a warning.
 """
 
 from __future__ import annotations
@@ -142,6 +143,27 @@ _TRAINER_SAVES = Feature(("transformers",), trainer_checkpoints.LOSS, module=TRA
     ),
 ])
 
+# The image processors of transformers. _deferred/processors.py diverts these, and each processor's method preprocess.
+
+_STEPS = "image_transforms"
+_BACKENDS = "image_processing_backends"
+
+_PROCESSOR_STEPS = Feature(("transformers",), "Its image processors run in Python, which is slower", module="transformers.image_processing_utils", patches=[
+    Patch("image_utils", "to_numpy_array", "img", None, "It needs the pixels of a deferred image."),
+    Patch(_STEPS, "resize", "image size", None, "It makes an image of the array, and an array of the result."),
+    Patch(_STEPS, "center_crop", "image size", None, "It needs the values of the array."),
+    Patch(_STEPS, "rescale", "image scale", None, "The same."),
+    Patch(_STEPS, "normalize", "image mean std", None, "The same."),
+    Patch(_STEPS, "pad", "image padding", None, "The same."),
+    Patch(_STEPS, "to_channel_dimension_format", "image channel_dim", None, "The same."),
+    Patch("feature_extraction_utils:BatchFeature", "convert_to_tensors", "self", None, "It makes tensors of the arrays."),
+])
+
+_PROCESSOR_BACKENDS = Feature(("transformers",), "The backends of its image processors run in Python, which is slower", module=f"transformers.{_BACKENDS}", patches=[
+    Patch(f"{_BACKENDS}:TorchvisionBackend", "process_image", "self image", None, "It needs the pixels of a deferred image."),
+    Patch(f"{_BACKENDS}:PilBackend", "process_image", "self image", None, "The same."),
+])
+
 # Lightning
 
 _FIT_LOOP = "loops.fit_loop:_FitLoop"
@@ -244,6 +266,9 @@ _FABRIC_RESUMES = Feature(FABRIC, fabric.LOSS, [
 
 FOR_LOADER = [
     _ACCELERATE_PREPARES, _ACCELERATE_SKIPS, _ACCELERATE_GATHERS, _ACCELERATE_SCHEDULES, _ACCELERATE_SAVES, _TRAINER_SAVES,
-    _LIGHTNING_RESUMES_LOADER, _LIGHTNING_OVERFITS, _LIGHTNING_SHARDS, _LIGHTNING_SIZES,
+    _LIGHTNING_RESUMES_LOADER, _LIGHTNING_OVERFITS, _LIGHTNING_SHARDS, _LIGHTNING_SIZES, _PROCESSOR_STEPS, _PROCESSOR_BACKENDS,
 ]
-FOR_DATALOADER = [_ITERATOR, _AUGMENTERS, _ACCELERATE_ADAPTS, _ACCELERATE_SAVES, _TRAINER_SAVES, _LIGHTNING_RESUMES_DATALOADER, _FABRIC_RESUMES]
+FOR_DATALOADER = [
+    _ITERATOR, _AUGMENTERS, _ACCELERATE_ADAPTS, _ACCELERATE_SAVES, _TRAINER_SAVES, _LIGHTNING_RESUMES_DATALOADER, _FABRIC_RESUMES,
+    _PROCESSOR_STEPS, _PROCESSOR_BACKENDS,
+]

@@ -1,5 +1,7 @@
 """The table has all patches, and each is checked. One process tries those for Loader, the other those for DataLoader."""
 
+import importlib
+import importlib.util
 import inspect
 import sys
 import warnings
@@ -16,6 +18,9 @@ from shardfeed._frameworks import hook_dataloaders, installing, patches, version
 from shardfeed._options.oldest import OLDEST, is_before
 
 LIBRARIES = "torch", "accelerate", "lightning", "transformers"
+BACKENDS = "transformers.image_processing_backends"  # which transformers 4 doesn't have
+
+importlib.import_module(BACKENDS if importlib.util.find_spec(BACKENDS) else "transformers.image_processing_utils")
 
 
 def use_loader():
@@ -111,6 +116,7 @@ def fits_without_a_missing_function():
 
 def check(rank, world):
     use, features = [(use_loader, patches.FOR_LOADER), (use_dataloader, patches.FOR_DATALOADER)][rank]
+    features = [feature for feature in features if feature.module != BACKENDS or BACKENDS in sys.modules]
     warnings.filterwarnings("error", "shardfeed")
     changes_only_what_the_table_has(use, features)
     notices_each_change(use, features)

@@ -1,0 +1,172 @@
+"""Stand in for the numpy array of a deferred image, within an image processor of transformers (processors.py).
+
+A real array has memory, so it can't be deferred. A StandIn has only a shape and a dtype, and passes for an array in isinstance.
+It knows its values in two ways. Its spec and its Steps describe them to Go, which computes the tensor that the processor returns.
+And it remembers the library's call that has made it. Any use that isn't recorded repeats that call with a real array, so
+the result has the library's values and strides, and the StandIn passes everything on to it from then on.
+"""
+
+from __future__ import annotations
+
+import copy
+import functools
+import operator
+import sys
+import weakref
+from collections import UserDict
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+import numpy
+
+from .._hints import Array
+from .._imaging.interception import recording_into
+from . import images
+from .recording import Recording
+from .specs import ImageSpec, pillow
+
+if TYPE_CHECKING:
+    from PIL.Image import Image
+
+_SIDE = 16  # of the image on which Steps tries a function
+_MOST_RESULTS = 16  # that Steps remembers
+_TYPES = ("uint8", "float16", "float32", "float64")
+
+
+class Steps:
+    """Calls that turn an RGB image into an array, and that treat all pixels alike. They may move the axis of the channels."""
+
+    def __init__(self, apply: Callable[[Image], Array], dtype: numpy.dtype[Any], is_planar: bool, keeps_values: bool) -> None:
+        self.apply = apply
+        self.dtype = dtype
+        self.is_planar = is_planar  # whether the channels come first
+        self.keeps_values = keeps_values  # whether the array still has the bytes of the image
+        self._results: dict[object, Steps] = {}
+
+    def after(self, function: Callable[..., Array], options: dict[str, object]) -> Steps | None:
+        """Return the steps with one more call, or None if it fails, changes the size, or has unusual options."""
+        if not all(map(_is_plain, options.values())):
+            return None
+        key = function, repr(options)
+        result = self._results.get(key) or self._try(functools.partial(function, **copy.deepcopy(options)))
+        if result is not None:
+            if len(self._results) >= _MOST_RESULTS:
+                self._results.clear()
+            self._results[key] = result
+        return result
+
+    def to_tensor(self, image: Image) -> Any:
+        """Return the contiguous tensor of an image."""
+        return sys.modules["torch"].from_numpy(numpy.ascontiguousarray(self.apply(image)))
+
+    def _try(self, function: Callable[[Array], Array]) -> Steps | None:
+        def apply(image: Image) -> Array:
+            return function(self.apply(image))
+
+        with recording_into(None), numpy.errstate(all="raise"):
+            image = pillow().frombytes("L", (_SIDE, _SIDE), bytes(range(256))).convert("RGB")
+            try:
+                array = apply(image)
+            except Exception:  # the program gets the error or the warning for its own array
+                return None
+            is_planar = array.shape == (3, _SIDE, _SIDE)
+            if array.dtype.name not in _TYPES or not (is_planar or array.shape == (_SIDE, _SIDE, 3)):
+                return None
+            keeps_values = array.dtype == "uint8" and numpy.array_equal(array.transpose(1, 2, 0) if is_planar else array, image)
+        return Steps(apply, array.dtype, is_planar, keeps_values)
+
+
+_PIXELS = Steps(numpy.array, numpy.dtype("uint8"), is_planar=False, keeps_values=True)
+
+
+def _is_plain(value: object) -> bool:
+    """Report whether the repr of an option tells all about it. A class stands for a dtype."""
+    if isinstance(value, (list, tuple)):
+        return all(map(_is_plain, value))
+    return value is None or type(value) in (bool, int, float) or isinstance(value, (str, type))
+
+
+class StandIn:
+    """The array of a deferred RGB image. Its family is the stand-in of that image, and all that were made from it."""
+
+    __slots__ = ("__weakref__", "_array", "_family", "_make", "recording", "spec", "steps")
+
+    def __init__(self, recording: Recording, spec: ImageSpec, steps: Steps, make: Callable[[], Array], family: list[weakref.ref[StandIn]]) -> None:
+        self.recording = recording
+        self.spec = spec
+        self.steps = steps
+        self._make = make
+        self._array: Array | None = None
+        self._family = family
+        family.append(weakref.ref(self))
+
+    def then(self, function: Callable[..., Array], options: dict[str, object], spec: ImageSpec, steps: Steps) -> StandIn:
+        """Return the stand-in for function(array, **options), whose values are those of spec and steps."""
+        return StandIn(self.recording, spec, steps, lambda: function(self._array, **options), self._family)
+
+    def is_deferred(self) -> bool:
+        """Report whether the spec and the steps still tell the values."""
+        return self._array is None
+
+    def get(self) -> Array:
+        """Return the real array. The whole family becomes real, since the caller may change memory that the others share or come from."""
+        for reference in self._family:
+            if (member := reference()) is not None and member._array is None:
+                member._array = member._make()
+        assert self._array is not None
+        return self._array
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> Any:
+        return numpy.ndarray
+
+    @property
+    def dtype(self) -> numpy.dtype[Any]:
+        return self.steps.dtype
+
+    @property
+    def ndim(self) -> int:
+        return 3
+
+    @property
+    def shape(self) -> tuple[int, int, int]:
+        width, height = self.spec.size
+        return (3, height, width) if self.steps.is_planar else (height, width, 3)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.get(), name)
+
+    def __array_function__(self, function: Callable[..., object], types: object, args: tuple[object, ...], kwargs: dict[str, object]) -> object:
+        return function(*real(args), **real(kwargs))
+
+    def __array_ufunc__(self, ufunc: numpy.ufunc, method: str, *args: object, **kwargs: object) -> object:
+        return getattr(ufunc, method)(*real(args), **real(kwargs))
+
+
+def _forward(name: str) -> Callable[..., object]:
+    return lambda self, *args, **kwargs: getattr(self.get(), name)(*real(args), **kwargs)
+
+
+# Python looks for these in the class.
+_OPERATORS = {name for name in vars(operator) if name.startswith("__") and name != "__doc__"}
+for _name in {*_OPERATORS, *(f"__r{name[2:]}" for name in _OPERATORS), "__array__", "__bool__", "__copy__", "__iter__", "__len__", "__repr__"}:
+    if _name in vars(numpy.ndarray):
+        setattr(StandIn, _name, _forward(_name))
+
+
+def of_image(recording: Recording, spec: ImageSpec) -> StandIn:
+    """Return the stand-in for numpy.array of an RGB image."""
+    return StandIn(recording, spec, _PIXELS, lambda: numpy.array(images.new_image(recording, spec)), [])
+
+
+def real(value: Any) -> Any:
+    """Return a value with real arrays in place of all stand-ins. Lists and dictionaries are changed in place."""
+    if type(value) is StandIn:
+        return value.get()
+    if type(value) is tuple:
+        return tuple(map(real, value))
+    if isinstance(value, (list, dict, UserDict)):
+        for key, item in list(enumerate(value) if isinstance(value, list) else value.items()):
+            if (array := real(item)) is not item:
+                value[key] = array
+    return value

@@ -1,0 +1,301 @@
+"""The functions of transformers that are recorded, so that its image processors keep an image deferred.
+
+A processor begins with numpy.array(image), which needs the pixels. All processors share that conversion and most later steps,
+so those are diverted, and nothing here knows any one model. _frameworks/patches.py declares them.
+
+The torchvision backend of transformers 5 goes on with tensors. Its conversion returns a pending tensor, and tensors.py does the rest.
+
+The processors of transformers 4, and the PIL backend of 5, go on with arrays. Their conversion returns a StandIn (arrays.py).
+resize and center_crop add to its spec, the other steps add to its Steps, and BatchFeature makes a pending tensor of it. A StandIn
+isn't good enough for the program's code or for C++ code. So it exists only while the processor's method preprocess runs, and only
+if that can reach neither (processor_code.py). Stand-ins in the result of preprocess are replaced by real arrays.
+"""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import sys
+import threading
+import weakref
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from types import FunctionType
+from typing import TYPE_CHECKING, Any
+
+from .._hints import Sample
+from .._imaging.interception import Diversion, Handler, thread
+from .._imaging.report import Verdict
+from . import arrays, check, handlers, images, processor_code
+from .arrays import StandIn
+from .recording import Recording
+from .specs import ImageOperation, ImageSpec
+
+if TYPE_CHECKING:
+    from PIL.Image import Image
+
+_BACKENDS = "transformers.image_processing_backends"
+_BASE = "transformers.image_processing_utils"
+_FEATURES = "transformers.feature_extraction_utils"
+_TRANSFORMS = "transformers.image_transforms"
+_UTILS = "transformers.image_utils"
+
+_FIRST = "channels_first"
+_LAST = "channels_last"
+_SHORTEST_SIDE = 5  # the library may take a shorter one for the channels
+_NEED_REAL_ARRAYS = frozenset({"Tensor", "as_tensor", "cv2", "from_numpy", "fromarray", "jnp", "scipy", "tensor", "tf"})
+
+
+class _Scope(threading.local):
+    has_stand_ins = False  # whether a conversion may return one
+
+
+class _Findings:
+    """What is known for one batch. The program may patch the library between two batches."""
+
+    def __init__(self, is_trusted: bool) -> None:
+        self.is_trusted = is_trusted  # whether the self-check has passed, or is running
+        self.names: dict[tuple[type, FunctionType], set[str] | None] = {}
+
+
+_scope = _Scope()
+_findings: weakref.WeakKeyDictionary[Recording, _Findings] = weakref.WeakKeyDictionary()
+
+
+@contextmanager
+def _with_stand_ins(are_allowed: bool) -> Iterator[None]:
+    before = _scope.has_stand_ins
+    _scope.has_stand_ins = are_allowed
+    try:
+        yield
+    finally:
+        _scope.has_stand_ins = before
+
+
+def _findings_of(recording: Recording) -> _Findings:
+    if recording not in _findings:
+        runner = recording.runner
+        key = f"image processors, with backends: {_BACKENDS in sys.modules}, with torch: {'torch' in sys.modules}"
+        is_trusted = recording.permit() and not runner.difference(runner.verdict(key, lambda: _compare(recording)), "the steps of transformers")
+        _findings[recording] = _Findings(is_trusted)
+    return _findings[recording]
+
+
+def _names_used(recording: Recording, processor: object, method: FunctionType) -> set[str] | None:
+    """Return the names that a processor's method can use, or None if it can reach the program's code or mustn't be recorded."""
+    findings = _findings_of(recording)
+    if not findings.is_trusted or any(map(callable, vars(processor).values())):
+        return None
+    key = type(processor), method
+    if key not in findings.names:
+        findings.names[key] = processor_code.names_used(*key)
+    return findings.names[key]
+
+
+def _preprocess(method: FunctionType, recording: Recording, self: object, /, *args: object, **kwargs: object) -> object:
+    """Run a processor's method preprocess, with stand-ins if they are safe."""
+    uses_tensors = isinstance(self, getattr(sys.modules.get(_BACKENDS), "TorchvisionBackend", ()))
+    names = None if uses_tensors or any(map(callable, [*args, *kwargs.values()])) else _names_used(recording, self, method)
+    with _with_stand_ins(names is not None and names.isdisjoint(_NEED_REAL_ARRAYS)):
+        result = method(self, *args, **kwargs)
+        return arrays.real(result) if _scope.has_stand_ins else result
+
+
+def _spec_of(recording: Recording, image: Any, converts: object = False) -> ImageSpec | None:
+    """Return the spec of an image that is RGB, or that a backend converts to RGB. Return None if the library should make the array."""
+    spec = handlers.spec_to_convert(recording, image)
+    if spec is None or min(spec.size) < _SHORTEST_SIDE or (converts and "transparency" in image.info):
+        return None
+    return spec if spec.mode == "RGB" else spec.then(ImageOperation("rgb"), mode="RGB") if converts else None
+
+
+def _to_numpy_array(recording: Recording, img: object) -> object:
+    spec = _spec_of(recording, img) if _scope.has_stand_ins else None
+    return NotImplemented if spec is None else arrays.of_image(recording, spec)
+
+
+def _process_image(backend: str) -> Handler:
+    """Return the handler of a backend's conversion, whose result has the channels first."""
+
+    def convert(
+        recording: Recording, self: Any, image: object, do_convert_rgb: object = None, input_data_format: object = None, device: object = None, **others: object
+    ) -> object:
+        cls = getattr(sys.modules[_BACKENDS], backend)
+        gives_array = backend == "PilBackend"
+        if (gives_array and not _scope.has_stand_ins) or input_data_format is not None or str(device) not in ("None", "cpu"):
+            return NotImplemented
+        if (do_convert_rgb and type(self).convert_to_rgb is not cls.convert_to_rgb) or _names_used(recording, self, cls.process_image) is None:
+            return NotImplemented
+        spec = _spec_of(recording, image, do_convert_rgb)
+        array = NotImplemented if spec is None else _with_channels(arrays.of_image(recording, spec), _FIRST)
+        return array if gives_array or array is NotImplemented else _tensor_of(array)
+
+    return convert
+
+
+def _tensor_of(array: StandIn) -> Any:
+    from . import tensors
+
+    return tensors.of_image(array.recording, array.spec, array.steps.to_tensor)
+
+
+def _layout(array: StandIn) -> str:
+    return _FIRST if array.steps.is_planar else _LAST
+
+
+def _is_deferred(recording: Recording, array: Any, layout: object = None) -> bool:
+    """Report whether a value is a stand-in that is still deferred, and that has the layout that the caller names, if any."""
+    return type(array) is StandIn and array.recording is recording and array.is_deferred() and layout in (None, _layout(array))
+
+
+def _with_channels(array: StandIn, layout: object) -> Any:
+    options = {"channel_dim": layout, "input_channel_dim": _layout(array)}
+    return _after(array, sys.modules[_TRANSFORMS].to_channel_dimension_format, options)
+
+
+def _after(array: StandIn, function: Callable[..., Any], options: dict[str, object]) -> Any:
+    steps = array.steps.after(function, options)
+    return NotImplemented if steps is None else array.then(function, options, array.spec, steps)
+
+
+def _by_pixel(name: str) -> Handler:
+    """Return the handler of a step that treats all pixels alike. pad does so if it adds nothing, which is usual for a single image."""
+
+    def handle(recording: Recording, image: Any, *args: object, **kwargs: object) -> object:
+        if not _is_deferred(recording, image):
+            return NotImplemented
+        function = _diversion(_TRANSFORMS, name).original
+        options = dict(zip(function.__code__.co_varnames[1 : function.__code__.co_argcount], args), **kwargs)
+        layout = options.get("input_data_format", options.get("input_channel_dim"))
+        is_understood = len(options) == len(args) + len(kwargs) and _is_deferred(recording, image, layout)
+        return _after(image, function, options) if is_understood else NotImplemented
+
+    return handle
+
+
+def _resize(
+    recording: Recording, image: Any, size: object, resample: object = None, reducing_gap: object = None, data_format: object = None,
+    return_numpy: object = True, input_data_format: object = None,
+) -> object:
+    """Give the library's function a deferred image, which it would otherwise make of the array."""
+    if not _is_deferred(recording, image, input_data_format) or not image.steps.keeps_values or data_format not in (None, _FIRST, _LAST):
+        return NotImplemented
+    resize = _diversion(_TRANSFORMS, "resize").original
+    resized = resize(images.new_image(recording, image.spec), size, resample, reducing_gap, return_numpy=False, input_data_format=_LAST)
+    if not return_numpy:
+        return resized
+    layout = data_format or _layout(image)
+    pixels = images.pixels_of(resized)
+    if pixels is None or min(pixels.size) < _SHORTEST_SIDE:
+        return resize(resized, size, data_format=layout, input_data_format=_LAST)  # which only converts it
+    return _with_channels(arrays.of_image(recording, pixels.spec), layout)
+
+
+def _center_crop(recording: Recording, image: Any, size: Any, data_format: object = None, input_data_format: object = None) -> object:
+    is_plain = type(size) in (list, tuple) and len(size) == 2 and all(type(side) is int and side >= _SHORTEST_SIDE for side in size)
+    if not is_plain or not _is_deferred(recording, image, input_data_format) or data_format not in (None, _layout(image)):
+        return NotImplemented
+    height, width = size
+    left = (image.spec.size[0] - width) // 2
+    top = (image.spec.size[1] - height) // 2
+    if left < 0 or top < 0:
+        return NotImplemented
+    spec = image.spec.then(ImageOperation("crop", (left, top, left + width, top + height)), (width, height))
+    options = {"size": (height, width), "input_data_format": _layout(image)}
+    return image.then(_diversion(_TRANSFORMS, "center_crop").original, options, spec, image.steps)
+
+
+def _convert_to_tensors(recording: Recording, self: Any, tensor_type: object = None, skip_tensor_conversion: Any = None) -> object:
+    """Replace each list of stand-ins by a stack of pending tensors, and other stand-ins by arrays. The library converts the rest."""
+    if not _scope.has_stand_ins or tensor_type is None:
+        return NotImplemented
+    torch = sys.modules.get("torch")
+    skips = skip_tensor_conversion or getattr(self, "skip_tensor_conversion", None)
+    if torch is not None and tensor_type == "pt" and not skips and torch.empty(0).is_cpu:  # the program may have another default device
+        for key, value in list(self.items()):
+            is_deferred = type(value) is list and all(_is_deferred(recording, array, _FIRST) for array in value)
+            if is_deferred and len({(array.shape, array.dtype) for array in value}) == 1:
+                self[key] = torch.stack([_tensor_of(array) for array in value])
+    arrays.real(self)
+    return NotImplemented
+
+
+HANDLERS: dict[str, dict[str, Handler]] = {
+    _BACKENDS: {f"{backend}.process_image": _process_image(backend) for backend in ("PilBackend", "TorchvisionBackend")},
+    _FEATURES: {"BatchFeature.convert_to_tensors": _convert_to_tensors},
+    _TRANSFORMS: {
+        "center_crop": _center_crop,
+        "resize": _resize,
+        **{name: _by_pixel(name) for name in ("normalize", "pad", "rescale", "to_channel_dimension_format")},
+    },
+    _UTILS: {"to_numpy_array": _to_numpy_array},
+}
+
+
+def diversions() -> list[Diversion]:
+    """Return the diversions of the shared steps, and of each imported processor's preprocess. Return none if a step is patched or missing."""
+    try:
+        steps = [_diversion(module, path) for module in HANDLERS if module != _BACKENDS or module in sys.modules for path in HANDLERS[module]]
+    except LookupError:
+        return []
+    methods = (vars(cls).get("preprocess") for cls in _with_subclasses(sys.modules[_BASE].BaseImageProcessor))
+    found = [*steps, *filter(None, (_scope_of(method) for method in methods if type(method) is FunctionType))]
+    return found if all(diversion.is_possible() for diversion in found) else []
+
+
+def _with_subclasses(cls: type) -> set[type]:
+    return {cls}.union(*map(_with_subclasses, cls.__subclasses__()))
+
+
+def _diversion(module: str, path: str) -> Diversion:
+    return handlers.diversion_to(HANDLERS[module][path], module, path)
+
+
+@functools.cache
+def _scope_of(method: FunctionType) -> Diversion | None:
+    """Return the diversion of a method preprocess of the library. One that calls super has a closure, and leaves the work to its base."""
+    function = inspect.unwrap(method, stop=lambda each: not getattr(each, "__closure__", None))
+    if type(function) is not FunctionType or function.__closure__ or not function.__globals__.get("__name__", "").startswith("transformers."):
+        return None
+    return _diverted_method(function)
+
+
+@functools.cache
+def _diverted_method(function: FunctionType) -> Diversion:
+    def handle(recording: Recording, self: object, /, *args: object, **kwargs: object) -> object:
+        return _preprocess(diversion.original, recording, self, *args, **kwargs)
+
+    diversion = Diversion(function, handle)
+    return diversion
+
+
+def _compare(recording: Recording) -> Verdict:
+    """Run the shared steps with stand-ins and without."""
+    steps = sys.modules[_TRANSFORMS]
+
+    def prepare(image: Image) -> Sample:
+        array = sys.modules[_UTILS].to_numpy_array(image.convert("RGB"))
+        array = steps.center_crop(steps.resize(array, (41, 48), 3), (30, 33))
+        array = steps.normalize(steps.rescale(array, 1 / 255), [0.5, 0.4, 0.3], [0.2, 0.3, 0.4])
+        return steps.to_channel_dimension_format(steps.pad(array, 0), _FIRST)
+
+    def process(backend: str, converts: bool) -> check.ImageCall:
+        cls = getattr(sys.modules[_BACKENDS], backend)
+        return lambda image: object.__new__(cls).process_image(image, converts)
+
+    def checking(call: check.ImageCall) -> check.ImageCall:
+        def run(image: Image) -> Sample:
+            if thread.recording is not None:
+                _findings.setdefault(thread.recording, _Findings(is_trusted=True))
+            with _with_stand_ins(True):
+                return arrays.real(call(image))
+
+        return run
+
+    calls: dict[str, check.ImageCall] = {"the steps on arrays": prepare}
+    if "torch" in sys.modules:
+        calls["BatchFeature"] = lambda image: sys.modules[_FEATURES].BatchFeature({"pixels": [prepare(image)]}, "pt")["pixels"]
+    if _BACKENDS in sys.modules:
+        backends = ["PilBackend", "TorchvisionBackend"] if handlers.has_torchvision() else ["PilBackend"]
+        calls |= {f"{backend} with do_convert_rgb={converts}": process(backend, converts) for backend in backends for converts in (False, True)}
+    return Verdict(check.difference(recording.runner, {name: checking(call) for name, call in calls.items()}))
