@@ -20,7 +20,7 @@ from shardfeed._imaging.interception import thread  # noqa: E402
 
 HAS_BACKENDS = hasattr(transformers, "CLIPImageProcessorPil")
 ON_ARRAYS = "Pil" if HAS_BACKENDS else ""  # the end of the name of a processor that works on arrays
-BACKENDS = [ON_ARRAYS]
+BACKENDS = ["", "Pil"] if HAS_BACKENDS else [""]
 MODELS = ["Beit", "Bit", "Blip", "CLIP", "ConvNext", "DPT", "DeiT", "Levit", "MobileNetV2", "PoolFormer", "Segformer", "Siglip", "ViT"]
 SMALL = {"size": {"shortest_edge": 48}, "crop_size": {"height": 40, "width": 44}}
 
