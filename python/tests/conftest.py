@@ -101,6 +101,6 @@ def pending_tensors(monkeypatch):
     if "torchvision" in sys.modules:
         from shardfeed._deferred import tensors
 
-        known = set(sys.modules["torch"].Tensor.__subclasses__())
+        known = {cls.__module__ for cls in sys.modules["torch"].Tensor.__subclasses__()}
         is_of_library = tensors._is_of_library
-        monkeypatch.setattr(tensors, "_is_of_library", lambda cls: cls in known or is_of_library(cls))
+        monkeypatch.setattr(tensors, "_is_of_library", lambda module: module in known or is_of_library(module))
