@@ -24,10 +24,10 @@ for a JPEG file of 640×480 pixels, and that a batch has 32 samples.
     ("resize", (224, 224, 3)), where 3 is the bicubic filter.
  4. to_tensor returns a pending tensor (tensors.py), which has a shape and no memory. It holds the spec, and a LookupTable
     (tables.py) with the float that each of a channel's 256 values becomes. A later normalize would only change the table.
- 5. The collator's torch.stack returns another pending tensor. It reserves shared memory for 32×3×224×224 floats.
+ 5. The collator's torch.stack returns another pending tensor, which says where each of the 32 images goes.
  6. The batch ends, and Recording.finish finds the deferred images and tensors that are still alive. That is only the stack,
-    so the images in between are never computed. One Request (request.py) sends the 32 files, their operations and the table
-    through NativeRunner.compute to the reader's Go process.
+    so the images in between are never computed. The stack gets shared memory for 32×3×224×224 floats. One Request
+    (request.py) sends the 32 files, their operations and the table through NativeRunner.compute to the reader's Go process.
  7. There, images.Replayer decodes each file, crops and resizes it with Pillow's rounding, looks up the floats, and writes
     them into the sample's row of the stack. Go's package internal/deferred describes the request.
  8. The pending stack becomes an ordinary tensor in place. A worker's tensor is that shared memory, which the loop gets
@@ -36,6 +36,10 @@ for a JPEG file of 640×480 pixels, and that a batch has 32 samples.
 If the Dataset returned the resized image instead of a tensor, Recording.finish would compute it, and give it ordinary pixels.
 Without convert, the handler of crop would load the JPEG file, which defers it, and then record the crop. Loading a PNG file
 decodes it, so Pillow would crop that at once.
+
+Recording goes on through tensors. decoding.py returns a pending tensor for decode_image. tensor_values.py explains how a pending
+tensor knows its values, and tensors.py lists the calls on it that are recorded. Those that only move values end as the
+strides with which Go writes an image (tensor_views.py, tensor_copies.py). Arithmetic ends in the table (tensor_arithmetic.py).
 
 Image.new returns a lazy canvas, so that the paste of a deferred photo on it is only a crop and a padding. The image processors of
 transformers would begin with numpy.array(image). processors.py explains how they keep an image deferred.
