@@ -34,7 +34,7 @@ const downloadName = "download"
 
 // newDownloads returns the downloads of some files, or nil if they need none. Call close.
 func newDownloads(in input, opts Options) *downloads {
-	if !in.remote() || !in.format.OnlyJSONNests || !in.format.HasJSON(in.files) {
+	if !in.remote() || !in.format.OnlyJSONNests || !in.hasJSON {
 		return nil
 	}
 	root, rootErr := cachedir.Root(opts.Dir)

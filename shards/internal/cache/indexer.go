@@ -105,7 +105,7 @@ func (x *indexer) view(ctx context.Context, whole bool) (v index.View, err error
 	if whole {
 		opts.Skipped = nil // they were reported
 	}
-	a := planner{input{path: x.Path, format: x.Format, files: x.Files}, opts}.open(ctx)
+	a := planner{listedInput(x.Path, x.Format, x.Files), opts}.open(ctx)
 	a.keep()
 	if errors.Is(a.err, errShareDone) {
 		return v, nil

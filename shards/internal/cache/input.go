@@ -19,6 +19,13 @@ type input struct {
 	format *format.Format
 	files  []source.File
 	index  *index.Index
+
+	hasJSON bool // false if there is an index
+}
+
+// listedInput returns the input of a listing.
+func listedInput(path string, f *format.Format, files []source.File) input {
+	return input{path: path, format: f, files: files, hasJSON: f.HasJSON(files)}
 }
 
 func (in input) len() int {

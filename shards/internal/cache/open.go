@@ -53,7 +53,7 @@ var Small = int64(256 << 20)
 // chunks aren't decoded yet.
 func Open(ctx context.Context, path string, f *format.Format, files []source.File, opts Options) (mapped.Reader, error) {
 	opts.Format = opts.Chosen(f)
-	in := input{path: path, format: f, files: files}
+	in := listedInput(path, f, files)
 	if opts.downloads = newDownloads(in, opts); opts.downloads != nil {
 		ctx = opts.downloads.serve(ctx)
 	}

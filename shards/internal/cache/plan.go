@@ -39,12 +39,11 @@ func (p planner) open(ctx context.Context) planAttempt {
 		return plain
 	}
 	a := plain
-	hasJSON := p.format.HasJSON(p.files)
-	hasPlan := func() bool { return hasJSON && plain.storedPlan(nil) != nil } // another process may write it at any time
+	hasPlan := func() bool { return p.hasJSON && plain.storedPlan(nil) != nil } // another process may write it at any time
 	if !hasPlan() {
 		a.err = a.load(a.ctx)
 	}
-	if !hasJSON {
+	if !p.hasJSON {
 		return a
 	}
 	if x := p.opts.indexer; x != nil && x.parts > 1 && errors.Is(a.err, format.ErrIrregular) {
@@ -74,7 +73,7 @@ func (p planner) open(ctx context.Context) planAttempt {
 
 func (p planner) attempt(ctx context.Context, plan *format.Plan) planAttempt {
 	a, opts := planAttempt{plan: plan, keep: func() {}}, p.opts
-	if p.format.HasJSON(p.files) && opts.Skipped != nil {
+	if p.hasJSON && opts.Skipped != nil {
 		opts.Skipped, a.keep = heldBack(opts.Skipped)
 	}
 	if opts.SkipBad > 0 {
@@ -197,5 +196,5 @@ func heldBack(report func(error)) (add func(error), release func()) {
 
 // unplanned reports whether the data set may need a plan, and has none.
 func (d *dataset) unplanned() bool {
-	return d.index == nil && d.opts.mode.Plan == nil && d.format.HasJSON(d.files)
+	return d.hasJSON && d.opts.mode.Plan == nil
 }

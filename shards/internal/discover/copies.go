@@ -16,8 +16,7 @@ import (
 // warnOfCopies warns if the names of some files differ only in their compression or extension, as
 // zstd -d and gunzip -k leave them. All are read nonetheless, since saved positions count their rows.
 func (s *search) warnOfCopies(ctx context.Context, f *format.Format, read []source.File) {
-	isPacked := func(f source.File) bool { return isCompressed(f.Name) }
-	if s.namesOnlyFiles() || f.Listed || f.Folder && !slices.ContainsFunc(read, isPacked) || haveOneEnding(read) {
+	if s.namesOnlyFiles() || f.Listed || f.Folder && format.FilesWith(read, format.ByExt(isCompressed)) == nil || haveOneEnding(read) {
 		return
 	}
 	stem := stemOf

@@ -95,8 +95,8 @@ func (s *search) counts(ctx context.Context, d *Found, of *format.Format) (rows 
 	}
 	remote := source.IsRemote(d.Files[0].Name)
 	first := filepath.Dir(d.Files[0].Name)
-	lacking := slices.ContainsFunc(d.Files, source.File.Absent) // then nothing else tells its rows
 	if of.Native && (remote || s.Indexing) {
+		lacking := slices.ContainsFunc(d.Files, source.File.Absent) // then nothing else tells its rows
 		for _, f := range d.Files {
 			dir := filepath.Dir(f.Name)
 			shard := d.Indexes.ByDir[dir].Find(f.Name)

@@ -1,0 +1,31 @@
+package discover
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/folder"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// Among images, only a compressed file can be a copy, however many others come before it.
+func TestCopiesOfImages(t *testing.T) {
+	for names, want := range map[string]string{
+		"a.jpg a.png b.jpg b.txt":     "",
+		"a.jpg b.jpg.gz":              "",
+		"a.jpg b.jpg b.jpg.gz c.jpg":  "d/b.jpg and d/b.jpg.gz",
+		"a.jpg b.png c.png c.png.zst": "d/c.png and d/c.png.zst",
+	} {
+		var files []source.File
+		for name := range strings.FieldsSeq(names) {
+			files = append(files, source.File{Name: "d/" + name, Size: 1, Root: "d"})
+		}
+		got := ""
+		ctx := format.WithWarn(t.Context(), func(message string) { got, _, _ = strings.Cut(message, " seem to be copies") })
+		newSearch("d", files).warnOfCopies(ctx, folder.Images, files)
+		if got != want {
+			t.Errorf("%s: the copies are %q, want %q", names, got, want)
+		}
+	}
+}
