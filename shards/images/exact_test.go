@@ -29,22 +29,28 @@ func interleaved(m *pixels.Image) []byte {
 	return rgb
 }
 
-// resize gives the bits of Pillow and torchvision.
-func TestResizeExactly(t *testing.T) {
-	var cases []struct {
-		Library      string
-		Filter       pixels.Filter
-		Source, Size [2]int
-		Part, Window [4]int
-		Mirror       bool
-		CRC          uint32
-	}
+// resizeCase is a result of testdata/resize.py.
+type resizeCase struct {
+	Library      string
+	Filter       pixels.Filter
+	Source, Size [2]int
+	Part, Window [4]int
+	Mirror       bool
+	CRC          uint32
+}
+
+func resizeCases(t *testing.T) (cases []resizeCase) {
 	if err := json.Unmarshal(read(t, "resize.json"), &cases); err != nil || len(cases) == 0 {
 		t.Fatalf("%d cases: %v", len(cases), err)
 	}
+	return cases
+}
+
+// resize gives the bits of Pillow and torchvision.
+func TestResizeExactly(t *testing.T) {
 	var c codec
 	var got pixels.Image
-	for _, want := range cases {
+	for _, want := range resizeCases(t) {
 		c.resize(&got, noise(want.Source[0], want.Source[1]), pixels.Resizing{
 			Part:       image.Rect(want.Part[0], want.Part[1], want.Part[2], want.Part[3]),
 			Size:       image.Pt(want.Size[0], want.Size[1]),

@@ -127,6 +127,23 @@ func TestRecipeRefuses(t *testing.T) {
 	}
 }
 
+func TestRecipeOnlyJPEG(t *testing.T) {
+	for _, name := range strings.Fields("gray.jpeg rgb.jpeg q50.420.jpeg q50.420.progressive.jpeg") {
+		file := read(t, "good/"+name)
+		want, _, plainErr := runRecipe(Recipe{}, file, 0)
+		got, _, err := runRecipe(Recipe{OnlyJPEG: true}, file, 0)
+		if plainErr != nil || err != nil || !bytes.Equal(got, want) {
+			t.Errorf("%s: OnlyJPEG changes the pixels, or there are errors: %v, %v", name, plainErr, err)
+		}
+	}
+	for _, name := range strings.Fields("cmyk.jpeg gray8.png rgb8.png lossy.webp palette.gif rgb.bmp rgb.ppm rgb.tiff") {
+		pix, _, err := runRecipe(Recipe{OnlyJPEG: true}, read(t, "good/"+name), 0)
+		if pix != nil || err == nil || !strings.Contains(err.Error(), "no gray or RGB JPEG file") {
+			t.Errorf("%s: %d bytes, and the error %v", name, len(pix), err)
+		}
+	}
+}
+
 func TestRecipeUpright(t *testing.T) {
 	file := read(t, "good/turned.png")
 	for _, upright := range []bool{false, true} {

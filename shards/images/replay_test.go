@@ -104,6 +104,74 @@ func operation(op string, args ...float64) deferred.Operation {
 	return deferred.Operation{Op: op, Args: args}
 }
 
+// replayPixels returns the interleaved result of some operations on an image.
+func replayPixels(t *testing.T, m *pixels.Image, size image.Point, operations ...deferred.Operation) []byte {
+	t.Helper()
+	results := []deferred.Result{{Operations: operations, Channels: 3, Form: deferred.Interleaved, Output: make([]byte, 3*size.X*size.Y)}}
+	new(Replayer).Replay([]deferred.Input{{Data: m.Pix, Depth: deferred.RGB, Width: m.Width, Height: m.Height, Results: results}}, true)
+	if why := results[0].Refusal; why != nil {
+		t.Fatalf("%v: %v", operations, why)
+	}
+	return results[0].Output
+}
+
+// pillowFilters has Pillow's numbers of the filters that Pillow and PyTorch share.
+var pillowFilters = map[pixels.Filter]float64{pixels.Bilinear: 2, pixels.Bicubic: 3}
+
+func TestTensorResizeGivesPyTorchsPixels(t *testing.T) {
+	crop := func(r [4]int) deferred.Operation {
+		return operation("crop", float64(r[0]), float64(r[1]), float64(r[2]), float64(r[3]))
+	}
+	tested := 0
+	for _, c := range resizeCases(t) {
+		filter, ok := pillowFilters[c.Filter]
+		if !ok || c.Library != "torch" {
+			continue
+		}
+		tested++
+		operations := []deferred.Operation{crop(c.Part), operation("tensor_resize", float64(c.Size[0]), float64(c.Size[1]), filter), crop(c.Window)}
+		if c.Mirror {
+			operations = append(operations, operation("transpose", 0))
+		}
+		size := image.Pt(c.Window[2]-c.Window[0], c.Window[3]-c.Window[1])
+		if got := replayPixels(t, noise(c.Source[0], c.Source[1]), size, operations...); crc32.ChecksumIEEE(got) != c.CRC {
+			t.Errorf("wrong pixels for %+v", c)
+		}
+	}
+	if tested == 0 {
+		t.Error("no cases")
+	}
+}
+
+// In a chain, each resize rounds as its own library does.
+func TestReplayMixesResizes(t *testing.T) {
+	r := rand.New(rand.NewPCG(3, 4))
+	var c codec
+	for range 100 {
+		source := noise(1+r.IntN(40), 1+r.IntN(40))
+		want := source
+		var operations []deferred.Operation
+		for range 3 {
+			size := image.Pt(1+r.IntN(40), 1+r.IntN(40))
+			to := pixels.Resizing{
+				Part: image.Rectangle{Max: want.Size()}, Size: size, Window: image.Rectangle{Max: size},
+				Filter: pixels.Bilinear + pixels.Filter(r.IntN(2)), Tensor: r.IntN(2) == 0, WidthFirst: true,
+			}
+			op := "resize"
+			if to.Tensor {
+				op = "tensor_resize"
+			}
+			operations = append(operations, operation(op, float64(size.X), float64(size.Y), pillowFilters[to.Filter]))
+			next := new(pixels.Image)
+			c.resize(next, want, to)
+			want = next
+		}
+		if !bytes.Equal(replayPixels(t, source, want.Size(), operations...), interleaved(want)) {
+			t.Fatalf("wrong pixels of %v for %v", source.Size(), operations)
+		}
+	}
+}
+
 // fileInput returns an input with one result of width×height pixels.
 func fileInput(t testing.TB, file []byte, width, height int, operations ...deferred.Operation) deferred.Input {
 	s, err := open(file)
@@ -181,6 +249,7 @@ func TestReplayRefuses(t *testing.T) {
 		operation("emboss"), operation("resize", 4, 4), operation("resize", 4, 4, 6), operation("resize", 4, 4, 2, 0, 0, 9999, 1), operation("resize", 60000, 60000, 2),
 		operation("crop", 2, 2, 2, 3), operation("crop", 0, 0, 1.5, 2), operation("point"), operation("brightness", 1e39), operation("gaussian_blur", -1, 1),
 		operation("affine", 4, 4, 1, 0, 0, 0, 1, 0, 1, 0, 0, 0),
+		operation("tensor_resize", 4, 4, 0), operation("tensor_resize", 4, 4, 4), operation("tensor_resize", 0, 4, 2), operation("tensor_resize", 4, 4, 2, 0, 0, 1, 1),
 	} {
 		sources = append(sources, fileInput(t, file, 4, 4, s, small))
 	}
@@ -208,6 +277,7 @@ func FuzzReplay(f *testing.F) {
 		text, _ := json.Marshal(c.Results[0].Operations)
 		f.Add(text, uint8(c.Size[0]), uint8(c.Size[1]))
 	}
+	f.Add([]byte(`[{"Op": "tensor_resize", "Args": [7, 30, 3]}, {"Op": "resize", "Args": [9, 2, 2]}]`), uint8(20), uint8(10))
 	var replayer Replayer
 	f.Fuzz(func(t *testing.T, text []byte, width, height uint8) {
 		r := deferred.Result{Channels: 3, Form: deferred.Image}
@@ -219,6 +289,27 @@ func FuzzReplay(f *testing.F) {
 		replayer.Replay([]deferred.Input{s}, false)
 		if why := s.Results[0].Refusal; why == nil || strings.HasPrefix(why.Error(), "panic") { // the output is empty
 			t.Fatalf("the refusal is %v", why)
+		}
+	})
+}
+
+// No axes cause a panic, or a write outside the output.
+func FuzzReplayStrided(f *testing.F) {
+	f.Add(0, 3, 1, 35, 35, 4, 1, uint8(105))        // planes
+	f.Add(24, 5, 28, 9, 7, -4, 1, uint8(43))        // one mirrored channel, with gaps between its lines
+	f.Add(1, 2, 0, 5, 5, 1<<62, 1, uint8(10))       // an overflow
+	f.Add(136, 2, -28, 1, 3, 1, -1<<63, uint8(200)) // another
+	m := noise(7, 5)
+	var replayer Replayer
+	f.Fuzz(func(t *testing.T, origin, outerLength, outerSource, outerTarget, length, source, target int, size uint8) {
+		axes := []deferred.Axis{{Length: outerLength, Source: outerSource, Target: outerTarget}, {Length: length, Source: source, Target: target}}
+		memory := make([]byte, 512)
+		table := bytes.Repeat([]byte{1}, 3*256)
+		results := []deferred.Result{{Channels: 3, Form: deferred.Strided, Origin: origin, Axes: axes, Table: table, Output: memory[:size]}}
+		replayer.Replay([]deferred.Input{{Data: m.Pix, Depth: deferred.RGB, Width: m.Width, Height: m.Height, Results: results}}, false)
+		why, end := results[0].Refusal, bytes.LastIndexByte(memory, 1)+1
+		if why == nil && end != int(size) || why != nil && (end > 0 || strings.HasPrefix(why.Error(), "panic")) {
+			t.Fatalf("the written bytes end at %d, and the refusal is %v", end, why)
 		}
 	})
 }

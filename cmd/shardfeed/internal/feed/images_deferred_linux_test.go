@@ -38,6 +38,20 @@ func TestComputeWritesResultsAndListsRefusals(t *testing.T) {
 	}
 }
 
+func TestComputeWritesStridedResults(t *testing.T) {
+	c := dialImages(t)
+	d := c.twoPixels()
+	axes := []deferred.Axis{{Length: 2, Source: -4, Target: 3}, {Length: 2, Source: 1, Target: 1}}
+	d.Inputs[0].Results = []DeferredResult{{Channels: 3, Form: "strided", Origin: 5, Axes: axes, Output: ByteRange{1, len(c.input), 5}}}
+	c.output[2] = 99
+	if kind, answer := c.call(ImageCall{Deferred: d}); kind != resultAnswer || string(answer) != "[]" {
+		t.Fatalf("the answer is %s", answer)
+	}
+	if want := []byte{5, 6, 99, 2, 3, 0}; !bytes.HasPrefix(c.output, want) {
+		t.Errorf("the output is %v, want %v", c.output[:len(want)], want)
+	}
+}
+
 func TestComputeFailsForMalformedRequests(t *testing.T) {
 	c := dialImages(t)
 	for name, spoil := range map[string]func(*DeferredInput){
