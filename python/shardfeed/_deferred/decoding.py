@@ -30,10 +30,17 @@ class _File(torch.Tensor):
     @classmethod
     def __torch_function__(cls, function: Callable[..., object], types: object, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
         with tensors.without_subclass_hooks():
-            args = [each.as_subclass(torch.Tensor) if type(each) is _File else each for each in args]
+            args = list(map(_ordinary, args))
         is_decoder = getattr(function, "_qualified_op_name", "") in ("image::decode_image", "image::decode_jpeg")
         spec = _spec_of(thread.recording, *args) if is_decoder and len(args) == 3 and not kwargs else None
         return function(*args, **kwargs or {}) if spec is None else tensors.of_image(thread.recording, spec, _as_decoded)
+
+
+def _ordinary(argument: Any) -> Any:
+    """Return an argument without _Files. The decoder for GPUs gets its files in a list."""
+    if type(argument) is list:
+        return list(map(_ordinary, argument))
+    return argument.as_subclass(torch.Tensor) if type(argument) is _File else argument
 
 
 def decode(recording: Recording, original: Callable[..., object], data: Any, *args: object, **kwargs: object) -> object:

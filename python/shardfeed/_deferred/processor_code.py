@@ -9,10 +9,10 @@ from __future__ import annotations
 import functools
 import sys
 from collections.abc import Iterator
-from types import CodeType, FunctionType
+from types import CodeType, FunctionType, GetSetDescriptorType
 from typing import Any
 
-_PACKAGES = frozenset({"transformers", "huggingface_hub", "numpy", *getattr(sys, "stdlib_module_names", ())}) - {"unittest"}
+_PACKAGES = frozenset({"transformers", "huggingface_hub", "numpy", "PIL", *getattr(sys, "stdlib_module_names", ())}) - {"unittest"}
 _SHARED_STEPS = ("transformers.image_transforms", "transformers.image_utils")  # which give other libraries only arrays that they have made
 
 
@@ -28,7 +28,10 @@ def names_used(cls: type, method: FunctionType) -> set[str] | None:
     while waiting:
         function = waiting.pop()
         function = function.__func__ if type(function) in (staticmethod, classmethod) else function
-        if id(function) in seen or not callable(function) or isinstance(function, type):
+        function = function.fget if type(function) is property else function
+        if not callable(function) and hasattr(function, "__get__") and not isinstance(function, GetSetDescriptorType):
+            return None  # such as a partialmethod, which may stand for any code
+        if id(function) in seen or not callable(function):
             continue
         seen.add(id(function))
         module = function.__globals__.get("__name__") if type(function) is FunctionType else getattr(function, "__module__", None)

@@ -134,6 +134,7 @@ class Recorder:
                 except Exception as error:
                     has_ended = isinstance(error, StopIteration)
                     recording.finish()  # the Dataset may have kept something
+                    recording.sources = 0  # none of them becomes a sample
                     raise
                 recording.finish()
         finally:

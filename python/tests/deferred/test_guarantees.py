@@ -808,7 +808,7 @@ def test_the_statistics_have_the_share(workers):
         (lambda row: numpy.array(thumbnail(row)), "numpy.asarray"),
         (lambda row: thumbnail(row).getpixel((0, 0)), "PIL.Image.getpixel"),
         pytest.param(lambda row: tensor(row).sum(), "torch.Tensor.sum", marks=needs_pending_tensors),
-        pytest.param(lambda row: functional.rgb_to_grayscale(tensor(row)), "torch.Tensor.add in torchvision's rgb_to_grayscale", marks=needs_pending_tensors),
+        pytest.param(lambda row: functional.autocontrast(tensor(row)), "torch.Tensor.amin in torchvision's autocontrast", marks=needs_pending_tensors),
     ],
 )
 def test_the_statistics_name_the_forcing_call(read, call, workers):

@@ -1,5 +1,6 @@
 """The image processors of transformers keep an image deferred. The oracle is the library itself, under PyTorch's DataLoader."""
 
+import functools
 import sys
 
 import numpy
@@ -110,7 +111,7 @@ def test_other_images(backend, converts):
     assert run(lambda row: processor(image(row), return_tensors="pt"), rows=5)[0] == converts
 
 
-@pytest.mark.parametrize("place", ["subclass", "instance", "class", "module"])
+@pytest.mark.parametrize("place", ["subclass", "property", "partialmethod", "constructor", "instance", "class", "module"])
 def test_the_programs_code_gets_real_arrays(place, monkeypatch):
     processor = clip()
     seen = set()
@@ -119,8 +120,14 @@ def test_the_programs_code_gets_real_arrays(place, monkeypatch):
         seen.add(type(image))
         return torch.from_numpy(image).div(300).numpy()
 
-    if place == "subclass":
-        processor = type("Own", (type(processor),), {"rescale": staticmethod(rescale)})(**SMALL)
+    members = {
+        "subclass": staticmethod(rescale),
+        "property": property(lambda _: rescale),
+        "partialmethod": functools.partialmethod(staticmethod(rescale)),
+        "constructor": type("Rescale", (), {"__new__": lambda _, *args, **kwargs: rescale(*args, **kwargs)}),
+    }
+    if place in members:
+        processor = type("Own", (type(processor),), {"rescale": members[place]})(**SMALL)
     elif place == "module":
         monkeypatch.setattr(sys.modules[processor.rescale.__module__], "np_rescale" if HAS_BACKENDS else "rescale", rescale)
     else:

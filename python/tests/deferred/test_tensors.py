@@ -17,7 +17,7 @@ torchvision = pytest.importorskip("torchvision")
 from chain_files import encode, picture  # noqa: E402
 from chains import always_recording, failure, outline, pixels  # noqa: E402, F401
 from PIL import Image  # noqa: E402
-from test_guarantees import ROWS, compare_rows, needs_pending_tensors  # noqa: E402
+from test_guarantees import ROWS, Rows, compare_rows, needs_pending_tensors  # noqa: E402
 from torchvision.transforms import v2  # noqa: E402
 
 from shardfeed import DataLoader  # noqa: E402
@@ -208,6 +208,17 @@ def seeded(recipe, row):
 def test_recipes_stay_pending(name, workers):
     stats = compare_rows(functools.partial(seeded, RECIPES[name]), workers)
     assert (stats["samples"], stats["reason"]) == (ROWS, "")
+
+
+def test_the_decoder_for_gpus_gets_an_ordinary_file():
+    def read(row):
+        data = torch.frombuffer(bytearray(file_of(row, (120, 84))), dtype=torch.uint8)
+        try:
+            return torchvision.io.decode_jpeg(data, device="cuda").cpu()
+        except Exception as error:  # without a GPU
+            return f"{type(error).__name__}: {error}"
+
+    assert list(DataLoader(Rows(read, 2), collate_fn=str)) == [str([read(row)]) for row in range(2)]
 
 
 def test_torch_resizes_if_it_rounds_differently(monkeypatch):

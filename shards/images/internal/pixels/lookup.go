@@ -52,6 +52,11 @@ func lookUpAxes[T any](dst []T, pix []byte, table []T, at int, axes []deferred.A
 			dst[i*a.Target] = table[256*(at&3)+int(pix[at])]
 			at += a.Source
 		}
+	case a.Source == 0 && fills(inner, a.Target): // repeats, such as the frames of a still video
+		lookUpAxes(dst, pix, table, at, inner)
+		for i := 1; i < a.Length; i++ {
+			copy(dst[i*a.Target:], dst[:a.Target])
+		}
 	case len(axes) == 2 && inner[0].Source == 4 && inner[0].Target == 1: // runs of pixels
 		n := inner[0].Length
 		for i := range a.Length {
@@ -63,6 +68,17 @@ func lookUpAxes[T any](dst []T, pix []byte, table []T, at int, axes []deferred.A
 			lookUpAxes(dst[i*a.Target:], pix, table, at+i*a.Source, inner)
 		}
 	}
+}
+
+// fills reports whether some loops write the first n values of their target in order, and no others.
+func fills(axes []deferred.Axis, n int) bool {
+	for _, a := range axes {
+		if a.Length*a.Target != n {
+			return false
+		}
+		n = a.Target
+	}
+	return n == 1
 }
 
 func valuesOf[T uint16 | int32 | int64](data []byte, t batch.Type) []T {
@@ -85,8 +101,14 @@ func lookUp[T any](dst []T, m *Image, table []T, channels int, planar bool) {
 
 // lookUpPlane looks up every fourth byte of pix.
 func lookUpPlane[T any](dst []T, pix []byte, table *[256]T) {
-	i := 0
-	for ; i+8 <= len(dst); i += 8 { // eight values share the bounds checks
+	if len(dst) < 8 {
+		for i := range dst {
+			dst[i] = table[pix[4*i]]
+		}
+		return
+	}
+	for i := 0; i < len(dst); i += 8 { // eight values share the bounds checks
+		i = min(i, len(dst)-8) // the rest, and some values again
 		to, from := (*[8]T)(dst[i:i+8:i+8]), (*[32]byte)(pix[4*i:4*i+32:4*i+32])
 		to[0] = table[from[0]]
 		to[1] = table[from[4]]
@@ -96,9 +118,6 @@ func lookUpPlane[T any](dst []T, pix []byte, table *[256]T) {
 		to[5] = table[from[20]]
 		to[6] = table[from[24]]
 		to[7] = table[from[28]]
-	}
-	for ; i < len(dst); i++ {
-		dst[i] = table[pix[4*i]]
 	}
 }
 
