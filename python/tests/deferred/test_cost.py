@@ -38,11 +38,14 @@ def simulate(ratio, batches, rows=32, spread=0.0, seed=0):
 
 @pytest.mark.parametrize("ratio", [0.3, 0.7, 0.9, 1.0, 1.1, 1.3, 3])
 @pytest.mark.parametrize("rows, spread", [(32, 0), (32, 0.5), (1, 0.5)])
-def test_the_faster_way_makes_nearly_all_batches(ratio, rows, spread, request):
-    if (ratio, rows) == (1.3, 1):
-        request.applymarker(pytest.mark.xfail(strict=True, reason="a load that doubles from round to round can mislead the trials"))
+def test_the_faster_way_makes_nearly_all_batches(ratio, rows, spread):
     losses = [simulate(lambda _: ratio, 12_800 // rows, rows, spread, seed) for seed in range(3)]
     assert sum(losses) / len(losses) < 1.04
+
+
+def test_a_load_that_changes_with_nearly_each_round_costs_little():
+    losses = [simulate(lambda _: 1.3, 12_800, 1, 0.5, seed) for seed in range(10)]
+    assert max(losses) < 1.04
 
 
 @pytest.mark.parametrize("first, then", [(0.5, 2), (2, 0.5)])
