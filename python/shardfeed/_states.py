@@ -13,6 +13,7 @@ import functools
 import random
 import struct
 import sys
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple
 from zlib import crc32
 
@@ -60,6 +61,34 @@ def set_states(states: States) -> None:
         _NUMPY.set_state(states.numpy)
     else:
         _set_numpy(*states.numpy)
+
+
+def keep_states() -> Callable[[], None]:
+    """Return a function that sets the global generators back to their present states.
+
+    It does what get_states and set_states do. In the usual case it takes less time, since it converts and checks nothing.
+    """
+    torch = sys.modules.get("torch")
+    of_random = _memory_of_random()
+    bit_generator = _NUMPY._bit_generator
+    of_numpy = _memory_of_numpy(bit_generator)
+    if torch is None or of_random is None or of_numpy is None or not owns_generators() or private_generator() is not None:
+        return functools.partial(set_states, get_states())
+    random_data, random_normal = of_random.raw, _RANDOM.gauss_next
+    numpy_data, numpy_normal = _get_numpy()
+    torch_data = torch.default_generator.get_state()
+
+    def restore() -> None:
+        torch.default_generator.set_state(torch_data)
+        of_random.raw = random_data
+        _RANDOM.gauss_next = random_normal
+        if numpy_normal is None and _NUMPY._bit_generator is bit_generator:
+            _take_left_normal(of_numpy)
+            of_numpy.raw = numpy_data
+        else:
+            _set_numpy(numpy_data, numpy_normal)
+
+    return restore
 
 
 def seed_torch(seed: int) -> None:

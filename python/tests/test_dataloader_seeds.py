@@ -16,7 +16,7 @@ from torch.utils.data import BatchSampler, ConcatDataset, DistributedSampler, Su
 
 import shardfeed  # noqa: E402
 from shardfeed import DataLoader  # noqa: E402
-from shardfeed._states import get_states, set_states  # noqa: E402
+from shardfeed._states import get_states, keep_states, set_states  # noqa: E402
 
 
 def epochs(first=0, seed=0, rank=0, sampler=DistributedSampler, data=None, **options):
@@ -115,6 +115,22 @@ def test_loop_draws_as_with_workers_of_torch(normals):
         return [(rows_of([batch]), draws()) for _ in range(2) for batch in loader]
 
     assert run(DataLoader, 0) == run(torch.utils.data.DataLoader, 1)
+
+
+@pytest.mark.parametrize("before", [0, 1])
+@pytest.mark.parametrize("between", [0, 1, 2, 701])
+def test_kept_states_come_back_with_their_left_normal_numbers(before, between):
+    def normals(count):
+        return [(random.gauss(0, 1), numpy.random.standard_normal(), torch.randn(()).item()) for _ in range(count)]
+
+    seed_all(3)
+    wanted = normals(before + 3)[before:]
+    seed_all(3)
+    normals(before)
+    restore = keep_states()
+    normals(between)
+    restore()
+    assert normals(3) == wanted
 
 
 def test_sampler_that_shuffles_to_find_its_length():

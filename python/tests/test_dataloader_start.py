@@ -76,6 +76,22 @@ def test_a_worker_notices_its_own_patch(patch, place):
     assert native["samples"] == 0 and "is patched" in native["reason"]
 
 
+def test_a_worker_notices_its_own_patch_in_a_later_iteration():
+    loader = DataLoader(Photos(), 2, num_workers=1)
+    before = same_as_torch(loader)["samples"]
+    loader.worker_init_fn = lambda _: PATCHES["method"]()
+    native = same_as_torch(loader, num_workers=1, worker_init_fn=loader.worker_init_fn)
+    assert native["samples"] == before > 0 and "is patched" in native["reason"]
+
+
+@pytest.mark.parametrize("limit", [None, 7])
+def test_a_worker_has_the_programs_limit_of_tracebacks(monkeypatch, limit):
+    if limit is not None:
+        monkeypatch.setattr(sys, "tracebacklimit", limit, raising=False)
+    loader = DataLoader([0], num_workers=1, collate_fn=lambda _: vars(sys).get("tracebacklimit", "unset"))
+    assert list(loader) == [limit or "unset"]
+
+
 def test_only_changed_and_new_modules_are_searched_again(monkeypatch):
     searched, search = [], stock._search
     stock.changed()

@@ -6,6 +6,7 @@ import importlib
 import os
 import sys
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
 from numbers import Integral
 from time import perf_counter
 from typing import Any, NamedTuple
@@ -18,7 +19,7 @@ from torch.utils.data._utils import collate, fetch
 from .._batches.collate import torch_collator
 from .._data.bad_rows import ALL
 from .._data.holdout import Holdout, replaces_rows
-from .._deferred import Recorder
+from .._deferred import Recorder, handlers
 from .._feed.launch import check_before_forks
 from .._hints import Collated, Index, Sample, UserDataset
 from .._imaging import NativeRunner, Report, Settings, Tally, stock
@@ -84,6 +85,10 @@ class MapReader:
         self._holdout = Holdout(spec.dataset, spec.sampled)
         self._last_number: int | None = None  # of a task
         self._finder: FirstBatchFinder | None = None
+        self._needs_finder = spec.compares and self._may_draw  # until one is done, or the first task has gone by without one
+        self._keeping: Callable[[], AbstractContextManager[None]] | None = None
+        if self._may_draw and not context.workers:  # the generators are the loop's
+            self._keeping = keeping_sample_seed if spec.torch_seeds else keeping_seeds
 
     def __call__(self, task: BatchTask) -> Result:
         if self._gathers:
@@ -91,9 +96,9 @@ class MapReader:
             batch = gather(self._spec.dataset, task.indices, self._context)
             if batch is not None:
                 return Result(batch, None, perf_counter() - began, "", None, Report(len(task.indices)))
-        if self._context.workers or not self._may_draw:
+        if self._keeping is None:
             return self._answer(task)
-        with keeping_sample_seed() if self._spec.torch_seeds else keeping_seeds():  # the generators are the loop's
+        with self._keeping():
             return self._answer(task)
 
     def _answer(self, task: BatchTask) -> Result:
@@ -101,7 +106,10 @@ class MapReader:
         epoch = task.key.rpartition(" ")[0]  # the key ends in the batch's number
         if self.runner.note_batch(epoch, task.number) and self._images is not None:
             self._images.begin_iteration()
-        finder = self._finder = self._finder_for(task)
+        if self._needs_finder:
+            self._finder = self._finder_for(task)
+            self._needs_finder = self._finder is not None
+        finder = self._finder
         try:
             if generators is not None:
                 generators.begin_batch()
@@ -124,7 +132,7 @@ class MapReader:
     def _finder_for(self, task: BatchTask) -> FirstBatchFinder | None:
         """Return the FirstBatchFinder that watches a task, or None. Only a new reader's generators are as PyTorch would have them."""
         last, self._last_number = self._last_number, task.number
-        if not (self._spec.compares and self._may_draw and owns_generators()):
+        if not owns_generators():
             return None
         if last is None:
             return FirstBatchFinder() if task.number == 0 else None
@@ -263,6 +271,8 @@ def native_settings(loader: TorchLoader, tally: Tally) -> Settings:
     settings = tally.settings(local, ranks_on_my_cores(local) if hasattr(os, "sched_getaffinity") else local)
     has_images = bool(settings.verdicts) or has_image_folder(loader.dataset) or uses_array_reader(loader.dataset)
     if not settings.obstacle and loader.num_workers and (has_images or "PIL.Image" in sys.modules):
+        if settings.verdicts:  # earlier workers have used Go. This imports Pillow's plug-in for JPEG, so it waits until then.
+            handlers.diversions(in_worker=True)
         stock.search_before_forks()
         importlib.import_module(".._deferred.tensors", __package__)  # or each worker would, in each iteration
         check_before_forks()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol
@@ -71,7 +72,7 @@ class ReaderSpec:
         """Prepare a worker as PyTorch does, and return its reader."""
         seed = self.base_seed + context.number
         random.seed(seed)
-        torch.manual_seed(seed)
+        _seed_all_devices(seed)
         numpy.random.seed(worker._generate_state(self.base_seed, context.number))  # type: ignore[no-untyped-call]
         registered = collate.default_collate_fn_map[torch.Tensor]  # the program may have its own
         stack = stacking(context) if registered is collate.collate_tensor_fn else registered
@@ -96,6 +97,20 @@ class ReaderSpec:
             dataloader._sharding_worker_init_fn(self.init, self.world_size, self.rank, number)
         elif self.init is not None:
             self.init(number)
+
+
+def _seed_all_devices(seed: int) -> None:
+    """Call torch.manual_seed. It keeps a traceback for each kind of GPU, and those would take a tenth of a worker's start."""
+    settings = vars(sys)
+    before = settings.get("tracebacklimit")
+    settings["tracebacklimit"] = 0
+    try:
+        torch.manual_seed(seed)
+    finally:
+        if before is None:
+            del settings["tracebacklimit"]
+        else:
+            settings["tracebacklimit"] = before
 
 
 def stacking(context: WorkerContext) -> Callable[..., Collated]:

@@ -12,7 +12,7 @@ from hashlib import blake2b
 import numpy.random
 
 from .._options.warning import warn
-from .._states import get_states, seed_torch, set_states
+from .._states import get_states, keep_states, seed_torch
 from .._threads import BySample, claim_warning, claiming_generators, owns_generators
 
 _IN_THREAD = (
@@ -114,12 +114,12 @@ class keeping_seeds:
     """A context that undoes what seed_from, and the user's code after it, do. As a class, it takes less time."""
 
     def __enter__(self) -> None:
-        self._states = get_states()
+        self._restore = keep_states()
         self._seed = _current.replace(None)
 
     def __exit__(self, *error: object) -> None:
         _current.replace(self._seed)
-        set_states(self._states)
+        self._restore()
 
 
 class ThreadWarning:
