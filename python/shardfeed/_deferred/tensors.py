@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import functools
 import sys
+import weakref
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -82,6 +83,7 @@ class PendingTensor(torch.Tensor):
     """The hooks of a tensor without memory. _shardfeed_ordinary is the class that it will have once it is computed.
 
     If _shardfeed_values is None, the tensor has memory already: it is a stray, or C++ code has needed its values.
+    As in torch, a view keeps its base alive, in _shardfeed_base. The base has weak references to its views in _shardfeed_views.
     """
 
     _shardfeed_values: Any = None
@@ -137,13 +139,14 @@ class PendingTensor(torch.Tensor):
         ordinary = getattr(cls, "_shardfeed_ordinary", cls)
         values = values_of(self)
         if values is not None and values.storage.recording is thread.recording and ordinary in (torch.Tensor, _tv_image()):
-            return _pending(values, ordinary)
+            return _pending(values, ordinary, self)
         make_ordinary(self, "torch.Tensor.as_subclass")
         return self.as_subclass(ordinary)
 
 
 def of_image(recording: Recording, spec: ImageSpec, convert: Callable[[Image], torch.Tensor]) -> Any:
     """Return the tensor that a library's function convert makes of an image. Both of its sides must be longer than 1."""
+    _watch_compiler(sys.modules.get("torch._dynamo"))
     table = first_table(convert, spec.mode, torch.get_default_dtype())
     shape = len(spec.mode), spec.size[1], spec.size[0]
     strides = scaled_strides(table.layout, shape)
@@ -171,19 +174,26 @@ def _before_compiling(*details: object) -> None:
         thread.recording = None
 
 
-if hasattr(sys.modules.get("torch._dynamo"), "on_compile_start"):  # torchvision imports it
-    sys.modules["torch._dynamo"].on_compile_start(_before_compiling)
+@functools.cache
+def _watch_compiler(dynamo: Any) -> None:
+    """Ask torch._dynamo to call _before_compiling. That is None until it is imported, as torchvision does."""
+    if hasattr(dynamo, "on_compile_start"):
+        dynamo.on_compile_start(_before_compiling)
 
 
 def _tv_image() -> Any:
     return getattr(sys.modules.get("torchvision.tv_tensors"), "Image", None)
 
 
-def _pending(view: View, ordinary: type) -> Any:
+def _pending(view: View, ordinary: type, origin: Any = None) -> Any:
+    """Return a pending tensor. It is a view of origin if the two have the same storage."""
     cls = tensor_classes.pending_class(PendingTensor, ordinary)
     tensor = _Tensor._make_wrapper_subclass(cls, view.shape, view.strides, view.offset, dtype=view.dtype, device=CPU, dispatch_device=True)
     torch._C._set_storage_access_error_msg(tensor, _NO_MEMORY)  # type: ignore[attr-defined, unused-ignore]
     tensor._shardfeed_values = view
+    if _storage_of(origin) is view.storage:
+        base = tensor._shardfeed_base = vars(origin).get("_shardfeed_base", origin)
+        vars(base).setdefault("_shardfeed_views", []).append(weakref.ref(tensor))
     recording = view.storage.recording
     recording.watch(tensor, _storage_of, make_ordinary)
     recording.settle_strays = _settle_strays
@@ -248,7 +258,7 @@ def _run(recorder: Callable[..., Any], function: Function, tensor: Any, view: Vi
     view.storage.recording.cost.add_tensor_call()
     if result is view and cls is tensor._shardfeed_ordinary:
         return tensor
-    return tuple([_pending(each, cls) for each in result]) if type(result) is tuple else _pending(result, cls)
+    return tuple([_pending(each, cls, tensor) for each in result]) if type(result) is tuple else _pending(result, cls, tensor)
 
 
 def normalized(function: Function, tensor: Any, mean: object, std: object, in_place: object) -> object:
@@ -313,15 +323,33 @@ def _give_memory(tensor: Any, call: str) -> None:
 
 
 def make_ordinary(tensor: object, call: str = "") -> None:
-    """Compute a pending tensor, and make it ordinary in place."""
+    """Compute a pending tensor, and make it ordinary in place. So do its base and the other views of that, which autograd links."""
     if not isinstance(tensor, PendingTensor):
         return
-    values = tensor._shardfeed_values
-    value = _value_of(tensor, call)
+    make_ordinary(vars(tensor).get("_shardfeed_base"), call)
+    value = _value_of(tensor, call) if isinstance(tensor, PendingTensor) else None
+    if value is None:
+        return
     with interception.lock, inference_mode(value.is_inference()):
-        if isinstance(tensor, PendingTensor):  # unless another thread was faster
-            ordinary = tensor._shardfeed_ordinary
-            other = value.as_subclass(ordinary) if value.requires_grad else _Tensor._make_subclass(ordinary, value)
-            vars(tensor).pop("_shardfeed_values", None)
-            other._shardfeed_values = values  # C++ code may still refer to the pending tensor
-            tensor_classes.swap(tensor, other)
+        if not isinstance(tensor, PendingTensor):  # another thread was faster
+            return
+        ordinary = tensor._shardfeed_ordinary
+        views = vars(tensor).get("_shardfeed_views", ()) if tensor._shardfeed_values is not None else ()
+        _become(tensor, value.as_subclass(ordinary) if value.requires_grad else _Tensor._make_subclass(ordinary, value))
+        for reference in views:
+            _become_view(reference(), tensor)
+
+
+def _become_view(tensor: Any, base: torch.Tensor) -> None:
+    """Make a pending tensor a view of its base, which has just become ordinary."""
+    if isinstance(tensor, PendingTensor) and (values := tensor._shardfeed_values) is not None:
+        with without_subclass_hooks(), torch.enable_grad():
+            _become(tensor, base.as_strided(values.shape, values.strides, values.offset).as_subclass(tensor._shardfeed_ordinary))
+
+
+def _become(tensor: Any, ordinary: Any) -> None:
+    """Exchange the contents of a pending tensor and an ordinary one."""
+    ordinary._shardfeed_values = vars(tensor).pop("_shardfeed_values", None)  # C++ code may still refer to the pending tensor
+    for name in "_shardfeed_base", "_shardfeed_views":
+        vars(tensor).pop(name, None)
+    tensor_classes.swap(tensor, ordinary)

@@ -7,6 +7,7 @@ import itertools
 import operator
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from types import BuiltinFunctionType, ModuleType
 from typing import Any, NamedTuple
 
@@ -145,9 +146,11 @@ def _names_to_search() -> tuple[str, ...]:
     """Return the names of the imported modules that make a sample. If modules were only added since the last call, it reads only those."""
     global _module_names
     known, length = _module_names, len(sys.modules)
-    newest = list(itertools.islice(reversed(sys.modules), max(0, length - known.length) + 1))
-    if length < known.length or newest[-1] != known.last:
-        known, newest = _ModuleNames(), list(reversed(sys.modules))
+    newest = []
+    with suppress(RuntimeError):  # another thread has imported a module
+        newest = list(itertools.islice(reversed(sys.modules), max(0, length - known.length) + 1))
+    if length < known.length or newest[-1:] != [known.last]:
+        known, newest = _ModuleNames(), list(sys.modules)[::-1]
     added = [name for name in reversed(newest) if name != known.last and _makes_samples(name)]
     _module_names = _ModuleNames((*known.names, *added), length, newest[0])
     return _module_names.names

@@ -160,6 +160,15 @@ def test_a_change_to_a_stand_in_reaches_only_its_views():
     run(process)
 
 
+def test_a_resize_after_rescaling_gets_the_rescaled_values():
+    def process(row):
+        with processors._with_stand_ins(True):
+            scaled = image_transforms.rescale(transformers.image_utils.to_numpy_array(photo(row)), 1 / 255)
+            return arrays.real({"array": image_transforms.resize(scaled, (50, 60))})
+
+    run(process)
+
+
 def test_the_self_check_notices_another_crop(monkeypatch):
     handler = processors.HANDLERS["transformers.image_transforms"]["center_crop"]
 

@@ -210,6 +210,35 @@ def test_recipes_stay_pending(name, workers):
     assert (stats["samples"], stats["reason"]) == (ROWS, "")
 
 
+def test_a_view_has_its_base():
+    def read(row):
+        image = decoded(row).float()
+        first, second = image[0], image.permute(1, 2, 0)[5:]
+        weight = torch.full((1,), 2.0, requires_grad=True)
+        first.mul_(weight)
+        second.sum().backward()
+        return weight.grad, image.requires_grad, image._base is None, first._base is image, second._base is image, second._version
+
+    assert compare_rows(read)["samples"]
+
+
+def test_a_join_keeps_the_values_that_an_ordinary_tensor_had():
+    def read(row):
+        ones = torch.ones(3, 84, 120, dtype=torch.uint8)
+        both = torch.cat([decoded(row), ones])
+        ones.zero_()
+        return both
+
+    assert compare_rows(read)["samples"] == ROWS
+
+
+def test_the_decoder_turns_a_photo_on_request():
+    exif = Image.Exif()
+    exif[0x112] = 3
+    data = torch.frombuffer(bytearray(encode(picture(0, (120, 84)), "JPEG", exif=exif)), dtype=torch.uint8)
+    compare_rows(lambda row: torchvision.io.decode_image(data, apply_exif_orientation=row % 2 == 1))
+
+
 def test_the_decoder_for_gpus_gets_an_ordinary_file():
     def read(row):
         data = torch.frombuffer(bytearray(file_of(row, (120, 84))), dtype=torch.uint8)
