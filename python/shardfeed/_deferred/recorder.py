@@ -33,6 +33,7 @@ class _Outcome:
     """What has happened to the images of one batch."""
 
     rows: int = 0
+    has_failed: bool = False
     deferred: int = 0  # how many sources Go has computed. A row usually has one.
     reason: str = ""  # why the batch, or the next one, is left to Python
     refused: str = ""  # as in a Report
@@ -90,7 +91,7 @@ class Recorder:
         deferred = min(last.deferred, rows)
         report.samples += deferred
         report.python_samples = rows - deferred
-        if deferred and not last.reason:  # Go has computed the images, so the reason against a plan is none for work in Python
+        if deferred and not (last.reason or last.has_failed):  # Go has computed the images, so the reason against a plan is none for work in Python
             report.reason = ""
         report.reason = report.reason or last.reason
         report.refused = report.refused or last.refused
@@ -133,8 +134,8 @@ class Recorder:
                     yield
                 except Exception as error:
                     has_ended = isinstance(error, StopIteration)
+                    self._last.has_failed = not has_ended
                     recording.finish()  # the Dataset may have kept something
-                    recording.sources = 0  # none of them becomes a sample
                     raise
                 recording.finish()
         finally:

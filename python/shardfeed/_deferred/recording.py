@@ -83,6 +83,7 @@ class Recording:
         self._find_obstacle: Callable[[], str] | None = find_obstacle
         self._watched: list[tuple[weakref.ref[Holder], Callable[[Holder], Deferred | None], Callable[[Holder], None]]] = []
         self._computed: weakref.WeakSet[SourceImage] = weakref.WeakSet()
+        self._has_collator_forced = False
         self._waiting = 0  # bytes of sources
 
     def accepts_call(self) -> bool:
@@ -134,6 +135,9 @@ class Recording:
         if thread.recording is not self:
             self.replay(deferred, f"{_name_of(call)} in another thread")
         elif self.is_collating:
+            if self._has_collator_forced:  # once is usual, and costs nothing
+                self.forced[_name_of(call)] += 1
+            self._has_collator_forced = True
             self.compute([deferred, *(other for other in self._alive() if other.is_like(deferred))])
         else:
             self.forced[_name_of(call)] += 1

@@ -6,8 +6,10 @@ storage say how to fill its memory. Those of a view say how to fill a copy of it
 
 from __future__ import annotations
 
+import ctypes
 import functools
 import math
+import mmap
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
@@ -25,6 +27,7 @@ from .tables import LookupTable
 
 CPU = torch.device("cpu")
 
+_HUGE = 4 << 20  # bytes from which a tensor gets huge pages
 _CHANNEL, _Y, _X = range(3)  # the axes of an ImagePart
 _FLIPS = {_X: ImageOperation("transpose", (0,)), _Y: ImageOperation("transpose", (1,))}
 
@@ -154,8 +157,20 @@ class Storage(Deferred):
             if self.has_memory and outputs[0].buffer.location is not None:
                 return torch.from_numpy(outputs.memory).view(self.dtype)
             tensor = torch.empty(self.size, dtype=self.dtype, device="cpu")
-            tensor.view(torch.uint8).numpy()[:] = outputs.memory  # torch would wake its threads
+            size = outputs.memory.nbytes
+            if size >= _HUGE:
+                _ask_for_huge_pages(tensor.data_ptr(), size)
+            # torch would wake its threads, and a copy through numpy would forbid resize_.
+            ctypes.memmove(tensor.data_ptr(), outputs.memory.ctypes.data, size)
             return tensor
+
+
+def _ask_for_huge_pages(address: int, size: int) -> None:
+    """Do what numpy does for its own large arrays. Otherwise, the faults of new pages take longer than the copy into them."""
+    if hasattr(mmap, "MADV_HUGEPAGE"):
+        skipped = -address % mmap.PAGESIZE
+        whole_pages = (size - skipped) // mmap.PAGESIZE * mmap.PAGESIZE
+        ctypes.CDLL(None).madvise(ctypes.c_void_p(address + skipped), ctypes.c_size_t(whole_pages), mmap.MADV_HUGEPAGE)
 
 
 @functools.lru_cache(256)

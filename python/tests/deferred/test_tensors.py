@@ -17,7 +17,7 @@ torchvision = pytest.importorskip("torchvision")
 from chain_files import encode, picture  # noqa: E402
 from chains import always_recording, failure, outline, pixels  # noqa: E402, F401
 from PIL import Image  # noqa: E402
-from test_guarantees import ROWS, Rows, compare_rows, needs_pending_tensors  # noqa: E402
+from test_guarantees import ROWS, Rows, compare, compare_rows, needs_pending_tensors  # noqa: E402
 from torchvision.transforms import v2  # noqa: E402
 
 from shardfeed import DataLoader  # noqa: E402
@@ -88,7 +88,7 @@ def draw_call(rng, x, other, shape):
         f"{x}.chunk(2, dim={dim})[0]",
         f"list({x})[-1]",
         f"{x}.unfold({dim}, {rng.choice([2, 3, 6])}, {rng.choice([2, 3, 6])})",
-        f"{x}.unfold({dim}, 6, 6)",
+        f"{x}.unfold({dim}, {rng.choice(['6, 6', 'size=6, step=6', 'step=3, size=6', '6, stride=6'])})",
         *4 * [f"{x}.reshape({new_shape(rng, shape)})"],
         f"{x}.view({new_shape(rng, shape)})",
         f"{x}.flatten({dim})",
@@ -192,7 +192,7 @@ RECIPES = {
     "letterbox": v2.Compose([v2.Pad([0, 18], 114), v2.Resize(40, v2.InterpolationMode.BICUBIC)]),
     "padded floats": lambda image: torch.nn.functional.pad(image * 0.5, (0, 8, 0, 4), value=-1.0),
     "channels last": lambda image: image.flip(0).permute(1, 2, 0).contiguous(),
-    "tiles": lambda image: image.unfold(1, 42, 42).unfold(2, 40, 40).permute(1, 2, 0, 3, 4).reshape(6, 3, 42, 40),
+    "tiles": lambda image: image.unfold(1, step=42, size=42).unfold(2, 40, 40).permute(1, 2, 0, 3, 4).reshape(6, 3, 42, 40),
     "patches": patches,
     "patches with cat": patches_with_cat,
 }
@@ -208,6 +208,22 @@ def seeded(recipe, row):
 def test_recipes_stay_pending(name, workers):
     stats = compare_rows(functools.partial(seeded, RECIPES[name]), workers)
     assert (stats["samples"], stats["reason"]) == (ROWS, "")
+
+
+def test_a_large_tensor_owns_its_memory():
+    def read(row):
+        image = v2.functional.resize(decoded(row), [700, 600]).float().contiguous()
+        image.resize_(4, 700, 600)[3] = 0
+        return image[:, ::7, ::7].clone()
+
+    compare(lambda: Rows(read, 2), workers=1)
+
+
+def test_the_statistics_name_a_call_in_the_collator():
+    def collate(rows):
+        return [decoded(row).sum() for row in rows]
+
+    assert "torch.Tensor.sum" in compare_rows(int, collate_fn=collate)["reason"]
 
 
 def test_a_view_has_its_base():
