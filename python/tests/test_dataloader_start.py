@@ -175,35 +175,13 @@ def test_an_idle_go_process_that_was_killed_is_replaced(launches):
     assert same_as_torch(loader)["python_samples"] == 0 and len(launches) == 2
 
 
-def test_a_go_process_starts_with_its_share(monkeypatch, capfd):
+def test_a_go_process_starts_with_one_core(monkeypatch, capfd):
     monkeypatch.setenv("GOMAXPROCS", "96")
     monkeypatch.setenv("GODEBUG", "schedtrace=100000")  # Go's runtime prints its settings when it starts
-    reader = engine.Engine(None, launch.Share(8, 8, 4))
+    reader = engine.Engine(None, {"LocalRanks": 8, "RanksOnCores": 8, "Readers": 4})
     reader.supported([])
     reader.close()
-    assert "gomaxprocs=3 " in capfd.readouterr().err
-
-
-@pytest.mark.parametrize(
-    "groups, files, share, cores",
-    [
-        ("0::/job", {}, (8, 8, 5), 3),
-        ("0::/job", {"job/cpu.max": "max 100000"}, (8, 1, 0), 96),
-        ("0::/job", {"job/cpu.max": "3150000 100000"}, (8, 1, 0), 4),
-        ("0::/", {"cpu.max": "50000 100000"}, (1, 1, 0), 2),
-        ("3:cpuset:/\n2:cpu,cpuacct:/host/job\n0::/", {"cpu,cpuacct/cpu.cfs_quota_us": "800", "cpu,cpuacct/cpu.cfs_period_us": "100"}, (1, 1, 2), 4),
-        ("2:cpu:/", {"cpu/cpu.cfs_quota_us": "-1", "cpu/cpu.cfs_period_us": "100"}, (1, 1, 200), 1),
-    ],
-)
-def test_the_share_follows_a_containers_quota(tmp_path, monkeypatch, groups, files, share, cores):
-    for name, text in {**files, "groups": groups}.items():
-        (tmp_path / name).parent.mkdir(exist_ok=True)
-        (tmp_path / name).write_text(text + "\n")
-    monkeypatch.setattr(launch, "_CGROUPS", tmp_path)
-    monkeypatch.setattr(launch, "_OWN_CGROUPS", tmp_path / "groups")
-    monkeypatch.setattr(os, "sched_getaffinity", lambda _: range(96))
-    monkeypatch.delenv("GOMAXPROCS", raising=False)
-    assert launch.Share(*share).cores() == cores
+    assert "gomaxprocs=1 " in capfd.readouterr().err
 
 
 def test_the_benchmark_of_starts_runs(tmp_path, monkeypatch):

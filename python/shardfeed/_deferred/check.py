@@ -35,6 +35,7 @@ def difference(runner: NativeRunner, calls: dict[str, ImageCall] | None = None) 
     with recording_into(recording):
         try:
             deferred = _results(calls, pictures)
+            recording.settle_strays = None  # it would take the program's pending tensors for strays
             recording.finish()
         except Exception as error:
             return f"only the deferred calls raise {type(error).__name__}: {error}"

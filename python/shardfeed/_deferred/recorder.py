@@ -21,7 +21,7 @@ from .trials import Trials
 _LONGEST_PAUSE = 32  # batches
 
 # Why a batch has gained nothing.
-_NO_CALLS = "no function of Pillow or torchvision that Go can take over is called while a batch is made"
+_NO_CALLS = "no function of Pillow or torchvision that Go can take over is called by the thread that makes a batch"
 _FEW_CALLS = "only some batches call a function of Pillow or torchvision that Go can take over"
 _CHEAP_CALLS = "the calls of Pillow are too cheap for Go to be faster, or Go doesn't have them for these images"
 _NO_GAIN = "Go would be no faster, since the images are small or have to be copied, or their pixels are needed too early"

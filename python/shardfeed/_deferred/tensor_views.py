@@ -130,7 +130,9 @@ def _can_view(shape: Shape, strides: Shape, new_shape: Shape) -> bool:
 
 def unfolded(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
     """Record an unfold whose windows are tiles: they don't overlap, and leave nothing out."""
-    args = [*args, *(kwargs.get(name) for name in ("dimension", "size", "step")[len(args) :])] if len(args) + len(kwargs) == 3 else ()
+    if len(args) + len(kwargs) != 3:
+        return None
+    args = [*args, *map(kwargs.get, ["dimension", "size", "step"][len(args) :])]
     if [type(value) for value in args] != [int] * 3 or not -view.ndim <= args[0] < view.ndim or view.pieces is None:
         return None
     dimension = args[0] % view.ndim

@@ -3,56 +3,14 @@
 from __future__ import annotations
 
 import array
-import math
 import os
 import socket
 import subprocess
 from contextlib import suppress
-from pathlib import Path
-from typing import NamedTuple
 
 from .. import _command
 from .._forks import starting_child
 from .calls import Calls
-
-_CGROUPS = Path("/sys/fs/cgroup")
-_OWN_CGROUPS = Path("/proc/self/cgroup")
-
-
-class Share(NamedTuple):
-    """How many processes share the cores."""
-
-    local_ranks: int
-    ranks_on_cores: float  # how many of those share the cores of this one
-    readers: int  # this rank's Python processes that each have a Go process
-
-    def cores(self) -> int:
-        """Return the cores for one reader's Go process, rounded up. A rank gets what feed.Request.cores gives it in Go."""
-        usable: float = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-        ranks = self.ranks_on_cores if self.ranks_on_cores >= 1 else self.local_ranks
-        chosen = os.environ.get("GOMAXPROCS", "")
-        if chosen.isdecimal() and int(chosen) > 0:
-            usable = int(chosen)
-        elif (quota := _cpu_quota()) < usable:  # all ranks of a container share it, even if each is bound to its own cores
-            usable, ranks = quota, self.local_ranks
-        of_rank = max(1, int(usable / max(1, ranks) + 1e-6))
-        return math.ceil(of_rank / max(1, self.readers))
-
-
-def _cpu_quota() -> float:
-    """Return the cores that the cgroup of this process may use, or infinity. As in Go, they are rounded up, and at least 2."""
-    with suppress(OSError, ValueError):
-        for line in _OWN_CGROUPS.read_text().splitlines():
-            _, controllers, path = line.split(":", 2)
-            if controllers and "cpu" not in controllers.split(","):
-                continue
-            names = ["cpu.cfs_quota_us", "cpu.cfs_period_us"] if controllers else ["cpu.max"]  # of cgroup v1, and of v2
-            mount = _CGROUPS / controllers
-            for folder in mount / path.lstrip("/"), mount:  # a container may have mounted only its own cgroup
-                if (folder / names[0]).exists():
-                    quota, period = " ".join((folder / name).read_text() for name in names).split()
-                    return max(2, math.ceil(int(quota) / int(period))) if quota.isdecimal() else math.inf
-    return math.inf
 
 
 def program() -> str:
@@ -71,13 +29,9 @@ def usable_folder(folder: str) -> str | None:
     return folder if os.access(folder, os.X_OK) else None
 
 
-def launch(folder: str, *flags: str, share: Share | None = None) -> tuple[subprocess.Popen[bytes], socket.socket]:
-    """Start the command feed, and return it with the socket for its messages.
-
-    A process that shares the cores must know that from its start, since Go never ends the threads that it has made for them.
-    """
+def launch(folder: str, *flags: str, environment: dict[str, str] | None = None) -> tuple[subprocess.Popen[bytes], socket.socket]:
+    """Start the command feed, and return it with the socket for its messages."""
     command = program()
-    environment = None if share is None else {**os.environ, "GOMAXPROCS": str(share.cores())}
     with starting_child:
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         try:

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol, Union
 import numpy
 
 from .._feed.calls import Calls, Ended
-from .._feed.launch import Share, connect, launch
+from .._feed.launch import connect, launch
 from .._forks import after_fork
 from .._hints import Array, Json
 
@@ -169,7 +169,7 @@ class Series(NamedTuple):
 class _Idle(NamedTuple):
     """What an Engine has left for the next one."""
 
-    share: Share
+    share: Json
     process: _Process
     memory: Memory | None  # which the process has mapped
 
@@ -184,9 +184,9 @@ class Engine:
     Its methods raise Unavailable if the process can't start, and Ended if it ends twice in one call.
     """
 
-    def __init__(self, new_memory: Callable[[], Memory], share: Share) -> None:
+    def __init__(self, new_memory: Callable[[], Memory], share: Json) -> None:
         self._new_memory = new_memory
-        self._share = share
+        self._share = share  # a feed.Share
         self._pid = os.getpid()
         self._memory: Memory | None = None
         self._process: _Process | None = None
@@ -352,7 +352,8 @@ class Engine:
     def _attempt(self, request: Json, locations: list[Location]) -> bytearray:
         try:
             if self._process is None:
-                self._process = _Process(self._share)
+                self._process = _Process()
+                self._process.calls.exchange({"Share": {**self._share, "Chosen": os.environ.get("GOMAXPROCS", "")}})
             for location in locations:
                 self._process.share(location.file, location.descriptor)
             return self._process.calls.exchange(request)
@@ -369,9 +370,10 @@ class Engine:
 class _Process:
     """One start of the Go process."""
 
-    def __init__(self, share: Share) -> None:
+    def __init__(self) -> None:
+        environment = {**os.environ, "GOMAXPROCS": "1"}  # until it has its feed.Share
         try:
-            process, self._socket = launch("/", f"--recipes-of={os.getpid()}", share=share)
+            process, self._socket = launch("/", f"--recipes-of={os.getpid()}", environment=environment)
         except OSError as error:
             raise Unavailable(error) from None
         self._clock = ~process.pid << 3 | 2  # of its CPU time, as clock_getcpuclockid gives it on Linux

@@ -7,7 +7,6 @@ from collections.abc import Callable, Sequence
 from time import perf_counter
 
 from .._feed.calls import Ended
-from .._feed.launch import Share
 from .._handshake import Misfit
 from .._hints import Array, Json
 from . import stock
@@ -37,7 +36,8 @@ class NativeRunner:
     """
 
     def __init__(self, settings: Settings, new_memory: Callable[[], Memory], workers: int) -> None:
-        self.engine = Engine(new_memory, Share(settings.local_ranks, settings.ranks_on_cores, workers))
+        share = {"LocalRanks": settings.local_ranks, "RanksOnCores": settings.ranks_on_cores, "Readers": workers}
+        self.engine = Engine(new_memory, share)
         self.report = Report()  # of the current batch
         self.readers = max(1, workers) * settings.local_ranks  # on this machine
         self._settings = settings

@@ -13,6 +13,7 @@ transformers = pytest.importorskip("transformers")
 from chains import always_recording, failure, outline, pixels  # noqa: E402, F401
 from PIL import Image  # noqa: E402
 from test_guarantees import Rows, compare, photo  # noqa: E402
+from torchvision.transforms import functional  # noqa: E402
 from transformers import image_transforms  # noqa: E402
 
 from shardfeed._deferred import arrays, handlers, is_pending, processors, tensors  # noqa: E402
@@ -167,6 +168,16 @@ def test_a_resize_after_rescaling_gets_the_rescaled_values():
             return arrays.real({"array": image_transforms.resize(scaled, (50, 60))})
 
     run(process)
+
+
+def test_the_self_check_leaves_the_programs_tensors_pending():
+    processor = clip()
+
+    def process(row):
+        tensor = functional.to_tensor(photo(row))
+        return {"other": tensor, **processor(photo(row), return_tensors="pt")}
+
+    assert run(process) == [True, True]
 
 
 def test_the_self_check_notices_another_crop(monkeypatch):

@@ -6,7 +6,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"iter"
+	"os"
 	"runtime"
+	"strconv"
 	"sync"
 
 	"github.com/shardfeed/shardfeed/internal/rawimage"
@@ -30,11 +32,13 @@ type ImageCall struct {
 	Photos []Photo
 }
 
-// Share says how many processes share the cores.
+// Share says how many processes share the cores. Python starts the process with GOMAXPROCS=1, since
+// Go would make threads for all cores while it starts, and never ends them.
 type Share struct {
 	LocalRanks   int
 	RanksOnCores float64 // as in a Request
 	Readers      int     // this rank's Python processes that each have a process like this one
+	Chosen       string  // the user's own GOMAXPROCS, if there is one
 }
 
 // Plan describes the leading operations of a list that Go can run.
@@ -93,8 +97,7 @@ func ServeImages(socket, parent int) error {
 func (s *imageServer) call(c ImageCall) ([][]byte, error) {
 	switch {
 	case c.Share != nil:
-		runtime.GOMAXPROCS(c.Share.cores(runtime.NumCPU()))
-		return nil, nil
+		return nil, c.Share.take()
 	case c.Plan != nil:
 		count, why := c.Plan.Supported()
 		plan := Plan{Count: count, Shape: (*c.Plan)[:count].Shape()}
@@ -120,6 +123,20 @@ func recoverInto(err *error) {
 	if cause := recover(); cause != nil {
 		*err = fmt.Errorf("panic: %v", cause)
 	}
+}
+
+// take gives this process its share of the cores that it would have had without Python's setting.
+func (s Share) take() error {
+	if err := os.Setenv("GOMAXPROCS", s.Chosen); err != nil {
+		return err
+	}
+	if chosen, err := strconv.Atoi(s.Chosen); err == nil && chosen > 0 {
+		runtime.GOMAXPROCS(chosen)
+	} else {
+		runtime.SetDefaultGOMAXPROCS()
+	}
+	runtime.GOMAXPROCS(s.cores(runtime.NumCPU()))
+	return nil
 }
 
 // cores returns a reader's share of the cores, rounded up. cpus is as in Request.cores.

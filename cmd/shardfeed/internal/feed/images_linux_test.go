@@ -149,6 +149,18 @@ func TestFileImagesRefuseWrongJobs(t *testing.T) {
 	}
 }
 
+func TestAReaderTakesItsShare(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
+	runtime.SetDefaultGOMAXPROCS()
+	for share, want := range map[Share]int{{}: runtime.GOMAXPROCS(0), {LocalRanks: 8, RanksOnCores: 8, Readers: 4, Chosen: "96"}: 3} {
+		t.Setenv("GOMAXPROCS", "1")
+		runtime.GOMAXPROCS(1)
+		if err := share.take(); err != nil || runtime.GOMAXPROCS(0) != want {
+			t.Errorf("%+v gets %d cores and the error %v, want %d", share, runtime.GOMAXPROCS(0), err, want)
+		}
+	}
+}
+
 func TestReadersShareTheCores(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(24))
 	t.Setenv("GOMAXPROCS", "24")
