@@ -1,7 +1,7 @@
-"""Record torchvision's decoders. The tensor of a plain JPEG file is pending, and its source is the file.
+"""Record the decoders of torchvision and torchcodec. The tensor of a plain JPEG file is pending, and its source is the file.
 
 decode_image and decode_jpeg check their arguments, may warn, and then call an operator of torch. A handler passes them the file's bytes in
-a subclass of Tensor, whose hook gets that last call. So all the rest runs as usual, in each version of torchvision.
+a subclass of Tensor, whose hook gets that last call. So all the rest runs as usual, in each version of the libraries.
 """
 
 from __future__ import annotations
@@ -31,8 +31,11 @@ class _File(torch.Tensor):
     def __torch_function__(cls, function: Callable[..., object], types: object, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
         with tensors.without_subclass_hooks():
             args = list(map(_ordinary, args))
-        is_decoder = getattr(function, "_qualified_op_name", "") in ("image::decode_image", "image::decode_jpeg")
-        spec = _spec_of(thread.recording, *args) if is_decoder and len(args) == 3 and not kwargs else None
+        spec = None
+        if str(function) in ("image.decode_image", "image.decode_jpeg") and len(args) == 3 and not kwargs:
+            spec = _spec_of(thread.recording, _by_torchvision, *args)
+        elif str(function) == "torchcodec_ns.decode_jpeg.default" and len(args) == 2 and not kwargs:
+            spec = _spec_of(thread.recording, _by_torchcodec, args[0], args[1], applies_exif=True)
         return function(*args, **kwargs or {}) if spec is None else tensors.of_image(thread.recording, spec, _as_decoded)
 
 
@@ -47,34 +50,39 @@ def decode(recording: Recording, original: Callable[..., object], data: Any, *ar
     """Return the result of decode_image or decode_jpeg, or NotImplemented. original is that function, which may take a path too."""
     if recording.cost.is_hopeless() or not tensors.may_be_pending():
         return NotImplemented
-    if not isinstance(data, torch.Tensor) and "read_file" in original.__code__.co_names:
+    if type(data) not in (list, tuple) and "_source_to_tensor" in original.__globals__:  # torchcodec also takes bytes
+        data = original.__globals__["_source_to_tensor"](data)
+    elif not isinstance(data, torch.Tensor) and "read_file" in original.__code__.co_names:
         data = sys.modules["torchvision.io.image"].read_file(str(data))
     if type(data) is not torch.Tensor or not is_plain(data) or data.dtype is not torch.uint8 or data.stride() != (1,):
         return NotImplemented
     return original(data.as_subclass(_File), *args, **kwargs)
 
 
-def _spec_of(recording: Recording, data: torch.Tensor, mode: object, applies_exif: object) -> ImageSpec | None:
+def _spec_of(recording: Recording, decoder: Callable[[bytes], Image], data: torch.Tensor, mode: object, applies_exif: object) -> ImageSpec | None:
     """Return the spec of a file, if it is certain that the operator would decode it as Go does."""
     file = data.numpy().tobytes() if data[:2].tolist() == list(jpeg.START) else b""
     frame = jpeg.frame_of(file)
     if frame is None or not is_size(frame.size) or min(frame.size) < 2 or not jpeg.will_load(file, frame.mode, frame.size):
-        recording.refused = "a file of decode_image: it is no plain JPEG file, so torchvision has decoded it"
+        recording.refused = "a file of decode_image: it is no plain JPEG file, so the library has decoded it"
         return None
-    if type(applies_exif) is not bool or (applies_exif and frame.has_exif):
+    if type(applies_exif) is not bool or (applies_exif and not frame.is_upright):
         return None
     if mode not in (_UNCHANGED, _RGB) and (mode, frame.mode) != (_GRAY, "L"):
         return None
-    if not recording.permit() or not tensor_check.decodes_as(recording.runner, _decoded):
+    if not recording.permit() or not tensor_check.decodes_as(recording.runner, decoder):
         return None
     recording.make_room(len(file))
     recording.cost.add_file(frame.size)
-    spec = ImageSpec(SourceImage(file, frame.mode, frame.size, _decoded), (), frame.mode, frame.size)
+    spec = ImageSpec(SourceImage(file, frame.mode, frame.size, decoder), (), frame.mode, frame.size)
     return spec.then(ImageOperation("rgb"), mode="RGB") if (mode, frame.mode) == (_RGB, "L") else spec
 
 
-def _decoded(file: bytes) -> Image:
-    """Have torchvision decode a file."""
+def _by_torchcodec(file: bytes) -> Image:
+    return of_tensor(torch.ops.torchcodec_ns.decode_jpeg(torch.frombuffer(bytearray(file), dtype=torch.uint8), _UNCHANGED))
+
+
+def _by_torchvision(file: bytes) -> Image:
     return of_tensor(torch.ops.image.decode_jpeg(torch.frombuffer(bytearray(file), dtype=torch.uint8), _UNCHANGED, False))
 
 

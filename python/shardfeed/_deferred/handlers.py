@@ -37,6 +37,7 @@ _REALS = frozenset({int, float, numpy.float64, numpy.int64})
 _RESIZE_FILTERS = range(6)
 _AFFINE_FILTERS = (0, 2, 3)
 _DECODERS = "torchvision.io.image"  # which torchvision has deprecated. If they are gone or patched, all else is still recorded.
+_CODECS = "torchcodec.decoders._image_decoders"  # their successors, of which the same holds
 _NEAREST = 0
 _BICUBIC = 3
 _TURNING = (2, 4, 5, 6)  # the methods of transpose that exchange width and height
@@ -391,11 +392,11 @@ def _normalize(recording: Recording, tensor: object, mean: object, std: object, 
     return _tensors().normalized(_diversion("torchvision.transforms.functional", "normalize").original, tensor, mean, std, inplace)
 
 
-def _decoder(name: str) -> Handler:
+def _decoder(module: str, name: str) -> Handler:
     def decode(recording: Recording, input: object, *args: object, **kwargs: object) -> object:
         from . import decoding
 
-        return decoding.decode(recording, _diversion(_DECODERS, name).original, input, *args, **kwargs)
+        return decoding.decode(recording, _diversion(module, name).original, input, *args, **kwargs)
 
     return decode
 
@@ -434,7 +435,8 @@ _HANDLERS: dict[str, dict[str, Handler]] = {
     "PIL.ImageEnhance": {f"{name}.__init__": _enhancer(op) for op, name in ENHANCERS.items()},
     "PIL.ImageOps": {"autocontrast": _by_histogram("autocontrast"), "equalize": _by_histogram("equalize"), "expand": _expand},
     "torch.nn.parameter": {"Parameter.__new__": _parameter},
-    _DECODERS: {"decode_image": _decoder("decode_image"), "decode_jpeg": _decoder("decode_jpeg")},
+    _CODECS: {"decode_jpeg": _decoder(_CODECS, "decode_jpeg")},  # which decode_image calls
+    _DECODERS: {name: _decoder(_DECODERS, name) for name in ("decode_image", "decode_jpeg")},
     "torchvision.transforms._functional_pil": {"adjust_hue": _adjust_hue, "to_grayscale": _to_grayscale},
     "torchvision.transforms.functional": {"normalize": _normalize, "pil_to_tensor": _to_tensor("pil_to_tensor"), "to_tensor": _to_tensor("to_tensor")},
 }
@@ -459,7 +461,7 @@ def diversions(in_worker: bool) -> tuple[list[Diversion], str]:
             diversion = None
         if diversion is not None and diversion.is_possible():
             possible.append(diversion)
-        elif module != _DECODERS:
+        elif module not in (_CODECS, _DECODERS):
             obstacle = obstacle or causes.patched(f"{module}.{path}", originals.member(sys.modules.get(module), path))
     if is_imported("transformers.image_processing_utils"):
         from . import processors

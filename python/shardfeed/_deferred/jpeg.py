@@ -7,6 +7,7 @@ a scan only gives wrong pixels. So a file loads if libjpeg takes its header, and
 from __future__ import annotations
 
 import functools
+import struct
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -20,6 +21,7 @@ END = b"\xff\xd9"
 _SEQUENTIAL_FRAMES = (0xC0, 0xC1)
 _START_OF_SCAN = 0xDA
 _EXIF = 0xE1
+_UPRIGHT = 0x112, 3, 1, 1  # an entry of EXIF: the tag of the orientation, the type of 16 bits, one value, and that value
 _MODES = {1: "L", 3: "RGB"}  # by the number of components
 _SHORT_HEADER = 1024  # bytes. The files of one encoder and size have the same header, unless it has metadata.
 _FIRST_RESTART = 0xD0  # of eight
@@ -31,7 +33,7 @@ class Frame(NamedTuple):
 
     mode: str
     size: Size
-    has_exif: bool
+    is_upright: bool  # whether it is certain that no decoder turns the image for its EXIF orientation
 
 
 def frame_of(file: bytes) -> Frame | None:
@@ -41,7 +43,22 @@ def frame_of(file: bytes) -> Frame | None:
     if len(frames) != 1 or len(frames[0]) < 6 or frames[0][0] != 8 or frames[0][5] not in _MODES:
         return None
     size = int.from_bytes(frames[0][3:5], "big"), int.from_bytes(frames[0][1:3], "big")
-    return Frame(_MODES[frames[0][5]], size, any(marker == _EXIF for marker, _, _ in segments))
+    return Frame(_MODES[frames[0][5]], size, all(_is_upright(file[start:end]) for marker, start, end in segments if marker == _EXIF))
+
+
+def _is_upright(segment: bytes) -> bool:
+    """Report whether a segment is XMP, or well-formed EXIF whose first directory has no orientation but the usual one."""
+    if segment.startswith(b"http://ns.adobe.com/"):
+        return True
+    order = {b"Exif\0\0II*\0": "<", b"Exif\0\0MM\0*": ">"}.get(segment[:10])
+    tiff = segment[6:]
+    if order is None or tiff[4:8] != struct.pack(f"{order}I", 8) or len(tiff) < 10:  # the directory follows the header
+        return False
+    (count,) = struct.unpack_from(f"{order}H", tiff, 8)
+    entries = tiff[10 : 10 + 12 * count]
+    if len(entries) != 12 * count:
+        return False
+    return all(entry == _UPRIGHT or entry[0] != _UPRIGHT[0] for entry in struct.iter_unpack(f"{order}HHIH2x", entries))
 
 
 def will_load(file: bytes, mode: str, size: Size) -> bool:

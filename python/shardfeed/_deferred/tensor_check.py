@@ -1,6 +1,6 @@
 """Compare Go with torch and torchvision, where their results depend on the machine or on how they were built.
 
-torch resizes bytes with other rounding without AVX2, and torchvision may have another libjpeg than Pillow. Neither is a fault, so there
+torch resizes bytes with other rounding without AVX2, and a decoder may have another libjpeg than Pillow. Neither is a fault, so there
 is no warning: the library then runs that one call. Each comparison runs when a reader first needs it.
 """
 
@@ -31,7 +31,7 @@ def resizes_as_torch(runner: NativeRunner, mode: str) -> bool:
 
 def decodes_as(runner: NativeRunner, decoder: Callable[..., object]) -> bool:
     """Report whether Go gives the pixels of the decoder of a SourceImage."""
-    return _agree(runner, "decode_image", lambda: _pictures(decoder))
+    return _agree(runner, f"decoding {decoder.__name__}", lambda: _pictures(decoder))
 
 
 def _pictures(decoder: Callable[..., object] | None) -> Iterable[ImageSpec]:

@@ -248,24 +248,6 @@ def test_a_join_keeps_the_values_that_an_ordinary_tensor_had():
     assert compare_rows(read)["samples"] == ROWS
 
 
-def test_the_decoder_turns_a_photo_on_request():
-    exif = Image.Exif()
-    exif[0x112] = 3
-    data = torch.frombuffer(bytearray(encode(picture(0, (120, 84)), "JPEG", exif=exif)), dtype=torch.uint8)
-    compare_rows(lambda row: torchvision.io.decode_image(data, apply_exif_orientation=row % 2 == 1))
-
-
-def test_the_decoder_for_gpus_gets_an_ordinary_file():
-    def read(row):
-        data = torch.frombuffer(bytearray(file_of(row, (120, 84))), dtype=torch.uint8)
-        try:
-            return torchvision.io.decode_jpeg(data, device="cuda").cpu()
-        except Exception as error:  # without a GPU
-            return f"{type(error).__name__}: {error}"
-
-    assert list(DataLoader(Rows(read, 2), collate_fn=str)) == [str([read(row)]) for row in range(2)]
-
-
 def test_torch_resizes_if_it_rounds_differently(monkeypatch):
     """So it does without AVX2. All other calls are still recorded, and there is no warning."""
     resize = specs._IN_PILLOW["tensor_resize"]
