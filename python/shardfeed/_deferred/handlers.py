@@ -119,7 +119,7 @@ def _load_file(recording: Recording, self: Any) -> object:
     if not is_jpeg or mode not in DEPTHS or self.tile != [("jpeg", (0, 0, *size), 0, (mode, ""))] or not is_size(size):
         recording.refused = f"{getattr(self, 'filename', '') or 'a file'}: it is no plain JPEG file, so Pillow has decoded it"
         return NotImplemented
-    if recording.cost.is_hopeless() or not recording.permit():
+    if self.fp.closed or recording.cost.is_hopeless() or not recording.permit():
         return NotImplemented
     self.fp.seek(0)
     file = self.fp.read()
@@ -369,7 +369,10 @@ def _to_grayscale(recording: Recording, img: Image, num_output_channels: object)
 
 def spec_to_convert(recording: Recording, image: Image) -> ImageSpec | None:
     """Return the spec of an image that is to become a tensor, or None if the library should convert it."""
-    spec = _spec_of(recording, image, work=None)
+    try:
+        spec = _spec_of(recording, image, work=None)
+    except AttributeError:  # as after verify. The library loads through numpy, which may turn it into another error.
+        return None
     if spec is None or min(spec.size) < 2:  # the strides of a single line follow other rules
         return None
     recording.cost.add_tensor(spec.size)

@@ -12,7 +12,7 @@ pytest.importorskip("torchvision")
 
 from chain_files import encode, picture  # noqa: E402
 from PIL import Image  # noqa: E402
-from test_guarantees import Rows, compare, photo, thumbnail  # noqa: E402
+from test_guarantees import Rows, compare, needs_pending_tensors, photo, thumbnail  # noqa: E402
 from torchvision.transforms import functional  # noqa: E402
 
 from shardfeed import DataLoader  # noqa: E402
@@ -86,6 +86,7 @@ def test_recording_that_is_measured_to_gain_goes_on(monkeypatch):
     assert "to measure" in stats["reason"]
 
 
+@needs_pending_tensors
 @pytest.mark.parametrize("format", ["JPEG", "BMP"])
 def test_a_large_file_that_becomes_a_small_tensor_needs_no_trial(monkeypatch, format):
     file = encode(picture(0, (640, 480)), format)

@@ -12,7 +12,7 @@ transformers = pytest.importorskip("transformers")
 
 from chains import always_recording, failure, outline, pixels  # noqa: E402, F401
 from PIL import Image  # noqa: E402
-from test_guarantees import Rows, compare, photo  # noqa: E402
+from test_guarantees import Rows, compare, needs_pending_tensors, photo  # noqa: E402
 from torchvision.transforms import functional  # noqa: E402
 from transformers import image_transforms  # noqa: E402
 
@@ -170,6 +170,7 @@ def test_a_resize_after_rescaling_gets_the_rescaled_values():
     run(process)
 
 
+@needs_pending_tensors
 def test_the_self_check_leaves_the_programs_tensors_pending():
     processor = clip()
 
