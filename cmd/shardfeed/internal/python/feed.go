@@ -2,6 +2,7 @@ package python
 
 import (
 	"runtime"
+	"runtime/debug"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -25,12 +26,11 @@ func newFeed() *cobra.Command {
 				return cli.Usagef("SOCKET is %q: Python's Loader starts this command with the number of a descriptor", args[0])
 			}
 			leaveSignalsToPython()
-			// With a tiny heap, the samples of the steps would start a garbage collection every
-			// few milliseconds. The pages of this ballast are never touched.
-			defer runtime.KeepAlive(make([]byte, 24<<20))
 			if imagesOf != 0 {
+				addBallastLater()
 				return feed.ServeImages(socket, imagesOf)
 			}
+			addBallast()
 			show := func(opts *shards.Options) func() { return cli.ShowProgress(cmd, opts) }
 			if tablesOf != 0 {
 				return feed.ServeTables(socket, tablesOf, show)
@@ -41,4 +41,24 @@ func newFeed() *cobra.Command {
 	cmd.Flags().IntVar(&tablesOf, "tables-of", 0, "read rows for all Datasets of the process with this `pid`")
 	cmd.Flags().IntVar(&imagesOf, "recipes-of", 0, "decode and augment images for the process with this `pid`")
 	return cmd
+}
+
+// With a tiny heap, the samples of the steps would start a garbage collection every
+// few milliseconds. The pages of the ballast are never touched.
+var ballast []byte
+
+func addBallast() {
+	ballast = make([]byte, 24<<20)
+	runtime.KeepAlive(ballast) // nothing else reads it
+}
+
+// addBallastLater puts off the first collection until the heap has 32 MB, and adds the ballast then.
+// Adding it starts a collection, which would take a third of the start of each worker's process.
+func addBallastLater() {
+	percent := debug.SetGCPercent(800)
+	garbage := new(*byte) // which the first collection frees
+	runtime.AddCleanup(garbage, func(percent int) {
+		addBallast()
+		debug.SetGCPercent(percent)
+	}, percent)
 }
