@@ -1,5 +1,6 @@
 import gc
 import importlib
+import multiprocessing
 import os
 import struct
 import subprocess
@@ -15,6 +16,9 @@ from shardfeed import _command
 os.environ["NO_ALBUMENTATIONS_UPDATE"] = "1"  # or its import asks the network
 if os.environ.get("CI"):  # a missing library fails instead of skipping its tests
     pytest.importorskip = lambda name, *args, **options: importlib.import_module(name)
+
+if sys.version_info >= (3, 14):  # whose default method can't give the tests' lambdas to PyTorch's workers
+    multiprocessing.set_start_method("fork")
 
 # The ranks that tests start in this process and in its forks listen on loopback only.
 importlib.import_module("loopback.sitecustomize")

@@ -16,7 +16,7 @@ from .miniatures import Miniature
 from .pieces import Digit, Dimension, Piece, Shape
 from .specs import TENSOR_FILTERS, ImageOperation, is_size
 from .tensor_values import ImagePart, View, copied, image_piece, is_whole_image
-from .tensor_views import Arguments, Function, Keywords, copy_of
+from .tensor_views import INTEGERS, Arguments, Function, Keywords, copy_of
 
 
 def _strides(key: object, call: Callable[..., torch.Tensor], inputs: Sequence[Miniature | None], shape: Shape) -> Shape | None:
@@ -136,8 +136,9 @@ def interpolated(function: Function, view: View, args: Arguments, kwargs: Keywor
     others = {name: value for name, value in kwargs.items() if name not in ("size", "mode") and value is not None and value is not False}
     if args or list(others) != ["antialias"] or others["antialias"] is not True or type(mode) is not str or mode not in TENSOR_FILTERS:
         return None
-    if view.ndim != 4 or type(size) not in (list, tuple, torch.Size) or len(size) != 2 or set(map(type, size)) != {int}:
+    if view.ndim != 4 or type(size) not in (list, tuple, torch.Size) or len(size) != 2 or not set(map(type, size)) <= INTEGERS:
         return None
+    size = list(map(int, size))
     images = _images(view)
     if images is None or min(*size, *view.shape[-2:]) < 2 or not tensor_check.resizes_as_torch(view.storage.recording.runner, mode):
         return None
@@ -154,7 +155,10 @@ def padded(function: Function, view: View, args: Arguments, kwargs: Keywords) ->
     value = kwargs.get("value")
     if len(args) > 1 or kwargs.get("mode") != "constant" or type(value) not in (type(None), int, float) or view.pieces is None:
         return None
-    if type(margins) not in (list, tuple) or set(map(type, margins)) != {int} or min(margins) < 0 or not any(margins) or len(margins) > 2 * view.ndim:
+    if type(margins) not in (list, tuple) or not set(map(type, margins)) <= INTEGERS or not 0 < len(margins) <= 2 * view.ndim:
+        return None
+    margins = list(map(int, margins))
+    if min(margins) < 0:
         return None
     sides = list(zip(margins[::2], margins[1::2]))  # from the last dimension on
     sides = [(0, 0)] * (view.ndim - len(sides)) + sides[::-1]
@@ -164,6 +168,8 @@ def padded(function: Function, view: View, args: Arguments, kwargs: Keywords) ->
     strides = _strides(key, lambda tensor: function(tensor, small, "constant", value), [view.miniature()], shape)
     if strides is None:
         return None
+    if not any(margins):
+        return copy_of(view, shape, strides, view.pieces)
     fill = function(torch.zeros(1, dtype=view.dtype, device="cpu"), (1, 0), "constant", value)[:1]
     images = _images(view) if math.prod(shape[:-2]) == math.prod(view.shape[:-2]) else None
     if images is None:

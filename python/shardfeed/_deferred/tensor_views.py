@@ -25,7 +25,7 @@ Keywords = dict[str, Any]
 _MOST_VIEWS = 256  # that one call of unbind or split makes
 _MOST_PROBED = 1 << 60  # values that a probe may span
 _MOST_COPIED = 1 << 32  # values. torch may fail to allocate more, and must do so at the same call.
-_INTEGERS = frozenset({int, numpy.int64, numpy.int32})
+INTEGERS = frozenset({int, numpy.int64, numpy.int32})
 _MAY_COPY = frozenset({torch.Tensor.reshape, torch.Tensor.flatten, torch.reshape, torch.flatten})
 
 with torch.inference_mode(False):
@@ -34,14 +34,14 @@ with torch.inference_mode(False):
 
 def are_integers(values: Sequence[Any]) -> bool:
     """Report whether some arguments are integers, or lists of them."""
-    return all(type(value) in _INTEGERS or (type(value) in (list, tuple, torch.Size) and are_integers(value)) for value in values)
+    return all(type(value) in INTEGERS or (type(value) in (list, tuple, torch.Size) and are_integers(value)) for value in values)
 
 
 def _is_basic(index: Any) -> bool:
     """Report whether an index selects a view. Lists and tensors select a copy."""
     if type(index) is slice:
-        return all(value is None or type(value) in _INTEGERS for value in (index.start, index.stop, index.step))
-    return index is None or index is Ellipsis or type(index) in _INTEGERS
+        return all(value is None or type(value) in INTEGERS for value in (index.start, index.stop, index.step))
+    return index is None or index is Ellipsis or type(index) in INTEGERS
 
 
 def indexed(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | tuple[View, ...] | None:

@@ -9,6 +9,7 @@ import os
 import random
 import warnings
 
+import numpy
 import pytest
 
 torch = pytest.importorskip("torch")
@@ -191,6 +192,8 @@ RECIPES = {
     "image": v2.Compose([v2.ToImage(), v2.Resize(60), v2.CenterCrop(64), v2.RandomVerticalFlip(), v2.ToDtype(torch.float16, scale=True)]),
     "letterbox": v2.Compose([v2.Pad([0, 18], 114), v2.Resize(40, v2.InterpolationMode.BICUBIC)]),
     "padded floats": lambda image: torch.nn.functional.pad(image * 0.5, (0, 8, 0, 4), value=-1.0),
+    "no padding": lambda image: torch.nn.functional.pad(image.float(), (0, 0, 0, 0)),
+    "integers of numpy": lambda image: v2.functional.resize(image, [30, numpy.int64(40)], antialias=True),
     "channels last": lambda image: image.flip(0).permute(1, 2, 0).contiguous(),
     "tiles": lambda image: image.unfold(1, step=42, size=42).unfold(2, 40, 40).permute(1, 2, 0, 3, 4).reshape(6, 3, 42, 40),
     "patches": patches,
