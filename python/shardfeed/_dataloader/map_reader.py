@@ -19,7 +19,7 @@ from torch.utils.data._utils import collate, fetch
 from .._batches.collate import torch_collator
 from .._data.bad_rows import ALL
 from .._data.holdout import Holdout, replaces_rows
-from .._deferred import Recorder, handlers
+from .._deferred import Recorder, all_diversions
 from .._feed.launch import check_before_forks
 from .._hints import Collated, Index, Sample, UserDataset
 from .._imaging import NativeRunner, Report, Settings, Tally, stock
@@ -272,7 +272,7 @@ def native_settings(loader: TorchLoader, tally: Tally) -> Settings:
     has_images = bool(settings.verdicts) or has_image_folder(loader.dataset) or uses_array_reader(loader.dataset)
     if not settings.obstacle and loader.num_workers and (has_images or "PIL.Image" in sys.modules):
         if settings.verdicts:  # earlier workers have used Go. This imports Pillow's plug-in for JPEG, so it waits until then.
-            handlers.diversions(in_worker=True)
+            all_diversions(in_worker=True)
         stock.search_before_forks()
         importlib.import_module(".._deferred.tensors", __package__)  # or each worker would, in each iteration
         check_before_forks()

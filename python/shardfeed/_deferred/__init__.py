@@ -73,7 +73,7 @@ What must stay true
 tensors.py and the files that only it uses import torch, so handlers.py imports them only when the program converts an image to a tensor.
 """
 
-from .recorder import Recorder
+from .recorder import Recorder, all_diversions
 from .recording import is_pending
 
-__all__ = ["Recorder", "is_pending"]
+__all__ = ["Recorder", "all_diversions", "is_pending"]

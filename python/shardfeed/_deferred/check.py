@@ -12,9 +12,8 @@ import numpy
 from .._hints import Sample
 from .._imaging.interception import recording_into
 from .._imaging.runner import NativeRunner
-from . import handlers
 from .recording import Recording
-from .specs import ENHANCERS, pillow
+from .specs import ENHANCERS, has_torchvision, pillow
 
 ImageCall = Callable[[Any], Sample]  # takes a Pillow image
 
@@ -26,7 +25,7 @@ def difference(runner: NativeRunner, calls: dict[str, ImageCall] | None = None) 
 
     By default, the calls are those of Pillow and torchvision.
     """
-    calls = calls or {**_pillow_calls(), **(_torchvision_calls() if handlers.has_torchvision() else {})}
+    calls = calls or {**_pillow_calls(), **(_torchvision_calls() if has_torchvision() else {})}
     with recording_into(None):
         pictures = files()
         usual = _results(calls, pictures)

@@ -22,12 +22,11 @@ import numpy
 
 from .._imaging import causes, originals
 from .._imaging.interception import Diversion, Handler
-from .._importing import is_imported
 from .._lazy_pixels import has_core
 from . import images, jpeg
 from .cost import area
 from .recording import Recording, is_pending
-from .specs import DEPTHS, ENHANCERS, LARGEST, ImageOperation, ImageSpec, is_size, pillow
+from .specs import DEPTHS, ENHANCERS, LARGEST, ImageOperation, ImageSpec, has_torchvision, is_size, pillow
 
 if TYPE_CHECKING:
     from PIL.Image import Image
@@ -447,11 +446,6 @@ _HANDLERS: dict[str, dict[str, Handler]] = {
 _ONLY_IN_WORKERS = frozenset({"normalize"})
 
 
-def has_torchvision() -> bool:
-    """Report whether the program has imported torchvision's transforms."""
-    return hasattr(sys.modules.get("torchvision.transforms.functional"), "to_tensor")
-
-
 def diversions(in_worker: bool) -> tuple[list[Diversion], str]:
     """Return the diversions of the functions that aren't patched. Also say which one is patched or missing, or return ""."""
     possible, obstacle = [], ""
@@ -466,10 +460,6 @@ def diversions(in_worker: bool) -> tuple[list[Diversion], str]:
             possible.append(diversion)
         elif module not in (_CODECS, _DECODERS):
             obstacle = obstacle or causes.patched(f"{module}.{path}", originals.member(sys.modules.get(module), path))
-    if is_imported("transformers.image_processing_utils"):
-        from . import processors
-
-        possible += processors.diversions()
     return possible, obstacle
 
 

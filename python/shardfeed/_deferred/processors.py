@@ -29,7 +29,7 @@ from .._imaging.report import Verdict
 from . import arrays, check, handlers, images, processor_code
 from .arrays import StandIn
 from .recording import Recording
-from .specs import ImageOperation, ImageSpec
+from .specs import ImageOperation, ImageSpec, has_torchvision
 
 if TYPE_CHECKING:
     from PIL.Image import Image
@@ -296,6 +296,6 @@ def _compare(recording: Recording) -> Verdict:
     if "torch" in sys.modules:
         calls["BatchFeature"] = lambda image: sys.modules[_FEATURES].BatchFeature({"pixels": [prepare(image)]}, "pt")["pixels"]
     if _BACKENDS in sys.modules:
-        backends = ["PilBackend", "TorchvisionBackend"] if handlers.has_torchvision() else ["PilBackend"]
+        backends = ["PilBackend", "TorchvisionBackend"] if has_torchvision() else ["PilBackend"]
         calls |= {f"{backend} with do_convert_rgb={converts}": process(backend, converts) for backend in backends for converts in (False, True)}
     return Verdict(check.difference(recording.runner, {name: checking(call) for name, call in calls.items()}))

@@ -10,12 +10,14 @@ from dataclasses import dataclass, field
 
 from .._hints import Collated, Collator, Sample
 from .._imaging import causes
-from .._imaging.interception import diverting, recording_into, thread
+from .._imaging.interception import Diversion, diverting, recording_into, thread
 from .._imaging.report import Report, Verdict
 from .._imaging.runner import NativeRunner
+from .._importing import is_imported
 from .._lazy_pixels import unknown_version
 from . import check, handlers
 from .recording import Recording
+from .specs import has_torchvision
 from .trials import Trials
 
 _LONGEST_PAUSE = 32  # batches
@@ -122,7 +124,7 @@ class Recorder:
     @contextmanager
     def _record(self) -> Iterator[None]:
         began = cpu_time(self._runner)
-        diversions, obstacle = handlers.diversions(self._runner.is_worker())
+        diversions, obstacle = all_diversions(self._runner.is_worker())
         if version := unknown_version():
             obstacle = causes.of_libraries(version, "PIL")
         # With an obstacle, the functions are still diverted, to learn whether the program calls them.
@@ -149,7 +151,7 @@ class Recorder:
     def _find_obstacle(self) -> str:
         """Say why nothing may be deferred, or return "". The first answer of an iteration takes some milliseconds."""
         runner = self._runner
-        key = f"deferred images, with torchvision: {handlers.has_torchvision()}"
+        key = f"deferred images, with torchvision: {has_torchvision()}"
         with recording_into(None):
             if obstacle := runner.obstacle():
                 return obstacle
@@ -176,6 +178,16 @@ class Recorder:
             return self._runner.known_obstacle() or (_FEW_CALLS if self._has_seen_calls else _NO_CALLS)
         obstacle = recording.obstacle or self._lasting_obstacle or self._runner.known_obstacle()
         return obstacle or (_NO_GAIN if recording.has_computed else _CHEAP_CALLS)
+
+
+def all_diversions(in_worker: bool) -> tuple[list[Diversion], str]:
+    """Return what handlers.diversions does, with the diversions of transformers if the program has imported its image processors."""
+    possible, obstacle = handlers.diversions(in_worker)
+    if is_imported("transformers.image_processing_utils"):
+        from . import processors
+
+        possible += processors.diversions()
+    return possible, obstacle
 
 
 def cpu_time(runner: NativeRunner) -> float:

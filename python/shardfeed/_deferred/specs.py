@@ -80,6 +80,11 @@ def pillow(module: str = "Image") -> ModuleType:
     return sys.modules[f"PIL.{module}"]
 
 
+def has_torchvision() -> bool:
+    """Report whether the program has imported torchvision's transforms."""
+    return hasattr(sys.modules.get("torchvision.transforms.functional"), "to_tensor")
+
+
 def copy_out(core: Core, memory: Array) -> None:
     """Copy the pixels of an image's core to an array of bytes."""
     _mapped(memory, core.mode, core.size).paste(core, (0, 0, *core.size))
