@@ -14,6 +14,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, TypeVar
 
+from .._memory_files import memory_file
 from .._options.warning import warn
 
 _Value = TypeVar("_Value")
@@ -52,15 +53,11 @@ class SharedVerdicts:
 
     @staticmethod
     @contextmanager
-    def for_forks() -> Iterator[SharedVerdicts | None]:
-        """Return the context in which to fork the workers. It gives None if the system has no such files."""
+    def for_forks() -> Iterator[SharedVerdicts]:
+        """Return the context in which to fork the workers."""
         import fcntl
 
-        try:
-            descriptor = os.memfd_create("shardfeed-verdicts")
-        except (AttributeError, OSError):
-            yield None
-            return
+        descriptor = memory_file("shardfeed-verdicts")
         try:
             fcntl.fcntl(descriptor, fcntl.F_SETFL, os.O_APPEND)
             yield SharedVerdicts(descriptor)

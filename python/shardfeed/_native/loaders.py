@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import functools
-import os
 import sys
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from .._hints import Sample
 from .._imaging import causes, originals
+from .._memory_files import memory_file
 
 _MODULE = "torchvision.io.image"
 
@@ -23,7 +23,7 @@ class TensorLoader(NamedTuple):
 
     def load(self, content: bytes) -> Sample:
         """Call the function for a file with this content."""
-        with open(os.memfd_create("picture"), "wb") as file:
+        with open(memory_file("picture"), "wb") as file:
             file.write(content)
             file.flush()
             return self.function(f"/proc/self/fd/{file.fileno()}")

@@ -17,7 +17,6 @@ import functools
 import mmap
 import os
 import pickle
-import tempfile
 import weakref
 from collections import defaultdict, deque
 from contextlib import suppress
@@ -29,6 +28,7 @@ from .._batches.memory import is_minor
 from .._feed.leases import Leases, free_pages
 from .._hints import Array
 from .._imaging import Location
+from .._memory_files import memory_file
 from .tensor_pickling import dumps
 
 LARGE = 1 << 14  # bytes from which an array is shared instead of copied
@@ -41,15 +41,6 @@ Loan = tuple[int, Segment, int]  # its number, the segment, bytes used
 @functools.cache
 def _buffer_type(size: int) -> Any:
     return type("Segment", (ctypes.c_char * size,), {})  # plain arrays of ctypes can't have weak references
-
-
-def _memory_file() -> int:
-    """Return the descriptor of a file without a name. Conda's Python has no os.memfd_create."""
-    create = getattr(ctypes.CDLL(None), "memfd_create", None)  # since glibc 2.27
-    if create is not None and (descriptor := int(create(b"shardfeed-worker", 1))) >= 0:  # MFD_CLOEXEC
-        return descriptor
-    with tempfile.TemporaryFile() as file:
-        return os.dup(file.fileno())
 
 
 class _Files:
@@ -159,7 +150,7 @@ class Outbox(_Files):
     def _grow(self, size: int) -> Segment:
         last = len(self._maps[-1]) if self._maps else 0
         if self._end + size > last:  # files double, so that many kept batches need few descriptors
-            file = _memory_file()
+            file = memory_file("shardfeed-worker")
             os.ftruncate(file, max(size, 2 * last, 1 << 26))
             self._maps.append(mmap.mmap(file, 0))
             self.new_files.append(file)
