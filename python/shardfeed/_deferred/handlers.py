@@ -49,7 +49,8 @@ def _spec_of(recording: Recording, image: Image, work: int | None = 0) -> ImageS
     An ordinary image gets a spec only if that work is worth a copy of its pixels.
     """
     cls: Any = type(image)
-    if not _is_pillows(cls) or recording.cost.is_hopeless():
+    # The cache of _is_pillows must not keep the class of a pending tensor, or the batch would end with a search for strays.
+    if not issubclass(cls, pillow().Image) or not _is_pillows(cls) or recording.cost.is_hopeless():
         return None
     pixels = images.pixels_of(image)
     if pixels is None:
@@ -69,7 +70,7 @@ def _spec_of(recording: Recording, image: Image, work: int | None = 0) -> ImageS
 
 @functools.cache
 def _is_pillows(cls: Any) -> bool:
-    return cls.__module__.startswith("PIL.") and issubclass(cls, pillow().Image) and originals.is_defined(cls)
+    return cls.__module__.startswith("PIL.") and originals.is_defined(cls)
 
 
 def _integer(value: object) -> int | None:

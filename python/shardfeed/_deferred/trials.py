@@ -41,7 +41,11 @@ class _Round:
 
 
 class Trials:
-    """Chooses the way for each batch of one reader. Recording counts as faster until a trial says otherwise."""
+    """Chooses the way for each batch of one reader.
+
+    Recording counts as faster until at least two trials say otherwise. It can gain much more than it can lose, and a single trial may
+    have met cheap rows.
+    """
 
     def __init__(self) -> None:
         self.recording_wins = True
@@ -91,8 +95,8 @@ class Trials:
     def _end_trial(self, ratio: float) -> None:
         self._ratios.append(ratio)
         median = statistics.median(self._ratios)
-        recording_wins = median < _LEAST_GAIN
-        has_turned = recording_wins != self.recording_wins and len(self._ratios) > 1
+        recording_wins = median < _LEAST_GAIN or len(self._ratios) == 1
+        has_turned = recording_wins != self.recording_wins
         loss = min(max(each, 1 / each) for each in (median, ratio)) - 1 - _NOISE / len(self._ratios)  # that a trial is sure to cause, in rounds
         if has_turned or (ratio < _LEAST_GAIN) != recording_wins:  # the trials disagree, so look again soon
             self._wait = 2

@@ -43,6 +43,13 @@ def test_the_faster_way_makes_nearly_all_batches(ratio, rows, spread):
     assert sum(losses) / len(losses) < 1.04
 
 
+def test_one_trial_with_cheap_rows_doesnt_end_the_recording():
+    trials = Trials()
+    for seconds in 9, 1.0, 0.3:
+        trials.add(seconds, 4, has_gained=False)
+    assert trials.should_record()
+
+
 def test_a_load_that_changes_with_nearly_each_round_costs_little():
     losses = [simulate(lambda _: 1.3, 12_800, 1, 0.5, seed) for seed in range(10)]
     assert max(losses) < 1.04
@@ -75,8 +82,8 @@ def small_array(row):
 
 def test_recording_that_is_measured_to_lose_stops(monkeypatch):
     recorded, stats = read_with_clock(monkeypatch, small_array, 0.111)
-    assert recorded == [0, 1, 5, 10]
-    assert (stats["samples"], stats["python_samples"]) == (16, 32)
+    assert recorded == [0, 1, 3, 4, 8]
+    assert (stats["samples"], stats["python_samples"]) == (20, 28)
     assert "too early" in stats["reason"]
 
 

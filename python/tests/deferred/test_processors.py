@@ -181,6 +181,14 @@ def test_the_self_check_leaves_the_programs_tensors_pending():
     assert run(process) == [True, True]
 
 
+@needs_pending_tensors
+def test_a_pending_tensor_as_the_input_costs_no_search_for_strays():
+    processor = clip("")
+    handlers._is_pillows.cache_clear()
+    stats = compare(lambda: Rows(lambda row: processor(functional.pil_to_tensor(photo(row)), return_tensors="pt")["pixel_values"]))
+    assert (stats["python_samples"], stats["reason"]) == (0, "")
+
+
 def test_the_self_check_notices_another_crop(monkeypatch):
     handler = processors.HANDLERS["transformers.image_transforms"]["center_crop"]
 
