@@ -13,11 +13,13 @@ The functions return None if their result can't be described in this way.
 
 from __future__ import annotations
 
-import math
+import functools
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 Shape = tuple[int, ...]
+
+_REMEMBERED = 256  # results of a function. After a resize, all samples repeat the same calls.
 
 
 class Digit(NamedTuple):
@@ -40,6 +42,9 @@ class Piece(NamedTuple):
     digits: tuple[Digits, ...]
 
 
+_Box = tuple[Shape, Shape, tuple[Digits, ...]]  # a Piece without its part
+
+
 class Dimension(NamedTuple):
     """A dimension of a view, which takes steps along a dimension of its base. With steps of 0 it repeats values."""
 
@@ -60,7 +65,10 @@ def _digit(length: int, axis: int, step: int) -> Digits:
 
 def extent(digits: Digits) -> int:
     """Return the size of a box in one dimension."""
-    return math.prod([digit.length for digit in digits])
+    size = 1
+    for digit in digits:
+        size *= digit.length
+    return size
 
 
 def row_major(shape: Sequence[int]) -> Shape:
@@ -75,23 +83,33 @@ def row_major(shape: Sequence[int]) -> Shape:
 
 def viewed(pieces: Sequence[Piece], first: Shape, dimensions: Sequence[Dimension]) -> list[Piece] | None:
     """Return the pieces of a view that slices, selects, permutes or expands. first is the index in the base of its first value."""
+    result = []
+    for piece in pieces:
+        boxes = _viewed(piece[1:], first, tuple(dimensions))
+        if boxes is None:
+            return None
+        result += [Piece(piece.part, *box) for box in boxes]
+    return result
+
+
+@functools.lru_cache(_REMEMBERED)
+def _viewed(box: _Box, first: Shape, dimensions: tuple[Dimension, ...]) -> list[_Box] | None:
+    """Return the box in the view, or no box if it is outside."""
     ranges = [range(start, start + 1) for start in first]
     for size, base, step in dimensions:
         if step:
             ranges[base] = range(first[base], first[base] + size * step, step)
-    result = []
-    for piece in pieces:
-        insides = [_inside(wanted, start, extent(digits)) for wanted, start, digits in zip(ranges, piece.starts, piece.digits)]
-        if not all(indexes for _, indexes in insides):
-            continue
-        origin = list(piece.origin)
-        sliced: list[Any] = [_sliced(digits, indexes, origin) for digits, (_, indexes) in zip(piece.digits, insides)]
-        if None in sliced:
-            return None
-        starts = tuple([insides[base][0] if step else 0 for _, base, step in dimensions])
-        digits = tuple([sliced[base] if step else _digit(size, 0, 0) for size, base, step in dimensions])
-        result.append(Piece(piece.part, tuple(origin), starts, digits))
-    return result
+    old_origin, old_starts, old_digits = box
+    insides = [_inside(wanted, start, extent(digits)) for wanted, start, digits in zip(ranges, old_starts, old_digits)]
+    if not all(indexes for _, indexes in insides):
+        return []
+    origin = list(old_origin)
+    sliced: list[Any] = [_sliced(digits, indexes, origin) for digits, (_, indexes) in zip(old_digits, insides)]
+    if None in sliced:
+        return None
+    starts = tuple([insides[base][0] if step else 0 for _, base, step in dimensions])
+    digits = tuple([sliced[base] if step else _digit(size, 0, 0) for size, base, step in dimensions])
+    return [(tuple(origin), starts, digits)]
 
 
 def _inside(wanted: range, start: int, size: int) -> tuple[int, range]:
@@ -121,14 +139,21 @@ def _sliced(digits: Digits, indexes: range, origin: list[int]) -> Digits | None:
 
 def reshaped(pieces: Sequence[Piece], old: Shape, new: Shape) -> list[Piece] | None:
     """Return the pieces of a tensor with another shape, whose values have the same order."""
-    old_strides = row_major(old)
-    result: list[Any] = [_reshaped(piece, old_strides, new) for piece in pieces]
-    return None if None in result else result
+    result = []
+    for piece in pieces:
+        regrouped = _regrouped(piece.starts, piece.digits, old, new)
+        if regrouped is None:
+            return None
+        result.append(Piece(piece.part, piece.origin, *regrouped))
+    return result
 
 
-def _reshaped(piece: Piece, old_strides: Shape, shape: Shape) -> Piece | None:
-    position = sum([start * stride for start, stride in zip(piece.starts, old_strides)])
-    left = with_strides(piece.digits, old_strides)
+@functools.lru_cache(_REMEMBERED)
+def _regrouped(old_starts: Shape, old_digits: tuple[Digits, ...], old_shape: Shape, shape: Shape) -> tuple[Shape, tuple[Digits, ...]] | None:
+    """Return the starts and the digits of a piece in another shape."""
+    old_strides = row_major(old_shape)
+    position = sum([start * stride for start, stride in zip(old_starts, old_strides)])
+    left = with_strides(old_digits, old_strides)
     starts: list[int] = []
     regrouped: list[Digits] = []
     stride = 1
@@ -153,7 +178,7 @@ def _reshaped(piece: Piece, old_strides: Shape, shape: Shape) -> Piece | None:
         starts.append(start)
         regrouped.append(digits)
         stride *= size
-    return Piece(piece.part, piece.origin, tuple(reversed(starts)), tuple(reversed(regrouped)))
+    return tuple(reversed(starts)), tuple(reversed(regrouped))
 
 
 def _joined(digit: Digit, faster: Digits) -> Digits:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import functools
 import math
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy
 import torch
@@ -23,6 +23,7 @@ Arguments = Sequence[Any]  # of a call, after the tensor
 Keywords = dict[str, Any]
 
 _MOST_VIEWS = 256  # that one call of unbind or split makes
+_MOST_SELECTIONS = 256  # that are remembered
 _MOST_PROBED = 1 << 60  # values that a probe may span
 _MOST_COPIED = 1 << 32  # values. torch may fail to allocate more, and must do so at the same call.
 INTEGERS = frozenset({int, numpy.int64, numpy.int32})
@@ -30,6 +31,20 @@ _MAY_COPY = frozenset({torch.Tensor.reshape, torch.Tensor.flatten, torch.reshape
 
 with torch.inference_mode(False):
     _META = torch.empty(1 << 61, dtype=torch.uint8, device="meta")
+
+
+class _Selection(NamedTuple):
+    """The layout of a view, and its place in its base as pieces.viewed takes it."""
+
+    shape: Shape
+    strides: Shape
+    offset: int
+    first: Shape
+    dimensions: tuple[Dimension, ...]
+
+
+_ITSELF = _Selection((), (), 0, (), ())  # of a call that returns its input
+_selections: dict[object, Any] = {}  # the results of _select
 
 
 def are_integers(values: Sequence[Any]) -> bool:
@@ -56,6 +71,21 @@ def selected(function: Function, view: View, args: Arguments, kwargs: Keywords) 
 
 
 def _selected(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | tuple[View, ...] | None:
+    key = function, view.shape, view.strides, view.offset, repr(args), repr(kwargs)
+    found = _selections.get(key)
+    if found is None:
+        if len(_selections) >= _MOST_SELECTIONS:  # crops may be random
+            _selections.clear()
+        found = _selections[key] = _select(function, view, args, kwargs)
+    if found is None:
+        return None
+    if type(found) is list:
+        return tuple([_view_of(view, each) for each in found])
+    return view if found is _ITSELF else _view_of(view, found)
+
+
+def _select(function: Function, view: View, args: Arguments, kwargs: Keywords) -> _Selection | list[_Selection] | None:
+    """Ask torch what a call selects. The result is a list if the call returns a tuple."""
     probe_strides = pieces.row_major([2 * size for size in view.shape])  # with gaps, so that no two strides are equal
     if probe_strides[0] * view.shape[0] > _MOST_PROBED:
         return None
@@ -66,27 +96,29 @@ def _selected(function: Function, view: View, args: Arguments, kwargs: Keywords)
     except Exception:  # the program gets the error for its own tensor
         return None
     if result is meta:
-        return view
+        return _ITSELF
     if type(result) is not tuple:
-        return _view_like(view, result, probed, probe_strides)
-    views: list[Any] = [_view_like(view, *pair, probe_strides) for pair in zip(result[:_MOST_VIEWS], probed)]
-    return tuple(views) if len(views) == len(result) and None not in views else None
+        return _selection(result, probed, probe_strides)
+    selections: list[Any] = [_selection(*pair, probe_strides) for pair in zip(result[:_MOST_VIEWS], probed)]
+    return selections if len(selections) == len(result) and None not in selections else None
 
 
-def _view_like(view: View, result: torch.Tensor, probed: torch.Tensor, probe_strides: Shape) -> View | None:
+def _selection(result: torch.Tensor, probed: torch.Tensor, probe_strides: Shape) -> _Selection | None:
     shape = result.shape
     if not shape or 0 in shape:
         return None
-    found = None
-    if view.pieces is not None:
-        first = []
-        offset = int(probed.storage_offset())
-        for stride in probe_strides:
-            index, offset = divmod(offset, stride)
-            first.append(index)
-        dimensions = [_dimension(size, stride, probe_strides) for size, stride in zip(shape, probed.stride())]
-        found = pieces.viewed(view.pieces, tuple(first), dimensions)
-    return View(view.storage, shape, result.stride(), int(result.storage_offset()), found)
+    first = []
+    offset = int(probed.storage_offset())
+    for stride in probe_strides:
+        index, offset = divmod(offset, stride)
+        first.append(index)
+    dimensions = tuple([_dimension(size, stride, probe_strides) for size, stride in zip(shape, probed.stride())])
+    return _Selection(shape, result.stride(), int(result.storage_offset()), tuple(first), dimensions)
+
+
+def _view_of(view: View, selection: _Selection) -> View:
+    shape, strides, offset, first, dimensions = selection
+    return View(view.storage, shape, strides, offset, None if view.pieces is None else pieces.viewed(view.pieces, first, dimensions))
 
 
 def _dimension(size: int, stride: int, probe_strides: Shape) -> Dimension:

@@ -79,6 +79,16 @@ def _metadata(name: str) -> Any:
     return property(get)
 
 
+def _plain_answer(name: str, answer: Callable[[View], object]) -> Any:
+    """Return a method that is answered in the same way, if it has no arguments."""
+
+    def method(tensor: Any, *args: object, **kwargs: object) -> object:
+        values = getattr(tensor, "_shardfeed_values", None)  # a bound method may outlive the class
+        return getattr(_Tensor, name)(tensor, *args, **kwargs) if values is None or args or kwargs else answer(values)
+
+    return method
+
+
 class PendingTensor(torch.Tensor):
     """The hooks of a tensor without memory. _shardfeed_ordinary is the class that it will have once it is computed.
 
@@ -95,6 +105,12 @@ class PendingTensor(torch.Tensor):
     is_cuda = _metadata("is_cuda")
     ndim = _metadata("ndim")
     shape = _metadata("shape")
+
+    dim = _plain_answer("dim", lambda view: view.ndim)
+    is_floating_point = _plain_answer("is_floating_point", lambda view: view.dtype.is_floating_point)
+    numel = _plain_answer("numel", lambda view: view.shape.numel())
+    size = _plain_answer("size", lambda view: view.shape)
+    stride = _plain_answer("stride", lambda view: view.strides)
 
     @property
     def __class__(self) -> Any:
