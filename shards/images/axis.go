@@ -21,7 +21,8 @@ type axis struct {
 	count, n int
 	first    []int32 // counted from the first of the filter's sources
 	weights  []int32 // n for each pixel
-	coarse   bool    // whether the weights have only coarseBits
+	coarse   bool    // whether each weight is an int16 with bits binary places
+	bits     int     // coarseBits, unless coarse weights have others
 
 	taps   []float64 // the weights of one pixel before rounding
 	pixels []pixel   // the line that scaleLineSlowly scales
@@ -32,6 +33,7 @@ type axis struct {
 func (a *axis) reset(count, span int, coarse bool) {
 	a.count = count
 	a.coarse = coarse
+	a.bits = coarseBits
 	a.n = (span + 3) / 4 * 4
 	a.first = resized(a.first, (count+3)/4*4) // scaleLine computes four pixels at a time
 	a.weights = resized(a.weights, len(a.first)*a.n)
@@ -90,6 +92,7 @@ func (a *axis) setExact(k *kernel, flip, tensor bool) (certain bool) {
 	begin, _ := k.sources()
 	one, step := float64(int(1)<<bits), int32(1)<<(shift-bits)
 	certain = true
+	coarse := true // as PyTorch's weights are
 	sines := k.usesSines()
 	for i := range k.count {
 		first, taps, sum := k.taps(a.taps, k.offset+i)
@@ -101,10 +104,15 @@ func (a *axis) setExact(k *kernel, flip, tensor bool) (certain bool) {
 			exact := float64(w / sum * one)
 			nearest := int32(exact + math.Copysign(0.5, w))
 			rounded[j] = step * nearest
+			coarse = coarse && nearest == int32(int16(nearest))
 			if sines && math.Abs(exact-float64(nearest)) > nearTie {
 				certain = false
 			}
 		}
+	}
+	if coarse {
+		a.coarse = true
+		a.bits = bits
 	}
 	return certain
 }

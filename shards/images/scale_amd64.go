@@ -3,8 +3,8 @@ package images
 import "golang.org/x/sys/cpu"
 
 // split returns two weights as pairs of int16: their coarse parts, and the rest.
-func split(first, second int32) (high, low uint32) {
-	const bits = shift - coarseBits
+func (a *axis) split(first, second int32) (high, low uint32) {
+	bits := uint(shift - a.bits)
 	high = uint32(uint16(first>>bits)) | uint32(second>>bits)<<16
 	low = uint32(first&(1<<bits-1)) | uint32(second&(1<<bits-1))<<16
 	return high, low
@@ -25,8 +25,8 @@ func (a *axis) prepareAcross() {
 		for k := 0; k < a.n; k += 4 {
 			for pixel, at := range [4]int{0, 16, 4, 20} {
 				w := (*[4]int32)(a.weights[(i+pixel)*a.n+k:])
-				high, low := split(w[0], w[1])
-				nextHigh, nextLow := split(w[2], w[3])
+				high, low := a.split(w[0], w[1])
+				nextHigh, nextLow := a.split(w[2], w[3])
 				repeat((*[12]uint32)(pairs[at:]), high, nextHigh)
 				if !a.coarse {
 					repeat((*[12]uint32)(pairs[block+at:]), low, nextLow)
@@ -47,7 +47,7 @@ func repeat(to *[12]uint32, first, second uint32) {
 func (a *axis) prepareDown() {
 	a.pairs = resized(a.pairs, len(a.weights))
 	for k := 0; k < len(a.weights); k += 2 {
-		a.pairs[k], a.pairs[k+1] = split(a.weights[k], a.weights[k+1])
+		a.pairs[k], a.pairs[k+1] = a.split(a.weights[k], a.weights[k+1])
 	}
 }
 
@@ -58,7 +58,7 @@ func scaleLine(dst, src []byte, a *axis) {
 	case !cpu.X86.HasAVX2:
 		scaleLineSlowly(dst, src, a)
 	case a.coarse:
-		scaleLineCoarseAVX2(dst, src, a.first, a.pairs, a.n)
+		scaleLineCoarseAVX2(dst, src, a.first, a.pairs, a.n, a.bits)
 	default:
 		scaleLineAVX2(dst, src, a.first, a.pairs, a.n)
 	}
@@ -71,7 +71,7 @@ func sumLines(dst, lines []byte, a *axis, y int) {
 	case !cpu.X86.HasAVX2:
 		sumLinesSlowly(dst, lines, a, y)
 	case a.coarse:
-		sumLinesCoarseAVX2(dst, lines, a.pairs[y*a.n:])
+		sumLinesCoarseAVX2(dst, lines, a.pairs[y*a.n:], a.bits)
 	default:
 		sumLinesAVX2(dst, lines, a.pairs[y*a.n:])
 	}
@@ -81,10 +81,10 @@ func sumLines(dst, lines []byte, a *axis, y int) {
 func scaleLineAVX2(dst, src []byte, first []int32, pairs []uint32, n int)
 
 //go:noescape
-func scaleLineCoarseAVX2(dst, src []byte, first []int32, pairs []uint32, n int)
+func scaleLineCoarseAVX2(dst, src []byte, first []int32, pairs []uint32, n, bits int)
 
 //go:noescape
 func sumLinesAVX2(dst, lines []byte, pairs []uint32)
 
 //go:noescape
-func sumLinesCoarseAVX2(dst, lines []byte, pairs []uint32)
+func sumLinesCoarseAVX2(dst, lines []byte, pairs []uint32, bits int)

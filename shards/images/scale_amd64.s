@@ -14,9 +14,16 @@ DATA high<>+16(SB)/8, $0x800d8009800c8008
 DATA high<>+24(SB)/8, $0x800f800b800e800a
 GLOBL high<>(SB), RODATA|NOPTR, $32
 
-// half is half of a coarse sum, for rounding.
-DATA half<>+0(SB)/4, $4096
-GLOBL half<>(SB), RODATA|NOPTR, $4
+// coarse is coarseBits.
+DATA coarse<>+0(SB)/4, $13
+GLOBL coarse<>(SB), RODATA|NOPTR, $4
+
+// HALF sets half to what rounds a sum that is then shifted by places.
+#define HALF(places, half) \
+	VPCMPEQD half, half, half   \
+	VPSRLD   $31, half, half    \
+	VPSLLVD  places, half, half \
+	VPSRLD   $1, half, half
 
 // ACCUMULATE adds the products of the words in two vectors to sum.
 #define ACCUMULATE(weights, values, sum) \
@@ -31,11 +38,13 @@ GLOBL half<>(SB), RODATA|NOPTR, $4
 // The two versions of scaleLine compute four pixels at a time, from four source pixels of each at
 // a time. Y0 has the sums of the first and the third, Y1 those of the others.
 
-#define BEGIN_LINE \
+#define BEGIN_LINE(places) \
 	LEAQ         (R8)(CX*4), CX \
 	VMOVDQU      low<>(SB), Y8  \
 	VMOVDQU      high<>(SB), Y9 \
-	VPBROADCASTD half<>(SB), Y10
+	LEAQ         places, AX     \
+	VPBROADCASTD (AX), Y13      \
+	HALF(Y13, Y10)
 
 #define BEGIN_PIXELS \
 	MOVL (R8), R11   \
@@ -76,8 +85,8 @@ GLOBL half<>(SB), RODATA|NOPTR, $4
 #define STORE_PIXELS \
 	VPADDD    Y10, Y0, Y0   \
 	VPADDD    Y10, Y1, Y1   \
-	VPSRAD    $13, Y0, Y0   \
-	VPSRAD    $13, Y1, Y1   \
+	VPSRAVD   Y13, Y0, Y0   \
+	VPSRAVD   Y13, Y1, Y1   \
 	VPACKSSDW Y1, Y0, Y0    \
 	VPACKUSWB Y0, Y0, Y0    \
 	VPERMQ    $0x08, Y0, Y0 \
@@ -93,7 +102,7 @@ TEXT ·scaleLineAVX2(SB), NOSPLIT, $0-104
 	MOVQ first_len+56(FP), CX
 	MOVQ pairs_base+72(FP), R9
 	MOVQ n+96(FP), R10
-	BEGIN_LINE
+	BEGIN_LINE(coarse<>(SB))
 
 results:
 	BEGIN_PIXELS
@@ -119,15 +128,15 @@ store:
 	VZEROUPPER
 	RET
 
-// func scaleLineCoarseAVX2(dst, src []byte, first []int32, pairs []uint32, n int)
-TEXT ·scaleLineCoarseAVX2(SB), NOSPLIT, $0-104
+// func scaleLineCoarseAVX2(dst, src []byte, first []int32, pairs []uint32, n, bits int)
+TEXT ·scaleLineCoarseAVX2(SB), NOSPLIT, $0-112
 	MOVQ dst_base+0(FP), DI
 	MOVQ src_base+24(FP), SI
 	MOVQ first_base+48(FP), R8
 	MOVQ first_len+56(FP), CX
 	MOVQ pairs_base+72(FP), R9
 	MOVQ n+96(FP), R10
-	BEGIN_LINE
+	BEGIN_LINE(bits+104(FP))
 
 results:
 	BEGIN_PIXELS
@@ -152,11 +161,13 @@ store:
 // The two versions of sumLines compute 32 bytes at a time, from two lines at a time. Y0 to Y3 have
 // the sums.
 
-#define BEGIN_SUM \
+#define BEGIN_SUM(places) \
 	ADDQ         SI, R9         \
 	LEAQ         (DI)(DX*1), CX \
 	VPXOR        Y13, Y13, Y13  \
-	VPBROADCASTD half<>(SB), Y15
+	LEAQ         places, AX     \
+	VPBROADCASTD (AX), Y8       \
+	HALF(Y8, Y15)
 
 #define BEGIN_BLOCK \
 	VMOVDQA Y15, Y0 \
@@ -186,11 +197,12 @@ store:
 	ACCUMULATE(Y12, Y6, c) \
 	ACCUMULATE(Y12, Y7, d)
 
+// STORE_BLOCK shifts the sums by Y8.
 #define STORE_BLOCK \
-	VPSRAD    $13, Y0, Y0 \
-	VPSRAD    $13, Y1, Y1 \
-	VPSRAD    $13, Y2, Y2 \
-	VPSRAD    $13, Y3, Y3 \
+	VPSRAVD   Y8, Y0, Y0  \
+	VPSRAVD   Y8, Y1, Y1  \
+	VPSRAVD   Y8, Y2, Y2  \
+	VPSRAVD   Y8, Y3, Y3  \
 	VPACKSSDW Y1, Y0, Y0  \
 	VPACKSSDW Y3, Y2, Y2  \
 	VPACKUSWB Y2, Y0, Y0  \
@@ -205,7 +217,7 @@ TEXT ·sumLinesAVX2(SB), NOSPLIT, $0-72
 	MOVQ lines_base+24(FP), SI
 	MOVQ lines_len+32(FP), R9
 	MOVQ pairs_base+48(FP), R8
-	BEGIN_SUM
+	BEGIN_SUM(coarse<>(SB))
 
 block:
 	BEGIN_BLOCK
@@ -226,20 +238,21 @@ two:
 	JOIN(Y9, Y1)
 	JOIN(Y10, Y2)
 	JOIN(Y11, Y3)
+	VPBROADCASTD coarse<>(SB), Y8
 	STORE_BLOCK
 	CMPQ DI, CX
 	JLT  block
 	VZEROUPPER
 	RET
 
-// func sumLinesCoarseAVX2(dst, lines []byte, pairs []uint32)
-TEXT ·sumLinesCoarseAVX2(SB), NOSPLIT, $0-72
+// func sumLinesCoarseAVX2(dst, lines []byte, pairs []uint32, bits int)
+TEXT ·sumLinesCoarseAVX2(SB), NOSPLIT, $0-80
 	MOVQ dst_base+0(FP), DI
 	MOVQ dst_len+8(FP), DX
 	MOVQ lines_base+24(FP), SI
 	MOVQ lines_len+32(FP), R9
 	MOVQ pairs_base+48(FP), R8
-	BEGIN_SUM
+	BEGIN_SUM(bits+72(FP))
 
 block:
 	BEGIN_BLOCK

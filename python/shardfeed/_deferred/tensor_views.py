@@ -72,7 +72,7 @@ def selected(function: Function, view: View, args: Arguments, kwargs: Keywords) 
 
 def _selected(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | tuple[View, ...] | None:
     key = function, view.shape, view.strides, view.offset, repr(args), repr(kwargs)
-    found = _selections.get(key)
+    found: Any = _selections.get(key)
     if found is None:
         if len(_selections) >= _MOST_SELECTIONS:  # crops may be random
             _selections.clear()
