@@ -27,10 +27,10 @@ func newFeed() *cobra.Command {
 			}
 			leaveSignalsToPython()
 			if imagesOf != 0 {
-				addBallastLater()
+				defer runtime.KeepAlive(laterBallast())
 				return feed.ServeImages(socket, imagesOf)
 			}
-			addBallast()
+			defer runtime.KeepAlive(newBallast())
 			show := func(opts *shards.Options) func() { return cli.ShowProgress(cmd, opts) }
 			if tablesOf != 0 {
 				return feed.ServeTables(socket, tablesOf, show)
@@ -43,22 +43,19 @@ func newFeed() *cobra.Command {
 	return cmd
 }
 
-// With a tiny heap, the samples of the steps would start a garbage collection every
-// few milliseconds. The pages of the ballast are never touched.
-var ballast []byte
+// newBallast returns memory whose pages are never touched. With a tiny heap, the samples of the
+// steps would start a garbage collection every few milliseconds.
+func newBallast() []byte { return make([]byte, 24<<20) }
 
-func addBallast() {
-	ballast = make([]byte, 24<<20)
-	runtime.KeepAlive(ballast) // nothing else reads it
-}
-
-// addBallastLater puts off the first collection until the heap has 32 MB, and adds the ballast then.
-// Adding it starts a collection, which would take a third of the start of each worker's process.
-func addBallastLater() {
+// laterBallast puts off the first collection until the heap has 32 MB, and makes the ballast then.
+// Making it starts a collection, which would take a third of the start of each worker's process.
+func laterBallast() *[]byte {
+	ballast := new([]byte)
 	percent := debug.SetGCPercent(800)
 	garbage := new(*byte) // which the first collection frees
 	runtime.AddCleanup(garbage, func(percent int) {
-		addBallast()
+		*ballast = newBallast()
 		debug.SetGCPercent(percent)
 	}, percent)
+	return ballast
 }
