@@ -257,5 +257,7 @@ def test_a_patch_is_called_for_each_sample(roots, owner, name, reason):
 
     with mock.patch.object(owner, name, patch):
         _, stats = one_pass(dataset, True, batch_size=2)
-    assert (len(calls), stats["transforms"]) == (len(dataset), [])
+        assert (len(calls), stats["transforms"]) == (len(dataset), [])
+        with mock.patch("shardfeed._deferred.cost.CostEstimate.is_hopeless", return_value=True):  # deferred images need no reason
+            _, stats = one_pass(dataset, True, batch_size=2)
     assert f"{reason} is patched" in stats["reason"]
