@@ -31,10 +31,11 @@ class _File(torch.Tensor):
     def __torch_function__(cls, function: Callable[..., object], types: object, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
         with tensors.without_subclass_hooks():
             args = list(map(_ordinary, args))
+        name = str(function)
         spec = None
-        if str(function) in ("image.decode_image", "image.decode_jpeg") and len(args) == 3 and not kwargs:
+        if name in ("image.decode_image", "image.decode_jpeg") and len(args) == 3 and not kwargs:
             spec = _spec_of(thread.recording, _by_torchvision, *args)
-        elif str(function) == "torchcodec_ns.decode_jpeg.default" and len(args) == 2 and not kwargs:
+        elif name == "torchcodec_ns.decode_jpeg.default" and len(args) == 2 and not kwargs:
             spec = _spec_of(thread.recording, _by_torchcodec, args[0], args[1], applies_exif=True)
         return function(*args, **kwargs or {}) if spec is None else tensors.of_image(thread.recording, spec, _as_decoded)
 

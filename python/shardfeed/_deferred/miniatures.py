@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 import torch
 
+from .memo import recall
 from .pieces import Shape
 
 _LARGEST = 3  # size of a miniature. So an operand with a value for each channel fits it.
@@ -64,12 +65,7 @@ def miniature_of(shape: Shape, strides: Shape, dtype: torch.dtype) -> Miniature 
 def outcome(key: object, function: Callable[..., torch.Tensor], inputs: Sequence[Miniature]) -> Outcome | None:
     """Return what a function makes of some miniatures, or None if it fails. The key must say all that the function does."""
     key = key, *inputs, torch.get_default_dtype()
-    found = _outcomes.get(key)
-    if found is None:
-        if len(_outcomes) >= _MOST_OUTCOMES:  # operands may be random
-            _outcomes.clear()
-        found = _outcomes[key] = _run(function, inputs)
-    return found
+    return recall(_outcomes, _MOST_OUTCOMES, key, _run, function, inputs)
 
 
 def _run(function: Callable[..., torch.Tensor], inputs: Sequence[Miniature]) -> Outcome | None:

@@ -15,6 +15,7 @@ import torch
 
 from .._forks import cached_property
 from .._imaging.interception import recording_into
+from .memo import recall
 from .miniatures import Miniature
 from .specs import pillow
 
@@ -42,12 +43,7 @@ class LookupTable:
     def after(self, key: object, function: Callable[[torch.Tensor], torch.Tensor]) -> LookupTable | None:
         """Return the table after a function, or None if that fails. The key must say all that the function does."""
         key = key, torch.get_default_dtype()
-        result = self._results.get(key)
-        if result is None:
-            if len(self._results) >= _MOST_RESULTS:
-                self._results.clear()
-            result = self._results[key] = self._run(function)
-        return result
+        return recall(self._results, _MOST_RESULTS, key, self._run, function)
 
     def _run(self, function: Callable[[torch.Tensor], torch.Tensor]) -> LookupTable | None:
         try:

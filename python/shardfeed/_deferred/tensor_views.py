@@ -15,6 +15,7 @@ import numpy
 import torch
 
 from . import pieces
+from .memo import recall
 from .pieces import Dimension, Piece, Shape
 from .tensor_values import View, copied
 
@@ -72,14 +73,10 @@ def selected(function: Function, view: View, args: Arguments, kwargs: Keywords) 
 
 def _selected(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | tuple[View, ...] | None:
     key = function, view.shape, view.strides, view.offset, repr(args), repr(kwargs)
-    found: Any = _selections.get(key)
-    if found is None:
-        if len(_selections) >= _MOST_SELECTIONS:  # crops may be random
-            _selections.clear()
-        found = _selections[key] = _select(function, view, args, kwargs)
+    found = recall(_selections, _MOST_SELECTIONS, key, _select, function, view, args, kwargs)
     if found is None:
         return None
-    if type(found) is list:
+    if isinstance(found, list):
         return tuple([_view_of(view, each) for each in found])
     return view if found is _ITSELF else _view_of(view, found)
 

@@ -343,9 +343,9 @@ def make_ordinary(tensor: object, call: str = "") -> None:
     if not isinstance(tensor, PendingTensor):
         return
     make_ordinary(vars(tensor).get("_shardfeed_base"), call)
-    value = _value_of(tensor, call) if isinstance(tensor, PendingTensor) else None
-    if value is None:
+    if not isinstance(tensor, PendingTensor):  # it has become ordinary with its base
         return
+    value = _value_of(tensor, call)
     with interception.lock, inference_mode(value.is_inference()):
         if not isinstance(tensor, PendingTensor):  # another thread was faster
             return

@@ -30,8 +30,8 @@ func randomImage(r *rand.Rand, width, height int) *pixels.Image {
 	return m
 }
 
-// guarded gives a result an output of size bytes, and returns that with its guards. The capacity
-// of the output includes a guard, as that of shared memory may.
+// guarded gives a result an output of size bytes, and returns that with its guards. The output's
+// capacity includes the second guard, because a slice of shared memory can have spare capacity too.
 func guarded(result *deferred.Result, size int) []byte {
 	memory := bytes.Repeat([]byte{unwritten}, size+2*guard)
 	result.Output = memory[guard : guard+size]
