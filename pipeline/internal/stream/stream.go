@@ -12,7 +12,6 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/redact"
-	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -31,14 +30,6 @@ type Config struct {
 	Name          string
 	Lanes, Window int
 	Foreign       bool
-}
-
-// Packing says how to pack the result of the transform.
-type Packing struct {
-	Length   int
-	Strategy groups.Strategy
-	// Choose returns the columns to pack, the tokens first. It gets a few transformed rows.
-	Choose func(columns []shards.Column, rows []batch.Column) ([]string, error)
 }
 
 // Stream makes the rows of the lanes of some files. After [Stream.Describe] and [Stream.Arrange],

@@ -1,0 +1,59 @@
+package stream
+
+import (
+	"encoding/binary"
+	"hash/crc32"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// hash returns a checksum of the seeds of the stored rows and of the results. It leaves out floats,
+// which other processors may round differently. Its lowest two bits are the result of form.
+func (s *Stream) hash(results []*result) int {
+	h := crc32.New(castagnoli)
+	var numbers []byte
+	for _, r := range results {
+		numbers = binary.LittleEndian.AppendUint64(numbers[:0], uint64(r.rows()))
+		for _, o := range r.origins {
+			numbers = binary.LittleEndian.AppendUint64(numbers, o.seed)
+		}
+		h.Write(numbers)
+		columns := r.columns
+		if r.rows() == 0 {
+			continue
+		}
+		if s.Opaque() {
+			columns = columns[1:]
+		}
+		for _, c := range columns {
+			h.Write(batch.Values("", c.Offsets).Data)
+			if c.Type < batch.Float16 {
+				h.Write(c.Data)
+			}
+		}
+	}
+	return int(h.Sum32())/forms*forms + s.form()
+}
+
+// The forms that the rows of a section can have. They are stored in the hash of a bookmark.
+const (
+	transformedRows = iota
+	packedRows
+	storedRows
+	storedWholeRows // see shards.Options.Whole
+	forms
+)
+
+func (s *Stream) form() int {
+	switch {
+	case s.Transform != nil:
+		return transformedRows
+	case s.packing != nil:
+		return packedRows
+	case s.Options.Whole:
+		return storedWholeRows
+	}
+	return storedRows
+}

@@ -1,0 +1,77 @@
+package stream
+
+import (
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Packing says how to pack the result of the transform.
+type Packing struct {
+	Length   int
+	Strategy groups.Strategy
+	Keep     []string // see pipeline.Packing
+	// Choose returns the columns to pack, the tokens first. It gets a few transformed rows.
+	Choose func(columns []shards.Column, rows []batch.Column) ([]string, error)
+}
+
+// measure sets the length of each document of a section. It fails if the columns of a document
+// differ in length.
+func (s *Stream) measure(sec *laneSection) error {
+	for i, d := range sec.pieces {
+		_, length := itemsOf(&d.columns[0], d.row)
+		for _, c := range d.columns[1:] {
+			if _, n := itemsOf(&c, d.row); n != length {
+				return fault.Optionf("pipeline: %s: column %q has %d values for %d tokens: give it one for each, or leave it out", s.documentName(d), c.Name, n, length)
+			}
+		}
+		sec.pieces[i].length = length
+		sec.tokens += length
+	}
+	return nil
+}
+
+// group plans the packed rows for the documents of a section.
+func (s *Stream) group(sec *laneSection) [][]groups.Segment {
+	lengths := make([]int, len(sec.pieces))
+	for i, d := range sec.pieces {
+		lengths[i] = d.length
+	}
+	return s.packing.Strategy.Rows(lengths, s.packing.Length)
+}
+
+// pack replaces the documents of a section by packed rows, in a random order.
+func (sec *laneSection) pack(rows [][]groups.Segment) {
+	documents := sec.pieces
+	sec.pieces = make([]piece, 0, len(documents)+len(rows))
+	for _, i := range sec.shuffle(len(rows), "packed") {
+		for _, p := range rows[i] {
+			d := documents[p.Document]
+			sec.pieces = append(sec.pieces, piece{result: d.result, row: d.row, offset: p.Offset, length: p.Length})
+		}
+		sec.ends = append(sec.ends, len(sec.pieces))
+	}
+	sec.shuffle = nil // which frees the window
+}
+
+// documentName names a row of a result in a message.
+func (s *Stream) documentName(d piece) string {
+	if s.Transform == nil {
+		return s.where(d.origins[d.row])
+	}
+	return fmt.Sprintf("a row that the transform %s has made from %s", s.Name, s.files.Path(d.origins[0].file))
+}
+
+// itemsOf returns the first item of a row, and the number of its items. A single value is one item.
+func itemsOf(c *batch.Column, row int) (first, n int) {
+	switch {
+	case len(c.Shape) == 0:
+		return row, 1
+	case c.Shape[0] < 0:
+		return int(c.Offsets[row]), int(c.Offsets[row+1] - c.Offsets[row])
+	}
+	return row * c.Shape[0], c.Shape[0]
+}
