@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
@@ -95,7 +96,7 @@ func (d Distributed) Resume(c Cursor) (Cursor, error) {
 		return d.Cursor(c.Epoch+1, 0), nil
 	}
 	if c.Step > 0 && c.Order != d.name() {
-		return Cursor{}, fmt.Errorf("sampler: the cursor is at step %d of epoch %d with a global batch of %d, and now that is %d: this order depends on the global batch, so keep it until the epoch ends", c.Step, c.Epoch, c.Global, d.Global)
+		return Cursor{}, fault.OtherBatchf("sampler: the cursor is at step %d of epoch %d with a global batch of %d, and now that is %d: this order depends on the global batch, so keep it until the epoch ends", c.Step, c.Epoch, c.Global, d.Global)
 	}
 	if position := c.Step * c.Global; position%d.Global == 0 {
 		return d.Cursor(c.Epoch, position/d.Global), nil
@@ -128,7 +129,7 @@ func (d Distributed) misaligned(c Cursor, end int) error {
 	} else if below+above > 0 {
 		fitting = fmt.Sprintf(", or resume here with a global batch of %d", below+above)
 	}
-	return fmt.Errorf("sampler: the cursor is at position %d of epoch %d (step %d with a global batch of %d), which is not a multiple of the new global batch of %d: resume from a checkpoint at step %d (position %d) or %s%s",
+	return fault.OtherBatchf("sampler: the cursor is at position %d of epoch %d (step %d with a global batch of %d), which is not a multiple of the new global batch of %d: resume from a checkpoint at step %d (position %d) or %s%s",
 		position, c.Epoch, c.Step, c.Global, global, before, before*c.Global, after, fitting)
 }
 

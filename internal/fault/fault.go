@@ -23,6 +23,7 @@ const (
 	BadOption       // an option is wrong, or doesn't fit the data
 	Unreadable      // a file is damaged, or its disk or server fails
 	Missing         // a file doesn't exist
+	OtherBatch      // a saved position doesn't fit the size of the global batch
 )
 
 // ErrWarned is matched by an error for Options.Skipped that Options.Warn reports too.
@@ -54,6 +55,11 @@ func MarkUnreadable(err error) error {
 
 // Option returns err with the kind BadOption.
 func Option(name string, err error) error { return &Error{BadOption, name, err} }
+
+// OtherBatchf is like fmt.Errorf for an error of the kind OtherBatch.
+func OtherBatchf(format string, args ...any) error {
+	return &Error{Kind: OtherBatch, Err: fmt.Errorf(format, args...)}
+}
 
 var optionInText = lazy.Regexp(`\b(Options|Config|Images|Packing|Streaming)\.[A-Z]\w*`)
 

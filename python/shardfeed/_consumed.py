@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import subprocess
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -32,15 +31,9 @@ def consumed(states: Mapping[str, Any] | Sequence[Mapping[str, Any]]) -> dict[st
     With a Stream, skipped batches don't count. Other states have only a position, so all rows before
     that count, also those that were skipped or dropped.
     """
-    if isinstance(states, (list, tuple)) and not states:
-        raise ValueError("consumed got an empty list: give it the state of each rank")
-    try:
-        state = joined(states, 0)
-    except ValueError as error:
-        raise ValueError(str(error).replace("load_state_dict", "consumed")) from None
-    answer = _ask(_cursor(state))
+    answer = _ask(_cursor(joined(states, 0, "consumed")))
     if answer["Error"]:
-        raise ValueError(re.sub(r"^(pipeline|sampler): ", "", answer["Error"]).replace("the cursor", "the state"))
+        raise ValueError(answer["Error"])
     return {source["Name"] or number: _counts(source) for number, source in enumerate(answer["Sources"])}
 
 

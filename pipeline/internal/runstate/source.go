@@ -2,7 +2,6 @@ package runstate
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -154,7 +153,7 @@ func (c *comparison) checkOrder(label string, then, now Order) error {
 	case then.base != now.base || then.Global == c.data.Global:
 		return otherOrder(label, then, now)
 	case c.at.Position > 0:
-		return errors.New("the order depends on the global batch, which has changed: keep it until the epoch ends")
+		return fault.OtherBatchf("the order depends on the global batch, which has changed: keep it until the epoch ends")
 	}
 	return nil
 }

@@ -94,8 +94,13 @@ def offer_states(folder: str, rank: int, loaders: list[Any], accumulation: int =
     if bookmarks and (may_change or not is_own):
         others = [_read(_file(folder, other)) for other in range(saved["world_size"])]
     theirs = [record for other in others for record in other.get("loaders", []) if record]
-    for index, loader in enumerate(loaders):
+    for index, loader in _still_open(loaders):
         loader._offer(_record_of(loader, saved.get("loaders", []), index), accumulation, str(file), theirs)
+
+
+def _still_open(loaders: list[Any]) -> list[tuple[int, Any]]:
+    """Return the Loaders that aren't closed, each with its index."""
+    return [(index, loader) for index, loader in enumerate(loaders) if not loader._reader.lifetime.closed]
 
 
 def _record_of(loader: Any, records: list[Any], index: int) -> Any:
@@ -138,7 +143,7 @@ def loading(
 
 def _has_other_accumulation(folder: str, loaders: list[Any]) -> bool:
     """Report whether a Loader accumulates another number of batches than in a checkpoint. It then begins an optimizer step."""
-    accumulating = [(index, loader) for index, loader in enumerate(loaders) if loader._reader.accumulation() > 1]
+    accumulating = [(index, loader) for index, loader in _still_open(loaders) if loader._reader.accumulation() > 1]
     records = _read(_file(folder, 0)).get("loaders", []) if accumulating else []
     saved = [(loader, _record_of(loader, records, index)) for index, loader in accumulating]
     return any(record and not loader._accumulates_as(record["state"]) for loader, record in saved)

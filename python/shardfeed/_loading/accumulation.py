@@ -1,17 +1,8 @@
-"""What Python needs to know of gradient accumulation. Go splits each optimizer step into batches.
-
-The order of a state then begins with "accumulation/1(batches=N ...) over ". That prefix is the shape of the step.
-"""
+"""Check the option accumulation. Go splits each optimizer step into batches."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Mapping
-from typing import Any
-
 from .._options.checks import integer
-
-_SHAPE = re.compile(r"accumulation/1\(batches=([1-9]\d*) [^)]*\) over ")  # see Go's package accumulation
 
 
 def checked(given: int | None, has_sampler: bool) -> int | None:
@@ -25,23 +16,6 @@ def checked(given: int | None, has_sampler: bool) -> int | None:
             "accumulate in the loop alone, or leave out the sampler"
         )
     return batches
-
-
-def of_state(state: Mapping[str, object]) -> int:
-    """Return the number of batches in an optimizer step of the run that has saved a state."""
-    found = _SHAPE.match(str(state.get("order")))
-    return int(found[1]) if found else 1
-
-
-def without_shape(order: object) -> str:
-    """Return the order of a state as a run without accumulation has it."""
-    found = _SHAPE.match(str(order))
-    return str(order)[found.end() if found else 0 :]
-
-
-def run_of(state: Mapping[str, Any]) -> tuple[str, int, str]:
-    """Return the order, seed and tail of a state, which are the same however the optimizer's batch is split."""
-    return without_shape(state["order"]), state["seed"], state.get("tail", "")
 
 
 def compare(given: int | None, theirs: int, setting: str) -> None:

@@ -14,10 +14,10 @@ An endless Stream has no epochs to count, so its Loader just loads the state.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
 from .._options.warning import warn
-from . import accumulation as accumulating
 from .position import Position, has_streams
 from .reader import Reader
 
@@ -50,6 +50,12 @@ def needs_state(reader: Reader) -> bool:
     """Report whether a Loader's rows may depend on its past, such as its lanes or stages, and not only on its options."""
     request = reader.request
     return not request["OwnSampler"] and bool(request.get("AllowChanges") or request["Order"] == "streaming:auto" or has_streams(reader))
+
+
+def is_of_run(state: Mapping[str, Any], position: Position, reader: Reader) -> bool:
+    """Report whether a state has a Loader's order and seed, however the optimizer's batch was split."""
+    now = position.state(reader)
+    return state["seed"] == now["seed"] and reader.parse_order(state["order"]).optimizer == reader.parse_order(now["order"]).optimizer
 
 
 def refusal(error: ValueError, file: str) -> ValueError:
@@ -118,7 +124,7 @@ class Count:
         state = saved["state"]
         if needs_state(reader) and not position.is_named() and (state["epoch"] != self.epoch or not self.skip):
             return False  # the program skips batches without saying of which epoch
-        if accumulating.of_state(state) != reader.accumulation():
+        if reader.parse_order(state.get("order")).accumulation != reader.accumulation():
             return False
         then = saved["batches"], state["global_batch"], saved["accumulation"]
         return bool(then == (reader.table["batches"], reader.global_batch(), self._accumulation))
@@ -129,9 +135,9 @@ class Count:
             position.load(state, reader, has_epoch=False)
         except ValueError as error:
             now = position.state(reader)
-            same_run = accumulating.run_of(state) == accumulating.run_of(now)
+            same_run = is_of_run(state, position, reader) and state.get("tail") == now.get("tail")
             only_batch = same_run and state["global_batch"] != now["global_batch"]
-            within_step = same_run and state["batch"] % accumulating.of_state(state) > 0
+            within_step = same_run and state["batch"] % reader.parse_order(state["order"]).accumulation > 0
             if within_step or needs_state(reader) or (reader.table["sources"] and not only_batch):  # programs may resume on other plain data
                 raise refusal(error, self._file) from None
             warn(f"the Loader can't go on exactly where it was ({error}). This epoch may repeat some rows and leave out others")

@@ -587,11 +587,11 @@ class Loader:
 
     def _accumulates_as(self, state: Mapping[str, Any]) -> bool:
         """Report whether a state has the Loader's accumulation."""
-        return accumulating.of_state(state) == self._reader.accumulation()
+        return self._reader.parse_order(state.get("order")).accumulation == self._reader.accumulation()
 
     def _is_of_run(self, state: Mapping[str, Any]) -> bool:
         """Report whether a state has the Loader's order and seed."""
-        return accumulating.run_of(state)[:2] == accumulating.run_of(self._position.state(self._reader))[:2]
+        return counting.is_of_run(state, self._position, self._reader)
 
     def _record(self, accumulation: int) -> Optional[Dict[str, Any]]:
         """Return what the checkpoints of Accelerate and Trainer keep. The user's sampler alone decides its rows."""

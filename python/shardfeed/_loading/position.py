@@ -17,8 +17,6 @@ Several iterations may be running at once. The position follows the one that gav
 
 from __future__ import annotations
 
-import json
-import re
 from collections import deque
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -30,7 +28,6 @@ from .._forks import cached_property
 from .._frameworks import ActiveIteration
 from .._options.checks import integer
 from .._options.warning import warn
-from .accumulation import without_shape
 from .bookmarks import as_own, as_saved
 from .ranks import Place, group_size, in_group
 from .reader import Reader
@@ -275,7 +272,7 @@ class Position:
         loaded = self._loaded
         if not loaded or self._copied or self.epoch == loaded["epoch"]:
             return None
-        if not self.changed and not self.has_skipped and not _has_stages(str(loaded.get("order"))):
+        if not self.changed and not self.has_skipped and not reader.parse_order(loaded.get("order")).staged:
             return None
         over = _resume(loaded, reader)[1] >= reader.table["batches"]
         return None if over and self.epoch == loaded["epoch"] + 1 else int(loaded["epoch"])
@@ -404,12 +401,6 @@ def _with_own_bookmarks(state: State) -> State:
     return {**state, BOOKMARKS: as_own(state[BOOKMARKS])} if BOOKMARKS in state else state
 
 
-def _has_stages(order: str) -> bool:
-    """Report whether the order of a state has several stages."""
-    run_state = order.partition(" over course/1")[2]
-    return bool(run_state) and len(json.loads(run_state).get("stages", ())) > 1
-
-
 def _repeat(epoch: int, told: int | None) -> int:
     """Return how many iterations an epoch comes after the one that the program has set."""
     return 0 if told is None else max(0, epoch - told)
@@ -451,28 +442,22 @@ def _resume(state: State, reader: Reader, ranks_may_follow: bool = False) -> tup
     then = {**now, **state}
     if now["order"] == OWN_SAMPLER:
         return _resume_own(then, now, ranks_may_follow)
-    epoch, skip = _resume_in_go(then, now, reader)
+    epoch, skip = _resume_in_go(then, reader)
     if is_endless(reader):
         return epoch, skip, None
     # After the last batch of an epoch comes an empty iteration, since the loop hasn't finished that epoch.
     return then["epoch"], skip if epoch == then["epoch"] else reader.table["batches"], None
 
 
-def _resume_in_go(then: State, now: State, reader: Reader) -> tuple[int, int]:
-    """Ask Go for the epoch and batch at which a saved state goes on. now has the settings of this Loader."""
-    files, (_, over, data) = reader.source.files, without_shape(now["order"]).partition(" over ")
-    if files and files.was_copied and over not in without_shape(then["order"]):  # the state doesn't name the selection
-        then["order"] = f"{then['order']}{over}{data}"
+def _resume_in_go(then: State, reader: Reader) -> tuple[int, int]:
+    """Ask Go for the epoch and batch at which a saved state goes on."""
+    files = reader.source.files
+    if files and files.was_copied and not reader.parse_order(then["order"]).data:  # the state doesn't name the selection
+        then["order"] = f"{then['order']}{reader.parse_order(reader.table['order']).data}"
     cursor = {"global": then["global_batch"], "step": then["batch"], **{name: then[name] for name in ("epoch", "order", "seed", "tail")}}
     if BOOKMARKS in then:
         cursor[BOOKMARKS] = then[BOOKMARKS]
-    try:
-        return reader.resume(cursor)
-    except ValueError as error:
-        text = str(error).replace("sampler: the cursor", "the state")
-        hint = re.search(r"(?<!lanes, )global batch", text)  # not in the name of an order
-        product = "batch_size * world_size" + (" * accumulation" if reader.accumulation() > 1 else "")
-        raise ValueError(text + (f" (the global batch is {product})" if hint else "")) from None
+    return reader.resume(cursor)
 
 
 def _after_change(state: State, reader: Reader) -> State:
@@ -481,7 +466,7 @@ def _after_change(state: State, reader: Reader) -> State:
     Go then applies the change once, at the saved position, however often the result is resumed.
     """
     now = _settings(reader, reader.place)
-    epoch, skip = _resume_in_go({**now, **state}, now, reader)
+    epoch, skip = _resume_in_go({**now, **state}, reader)
     if state.get("order", now["order"]) == reader.table["order"]:
         return state
     if is_endless(reader):

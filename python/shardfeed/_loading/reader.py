@@ -30,6 +30,7 @@ from .bookmarks import Bookmarks, as_own
 from .lifetime import Lifetime
 from .ranks import Place, Ranks, local_ranks, ranks_on_my_cores
 from .starting import Workers
+from .states import Order
 from .transforming import InLoop, InWorkers
 
 if TYPE_CHECKING:
@@ -91,7 +92,8 @@ class Reader:
 
     def resume(self, cursor: dict[str, Any]) -> tuple[int, int]:
         """Ask Go for the epoch and batch at which a cursor goes on. The process takes over the cursor's lanes and stages."""
-        epoch, skip, order = self.calls().call({"Resume": cursor})
+        resumed = self.calls().call({"Resume": cursor})
+        epoch, skip, order = resumed["Epoch"], resumed["Skip"], resumed["Order"]
         if order != self.table["order"]:
             self._end_ahead()
             self.table["order"] = order
@@ -100,11 +102,16 @@ class Reader:
             cursor = {**cursor, "bookmarks": as_own(cursor.get("bookmarks", ""))}
         if self.table["endless"]:
             self.adopted = {**cursor, "order": order, "global": self.global_batch(), "epoch": epoch, "step": skip}
-        elif self.table["streams"] or " over course/" in order:  # the start of a later epoch fits any number of ranks
+        elif resumed["Recorded"]:  # the start of a later epoch fits any number of ranks
             self.adopted = {**cursor, "order": order, "global": self.global_batch(), "epoch": epoch + 1, "step": 0}
         else:
             self.adopted = None
         return epoch, skip
+
+    def parse_order(self, text: object) -> Order:
+        """Ask Go for the parts of a state's order."""
+        fields = self.calls().call({"ParseOrder": str(text)})
+        return Order(**{name.lower(): value for name, value in fields.items()})
 
     def bookmarks(self, epoch: int, batch: int) -> str:
         """Return the bookmarks of the streams for the state whose next batch is this one. It never fails."""
@@ -323,7 +330,7 @@ class Reader:
             self._bookmarks = Bookmarks()
         self._lay_out()
         if self.adopted is not None:
-            self.table["order"] = feed.calls().call({"Resume": self.adopted})[2]
+            self.table["order"] = feed.calls().call({"Resume": self.adopted})["Order"]
         return feed
 
     def _forget_transforms(self) -> None:

@@ -1,4 +1,8 @@
-"""Read the parts of an iterator state, and make one state from those of all ranks."""
+"""Read the parts of an iterator state, and make one state from those of all ranks.
+
+The value of "order" is read only by the side that writes it. That is Go, which gives Python an Order. With the user's
+sampler, which Go doesn't know, it is this module, and the value is a SamplerNote.
+"""
 
 from __future__ import annotations
 
@@ -13,6 +17,16 @@ OWN_SAMPLER = "sampler"
 
 _NUMBER = "([0-9]{1,20})"
 _NOTE = re.compile(f"{OWN_SAMPLER}(?: epoch={_NUMBER})?(?: repeat={_NUMBER})?(?: rank={_NUMBER} batch={_NUMBER} indices=([0-9a-f]+))?( last)?")
+
+
+class Order(NamedTuple):
+    """The parts of a value of "order", as Go's pipeline.SavedOrder explains them. Reader.parse_order asks for them."""
+
+    accumulation: int
+    optimizer: str
+    data: str
+    recorded: bool
+    staged: bool
 
 
 class SamplerNote(NamedTuple):
@@ -53,19 +67,19 @@ def parse_note(order: object) -> SamplerNote | None:
     return SamplerNote(None if epoch is None else int(epoch), int(rank or 0), int(batch or 0), indices, last is not None, int(repeat or 0))
 
 
-def joined(states: object, rank: int) -> Mapping[str, Any]:
+def joined(states: object, rank: int, caller: str = "load_state_dict") -> Mapping[str, Any]:
     """Return the state that a rank loads, from one state or from a list of all ranks' states."""
     if not isinstance(states, (list, tuple)):
         return _checked(states)
     if not states:
-        raise ValueError("load_state_dict got an empty list: give it a state, or a list with the state of each rank")
+        raise ValueError(f"{caller} got an empty list: give it a state, or a list with the state of each rank")
     first = _checked(states[0])
     for index, state in enumerate(states):
         name = difference(first, _checked(state))
         if name is not None:
             raise ValueError(
                 f"state {index} of the list has {name}={state.get(name)!r}, and state 0 has {first.get(name)!r}: "
-                "give load_state_dict the states that all ranks of one run have saved after the same step"
+                f"give {caller} the states that all ranks of one run have saved after the same step"
             )
     if any(BOOKMARKS in state for state in states):
         return {**first, BOOKMARKS: _all_bookmarks(states)}

@@ -127,11 +127,9 @@ func (s *server) call(ctx context.Context, c Call) ([]byte, error) {
 	case c.Bookmarks != nil:
 		return json.Marshal(s.pipeline.Cursor(batch.Step{Epoch: c.Bookmarks.Epoch, Index: c.Bookmarks.Index - 1}).Bookmarks)
 	case c.Resume != nil:
-		epoch, skip, err := s.pipeline.Resume(*c.Resume)
-		if err != nil {
-			return nil, invalidRequest{err}
-		}
-		return json.Marshal([]any{epoch, skip, s.pipeline.Cursor(batch.Step{}).Order})
+		return s.resume(*c.Resume)
+	case c.ParseOrder != nil:
+		return json.Marshal(pipeline.ParseOrder(*c.ParseOrder))
 	case c.Resolve != nil:
 		b, err := s.resolve(ctx, *c.Resolve, nil)
 		if err != nil {

@@ -137,6 +137,14 @@ type Table struct {
 	Known   []byte              `json:"known,omitempty"`
 }
 
+// Resumed is the result of Call.Resume.
+type Resumed struct {
+	Epoch    int
+	Skip     int    // the batches of that epoch that are done
+	Order    string // the new value of Table.Order
+	Recorded bool   // as in pipeline.SavedOrder: a new process needs the cursor too
+}
+
 // Column describes a column of the batches.
 type Column struct {
 	batch.Field
@@ -153,9 +161,10 @@ type Call struct {
 	// Table is the number of the table that the call is for, in [ServeTables].
 	Table int64
 
-	// Resume continues a run from a cursor. The result has the epoch, the number of batches to skip, and
-	// the new value of Table.Order.
+	// Resume continues a run from a cursor. The result is a [Resumed].
 	Resume *sampler.Cursor
+	// ParseOrder asks for the pipeline.SavedOrder of a cursor's order.
+	ParseOrder *string
 	// Stats has the times that Python has measured. The result adds those of the pipeline, and
 	// names the bottleneck.
 	Stats *pipeline.Stats

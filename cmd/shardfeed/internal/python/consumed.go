@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -30,7 +31,7 @@ func newConsumed() *cobra.Command {
 				answer.Sources, err = pipeline.Consumed(cursor)
 			}
 			if err != nil {
-				answer.Error = err.Error()
+				answer.Error = feed.AboutState(err)
 			}
 			return json.NewEncoder(cmd.OutOrStdout()).Encode(answer)
 		},
