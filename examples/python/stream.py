@@ -52,20 +52,19 @@ def train(web: str, code: str, folder: Path, kill: bool) -> None:
     dist.init_process_group("gloo")
     rank, world = dist.get_rank(), dist.get_world_size()
     loader = shardfeed.Loader(mixture(web, code), GLOBAL_BATCH // world)
-    checkpoint = folder / "states.json"
+    checkpoint = folder / "state.json"
     if checkpoint.exists():
-        loader.load_state_dict(json.loads(checkpoint.read_text()))  # a list, of any number of ranks
+        loader.load_state_dict(json.loads(checkpoint.read_text()))  # from any number of ranks
 
     for batch in loader:  # it never ends by itself
         if batch.index == STEPS:
             break
         log(folder / f"{world}-ranks-{rank}.jsonl", batch)  # your training step
         if (batch.index + 1) % SAVE_EVERY == 0:
-            states: list[Any] = [None] * world
-            dist.all_gather_object(states, loader.state_dict())
+            state = shardfeed.AllRanks(loader).state_dict()
             if rank == 0:
-                (folder / "states.new").write_text(json.dumps(states))
-                (folder / "states.new").replace(checkpoint)
+                (folder / "state.new").write_text(json.dumps(state))
+                (folder / "state.new").replace(checkpoint)
         dist.barrier()  # as the gradients' all-reduce would
         if kill and rank == 1 and batch.index + 1 == KILL_AT:
             (folder / "killed").touch()  # torchrun may report rank 0's lost connection first

@@ -3,6 +3,7 @@
 from typing import TYPE_CHECKING as _TYPE_CHECKING
 
 from . import _pickles
+from ._all_ranks import AllRanks
 from ._batches.batch import Batch
 from ._consumed import consumed
 from ._data.dataset import Dataset, concat, mix
@@ -14,7 +15,7 @@ from ._version import __version__ as __version__
 from ._workers.seeds import sample_seed
 from ._writing.write import write
 
-__all__ = ["Batch", "Dataset", "Images", "Loader", "Stats", "Stream", "concat", "consumed", "mix", "sample_seed", "write"]
+__all__ = ["AllRanks", "Batch", "Dataset", "Images", "Loader", "Stats", "Stream", "concat", "consumed", "mix", "sample_seed", "write"]
 
 _pickles.keep_names()
 

@@ -19,8 +19,8 @@ def consumed(states: Mapping[str, Any] | Sequence[Mapping[str, Any]]) -> dict[st
     """Return what a run has delivered of each source since it began, without opening any data.
 
     Args:
-        states: The results of Loader.state_dict that all ranks have saved after one step. One state is
-            enough if there is one rank, or no Stream.
+        states: The state of AllRanks, or the results of Loader.state_dict that all ranks have saved after one
+            step. One of those is enough if there is one rank, or no Stream.
 
     Returns:
         A dict by the name of the source, or its number if it has none. Sources that were removed are in

@@ -130,7 +130,7 @@ class Position:
 
     def load(self, state: Mapping[str, Any], samplers: SamplerStack) -> None:
         """Set the sampler's epoch and generators as a state has them. The program may change them again before the next iteration."""
-        saved = from_state(state)
+        saved = from_state(state, rank_and_world_size()[0])
         if saved is None and self._has_moved_a_dataset(samplers):
             warn(
                 "the state is from before the loader's first iteration, and doesn't say where the IterableDataset was then, so it goes on "

@@ -123,8 +123,36 @@ def to_state(record: Record | None) -> dict[str, Any]:
     return {"version": _VERSION, "position": base64.b64encode(zlib.compress(text.encode(), 1)).decode()}
 
 
-def from_state(state: Mapping[str, Any]) -> Record | None:
-    """Return the record in a state_dict, or None for that of a loader that hasn't begun."""
+def batches_to_compare(state: Mapping[str, Any]) -> int | None:
+    """Return the number of batches that all ranks must have got if one has this state, or None if they may differ."""
+    record = from_state(state)
+    if record is None:
+        return 0
+    return None if record.iterable or record.over else record.given  # the ranks' data may end at different batches
+
+
+def of_all_ranks(states: Mapping[int, tuple[Mapping[str, Any], int | None]]) -> dict[str, Any]:
+    """Return one state for those of some ranks, each with its batches_to_compare. Its position is "0:record 1:record …"."""
+    ranks = {batches: rank for rank, (_, batches) in reversed(list(states.items())) if batches is not None}
+    if len(ranks) > 1:
+        least, most = min(ranks), max(ranks)
+        raise ValueError(f"rank {ranks[most]} has got {most} batches, and rank {ranks[least]} has {least}: all ranks must save after the same step")
+    positions = {rank: state["position"] for rank, (state, _) in states.items()}
+    if len(set(positions.values())) == 1:
+        return {"version": _VERSION, "position": next(iter(positions.values()))}
+    return {"version": _VERSION, "position": " ".join(f"{rank}:{position}" for rank, position in positions.items())}
+
+
+def _of_rank(position: str, rank: int) -> str:
+    """Undo of_all_ranks for one rank. A rank that the saved run didn't have gets the first record."""
+    if not isinstance(position, str) or ":" not in position:
+        return position
+    records = dict(word.split(":") for word in position.split())
+    return records.get(str(rank), next(iter(records.values())))
+
+
+def from_state(state: Mapping[str, Any], rank: int = 0) -> Record | None:
+    """Return the record that a rank loads from a state_dict, or None for that of a loader that hasn't begun."""
     if not isinstance(state, Mapping):
         raise TypeError(f"the state is of type {type(state).__name__}: pass what state_dict returned")
     if "version" not in state or "position" not in state:
@@ -132,7 +160,7 @@ def from_state(state: Mapping[str, Any]) -> Record | None:
     if state["version"] != _VERSION:
         raise ValueError(f"the state has version {state['version']!r}, and this shardfeed reads {_VERSION}: upgrade it")
     try:
-        record = typed_json.loads(zlib.decompress(base64.b64decode(state["position"])).decode(), _CLASSES)
+        record = typed_json.loads(zlib.decompress(base64.b64decode(_of_rank(state["position"], rank))).decode(), _CLASSES)
         if record is not None and not (isinstance(record, Record) and isinstance(record.now, Snapshot)):
             raise ValueError("it has no record of an iteration")
     except (ValueError, TypeError, KeyError, zlib.error) as error:

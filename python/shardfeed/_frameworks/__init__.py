@@ -37,6 +37,7 @@ The wrappers
     Lightning   lightning.py, strategies.py    lightning_dataloader.py, fabric.py
 
 accelerate_checkpoints.py and trainer_checkpoints.py keep the states of both loaders in the frameworks' checkpoints.
+lightning_gathering.py adds the states of the other ranks to those of Lightning and Fabric.
 schedule.py and trainer.py only warn of mistakes. jax.py converts batches, and patches nothing. The wrappers get a
 Loader as Any and call its private methods, because _loading imports this package and can't be imported here.
 """

@@ -7,6 +7,7 @@ from weakref import WeakKeyDictionary
 
 from .._options.warning import warn
 from .lightning_dataloader import is_ours, lags_by_a_batch
+from .lightning_gathering import differs_by_rank, joined, of_ranks
 from .wrapping import Function, around, is_loader
 
 _used: WeakKeyDictionary[object, list[object]] = WeakKeyDictionary()  # by fit loop, the states that were loaded between epochs
@@ -43,9 +44,9 @@ def loading_between_epochs(original: Function, loop: Any, *args: object, **kwarg
     for index, loader in enumerate(stateful):
         if not is_loader(loader) or loader._own is not None:
             continue
-        of_ranks = _as_list(states[index]) if len(states) == len(stateful) else []
-        if of_ranks and "global_batch" in of_ranks[0]:
-            _begin_epoch(loop, loader, of_ranks)
+        saved = _as_list(states[index]) if len(states) == len(stateful) else []
+        if saved and "global_batch" in saved[0]:
+            _begin_epoch(loop, loader, saved)
         else:  # the checkpoint is from other loaders
             loader._offer(None, 1, "")
 
@@ -58,6 +59,17 @@ def loading_late(original: Function, loop: Any, *args: object, **kwargs: object)
     stateful = list(filter(_has_state, loop._combined_loader.flattened))
     if stateful and all(is_loader(loader) and loader._position.owner is None for loader in stateful):
         loop._load_combined_loader_states()
+
+
+@around
+def saving_all_ranks(original: Function, loop: Any, *args: object, **kwargs: object) -> object:
+    checkpoint = original(loop, *args, **kwargs)
+    states = checkpoint.get("combined_loader")
+    if states:
+        for index, loader in enumerate(filter(_has_state, loop._combined_loader.flattened)):
+            if differs_by_rank(loader):
+                states[index] = joined(loader, states[index], of_ranks(loop.trainer, states[index]))
+    return checkpoint
 
 
 def _has_state(loader: object) -> bool:

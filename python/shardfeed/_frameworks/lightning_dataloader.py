@@ -20,6 +20,7 @@ from weakref import WeakKeyDictionary
 
 from .._options.oldest import is_before
 from .._options.warning import warn
+from .lightning_gathering import of_ranks
 from .wrapping import Function, around, dataloader_class
 
 _KEY = "shardfeed"
@@ -118,12 +119,8 @@ def _collect(trainer: Any, loaders: list[Any], back: int) -> dict[str, object]:
 
     states = [dataloader_class(loader).state_dict(loader, back) for loader in loaders]
     ranks = [states]
-    # Rank 0's state suits all ranks, but not always with an IterableDataset. Gather only then: if one rank
-    # alone saves, as after an exception, it would wait here and write nothing.
-    if torch.distributed.is_available() and torch.distributed.is_initialized() and trainer.world_size > 1:
-        if any(isinstance(loader.dataset, torch.utils.data.IterableDataset) for loader in loaders):
-            ranks = [states] * torch.distributed.get_world_size()
-            torch.distributed.all_gather_object(ranks, states)
+    if any(isinstance(loader.dataset, torch.utils.data.IterableDataset) for loader in loaders):  # otherwise rank 0's state suits all
+        ranks = list((of_ranks(trainer, states) or {0: states}).values())
     # On one rank, Lightning adds no DistributedSampler, so later epochs are shuffled by torch's generator.
     generator = torch.get_rng_state() if trainer.world_size == 1 else None
     return {"world_size": trainer.world_size, "ranks": ranks, "generator": generator}

@@ -10,7 +10,17 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from .._importing import ACCELERATE, FABRIC, LIGHTNING, TRAINER
-from . import accelerate, accelerate_checkpoints, accelerate_dataloader, fabric, lightning, lightning_dataloader, strategies, trainer_checkpoints
+from . import (
+    accelerate,
+    accelerate_checkpoints,
+    accelerate_dataloader,
+    fabric,
+    lightning,
+    lightning_dataloader,
+    lightning_gathering,
+    strategies,
+    trainer_checkpoints,
+)
 from .versions import Patch
 
 
@@ -203,6 +213,17 @@ _LIGHTNING_RESUMES_LOADER = Feature(LIGHTNING, "A run that resumes from a checkp
     Patch("loops.evaluation_loop", "_set_sampler_epoch", "dataloader epoch", lightning.setting_epoch, "The same, for validation."),
 ])
 
+_LIGHTNING_GATHERS = Feature(LIGHTNING, "A checkpoint has only rank 0's state of a Loader", [
+    Patch(
+        _FIT_LOOP, "on_save_checkpoint", "self", lightning.saving_all_ranks, "Only the state of rank 0 is written.",
+        needs={_FIT_LOOP: "_combined_loader", _COMBINED: "flattened", "trainer.trainer:Trainer": "interrupted world_size"},
+    ),
+])
+
+_FABRIC_GATHERS = Feature(FABRIC, "save keeps only rank 0's state of a Loader, unless it gets shardfeed.AllRanks(loader)", [
+    Patch("fabric:Fabric", "save", "self path state", lightning_gathering.saving_in_fabric, "Only the state of rank 0 is written."),
+])
+
 _LIGHTNING_OVERFITS = Feature(LIGHTNING, "overfit_batches may fail on a Loader", [
     Patch(
         _CONNECTORS, "_update_dataloader", "dataloader sampler", lightning.overfitting,
@@ -266,7 +287,8 @@ _FABRIC_RESUMES = Feature(FABRIC, fabric.LOSS, [
 
 FOR_LOADER = [
     _ACCELERATE_PREPARES, _ACCELERATE_SKIPS, _ACCELERATE_GATHERS, _ACCELERATE_SCHEDULES, _ACCELERATE_SAVES, _TRAINER_SAVES,
-    _LIGHTNING_RESUMES_LOADER, _LIGHTNING_OVERFITS, _LIGHTNING_SHARDS, _LIGHTNING_SIZES, _PROCESSOR_STEPS, _PROCESSOR_BACKENDS,
+    _LIGHTNING_RESUMES_LOADER, _LIGHTNING_GATHERS, _FABRIC_GATHERS, _LIGHTNING_OVERFITS, _LIGHTNING_SHARDS, _LIGHTNING_SIZES,
+    _PROCESSOR_STEPS, _PROCESSOR_BACKENDS,
 ]
 FOR_DATALOADER = [
     _ITERATOR, _AUGMENTERS, _ACCELERATE_ADAPTS, _ACCELERATE_SAVES, _TRAINER_SAVES, _LIGHTNING_RESUMES_DATALOADER, _FABRIC_RESUMES,

@@ -69,7 +69,7 @@ within such a step needs the same number of ranks, batch size and accumulation, 
 Three cases need more:
 
 - A Stream goes on with any global batch size. Its state also has "bookmarks", which say where the lanes of this rank
-  are in their files. states.joined unites those of all ranks. A lane that has no bookmark transforms its earlier rows
+  are in their files. states.py unites those of all ranks. A lane that has no bookmark transforms its earlier rows
   again, and gives the same rows. bookmarks.py keeps recent ones in case the feed dies.
 - Go doesn't know the order of the user's sampler. OwnSampler.resume runs the sampler up to the saved batch, and
   compares a digest of its indices with the state. The number of ranks can then change only between epochs.
@@ -80,7 +80,8 @@ The other modules
 
 lifetime.py lets any thread close a Loader, and starting.py starts its workers. allowed.py finds the rows that may
 replace a bad one. arguments.py and accumulation.py check options, and advice.py warns of valid but surprising ones.
-stats.py has the timings, and status.py the parts of repr and close. stepper.py is the only way in for write.
+meshes.py reads a DeviceMesh. stats.py has the timings, and status.py the parts of repr and close.
+stepper.py is the only way in for write.
 
 Loaders are pickled in checkpoints, so the classes that one refers to keep their module, class and attribute names:
 see _pickles.py.

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
 _SHUFFLING_ORDERS = ("torch", "interleaved", "lanes", "streaming")
 
+DISTRIBUTED_SAVER = "torch.distributed.checkpoint.state_dict_saver"  # the module that calls state_dict to save
+
 NO_STATE = (
     'a Loader with a Stream, allow_changes or order="streaming:auto" is resumed without its state. If the data or the number of ranks has '
     "changed since the run began, some rows come again and others are left out. Trainer saves the state in each new checkpoint. "
@@ -86,3 +88,14 @@ def _overlap(own: OwnSampler, rows: int, world: int) -> str:
         "don't shard the sampler of a Loader. Use a DistributedSampler, or no sampler, or shardfeed.DataLoader. "
         "If each rank draws other rows, give the sampler an attribute rank"
     )
+
+
+def check_distributed_save(reader: Reader) -> bool:
+    """Warn if torch.distributed.checkpoint, which asks for a Loader's state, would lose bookmarks. Report whether it has warned."""
+    if not reader.table.get("streams") or reader.place.world_size == 1:
+        return False
+    warn(
+        "torch.distributed.checkpoint keeps only one rank's state under each key, and the ranks of a Stream have different states. A resume "
+        "then transforms the other ranks' rows again, and after a change it can't be exact: save shardfeed.AllRanks(loader) instead"
+    )
+    return True

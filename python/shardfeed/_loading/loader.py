@@ -61,8 +61,9 @@ class Loader:
             float32.
         rank, world_size: The place of this process among those that share an
             epoch. The default comes from torch.distributed, JAX or torchrun, and is
-            looked up again at each pass. With a device mesh that isn't Accelerate's or
-            Lightning's, give those of the data-parallel group.
+            looked up again at each pass.
+        mesh: The data-parallel part of a DeviceMesh, such as mesh["dp"], in place of rank and
+            world_size. It may have several dimensions. That of Accelerate or Lightning is found without it.
         order: "shuffled", "torch" (as DistributedSampler), "interleaved"
             (reads a few shards at a time, for data larger than memory), or "streaming:auto"
             (each machine downloads only its share).
@@ -140,6 +141,7 @@ class Loader:
     _skipped = False  # whether such a program has moved the start of the next pass
     _informed = False  # whether a state was loaded, or the program was warned that there is none
     _offered: Optional[Mapping[str, Any]] = None  # a Stream's state from the checkpoint of a framework, until it is used
+    _warned_of_one_state = False  # in a distributed checkpoint
     _last_stats: Optional[Stats] = None  # from close
 
     @arguments.noting_keywords
@@ -188,6 +190,7 @@ class Loader:
         native: bool = False,
         origins: bool = False,
         accumulation: Optional[int] = None,
+        mesh: Any = None,
         **options: Any,
     ) -> None:
         options = arguments.reading(locals(), options)
@@ -215,7 +218,7 @@ class Loader:
         self._device = device
         if as_ == "jax":
             self._mover = partial(each, _frameworks.to_jax)
-        ranks = Ranks(rank, world_size)
+        ranks = Ranks(rank, world_size, mesh)
         source = Source(data, options, transform, collate_rows, collate_fn, batch_size is not None, self._tensors, order if shuffle else "")
         if self._own is not None and source.is_stream:
             raise ValueError(
@@ -403,6 +406,8 @@ class Loader:
         reader, position = self._reader, self._position
         if not reader.place.known and self._own is None:
             warn_if_launched()
+        if self._own is None:
+            reader.ranks.warn_of_mesh()
         sampler_epoch = self._sampler_epoch()  # before the first index, since some samplers count it on
         if named:
             epoch, skip = named
@@ -558,13 +563,15 @@ class Loader:
 
         A loop that reads ahead passes back=1 for the position before the latest call of next, and
         so on up to 16. The call that ended a pass counts too.
-        The state of a Stream has this rank's bookmarks, so save that of each rank. This call doesn't wait for other ranks.
+        The state of a Stream has only this rank's bookmarks, so save that of AllRanks. This call doesn't wait for other ranks.
         """
+        if not self._warned_of_one_state and sys._getframe(1).f_globals.get("__name__") == advice.DISTRIBUTED_SAVER:
+            self._warned_of_one_state = advice.check_distributed_save(self._reader)
         self._position.warn_if_unfollowed()
         return self._position.state(self._reader, integer("back", back, 0))
 
     def load_state_dict(self, state: Union[Mapping[str, Any], Sequence[Mapping[str, Any]]]) -> None:
-        """Start the next pass at the position of a state, or of a list with the states of all ranks.
+        """Start the next pass at the position of a state, of that of AllRanks, or of a list with the states of all ranks.
 
         The number of ranks and batch_size may have changed, if the rows read so far are a multiple of the
         new batch_size * world_size * accumulation, or the data is a Stream. Within an optimizer step, none
@@ -580,6 +587,23 @@ class Loader:
         self._count = None
         self._offered = None
         self._informed = self._informed or "order" in loaded
+
+    @property
+    def _differs_by_rank(self) -> bool:
+        """Whether each rank has a state of its own."""
+        return has_streams(self._reader) or self._own is not None
+
+    def _of_all_ranks(self, gathered: Mapping[int, Mapping[str, Any]]) -> Dict[str, Any]:
+        """Return one state for those of some processes, by global rank. Raise ValueError if they differ, or are too few."""
+        state = states.of_all_ranks(gathered)
+        ranks = self._reader.place.world_size
+        # torch.distributed.checkpoint asks for the state of a new Loader before it loads one.
+        if len(gathered) < ranks and self._differs_by_rank and (state["epoch"] or state["batch"]):
+            raise ValueError(
+                f"the Loader has {ranks} ranks, and the states of only {len(gathered)} can be gathered: use a group of torch.distributed "
+                "that has them all, or save loader.state_dict() on each rank, and load the list"
+            )
+        return state
 
     def _compare_accumulation(self, theirs: int, setting: str) -> None:
         """Raise ValueError if the Loader was given another accumulation than a setting of its framework has."""

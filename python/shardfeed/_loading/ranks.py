@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 from .._options.checks import integer
 from .._options.warning import warn
+from . import meshes
 
 # The variables of Open MPI, MVAPICH and Hydra: ranks in all, and on this machine.
 _MPI = (
@@ -32,8 +33,15 @@ class Ranks:
     """The arguments rank and world_size. If one is None, each call of find looks it up."""
 
     of_strategy: tuple[int, int] | None = None  # the data-parallel rank and size, as Lightning has told them
+    _process: tuple[int, int] | None = None  # the global rank and size for which a mesh has given the arguments
+    _has_warned = False  # of a mesh
 
-    def __init__(self, rank: int | None, world_size: int | None) -> None:
+    def __init__(self, rank: int | None, world_size: int | None, mesh: object = None) -> None:
+        if mesh is not None:
+            if rank is not None or world_size is not None:
+                raise ValueError("mesh gives the rank and world_size: leave out either those or mesh")
+            rank, world_size = meshes.place_in(mesh)
+            self._process = _of_torch()
         self._world_size = None if world_size is None else integer("world_size", world_size, 1)
         self._rank = None if rank is None else integer("rank", rank, 0)
         self._last: Place | None = None
@@ -43,6 +51,11 @@ class Ranks:
 
     def find(self) -> Place:
         """Return the rank and world size that this process has now."""
+        if self._process is not None and _of_torch() not in (None, self._process):
+            raise ValueError(
+                "the Loader has its rank from the mesh of rank {} of {}, and this is another process: ".format(*self._process)
+                + "make a Loader on each rank, and give it the saved one's state_dict"
+            )
         rank, size = self._rank, self._world_size
         group = None if rank is not None and size is not None else _of_torch() or _of_jax() or _of_torchrun()
         if rank is None and size is None and _of_torch():
@@ -60,6 +73,18 @@ class Ranks:
             raise ValueError(f"rank is {rank}: with world_size={size}, ranks are from 0 to {size - 1}")
         self._last = Place(rank, size, known)
         return self._last
+
+    def warn_of_mesh(self) -> None:
+        """Warn once if each process gets other rows, although the program has a mesh in which some may have to share them."""
+        if self._has_warned or self._rank is not None or self._world_size is not None:
+            return
+        if self.find().world_size == group_size() and not _of_accelerate() and meshes.may_share_rows():
+            self._has_warned = True
+            warn(
+                "the program has a device mesh with several dimensions, but the Loader gives each process other rows. Ranks that are "
+                'tensor, context or pipeline parallel need the same ones: pass the data-parallel dimensions, as in mesh=mesh["dp"]. '
+                "If all are data-parallel, pass the whole mesh"
+            )
 
 
 def in_group() -> bool:
@@ -173,10 +198,9 @@ def _of_fabric() -> tuple[int, int] | None:
     """Return the data-parallel rank and size, if Lightning has made a device mesh. Fabric never sees the Loader, so its groups tell."""
     if "lightning.fabric" not in sys.modules and "lightning_fabric" not in sys.modules:
         return None
-    world = getattr(sys.modules["torch.distributed"].distributed_c10d, "_world", None)
-    groups = {getattr(group, "group_desc", ""): group for group in getattr(world, "pg_map", ())}
-    others = {name for name in groups if name.startswith("mesh_")} - {"mesh_data_parallel", "mesh_tensor_parallel"}
-    group = groups.get("mesh_data_parallel")
+    groups = meshes.dimensions()
+    others = groups.keys() - {"data_parallel", "tensor_parallel"}
+    group = groups.get("data_parallel")
     return None if group is None or others else (group.rank(), group.size())
 
 

@@ -167,6 +167,11 @@ class Reader:
         if feed.workers is None:
             self._in_loop = [*(each for each in self._in_loop if each.is_needed()), InLoop(source.transforms, feed, self.thread_warning)]
 
+    @property
+    def timeout(self) -> float:
+        """The Loader's timeout in seconds, or 0."""
+        return self._timeout
+
     def global_batch(self) -> int:
         """Return the number of samples that all ranks together read in an optimizer step."""
         return int(self.request["BatchSize"] * self.place.world_size * self.accumulation())

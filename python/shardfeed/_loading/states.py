@@ -17,6 +17,7 @@ OWN_SAMPLER = "sampler"
 
 _NUMBER = "([0-9]{1,20})"
 _NOTE = re.compile(f"{OWN_SAMPLER}(?: epoch={_NUMBER})?(?: repeat={_NUMBER})?(?: rank={_NUMBER} batch={_NUMBER} indices=([0-9a-f]+))?( last)?")
+_NOTE_OF_RANK = re.compile(f"{_NUMBER}: ({OWN_SAMPLER}[^;]*)")
 
 
 class Order(NamedTuple):
@@ -68,14 +69,15 @@ def parse_note(order: object) -> SamplerNote | None:
 
 
 def joined(states: object, rank: int, caller: str = "load_state_dict") -> Mapping[str, Any]:
-    """Return the state that a rank loads, from one state or from a list of all ranks' states."""
+    """Return the state that a rank loads, from one state, a result of of_all_ranks, or a list of all ranks' states."""
     if not isinstance(states, (list, tuple)):
-        return _checked(states)
+        return _of_rank(_checked(states), rank)
+    states = [_of_rank(_checked(state), rank) for state in states]
     if not states:
         raise ValueError(f"{caller} got an empty list: give it a state, or a list with the state of each rank")
-    first = _checked(states[0])
+    first = states[0]
     for index, state in enumerate(states):
-        name = difference(first, _checked(state))
+        name = difference(first, state)
         if name is not None:
             raise ValueError(
                 f"state {index} of the list has {name}={state.get(name)!r}, and state 0 has {first.get(name)!r}: "
@@ -84,6 +86,53 @@ def joined(states: object, rank: int, caller: str = "load_state_dict") -> Mappin
     if any(BOOKMARKS in state for state in states):
         return {**first, BOOKMARKS: _all_bookmarks(states)}
     return next((state for state in states if state.get("rank") == rank), first)
+
+
+def of_all_ranks(states: Mapping[int, Mapping[str, Any]]) -> State:
+    """Return one state for those that some processes have now, which are given by their global ranks. It gains no key.
+
+    It has the bookmarks of all. With the user's sampler, its order has each rank's note: "0: sampler …; 1: sampler …".
+    """
+    first_rank, first = next(iter(states.items()))
+    for rank, state in states.items():
+        name = difference(first, state)
+        if name is not None:
+            raise ValueError(
+                f"rank {rank} has {name}={state.get(name)!r} in its state, and rank {first_rank} has {first.get(name)!r}: "
+                "all ranks must make the same Loader, and save after the same step"
+            )
+    if BOOKMARKS in first:
+        return {**first, BOOKMARKS: _all_bookmarks(list(states.values()))}
+    if parse_note(first["order"]) is None:
+        return dict(first)
+    # A new Loader's state lacks "indices", so the notes take its place.
+    return {**{name: value for name, value in first.items() if name != "indices"}, "order": _all_notes(states)}
+
+
+def _all_notes(states: Mapping[int, Mapping[str, Any]]) -> str:
+    notes: dict[int, str] = {}  # by data-parallel rank
+    for process, state in states.items():
+        note = parse_note(state["order"]) or SamplerNote()
+        if "indices" in state:
+            note = note._replace(rank=state["rank"], batch=state["batch"], indices=state["indices"])
+        if notes.setdefault(state["rank"], note.text()) != note.text():
+            raise ValueError(
+                f"the Loader of process {process} has rank={state['rank']}, as an earlier one does, but its sampler has given other "
+                "indices: seed their samplers alike, or give each Loader its own rank"
+            )
+    if len(set(notes.values())) == 1:
+        return next(iter(notes.values()))
+    return "; ".join(f"{rank}: {note}" for rank, note in notes.items())
+
+
+def _of_rank(state: Mapping[str, Any], rank: int) -> Mapping[str, Any]:
+    """Undo _all_notes for one rank. A rank that the saved run didn't have gets the first note."""
+    order = state.get("order")
+    if not isinstance(order, str) or not _NOTE_OF_RANK.match(order):
+        return state
+    notes = {int(number): note for number, note in _NOTE_OF_RANK.findall(order)}
+    rank = rank if rank in notes else next(iter(notes))
+    return {**state, "rank": rank, "order": notes[rank]}
 
 
 def difference(one: Mapping[str, object], other: Mapping[str, object]) -> str | None:
@@ -101,8 +150,8 @@ def with_bookmarks(state: Mapping[str, Any], others: Sequence[Mapping[str, Any]]
 
 
 def _all_bookmarks(states: Sequence[Mapping[str, Any]]) -> str:
-    words = [word for state in states for word in state.get(BOOKMARKS, "").split()]
-    return " ".join(dict.fromkeys(words))
+    texts = dict.fromkeys(state.get(BOOKMARKS, "") for state in states)
+    return " ".join(dict.fromkeys(word for text in texts for word in text.split()))
 
 
 def _checked(state: object) -> Mapping[str, Any]:

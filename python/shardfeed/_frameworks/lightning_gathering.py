@@ -1,0 +1,63 @@
+"""Put the states of all ranks into the checkpoints of Lightning and Fabric, which write only what rank 0 has.
+
+All ranks call the functions that save, so the states can be gathered there. A Loader's state is replaced by that of all
+ranks, which has the same keys and loads in the same way. The program hasn't asked for that, so it keeps its checkpoint
+if the states don't fit together, or if an exception makes one rank save alone. It then gets a warning.
+"""
+
+from __future__ import annotations
+
+from typing import Any, TypeVar
+
+from .._gathering import gather
+from .._options.warning import warn
+from .wrapping import Function, around, is_loader
+
+_T = TypeVar("_T")
+
+_PATIENCE = 10  # seconds that a rank waits for the others after an exception, which they may not have
+
+
+def of_ranks(trainer: Any, value: _T) -> dict[int, _T] | None:
+    """Return the value of each rank of a Trainer, or None if an exception has stopped only some ranks."""
+    if trainer.world_size == 1:  # a process group may be the program's own
+        return {0: value}
+    try:
+        return gather(value, timeout=_PATIENCE if trainer.interrupted else 0)
+    except RuntimeError:
+        if not trainer.interrupted:
+            raise
+    _warn_of_one_state("an exception has stopped it, and the others don't save")
+    return None
+
+
+def joined(loader: Any, own: dict[str, Any], states: dict[int, dict[str, Any]] | None) -> dict[str, Any]:
+    """Return the state of all ranks of a Loader, or else this rank's own."""
+    if states is None or len(states) == 1:
+        return own
+    try:
+        return dict(loader._of_all_ranks(states))
+    except ValueError as error:
+        _warn_of_one_state(str(error))
+        return own
+
+
+def differs_by_rank(loader: Any) -> bool:
+    """Report whether an object is a Loader whose ranks have different states."""
+    return is_loader(loader) and bool(loader._differs_by_rank)
+
+
+@around
+def saving_in_fabric(original: Function, self: Any, path: object, state: dict[str, Any], *args: object, **kwargs: object) -> object:
+    if self.world_size > 1:
+        state = {key: _state_in_fabric(value) if differs_by_rank(value) else value for key, value in state.items()}
+    return original(self, path, state, *args, **kwargs)
+
+
+def _state_in_fabric(loader: Any) -> dict[str, Any]:
+    own = loader.state_dict()
+    return joined(loader, own, gather(own))
+
+
+def _warn_of_one_state(reason: str) -> None:
+    warn(f"the checkpoint has the loader's state of only one rank ({reason}). A resume from it may be slow, or give other rows")

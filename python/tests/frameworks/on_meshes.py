@@ -1,0 +1,120 @@
+"""A program with a DeviceMesh of its own gives tensor-parallel ranks the same rows, and reshards a distributed checkpoint."""
+
+import copy
+import json
+import pickle
+import warnings
+from itertools import islice
+from pathlib import Path
+
+import pytest
+import torch
+import torch.distributed as dist
+import torch.distributed.checkpoint as dcp
+from torch.distributed.device_mesh import init_device_mesh
+from torch.distributed.fsdp import fully_shard
+
+from common import fork
+from shardfeed import AllRanks, Loader, Stream, consumed
+
+STEPS = 40
+transformed = []
+
+
+def tokenize(row):
+    transformed.append(row["id"])
+    return {"input_ids": [row["id"]] * 4}
+
+
+def load(world, **options):
+    return Loader(Stream("data", tokenize, window=4, lanes=4).pack(4), 12 // world, num_workers=0, **options)
+
+
+def ids(batches, steps):
+    return [batch["input_ids"][:, 0].tolist() for batch in islice(batches, steps)]
+
+
+def share(rank, world):
+    return [batch[12 // world * rank :][: 12 // world] for batch in WANT]
+
+
+class App:
+    """A program's own state, as in PyTorch's recipe."""
+
+    def __init__(self, loader):
+        self.loader = AllRanks(loader)
+
+    def state_dict(self):
+        return {"data": self.loader.state_dict()}
+
+    def load_state_dict(self, state):
+        self.loader.load_state_dict(state["data"])
+
+
+def warnings_of_mesh(**options):
+    with warnings.catch_warnings(record=True) as caught, Loader(range(8), num_workers=0, **options) as loader:
+        warnings.simplefilter("always")
+        list(loader)
+        list(loader)
+    return sum("device mesh" in str(warning.message) for warning in caught)
+
+
+def on_four_ranks(rank, world):
+    dist.init_process_group("gloo")
+    init_device_mesh("cpu", (2, 2), mesh_dim_names=("dp_replicate", "dp_shard"))
+    hsdp = init_device_mesh("cpu", (2, 2), mesh_dim_names=("across", "within"))
+    model = fully_shard(torch.nn.Linear(2, 2), mesh=hsdp)
+    assert warnings_of_mesh() == 0 and model.weight.device_mesh == hsdp
+
+    mesh = init_device_mesh("cpu", (2, 1, 2), mesh_dim_names=("replicate", "shard", "tp"))
+    assert warnings_of_mesh() == 1
+    assert f"rank {rank} of 4" in repr(Loader(range(8), mesh=hsdp))
+    for options, error, message in [
+        ({"mesh": mesh}, ValueError, "dimension 'tp'"),
+        ({"mesh": mesh["replicate"], "rank": 0}, ValueError, "leave out either"),
+        ({"mesh": mesh.get_group("replicate")}, TypeError, "mesh is a ProcessGroup"),
+    ]:
+        with pytest.raises(error, match=message):
+            Loader(range(8), **options)
+
+    with load(2, mesh=mesh["replicate", "shard"]) as loader:
+        assert ids(loader, STEPS) == share(rank // 2, 2)[:STEPS]
+        dcp.async_save({"app": App(loader)}, checkpoint_id="of-four").result()
+        with pytest.warns(UserWarning, match="save shardfeed.AllRanks"):
+            dcp.save({"loader": loader}, checkpoint_id="bare")
+        with copy.copy(loader) as other:
+            assert ids(other, 1) == share(rank // 2, 2)[STEPS:][:1]
+        pickles = [pickle.dumps(loader)]
+    dist.broadcast_object_list(pickles)
+    if rank > 0:
+        with pytest.raises(ValueError, match="mesh of rank 0 of 4"):
+            pickle.loads(pickles[0]).state_dict()
+
+
+def on_two_ranks(rank, world):
+    dist.init_process_group("gloo")
+    with load(2) as loader:
+        transformed.clear()
+        dcp.load({"app": App(loader)}, checkpoint_id="of-four")
+        assert consumed(AllRanks(loader).state_dict())[0]["tokens"] == STEPS * 12 * 4
+        assert ids(loader, 2) == share(rank, 2)[STEPS:][:2]
+        assert set(transformed).isdisjoint(row for batch in WANT[: STEPS // 2] for row in batch)  # nothing was replayed
+        dcp.save({"loader": AllRanks(loader)}, checkpoint_id="of-two")
+    mesh = init_device_mesh("cpu", (1, 2), mesh_dim_names=("dp", "tp"))
+    assert (warnings_of_mesh(), warnings_of_mesh(mesh=mesh["dp"])) == (1, 0)
+
+
+def alone(rank, world):
+    for path, step in ("of-two", STEPS + 2), ("bare", STEPS):
+        with load(1) as loader:
+            dcp.load({"loader": AllRanks(loader)}, checkpoint_id=path)
+            assert ids(loader, 1) == WANT[step:][:1]
+
+
+Path("data").mkdir()
+for file in range(4):
+    Path("data", f"{file}.jsonl").write_text("".join(json.dumps({"id": 1 + 1000 * file + row}) + "\n" for row in range(1000)))
+WANT = ids(load(1), STEPS + 3)
+fork(on_four_ranks, 4)
+fork(on_two_ranks, 2)
+fork(alone, 1)

@@ -1,0 +1,53 @@
+"""AllRanks makes one state of those of all ranks, and a Loader takes its rank from a DeviceMesh."""
+
+import json
+
+import pytest
+
+from shardfeed import AllRanks, Stream
+from shardfeed._loading.states import joined, of_all_ranks
+from stream_data import load, take, write_files
+
+
+def test_gathering(launch, tmp_path):
+    launch(tmp_path, "on_all_ranks.py", "torch", "lightning")
+
+
+def test_meshes_and_distributed_checkpoints(launch, tmp_path):
+    pytest.importorskip("torch", "2.6")
+    launch(tmp_path, "on_meshes.py")
+
+
+def test_without_a_group(tmp_path):
+    write_files(tmp_path)
+    with load(Stream(tmp_path)) as first, load(Stream(tmp_path)) as second:
+        take(first, 3)
+        state = json.loads(json.dumps(AllRanks(first).state_dict(back=1)))
+        assert state == first.state_dict(back=1)
+        AllRanks(second).load_state_dict(state)
+        assert take(second, 2)[1:] == take(first, 1)
+
+
+def test_ranks_that_no_group_has_are_refused(tmp_path):
+    write_files(tmp_path)
+    with load(Stream(tmp_path), rank=0, world_size=2) as loader:
+        assert AllRanks(loader).state_dict()["batch"] == 0
+        take(loader, 1)
+        with pytest.raises(ValueError, match="has 2 ranks, and the states of only 1"):
+            AllRanks(loader).state_dict()
+
+
+def test_only_our_loaders_are_taken():
+    with pytest.raises(TypeError, match="loader is a list"):
+        AllRanks([])
+
+
+def test_processes_that_share_a_rank_need_the_same_indices():
+    def state(rank, indices):
+        return {"epoch": 0, "batch": 3, "order": "sampler epoch=0", "seed": 0, "rank": rank, "world_size": 2, "indices": indices}
+
+    whole = of_all_ranks({0: state(0, "aa"), 1: state(0, "aa"), 2: state(1, "bb"), 3: state(1, "bb")})
+    assert whole["order"] == "0: sampler epoch=0 rank=0 batch=3 indices=aa; 1: sampler epoch=0 rank=1 batch=3 indices=bb"
+    assert [joined(whole, rank)["order"][-2:] for rank in range(3)] == ["aa", "bb", "aa"]
+    with pytest.raises(ValueError, match="process 1 has rank=0"):
+        of_all_ranks({0: state(0, "aa"), 1: state(0, "bb")})
