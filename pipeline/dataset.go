@@ -129,6 +129,19 @@ type Packing struct {
 	// Flatten is for models that take a batch as one sequence. Batches get the column seq_idx
 	// (int32), which numbers their documents from 0. Python gives all columns one row.
 	Flatten bool
+	// Keep names columns that don't have a value for each token, such as pixel_values. A batch has each
+	// as a ragged column, with the items of its documents in their order. A document may have none, and
+	// a single number is one item. The type and the other axes must be the same in all documents. A
+	// stream's transform may leave out the column, so take these from each batch that has items.
+	//
+	// If Keep names position_ids, that column replaces the positions that count from 0. It has an item
+	// for each token. If an item has several numbers, a packed row has the shape [numbers, Length].
+	//
+	// A document with kept values is never split, so Keep needs the strategy "best_fit".
+	Keep []string
+	// TooLong is "drop" to leave out the documents that are longer than a row. By default they are
+	// split, or are an error if they have kept values.
+	TooLong string
 }
 
 // Pack returns rows of several documents. Batches have the columns input_ids, labels and

@@ -15,7 +15,8 @@ import (
 // caller must not change the result.
 //
 // A column of images that keep their size is followed by a column of the kind "size". In packed batches,
-// the kind "offsets" marks one list for the whole batch, and "scalar" one number.
+// the kind "offsets" marks one list for the whole batch, and "scalar" one number. The columns of
+// Packing.Keep have the kind "kept", and positions with several axes the kind "positions".
 func (p *Pipeline) Columns() []shards.Column { return p.columns }
 
 // Classes returns the class names of each column that has class numbers. The caller must not change

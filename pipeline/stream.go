@@ -100,8 +100,8 @@ func (s Streaming) config(path string, common shards.Options) stream.Config {
 // it returns. Epoch is the pass over the files. Samples has a random number for each row.
 type Rows struct {
 	*batch.Batch
-	// Packed says that the result will be packed, and Keep names the columns of it that are, once they
-	// are known. Both are plumbing.
+	// Packed says that the result will be packed. Keep names its columns that have a value for each
+	// token, once they are known, and is not Packing.Keep. Both are plumbing.
 	Packed bool
 	Keep   []string
 
@@ -111,9 +111,7 @@ type Rows struct {
 func rowsOf(c *stream.TransformBatch) Rows {
 	rows := Rows{Batch: c.Batch, Packed: c.Stream().Packed(), input: c}
 	if rows.Packed {
-		for _, column := range c.Stream().Columns() {
-			rows.Keep = append(rows.Keep, column.Name)
-		}
+		rows.Keep = c.Stream().TokenColumns()
 	}
 	return rows
 }
@@ -141,6 +139,10 @@ func (r Rows) Skip(i int, why error) error { return r.input.Skip(i, why) }
 // inputs[k] of r, or from an unknown one if that is -1. It serves batch.Batch.Origins, and changes no
 // row. Without it, each row of the result has all rows of r as its batch.Origin.Candidates.
 func (r Rows) SetInputs(inputs []int) { r.input.SetInputs(inputs) }
+
+// LeaveOut says that the transform has made a column of arrays, and doesn't return it because it
+// wouldn't be packed. It is plumbing.
+func (r Rows) LeaveOut(column string) { r.input.LeaveOut(column) }
 
 // Head returns the first rows of the stream's files, which have the columns of r. It is valid until
 // the pipeline is closed. It is plumbing.

@@ -19,6 +19,10 @@ import (
 type Config struct {
 	Strategy Strategy
 	Size     int // the most tokens in a group
+	// Drop leaves out the documents that are longer than Size. Otherwise, if Split is set, it is called
+	// for each of them, and may refuse it.
+	Drop  bool
+	Split func(ctx context.Context, document, tokens int) error
 
 	Name    string // of the data, for messages
 	Version string // changes if the documents do
@@ -51,7 +55,10 @@ type Plan struct {
 
 // Counts has the number of groups and of tokens in each window. For GivenLengths, Tokens has a
 // checksum of the lengths, so that a saved position notices other ones.
-type Counts struct{ Groups, Tokens []int }
+type Counts struct {
+	Groups, Tokens []int
+	TooLong        int `json:",omitempty"` // the documents of all windows that Config.Drop leaves out
+}
 
 // window is a range of documents that are grouped together.
 type window struct {
@@ -144,35 +151,42 @@ func (p *Plan) count(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	p.Counts = Counts{make([]int, len(p.windows)), make([]int, len(p.windows))}
-	var done, documents atomic.Int64
-	return parallel.For(ctx, len(p.windows), min(8, 2*runtime.GOMAXPROCS(0)), func(ctx context.Context, i int) (err error) {
-		w := p.windows[i]
+	p.Counts = Counts{Groups: make([]int, len(p.windows)), Tokens: make([]int, len(p.windows))}
+	var done, documents, tooLong atomic.Int64
+	err = parallel.For(ctx, len(p.windows), min(8, 2*runtime.GOMAXPROCS(0)), func(ctx context.Context, i int) (err error) {
+		w, dropped := p.windows[i], 0
 		if stored != nil && len(w.shards) == len(w.starts) {
-			p.Groups[i], p.Tokens[i], err = p.countStored(w, stored)
+			p.Groups[i], p.Tokens[i], dropped, err = p.countStored(w, stored)
 		} else {
 			var g grouping
 			g, p.Tokens[i], err = p.planWindow(ctx, i)
-			p.Groups[i] = len(g.ends)
+			p.Groups[i], dropped = len(g.ends), g.tooLong
 		}
+		tooLong.Add(int64(dropped))
 		p.report(shards.Progress{Done: int(done.Add(1)), Parts: len(p.windows), Rows: int(documents.Add(int64(w.end - w.first)))})
 		return err
 	})
+	p.TooLong = int(tooLong.Load())
+	return err
 }
 
-func (p *Plan) countStored(w *window, stored func(shard int) (map[int]int, error)) (groups, tokens int, err error) {
+func (p *Plan) countStored(w *window, stored func(shard int) (map[int]int, error)) (groups, tokens, tooLong int, err error) {
 	all := map[int]int{}
 	for _, shard := range w.shards {
 		documents, err := stored(shard)
 		if err != nil {
-			return 0, 0, err
+			return 0, 0, 0, err
 		}
 		for n, count := range documents {
-			all[n] += count
+			if p.cfg.Drop && n > p.cfg.Size {
+				tooLong += count
+			} else {
+				all[n] += count
+			}
 		}
 	}
 	groups, tokens = p.cfg.Strategy.count(all, p.cfg.Size)
-	return groups, tokens, nil
+	return groups, tokens, tooLong, nil
 }
 
 // planWindow groups the documents of a window, and stores the result.
@@ -197,13 +211,36 @@ func (c Config) group(ctx context.Context, w *window) (g grouping, tokens int, e
 	if err != nil {
 		return g, 0, err
 	}
+	tooLong, err := c.dropTooLong(ctx, lengths, w.first)
+	if err != nil {
+		return g, 0, err
+	}
 	if g, err = c.Strategy.group(lengths, c.Size, w.first); err != nil {
 		return g, 0, fmt.Errorf("pipeline: %s: %w", c.Name, err)
 	}
+	g.tooLong = tooLong
 	for _, n := range lengths {
 		tokens += n
 	}
 	return g, tokens, nil
+}
+
+// dropTooLong applies Config.Drop and Config.Split to the documents from first on. It sets the length of a
+// dropped one to 0, and counts them.
+func (c Config) dropTooLong(ctx context.Context, lengths []int, first int) (dropped int, err error) {
+	for i, n := range lengths {
+		switch {
+		case n <= c.Size:
+		case c.Drop:
+			lengths[i] = 0
+			dropped++
+		case c.Split != nil:
+			if err := c.Split(ctx, first+i, n); err != nil {
+				return 0, err
+			}
+		}
+	}
+	return dropped, nil
 }
 
 // Units returns the number of groups in each run of windows that are fetched together. units has

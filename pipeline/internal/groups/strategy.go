@@ -28,6 +28,8 @@ type piece struct{ document, offset uint32 }
 type grouping struct {
 	pieces []piece
 	ends   []int // of each group in pieces
+
+	tooLong int // see Counts
 }
 
 // group makes groups of up to size tokens. first is the number of the first document, for errors.
@@ -84,7 +86,7 @@ func bestFit(lengths []int, size int) grouping {
 			rowOf = append(rowOf, uint32(rows.Add(size-short)))
 		}
 	}
-	g := grouping{make([]piece, len(sorted)), make([]int, rows.Len())}
+	g := grouping{pieces: make([]piece, len(sorted)), ends: make([]int, rows.Len())}
 	for _, row := range rowOf {
 		g.ends[row]++
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/keep"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -16,6 +17,8 @@ const (
 	firstRows   = 16      // the rows in the first call of the transform
 	sampleFiles = 32      // about so many files are tried first, since a filter may drop whole files
 	searchBytes = 1 << 30 // after these, or manyDropped rows, the search gives up
+
+	largeResults = 1 << 24 // after results with so many bytes, each call gets only firstRows
 )
 
 var searchWindow = shards.WindowLimit{Rows: 256, Bytes: 1 << 20}
@@ -26,20 +29,8 @@ func (s *Stream) Describe(ctx context.Context) error {
 	if s.columns != nil {
 		return nil
 	}
-	var names []string
-	for _, f := range s.Files() {
-		names = append(names, f.Name)
-	}
-	search := &search{Stream: s, order: &order{Order: Order{Sequential: true}}}
-	for i := 0; i < len(names) && s.columns == nil; i += 1 + len(names)/sampleFiles {
-		if err := search.in(ctx, names[i:i+1], 1); err != nil {
-			return err
-		}
-	}
-	if s.columns != nil {
-		return nil
-	}
-	if err := search.in(ctx, names, manyDropped); err != nil || s.columns != nil {
+	search := &search{Stream: s, order: &order{Order: Order{Sequential: true}}, isDone: func() bool { return s.columns != nil }}
+	if err := search.run(ctx); err != nil || s.columns != nil {
 		return err
 	}
 	if search.isOver() {
@@ -48,12 +39,30 @@ func (s *Stream) Describe(ctx context.Context) error {
 	return s.nothingLeft("its files")
 }
 
-// search looks for the first rows that the transform leaves.
+// search transforms the first rows of some files, until it has found what it looks for.
 type search struct {
 	*Stream
-	order *order
-	rows  int
-	bytes int64
+	order  *order
+	isDone func() bool
+	rows   int
+	bytes  int64 // that were read
+	made   int   // the bytes of the results
+}
+
+func (s *search) run(ctx context.Context) error {
+	var names []string
+	for _, f := range s.Files() {
+		names = append(names, f.Name)
+	}
+	for i := 0; i < len(names) && !s.isDone(); i += 1 + len(names)/sampleFiles {
+		if err := s.in(ctx, names[i:i+1], 1); err != nil {
+			return err
+		}
+	}
+	if s.isDone() {
+		return nil
+	}
+	return s.in(ctx, names, manyDropped)
 }
 
 func (s *search) isOver() bool { return s.rows >= manyDropped || s.bytes >= searchBytes }
@@ -62,7 +71,7 @@ func (s *search) isOver() bool { return s.rows >= manyDropped || s.bytes >= sear
 func (s *search) in(ctx context.Context, files []string, windows int) error {
 	scanner := s.files.Scan(ctx, files, 0, searchWindow)
 	defer scanner.Close()
-	for ; windows > 0 && s.columns == nil && !s.isOver(); windows-- {
+	for ; windows > 0 && !s.isDone() && !s.isOver(); windows-- {
 		read, err := scanner.Next()
 		if err == io.EOF {
 			return nil
@@ -80,8 +89,11 @@ func (s *search) in(ctx context.Context, files []string, windows int) error {
 func (s *search) inWindow(ctx context.Context, w *window) error {
 	defer w.Close()
 	s.bytes += w.Size
-	for rest := w.rows; len(rest) > 0 && s.columns == nil; {
+	for rest := w.rows; len(rest) > 0 && !s.isDone(); {
 		n := min(len(rest), max(firstRows, s.rows))
+		if s.made > largeResults {
+			n = min(n, firstRows)
+		}
 		r, err := s.transform(ctx, w, rest[:n])
 		if err != nil {
 			return err
@@ -89,13 +101,16 @@ func (s *search) inWindow(ctx context.Context, w *window) error {
 		if err := s.learn(r); err != nil {
 			return err
 		}
+		for _, c := range r.columns {
+			s.made += len(c.Data)
+		}
 		s.rows += n
 		rest = rest[n:]
 	}
 	return nil
 }
 
-// learn sets the columns to those of a result, unless it is empty.
+// learn sets the columns to those of a result, unless it is empty or they are known.
 func (s *Stream) learn(r *result) error {
 	if r.rows() == 0 {
 		return nil
@@ -105,14 +120,23 @@ func (s *Stream) learn(r *result) error {
 		s.columns = columns
 		return nil
 	}
+	for _, c := range columns {
+		s.seen[c.Name] = true
+	}
+	for _, name := range r.leftOut {
+		s.seen[name] = true
+	}
+	if _, err := s.keptColumns(r); err != nil || s.columns != nil {
+		return err
+	}
 	names, err := s.packing.Choose(columns, r.columns)
 	if err != nil {
 		return err
 	}
-	var kept []shards.Column
+	var packed []shards.Column
 	for _, name := range names {
 		i := slices.IndexFunc(columns, func(c shards.Column) bool { return c.Name == name })
-		if len(kept) == 0 && len(r.columns[i].Data) == 0 {
+		if len(packed) == 0 && len(r.columns[i].Data) == 0 {
 			return nil // there is no token yet
 		}
 		c := columns[i]
@@ -120,15 +144,21 @@ func (s *Stream) learn(r *result) error {
 		if s.Foreign && c.Type < batch.Uint64 { // each call chooses its own width
 			c.Type = batch.Int64
 		}
-		kept = append(kept, c)
+		packed = append(packed, c)
 	}
-	s.columns = kept
+	for _, name := range s.packing.Keep {
+		field, _ := s.kept.Of(name)
+		packed = append(packed, shards.Column{Field: field, Kind: keep.Kind})
+	}
+	s.columns = packed
 	return nil
 }
 
 // nothingLeft returns the error for a stream that gives no rows. rows names what was read.
 func (s *Stream) nothingLeft(rows string) error {
 	switch {
+	case s.columns != nil && s.packing != nil && s.packing.Drop:
+		return fault.Optionf("pipeline: %s has no document of 1 to %d tokens in %s, and Packing.TooLong drops longer ones: pack longer rows", s.name, s.packing.Length, rows)
 	case s.Transform == nil:
 		return fault.Optionf("pipeline: %s has no tokens to pack in %s: check the column", s.name, rows)
 	case s.packing != nil:

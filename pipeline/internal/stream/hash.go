@@ -27,6 +27,9 @@ func (s *Stream) hash(results []*result) int {
 		if s.Opaque() {
 			columns = columns[1:]
 		}
+		if s.packing != nil { // kept columns are large, and may have pixels that another decoder rounds differently
+			columns = columns[:s.tokenColumns()]
+		}
 		for _, c := range columns {
 			h.Write(batch.Values("", c.Offsets).Data)
 			if c.Type < batch.Float16 {

@@ -14,24 +14,43 @@ type Packing struct {
 	Length   int
 	Strategy groups.Strategy
 	Keep     []string // see pipeline.Packing
+	Drop     bool     // whether to leave out documents that are longer than a row
 	// Choose returns the columns to pack, the tokens first. It gets a few transformed rows.
 	Choose func(columns []shards.Column, rows []batch.Column) ([]string, error)
+	// LeftOut is called for each column of arrays that isn't packed, and Split for each split document.
+	LeftOut func(column string)
+	Split   func()
 }
 
-// measure sets the length of each document of a section. It fails if the columns of a document
-// differ in length.
+// measure sets the length of each document of a section, which is 0 for one that is too long and left
+// out. It fails if the columns of a document differ in length, or if its kept values can't be packed.
 func (s *Stream) measure(sec *laneSection) error {
 	for i, d := range sec.pieces {
 		_, length := itemsOf(&d.columns[0], d.row)
-		for _, c := range d.columns[1:] {
+		for _, c := range d.columns[1:s.tokenColumns()] {
 			if _, n := itemsOf(&c, d.row); n != length {
 				return fault.Optionf("pipeline: %s: column %q has %d values for %d tokens: give it one for each, or leave it out", s.documentName(d), c.Name, n, length)
 			}
+		}
+		if s.packing.Drop && length > s.packing.Length {
+			s.warnOfTooLong(d, length)
+			sec.tooLong++
+			continue
+		}
+		if err := s.checkKept(d, length); err != nil {
+			return err
 		}
 		sec.pieces[i].length = length
 		sec.tokens += length
 	}
 	return nil
+}
+
+// warnOfTooLong warns of the first document that is left out for its length.
+func (s *Stream) warnOfTooLong(d piece, length int) {
+	s.warningOfTooLong.Do(func() {
+		s.Options.Warn(fmt.Sprintf("%s: pack leaves out the documents that are longer than a row of %d tokens, such as %s, which has %d", s.name, s.packing.Length, s.documentName(d), length))
+	})
 }
 
 // group plans the packed rows for the documents of a section.
@@ -50,7 +69,7 @@ func (sec *laneSection) pack(rows [][]groups.Segment) {
 	for _, i := range sec.shuffle(len(rows), "packed") {
 		for _, p := range rows[i] {
 			d := documents[p.Document]
-			sec.pieces = append(sec.pieces, piece{result: d.result, row: d.row, offset: p.Offset, length: p.Length})
+			sec.pieces = append(sec.pieces, piece{result: d.result, row: d.row, offset: d.offset + p.Offset, length: p.Length})
 		}
 		sec.ends = append(sec.ends, len(sec.pieces))
 	}
@@ -61,6 +80,9 @@ func (sec *laneSection) pack(rows [][]groups.Segment) {
 func (s *Stream) documentName(d piece) string {
 	if s.Transform == nil {
 		return s.where(d.origins[d.row])
+	}
+	if input := s.inputOf(d.result, d.row); input != unknownInput {
+		return fmt.Sprintf("what the transform %s has made from %s", s.Name, s.where(d.origins[input]))
 	}
 	return fmt.Sprintf("a row that the transform %s has made from %s", s.Name, s.files.Path(d.origins[0].file))
 }

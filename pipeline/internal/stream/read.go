@@ -2,6 +2,7 @@ package stream
 
 import (
 	"context"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
 )
@@ -109,9 +110,16 @@ func (s *Stream) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 		return nil, err
 	}
 	for i := range fields {
-		s.copyColumn(layout.At(b.Slab, i), all, i)
+		if i < s.tokenColumns() {
+			s.copyColumn(layout.At(b.Slab, i), all, i)
+		} else {
+			copyKept(layout.At(b.Slab, i), all, i)
+		}
 	}
 	if s.packing != nil { // packed batches have no Nulls
+		if slices.ContainsFunc(all, piece.isPart) {
+			s.packing.Split()
+		}
 		return b, nil
 	}
 	for k, p := range all {
@@ -122,6 +130,12 @@ func (s *Stream) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 	return b, nil
 }
 
+// isPart reports whether a piece of a packed row has only some tokens of its document.
+func (p piece) isPart() bool {
+	_, tokens := itemsOf(&p.columns[0], p.row)
+	return p.length < tokens
+}
+
 // fieldsOf returns the columns of a batch with some pieces. A packed column keeps the type of the
 // pieces if they all have the same, and otherwise gets the stream's wider type.
 func (s *Stream) fieldsOf(pieces []piece) []batch.Field {
@@ -129,6 +143,10 @@ func (s *Stream) fieldsOf(pieces []piece) []batch.Field {
 	for i := range fields {
 		fields[i] = pieces[0].columns[i].Field
 		if s.packing == nil {
+			continue
+		}
+		if i >= s.tokenColumns() {
+			fields[i], _ = s.kept.Of(fields[i].Name)
 			continue
 		}
 		fields[i].Shape = s.columns[i].Shape
@@ -153,6 +171,9 @@ func (s *Stream) rangeOf(p piece, i int) (first, n int) {
 func (s *Stream) countItems(pieces []piece, i int) (sum int) {
 	for _, p := range pieces {
 		_, n := s.rangeOf(p, i)
+		if i >= s.tokenColumns() {
+			_, n = p.keptItems(i)
+		}
 		sum += n
 	}
 	return sum

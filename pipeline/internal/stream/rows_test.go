@@ -103,7 +103,7 @@ func TestPackedRows(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			choose := func([]shards.Column, []batch.Column) ([]string, error) { return []string{"name"}, nil }
-			packing := &Packing{Length: c.length, Strategy: groups.Concat, Choose: choose}
+			packing := &Packing{Length: c.length, Strategy: groups.Concat, Choose: choose, LeftOut: func(string) {}, Split: func() {}}
 			s := open(t, Config{Path: writeFiles(t, 6), Window: 2}, packing, Order{Lanes: 1, Sequential: true, FullRows: c.fullRows})
 			var got []string
 			for sample := range c.want {

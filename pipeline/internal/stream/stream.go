@@ -12,6 +12,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/pipeline/internal/keep"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -46,7 +47,10 @@ type Stream struct {
 	stall   stall
 	sorting sortWatch
 
-	warningOfPadding sync.Once
+	kept keep.Fields
+	seen map[string]bool // the names of the columns that Describe and Find have seen
+
+	warningOfPadding, warningOfTooLong sync.Once
 
 	ctx     context.Context // ends with Close
 	cancel  context.CancelFunc
@@ -76,6 +80,7 @@ func Open(cfg Config) (*Stream, error) {
 // Pack makes the stream pack its documents into rows of one length. Call it before Describe.
 func (s *Stream) Pack(p Packing) {
 	s.packing = &p
+	s.seen = map[string]bool{}
 	s.files.OmitOddColumns()
 	s.columns = nil
 }

@@ -19,7 +19,8 @@ type TransformBatch struct {
 	*batch.Batch
 	stream  *Stream
 	origins []origin
-	inputs  []int // see SetInputs
+	inputs  []int    // see SetInputs
+	leftOut []string // see LeaveOut
 }
 
 // Stream returns the stream that has read the rows.
@@ -45,6 +46,7 @@ type result struct {
 	nulls   map[string][]batch.Null // nil after a transform
 	origins []origin                // of the rows that were read
 	inputs  []int                   // see TransformBatch.SetInputs; nil if the transform hasn't called it
+	leftOut []string                // see TransformBatch.LeaveOut
 
 	locating sync.Once
 	located  []batch.Origin // see locateAll
@@ -118,6 +120,7 @@ func (s *Stream) call(ctx context.Context, c *TransformBatch) (*result, error) {
 			columns = cloneColumns(columns)
 		}
 		r.inputs = c.inputs
+		r.leftOut = c.leftOut
 		r.columns, err = columns, callErr
 	}()
 	if err := <-failed; err != nil {
@@ -174,8 +177,8 @@ func (s *Stream) conform(r *result) error {
 	if r.rows() == 0 || s.Transform == nil && s.packing == nil {
 		return nil
 	}
-	columns := make([]batch.Column, len(s.columns))
-	for i, want := range s.columns {
+	columns := make([]batch.Column, s.tokenColumns(), len(s.columns))
+	for i, want := range s.columns[:len(columns)] {
 		k := slices.IndexFunc(r.columns, func(c batch.Column) bool { return c.Name == want.Name })
 		if k < 0 || !s.fits(r.columns[k].Field, want.Field) {
 			return s.otherColumns(r)
@@ -185,8 +188,32 @@ func (s *Stream) conform(r *result) error {
 	if s.packing == nil && len(r.columns) > len(columns) {
 		return s.otherColumns(r)
 	}
+	if s.packing != nil && len(s.packing.Keep) > 0 {
+		kept, err := s.keptColumns(r)
+		if err != nil {
+			return err
+		}
+		columns = append(columns, kept...)
+	}
+	if s.packing != nil {
+		s.reportLeftOut(r)
+	}
 	r.columns = columns
 	return nil
+}
+
+// reportLeftOut calls Packing.LeftOut for the arrays of a result that aren't packed.
+func (s *Stream) reportLeftOut(r *result) {
+	for _, name := range r.leftOut {
+		s.packing.LeftOut(name)
+	}
+	for _, c := range r.columns {
+		isPacked := slices.ContainsFunc(s.columns, func(packed shards.Column) bool { return packed.Name == c.Name })
+		isText := c.Type == batch.Uint8 && c.Ragged() && len(c.Shape) == 1 // or may be
+		if !isPacked && !isText && len(c.Shape) > 0 && len(c.Data) > 0 {
+			s.packing.LeftOut(c.Name)
+		}
+	}
 }
 
 // fits reports whether a column of a result, got, can be copied into the stream's column want.
@@ -200,7 +227,7 @@ func (s *Stream) fits(got, want batch.Field) bool {
 
 func (s *Stream) otherColumns(r *result) error {
 	var first, now []batch.Field
-	for _, c := range s.columns {
+	for _, c := range s.columns[:s.tokenColumns()] {
 		first = append(first, c.Field)
 	}
 	for _, c := range r.columns {

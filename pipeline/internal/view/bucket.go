@@ -60,7 +60,8 @@ func (s *Set) bucketByTokens(b Bucketing) (*Set, error) {
 		return nil, s.errorf("a bucket has room for %s tokens: allow 1 to %d, as a whole number", strconv.FormatFloat(b.Size, 'f', -1, 64), groups.MaxSize)
 	}
 	tokens := int(b.Size)
-	buckets, err := s.fixedFor("bucket").group(groups.Buckets, tokens)
+	fixed := s.fixedFor("bucket")
+	buckets, err := fixed.planned(fixed.groupConfig(groups.Buckets, tokens))
 	if err != nil {
 		return nil, err
 	}

@@ -77,7 +77,7 @@ func (s *Set) Version() string {
 	text := s.Describe()
 	for _, t := range s.tables() {
 		if t.Table != nil {
-			text += t.Version() + t.lossMask
+			text += t.Version() + t.lossMask + strings.Join(t.keep, " ")
 		}
 	}
 	return fmt.Sprintf("%.16x", sha256.Sum256([]byte(text)))

@@ -34,9 +34,8 @@ func (s *Set) mapChildren(operation func(*Set) (*Set, error)) (*Set, error) {
 	return Concat(children)
 }
 
-// group returns a set whose samples are groups of this set's rows. Its tables must have chosen their
-// column of tokens.
-func (s *Set) group(strategy groups.Strategy, size int) (*Set, error) {
+// groupConfig describes groups of the set's rows. Its tables must have chosen their column of tokens.
+func (s *Set) groupConfig(strategy groups.Strategy, size int) groups.Config {
 	tables, version := s.tables(), fmt.Sprint(s.facts)
 	for _, t := range tables {
 		version += fmt.Sprintf(" %s %q", t.lengths.Version(), t.tokens)
@@ -49,7 +48,7 @@ func (s *Set) group(strategy groups.Strategy, size int) (*Set, error) {
 	if len(s.sizes.Units) > len(cfg.Shards) && len(tables) == 1 { // slices of arrays, whose rows have one length
 		cfg.Shards, cfg.Stored = s.sizes.Units, nil
 	}
-	return s.planned(cfg)
+	return cfg
 }
 
 // planned opens a plan for the set's rows, and returns the set of its groups.

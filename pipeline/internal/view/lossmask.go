@@ -34,7 +34,7 @@ func (t *table) checkLossMask(name string, columns []shards.Column) error {
 func (t *table) findLossMasks() {
 	for i, c := range t.Columns() {
 		applied := c.Name == t.lossMask
-		if applied || t.lossMask == "" && c.Name != t.tokens && looksLikeLossMask(c) {
+		if applied || t.lossMask == "" && c.Name != t.tokens && !slices.Contains(t.keep, c.Name) && looksLikeLossMask(c) {
 			t.masks = append(t.masks, lossMask{column: i, applied: applied})
 		}
 	}

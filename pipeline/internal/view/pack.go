@@ -2,12 +2,14 @@ package view
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -19,7 +21,12 @@ type Packing struct {
 	Pad              int
 	LossMask         string
 	Flatten          bool
+	Keep             []string
+	TooLong          string
 }
+
+// drop is the value of Packing.TooLong that leaves out documents.
+const drop = "drop"
 
 // The names of columns in transformers.
 const inputIDs, labels, positionIDs, attentionMask = "input_ids", "labels", "position_ids", "attention_mask"
@@ -34,6 +41,13 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 		return nil, s.errorf("the length of packed rows is %d: use 1 to %d", p.Length, groups.MaxSize)
 	case strategy != groups.BestFit && strategy != groups.Concat:
 		return nil, s.errorf("the strategy of packing is %q: use %q or %q", p.Strategy, groups.BestFit, groups.Concat)
+	case p.TooLong != "" && p.TooLong != drop:
+		return nil, fault.Optionf("pipeline: Packing.TooLong is %q: use %q, or leave it out", p.TooLong, drop)
+	}
+	if err := s.checkKeep(p, strategy); err != nil {
+		return nil, err
+	}
+	switch {
 	case s.streams:
 		return s.packStream(p, strategy)
 	case s.children != nil:
@@ -41,25 +55,65 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 	}
 	for _, t := range s.tables() {
 		t.lossMask = p.LossMask
-		if err := t.keepTokens(p.Column); err != nil {
+		t.keep = p.Keep
+		if err := t.openTokens(p.Column); err != nil {
 			return nil, err
 		}
 		if t.opts.Documents && t.opts.Tokens == 0 && t.tokens == "tokens" {
+			if p.TooLong == drop {
+				return nil, fault.Optionf("pipeline: %s: Packing.TooLong can't drop the long documents of token files, which are read in pieces: leave it out", t.name)
+			}
 			s = s.splitDocumentsAt(t, p.Length)
 		}
 	}
-	packed, err := s.fixedFor("pack").group(strategy, p.Length)
+	packed, err := s.fixedFor("pack").packed(p, strategy)
 	if err != nil {
 		return nil, err
 	}
 	if packed.n == 0 {
 		packed.plan.Close()
+		if packed.plan.TooLong > 0 {
+			return nil, s.errorf("all %d documents are longer than a row of %d tokens, and Packing.TooLong drops them: pack longer rows", packed.plan.TooLong, p.Length)
+		}
 		return nil, s.errorf("there are no tokens to pack: all %d rows are empty", s.Len())
 	}
 	tokens := starts(packed.plan.Tokens)[len(packed.plan.Tokens)]
-	packed.traits = packed.withFact("packing to length %d by %s", p.Length, strategy).withFact("%d tokens in %d packed rows (%08x)", tokens, packed.n, packed.plan.Checksum())
+	packed.traits = packed.withPacking(p, strategy).withFact("%d tokens in %d packed rows (%08x)", tokens, packed.n, packed.plan.Checksum())
 	packed.packing, packed.tokens = &p, float64(tokens)/float64(packed.n)
+	if n := packed.plan.TooLong; n > 0 {
+		s.warn(fmt.Sprintf("%s: pack leaves out %d of %d documents, which are longer than a row of %d tokens", s.name, n, s.Len(), p.Length))
+	}
 	return packed, nil
+}
+
+// withPacking adds the facts of the options that decide which tokens a row has.
+func (t traits) withPacking(p Packing, strategy groups.Strategy) traits {
+	t = t.withFact("packing to length %d by %s", p.Length, strategy)
+	if p.TooLong == drop {
+		t = t.withFact("no documents longer than a row")
+	}
+	return t
+}
+
+// packed plans the packed rows of counted documents.
+func (s *Set) packed(p Packing, strategy groups.Strategy) (*Set, error) {
+	cfg := s.groupConfig(strategy, p.Length)
+	cfg.Drop = p.TooLong == drop
+	if cfg.Drop {
+		cfg.Version += " dropping"
+	}
+	if cfg.Drop || len(p.Keep) == 0 {
+		return s.planned(cfg)
+	}
+	cfg.Version += " keeping " + keptNames(p)
+	cfg.Split = func(ctx context.Context, document, tokens int) error {
+		leaf, row := s.find(document)
+		return leaf.table.refuseSplitting(ctx, row, tokens, p.Length)
+	}
+	if !slices.ContainsFunc(s.Tables(), (*shards.Table).Remote) {
+		cfg.Stored = nil // so that the error comes now, and not in mid-run
+	}
+	return s.planned(cfg)
 }
 
 // Packed reports whether the samples are packed rows.
@@ -76,43 +130,54 @@ func (s *Set) splitDocumentsAt(t *table, length int) *Set {
 	return s
 }
 
-// keepTokens opens the table again, with the tokens and the columns that have a value for each.
-func (t *table) keepTokens(column string) error {
-	kept, others, err := t.chooseKept(column, t.Columns())
+// openTokens opens the table again, with the tokens, the columns that have a value for each, and the kept ones.
+func (t *table) openTokens(column string) error {
+	packed, others, err := t.choosePacked(column, t.Columns())
 	if err != nil {
 		return err
+	}
+	kept, err := t.storedKept()
+	if err != nil {
+		return err
+	}
+	if columnIndex(t.Columns(), positionIDs) >= 0 && !slices.Contains(kept, positionIDs) && t.tokens != positionIDs {
+		t.leftOut = append(t.leftOut, positionIDs)
 	}
 	t.padding = newPaddingCheck(t)
 	nulls := t.opts.Nulls
 	t.opts.Nulls = nulls || len(others) > 0 // allow nulls for now, since those columns may be left out
-	if err := t.reopenWith(slices.Concat(kept, others)); err != nil || len(others) == 0 {
+	if err := t.reopenWith(slices.Concat(packed, others, kept)); err != nil || len(others) == 0 {
 		return err
 	}
 	for _, name := range others {
 		if alike, err := t.hasValuePerToken(name); err != nil {
 			return err
 		} else if alike {
-			kept = append(kept, name)
+			packed = append(packed, name)
 		} else {
+			if isList(t.Columns()[columnIndex(t.Columns(), name)]) { // and not bytes
+				t.leftOut = append(t.leftOut, name)
+			}
 			t.warnOfLengths(name)
 		}
 	}
 	t.opts.Nulls = nulls
-	return t.reopenWith(kept)
+	return t.reopenWith(slices.Concat(packed, kept))
 }
 
-// chooseKept returns the columns that packing needs, the tokens first, and the other lists, which
+// choosePacked returns the columns that packing needs, the tokens first, and the other lists, which
 // may have a value for each token.
-func (t *table) chooseKept(column string, columns []shards.Column) (kept, others []string, err error) {
+func (t *table) choosePacked(column string, columns []shards.Column) (packed, others []string, err error) {
+	columns = slices.DeleteFunc(slices.Clone(columns), func(c shards.Column) bool { return slices.Contains(t.keep, c.Name) })
 	if err := t.chooseTokens(column, columns, hasTokens); err != nil {
 		return nil, nil, err
 	}
-	kept = []string{t.tokens}
+	packed = []string{t.tokens}
 	if t.lossMask != "" {
 		if err := t.checkLossMask(t.lossMask, columns); err != nil {
 			return nil, nil, err
 		}
-		kept = append(kept, t.lossMask)
+		packed = append(packed, t.lossMask)
 	}
 	for _, c := range columns {
 		_, matrix := t.opts.Matrices[c.Name]
@@ -124,7 +189,7 @@ func (t *table) chooseKept(column string, columns []shards.Column) (kept, others
 			t.warnOfMask(c.Name, "is JSON: store lists of 0 and 1, not of true and false")
 		}
 	}
-	return kept, others, nil
+	return packed, others, nil
 }
 
 // warnOfLengths is warnOfMask for lists that don't have a value for each token.
@@ -145,6 +210,7 @@ func lengthVote(length, tokens int) int {
 
 // warnOfMask warns that packing leaves out a column that probably says which tokens count for the loss.
 func (t *table) warnOfMask(column, why string) {
+	t.warnedOf = append(t.warnedOf, column)
 	t.opts.Warn(fmt.Sprintf("%s: pack leaves out column %q, which %s", t.name, column, why))
 }
 

@@ -10,10 +10,11 @@ import (
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
+	"github.com/shardfeed/shardfeed/pipeline/internal/keep"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// The first columns of a packed batch. Those of the tables follow, and then those for attention.
+// The first columns of a packed batch. Those of the tables follow, then those for attention, and then the kept ones.
 const (
 	idsColumn = iota
 	labelsColumn
@@ -31,7 +32,7 @@ var attentionColumns = []shards.Column{
 }
 
 // describePacked sets the columns of packed batches.
-func (r *Reader) describePacked() error {
+func (r *Reader) describePacked(ctx context.Context) error {
 	for _, name := range []string{inputIDs, labels, positionIDs} {
 		r.Columns = append(r.Columns, shards.Column{Field: batch.Field{Name: name, Type: batch.Int64, Shape: []int{-1}}, Kind: "number"})
 	}
@@ -42,9 +43,14 @@ func (r *Reader) describePacked() error {
 		}
 		t.columns = []int{0, max(0, given), -1} // the tokens come first
 		t.findLossMasks()
+		for _, name := range t.leftOut {
+			t.warnOfLeftOut(name)
+		}
 	}
+	// Single rows have no offsets. Their positions show where documents begin, unless they are kept ones.
+	numbers := r.set.packing.Flatten && !r.whole || r.whole && slices.Contains(r.keptColumns(), positionIDs)
 	skip := func(t *table, name string) bool {
-		return name == t.tokens || name == labels || r.isOnlyForLabels(t, name) || r.set.packing.Flatten && name == sequenceIndex
+		return name == t.tokens || name == labels || r.isOnlyForLabels(t, name) || (numbers || r.set.packing.Flatten) && name == sequenceIndex || slices.Contains(t.keep, name)
 	}
 	if err := r.matchColumns(skip); err != nil {
 		return err
@@ -59,15 +65,17 @@ func (r *Reader) describePacked() error {
 			return s.errorf("its rows are padded with %d, and those of source 0 with %d: use the same", s.packing.Pad, r.set.packing.Pad)
 		}
 	}
-	err := r.setPads(pad, isList)
+	if err := r.setPads(pad, isList); err != nil {
+		return err
+	}
 	if !r.whole {
 		r.Columns = append(r.Columns, attentionColumns...)
 	}
-	if !r.whole && r.set.packing.Flatten {
+	if numbers {
 		field := batch.Field{Name: sequenceIndex, Type: batch.Int32, Shape: []int{r.set.packing.Length}}
 		r.Columns = append(r.Columns, shards.Column{Field: field, Kind: "number"})
 	}
-	return err
+	return r.describeKept(ctx)
 }
 
 // isPacked reports whether a set makes packed rows itself, and doesn't just select or join them.
@@ -92,9 +100,20 @@ func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch,
 		return nil, err
 	}
 	fields, items := make([]batch.Field, len(r.Columns)), []int{}
+	kept := map[string][]keptValues{}
 	for i, c := range r.Columns {
-		if fields[i] = c.Field; c.Ragged() {
-			items = append(items, len(segments)+1)
+		fields[i] = c.Field
+		n := len(segments) + 1
+		if c.Kind == keep.Kind || i == positionsColumn && r.keepsPositions {
+			if kept[c.Name], n, err = r.gatherKept(g, segments, c.Name); err != nil {
+				return nil, err
+			}
+		}
+		if c.Kind == keep.Kind {
+			fields[i], _ = r.keptFields.Of(c.Name)
+		}
+		if c.Ragged() {
+			items = append(items, n)
 		}
 	}
 	b, err := newBatch(step, fields, items, r.alloc)
@@ -110,6 +129,13 @@ func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch,
 		}
 	}
 	r.markDocuments(b, segments)
+	for name, values := range kept {
+		if name == positionIDs {
+			copyPositions(b.Column(name), values, segments, r.set.packing.Length)
+		} else {
+			copyKept(cellsOf(b.Column(name)), values, segments, r.set.packing.Length)
+		}
+	}
 	if err := r.maskLabels(batch.View[int64](b.Layout.At(b.Slab, labelsColumn)), g, segments); err != nil {
 		b.Release()
 		return nil, err
@@ -140,6 +166,11 @@ func (r *Reader) segments(ctx context.Context, step batch.Step, g *gather) ([]se
 	if err := g.read(ctx, step); err != nil {
 		return nil, err
 	}
+	if len(r.kept) > 0 || r.keepsPositions {
+		if err := g.refuseNulls(); err != nil {
+			return nil, err
+		}
+	}
 	segments, tokens, i := make([]segment, 0, len(offsets)+len(ends)), g.column(idsColumn), 0
 	for _, end := range ends {
 		free := r.set.packing.Length
@@ -149,6 +180,9 @@ func (r *Reader) segments(ctx context.Context, step batch.Step, g *gather) ([]se
 			s := segment{p, offsets[i], min(free, n-offsets[i]), n}
 			if s.length <= 0 {
 				return nil, g.errorAt(p, "its length has changed since it was packed: open the data again")
+			}
+			if s.length < n {
+				g.tables[p.table].warnOfSplit()
 			}
 			segments, free = append(segments, s), free-s.length
 		}
@@ -223,7 +257,7 @@ func (r *Reader) markDocuments(b *batch.Batch, segments []segment) {
 		targets[at], rows[1+at/r.set.packing.Length] = ignoredLabel, int32(len(ends))
 		at += s.length
 	}
-	for i := len(r.pads); i < len(r.Columns); i++ {
+	for i := len(r.pads); i < len(r.Columns)-len(r.kept); i++ {
 		switch c := column(i); {
 		case c.Name == sequenceIndex:
 			numberDocuments(batch.View[int32](c), ends)
@@ -252,9 +286,23 @@ func (r *Reader) encode(b *batch.Batch) (*batch.Batch, error) {
 	for i, c := range r.Columns {
 		rows := make([][]byte, len(b.Samples))
 		for k := range rows {
-			(*value.Buffer)(&rows[k]).Row(b.Layout.At(b.Slab, i), c.Kind, k, nil)
+			if column, row := b.Layout.At(b.Slab, i), (*value.Buffer)(&rows[k]); c.Kind == keep.Kind {
+				encodeKept(row, column.Row(k))
+			} else {
+				row.Row(column, c.Kind, k, nil)
+			}
 		}
 		columns[i] = batch.Ragged(c.Name, rows)
 	}
 	return batch.From(b.Step, columns...)
+}
+
+// encodeKept adds the items of a packed row as one tensor, or a null if there are none.
+func encodeKept(to *value.Buffer, items batch.Column) {
+	if items.Rows == 0 {
+		to.Add(value.Null, nil)
+		return
+	}
+	items.Shape, items.Rows = append([]int{items.Rows}, items.Shape...), 1
+	to.Row(items, "number", 0, nil)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/match"
 	"github.com/shardfeed/shardfeed/internal/once"
+	"github.com/shardfeed/shardfeed/pipeline/internal/keep"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -27,7 +28,12 @@ type Reader struct {
 	pads       [][]byte // for each column, the value that pads it, or nil
 	addsMask   bool     // whether the last column is an attention mask that no table has
 
-	warned once.Keys // the warnings "mask" and "padding", which come once for all sources
+	kept           []string        // the names of the last columns, which are kept ones
+	keepsPositions bool            // whether Packing.Keep names the positions
+	keptFields     *keep.Fields    // of all sources
+	widens         map[string]bool // the kept columns whose integers become int64
+
+	warned once.Keys // the warnings of packing, which come once for all sources
 }
 
 // NewReader checks that the tables of a set fit together. If there are streams, call Describe next.
@@ -37,6 +43,7 @@ func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 	r.hasSources = s.markSources(-1)
 	for i, t := range r.tables {
 		t.number = i
+		t.warned = &r.warned
 	}
 	head := r.tables[0]
 	if r.whole = head.opts.Whole; s.buckets {
@@ -50,11 +57,11 @@ func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 	if s.streams {
 		return r, nil
 	}
-	return r, r.describe()
+	return r, r.describe(head.opts.Context)
 }
 
 // describe sets the columns of the batches.
-func (r *Reader) describe() error {
+func (r *Reader) describe(ctx context.Context) error {
 	switch head := r.tables[0]; {
 	case head.own != nil || len(r.typedTables()) == 0:
 		return nil
@@ -62,7 +69,7 @@ func (r *Reader) describe() error {
 		r.Columns = head.Columns()
 		return nil
 	case r.set.packing != nil:
-		return r.describePacked()
+		return r.describePacked(ctx)
 	}
 	return r.describeRows()
 }

@@ -107,18 +107,25 @@ func (s *Set) packStream(p Packing, strategy groups.Strategy) (*Set, error) {
 		return nil, s.errorf("the documents of streams can't be mixed before they are packed: pack each source, and then mix them")
 	}
 	t.lossMask = p.LossMask
-	t.stream.Pack(stream.Packing{Length: p.Length, Strategy: strategy, Choose: func(columns []shards.Column, rows []batch.Column) ([]string, error) {
-		return t.chooseLists(p.Column, columns, rows)
-	}})
-	s.traits = s.withFact("packing to length %d by %s", p.Length, strategy)
+	t.keep = p.Keep
+	t.stream.Pack(stream.Packing{
+		Length: p.Length, Strategy: strategy, Keep: p.Keep, Drop: p.TooLong == drop, LeftOut: t.warnOfLeftOut, Split: t.warnOfSplit,
+		Choose: func(columns []shards.Column, rows []batch.Column) ([]string, error) {
+			return t.chooseLists(p.Column, columns, rows)
+		},
+	})
+	s.traits = s.withPacking(p, strategy)
+	if len(p.Keep) > 0 { // their bytes limit a window
+		s.traits = s.withFact("keeping %s", keptNames(p))
+	}
 	s.packing = &p
 	s.tokens = float64(p.Length)
 	return s, nil
 }
 
-// chooseLists is keepTokens for the first rows of a stream.
+// chooseLists is openTokens for the first rows of a stream.
 func (t *table) chooseLists(column string, columns []shards.Column, rows []batch.Column) ([]string, error) {
-	kept, others, err := t.chooseKept(column, columns)
+	packed, others, err := t.choosePacked(column, columns)
 	if err != nil {
 		return nil, err
 	}
@@ -131,7 +138,7 @@ func (t *table) chooseLists(column string, columns []shards.Column, rows []batch
 			votes += lengthVote(length, want)
 		}
 		if votes >= 0 {
-			kept = append(kept, name)
+			packed = append(packed, name)
 		} else {
 			t.warnOfLengths(name)
 		}
@@ -139,7 +146,7 @@ func (t *table) chooseLists(column string, columns []shards.Column, rows []batch
 	if i := columnIndex(columns, attentionMask); i >= 0 && isList(columns[i]) && t.lossMask != attentionMask && hasZero(rows[i]) {
 		t.opts.Warn(fmt.Sprintf("%s: its rows are padded, %s", t.name, paddingAdvice))
 	}
-	return kept, nil
+	return packed, nil
 }
 
 // Describe finds the columns of the streams, and then those of the batches. NewReader leaves that to
@@ -158,7 +165,7 @@ func (r *Reader) Describe(ctx context.Context) error {
 	for _, t := range r.tables { // an earlier call may have failed halfway
 		t.columns, t.empty, t.masks = nil, nil, nil
 	}
-	return r.describe()
+	return r.describe(ctx)
 }
 
 // typedTables returns the tables that have columns. It leaves out opaque streams, whose rows are bytes

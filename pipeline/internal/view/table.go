@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/once"
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/shards"
@@ -46,6 +47,12 @@ type table struct {
 	lossMask string        // Packing.LossMask
 	masks    []lossMask    // the columns that packing applies to the labels, or warns of
 	padding  *paddingCheck // or nil
+
+	keep     []string   // Packing.Keep, of which it may lack some
+	unkept   []string   // the names of its other columns before packing, for messages
+	leftOut  []string   // its columns of arrays that aren't packed
+	warnedOf []string   // those of them that have had a warning as masks
+	warned   *once.Keys // Reader.warned
 
 	number  int   // its index in Reader.tables
 	columns []int // for each column of the Reader, its index in offered(), or -1
@@ -122,6 +129,10 @@ func (t *table) openLists(columns ...string) (*shards.Table, error) {
 	opts.Columns, opts.Whole, opts.Pad, opts.Alloc, opts.Matrices, opts.FillText = columns, false, nil, nil, nil, nil
 	opts.Fill = maps.Clone(opts.Fill)
 	maps.DeleteFunc(opts.Fill, func(name string, _ float64) bool { return name != "*" && !slices.Contains(columns, name) })
+	if slices.ContainsFunc(columns, func(name string) bool { return slices.Contains(t.keep, name) }) {
+		opts.Nulls = true // they stand for documents without values: see refuseNulls
+		return shards.Open(t.path, opts)
+	}
 	return openLazily(t.path, opts)
 }
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import numpy
 
+from .._options.images import bfloat16
 from .batch import Batch
 from .stored import StoredList, stored_type
 
@@ -149,30 +150,71 @@ def bucket(join: Columns, column: str, rows: Sequence[Any], stack: Stack) -> Bat
     return replace(join, pad={**{name: -100 if name == "labels" else 0 for name in lists}, **join.pad}, types={})(rows, stack)
 
 
-def packed(join: Columns, rows: Sequence[Any], stack: Stack) -> Batch:
-    """Join transformed packed rows, and add the boundaries of their documents. One starts wherever position_ids doesn't rise by 1."""
-    batch = join(rows, stack)
-    if _is_array(batch.get("position_ids")):
-        positions = numpy.asarray(batch["position_ids"])
-        starts = numpy.flatnonzero(numpy.diff(positions, prepend=positions[:, :1]) != 1)
-        ends = numpy.append(starts, positions.size).astype("int32")
+def packed(join: Columns, kept: Sequence[str], rows: Sequence[Any], stack: Stack, flatten: bool = False) -> Batch:
+    """Join transformed packed rows, and add the boundaries of their documents. kept is the option keep of pack."""
+    concatenated = set(kept) - {"position_ids"}
+    if concatenated and all(isinstance(row, Mapping) for row in rows):
+        batch = join([{name: value for name, value in row.items() if name not in concatenated} for row in rows], stack)
+    else:
+        batch = join(rows, stack)
+    has_own_positions = "position_ids" in kept
+    starts = _document_starts(batch, has_own_positions)
+    if starts is not None:
+        ends = numpy.append(numpy.flatnonzero(starts), starts.size).astype("int32")
         batch["cu_seq_lens_q"] = batch["cu_seq_lens_k"] = join._convert(ends)
         batch["max_length_q"] = batch["max_length_k"] = int(numpy.diff(ends).max())
+    positions = batch.get("position_ids") if has_own_positions else None
+    axes = numpy.asarray(positions).swapaxes(0, 1).copy() if _is_array(positions) and numpy.ndim(positions) == 3 else None
+    if flatten:
+        _flatten(join, batch, starts)
+    if axes is not None:  # transformers takes them first
+        batch["position_ids"] = join._convert(axes.reshape(len(axes), 1, -1) if flatten else axes)
+    for name in dict.fromkeys(kept):
+        values = [row[name] for row in rows if name in concatenated and row.get(name) is not None]
+        if values:
+            batch[name] = _concatenated(values, join.tensors)
     return batch
 
 
-def flattened(join: Columns, rows: Sequence[Any], stack: Stack) -> Batch:
-    """Join transformed packed rows as packed does, but into one row, with the number of each token's document."""
-    batch = packed(join, rows, stack)
-    if not _is_array(batch.get("position_ids")):
-        raise ValueError("flatten finds the documents by position_ids: let the transform return them, with one length for all rows")
-    shape = tuple(batch["position_ids"].shape[:2])
+def _document_starts(batch: Batch, has_own_positions: bool) -> NDArray[numpy.bool_] | None:
+    """Return for each token whether a document starts there, or None if the batch doesn't tell.
+
+    One starts wherever position_ids doesn't rise by 1. Kept positions may do that anywhere, so their rows have seq_idx.
+    """
+    marks = batch.pop("seq_idx", None) if has_own_positions else batch.get("position_ids")
+    if not _is_array(marks):
+        return None
+    starts: NDArray[numpy.bool_] = numpy.diff(numpy.asarray(marks), prepend=0) != (0 if has_own_positions else 1)
+    starts[:, 0] = True
+    return starts
+
+
+def _flatten(join: Columns, batch: Batch, starts: NDArray[numpy.bool_] | None) -> None:
+    """Join the rows of a packed batch into one, and add the number of each token's document."""
+    if starts is None:
+        raise ValueError(
+            "flatten finds the documents by position_ids, or by seq_idx if pack keeps those: "
+            "let the transform return them, with one length for all rows"
+        )
+    shape = starts.shape[:2]
     for name, value in batch.items():
         if _is_array(value) and tuple(value.shape[:2]) == shape:
             batch[name] = value.reshape(1, shape[0] * shape[1], *value.shape[2:])
-    lengths = numpy.diff(numpy.asarray(batch["cu_seq_lens_q"]))
-    batch["seq_idx"] = join._convert(numpy.arange(len(lengths), dtype="int32").repeat(lengths)[None])
-    return batch
+    batch["seq_idx"] = join._convert(starts.cumsum(dtype="int32")[None] - 1)
+
+
+def _concatenated(values: Sequence[Any], tensors: bool) -> object:
+    """Concatenate arrays or tensors along their first axis. Only tensors can have the type bfloat16 without ml_dtypes."""
+    torch = sys.modules.get("torch")
+    if torch is None or not any(isinstance(value, torch.Tensor) for value in values):
+        array = numpy.concatenate(values)
+        if array.dtype.name == "bfloat16":
+            return bfloat16(array.view("int16"), tensors)
+        return sys.modules["torch"].from_numpy(array) if tensors else array
+    joined = torch.cat([torch.as_tensor(value) for value in values])
+    if tensors:
+        return joined
+    return bfloat16(joined.view(torch.int16).numpy(), False) if joined.dtype == torch.bfloat16 else joined.numpy()
 
 
 def _is_array(value: Any) -> bool:

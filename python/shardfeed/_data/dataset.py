@@ -209,6 +209,8 @@ class Dataset(_Base):
         pad: int = 0,
         loss_mask: str | None = None,
         flatten: bool = False,
+        keep: Sequence[str] = (),
+        too_long: Literal["drop"] | None = None,
     ) -> Dataset:
         """Pack the documents of a column into rows of length tokens, as transformers takes them.
 
@@ -223,9 +225,17 @@ class Dataset(_Base):
         as labels. Other columns with a value for each token are packed too, and padded with 0, but attention_mask is
         left out. Each piece of a split document counts as a document, and so does a row's padding.
 
+        keep names columns without a value for each token, such as pixel_values. A batch has each concatenated along its
+        first axis, in the order of the documents. If none of them has a value, a batch lacks the key, and a row has None.
+        A single number counts as a list of one, and booleans become uint8. A document with kept values is never split:
+        one that is longer than a row is an error. too_long="drop" leaves out all such documents, with or without keep.
+
+        keep may also name position_ids, stored as [tokens] or [tokens, axes]. A batch then has [axes, batch_size, length].
+        Documents without them count from 0. Single rows get the key seq_idx, which numbers their documents.
+
         The first use reads the lengths of all documents, and caches a plan of about 8 bytes for each.
         """
-        return _apply("pack", [self], **operations.packing(length, column, strategy, pad, loss_mask, flatten))
+        return _apply("pack", [self], **operations.packing(length, column, strategy, pad, loss_mask, flatten, keep, too_long))
 
     def bucket(self, tokens: float, column: str | Numbers | None = None) -> Buckets:
         """Group rows of similar length, with up to this many tokens after padding. batch_size counts the groups.

@@ -63,6 +63,10 @@ class Files:
         """Return the leaves that are Streamed."""
         return [leaf for leaf in self.leaves() if leaf.is_streamed]
 
+    def kept(self) -> list[str]:
+        """Return the columns that pack keeps."""
+        return []
+
     def changed(self, **options: object) -> Files:
         """Return the same files with other options."""
         other = Files(self.path, overridden(self.options, options), self.folder)

@@ -56,6 +56,10 @@ class Operation(Files):
         """Return the Files of each path in all parts."""
         return [leaf for part in self._of for leaf in part.leaves()]
 
+    def kept(self) -> list[str]:
+        """Return the columns that pack keeps in any part."""
+        return [*self._arguments.get("Keep", ()), *(name for part in self._of for name in part.kept())]
+
     def changed(self, **options: object) -> Files:
         """Return the same data with other options for all its files."""
         other = copy(self)
@@ -129,13 +133,21 @@ def lengths(values: object) -> NDArray[numpy.float32 | numpy.float64]:
     return floats(name, array)
 
 
-def packing(length: int, column: str | None, strategy: str, pad: int, loss_mask: str | None, flatten: bool) -> dict[str, Any]:
+def packing(
+    length: int, column: str | None, strategy: str, pad: int, loss_mask: str | None, flatten: bool, keep: object, too_long: object
+) -> dict[str, Any]:
     """Return the arguments of the operation pack."""
     if loss_mask is not None and not isinstance(loss_mask, str):
         raise TypeError(f'loss_mask is {loss_mask!r}: use the name of a column, such as "completion_mask"')
+    names = list(keep) if isinstance(keep, Iterable) and not isinstance(keep, (str, bytes)) else [] if keep is None else [None]
+    if not all(isinstance(name, str) for name in names):
+        raise TypeError(f'keep is {keep!r}: use a list with the names of columns, such as ["pixel_values"]')
+    if too_long is not None and too_long != "drop":
+        raise ValueError(f'too_long is {too_long!r}: use "drop", or leave it out')
     length = integer("length", length, 1)
     pad = integer("pad", pad, -(2**53), 2**53)
-    return {"Length": length, "Column": column, "Strategy": strategy, "Pad": pad, "LossMask": loss_mask, "Flatten": bool(flatten)}
+    arguments = {"Length": length, "Column": column, "Strategy": strategy, "Pad": pad, "LossMask": loss_mask, "Flatten": bool(flatten)}
+    return {**arguments, "Keep": names, "TooLong": too_long}
 
 
 def bucket_size(size: object) -> dict[str, Any]:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import closing
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, Any, Literal, NoReturn
 
 from .._feed.tables import Table
 from .._options.checks import seconds
@@ -105,12 +105,18 @@ class Stream:
         pad: int = 0,
         loss_mask: str | None = None,
         flatten: bool = False,
+        keep: Sequence[str] = (),
+        too_long: Literal["drop"] | None = None,
     ) -> Stream:
         """Pack the documents that the transform returns into rows of length tokens, as Dataset.pack does.
 
         Each window is packed alone. The length of the Stream then counts packed rows.
+
+        For a document without an image, the transform may leave out a key of keep, or return None or an empty array. But
+        some source must return the key among its first 16,000 rows or so. position_ids may have the shape [axes, tokens].
         """
-        return Stream._of(Operation("pack", [self._files], **operations.packing(length, column, strategy, pad, loss_mask, flatten)))
+        packing = operations.packing(length, column, strategy, pad, loss_mask, flatten, keep, too_long)
+        return Stream._of(Operation("pack", [self._files], **packing))
 
     def __repr__(self) -> str:
         return self._files.text() if hasattr(self, "_files") else object.__repr__(self)

@@ -19,7 +19,8 @@ class Job(NamedTuple):
 
     transform: int  # its index
     packed: bool
-    keep: list[str] | None  # the columns that pack takes, if they are known
+    per_token: list[str] | None  # the columns with a value for each token that pack takes, if they are known
+    keep: list[str]  # the option of pack
     tokens: str  # the column that pack was given, or ""
     seeds: list[int]  # of each row
     payload: memoryview | bytearray  # for rows.decode
@@ -34,11 +35,13 @@ class Column(NamedTuple):
     type: str
     offsets: Any  # an array of int32
     values: Any  # an array, or bytes
+    shape: tuple[int, ...] = ()  # of an item
 
 
 def encode(description: Mapping[str, object], columns: Sequence[Column]) -> list[bytes | memoryview]:
     """Return the pieces of a result. description has the fields of Go's jobs.Result, without Columns."""
-    text = json.dumps({**description, "Columns": [{"name": column.name, "type": column.type} for column in columns]})
+    fields = [{"name": column.name, "type": column.type, "shape": column.shape} for column in columns]
+    text = json.dumps({**description, "Columns": fields})
     pieces: list[bytes | memoryview] = []
     for part in text.encode(), *(part for column in columns for part in (column.offsets, column.values)):
         data = memoryview(part).cast("B") if len(part) else b""
@@ -58,7 +61,8 @@ def receive(calls: Calls) -> Job:
     text, rest = _split_first(answer)
     seeds, payload = _split_first(rest)
     job = json.loads(bytes(text))
-    return Job(job["Transform"], job["Packed"], job["Keep"], job["Tokens"], seeds.cast("Q").tolist(), payload, job["Trial"], job["Origins"])
+    packing = job["Packed"], job["PerToken"], job["Keep"] or [], job["Tokens"]
+    return Job(job["Transform"], *packing, seeds.cast("Q").tolist(), payload, job["Trial"], job["Origins"])
 
 
 def _split_first(message: memoryview) -> tuple[memoryview, memoryview]:

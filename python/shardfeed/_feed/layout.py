@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import islice
 from json import loads
 from mmap import PAGESIZE
 from operator import sub
@@ -15,6 +16,9 @@ from .._batches.origins import Origins
 from .._batches.memory import LARGE, is_minor
 from .._options import images as image_options
 
+ITEM_AXES = 7  # Go's feed.itemAxes
+_TYPES = {**dict(enumerate("int8 int16 int32 int64 uint8 uint16 uint32 uint64 float16 float32 float64".split(), 1)), 16: "bfloat16"}  # batch.Type
+
 
 class Layout:
     """The columns of the batches. The message of a batch says where each begins."""
@@ -23,7 +27,7 @@ class Layout:
         self.sources = sources
         self.origins = origins
         self.images = {c["name"]: image_options.of(options or {}, c["name"]) for c in columns if c["kind"] == "image"}
-        self.bfloat16 = [c["name"] for c in columns if c["type"] == "bfloat16"]
+        self.bfloat16 = [c["name"] for c in columns if c["type"] == "bfloat16" and c["kind"] != "kept"]
         self.convert = convert
         self.tensors = tensors
         self.columns: List[Any] = []
@@ -36,6 +40,8 @@ class Layout:
                 how = kind
             elif kind == "scalar":
                 how = kind
+            elif kind == "positions":
+                how = "flat positions" if flatten else kind
             elif flatten:
                 how = "flatten"
             same = [dtype("bool" if kind == "bool" else c["type"].replace("bfloat16", "int16")), shape, how]
@@ -80,7 +86,17 @@ class Layout:
             if how == "scalar":
                 batch[name] = unpack_from(kind.char, buffer, begin)[0]
                 continue
+            if how in ("positions", "flat positions"):  # transformers takes the axes first
+                positions = ndarray((rows, *shape), kind, buffer, begin).swapaxes(0, 1).copy()
+                batch[name] = self.convert(positions if how == "positions" else positions.reshape(shape[0], 1, -1))
+                continue
             offsets, items = next(more), next(more)
+            if how == "kept":
+                own_type, axes = _TYPES[next(more)], [n for n in islice(more, ITEM_AXES) if n]
+                if items:
+                    values = convert(ndarray((items, *axes), own_type.replace("bfloat16", "int16"), buffer, begin))
+                    batch[name] = image_options.bfloat16(values, self.tensors) if own_type == "bfloat16" else values
+                continue
             if how == "offsets":
                 batch[name] = batch["cu_seq_lens_q"] if name == "cu_seq_lens_k" else convert(ndarray((items,), kind, buffer, begin))
                 continue

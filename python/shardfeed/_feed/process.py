@@ -19,6 +19,7 @@ from typing import Any, Callable, Deque, Dict, List, Optional, Set, Tuple
 
 from .calls import Calls, Ended, awaited, error_of, timeout_error, timeout_fields, warn_once
 from .launch import connect, died, launch
+from .layout import ITEM_AXES
 from .leases import Leases, free_pages
 
 _START, _END, _TAKEN, _SOCKET, _STEP = range(5)  # the messages to the process
@@ -104,7 +105,8 @@ class Feed:
     def _expect_columns(self) -> None:
         self.table["columns"] = self.table["columns"] or []
         ragged = sum((c.get("shape") or [0])[0] < 0 for c in self.table["columns"])
-        layout = struct.Struct("=%dq" % (5 + len(self.table["columns"]) + 2 * ragged))
+        kept = sum(c["kind"] == "kept" for c in self.table["columns"])
+        layout = struct.Struct("=%dq" % (5 + len(self.table["columns"]) + 2 * ragged + (1 + ITEM_AXES) * kept))
         self.unpack = layout.unpack
         # The longest message. Memory for 64 KiB would cost more than receiving it.
         self.longest = max(layout.size, 1 << 14)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import pickle
+import sys
 from array import array
 from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime, timedelta, timezone
@@ -195,6 +196,13 @@ def _error(message: str) -> NoReturn:
     raise OSError(message)
 
 
+def _tensor(dtype: str, data: bytes, *shape: int) -> Any:
+    """Return an array. numpy lacks bfloat16, so that type comes as a tensor if the program uses torch."""
+    if dtype == "bfloat16":
+        return image_options.bfloat16(_tensor("int16", data, *shape), "torch" in sys.modules)
+    return numpy.frombuffer(data, dtype).reshape(shape).copy()
+
+
 def _duration(count: int, nanoseconds: int) -> timedelta:
     if count * nanoseconds % 1000:
         warn("rows truncate nanoseconds to microseconds, as Python's times do: batches without a transform keep them")
@@ -268,7 +276,7 @@ _OBJECTS: dict[str, Callable[..., Any]] = {
     "file": _file,
     "original": originals.image_of,
     "undecoded": Undecoded,
-    "tensor": lambda dtype, data, *shape: numpy.frombuffer(data, dtype).reshape(shape).copy(),
+    "tensor": _tensor,
     "list": lambda stored, values: StoredList(values, stored),
     "struct": _struct,
     "decimal": Decimal,

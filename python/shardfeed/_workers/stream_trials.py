@@ -73,7 +73,7 @@ class StreamTrials:
 def _in_fork(do: Do, job: jobs.Job) -> _Answer:
     """Do a job. Its bad rows and warnings may be the fault of the fork, so they are left to the real calls."""
     description, columns = do(job)
-    result = b"".join(jobs.encode({"Seconds": description["Seconds"]}, columns))
+    result = b"".join(jobs.encode({"Seconds": description["Seconds"], "LeftOut": description["LeftOut"]}, columns))
     return _Answer(result, any(len(column.values) for column in columns), bool(description["Bad"]))
 
 

@@ -15,6 +15,7 @@ from numpy import ndarray
 
 from .._feed.jobs import Column
 from .._hints import Array, Sample
+from .kept import Kept, is_array, is_empty
 
 _TOKEN_NAMES = ("input_ids", "tokens")  # that pack takes by default
 _INT32, _UINT32, _INT64 = (numpy.dtype(name) for name in ("int32", "uint32", "int64"))
@@ -24,24 +25,35 @@ _DTYPE, _NDIM = attrgetter("dtype"), attrgetter("ndim")
 class Tokens:
     """Collects the lists of numbers in some rows.
 
-    keep names the columns, or is None for all such lists. tokens is the column that pack was given, or "".
-    keys are those of the transform's earlier rows. If the set is empty, the first row fills it.
+    names has the columns, or is None for all such lists. tokens is the column that pack was given, or "", and keep is
+    its option. keys are those of the transform's earlier rows, without the kept ones. If the set is empty, the first row fills it.
     """
 
-    def __init__(self, keep: Sequence[str] | None, tokens: str, keys: set[object]) -> None:
-        self._keep, self._tokens, self._keys = keep, tokens, keys
+    def __init__(self, names: Sequence[str] | None, tokens: str, keys: set[object], keep: Sequence[str] = ()) -> None:
+        self.left_out: list[str] = []  # the keys with arrays that pack doesn't take, if names is known
+        self._names, self._tokens, self._keys = names, tokens, keys
         self._columns: list[_Numbers] = []
+        self._kept = {name: Kept(name) for name in keep}
+        self._undecided: list[str] = []  # the other keys, as long as they have had only empty values
 
     def add(self, row: Sample) -> None:
         """Copy the numbers of a row."""
+        whole = row
+        if self._kept and isinstance(row, Mapping):
+            row = {name: value for name, value in row.items() if name not in self._kept}
         if not self._columns or type(row) is not dict or row.keys() != self._keys:
             self._check(row)
+        if self._undecided:
+            self._find_arrays(row)
         for column in self._columns:
             value = row[column.name]
             if type(value) is ndarray and value.dtype is column.dtype and value.ndim == 1:  # as in the row before
                 column.parts.append(value.tobytes())
             else:
                 column.add(value)
+        if self._kept and self._columns:
+            for kept in self._kept.values():
+                kept.add(whole)
 
     def add_all(self, rows: list[Sample]) -> None:
         """Copy the numbers of several rows. If these are alike, as they usually are, that needs no call for each."""
@@ -50,7 +62,7 @@ class Tokens:
             self.add(rows[done])
             done += 1
         rest = rows[done:]
-        if not self._add_arrays(rest):
+        if self._kept or self._undecided or not self._add_arrays(rest):
             for row in rest:
                 self.add(row)
 
@@ -71,7 +83,16 @@ class Tokens:
     def columns(self) -> list[Column]:
         """Return the columns, or none if there are no numbers."""
         columns = [column.joined() for column in self._columns]
-        return columns if any(len(column.values) for column in columns) else []
+        if not any(len(column.values) for column in columns):
+            return []
+        return columns + [kept.joined() for kept in self._kept.values() if kept.is_named]
+
+    def _find_arrays(self, row: Sample) -> None:
+        """Add the keys with arrays to left_out. The first value of a key that isn't empty decides."""
+        for name in [name for name in self._undecided if not is_empty(row[name])]:
+            self._undecided.remove(name)
+            if is_array(row[name]):
+                self.left_out.append(name)
 
     def _check(self, row: Sample) -> None:
         """Check the keys of a row. The first row with tokens decides the columns."""
@@ -84,8 +105,8 @@ class Tokens:
         if self._columns:
             return
         tokens = self._tokens or next((name for name in _TOKEN_NAMES if name in row), "")
-        names = self._keep or [name for name, value in row.items() if name == tokens or (isinstance(name, str) and _length(value))]
-        if self._keep is None and _length(row.get(tokens)) == 0:
+        names = self._names or [name for name, value in row.items() if name == tokens or (isinstance(name, str) and _length(value))]
+        if self._names is None and _length(row.get(tokens)) == 0:
             return  # an empty document doesn't tell which columns have a number for each token
         if not names and any(_length(value) == 0 for value in row.values()):
             return
@@ -96,7 +117,9 @@ class Tokens:
             if name not in row:
                 raise ValueError(f"pack takes the column {name!r}, and the transform has returned a row with the keys {list(row)}")
         self._columns = [_Numbers(name, name == tokens or (not tokens and len(names) == 1)) for name in names]
-        if self._keep is None and tokens:
+        if self._names is not None:
+            self._undecided = [name for name in row if isinstance(name, str) and name not in names]
+        elif tokens:
             for column in self._columns:
                 column.is_needed = _length(row[column.name]) == _length(row[tokens])
 

@@ -28,23 +28,23 @@ func (r Request) hasSources() bool {
 	return op != nil && (op.Name == "concat" || op.Name == "mix" || slices.ContainsFunc(op.Of, Request.hasSources))
 }
 
-// dataset returns the data that a request describes. tokens is the column that an enclosing pack
-// operation names, or "".
-func (s *server) dataset(r Request, tokens string) (d pipeline.Dataset, err error) {
+// dataset returns the data that a request describes. packing is that of an enclosing pack
+// operation, or zero.
+func (s *server) dataset(r Request, packing pipeline.Packing) (d pipeline.Dataset, err error) {
 	op := r.Operation
 	if op == nil {
 		cfg, err := r.config()
 		if r.Stream != nil {
-			return s.streamedData(r, cfg, tokens), err
+			return s.streamedData(r, cfg, packing), err
 		}
 		return pipeline.Files(r.Path, cfg.Options), err
 	}
 	if op.Name == "pack" {
-		tokens = op.Column
+		packing = op.Packing
 	}
 	sets := make([]pipeline.Dataset, len(op.Of))
 	for i, part := range op.Of {
-		if d, err = s.dataset(part, tokens); err != nil {
+		if d, err = s.dataset(part, packing); err != nil {
 			return d, err
 		}
 		sets[i] = d

@@ -216,7 +216,7 @@ func (s *server) resolve(ctx context.Context, step batch.Step, alloc batch.Alloc
 //
 // Offsets count bytes from the start of the buffer. Two more numbers follow for each column that is ragged in
 // the data: the offset of its row offsets, and its number of items. If the batch pads that column, they are
-// 0 and the length of its rows.
+// 0 and the length of its rows. A column of the kind "kept" has the numbers of appendItem after these two.
 func (s *server) lend(message []byte, id int64, b *batch.Batch) []byte {
 	buffer := int64(s.arena.Number(b.Slab))
 	b.Retain()
@@ -232,9 +232,24 @@ func (s *server) lend(message []byte, id int64, b *batch.Batch) []byte {
 		if f.Ragged() {
 			at, items := b.Layout.Offsets(f.Name)
 			message = encode(message, int64(at), int64(items))
+			if s.table.Columns[i].Kind == "kept" {
+				message = appendItem(message, f.Item())
+			}
 		} else if s.table.Columns[i].Pad {
 			message = encode(message, 0, int64(f.Shape[0]))
 		}
 	}
 	return message
+}
+
+// itemAxes is the most axes that the item of a kept column can have: see keep.Check.
+const itemAxes = 7
+
+// appendItem appends the type of an item, and the length of each axis. Zeros fill them up to itemAxes.
+func appendItem(message []byte, item batch.Field) []byte {
+	var axes [itemAxes]int64
+	for i, n := range item.Shape {
+		axes[i] = int64(n)
+	}
+	return encode(encode(message, int64(item.Type)), axes[:]...)
 }

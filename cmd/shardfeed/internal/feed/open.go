@@ -84,7 +84,7 @@ func (s *server) open(ctx context.Context, c caller) error {
 	data := pipeline.Files(r.Path, shards.Options{})
 	s.arena = &arena{Share: s.share, Extra: 8*r.BatchSize + batch.Align, buffers: map[*byte]*buffer{}, classes: map[int]*sizeClass{}}
 	if r.Operation != nil || r.Stream != nil {
-		if data, err = s.dataset(r, ""); err != nil {
+		if data, err = s.dataset(r, pipeline.Packing{}); err != nil {
 			return err
 		}
 		s.arena.Extra += 8 * r.BatchSize // for the sources

@@ -13,14 +13,14 @@ import (
 )
 
 // streamedData returns the Stream of a request, whose transform runs in Python.
-func (s *server) streamedData(r Request, cfg pipeline.Config, tokens string) pipeline.Dataset {
+func (s *server) streamedData(r Request, cfg pipeline.Config, packing pipeline.Packing) pipeline.Dataset {
 	st := r.Stream
 	streaming := pipeline.Streaming{Options: cfg.Options, Name: st.Name, Length: st.Length, Lanes: st.Lanes, Window: st.Window}
 	if s.request.OnlyListing {
 		streaming.Options.Skipped = func(error) {}
 	}
 	if st.Transform >= 0 {
-		t := &jobs.Transform{Queue: &s.jobs, Index: st.Transform, Name: st.Name, Tokens: tokens, Origins: s.request.Origins}
+		t := &jobs.Transform{Queue: &s.jobs, Index: st.Transform, Name: st.Name, Packing: packing, Origins: s.request.Origins}
 		t.Config = pipeline.Config{Options: cfg.Options, Images: cfg.Images, Seed: s.request.Seed}
 		t.Config.Warn = s.request.Warn
 		t.Keep = s.request.Keep

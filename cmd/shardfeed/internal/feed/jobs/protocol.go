@@ -49,7 +49,8 @@ import (
 type Job struct {
 	Transform int      // the index among the Loader's transforms
 	Packed    bool     // as in pipeline.Rows
-	Keep      []string // as in pipeline.Rows
+	PerToken  []string // pipeline.Rows.Keep
+	Keep      []string // pipeline.Packing.Keep
 	Tokens    string   // pipeline.Packing.Column
 	Trial     bool     // whether the result only shows the columns: see AsTrial
 	Origins   bool     // whether to set Result.Inputs
@@ -57,7 +58,8 @@ type Job struct {
 
 // Result describes what a worker has made of a job.
 type Result struct {
-	Columns []batch.Field // without a shape: all are ragged
+	Columns []batch.Field // all are ragged, and have the shape of an item
+	LeftOut []string      // see pipeline.Rows.LeaveOut
 	Inputs  []byte        // the argument of pipeline.Rows.SetInputs as int32, or nil; a JSON list would be slow to parse
 	Bad     []Bad
 	Seconds float64 // how long the job has taken
@@ -154,13 +156,13 @@ func nextColumn(message []byte, field batch.Field) (c batch.Column, rest []byte,
 	if c.Data, rest, ok = nextSection(rest); !ok || len(offsets) < 4 || len(offsets)%4 != 0 {
 		return c, nil, false
 	}
-	c.Field = batch.Field{Name: field.Name, Type: field.Type, Shape: []int{-1}}
+	c.Field = batch.Field{Name: field.Name, Type: field.Type, Shape: append([]int{-1}, field.Shape...)}
 	c.Rows = len(offsets)/4 - 1
 	c.Offsets = make([]int32, c.Rows+1)
 	for i := range c.Offsets {
 		c.Offsets[i] = int32(binary.NativeEndian.Uint32(offsets[4*i:]))
 	}
-	size := int64(c.Type.Size())
+	size := int64(c.Item().RowBytes())
 	ok = size > 0 && c.Offsets[0] == 0 && slices.IsSorted(c.Offsets) && int64(c.Offsets[c.Rows])*size == int64(len(c.Data))
 	return c, rest, ok
 }

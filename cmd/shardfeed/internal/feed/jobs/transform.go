@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -30,8 +31,8 @@ type Transform struct {
 	Queue   *Queue
 	Index   int // see Job
 	Name    string
-	Tokens  string
-	Origins bool // see Job
+	Packing pipeline.Packing // or zero
+	Origins bool             // see Job
 	Keep    rows.Keep
 	// Config says how to read the rows. Its Warn also gets the warnings of the workers.
 	Config pipeline.Config
@@ -83,6 +84,9 @@ func (t *Transform) Run(ctx context.Context, in pipeline.Rows) ([]batch.Column, 
 	in.SetInputs(result.inputs())
 	if in.Packed {
 		t.widen(columns, in.Keep == nil)
+		for _, name := range result.LeftOut {
+			in.LeaveOut(name)
+		}
 	}
 	return columns, nil
 }
@@ -94,7 +98,9 @@ func (t *Transform) widen(columns []batch.Column, first bool) {
 	if first {
 		t.types = map[string]batch.Type{}
 		for _, c := range columns {
-			t.types[c.Name] = c.Type
+			if !slices.Contains(t.Packing.Keep, c.Name) {
+				t.types[c.Name] = c.Type
+			}
 		}
 	}
 	types := t.types
@@ -128,7 +134,8 @@ func (t *Transform) encode(ctx context.Context, in pipeline.Rows) (head, payload
 	if payload, err = reader.Encode(ctx, in.Batch, t.defers.Load() && !trial, fileOf); err != nil {
 		return nil, nil, err
 	}
-	job := Job{Transform: t.Index, Packed: in.Packed, Keep: in.Keep, Tokens: t.Tokens, Trial: trial, Origins: t.Origins && !trial}
+	origins := (t.Origins || len(t.Packing.Keep) > 0) && !trial // also for the errors that name a document
+	job := Job{Transform: t.Index, Packed: in.Packed, PerToken: in.Keep, Keep: t.Packing.Keep, Tokens: t.Packing.Column, Trial: trial, Origins: origins}
 	text, err := json.Marshal(job)
 	if err != nil {
 		return nil, nil, err

@@ -1,0 +1,93 @@
+// Package keep describes the columns of Packing.Keep, for streams and for counted rows.
+//
+// A kept column has any number of items for each document, such as the patches of its images. A packed
+// batch has them end to end. Documents without items say nothing about the type and shape of an item,
+// and a stream may begin with many of them. So unlike other columns, a kept one isn't fixed when the
+// data opens. [Fields] learns it from the first document that has items, and refuses any other.
+//
+// The column [Positions] is special. Its items are the positions of the tokens, so it has one for each
+// token, or none. An item is one integer, or one for each axis.
+package keep
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Kind is the shards.Column.Kind of a kept column.
+const Kind = "kept"
+
+// Positions is the name of the column with the positions of the tokens.
+const Positions = "position_ids"
+
+// TooLongAdvice completes the error for a document with kept values that doesn't fit into a row.
+const TooLongAdvice = `a document with kept values is never split: pack longer rows, or leave out such documents by setting Packing.TooLong to "drop"`
+
+// maxAxes is the most axes that the feed can describe to Python.
+const maxAxes = 8
+
+// Check fails if a column can't be kept. Bytes can, since shards store lists of uint8 as bytes.
+func Check(c shards.Column) error {
+	switch {
+	case c.Kind != "number" && c.Kind != "bool" && c.Kind != "binary":
+		return fmt.Errorf("column %q has values of the kind %s, and Packing.Keep takes only numbers and arrays: let a transform make those", c.Name, c.Kind)
+	case len(c.Shape) > maxAxes:
+		return fmt.Errorf("column %q has %d axes, and Packing.Keep takes up to %d: flatten some", c.Name, len(c.Shape), maxAxes)
+	case c.Name == Positions && (c.Type >= batch.Float16 || len(c.Shape) < 1 || len(c.Shape) > 2):
+		return fmt.Errorf("the column %v can't be kept: positions are an integer for each token, or a few", c.Field)
+	}
+	return nil
+}
+
+// Ragged returns a field with a first axis of any length. A single value becomes one item.
+func Ragged(f batch.Field) batch.Field {
+	f.Shape = append([]int{-1}, f.Item().Shape...)
+	return f
+}
+
+// Items returns the values that a document has in a column, and the number of its items. nulls are
+// those of the column, or nil. A null document has no items.
+func Items(c *batch.Column, nulls []batch.Null, row int) (values []byte, n int) {
+	if nulls != nil && nulls[row].Row {
+		return nil, 0
+	}
+	items := c.Row(row)
+	if len(items.Data) == 0 {
+		return nil, 0
+	}
+	return items.Data, items.Rows
+}
+
+// Fields remembers the type and shape of the kept columns. The zero value knows none. Several
+// goroutines may use it at once.
+type Fields struct {
+	known sync.Map // of batch.Field, by name
+}
+
+// Learn takes the field of a document that has items. It fails if an earlier one has had another.
+func (all *Fields) Learn(f batch.Field) error {
+	f = Ragged(f)
+	stored, _ := all.known.LoadOrStore(f.Name, f)
+	switch first := stored.(batch.Field); {
+	case !slices.Equal(f.Shape, first.Shape) && f.Name == Positions:
+		return fmt.Errorf("column %q has %d numbers for each token, and %d in other documents: give all the same", f.Name, f.Item().Values(), first.Item().Values())
+	case !slices.Equal(f.Shape, first.Shape):
+		return fmt.Errorf("column %q has the shape %v after its first axis, and %v in other documents: only the first axis of a kept column may differ, so resize, pad or flatten the others", f.Name, f.Shape[1:], first.Shape[1:])
+	case f.Type != first.Type:
+		return fmt.Errorf("column %q has the type %v, and %v in other documents: give all the same", f.Name, f.Type, first.Type)
+	}
+	return nil
+}
+
+// Of returns the ragged field of a column. If no document has had items yet, it returns a list of
+// bytes, and false.
+func (all *Fields) Of(name string) (_ batch.Field, known bool) {
+	if f, ok := all.known.Load(name); ok {
+		return f.(batch.Field), true
+	}
+	return batch.Field{Name: name, Type: batch.Uint8, Shape: []int{-1}}, false
+}

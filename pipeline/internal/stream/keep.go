@@ -1,0 +1,123 @@
+package stream
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/keep"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// The columns of Packing.Keep come last in the results and batches of a stream, after those that
+// have a value for each token. See package keep.
+
+// tokenColumns returns the number of columns that aren't kept ones.
+func (s *Stream) tokenColumns() int {
+	if s.packing == nil {
+		return len(s.columns)
+	}
+	return len(s.columns) - len(s.packing.Keep)
+}
+
+// TokenColumns returns the names of the packed columns that have a value for each token, or nil
+// before Describe.
+func (s *Stream) TokenColumns() (names []string) {
+	for _, c := range s.columns[:max(0, s.tokenColumns())] {
+		names = append(names, c.Name)
+	}
+	return names
+}
+
+// KeptField is keep.Fields.Of for the documents that were transformed so far.
+func (s *Stream) KeptField(name string) (_ batch.Field, known bool) { return s.kept.Of(name) }
+
+// LeaveOut says that the transform has made an array that it doesn't return, since it wouldn't be packed.
+func (c *TransformBatch) LeaveOut(column string) { c.leftOut = append(c.leftOut, column) }
+
+// keptColumns returns the kept columns of a result. One that the result lacks has no items.
+func (s *Stream) keptColumns(r *result) ([]batch.Column, error) {
+	columns := make([]batch.Column, len(s.packing.Keep))
+	described := s.describe(r)
+	for i, name := range s.packing.Keep {
+		field, _ := s.kept.Of(name)
+		columns[i] = batch.Column{Field: field, Rows: r.rows(), Offsets: make([]int32, r.rows()+1)}
+		k := slices.IndexFunc(described, func(c shards.Column) bool { return c.Name == name })
+		if k < 0 {
+			continue
+		}
+		for row := range r.rows() {
+			if _, n := keep.Items(&r.columns[k], r.nulls[name], row); n == 0 {
+				continue
+			}
+			err := keep.Check(described[k])
+			if err == nil {
+				err = s.kept.Learn(described[k].Field)
+			}
+			if err != nil {
+				return nil, fault.Optionf("pipeline: %s: %w", s.documentName(piece{result: r, row: row}), err)
+			}
+			columns[i] = r.columns[k]
+			break
+		}
+	}
+	return columns, nil
+}
+
+// keptItems returns the values that a document has in column i, and the number of their items.
+func (d piece) keptItems(i int) (values []byte, n int) {
+	c := &d.columns[i]
+	return keep.Items(c, d.nulls[c.Name], d.row)
+}
+
+// checkKept fails if the kept values of a document with so many tokens can't be packed.
+func (s *Stream) checkKept(d piece, tokens int) error {
+	for i := s.tokenColumns(); i < len(s.columns); i++ {
+		switch _, n := d.keptItems(i); {
+		case n == 0:
+		case s.columns[i].Name == keep.Positions && n != tokens:
+			return fault.Optionf("pipeline: %s: column %q has %d positions for %d tokens: give it one for each", s.documentName(d), keep.Positions, n, tokens)
+		case tokens > s.packing.Length:
+			return fault.Optionf("pipeline: %s has %d tokens, which is longer than a row of %d, and "+keep.TooLongAdvice, s.documentName(d), tokens, s.packing.Length)
+		}
+	}
+	return nil
+}
+
+// copyKept fills the kept column i of a batch.
+func copyKept(to batch.Column, pieces []piece, i int) {
+	to.Offsets[0] = 0
+	rest := to.Data
+	for k, p := range pieces {
+		values, n := p.keptItems(i)
+		to.Offsets[k+1] = to.Offsets[k] + int32(n)
+		rest = rest[copy(rest, values):]
+	}
+}
+
+// The search for a kept column gives up after so many stored rows, or bytes of results.
+const (
+	keptSearchRows  = 1 << 14
+	keptSearchBytes = 1 << 28
+)
+
+// Has reports whether Describe or Find has seen a kept column. It needn't have had values, unless
+// it has the positions, whose axes decide the shape of all batches.
+func (s *Stream) Has(name string) bool {
+	_, known := s.kept.Of(name)
+	return known || name != keep.Positions && s.seen[name]
+}
+
+// Find transforms further rows, until the stream has a kept column. If it gives up, it says what it
+// has seen instead. Call it after Describe.
+func (s *Stream) Find(ctx context.Context, name string) (instead string, err error) {
+	search := &search{Stream: s, order: &order{Order: Order{Sequential: true}}}
+	search.isDone = func() bool { return s.Has(name) || search.rows >= keptSearchRows || search.made >= keptSearchBytes }
+	if err := search.run(ctx); err != nil || s.Has(name) {
+		return "", err
+	}
+	return fmt.Sprintf("the first rows of %s have the arrays %q", s.name, slices.Sorted(maps.Keys(s.seen))), nil
+}

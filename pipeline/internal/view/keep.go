@@ -1,0 +1,292 @@
+package view
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
+	"github.com/shardfeed/shardfeed/pipeline/internal/keep"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// This file packs the columns of Packing.Keep: see package keep. A batch has those of all sources,
+// and the documents of a source that lacks one have no items in it.
+
+// checkKeep fails if Packing.Keep can't be followed.
+func (s *Set) checkKeep(p Packing, strategy groups.Strategy) error {
+	made := append(columnNames(attentionColumns), "", inputIDs, labels, attentionMask, sequenceIndex, p.Column, p.LossMask)
+	for i, name := range p.Keep {
+		if slices.Contains(made, name) || slices.Contains(p.Keep[:i], name) {
+			return fault.Optionf("pipeline: Packing.Keep names %q: name each column once, and leave out those that have a value for each token, except position_ids", name)
+		}
+	}
+	switch {
+	case len(p.Keep) == 0:
+	case strategy == groups.Concat:
+		return fault.Optionf("pipeline: Packing.Keep needs whole documents, and the strategy %q splits them at the end of each row: use %q", groups.Concat, groups.BestFit)
+	case slices.ContainsFunc(s.tables(), func(t *table) bool { return t.opts.MaxLength > 0 }):
+		return fault.Optionf(`pipeline: Options.MaxLength would truncate the columns of Packing.Keep too: leave it out, and set Packing.TooLong to "drop"`)
+	}
+	return nil
+}
+
+// keptNames returns the names of Packing.Keep as a fact has them: sorted, and without separators of facts.
+func keptNames(p Packing) string {
+	var names []string
+	for _, name := range slices.Sorted(slices.Values(p.Keep)) {
+		names = append(names, url.QueryEscape(name))
+	}
+	return strings.Join(names, " and ")
+}
+
+// storedKept returns the columns of Packing.Keep that a table of counted rows has.
+func (t *table) storedKept() (names []string, err error) {
+	for _, c := range t.Columns() {
+		if !slices.Contains(t.keep, c.Name) {
+			t.unkept = append(t.unkept, c.Name)
+			continue
+		}
+		if err := keep.Check(c); err != nil {
+			return nil, fault.Optionf("pipeline: %s: %w", t.name, err)
+		}
+		names = append(names, c.Name)
+	}
+	return names, nil
+}
+
+// refuseSplitting fails if a document with so many tokens has kept values, and would be split.
+func (t *table) refuseSplitting(ctx context.Context, row, tokens, length int) error {
+	b, err := t.Read(ctx, batch.Step{Samples: []int{row}})
+	if err != nil {
+		return err
+	}
+	defer b.Release()
+	for _, name := range t.keep {
+		if _, n := t.keptItems(b, name, 0); n > 0 {
+			return fault.Optionf("pipeline: row %d of %s has %d tokens, which is longer than a row of %d, and "+keep.TooLongAdvice, row, t.name, tokens, length)
+		}
+	}
+	return nil
+}
+
+// keptItems is keep.Items for a batch of the table, which may lack the column.
+func (t *table) keptItems(b *batch.Batch, name string, row int) (values []byte, n int) {
+	if !slices.Contains(t.keep, name) || columnIndex(t.Columns(), name) < 0 {
+		return nil, 0
+	}
+	c, nulls := b.Column(name), b.Nulls[name]
+	if t.isFilled(name) {
+		nulls = nil
+	}
+	return keep.Items(&c, nulls, row)
+}
+
+func (t *table) isFilled(column string) bool {
+	_, named := t.opts.Fill[column]
+	_, all := t.opts.Fill["*"]
+	return named || all
+}
+
+// keptColumns returns the names in Packing.Keep of all sources.
+func (r *Reader) keptColumns() (names []string) {
+	for _, t := range r.tables {
+		for _, name := range t.keep {
+			if !slices.Contains(names, name) {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
+}
+
+// findKept fails unless some source has a kept column. Streams may transform further rows for that.
+func (r *Reader) findKept(ctx context.Context, name string) error {
+	tables := slices.DeleteFunc(slices.Clone(r.tables), func(t *table) bool { return !slices.Contains(t.keep, name) })
+	has := func(t *table) bool {
+		if t.stream != nil {
+			return t.stream.Has(name)
+		}
+		return columnIndex(t.Columns(), name) >= 0
+	}
+	if slices.ContainsFunc(tables, has) {
+		return nil
+	}
+	var seen, advice string
+	for _, t := range tables {
+		if t.stream == nil {
+			seen = cmp.Or(seen, fmt.Sprintf("%s has the columns %q", t.name, t.unkept))
+			continue
+		}
+		instead, err := t.stream.Find(ctx, name)
+		if err != nil || has(t) {
+			return err
+		}
+		if seen = instead; name != positionIDs && t.stream.Transform != nil {
+			advice = ". If few documents have it, let the transform return it empty for the others"
+		}
+	}
+	return fault.Optionf("pipeline: Packing.Keep names column %q, which no document has: %s: correct the name, or leave it out%s", name, seen, advice)
+}
+
+// describeKept appends the kept columns to r.Columns, and gives the positions their axes.
+func (r *Reader) describeKept(ctx context.Context) error {
+	r.kept, r.keptFields, r.widens = nil, new(keep.Fields), map[string]bool{}
+	for _, name := range r.keptColumns() {
+		if columnIndex(r.Columns, name) >= 0 && name != positionIDs {
+			return fault.Optionf("pipeline: Packing.Keep names column %q for some sources, and others pack it with their tokens: give all the same", name)
+		}
+		if err := r.findKept(ctx, name); err != nil {
+			return err
+		}
+		if err := r.learnKept(name); err != nil {
+			return err
+		}
+		field, _ := r.keptFields.Of(name)
+		if name != positionIDs {
+			r.kept = append(r.kept, name)
+			r.Columns = append(r.Columns, shards.Column{Field: field, Kind: keep.Kind})
+			continue
+		}
+		r.keepsPositions = true
+		if positions := &r.Columns[positionsColumn]; len(field.Shape) > 1 {
+			positions.Shape, positions.Kind = []int{field.Shape[1], r.set.packing.Length}, "positions"
+		}
+	}
+	return nil
+}
+
+// learnKept compares what the sources know of a kept column so far.
+func (r *Reader) learnKept(name string) error {
+	fields := map[int]batch.Field{} // by table
+	types := map[batch.Type]bool{}
+	for _, t := range r.tables {
+		i := columnIndex(t.Columns(), name)
+		if !slices.Contains(t.keep, name) || i < 0 {
+			continue
+		}
+		field, known := t.Columns()[i].Field, true
+		if t.stream != nil {
+			field, known = t.stream.KeptField(name)
+		} else if len(r.tables) > 1 && field.Type == batch.Int64 && len(field.Shape) == 1 {
+			known = !t.startsEmpty(name) // see emptylists.go
+		}
+		if known {
+			fields[t.number], types[field.Type] = field, true
+		}
+	}
+	r.widens[name] = name == positionIDs || len(types) > 1
+	for _, number := range slices.Sorted(maps.Keys(fields)) {
+		if err := r.learnField(fields[number]); err != nil {
+			return fault.Optionf("pipeline: source %d (%s): %w", number, r.tables[number].name, err)
+		}
+	}
+	return nil
+}
+
+// learnField is keep.Fields.Learn. Formats store integers in different widths, so those may become int64.
+func (r *Reader) learnField(f batch.Field) error {
+	if r.widens[f.Name] && f.Type < batch.Uint64 {
+		f.Type = batch.Int64
+	}
+	return r.keptFields.Learn(f)
+}
+
+// keptValues is what one document has in a kept column.
+type keptValues struct {
+	data  []byte
+	items int
+	of    batch.Type
+}
+
+// gatherKept returns the values of each segment in a kept column, and the number of their items.
+func (r *Reader) gatherKept(g *gather, segments []segment, name string) (all []keptValues, items int, err error) {
+	all = make([]keptValues, len(segments))
+	for i, s := range segments {
+		if s.rowRef == nil {
+			continue
+		}
+		b := g.batches[s.table]
+		data, n := g.tables[s.table].keptItems(b, name, s.row)
+		if n == 0 {
+			continue
+		}
+		field := b.Column(name).Field
+		if err := r.learnField(field); err != nil {
+			return nil, 0, fault.Optionf("pipeline: %s: %w", r.documentName(g, s), err)
+		}
+		if name == positionIDs && n != s.length {
+			return nil, 0, g.errorAt(s.rowRef, "column %q has %d positions for %d tokens: store a list with an item for each token", name, n, s.length)
+		}
+		all[i] = keptValues{data, n, field.Type}
+		items += n
+	}
+	return all, items, nil
+}
+
+// documentName names the document of a segment in a message.
+func (r *Reader) documentName(g *gather, s segment) string {
+	t, row := g.tables[s.table], g.rows[s.table][s.row]
+	if t.stream != nil {
+		return fmt.Sprintf("a document of source %d (%s)", t.number, t.name)
+	}
+	return fmt.Sprintf("row %d of %s", row, t.name)
+}
+
+// refuseNulls fails if a document has a null, other than in place of all its values in a kept column.
+// A table that keeps columns is opened with Options.Nulls for those.
+func (g *gather) refuseNulls() error {
+	for _, p := range g.refs {
+		t := g.tables[p.table]
+		for name, nulls := range g.batches[p.table].Nulls {
+			isKept := slices.Contains(t.keep, name)
+			if null := nulls[p.row]; null.Any() && !t.isFilled(name) && (isKept && !null.Row || !isKept && !t.opts.Nulls) {
+				return g.errorAt(&p, "column %q has a null: give it a value with Options.Fill", name)
+			}
+		}
+	}
+	return nil
+}
+
+// copyKept fills a kept column of a batch whose rows have length tokens.
+func copyKept(to cells, values []keptValues, segments []segment, length int) {
+	to.Offsets[0] = 0
+	tokens, items := 0, 0
+	for i, v := range values {
+		if v.items > 0 {
+			copyAs(to.Data[items*to.item:][:v.items*to.item], to.Type, v.data, v.of)
+		}
+		items += v.items
+		to.Offsets[1+tokens/length] = int32(items)
+		tokens += segments[i].length
+	}
+}
+
+// copyPositions fills the column of positions, in which a row has all those of one axis before the
+// next. Segments without their own count from 0 on each axis.
+func copyPositions(to batch.Column, values []keptValues, segments []segment, length int) {
+	positions, axes := batch.View[int64](to), to.Values()/length
+	var given []int64
+	at := 0
+	for i, s := range segments {
+		given = given[:0]
+		if v := values[i]; v.items > 0 {
+			given = batch.Append(given, batch.Column{Field: batch.Field{Type: v.of}, Data: v.data})
+		}
+		for axis := range axes {
+			own := positions[(at/length*axes+axis)*length+at%length:][:s.length]
+			for k := range own {
+				if own[k] = int64(k); len(given) > 0 {
+					own[k] = given[k*axes+axis]
+				}
+			}
+		}
+		at += s.length
+	}
+}

@@ -1,0 +1,102 @@
+"""Collect the columns that pack keeps, from the rows of a Stream's transform. See Go's pipeline/internal/keep."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping
+from numbers import Number
+
+import numpy
+
+from .._feed.jobs import Column
+from .._hints import Array, Sample
+
+_POSITIONS = "position_ids"
+
+
+class Kept:
+    """One kept column. Its rows have any number of items, all of one type and shape."""
+
+    def __init__(self, name: str) -> None:
+        self.is_named = False  # whether a row has had the key
+        self._name = name
+        self._item: tuple[str, tuple[int, ...]] | None = None  # the type and the shape
+        self._offsets = [0]
+        self._data = bytearray()
+
+    def add(self, row: Mapping[str, Sample]) -> None:
+        """Copy the values of a row, if it has any."""
+        self.is_named = self.is_named or self._name in row
+        value = row.get(self._name)
+        items = 0 if is_empty(value) else self._add_array(*self._as_array(value))
+        self._offsets.append(self._offsets[-1] + items)
+
+    def joined(self) -> Column:
+        """Return all rows."""
+        dtype, shape = self._item or ("uint8", ())
+        return Column(self._name, dtype, numpy.array(self._offsets, "int32"), self._data, shape)
+
+    def _add_array(self, dtype: str, array: Array) -> int:
+        """Add the items of an array, and return their number."""
+        if not array.size:
+            return 0
+        if self._name == _POSITIONS:
+            dtype, array = "int64", _by_token(dtype, array)
+        first_type, first_shape = self._item = self._item or (dtype, array.shape[1:])
+        if array.shape[1:] != first_shape and self._name == _POSITIONS:
+            raise ValueError(f"column {_POSITIONS!r} has another number of axes than in other documents: give all the same")
+        if array.shape[1:] != first_shape:
+            raise ValueError(
+                f"column {self._name!r} has the shape {list(array.shape[1:])} after its first axis, and {list(first_shape)} in other "
+                "documents: only the first axis of a kept column may differ, so resize, pad or flatten the others"
+            )
+        if dtype != first_type:
+            raise ValueError(f"column {self._name!r} has the type {dtype}, and {first_type} in other documents: give all the same")
+        self._data += numpy.ascontiguousarray(array).reshape(-1).view("uint8").data
+        return len(array)
+
+    def _as_array(self, value: Sample) -> tuple[str, Array]:
+        """Return the name of a value's type, and an array with its bits that has at least one axis."""
+        torch = sys.modules.get("torch")
+        try:
+            if torch is not None and isinstance(value, (list, tuple)) and isinstance(value[0], torch.Tensor):
+                value = torch.stack(list(value))
+            if torch is not None and isinstance(value, torch.Tensor):
+                if value.dtype == torch.bfloat16:
+                    return "bfloat16", numpy.atleast_1d(value.detach().view(torch.int16).numpy(force=True))
+                value = value.numpy(force=True)
+            array = numpy.atleast_1d(value)
+        except (ValueError, RuntimeError) as error:
+            raise ValueError(f"column {self._name!r} has parts that differ in shape, and keep needs one array: resize or pad them") from error
+        if array.dtype.name == "bfloat16":
+            return "bfloat16", array.view("int16")
+        if array.dtype.kind not in "biuf" or array.dtype.itemsize > 8:
+            raise TypeError(f"column {self._name!r} is {value!r:.60}, and keep takes only numbers and arrays: convert it, or leave it out")
+        array = array.astype("uint8" if array.dtype == bool else array.dtype.newbyteorder("="), copy=False)
+        return array.dtype.name, array
+
+
+def _by_token(dtype: str, positions: Array) -> Array:
+    """Return positions with the tokens on the first axis. They have them on the last, and may have a batch of one before it."""
+    if positions.ndim == 3 and positions.shape[1] == 1:
+        positions = positions[:, 0]
+    if positions.ndim > 2 or "int" not in dtype:
+        raise ValueError(
+            f"column {_POSITIONS!r} has the type {dtype} and the shape {list(positions.shape)}: return integers as [tokens] or [axes, tokens]"
+        )
+    return (positions[0] if positions.ndim == 2 and len(positions) == 1 else positions.T).astype("int64")
+
+
+def is_empty(value: Sample) -> bool:
+    """Report whether a value is None, or a list or an array without items."""
+    return value is None or (isinstance(value, (list, tuple)) and not value) or 0 in getattr(value, "shape", ())
+
+
+def is_array(value: Sample) -> bool:
+    """Report whether a value is an array or a tensor with an axis, or a list that begins with a number or an array."""
+    is_list = isinstance(value, (list, tuple))
+    while isinstance(value, (list, tuple)) and value:
+        value = value[0]
+    if isinstance(value, numpy.ndarray) and value.dtype.kind in "OSU":
+        return False
+    return bool(getattr(value, "ndim", 0)) or (is_list and (isinstance(value, Number) or hasattr(value, "ndim")))
