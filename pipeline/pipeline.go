@@ -234,6 +234,9 @@ func (p *Pipeline) Prefetch() loader.Config {
 }
 
 func (p *Pipeline) defaultPrefetch() int {
+	if p.set.Keeps() { // a batch may have hundreds of megabytes of pixels, which are only copied
+		return 4
+	}
 	batchesIn := func(bytes int) int { return bytes / p.rowBytes() / p.plan().batches.Size }
 	// With many small batches ahead, the loop and the workers seldom wait for each other.
 	small := 8 << 20

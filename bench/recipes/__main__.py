@@ -18,6 +18,7 @@ from . import (
     contest,
     drop_in,
     images,
+    packed_images,
     preparing,
     remote,
     remote_streams,
@@ -35,7 +36,10 @@ from . import (
 from .recipe import Job
 from .shapes import GROUPS
 
-MODULES = (shapes, starts, unchanged, images, remote, tokens, streams, remote_streams, tables, user_code, drop_in, stored, preparing)
+MODULES = (
+    *(shapes, starts, unchanged, images, remote, tokens, streams, remote_streams, packed_images),
+    *(tables, user_code, drop_in, stored, preparing),
+)
 RECIPES = {recipe.name: recipe for module in MODULES for recipe in module.RECIPES}
 INCOMPLETE = 3  # the exit status if shardfeed itself has no result in a recipe
 OFFLINE = {

@@ -13,7 +13,7 @@ pytest.importorskip("psutil")
 pytest.importorskip("pyarrow")
 sys.path.append(str(Path(__file__).parents[2] / "bench"))
 
-from recipes import contest, remote_streams, streams, texts, tokens  # noqa: E402
+from recipes import contest, packed_images, remote_streams, streams, texts, tokens  # noqa: E402
 from recipes.recipe import Job  # noqa: E402
 
 FREE = texts.Free()
@@ -68,7 +68,9 @@ def test_lost_tokens_are_rejected(job, monkeypatch, tmp_path):
         next(streams.speed(wasteful, FREE, job))
 
 
-@pytest.mark.parametrize("recipe", [streams.RECIPES[1], *remote_streams.RECIPES], ids=lambda recipe: recipe.name)
+@pytest.mark.parametrize(
+    "recipe", [streams.RECIPES[1], *remote_streams.RECIPES, *packed_images.RECIPES], ids=lambda recipe: recipe.name
+)
 def test_shardfeed_does_the_work_of_a_recipe(job, recipe, tmp_path):
     pytest.importorskip("torch")
     alone = replace(recipe, systems=recipe.systems[:1], spawn=False)
@@ -77,5 +79,6 @@ def test_shardfeed_does_the_work_of_a_recipe(job, recipe, tmp_path):
         pytest.skip(result["missing"]["shardfeed"])
     assert result["missing"] == {}
     figures = {row["figure"]: row["systems"][0]["median"] for row in result["rows"]}
-    name, most = {"text-free": ("padding", 5), "text-s3": ("fetched for each lane", 64), "text-long": ("state, late", 16)}[recipe.name]
+    limits = {"text-free": ("padding", 5), "text-s3": ("fetched for each lane", 64), "text-long": ("state, late", 16)}
+    name, most = {**limits, "pack-images": ("padding", 15)}[recipe.name]
     assert 0 < figures[name] < most

@@ -17,7 +17,7 @@ type Fact struct {
 	text   string
 	source string // the prefix that names a nested source, such as "source 1: source 0: ", or ""
 	kind   kind
-	count  int    // of a table, orderedRows, an epochLength or a packedLength
+	count  int    // of a table, orderedRows, an epochLength, a packedLength or tooLong
 	shares string // of mixtureWeights
 	rule   string // the text without the counts and checksums that appended rows change
 }
@@ -33,6 +33,7 @@ const (
 	packedRows
 	buckets
 	packedLength
+	tooLong     // the documents of a data set that Packing.TooLong leaves out
 	orderedRows // all facts of a data set beside streams, as its rows and a checksum
 )
 
@@ -64,6 +65,8 @@ func parseFact(text string) Fact {
 		f.kind, f.count = table, count
 	case count >= 0 && strings.HasPrefix(unit, "tokens in "):
 		f.kind, f.rule = packedRows, f.source+"packed rows"
+	case count >= 0 && unit == "documents longer than a row left out":
+		f.kind, f.count, f.rule = tooLong, count, f.source+unit
 	case count >= 0 && strings.HasPrefix(unit, "buckets of "):
 		size, _, _ := strings.Cut(unit, " (") // a checksum follows
 		f.kind, f.rule = buckets, f.source+size

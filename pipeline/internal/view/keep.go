@@ -37,6 +37,11 @@ func (s *Set) checkKeep(p Packing, strategy groups.Strategy) error {
 	return nil
 }
 
+// Keeps reports whether some source has Packing.Keep.
+func (s *Set) Keeps() bool {
+	return slices.ContainsFunc(s.tables(), func(t *table) bool { return len(t.keep) > 0 })
+}
+
 // keptNames returns the names of Packing.Keep as a fact has them: sorted, and without separators of facts.
 func keptNames(p Packing) string {
 	var names []string

@@ -78,21 +78,15 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 		return nil, s.errorf("there are no tokens to pack: all %d rows are empty", s.Len())
 	}
 	tokens := starts(packed.plan.Tokens)[len(packed.plan.Tokens)]
-	packed.traits = packed.withPacking(p, strategy).withFact("%d tokens in %d packed rows (%08x)", tokens, packed.n, packed.plan.Checksum())
+	packed.traits = packed.withFact("packing to length %d by %s", p.Length, strategy).withFact("%d tokens in %d packed rows (%08x)", tokens, packed.n, packed.plan.Checksum())
 	packed.packing, packed.tokens = &p, float64(tokens)/float64(packed.n)
+	if p.TooLong == drop {
+		packed.traits = packed.withFact("%d documents longer than a row left out", packed.plan.TooLong)
+	}
 	if n := packed.plan.TooLong; n > 0 {
 		s.warn(fmt.Sprintf("%s: pack leaves out %d of %d documents, which are longer than a row of %d tokens", s.name, n, s.Len(), p.Length))
 	}
 	return packed, nil
-}
-
-// withPacking adds the facts of the options that decide which tokens a row has.
-func (t traits) withPacking(p Packing, strategy groups.Strategy) traits {
-	t = t.withFact("packing to length %d by %s", p.Length, strategy)
-	if p.TooLong == drop {
-		t = t.withFact("no documents longer than a row")
-	}
-	return t
 }
 
 // packed plans the packed rows of counted documents.

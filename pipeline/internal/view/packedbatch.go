@@ -43,9 +43,6 @@ func (r *Reader) describePacked(ctx context.Context) error {
 		}
 		t.columns = []int{0, max(0, given), -1} // the tokens come first
 		t.findLossMasks()
-		for _, name := range t.leftOut {
-			t.warnOfLeftOut(name)
-		}
 	}
 	// Single rows have no offsets. Their positions show where documents begin, unless they are kept ones.
 	numbers := r.set.packing.Flatten && !r.whole || r.whole && slices.Contains(r.keptColumns(), positionIDs)
@@ -75,7 +72,15 @@ func (r *Reader) describePacked(ctx context.Context) error {
 		field := batch.Field{Name: sequenceIndex, Type: batch.Int32, Shape: []int{r.set.packing.Length}}
 		r.Columns = append(r.Columns, shards.Column{Field: field, Kind: "number"})
 	}
-	return r.describeKept(ctx)
+	if err := r.describeKept(ctx); err != nil {
+		return err
+	}
+	for _, t := range r.tables {
+		for _, name := range t.leftOut {
+			t.warnOfLeftOut(name)
+		}
+	}
+	return nil
 }
 
 // isPacked reports whether a set makes packed rows itself, and doesn't just select or join them.

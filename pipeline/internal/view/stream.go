@@ -114,7 +114,10 @@ func (s *Set) packStream(p Packing, strategy groups.Strategy) (*Set, error) {
 			return t.chooseLists(p.Column, columns, rows)
 		},
 	})
-	s.traits = s.withPacking(p, strategy)
+	s.traits = s.withFact("packing to length %d by %s", p.Length, strategy)
+	if p.TooLong == drop {
+		s.traits = s.withFact("no documents longer than a row")
+	}
 	if len(p.Keep) > 0 { // their bytes limit a window
 		s.traits = s.withFact("keeping %s", keptNames(p))
 	}

@@ -66,6 +66,8 @@ def _remedy(trainer: Any, whole: Any, batch: Mapping[str, object]) -> str:
         return f"{kind} has recurrent or convolutional layers, so use pack(..., flatten=True), and install the model's kernels"
     if "flash" in str(getattr(config, "_attn_implementation", "")):  # which takes cu_seq_lens_q
         return ""
+    if getattr(batch["position_ids"], "shape", ())[:-2] == (3,):
+        return f"{kind} finds them by a fourth axis of position_ids, so put the numbers 0, 1, 2, ... of each document's tokens first"
     transformers = sys.modules["transformers"]
     if is_before("transformers", _APART_SINCE.get(kind, _OTHERS_APART_SINCE)):
         return f"{kind} of transformers {transformers.__version__} doesn't find them by position_ids, so use Dataset.bucket instead of pack"

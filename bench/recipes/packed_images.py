@@ -1,0 +1,99 @@
+"""A recipe that streams chats with images, and packs them or pads each batch to its longest one."""
+
+from __future__ import annotations
+
+import itertools
+import json
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from .meter import Meter, consume, epochs
+from .recipe import CORES, Figure, Job, Recipe, System, Turn, ours, require
+from .store import kept
+
+LENGTH, ROWS, CHATS = 2048, 2, 16  # a packed batch has ROWS, and a padded one CHATS, with about as many tokens
+IMAGE = 10**6  # the token for four patches
+PATCH = 1176  # the values in a patch of Qwen2-VL
+KEEP = ["pixel_values", "image_grid_thw"]
+
+
+@kept
+def chats(job: Job, folder: Path) -> None:
+    """Write the sizes of chats. Three in four have an image of 16 to 100 tokens."""
+    rng = np.random.default_rng(0)
+    count = job.size(2000, 50)
+    for file in range(8):
+        sides = rng.integers(4, 11, count) * (rng.random(count) < 0.75)
+        words = rng.lognormal(5, 0.8, count).clip(8, LENGTH - 100).astype(int)
+        rows = [{"id": 1 + file * count + i, "side": int(sides[i]), "words": int(words[i])} for i in range(count)]
+        (folder / f"{file}.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+
+
+def process(row: dict[str, int]) -> dict[str, Any]:
+    """Return what a processor would, at almost no cost. The tokens of the text and the pixels are the chat's id."""
+    side = row["side"]
+    return {
+        "input_ids": np.repeat(np.array([IMAGE, row["id"]], "int32"), [side * side, row["words"]]),
+        "pixel_values": np.full((4 * side * side, PATCH), row["id"], "float32"),
+        "image_grid_thw": np.array([[1, 2 * side, 2 * side]] if side else [], "int64").reshape(-1, 3),
+    }
+
+
+def padded(rows: list[dict[str, Any]]) -> dict[str, Any]:
+    """Pad the tokens and concatenate the images, as the collators of vision-language models do."""
+    import torch
+
+    ids = torch.nn.utils.rnn.pad_sequence([torch.from_numpy(row["input_ids"]).long() for row in rows], batch_first=True)
+    images = {name: torch.cat([torch.from_numpy(row[name]) for row in rows]) for name in KEEP}
+    return {"input_ids": ids, "labels": ids.masked_fill(ids == 0, -100), "attention_mask": (ids != 0).long(), **images}
+
+
+def check(batch: Any) -> None:
+    """Check that each token of an image has four patches of the chat whose text follows it."""
+    ids = np.asarray(batch["input_ids"]).ravel()
+    texts = np.flatnonzero(ids != IMAGE)
+    owners = ids[texts[np.searchsorted(texts, np.flatnonzero(ids == IMAGE))]]
+    require(np.array_equal(np.asarray(batch["pixel_values"])[:, -1], owners.repeat(4)), "the images aren't those of the tokens")
+
+
+def speed(job: Job, batches: Iterator[Any]) -> Iterator[Turn]:
+    """Yield the tokens a second without the padding, and the share of the padding."""
+    for batch in itertools.islice(batches, 4):
+        check(batch)
+    consume(batches, job.seconds)
+    while True:
+        meter, tokens, places = Meter(), 0, 0
+        while not tokens or meter.seconds() < 2 * job.seconds:
+            ids = np.asarray(next(batches)["input_ids"])
+            tokens += int(np.count_nonzero(ids))
+            places += ids.size
+        yield {"": meter.rate(tokens, "tokens"), "padding": Figure(100 * (1 - tokens / places), "%")}
+
+
+def of_shardfeed(packs: bool, job: Job) -> Iterator[Turn]:
+    import shardfeed
+
+    stream = shardfeed.Stream(chats(job), process)
+    loader = shardfeed.Loader(stream.pack(LENGTH, keep=KEEP), ROWS) if packs else shardfeed.Loader(stream, CHATS, collate_rows=padded)
+    return speed(job, epochs(loader))
+
+
+def of_torch(job: Job, workers: int) -> Iterator[Turn]:
+    import torch
+
+    rows: Any = [json.loads(line) for file in sorted(chats(job).iterdir()) for line in file.read_text().splitlines()]
+    options: dict[str, Any] = {"shuffle": True, "num_workers": workers, "persistent_workers": workers > 0}
+    loader = torch.utils.data.DataLoader(rows, CHATS, collate_fn=lambda some: padded(list(map(process, some))), **options)
+    return speed(job, epochs(loader))
+
+
+SYSTEMS = [
+    ours(partial(of_shardfeed, True)),
+    System("shardfeed, padded", "shardfeed", partial(of_shardfeed, False), module="shardfeed"),
+    System("PyTorch, padded", "torch", of_torch, [{"workers": 0}, {"workers": CORES}]),
+]
+RECIPES = [Recipe("pack-images", "packing chats with their images, beside padded batches", SYSTEMS, chats)]

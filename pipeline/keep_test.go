@@ -1,0 +1,83 @@
+package pipeline_test
+
+import (
+	"context"
+	"slices"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+)
+
+// withImages returns documents whose tokens are their numbers. Document n has n%3 patches of two
+// values, and two positions for each token. Each tenth has more than 16 tokens.
+func withImages(numbers []int) []batch.Column {
+	var tokens, positions [][]int32
+	var patches [][]float32
+	for _, n := range numbers {
+		length := 2 + n%5
+		if n%10 == 0 {
+			length = 17
+		}
+		tokens = append(tokens, slices.Repeat([]int32{int32(n)}, length))
+		positions = append(positions, slices.Repeat([]int32{int32(n), int32(-n)}, length))
+		patches = append(patches, slices.Repeat([]float32{float32(n), 0.5}, n%3))
+	}
+	return []batch.Column{batch.Ragged("input_ids", tokens), inPairs(batch.Ragged("position_ids", positions)), inPairs(batch.Ragged("patches", patches))}
+}
+
+func inPairs(c batch.Column) batch.Column {
+	c.Shape = []int{-1, 2}
+	for i := range c.Offsets {
+		c.Offsets[i] /= 2
+	}
+	return c
+}
+
+func TestPackKeepsTheColumnsOfItsDocuments(t *testing.T) {
+	const length, documents = 16, 40
+	var numbers []int
+	for n := 1; n <= documents; n++ {
+		numbers = append(numbers, n)
+	}
+	stored := write(t, withImages(numbers)...)
+	transform := func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
+		var numbers []int
+		for i := range rows.Len() {
+			numbers = append(numbers, int(batch.View[int32](rows.Column("input_ids").Row(i))[0]))
+		}
+		return withImages(numbers), nil
+	}
+	for name, d := range map[string]pipeline.Dataset{"counted": filesAt(stored), "stream": pipeline.Stream(stored, pipeline.Streaming{Transform: transform, Length: 30})} {
+		t.Run(name, func(t *testing.T) {
+			packed := d.Pack(pipeline.Packing{Length: length, Keep: []string{"patches", "position_ids"}, TooLong: "drop"})
+			seen := map[int64]bool{}
+			for b, err := range openSet(t, packed, pipeline.Config{BatchSize: 3}).Epoch(t.Context(), 0, 0) {
+				if err != nil {
+					t.Fatal(err)
+				}
+				for row := range b.Samples {
+					ids, positions := batch.View[int64](b.Column("input_ids").Row(row)), batch.View[int64](b.Column("position_ids").Row(row))
+					var want []float32
+					for k, n := range ids {
+						if n > 0 && (positions[k] != n || positions[length+k] != -n) {
+							t.Fatalf("the tokens %v have the positions %v", ids, positions)
+						}
+						if n > 0 && (k == 0 || ids[k-1] != n) {
+							want = append(want, slices.Repeat([]float32{float32(n), 0.5}, int(n%3))...)
+							seen[n] = true
+						}
+					}
+					if got := batch.View[float32](b.Column("patches").Row(row)); !slices.Equal(got, want) {
+						t.Fatalf("the tokens %v have the patches %v", ids, got)
+					}
+				}
+			}
+			for n := int64(1); n <= documents; n++ {
+				if seen[n] != (n%10 != 0) {
+					t.Errorf("document %d was delivered: %v", n, seen[n])
+				}
+			}
+		})
+	}
+}

@@ -1,0 +1,331 @@
+"""The options keep and too_long of pack. A document's tokens name it, so its other columns can be made again."""
+
+import json
+import pickle
+import warnings
+from functools import partial
+from itertools import groupby, islice
+
+import numpy as np
+import pytest
+from stream_data import load
+
+import shardfeed
+from shardfeed import Dataset, Stream, concat, mix
+
+IMAGE = 10**6  # the token for a part of an image
+KEEP = ["pixel_values", "image_grid_thw"]
+LENGTH = 32
+
+pytestmark = pytest.mark.filterwarnings("error:.*pack (leaves out|replaces|splits)")
+
+
+def text(number):
+    return {"input_ids": [number] * (3 + number % 7)}
+
+
+def document(number):
+    """Return what a processor makes of a text with 0 to 2 images, of 4 patches each. Numbers above 1,000 have none."""
+    images = number % 3 if number <= 1000 else 0
+    return {
+        "input_ids": [IMAGE] * images + text(number)["input_ids"],
+        "pixel_values": np.arange(4 * images * 6, dtype="float32").reshape(-1, 6) + number,
+        "image_grid_thw": np.array([[number, 2, 2]] * images, "int64").reshape(-1, 3),
+    }
+
+
+def made(make, row):
+    return make(row["id"])
+
+
+def made_together(make, rows):
+    return [make(row["id"]) for row in rows]
+
+
+def stream(folder, make=document, numbers=range(1, 61), batched=False, **options):
+    path = folder / f"{numbers[0]}.jsonl"
+    if not path.exists():
+        path.write_text("".join(json.dumps({"id": number}) + "\n" for number in numbers))
+    return Stream(path, partial(made_together if batched else made, make), batched=batched, **options)
+
+
+def stored(folder, make=document, numbers=range(1, 61), kind=Dataset):
+    path = folder / f"stored-{numbers[0]}"
+    if not path.exists():
+        shardfeed.write(path, [make(number) for number in numbers], num_workers=0)
+    return kind(path)
+
+
+SOURCES = {"stream": stream, "dataset": stored, "stream without a transform": partial(stored, kind=Stream)}
+each_source = pytest.mark.parametrize("source", SOURCES.values(), ids=SOURCES)
+
+
+def batches(data, steps=6, size=2, **options):
+    with load(data, size, **options) as loader:
+        return list(islice(loader, steps))
+
+
+def numbers_in(batch):
+    ids = np.asarray(batch["input_ids"]).ravel()
+    return [int(token) for token, _ in groupby(ids) if 0 < token < IMAGE]
+
+
+def check(batch, make=document, names=KEEP):
+    for name in names:
+        values = [np.atleast_1d(value) for number in numbers_in(batch) if (value := make(number).get(name)) is not None and np.size(value)]
+        if values:
+            np.testing.assert_array_equal(np.asarray(batch[name]), np.concatenate(values), strict=True)
+        else:
+            assert name not in batch
+
+
+def said(data, pattern, **options):
+    """Return the warnings of making and reading some data."""
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        batches(data(), **options)
+    return [str(each.message) for each in caught if pattern in str(each.message)]
+
+
+@each_source
+@pytest.mark.parametrize("options", [{}, {"transform": dict}], ids=["batches", "rows"])
+@pytest.mark.parametrize("flatten", [False, True])
+def test_a_batch_has_the_images_of_its_documents(tmp_path, source, options, flatten):
+    packed = pickle.loads(pickle.dumps(source(tmp_path).pack(LENGTH, keep=KEEP, flatten=flatten)))
+    read = batches(packed, **options)
+    assert len(read) == 6
+    for batch in read:
+        assert batch["input_ids"].shape == ((1, 2 * LENGTH) if flatten else (2, LENGTH))
+        assert len(batch["pixel_values"]) == 4 * (batch["input_ids"] == IMAGE).sum()
+        check(batch)
+
+
+@pytest.mark.parametrize("nothing", ["missing", None, [], np.zeros((0, 9))], ids=str)
+@pytest.mark.parametrize("batched", [False, True])
+def test_the_first_documents_may_have_no_image(tmp_path, nothing, batched):
+    def make(number):
+        if number > 600:
+            return document(number)
+        return text(number) if isinstance(nothing, str) else {**text(number), **dict.fromkeys(KEEP, nothing)}
+
+    read = batches(stream(tmp_path, make, range(1, 701), batched, window=100).pack(LENGTH, keep=KEEP), 18, 8, order="sequential")
+    assert "pixel_values" not in read[0] and "pixel_values" in read[-1]
+    for batch in read:
+        check(batch, make)
+
+
+@pytest.mark.parametrize("options", [{}, {"transform": dict}], ids=["batches", "rows"])
+def test_text_is_mixed_with_images(tmp_path, options):
+    sources = [
+        stream(tmp_path, text, range(2001, 2040)).pack(LENGTH),
+        stream(tmp_path, text, range(3001, 3040)).pack(LENGTH, keep=KEEP),
+        stream(tmp_path).pack(LENGTH, keep=KEEP),
+        stored(tmp_path, numbers=range(101, 140)).pack(LENGTH, keep=KEEP),
+    ]
+    counted = concat([stored(tmp_path, text, range(4001, 4040)).pack(LENGTH), sources[3]])
+    for data in mix(sources, [2, 2, 1, 1]), counted:
+        read = batches(data, 12, **options)
+        assert {"pixel_values" in batch for batch in read} == {False, True}
+        for batch in read:
+            check(batch)
+
+
+def test_nulls_and_nested_lists_of_parquet(tmp_path):
+    pa, pq = pytest.importorskip("pyarrow"), pytest.importorskip("pyarrow.parquet")
+
+    def make(number):
+        return {**document(number), "size": np.array([number, 2], "int32") if number % 3 else None, "weight": np.float32(number)}
+
+    def column(name, kind):
+        values = [make(number)[name] for number in range(1, 61)]
+        return pa.array([None if value is None or not np.size(value) else np.asarray(value).tolist() for value in values], kind)
+
+    kinds = {"pixel_values": pa.list_(pa.list_(pa.float32())), "size": pa.list_(pa.int32(), 2), "weight": pa.float32()}
+    table = pa.table({name: column(name, kind) for name, kind in {"input_ids": pa.list_(pa.int32()), **kinds}.items()})
+    with pa.ipc.new_file(tmp_path / "a.arrow", table.schema) as writer:
+        writer.write(table)
+    pq.write_table(table.drop(["size"]), tmp_path / "a.parquet")
+    for file, names in ("a.arrow", list(kinds)), ("a.parquet", ["pixel_values", "weight"]):
+        for batch in batches(Dataset(tmp_path / file).pack(LENGTH, keep=names)):
+            check(batch, make, names)
+
+
+@pytest.mark.parametrize("options", [{"num_workers": 0}, {"num_workers": 2}, {"num_workers": 1, "transform": dict}], ids=str)
+def test_tensors_keep_their_types(tmp_path, options):
+    torch = pytest.importorskip("torch")
+    types = {str(dtype): dtype for dtype in (torch.float32, torch.float16, torch.bfloat16, torch.uint8)}
+
+    def make(number):
+        images = torch.arange(number % 3 * 12).reshape(-1, 2, 3, 2).permute(0, 2, 3, 1) + number
+        return {**text(number), "list": list(images), **{name: images.to(dtype) for name, dtype in types.items()}}
+
+    for batch in batches(stream(tmp_path, make).pack(LENGTH, keep=["list", *types]), as_="torch", device="cpu", **options):
+        want = torch.cat([make(number)["torch.uint8"] for number in numbers_in(batch)])
+        for name, dtype in {"list": torch.int64, **types}.items():
+            assert batch[name].dtype == dtype and torch.equal(batch[name], want.to(dtype))
+
+
+@each_source
+def test_the_length_of_a_kept_column_means_nothing(tmp_path, source):
+    def make(number):
+        return {**text(number), "audio": np.full(3 + number % 7, number, "float32"), "weight": number / 2}
+
+    for batch in batches(source(tmp_path, make).pack(LENGTH, keep=["audio", "weight"])):
+        check(batch, make, ["audio", "weight"])
+
+
+def test_a_row_has_its_images_or_none(tmp_path):
+    rows = list(stored(tmp_path).pack(12, keep=KEEP))
+    assert {row["pixel_values"] is None for row in rows} == {False, True}
+    for row in rows:
+        check({name: value for name, value in row.items() if value is not None})
+
+
+def positions_of(number, axes):
+    tokens = np.arange(3 + number % 7)
+    return np.stack([tokens // (axis + 1) + number for axis in range(axes)])
+
+
+@pytest.mark.parametrize("options", [{}, {"transform": dict}], ids=["batches", "rows"])
+@pytest.mark.parametrize(
+    ("source", "axes", "form", "flatten"),
+    [
+        (stream, 1, lambda positions: positions[0].tolist(), False),
+        (stream, 3, lambda positions: positions, False),
+        (stream, 4, lambda positions: positions[:, None], True),
+        (stored, 1, lambda positions: positions[0], True),
+        (stored, 3, lambda positions: positions.T.astype("int32"), False),
+    ],
+)
+def test_positions_stay_with_their_tokens(tmp_path, source, axes, form, flatten, options):
+    def make(number):
+        return {**text(number), "position_ids": form(positions_of(number, axes))}
+
+    own = source(tmp_path, make).pack(LENGTH, keep=["position_ids"], flatten=flatten)
+    plain = source(tmp_path, text, range(2001, 2040)).pack(LENGTH, flatten=flatten)
+    for batch in batches(mix([plain, own], [2, 1]), **options):
+        runs = [(number, len(list(run))) for row in batch["input_ids"].reshape(2, -1) for number, run in groupby(row)]
+        parts = [positions_of(number, axes) if 0 < number < 1000 else np.tile(np.arange(n), (axes, 1)) for number, n in runs]
+        shape = batch["input_ids"].shape if axes == 1 else (axes, *batch["input_ids"].shape)
+        np.testing.assert_array_equal(batch["position_ids"], np.concatenate(parts, 1).reshape(shape), strict=True)
+        assert np.diff(batch["cu_seq_lens_q"]).tolist() == [n for _, n in runs]
+        assert ("seq_idx" in batch) == flatten
+
+
+def with_long_documents(number):
+    """Each tenth document is longer than a row. Of these, 30 and 60 have no image."""
+    row = document(number)
+    ids = row["input_ids"] + [number] * LENGTH * (number % 10 == 0)
+    return {**row, "input_ids": ids, "answer": [int(token != IMAGE) for token in ids]}
+
+
+@each_source
+def test_a_document_with_images_is_never_split(tmp_path, source):
+    with pytest.raises(ValueError, match=r'row (9|19|39|49) of .* longer than a row of 32.*too_long to "drop"'):
+        batches(source(tmp_path, with_long_documents).pack(LENGTH, keep=KEEP))
+    read = batches(source(tmp_path, with_long_documents, range(21, 40)).pack(LENGTH, keep=KEEP), 1, 6)
+    assert (read[0]["input_ids"] == 30).all(1).any()
+
+
+@each_source
+@pytest.mark.parametrize("keep", [KEEP, []])
+def test_long_documents_are_dropped(tmp_path, source, keep):
+    with pytest.warns(UserWarning, match="pack leaves out") as caught:
+        read = batches(source(tmp_path, with_long_documents).pack(LENGTH, keep=keep, loss_mask="answer", too_long="drop"), 8)
+    [dropped] = [str(each.message) for each in caught if "longer than a row" in str(each.message)]
+    assert source is not stored or "6 of 60 documents" in dropped
+    assert {number for batch in read for number in numbers_in(batch)} == {number for number in range(1, 61) if number % 10}
+    for batch in read:
+        check(batch, names=keep)
+
+
+@each_source
+def test_pack_warns_once_of_what_it_changes(tmp_path, source):
+    def make(number):
+        row = with_long_documents(number)
+        return {**row, "position_ids": np.ones(len(row["input_ids"]), "int64"), "name": "text", "score": 0.5}
+
+    messages = said(lambda: source(tmp_path, make).pack(LENGTH, loss_mask="answer"), "pack ", steps=20)
+    assert len(messages) == 4
+    for part in 'out column "pixel_values"', 'out column "image_grid_thw"', 'replaces column "position_ids"', "splits a document":
+        assert sum(part in message for message in messages) == 1
+
+
+def test_an_image_after_much_text_is_not_left_out_unannounced(tmp_path):
+    def make(number):
+        return {**text(number), "pixel_values": [np.ones((3, 2, 2))] if number == 600 else None}
+
+    assert len(said(lambda: stream(tmp_path, make, range(1, 701)).pack(LENGTH), '"pixel_values"')) == 1
+
+
+@pytest.mark.parametrize("source", [stream, stored])
+def test_a_resume_notices_dropping(tmp_path, source):
+    with load(source(tmp_path, text).pack(LENGTH), 2) as first:
+        next(iter(first))
+        state = first.state_dict()
+    with load(source(tmp_path, text).pack(LENGTH, too_long="drop"), 2) as second, pytest.raises(ValueError, match="longer than a row"):
+        second.load_state_dict(state)
+
+
+def test_other_pixels_are_no_change_for_a_resume(tmp_path):
+    def brighter(number):
+        return {**document(number), "pixel_values": document(number)["pixel_values"].astype("uint8") + 1}
+
+    with load(stream(tmp_path).pack(LENGTH, keep=KEEP), 2) as first, load(stream(tmp_path, brighter).pack(LENGTH, keep=KEEP), 2) as second:
+        loop = iter(first)
+        next(loop)
+        second.load_state_dict(first.state_dict())
+        assert numbers_in(next(iter(second))) == numbers_in(next(loop))
+
+
+@each_source
+def test_a_name_that_no_document_has_is_refused(tmp_path, source):
+    with pytest.raises(ValueError, match='keep names column "pixels", which no document has.*"pixel_values"'):
+        batches(source(tmp_path).pack(LENGTH, keep=["pixels"]))
+
+
+@pytest.mark.parametrize("window", [None, 1])
+@pytest.mark.parametrize(
+    ("odd", "why"),
+    [
+        ({"pixel_values": np.ones((4, 5), "float32")}, r"pixel_values. has the shape \[[56]\] after its first axis"),
+        ({"pixel_values": np.ones((4, 6), "float16")}, "pixel_values. has the type float"),
+        ({"pixel_values": [np.ones((2, 6)), np.ones((3, 6))]}, "pixel_values. has parts that differ in shape"),
+        ({"pixel_values": "cat.jpg"}, "pixel_values. is 'cat.jpg', and keep takes only numbers"),
+        ({"position_ids": [0, 1]}, "2 positions for 9 tokens"),
+        ({"position_ids": np.zeros((3, 9), "int64")}, "position_ids. has .* in other documents"),
+    ],
+)
+def test_an_odd_document_is_named(tmp_path, odd, why, window):
+    def make(number):
+        row = document(number)
+        return {**row, "position_ids": np.arange(len(row["input_ids"])), **(odd if number == 19 else {})}
+
+    with pytest.raises((ValueError, TypeError), match=why) as caught:
+        data = stream(tmp_path, make, range(1, 21), window=window).pack(LENGTH, keep=[*KEEP, "position_ids"])
+        batches(data, 12, order="sequential")
+    assert "row 18 of" in str(caught.value) + "".join(getattr(caught.value, "__notes__", ()))
+
+
+def test_sources_with_other_axes_are_refused(tmp_path):
+    first = stored(tmp_path, lambda number: {**text(number), "pixel_values": np.ones((1, 6), "float32")})
+    other = stored(tmp_path, lambda number: {**text(number), "pixel_values": np.ones((1, 5), "float32")}, range(101, 110))
+    with pytest.raises(ValueError, match=r"source 1 .*pixel_values.* has the shape \[5\] after its first axis, and \[6\]"):
+        mix([source.pack(LENGTH, keep=["pixel_values"]) for source in (first, other)], [1, 1])
+
+
+@pytest.mark.parametrize(
+    ("options", "why"),
+    [
+        ({"keep": "pixel_values"}, "use a list"),
+        ({"keep": ["labels"]}, 'keep names "labels"'),
+        ({"keep": KEEP, "strategy": "concat"}, 'keep needs whole documents.*use "best_fit"'),
+        ({"too_long": "cut"}, 'use "drop"'),
+        ({"too_long": "drop", "keep": KEEP}, "pack longer rows"),
+    ],
+)
+@pytest.mark.parametrize("source", [stream, stored])
+def test_wrong_options_are_refused(tmp_path, source, options, why):
+    warnings.filterwarnings("ignore", ".*pack leaves out")
+    with pytest.raises((ValueError, TypeError), match=why):
+        batches(source(tmp_path).pack(2, **options))
