@@ -380,6 +380,10 @@ func Append[T Element | int](dst []T, c Column) []T {
 }
 
 func convert[F Element, T Element | int](dst []T, c Column) []T {
+	if size := c.Type.Size(); address(c.Data)%uintptr(size) != 0 { // as in a page of a Parquet file
+		aligned := bytesOf(make([]F, len(c.Data)/size))
+		c.Data = aligned[:copy(aligned, c.Data)]
+	}
 	for _, v := range View[F](c) {
 		dst = append(dst, T(v))
 	}

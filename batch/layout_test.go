@@ -326,3 +326,11 @@ func TestViewPanics(t *testing.T) {
 		t.Errorf("unaligned bytes: %v", got)
 	}
 }
+
+func TestAppendReadsUnalignedValues(t *testing.T) {
+	c := batch.Values("x", []float32{1.5, 2})
+	c.Data = append(make([]byte, 1, 64), c.Data...)[1:]
+	if got := batch.Append[float64](nil, c); !slices.Equal(got, []float64{1.5, 2}) {
+		t.Errorf("got %v", got)
+	}
+}

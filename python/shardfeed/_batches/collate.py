@@ -150,7 +150,7 @@ def bucket(join: Columns, column: str, rows: Sequence[Any], stack: Stack) -> Bat
     return replace(join, pad={**{name: -100 if name == "labels" else 0 for name in lists}, **join.pad}, types={})(rows, stack)
 
 
-def packed(join: Columns, kept: Sequence[str], rows: Sequence[Any], stack: Stack, flatten: bool = False) -> Batch:
+def packed(join: Columns, rows: Sequence[Any], stack: Stack, kept: Sequence[str] = (), flatten: bool = False) -> Batch:
     """Join transformed packed rows, and add the boundaries of their documents. kept is the option keep of pack."""
     concatenated = set(kept) - {"position_ids"}
     if concatenated and all(isinstance(row, Mapping) for row in rows):
@@ -174,6 +174,11 @@ def packed(join: Columns, kept: Sequence[str], rows: Sequence[Any], stack: Stack
         if values:
             batch[name] = _concatenated(values, join.tensors)
     return batch
+
+
+def flattened(join: Columns, rows: Sequence[Any], stack: Stack, kept: Sequence[str] = ()) -> Batch:
+    """Join transformed packed rows as packed does, but into one row. Pickled Loaders name both functions."""
+    return packed(join, rows, stack, kept, flatten=True)
 
 
 def _document_starts(batch: Batch, has_own_positions: bool) -> NDArray[numpy.bool_] | None:

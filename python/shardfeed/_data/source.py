@@ -147,7 +147,7 @@ class Source:
         elif table["buckets"]:
             self.join = partial(collate.bucket, self.join, table["buckets"])
         elif self.files.groups:
-            self.join = partial(collate.packed, self.join, self.files.kept(), flatten=self.files.flatten)
+            self.join = partial(collate.flattened if self.files.flatten else collate.packed, self.join, kept=self.files.kept())
 
     def use_native(self, table: dict[str, Any]) -> None:
         """Find the columns for native=True, in the order of the transforms. Refuse the option if it can't have an effect."""
