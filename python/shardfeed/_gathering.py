@@ -6,7 +6,8 @@ collective only if all have come. Otherwise each raises an error that names the 
 
 The store has the number of the current round, so a rank that has missed a round still finds the next. Each rank enters
 its name, and counts itself. The last to come, or else the first whose time is up, writes the round's verdict: the list
-of missing ranks. All ranks follow that one verdict, so none begins the collective alone.
+of missing ranks. All ranks follow that one verdict, so none begins the collective alone. A round ends only after
+the collective. So if killed ranks have left their count in a launcher's store, the new ones still meet in that round.
 """
 
 from __future__ import annotations
@@ -59,11 +60,10 @@ def _call_the_roll(store: Any, number: int, rank: int, ranks: list[int], timeout
     verdict = f"{number}/verdict"
     try:
         store.set(f"rounds of {rank}", str(number + 1))
-        if store.add(f"{number}/present", 1) >= len(ranks):
-            store.compare_set(verdict, "", "[]")
-        elif not _appears(store, verdict, timeout) and store.add(f"{number}/late", 1) == 1:
-            missing = [other for other in ranks if store.add(f"rounds of {other}", 0) <= number]
-            store.compare_set(verdict, "", json.dumps(missing))
+        is_last = store.add(f"{number}/present", 1) >= len(ranks)
+        if (is_last or not _appears(store, verdict, timeout)) and store.add(f"{number}/judges", 1) == 1:
+            missing = [] if is_last else [other for other in ranks if store.add(f"rounds of {other}", 0) <= number]
+            store.set(verdict, json.dumps(missing))
         return list(json.loads(store.get(verdict)))
     except RuntimeError as error:
         raise RuntimeError(f"the ranks can't gather the loader's states, since rank 0 or the launcher may have ended ({error})") from None

@@ -126,6 +126,12 @@ def check_consumed():
         assert [source["rows"] for source in shardfeed.consumed([json.load(file)]).values()] == [2]
 
 
+def check_allranks():
+    all_ranks = shardfeed.AllRanks
+    with shardfeed.Loader(ROWS, **NUMPY) as loader:
+        assert all_ranks(loader).state_dict() == loader.state_dict()
+
+
 def check_sample_seed():
     seed = shardfeed.sample_seed
     loaders = [shardfeed.Loader(ROWS, transform=lambda _: seed(), num_workers=n, **NUMPY) for n in (0, 1)]
