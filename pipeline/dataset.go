@@ -150,7 +150,11 @@ type Packing struct {
 // and each row of max_length_q and max_length_k (int32) has the length of the longest. The
 // padding of a row counts as a document. See docs/guides/datasets.md.
 func (d Dataset) Pack(p Packing) Dataset {
-	return d.then(view.Packed, func(s *view.Set) (*view.Set, error) { return s.Pack(view.Packing(p)) })
+	use := view.Packed
+	if len(p.Keep) > 0 {
+		use = view.Kept
+	}
+	return d.then(use, func(s *view.Set) (*view.Set, error) { return s.Pack(view.Packing(p)) })
 }
 
 // Bucket returns groups of rows that have similar lengths in a column, and at most this many tokens

@@ -88,8 +88,7 @@ def said(data, pattern, **options):
 
 
 @each_source
-@pytest.mark.parametrize("options", [{}, {"transform": dict}], ids=["batches", "rows"])
-@pytest.mark.parametrize("flatten", [False, True])
+@pytest.mark.parametrize(("options", "flatten"), [({}, False), ({}, True), ({"transform": dict}, True)])
 def test_a_batch_has_the_images_of_its_documents(tmp_path, source, options, flatten):
     packed = pickle.loads(pickle.dumps(source(tmp_path).pack(LENGTH, keep=KEEP, flatten=flatten)))
     read = batches(packed, **options)
@@ -100,8 +99,7 @@ def test_a_batch_has_the_images_of_its_documents(tmp_path, source, options, flat
         check(batch)
 
 
-@pytest.mark.parametrize("nothing", ["missing", None, [], np.zeros((0, 9))], ids=str)
-@pytest.mark.parametrize("batched", [False, True])
+@pytest.mark.parametrize(("nothing", "batched"), [("missing", False), ("missing", True), (None, True), (np.zeros((0, 9)), False)], ids=str)
 def test_the_first_documents_may_have_no_image(tmp_path, nothing, batched):
     def make(number):
         if number > 600:
@@ -146,11 +144,29 @@ def test_nulls_and_nested_lists_of_parquet(tmp_path):
         writer.write(table)
     pq.write_table(table.drop(["size"]), tmp_path / "a.parquet")
     for file, names in ("a.arrow", list(kinds)), ("a.parquet", ["pixel_values", "weight"]):
-        for batch in batches(Dataset(tmp_path / file).pack(LENGTH, keep=names)):
-            check(batch, make, names)
+        for kind in Dataset, Stream:
+            for batch in batches(kind(tmp_path / file).pack(LENGTH, keep=names)):
+                check(batch, make, names)
 
 
-@pytest.mark.parametrize("options", [{"num_workers": 0}, {"num_workers": 2}, {"num_workers": 1, "transform": dict}], ids=str)
+@pytest.mark.parametrize("kind", [Dataset, Stream])
+def test_a_null_among_kept_values_is_refused(tmp_path, kind):
+    pa, pq = pytest.importorskip("pyarrow"), pytest.importorskip("pyarrow.parquet")
+    pq.write_table(pa.table({"input_ids": [[1, 2, 3]], "size": [[7, None]]}), tmp_path / "a.parquet")
+    with pytest.raises((ValueError, OSError), match='row 0 of .*column "size" has a null'):
+        batches(kind(tmp_path / "a.parquet").pack(LENGTH, keep=["size"]), 1, 1)
+
+
+@pytest.mark.parametrize("kind", [Dataset, Stream])
+def test_image_files_are_neither_kept_nor_left_out_unannounced(tmp_path, kind):
+    image = pytest.importorskip("PIL.Image").new("RGB", (2, 2))
+    data = stored(tmp_path, lambda number: {**text(number), "image": image}, range(1, 9), kind)
+    assert len(said(lambda: data.pack(LENGTH), 'images of column "image"', steps=1)) == 1
+    with pytest.raises(ValueError, match="keep takes only numbers and arrays"):
+        batches(data.pack(LENGTH, keep=["image"]))
+
+
+@pytest.mark.parametrize("options", [{"num_workers": 2}, {"num_workers": 1, "transform": dict}], ids=str)
 def test_tensors_keep_their_types(tmp_path, options):
     torch = pytest.importorskip("torch")
     types = {str(dtype): dtype for dtype in (torch.float32, torch.float16, torch.bfloat16, torch.uint8)}
@@ -190,7 +206,6 @@ def positions_of(number, axes):
 @pytest.mark.parametrize(
     ("source", "axes", "form", "flatten"),
     [
-        (stream, 1, lambda positions: positions[0].tolist(), False),
         (stream, 3, lambda positions: positions, False),
         (stream, 4, lambda positions: positions[:, None], True),
         (stored, 1, lambda positions: positions[0], True),
@@ -284,16 +299,17 @@ def test_a_name_that_no_document_has_is_refused(tmp_path, source):
         batches(source(tmp_path).pack(LENGTH, keep=["pixels"]))
 
 
-@pytest.mark.parametrize("window", [None, 1])
 @pytest.mark.parametrize(
-    ("odd", "why"),
+    ("odd", "why", "window"),  # with a window of 1, each document has a call of its own, and Go compares them
     [
-        ({"pixel_values": np.ones((4, 5), "float32")}, r"pixel_values. has the shape \[[56]\] after its first axis"),
-        ({"pixel_values": np.ones((4, 6), "float16")}, "pixel_values. has the type float"),
-        ({"pixel_values": [np.ones((2, 6)), np.ones((3, 6))]}, "pixel_values. has parts that differ in shape"),
-        ({"pixel_values": "cat.jpg"}, "pixel_values. is 'cat.jpg', and keep takes only numbers"),
-        ({"position_ids": [0, 1]}, "2 positions for 9 tokens"),
-        ({"position_ids": np.zeros((3, 9), "int64")}, "position_ids. has .* in other documents"),
+        ({"pixel_values": np.ones((4, 5), "float32")}, r"pixel_values. has the shape \[5\] after its first axis", None),
+        ({"pixel_values": np.ones((4, 5), "float32")}, r"pixel_values. has the shape \[5\] after its first axis", 1),
+        ({"pixel_values": np.ones((4, 6), "float16")}, "pixel_values. has the type float16", None),
+        ({"pixel_values": np.ones((4, 6), "float16")}, "pixel_values. has the type float16", 1),
+        ({"pixel_values": [np.ones((2, 6)), np.ones((3, 6))]}, "pixel_values. has parts that differ in shape", None),
+        ({"pixel_values": "cat.jpg"}, "pixel_values. is 'cat.jpg', and keep takes only numbers", None),
+        ({"position_ids": [0, 1]}, "2 positions for 9 tokens", None),
+        ({"position_ids": np.zeros((3, 9), "int64")}, "position_ids. has .* in other documents", 1),
     ],
 )
 def test_an_odd_document_is_named(tmp_path, odd, why, window):

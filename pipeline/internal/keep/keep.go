@@ -62,6 +62,22 @@ func Items(c *batch.Column, nulls []batch.Null, row int) (values []byte, n int) 
 	return items.Data, items.Rows
 }
 
+// IsFilled reports whether the user has given a value for the nulls of a column. They then count as that.
+func IsFilled(column string, opts shards.Options) bool {
+	_, named := opts.Fill[column]
+	_, all := opts.Fill["*"]
+	return named || all
+}
+
+// CheckNull fails if a document has a null, other than in place of all its values in a kept column.
+// Data with kept columns is opened with Options.Nulls, which would turn the others into zeros.
+func CheckNull(column string, null batch.Null, kept []string, opts shards.Options) error {
+	if !null.Any() || IsFilled(column, opts) || null.Row && slices.Contains(kept, column) {
+		return nil
+	}
+	return fmt.Errorf("column %q has a null: give it a value with Options.Fill", column)
+}
+
 // Fields remembers the type and shape of the kept columns. The zero value knows none. Several
 // goroutines may use it at once.
 type Fields struct {

@@ -49,6 +49,9 @@ func (s *Stream) keptColumns(r *result) ([]batch.Column, error) {
 		if k < 0 {
 			continue
 		}
+		if keep.IsFilled(name, s.Options) {
+			delete(r.nulls, name)
+		}
 		for row := range r.rows() {
 			if _, n := keep.Items(&r.columns[k], r.nulls[name], row); n == 0 {
 				continue
@@ -75,6 +78,16 @@ func (d piece) keptItems(i int) (values []byte, n int) {
 
 // checkKept fails if the kept values of a document with so many tokens can't be packed.
 func (s *Stream) checkKept(d piece, tokens int) error {
+	if len(s.packing.Keep) == 0 {
+		return nil
+	}
+	for _, c := range s.columns {
+		if nulls := d.nulls[c.Name]; nulls != nil {
+			if err := keep.CheckNull(c.Name, nulls[d.row], s.packing.Keep, s.Options); err != nil {
+				return fault.Optionf("pipeline: %s: %w", s.documentName(d), err)
+			}
+		}
+	}
 	for i := s.tokenColumns(); i < len(s.columns); i++ {
 		switch _, n := d.keptItems(i); {
 		case n == 0:

@@ -87,16 +87,10 @@ func (t *table) keptItems(b *batch.Batch, name string, row int) (values []byte, 
 		return nil, 0
 	}
 	c, nulls := b.Column(name), b.Nulls[name]
-	if t.isFilled(name) {
+	if keep.IsFilled(name, t.opts) {
 		nulls = nil
 	}
 	return keep.Items(&c, nulls, row)
-}
-
-func (t *table) isFilled(column string) bool {
-	_, named := t.opts.Fill[column]
-	_, all := t.opts.Fill["*"]
-	return named || all
 }
 
 // keptColumns returns the names in Packing.Keep of all sources.
@@ -244,15 +238,13 @@ func (r *Reader) documentName(g *gather, s segment) string {
 	return fmt.Sprintf("row %d of %s", row, t.name)
 }
 
-// refuseNulls fails if a document has a null, other than in place of all its values in a kept column.
-// A table that keeps columns is opened with Options.Nulls for those.
+// refuseNulls is keep.CheckNull for the documents of the tables that keep columns.
 func (g *gather) refuseNulls() error {
 	for _, p := range g.refs {
 		t := g.tables[p.table]
 		for name, nulls := range g.batches[p.table].Nulls {
-			isKept := slices.Contains(t.keep, name)
-			if null := nulls[p.row]; null.Any() && !t.isFilled(name) && (isKept && !null.Row || !isKept && !t.opts.Nulls) {
-				return g.errorAt(&p, "column %q has a null: give it a value with Options.Fill", name)
+			if err := keep.CheckNull(name, nulls[p.row], t.keep, t.opts); err != nil && len(t.keep) > 0 {
+				return g.errorAt(&p, "%v", err)
 			}
 		}
 	}

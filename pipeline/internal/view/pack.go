@@ -179,6 +179,8 @@ func (t *table) choosePacked(column string, columns []shards.Column) (packed, ot
 		case matrix || slices.Contains([]string{t.tokens, t.lossMask, inputIDs, attentionMask, positionIDs}, c.Name):
 		case isList(asNumbers(c)):
 			others = append(others, c.Name)
+		case c.Kind == "image":
+			t.leftOutImages = append(t.leftOutImages, c.Name)
 		case c.Kind == "json" && strings.Contains(c.Name, "mask"):
 			t.warnOfMask(c.Name, "is JSON: store lists of 0 and 1, not of true and false")
 		}

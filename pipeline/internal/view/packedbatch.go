@@ -76,7 +76,7 @@ func (r *Reader) describePacked(ctx context.Context) error {
 		return err
 	}
 	for _, t := range r.tables {
-		for _, name := range t.leftOut {
+		for _, name := range slices.Concat(t.leftOut, t.leftOutImages) {
 			t.warnOfLeftOut(name)
 		}
 	}

@@ -13,6 +13,8 @@ func (t *table) warnOfLeftOut(column string) {
 	switch {
 	case slices.Contains([]string{inputIDs, attentionMask}, column) || slices.Contains(t.warnedOf, column):
 		return
+	case slices.Contains(t.leftOutImages, column):
+		message = "pack leaves out the images of column %q: if the model needs them, let a Stream's transform make arrays for Packing.Keep, or else remove the column"
 	case column == positionIDs:
 		message = "pack replaces column %q by positions that count from 0 in each document: if the model needs its own, name it in Packing.Keep, or else remove it"
 	}

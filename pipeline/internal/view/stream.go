@@ -21,15 +21,16 @@ import (
 // them, or doesn't end if that is 0. The caller closes the topmost set.
 func OpenStream(cfg stream.Config, length int, use Use) (*Set, error) {
 	t := &table{path: cfg.Path, name: redact.Path(cfg.Path), opts: cfg.Options, use: max(use, Copied)}
-	if t.opts.Whole && use != Packed { // single rows aren't padded
+	if t.opts.Whole && use < Packed { // single rows aren't padded
 		t.opts.Pad = nil
 	}
 	reading := &cfg.Options
 	reading.Pad, reading.Alloc = nil, nil
 	if cfg.Foreign {
 		reading.Whole, reading.Nulls = true, true
-	} else if use == Packed {
+	} else if use >= Packed {
 		reading.Whole = false
+		reading.Nulls = reading.Nulls || use == Kept && cfg.Transform == nil // they stand for documents without values
 	}
 	var err error
 	if t.stream, err = stream.Open(cfg); err != nil {

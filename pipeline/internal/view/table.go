@@ -28,6 +28,7 @@ const (
 	Direct Use = iota // the table's own batches go to the loop, so it pads and allocates them
 	Copied            // a Reader copies its rows into the batches
 	Packed            // only its lists of tokens are read
+	Kept              // Packed, with the columns of Packing.Keep
 )
 
 // table is a leaf of the tree: the files of one source, or the program's own data.
@@ -48,11 +49,12 @@ type table struct {
 	masks    []lossMask    // the columns that packing applies to the labels, or warns of
 	padding  *paddingCheck // or nil
 
-	keep     []string   // Packing.Keep, of which it may lack some
-	unkept   []string   // the names of its other columns before packing, for messages
-	leftOut  []string   // its columns of arrays that aren't packed
-	warnedOf []string   // those of them that have had a warning as masks
-	warned   *once.Keys // Reader.warned
+	keep          []string   // Packing.Keep, of which it may lack some
+	unkept        []string   // the names of its other columns before packing, for messages
+	leftOut       []string   // its columns of arrays that aren't packed
+	leftOutImages []string   // and those of image files
+	warnedOf      []string   // the columns that have had a warning as masks
+	warned        *once.Keys // Reader.warned
 
 	number  int   // its index in Reader.tables
 	columns []int // for each column of the Reader, its index in offered(), or -1
@@ -67,14 +69,14 @@ type table struct {
 // Files opens a table. The caller closes the topmost set.
 func Files(path string, opts shards.Options, use Use) (_ *Set, err error) {
 	t := &table{path: path, name: redact.Path(path), opts: opts, use: use}
-	if opts.Whole && use != Packed { // single rows aren't padded
+	if opts.Whole && use < Packed { // single rows aren't padded
 		t.opts.Pad, opts.Pad = nil, nil
 	}
 	if use != Direct {
 		opts.Pad, opts.Alloc = nil, nil
 	}
 	open := shards.Open
-	if use == Packed {
+	if use >= Packed {
 		open, opts.Whole, opts.Nulls = openLazily, false, true // Pack opens it again, with fewer columns
 	}
 	if t.Table, err = open(path, opts); err != nil {

@@ -163,7 +163,7 @@ def packed(join: Columns, rows: Sequence[Any], stack: Stack, kept: Sequence[str]
         ends = numpy.append(numpy.flatnonzero(starts), starts.size).astype("int32")
         batch["cu_seq_lens_q"] = batch["cu_seq_lens_k"] = join._convert(ends)
         batch["max_length_q"] = batch["max_length_k"] = int(numpy.diff(ends).max())
-    positions = batch.get("position_ids") if has_own_positions else None
+    positions: Any = batch.get("position_ids") if has_own_positions else None
     axes = numpy.asarray(positions).swapaxes(0, 1).copy() if _is_array(positions) and numpy.ndim(positions) == 3 else None
     if flatten:
         _flatten(join, batch, starts)
@@ -186,9 +186,11 @@ def _document_starts(batch: Batch, has_own_positions: bool) -> NDArray[numpy.boo
 
     One starts wherever position_ids doesn't rise by 1. Kept positions may do that anywhere, so their rows have seq_idx.
     """
-    marks = batch.pop("seq_idx", None) if has_own_positions else batch.get("position_ids")
+    marks: Any = batch.pop("seq_idx", None) if has_own_positions else batch.get("position_ids")
     if not _is_array(marks):
         return None
+    if numpy.ndim(marks) != 2:
+        raise ValueError("the transform has changed the axes of position_ids, so the documents can't be found: let pack keep such positions")
     starts: NDArray[numpy.bool_] = numpy.diff(numpy.asarray(marks), prepend=0) != (0 if has_own_positions else 1)
     starts[:, 0] = True
     return starts
