@@ -15,6 +15,7 @@ import (
 	"sync"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -34,9 +35,9 @@ const maxAxes = 8
 func Check(c shards.Column) error {
 	switch {
 	case c.Kind != "number" && c.Kind != "bool" && c.Kind != "binary":
-		return fmt.Errorf("column %q has values of the kind %s, and Packing.Keep takes only numbers and arrays: let a transform make those", c.Name, c.Kind)
+		return fault.Optionf("column %q has values of the kind %s, and Packing.Keep takes only numbers and arrays: let a transform make those", c.Name, c.Kind)
 	case len(c.Shape) > maxAxes:
-		return fmt.Errorf("column %q has %d axes, and Packing.Keep takes up to %d: flatten some", c.Name, len(c.Shape), maxAxes)
+		return fault.Optionf("column %q has %d axes, and Packing.Keep takes up to %d: flatten some", c.Name, len(c.Shape), maxAxes)
 	case c.Name == Positions && (c.Type >= batch.Float16 || len(c.Shape) < 1 || len(c.Shape) > 2):
 		return fmt.Errorf("the column %v can't be kept: positions are an integer for each token, or a few", c.Field)
 	}
@@ -75,7 +76,7 @@ func CheckNull(column string, null batch.Null, kept []string, opts shards.Option
 	if !null.Any() || IsFilled(column, opts) || null.Row && slices.Contains(kept, column) {
 		return nil
 	}
-	return fmt.Errorf("column %q has a null: give it a value with Options.Fill", column)
+	return fault.Optionf("column %q has a null: give it a value with Options.Fill", column)
 }
 
 // Fields remembers the type and shape of the kept columns. The zero value knows none. Several
