@@ -20,8 +20,9 @@ from typing import Any
 import numpy
 import torch
 import torch.distributed as dist
-import torch.distributed.checkpoint as dcp
 from PIL import Image
+from torch.distributed.checkpoint.state_dict_loader import load
+from torch.distributed.checkpoint.state_dict_saver import save
 from torch.multiprocessing.spawn import ProcessException, start_processes
 from torch.nn.parallel import DistributedDataParallel
 from transformers import CLIPVisionConfig, LlamaConfig, LlavaConfig, LlavaForConditionalGeneration
@@ -76,7 +77,7 @@ def train(folder: Path, kill: bool) -> None:
     loader = shardfeed.Loader(packed_chats(), GLOBAL_BATCH // dist.get_world_size(), num_workers=0)
     state = {"model": model, "loader": shardfeed.AllRanks(loader)}
     if finished := sorted(folder.glob("*/.metadata")):
-        dcp.load(state, checkpoint_id=finished[-1].parent)
+        load(state, checkpoint_id=finished[-1].parent)
 
     for batch in loader:
         step = batch.index + 1
@@ -84,7 +85,7 @@ def train(folder: Path, kill: bool) -> None:
         optimizer.step()
         optimizer.zero_grad()
         if step % SAVE_EVERY == 0:
-            dcp.save(state, checkpoint_id=folder / f"{step:06}")
+            save(state, checkpoint_id=folder / f"{step:06}")
         log(folder, step, loss)
         if kill and step == KILL_AT and dist.get_rank() == 1:
             os.kill(os.getpid(), signal.SIGKILL)

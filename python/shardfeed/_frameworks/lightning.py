@@ -7,7 +7,7 @@ from weakref import WeakKeyDictionary
 
 from .._options.warning import warn
 from .lightning_dataloader import is_ours, lags_by_a_batch
-from .lightning_gathering import differs_by_rank, joined, of_ranks
+from .lightning_gathering import joined, needs_gathering, of_ranks
 from .wrapping import Function, around, is_loader
 
 _used: WeakKeyDictionary[object, list[object]] = WeakKeyDictionary()  # by fit loop, the states that were loaded between epochs
@@ -67,7 +67,7 @@ def saving_all_ranks(original: Function, loop: Any, *args: object, **kwargs: obj
     states = checkpoint.get("combined_loader")
     if states:
         for index, loader in enumerate(filter(_has_state, loop._combined_loader.flattened)):
-            if differs_by_rank(loader):
+            if needs_gathering(loader):
                 states[index] = joined(loader, states[index], of_ranks(loop.trainer, states[index]))
     return checkpoint
 

@@ -42,15 +42,15 @@ def joined(loader: Any, own: dict[str, Any], states: dict[int, dict[str, Any]] |
         return own
 
 
-def differs_by_rank(loader: Any) -> bool:
-    """Report whether an object is a Loader whose ranks have different states."""
-    return is_loader(loader) and bool(loader._differs_by_rank)
+def needs_gathering(loader: Any) -> bool:
+    """Report whether an object is a Loader whose state is to be replaced by that of all ranks."""
+    return is_loader(loader) and bool(loader._needs_gathering)
 
 
 @around
 def saving_in_fabric(original: Function, self: Any, path: object, state: dict[str, Any], *args: object, **kwargs: object) -> object:
     if self.world_size > 1:
-        state = {key: _state_in_fabric(value) if differs_by_rank(value) else value for key, value in state.items()}
+        state = {key: _state_in_fabric(value) if needs_gathering(value) else value for key, value in state.items()}
     return original(self, path, state, *args, **kwargs)
 
 

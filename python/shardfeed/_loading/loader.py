@@ -593,6 +593,11 @@ class Loader:
         """Whether each rank has a state of its own."""
         return has_streams(self._reader) or self._own is not None
 
+    @property
+    def _needs_gathering(self) -> bool:
+        """Whether a framework's checkpoint should get the states of all ranks. A subclass with its own state_dict decides itself."""
+        return self._differs_by_rank and type(self).state_dict is Loader.state_dict
+
     def _of_all_ranks(self, gathered: Mapping[int, Mapping[str, Any]]) -> Dict[str, Any]:
         """Return one state for those of some processes, by global rank. Raise ValueError if they differ, or are too few."""
         state = states.of_all_ranks(gathered)

@@ -155,7 +155,11 @@ def check_lightning(rank):
         fabric = lightning.Fabric(accelerator="cpu", devices=2, strategy="ddp", plugins=Launched())
         fabric.launch()
         fabric.save("fabric.ckpt", {"loader": loader})
-        assert torch.load("fabric.ckpt")["loader"] == state_in("lightning/step=5.ckpt")
+        assert torch.load("fabric.ckpt", weights_only=True)["loader"] == state_in("lightning/step=5.ckpt")
+
+    wrapped = fabric.setup_dataloaders(shardfeed.DataLoader(range(40), 2))
+    next(iter(wrapped))
+    assert f"{rank}:{wrapped.state_dict()['position']}" in AllRanks(wrapped).state_dict()["position"].split()
 
     lightning_gathering._PATIENCE = 0.1
     with load() as loader:

@@ -13,9 +13,10 @@ import torch.distributed as dist
 import torch.distributed.checkpoint as dcp
 from torch.distributed.device_mesh import init_device_mesh
 from torch.distributed.fsdp import fully_shard
+from torch.utils.data import RandomSampler
 
 from common import fork
-from shardfeed import AllRanks, Loader, Stream, consumed
+from shardfeed import AllRanks, DataLoader, Loader, Stream, consumed
 
 STEPS = 40
 transformed = []
@@ -91,6 +92,24 @@ def on_four_ranks(rank, world):
             pickle.loads(pickles[0]).state_dict()
 
 
+def check_other_loaders(rank):
+    def shuffled():
+        return RandomSampler(range(40), generator=torch.Generator().manual_seed(rank))
+
+    makers = {
+        "counted": lambda: Loader(range(40), 2, num_workers=0),
+        "sampler": lambda: Loader(range(40), 2, sampler=shuffled(), num_workers=0),
+        "dataloader": lambda: DataLoader(range(40), 2, sampler=shuffled()),
+    }
+    for name, make in makers.items():
+        with make() as first, make() as second:
+            batches = iter(first)
+            next(batches)
+            dcp.save({"loader": AllRanks(first)}, checkpoint_id=name)
+            dcp.load({"loader": AllRanks(second)}, checkpoint_id=name)
+            assert [batch.tolist() for batch in second] == [batch.tolist() for batch in batches], name
+
+
 def on_two_ranks(rank, world):
     dist.init_process_group("gloo")
     with load(2) as loader:
@@ -100,6 +119,7 @@ def on_two_ranks(rank, world):
         assert ids(loader, 2) == share(rank, 2)[STEPS:][:2]
         assert set(transformed).isdisjoint(row for batch in WANT[: STEPS // 2] for row in batch)  # nothing was replayed
         dcp.save({"loader": AllRanks(loader)}, checkpoint_id="of-two")
+    check_other_loaders(rank)
     mesh = init_device_mesh("cpu", (1, 2), mesh_dim_names=("dp", "tp"))
     assert (warnings_of_mesh(), warnings_of_mesh(mesh=mesh["dp"])) == (1, 0)
 
