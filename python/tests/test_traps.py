@@ -55,7 +55,7 @@ def test_a_mask_that_the_labels_lack(tmp_path, name):
 @pytest.mark.parametrize("length, strategy", [(32, "best_fit"), (7, "best_fit"), (7, "concat")])
 def test_loss_mask(tmp_path, kind, length, strategy):
     data = parquet(tmp_path / "a.parquet", input_ids=DOCUMENTS, answer=pa.array(PROMPT).cast(pa.list_(kind)))
-    with warns_once():
+    with warns_once(*["splits a document"] * (length == 7)):
         plain = epochs(data.pack(length, strategy=strategy))
         masked = data.pack(length, strategy=strategy, loss_mask="answer")
         for options in {}, {"transform": dict, "num_workers": 0}:

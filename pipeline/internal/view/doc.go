@@ -44,7 +44,7 @@
 // of a single table skip that second copy: see [Use].
 //
 // For packed rows, Reader.readPacked (packedbatch.go) asks the plan for the pieces of each row, gathers
-// their documents, and writes the tokens, labels and positions. Buckets take two calls:
+// their documents, and writes the tokens, labels, positions and kept columns (keep.go). Buckets take two calls:
 // [Reader.Resolve] replaces them by their rows, which [Reader.Read] then reads like any others.
 // That is why the samples of a step may be numbered by Reader.set, but those of a batch always by
 // Reader.rows.
