@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
+	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/tally"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -26,6 +27,14 @@ type Consumption struct {
 	// Tokens doesn't include the padding.
 	Packed          bool
 	Tokens, Padding int
+
+	// Changed says that the source is a Stream whose transform, packed length, files or lanes have changed.
+	// LeftOut is the number of documents that these changes have left out, whole or in part.
+	Changed bool
+	LeftOut int
+	// TooLong is the number of documents that Packing.TooLong has left out of a Stream. A document counts
+	// once the first row of its window has come.
+	TooLong int
 }
 
 // unknown is a number that cursors can't tell.
@@ -102,7 +111,9 @@ func consumedStreams(c sampler.Cursor) ([]Consumption, error) {
 	for id, source := range run.Sources {
 		all[id].Name = source.Name
 		if source.Lanes > 0 {
-			all[id].Passes = slowestPass(id, passed[id], marks.Marks)
+			summary := stream.Summarize(marks.Of(id), source.AllLanes(), passed[id])
+			all[id].Passes, all[id].LeftOut, all[id].TooLong = summary.Passes, summary.LeftOut, summary.TooLong
+			all[id].Changed = slices.Contains(marks.Changed, id)
 		} else if rows := source.Rows(); rows > 0 && all[id].Rows != unknown {
 			all[id].Passes = all[id].Rows / rows
 		} else {
@@ -148,21 +159,4 @@ func (r savedRun) rows() []Consumption {
 		}
 	}
 	return all
-}
-
-// slowestPass returns the pass that the slowest lane of a source is in, or unknown. rows has the number
-// of rows that each lane has given.
-func slowestPass(id int, rows []int, marks []streamstate.Bookmark) int {
-	if slices.Contains(rows, 0) {
-		return 0
-	}
-	passes := slices.Repeat([]int{unknown}, len(rows))
-	for _, mark := range marks {
-		if lane := mark.Lane(); mark.ID == id {
-			if pass, ok := mark.Pass(rows[lane]); ok {
-				passes[lane] = max(passes[lane], pass)
-			}
-		}
-	}
-	return slices.Min(passes)
 }

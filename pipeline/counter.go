@@ -140,11 +140,11 @@ func (c *counter) shareOf(ctx context.Context, step batch.Step) (tally.Counts, e
 	return share, nil
 }
 
-// withCounts returns the bookmarks of a cursor, with this rank's counts after a step added.
-func (c *counter) withCounts(cursor sampler.Cursor, after batch.Step) string {
+// countsAfter returns the word among the bookmarks of a cursor that has this rank's counts after a step.
+func (c *counter) countsAfter(after batch.Step) string {
 	own := tally.RankCounts{Rank: c.data.cfg.Rank, World: max(1, c.data.cfg.World)}
 	own.Counts = c.At(c.Position(after.Epoch, after.Index+1))
-	return cursor.WithBookmarks(own.String()).Bookmarks
+	return own.String()
 }
 
 // delivering wraps the batches of a loop, and notes each one that the loop gets. c may be nil.

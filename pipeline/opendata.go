@@ -58,6 +58,7 @@ func (d *openData) arrange(to *plan) {
 		rows := steps * to.sampler.Global * part.Weight / to.stream.weights()
 		slack := rows/lanes + to.stream.slack(part.ID, to.stream.starts[part.ID])
 		order := stream.Order{Seed: seed, Lanes: lanes, Sequential: d.cfg.Order == "sequential", Files: part.Files, Folder: part.Folder}
+		order.EarlierLanes = to.stream.Sources[part.ID].EarlierLanes
 		order.FullRows = to.stream.Sources[part.ID].FullRows
 		s.Arrange(order, stream.Pace{Slack: slack, Workers: d.transforms, Sections: max(2, workers)})
 		s.Resume(to.stream.starts[part.ID])

@@ -308,8 +308,8 @@ func (p *Pipeline) Cursor(after batch.Step) sampler.Cursor {
 	c := plan.cursor(after.Epoch, after.Index+1)
 	if plan.stream != nil {
 		steps, within := plan.splitter.Steps(c.Step)
-		c.Bookmarks = plan.stream.bookmarks(c.Epoch, steps, within > 0)
-		c.Bookmarks = p.batches.counter.Load().withCounts(c, after)
+		counts := p.batches.counter.Load().countsAfter(after)
+		c = c.WithBookmarks(counts, plan.stream.bookmarks(c.Epoch, steps, within > 0, len(c.Order)+len(counts)))
 	}
 	return c
 }

@@ -236,7 +236,7 @@ func (r resumer) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error) 
 		return nil, c, err
 	}
 	data := r.cfg.runData(r.set)
-	next, err := saved.Continue(streamstate.Data{Data: data, DropLast: r.cfg.DropLast}, c)
+	next, err := saved.Continue(streamstate.Data{Data: data, DropLast: r.cfg.DropLast, KeepsLanes: r.keepsLanes(c, marks)}, c)
 	if err == nil {
 		err = r.checkChanges(next.Changes)
 	}
@@ -255,5 +255,16 @@ func (r resumer) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error) 
 	if err != nil {
 		return nil, c, err
 	}
-	return plan, at, plan.stream.load(marks, counts, at, r.cfg.AllowChanges)
+	return plan, at, plan.stream.load(marks, counts, at, r.cfg)
+}
+
+// keepsLanes returns streamstate.Data.KeepsLanes.
+func (r resumer) keepsLanes(c sampler.Cursor, marks streamstate.Bookmarks) string {
+	switch {
+	case !marks.AreRecent() && (c.Epoch > 0 || c.Step > 0):
+		return "save a later position with this release, and resume from that with Config.AllowChanges"
+	case !r.cfg.AllowChanges:
+		return "set Config.AllowChanges"
+	}
+	return ""
 }

@@ -36,7 +36,8 @@ type Streaming struct {
 
 	// Lanes is the number of files that all ranks together read at a time. The default is as many as
 	// can get equal shares of the bytes, up to the global batch, and up to about 64. Ranks that share
-	// a lane all read and transform it. A resumed run keeps the lanes with which it began.
+	// a lane all read and transform it. A resumed run keeps its lanes, unless Lanes is set and
+	// Config.AllowChanges is true.
 	//
 	// With Pack, the limit is an eighth of the global batch if this is more. In a mixture, a source with
 	// under a quarter of the weight gets fewer lanes, down to 8.
@@ -136,8 +137,9 @@ func (r Rows) Origin(i int) (file string, row int) { return r.input.Origin(i) }
 func (r Rows) Skip(i int, why error) error { return r.input.Skip(i, why) }
 
 // SetInputs says which rows the result of the transform is made of: its row k comes from row
-// inputs[k] of r, or from an unknown one if that is -1. It serves batch.Batch.Origins, and changes no
-// row. Without it, each row of the result has all rows of r as its batch.Origin.Candidates.
+// inputs[k] of r, or from an unknown one if that is -1. It changes no row. Without it, each row of
+// the result has all rows of r as its batch.Origin.Candidates, and a later change of the transform may
+// leave out what hasn't come of this call.
 func (r Rows) SetInputs(inputs []int) { r.input.SetInputs(inputs) }
 
 // LeaveOut says that the transform has made a column of arrays, and doesn't return it because it

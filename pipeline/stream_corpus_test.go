@@ -103,15 +103,17 @@ type world struct {
 func newWorld(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, size int) *world {
 	t.Helper()
 	w := &world{t: t}
-	cfg.Warn = func(message string) {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.warnings = append(w.warnings, message)
-	}
+	cfg.Warn = w.note
 	for cfg.Rank, cfg.World = 0, size; cfg.Rank < size; cfg.Rank++ {
 		w.ranks = append(w.ranks, openSet(t, d, cfg))
 	}
 	return w
+}
+
+func (w *world) note(warning string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.warnings = append(w.warnings, warning)
 }
 
 func (w *world) warned(text string) bool {

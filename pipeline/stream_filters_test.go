@@ -165,6 +165,19 @@ func checkNoRepeats(t *testing.T, steps [][][]int) {
 	}
 }
 
+// withoutRecords returns a cursor as the releases before records would have saved it.
+func withoutRecords(c sampler.Cursor) sampler.Cursor {
+	var words []string
+	for word := range strings.FieldsSeq(c.Bookmarks) {
+		if numbers := strings.Split(word, "."); len(numbers) > 12 && word[0] != '#' {
+			word = strings.Join(numbers[:12], ".")
+		}
+		words = append(words, word)
+	}
+	c.Bookmarks = strings.Join(words, " ")
+	return c
+}
+
 // A run changes its filter and its length several times, on other ranks, within its first pass.
 func TestStreamGoesOnAfterChanges(t *testing.T) {
 	for seed := range streamCases(16) {
@@ -245,19 +258,22 @@ func TestStreamGoesOnAfterChanges(t *testing.T) {
 	}
 }
 
-// After a change, the pass gives all documents but those of one window for each lane.
-func TestChangeLeavesOutOneWindowALane(t *testing.T) {
+// Without records, the pass gives all documents after a change but those of one window for each lane.
+func TestChangeOfAnEarlierFormatLeavesOutOneWindowALane(t *testing.T) {
 	const lanes, window = 4, 30
 	c := newCorpus(t, 1, slices.Repeat([]int{150}, 8)...)
 	s := pipeline.Streaming{Lanes: lanes, Window: window}
-	for _, format := range []func(sampler.Cursor) sampler.Cursor{inFirstFormat, func(c sampler.Cursor) sampler.Cursor { return c }} {
+	for _, format := range []func(sampler.Cursor) sampler.Cursor{inFirstFormat, withoutRecords} {
 		cfg := pipeline.Config{GlobalBatch: lanes, AllowChanges: true}
 		before, at := newWorld(t, c.stream(s, once).Pack(pipeline.Packing{Length: 64}), cfg, 2).run(15)
 		w := newWorld(t, c.stream(s, once).Pack(pipeline.Packing{Length: 128}), cfg, 2)
 		if err := w.resume(format(at)); err != nil {
 			t.Fatal(err)
 		}
-		after, _ := w.run(46) // the second pass would begin next
+		after, at := w.run(46) // the second pass would begin next
+		if consumed, _ := pipeline.Consumed(at); consumed[0].LeftOut != -1 {
+			t.Errorf("%d documents are said to be left out", consumed[0].LeftOut)
+		}
 		missing := map[int]bool{}
 		for _, id := range c.ids {
 			missing[id] = true
@@ -265,15 +281,16 @@ func TestChangeLeavesOutOneWindowALane(t *testing.T) {
 		for _, token := range flat(slices.Concat(before, after)) {
 			delete(missing, token/100)
 		}
-		if len(missing) >= lanes*window || !w.warned("at most one window for each of 4 lanes") {
+		if len(missing) >= lanes*window || !w.warned("leaves out the rest of its current window") {
 			t.Errorf("%v are missing, and the warnings are %q", slices.Sorted(maps.Keys(missing)), w.warnings)
 		}
 	}
 }
 
+// Each rank checks only some of the 16 lanes.
 func TestAllowChangesWithoutAChange(t *testing.T) {
-	d := newCorpus(t, 1, 200, 200, 200, 200).stream(pipeline.Streaming{Window: 30}, once).Pack(pipeline.Packing{Length: 64})
-	cfg := pipeline.Config{GlobalBatch: 4, AllowChanges: true}
+	d := newCorpus(t, 1, slices.Repeat([]int{200}, 16)...).stream(pipeline.Streaming{Window: 30}, once).Pack(pipeline.Packing{Length: 64})
+	cfg := pipeline.Config{GlobalBatch: 16, AllowChanges: true}
 	unbroken := newWorld(t, d, cfg, 2)
 	_, at := unbroken.run(15)
 	want, wantAt := unbroken.run(20)
@@ -313,24 +330,21 @@ func TestChangeNeedsAllRanks(t *testing.T) {
 	_, err = goOn(d, joined, 1)
 	wantText(t, err, "other rows than before", "Config.AllowChanges")
 
-	cfg.AllowChanges = true
 	for rank := range 2 {
-		_, err := goOn(d, cursors[1], rank)
-		wantText(t, err, "saved positions of all ranks")
-		_, err = goOn(c.stream(s, once).Pack(pipeline.Packing{Length: 32}), cursors[rank], rank)
-		wantText(t, err, "saved positions of all ranks")
-
+		cfg.AllowChanges = true
 		changed, err := goOn(d, joined, rank)
 		if err != nil {
 			t.Fatal(err)
 		}
+		cfg.AllowChanges = false
 		_, err = goOn(d, changed, rank)
-		wantText(t, err, "saved positions of all ranks")
+		wantText(t, err, "saved positions of all ranks", "Config.AllowChanges")
 		if _, err = goOn(d, changed.WithBookmarks("own"), rank); err != nil {
 			t.Errorf("a rank that continues itself: %v", err)
 		}
 	}
 
+	cfg.AllowChanges = true
 	w := newWorld(t, d, cfg, 1)
 	if err := w.resume(joined); err != nil {
 		t.Fatal(err)
@@ -417,6 +431,9 @@ func TestChangeAfterSkipping(t *testing.T) {
 		t.Fatal(err)
 	}
 	want, _ := w.run(30)
+	if w.warned("skipped steps") {
+		t.Errorf("without a skip, the warnings are %q", w.warnings)
+	}
 	checkNoRepeats(t, slices.Concat(before, want))
 	for ranks, skipped := range []int{1, 20} {
 		later := at
@@ -425,28 +442,28 @@ func TestChangeAfterSkipping(t *testing.T) {
 		if err := w.resume(later); err != nil {
 			t.Fatal(err)
 		}
-		if got, _ := w.run(10); !reflect.DeepEqual(got, want[skipped:][:10]) {
-			t.Errorf("after %d skipped steps, the run goes on with %v", skipped, got)
+		if got, _ := w.run(10); !reflect.DeepEqual(got, want[skipped:][:10]) || !w.warned("skipped steps") {
+			t.Errorf("after %d skipped steps, the run goes on with %v, and the warnings are %q", skipped, got, w.warnings)
 		}
 	}
 }
 
-// Rank 0 doesn't check the lane of a blocked document. Its state alone must not serve rank 1 later.
-func TestChangeInAnUncheckedLane(t *testing.T) {
-	c := newCorpus(t, 1, slices.Repeat([]int{100}, 16)...)
-	s, packing := pipeline.Streaming{Window: 30}, pipeline.Packing{Length: 64}
-	cfg := pipeline.Config{GlobalBatch: 16, AllowChanges: true}
-	steps, at := newWorld(t, c.stream(s, once).Pack(packing), cfg, 2).run(3)
-	blocked := steps[2][15][0] / 100
-	d := c.stream(s, func(id int) int { return min(1, max(id-blocked, blocked-id)) }).Pack(packing)
-	w := newWorld(t, d, cfg, 2)
-	if err := w.resume(at); err != nil {
-		t.Fatal(err)
-	}
-	_, cursors, err := w.try(3)
+// An earlier release has noted that lanes which rank 0 hasn't checked may have changed.
+func TestLanesThatMayHaveChanged(t *testing.T) {
+	d := newCorpus(t, 1, slices.Repeat([]int{100}, 16)...).stream(pipeline.Streaming{Window: 30}, once)
+	cfg := pipeline.Config{GlobalBatch: 16}
+	_, cursors, err := newWorld(t, d, cfg, 2).try(3)
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg.AllowChanges = false
-	wantText(t, newWorld(t, d, cfg, 2).resume(cursors[0]), "may have changed", "all ranks")
+	own := withoutRecords(cursors[0]).WithBookmarks("0:allowed")
+	wantText(t, newWorld(t, d, cfg, 2).resume(own), "may have changed", "all ranks", "Config.AllowChanges")
+
+	w := newWorld(t, d, cfg, 2)
+	if err := w.resume(own.WithBookmarks(withoutRecords(cursors[1]).Bookmarks)); err != nil {
+		t.Fatal(err)
+	}
+	if _, at := w.run(1); strings.Contains(at.Bookmarks, "allowed") {
+		t.Errorf("all ranks have said that nothing has changed, and the bookmarks are %s", at.Bookmarks)
+	}
 }

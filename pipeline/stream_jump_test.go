@@ -52,8 +52,8 @@ func TestChangeLeavesTheBegunSectionOfTheFirstFormat(t *testing.T) {
 }
 
 // If the Go process has ended, Python saves a later step with the bookmarks of an earlier one. The
-// steps between them were delivered, so a jump from those bookmarks would repeat their documents.
-func TestChangeRefusesStaleBookmarks(t *testing.T) {
+// steps between them were delivered, so a jump from those bookmarks may repeat their documents.
+func TestChangeWithStaleBookmarks(t *testing.T) {
 	c := newCorpus(t, 1, 400, 400)
 	data := func(length int) pipeline.Dataset {
 		return c.stream(pipeline.Streaming{Window: 10}, once).Pack(pipeline.Packing{Length: length})
@@ -68,5 +68,11 @@ func TestChangeRefusesStaleBookmarks(t *testing.T) {
 	}
 	at.Bookmarks = strings.Join(words, " ")
 	at.Step = 20
-	wantText(t, newWorld(t, data(32), cfg, 1).resume(at), "the bookmarks of an earlier step")
+	w := newWorld(t, data(32), cfg, 1)
+	if err := w.resume(at); err != nil {
+		t.Fatal(err)
+	}
+	if w.run(1); !w.warned("documents may repeat or be missed") || w.warned("skipped") {
+		t.Errorf("the warnings are %q", w.warnings)
+	}
 }

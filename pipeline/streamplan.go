@@ -54,40 +54,52 @@ func (s *streamPlan) slack(id int, start stream.Start) int {
 }
 
 // bookmarks returns sampler.Cursor.Bookmarks for the position before a step, without the counts.
-// begun says that, with accumulation, some batches of that step were delivered.
-func (s *streamPlan) bookmarks(epoch, step int, begun bool) string {
+// begun says that, with accumulation, some batches of that step were delivered. other is the size of the rest
+// of the cursor.
+func (s *streamPlan) bookmarks(epoch, step int, begun bool, other int) string {
 	words := streamstate.Bookmarks{Changed: slices.Clone(s.loaded.Changed), Allowed: s.loaded.Allowed}
 	passed := s.rank.Passed(epoch, step)
-	next := step // the first step of which no row has come
+	next, taken := step, passed // the first step of which no row has come
 	if begun {
 		next++
+		taken = s.rank.Passed(epoch, next)
 	}
-	reached := s.rank.Reached(epoch, next)
+	ahead := s.rank.Ahead(epoch, next)
+	var choices []streamstate.Choice
 	read := map[int]bool{}
 	for source, component := range s.streams() {
-		read[component.ID] = true
-		first, end := s.rank.Lanes(len(passed[component.ID]))
-		for lane := first; lane < end; lane++ {
-			for _, mark := range source.Bookmarks(lane, passed[component.ID][lane], reached[component.ID][lane]) {
-				words.Marks = append(words.Marks, streamstate.Bookmark{ID: component.ID, Bookmark: mark})
-			}
-		}
+		id := component.ID
 		if source.Changed() {
-			words.Changed = append(words.Changed, component.ID)
+			words.Changed = append(words.Changed, id)
+		}
+		if read[id] = !source.AwaitsLanes(); !read[id] {
+			continue
+		}
+		hasBegun := slices.Max(taken[id]) > 0 || slices.ContainsFunc(ahead[id], func(rows []int) bool { return len(rows) > 0 })
+		first, end := s.rank.LanesOf(id)
+		for lane := first; lane < end; lane++ {
+			at := stream.Progress{Passed: passed[id][lane], Taken: taken[id][lane], Ahead: ahead[id][lane]}
+			for _, forms := range source.Bookmarks(lane, at, hasBegun) {
+				choices = append(choices, streamstate.Choice{ID: id, Forms: forms})
+			}
 		}
 	}
 	for _, mark := range s.loaded.Marks {
-		first, end := s.rank.Lanes(s.Sources[mark.ID].Lanes)
-		if !read[mark.ID] && first <= mark.Lane() && mark.Lane() < end && !slices.Contains(words.Marks, mark) {
+		if read[mark.ID] {
+			continue
+		}
+		first, end := s.rank.LanesOf(mark.ID)
+		if first <= mark.Lane() && mark.Lane() < end || mark.Deal() < len(s.Sources[mark.ID].EarlierLanes) {
 			words.Marks = append(words.Marks, mark)
 		}
 	}
+	words.Choose(choices, other)
 	return words.String()
 }
 
 // load makes a stream.Start for each stream from the bookmarks and counts of a cursor. at is the
-// step at which the run goes on. load fails if a changed stream lacks bookmarks.
-func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.RunCounts, at sampler.Cursor, allowChanges bool) error {
+// step at which the run goes on. Without Config.AllowChanges, load fails if a changed stream lacks bookmarks.
+func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.RunCounts, at sampler.Cursor, cfg Config) error {
 	s.loaded = words
 	s.starts = map[int]stream.Start{}
 	passed := s.rank.Passed(at.Epoch, at.Step)
@@ -98,12 +110,22 @@ func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.RunCounts, a
 		Stale:     slices.ContainsFunc(counts, func(w tally.RankCounts) bool { return w.Since != nil }),
 	}
 	hasAllCounts := counted && !coverage.LacksRank && !coverage.Stale
+	if hasAllCounts { // each rank has said whether its lanes have changed
+		s.loaded.Allowed = nil
+	}
+	isOwn := func(w tally.RankCounts) bool { return w.Rank == cfg.Rank && w.World == max(1, cfg.World) }
+	isOfOthers := cfg.AllowChanges && coverage.LacksRank && !slices.ContainsFunc(counts, isOwn)
 	for _, component := range s.streams() {
 		id := component.ID
-		start := stream.Start{Marks: words.Of(id), Passed: passed[id], Reached: reached[id], OwnOnly: words.OwnOnly, AllowChanges: allowChanges}
-		start.FirstLane, start.EndLane = s.rank.Lanes(len(start.Passed))
+		start := stream.Start{Marks: words.Of(id), Passed: passed[id], Reached: reached[id], AllowChanges: cfg.AllowChanges}
+		start.OwnOnly = words.OwnOnly && !isOfOthers
+		start.Deals = len(s.Sources[id].EarlierLanes)
+		start.FirstLane, start.EndLane = s.rank.LanesOf(id)
 		start.Coverage = coverage
 		start.Coverage.Exact = hasAllCounts && !hasLostShare(counts, id)
+		if err := start.Validate(slices.Max(s.Sources[id].AllLanes())); err != nil {
+			return fmt.Errorf("sampler: the cursor is damaged: %w", err)
+		}
 		start = start.RewindToBookmarks()
 		changedBefore := slices.Contains(words.Changed, id)
 		start.Changed = changedBefore || s.Sources[id].HasChanged()
@@ -111,11 +133,8 @@ func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.RunCounts, a
 			start.Coverage.Tolerance = s.slack(id, start)
 		}
 		s.starts[id] = start
-		if err := checkStart(start, changedBefore, slices.Contains(words.Allowed, id)); err != nil {
+		if err := checkStart(start, changedBefore, slices.Contains(s.loaded.Allowed, id)); err != nil {
 			return fmt.Errorf("sampler: %s %w", component.Label(), err)
-		}
-		if start.LeavesUnchecked() {
-			s.loaded.Allowed = append(s.loaded.Allowed, id)
 		}
 	}
 	return nil
@@ -123,13 +142,13 @@ func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.RunCounts, a
 
 // checkStart fails if a stream lacks bookmarks that it needs. changedBefore says that it has
 // changed at an earlier resume, and allowedBefore that it may have. Without changedBefore,
-// start.Changed means that the run state records another packed length or file, which the lanes
-// have yet to handle.
+// start.Changed means that the run state records another packed length, file or number of lanes, which
+// the lanes have yet to handle.
 func checkStart(start stream.Start, changedBefore, allowedBefore bool) error {
 	what := "has changed in this run"
 	var err error
 	switch {
-	case start.OwnOnly:
+	case start.OwnOnly || start.AllowChanges:
 	case changedBefore:
 		err = start.CanGoOn()
 	case start.Changed:
@@ -153,7 +172,7 @@ func hasLostShare(counts tally.RunCounts, id int) bool {
 // JoinCursors returns a cursor with the bookmarks of several, which all ranks have saved after the
 // same step. From it, each lane of a [Stream] goes on with its current window. From one rank's cursor,
 // the rows are the same, but the lanes of the other ranks transform all their earlier rows again.
-// A stream that has changed needs the cursors of all ranks.
+// A stream that has changed goes on exactly only from the cursors of all ranks.
 func JoinCursors(cursors ...sampler.Cursor) (sampler.Cursor, error) {
 	if len(cursors) == 0 {
 		return sampler.Cursor{}, errors.New("pipeline: there are no cursors to join: give one of each rank")

@@ -2,6 +2,7 @@ package pipeline
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/pipeline/internal/lanes"
 	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
@@ -17,6 +18,7 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 	finished, _ := current.splitter.Steps(skip)
 	passed := plan.rank.Passed(epoch, finished)
 	replayed := 0
+	mayDiffer := false // whether a change may lie between the replayed rows and the saved position
 	for s, component := range plan.streams() {
 		s.Retry()
 		if component.Weight == 0 {
@@ -26,14 +28,20 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 		d.warnOfFewFiles(s, component, len(lanes))
 		d.warnOfSorting(current, s, component)
 		s.CompareBookmarks()
-		first, end := plan.rank.Lanes(len(lanes))
+		start := plan.starts[component.ID]
+		if start.Changed && start.AllowChanges { // its check decides where the lanes go on, and warns
+			continue
+		}
+		first, end := plan.rank.LanesOf(component.ID)
 		for lane := first; lane < end; lane++ {
-			replayed += s.Replay(lane, lanes[lane])
+			rows := s.Replay(lane, lanes[lane])
+			replayed += rows
+			mayDiffer = mayDiffer || rows > 0 && start.AllowChanges && !start.OwnOnly && start.CanChange() != nil
 		}
 	}
 	d.warnOfSharedLanes(plan)
-	if replayed > longReplay*current.batches.Size {
-		d.cfg.Warn(fmt.Sprintf("before step %d of epoch %d, rank %d has to replay about %d earlier rows, since it lacks their bookmarks: that takes as long as loading %d of its batches, and gives the right rows. To avoid it, resume from the saved positions of all ranks, and skip no steps or epochs", skip, epoch, d.cfg.Rank, replayed, replayed/current.batches.Size))
+	if mayDiffer || replayed > longReplay*current.batches.Size {
+		d.cfg.Warn(fmt.Sprintf("before step %d of epoch %d, rank %d has to replay about %d earlier rows, since it lacks their bookmarks: that takes as long as loading %d of its batches. If the transform or a file has changed since the run began, documents may repeat or be missed. To avoid it, resume from the saved positions of all ranks, and skip no steps or epochs", skip, epoch, d.cfg.Rank, replayed, replayed/current.batches.Size))
 	}
 }
 
@@ -74,14 +82,16 @@ func (d *openData) warnOfSorting(current *plan, s *stream.Stream, component stre
 func (d *openData) warnOfSharedLanes(plan *streamPlan) {
 	world := max(1, d.cfg.World)
 	var worst streamstate.Component
+	var shared []streamstate.Component
 	var worstTimes, worstWaste, waste float64 // as a share of the rank's rows
 	for _, component := range plan.streams() {
 		lanes := plan.Sources[component.ID].Lanes
-		first, end := plan.rank.Lanes(lanes)
+		first, end := plan.rank.LanesOf(component.ID)
 		times := float64(end-first) * float64(world) / float64(lanes)
 		if times < 1.5 {
 			continue
 		}
+		shared = append(shared, component)
 		own := (times - 1) * float64(component.Weight) / float64(plan.weights())
 		waste += own
 		if own > worstWaste {
@@ -91,16 +101,38 @@ func (d *openData) warnOfSharedLanes(plan *streamPlan) {
 	if waste < 0.1 {
 		return
 	}
-	advice := "split the data into more files of similar size"
+	advice := "in a new run, split the data into more files of similar size"
 	if d.cfg.Order == "sequential" {
-		advice = "shuffle the data"
-	} else if stream.Evenness(worst.Files, world) >= 80 {
-		advice = fmt.Sprintf("set Streaming.Lanes to %d", world)
+		advice = "in a new run, shuffle the data"
+	} else if lanes := lanesToShare(world, shared); lanes > plan.Sources[worst.ID].Lanes {
+		advice = fmt.Sprintf("set Streaming.Lanes to %d for each stream, so that each document is transformed %s. With Config.AllowChanges, that works at a resume too", lanes, plural(world/lanes, "time"))
 	}
 	cost := fmt.Sprintf("%.3g times its share", worstTimes)
 	if len(plan.Components) > 1 {
 		cost += fmt.Sprintf(" of it, and %.0f %% more rows in all", 100*waste)
 	}
 	lanes := plural(plan.Sources[worst.ID].Lanes, "lane")
-	d.cfg.Warn(fmt.Sprintf("%d ranks share the %s of %s, which has %s, so this rank reads and transforms %s. The rows are right. To avoid the cost in a new run, %s", world, lanes, worst.Label(), plural(len(worst.Files), "file"), cost, advice))
+	d.cfg.Warn(fmt.Sprintf("%d ranks share the %s of %s, which has %s, so this rank reads and transforms %s. That changes no row. To avoid the cost, %s", world, lanes, worst.Label(), plural(len(worst.Files), "file"), cost, advice))
+}
+
+// mostSharing is the most ranks that may share a lane in the advice of warnOfSharedLanes.
+const mostSharing = 4
+
+// lanesToShare returns the most lanes that divide the ranks, with up to mostSharing of them for each, and among
+// which the files of some streams can be dealt evenly. If none is even, it returns the fewest for which all have
+// enough files, or else 0.
+func lanesToShare(world int, streams []streamstate.Component) (fewest int) {
+	for sharing := 1; sharing <= mostSharing; sharing++ {
+		lanes := world / sharing
+		hasFewFiles := func(c streamstate.Component) bool { return len(c.Files) < lanes }
+		if world%sharing != 0 || lanes > stream.MaxLanes || slices.ContainsFunc(streams, hasFewFiles) {
+			continue
+		}
+		isUneven := func(c streamstate.Component) bool { return stream.Evenness(c.Files, lanes) < 80 }
+		if !slices.ContainsFunc(streams, isUneven) {
+			return lanes
+		}
+		fewest = lanes
+	}
+	return fewest
 }

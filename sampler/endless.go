@@ -20,7 +20,7 @@ const LaneRows = math.MaxInt>>23 + 1
 // before it has ended.
 type Endless struct {
 	Name    string // for String
-	Slots   int    // divides Global, unless the last stage has that Global
+	Slots   int    // in the last stage; divides Global, unless that stage has a Global
 	Global  int
 	Sources []EndlessSource
 	// Stages says how the sources were mixed so far. The order has the positions from the start of
@@ -74,10 +74,9 @@ type EndlessRank struct {
 	rank, world int
 	tail        Tail
 
-	mixing  mixing                  // of the last stage
-	mixed   []int                   // the rows that it has given in the stages before, by slot
-	earlier [][]int                 // the rows of the mixings before it, by source and slot
-	samples []func(slot, k int) int // by source
+	mixing  mixing      // of the last stage
+	mixed   []int       // the rows that it has given in the stages before, by slot
+	sources []numbering // by source
 }
 
 // mixing says which source a slot reads next.
@@ -86,8 +85,8 @@ type mixing struct {
 	sources []int // the source of each leaf
 }
 
-func (o *Endless) mixing(seed uint64, stage EndlessStage) (m mixing) {
-	weights := slotMixture{mixture: new(mixture), global: o.Slots}
+func (stage EndlessStage) mixing(seed uint64, slots int) (m mixing) {
+	weights := slotMixture{mixture: new(mixture), global: slots}
 	for source, weight := range stage.Weights {
 		if weight > 0 {
 			weights.components = append(weights.components, &component{Dataset: Dataset{Weight: weight}})
@@ -98,34 +97,59 @@ func (o *Endless) mixing(seed uint64, stage EndlessStage) (m mixing) {
 	return m
 }
 
-// add adds the first rows of each slot to counts, which are by source and slot.
-func (m mixing) add(counts [][]int, rows []int) {
+// add adds the first rows of each slot to counts, which returns those of a source by slot.
+func (m mixing) add(counts func(source int) []int, rows []int) {
 	for leaf, source := range m.sources {
 		bySlot := slices.Clone(rows)
 		m.leaves[leaf].count(bySlot)
+		sums := counts(source)
 		for slot, n := range bySlot {
-			counts[source][slot] += n
+			sums[slot] += n
 		}
 	}
 }
 
+// FirstSlots returns the number of slots before any stage has split them.
+func (o *Endless) FirstSlots() int {
+	slots := o.Slots
+	for _, stage := range o.Stages {
+		slots /= max(1, stage.Split)
+	}
+	return slots
+}
+
 // Deal returns the part of a rank.
 func (o *Endless) Deal(seed uint64, rank, world int, tail Tail) *EndlessRank {
-	d := &EndlessRank{order: o, rank: rank, world: max(1, world), tail: tail, mixed: make([]int, o.Slots)}
-	for id, source := range o.Sources {
-		d.earlier = append(d.earlier, make([]int, o.Slots))
-		d.samples = append(d.samples, source.samples(sourceSeed(uint64(id), seed), o.Slots))
+	d := &EndlessRank{order: o, rank: rank, world: max(1, world), tail: tail, mixed: make([]int, o.FirstSlots())}
+	d.sources = make([]numbering, len(o.Sources))
+	restart := func(id int) {
+		d.sources[id].restart(o.Sources[id].samples(sourceSeed(uint64(id), seed), len(d.mixed)), len(d.mixed))
 	}
-	for i, stage := range o.Stages[:len(o.Stages)-1] {
+	for id := range o.Sources {
+		restart(id)
+	}
+	for i, stage := range o.Stages {
+		if stage.Split > 1 {
+			d.mixed = make([]int, len(d.mixed)*stage.Split)
+			for id := range d.sources {
+				d.sources[id].split(stage.Split)
+			}
+		}
+		for _, id := range stage.Restarts {
+			restart(id)
+		}
+		if i == len(o.Stages)-1 {
+			break
+		}
 		for slot := range d.mixed {
-			d.mixed[slot] += stage.taken(o.Slots, slot, stage.To)
+			d.mixed[slot] += stage.taken(len(d.mixed), slot, stage.To)
 		}
 		if !o.Stages[i+1].Continues(stage) {
-			o.mixing(seed, stage).add(d.earlier, d.mixed)
+			stage.mixing(seed, len(d.mixed)).add(func(id int) []int { return d.sources[id].earlier }, d.mixed)
 			clear(d.mixed)
 		}
 	}
-	d.mixing = o.mixing(seed, o.stage())
+	d.mixing = o.stage().mixing(seed, o.Slots)
 	return d
 }
 
@@ -150,7 +174,8 @@ func (d *EndlessRank) sample(at [2]int, slot, i int) int {
 	}
 	leaf, k := d.mixing.pick(slot, d.mixed[slot]+o.stage().taken(o.Slots, slot, at)+i)
 	source := d.mixing.sources[leaf]
-	return o.Sources[source].First + d.samples[source](slot, d.earlier[source][slot]+k)
+	numbers := &d.sources[source]
+	return o.Sources[source].First + numbers.sample(slot, numbers.earlier[slot]+k)
 }
 
 // firstRow returns the first row of the global batch that a rank has in a whole step.
@@ -230,10 +255,21 @@ func (d *EndlessRank) shortSize(g grid) int {
 	return max(1, size)
 }
 
-// Lanes returns the first lane of a stream that the rank reads, and the one after its last.
-func (d *EndlessRank) Lanes(lanes int) (first, end int) {
-	slots := d.order.Slots
+// Lanes returns the first lane of a stream that the rank reads, and the one after its last. It
+// doesn't hold for a stream that is older than a split of the slots: see [EndlessRank.LanesOf].
+func (d *EndlessRank) Lanes(lanes int) (first, end int) { return d.lanesAmong(lanes, d.order.Slots) }
+
+// LanesOf is Lanes for the stream with an index in Endless.Sources.
+func (d *EndlessRank) LanesOf(source int) (first, end int) {
+	return d.lanesAmong(d.order.Sources[source].Lanes, d.sources[source].firstSlots())
+}
+
+// lanesAmong is Lanes for a stream whose lanes serve so many slots.
+func (d *EndlessRank) lanesAmong(lanes, slots int) (first, end int) {
 	firstSlot, endSlot := d.ownSlots()
+	parts := d.order.Slots / slots
+	firstSlot /= parts
+	endSlot = steps(endSlot, parts)
 	return firstSlot * lanes / slots, (endSlot*lanes-gcd(lanes, slots))/slots + 1
 }
 
@@ -247,9 +283,9 @@ func (d *EndlessRank) counts(epoch, step int) [][]int {
 	}
 	counts := make([][]int, len(o.Sources))
 	for source := range counts {
-		counts[source] = slices.Clone(d.earlier[source])
+		counts[source] = slices.Clone(d.sources[source].earlier)
 	}
-	d.mixing.add(counts, rows)
+	d.mixing.add(func(source int) []int { return counts[source] }, rows)
 	return counts
 }
 
@@ -266,24 +302,43 @@ func (s EndlessSource) laneRows(slots, turns int) []int {
 // It falls short of the rows that were read by a few at most.
 func (d *EndlessRank) Passed(epoch, step int) (bySource [][]int) {
 	for id, bySlot := range d.counts(epoch, step) {
-		bySource = append(bySource, d.order.Sources[id].laneRows(len(bySlot), slices.Min(bySlot)))
+		bySource = append(bySource, d.passed(id, bySlot, nil))
 	}
 	return bySource
+}
+
+// passed is Passed for one source, whose slots have had some rows. Unless ahead is nil, passed calls it
+// for each later row that a slot has had.
+func (d *EndlessRank) passed(id int, bySlot []int, ahead func(lane, row int)) []int {
+	source := d.order.Sources[id]
+	var visit func(sample int)
+	if ahead != nil && source.Lanes > 0 {
+		visit = func(sample int) { ahead(sample/LaneRows, sample%LaneRows) }
+	}
+	return source.laneRows(d.sources[id].firstSlots(), d.sources[id].turns(bySlot, visit))
 }
 
 // Reached returns for each lane of each stream one more than the highest row that any rank has had
 // before a step, or 0. Some rows between Passed and Reached are still to come.
 func (d *EndlessRank) Reached(epoch, step int) (bySource [][]int) {
 	for id, bySlot := range d.counts(epoch, step) {
-		source, turns := d.order.Sources[id], slices.Min(bySlot)
-		rows := source.laneRows(len(bySlot), turns)
-		for slot, count := range bySlot {
-			for k := turns; k < count && source.Lanes > 0; k++ {
-				sample := d.samples[id](slot, k)
-				rows[sample/LaneRows] = max(rows[sample/LaneRows], sample%LaneRows+1)
-			}
+		reached := make([]int, d.order.Sources[id].Lanes)
+		passed := d.passed(id, bySlot, func(lane, row int) { reached[lane] = max(reached[lane], row+1) })
+		for lane, rows := range passed {
+			reached[lane] = max(reached[lane], rows)
 		}
-		bySource = append(bySource, rows)
+		bySource = append(bySource, reached)
+	}
+	return bySource
+}
+
+// Ahead returns for each lane of each stream the rows from Passed on that some rank has had before a
+// step, in any order.
+func (d *EndlessRank) Ahead(epoch, step int) (bySource [][][]int) {
+	for id, bySlot := range d.counts(epoch, step) {
+		ahead := make([][]int, d.order.Sources[id].Lanes)
+		d.passed(id, bySlot, func(lane, row int) { ahead[lane] = append(ahead[lane], row) })
+		bySource = append(bySource, ahead)
 	}
 	return bySource
 }
@@ -293,9 +348,7 @@ func (d *EndlessRank) Reached(epoch, step int) (bySource [][]int) {
 func (d *EndlessRank) Taken(epoch, step int) []int {
 	rows := make([]int, len(d.order.Sources))
 	for id, bySlot := range d.counts(epoch, step) {
-		for _, count := range bySlot {
-			rows[id] += count
-		}
+		rows[id] = d.sources[id].gone + total(bySlot)
 	}
 	return rows
 }
@@ -305,10 +358,12 @@ func (o *Endless) Validate() error {
 	if o.Slots < 1 || len(o.Stages) == 0 || !o.stage().suits(o.Global, o.Slots) {
 		return fmt.Errorf("sampler: %d slots, %d stages and a global batch of %d don't fit together", o.Slots, len(o.Stages), o.Global)
 	}
-	for i, s := range o.Stages {
-		if !s.valid(o.Slots, len(o.Sources)) {
+	slots := o.Slots
+	for i, s := range slices.Backward(o.Stages) {
+		if !s.valid(slots, len(o.Sources)) {
 			return fmt.Errorf("sampler: stage %d is impossible: %+v", i, s)
 		}
+		slots /= max(1, s.Split)
 	}
 	return nil
 }

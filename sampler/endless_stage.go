@@ -21,12 +21,22 @@ type EndlessStage struct {
 	// The last stage has no To.
 	From [2]int `json:"from,omitzero"`
 	To   [2]int `json:"to,omitzero"`
+
+	// Split divides each slot into so many when the stage begins. They take the rows that it would have
+	// had in turn.
+	Split int `json:"split,omitempty"`
+	// Restarts lists the streams that get new lanes when the stage begins, after Split. Those serve the
+	// present slots, and count their rows from 0.
+	Restarts []int `json:"restarts,omitempty"`
 }
+
+// Renumbers reports whether the stage has a Split or Restarts.
+func (s EndlessStage) Renumbers() bool { return s.Split > 1 || len(s.Restarts) > 0 }
 
 // Continues reports whether the slots go on mixing as in the stage before. Otherwise they begin
 // anew, which rounds the share of each source once more.
 func (s EndlessStage) Continues(before EndlessStage) bool {
-	return (s.Global > 0 || before.Global > 0) && slices.Equal(s.Weights, before.Weights)
+	return (s.Global > 0 || before.Global > 0) && slices.Equal(s.Weights, before.Weights) && !s.Renumbers()
 }
 
 // Position returns the epoch and the position at which a step of a global batch begins. After the
@@ -110,6 +120,10 @@ func (s EndlessStage) suits(global, slots int) bool {
 func (s EndlessStage) valid(slots, sources int) bool {
 	within := func(n, most int) bool { return n >= 0 && n <= most }
 	valid := s.Length > 0 && s.Length <= LaneRows && len(s.Weights) <= sources && within(s.Global, LaneRows)
+	valid = valid && s.Split >= 0 && slots%max(1, s.Split) == 0
+	for _, id := range s.Restarts {
+		valid = valid && within(id, sources-1)
+	}
 	sum := 0
 	for _, weight := range s.Weights {
 		sum += weight

@@ -25,8 +25,9 @@ def consumed(states: Mapping[str, Any] | Sequence[Mapping[str, Any]]) -> dict[st
     Returns:
         A dict by the name of the source, or its number if it has none. Sources that were removed are in
         it too. Each has "rows", which are packed ones if the source is packed, and "passes", which its
-        slowest lane has finished. A packed Stream also has "tokens" and "padding". A number is None if
-        the states can't tell it.
+        slowest lane has finished. A packed Stream also has "tokens" and "padding". A Stream that has
+        changed has "left_out", the documents that its changes have left out, whole or in part. One of which pack
+        has dropped documents has "too_long". A number is None if the states can't tell it.
 
     With a Stream, skipped batches don't count. Other states have only a position, so all rows before
     that count, also those that were skipped or dropped.
@@ -62,5 +63,11 @@ def _ask(cursor: Mapping[str, object]) -> Any:
 
 
 def _counts(source: dict[str, Any]) -> dict[str, int | None]:
-    names = ["Rows", "Passes", "Tokens", "Padding"] if source["Packed"] else ["Rows", "Passes"]
-    return {name.lower(): source[name] if source[name] >= 0 else None for name in names}
+    counts = {"rows": source["Rows"], "passes": source["Passes"]}
+    if source["Packed"]:
+        counts.update(tokens=source["Tokens"], padding=source["Padding"])
+    if source["Changed"]:
+        counts["left_out"] = source["LeftOut"]
+    if source["TooLong"]:
+        counts["too_long"] = source["TooLong"]
+    return {name: count if count >= 0 else None for name, count in counts.items()}

@@ -3,6 +3,7 @@
 A history has several periods. Each has a shape, may begin with a change, and may be killed or skip steps.
 A token says which document and position it is, and carries the row's seed, which differs in each pass.
 So a token that comes twice is a repeat within a pass, and counting tells what was lost.
+Most histories also change their lanes, may keep an image with their documents, and are tried with one state in place of all.
 
 SHARDFEED_TEST_STREAMS=100:400 runs these seeds in place of the usual few.
 """
@@ -12,6 +13,7 @@ from __future__ import annotations
 import json
 import os
 import random
+import warnings
 import zlib
 from collections import Counter
 from dataclasses import dataclass, field
@@ -34,7 +36,6 @@ SHAPES = list(product((1, 2, 3), repeat=3))  # ranks, batch size, accumulation
 LENGTHS = 16, 24, 40  # of packed rows; a document has up to 20 tokens
 BALLAST = 40_000  # bytes in each row, so that a default window of 1 MiB has 27 of them
 LANE_ROWS = 2**40  # the samples of a lane are consecutive, and begin at a multiple of this
-FULL_WINDOW = 100  # packed rows, up to which a default window takes in the next ones
 
 
 class Scale(NamedTuple):
@@ -52,7 +53,7 @@ class Scale(NamedTuple):
     rounds: int  # how often all documents come after the last change
 
 
-# Small sources go through many passes, and a change may cost them a whole one. Large ones have so many windows that it can't.
+# Small sources go through many passes. Large ones have many windows in one.
 SCALES = {
     "small": Scale(
         files=(1, 5),
@@ -83,12 +84,12 @@ SCALES = {
 # Small histories with a case that few have, by seed. The checksum of their events shows that a seed still gives that history.
 RARE = {
     0: 3473403762,  # a stricter filter follows skipped steps, which then pass over more of the files
-    6: 3281086923,  # a filter changes while slots are rows ahead of others, and those rows are lost besides the window
+    6: 3281086923,  # a filter changes while slots are rows ahead of others
     11: 1533455605,  # after a smaller global batch, some slots are two passes ahead of the slowest, which decides passes
     18: 2058400907,  # in a mixture with changed weights, slots are ahead by more than a pass of 7 documents
     27: 3774857343,  # other weights and other global batches add up to a lead of more than a pass
     29: 3173072975,  # 18 slots share a source of 6 documents, so one turn has three passes
-    38: 588054551,  # the slots are more windows apart than a state has bookmarks for a lane
+    38: 588054551,  # the slots are more windows apart than a state must have bookmarks for a lane
     44: 1340755296,  # global batches of 2 in a mixture of 8 slots leave some of them more than a pass ahead
     54: 599711341,  # a weaker filter follows skipped steps, and some of their documents come
     61: 3290518917,  # another length follows a skipped step that began a window, and one of its documents comes
@@ -114,11 +115,17 @@ def is_kept(document, blocked):
     return all(document % divisor for divisor in blocked)
 
 
-def tokenize(blocked, packed, row):
+def tokenize(blocked, packed, row, keeps=False):
     if not is_kept(row["id"], blocked):
         return None
     seed = shardfeed.sample_seed()
-    return {"input_ids": np.array([token(row["id"], i, seed) for i in range(len(row["text"]) if packed else 1)])}
+    tokens = np.array([token(row["id"], i, seed) for i in range(len(row["text"]) if packed else 1)])
+    return {"input_ids": tokens, "pixels": pixels_of(row["id"], len(tokens))} if keeps else {"input_ids": tokens}
+
+
+def pixels_of(document, length):
+    """Return up to two images. A document that may be longer than a row has none."""
+    return np.full((document % 3 * (length <= min(LENGTHS)), 2), document, "float32")
 
 
 def rows_of(path):
@@ -138,8 +145,8 @@ class Source:
     blocked: tuple
     weight: int
     tail: str = ""  # the lines that its first file lacks until it is repaired
-    cuts: int = 0  # changes that may leave out a window of each lane
-    renumbered: int = 0  # the tokens that these may leave out besides: see History.cut
+    skipped_again: int = 0  # the tokens that a skip may leave out in place of its own: see History.cut
+    was_repaired: bool = False
     skipped: dict = field(default_factory=dict)  # by sample, the skipped rows after which their lane has given none
     given: list = field(default_factory=list)  # the rows that the loop has got
     always: set = field(default_factory=set)  # the documents that it has had in all periods
@@ -158,14 +165,10 @@ class Source:
         else:
             self.skipped = {other: row for other, row in self.skipped.items() if not sample - sample % LANE_ROWS <= other < sample}
 
-    def beyond_windows(self, lost: Counter[tuple[int, int]]) -> int:
-        """Return how many lost tokens the windows that changes leave out can't explain. lost counts them by document and pass."""
-        window = self.window or FULL_WINDOW * max(LENGTHS) // 8  # a document has 10 tokens on average
-        return sum(sorted(lost.values(), reverse=True)[self.cuts * self.lanes * window :])
-
 
 class History:
-    def __init__(self, seed, scale, folder):
+    def __init__(self, seed, scale, folder, is_rare):
+        self.more = None if is_rare else random.Random(-seed)  # draws what the rare histories lack
         self.draw = draw = random.Random(seed)
         self.seed = seed
         self.scale = scale
@@ -174,6 +177,7 @@ class History:
         self.strategy = draw.choice(({}, {}, {"strategy": "concat"}))
         self.names = draw.choice(([0], ["web"], ["web", "code"], ["web", "code"]))
         self.sources = {name: self.write(folder / str(name), 1 + scale.ids * i) for i, name in enumerate(self.names)}
+        self.keeps = bool(self.more and self.length and not self.strategy and self.more.random() < 0.7)
         self.states = None
         self.seen = set()  # all tokens of the run, also those that it has skipped
         self.may_return = set()  # see cut
@@ -211,10 +215,10 @@ class History:
     def loader(self, shape, rank, states, allow_changes):
         streams = {}
         for name, source in self.sources.items():
-            stream = Stream(
-                str(source.folder), partial(tokenize, source.blocked, bool(self.length)), lanes=source.lanes, window=source.window
-            )
-            streams[name] = stream.pack(self.length, **self.strategy) if self.length else stream
+            transform = partial(tokenize, source.blocked, bool(self.length), keeps=self.keeps)
+            stream = Stream(str(source.folder), transform, lanes=source.lanes, window=source.window)
+            packing = {"keep": ["pixels"]} if self.keeps else self.strategy
+            streams[name] = stream.pack(self.length, **packing) if self.length else stream
         data = streams[0] if 0 in streams else mix(streams, [source.weight for source in self.sources.values()])
         ranks, size, accumulation = shape
         options = {"accumulation": accumulation, "origins": True, "allow_changes": allow_changes}
@@ -241,21 +245,33 @@ class History:
             with open(source.folder / "0.jsonl", "a") as file:
                 file.write(source.tail)
             source.tail = ""
+            source.was_repaired = True
             cut = [source]
         for each in cut:
             self.cut(each)
+        if self.more and kind != "nothing" and self.more.random() < 0.5:
+            self.change_lanes(source)
         self.events.append(f"change {kind} in {source.folder.name}: length {self.length}, blocked {source.blocked}, weight {source.weight}")
         return kind != "nothing"
 
-    def cut(self, source: Source) -> None:
-        """Note what a change may do to a source, besides leaving out a window of each lane.
+    def change_lanes(self, source: Source) -> None:
+        lanes = self.more.randint(1, len(list(source.folder.iterdir())))
+        if lanes == source.lanes:
+            return
+        self.cut(source)
+        source.lanes = lanes
+        source.skipped.clear()
+        self.slots = max(self.slots, self.global_batch())
+        self.turns += 1
+        self.events.append(f"{lanes} lanes in {source.folder.name}")
 
-        The rows of a lane keep their numbers, but get other documents. So the rows that some slots have taken ahead of
-        the others are lost. And a lane that has given no row since a skip goes back to its last row, and skips as many
-        again. These may have more documents, or fewer, and only then may a skipped token come after all.
+    def cut(self, source: Source) -> None:
+        """Note what a change may do to a source.
+
+        A lane that has given no row since a skip goes back to its last row, and skips as many again. These may have
+        other documents, and only then may a skipped token come after all.
         """
-        source.cuts += 1
-        source.renumbered += (self.slots * self.turns + len(source.skipped)) * (max(LENGTHS) if self.length else 1)
+        source.skipped_again += len(source.skipped) * (max(LENGTHS) if self.length else 1)
         self.may_return.update(*source.skipped.values())
         source.always &= set(source.documents())
         source.fresh.clear()
@@ -284,6 +300,10 @@ class History:
             assert len(values) == (self.length or 1)
             found.append((name, tuple(values)))
         assert len(found) == len(batch["input_ids"])
+        if self.keeps:
+            documents = [rows_of(file)[row] for origins in batch.origins for _, file, row in origins]
+            pixels = np.concatenate([pixels_of(row["id"], len(row["text"])) for row in documents])
+            assert np.array_equal(batch.get("pixels", pixels[:0]).reshape(-1, 2), pixels)
         return found
 
     def note(self, rows):
@@ -303,7 +323,7 @@ class History:
 
     def save(self, loaders):
         texts = [json.dumps(loader.state_dict()) for loader in loaders]
-        assert max(map(len, texts)) <= 16_000
+        assert max(map(len, texts)) <= 64_000
         self.states = [json.loads(text) for text in texts]
         consumed = shardfeed.consumed(self.states)
         keys = ("rows", "tokens", "padding") if self.length else ("rows",)
@@ -353,6 +373,24 @@ class History:
                 loader.close()
         for step, rows in got.items():
             assert sorted(rows, key=str) == sorted(expected[step], key=str), f"step {step} depends on the shape"
+
+    def try_one_state(self):
+        """Resume from the state of one rank. Either the rows are those of all states, or the Loader says that they may not be."""
+        shape = 1, self.global_batch(), 1
+        with self.loader(shape, 0, self.states, False) as exact:
+            expected = [self.rows(batch) for batch in islice(exact, 3)]
+        for allow_changes in False, True:
+            with warnings.catch_warnings(record=True) as caught:
+                warnings.simplefilter("always")
+                try:
+                    with self.loader(shape, 0, self.more.choice(self.states), allow_changes) as loader:
+                        got = [self.rows(batch) for batch in islice(loader, 3)]
+                except ValueError as error:
+                    assert not allow_changes and "allow_changes" in str(error)
+                    continue
+            has_warned = any("may repeat or be missed" in str(each.message) for each in caught)
+            # A new filter may show in none of the windows that this rank has checked.
+            assert got == expected or has_warned or not allow_changes and any("change filter" in event for event in self.events)
 
     def finish(self):
         """Go on until all documents have come since the last change, and return what the run has consumed."""
@@ -405,30 +443,40 @@ class History:
         files = Counter(number for number, _ in set(given[: max(0, len(given) - 2 * ahead)]))
         return max((number for number in files if files[number] == len(set(file_of.values()))), default=0)
 
-    def check_passes(self, name: str | int, passes: int) -> None:
-        """Check a source's number of finished passes: they lack no more than its changes allow, and no later one is finished."""
+    def check_passes(self, name: str | int, counts: dict) -> None:
+        """Check a source's number of finished passes: they lack nothing, and no later one is finished.
+
+        A repair may lose the rest of documents that have come in part, which are counted.
+        """
+        passes = counts["passes"]
         source, pass_of = self.sources[name], self.passes_of(name)
         lengths = {document: length if self.length else 1 for document, length in source.documents().items()}
         whole = Counter({(document, number): lengths[document] for document in source.always for number in range(passes)})
         came = Counter((document_of(value), pass_of[first_token(value)]) for value in self.seen if self.name_of(value) == name)
         lost = whole - came
-        assert source.beyond_windows(lost) <= source.renumbered, f"{passes} passes of {name} lack {len(lost)} documents"
+        left_out = counts.get("left_out", 0)
+        assert left_out == 0 or source.was_repaired or self.keeps
+        for document in sorted((each for each in lost if came[each]), key=lost.get, reverse=True)[:left_out]:
+            del lost[document]
+        assert sum(lost.values()) <= source.skipped_again, f"{passes} passes of {name} lack {len(lost)} documents"
 
         begun = self.pass_begun(source, pass_of)
         assert passes >= begun, f"all lanes of {name} have begun pass {begun}"
         if self.scale is SCALES["large"]:
-            assert begun > 0 and source.beyond_windows(whole) > source.renumbered, "the source is too small for these checks to fail"
+            assert begun > 0 and sum(whole.values()) > source.skipped_again, "the source is too small for these checks to fail"
 
 
-def run(seed: int, scale: str, folder: Path) -> History:
-    history = History(seed, SCALES[scale], folder)
+def run(seed: int, scale: str, folder: Path, is_rare: bool = False) -> History:
+    history = History(seed, SCALES[scale], folder, is_rare)
     try:
         history.period(False)
         for _ in range(3):
             history.reshape()
             history.period(history.change())
+        if history.more:
+            history.try_one_state()
         for name, counts in history.finish().items():
-            history.check_passes(name, counts["passes"])
+            history.check_passes(name, counts)
     finally:
         print(*history.events, sep="\n")  # which pytest shows if the test fails
     return history
@@ -442,5 +490,5 @@ def test_history(seed, scale, tmp_path):
 
 @pytest.mark.parametrize("seed", RARE)
 def test_rare_history(seed: int, tmp_path: Path) -> None:
-    events = "\n".join(run(seed, "small", tmp_path).events)
+    events = "\n".join(run(seed, "small", tmp_path, is_rare=True).events)
     assert zlib.crc32(events.encode()) == RARE[seed], "the seed gives another history now: keep the order and ranges of the draws"

@@ -1,11 +1,12 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
+	"sync"
 
 	"golang.org/x/sync/errgroup"
 
@@ -32,11 +33,18 @@ type check struct {
 // stream may have changed, the first request for a row begins the check.
 func (s *Stream) Resume(st Start) {
 	o := s.order.Load()
-	mayDiffer := len(st.Marks) > 0 && (st.AllowChanges || slices.ContainsFunc(st.Marks, s.hasOtherLength))
+	mayDiffer := st.AllowChanges && (st.Changed || len(st.Marks) > 0) || st.isRedealt() || slices.ContainsFunc(st.Marks, s.hasOtherLength)
+	o.complete.Store(!st.Coverage.Stale && !st.lacksNeededRank())
 	// A change may lie between the cursor and the sections that the lanes hold.
 	wasChanged := o.changed.Swap(st.Changed)
 	forget := wasChanged || st.Changed || mayDiffer && st.CanChange() == nil
 	for number, marks := range st.byLane(o.Lanes) {
+		if st.isRedealt() {
+			marks = nil
+		}
+		if !st.Changed { // a bookmark without rows then only points to the lane's start
+			marks = slices.DeleteFunc(marks, Bookmark.isJump)
+		}
 		o.lanes[number].remember(marks, forget)
 	}
 	o.checking.Lock()
@@ -49,6 +57,13 @@ func (s *Stream) Resume(st Start) {
 
 // Changed reports whether the stream is known to have changed since the run began.
 func (s *Stream) Changed() bool { return s.order.Load().changed.Load() }
+
+// AwaitsLanes reports whether the bookmarks that Resume has got are from other lanes, and no reader has begun
+// the new ones yet. A cursor then passes on those bookmarks.
+func (s *Stream) AwaitsLanes() bool {
+	c := s.order.Load().check.Load()
+	return c != nil && c.start.isRedealt()
+}
 
 // beginCheck begins the check if necessary, and returns it. It returns nil if readers need not
 // wait.
@@ -104,16 +119,79 @@ func (o *order) retryCheck() {
 	}
 }
 
-// findChanges makes the bookmarked sections of the probed lanes and of the rank's own lanes again.
-// Those of its own lanes that differ jump.
+// findChanges finds out which of the rank's own lanes can't go on as their bookmarks say, and makes them jump.
 func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 	st := c.start
+	if st.isRedealt() {
+		return s.changeLanes(ctx, o, c)
+	}
 	marks := st.byLane(o.Lanes)
-	differences := make([]*otherRowsError, o.Lanes)
-	var probed []int
+	differences, probed, err := s.compareLanes(ctx, o, st, marks)
+	if err != nil {
+		return err
+	}
+	differs := func(lane int) bool { return differences[lane] != nil }
+	first := slices.IndexFunc(differences, func(d *otherRowsError) bool { return d != nil })
+	doubt := st.CanChange()
+	switch {
+	case first < 0 && !st.Changed:
+		return nil
+	case first < 0 && st.OwnOnly:
+		doubt = nil
+	case first < 0:
+		doubt = st.CanGoOn()
+	case doubt != nil && !st.AllowChanges:
+		return fmt.Errorf("pipeline: %s gives other rows than before, but %w", s.name, doubt)
+	default:
+		if err := o.lanes[first].checkRepeatable(ctx, differences[first]); err != nil {
+			return err
+		}
+	}
+	guess := s.guessing(ctx, o, marks)
+
+	// Bookmarks that aren't exact may lack a section of which some rows were delivered. That section
+	// can't be compared, so without records its lane jumps if a probed lane differs. All ranks probe the same
+	// lanes, so they decide alike.
+	jumpUnknown := !st.Coverage.Exact && slices.ContainsFunc(probed, differs)
+	jumps := make([]*jump, o.Lanes)
+	isUnrecorded := false
+	group, reading := errgroup.WithContext(ctx)
+	for number := st.FirstLane; number < st.EndLane; number++ {
+		own := marks[number]
+		isRecent := len(own) > 0 && own[len(own)-1].isRecent || len(own) == 0 && slices.ContainsFunc(st.Marks, Bookmark.IsRecent)
+		switch {
+		case len(own) == 0 && doubt != nil && st.Reached[number] > 0:
+			if jumps[number], err = guess(number, st.Passed[number]); err != nil {
+				return errors.Join(err, group.Wait())
+			}
+		case isRecent && differs(number):
+			jumps[number] = new(o.jumpFrom(o.Lanes, own))
+		case !isRecent && (differs(number) || jumpUnknown && !own.cover(st.Reached[number], 0)):
+			isUnrecorded = true
+			group.Go(func() error {
+				j, err := o.lanes[number].jumpWithoutRecords(reading, st, own)
+				jumps[number] = &j
+				return err
+			})
+		}
+	}
+	if err := group.Wait(); err != nil {
+		return err
+	}
+	if s.applyJumps(o, c, jumps) {
+		s.warnOfChange(st, jumps, change{isNew: first >= 0, isUnrecorded: isUnrecorded, isNearby: doubt != nil})
+	}
+	return nil
+}
+
+// compareLanes makes the bookmarked sections of the probed lanes and of the rank's own lanes again. It returns
+// the first difference of each lane, and the probed lanes.
+func (s *Stream) compareLanes(ctx context.Context, o *order, st Start, marks []bookmarks) (differences []*otherRowsError, probed []int, err error) {
+	differences = make([]*otherRowsError, o.Lanes)
+	tells := func(b Bookmark) bool { return !b.isJump() || !b.isRecent }
 	group, comparing := errgroup.WithContext(ctx)
 	for number, l := range o.lanes {
-		isProbe := len(probed) < probedLanes && len(marks[number]) > 0 && st.knowsWindow(number, marks[number])
+		isProbe := len(probed) < probedLanes && slices.ContainsFunc(marks[number], tells) && st.knowsWindow(number, marks[number])
 		if isProbe {
 			probed = append(probed, number)
 		}
@@ -121,71 +199,110 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 			continue
 		}
 		group.Go(func() (err error) {
-			differences[number], err = l.compare(comparing, marks[number].current(st.Passed[number], st.Reached[number], st.Changed))
+			current := marks[number].current(st.Passed[number], st.Reached[number], st.Changed)
+			differences[number], err = l.compare(comparing, current.essential())
 			if !st.owns(number) {
 				l.pause()
 			}
 			return err
 		})
 	}
-	if err := group.Wait(); err != nil {
-		return err
-	}
-	differs := func(lane int) bool { return differences[lane] != nil }
-	first := slices.IndexFunc(differences, func(d *otherRowsError) bool { return d != nil })
-	if first < 0 {
-		return nil
-	}
-	if err := st.CanChange(); err != nil {
-		return fmt.Errorf("pipeline: %s gives other rows than before, but %w", s.name, err)
-	}
-	if err := o.lanes[first].checkRepeatable(ctx, differences[first]); err != nil {
-		return err
-	}
+	return differences, probed, group.Wait()
+}
 
-	// Bookmarks that aren't exact may lack a section of which some rows were delivered. That section
-	// can't be compared, so its lane jumps if a probed lane differs. All ranks probe the same lanes,
-	// so they decide alike.
-	jumpUnknown := !st.Coverage.Exact && slices.ContainsFunc(probed, differs)
-	jumps := make([]*Bookmark, o.Lanes)
-	group, reading := errgroup.WithContext(ctx)
-	for number := st.FirstLane; number < st.EndLane; number++ {
-		if !differs(number) && (!jumpUnknown || marks[number].cover(st.Reached[number], 0)) {
+// guessing returns a function that estimates the jump of a lane without bookmarks. Its result is nil if no lane
+// has any, and the lane then begins at its start.
+func (s *Stream) guessing(ctx context.Context, o *order, marks []bookmarks) func(lane, before int) (*jump, error) {
+	known := sync.OnceValues(func() (*estimate, error) { return s.estimateFrom(ctx, o, marks) })
+	return func(lane, before int) (*jump, error) {
+		e, err := known()
+		if e == nil {
+			return nil, err
+		}
+		return new(e.jump(o, len(marks), lane, before)), nil
+	}
+}
+
+// changeLanes is findChanges for bookmarks that are from other lanes. All lanes jump, so it needn't compare any.
+func (s *Stream) changeLanes(ctx context.Context, o *order, c *check) error {
+	st := c.start
+	marks := st.byLane(o.EarlierLanes[st.deal(st.Deals)])
+	guess := s.guessing(ctx, o, marks)
+	isNearby := st.CanChange() != nil
+	old := make([]jump, len(marks))
+	for lane, own := range marks {
+		if len(own) > 0 {
+			old[lane] = o.jumpFrom(len(marks), own)
 			continue
 		}
-		group.Go(func() error {
-			passed, reached := st.delivered(number, marks[number])
-			next, err := o.lanes[number].nextWindowStart(reading, marks[number], reached)
-			jumps[number] = &Bookmark{lane: number, readPosition: next, before: passed}
+		if st.Coverage.Exact { // only skipped steps have had rows of it
+			continue
+		}
+		isNearby = true
+		j, err := guess(lane, 0)
+		if err != nil {
 			return err
-		})
+		}
+		old[lane] = *cmp.Or(j, new(jump))
 	}
-	if err := group.Wait(); err != nil {
-		return err
+	jumps := make([]*jump, o.Lanes)
+	for lane := st.FirstLane; lane < st.EndLane; lane++ {
+		jumps[lane] = new(o.redeal(old, lane))
 	}
-	s.applyJumps(o, c, jumps)
+	if s.applyJumps(o, c, jumps) {
+		s.warnOfChange(st, jumps, change{isNearby: isNearby})
+	}
 	return nil
 }
 
 // applyJumps marks the stream as changed, and gives each lane its jump, if that isn't nil. It does
-// nothing if another Resume has replaced the check.
-func (s *Stream) applyJumps(o *order, c *check, jumps []*Bookmark) {
+// nothing if another Resume has replaced the check, and reports whether it has done it.
+func (s *Stream) applyJumps(o *order, c *check, jumps []*jump) bool {
 	o.checking.Lock()
-	current := o.check.Load() == c
-	if current {
-		o.changed.Store(true)
-		for number, mark := range jumps {
-			if mark != nil {
-				o.lanes[number].remember(bookmarks{*mark}, true)
-			}
+	defer o.checking.Unlock()
+	if o.check.Load() != c {
+		return false
+	}
+	o.changed.Store(true)
+	for number, j := range jumps {
+		if l := o.lanes[number]; j != nil {
+			l.remember(bookmarks{j.bookmark(l)}, true)
 		}
 	}
-	o.checking.Unlock()
-	if current {
-		s.Options.Warn(fmt.Sprintf("%s gives other rows than before, since its transform, its packed length or a file has changed. "+
-			"So that no document repeats, a lane leaves out the rest of its current window: at most one window for each of %d lanes. "+
-			"In a mixture, or after a change of the global batch, some rows after it may be left out too. "+
-			"If that window ends its pass, the next pass begins. From now on, a resume needs the saved positions of all ranks", s.name, o.Lanes))
+	return true
+}
+
+// change is what a check has found in a stream that has changed, now or earlier.
+type change struct {
+	isNew        bool // some lane gives other rows than its bookmarks say
+	isUnrecorded bool // such a lane has bookmarks without records
+	isNearby     bool // the bookmarks of some rank or step are missing
+}
+
+const namesItsInputs = "names its inputs: with the key __input__ in a batched transform of Python, or with Rows.SetInputs in Go"
+
+func (s *Stream) warnOfChange(st Start, jumps []*jump, c change) {
+	const differs = "%s gives other rows than before, since its transform, its packed length or a file has changed. %s. From now on, an exact resume needs the saved positions of all ranks"
+	switch {
+	case c.isNearby:
+		s.Options.Warn(fmt.Sprintf("%s has changed in this run, and the saved position doesn't tell where each lane is. The lanes go on near the right place, so documents may repeat or be missed. To go on exactly, resume from the saved positions of all ranks", s.name))
+	case c.isUnrecorded:
+		s.Options.Warn(fmt.Sprintf(differs, s.name, "An earlier release has saved the position, so a lane leaves out the rest of its current window, and in a mixture some rows after it. If that window ends its pass, the next pass begins"))
+	case c.isNew:
+		s.Options.Warn(fmt.Sprintf(differs, s.name, "The lanes go on with the stored rows that haven't come. They may leave out the rest of some, which pipeline.Consumed counts"))
+	}
+	omitted, skipped := 0, st.Skipped
+	for _, j := range jumps {
+		if j != nil {
+			omitted += j.omitted
+			skipped = skipped || j.skipped && !c.isNearby
+		}
+	}
+	if omitted > 0 {
+		s.Options.Warn(fmt.Sprintf("%s: the lanes of this rank leave out %d documents, since the saved position had no room to name them, or couldn't tell them apart. That takes least room if the transform %s", s.name, omitted, namesItsInputs))
+	}
+	if skipped {
+		s.Options.Warn(fmt.Sprintf("%s has changed, so the skipped steps have other documents than before the change, and documents that they had then may return. To keep certain ones out, let the transform drop them", s.name))
 	}
 }
 
@@ -231,71 +348,10 @@ func (l *lane) checkRepeatable(ctx context.Context, first *otherRowsError) error
 	if !ok && err != nil {
 		return err
 	}
-	if ok && second.made == first.made {
+	if ok && second.made.agrees(first.made) {
 		return nil
 	}
 	return fault.Optionf("pipeline: the transform %s gives other rows each time that it gets the same ones from %s, so the run can't go on exactly: it must not remember rows, and must draw random numbers only from the seed of a row", l.stream.Name, l.stream.name)
-}
-
-// nextWindowStart returns the target of a jump: the start of the first window from which none of
-// the lane's rows before reached has come.
-func (l *lane) nextWindowStart(ctx context.Context, marks bookmarks, reached int) (readPosition, error) {
-	last, ok := marks.at(reached - 1)
-	if !ok && len(marks) > 0 { // nothing has come since a jump
-		return marks[0].readPosition, nil
-	}
-	if !ok {
-		return l.skipWindow(ctx, readPosition{}, l.stream.length(), 0)
-	}
-	if last.isJump() {
-		return last.readPosition, nil
-	}
-	// A bookmark in the short form doesn't say where its window ends, so that window is read again.
-	// Such a cursor may also have delivered rows beyond its only bookmark. They are assumed to come
-	// from sections with about as many rows as the bookmarked one, and their windows are left out too.
-	windows, needed := 0, 0
-	if beyond := reached - last.end(); beyond > 0 && last.length > 0 {
-		windows = 1 + beyond*5/4/last.rows
-	} else if beyond > 0 {
-		needed = last.offset + 1024 // an unpacked window has many sections
-	}
-	next := readPosition{pass: last.pass, file: last.until.file, row: last.until.row}
-	var err error
-	if last.until == (fileRow{}) || needed > 0 {
-		next, err = l.skipWindow(ctx, last.readPosition, last.length, needed)
-	}
-	for ; windows > 0 && err == nil; windows-- {
-		next, err = l.skipWindow(ctx, next, last.length, 0)
-	}
-	return next, err
-}
-
-// skipWindow reads the window that begins at a position, and returns the position after it. length
-// is the packed length before the change, on which the size of the window depends. If the window
-// has fewer rows than needed, skipWindow skips the next one too.
-func (l *lane) skipWindow(ctx context.Context, from readPosition, length, needed int) (readPosition, error) {
-	for lastPass := from.pass + l.order.Lanes; from.pass <= lastPass; from = (readPosition{pass: from.pass + 1}) {
-		files := l.order.filesOf(l.number, from.pass)
-		scanner := l.stream.files.Scan(ctx, files[min(from.file, len(files)):], from.row, l.stream.windowLimit(length))
-		read, err := scanner.Next()
-		scanner.Close()
-		switch {
-		case err == io.EOF:
-			continue
-		case errors.Is(err, fault.ErrShortened):
-			return readPosition{pass: from.pass, file: from.file + 1}, nil
-		case err != nil:
-			return from, err
-		}
-		until, rows := endOf(read, from.file), read.Len()
-		_ = read.Close() // it was only read
-		next := readPosition{pass: from.pass, file: until.file, row: until.row}
-		if rows < needed {
-			return l.skipWindow(ctx, next, length, 0)
-		}
-		return next, nil
-	}
-	return from, nil
 }
 
 // otherRowsError reports a section that differs from its bookmark.

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
@@ -14,7 +15,7 @@ import (
 // deal divides the files into one group for each lane. It takes them from largest to smallest, and
 // adds each to the group with the fewest bytes. Unless the order is sequential, a hash of the name
 // breaks ties, so the order of the listing doesn't matter.
-func deal(o Order) [][]string {
+func deal(o Order, lanes int) [][]string {
 	tie := make([]uint64, len(o.Files))
 	byBytes := make([]int, len(o.Files))
 	for i, f := range o.Files {
@@ -26,9 +27,9 @@ func deal(o Order) [][]string {
 	slices.SortStableFunc(byBytes, func(a, b int) int {
 		return cmp.Or(cmp.Compare(o.Files[b].Bytes, o.Files[a].Bytes), cmp.Compare(tie[a], tie[b]))
 	})
-	members := make([][]int, o.Lanes)
-	fill(descending(o.Files), o.Lanes, func(k, group int) { members[group] = append(members[group], byBytes[k]) })
-	groups := make([][]string, o.Lanes)
+	members := make([][]int, lanes)
+	fill(descending(o.Files), lanes, func(k, group int) { members[group] = append(members[group], byBytes[k]) })
+	groups := make([][]string, lanes)
 	for group, files := range members {
 		if o.Sequential {
 			slices.Sort(files)
@@ -52,16 +53,44 @@ func fill(sizes []int64, groups int, add func(i, group int)) []int64 {
 	return sums
 }
 
-// filesOf returns the files that a lane reads in a pass, in their order. The lane takes the next
-// group in each pass, so that in the long run all rows come equally often.
-func (o *order) filesOf(lane, pass int) []string {
-	group := (lane + pass) % o.Lanes
-	names := o.groups[group]
+// groupOf returns the files that a lane reads in a pass, if there are so many lanes. The lane takes the
+// next group in each pass, so that in the long run all rows come equally often.
+func (o *order) groupOf(lanes, lane, pass int) []string {
+	o.dealing.Lock()
+	defer o.dealing.Unlock()
+	if o.groups[lanes] == nil {
+		o.groups[lanes] = deal(o.Order, lanes)
+	}
+	return o.groups[lanes][(lane+pass)%lanes]
+}
+
+// filesOf is filesAmong for the present lanes.
+func (o *order) filesOf(lane, pass int) []string { return o.filesAmong(o.Lanes, lane, pass) }
+
+// filesAmong returns the files of groupOf, with their folder, in the order in which the lane reads them.
+func (o *order) filesAmong(lanes, lane, pass int) []string {
+	group := (lane + pass) % lanes
+	names := o.groupOf(lanes, lane, pass)
 	shuffled := make([]string, len(names))
 	for i, k := range o.shuffle(len(names), "files", pass, group) {
 		shuffled[i] = o.Folder + names[k]
 	}
 	return shuffled
+}
+
+// startsAmong returns the stored bytes before each file of filesAmong, and then those of all.
+func (o *order) startsAmong(lanes, lane, pass int) []int64 {
+	o.listing.Do(func() {
+		o.bytes = make(map[string]int64, len(o.Files))
+		for _, f := range o.Files {
+			o.bytes[f.Name] = max(1, f.Bytes)
+		}
+	})
+	starts := []int64{0}
+	for i, name := range o.filesAmong(lanes, lane, pass) {
+		starts = append(starts, starts[i]+o.bytes[strings.TrimPrefix(name, o.Folder)])
+	}
+	return starts
 }
 
 // shuffle returns a permutation of 0 to n-1 that depends only on the seed and a key. In a

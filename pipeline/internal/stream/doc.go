@@ -1,7 +1,7 @@
 // Package stream numbers the rows of files that were never counted, so that a sampler can order
 // them by arithmetic and a run can resume at any step.
 //
-// The files are divided among a fixed number of lanes. A lane is an endless sequence of shuffled,
+// The files are divided among a number of lanes. A lane is an endless sequence of shuffled,
 // transformed and perhaps packed rows, and row r of lane l is the stream's sample
 // l*sampler.LaneRows + r. This package makes the row that a sample stands for. sampler.Endless
 // decides which samples a step has, and package streamstate stores the choices of a run, such as
@@ -21,8 +21,9 @@
 //
 // A section (section.go) is the consecutive rows of a lane that are made, kept in memory and
 // bookmarked as one. Without packing, it is the result of one TransformBatch. With packing, it is the packed
-// rows of a whole window, or of several windows if one gives too few (fullrows.go). A packed row
-// consists of pieces, each a document or a part of one.
+// rows of a whole window, or of several windows if one gives too few, or of a part of one if its
+// documents keep large columns (fullrows.go). A packed row consists of pieces, each a document or a
+// part of one.
 //
 // Nothing carries over from one section to the next. So row r of a lane depends only on the files,
 // the [Config], the [Packing] and the [Order], and never on the rank, the timing or an earlier
@@ -32,7 +33,7 @@
 //
 // # Slots and ranks
 //
-// sampler.Endless divides the global batch into slots, whose number is fixed for the run. Each lane
+// sampler.Endless divides the global batch into slots, whose number changes only with the lanes. Each lane
 // serves neighbouring slots, which take its rows in turn, and each rank reads neighbouring slots.
 // (If the lanes don't divide the slots, the slots at their borders alternate, so that all lanes are
 // read equally fast.) So a step has the same rows on any number of ranks, and a rank opens only the
@@ -101,19 +102,32 @@
 // exactly. A lane that has skipped a lost file needs no option: it accepts the different section,
 // and drops its bookmarks from there on.
 //
-// In a lane that differs, the old rows can't be made again, so it is unknown which documents of the
-// current window were delivered. The lane therefore jumps: it leaves out the rest of that window,
-// and its next row is the first of the next window. No document repeats within the pass, and the
-// row numbers go on without a gap. If that window was the pass's last, the next pass begins early.
-// If the example resumes after step 2 with a transform that changes all rows, lane 1
-// leaves out a1, a2 and a3, and step 3 is b0 b1 | a4 a5. A jump depends only on the bookmarks and
-// the step, so ranks that share a lane agree on it. It is stored as a bookmark without rows.
+// In a lane that differs, the old rows can't be made again. So a cursor stores a record (record.go)
+// with each bookmark, which says what is still to come of the section in terms of stored rows. For
+// that, a lane notes the contents (contents.go) of each section that it makes. Most stored rows have
+// come whole or not at all, and take one bit. Others have come in part, because packing has split their
+// document, or because they gave several. If the transform doesn't name its inputs, all rows of a call
+// count as one. Of such rows, the record lists the pieces that are to come, by a fingerprint of their
+// documents. They come if the new transform makes those documents again, and are counted as left out
+// if it doesn't. A cursor that would get too large has less detailed records, and leaves out more.
+//
+// The lane then jumps. It gets a backlog (backlog.go): a list of stretches of files, which it reads
+// before it goes on with its own passes. Here the only stretch is the current window, restricted to the
+// rows that the record selects. The row numbers go on without a gap, and around the holes, which are the
+// rows that some slots have taken ahead of others. If the example resumes after step 2 with a transform
+// that gives capitals, lane 1 has the backlog a1 a2 a3, and step 3 is B0 B1 | A1 A2. A jump depends only
+// on the bookmarks, so ranks that share a lane agree on it. It is stored as a bookmark without rows, and
+// cursors have the backlog until the lane is through it. Its sections have records like any others, so a
+// second change needs nothing more.
+//
+// Another number of lanes is a jump of all of them, with backlogs that divide the rest of the current
+// pass (redeal.go). Bookmarks of earlier releases have no records (unrecorded.go).
 //
 // After a jump, a replay from row 0 would give other rows than the run has had. So the cursor marks
-// the stream as changed, and each later resume needs a bookmark for every lane ([Start.CanGoOn]).
-// To learn of a change that its own lanes don't show, a rank also checks the first few lanes that
-// have bookmarks, even if it doesn't read them. If lanes remain unchecked, its cursor says that
-// they may have jumped ([Start.LeavesUnchecked]).
+// the stream as changed, and each later resume needs a bookmark for every lane ([Start.CanGoOn]). If it
+// allows changes, a lane without one jumps to an estimate instead (estimate.go). To learn of a change
+// that its own lanes don't show, a rank also checks the first few lanes that have bookmarks, even if it
+// doesn't read them.
 //
 // Changes of the listing are handled before they get here. Package streamstate refuses new files,
 // and passes a lost or replaced file in [Order] with its old size, so that the deal stays the same.

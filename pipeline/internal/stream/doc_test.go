@@ -60,7 +60,10 @@ func save(ranks []exampleRank, step int) (marks []Bookmark) {
 	for _, r := range ranks {
 		st := r.startAt(step)
 		for lane := st.FirstLane; lane < st.EndLane; lane++ {
-			marks = append(marks, r.Bookmarks(lane, st.Passed[lane], st.Reached[lane])...)
+			at := Progress{Passed: st.Passed[lane], Taken: st.Passed[lane], Ahead: r.steps.Ahead(0, step)[0][lane]}
+			for _, forms := range r.Bookmarks(lane, at, step > 0) {
+				marks = append(marks, *forms[len(forms)-1])
+			}
 		}
 	}
 	return marks
@@ -113,8 +116,11 @@ func TestStepsAreTheSameOnAnyRanks(t *testing.T) {
 
 func TestBookmarksNameTheCurrentSections(t *testing.T) {
 	got := afterStep2(t, nil)
+	if r := got[1].record; len(got[0].record.windows) > 0 || !slices.Equal(r.pending, between(6, 9)) || !slices.Equal(r.windows[0].whole, between(1, 4)) {
+		t.Errorf("the records are %+v and %+v", got[0].record, r)
+	}
 	for i := range got {
-		got[i].hash = 0
+		got[i].hash, got[i].record, got[i].isRecent = 0, nil, false
 	}
 	want := []Bookmark{
 		{lane: 0, readPosition: readPosition{row: 4}, before: 4, rows: 2, until: fileRow{row: 6}, passed: 6},
@@ -160,11 +166,11 @@ func TestOnlyLanesThatDifferJump(t *testing.T) {
 		changed bool
 	}{
 		{"no change", unchanged, 3, "b0 b1 | a1 a2", false},
-		{"all rows differ", strings.ToUpper, 3, "B0 B1 | A4 A5", true},
-		{"a row of lane 1 differs", replacing("a2"), 3, "b0 b1 | a4 a5", true},
+		{"all rows differ", strings.ToUpper, 3, "B0 B1 | A1 A2", true},
+		{"a row of lane 1 differs", replacing("a2"), 3, "b0 b1 | a1 x", true},
 		{"a row of lane 0 differs", replacing("a5"), 3, "b0 b1 | a1 a2", true},
 		{"no current row differs", replacing("b1"), 3, "b0 x | a1 a2", false},
-		{"a skipped step drops new rows", strings.ToUpper, 4, "B2 C0 | B0 B1", true},
+		{"a skipped step drops new rows", strings.ToUpper, 4, "B2 C0 | A3 A4", true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			ranks := openExample(t, 2, c.rename)
@@ -181,6 +187,18 @@ func TestOnlyLanesThatDifferJump(t *testing.T) {
 	}
 }
 
+func TestLanesWithoutRecordsLeaveOutTheirWindow(t *testing.T) {
+	marks := afterStep2(t, unchanged)
+	for i := range marks {
+		marks[i].record, marks[i].isRecent = nil, false
+	}
+	ranks := openExample(t, 2, strings.ToUpper)
+	resume(ranks, 3, marks, true)
+	if got, want := readStep(t, ranks, 3), "B0 B1 | A4 A5"; got != want {
+		t.Errorf("step 3 has %s, want %s", got, want)
+	}
+}
+
 func TestRefusedChanges(t *testing.T) {
 	var calls atomic.Int64
 	numbering := func(name string) string { return fmt.Sprint(name, calls.Add(1)) }
@@ -193,7 +211,6 @@ func TestRefusedChanges(t *testing.T) {
 		want         string
 	}{
 		{strings.ToUpper, marks, false, 6, "has given other rows than before"},
-		{strings.ToUpper, marks[1:], true, 6, "resume from the saved positions of all ranks"},
 		{strings.ToUpper, marks, true, 5, "can't go back before the saved position"},
 		{numbering, marks, true, 6, "gives other rows each time"},
 	} {

@@ -16,6 +16,27 @@ const (
 	manyTokens    = 1 << 25 // limits the memory if rows are very long
 )
 
+// A section with kept columns is made a few documents at a time, since these may be large. It ends once it has
+// someBytes and little enough padding, and in any case at mostBytes.
+const (
+	someBytes   = 32 << 20
+	somePadding = 0.03
+	mostBytes   = 256 << 20
+)
+
+// isComplete reports whether a section that packs into so many rows takes in no further stored rows.
+func (s *Stream) isComplete(o *order, sec *laneSection, rows int) bool {
+	if s.keepsColumns() && (sec.bytes >= mostBytes || sec.bytes >= someBytes && s.padding(sec.tokens, rows) <= somePadding || rows >= manyRows) {
+		return true
+	}
+	if len(sec.windows[len(sec.windows)-1].later) > 0 {
+		return false
+	}
+	// A lane may take few rows of each window in a backlog. It then gathers as many as a window has.
+	isThin := sec.stretch > 0 && sec.lacking > 0
+	return !o.FullRows && !isThin || s.isFull(sec, rows)
+}
+
 // isFull reports whether a section that packs into so many rows needs no further window.
 func (s *Stream) isFull(sec *laneSection, rows int) bool {
 	return rows >= manyRows || sec.tokens >= manyTokens || s.padding(sec.tokens, rows) <= littlePadding
@@ -29,9 +50,20 @@ func (s *Stream) padding(tokens, rows int) float64 {
 	return 1 - float64(tokens)/float64(rows*s.packing.Length)
 }
 
-// extend adds the documents of the next window to a section that isn't packed yet.
+// extend adds the next documents to a section that isn't packed yet.
 func (sec *laneSection) extend(next *laneSection) {
+	if sec.until == next.until {
+		sec.windows = sec.windows[:len(sec.windows)-1]
+	}
+	for _, p := range next.pieces {
+		p.window = len(sec.windows)
+	}
+	sec.windows = append(sec.windows, next.windows...)
 	sec.pieces = append(sec.pieces, next.pieces...)
+	sec.lacking -= next.inputs
+	sec.bytes += next.bytes
+	sec.leftOut += next.leftOut
+	sec.tooLong += next.tooLong
 	sec.inputs += next.inputs
 	sec.size += next.size
 	sec.tokens += next.tokens

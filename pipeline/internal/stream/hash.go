@@ -20,17 +20,10 @@ func (s *Stream) hash(results []*result) int {
 			numbers = binary.LittleEndian.AppendUint64(numbers, o.seed)
 		}
 		h.Write(numbers)
-		columns := r.columns
 		if r.rows() == 0 {
 			continue
 		}
-		if s.Opaque() {
-			columns = columns[1:]
-		}
-		if s.packing != nil { // kept columns are large, and may have pixels that another decoder rounds differently
-			columns = columns[:s.tokenColumns()]
-		}
-		for _, c := range columns {
+		for _, c := range s.hashedColumns(r) {
 			h.Write(batch.Values("", c.Offsets).Data)
 			if c.Type < batch.Float16 {
 				h.Write(c.Data)
@@ -38,6 +31,18 @@ func (s *Stream) hash(results []*result) int {
 		}
 	}
 	return int(h.Sum32())/forms*forms + s.form()
+}
+
+// hashedColumns returns the columns of a result that a hash covers, apart from their floats. Kept columns are
+// large, and may have pixels that another decoder rounds differently.
+func (s *Stream) hashedColumns(r *result) []batch.Column {
+	switch {
+	case s.Opaque():
+		return r.columns[1:]
+	case s.packing != nil:
+		return r.columns[:s.tokenColumns()]
+	}
+	return r.columns
 }
 
 // The forms that the rows of a section can have. They are stored in the hash of a bookmark.

@@ -62,11 +62,14 @@ func open(t *testing.T, cfg Config, packing *Packing, order Order) *Stream {
 func renaming(rename func(name string) string) func(context.Context, *TransformBatch) ([]batch.Column, error) {
 	return func(_ context.Context, c *TransformBatch) ([]batch.Column, error) {
 		var rows [][]byte
-		for _, name := range namesIn(c.Batch) {
+		var inputs []int
+		for i, name := range namesIn(c.Batch) {
 			if name = rename(name); name != "" {
 				rows = append(rows, []byte(name))
+				inputs = append(inputs, i)
 			}
 		}
+		c.SetInputs(inputs)
 		return []batch.Column{batch.Ragged("name", rows)}, nil
 	}
 }

@@ -20,6 +20,7 @@ type lane struct {
 
 	mu         sync.Mutex
 	marks      bookmarks
+	backlog    backlog       // from its last change
 	production *production   // or nil
 	waiting    []int         // the rows that readers wait for
 	changed    chan struct{} // is closed and replaced to wake those readers
@@ -93,7 +94,8 @@ func (l *lane) restart(row int) *production {
 		prod.err = fault.Optionf("pipeline: %s has changed in this run, so it can't go back before the saved position: load an earlier one, with the transform and the files of that time", l.stream.name)
 		return prod
 	}
-	l.stream.start(func() { l.produce(ctx, prod, from) })
+	first := l.backlog
+	l.stream.start(func() { l.produce(ctx, prod, from, first) })
 	return prod
 }
 
@@ -223,6 +225,9 @@ func (l *lane) needsSection(prod *production) bool {
 	if 4*(prod.wanted-prod.began) >= max(1, mean) {
 		missing += max(mean, pace.Slack/4)
 	}
+	if l.stream.keepsColumns() { // each pending section is only a few documents of the next one
+		return prod.pending < pace.Sections && missing > 0
+	}
 	if prod.made == 0 && prod.pending > 0 {
 		return false
 	}
@@ -264,12 +269,12 @@ func (l *lane) awaitNeed(ctx context.Context, prod *production) error {
 // the production has skipped a lost file: the rows must differ then, so the old bookmarks from here
 // on are dropped.
 func (l *lane) add(prod *production, sec *laneSection, afterGap bool) error {
+	mark := l.markOf(sec)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.production != prod {
 		return context.Canceled
 	}
-	mark := Bookmark{lane: l.number, readPosition: sec.readPosition, before: sec.before, rows: sec.rows(), hash: sec.hash, until: sec.until, length: l.stream.length()}
 	known, isKnown := l.marks.at(sec.before)
 	isKnown = isKnown && !known.isJump() && known.before == sec.before && (sec.rows() > 0 || known.readPosition == sec.readPosition)
 	if isKnown && !known.agrees(mark) {

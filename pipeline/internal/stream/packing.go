@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -23,7 +24,8 @@ type Packing struct {
 }
 
 // measure sets the length of each document of a section, which is 0 for one that is too long and left
-// out. It fails if the columns of a document differ in length, or if its kept values can't be packed.
+// out. The rest of a document from before a change has its length already. measure fails if the columns of
+// a document differ in length, or if its kept values can't be packed.
 func (s *Stream) measure(sec *laneSection) error {
 	for i, d := range sec.pieces {
 		_, length := itemsOf(&d.columns[0], d.row)
@@ -35,13 +37,14 @@ func (s *Stream) measure(sec *laneSection) error {
 		if s.packing.Drop && length > s.packing.Length {
 			s.warnOfTooLong(d, length)
 			sec.tooLong++
+			sec.pieces[i].length = 0
 			continue
 		}
 		if err := s.checkKept(d, length); err != nil {
 			return err
 		}
-		sec.pieces[i].length = length
-		sec.tokens += length
+		sec.pieces[i].length = cmp.Or(d.length, length)
+		sec.tokens += sec.pieces[i].length
 	}
 	return nil
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// task is a section that is being made. A task whose done is nil marks the end of a pass.
+// task is a section that is being made. A task whose done is nil marks the end of a stretch.
 type task struct {
 	done    chan struct{} // is closed when section or err is set
 	section *laneSection
@@ -27,6 +27,7 @@ type task struct {
 type producer struct {
 	*lane
 	production *production
+	backlog    backlog
 	tasks      chan *task
 	working    sync.WaitGroup
 	claimed    bool // whether claim has reserved a pending section that has no task yet
@@ -34,16 +35,17 @@ type producer struct {
 
 	// These belong to the goroutine that adds sections.
 	pass     int          // of the last section
+	losses   losses       // of the lane, before the next section
 	unfilled *laneSection // a packed section that waits for more windows, or nil
 	packed   packingStats
 	counted  passCounter
 }
 
 // produce makes sections from a bookmark on, as they are needed, until that fails or ctx ends.
-func (l *lane) produce(ctx context.Context, prod *production, from Bookmark) {
-	p := &producer{lane: l, production: prod, tasks: make(chan *task, l.order.pace.Load().Sections)}
+func (l *lane) produce(ctx context.Context, prod *production, from Bookmark, first backlog) {
+	p := &producer{lane: l, production: prod, backlog: first, losses: from.losses, tasks: make(chan *task, l.order.pace.Load().Sections)}
 	p.pass = from.pass
-	p.packed.fromStart = from.file == 0 && from.row == 0
+	p.packed.fromStart = from.readPosition == readPosition{pass: from.pass}
 	defer p.working.Wait()
 	var readErr error
 	p.working.Go(func() {
@@ -91,14 +93,16 @@ func (p *producer) fill(sec *laneSection, gaps bool) error {
 	if s.packing == nil {
 		return p.addSection(sec, gaps)
 	}
-	p.packed.inputs += sec.inputs
-	p.packed.documents += len(sec.pieces)
+	if sec.stretch == 0 { // the rest of a window tells nothing about a filter
+		p.packed.inputs += sec.inputs
+		p.packed.documents += len(sec.pieces)
+	}
 	if p.unfilled != nil {
 		p.unfilled.extend(sec)
 		sec, p.unfilled = p.unfilled, nil
 	}
 	rows := s.group(sec)
-	if p.order.FullRows && !s.isFull(sec, len(rows)) {
+	if !s.isComplete(p.order, sec, len(rows)) {
 		p.unfilled = sec
 		p.release(p.production)
 		return nil
@@ -132,7 +136,9 @@ func (p *producer) packRows(sec *laneSection, rows [][]groups.Segment, passEnded
 
 // addSection gives the lane its next section.
 func (p *producer) addSection(sec *laneSection, gaps bool) error {
-	sec.before = p.production.end // which only this goroutine changes
+	sec.place(p.production.end, p.backlog.holes) // only this goroutine changes the end
+	sec.losses = p.losses
+	p.losses = p.losses.plus(sec.ownLosses())
 	p.count(&p.counted, sec)
 	p.pass = sec.pass
 	return p.add(p.production, sec, gaps)
@@ -151,7 +157,7 @@ const manyDropped = 1_000_000
 // and warns after manyDropped stored rows.
 func (p *producer) watch(empty *emptySections, sec *laneSection) error {
 	s := p.stream
-	if len(sec.pieces) > 0 && (s.packing == nil || sec.tokens > 0) {
+	if sec.stretch > 0 || len(sec.pieces) > 0 && (s.packing == nil || sec.tokens > 0) {
 		*empty = emptySections{since: sec.pass}
 		return nil
 	}
@@ -165,34 +171,46 @@ func (p *producer) watch(empty *emptySections, sec *laneSection) error {
 	return nil
 }
 
-// readPasses starts a task for each section. It returns only with an error.
+// readPasses starts a task for each section of the backlog, and then of the lane's passes. It returns only
+// with an error.
 func (p *producer) readPasses(ctx context.Context, start Bookmark) error {
 	from := start.readPosition
-	for empty := 0; empty <= p.order.Lanes+1; from = (readPosition{pass: from.pass + 1}) {
-		windows, err := p.readPass(ctx, from)
-		if start.isJump() && errors.Is(err, fault.ErrShortened) { // the file was replaced
-			windows, err = p.readPass(ctx, readPosition{pass: from.pass, file: from.file + 1})
+	for empty := 0; empty <= p.order.Lanes+1; {
+		in := p.backlog.stretchAt(p.order, p.order.Lanes, p.number, from)
+		windows, err := p.readStretch(ctx, in, from)
+		if (start.isJump() || from != start.readPosition) && errors.Is(err, fault.ErrShortened) { // the file was replaced
+			windows, err = p.readStretch(ctx, in, readPosition{stretch: from.stretch, pass: from.pass, file: from.file + 1})
 		}
 		if err != nil {
 			return err
 		}
 		p.tasks <- &task{gaps: p.gaps}
 		empty++
-		if windows > 0 {
+		if windows > 0 || from.stretch > 0 {
 			empty = 0
+		}
+		if from.stretch > 0 {
+			from = p.backlog.start(len(p.backlog.stretches) - from.stretch + 1)
+		} else {
+			from = readPosition{pass: from.pass + 1}
 		}
 	}
 	return fmt.Errorf("pipeline: %s: no file has a row that can be read: restore the files", p.stream.name)
 }
 
-// readPass starts the tasks for the rest of a pass, and returns the number of its windows.
-func (p *producer) readPass(ctx context.Context, from readPosition) (windows int, err error) {
+// readStretch starts the tasks for the rest of a stretch, and returns the number of its windows.
+func (p *producer) readStretch(ctx context.Context, in stretch, from readPosition) (windows int, err error) {
 	s := p.stream
-	files := p.order.filesOf(p.number, from.pass)
+	files := p.order.filesAmong(in.lanes, in.lane, in.pass)
+	files = files[:min(len(files), in.endFile)]
 	if from.file >= len(files) {
 		return 0, nil
 	}
-	scanner := s.files.Scan(ctx, files[from.file:], from.row, s.windowLimit(s.length()))
+	limit := s.windowLimit(s.length())
+	if in.windows != nil {
+		limit = s.windowLimit(in.length)
+	}
+	scanner := s.files.Scan(ctx, files[from.file:], from.row, limit)
 	defer scanner.Close()
 	var opening histograms
 	for ; ; windows++ {
@@ -211,22 +229,27 @@ func (p *producer) readPass(ctx context.Context, from readPosition) (windows int
 		}
 		p.gaps = p.gaps || read.Gaps
 		opening = s.watchSorting(ctx, opening, read)
-		w := newWindow(p.order, read, files[from.file:], from.pass)
-		w.start.file += from.file
-		if w.start.file == from.file && w.start.row == from.row {
-			w.start.offset = min(from.offset, len(w.rows)-1)
+		countFrom(read, from.file)
+		w := newWindowWith(p.order, read, files, from.pass, in.share)
+		w.start.stretch = from.stretch
+		if in.windows != nil {
+			w.pick(in, files)
 		}
-		if err := p.startTasks(ctx, w, endOf(read, from.file)); err != nil {
-			return windows, err
+		if w.start.file == from.file && w.start.row == from.row {
+			w.start.offset = max(0, min(from.offset, w.picked.size()-1))
+		}
+		isLast := in.windows != nil && endOf(w.Spans).compare(in.windows[len(in.windows)-1].end()) >= 0
+		if err := p.startTasks(ctx, w); err != nil || isLast {
+			return windows + 1, err
 		}
 	}
 }
 
-// endOf returns the stored row after a window. first is the index of the file at which the scan
-// began.
-func endOf(w *shards.Window, first int) fileRow {
-	last := w.Spans[len(w.Spans)-1]
-	return fileRow{file: first + last.File, row: last.Row + last.Rows}
+// countFrom renumbers the files of a window whose scan began at the file with the index first.
+func countFrom(w *shards.Window, first int) {
+	for i := range w.Spans {
+		w.Spans[i].File += first
+	}
 }
 
 // claim waits until the lane needs another section, and reserves it. Further calls return at once
@@ -240,14 +263,16 @@ func (p *producer) claim(ctx context.Context) error {
 }
 
 // startTasks starts the tasks for the sections of a window, which it closes after the last one.
-func (p *producer) startTasks(ctx context.Context, w *window, until fileRow) error {
+func (p *producer) startTasks(ctx context.Context, w *window) error {
 	var using sync.WaitGroup
 	defer p.working.Go(func() {
 		using.Wait()
 		_ = w.Close() // it was only read
 	})
 	size := p.stream.sectionRows(w)
-	for offset := w.start.offset; offset < len(w.rows); offset += size {
+	rows := w.picked.size()
+	hasPieces := len(w.pieces) > 0 || w.leftOut > 0
+	for offset := w.start.offset; offset < rows || offset == 0 && hasPieces; offset += size {
 		if err := p.claim(ctx); err != nil {
 			return err
 		}
@@ -255,7 +280,7 @@ func (p *producer) startTasks(ctx context.Context, w *window, until fileRow) err
 		t := &task{done: make(chan struct{}), gaps: p.gaps}
 		using.Go(func() {
 			defer close(t.done)
-			t.section, t.err = p.stream.makeSection(ctx, w, offset, min(offset+size, len(w.rows)), until)
+			t.section, t.err = p.stream.makeSection(ctx, w, offset, min(offset+size, rows))
 		})
 		p.tasks <- t
 	}

@@ -131,10 +131,7 @@ func (s *Stream) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 }
 
 // isPart reports whether a piece of a packed row has only some tokens of its document.
-func (p piece) isPart() bool {
-	_, tokens := itemsOf(&p.columns[0], p.row)
-	return p.length < tokens
-}
+func (p piece) isPart() bool { return p.length < p.tokens() }
 
 // fieldsOf returns the columns of a batch with some pieces. A packed column keeps the type of the
 // pieces if they all have the same, and otherwise gets the stream's wider type.

@@ -2,7 +2,6 @@ package stream
 
 import (
 	"fmt"
-	"strings"
 	"sync"
 )
 
@@ -65,9 +64,6 @@ type groupYields struct {
 	mu     sync.Mutex
 	groups map[int]groupYield // the latest, unless an earlier one is complete
 	warned bool
-
-	listing sync.Once
-	bytes   map[string]int64 // of each file
 }
 
 // record takes note of a group. It reports whether that shows for the first time that the groups are uneven.
@@ -89,35 +85,20 @@ func (all *groupYields) record(group int, y groupYield) bool {
 	return all.warned
 }
 
-// starts returns the stored bytes before each file of a lane's pass, and then those of all its files.
-func (o *order) starts(lane, pass int) []int64 {
-	o.groupYields.listing.Do(func() {
-		o.groupYields.bytes = make(map[string]int64, len(o.Files))
-		for _, f := range o.Files {
-			o.groupYields.bytes[f.Name] = max(1, f.Bytes)
-		}
-	})
-	starts := []int64{0}
-	for i, name := range o.filesOf(lane, pass) {
-		starts = append(starts, starts[i]+o.groupYields.bytes[strings.TrimPrefix(name, o.Folder)])
-	}
-	return starts
-}
-
 // passCounter counts the rows of the pass that a production is in. The zero value has seen no
 // section.
 type passCounter struct {
 	groupYield
 	from      readPosition // of the first section
 	before    int          // the rows of the lane before that section
-	starts    []int64      // see order.starts
+	starts    []int64      // see order.startsAmong
 	fromStart bool         // whether least counts from the start of the pass
 	recorded  int64        // the size at the last comparison
 }
 
 // count adds the next section of a production to its passCounter, and warns if the groups are uneven.
 func (l *lane) count(t *passCounter, sec *laneSection) {
-	if l.order.Lanes == 1 {
+	if l.order.Lanes == 1 || sec.stretch > 0 {
 		return
 	}
 	if running := t.starts != nil; !running || sec.pass != t.from.pass {
@@ -125,7 +106,7 @@ func (l *lane) count(t *passCounter, sec *laneSection) {
 			t.complete = t.fromStart
 			l.compareGroups(t)
 		}
-		*t = passCounter{from: sec.readPosition, before: sec.before, starts: l.order.starts(l.number, sec.pass)}
+		*t = passCounter{from: sec.readPosition, before: sec.before, starts: l.order.startsAmong(l.order.Lanes, l.number, sec.pass)}
 		t.stored = t.starts[len(t.starts)-1]
 		t.fromStart = running
 		if sec.pass == 0 && !l.order.changed.Load() { // so the rows before a resume count too
@@ -159,10 +140,10 @@ func (s *Stream) CompareBookmarks() {
 		l.mu.Lock()
 		mark, ok := l.marks.at(Samples)
 		l.mu.Unlock()
-		if !ok || mark.until == (fileRow{}) {
+		if !ok || mark.until == (fileRow{}) || mark.stretch > 0 || mark.deal > 0 {
 			continue
 		}
-		starts := o.starts(l.number, mark.pass)
+		starts := o.startsAmong(o.Lanes, l.number, mark.pass)
 		if max(mark.file, mark.until.file)+1 >= len(starts) {
 			continue
 		}

@@ -3,6 +3,7 @@ package stream
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 
 	"golang.org/x/sync/errgroup"
@@ -20,9 +21,16 @@ type laneSection struct {
 	until  fileRow // the row after its last window
 	claims int     // what it adds to production.pending: 1, or 0 if lane.release has taken that back
 
+	windows []sectionWindow
+	holes   runs   // the rows of the lane within it that have no pieces: see backlog.holes
+	losses  losses // of the lane, before it
+	leftOut int    // the documents of a selection that the transform hasn't made again
+
 	// These are set if it is packed.
 	tokens  int
 	tooLong int                               // the documents that were left out for their length
+	bytes   int                               // of its results
+	lacking int                               // how many more stored rows its first window has than the section
 	shuffle func(n int, purpose string) []int // of its first window
 
 	pieces []piece // of all rows, in order
@@ -36,6 +44,13 @@ type piece struct {
 	row, offset, length int
 }
 
+// tokens returns the length of the piece's whole document.
+func (p piece) tokens() int {
+	_, n := itemsOf(&p.columns[0], p.row)
+	return n
+}
+
+// rows returns the number of the section's rows, without holes.
 func (sec *laneSection) rows() int {
 	if sec.ends != nil {
 		return len(sec.ends)
@@ -43,40 +58,108 @@ func (sec *laneSection) rows() int {
 	return len(sec.pieces)
 }
 
-func (sec *laneSection) end() int { return sec.before + sec.rows() }
+func (sec *laneSection) end() int { return sec.before + sec.rows() + sec.holes.size() }
+
+func (sec *laneSection) ownLosses() losses { return losses{leftOut: sec.leftOut, tooLong: sec.tooLong} }
+
+// place gives a section the rows of the lane from before on, apart from holes. Its last row is no hole.
+func (sec *laneSection) place(before int, holes runs) {
+	sec.before = before
+	if len(holes) == 0 || sec.rows() == 0 {
+		return
+	}
+	own := holes.gaps(before, Samples).slice(0, sec.rows())
+	sec.holes = holes.within(before, own[len(own)-1].end)
+}
+
+// rangeOf returns the index of the first piece of a row of the lane, and that after its last. A hole stands
+// for the next row.
+func (sec *laneSection) rangeOf(row int) (first, end int) {
+	i := row - sec.before - sec.holes.within(0, row).size()
+	switch {
+	case sec.ends == nil:
+		return i, i + 1
+	case i == 0:
+		return 0, sec.ends[0]
+	}
+	return sec.ends[i-1], sec.ends[i]
+}
 
 // piecesOf returns the pieces of a row of the lane. Without packing, there is one.
 func (sec *laneSection) piecesOf(row int) []piece {
-	i := row - sec.before
-	switch {
-	case sec.ends == nil:
-		return sec.pieces[i : i+1]
-	case i == 0:
-		return sec.pieces[:sec.ends[0]]
-	}
-	return sec.pieces[sec.ends[i-1]:sec.ends[i]]
+	first, end := sec.rangeOf(row)
+	return sec.pieces[first:end]
 }
 
-// makeSection transforms the shuffled rows of a window from first to end-1, and returns them as a
-// section that isn't packed yet. until is the stored row after the window.
-func (s *Stream) makeSection(ctx context.Context, w *window, first, end int, until fileRow) (*laneSection, error) {
-	results, err := s.transformAll(ctx, w, slices.Collect(slices.Chunk(w.rows[first:end], s.transformBatchRows(w))))
+// makeSection transforms the picked rows of a window from first to end-1, and returns them as a
+// section that isn't packed yet.
+func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*laneSection, error) {
+	batches := slices.Collect(slices.Chunk(w.rowsAt(w.picked.slice(first, end)), s.transformBatchRows(w)))
+	whole := len(batches)
+	if first == 0 {
+		batches = slices.AppendSeq(batches, slices.Chunk(w.rowsAt(w.partial), s.transformBatchRows(w)))
+	}
+	results, err := s.transformAll(ctx, w, batches)
 	if err != nil {
 		return nil, err
 	}
-	sec := &laneSection{readPosition: w.start, inputs: end - first, file: s.files.Path(w.names[0]), hash: s.hash(results), until: until, claims: 1}
+	sec := &laneSection{readPosition: w.start, inputs: end - first, file: s.files.Path(w.names[0]), hash: s.hash(results), until: endOf(w.Spans), claims: 1}
 	sec.offset = first
-	sec.size = w.Size * int64(end-first) / int64(len(w.rows))
-	for _, r := range results {
+	sec.size = w.Size * int64(end-first) / int64(w.Len())
+	sec.windows = []sectionWindow{{spans: w.Spans, later: w.picked.slice(end, Samples)}}
+	for i, r := range results {
+		r.isPartial = i >= whole
+		s.trace(r)
 		for row := range r.rows() {
 			sec.pieces = append(sec.pieces, piece{result: r, row: row})
 		}
+		for _, c := range r.columns {
+			sec.bytes += len(c.Data)
+		}
+	}
+	if first == 0 {
+		sec.leftOut = w.leftOut
+		s.keepPendingPieces(sec, w.pieces)
 	}
 	if s.packing == nil {
 		return sec, nil
 	}
 	sec.shuffle = w.shuffle
+	sec.lacking = w.Len() - sec.inputs
 	return sec, s.measure(sec)
+}
+
+// keepPendingPieces replaces the documents of a section that come from partial rows by the pieces that are
+// still to come of them. It counts those that the transform hasn't made again.
+func (s *Stream) keepPendingPieces(sec *laneSection, pending []pendingPiece) {
+	if len(pending) == 0 {
+		return
+	}
+	made := map[fingerprint]piece{}
+	isUntraced := false
+	sec.pieces = slices.DeleteFunc(sec.pieces, func(p piece) bool {
+		if p.isPartial {
+			made[s.fingerprintOf(p)] = p
+			isUntraced = isUntraced || p.isUntraced
+		}
+		return p.isPartial
+	})
+	var missing []pendingPiece
+	for _, wanted := range pending {
+		p, ok := made[wanted.document]
+		if !ok || wanted.length > 0 && wanted.offset+wanted.length > p.tokens() {
+			missing = append(missing, wanted)
+			continue
+		}
+		p.offset, p.length = wanted.offset, wanted.length
+		sec.pieces = append(sec.pieces, p)
+	}
+	sec.leftOut += documents(missing)
+	if isUntraced && 2*len(missing) > len(pending) {
+		s.warningOfInputs.Do(func() {
+			s.Options.Warn(fmt.Sprintf("%s: the transform %s gives other values than before, and gets several rows at once. So it is unknown which rows have made the documents that came before the change, and the lanes leave out the other documents of those calls. That doesn't happen if it %s", s.name, s.Name, namesItsInputs))
+		})
+	}
 }
 
 // transformAll calls the transform for each batch of rows, in parallel. Of several errors, it returns the earliest.

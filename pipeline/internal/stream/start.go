@@ -1,7 +1,7 @@
 package stream
 
 import (
-	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
@@ -14,6 +14,8 @@ type Start struct {
 	// the lane's slots are ahead of others, as in a mixture.
 	Passed, Reached []int
 
+	Deals int // how often the lanes have changed
+
 	Marks    []Bookmark // of all lanes, from all ranks that the cursor has
 	Coverage Coverage
 
@@ -23,8 +25,10 @@ type Start struct {
 	// cursor in a new process.
 	OwnOnly bool
 
+	Skipped bool // steps were skipped after the bookmarks were saved: see RewindToBookmarks
+
 	Changed      bool // the stream is known to have changed since the run began, so it can't be replayed
-	AllowChanges bool // a lane that differs from its bookmarks jumps instead of failing
+	AllowChanges bool // a lane that differs from its bookmarks, or lacks them after a change, jumps instead of failing
 }
 
 // Coverage says whether the bookmarks of a cursor account for all rows that were delivered. That
@@ -59,22 +63,57 @@ func (st Start) knowsWindow(lane int, marks bookmarks) bool {
 	return st.Coverage.Exact || marks.cover(st.Passed[lane], st.Coverage.Tolerance)
 }
 
-// byLane returns the bookmarks of each lane. A jump removes the bookmarks before it, and gives way
-// to the bookmark of a section that begins at the same row.
-func (st Start) byLane(lanes int) []bookmarks {
-	all := make([]bookmarks, lanes)
+// deal returns the Bookmark.deal of the bookmarks that count. If the lanes have changed and haven't jumped yet,
+// that is an earlier one than the stream's own, which is now.
+func (st Start) deal(now int) int {
 	for _, mark := range st.Marks {
-		if _, taken := all[mark.lane].search(mark.before); !taken || !mark.isJump() {
+		now = min(now, mark.deal)
+	}
+	return now
+}
+
+// byLane returns the bookmarks of each lane, in the deal that counts. A jump removes the bookmarks before it,
+// and gives way to the bookmark of a section that begins at the same row. Where several ranks have saved a
+// bookmark, it has the best of their records. The first bookmark of a lane has its backlog.
+func (st Start) byLane(lanes int) []bookmarks {
+	deal := st.deal(Samples)
+	marks := slices.DeleteFunc(slices.Clone(st.Marks), func(m Bookmark) bool { return m.deal != deal || m.lane >= lanes })
+	all := make([]bookmarks, lanes)
+	backlogs := make([]*backlog, lanes)
+	for _, mark := range marks {
+		i, taken := all[mark.lane].search(mark.before)
+		if !taken || !mark.isJump() && !all[mark.lane][i].record.isBetterThan(mark.record) {
 			all[mark.lane] = all[mark.lane].with(mark)
 		}
+		if longest := backlogs[mark.lane]; mark.backlog != nil && (longest == nil || mark.backlog.isLongerThan(longest)) {
+			backlogs[mark.lane] = mark.backlog
+		}
 	}
-	for _, mark := range st.Marks {
+	for _, mark := range marks {
 		if mark.isJump() {
 			all[mark.lane] = slices.DeleteFunc(all[mark.lane], func(m Bookmark) bool { return m.before < mark.before })
 		}
 	}
+	for lane, backlog := range backlogs {
+		if backlog != nil {
+			all[lane][0].backlog = backlog
+		}
+	}
 	return all
 }
+
+// Validate fails if a bookmark is in a stretch that the cursor lacks. lanes is the most that the stream has had.
+func (st Start) Validate(lanes int) error {
+	for lane, marks := range st.byLane(lanes) {
+		if slices.ContainsFunc(marks, func(m Bookmark) bool { return !marks.backlog().has(m.readPosition) }) {
+			return fmt.Errorf("the bookmarks of lane %d lack its backlog: load the states as they were saved", lane)
+		}
+	}
+	return nil
+}
+
+// isRedealt reports whether the bookmarks are from before a change of the lanes.
+func (st Start) isRedealt() bool { return st.deal(st.Deals) < st.Deals }
 
 // RewindToBookmarks returns the Start with Passed and Reached as they were when the bookmarks were
 // saved. They differ if a program has skipped steps by raising the step of a saved cursor.
@@ -87,12 +126,17 @@ func (st Start) RewindToBookmarks() Start {
 	if st.Coverage.Stale {
 		return st
 	}
+	if st.isRedealt() {
+		st.Skipped = slices.Max(st.Reached) > 0
+		return st
+	}
 	st.Passed, st.Reached = slices.Clone(st.Passed), slices.Clone(st.Reached)
 	for lane, marks := range st.byLane(len(st.Passed)) {
 		if len(marks) == 0 {
 			continue
 		}
 		last := marks[len(marks)-1]
+		st.Skipped = st.Skipped || (last.isRecent || last.until != fileRow{}) && last.passed < st.Passed[lane]
 		if last.until != (fileRow{}) && last.passed < st.Passed[lane] {
 			st.Passed[lane] = last.passed
 			st.Reached[lane] = min(st.Reached[lane], max(last.passed, last.end()))
@@ -121,7 +165,10 @@ func (st Start) CanChange() error {
 		return errNeedsAllRanks
 	}
 	if st.Coverage.Stale {
-		return errors.New("its saved position has the bookmarks of an earlier step, since their process had ended: go on without the change, and make it from a later position")
+		return fault.Optionf("its saved position has the bookmarks of an earlier step, since their process had ended: go on without the change, and make it from a later position. " + orGoOnNearby)
+	}
+	if st.isRedealt() {
+		return nil
 	}
 	for lane, marks := range st.byLane(len(st.Passed)) {
 		if st.needs(lane) && !st.knowsWindow(lane, marks) {
@@ -134,6 +181,9 @@ func (st Start) CanChange() error {
 // CanGoOn fails unless a stream that has changed earlier can resume. It can't be replayed, so each
 // lane that was read needs a bookmark.
 func (st Start) CanGoOn() error {
+	if st.isRedealt() {
+		return st.CanChange()
+	}
 	if st.lacksNeededRank() {
 		return errNeedsAllRanks
 	}
@@ -145,10 +195,6 @@ func (st Start) CanGoOn() error {
 	return nil
 }
 
-var errNeedsAllRanks = fault.Optionf("its earlier rows can't be made again after a change, and the saved position doesn't tell where each lane is: resume from the saved positions of all ranks, as they were saved. If they are, take a step with the change before you skip any")
+var errNeedsAllRanks = fault.Optionf("its earlier rows can't be made again after a change, and the saved position doesn't tell where each lane is: resume from the saved positions of all ranks, as they were saved. If they are, take a step with the change before you skip any. " + orGoOnNearby)
 
-// LeavesUnchecked reports whether a lane of another rank may jump without this rank learning of it.
-func (st Start) LeavesUnchecked() bool {
-	others := len(st.Passed) - (st.EndLane - st.FirstLane)
-	return st.AllowChanges && len(st.Marks) > 0 && others > 0 && len(st.Passed) > probedLanes && !st.Coverage.LacksRank
-}
+const orGoOnNearby = "Or set Config.AllowChanges to go on near that position, where documents may repeat or be missed"

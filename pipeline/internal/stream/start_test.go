@@ -1,6 +1,14 @@
 package stream
 
-import "testing"
+import (
+	"encoding/base64"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
 
 func TestParseBookmark(t *testing.T) {
 	short := Bookmark{lane: 1, readPosition: readPosition{pass: 2, file: 3, row: 36, offset: 5}, before: 10, rows: 7, hash: 35, length: 64}
@@ -81,4 +89,59 @@ func TestJumpBeginsBeforeSkippedRows(t *testing.T) {
 			t.Errorf("%s: got %d and %d, want %d and %d", c.name, passed, reached, c.passed, c.reached)
 		}
 	}
+}
+
+// exampleBookmark returns a bookmark with a record and a backlog.
+func exampleBookmark() Bookmark {
+	windows := []selection{{
+		spans:   []shards.Span{{File: 2, Row: 7, Rows: 5}, {File: 4, Rows: 300}},
+		whole:   runs{{0, 3}, {9, 10}, {200, 305}},
+		partial: runs{{4, 6}},
+		pieces:  []pendingPiece{{document: 1<<39 + 5}, {document: 77, offset: 4096, length: 12}},
+	}}
+	b := Bookmark{lane: 3, readPosition: readPosition{stretch: 1, pass: 2}, before: 10, rows: 7, isRecent: true, deal: 1}
+	b.losses, b.ownLosses = losses{leftOut: 1, tooLong: 2, uncounted: 3}, losses{leftOut: 4, tooLong: 5}
+	b.record = record{pending: runs{{12, 13}, {15, 17}}, windows: windows, omitted: losses{leftOut: 6}, later: windows}.sealed()
+	s := stretch{lanes: 8, lane: 5, pass: 2, from: fileRow{2, 7}, endFile: 6, share: share{1 << 30, 9}, windows: windows, length: 64}
+	b.backlog = backlog{stretches: []stretch{s}, next: readPosition{pass: 3, file: 1, row: 2}, holes: runs{{11, 12}}}.storedWith(b)
+	return b
+}
+
+// exampleWord is its stored form, on which saved positions rely.
+const exampleWord = "3.2.0.0.0.a.7.0.0.0.0.0.1.1.1.2.3.4.5" +
+	"/Y2kmxBnAJaSzQF8BpRU4AAAAAFgAAAACaNAAgAnpsQZwCWks0BfAaUVOAAAAABYAAAAAmjQAIAJ0p-XS" +
+	"/QkzYg4AAAAEAAAAEUBBTYgzgEtJZoC-A0oqcAAAAACwAAAABNGgAQASJoZCGaNuX"
+
+func TestRecordsAndBacklogsAreAStoredFormat(t *testing.T) {
+	want := exampleBookmark()
+	if got := want.String(); got != exampleWord || want.Size() != len(got) {
+		t.Errorf("the bookmark is stored as %s", got)
+	}
+	if got, err := ParseBookmark(exampleWord, 0); !reflect.DeepEqual(got, want) || err != nil {
+		t.Errorf("the word gives %+v and the error %v, want %+v", got, err, want)
+	}
+	for i := strings.Index(exampleWord, "/") + 1; i < len(exampleWord); i++ {
+		if _, err := ParseBookmark(exampleWord[:i]+exampleWord[i+1:], 0); err == nil {
+			t.Errorf("it is accepted without byte %d", i)
+		}
+	}
+}
+
+// The checksum would stop nearly all inputs, so the fuzzer gives the bits.
+func FuzzRecordsAndBacklogs(f *testing.F) {
+	for _, text := range strings.Split(exampleWord, "/")[1:] {
+		data, _ := base64.RawURLEncoding.DecodeString(text)
+		f.Add(data)
+	}
+	f.Fuzz(func(t *testing.T, data []byte) {
+		text := encode(func(c *coder) { c.data = slices.Clone(data) })
+		var r, sameRecord record
+		if decode(text, r.code) == nil && (decode(encode(r.code), sameRecord.code) != nil || !reflect.DeepEqual(r, sameRecord)) {
+			t.Errorf("the record %+v is read back as %+v", r, sameRecord)
+		}
+		var b, sameBacklog backlog
+		if decode(text, b.code) == nil && (decode(encode(b.code), sameBacklog.code) != nil || !reflect.DeepEqual(b, sameBacklog)) {
+			t.Errorf("the backlog %+v is read back as %+v", b, sameBacklog)
+		}
+	})
 }

@@ -50,7 +50,7 @@ type Stream struct {
 	kept keep.Fields
 	seen map[string]bool // the names of the columns that Describe and Find have seen
 
-	warningOfPadding, warningOfTooLong sync.Once
+	warningOfPadding, warningOfTooLong, warningOfInputs sync.Once
 
 	ctx     context.Context // ends with Close
 	cancel  context.CancelFunc
@@ -115,12 +115,21 @@ func (s *Stream) length() int {
 	return s.packing.Length
 }
 
+// keepsColumns reports whether packed rows keep other columns of their documents.
+func (s *Stream) keepsColumns() bool { return s.packing != nil && len(s.packing.Keep) > 0 }
+
+// packsWholeWindows reports whether each section ends with a window.
+func (s *Stream) packsWholeWindows() bool { return s.packing != nil && !s.keepsColumns() }
+
 // Order has the choices of a run that decide which rows the lanes have. It is not a sampler.Order.
 type Order struct {
-	Seed       uint64
-	Lanes      int
-	Sequential bool // keeps the files and rows in their stored order
-	FullRows   bool // lets a packed section take in more windows: see fullrows.go
+	Seed  uint64
+	Lanes int
+	// EarlierLanes has the numbers of lanes that the run has had before. Bookmark.deal is an index in it,
+	// or its length.
+	EarlierLanes []int
+	Sequential   bool // keeps the files and rows in their stored order
+	FullRows     bool // lets a packed section take in more windows: see fullrows.go
 	// Files are the files to deal, including lost ones. Their names lack the prefix Folder, so that
 	// the order stays the same if the data moves.
 	Files  []shards.StreamFile
@@ -128,7 +137,8 @@ type Order struct {
 }
 
 func (o Order) equal(other Order) bool {
-	return o.Seed == other.Seed && o.Lanes == other.Lanes && o.Sequential == other.Sequential && o.FullRows == other.FullRows && o.Folder == other.Folder && slices.Equal(o.Files, other.Files)
+	return o.Seed == other.Seed && o.Lanes == other.Lanes && slices.Equal(o.EarlierLanes, other.EarlierLanes) &&
+		o.Sequential == other.Sequential && o.FullRows == other.FullRows && o.Folder == other.Folder && slices.Equal(o.Files, other.Files)
 }
 
 // Pace says how the lanes are read. It doesn't change their rows.
@@ -145,12 +155,17 @@ type Pace struct {
 // order is an Order with the lanes that read it. Arrange replaces it as a whole.
 type order struct {
 	Order
-	groups      [][]string // the names of the files that each lane has in pass 0
 	lanes       []*lane
 	pace        atomic.Pointer[Pace]
 	groupYields groupYields
 
+	dealing sync.Mutex
+	groups  map[int][][]string // the results of deal, by the number of lanes
+	listing sync.Once
+	bytes   map[string]int64 // of each file
+
 	changed  atomic.Bool           // see Start.Changed
+	complete atomic.Bool           // whether the cursor that was loaded accounts for all ranks and steps
 	check    atomic.Pointer[check] // nil unless the lanes may differ from their bookmarks
 	checking sync.Mutex            // is held to begin, replace or apply the check
 }
@@ -163,7 +178,7 @@ func (s *Stream) Arrange(to Order, pace Pace) {
 		old.pace.Store(&pace)
 		return
 	}
-	o := &order{Order: to, groups: deal(to)}
+	o := &order{Order: to, groups: map[int][][]string{}}
 	o.pace.Store(&pace)
 	for number := range to.Lanes {
 		o.lanes = append(o.lanes, &lane{stream: s, order: o, number: number, changed: make(chan struct{})})

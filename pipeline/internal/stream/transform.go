@@ -48,6 +48,8 @@ type result struct {
 	inputs  []int                   // see TransformBatch.SetInputs; nil if the transform hasn't called it
 	leftOut []string                // see TransformBatch.LeaveOut
 
+	provenance
+
 	locating sync.Once
 	located  []batch.Origin // see locateAll
 }

@@ -18,7 +18,17 @@ type window struct {
 	*shards.Window
 	order *order
 	start readPosition // of the first section to make
-	rows  []int        // the rows of the table, in shuffled order
+	// rows has the rows of the table that belong to the lane's share, in shuffled order. The position of a
+	// row is its index here.
+	rows      []int
+	positions []int32 // of each row of the table
+
+	picked runs // the positions that the lane takes: all, unless it has a selection
+	// partial has the positions of selection.partial, and pieces what is to come of them. They belong to the
+	// window's first section.
+	partial runs
+	pieces  []pendingPiece
+	leftOut int // the documents of a selection's pieces that can't be found in this window
 
 	// These have an element for each span.
 	names []string // of its file
@@ -28,6 +38,11 @@ type window struct {
 
 // newWindow shuffles a window that was read from some files.
 func newWindow(o *order, read *shards.Window, files []string, pass int) *window {
+	return newWindowWith(o, read, files, pass, share{})
+}
+
+// newWindowWith is newWindow for a share of the rows. It doesn't use the window's table.
+func newWindowWith(o *order, read *shards.Window, files []string, pass int, own share) *window {
 	first := read.Spans[0]
 	w := &window{Window: read, order: o, start: readPosition{pass: pass, file: first.File, row: first.Row}}
 	end := 0
@@ -38,7 +53,65 @@ func newWindow(o *order, read *shards.Window, files []string, pass int) *window 
 		w.seeds = append(w.seeds, hashOf(o.Seed, "rows", pass, strings.TrimPrefix(files[span.File], o.Folder)))
 	}
 	w.rows = w.shuffle(end, "window")
+	if own != (share{}) {
+		w.rows = slices.DeleteFunc(w.rows, func(row int) bool { return !own.has(int(w.counterOf(w.locate(row)) >> 32)) })
+	}
+	w.positions = make([]int32, end)
+	for position, row := range w.rows {
+		w.positions[row] = int32(position)
+	}
+	w.picked = between(0, len(w.rows))
 	return w
+}
+
+// pick restricts a window to what the selections of a stretch have of it. Each selection describes a window
+// that was read earlier. That is the same as w, unless a file has changed.
+func (w *window) pick(in stretch, files []string) {
+	var positions []int
+	for _, old := range in.windows {
+		if slices.Equal(old.spans, w.Spans) {
+			w.picked = old.whole.within(0, len(w.rows))
+			w.partial = old.partial.within(0, len(w.rows))
+			w.pieces = old.pieces
+			return
+		}
+		start := fileRow{w.start.file, w.start.row}
+		if old.end().compare(start) <= 0 || old.start().compare(endOf(w.Spans)) >= 0 || old.end().file >= len(files) {
+			continue
+		}
+		if old.start().compare(start) >= 0 {
+			w.leftOut += documents(old.pieces)
+		}
+		positions = append(positions, w.positionsOf(old, newWindowWith(w.order, &shards.Window{Spans: old.spans}, files, in.pass, in.share))...)
+	}
+	w.picked = runsOf(positions)
+}
+
+// positionsOf returns the positions in w of the whole rows that are selected of another window.
+func (w *window) positionsOf(selected selection, other *window) (positions []int) {
+	wanted := map[fileRow]bool{}
+	for position := range selected.whole.within(0, len(other.rows)).all() {
+		span, row := other.locate(other.rows[position])
+		wanted[fileRow{other.Spans[span].File, row}] = true
+	}
+	for position, row := range w.rows {
+		if span, inFile := w.locate(row); wanted[fileRow{w.Spans[span].File, inFile}] {
+			positions = append(positions, position)
+		}
+	}
+	return positions
+}
+
+// rowsAt returns the rows of the table at some positions.
+func (w *window) rowsAt(positions runs) []int {
+	if len(positions) == 1 {
+		return w.rows[positions[0].first:positions[0].end]
+	}
+	var rows []int
+	for position := range positions.all() {
+		rows = append(rows, w.rows[position])
+	}
+	return rows
 }
 
 // shuffle returns a permutation of 0 to n-1 that depends on the seed, the pass, the file and row at
@@ -49,16 +122,27 @@ func (w *window) shuffle(n int, purpose string) []int {
 
 // origin says where a row is stored, and has the row's seed in the current pass.
 type origin struct {
-	file string
-	row  int
-	seed uint64
+	file     string
+	row      int
+	seed     uint64
+	position int // in its window
 }
 
 func (w *window) originOf(row int) origin {
-	i, _ := slices.BinarySearch(w.ends, row+1)
-	span := w.Spans[i]
-	inFile := span.Row + row - (w.ends[i] - span.Rows)
-	return origin{file: w.names[i], row: inFile, seed: scramble(w.seeds[i] + uint64(inFile)*0x9e3779b97f4a7c15)}
+	span, inFile := w.locate(row)
+	return origin{file: w.names[span], row: inFile, seed: scramble(w.counterOf(span, inFile)), position: int(w.positions[row])}
+}
+
+// locate returns the span that has a row of the table, and the number of the row in its file.
+func (w *window) locate(row int) (span, inFile int) {
+	span, _ = slices.BinarySearch(w.ends, row+1)
+	return span, w.Spans[span].Row + w.Spans[span].Rows - (w.ends[span] - row)
+}
+
+// counterOf returns the state of SplitMix64 for a row of a span's file. Consecutive rows spread very evenly
+// over its range, so a share has close to its fraction of any run of rows.
+func (w *window) counterOf(span, inFile int) uint64 {
+	return w.seeds[span] + uint64(inFile)*0x9e3779b97f4a7c15
 }
 
 // scramble is the output function of SplitMix64.
@@ -69,21 +153,24 @@ func scramble(x uint64) uint64 {
 }
 
 // transformBatchRows returns how many rows of a window are transformed together: a power of two, and about
-// 256 KiB at most. A transform without packing gets fewer rows, because its results may be far
-// larger than its input, as decoded images are.
+// 256 KiB at most. A transform without packing, or with kept columns, gets fewer rows, because its results
+// may be far larger than its input, as decoded images are.
 func (s *Stream) transformBatchRows(w *window) int {
 	most := 256
 	if s.Transform != nil && s.packing == nil {
 		most = 32
 	}
-	fit := (256 << 10) * int64(len(w.rows)) / max(1, w.Size)
+	if s.keepsColumns() {
+		most = 8
+	}
+	fit := (256 << 10) * int64(len(w.positions)) / max(1, w.Size)
 	return min(most, 1<<(bits.Len64(uint64(max(1, fit)))-1))
 }
 
-// sectionRows returns how many rows of a window make a section.
+// sectionRows returns how many rows of a window make a section, before a packed one takes in others.
 func (s *Stream) sectionRows(w *window) int {
-	if s.packing != nil {
-		return len(w.rows)
+	if s.packsWholeWindows() {
+		return max(1, len(w.rows))
 	}
 	return s.transformBatchRows(w)
 }

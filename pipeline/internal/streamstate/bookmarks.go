@@ -1,6 +1,7 @@
 package streamstate
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -19,7 +20,9 @@ type Bookmark struct {
 type Bookmarks struct {
 	Marks   []Bookmark
 	Changed []int // the IDs of the sources that are known to have changed
-	Allowed []int // the IDs of those that may have changed in lanes that the rank hasn't checked
+	// Allowed has the IDs of those that may have changed in lanes that the rank hasn't checked. Only earlier
+	// releases begin this note.
+	Allowed []int
 	// OwnOnly says that a rank continues from its own cursor in a new process. Python adds the word
 	// for that, and doesn't save it.
 	OwnOnly bool
@@ -47,6 +50,55 @@ func (b Bookmarks) String() string {
 	}
 	return strings.Join(words, " ")
 }
+
+// stateBytes is the most that a rank's cursor should have. It leaves room below 64 KB for the rest of a state.
+const stateBytes = 60_000
+
+// Choice is a bookmark that a cursor can store in several forms, with the ID of its source.
+type Choice struct {
+	ID int
+	stream.Forms
+}
+
+// Choose adds some bookmarks in as much detail as stateBytes allows. other is the size of the cursor without
+// b. All bookmarks get their second form before any gets its third, and the cheapest come first.
+func (b *Bookmarks) Choose(choices []Choice, other int) {
+	const wordBytes = len("999: ")
+	size := func(mark *stream.Bookmark) int {
+		if mark == nil {
+			return 0
+		}
+		return mark.Size() + wordBytes
+	}
+	free := stateBytes - other - len(b.String())
+	chosen := make([]*stream.Bookmark, len(choices))
+	order := make([]int, len(choices))
+	for i, c := range choices {
+		chosen[i], order[i] = c.Forms[0], i
+		free -= size(chosen[i])
+	}
+	costs := make([]int, len(choices))
+	for detail := 1; detail < len(stream.Forms{}); detail++ {
+		for i, c := range choices {
+			costs[i] = size(c.Forms[detail]) - size(chosen[i])
+		}
+		slices.SortStableFunc(order, func(i, j int) int { return cmp.Compare(costs[i], costs[j]) })
+		for _, i := range order {
+			if costs[i] <= max(0, free) {
+				free -= costs[i]
+				chosen[i] = choices[i].Forms[detail]
+			}
+		}
+	}
+	for i, mark := range chosen {
+		if mark != nil {
+			b.Marks = append(b.Marks, Bookmark{choices[i].ID, *mark})
+		}
+	}
+}
+
+// AreRecent reports whether some bookmark is from a release that can go on with other lanes.
+func (b Bookmarks) AreRecent() bool { return slices.ContainsFunc(b.Marks, Bookmark.IsRecent) }
 
 // Of returns the bookmarks of a source.
 func (b Bookmarks) Of(id int) (marks []stream.Bookmark) {
@@ -82,7 +134,7 @@ func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 		if err != nil {
 			return b, fmt.Errorf("sampler: the cursor is damaged: %w", err)
 		}
-		if mark.Lane() >= s.Sources[id].Lanes {
+		if lanes := s.Sources[id].AllLanes(); mark.Deal() >= len(lanes) || mark.Lane() >= lanes[mark.Deal()] {
 			return b, noLane(word)
 		}
 		b.Marks = append(b.Marks, Bookmark{id, mark})
@@ -91,5 +143,5 @@ func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 }
 
 func noLane(word string) error {
-	return fmt.Errorf("sampler: the cursor is damaged: the bookmark %q is of no lane of the run", word)
+	return fmt.Errorf("sampler: the cursor is damaged: the bookmark %.80q is of no lane of the run", word)
 }

@@ -4,13 +4,14 @@
 //
 // # What a cursor holds
 //
-// sampler.Cursor.Order is "stream/1 " or "stream/2 ", followed by a [State] as JSON. It is the same
+// sampler.Cursor.Order is "stream/1 ", "stream/2 " or "stream/3 ", followed by a [State] as JSON. It is the same
 // on all ranks, and with the seed it defines the order. It has:
 //
 //   - The number of slots, and the number of lanes of each stream (lanes.go). They are chosen once
 //     and don't depend on the number of ranks. They are stored because the choice does depend on
 //     the global batch and the weights, which may change. The number of slots is usually the largest
-//     divisor of the global batch up to 64: see chooseSlots.
+//     divisor of the global batch up to 64: see chooseSlots. Only an explicit number of lanes changes
+//     them later, with a stage that splits the slots and restarts the stream.
 //   - Every source that the run has had, with the settings that must stay the same (sources.go). A
 //     source's index is its ID, which selects its seed. Counted data sets may be mixed with the
 //     streams.

@@ -1,8 +1,12 @@
 package streamstate
 
 import (
+	"fmt"
+	"slices"
+
 	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+	"github.com/shardfeed/shardfeed/sampler"
 )
 
 // Each lane keeps a file open and a few windows in memory, and the first batch waits for a window
@@ -38,6 +42,46 @@ func (d Data) lanes(source view.Source, slots int) int {
 	}
 	share := max(fewLanes, d.mostLanes()*mixtureLanes/usualLanes*source.Weight/weights)
 	return stream.ChooseLanes(s.Files(), slots, min(d.mostLanes(), share))
+}
+
+// keepLanes gives a saved stream the lanes that its options ask for, or warns that it keeps its own.
+func (n *Next) keepLanes(d Data, component Component) {
+	saved, asked := &n.Sources[component.ID], component.Stream().Lanes
+	lanes := min(asked, len(component.Files))
+	if lanes == 0 || lanes == saved.Lanes {
+		return
+	}
+	if d.KeepsLanes != "" {
+		n.Warnings = append(n.Warnings, fmt.Sprintf("%s keeps the %d lanes of the saved run, in place of %d: to change them, %s", component.Label(), saved.Lanes, asked, d.KeepsLanes))
+		return
+	}
+	saved.EarlierLanes, saved.Lanes = saved.AllLanes(), lanes
+	n.restarts = append(n.restarts, component.ID)
+}
+
+// renumber sets Split and Restarts of the next stage. known is the number of sources that the saved run has.
+//
+// A rank reads all lanes of its slots, so more lanes help only if there are slots for them. The slots are
+// therefore split until the new lanes divide them, or else until each row of the global batch has one.
+func (n *Next) renumber(d Data, next *sampler.EndlessStage, known int) {
+	suits := func(slots int) bool {
+		isUneven := func(id int) bool { return slots%n.Sources[id].Lanes != 0 }
+		return !slices.ContainsFunc(n.restarts, isUneven) && (d.Global%slots == 0 || d.Global%n.Slots != 0)
+	}
+	parts := 1
+	for parts < d.Global/n.Slots && !suits(n.Slots*parts) {
+		parts++
+	}
+	if parts > 1 {
+		next.Split = parts
+	}
+	next.Restarts = n.restarts
+	for id := known; id < len(n.Sources) && n.Slots*parts > n.firstSlots(); id++ {
+		if n.Sources[id].Lanes > 0 { // a new stream gets the present slots
+			next.Restarts = append(next.Restarts, id)
+		}
+	}
+	slices.Sort(next.Restarts)
 }
 
 // chooseSlots returns State.Slots: the largest divisor of the global batch up to mostLanes, or 1

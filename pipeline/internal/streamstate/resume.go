@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -16,6 +17,8 @@ type Next struct {
 	At       runstate.EpochPosition // its Position is the next step times the new global batch
 	Changes  []string               // descriptions of the differences that need Config.AllowChanges
 	Warnings []string
+
+	restarts []int // the IDs of the streams that get other lanes
 }
 
 // Continue returns the run that goes on from a cursor with the present data. s is the state of that
@@ -33,6 +36,8 @@ func (s State) Continue(d Data, c sampler.Cursor) (Next, error) {
 	}
 	next := n.stage(d)
 	n.Changes = append(n.Changes, n.mix(n.last(), n.Length).Changes(n.mix(next, d.length()))...)
+	n.renumber(d, &next, len(s.Sources))
+	n.Slots *= max(1, next.Split)
 	changed := n.Length != d.length() || !slices.Equal(n.weights(n.last()), next.Weights)
 	if d.length() == 0 && at[0] > 0 {
 		return n, errors.New("it is beyond epoch 0, which is the only one of a stream without a length: keep a length")
@@ -51,7 +56,7 @@ func (s State) position(c sampler.Cursor) ([2]int, error) {
 	suits := c.Global == last.Global || last.Global == 0 && c.Global%s.Slots == 0
 	switch {
 	case !suits && c.Step > 0:
-		return at, fmt.Errorf("it wasn't saved with a global batch of %d: leave that number as it was, also to go on with another batch", c.Global)
+		return at, fault.OtherBatchf("it wasn't saved with a global batch of %d: leave that number as it was, also to go on with another batch", c.Global)
 	case s.Length == 0 && at[0] > 0:
 		return at, fmt.Errorf("it is in epoch %d, and a stream without a length has only epoch 0", at[0])
 	case slices.Compare(at[:], last.From[:]) < 0:
@@ -80,11 +85,11 @@ func (s State) weights(stage sampler.EndlessStage) []int {
 // position of the next step.
 func (n *Next) goOn(d Data, tail sampler.Tail, next sampler.EndlessStage, at [2]int, changed bool) [2]int {
 	last := n.last()
-	changed = changed || next.Length != last.Length
+	changed = changed || next.Length != last.Length || next.Renumbers()
 	if !changed && last.Global == d.Global && d.firstRow(tail, at[1]) == at[1] {
 		return at
 	}
-	if last.Global > 0 && last.From == at && len(n.Stages) > 1 && n.Stages[len(n.Stages)-2].To[0] == at[0] {
+	if last.Global > 0 && last.From == at && !last.Renumbers() && len(n.Stages) > 1 && n.Stages[len(n.Stages)-2].To[0] == at[0] {
 		// The last stage was added for a global batch with which no step was taken. Undo it.
 		n.Stages = n.Stages[:len(n.Stages)-1]
 		before := &n.Stages[len(n.Stages)-1]
@@ -96,7 +101,7 @@ func (n *Next) goOn(d Data, tail sampler.Tail, next sampler.EndlessStage, at [2]
 		end -= next.Length % d.Global % max(1, d.World)
 	}
 	next.From = at
-	if d.Global%n.Slots != 0 || at[1]%d.Global != 0 && at[1] < end {
+	if d.Global%n.Slots != 0 || at[1]%d.Global != 0 && (at[1] < end || next.Split > 1) {
 		next.Global = d.Global
 		next.From[1] = d.firstRow(tail, at[1])
 	}
@@ -108,7 +113,7 @@ func (n *Next) goOn(d Data, tail sampler.Tail, next sampler.EndlessStage, at [2]
 	}
 	last.To = at
 	n.Stages = n.Stages[:len(n.Stages)-1]
-	if last.To != last.From { // an empty stage is dropped
+	if last.To != last.From || last.Renumbers() { // an empty stage is dropped
 		n.Stages = append(n.Stages, last)
 	}
 	n.Stages = append(n.Stages, next)

@@ -31,6 +31,9 @@ type Source struct {
 	// The deal keeps using the first, so that no file moves to another group.
 	Resized map[string][2]int64 `json:"resized,omitempty"`
 
+	// EarlierLanes has the numbers of lanes that a stream has had before Lanes. It needs the format stream/3.
+	EarlierLanes []int `json:"earlier_lanes,omitempty"`
+
 	AutoLanes []int `json:"auto,omitempty"` // of a data set: see runstate.Data.OrderWith
 }
 
@@ -38,9 +41,14 @@ type Source struct {
 // fields would give it other rows.
 func (s Source) hasNewRules() bool { return s.FullRows || s.HasChanged() }
 
-// HasChanged reports whether the packed length of a stream has changed, or a file was replaced. A
-// new transform doesn't show here, but only when a lane is compared with its bookmarks.
-func (s Source) HasChanged() bool { return s.FirstLength > 0 || len(s.Resized) > 0 }
+// HasChanged reports whether the packed length or the lanes of a stream have changed, or a file was replaced.
+// A new transform doesn't show here, but only when a lane is compared with its bookmarks.
+func (s Source) HasChanged() bool {
+	return s.FirstLength > 0 || len(s.Resized) > 0 || len(s.EarlierLanes) > 0
+}
+
+// AllLanes returns each number of lanes that a stream has had.
+func (s Source) AllLanes() []int { return append(slices.Clip(s.EarlierLanes), s.Lanes) }
 
 // firstLength returns the packed length with which a stream began, or 0.
 func (s Source) firstLength() int { return cmp.Or(s.FirstLength, s.PackedLength()) }
@@ -63,9 +71,9 @@ func (r *Run) add(d Data, source view.Source) (err error) {
 		added.Listing = newListing(component.Files, cellsFor(len(d.Sources())))
 		added.Listing.Folder = component.Folder
 	} else {
-		added.AutoLanes = d.alone(source, r.Slots).ChooseLanes()
+		added.AutoLanes = d.alone(source, r.firstSlots()).ChooseLanes()
 	}
-	if added.Facts, err = d.facts(source, r.Slots, added.AutoLanes); err != nil {
+	if added.Facts, err = d.facts(source, r.firstSlots(), added.AutoLanes); err != nil {
 		return err
 	}
 	r.Sources = append(r.Sources, added)
@@ -139,7 +147,7 @@ func (n *Next) hasData(d Data, source view.Source, id int) bool {
 	if s := source.Stream(); s != nil {
 		return saved.Listing != nil && saved.Listing.has(within(commonFolder(s.Files()), s.Files()))
 	}
-	facts, _ := d.facts(source, n.Slots, saved.AutoLanes) // add or keep returns the error
+	facts, _ := d.facts(source, n.firstSlots(), saved.AutoLanes) // add or keep returns the error
 	return facts == saved.Facts
 }
 
@@ -147,7 +155,7 @@ func (n *Next) hasData(d Data, source view.Source, id int) bool {
 func (n *Next) keep(d Data, source view.Source, id int) error {
 	saved := &n.Sources[id]
 	saved.Name = cmp.Or(source.Name, saved.Name)
-	facts, err := d.facts(source, n.Slots, saved.AutoLanes)
+	facts, err := d.facts(source, n.firstSlots(), saved.AutoLanes)
 	if err != nil {
 		return err
 	}
@@ -163,9 +171,7 @@ func (n *Next) keep(d Data, source view.Source, id int) error {
 		if component.Files, err = n.keepFiles(source, saved, within(component.Folder, s.Files())); err != nil {
 			return err
 		}
-		if lanes := min(s.Lanes, len(s.Files())); lanes != 0 && lanes != saved.Lanes {
-			n.Warnings = append(n.Warnings, fmt.Sprintf("%s keeps the %d lanes of the saved run, in place of %d", source.Label(), saved.Lanes, s.Lanes))
-		}
+		n.keepLanes(d, component)
 	}
 	n.Components = append(n.Components, component)
 	return nil

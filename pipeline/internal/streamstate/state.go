@@ -15,16 +15,20 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// A sampler.Cursor.Order has a prefix, and then a State as JSON. The prefix has format 2 only if
-// the state needs it, since releases that know only format 1 ignore unknown fields.
+// A sampler.Cursor.Order has a prefix, and then a State as JSON. The prefix has the oldest format
+// that can hold the state, since releases that know only an older one ignore unknown fields.
 const (
 	formatName = "stream/"
 	format1    = formatName + "1 "
 	format2    = formatName + "2 "
+	format3    = formatName + "3 "
 )
 
 // prefix returns the oldest format that can hold the state.
 func (s State) prefix() string {
+	if slices.ContainsFunc(s.Stages, sampler.EndlessStage.Renumbers) {
+		return format3
+	}
 	hasGlobal := func(stage sampler.EndlessStage) bool { return stage.Global > 0 }
 	if slices.ContainsFunc(s.Sources, Source.hasNewRules) || slices.ContainsFunc(s.Stages, hasGlobal) {
 		return format2
@@ -43,10 +47,18 @@ type State struct {
 
 func (s State) last() sampler.EndlessStage { return s.Stages[len(s.Stages)-1] }
 
+// firstSlots returns the slots with which the run began. Counted data sets are ordered for these.
+func (s State) firstSlots() int {
+	return (&sampler.Endless{Slots: s.Slots, Stages: s.Stages}).FirstSlots()
+}
+
 // Data is what a pipeline reads now, with the options that order it.
 type Data struct {
 	runstate.Data
 	DropLast bool
+	// KeepsLanes is "" if an explicit number of lanes may replace that of a saved run. Otherwise it says what
+	// to do to change them.
+	KeepsLanes string
 }
 
 // Run is a State with the sources that are read now.
@@ -113,7 +125,7 @@ func (r Run) Order(d Data) (_ *sampler.Endless, err error) {
 		if component.Stream() != nil || component.Weight == 0 {
 			continue
 		}
-		if source.Order, err = d.alone(component.Source, r.Slots).OrderWith(r.Sources[component.ID].AutoLanes); err != nil {
+		if source.Order, err = d.alone(component.Source, r.firstSlots()).OrderWith(r.Sources[component.ID].AutoLanes); err != nil {
 			return nil, err
 		}
 	}
@@ -153,9 +165,12 @@ func Describes(cursorOrder string) bool { return strings.HasPrefix(cursorOrder, 
 
 // Parse returns the state of a sampler.Cursor.Order.
 func Parse(cursorOrder string) (s State, err error) {
-	text, ok := strings.CutPrefix(cursorOrder, format1)
-	if !ok {
-		text, ok = strings.CutPrefix(cursorOrder, format2)
+	var text string
+	var ok bool
+	for _, format := range []string{format1, format2, format3} {
+		if text, ok = strings.CutPrefix(cursorOrder, format); ok {
+			break
+		}
 	}
 	switch {
 	case !Describes(cursorOrder):
@@ -171,7 +186,7 @@ func Parse(cursorOrder string) (s State, err error) {
 
 func (s *State) validate() error {
 	for id, source := range s.Sources {
-		isStream := source.Listing != nil && source.Listing.Files > 0 && len(source.Listing.Cells) > 0 && source.Lanes > 0 && source.Lanes <= stream.MaxLanes
+		isStream := source.Listing != nil && source.Listing.Files > 0 && len(source.Listing.Cells) > 0 && slices.Min(source.AllLanes()) > 0 && slices.Max(source.AllLanes()) <= stream.MaxLanes
 		isCounted := source.Listing == nil && source.Lanes == 0 && !slices.ContainsFunc(source.AutoLanes, func(n int) bool { return n < 0 })
 		if !isStream && !isCounted {
 			return fmt.Errorf("source %d is impossible", id)

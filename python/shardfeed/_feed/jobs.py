@@ -25,7 +25,7 @@ class Job(NamedTuple):
     seeds: list[int]  # of each row
     payload: memoryview | bytearray  # for rows.decode
     is_trial: bool = False  # whether the result only shows Go the columns
-    origins: bool = False  # whether Go wants to know which row has made which
+    origins: bool = False  # whether a wrong __input__ is an error
 
 
 class Column(NamedTuple):

@@ -168,7 +168,7 @@ class Transformer:
         description = {"Bad": [self._describe(*bad) for bad in attempt.bad], "Seconds": perf_counter() - began}
         if isinstance(attempt.output, Tokens):
             description["LeftOut"] = attempt.output.left_out
-        if job.origins:
+        if not attempt.has_failed():
             description["Inputs"] = b64encode(array("i", attempt.inputs)).decode()
         description["Defer"] = self._defers(job)
         if self.generators.unseeded:
@@ -225,7 +225,7 @@ class _TransformAttempt:
         self, transform: StreamTransform, job: jobs.Job, output: Output, status: Status, decoder: ImageDecoder, watch: StateWatch
     ) -> None:
         self.output = output
-        self.inputs: list[int] = []  # the row that has made each of the output's, if the job asks for that
+        self.inputs: list[int] = []  # the row that has made each of the output's
         self._decoder, self._watch = decoder, watch
         self.bad: list[tuple[int, Exception, bool]] = []  # the row, its error, and whether that is fatal because skip_bad doesn't cover it
         self._transform, self._job, self._status = transform, job, status
@@ -237,7 +237,7 @@ class _TransformAttempt:
     def singly(self, draws: DrawWatch | None) -> None:
         """Call the transform for each row. With draws, seed each call."""
         function, add, status, seeds = self._transform.function, self.output.add, self._status, self._job.seeds
-        origins, after_call = self._job.origins, self._watch.after_call
+        inputs, after_call = self.inputs, self._watch.after_call
         for k, row in enumerate(rows.each(self._job.payload, self._decoder.undecoded)):
             if status[MUST_EXIT]:
                 raise SystemExit
@@ -260,17 +260,15 @@ class _TransformAttempt:
             try:
                 if type(result) is dict:
                     add(result)
-                    count = 1
+                    inputs.append(k)
                 else:
                     made = rows_of(result)
                     for each in made:
                         add(each)
-                    count = len(made)
+                    inputs += [k] * len(made)
             except Exception as error:
                 self.bad.append((k, error, True))
                 return
-            if origins:
-                self.inputs += [k] * count
 
     def together(self) -> None:
         """Call a batched transform for all rows. If it fails, call it for each to find the bad ones."""
@@ -328,8 +326,7 @@ class _TransformAttempt:
         try:
             made = rows_of_batch(result)
             self.output.add_all(made if self._job.packed else list(map(without_input, made)))  # pack takes only lists
-            if self._job.origins:
-                self.inputs += inputs_of(made, given)
+            self.inputs += inputs_of(made, given, strict=self._job.origins)
         except Exception as error:
             self.bad.append((k, error, True))
 

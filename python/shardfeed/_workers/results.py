@@ -64,10 +64,11 @@ def without_input(row: Sample) -> Sample:
     return other
 
 
-def inputs_of(rows: list[Sample], given: list[int]) -> list[int]:
+def inputs_of(rows: list[Sample], given: list[int], *, strict: bool) -> list[int]:
     """Return for each row of a batched transform's result which row of the job it was made from, or -1.
 
     given has the job's numbers of the rows that the call has got. A row names one of those by its key __input__.
+    If it names none, that is an error if strict is set, and otherwise all inputs are unknown.
     """
     unknown = given[0] if len(given) == 1 else _UNKNOWN_INPUT
     if set(map(type, rows)) == {dict}:  # the usual results, without a call for each row
@@ -77,7 +78,12 @@ def inputs_of(rows: list[Sample], given: list[int]) -> list[int]:
             indices = list(map(_get_input, rows))
             if set(map(type, indices)) == {int} and min(indices) >= 0:
                 return [given[index] for index in indices]
-    return [given[_index(row[_INPUT_KEY], len(given))] if isinstance(row, Mapping) and _INPUT_KEY in row else unknown for row in rows]
+    try:
+        return [given[_index(row[_INPUT_KEY], len(given))] if isinstance(row, Mapping) and _INPUT_KEY in row else unknown for row in rows]
+    except (TypeError, ValueError):
+        if strict:
+            raise
+        return [unknown] * len(rows)
 
 
 def _index(value: Sample, count: int) -> int:

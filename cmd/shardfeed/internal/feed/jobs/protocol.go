@@ -53,7 +53,7 @@ type Job struct {
 	Keep      []string // pipeline.Packing.Keep
 	Tokens    string   // pipeline.Packing.Column
 	Trial     bool     // whether the result only shows the columns: see AsTrial
-	Origins   bool     // whether to set Result.Inputs
+	Origins   bool     // whether a wrong __input__ is an error. Otherwise Result.Inputs calls it unknown.
 }
 
 // Result describes what a worker has made of a job.

@@ -134,8 +134,7 @@ func (t *Transform) encode(ctx context.Context, in pipeline.Rows) (head, payload
 	if payload, err = reader.Encode(ctx, in.Batch, t.defers.Load() && !trial, fileOf); err != nil {
 		return nil, nil, err
 	}
-	origins := (t.Origins || len(t.Packing.Keep) > 0) && !trial // also for the errors that name a document
-	job := Job{Transform: t.Index, Packed: in.Packed, PerToken: in.Keep, Keep: t.Packing.Keep, Tokens: t.Packing.Column, Trial: trial, Origins: origins}
+	job := Job{Transform: t.Index, Packed: in.Packed, PerToken: in.Keep, Keep: t.Packing.Keep, Tokens: t.Packing.Column, Trial: trial, Origins: t.Origins && !trial}
 	text, err := json.Marshal(job)
 	if err != nil {
 		return nil, nil, err

@@ -1,0 +1,74 @@
+package stream
+
+import (
+	"context"
+	"io"
+	"slices"
+	"sort"
+
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// estimate places the lanes whose bookmarks are missing after a change. All lanes are read equally fast and
+// have about equal bytes. So a lane is probably in the same pass as another whose bookmark is known, and
+// as far through the bytes of its files.
+type estimate struct {
+	pass   int
+	passed float64 // the fraction of the pass's bytes
+	offset int     // see readPosition
+	// rowsPerByte converts bytes to rows within a file. It is counted in the file that the known lane is in.
+	rowsPerByte float64
+}
+
+// estimateFrom returns the estimate from the first of some lanes that has given rows, or nil if none has.
+func (s *Stream) estimateFrom(ctx context.Context, o *order, marks []bookmarks) (*estimate, error) {
+	hasMoved := func(b Bookmark) bool { return !b.isJump() || b.readPosition != readPosition{} }
+	lane := slices.IndexFunc(marks, func(all bookmarks) bool { return slices.ContainsFunc(all, hasMoved) })
+	if lane < 0 {
+		return nil, nil
+	}
+	mark := marks[lane][len(marks[lane])-1]
+	at := fileRow{mark.file, mark.row}
+	if s.packsWholeWindows() && mark.until != (fileRow{}) && 2*(mark.passed-mark.before) > mark.rows {
+		at = mark.until
+	}
+	in := marks[lane].backlog().stretchAt(o, len(marks), lane, mark.readPosition)
+	files, starts := o.filesAmong(in.lanes, in.lane, in.pass), o.startsAmong(in.lanes, in.lane, in.pass)
+	at.file = min(at.file, len(files)-1)
+	rows, err := s.countRows(ctx, files[at.file])
+	if err != nil {
+		return nil, err
+	}
+	e := &estimate{pass: in.pass, offset: mark.offset, rowsPerByte: float64(max(1, rows)) / float64(starts[at.file+1]-starts[at.file])}
+	e.passed = (float64(starts[at.file]) + float64(at.row)/e.rowsPerByte) / float64(starts[len(files)])
+	return e, nil
+}
+
+// countRows reads a file, and returns the number of its rows.
+func (s *Stream) countRows(ctx context.Context, file string) (rows int, err error) {
+	scanner := s.files.Scan(ctx, []string{file}, 0, shards.WindowLimit{Bytes: 8 << 20})
+	defer scanner.Close()
+	for {
+		read, err := scanner.Next()
+		if err == io.EOF {
+			return rows, nil
+		}
+		if err != nil {
+			return 0, err
+		}
+		rows += read.Len()
+		_ = read.Close() // it was only read
+	}
+}
+
+// jump returns where a lane goes on, which is one of so many. before is its next row.
+func (e estimate) jump(o *order, lanes, lane, before int) jump {
+	starts := o.startsAmong(lanes, lane, e.pass)
+	files := len(starts) - 1
+	// The conversions keep a processor from fusing the arithmetic, so that ranks which share the lane agree.
+	bytes := float64(e.passed * float64(starts[files]))
+	file := sort.Search(files-1, func(i int) bool { return float64(starts[i+1]) > bytes })
+	row := int(float64((bytes-float64(starts[file]))*e.rowsPerByte) + 0.5)
+	next := readPosition{pass: e.pass, file: file, row: row, offset: e.offset}
+	return jump{backlog: backlog{next: next}, before: before, losses: losses{uncounted: 1}}
+}

@@ -1,0 +1,47 @@
+package stream
+
+import "slices"
+
+// Summary is what the bookmarks of all ranks say of a stream's past. A number is -1 if they can't tell it.
+type Summary struct {
+	Passes           int // that the slowest lane has completed
+	LeftOut, TooLong int // documents: see losses
+}
+
+// Summarize returns the Summary of a stream. lanes has each number of lanes that it has had, and passed the
+// rows that each of the present lanes has given.
+func Summarize(marks []Bookmark, lanes, passed []int) Summary {
+	st := Start{Marks: marks, Deals: len(lanes) - 1}
+	deal := st.deal(st.Deals)
+	var sum losses
+	var passes []int
+	for lane, own := range st.byLane(lanes[deal]) {
+		var rows int
+		if deal == st.Deals {
+			rows = passed[lane]
+		} else if len(own) > 0 {
+			rows = own[0].passed
+		}
+		pass := -1
+		for _, mark := range own {
+			if mark.before <= rows { // a section that begins with the next row counts, as after a jump
+				pass = max(pass, mark.pass)
+			}
+		}
+		if rows == 0 && deal == 0 {
+			pass = 0
+		}
+		passes = append(passes, pass)
+		if len(own) > 0 {
+			sum = sum.plus(own[len(own)-1].losses).plus(own[len(own)-1].ownLosses)
+		}
+	}
+	summary := Summary{Passes: slices.Min(passes), LeftOut: sum.leftOut, TooLong: sum.tooLong}
+	if slices.Contains(passes, 0) {
+		summary.Passes = 0
+	}
+	if sum.uncounted > 0 {
+		summary.LeftOut = -1
+	}
+	return summary
+}

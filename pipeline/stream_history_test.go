@@ -1,0 +1,290 @@
+package pipeline_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"slices"
+	"strconv"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// documentKey names one of the documents that a stored row gives in a pass.
+type documentKey struct{ pass, id, copy int }
+
+// token returns a token that tells its document and position. version stands for the tokenizer.
+func (d documentKey) token(position, version int) int64 {
+	return int64(1 + position + 100*(version+10*(d.copy+10*(d.id+100_000*d.pass))))
+}
+
+func documentOf(token int) (d documentKey, position int) {
+	token--
+	return documentKey{pass: token / 1e9, id: token / 1e4 % 1e5, copy: token / 1000 % 10}, token % 100
+}
+
+// historySource is a stream whose options change in the course of a run.
+type historySource struct {
+	*corpus
+	pipeline.Streaming
+	namesInputs      bool
+	copies           int // each stored row gives up to so many documents
+	blocked, version int
+	weight           float64
+
+	everBlocked []int
+	isExact     bool // whether all documents that it has given are still made the same
+}
+
+// history is a run that is changed and resumed at random. It notes each token that comes.
+type history struct {
+	t       *testing.T
+	random  *rand.Rand
+	sources []*historySource
+	counted int // the rows of a data set in the mixture
+	books   pipeline.Dataset
+	packing pipeline.Packing
+	cfg     pipeline.Config
+	at      sampler.Cursor
+	seen    map[documentKey][]int // the positions
+}
+
+func (h *history) tokensIn(id int) int {
+	if h.packing.Length == 0 {
+		return 1
+	}
+	return len(tokensOf(id))
+}
+
+func (h *history) data() pipeline.Dataset {
+	var all []pipeline.Source
+	for i, source := range h.sources {
+		s, now := source.Streaming, *source
+		isPacked := h.packing.Length > 0
+		s.Transform = func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
+			var documents [][]int64
+			var inputs []int
+			for k := range rows.Len() {
+				id, _ := strconv.Atoi(rows.Text("text", k))
+				for copy := 0; copy <= id%now.copies && id%now.blocked != 0; copy++ {
+					var tokens []int64
+					for position := range tokensOf(id) {
+						tokens = append(tokens, documentKey{rows.Epoch, id, copy}.token(position, now.version))
+					}
+					documents, inputs = append(documents, tokens), append(inputs, k)
+				}
+			}
+			if now.namesInputs {
+				rows.SetInputs(inputs)
+			}
+			if isPacked {
+				return []batch.Column{batch.Ragged("input_ids", documents)}, nil
+			}
+			var ids []int64
+			for _, tokens := range documents {
+				ids = append(ids, tokens[0])
+			}
+			return []batch.Column{batch.Values("id", ids)}, nil
+		}
+		d := pipeline.Stream(source.dir, s)
+		if isPacked {
+			d = d.Pack(h.packing)
+		}
+		all = append(all, pipeline.Source{Name: fmt.Sprint(i), Data: d, Weight: source.weight})
+	}
+	if h.counted > 0 {
+		all = append(all, pipeline.Source{Name: "books", Data: h.books, Weight: 1})
+	}
+	return pipeline.MixNamed(all, 0)
+}
+
+func newHistory(t *testing.T, seed uint64) *history {
+	random := rand.New(rand.NewPCG(seed, 7))
+	h := &history{t: t, random: random, seen: map[documentKey][]int{}}
+	h.packing = pipeline.Packing{Length: anyOf(random, 0, 24, 64, 64), Strategy: anyOf(random, "best_fit", "concat")}
+	h.cfg = pipeline.Config{Seed: seed, GlobalBatch: anyOf(random, 4, 6, 12), Prefetch: 1}
+	scale := 1
+	if random.IntN(4) == 0 {
+		h.cfg.GlobalBatch = 128 // has fewer slots than rows
+		scale = 4
+	}
+	for i := range 1 + random.IntN(2) {
+		var counts []int
+		for range anyOf(random, 1, 3, 8, 8) {
+			counts = append(counts, scale*anyOf(random, 15, 40, 40, 90))
+		}
+		s := &historySource{corpus: newCorpus(t, 1+10_000*i, counts...), namesInputs: random.IntN(3) > 0, isExact: true}
+		s.Streaming = pipeline.Streaming{Lanes: anyOf(random, 0, 1, 2, 4), Window: scale * anyOf(random, 0, 4, 25)}
+		s.copies, s.blocked, s.weight = anyOf(random, 1, 1, 3), anyOf(random, 1<<30, 3), 1+3*random.Float64()
+		s.everBlocked = []int{s.blocked}
+		h.sources = append(h.sources, s)
+	}
+	if h.packing.Length == 0 && random.IntN(2) == 0 {
+		h.counted = 40_000
+		ids := make([]int64, h.counted)
+		for i := range ids {
+			ids[i] = documentKey{id: 50_000 + i}.token(0, 0)
+		}
+		h.books = pipeline.Files(write(t, batch.Values("id", ids)), h.cfg.Options)
+	}
+	return h
+}
+
+func (h *history) change() {
+	random := h.random
+	s := anyOf(random, h.sources...)
+	kind := anyOf(random, "filter", "tokenizer", "length", "lanes", "lanes", "weight", "batch")
+	switch kind {
+	case "filter":
+		s.blocked = anyOf(random, 1<<30, 3, 7, 50)
+		s.everBlocked = append(s.everBlocked, s.blocked)
+	case "tokenizer":
+		s.version++
+		s.isExact = false
+	case "length":
+		if h.packing.Length > 0 {
+			h.packing.Length = anyOf(random, 16, 40, 128)
+		}
+	case "lanes":
+		s.Lanes = anyOf(random, 1, 2, 3, 6, 8)
+	case "weight":
+		s.weight = 1 + 3*random.Float64()
+	case "batch":
+		h.cfg.GlobalBatch = anyOf(random, 4, 5, 8, 24)
+	}
+	h.t.Logf("change of the %s: %+v %+v, global batch %d", kind, *s, h.packing, h.cfg.GlobalBatch)
+}
+
+func (h *history) resumed(ranks int, allowChanges bool) *world {
+	cfg := h.cfg
+	cfg.AllowChanges = allowChanges
+	w := newWorld(h.t, h.data(), cfg, ranks)
+	if err := w.resume(h.at); err != nil {
+		h.t.Fatal(err)
+	}
+	return w
+}
+
+// period takes some steps, in two runs on any ranks. They must be those of one rank that is left alone.
+func (h *history) period() {
+	first, second := anyOf(h.random, 0, 1, 1, 4, 9), anyOf(h.random, 1, 1, 6)
+	if h.cfg.GlobalBatch > 100 {
+		first, second = min(1, first), 1
+	}
+	alone := h.resumed(1, true)
+	want, _ := alone.run(first + second)
+	alone.close()
+	var got [][][]int
+	for i, n := range []int{first, second} {
+		w := h.resumed(1+h.random.IntN(4), i == 0 || first == 0)
+		if n > 0 {
+			var steps [][][]int
+			steps, h.at = w.run(n)
+			got = append(got, steps...)
+		} else { // it saves before it reads a row
+			var cursors []sampler.Cursor
+			for _, p := range w.ranks {
+				cursors = append(cursors, p.Cursor(batch.Step{Epoch: w.epoch, Index: w.skip - 1}))
+			}
+			h.at, _ = pipeline.JoinCursors(cursors...)
+		}
+		if w.warned("may repeat") {
+			h.t.Fatalf("with the cursors of all ranks, the warnings are %q", w.warnings)
+		}
+		w.close()
+	}
+	if !reflect.DeepEqual(got, want) {
+		h.t.Fatalf("with a resume after %d steps, the rows are %v, and without it %v", first, got, want)
+	}
+	h.note(got)
+}
+
+func (h *history) note(steps [][][]int) {
+	for _, token := range flat(steps) {
+		d, position := documentOf(token)
+		if slices.Contains(h.seen[d], position) {
+			h.t.Fatalf("token %d of %+v has come twice", position, d)
+		}
+		h.seen[d] = append(h.seen[d], position)
+	}
+}
+
+// finish goes on until each source has ended the passes that it has begun, and returns what the run has consumed.
+func (h *history) finish() []pipeline.Consumption {
+	begun := make([]int, len(h.sources))
+	for d := range h.seen {
+		if i := d.id / 10_000; i < len(begun) {
+			begun[i] = max(begun[i], d.pass+1)
+		}
+	}
+	w := h.resumed(1, false)
+	for range 2000 {
+		steps, at := w.run(1 + 60/h.cfg.GlobalBatch)
+		h.note(steps)
+		all, err := pipeline.Consumed(at)
+		if err != nil {
+			h.t.Fatal(err)
+		}
+		isOver := true
+		for i, passes := range begun {
+			isOver = isOver && all[i].Passes >= passes
+		}
+		if isOver {
+			return all
+		}
+	}
+	h.t.Fatal("the passes never end")
+	return nil
+}
+
+// checkLosses compares the finished passes of a source with its files.
+func (h *history) checkLosses(s *historySource, consumed pipeline.Consumption) {
+	lost, lostOfAny := 0, 0 // without and with the documents that some filter has dropped
+	for pass := range consumed.Passes {
+		for _, id := range s.ids {
+			came, incomplete := 0, 0
+			for copy := range 1 + id%s.copies {
+				positions := len(h.seen[documentKey{pass, id, copy}])
+				came += positions
+				if positions < h.tokensIn(id) {
+					incomplete++
+				}
+			}
+			lostOfAny += incomplete
+			if slices.ContainsFunc(s.everBlocked, func(n int) bool { return id%n == 0 }) {
+				continue
+			}
+			if incomplete > 0 && (s.isExact || s.namesInputs && came == 0) {
+				h.t.Errorf("row %d is lost in pass %d, after %d tokens", id, pass, came)
+			}
+			lost += incomplete
+		}
+	}
+	if consumed.LeftOut < lost || consumed.LeftOut > lostOfAny && s.Lanes == 0 {
+		h.t.Errorf("%d documents are said to be left out, and %d to %d are", consumed.LeftOut, lost, lostOfAny)
+	}
+}
+
+// Whatever changes, no token comes twice in a pass. All come, unless the tokenizer has changed after a part of
+// their stored row, or of their call if the transform doesn't name its inputs. Those documents are counted.
+func TestChangesRepeatNothingAndCountTheirLosses(t *testing.T) {
+	for seed := range streamCases(12) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			h := newHistory(t, seed)
+			h.period()
+			for range 4 {
+				for range 1 + h.random.IntN(2) {
+					h.change()
+				}
+				h.period()
+			}
+			for i, consumed := range h.finish()[:len(h.sources)] {
+				h.checkLosses(h.sources[i], consumed)
+			}
+		})
+	}
+}

@@ -1,0 +1,205 @@
+package pipeline_test
+
+import (
+	"context"
+	"os"
+	"reflect"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+func resumedWorld(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, ranks int, at sampler.Cursor) *world {
+	t.Helper()
+	w := newWorld(t, d, cfg, ranks)
+	if err := w.resume(at); err != nil {
+		t.Fatal(err)
+	}
+	return w
+}
+
+// All new lanes end the pass at about the same time, so no document comes again before nearly all have come.
+func TestOtherLanesDivideTheRestOfThePass(t *testing.T) {
+	c := newCorpus(t, 1, slices.Repeat([]int{300}, 16)...)
+	for _, lanes := range [][2]int{{2, 16}, {4, 16}, {16, 4}, {4, 8}} {
+		data := func(lanes int) pipeline.Dataset { return c.stream(pipeline.Streaming{Lanes: lanes, Window: 100}, once) }
+		cfg := pipeline.Config{GlobalBatch: 16, AllowChanges: true}
+		before, at := newWorld(t, data(lanes[0]), cfg, 2).run(107)
+		after, at := resumedWorld(t, data(lanes[1]), cfg, 3, at).run(185) // of the 193 that are left
+		checkNoRepeats(t, slices.Concat(before, after))
+		if consumed, err := pipeline.Consumed(at); err != nil || consumed[0].LeftOut != 0 || consumed[0].Passes != 0 {
+			t.Errorf("with the lanes %v, the run has consumed %+v, or %v", lanes, consumed, err)
+		}
+	}
+}
+
+func TestLanesStayWithoutAllowChanges(t *testing.T) {
+	c := newCorpus(t, 1, 50, 50, 50, 50)
+	cfg := pipeline.Config{GlobalBatch: 4}
+	first := newWorld(t, c.stream(pipeline.Streaming{Lanes: 2}, once), cfg, 1)
+	_, at := first.run(5)
+	want, _ := first.run(10)
+	for _, cfg.AllowChanges = range []bool{false, true} {
+		w := resumedWorld(t, c.stream(pipeline.Streaming{Lanes: 4}, once), cfg, 1, at)
+		if got, _ := w.run(10); !reflect.DeepEqual(got, want) || !w.warned("keeps the 2 lanes") {
+			t.Errorf("the rows are %v, and the warnings %q", got, w.warnings)
+		}
+		at = withoutRecords(at) // which an earlier release would have continued with the same rows
+	}
+}
+
+// One rank of 1,024 follows the advice of its warning, from its own cursor.
+func TestAdvisedLanesTransformEachDocumentAboutOnce(t *testing.T) {
+	var corpora []*corpus
+	for i := range 2 {
+		c := newCorpus(t, 1+1000*i, 200)
+		for file := 1; file < 1024; file++ {
+			if err := os.Link(c.file(0), c.file(file)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		corpora = append(corpora, c)
+	}
+	rank := func(lanes int, weights ...float64) *world {
+		var sets []pipeline.Dataset
+		for _, c := range corpora {
+			sets = append(sets, c.stream(pipeline.Streaming{Lanes: lanes, Window: 50}, once).Pack(pipeline.Packing{Length: 64}))
+		}
+		w := &world{t: t}
+		cfg := pipeline.Config{BatchSize: 1, Rank: 517, World: 1024, AllowChanges: true}
+		cfg.Warn = w.note
+		w.ranks = append(w.ranks, openSet(t, pipeline.Mix(sets, weights, 0), cfg))
+		return w
+	}
+	first := rank(0, 99, 1)
+	_, at := first.run(3)
+	first.close()
+	if !first.warned("set Streaming.Lanes to 1024") {
+		t.Fatalf("the warnings are %q", first.warnings)
+	}
+	second := rank(1024, 70, 30)
+	if err := second.resume(at); err != nil {
+		t.Fatal(err)
+	}
+	transformed := func() int { return int(corpora[0].calls.Load() + corpora[1].calls.Load()) }
+	before := transformed()
+	steps, _ := second.run(300)
+	delivered := len(slices.DeleteFunc(flat(steps), func(token int) bool { return token%100 != 1 }))
+	if made := transformed() - before; made > 2*delivered || !second.warned("may repeat or be missed") || second.warned("ranks share") {
+		t.Errorf("it has transformed %d documents and delivered %d, with the warnings %q", made, delivered, second.warnings)
+	}
+}
+
+// With one cursor of a changed run, the other lanes are within about a window of their places.
+func TestMissingCursorsGoOnNearby(t *testing.T) {
+	const lanes, window = 4, 20
+	c := newCorpus(t, 1, 300, 100, 200, 200, 150, 250, 200, 200)
+	for _, length := range []int{0, 64} {
+		data := func(blocked int) pipeline.Dataset {
+			d := c.stream(pipeline.Streaming{Lanes: lanes, Window: window}, without(blocked))
+			if length > 0 {
+				return d.Pack(pipeline.Packing{Length: length})
+			}
+			return d
+		}
+		cfg := pipeline.Config{GlobalBatch: lanes, AllowChanges: true}
+		_, at := newWorld(t, data(1<<30), cfg, lanes).run(10)
+		w := resumedWorld(t, data(9), cfg, lanes, at)
+		_, cursors, err := w.try(60)
+		if err != nil {
+			t.Fatal(err)
+		}
+		documents := func(w *world) map[int]bool {
+			steps, _ := w.run(40)
+			found := map[int]bool{}
+			for _, value := range flat(steps) {
+				if length > 0 {
+					value /= 100
+				}
+				found[value] = true
+			}
+			return found
+		}
+		want := documents(w)
+		nearby := resumedWorld(t, data(9), cfg, 2, cursors[1])
+		got := documents(nearby)
+		missed := 0
+		for id := range want {
+			if !got[id] {
+				missed++
+			}
+		}
+		if missed > (lanes-1)*window || !nearby.warned("documents may repeat or be missed") {
+			t.Errorf("at length %d, it has missed %d of %d documents, with the warnings %q", length, missed, len(want), nearby.warnings)
+		}
+		_, at = nearby.run(1)
+		cfg.AllowChanges = false
+		again, _ := resumedWorld(t, data(9), cfg, 1, at).run(5)
+		if want, _ := nearby.run(5); !reflect.DeepEqual(again, want) {
+			t.Errorf("a later resume gives %v, want %v", again, want)
+		}
+	}
+}
+
+// The records of 64 lanes with 1,000 documents each fit into a cursor, unless their inputs are unknown. It then
+// leaves out some, and a change counts their documents.
+func TestCursorsStayBelow64KB(t *testing.T) {
+	s := &historySource{corpus: newCorpus(t, 1, slices.Repeat([]int{1000}, 64)...), copies: 1, blocked: 1 << 30, weight: 1}
+	for _, s.namesInputs = range []bool{true, false} {
+		h := &history{t: t, sources: []*historySource{s}, cfg: pipeline.Config{GlobalBatch: 64}, seen: map[documentKey][]int{}}
+		var w *world
+		for _, h.packing.Length = range []int{1024, 256} {
+			w = h.resumed(1, true)
+			var steps [][][]int
+			steps, h.at = w.run(5)
+			h.note(steps)
+			if size := len(h.at.Order) + len(h.at.Bookmarks); size > 63_000 {
+				t.Errorf("the cursor has %d bytes", size)
+			}
+		}
+		consumed, err := pipeline.Consumed(h.at)
+		if err != nil || (consumed[0].LeftOut == 0) != s.namesInputs || w.warned("had no room") == s.namesInputs {
+			t.Errorf("the run has consumed %+v or %v, and the warnings are %q", consumed, err, w.warnings)
+		}
+	}
+}
+
+// A window has 2,000 documents with 1 MiB of pixels each.
+func TestKeptColumnsBoundWhatALaneHolds(t *testing.T) {
+	c := newCorpus(t, 1, 2000)
+	pixels := make([]float32, 1<<18)
+	var made atomic.Int64
+	transform := func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
+		var documents [][]int32
+		for i := range rows.Len() {
+			id, _ := strconv.Atoi(rows.Text("text", i))
+			documents = append(documents, tokensOf(id))
+		}
+		made.Add(int64(rows.Len()))
+		return []batch.Column{batch.Ragged("input_ids", documents), batch.Ragged("pixels", slices.Repeat([][]float32{pixels}, rows.Len()))}, nil
+	}
+	d := pipeline.Stream(c.dir, pipeline.Streaming{Transform: transform}).Pack(pipeline.Packing{Length: 64, Keep: []string{"pixels"}})
+	w := newWorld(t, d, pipeline.Config{GlobalBatch: 1, Workers: 2}, 1)
+	steps, _ := w.run(5)
+	if made.Load() > 300 {
+		t.Errorf("for %d tokens, it has made %d MiB", len(flat(steps)), made.Load())
+	}
+}
+
+func TestTooLongDocumentsAreCounted(t *testing.T) {
+	c := newCorpus(t, 1, 60, 60)
+	d := c.stream(pipeline.Streaming{Window: 1, Lanes: 1}, once).Pack(pipeline.Packing{Length: 30, TooLong: "drop"})
+	cfg := pipeline.Config{GlobalBatch: 2, Order: "sequential"}
+	_, at := newWorld(t, d, cfg, 2).run(11)
+	steps, at := resumedWorld(t, d, cfg, 1, at).run(20)
+	last := slices.Max(flat(steps)) / 100
+	want := len(slices.DeleteFunc(slices.Clone(c.ids[:last]), func(id int) bool { return len(tokensOf(id)) <= 30 }))
+	if consumed, err := pipeline.Consumed(at); err != nil || want == 0 || consumed[0].TooLong != want {
+		t.Errorf("up to document %d, %d are too long, and the run has consumed %+v, or %v", last, want, consumed, err)
+	}
+}
