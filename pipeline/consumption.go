@@ -32,8 +32,8 @@ type Consumption struct {
 	// LeftOut is the number of documents that these changes have left out, whole or in part.
 	Changed bool
 	LeftOut int
-	// TooLong is the number of documents that Packing.TooLong has left out of a Stream. A document counts
-	// once the first row of its window has come.
+	// TooLong is the number of documents that Packing.TooLong has left out. In a Stream, a document counts
+	// once the first row of its window has come. For other data, it counts all, but is 0 beside a Stream.
 	TooLong int
 }
 
@@ -88,7 +88,7 @@ func consumedCounted(c sampler.Cursor, within int) ([]Consumption, error) {
 	}
 	all := make([]Consumption, len(reads))
 	for id, read := range reads {
-		all[id] = Consumption{Name: saved.Sources[id].Name, Rows: read.Rows, Passes: read.Passes}
+		all[id] = Consumption{Name: saved.Sources[id].Name, Rows: read.Rows, Passes: read.Passes, TooLong: saved.Sources[id].TooLong()}
 	}
 	return all, nil
 }

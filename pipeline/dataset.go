@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/pipeline/internal/orderedopen"
@@ -129,7 +130,7 @@ type Packing struct {
 	// Flatten is for models that take a batch as one sequence. Batches get the column seq_idx
 	// (int32), which numbers their documents from 0. Python gives all columns one row.
 	Flatten bool
-	// Keep names columns that don't have a value for each token, such as pixel_values. A batch has each
+	// Keep names columns that don't have a value for each token: Keep("pixel_values"). A batch has each
 	// as a ragged column, with the items of its documents in their order. A document may have none, and
 	// a single number is one item. The type and the other axes must be the same in all documents. A
 	// stream's transform may leave out the column, so take these from each batch that has items.
@@ -138,11 +139,25 @@ type Packing struct {
 	// for each token. If an item has several numbers, a packed row has the shape [numbers, Length].
 	//
 	// A document with kept values is never split, so Keep needs the strategy "best_fit".
-	Keep []string
+	Keep KeptColumns
 	// TooLong is "drop" to leave out the documents that are longer than a row. By default they are
 	// split, or are an error if they have kept values.
 	TooLong string
 }
+
+// KeptColumns is a list of names for [Packing]. Unlike a slice, it leaves a Packing comparable.
+type KeptColumns struct{ text string } // each name follows a zero byte
+
+// Keep returns the KeptColumns with some names.
+func Keep(names ...string) (k KeptColumns) {
+	for _, name := range names {
+		k.text += "\x00" + name
+	}
+	return k
+}
+
+// Names returns the arguments of [Keep].
+func (k KeptColumns) Names() []string { return strings.Split(k.text, "\x00")[1:] }
 
 // Pack returns rows of several documents. Batches have the columns input_ids, labels and
 // position_ids (int64), and those of the data with a value for each token. The values of
@@ -150,11 +165,13 @@ type Packing struct {
 // and each row of max_length_q and max_length_k (int32) has the length of the longest. The
 // padding of a row counts as a document. See docs/guides/datasets.md.
 func (d Dataset) Pack(p Packing) Dataset {
+	packing := view.Packing{Length: p.Length, Column: p.Column, Strategy: p.Strategy, Pad: p.Pad, LossMask: p.LossMask, Flatten: p.Flatten}
+	packing.Keep, packing.TooLong = p.Keep.Names(), p.TooLong
 	use := view.Packed
-	if len(p.Keep) > 0 {
+	if len(packing.Keep) > 0 {
 		use = view.Kept
 	}
-	return d.then(use, func(s *view.Set) (*view.Set, error) { return s.Pack(view.Packing(p)) })
+	return d.then(use, func(s *view.Set) (*view.Set, error) { return s.Pack(packing) })
 }
 
 // Bucket returns groups of rows that have similar lengths in a column, and at most this many tokens

@@ -50,7 +50,7 @@ func TestPackKeepsTheColumnsOfItsDocuments(t *testing.T) {
 	}
 	for name, d := range map[string]pipeline.Dataset{"counted": filesAt(stored), "stream": pipeline.Stream(stored, pipeline.Streaming{Transform: transform, Length: 30})} {
 		t.Run(name, func(t *testing.T) {
-			packed := d.Pack(pipeline.Packing{Length: length, Keep: []string{"patches", "position_ids"}, TooLong: "drop"})
+			packed := d.Pack(pipeline.Packing{Length: length, Keep: pipeline.Keep("patches", "position_ids"), TooLong: "drop"})
 			seen := map[int64]bool{}
 			for b, err := range openSet(t, packed, pipeline.Config{BatchSize: 3}).Epoch(t.Context(), 0, 0) {
 				if err != nil {

@@ -183,7 +183,7 @@ func TestKeptColumnsBoundWhatALaneHolds(t *testing.T) {
 		made.Add(int64(rows.Len()))
 		return []batch.Column{batch.Ragged("input_ids", documents), batch.Ragged("pixels", slices.Repeat([][]float32{pixels}, rows.Len()))}, nil
 	}
-	d := pipeline.Stream(c.dir, pipeline.Streaming{Transform: transform}).Pack(pipeline.Packing{Length: 64, Keep: []string{"pixels"}})
+	d := pipeline.Stream(c.dir, pipeline.Streaming{Transform: transform}).Pack(pipeline.Packing{Length: 64, Keep: pipeline.Keep("pixels")})
 	w := newWorld(t, d, pipeline.Config{GlobalBatch: 1, Workers: 2}, 1)
 	steps, _ := w.run(5)
 	if made.Load() > 300 {

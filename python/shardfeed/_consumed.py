@@ -25,9 +25,10 @@ def consumed(states: Mapping[str, Any] | Sequence[Mapping[str, Any]]) -> dict[st
     Returns:
         A dict by the name of the source, or its number if it has none. Sources that were removed are in
         it too. Each has "rows", which are packed ones if the source is packed, and "passes", which its
-        slowest lane has finished. A packed Stream also has "tokens" and "padding". A Stream that has
-        changed has "left_out", the documents that its changes have left out, whole or in part. One of which pack
-        has dropped documents has "too_long". A number is None if the states can't tell it.
+        slowest lane has finished. A packed Stream also has "tokens" and "padding". A number is None if
+        the states can't tell it. A Stream that has changed has "left_out", the documents that its changes have
+        left out, whole or in part, if the states tell them. If pack has dropped documents, "too_long" counts
+        those that a Stream has met so far, or all of a Dataset that isn't mixed with Streams.
 
     With a Stream, skipped batches don't count. Other states have only a position, so all rows before
     that count, also those that were skipped or dropped.
@@ -66,7 +67,7 @@ def _counts(source: dict[str, Any]) -> dict[str, int | None]:
     counts = {"rows": source["Rows"], "passes": source["Passes"]}
     if source["Packed"]:
         counts.update(tokens=source["Tokens"], padding=source["Padding"])
-    if source["Changed"]:
+    if source["Changed"] and source["LeftOut"] >= 0:
         counts["left_out"] = source["LeftOut"]
     if source["TooLong"]:
         counts["too_long"] = source["TooLong"]

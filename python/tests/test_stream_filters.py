@@ -57,7 +57,7 @@ def test_a_change_repeats_no_document(web, length, change):
     with pytest.raises(ValueError, match="allow_changes"):
         together(resumed(changed, 2, states_of(first)), 1, "input_ids")
 
-    with pytest.warns(UserWarning, match="at most one window for each of 4 lanes"):
+    with pytest.warns(UserWarning, match="stored rows that haven't come"):
         want = together(resumed(changed, 1, states_of(first), allow_changes=True), 45, "input_ids")
     second = resumed(changed, 2, states_of(first), allow_changes=True)
     after = together(second, 25, "input_ids")

@@ -39,6 +39,16 @@ func (s State) Read(seed uint64, global int, at EpochPosition, within int) ([]Re
 	return reads, nil
 }
 
+// TooLong returns how many documents packing leaves out of a source for their length.
+func (s Source) TooLong() (documents int) {
+	for _, f := range s.Facts {
+		if f.kind == tooLong {
+			documents += f.count
+		}
+	}
+	return documents
+}
+
 // readsIn reports whether the last stage reads a source in some kind of order.
 func (s State) readsIn(is func(Order) bool) bool {
 	return slices.ContainsFunc(s.last().Components, func(p Component) bool { return p.Weight > 0 && is(s.Sources[p.ID].Order) })

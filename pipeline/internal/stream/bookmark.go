@@ -137,6 +137,14 @@ func (l *lane) markOf(sec *laneSection) Bookmark {
 // Deal returns how often the stream's lanes had changed when the bookmark was made.
 func (b Bookmark) Deal() int { return b.deal }
 
+// AfterChange returns the bookmark of a stream that has changed. Earlier releases didn't count what they left out.
+func (b Bookmark) AfterChange() Bookmark {
+	if !b.isRecent {
+		b.losses.uncounted = 1
+	}
+	return b
+}
+
 // IsRecent reports whether the bookmark is from a release that can go on with other lanes.
 func (b Bookmark) IsRecent() bool { return b.isRecent }
 

@@ -289,7 +289,7 @@ func (s *Stream) warnOfChange(st Start, jumps []*jump, c change) {
 	case c.isUnrecorded:
 		s.Options.Warn(fmt.Sprintf(differs, s.name, "An earlier release has saved the position, so a lane leaves out the rest of its current window, and in a mixture some rows after it. If that window ends its pass, the next pass begins"))
 	case c.isNew:
-		s.Options.Warn(fmt.Sprintf(differs, s.name, "The lanes go on with the stored rows that haven't come. They may leave out the rest of some, which pipeline.Consumed counts"))
+		s.Options.Warn(fmt.Sprintf(differs, s.name, "The lanes go on with the stored rows that haven't come. They may leave out the rest of some, and the counts of what was consumed say how many"))
 	}
 	omitted, skipped := 0, st.Skipped
 	for _, j := range jumps {

@@ -139,6 +139,11 @@ func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 		}
 		b.Marks = append(b.Marks, Bookmark{id, mark})
 	}
+	for i, mark := range b.Marks {
+		if slices.Contains(b.Changed, mark.ID) {
+			b.Marks[i].Bookmark = mark.AfterChange()
+		}
+	}
 	return b, nil
 }
 

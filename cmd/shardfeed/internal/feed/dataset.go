@@ -15,6 +15,7 @@ type Operation struct {
 	Of   []Request // with a Path and options for reading, or another Operation
 
 	pipeline.Packing          // other operations also use its Length and Column
+	Keep             []string // in place of Packing.Keep
 	Names            []string // of the sources of a mixture, or nil
 	Seed             uint64
 	Rest             bool    // chooses the second result of a split
@@ -41,6 +42,7 @@ func (s *server) dataset(r Request, packing pipeline.Packing) (d pipeline.Datase
 	}
 	if op.Name == "pack" {
 		packing = op.Packing
+		packing.Keep = pipeline.Keep(op.Keep...)
 	}
 	sets := make([]pipeline.Dataset, len(op.Of))
 	for i, part := range op.Of {
@@ -66,7 +68,7 @@ func (s *server) dataset(r Request, packing pipeline.Packing) (d pipeline.Datase
 	case op.Name == "mix":
 		return pipeline.Mix(sets, floats, op.Length), nil
 	case op.Name == "pack":
-		return d.Pack(op.Packing), nil
+		return d.Pack(packing), nil
 	case op.Name == "bucket":
 		return d.BucketBy(pipeline.Bucketing{Size: cmp.Or(op.Size, float64(op.Length)), Column: op.Column, Lengths: floats}), nil
 	}

@@ -98,7 +98,7 @@ func (t *Transform) widen(columns []batch.Column, first bool) {
 	if first {
 		t.types = map[string]batch.Type{}
 		for _, c := range columns {
-			if !slices.Contains(t.Packing.Keep, c.Name) {
+			if !slices.Contains(t.Packing.Keep.Names(), c.Name) {
 				t.types[c.Name] = c.Type
 			}
 		}
@@ -134,7 +134,7 @@ func (t *Transform) encode(ctx context.Context, in pipeline.Rows) (head, payload
 	if payload, err = reader.Encode(ctx, in.Batch, t.defers.Load() && !trial, fileOf); err != nil {
 		return nil, nil, err
 	}
-	job := Job{Transform: t.Index, Packed: in.Packed, PerToken: in.Keep, Keep: t.Packing.Keep, Tokens: t.Packing.Column, Trial: trial, Origins: t.Origins && !trial}
+	job := Job{Transform: t.Index, Packed: in.Packed, PerToken: in.Keep, Keep: t.Packing.Keep.Names(), Tokens: t.Packing.Column, Trial: trial, Origins: t.Origins && !trial}
 	text, err := json.Marshal(job)
 	if err != nil {
 		return nil, nil, err

@@ -1,0 +1,105 @@
+"""A changed Stream goes on with the documents that haven't come. Each token of a document is its number."""
+
+import json
+import random
+import warnings
+from collections import Counter
+from itertools import islice
+
+import numpy as np
+import pytest
+
+from shardfeed import Dataset, Loader, Stream, consumed
+
+pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
+
+
+@pytest.fixture(scope="module")
+def web(tmp_path_factory):
+    """Eight files, each of which is a single window."""
+    folder, draw = tmp_path_factory.mktemp("web"), random.Random(1)
+    for file in range(8):
+        rows = [{"id": 1 + 150 * file + i, "size": draw.randint(100, 900)} for i in range(150)]
+        (folder / f"{file}.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+    return folder
+
+
+def sizes_of(folder):
+    return {row["id"]: row["size"] for file in folder.iterdir() for row in map(json.loads, file.read_text().splitlines())}
+
+
+def stream(folder, batched=False, every=10**9, length=2048, **options):
+    def tokenize(row):
+        return {"input_ids": np.full(row["size"], row["id"], "int32")} if row["id"] % every else None
+
+    transform = (lambda rows: [each for each in map(tokenize, rows) if each]) if batched else tokenize
+    return Stream(folder, transform, batched=batched, **options).pack(length)
+
+
+def run(data, ranks, steps, states=None, skip=0, **options):
+    """Return the tokens that have come of each document, and the states."""
+    counts, after = Counter(), []
+    for rank in range(ranks):
+        with Loader(data, 8 // ranks, rank=rank, world_size=ranks, as_="numpy", num_workers=0, **options) as loader:
+            if states:
+                loader.load_state_dict(states)
+            if skip:
+                loader.skip(skip)
+            for batch in islice(loader, steps):
+                counts.update(batch["input_ids"].ravel().tolist())
+            after.append(json.loads(json.dumps(loader.state_dict())))
+    del counts[0]
+    return counts, after
+
+
+@pytest.mark.parametrize("batched", [False, True])
+@pytest.mark.parametrize("change, steps", [({"every": 100}, 16), ({"length": 512}, 64), ({"lanes": 8}, 16)])
+def test_a_change_in_a_small_source_repeats_and_loses_nothing(web, batched, change, steps):
+    """The run takes 0.9 passes, and then ends the pass."""
+    sizes = sizes_of(web)
+    before, states = run(stream(web, batched, lanes=2 if "lanes" in change else 8), 2, 17)
+    changed = stream(web, batched, **change)
+    after, states = run(changed, 1, steps, states, allow_changes=True)
+    assert all(count <= sizes[document] for document, count in (before + after).items())
+    assert consumed(states)[0]["passes"] == 0
+
+    rest, states = run(changed, 2, steps // 2, states)
+    missing = {document for document, size in sizes.items() if (before + after + rest)[document] < size}
+    assert all(document % change.get("every", 10**9) == 0 for document in missing)
+    counts = consumed(states)[0]
+    assert counts["passes"] == 1
+    assert counts["left_out"] == (len(missing) if batched else 0)  # a batched call doesn't tell which row was blocked
+
+
+def warnings_of(*args, **options):
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        run(*args, **options)
+    return " ".join(str(each.message) for each in caught)
+
+
+def test_missing_states_are_no_dead_end(web):
+    _, states = run(stream(web), 2, 3)
+    longer = stream(web, length=4096)
+    with pytest.raises(ValueError, match="all ranks.*allow_changes"):
+        run(longer, 2, 1, run(longer, 2, 1, states, allow_changes=True)[1][0])
+    assert "may repeat or be missed" in warnings_of(longer, 2, 1, states[0], allow_changes=True)
+    assert "may repeat" not in warnings_of(longer, 2, 1, states, allow_changes=True)
+
+
+def test_a_replay_that_may_hide_a_change_warns(web):
+    _, states = run(stream(web, window=20), 2, 10)
+    assert "may repeat or be missed" in warnings_of(stream(web, window=20), 2, 1, states[0], allow_changes=True)
+
+
+def test_a_skip_after_a_change_warns(web):
+    _, states = run(stream(web), 1, 3)
+    assert "skipped steps" in warnings_of(stream(web, every=50), 1, 1, states, skip=2, allow_changes=True)
+    assert "skipped steps" not in warnings_of(stream(web), 1, 1, states, skip=2, allow_changes=True)
+
+
+def test_long_documents_are_counted(tmp_path):
+    (tmp_path / "0.jsonl").write_text("".join(json.dumps({"input_ids": [1] * size}) + "\n" for size in range(1, 41)))
+    for data in Dataset(tmp_path), Stream(tmp_path):
+        _, states = run(data.pack(32, too_long="drop"), 1, 1)
+        assert consumed(states)[0]["too_long"] == 8
