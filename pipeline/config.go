@@ -80,8 +80,8 @@ type Config struct {
 	// outermost mixture can change. Later resumes don't need the option.
 	//
 	// A [Stream] may also have another transform, another packed length or a replaced file. That needs
-	// the cursors of all ranks. A lane whose rows have changed leaves out the rest of its current window.
-	// If all its files fit into that window, it goes on with its next pass, so documents repeat early.
+	// the cursors of all ranks. It goes on with the stored rows that haven't come, and also takes
+	// another Streaming.Lanes. If cursors are missing, it goes on near their place, with a warning.
 	// To detect a change, each rank also reads and transforms a window of up to 8 lanes of other ranks.
 	// So set the option only if you need it.
 	AllowChanges bool

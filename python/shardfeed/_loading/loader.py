@@ -116,7 +116,8 @@ class Loader:
             normalization and masks. image_size, image_crop and image_flip are shorthand.
         allow_changes: Let load_state_dict go on although the mixture has other weights, another
             length or other sources, or files were appended between epochs. With the states of all ranks, a
-            Stream may also have another transform, another packed length or a replaced file.
+            Stream may also have another transform, another packed length, other lanes or a replaced file. Without
+            them, it goes on near the right place, with a warning.
         native: Run the torchvision transforms in transform={"image": Compose(...)} in Go, with the
             same results. stats()["native"] says what runs there, and what has stopped it.
         origins: Give each batch its origins: for each row, the source, file and row of its documents.
