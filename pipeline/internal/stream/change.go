@@ -1,12 +1,10 @@
 package stream
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 
 	"golang.org/x/sync/errgroup"
 
@@ -147,7 +145,7 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 			return err
 		}
 	}
-	guess := s.guessing(ctx, o, marks)
+	estimated := s.estimating(ctx, o, marks)
 
 	// Bookmarks that aren't exact may lack a section of which some rows were delivered. That section
 	// can't be compared, so without records its lane jumps if a probed lane differs. All ranks probe the same
@@ -161,7 +159,7 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 		isRecent := len(own) > 0 && own[len(own)-1].isRecent || len(own) == 0 && slices.ContainsFunc(st.Marks, Bookmark.IsRecent)
 		switch {
 		case len(own) == 0 && doubt != nil && st.Reached[number] > 0:
-			if jumps[number], err = guess(number, st.Passed[number]); err != nil {
+			if jumps[number], err = estimated(number, st.Passed[number]); err != nil {
 				return errors.Join(err, group.Wait())
 			}
 		case isRecent && differs(number):
@@ -210,51 +208,6 @@ func (s *Stream) compareLanes(ctx context.Context, o *order, st Start, marks []b
 	return differences, probed, group.Wait()
 }
 
-// guessing returns a function that estimates the jump of a lane without bookmarks. Its result is nil if no lane
-// has any, and the lane then begins at its start.
-func (s *Stream) guessing(ctx context.Context, o *order, marks []bookmarks) func(lane, before int) (*jump, error) {
-	known := sync.OnceValues(func() (*estimate, error) { return s.estimateFrom(ctx, o, marks) })
-	return func(lane, before int) (*jump, error) {
-		e, err := known()
-		if e == nil {
-			return nil, err
-		}
-		return new(e.jump(o, len(marks), lane, before)), nil
-	}
-}
-
-// changeLanes is findChanges for bookmarks that are from other lanes. All lanes jump, so it needn't compare any.
-func (s *Stream) changeLanes(ctx context.Context, o *order, c *check) error {
-	st := c.start
-	marks := st.byLane(o.EarlierLanes[st.deal(st.Deals)])
-	guess := s.guessing(ctx, o, marks)
-	isNearby := st.CanChange() != nil
-	old := make([]jump, len(marks))
-	for lane, own := range marks {
-		if len(own) > 0 {
-			old[lane] = o.jumpFrom(len(marks), own)
-			continue
-		}
-		if st.Coverage.Exact { // only skipped steps have had rows of it
-			continue
-		}
-		isNearby = true
-		j, err := guess(lane, 0)
-		if err != nil {
-			return err
-		}
-		old[lane] = *cmp.Or(j, new(jump))
-	}
-	jumps := make([]*jump, o.Lanes)
-	for lane := st.FirstLane; lane < st.EndLane; lane++ {
-		jumps[lane] = new(o.redeal(old, lane))
-	}
-	if s.applyJumps(o, c, jumps) {
-		s.warnOfChange(st, jumps, change{isNearby: isNearby})
-	}
-	return nil
-}
-
 // applyJumps marks the stream as changed, and gives each lane its jump, if that isn't nil. It does
 // nothing if another Resume has replaced the check, and reports whether it has done it.
 func (s *Stream) applyJumps(o *order, c *check, jumps []*jump) bool {
@@ -270,40 +223,6 @@ func (s *Stream) applyJumps(o *order, c *check, jumps []*jump) bool {
 		}
 	}
 	return true
-}
-
-// change is what a check has found in a stream that has changed, now or earlier.
-type change struct {
-	isNew        bool // some lane gives other rows than its bookmarks say
-	isUnrecorded bool // such a lane has bookmarks without records
-	isNearby     bool // the bookmarks of some rank or step are missing
-}
-
-const namesItsInputs = "names its inputs: with the key __input__ in a batched transform of Python, or with Rows.SetInputs in Go"
-
-func (s *Stream) warnOfChange(st Start, jumps []*jump, c change) {
-	const differs = "%s gives other rows than before, since its transform, its packed length or a file has changed. %s. From now on, an exact resume needs the saved positions of all ranks"
-	switch {
-	case c.isNearby:
-		s.Options.Warn(fmt.Sprintf("%s has changed in this run, and the saved position doesn't tell where each lane is. The lanes go on near the right place, so documents may repeat or be missed. To go on exactly, resume from the saved positions of all ranks", s.name))
-	case c.isUnrecorded:
-		s.Options.Warn(fmt.Sprintf(differs, s.name, "An earlier release has saved the position, so a lane leaves out the rest of its current window, and in a mixture some rows after it. If that window ends its pass, the next pass begins"))
-	case c.isNew:
-		s.Options.Warn(fmt.Sprintf(differs, s.name, "The lanes go on with the stored rows that haven't come. They may leave out the rest of some, and the counts of what was consumed say how many"))
-	}
-	omitted, skipped := 0, st.Skipped
-	for _, j := range jumps {
-		if j != nil {
-			omitted += j.omitted
-			skipped = skipped || j.skipped && !c.isNearby
-		}
-	}
-	if omitted > 0 {
-		s.Options.Warn(fmt.Sprintf("%s: the lanes of this rank leave out %d documents, since the saved position had no room to name them, or couldn't tell them apart. That takes least room if the transform %s", s.name, omitted, namesItsInputs))
-	}
-	if skipped {
-		s.Options.Warn(fmt.Sprintf("%s has changed, so the skipped steps have other documents than before the change, and documents that they had then may return. To keep certain ones out, let the transform drop them", s.name))
-	}
 }
 
 // compare makes the sections of some bookmarks again. It returns the first difference, or nil.

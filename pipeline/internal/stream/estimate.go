@@ -5,6 +5,7 @@ import (
 	"io"
 	"slices"
 	"sort"
+	"sync"
 
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -71,4 +72,17 @@ func (e estimate) jump(o *order, lanes, lane, before int) jump {
 	row := int(float64((bytes-float64(starts[file]))*e.rowsPerByte) + 0.5)
 	next := readPosition{pass: e.pass, file: file, row: row, offset: e.offset}
 	return jump{backlog: backlog{next: next}, before: before, losses: losses{uncounted: 1}}
+}
+
+// estimating returns a function that estimates the jump of a lane without bookmarks. Its result is nil if no lane
+// has any, and the lane then begins at its start.
+func (s *Stream) estimating(ctx context.Context, o *order, marks []bookmarks) func(lane, before int) (*jump, error) {
+	known := sync.OnceValues(func() (*estimate, error) { return s.estimateFrom(ctx, o, marks) })
+	return func(lane, before int) (*jump, error) {
+		e, err := known()
+		if e == nil {
+			return nil, err
+		}
+		return new(e.jump(o, len(marks), lane, before)), nil
+	}
 }

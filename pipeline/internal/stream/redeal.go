@@ -2,6 +2,7 @@ package stream
 
 import (
 	"cmp"
+	"context"
 	"math/bits"
 	"slices"
 )
@@ -129,4 +130,36 @@ func partOfSelections(s stretch, f fraction) []stretch {
 	}
 	s.from, s.windows = windows[0].start(), windows
 	return []stretch{s}
+}
+
+// changeLanes is findChanges for bookmarks that are from other lanes. All lanes jump, so it needn't compare any.
+func (s *Stream) changeLanes(ctx context.Context, o *order, c *check) error {
+	st := c.start
+	marks := st.byLane(o.EarlierLanes[st.deal(st.Deals)])
+	estimated := s.estimating(ctx, o, marks)
+	isNearby := st.CanChange() != nil
+	old := make([]jump, len(marks))
+	for lane, own := range marks {
+		if len(own) > 0 {
+			old[lane] = o.jumpFrom(len(marks), own)
+			continue
+		}
+		if st.Coverage.Exact { // only skipped steps have had rows of it
+			continue
+		}
+		isNearby = true
+		j, err := estimated(lane, 0)
+		if err != nil {
+			return err
+		}
+		old[lane] = *cmp.Or(j, new(jump))
+	}
+	jumps := make([]*jump, o.Lanes)
+	for lane := st.FirstLane; lane < st.EndLane; lane++ {
+		jumps[lane] = new(o.redeal(old, lane))
+	}
+	if s.applyJumps(o, c, jumps) {
+		s.warnOfChange(st, jumps, change{isNearby: isNearby})
+	}
+	return nil
 }
