@@ -3,11 +3,13 @@ package pipeline
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/accumulation"
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
+	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/tally"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -232,11 +234,27 @@ func (r resumer) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error) 
 	if err != nil {
 		return nil, c, err
 	}
+	counts, err := tally.Parse(c.Bookmarks, len(saved.Sources))
+	if err != nil {
+		return nil, c, err
+	}
 	if err := r.checkSettings(c); err != nil {
 		return nil, c, err
 	}
+	keepsLanes := func(id int) string {
+		// All ranks must decide alike, so single bookmarks count only if they all have the same.
+		hasAllRanks := len(counts) > 0 && counts.Conflict() == nil && counts.MissingRanks() == nil
+		isOld := !marks.AreRecent() && (c.Epoch > 0 || c.Step > 0)
+		if isOld || hasAllRanks && !stream.HasRecords(marks.Of(id), slices.Max(saved.Sources[id].AllLanes())) {
+			return "save a position once each lane has given a row with this release, and resume from that with Config.AllowChanges"
+		}
+		if !r.cfg.AllowChanges {
+			return "resume with Config.AllowChanges, between two steps of the optimizer"
+		}
+		return ""
+	}
 	data := r.cfg.runData(r.set)
-	next, err := saved.Continue(streamstate.Data{Data: data, DropLast: r.cfg.DropLast, KeepsLanes: r.keepsLanes(c, marks)}, c)
+	next, err := saved.Continue(streamstate.Data{Data: data, DropLast: r.cfg.DropLast, KeepsLanes: keepsLanes}, c)
 	if err == nil {
 		err = r.checkChanges(next.Changes)
 	}
@@ -251,20 +269,5 @@ func (r resumer) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error) 
 	if err != nil {
 		return nil, c, err
 	}
-	counts, err := tally.Parse(c.Bookmarks, len(saved.Sources))
-	if err != nil {
-		return nil, c, err
-	}
 	return plan, at, plan.stream.load(marks, counts, at, r.cfg)
-}
-
-// keepsLanes returns streamstate.Data.KeepsLanes.
-func (r resumer) keepsLanes(c sampler.Cursor, marks streamstate.Bookmarks) string {
-	switch {
-	case !marks.AreRecent() && (c.Epoch > 0 || c.Step > 0):
-		return "save a later position with this release, and resume from that with Config.AllowChanges"
-	case !r.cfg.AllowChanges:
-		return "set Config.AllowChanges"
-	}
-	return ""
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
 )
 
 func resumedWorld(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, ranks int, at sampler.Cursor) *world {
@@ -146,10 +147,10 @@ func TestMissingCursorsGoOnNearby(t *testing.T) {
 	}
 }
 
-// The records of 64 lanes with 1,000 documents each fit into a cursor, unless their inputs are unknown. It then
+// The records of 64 lanes with 1,500 documents each fit into a cursor, unless their inputs are unknown. It then
 // leaves out some, and a change counts their documents.
 func TestCursorsStayBelow64KB(t *testing.T) {
-	s := &historySource{corpus: newCorpus(t, 1, slices.Repeat([]int{1000}, 64)...), copies: 1, blocked: 1 << 30, weight: 1}
+	s := &historySource{corpus: newCorpus(t, 1, slices.Repeat([]int{1500}, 64)...), copies: 1, blocked: 1 << 30, weight: 1}
 	for _, s.namesInputs = range []bool{true, false} {
 		h := &history{t: t, sources: []*historySource{s}, cfg: pipeline.Config{GlobalBatch: 64}, seen: map[documentKey][]int{}}
 		var w *world
@@ -189,6 +190,50 @@ func TestKeptColumnsBoundWhatALaneHolds(t *testing.T) {
 	if made.Load() > 300 {
 		t.Errorf("for %d tokens, it has made %d MiB", len(flat(steps)), made.Load())
 	}
+}
+
+// A document that is longer than a row ends a run with kept columns, and this is the cure.
+func TestLongDocumentsCanBeDroppedFromAResumeOn(t *testing.T) {
+	c := newCorpus(t, 1, 300)
+	data := func(tooLong string) pipeline.Dataset {
+		return c.stream(pipeline.Streaming{}, once).Pack(pipeline.Packing{Length: 36, TooLong: tooLong})
+	}
+	cfg := pipeline.Config{GlobalBatch: 2}
+	before, at := newWorld(t, data(""), cfg, 1).run(10)
+	wantText(t, newWorld(t, data("drop"), cfg, 1).resume(at), "Packing.TooLong", "Config.AllowChanges")
+	cfg.AllowChanges = true
+	after, _ := resumedWorld(t, data("drop"), cfg, 1, at).run(40)
+	checkNoRepeats(t, slices.Concat(before, after))
+	if slices.ContainsFunc(flat(after), func(token int) bool { return len(tokensOf(token/100)) > 36 }) {
+		t.Error("a long document has come")
+	}
+}
+
+// The rows that the old filter has dropped from the current window haven't come, so they come now.
+func TestAWeakerFilterGetsTheDroppedRows(t *testing.T) {
+	s := &historySource{corpus: newCorpus(t, 1, 200), namesInputs: true, copies: 1, blocked: 2, weight: 1}
+	h := &history{t: t, sources: []*historySource{s}, cfg: pipeline.Config{GlobalBatch: 2}, seen: map[documentKey][]int{}}
+	h.packing.Length = 64
+	steps, at := h.resumed(1, false).run(3)
+	h.note(steps)
+	h.at, s.blocked, s.isExact = at, 1<<30, true
+	steps, h.at = h.resumed(1, true).run(1)
+	h.note(steps)
+	h.checkLosses(s, h.finish()[0])
+}
+
+// The current window has a file that is lost at the resume.
+func TestALostFileIsAChange(t *testing.T) {
+	c := newCorpus(t, 1, 100, 100, 100)
+	s := pipeline.Streaming{Lanes: 1, Options: shards.Options{SkipBad: 1, Skipped: func(error) {}}}
+	d := c.stream(s, once).Pack(pipeline.Packing{Length: 64})
+	cfg := pipeline.Config{GlobalBatch: 2, AllowChanges: true}
+	before, at := newWorld(t, d, cfg, 1).run(15)
+	if err := os.Remove(c.file(1)); err != nil {
+		t.Fatal(err)
+	}
+	after, _ := resumedWorld(t, d, cfg, 1, at).run(3)
+	checkNoRepeats(t, slices.Concat(before, after))
 }
 
 func TestTooLongDocumentsAreCounted(t *testing.T) {

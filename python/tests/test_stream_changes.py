@@ -68,7 +68,7 @@ def test_a_change_in_a_small_source_repeats_and_loses_nothing(web, batched, chan
     assert all(document % change.get("every", 10**9) == 0 for document in missing)
     counts = consumed(states)[0]
     assert counts["passes"] == 1
-    assert counts["left_out"] == (len(missing) if batched else 0)  # a batched call doesn't tell which row was blocked
+    assert counts["left_out"] == (len(missing) if batched else 0)  # a batched call doesn't tell that a row was blocked
 
 
 def warnings_of(*args, **options):

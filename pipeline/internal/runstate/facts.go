@@ -102,8 +102,15 @@ func (all Facts) count(k kind) int {
 	return 0
 }
 
-// DifferInLength reports whether two packed streams differ in no more than their length.
-func (all Facts) DifferInLength(others Facts) bool {
+// DropsLong reports whether a stream leaves out the documents that are longer than a row.
+func (all Facts) DropsLong() bool { return slices.ContainsFunc(all, Fact.dropsLong) }
+
+func (f Fact) dropsLong() bool { return f.text == "no documents longer than a row" }
+
+// DifferInPacking reports whether two packed streams differ in no more than their length and DropsLong.
+func (all Facts) DifferInPacking(others Facts) bool {
+	all = slices.DeleteFunc(slices.Clone(all), Fact.dropsLong)
+	others = slices.DeleteFunc(slices.Clone(others), Fact.dropsLong)
 	return all.PackedLength() > 0 && others.PackedLength() > 0 && slices.EqualFunc(all, others, func(a, b Fact) bool {
 		return a.withoutLength() == b.withoutLength()
 	})

@@ -99,10 +99,10 @@ func (all bookmarks) essential() (some bookmarks) {
 
 // Forms is a bookmark that a cursor can store, in ascending detail and size. The first form may be nil, which
 // means that the cursor can do without the bookmark.
-type Forms [3]*Bookmark
+type Forms [details]*Bookmark
 
 // Only returns the forms of a bookmark that is stored as it is.
-func Only(b Bookmark) Forms { return Forms{&b, &b, &b} }
+func Only(b Bookmark) Forms { return Forms{&b, &b, &b, &b} }
 
 // Bookmarks returns the bookmarks that a cursor stores for a lane. Once the stream has given a row, even a
 // lane that was never read has one, which points to its start.

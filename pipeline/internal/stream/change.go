@@ -284,7 +284,7 @@ func (e *otherRowsError) Unwrap() error { return e.err }
 
 // otherRows returns the error for a section that differs from its bookmark.
 func (s *Stream) otherRows(sec *laneSection, made Bookmark) error {
-	const goOn = "To go on with a change, resume from the saved positions of all ranks, with Config.AllowChanges"
+	const goOn = "To go on with a change, resume from the saved positions of all ranks, with Config.AllowChanges, between two steps of the optimizer"
 	where := fmt.Sprintf("the window from row %d of %s", sec.row, sec.file)
 	if s.Transform == nil {
 		return &otherRowsError{made, fault.Optionf("pipeline: %s has other rows than before: restore the file and the options for reading it. %s", where, goOn)}

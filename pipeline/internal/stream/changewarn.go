@@ -23,15 +23,19 @@ func (s *Stream) warnOfChange(st Start, jumps []*jump, c change) {
 	case c.isNew:
 		s.Options.Warn(fmt.Sprintf(differs, s.name, "The lanes go on with the stored rows that haven't come. They may leave out the rest of some, and the counts of what was consumed say how many"))
 	}
-	omitted, skipped := 0, st.Skipped
+	var omitted losses
+	skipped := st.Skipped
 	for _, j := range jumps {
 		if j != nil {
-			omitted += j.omitted
+			omitted = omitted.plus(j.omitted)
 			skipped = skipped || j.skipped && !c.isNearby
 		}
 	}
-	if omitted > 0 {
-		s.Options.Warn(fmt.Sprintf("%s: the lanes of this rank leave out %d documents, since the saved position had no room to name them, or couldn't tell them apart. That takes least room if the transform %s", s.name, omitted, namesItsInputs))
+	if omitted.uncounted > 0 && !c.isNearby {
+		s.Options.Warn(fmt.Sprintf("%s: some lanes leave out the rest of their current windows, since the saved position doesn't say what has come of them. If such a window ends its pass, the next pass begins", s.name))
+	}
+	if omitted.leftOut > 0 {
+		s.Options.Warn(fmt.Sprintf("%s: the lanes of this rank leave out %d documents, since the saved position had no room to name them. That takes least room if the transform %s", s.name, omitted.leftOut, namesItsInputs))
 	}
 	if skipped {
 		s.Options.Warn(fmt.Sprintf("%s has changed, so the skipped steps have other documents than before the change, and documents that they had then may return. To keep certain ones out, let the transform drop them", s.name))

@@ -1,10 +1,8 @@
 package stream
 
 import (
-	"hash/crc32"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -14,7 +12,7 @@ type contents struct {
 	section *laneSection // without its pieces
 	pieces  []pieceSource
 	parts   []part
-	units   []unit
+	units   []sectionUnit
 
 	records []*record // the latest result of recordsOf
 }
@@ -26,25 +24,24 @@ type pieceSource struct {
 	position int32
 }
 
-// part is a piece that is not all of its unit.
+// part is a piece that is not all of its unit. Its length is 0 if it is a whole document.
 type part struct {
-	pendingPiece
+	cut
 	unit int
 }
 
-// unit is the smallest set of stored rows to which some documents can be traced: one row, or else all rows
-// of a call of the transform.
-type unit struct {
+// sectionUnit is a unit of which a section has several pieces. It has no whole and no pieces of its own.
+type sectionUnit struct {
+	unit
 	window    int
-	positions []int
-	pieces    int  // that the section has of it
+	parts     int  // that the section has of it
 	isPartial bool // whether other pieces of it have come before a change
 }
 
 // sectionWindow is a window from which a section has rows.
 type sectionWindow struct {
-	spans []shards.Span
-	later runs // the positions that later sections have
+	spans      []shards.Span
+	own, later runs // the positions that the section has transformed, and those that later sections have
 }
 
 // contentsOf describes a section that is complete.
@@ -55,18 +52,12 @@ func (s *Stream) contentsOf(sec *laneSection) *contents {
 		*result
 		input int
 	}
-	type documentKey struct {
-		*result
-		row int
-	}
 	units := map[unitKey]int{}
-	fingerprints := map[documentKey]fingerprint{}
-	uses := map[fingerprint]int{}
 	for i, p := range sec.pieces {
 		input := s.tracedInput(p.result, p.row)
 		isWhole := s.packing == nil || !p.isPart()
 		c.pieces[i].window = int32(p.window)
-		if isWhole && input != unknownInput && !p.isPartial && !p.hasSiblings(input) {
+		if isWhole && input != unknownInput && p.siblings[input] == nil {
 			c.pieces[i].position = int32(p.origins[input].position)
 			continue
 		}
@@ -74,31 +65,38 @@ func (s *Stream) contentsOf(sec *laneSection) *contents {
 		if !ok {
 			number = len(c.units)
 			units[unitKey{p.result, input}] = number
-			c.units = append(c.units, unit{window: p.window, positions: p.positionsOf(input), isPartial: p.isPartial})
+			c.units = append(c.units, sectionUnit{unit: s.unitOf(p, input), window: p.window, isPartial: p.isPartial})
 		}
-		c.units[number].pieces++
-		document, ok := fingerprints[documentKey{p.result, p.row}]
-		if !ok {
-			document = s.fingerprintOf(p)
-			fingerprints[documentKey{p.result, p.row}] = document
-			uses[document]++
+		c.units[number].parts++
+		own := part{cut: cut{document: p.row}, unit: number}
+		if input != unknownInput {
+			own.document, _ = slices.BinarySearch(p.siblings[input], p.row)
+		}
+		if !isWhole {
+			own.offset, own.length = p.offset, p.length
 		}
 		c.pieces[i].position = ^int32(len(c.parts))
-		c.parts = append(c.parts, part{pendingPiece: pendingPiece{document: document}, unit: number})
-		if !isWhole {
-			c.parts[len(c.parts)-1].offset = p.offset
-			c.parts[len(c.parts)-1].length = p.length
-		}
-	}
-	if s.fingerprintsAllValues() {
-		return c
-	}
-	for i, p := range c.parts {
-		if uses[p.document] > 1 {
-			c.parts[i].document = ambiguous
-		}
+		c.parts = append(c.parts, own)
 	}
 	return c
+}
+
+// unitOf returns the unit of a piece, whose input may be unknown.
+func (s *Stream) unitOf(p piece, input int) unit {
+	origins, documents := p.origins, []int{p.row}
+	if input == unknownInput {
+		documents = slices.Collect(between(0, p.rows()).all())
+	} else if origins = origins[input : input+1]; p.siblings[input] != nil {
+		documents = p.siblings[input]
+	}
+	u := unit{bits: longBits}
+	for _, o := range origins {
+		u.positions = appendRun(u.positions, o.position, o.position+1)
+	}
+	for _, row := range documents {
+		u.fingerprints = append(u.fingerprints, s.fingerprintOf(p.result, row))
+	}
+	return u
 }
 
 // recordsOf returns the forms of the record for some pending rows of the lane.
@@ -109,39 +107,51 @@ func (c *contents) recordsOf(pending runs) []*record {
 	return c.records
 }
 
+// recordOf returns the record for some pending rows of the lane. Rows that the transform has dropped haven't
+// come either, so another transform gets them again.
 func (c *contents) recordOf(pending runs) *record {
 	sec := c.section
-	whole := make([][]int, len(sec.windows))
-	partial := make([][]int, len(sec.windows))
-	pieces := make([][]pendingPiece, len(sec.windows))
-	ofUnits := make([][]pendingPiece, len(c.units))
+	r := record{pending: pending}
+	isPending := make([]bool, len(c.pieces))
 	for row := range pending.all() {
-		first, end := sec.rangeOf(row)
-		for _, p := range c.pieces[first:end] {
-			if p.position >= 0 {
-				whole[p.window] = append(whole[p.window], int(p.position))
-				continue
-			}
-			part := c.parts[^p.position]
-			ofUnits[part.unit] = append(ofUnits[part.unit], part.pendingPiece)
+		for i, end := sec.rangeOf(row); i < end; i++ {
+			isPending[i] = true
 		}
 	}
-	r := record{pending: pending}
+	gone := make([][]int, len(sec.windows)) // the positions of which something has come
+	whole := make([][]int, len(c.units))
+	pieces := make([][]cut, len(c.units))
+	for i, p := range c.pieces {
+		switch {
+		case p.position >= 0 && isPending[i]:
+			r.documents++
+		case p.position >= 0:
+			gone[p.window] = append(gone[p.window], int(p.position))
+		case !isPending[i]:
+		case c.parts[^p.position].length == 0:
+			part := c.parts[^p.position]
+			whole[part.unit] = append(whole[part.unit], part.document)
+		default:
+			part := c.parts[^p.position]
+			pieces[part.unit] = append(pieces[part.unit], part.cut)
+		}
+	}
+	partial := make([][]unit, len(sec.windows))
 	for i, u := range c.units {
-		if len(ofUnits[i]) == u.pieces && !u.isPartial {
-			whole[u.window] = append(whole[u.window], u.positions...)
+		u.whole, u.pieces = runsOf(whole[i]), pieces[i]
+		if u.size() == u.parts && !u.isPartial {
+			r.documents += u.documents()
 			continue
 		}
-		all := len(ofUnits[i])
-		named := slices.DeleteFunc(ofUnits[i], func(p pendingPiece) bool { return p.document == ambiguous })
-		r.omitted.leftOut += all - len(named)
-		if len(named) > 0 {
-			partial[u.window] = append(partial[u.window], u.positions...)
-			pieces[u.window] = append(pieces[u.window], named...)
+		gone[u.window] = slices.AppendSeq(gone[u.window], u.positions.all())
+		if u.size() > 0 {
+			partial[u.window] = append(partial[u.window], u.unit)
 		}
 	}
 	for i, w := range sec.windows {
-		r.windows = appendSelection(r.windows, selection{spans: w.spans, whole: runsOf(whole[i]), partial: runsOf(partial[i]), pieces: pieces[i]})
+		if len(pending) > 0 {
+			r.windows = appendSelection(r.windows, selection{spans: w.spans, whole: w.own.without(runsOf(gone[i])), partial: partial[i]})
+		}
 	}
 	last := sec.windows[len(sec.windows)-1]
 	r.later = appendSelection(nil, selection{spans: last.spans, whole: last.later})
@@ -151,24 +161,33 @@ func (c *contents) recordOf(pending runs) *record {
 // provenance is what a section notes of each of its results.
 type provenance struct {
 	window    int  // an index in laneSection.windows
-	isPartial bool // whether the rows are selection.partial
+	isPartial bool // whether the rows are a unit of selection.partial
 
-	isUntraced bool  // whether the transform hasn't named the input of some document
-	outputs    []int // the documents of each input; nil without a transform
+	isUntraced bool          // whether all its rows are one unit, as if the transform hasn't named an input
+	siblings   map[int][]int // the documents of each input that has made several
 }
 
-// trace sets isUntraced and outputs.
+// trace sets isUntraced and siblings.
 func (s *Stream) trace(r *result) {
 	if s.Transform == nil {
 		return
 	}
-	r.outputs = make([]int, len(r.origins))
+	first := slices.Repeat([]int{-1}, len(r.origins)) // the first document of each input
 	for row := range r.rows() {
 		input := s.inputOf(r, row)
-		if r.isUntraced = input == unknownInput; r.isUntraced {
+		switch {
+		case input == unknownInput:
+			r.isUntraced = true
 			return
+		case first[input] < 0:
+			first[input] = row
+		case r.siblings == nil:
+			r.siblings = map[int][]int{input: {first[input], row}}
+		case r.siblings[input] == nil:
+			r.siblings[input] = []int{first[input], row}
+		default:
+			r.siblings[input] = append(r.siblings[input], row)
 		}
-		r.outputs[input]++
 	}
 }
 
@@ -178,51 +197,4 @@ func (s *Stream) tracedInput(r *result, row int) int {
 		return unknownInput
 	}
 	return s.inputOf(r, row)
-}
-
-// hasSiblings reports whether an input has made several documents.
-func (r *result) hasSiblings(input int) bool { return r.outputs != nil && r.outputs[input] > 1 }
-
-// positionsOf returns the position of an input, or those of all if it is unknownInput.
-func (r *result) positionsOf(input int) []int {
-	origins := r.origins
-	if input != unknownInput {
-		origins = origins[input : input+1]
-	}
-	positions := make([]int, len(origins))
-	for i, o := range origins {
-		positions[i] = o.position
-	}
-	return positions
-}
-
-// fingerprint identifies a document by its values, so that it is found again among the results of some rows.
-// It is a CRC-32C of what Stream.hash covers, followed by the lowest 8 bits of the first column's length.
-type fingerprint uint64
-
-const fingerprintBits = 40
-
-// ambiguous replaces a fingerprint that different documents may have. It isn't stored.
-const ambiguous fingerprint = 1 << fingerprintBits
-
-func (s *Stream) fingerprintOf(p piece) fingerprint {
-	var sum uint32
-	columns := s.hashedColumns(p.result)
-	for _, c := range columns {
-		if c.Type >= batch.Float16 {
-			continue
-		}
-		values := c.Row(p.row)
-		if s.Foreign && s.packing != nil { // each call chooses its own width
-			values = batch.Values("", batch.Append(make([]int64, 0, len(values.Data)/values.Type.Size()), values))
-		}
-		sum = crc32.Update(sum, castagnoli, values.Data)
-	}
-	_, length := itemsOf(&columns[0], p.row)
-	return fingerprint(sum)<<8 | fingerprint(byte(length))
-}
-
-// fingerprintsAllValues reports whether documents with equal fingerprints can stand for each other.
-func (s *Stream) fingerprintsAllValues() bool {
-	return !s.Opaque() && !s.keepsColumns() && !slices.ContainsFunc(s.columns, func(c shards.Column) bool { return c.Type >= batch.Float16 })
 }

@@ -107,8 +107,8 @@
 // that, a lane notes the contents (contents.go) of each section that it makes. Most stored rows have
 // come whole or not at all, and take one bit. Others have come in part, because packing has split their
 // document, or because they gave several. If the transform doesn't name its inputs, all rows of a call
-// count as one. Of such rows, the record lists the pieces that are to come, by a fingerprint of their
-// documents. They come if the new transform makes those documents again, and are counted as left out
+// count as one unit (unit.go). Of such rows, the record has a fingerprint of each document, and lists the
+// pieces that are to come. They come if the new transform makes those documents again, and are counted as left out
 // if it doesn't. A cursor that would get too large has less detailed records, and leaves out more.
 //
 // The lane then jumps. It gets a backlog (backlog.go): a list of stretches of files, which it reads

@@ -53,7 +53,9 @@ func (s *Stream) padding(tokens, rows int) float64 {
 // extend adds the next documents to a section that isn't packed yet.
 func (sec *laneSection) extend(next *laneSection) {
 	if sec.until == next.until {
-		sec.windows = sec.windows[:len(sec.windows)-1]
+		last := len(sec.windows) - 1
+		next.windows[0].own = next.windows[0].own.union(sec.windows[last].own)
+		sec.windows = sec.windows[:last]
 	}
 	for _, p := range next.pieces {
 		p.window = len(sec.windows)

@@ -5,7 +5,7 @@ type jump struct {
 	backlog
 	before  int // the row of the lane that comes first
 	losses  losses
-	omitted int // the documents of losses that this jump leaves out, since no record names them
+	omitted losses // the part of losses that this jump leaves out, since no record names it
 	// skipped says that skipped steps have had rows beyond those that the records know as gone.
 	skipped bool
 }
@@ -62,13 +62,15 @@ func (o *order) jumpFrom(lanes int, marks bookmarks) jump {
 			continue
 		}
 		if mark.before > known || mark.record == nil {
-			j.losses.uncounted++
+			j.omitted.uncounted++
 		}
 		known = mark.end()
 		if r := mark.record; r != nil {
 			add(mark, r.windows)
-			j.losses = j.losses.plus(r.omitted)
-			j.omitted += r.omitted.leftOut
+			j.omitted = j.omitted.plus(r.omitted)
+			if len(r.windows) > 0 { // they are met again
+				j.losses.tooLong -= mark.ownLosses.tooLong
+			}
 			holes = holes.union(r.pending.gaps(mark.before, mark.end()))
 			if len(r.pending) > 0 {
 				j.before = min(j.before, r.pending[0].first)
@@ -79,8 +81,10 @@ func (o *order) jumpFrom(lanes int, marks bookmarks) jump {
 		add(last, last.record.later)
 	}
 	if last.record != nil && last.end() <= passed { // the rest of its window may be unknown
-		j.losses.uncounted += last.record.omitted.uncounted
+		j.omitted.uncounted += last.record.omitted.uncounted
 	}
+	j.losses = j.losses.plus(j.omitted)
+	j.losses.tooLong = max(0, j.losses.tooLong)
 	until := last.until
 	if until == (fileRow{}) { // a short bookmark doesn't say where its window ends
 		until.file = last.file + 1

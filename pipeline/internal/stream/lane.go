@@ -267,7 +267,7 @@ func (l *lane) awaitNeed(ctx context.Context, prod *production) error {
 // add appends a section to a production, records its bookmark, and wakes the readers. It fails if
 // the lane already has another bookmark for these rows. The exception is afterGap, which says that
 // the production has skipped a lost file: the rows must differ then, so the old bookmarks from here
-// on are dropped.
+// on are dropped. But if a check compares the section, and it has a record, the lane can jump instead.
 func (l *lane) add(prod *production, sec *laneSection, afterGap bool) error {
 	mark := l.markOf(sec)
 	l.mu.Lock()
@@ -278,7 +278,7 @@ func (l *lane) add(prod *production, sec *laneSection, afterGap bool) error {
 	known, isKnown := l.marks.at(sec.before)
 	isKnown = isKnown && !known.isJump() && known.before == sec.before && (sec.rows() > 0 || known.readPosition == sec.readPosition)
 	if isKnown && !known.agrees(mark) {
-		if !afterGap {
+		if !afterGap || known.record != nil && l.order.check.Load() != nil {
 			return l.stream.otherRows(sec, mark)
 		}
 		l.marks = slices.DeleteFunc(l.marks, func(m Bookmark) bool { return m.before >= sec.before })

@@ -271,7 +271,7 @@ func (p *producer) startTasks(ctx context.Context, w *window) error {
 	})
 	size := p.stream.sectionRows(w)
 	rows := w.picked.size()
-	hasPieces := len(w.pieces) > 0 || w.leftOut > 0
+	hasPieces := len(w.partial) > 0 || w.leftOut > 0
 	for offset := w.start.offset; offset < rows || offset == 0 && hasPieces; offset += size {
 		if err := p.claim(ctx); err != nil {
 			return err

@@ -8,9 +8,10 @@ import (
 // record says what is still to come of a section, in terms that outlast a change of the transform. A
 // cursor stores it with the section's bookmark. It doesn't change once it is sealed.
 type record struct {
-	pending runs        // the rows of the lane that the section has yet to give
-	windows []selection // the stored rows that those are made of
-	omitted losses      // the documents of those rows that windows doesn't name
+	pending   runs        // the rows of the lane that the section has yet to give
+	windows   []selection // the stored rows that those are made of
+	documents int         // that the whole rows of windows have given
+	omitted   losses      // the documents of those rows that windows doesn't name
 	// later has the rows of the section's last window that belong to later sections, if there are any.
 	later []selection
 
@@ -31,7 +32,7 @@ func (a losses) plus(b losses) losses {
 func (r *record) code(c *coder) {
 	c.runs(&r.pending)
 	codeSelections(c, &r.windows)
-	c.fields(&r.omitted.leftOut, &r.omitted.uncounted)
+	c.fields(&r.documents, &r.omitted.leftOut, &r.omitted.uncounted)
 	codeSelections(c, &r.later)
 }
 
@@ -49,27 +50,30 @@ func blankRecord(pending runs, isWholeWindow bool) *record {
 	return r.sealed()
 }
 
+// details is the number of forms that a record has.
+const details = 4
+
 // forms returns the record in ascending detail, so that a cursor can choose by its size: with no stored
-// rows, with the whole rows, and with the pieces too.
+// rows, with the whole rows, with the partial ones and short fingerprints, and as it is.
 func (r *record) forms() []*record {
-	withoutPieces := record{pending: r.pending, omitted: r.omitted, later: r.later}
-	wholeRows := 0
+	short, onlyWhole := *r, *r
+	short.windows, onlyWhole.windows = nil, nil
 	for _, w := range r.windows {
-		withoutPieces.windows = appendSelection(withoutPieces.windows, selection{spans: w.spans, whole: w.whole})
-		withoutPieces.omitted.leftOut += documents(w.pieces)
-		wholeRows += w.whole.size()
+		onlyWhole.windows = appendSelection(onlyWhole.windows, selection{spans: w.spans, whole: w.whole})
+		onlyWhole.omitted.leftOut += w.partialDocuments()
+		w.partial = slices.Clone(w.partial)
+		for i, u := range w.partial {
+			w.partial[i] = u.shortened()
+		}
+		short.windows = append(short.windows, w)
 	}
-	withoutRows := withoutPieces
-	withoutRows.windows = nil
-	withoutRows.omitted.leftOut += wholeRows
-	forms := []*record{r, r, r}
-	if withoutPieces.omitted != r.omitted {
-		forms[1] = withoutPieces.sealed()
+	least := onlyWhole
+	least.windows, least.documents = nil, 0
+	least.omitted.leftOut += r.documents
+	if onlyWhole.omitted == r.omitted {
+		return []*record{least.sealed(), r, r, r}
 	}
-	if forms[0] = forms[1]; wholeRows > 0 {
-		forms[0] = withoutRows.sealed()
-	}
-	return forms
+	return []*record{least.sealed(), onlyWhole.sealed(), short.sealed(), r}
 }
 
 // isBetterThan reports whether a record is more recent than another of the same section, or else more
@@ -82,6 +86,7 @@ func (r *record) isBetterThan(other *record) bool {
 		cmp.Compare(r.pending.size(), other.pending.size()),
 		cmp.Compare(r.omitted.uncounted, other.omitted.uncounted),
 		cmp.Compare(r.omitted.leftOut, other.omitted.leftOut),
+		cmp.Compare(len(other.text), len(r.text)),
 		cmp.Compare(r.text, other.text),
 	) < 0
 }

@@ -52,7 +52,7 @@ func (o *order) redeal(old []jump, lane int) jump {
 		j.skipped = j.skipped || old[number].skipped
 		if f.first == 0 {
 			j.losses = j.losses.plus(old[number].losses)
-			j.omitted += old[number].omitted
+			j.omitted = j.omitted.plus(old[number].omitted)
 		}
 		stretches := slices.Clone(old[number].stretches)
 		for at := old[number].next; at.pass < j.next.pass; at = (readPosition{pass: at.pass + 1}) {
@@ -119,10 +119,7 @@ func partOfSelections(s stretch, f fraction) []stretch {
 	var windows []selection
 	for _, w := range s.windows {
 		w.whole = w.whole.slice(f.cut(w.whole.size()))
-		first, end := f.cut(len(w.pieces))
-		if w.pieces = w.pieces[first:end]; first == end {
-			w.partial = nil
-		}
+		w.partial = partOfUnits(w.partial, f)
 		windows = appendSelection(windows, w)
 	}
 	if windows == nil {
@@ -130,6 +127,23 @@ func partOfSelections(s stretch, f fraction) []stretch {
 	}
 	s.from, s.windows = windows[0].start(), windows
 	return []stretch{s}
+}
+
+// partOfUnits returns a fraction of what is to come of some units.
+func partOfUnits(units []unit, f fraction) (parts []unit) {
+	size := 0
+	for _, u := range units {
+		size += u.size()
+	}
+	first, end := f.cut(size)
+	for _, u := range units {
+		if part := u.slice(first, end); part.size() > 0 {
+			parts = append(parts, part)
+		}
+		first -= u.size()
+		end -= u.size()
+	}
+	return parts
 }
 
 // changeLanes is findChanges for bookmarks that are from other lanes. All lanes jump, so it needn't compare any.

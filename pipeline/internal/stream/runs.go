@@ -43,11 +43,6 @@ func (r runs) size() (n int) {
 	return n
 }
 
-func (r runs) has(n int) bool {
-	i, _ := slices.BinarySearchFunc(r, n+1, func(each run, end int) int { return cmp.Compare(each.end, end) })
-	return i < len(r) && r[i].first <= n
-}
-
 // all yields the numbers in ascending order.
 func (r runs) all() iter.Seq[int] {
 	return func(yield func(int) bool) {
@@ -81,12 +76,22 @@ func (r runs) slice(first, end int) (some runs) {
 }
 
 // gaps returns the numbers from first to end-1 that the set lacks.
-func (r runs) gaps(first, end int) (gaps runs) {
-	for _, each := range r.within(first, end) {
-		gaps = appendRun(gaps, first, each.first)
-		first = each.end
+func (r runs) gaps(first, end int) runs { return between(first, end).without(r) }
+
+// without returns the numbers that another set lacks.
+func (r runs) without(other runs) (rest runs) {
+	for _, each := range r {
+		for len(other) > 0 && other[0].first < each.end {
+			rest = appendRun(rest, each.first, other[0].first)
+			each.first = max(each.first, other[0].end)
+			if other[0].end > each.end {
+				break
+			}
+			other = other[1:]
+		}
+		rest = appendRun(rest, each.first, each.end)
 	}
-	return appendRun(gaps, first, end)
+	return rest
 }
 
 func (r runs) union(other runs) (both runs) {

@@ -96,8 +96,10 @@ func (sec *laneSection) piecesOf(row int) []piece {
 func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*laneSection, error) {
 	batches := slices.Collect(slices.Chunk(w.rowsAt(w.picked.slice(first, end)), s.transformBatchRows(w)))
 	whole := len(batches)
-	if first == 0 {
-		batches = slices.AppendSeq(batches, slices.Chunk(w.rowsAt(w.partial), s.transformBatchRows(w)))
+	for _, u := range w.partial {
+		if first == 0 {
+			batches = append(batches, w.rowsAt(u.positions.within(0, len(w.rows))))
+		}
 	}
 	results, err := s.transformAll(ctx, w, batches)
 	if err != nil {
@@ -106,56 +108,40 @@ func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*l
 	sec := &laneSection{readPosition: w.start, inputs: end - first, file: s.files.Path(w.names[0]), hash: s.hash(results), until: endOf(w.Spans), claims: 1}
 	sec.offset = first
 	sec.size = w.Size * int64(end-first) / int64(w.Len())
-	sec.windows = []sectionWindow{{spans: w.Spans, later: w.picked.slice(end, Samples)}}
+	sec.windows = []sectionWindow{{spans: w.Spans, own: w.picked.slice(first, end), later: w.picked.slice(end, Samples)}}
 	for i, r := range results {
-		r.isPartial = i >= whole
+		for _, c := range r.columns {
+			sec.bytes += len(c.Data)
+		}
+		if i >= whole {
+			s.addRest(sec, w.partial[i-whole], r)
+			continue
+		}
 		s.trace(r)
 		for row := range r.rows() {
 			sec.pieces = append(sec.pieces, piece{result: r, row: row})
 		}
-		for _, c := range r.columns {
-			sec.bytes += len(c.Data)
-		}
 	}
 	if first == 0 {
-		sec.leftOut = w.leftOut
-		s.keepPendingPieces(sec, w.pieces)
+		sec.leftOut += w.leftOut
 	}
 	if s.packing == nil {
 		return sec, nil
 	}
 	sec.shuffle = w.shuffle
 	sec.lacking = w.Len() - sec.inputs
-	return sec, s.measure(sec)
+	err = s.measure(sec)
+	sec.hash = (sec.hash + forms*sec.tooLong) % (1 << 32) // so that a change of Packing.Drop shows
+	return sec, err
 }
 
-// keepPendingPieces replaces the documents of a section that come from partial rows by the pieces that are
-// still to come of them. It counts those that the transform hasn't made again.
-func (s *Stream) keepPendingPieces(sec *laneSection, pending []pendingPiece) {
-	if len(pending) == 0 {
-		return
-	}
-	made := map[fingerprint]piece{}
-	isUntraced := false
-	sec.pieces = slices.DeleteFunc(sec.pieces, func(p piece) bool {
-		if p.isPartial {
-			made[s.fingerprintOf(p)] = p
-			isUntraced = isUntraced || p.isUntraced
-		}
-		return p.isPartial
-	})
-	var missing []pendingPiece
-	for _, wanted := range pending {
-		p, ok := made[wanted.document]
-		if !ok || wanted.length > 0 && wanted.offset+wanted.length > p.tokens() {
-			missing = append(missing, wanted)
-			continue
-		}
-		p.offset, p.length = wanted.offset, wanted.length
-		sec.pieces = append(sec.pieces, p)
-	}
-	sec.leftOut += documents(missing)
-	if isUntraced && 2*len(missing) > len(pending) {
+// addRest adds to a section what is still to come of a unit, from the result that its rows give now.
+func (s *Stream) addRest(sec *laneSection, u unit, r *result) {
+	r.isPartial, r.isUntraced = true, true
+	pieces, missing := s.pendingOf(u, r)
+	sec.pieces = append(sec.pieces, pieces...)
+	sec.leftOut += missing
+	if u.positions.size() > 1 && missing > 1 && len(pieces) == 0 {
 		s.warningOfInputs.Do(func() {
 			s.Options.Warn(fmt.Sprintf("%s: the transform %s gives other values than before, and gets several rows at once. So it is unknown which rows have made the documents that came before the change, and the lanes leave out the other documents of those calls. That doesn't happen if it %s", s.name, s.Name, namesItsInputs))
 		})

@@ -10,20 +10,11 @@ import (
 type selection struct {
 	spans []shards.Span // of the window. Their File is an index in the files of a pass.
 
-	whole runs // the rows of which nothing has come
-	// partial has the rows of whose results only some pieces are to come. If the transform doesn't name
-	// its inputs, these are all rows of a call. The pieces come only if the transform makes them again.
-	partial runs
-	pieces  []pendingPiece
+	whole   runs // the rows of which nothing has come
+	partial []unit
 }
 
-// pendingPiece is a document that is still to come, or a range of its tokens.
-type pendingPiece struct {
-	document       fingerprint
-	offset, length int // both are 0 for a whole document
-}
-
-func (w selection) isEmpty() bool { return len(w.whole) == 0 && len(w.pieces) == 0 }
+func (w selection) isEmpty() bool { return len(w.whole) == 0 && len(w.partial) == 0 }
 
 func (w selection) start() fileRow { return fileRow{w.spans[0].File, w.spans[0].Row} }
 
@@ -35,13 +26,12 @@ func endOf(spans []shards.Span) fileRow {
 	return fileRow{file: last.File, row: last.Row + last.Rows}
 }
 
-// documents returns how many documents the pieces belong to.
-func documents(pieces []pendingPiece) int {
-	seen := map[fingerprint]bool{}
-	for _, p := range pieces {
-		seen[p.document] = true
+// partialDocuments returns how many documents of the partial rows are still to come.
+func (w selection) partialDocuments() (n int) {
+	for _, u := range w.partial {
+		n += u.documents()
 	}
-	return len(seen)
+	return n
 }
 
 // appendSelection adds a selection of the last window or a later one, unless it is empty. It may change
@@ -55,8 +45,7 @@ func appendSelection(windows []selection, w selection) []selection {
 	}
 	last := &windows[len(windows)-1]
 	last.whole = last.whole.union(w.whole)
-	last.partial = last.partial.union(w.partial)
-	last.pieces = slices.Concat(last.pieces, w.pieces)
+	last.partial = slices.Concat(last.partial, w.partial)
 	return windows
 }
 
@@ -74,13 +63,7 @@ func (w *selection) code(c *coder) {
 	})
 	c.check(rows > 0)
 	c.runs(&w.whole)
-	c.runs(&w.partial)
-	list(c, &w.pieces, func(p *pendingPiece) {
-		set(c, &p.document, fingerprint(c.bits(uint64(p.document), fingerprintBits)))
-		if c.fields(&p.length); p.length > 0 {
-			c.fields(&p.offset)
-		}
-	})
+	list(c, &w.partial, func(u *unit) { u.code(c) })
 }
 
 func codeSelections(c *coder, windows *[]selection) {

@@ -96,12 +96,11 @@ func exampleBookmark() Bookmark {
 	windows := []selection{{
 		spans:   []shards.Span{{File: 2, Row: 7, Rows: 5}, {File: 4, Rows: 300}},
 		whole:   runs{{0, 3}, {9, 10}, {200, 305}},
-		partial: runs{{4, 6}},
-		pieces:  []pendingPiece{{document: 1<<39 + 5}, {document: 77, offset: 4096, length: 12}},
+		partial: []unit{{positions: runs{{4, 6}}, fingerprints: []uint32{1<<19 + 5, 77, 0}, bits: 20, whole: runs{{0, 1}}, pieces: []cut{{2, 4096, 12}}}},
 	}}
 	b := Bookmark{lane: 3, readPosition: readPosition{stretch: 1, pass: 2}, before: 10, rows: 7, isRecent: true, deal: 1}
 	b.losses, b.ownLosses = losses{leftOut: 1, tooLong: 2, uncounted: 3}, losses{leftOut: 4, tooLong: 5}
-	b.record = record{pending: runs{{12, 13}, {15, 17}}, windows: windows, omitted: losses{leftOut: 6}, later: windows}.sealed()
+	b.record = record{pending: runs{{12, 13}, {15, 17}}, windows: windows, documents: 9, omitted: losses{leftOut: 6}, later: windows}.sealed()
 	s := stretch{lanes: 8, lane: 5, pass: 2, from: fileRow{2, 7}, endFile: 6, share: share{1 << 30, 9}, windows: windows, length: 64}
 	b.backlog = backlog{stretches: []stretch{s}, next: readPosition{pass: 3, file: 1, row: 2}, holes: runs{{11, 12}}}.storedWith(b)
 	return b
@@ -109,8 +108,8 @@ func exampleBookmark() Bookmark {
 
 // exampleWord is its stored form, on which saved positions rely.
 const exampleWord = "3.2.0.0.0.a.7.0.0.0.0.0.1.1.1.2.3.4.5" +
-	"/Y2kmxBnAJaSzQF8BpRU4AAAAAFgAAAACaNAAgAnpsQZwCWks0BfAaUVOAAAAABYAAAAAmjQAIAJ0p-XS" +
-	"/QkzYg4AAAAEAAAAEUBBTYgzgEtJZoC-A0oqcAAAAACwAAAABNGgAQASJoZCGaNuX"
+	"/Y2kmxBnAJaSzQF8BpSKgqSAAFAATQAABaYAEAEaKPTYgzgEtJZoC-A0pFQVJAACgAJoAAAtMACACNCHJEj8" +
+	"/QkzYg4AAAAEAAAAEUBBTYgzgEtJZoC-A0pFQVJAACgAJoAAAtMACACNImhmE0jK4"
 
 func TestRecordsAndBacklogsAreAStoredFormat(t *testing.T) {
 	want := exampleBookmark()

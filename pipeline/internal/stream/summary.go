@@ -8,6 +8,14 @@ type Summary struct {
 	LeftOut, TooLong int // documents: see losses
 }
 
+// HasRecords reports whether the bookmarks of a stream with so many lanes say what has come of their sections.
+func HasRecords(marks []Bookmark, lanes int) bool {
+	lacksRecord := func(b Bookmark) bool {
+		return !b.isJump() && (b.record == nil || b.record.omitted.uncounted > 0)
+	}
+	return !slices.ContainsFunc(Start{Marks: marks}.byLane(lanes), func(own bookmarks) bool { return slices.ContainsFunc(own, lacksRecord) })
+}
+
 // Summarize returns the Summary of a stream. lanes has each number of lanes that it has had, and passed the
 // rows that each of the present lanes has given.
 func Summarize(marks []Bookmark, lanes, passed []int) Summary {

@@ -24,11 +24,9 @@ type window struct {
 	positions []int32 // of each row of the table
 
 	picked runs // the positions that the lane takes: all, unless it has a selection
-	// partial has the positions of selection.partial, and pieces what is to come of them. They belong to the
-	// window's first section.
-	partial runs
-	pieces  []pendingPiece
-	leftOut int // the documents of a selection's pieces that can't be found in this window
+	// partial is selection.partial. It belongs to the window's first section.
+	partial []unit
+	leftOut int // the documents of partial rows that can't be found, since the window has changed
 
 	// These have an element for each span.
 	names []string // of its file
@@ -71,8 +69,7 @@ func (w *window) pick(in stretch, files []string) {
 	for _, old := range in.windows {
 		if slices.Equal(old.spans, w.Spans) {
 			w.picked = old.whole.within(0, len(w.rows))
-			w.partial = old.partial.within(0, len(w.rows))
-			w.pieces = old.pieces
+			w.partial = old.partial
 			return
 		}
 		start := fileRow{w.start.file, w.start.row}
@@ -80,7 +77,7 @@ func (w *window) pick(in stretch, files []string) {
 			continue
 		}
 		if old.start().compare(start) >= 0 {
-			w.leftOut += documents(old.pieces)
+			w.leftOut += old.partialDocuments()
 		}
 		positions = append(positions, w.positionsOf(old, newWindowWith(w.order, &shards.Window{Spans: old.spans}, files, in.pass, in.share))...)
 	}

@@ -54,6 +54,10 @@ func (b Bookmarks) String() string {
 // stateBytes is the most that a rank's cursor should have. It leaves room below 64 KB for the rest of a state.
 const stateBytes = 60_000
 
+// spareBytes of these aren't used for the last form of bookmarks, which adds least. After a change, a cursor
+// needs room for a backlog as large as the records were, and for new records.
+const spareBytes = 36_000
+
 // Choice is a bookmark that a cursor can store in several forms, with the ID of its source.
 type Choice struct {
 	ID int
@@ -61,7 +65,7 @@ type Choice struct {
 }
 
 // Choose adds some bookmarks in as much detail as stateBytes allows. other is the size of the cursor without
-// b. All bookmarks get their second form before any gets its third, and the cheapest come first.
+// b. All bookmarks get their second form before any gets its third, and so on, and the cheapest come first.
 func (b *Bookmarks) Choose(choices []Choice, other int) {
 	const wordBytes = len("999: ")
 	size := func(mark *stream.Bookmark) int {
@@ -79,6 +83,9 @@ func (b *Bookmarks) Choose(choices []Choice, other int) {
 	}
 	costs := make([]int, len(choices))
 	for detail := 1; detail < len(stream.Forms{}); detail++ {
+		if detail == len(stream.Forms{})-1 {
+			free -= spareBytes
+		}
 		for i, c := range choices {
 			costs[i] = size(c.Forms[detail]) - size(chosen[i])
 		}

@@ -51,8 +51,8 @@ func (n *Next) keepLanes(d Data, component Component) {
 	if lanes == 0 || lanes == saved.Lanes {
 		return
 	}
-	if d.KeepsLanes != "" {
-		n.Warnings = append(n.Warnings, fmt.Sprintf("%s keeps the %d lanes of the saved run, in place of %d: to change them, %s", component.Label(), saved.Lanes, asked, d.KeepsLanes))
+	if cure := d.KeepsLanes(component.ID); cure != "" {
+		n.Warnings = append(n.Warnings, fmt.Sprintf("%s keeps the %d lanes of the saved run, in place of %d: to change them, %s", component.Label(), saved.Lanes, asked, cure))
 		return
 	}
 	saved.EarlierLanes, saved.Lanes = saved.AllLanes(), lanes

@@ -19,7 +19,7 @@ import (
 type Source struct {
 	Name  string `json:"name,omitempty"`
 	Path  string `json:"path"`  // a short form, for finding a source that has no name
-	Facts string `json:"facts"` // its settings, of which only the packed length may change
+	Facts string `json:"facts"` // its settings, of which only the packing may change
 
 	Lanes   int      `json:"lanes,omitempty"` // of a stream
 	Listing *listing `json:"listing,omitempty"`
@@ -31,8 +31,9 @@ type Source struct {
 	// The deal keeps using the first, so that no file moves to another group.
 	Resized map[string][2]int64 `json:"resized,omitempty"`
 
-	// EarlierLanes has the numbers of lanes that a stream has had before Lanes. It needs the format stream/3.
-	EarlierLanes []int `json:"earlier_lanes,omitempty"`
+	// The format stream/2 lacks these.
+	EarlierLanes []int `json:"earlier_lanes,omitempty"` // the numbers of lanes that it has had before
+	Repacked     bool  `json:"repacked,omitempty"`      // whether what happens to long documents has changed
 
 	AutoLanes []int `json:"auto,omitempty"` // of a data set: see runstate.Data.OrderWith
 }
@@ -41,10 +42,10 @@ type Source struct {
 // fields would give it other rows.
 func (s Source) hasNewRules() bool { return s.FullRows || s.HasChanged() }
 
-// HasChanged reports whether the packed length or the lanes of a stream have changed, or a file was replaced.
+// HasChanged reports whether the packing or the lanes of a stream have changed, or a file was replaced.
 // A new transform doesn't show here, but only when a lane is compared with its bookmarks.
 func (s Source) HasChanged() bool {
-	return s.FirstLength > 0 || len(s.Resized) > 0 || len(s.EarlierLanes) > 0
+	return s.FirstLength > 0 || len(s.Resized) > 0 || len(s.EarlierLanes) > 0 || s.Repacked
 }
 
 // AllLanes returns each number of lanes that a stream has had.
@@ -177,17 +178,24 @@ func (n *Next) keep(d Data, source view.Source, id int) error {
 	return nil
 }
 
-// keepFacts fails if a source has other facts than before. Only a stream's packed length may change.
+// keepFacts fails if a source has other facts than before. Only a stream's packed length may change, and
+// whether it drops longer documents.
 func (n *Next) keepFacts(source view.Source, saved *Source, facts string) error {
 	if facts == saved.Facts {
 		return nil
 	}
 	then, now := runstate.SplitFacts(saved.Facts), runstate.SplitFacts(facts)
-	if !then.DifferInLength(now) {
+	if !then.DifferInPacking(now) {
 		return fault.Optionf("%s was [%s], and is [%s]: make it as before. %s", source.Label(), saved.Facts, facts, asNewSource)
 	}
-	n.Changes = append(n.Changes, fmt.Sprintf("%s was packed to length %d, and is packed to %d", source.Label(), then.PackedLength(), now.PackedLength()))
-	saved.FirstLength = saved.firstLength()
+	if then.PackedLength() != now.PackedLength() {
+		n.Changes = append(n.Changes, fmt.Sprintf("%s was packed to length %d, and is packed to %d", source.Label(), then.PackedLength(), now.PackedLength()))
+		saved.FirstLength = saved.firstLength()
+	}
+	if then.DropsLong() != now.DropsLong() {
+		n.Changes = append(n.Changes, fmt.Sprintf("%s has another Packing.TooLong", source.Label()))
+		saved.Repacked = true
+	}
 	saved.Facts = facts
 	return nil
 }

@@ -26,7 +26,7 @@ const (
 
 // prefix returns the oldest format that can hold the state.
 func (s State) prefix() string {
-	if slices.ContainsFunc(s.Stages, sampler.EndlessStage.Renumbers) {
+	if slices.ContainsFunc(s.Stages, sampler.EndlessStage.Renumbers) || slices.ContainsFunc(s.Sources, func(s Source) bool { return s.Repacked }) {
 		return format3
 	}
 	hasGlobal := func(stage sampler.EndlessStage) bool { return stage.Global > 0 }
@@ -56,9 +56,9 @@ func (s State) firstSlots() int {
 type Data struct {
 	runstate.Data
 	DropLast bool
-	// KeepsLanes is "" if an explicit number of lanes may replace that of a saved run. Otherwise it says what
-	// to do to change them.
-	KeepsLanes string
+	// KeepsLanes returns "" if an explicit number of lanes may replace that of a saved source. Otherwise it says
+	// what to do to change them. Only Continue calls it.
+	KeepsLanes func(id int) string
 }
 
 // Run is a State with the sources that are read now.
