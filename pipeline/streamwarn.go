@@ -18,7 +18,7 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 	finished, _ := current.splitter.Steps(skip)
 	passed := plan.rank.Passed(epoch, finished)
 	replayed := 0
-	mayDiffer := false // whether a change may lie between the replayed rows and the saved position
+	mayDiffer := false // whether a missing cursor may be the only one that knows of a change
 	for s, component := range plan.streams() {
 		s.Retry()
 		if component.Weight == 0 {
@@ -36,7 +36,7 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 		for lane := first; lane < end; lane++ {
 			rows := s.Replay(lane, lanes[lane])
 			replayed += rows
-			mayDiffer = mayDiffer || rows > 0 && start.AllowChanges && !start.OwnOnly && start.CanChange() != nil
+			mayDiffer = mayDiffer || rows > 0 && start.Coverage.LacksRank && !start.OwnOnly
 		}
 	}
 	d.warnOfSharedLanes(plan)

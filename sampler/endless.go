@@ -255,16 +255,15 @@ func (d *EndlessRank) shortSize(g grid) int {
 	return max(1, size)
 }
 
-// Lanes returns the first lane of a stream that the rank reads, and the one after its last. It
-// doesn't hold for a stream that is older than a split of the slots: see [EndlessRank.LanesOf].
+// Lanes is LanesOf for a stream with so many lanes, unless it is older than a split of the slots.
 func (d *EndlessRank) Lanes(lanes int) (first, end int) { return d.lanesAmong(lanes, d.order.Slots) }
 
-// LanesOf is Lanes for the stream with an index in Endless.Sources.
+// LanesOf returns the first lane that the rank reads of one of Endless.Sources, and the one after its last.
 func (d *EndlessRank) LanesOf(source int) (first, end int) {
 	return d.lanesAmong(d.order.Sources[source].Lanes, d.sources[source].firstSlots())
 }
 
-// lanesAmong is Lanes for a stream whose lanes serve so many slots.
+// lanesAmong is LanesOf for a stream whose lanes serve so many slots.
 func (d *EndlessRank) lanesAmong(lanes, slots int) (first, end int) {
 	firstSlot, endSlot := d.ownSlots()
 	parts := d.order.Slots / slots

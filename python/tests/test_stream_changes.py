@@ -89,7 +89,25 @@ def test_missing_states_are_no_dead_end(web):
 
 def test_a_replay_that_may_hide_a_change_warns(web):
     _, states = run(stream(web, window=20), 2, 10)
-    assert "may repeat or be missed" in warnings_of(stream(web, window=20), 2, 1, states[0], allow_changes=True)
+    assert "may repeat or be missed" in warnings_of(stream(web, window=20), 2, 1, states[0])
+
+
+@pytest.mark.parametrize("batched", [False, True])
+def test_kept_images_come_once_after_a_change(web, batched):
+    """A window has several sections, and only the images tell its documents apart."""
+
+    def process(row):
+        return {"input_ids": np.arange(1, 41), "pixels": np.full((1, 2), row["id"], "float32")}
+
+    stream = Stream(web, (lambda rows: list(map(process, rows))) if batched else process, batched=batched, lanes=1)
+    images, state = [], None
+    for length, steps in (128, 3), (160, 36):
+        with Loader(stream.pack(length, keep=["pixels"]), 8, as_="numpy", num_workers=0, allow_changes=True) as loader:
+            if state:
+                loader.load_state_dict(state)
+            images += [image for batch in islice(loader, steps) for image in batch["pixels"][:, 0].tolist()]
+            state = loader.state_dict()
+    assert sorted(images[:1200]) == list(range(1, 1201))
 
 
 def test_a_skip_after_a_change_warns(web):

@@ -389,8 +389,7 @@ class History:
                     assert not allow_changes and "allow_changes" in str(error)
                     continue
             has_warned = any("may repeat or be missed" in str(each.message) for each in caught)
-            # A new filter may show in none of the windows that this rank has checked.
-            assert got == expected or has_warned or not allow_changes and any("change filter" in event for event in self.events)
+            assert got == expected or has_warned
 
     def finish(self):
         """Go on until all documents have come since the last change, and return what the run has consumed."""

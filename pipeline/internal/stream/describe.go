@@ -79,7 +79,7 @@ func (s *search) in(ctx context.Context, files []string, windows int) error {
 		if err != nil {
 			return err
 		}
-		if err := s.inWindow(ctx, newWindow(s.order, read, files, 0)); err != nil {
+		if err := s.inWindow(ctx, newWindow(s.order, read, files, 0, share{})); err != nil {
 			return err
 		}
 	}

@@ -230,7 +230,7 @@ func (p *producer) readStretch(ctx context.Context, in stretch, from readPositio
 		p.gaps = p.gaps || read.Gaps
 		opening = s.watchSorting(ctx, opening, read)
 		countFrom(read, from.file)
-		w := newWindowWith(p.order, read, files, from.pass, in.share)
+		w := newWindow(p.order, read, files, from.pass, in.share)
 		w.start.stretch = from.stretch
 		if in.windows != nil {
 			w.pick(in, files)
@@ -271,7 +271,7 @@ func (p *producer) startTasks(ctx context.Context, w *window) error {
 	})
 	size := p.stream.sectionRows(w)
 	rows := w.picked.size()
-	hasPieces := len(w.partial) > 0 || w.leftOut > 0
+	hasPieces := len(w.partial) > 0
 	for offset := w.start.offset; offset < rows || offset == 0 && hasPieces; offset += size {
 		if err := p.claim(ctx); err != nil {
 			return err

@@ -122,9 +122,6 @@ func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*l
 			sec.pieces = append(sec.pieces, piece{result: r, row: row})
 		}
 	}
-	if first == 0 {
-		sec.leftOut += w.leftOut
-	}
 	if s.packing == nil {
 		return sec, nil
 	}

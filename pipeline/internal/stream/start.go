@@ -46,8 +46,8 @@ type Coverage struct {
 	// had the later ones has ended. The steps in between were delivered.
 	Stale bool
 	// Tolerance is how far Start.Passed may lie beyond a lane's bookmarks if they aren't Exact. It is 0
-	// unless the stream has changed before. A jump begins at Passed, but some rows from there to
-	// Reached were delivered already. Nobody requests them again, so their section may have no bookmark.
+	// unless the stream has changed before. The rows beyond them may be holes, or after the jump of an
+	// earlier release rows that nobody requests, so their section may have no bookmark.
 	Tolerance int
 }
 

@@ -26,7 +26,6 @@ type window struct {
 	picked runs // the positions that the lane takes: all, unless it has a selection
 	// partial is selection.partial. It belongs to the window's first section.
 	partial []unit
-	leftOut int // the documents of partial rows that can't be found, since the window has changed
 
 	// These have an element for each span.
 	names []string // of its file
@@ -34,13 +33,8 @@ type window struct {
 	ends  []int    // the row of the table after its last
 }
 
-// newWindow shuffles a window that was read from some files.
-func newWindow(o *order, read *shards.Window, files []string, pass int) *window {
-	return newWindowWith(o, read, files, pass, share{})
-}
-
-// newWindowWith is newWindow for a share of the rows. It doesn't use the window's table.
-func newWindowWith(o *order, read *shards.Window, files []string, pass int, own share) *window {
+// newWindow shuffles a share of a window that was read from some files. It doesn't use the window's table.
+func newWindow(o *order, read *shards.Window, files []string, pass int, own share) *window {
 	first := read.Spans[0]
 	w := &window{Window: read, order: o, start: readPosition{pass: pass, file: first.File, row: first.Row}}
 	end := 0
@@ -65,38 +59,44 @@ func newWindowWith(o *order, read *shards.Window, files []string, pass int, own 
 // pick restricts a window to what the selections of a stretch have of it. Each selection describes a window
 // that was read earlier. That is the same as w, unless a file has changed.
 func (w *window) pick(in stretch, files []string) {
-	var positions []int
+	if i := slices.IndexFunc(in.windows, func(old selection) bool { return slices.Equal(old.spans, w.Spans) }); i >= 0 {
+		w.picked = in.windows[i].whole.within(0, len(w.rows))
+		w.partial = in.windows[i].partial
+		return
+	}
+	w.picked = nil
+	positions := make(map[fileRow]int, len(w.rows))
+	for position := range w.rows {
+		positions[w.fileRowAt(position)] = position
+	}
+	start := fileRow{w.start.file, w.start.row}
 	for _, old := range in.windows {
-		if slices.Equal(old.spans, w.Spans) {
-			w.picked = old.whole.within(0, len(w.rows))
-			w.partial = old.partial
-			return
-		}
-		start := fileRow{w.start.file, w.start.row}
 		if old.end().compare(start) <= 0 || old.start().compare(endOf(w.Spans)) >= 0 || old.end().file >= len(files) {
 			continue
 		}
-		if old.start().compare(start) >= 0 {
-			w.leftOut += old.partialDocuments()
+		before := newWindow(w.order, &shards.Window{Spans: old.spans}, files, in.pass, in.share)
+		moved := func(some runs) runs {
+			var found []int
+			for position := range some.within(0, len(before.rows)).all() {
+				if now, ok := positions[before.fileRowAt(position)]; ok {
+					found = append(found, now)
+				}
+			}
+			return runsOf(found)
 		}
-		positions = append(positions, w.positionsOf(old, newWindowWith(w.order, &shards.Window{Spans: old.spans}, files, in.pass, in.share))...)
+		w.picked = w.picked.union(moved(old.whole))
+		for _, u := range old.partial {
+			if u.positions = moved(u.positions); len(u.positions) > 0 {
+				w.partial = append(w.partial, u)
+			}
+		}
 	}
-	w.picked = runsOf(positions)
 }
 
-// positionsOf returns the positions in w of the whole rows that are selected of another window.
-func (w *window) positionsOf(selected selection, other *window) (positions []int) {
-	wanted := map[fileRow]bool{}
-	for position := range selected.whole.within(0, len(other.rows)).all() {
-		span, row := other.locate(other.rows[position])
-		wanted[fileRow{other.Spans[span].File, row}] = true
-	}
-	for position, row := range w.rows {
-		if span, inFile := w.locate(row); wanted[fileRow{w.Spans[span].File, inFile}] {
-			positions = append(positions, position)
-		}
-	}
-	return positions
+// fileRowAt returns the stored row at a position.
+func (w *window) fileRowAt(position int) fileRow {
+	span, row := w.locate(w.rows[position])
+	return fileRow{w.Spans[span].File, row}
 }
 
 // rowsAt returns the rows of the table at some positions.
