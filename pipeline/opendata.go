@@ -52,11 +52,17 @@ func (d *openData) arrange(to *plan) {
 		d.transforms = semaphore.NewWeighted(int64(workers))
 	}
 	steps := to.splitter.stepsOf(d.cfg.Prefetch + d.cfg.Prefetch/2 + 4) // that are read at the same time
+	if d.set.Keeps() { // rows may be large, so the lanes hold no more than the loader can ask for
+		steps = to.splitter.stepsOf(d.cfg.Prefetch)
+	}
 	for s, part := range to.stream.streams() {
 		lanes := to.stream.Sources[part.ID].Lanes
 		seed := sampler.Rand(d.cfg.Seed, 0, part.ID).Uint64()
 		rows := steps * to.sampler.Global * part.Weight / to.stream.weights()
 		slack := rows/lanes + to.stream.slack(part.ID, to.stream.starts[part.ID])
+		if d.set.Keeps() && len(to.stream.Components) == 1 { // without a mixture, no slot gets far ahead
+			slack -= 3 * to.stream.Slots / lanes
+		}
 		order := stream.Order{Seed: seed, Lanes: lanes, Sequential: d.cfg.Order == "sequential", Files: part.Files, Folder: part.Folder}
 		order.EarlierLanes = to.stream.Sources[part.ID].EarlierLanes
 		order.FullRows = to.stream.Sources[part.ID].FullRows

@@ -40,7 +40,8 @@ type Streaming struct {
 	// Config.AllowChanges is true.
 	//
 	// With Pack, the limit is an eighth of the global batch if this is more. In a mixture, a source with
-	// under a quarter of the weight gets fewer lanes, down to 8.
+	// under a quarter of the weight gets fewer lanes, down to 8. With Packing.Keep, the limit is 8 in
+	// place of 64.
 	Lanes int
 	// Window is the number of rows that a lane shuffles and packs together. The default is 8,192 rows
 	// or 8 MiB. For Pack, it is 768 bytes for each token of a packed row, from 1 to 32 MiB, or

@@ -39,6 +39,8 @@ class AllRanks:
     def __init__(self, loader: Loader | DataLoader[Any], group: ProcessGroup | None = None) -> None:
         if not isinstance(loader, Loader) and not (dataloader_class(_unwrapped(loader)) and hasattr(loader, "state_dict")):
             raise TypeError(f"loader is a {type(loader).__name__}: use a shardfeed.Loader or a shardfeed.DataLoader")
+        if hasattr(group, "mesh_dim_names"):
+            raise TypeError("group is a DeviceMesh: leave it out, or give the process group of all ranks that have this loader")
         self.loader = loader
         self._group = group
 

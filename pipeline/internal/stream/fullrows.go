@@ -16,18 +16,19 @@ const (
 	manyTokens    = 1 << 25 // limits the memory if rows are very long
 )
 
-// A section with kept columns is made a few documents at a time, since these may be large. It ends once it has
-// someBytes and little enough padding, and in any case at mostBytes.
-const (
-	someBytes   = 32 << 20
-	somePadding = 0.03
-	mostBytes   = 256 << 20
-)
+// A section with kept columns is made a few documents at a time, since these may be large. The more bytes it
+// has, the more padding it accepts to end.
+var keptLimits = [...]struct {
+	bytes   int
+	padding float64
+}{{32 << 20, 0.03}, {128 << 20, 0.1}, {256 << 20, 1}}
 
 // isComplete reports whether a section that packs into so many rows takes in no further stored rows.
 func (s *Stream) isComplete(o *order, sec *laneSection, rows int) bool {
-	if s.keepsColumns() && (sec.bytes >= mostBytes || sec.bytes >= someBytes && s.padding(sec.tokens, rows) <= somePadding || rows >= manyRows) {
-		return true
+	for _, limit := range keptLimits {
+		if s.keepsColumns() && (rows >= manyRows || sec.bytes >= limit.bytes && s.padding(sec.tokens, rows) <= limit.padding) {
+			return true
+		}
 	}
 	if len(sec.windows[len(sec.windows)-1].later) > 0 {
 		return false

@@ -222,11 +222,11 @@ func (l *lane) needsSection(prod *production) bool {
 	pace := l.order.pace.Load()
 	mean := prod.rows / max(1, prod.made)
 	missing := prod.wanted + 1 - prod.end
+	if l.stream.keepsColumns() { // sections are large, and each pending one is only a few documents of the next
+		return prod.pending < pace.Sections && missing > 0
+	}
 	if 4*(prod.wanted-prod.began) >= max(1, mean) {
 		missing += max(mean, pace.Slack/4)
-	}
-	if l.stream.keepsColumns() { // each pending section is only a few documents of the next one
-		return prod.pending < pace.Sections && missing > 0
 	}
 	if prod.made == 0 && prod.pending > 0 {
 		return false

@@ -158,7 +158,7 @@ func (s *Stream) transformBatchRows(w *window) int {
 		most = 32
 	}
 	if s.keepsColumns() {
-		most = 8
+		most = 4
 	}
 	fit := (256 << 10) * int64(len(w.positions)) / max(1, w.Size)
 	return min(most, 1<<(bits.Len64(uint64(max(1, fit)))-1))

@@ -21,6 +21,9 @@ const (
 // mostLanes returns the limit for the lanes of one stream. A rank has few packed rows in a batch,
 // so a large global batch of them means many ranks, and these need more lanes.
 func (d Data) mostLanes() int {
+	if d.Set.Keeps() { // each lane may hold hundreds of megabytes
+		return min(max(fewLanes, d.Global/8), stream.MaxLanes)
+	}
 	if d.Set.Packed() {
 		return min(max(usualLanes, d.Global/8), stream.MaxLanes)
 	}

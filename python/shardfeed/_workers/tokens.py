@@ -101,7 +101,10 @@ class Tokens:
         if not self._keys:
             self._keys.update(row)
         if self._keys != set(row):
-            raise ValueError(f"one row has the keys {sorted(self._keys, key=str)}, and another {sorted(row, key=str)}: return the same for all")
+            raise ValueError(
+                f"one row has the keys {sorted(self._keys, key=str)}, and another {sorted(row, key=str)}: return the same for all, "
+                "or name those that only some have, such as images, in pack's keep"
+            )
         if self._columns:
             return
         tokens = self._tokens or next((name for name in _TOKEN_NAMES if name in row), "")

@@ -3,6 +3,8 @@ package feed
 import (
 	"cmp"
 	"fmt"
+	"os"
+	"runtime/debug"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/pipeline"
@@ -29,6 +31,10 @@ func (r Request) hasSources() bool {
 	return op != nil && (op.Name == "concat" || op.Name == "mix" || slices.ContainsFunc(op.Of, Request.hasSources))
 }
 
+// keptGarbage is the percentage of garbage that a process with kept columns allows. Its heap may have gigabytes
+// of pixels, which cost a collection nothing.
+const keptGarbage = 25
+
 // dataset returns the data that a request describes. packing is that of an enclosing pack
 // operation, or zero.
 func (s *server) dataset(r Request, packing pipeline.Packing) (d pipeline.Dataset, err error) {
@@ -43,6 +49,9 @@ func (s *server) dataset(r Request, packing pipeline.Packing) (d pipeline.Datase
 	if op.Name == "pack" {
 		packing = op.Packing
 		packing.Keep = pipeline.Keep(op.Keep...)
+	}
+	if len(op.Keep) > 0 && os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(keptGarbage)
 	}
 	sets := make([]pipeline.Dataset, len(op.Of))
 	for i, part := range op.Of {
