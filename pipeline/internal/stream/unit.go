@@ -144,8 +144,8 @@ func (s *Stream) fingerprintOf(r *result, row int) (sum uint32) {
 			continue
 		}
 		values := c.Row(row)
-		if s.Foreign && s.packing != nil { // each call chooses its own width
-			values = batch.Values("", batch.Append(make([]int64, 0, len(values.Data)/values.Type.Size()), values))
+		if s.Foreign && s.packing != nil && c.Type.Size() != 4 { // each call chooses its own width
+			values = batch.Values("", batch.Append(make([]int32, 0, len(values.Data)/values.Type.Size()), values))
 		}
 		sum = crc32.Update(sum, castagnoli, values.Data)
 	}
