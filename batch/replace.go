@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/grouplimit"
 	"github.com/shardfeed/shardfeed/internal/skipping"
 )
 
@@ -35,6 +36,9 @@ func ReplaceBad[T any](read func(context.Context, Step) (T, error), n int, repor
 // files, say nothing about a sample, so their errors are returned. So is an error that names a
 // sample outside the step.
 //
+// It doesn't know the lengths of samples, so for sampler.Bucketed and sampler.Packed, let others yield none
+// that is longer than the bad one. A pipeline with Options.SkipBad keeps such limits by itself.
+//
 // When trainer/loop evaluates a model, bad samples are left out, so that no other counts twice.
 func ReplaceBadFrom[T any](read func(context.Context, Step) (T, error), others func(epoch, sample int) iter.Seq[int], report func(*SampleError) error) func(context.Context, Step) (T, error) {
 	return replaceBad(read, skipping.None, others, report)
@@ -45,7 +49,7 @@ func replaceBad[T any](read func(context.Context, Step) (T, error), n int, other
 	r := &replacer{others: others, report: report}
 	return func(ctx context.Context, asked Step) (t T, err error) {
 		for {
-			step, err := r.good(asked, skipping.EachOnce(ctx))
+			step, err := r.good(ctx, asked)
 			if err != nil {
 				return t, err
 			}
@@ -93,28 +97,40 @@ func (r *replacer) add(e *SampleError, epoch int) error {
 	return nil
 }
 
-// replacement returns the first sample that may replace a bad one, and isn't known to be bad too.
-func (r *replacer) replacement(e *SampleError, epoch int) (int, error) {
-	for other := range r.others(epoch, e.Sample) {
-		if other != e.Sample && r.bad[other] == nil {
-			return other, nil
+// candidates yields the samples that may replace a bad one, and aren't known to be bad too.
+func (r *replacer) candidates(epoch, sample int) iter.Seq[int] {
+	return func(yield func(int) bool) {
+		for other := range r.others(epoch, sample) {
+			if other != sample && !r.isBad(other) && !yield(other) {
+				return
+			}
 		}
+	}
+}
+
+// replacement returns the first of the candidates.
+func (r *replacer) replacement(e *SampleError, epoch int) (int, error) {
+	for other := range r.candidates(epoch, e.Sample) {
+		return other, nil
 	}
 	return 0, fmt.Errorf("no sample can be read: %w", e)
 }
 
-// good returns the step without the samples that are known to be bad. Others replace them, unless
-// leaveOut is set.
-func (r *replacer) good(step Step, leaveOut bool) (_ Step, err error) {
+// good returns the step without the samples that are known to be bad. Others replace them, except
+// in an evaluation.
+func (r *replacer) good(ctx context.Context, step Step) (_ Step, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.bad == nil || !slices.ContainsFunc(step.Samples, r.isBad) {
 		return step, nil
 	}
-	if leaveOut {
+	if skipping.EachOnce(ctx) {
 		return r.withoutBad(step)
 	}
 	step.Samples = slices.Clone(step.Samples)
+	if limit := grouplimit.Of(ctx); limit != nil && step.Groups != nil {
+		return r.withinLimit(step, limit)
+	}
 	for i, sample := range step.Samples {
 		if e := r.bad[sample]; e != nil {
 			if step.Samples[i], err = r.replacement(e, step.Epoch); err != nil {
@@ -123,6 +139,35 @@ func (r *replacer) good(step Step, leaveOut bool) (_ Step, err error) {
 		}
 	}
 	return step, nil
+}
+
+// withinLimit replaces the bad samples of each group by others that fit into it, in place. It leaves out
+// those for which there is no room.
+func (r *replacer) withinLimit(step Step, limit *grouplimit.Limit) (Step, error) {
+	candidates := func(sample int) iter.Seq[int] { return r.candidates(step.Epoch, sample) }
+	for g, end := range step.Groups[1:] {
+		group := step.Samples[step.Groups[g]:end]
+		var good, bad, places []int
+		for i, sample := range group {
+			if r.isBad(sample) {
+				bad = append(bad, sample)
+				places = append(places, i)
+			} else {
+				good = append(good, sample)
+			}
+		}
+		if bad == nil {
+			continue
+		}
+		chosen := limit.Fill(good, bad, candidates)
+		if len(good)+len(chosen) == 0 {
+			return step, fmt.Errorf("no sample that fits the limit can be read: %w", r.bad[bad[0]])
+		}
+		for i, other := range chosen {
+			group[places[i]] = other
+		}
+	}
+	return r.withoutBad(step)
 }
 
 func (r *replacer) isBad(sample int) bool { return r.bad[sample] != nil }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/grouplimit"
 	"github.com/shardfeed/shardfeed/internal/skipping"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 	"github.com/shardfeed/shardfeed/shards"
@@ -91,7 +92,7 @@ func (s *skipper) readGood(ctx context.Context, step batch.Step, lost *view.Loss
 		return s.batches.read(ctx, step)
 	}
 	var allowed *view.Allowed
-	read := func(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	read := func(_ context.Context, step batch.Step) (*batch.Batch, error) {
 		b, err := s.readUnlessKnownBad(ctx, step, lost)
 		bad, ok := errors.AsType[*batch.SampleError](err)
 		if !ok {
@@ -107,9 +108,17 @@ func (s *skipper) readGood(ctx context.Context, step batch.Step, lost *view.Loss
 		return nil, err
 	}
 	others := func(_, sample int) iter.Seq[int] {
-		return filterSamples(allowed.After(sample), func(other int) bool { return !lost.Has(other) && s.whyBad(other) == nil })
+		candidates := allowed.After(sample)
+		if s.cfg.Whole {
+			candidates = s.allowed.after(allowed, sample)
+		}
+		return filterSamples(candidates, func(other int) bool { return !lost.Has(other) && s.whyBad(other) == nil })
 	}
-	b, err := batch.ReplaceBadFrom(read, others, s.addBad)(ctx, step)
+	limited := ctx    // not for the program's code, which may replace samples of its own
+	if !s.cfg.Whole { // Python's workers ask for any rows, and need one for each
+		limited = grouplimit.With(ctx, func() *grouplimit.Limit { return allowed.Limit })
+	}
+	b, err := batch.ReplaceBadFrom(read, others, s.addBad)(limited, step)
 	if h, ok := err.(notBadSample); ok {
 		err = h.err
 	}

@@ -52,6 +52,7 @@ func (d *openData) arrange(to *plan) {
 		d.transforms = semaphore.NewWeighted(int64(workers))
 	}
 	steps := to.splitter.stepsOf(d.cfg.Prefetch + d.cfg.Prefetch/2 + 4) // that are read at the same time
+
 	if d.set.Keeps() { // rows may be large, so the lanes hold no more than the loader can ask for
 		steps = to.splitter.stepsOf(d.cfg.Prefetch)
 	}

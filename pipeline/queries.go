@@ -66,6 +66,9 @@ func (p *Pipeline) Origins(ctx context.Context, samples []int) ([][]batch.Origin
 // The samples after the bad one come first, and then those before it. Samples that the run holds out
 // never come, whether by a selection, by a weight of 0, or by Config.Sampler (see sampler.Allowed).
 // The result doesn't depend on the rank or the step.
+//
+// After [Dataset.Bucket], the rows that would exceed the limit of the bad one's bucket come last, the
+// shortest first, and with a warning. The pipeline doesn't use those: it makes the bucket smaller.
 func (p *Pipeline) Replacements(ctx context.Context, epoch, sample int) (iter.Seq[int], error) {
 	if sample < 0 || sample >= p.Samples() {
 		return nil, fmt.Errorf("pipeline: sample %d is out of range: there are %d", sample, p.Samples())
@@ -74,7 +77,7 @@ func (p *Pipeline) Replacements(ctx context.Context, epoch, sample int) (iter.Se
 	if err != nil {
 		return nil, err
 	}
-	return allowed.After(sample), nil
+	return p.skipper.allowed.after(allowed, sample), nil
 }
 
 // LostRows returns how many rows of lost shards the pipeline has met so far. Other rows replace them,

@@ -7,6 +7,8 @@ import (
 	"sync"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/grouplimit"
+	"github.com/shardfeed/shardfeed/internal/once"
 	"github.com/shardfeed/shardfeed/internal/skipping"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
@@ -19,6 +21,7 @@ type allowedRows struct {
 
 	mu     sync.Mutex
 	recent []allowedEpoch
+	warned once.Keys
 }
 
 // allowedEpoch has the rows that a sampler allows in an epoch.
@@ -27,6 +30,9 @@ type allowedEpoch struct {
 	epoch    int
 	rows     *view.Allowed
 }
+
+// limitedOrder is an order whose groups of samples have a limit.
+type limitedOrder interface{ Limit() *grouplimit.Limit }
 
 // keptEpochs is enough for the loop, and for the loader and the cache, which are ahead of it.
 const keptEpochs = 4
@@ -61,12 +67,27 @@ func (a *allowedRows) of(ctx context.Context, step batch.Step) (_ *view.Allowed,
 		own := a.plan.Load().sampler.Allowed()
 		has := func(sample int) bool { return own.Has(step.Epoch, sample) }
 		sampled = a.sampled(has, func(sample int) iter.Seq[int] { return own.After(step.Epoch, sample) })
+		if groups, ok := a.plan.Load().sampler.Order.(limitedOrder); ok {
+			sampled.Limit = groups.Limit()
+		}
 	}
 	if key.rows, err = a.reader.Allowed(ctx, sampled); err != nil {
 		return nil, err
 	}
 	a.recent = append(a.recent[max(0, len(a.recent)+1-keptEpochs):], key)
 	return key.rows, nil
+}
+
+// after yields the rows that may replace a bad one, for a caller that keeps the number of rows.
+func (a *allowedRows) after(allowed *view.Allowed, row int) iter.Seq[int] {
+	if allowed.BucketRows == nil {
+		return allowed.After(row)
+	}
+	return allowed.Limit.FittingFirst(allowed.After(row), row, allowed.BucketRows(row), func() {
+		a.warned.Do("limit", func() {
+			a.cfg.Warn("all rows that are short enough for a bucket are bad, so longer ones replace them and exceed its limit: select the good rows before bucket")
+		})
+	})
 }
 
 // sampled describes the samples that the program's sampler allows. It leaves out numbers beyond the data.

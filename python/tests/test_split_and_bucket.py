@@ -98,6 +98,27 @@ def test_bucket_by_seconds(clips, options):
     assert sorted(seen) == list(range(60))
 
 
+def fail_for_each_tenth(row):
+    if row["id"] % 10 == 0:
+        raise ValueError("damaged")
+    return row
+
+
+@pytest.mark.filterwarnings("ignore:.*damaged")
+def test_a_replacement_fits_its_bucket(tmp_path):
+    pq.write_table(pa.table({"id": range(203), "input_ids": [[1] * (1 + i * 37 % 50) for i in range(203)]}), tmp_path / "texts.parquet")
+    buckets = Dataset(tmp_path / "texts.parquet").bucket(128)
+
+    def read(**options):
+        batches = list(Loader(buckets, 1, transform=fail_for_each_tenth, skip_bad=21, shuffle=False, as_="numpy", **options))
+        assert max(batch["input_ids"].size for batch in batches) <= 128
+        return [batch["id"].tolist() for batch in batches]
+
+    alone = read(num_workers=0)
+    assert sum(map(len, alone)) == 203 and all(i % 10 for bucket in alone for i in bucket)
+    assert read(num_workers=1, rank=1, world_size=2)[: len(alone) // 2] == alone[1::2]
+
+
 def test_bucket_by_an_array_resumes_in_a_mixture(clips):
     data, rows = clips
     seconds = np.array([row["meta"]["seconds"] for row in rows], "float32")

@@ -85,6 +85,20 @@ func Open(ctx context.Context, cfg Config) (_ *Plan, err error) {
 	return p, nil
 }
 
+// Lengths returns the length of each document, and the room in a group. It reads the lengths again.
+func (p *Plan) Lengths(ctx context.Context) (lengths []float64, size float64, err error) {
+	if p.cfg.Strategy == GivenLengths {
+		lengths, err = p.cfg.Given(ctx)
+		return lengths, p.cfg.GivenSize, err
+	}
+	tokens, err := p.cfg.Lengths(ctx, 0, p.windows[len(p.windows)-1].end)
+	lengths = make([]float64, len(tokens))
+	for i, n := range tokens {
+		lengths[i] = float64(n)
+	}
+	return lengths, float64(p.cfg.Size), err
+}
+
 // ensureCounts sets p.Counts. One process of a machine counts, and the others wait for it.
 func (p *Plan) ensureCounts(ctx context.Context) error {
 	counted := false

@@ -4,6 +4,7 @@ import (
 	"context"
 	"iter"
 
+	"github.com/shardfeed/shardfeed/internal/grouplimit"
 	"github.com/shardfeed/shardfeed/internal/skipping"
 )
 
@@ -12,6 +13,10 @@ type Allowed struct {
 	Has func(row int) bool
 	// After yields the rows that may replace a single bad one, the best first.
 	After func(row int) iter.Seq[int]
+	// Limit is set if the rows are in groups that have one.
+	Limit *grouplimit.Limit
+	// BucketRows returns the number of rows in a row's bucket. It is set after Set.Bucket.
+	BucketRows func(row int) int
 }
 
 // Allowed returns the rows of batches that the set may read. If sampled isn't nil, the program's own
@@ -30,6 +35,7 @@ func (r *Reader) Allowed(ctx context.Context, sampled *Allowed) (*Allowed, error
 // allowedInBuckets returns the rows of the allowed buckets.
 func (r *Reader) allowedInBuckets(ctx context.Context, sampled *Allowed) (*Allowed, error) {
 	rows := make(skipping.Bits, r.rows.n/8+1)
+	bucketRows := make([]int32, r.rows.n)
 	for bucket := range skipping.From(r.set.allowedFrom).After(-1) {
 		if sampled != nil && !sampled.Has(bucket) {
 			continue
@@ -40,9 +46,33 @@ func (r *Reader) allowedInBuckets(ctx context.Context, sampled *Allowed) (*Allow
 		}
 		for _, row := range members {
 			rows.Add(row)
+			bucketRows[row] = int32(len(members))
 		}
 	}
-	return &Allowed{Has: rows.Has, After: skipping.From(rows.From).After}, nil
+	limit, err := r.bucketLimit(ctx)
+	if err != nil {
+		return nil, err
+	}
+	allowed := &Allowed{Has: rows.Has, After: skipping.From(rows.From).After, Limit: limit}
+	allowed.BucketRows = func(row int) int { return int(bucketRows[row]) }
+	return allowed, nil
+}
+
+// bucketLimit returns the limit of the buckets. Each source of a mixture may have its own size.
+func (r *Reader) bucketLimit(ctx context.Context) (*grouplimit.Limit, error) {
+	var lengths, sizes []float64
+	for _, buckets := range r.set.collect(hasPlan) {
+		own, size, err := buckets.plan.Lengths(ctx)
+		if err != nil {
+			return nil, err
+		}
+		lengths = append(lengths, own...)
+		sizes = append(sizes, size)
+	}
+	return &grouplimit.Limit{
+		Size:   func(row int) float64 { return sizes[interval(r.rows.childStarts, row)] },
+		Length: func(row int) float64 { return lengths[row] },
+	}, nil
 }
 
 // allowedFrom returns the first sample at or after this one that an epoch can draw, or skipping.None.

@@ -1,0 +1,147 @@
+package pipeline_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+const limitTexts, limitTokens = 203, 128
+
+// limitLength returns the length of a text, from 1 to 50 tokens.
+func limitLength(sample int) int { return 1 + sample*37%50 }
+
+func limitFile(t *testing.T) pipeline.Dataset {
+	var rows bytes.Buffer
+	for sample := range limitTexts {
+		n := limitLength(sample)
+		fmt.Fprintf(&rows, "{\"input_ids\":[%s1],\"seconds\":%v}\n", strings.Repeat("1,", n-1), float64(n)/4)
+	}
+	file := filepath.Join(t.TempDir(), "texts.jsonl")
+	if err := os.WriteFile(file, rows.Bytes(), 0o666); err != nil {
+		t.Fatal(err)
+	}
+	return pipeline.Files(file, shards.Options{Cache: t.TempDir()})
+}
+
+// failingFor returns options with which the transform fails for the bad samples.
+func failingFor(isBad func(sample int) bool) pipeline.Config {
+	transform := func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
+		if i := slices.IndexFunc(b.Samples, isBad); i >= 0 {
+			return nil, &batch.SampleError{Sample: b.Samples[i], Err: errors.New("damaged")}
+		}
+		return b, nil
+	}
+	return pipeline.Config{Options: shards.Options{SkipBad: limitTexts}, Transform: transform}
+}
+
+// checkLimit reads an epoch from its start, and again from its end. No group may take more than limitTokens, and
+// one that fits with the next good samples must have those. It returns how many samples were left out.
+func checkLimit(t *testing.T, open func() (*pipeline.Pipeline, error), isBad func(int) bool, takes func(group []int) int) (missing int) {
+	t.Helper()
+	var passes [2]map[int][]int
+	for pass := range passes {
+		p, err := open()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer p.Close()
+		steps := slices.Collect(p.Plan().Epoch(0, 0))
+		if pass == 1 {
+			slices.Reverse(steps)
+		}
+		passes[pass], missing = map[int][]int{}, 0
+		for _, step := range steps {
+			if step, err = p.Resolve(t.Context(), step); err != nil {
+				t.Fatal(err)
+			}
+			b, err := p.Read(t.Context(), step)
+			if err != nil {
+				t.Fatal(err)
+			}
+			got := b.Samples
+			b.Release()
+			next := slices.Clone(step.Samples)
+			for i := range next {
+				for isBad(next[i]) {
+					next[i] = (next[i] + 1) % limitTexts
+				}
+			}
+			if takes(got) > limitTokens || takes(next) <= limitTokens && !slices.Equal(got, next) {
+				t.Errorf("the samples %v became %v, which take %d tokens; the next good ones take %d", step.Samples, got, takes(got), takes(next))
+			}
+			passes[pass][step.Index] = got
+			missing += len(next) - len(got)
+		}
+	}
+	if !reflect.DeepEqual(passes[0], passes[1]) {
+		t.Errorf("the replacements depend on the order of the reads:\n%v\n%v", passes[0], passes[1])
+	}
+	return missing
+}
+
+func paddedTokens(group []int) (tokens int) {
+	for _, sample := range group {
+		tokens = max(tokens, len(group)*limitLength(sample))
+	}
+	return tokens
+}
+
+func TestReplacementsFitTheirBucket(t *testing.T) {
+	texts := limitFile(t)
+	for _, buckets := range []pipeline.Dataset{
+		texts.Bucket(limitTokens, "input_ids"),
+		texts.BucketBy(pipeline.Bucketing{Size: limitTokens / 4, Column: "seconds"}),
+	} {
+		missing := func(isBad func(int) bool) int {
+			open := func() (*pipeline.Pipeline, error) { return buckets.Open(t.Context(), failingFor(isBad)) }
+			return checkLimit(t, open, isBad, paddedTokens)
+		}
+		if n := missing(func(sample int) bool { return sample%10 == 0 }); n != 0 {
+			t.Errorf("%d rows are left out, although others fit", n)
+		}
+		if missing(func(sample int) bool { return limitLength(sample) < 15 }) == 0 {
+			t.Error("all short rows are bad, and no bucket is smaller")
+		}
+	}
+}
+
+func TestReplacementsYieldsRowsThatExceedTheLimitLast(t *testing.T) {
+	var warnings []string
+	cfg := pipeline.Config{Options: shards.Options{Warn: func(message string) { warnings = append(warnings, message) }}}
+	p, err := limitFile(t).Bucket(limitTokens, "input_ids").Open(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close()
+	bucket, err := p.Resolve(t.Context(), batch.Step{Samples: []int{p.Len() - 2}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	others, err := p.Replacements(t.Context(), 0, bucket.Samples[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	most := 0
+	for other := range others {
+		tokens := max(limitTokens, len(bucket.Samples)*limitLength(other))
+		if tokens < most || (tokens > limitTokens) != (len(warnings) == 1) {
+			t.Fatalf("row %d needs %d tokens, after one that needs %d; the warnings are %q", other, tokens, most, warnings)
+		}
+		most = tokens
+	}
+	if most != 50*len(bucket.Samples) {
+		t.Errorf("the last row needs %d tokens: the longest never came", most)
+	}
+}
