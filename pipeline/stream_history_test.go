@@ -45,7 +45,7 @@ type history struct {
 	t       *testing.T
 	random  *rand.Rand
 	sources []*historySource
-	counted int // the rows of a data set in the mixture
+	counted bool // whether books is in the mixture
 	books   pipeline.Dataset
 	packing pipeline.Packing
 	cfg     pipeline.Config
@@ -96,7 +96,7 @@ func (h *history) data() pipeline.Dataset {
 		}
 		all = append(all, pipeline.Source{Name: fmt.Sprint(i), Data: d, Weight: source.weight})
 	}
-	if h.counted > 0 {
+	if h.counted {
 		all = append(all, pipeline.Source{Name: "books", Data: h.books, Weight: 1})
 	}
 	return pipeline.MixNamed(all, 0)
@@ -124,12 +124,14 @@ func newHistory(t *testing.T, seed uint64) *history {
 		h.sources = append(h.sources, s)
 	}
 	if h.packing.Length == 0 && random.IntN(2) == 0 {
-		h.counted = 40_000
-		ids := make([]int64, h.counted)
-		for i := range ids {
-			ids[i] = documentKey{id: 50_000 + i}.token(0, 0)
+		h.counted = true
+		books := &corpus{dir: t.TempDir()}
+		var lines []byte
+		for i := range 40_000 {
+			lines = fmt.Appendf(lines, "{\"id\": %d}\n", documentKey{id: 50_000 + i}.token(0, 0))
 		}
-		h.books = pipeline.Files(write(t, batch.Values("id", ids)), h.cfg.Options)
+		books.put(t, 0, lines)
+		h.books = pipeline.Files(books.dir, h.cfg.Options)
 	}
 	return h
 }
@@ -272,7 +274,7 @@ func (h *history) checkLosses(s *historySource, consumed pipeline.Consumption) {
 // Whatever changes, no token comes twice in a pass. All come, unless the tokenizer has changed after a part of
 // their stored row, or of their call if the transform doesn't name its inputs. Those documents are counted.
 func TestChangesRepeatNothingAndCountTheirLosses(t *testing.T) {
-	for seed := range streamCases(12) {
+	for seed := range streamCases(16) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			h := newHistory(t, seed)
 			h.period()

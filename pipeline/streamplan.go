@@ -69,10 +69,11 @@ func (s *streamPlan) bookmarks(epoch, step int, begun bool, other int) string {
 	read := map[int]bool{}
 	for source, component := range s.streams() {
 		id := component.ID
+		read[id] = !source.IsUnchecked() // first, since a check may end meanwhile and find a change
 		if source.Changed() {
 			words.Changed = append(words.Changed, id)
 		}
-		if read[id] = !source.AwaitsLanes(); !read[id] {
+		if !read[id] {
 			continue
 		}
 		hasBegun := slices.Max(taken[id]) > 0 || slices.ContainsFunc(ahead[id], func(rows []int) bool { return len(rows) > 0 })

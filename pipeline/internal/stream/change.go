@@ -56,12 +56,9 @@ func (s *Stream) Resume(st Start) {
 // Changed reports whether the stream is known to have changed since the run began.
 func (s *Stream) Changed() bool { return s.order.Load().changed.Load() }
 
-// AwaitsLanes reports whether the bookmarks that Resume has got are from other lanes, and no reader has begun
-// the new ones yet. A cursor then passes on those bookmarks.
-func (s *Stream) AwaitsLanes() bool {
-	c := s.order.Load().check.Load()
-	return c != nil && c.start.isRedealt()
-}
+// IsUnchecked reports whether the lanes may still have to jump from the bookmarks that Resume has got. A cursor
+// then passes those on as they are, since records in another form could give another jump.
+func (s *Stream) IsUnchecked() bool { return s.order.Load().check.Load() != nil }
 
 // beginCheck begins the check if necessary, and returns it. It returns nil if readers need not
 // wait.
