@@ -101,9 +101,12 @@ func perSecond(things float64, unit string) metric {
 // timeEach returns a metric for the time per thing, if a repetition processes
 // this number of things.
 func timeEach(things int, unit string) metric {
-	seconds := map[string]float64{"ns": 1e-9, "µs": 1e-6, "ms": 1e-3, "s": 1}[unit]
+	seconds := secondsIn[unit]
 	return metric{unit, func(s float64) float64 { return s / float64(things) / seconds }}
 }
+
+// secondsIn has the length of each unit of time.
+var secondsIn = map[string]float64{"ns": 1e-9, "µs": 1e-6, "ms": 1e-3, "s": 1}
 
 // rounds is how often value and baseline take turns. The turns are short, so
 // that a busy machine slows both.

@@ -21,8 +21,8 @@
 //
 // For example, with the default Config.Time of 600 ms, each turn lasts about 12 ms. If reading rows
 // gives 4.0 million samples a second in a round, and memcpy 5.0 million, that round's ratio is 0.8.
-// If another program then halves both speeds, the ratio stays 0.8. [Worse] therefore compares the
-// ratios of two runs, if the results have ratios.
+// If another program then halves both speeds, the ratio stays 0.8. [Worse] therefore doesn't
+// count a lower value whose ratio has stayed, unless the baseline is our own code.
 //
 // If [Config.Peers] is set, the baselines are other systems, which run in Python (peer.go). They
 // must deliver the same samples in the same order and batches. A checksum verifies that.

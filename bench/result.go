@@ -25,7 +25,7 @@ type Result struct {
 	Allocs float64 `json:"allocs"` // on the Go heap, for each batch, step or call
 	// Spread tells how much Ratio varies: half of the measured ratios lie
 	// within Ratio·(1±Spread).
-	Spread float64 `json:"-"`
+	Spread float64 `json:"spread,omitempty"`
 }
 
 // Target is the value of Result.Against if the baseline is a fixed limit, and not a measurement.
@@ -34,13 +34,6 @@ const Target = "the target"
 
 func withTarget(measure, workload string, value, target float64, unit string) Result {
 	return Result{Measure: measure, Workload: workload, Value: value, Unit: unit, Against: Target, AgainstValue: target}
-}
-
-// line is a Result in a file. Read accepts a spread, but results are written
-// without it.
-type line struct {
-	Result
-	Spread float64 `json:"spread,omitempty"`
 }
 
 func higherIsBetter(unit string) bool { return strings.HasSuffix(unit, "/s") }
@@ -70,13 +63,12 @@ func Read(r io.Reader) iter.Seq2[Result, error] {
 			if len(text) == 0 || text[0] == '#' {
 				continue
 			}
-			var l line
-			if err := json.Unmarshal(text, &l); err != nil || l.Measure == "" {
+			var result Result
+			if err := json.Unmarshal(text, &result); err != nil || result.Measure == "" {
 				yield(Result{}, fmt.Errorf("bench: line %d is not a result: want a JSON object with workload, measure and value, found %.80q", n, text))
 				return
 			}
-			l.Result.Spread = l.Spread
-			if !yield(l.Result, nil) {
+			if !yield(result, nil) {
 				return
 			}
 		}

@@ -1,6 +1,9 @@
 package bench
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // Change is a result in two runs.
 type Change struct {
@@ -10,47 +13,142 @@ type Change struct {
 	Factor float64
 }
 
-// Worse returns the results that are worse than in an earlier run, beyond
-// noise. compared is the number of results that both runs have, without growth
-// rates.
+// Worse returns the results that are worse than in earlier runs, beyond noise. compared is the
+// number of results that both sides have, without growth rates.
 //
-// If both results have a ratio, Worse compares the ratios, because the machine
-// may have been faster or less busy before. A ratio to our own code also falls
-// if that code gets faster. Then both the ratio and the value must be worse.
-// A value below a tenth of its target is never worse.
+// A result is worse only if its value is, and a slower machine doesn't explain that. So its ratio
+// must be worse too. But a baseline that is our own code can get slower together with the value.
+// Such a result is also judged by the other baselines, such as memcpy, and so is a speed without
+// a baseline. A value below a tenth of its target is never worse.
+//
+// Each side may have a result several times, from several runs. Every later run must then be worse
+// than every earlier one, and the Change has the two that are closest. They must differ by more
+// than the noise: twice the Spread of either side, or twice the spread between its runs. That is at
+// least 10 %, or 40 % with fewer than three earlier runs, since those may have been lucky.
 func Worse(before, after []Result) (worse []Change, compared int) {
-	earlier := map[Result]Result{}
-	for _, r := range before {
-		earlier[key(r)] = r
-	}
-	for _, now := range after {
-		was, ok := earlier[key(now)]
-		if !ok || strings.HasPrefix(now.Unit, "growth") {
+	earlier, later := byKey(before), byKey(after)
+	machine := machineFactor(earlier, later)
+	for _, r := range after {
+		was, now := earlier[key(r)], later[key(r)]
+		delete(later, key(r))
+		if was == nil || now == nil || strings.HasPrefix(r.Unit, "growth") {
 			continue
 		}
 		compared++
-		if now.Against == Target && now.Value < now.AgainstValue/10 {
-			continue // such as the CPU time of idle ranks, which is a few ticks or none
+		least := minNoise
+		if len(was) < enoughRuns {
+			least = unknownNoise
 		}
-		c := Change{was, now, now.Ratio / was.Ratio}
-		values := Result{Value: now.Value, AgainstValue: was.Value, Unit: now.Unit, Against: "before"}
-		if values.compare(); now.Ratio == 0 || was.Ratio == 0 {
-			c.Factor = values.Ratio
-		} else if now.Against == "the smallest" || now.Against == "decoding alone" {
-			c.Factor = max(c.Factor, values.Ratio)
-		}
-		if c.Factor*(1+max(minNoise, 2*now.Spread)) < 1 {
+		c := closest(was, now, machine)
+		if c.Factor*(1+max(least, noise(was), noise(now))) < 1 {
 			worse = append(worse, c)
 		}
 	}
 	return worse, compared
 }
 
-// minNoise is the relative difference between two runs of the same program on
-// an idle machine.
-const minNoise = 0.1
+// The relative differences between runs of the same program that Worse always allows.
+const (
+	minNoise     = 0.1
+	unknownNoise = 0.4 // without enoughRuns; as a factor, halfway to twice the time
+	enoughRuns   = 3
+)
+
+// noise returns how much a result varies, within its runs or between them.
+func noise(runs []Result) float64 {
+	within := median(each(runs, func(r Result) float64 { return r.Spread }))
+	between := spread(each(runs, func(r Result) float64 { return r.Value }))
+	return 2 * max(within, between)
+}
+
+// closest returns the pair of runs in which the later one looks best.
+func closest(before, after []Result, machine float64) (best Change) {
+	best.Factor = -1
+	for _, was := range before {
+		for _, now := range after {
+			if f := factor(was, now, machine); f > best.Factor {
+				best = Change{was, now, f}
+			}
+		}
+	}
+	return best
+}
+
+// factor returns Change.Factor. machine is the result of machineFactor.
+func factor(was, now Result, machine float64) float64 {
+	if now.Against == Target && now.Value < now.AgainstValue/10 {
+		return 1 // such as the CPU time of idle ranks, which is a few ticks or none
+	}
+	value := gain(was.Value, now.Value, now.Unit)
+	adjusted := value
+	if isSpeed(now.Unit) {
+		adjusted /= machine
+	}
+	switch {
+	case was.Ratio == 0 || now.Ratio == 0:
+		return max(value, adjusted)
+	case hasOwnBaseline(now):
+		return max(value, min(adjusted, now.Ratio/was.Ratio))
+	}
+	return max(value, now.Ratio/was.Ratio)
+}
+
+// gain returns how good a value is, compared with an earlier one.
+func gain(was, now float64, unit string) float64 {
+	if was == now || now == 0 && !higherIsBetter(unit) || was == 0 && higherIsBetter(unit) {
+		return 1
+	}
+	r := Result{Value: now, AgainstValue: was, Unit: unit, Against: "before"}
+	r.compare()
+	return r.Ratio
+}
+
+// machineFactor returns how fast the machine is, compared with the earlier runs: the median over the
+// baselines that don't depend on our code. Without any, it returns 1.
+func machineFactor(earlier, later map[Result][]Result) float64 {
+	baseline := func(r Result) float64 { return r.AgainstValue }
+	var gains []float64
+	for k, now := range later {
+		if k.Against == "" || k.Against == Target || hasOwnBaseline(k) || !isSpeed(k.Unit) {
+			continue
+		}
+		was, is := median(each(earlier[k], baseline)), median(each(now, baseline))
+		if was > 0 && is > 0 {
+			gains = append(gains, gain(was, is, k.Unit))
+		}
+	}
+	if gains == nil {
+		return 1
+	}
+	return median(gains)
+}
+
+// hasOwnBaseline reports whether the baseline of r runs code of shardfeed.
+func hasOwnBaseline(r Result) bool {
+	return slices.Contains([]string{"a fixed batch", "a tenth of it", "an empty program", "decoding alone", "the smallest"}, r.Against)
+}
+
+// isSpeed reports whether values in this unit follow the speed of the machine.
+func isSpeed(unit string) bool { return higherIsBetter(unit) || secondsIn[unit] > 0 }
 
 // key returns the fields that identify a result in all runs.
 func key(r Result) Result {
 	return Result{Workload: r.Workload, Measure: r.Measure, Unit: r.Unit, Against: r.Against}
+}
+
+// byKey returns the runs of each result.
+func byKey(results []Result) map[Result][]Result {
+	runs := map[Result][]Result{}
+	for _, r := range results {
+		runs[key(r)] = append(runs[key(r)], r)
+	}
+	return runs
+}
+
+// each returns a field of each run.
+func each(runs []Result, field func(Result) float64) (values []float64) {
+	for _, r := range runs {
+		values = append(values, field(r))
+	}
+	return values
 }

@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"time"
 
@@ -25,7 +26,8 @@ type options struct {
 	draw    string // file with results to draw
 	list    bool
 	clean   bool
-	rank    bool // this process is a rank that bench has started
+	rank    bool   // this process is a rank that bench has started
+	again   string // what this process measures again for --against: see selection
 	recipes recipeOptions
 	data    dataOptions
 
@@ -42,7 +44,7 @@ func Command() *cobra.Command {
 
 With --data, measure a data set of yours: the time to the first batch, the speed
 with a few settings of workers and prefetch, and the bottleneck. --time limits
-the whole run, to 50s by default. --json, --plot and --seed also apply.
+the whole run, to 50s by default. --json, --against, --plot and --seed apply.
 
 Without --data, measure each stage of loading and training on generated data,
 and compare it with a limit of this machine. For example, copying rows is
@@ -51,8 +53,9 @@ above 1 means better than the limit. Ratios depend less on the machine than
 absolute values. The first run writes the data below the user's cache directory,
 or --dir. Every byte of an epoch is verified before its speed is measured.
 
-With --against, the exit status is 1 if a ratio is worse than in an earlier run,
-beyond noise.
+With --against, the exit status is 1 if a result is worse than in earlier runs,
+beyond noise. A result that seems worse is measured up to four more times, in new
+processes. Append three or more runs to the file to notice changes below 40 %.
 
 Some measures run only if --measure names them: see --list. remote counts what
 ranks download from a server on this machine. soak checks that memory, open
@@ -101,6 +104,8 @@ and --time is 1s by default.`,
 	f.BoolVar(&o.clean, "clean", false, "only remove the data of earlier runs")
 	f.BoolVar(&o.rank, "rank", false, "")
 	f.MarkHidden("rank")
+	f.StringVar(&o.again, "again", "", "")
+	f.MarkHidden("again")
 	o.data.add(cmd)
 	return cli.Interruptible(cmd)
 }
@@ -110,6 +115,9 @@ func (o *options) run(cmd *cobra.Command) error {
 	f := cmd.Flags()
 	if err := cmp.Or(o.data.check(f), o.recipes.check(f), o.remoteOptions(f)); err != nil {
 		return cli.Usage(err)
+	}
+	if o.again != "" {
+		o.selectAgain()
 	}
 	switch {
 	case f.Changed("data"):
@@ -127,7 +135,7 @@ func (o *options) run(cmd *cobra.Command) error {
 		return cli.Usage(err)
 	}
 	if o.draw != "" {
-		results, err := readResults(o.draw)
+		results, err := o.readResults(o.draw)
 		if err != nil {
 			return fmt.Errorf("--draw: %w", err)
 		}
@@ -148,7 +156,7 @@ func (o *options) prepare() (err error) {
 		return errors.New("--draw needs --plot DIR")
 	}
 	if o.against != "" {
-		if o.earlier, err = readResults(o.against); err != nil {
+		if o.earlier, err = o.readResults(o.against); err != nil {
 			return fmt.Errorf("--against: %w", err)
 		}
 	}
@@ -161,15 +169,27 @@ func (o *options) prepare() (err error) {
 }
 
 // readResults reads a file written with --json.
-func readResults(name string) (results []bench.Result, err error) {
+func (o *options) readResults(name string) ([]bench.Result, error) {
 	f, err := os.Open(name)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	for r, err := range bench.Read(f) {
+	results, err := o.parseResults(f)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	return results, nil
+}
+
+// parseResults reads what this command prints with --json.
+func (o *options) parseResults(from io.Reader) (results []bench.Result, err error) {
+	if o.data.path != "" {
+		return parseDataResults(from)
+	}
+	for r, err := range bench.Read(from) {
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", name, err)
+			return nil, err
 		}
 		results = append(results, r)
 	}

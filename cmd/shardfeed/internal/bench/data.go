@@ -55,7 +55,7 @@ func (d *dataOptions) check(f *pflag.FlagSet) (err error) {
 	measuring := f.Changed("data")
 	f.Visit(func(flag *pflag.Flag) {
 		own := d.flags.Lookup(flag.Name) != nil
-		shared := slices.Contains([]string{"time", "seed", "json", "plot"}, flag.Name)
+		shared := slices.Contains([]string{"time", "seed", "json", "plot", "against", "again"}, flag.Name)
 		if flag.Name == "order" && !measuring {
 			return // see remoteOptions
 		}
@@ -129,5 +129,15 @@ func (o *options) runData(cmd *cobra.Command) error {
 	if o.plot != "" {
 		err = errors.Join(err, result.draw(o.plot))
 	}
-	return err
+	if err != nil || o.against == "" {
+		return err
+	}
+	speed, err := result.speed()
+	if err != nil {
+		return fmt.Errorf("--against: %w", err)
+	}
+	if !slices.ContainsFunc(o.earlier, sameAs(speed)) {
+		return fmt.Errorf("--against %s: it has no run of %s: give the same --data, --batch-size and --step-time", o.against, speed.Workload)
+	}
+	return o.compare(cmd.Context(), []bench.Result{speed})
 }

@@ -2,9 +2,11 @@ package bench
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
+	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -78,6 +80,44 @@ func newDataSpeed(cmd *cobra.Command, s bench.Speed) dataSpeed {
 		Bottleneck:       stage,
 		Advice:           cli.WithFlags(cmd, advice),
 	}
+}
+
+// speed returns what --against compares: the speed with the given workers and prefetch. The first
+// epoch depends on what the caches hold, and the best setting on chance.
+func (r dataResult) speed() (bench.Result, error) {
+	if len(r.Settings) == 0 {
+		return bench.Result{}, errors.New("the run has measured only the first epoch: raise --time")
+	}
+	name := fmt.Sprintf("%s in batches of %d", r.Data, r.BatchSize)
+	if r.StepTime > 0 {
+		name += " with steps of " + inTimeUnit(r.StepTime)
+	}
+	return bench.Result{Measure: "data", Workload: name, Value: r.Settings[0].SamplesPerSecond, Unit: "samples/s"}, nil
+}
+
+// parseDataResults returns the speed of each run that bench --data --json has printed. Like
+// bench.Read, it skips empty lines and lines that begin with #.
+func parseDataResults(from io.Reader) (speeds []bench.Result, err error) {
+	text, err := io.ReadAll(from)
+	if err != nil {
+		return nil, err
+	}
+	for i, line := range strings.Split(string(text), "\n") {
+		line = strings.TrimSpace(line)
+		if line == "" || line[0] == '#' {
+			continue
+		}
+		var r dataResult
+		if json.Unmarshal([]byte(line), &r) != nil || r.Data == "" {
+			return nil, fmt.Errorf("line %d is not a result of bench --data --json: found %.80q", i+1, line)
+		}
+		speed, err := r.speed()
+		if err != nil {
+			return nil, fmt.Errorf("line %d: %w", i+1, err)
+		}
+		speeds = append(speeds, speed)
+	}
+	return speeds, nil
 }
 
 // write prints the result as text, or as a JSON object.

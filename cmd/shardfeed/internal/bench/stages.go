@@ -52,25 +52,8 @@ func (o *options) runStages(ctx context.Context) error {
 		}
 	}
 	if o.against != "" {
-		return o.compare(results)
+		return o.compare(ctx, results)
 	}
-	return nil
-}
-
-// compare prints which results are worse than earlier.
-func (o *options) compare(results []bench.Result) error {
-	worse, compared := bench.Worse(o.earlier, results)
-	if compared == 0 {
-		return fmt.Errorf("--against %s: it has none of the results of this run", o.against)
-	}
-	for _, c := range worse {
-		fmt.Fprintf(os.Stderr, "worse: %s %s: %s %s, was %s; ratio %s, was %s\n", c.After.Measure, c.After.Workload,
-			chart.Number(c.After.Value), c.After.Unit, chart.Number(c.Before.Value), chart.Number(c.After.Ratio), chart.Number(c.Before.Ratio))
-	}
-	if worse != nil {
-		return fmt.Errorf("%d of %d results are worse than in %s", len(worse), compared, o.against)
-	}
-	fmt.Fprintf(os.Stderr, "none of %d results is worse than in %s\n", compared, o.against)
 	return nil
 }
 

@@ -1,0 +1,139 @@
+package bench
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/shardfeed/shardfeed/bench"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
+	"github.com/shardfeed/shardfeed/internal/printable"
+)
+
+// mostRuns is the number of runs in which a result must be worse to fail --against.
+const mostRuns = 5
+
+// compare prints which results are worse than earlier, and returns an error if any is.
+func (o *options) compare(ctx context.Context, results []bench.Result) error {
+	worse, compared, err := confirmWorse(o.earlier, results, func(suspects []bench.Result) ([]bench.Result, error) {
+		return o.measureAgain(ctx, suspects)
+	})
+	if err != nil {
+		return fmt.Errorf("--against: %w", err)
+	}
+	if compared == 0 {
+		return fmt.Errorf("--against %s: it has none of the results of this run", o.against)
+	}
+	for _, c := range worse {
+		line := fmt.Sprintf("worse: %s %s: %s %s, was %s", c.After.Measure, c.After.Workload, chart.Number(c.After.Value), c.After.Unit, chart.Number(c.Before.Value))
+		if c.After.Ratio != 0 {
+			line += fmt.Sprintf("; ratio %s, was %s", chart.Number(c.After.Ratio), chart.Number(c.Before.Ratio))
+		}
+		fmt.Fprintln(os.Stderr, printable.Line(line))
+	}
+	if worse != nil {
+		return fmt.Errorf("%d of %d results are worse than in %s, in each of %d runs", len(worse), compared, o.against, mostRuns)
+	}
+	fmt.Fprintf(os.Stderr, "none of %d results is worse than in %s\n", compared, o.against)
+	return nil
+}
+
+// confirmWorse is bench.Worse, but calls measure for the results that seem worse, until they no longer
+// do, or have had mostRuns. measure may return other results too.
+func confirmWorse(earlier, results []bench.Result, measure func(suspects []bench.Result) ([]bench.Result, error)) (worse []bench.Change, compared int, err error) {
+	worse, compared = bench.Worse(earlier, results)
+	for run := 1; run < mostRuns && len(worse) > 0; run++ {
+		var suspects []bench.Result
+		for _, c := range worse {
+			suspects = append(suspects, c.After)
+		}
+		again, err := measure(suspects)
+		if err != nil {
+			return nil, compared, err
+		}
+		for _, suspect := range suspects {
+			i := slices.IndexFunc(again, sameAs(suspect))
+			if i < 0 {
+				return nil, compared, fmt.Errorf("%s %s seems worse, and a new process didn't give that result", suspect.Measure, suspect.Workload)
+			}
+			results = append(slices.Clip(results), again[i])
+		}
+		all, _ := bench.Worse(earlier, results)
+		worse = nil
+		for _, c := range all {
+			if slices.ContainsFunc(suspects, sameAs(c.After)) {
+				worse = append(worse, c)
+			}
+		}
+	}
+	return worse, compared, nil
+}
+
+// sameAs returns a function that recognizes r in any run.
+func sameAs(r bench.Result) func(bench.Result) bool {
+	return func(other bench.Result) bool {
+		return r.Measure == other.Measure && r.Workload == other.Workload && r.Unit == other.Unit && r.Against == other.Against
+	}
+}
+
+// measureAgain repeats this command in a new process for each measure and workload of the suspects.
+// Speed differs between processes, for example with the pages that they get.
+func (o *options) measureAgain(ctx context.Context, suspects []bench.Result) (results []bench.Result, err error) {
+	self, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+	for _, group := range groupBy(suspects, o.selection) {
+		selected := o.selection(group[0])
+		cli.Say("%s seems worse: measuring it again", selected)
+		cmd := exec.CommandContext(ctx, self, append([]string{"--again=" + selected}, os.Args[1:]...)...)
+		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // it then ends its processes
+		var messages bytes.Buffer
+		cmd.Stderr = &messages
+		out, err := cmd.Output()
+		if ctx.Err() != nil {
+			return nil, context.Cause(ctx)
+		}
+		if err != nil {
+			os.Stderr.Write(messages.Bytes())
+			return nil, fmt.Errorf("measuring %s again: %w", selected, err)
+		}
+		more, err := o.parseResults(bytes.NewReader(out))
+		if err != nil {
+			return nil, fmt.Errorf("measuring %s again: %w", selected, err)
+		}
+		results = append(results, more...)
+	}
+	return results, nil
+}
+
+// selection returns the value of --again that gives r: its measure, and after a space its workload,
+// if the measure takes one.
+func (o *options) selection(r bench.Result) string {
+	name, _, _ := strings.Cut(r.Workload, ", ")
+	narrow := bench.Config{Measures: []string{r.Measure}, Workloads: []string{name}, Peers: o.Peers}
+	if narrow.Validate() != nil {
+		return r.Measure
+	}
+	return r.Measure + " " + name
+}
+
+// selectAgain makes this process print only the results that --again names.
+func (o *options) selectAgain() {
+	o.json = true
+	o.against, o.plot = "", ""
+	if o.data.path != "" {
+		return
+	}
+	measure, workload, ok := strings.Cut(o.again, " ")
+	o.Measures = []string{measure}
+	if ok {
+		o.Workloads = []string{workload}
+	}
+}

@@ -1,0 +1,100 @@
+package bench
+
+import (
+	"errors"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/bench"
+)
+
+// simulatedRun returns 100 results. Values and baselines vary by 7 % between runs, and one value in
+// twenty is disturbed. Result 0 has our own code as its baseline. slow names a result that takes twice the time.
+func simulatedRun(random *rand.Rand, slow string) (results []bench.Result) {
+	vary := func() float64 { return 100 * math.Exp(0.07*random.NormFloat64()) }
+	for i := range 100 {
+		r := bench.Result{Measure: strconv.Itoa(i), Unit: "samples/s", Against: "memcpy", Value: vary(), AgainstValue: vary(), Spread: 0.03}
+		if random.IntN(20) == 0 && r.Measure != slow {
+			r.Value /= 3
+		}
+		if r.Measure == slow {
+			r.Value /= 2
+		}
+		if i == 0 {
+			r.Against, r.AgainstValue = "a fixed batch", r.Value
+		}
+		r.Ratio = r.Value / r.AgainstValue
+		results = append(results, r)
+	}
+	return results
+}
+
+func TestGateOnSimulatedRuns(t *testing.T) {
+	const trials = 50
+	for _, c := range []struct {
+		slow  string
+		least int // of the trials with the right verdict
+	}{{"", trials}, {"0", trials * 8 / 10}, {"1", trials * 8 / 10}} { // the earlier run may be the disturbed one
+		random := rand.New(rand.NewPCG(1, 2))
+		right := 0
+		for range trials {
+			worse, _, err := confirmWorse(simulatedRun(random, ""), simulatedRun(random, c.slow), func([]bench.Result) ([]bench.Result, error) {
+				return simulatedRun(random, c.slow), nil
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			var names []string
+			for _, change := range worse {
+				names = append(names, change.After.Measure)
+			}
+			if strings.Join(names, " ") == c.slow {
+				right++
+			}
+		}
+		t.Logf("slow result %q: %d of %d verdicts are right", c.slow, right, trials)
+		if right < c.least {
+			t.Errorf("slow result %q: want at least %d right verdicts", c.slow, c.least)
+		}
+	}
+}
+
+func TestGateMeasuresOnlySuspectsAgain(t *testing.T) {
+	run := func(values ...float64) (results []bench.Result) {
+		for i, value := range values {
+			results = append(results, bench.Result{Measure: strconv.Itoa(i), Unit: "samples/s", Value: value})
+		}
+		return results
+	}
+	var asked []int
+	worse, compared, err := confirmWorse(run(100, 100, 100), run(100, 50, 50), func(suspects []bench.Result) ([]bench.Result, error) {
+		asked = append(asked, len(suspects))
+		return run(10, 100, 50), nil
+	})
+	if err != nil || compared != 3 || len(worse) != 1 || worse[0].After.Measure != "2" || !slices.Equal(asked, []int{2, 1, 1, 1}) {
+		t.Errorf("%v of %d are worse, after measuring %v again; error %v", worse, compared, asked, err)
+	}
+	for _, failure := range []error{nil, errors.New("killed")} {
+		_, _, err = confirmWorse(run(100), run(50), func([]bench.Result) ([]bench.Result, error) { return nil, failure })
+		if err == nil {
+			t.Errorf("no error, although a run with the error %v gave no result", failure)
+		}
+	}
+}
+
+func TestSelection(t *testing.T) {
+	for want, r := range map[string]bench.Result{
+		"load/loader image": {Measure: "load/loader", Workload: "image"},
+		"ddp mnist":         {Measure: "ddp", Workload: "mnist, 2 ranks"},
+		"loop":              {Measure: "loop", Workload: "1 worker"},
+		"data":              {Measure: "data", Workload: "image, 1.csv in batches of 64"},
+	} {
+		if got := new(options).selection(r); got != want {
+			t.Errorf("%q, want %q", got, want)
+		}
+	}
+}
