@@ -17,7 +17,7 @@ import (
 // Options configure [Measure]. The zero Options read as fast as possible.
 type Options struct {
 	// Time limits the whole measurement. 0 means 50 s. If the data is read quickly, the
-	// measurement takes about a third of that.
+	// measurement takes about a third of that, unless more and more workers help.
 	Time time.Duration
 	// StepTime is how long the loop holds each batch, as a training step on an accelerator does.
 	StepTime time.Duration
@@ -67,6 +67,9 @@ type Speed struct {
 // starts its clock. Small data is read for many epochs. Over a pipeline.Stream, each turn begins
 // with the first row, and must wait for the first rows of all lanes.
 //
+// If the setting with the most workers is the best, Measure doubles them for as long as that helps.
+// If it must stop sooner, Report.Note says why.
+//
 // If no batch comes in time, if reading fails, or if ctx ends, Measure returns an error, and a
 // Report of what it has measured so far. If open, Read or Transform ignore the end of their context,
 // Measure returns two seconds later, and their pipeline is closed when they return.
@@ -106,7 +109,9 @@ func Measure(ctx context.Context, open func(context.Context, pipeline.Config) (*
 	case m.report.FirstBatch == 0:
 		return m.report, m.noBatch()
 	}
-	m.report.Note = m.lackOfTime()
+	if m.report.Note != noTimeForWorkers {
+		m.report.Note = m.lackOfTime()
+	}
 	stage, _ := m.report.FirstPass.Stats.Bottleneck()
 	if stage == "download" && !m.warm && !m.streams && m.report.Settings == nil {
 		m.report.Note = downloading
@@ -119,6 +124,9 @@ const (
 	shortOfTime = "There was no time to compare all settings: raise Options.Time."
 	downloading = "The settings weren't compared, since the loop waited for the download until the time was up. To measure later epochs, raise Options.Time."
 	warmingUp   = "The settings weren't compared, since the speed still rose as the caches filled: measure again, or raise Options.Time."
+
+	noTimeForWorkers = "More workers may be faster still, but there was no time to try them: raise Options.Time, or start with a higher Config.Workers."
+	noRoomForWorkers = "More workers may be faster still, but they would read more than 4,096 batches or 2 GiB ahead. To try them, raise Config.Workers."
 )
 
 // lackOfTime returns the note for settings that are missing. The caller holds m.mu.
@@ -147,6 +155,9 @@ const (
 	clearRise  = 1.3 // more than noise: the comparison is repeated
 )
 
+// clearGain is how much faster than the best setting another must be to replace it.
+const clearGain = 1.05
+
 // measurement is a call of Measure.
 type measurement struct {
 	Options
@@ -165,6 +176,13 @@ func (m *measurement) update(change func(*Report)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	change(&m.report)
+}
+
+// current returns the results so far.
+func (m *measurement) current() Report {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.report
 }
 
 // noBatch returns the error for a measurement whose time ended before the first batch.
@@ -195,14 +213,52 @@ func (m *measurement) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	all := settingsAround(first.setting, first.stats.Bytes/int64(first.stats.Steps))
+	batchBytes := first.stats.Bytes / int64(first.stats.Steps)
+	all := settingsAround(first.setting, batchBytes)
 	began := time.Now()
 	steady, err := m.compare(ctx, all)
-	if err != nil || steady || timeLeft(ctx) < time.Since(began)*5/4 {
+	if err == nil && !steady && timeLeft(ctx) >= time.Since(began)*5/4 {
+		_, err = m.compare(ctx, all)
+	}
+	if err != nil || m.current().Note != "" {
 		return err
 	}
-	_, err = m.compare(ctx, all)
-	return err
+	return m.addWorkers(ctx, batchBytes)
+}
+
+// addWorkers doubles the workers of the best setting, until a setting with more of them is no faster.
+// The best setting has a turn between the two of the new one, so that a trend favors neither.
+func (m *measurement) addWorkers(ctx context.Context, batchBytes int64) error {
+	for {
+		report := m.current()
+		if slices.ContainsFunc(report.Settings, func(s Speed) bool { return s.Workers > report.Best.Workers }) {
+			return nil
+		}
+		best := loader.Config{Workers: report.Best.Workers, Prefetch: report.Best.Prefetch}
+		more := withWorkers(best, 2*best.Workers)
+		if !fits(more, best, batchBytes) {
+			m.update(func(r *Report) { r.Note = noRoomForWorkers })
+			return nil
+		}
+		m.update(func(r *Report) { r.Note = noTimeForWorkers }) // in case the time ends
+		var turns []turn
+		for _, setting := range []loader.Config{more, best, more} {
+			m.Progress(fmt.Sprintf("trying more workers: workers %d, prefetch %d", setting.Workers, setting.Prefetch))
+			t, err := m.turn(ctx, setting)
+			if err != nil {
+				return err
+			}
+			turns = append(turns, t)
+		}
+		m.update(func(r *Report) {
+			speed := speedOf(turns[0], turns[2])
+			r.Settings = append(r.Settings, speed)
+			r.Note = ""
+			if min(turns[0].rate(), turns[2].rate()) > clearGain*max(turns[1].rate(), r.Best.SamplesPerSecond) {
+				r.Best = speed
+			}
+		})
+	}
 }
 
 // compare gives each setting two turns, in the order A B C C B A, so that a trend favors none. It
@@ -268,28 +324,37 @@ func (r *Report) setSettings(settings [][]turn) {
 		one, other := turns[0].rate(), turns[len(turns)-1].rate()
 		if i == 0 || min(one, other) > toBeat { // in both turns, so it is hardly noise
 			r.Best = r.Settings[i]
-			toBeat = 1.05 * max(one, other)
+			toBeat = clearGain * max(one, other)
 		}
 	}
 }
 
 // settingsAround returns the given setting and those to compare it with, the most promising first.
 func settingsAround(given loader.Config, batchBytes int64) []loader.Config {
-	const mostBatches, mostBytes = 4096, 2 << 30 // that are read ahead
-	workers, prefetch := given.Workers, given.Prefetch
 	all := []loader.Config{given}
 	for _, other := range []loader.Config{
-		{Workers: 2 * workers, Prefetch: max(prefetch, 4*workers)},
-		{Workers: 4 * workers, Prefetch: max(prefetch, 8*workers)},
-		{Workers: workers, Prefetch: 4 * prefetch},
-		{Workers: workers / 2, Prefetch: prefetch},
+		withWorkers(given, 2*given.Workers),
+		withWorkers(given, 4*given.Workers),
+		{Workers: given.Workers, Prefetch: 4 * given.Prefetch},
+		{Workers: given.Workers / 2, Prefetch: given.Prefetch},
 	} {
-		fits := other.Prefetch <= mostBatches && int64(other.Prefetch)*batchBytes <= mostBytes
-		if other.Workers > 0 && other.Workers <= mostBatches && (fits || other.Prefetch == prefetch) {
+		if other.Workers > 0 && fits(other, given, batchBytes) {
 			all = append(all, other)
 		}
 	}
 	return all
+}
+
+// withWorkers returns a setting with more workers, and enough prefetch for them.
+func withWorkers(setting loader.Config, workers int) loader.Config {
+	return loader.Config{Workers: workers, Prefetch: max(setting.Prefetch, 2*workers)}
+}
+
+// fits reports whether a setting reads little enough ahead, or as much as one that has run.
+func fits(setting, tried loader.Config, batchBytes int64) bool {
+	const mostBatches, mostBytes = 4096, 2 << 30
+	small := setting.Prefetch <= mostBatches && int64(setting.Prefetch)*batchBytes <= mostBytes
+	return setting.Workers <= mostBatches && (small || setting.Prefetch == tried.Prefetch)
 }
 
 func timeLeft(ctx context.Context) time.Duration {

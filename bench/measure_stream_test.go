@@ -25,24 +25,30 @@ func slowStream(t *testing.T, files int, perRow time.Duration) pipeline.Dataset 
 			t.Fatal(err)
 		}
 	}
+	tokenizers := make(chan struct{}, mostTokenizers)
 	tokenize := func(ctx context.Context, rows pipeline.Rows) ([]batch.Column, error) {
 		documents := make([][]int32, len(rows.Samples))
 		for i := range documents {
 			documents[i] = []int32{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16}
 		}
+		tokenizers <- struct{}{}
+		defer func() { <-tokenizers }()
 		return []batch.Column{batch.Ragged("input_ids", documents)}, pause(ctx, perRow*time.Duration(len(documents)))
 	}
 	return pipeline.Stream(dir, pipeline.Streaming{Transform: tokenize})
 }
 
+// mostTokenizers is the number of calls that the transform of slowStream serves at once.
+const mostTokenizers = 4
+
 // checkAllSettings expects each setting to have about the rate that its workers allow.
 func checkAllSettings(t *testing.T, r bench.Report, perWorker float64) {
 	t.Helper()
-	if len(r.Settings) != 5 || r.Best.Workers != 8 || r.Note != "" {
+	if len(r.Settings) < 5 || r.Best.Workers < mostTokenizers || r.Note != "" {
 		t.Fatalf("%d settings, the best has %d workers, and the note is %q", len(r.Settings), r.Best.Workers, r.Note)
 	}
 	for _, s := range r.Settings {
-		if want := perWorker * float64(s.Workers); math.Abs(s.SamplesPerSecond/want-1) > 0.1 {
+		if want := perWorker * float64(min(s.Workers, mostTokenizers)); math.Abs(s.SamplesPerSecond/want-1) > 0.1 {
 			t.Errorf("%d workers give %.0f samples/s, want %.0f", s.Workers, s.SamplesPerSecond, want)
 		}
 	}

@@ -82,20 +82,48 @@ func TestMeasureRates(t *testing.T) {
 	for _, samples := range []int{10, 1000, huge} {
 		synctest.Test(t, func(t *testing.T) {
 			r := mustMeasure(t, costly(samples, always(300*time.Millisecond)), twoWorkers, bench.Options{})
-			if r.FirstBatch != 300*time.Millisecond || len(r.Settings) != 5 || r.Best.Workers != 8 || r.Note != "" {
+			if r.FirstBatch != 300*time.Millisecond || len(r.Settings) <= 5 || r.Best.Workers <= 8 || !strings.Contains(r.Note, "More workers may be faster still, but there was no time") {
 				t.Fatalf("%d samples: %+v", samples, r)
 			}
 			for _, s := range r.Settings {
 				want := 10 * float64(s.Workers) / 0.3
-				if !within(s.SamplesPerSecond, want) || s.BytesPerSecond < 8*s.SamplesPerSecond || s.P99Wait != 300*time.Millisecond || s.PeakMemory == 0 || s.Busy != 0 {
+				// The loop waits once for the batches of all workers, so with 100 the wait is below the percentile.
+				if !within(s.SamplesPerSecond, want) || s.BytesPerSecond < 8*s.SamplesPerSecond || s.Workers < 100 && s.P99Wait != 300*time.Millisecond || s.PeakMemory == 0 || s.Busy != 0 {
 					t.Errorf("%d samples: %+v, want %.1f samples/s", samples, s, want)
 				}
 			}
-			if r.Best.MedianWait != 0 { // eight batches come at once
+			if r.Best.MedianWait != 0 { // the batches of all workers come at once
 				t.Errorf("the median wait is %v", r.Best.MedianWait)
 			}
 		})
 	}
+}
+
+// A database answers 32 requests at a time.
+func TestMeasureAddsWorkersWhileTheyHelp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		connections := make(chan struct{}, 32)
+		open := costly(640, func(batch.Step) time.Duration {
+			connections <- struct{}{}
+			time.Sleep(200 * time.Millisecond)
+			<-connections
+			return 0
+		})
+		r := mustMeasure(t, open, twoWorkers, bench.Options{})
+		last := r.Settings[len(r.Settings)-1]
+		if r.Best.Workers != 32 || !within(r.Best.SamplesPerSecond, 1600) || last.Workers != 64 || r.Note != "" {
+			t.Errorf("the best is %+v, the last has %d workers, and the note is %q", r.Best, last.Workers, r.Note)
+		}
+	})
+}
+
+func TestMeasureSaysThatMoreWorkersDontFit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := mustMeasure(t, costly(huge, always(time.Second)), pipeline.Config{Workers: 1100, Prefetch: 1100}, bench.Options{})
+		if r.Best.Workers != 1100 || !strings.Contains(r.Note, "they would read more than 4,096 batches") {
+			t.Errorf("the best has %d workers, and the note is %q", r.Best.Workers, r.Note)
+		}
+	})
 }
 
 func TestMeasureZeroConfig(t *testing.T) {
