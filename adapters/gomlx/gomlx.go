@@ -4,8 +4,10 @@ package gomlx
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"iter"
+	"slices"
 
 	"github.com/gomlx/compute/dtypes"
 	"github.com/gomlx/compute/shapes"
@@ -25,34 +27,137 @@ type Dataset struct {
 	Epoch func(ctx context.Context, epoch, skip int) iter.Seq2[*batch.Batch, error]
 	// Inputs and Labels are the names of the columns for the model and for the loss.
 	Inputs, Labels []string
-	// Next is the epoch of the next call of Iter, which adds 1.
-	Next int
+	// LabelAxis adds a last axis of length 1 to the first of Labels. GoMLX's losses need it
+	// if a label is one number, such as a class: n of them must have the shape [n, 1].
+	LabelAxis bool
+	// Mask adds a last label of type bool, which is false for the rows that only fill up the
+	// steps of a rank: see batch.Step.Padded. GoMLX's losses leave those out. The mask has the
+	// shape of the first label, without the last axis if there are several.
+	//
+	// GoMLX's metrics weigh each batch by all its rows. So evaluate with sampler.Uneven.
+	Mask bool
+	// Endless makes Iter go on with the next epoch, and each call where the last one stopped.
+	// Set it for Loop.RunSteps, but not for Loop.RunEpochs or Trainer.Eval, which wouldn't end.
+	Endless bool
+	// Next is the epoch of the next call of Iter, and Skip the number of its batches that are
+	// left out. To resume, set them to the epoch and step that Resume of a pipeline or a sampler
+	// returns. Without Endless, Iter adds 1 to Next, and sets Skip to 0.
+	Next, Skip int
+
+	last *batch.Step
 }
 
 // Name implements train.Dataset.
 func (*Dataset) Name() string { return "shardfeed" }
 
-// Iter yields the batches of the next epoch.
+// Last returns the step of the last batch that Iter has yielded. ok is false before the first.
+// In a hook such as train.EveryNSteps, and after the loop, the model has been trained on that batch,
+// unless another train.Dataset reads ahead from this one. Save the cursor with the model:
+// Cursor(step) of a pipeline, or Cursor(step.Epoch, step.Index+1) of a sampler.
+func (d *Dataset) Last() (step batch.Step, ok bool) {
+	if d.last == nil {
+		return batch.Step{}, false
+	}
+	return *d.last, true
+}
+
+// Iter yields the batches of the next epoch, or with Endless those of all further epochs.
 func (d *Dataset) Iter() iter.Seq2[train.Batch, error] {
-	ctx, epoch := d.Context, d.Next
+	if d.Endless {
+		return d.endless
+	}
+	batches := d.epoch(d.Next, d.Skip)
+	d.Next++
+	d.Skip = 0
+	return batches
+}
+
+// endless yields all further batches, and keeps Next and Skip at the one that comes next.
+func (d *Dataset) endless(yield func(train.Batch, error) bool) {
+	for {
+		for b, err := range d.epoch(d.Next, d.Skip) {
+			if err == nil {
+				d.Skip++
+			}
+			if !yield(b, err) || err != nil {
+				return
+			}
+		}
+		if d.Skip == 0 {
+			yield(train.Batch{}, fmt.Errorf("gomlx: epoch %d has no batches: the data has no samples, or too few for a step", d.Next))
+			return
+		}
+		d.Next++
+		d.Skip = 0
+	}
+}
+
+// epoch yields the batches of an epoch without the first skip. An error comes last.
+func (d *Dataset) epoch(epoch, skip int) iter.Seq2[train.Batch, error] {
+	ctx := d.Context
 	if ctx == nil {
 		ctx = context.Background()
 	}
-	d.Next++
 	return func(yield func(train.Batch, error) bool) {
-		for b, err := range d.Epoch(ctx, epoch, 0) {
+		if err := d.check(epoch, skip); err != nil {
+			yield(train.Batch{}, err)
+			return
+		}
+		for b, err := range d.Epoch(ctx, epoch, skip) {
 			var out train.Batch
 			if err == nil {
-				out.Inputs, err = copies(b, d.Inputs)
+				out, err = d.convert(b)
 			}
 			if err == nil {
-				out.Labels, err = copies(b, d.Labels)
+				step := b.Step
+				step.Samples, step.Groups = slices.Clone(step.Samples), slices.Clone(step.Groups)
+				d.last = &step
 			}
 			if !yield(out, err) || err != nil {
 				return
 			}
 		}
 	}
+}
+
+func (d *Dataset) check(epoch, skip int) error {
+	switch {
+	case d.Epoch == nil:
+		return errors.New("gomlx: Dataset.Epoch is nil: pass the method Epoch of a pipeline or a loader")
+	case skip < 0:
+		return fmt.Errorf("gomlx: Dataset.Skip is %d in epoch %d: it must not be negative", skip, epoch)
+	case len(d.Labels) == 0 && (d.Mask || d.LabelAxis):
+		return errors.New("gomlx: Dataset.Mask and Dataset.LabelAxis need a column in Dataset.Labels")
+	}
+	return nil
+}
+
+// convert copies the columns of a batch to tensors, which GoMLX frees.
+func (d *Dataset) convert(b *batch.Batch) (train.Batch, error) {
+	var all []*tensors.Tensor
+	for i, name := range slices.Concat(d.Inputs, d.Labels) {
+		t, err := copyColumn(b, name, d.LabelAxis && i == len(d.Inputs))
+		if err != nil {
+			return train.Batch{}, errors.Join(err, train.Batch{Inputs: all}.Finalize())
+		}
+		all = append(all, t)
+	}
+	out := train.Batch{Inputs: slices.Clip(all[:len(d.Inputs)]), Labels: all[len(d.Inputs):]}
+	if d.Mask {
+		out.Labels = append(out.Labels, mask(out.Labels[0].Shape().Dimensions, b.Padded))
+	}
+	return out, nil
+}
+
+// mask returns the mask for a label with these dimensions, whose last rows are padding.
+func mask(label []int, padded int) *tensors.Tensor {
+	shape := shapes.Make(dtypes.Bool, label[:max(1, len(label)-1)]...)
+	values := make([]bool, shape.Size())
+	perRow := len(values) / max(1, label[0])
+	for i := range (label[0] - padded) * perRow {
+		values[i] = true
+	}
+	return tensors.FromFlatDataAndDimensions(values, shape.Dimensions...)
 }
 
 var types = map[batch.Type]dtypes.DType{
@@ -62,18 +167,26 @@ var types = map[batch.Type]dtypes.DType{
 	batch.BFloat16: dtypes.BFloat16,
 }
 
-// copies copies columns to tensors, which GoMLX frees.
-func copies(b *batch.Batch, names []string) (all []*tensors.Tensor, err error) {
-	for _, name := range names {
-		c := b.Column(name)
-		if c.Offsets != nil {
-			return nil, fmt.Errorf("gomlx: rows of column %s have different lengths: pad them", name)
-		}
-		t, err := tensors.FromRaw(nil, 0, shapes.Make(types[c.Type], append([]int{c.Rows}, c.Shape...)...), c.Data)
-		if err != nil {
-			return nil, fmt.Errorf("gomlx: column %s: %w", name, err)
-		}
-		all = append(all, t)
+// copyColumn copies a column to a tensor. addAxis adds a last axis of length 1.
+func copyColumn(b *batch.Batch, name string, addAxis bool) (*tensors.Tensor, error) {
+	fields := b.Layout.Fields()
+	if !slices.ContainsFunc(fields, func(f batch.Field) bool { return f.Name == name }) {
+		return nil, fmt.Errorf("gomlx: no column %q: there are %v", name, fields)
 	}
-	return all, nil
+	if b.Slab == nil && b.Addr != 0 {
+		return nil, fmt.Errorf("gomlx: column %s is in device memory: pass the batches of a pipeline or a loader, not of a feeder", name)
+	}
+	c := b.Column(name)
+	if c.Offsets != nil {
+		return nil, fmt.Errorf("gomlx: rows of column %s have different lengths: pad them", name)
+	}
+	dimensions := append([]int{c.Rows}, c.Shape...)
+	if addAxis {
+		dimensions = append(dimensions, 1)
+	}
+	t, err := tensors.FromRaw(nil, 0, shapes.Make(types[c.Type], dimensions...), c.Data)
+	if err != nil {
+		return nil, fmt.Errorf("gomlx: column %s: %w", name, err)
+	}
+	return t, nil
 }

@@ -1,0 +1,227 @@
+package gomlx_test
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gomlx/compute"
+	. "github.com/gomlx/gomlx/core/graph"
+	"github.com/gomlx/gomlx/core/tensors"
+	"github.com/gomlx/gomlx/ml/layers"
+	"github.com/gomlx/gomlx/ml/model"
+	"github.com/gomlx/gomlx/ml/train"
+	"github.com/gomlx/gomlx/ml/train/loss"
+	"github.com/gomlx/gomlx/ml/train/optimizer"
+
+	"github.com/shardfeed/shardfeed/adapters/gomlx"
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/loader"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// numbered returns a Dataset whose column id has the numbers of the samples.
+func numbered(share sampler.Distributed) *gomlx.Dataset {
+	read := func(_ context.Context, step batch.Step) (*batch.Batch, error) {
+		var ids []float32
+		var classes, tokens []int32
+		var texts [][]int32
+		for _, n := range step.Samples {
+			ids = append(ids, float32(n))
+			classes = append(classes, int32(n%2))
+			tokens = append(tokens, 0, 1, int32(n%2))
+			texts = append(texts, make([]int32, n))
+		}
+		return batch.From(step, batch.Values("id", ids), batch.Values("class", classes), batch.Values("tokens", tokens, 3), batch.Ragged("text", texts))
+	}
+	return &gomlx.Dataset{Epoch: loader.New(share.Batches(), read, loader.Config{}).Epoch, Inputs: []string{"id"}, Labels: []string{"id"}}
+}
+
+// take returns the inputs of up to n batches from one call of Iter.
+func take(t *testing.T, d *gomlx.Dataset, n int) (ids []float32) {
+	t.Helper()
+	for b, err := range d.Iter() {
+		if err != nil {
+			t.Fatal(err)
+		}
+		ids = append(ids, b.Inputs[0].Value().([]float32)...)
+		if n--; n == 0 {
+			break
+		}
+	}
+	return ids
+}
+
+var threeSteps = sampler.Distributed{Order: sampler.Shuffled(12), Global: 4}
+
+// epochs returns the inputs of the first n epochs of threeSteps.
+func epochs(n int) (ids []float32) {
+	for epoch := range n {
+		for sample := range threeSteps.Epoch(epoch, 0) {
+			ids = append(ids, float32(sample))
+		}
+	}
+	return ids
+}
+
+func TestEachIterHasItsOwnEpoch(t *testing.T) {
+	d, all := numbered(threeSteps), epochs(3)
+	d.Skip = 1
+	got := slices.Concat(take(t, d, 9), take(t, d, 1), take(t, d, 9))
+	if want := slices.Concat(all[4:16], all[24:]); !slices.Equal(got, want) || d.Next != 3 {
+		t.Errorf("%v and then epoch %d, want %v and 3", got, d.Next, want)
+	}
+}
+
+func TestEndlessGoesOnAndResumes(t *testing.T) {
+	for stop := 1; stop < 9; stop++ {
+		first, resumed := numbered(threeSteps), numbered(threeSteps)
+		first.Endless, resumed.Endless = true, true
+		if _, ok := first.Last(); ok {
+			t.Fatal("there is a last step before the first")
+		}
+		head := take(t, first, stop)
+		step, _ := first.Last()
+		at, err := threeSteps.Resume(threeSteps.Cursor(step.Epoch, step.Index+1))
+		if err != nil {
+			t.Fatal(err)
+		}
+		resumed.Next, resumed.Skip = at.Epoch, at.Step
+		for _, d := range []*gomlx.Dataset{first, resumed} {
+			if got := slices.Concat(head, take(t, d, 9-stop)); !slices.Equal(got, epochs(3)) {
+				t.Errorf("with a stop after %d steps: %v, want %v", stop, got, epochs(3))
+			}
+		}
+	}
+}
+
+func TestRunStepsAcrossEpochs(t *testing.T) {
+	d := numbered(threeSteps)
+	d.Endless, d.LabelAxis = true, true
+	linear := func(scope *model.Scope, _ any, inputs []*Node) []*Node {
+		return []*Node{layers.Dense(scope, InsertAxes(inputs[0], -1), true, 1)}
+	}
+	loop := train.NewLoop(train.NewTrainer(compute.MustNew(), model.NewStore(), linear, loss.MeanSquaredError, optimizer.Adam().Done(), nil, nil))
+	var trained []float32
+	loop.OnStep("record", 0, func(*train.Loop, []*tensors.Tensor) error {
+		step, _ := d.Last()
+		for _, sample := range step.Samples {
+			trained = append(trained, float32(sample))
+		}
+		return nil
+	})
+	for _, steps := range []int{4, 2, 3} {
+		if _, err := loop.RunSteps(d, steps); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if !slices.Equal(trained, epochs(3)) {
+		t.Errorf("trained on %v, want %v", trained, epochs(3))
+	}
+}
+
+func TestShapesOfLabels(t *testing.T) {
+	for _, c := range []struct {
+		labels     []string
+		axis, mask bool
+		want       string
+	}{
+		{[]string{"class"}, false, false, "[[4]]"},
+		{[]string{"class"}, false, true, "[[4] [4]]"},
+		{[]string{"class", "id"}, true, true, "[[4 1] [4] [4]]"},
+		{[]string{"tokens"}, false, true, "[[4 3] [4]]"},
+		{[]string{"tokens"}, true, true, "[[4 3 1] [4 3]]"},
+	} {
+		d := numbered(threeSteps)
+		d.Labels, d.LabelAxis, d.Mask = c.labels, c.axis, c.mask
+		for b, err := range d.Iter() {
+			if err != nil {
+				t.Fatal(err)
+			}
+			var got [][]int
+			for _, label := range b.Labels {
+				got = append(got, label.Shape().Dimensions)
+			}
+			if fmt.Sprint(got) != c.want || b.Inputs[0].Rank() != 1 {
+				t.Errorf("%+v: labels %v, input %v", c, got, b.Inputs[0].Shape())
+			}
+		}
+	}
+}
+
+func TestMaskCountsEachSampleOnce(t *testing.T) {
+	rows, tokens := 0, 0
+	for rank := range 3 {
+		d := numbered(sampler.Distributed{Order: sampler.Shuffled(100), Global: 12, Rank: rank, World: 3})
+		d.Labels, d.LabelAxis, d.Mask = []string{"tokens"}, true, true
+		for b, err := range d.Iter() {
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, row := range b.Labels[1].Value().([][]bool) {
+				rows++
+				tokens += strings.Count(fmt.Sprint(row), "true")
+			}
+		}
+	}
+	if rows != 102 || tokens != 300 {
+		t.Errorf("%d rows with %d true tokens, want 102 with 300", rows, tokens)
+	}
+}
+
+// Rank 1 has the samples 1 and 3, and 0 as padding.
+func TestLossesLeaveOutPadding(t *testing.T) {
+	zero := func(_ *model.Scope, _ any, inputs []*Node) []*Node {
+		return []*Node{ZerosLike(InsertAxes(inputs[0], -1))}
+	}
+	idAndZero := func(_ *model.Scope, _ any, inputs []*Node) []*Node {
+		id := InsertAxes(inputs[0], -1)
+		return []*Node{Concatenate([]*Node{id, ZerosLike(id)}, -1)}
+	}
+	for _, c := range []struct {
+		label string
+		model func(*model.Scope, any, []*Node) []*Node
+		loss  func(labels, predictions []*Node) *Node
+		want  float64
+	}{
+		{"id", zero, loss.MeanSquaredError, (1 + 9) / 2},
+		{"class", idAndZero, loss.SparseCategoricalCrossEntropyLogits, (math.Log1p(math.E) + math.Log1p(math.Exp(3))) / 2},
+	} {
+		d := numbered(sampler.Distributed{Order: sampler.Sequential(5), Global: 6, Rank: 1, World: 2})
+		d.Labels, d.LabelAxis, d.Mask = []string{c.label}, true, true
+		metrics, err := train.NewTrainer(compute.MustNew(), model.NewStore(), c.model, c.loss, optimizer.Adam().Done(), nil, nil).Eval(d)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := float64(metrics[0].Value().(float32)); math.Abs(got-c.want) > 1e-5 {
+			t.Errorf("the loss of %s is %v, want %v", c.label, got, c.want)
+		}
+	}
+}
+
+func TestErrors(t *testing.T) {
+	for want, change := range map[string]func(*gomlx.Dataset){
+		`no column "idd": there are [id float32`: func(d *gomlx.Dataset) { d.Inputs = []string{"idd"} },
+		`no column "clas"`:                       func(d *gomlx.Dataset) { d.Labels = []string{"clas"} },
+		"text have different lengths":            func(d *gomlx.Dataset) { d.Inputs = []string{"text"} },
+		"Epoch is nil":                           func(d *gomlx.Dataset) { d.Epoch = nil },
+		"Skip is -1":                             func(d *gomlx.Dataset) { d.Skip = -1 },
+		"need a column in Dataset.Labels":        func(d *gomlx.Dataset) { d.Labels, d.Mask = nil, true },
+		"epoch 0 has no batches": func(d *gomlx.Dataset) {
+			d.Epoch, d.Endless = numbered(sampler.Distributed{Order: sampler.Sequential(0), Global: 4}).Epoch, true
+		},
+	} {
+		d := numbered(threeSteps)
+		change(d)
+		var errs []error
+		for _, err := range d.Iter() {
+			errs = append(errs, err)
+		}
+		if _, ok := d.Last(); ok || len(errs) != 1 || !strings.Contains(fmt.Sprint(errs[0]), want) {
+			t.Errorf("errors %v, want only %q, and no last step", errs, want)
+		}
+	}
+}
