@@ -323,8 +323,12 @@ type Element interface {
 // Values returns a column with the program's own values, to be passed to
 // [From]. shape is the shape of a row. The column refers to values, without a
 // copy. Values panics if the last row is incomplete.
-func Values[T Element](name string, values []T, shape ...int) Column {
-	c := Column{Field: Field{name, TypeOf[T](), shape}, Data: bytesOf(values)}
+//
+// Ints and booleans have the types that they have in files: Int64, and Uint8 with 0 and 1.
+// They are copied. For text, see [Strings].
+func Values[T Element | int | bool](name string, values []T, shape ...int) Column {
+	c := Column{Field: Field{Name: name, Shape: shape}}
+	c.Type, c.Data = encode(values)
 	if n := c.Values(); n > 0 {
 		c.Rows = len(values) / n
 	}
@@ -336,16 +340,43 @@ func Values[T Element](name string, values []T, shape ...int) Column {
 
 // Ragged returns a column with a copy of the program's own rows, which may
 // differ in length, to be passed to [From].
-func Ragged[T Element](name string, rows [][]T) Column {
-	c := Column{Field: Field{name, TypeOf[T](), []int{-1}}, Rows: len(rows), Offsets: make([]int32, 1, len(rows)+1)}
+func Ragged[T Element | int | bool](name string, rows [][]T) Column {
+	c := Column{Field: Field{Name: name, Shape: []int{-1}}, Rows: len(rows), Offsets: make([]int32, 1, len(rows)+1)}
+	c.Type, _ = encode[T](nil)
 	for _, row := range rows {
-		c.Data = append(c.Data, bytesOf(row)...)
+		_, data := encode(row)
+		c.Data = append(c.Data, data...)
 		c.Offsets = append(c.Offsets, c.Offsets[len(c.Offsets)-1]+int32(len(row)))
 	}
 	return c
 }
 
-func bytesOf[T Element](values []T) []byte {
+// Strings returns a ragged column with the bytes of each text, to be passed to [From]. To read a text,
+// convert the Data of its [Column.Row].
+func Strings(name string, texts []string) Column {
+	rows := make([][]byte, len(texts))
+	for i, text := range texts {
+		rows[i] = unsafe.Slice(unsafe.StringData(text), len(text)) // Ragged only reads it
+	}
+	return Ragged(name, rows)
+}
+
+// encode returns the type and the bytes of a column with these values.
+func encode[T Element | int | bool](values []T) (Type, []byte) {
+	switch values := any(values).(type) {
+	case []int:
+		wide := make([]int64, len(values))
+		for i, v := range values {
+			wide[i] = int64(v)
+		}
+		return Int64, bytesOf(wide)
+	case []bool:
+		return Uint8, slices.Clone(bytesOf(values))
+	}
+	return typeOf[T](), bytesOf(values)
+}
+
+func bytesOf[T Element | int | bool](values []T) []byte {
 	var zero T
 	return unsafe.Slice((*byte)(unsafe.Pointer(unsafe.SliceData(values))), len(values)*int(unsafe.Sizeof(zero)))
 }
@@ -410,7 +441,10 @@ func View[T Element](c Column) []T {
 }
 
 // TypeOf returns the Type of T.
-func TypeOf[T Element]() Type {
+func TypeOf[T Element]() Type { return typeOf[T]() }
+
+// typeOf is TypeOf for a T that the caller knows to be an Element.
+func typeOf[T any]() Type {
 	var zero T
 	switch any(zero).(type) {
 	case int8:
