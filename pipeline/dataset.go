@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Dataset describes samples: [Files] or a [Stream], and operations on them. Operations compose, and copy no
+// Dataset describes samples: [Files], [Own] data or a [Stream], and operations on them. Operations compose, and copy no
 // data. Nothing is read until [Dataset.Open], which also reports wrong arguments.
 //
 // Weighted and Mix draw other samples in each epoch. Call them last: Select, Split and Weighted

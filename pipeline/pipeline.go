@@ -79,7 +79,7 @@ func (d Dataset) Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 }
 
 // New returns a pipeline for the program's own data. It refuses FillText and Images. Of
-// Config.Options, it uses only SkipBad, Skipped and Alloc.
+// Config.Options, it uses only SkipBad, Skipped and Alloc. To pad, split, mix or pack the data, use [Own].
 func New(data Data, cfg Config) (*Pipeline, error) {
 	p, err := newPipeline(cfg)
 	if err != nil {

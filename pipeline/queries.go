@@ -46,7 +46,7 @@ func (p *Pipeline) File(sample int) string { return p.reader.File(sample) }
 // shards.Table.Version. It is not the version of shardfeed.
 func (p *Pipeline) Version() string { return p.set.Version() }
 
-// Table returns the first table that Open has opened, or nil after New. It has the rows of the files,
+// Table returns the first table that Open has opened, or nil without files. It has the rows of the files,
 // before Select, Pack and the other operations. The pipeline closes it.
 func (p *Pipeline) Table() *shards.Table { return p.firstTable() }
 

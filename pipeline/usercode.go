@@ -9,9 +9,12 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/match"
+	"github.com/shardfeed/shardfeed/pipeline/internal/orderedopen"
+	"github.com/shardfeed/shardfeed/pipeline/internal/view"
+	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Data is a set of samples, numbered from 0: the program's own data for [New]. loop.Data is the
+// Data is a set of samples, numbered from 0: the program's own data for [New] and [Own]. loop.Data is the
 // same interface, for programs that train without this package.
 type Data interface {
 	Len() int
@@ -19,6 +22,23 @@ type Data interface {
 	// goroutines call it at once. The pipeline sets the batch's position and padding, and releases
 	// it. To mark a sample as bad, Read returns a *batch.SampleError with a number from step.Samples.
 	Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
+}
+
+// Own returns the rows that the program's own data has now, for all operations of a Dataset. They behave like
+// one local file. name stands for them in errors and in saved positions.
+//
+// Every batch of data must have the same columns, and all samples of its step in their order. Open reads the
+// first row to find the columns. Pack and Bucket read all rows at each Open to find their lengths, which must
+// be the same in every epoch; Bucketing.Lengths avoids that. With Options.SkipBad, a row that is bad then counts
+// as empty. A resume notices other numbers of rows or tokens, but not other values.
+//
+// Of Config.Options, Columns, Pad, MaxLength and SkipBad apply to it, and Matrices and Whole are refused. Its bytes
+// count as text, booleans or images if they are mixed with files in which that column has those.
+func Own(name string, data Data) Dataset {
+	rows := data.Len()
+	return Dataset{open: func(opts shards.Options, use view.Use) (*view.Set, error) {
+		return view.OpenOwn(name, data, rows, orderedopen.Hooks(opts), use)
+	}}
 }
 
 // ownData wraps the program's Data, and gives each of its batches the position of its step.

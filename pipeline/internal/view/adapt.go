@@ -19,6 +19,7 @@ func (c columnMismatch) Unwrap() error { return c.error }
 // matchRows is matchColumns for all columns. It first gives times one unit, and nests the columns that
 // don't match otherwise.
 func (r *Reader) matchRows() error {
+	r.adoptKinds()
 	for _, t := range r.tables {
 		t.scales, t.nested = map[string]int64{}, map[string][]flatField{}
 	}

@@ -79,7 +79,7 @@ func (t *table) openLengths(column string) error {
 	i := columnIndex(t.Columns(), column)
 	isText := i >= 0 && (t.Columns()[i].Kind == "string" || t.Columns()[i].Kind == "image")
 	if err != nil && t.opts.Whole && column != "" && !isText { // it may be a list only in batches
-		var flat *shards.Table
+		var flat Table
 		if flat, err = t.openLists(column); err == nil {
 			t.lengths = flat
 		}

@@ -6,7 +6,7 @@
 // A [Set] is a view: it numbers some samples from 0, and knows where each one is. Sets form a tree,
 // which mirrors the operations of a pipeline.Dataset. There are four kinds of node:
 //
-//   - A leaf has a table (table.go): counted files, a stream, or the program's own data.
+//   - A leaf has a table (table.go): counted files, a stream, or the program's own data (own.go).
 //   - A selection maps each sample to one sample of its child (select.go, split.go, splitshards.go,
 //     weighted.go).
 //   - A join numbers the samples of several children end to end (concat.go, mix.go).

@@ -25,8 +25,15 @@ func (r *Reader) Follow(steps func(epoch, skip int) iter.Seq[batch.Step]) (err e
 // Needs calls visit with each row that some samples need, and with the index of its table in
 // Set.Tables. For a packed row, it visits one row from each shard of its window, since the true
 // documents may be unknown until the window is downloaded.
-func (r *Reader) Needs(samples []int, visit func(table, row int)) { r.set.needs(samples, visit) }
+func (r *Reader) Needs(samples []int, visit func(table, row int)) {
+	r.set.needs(samples, func(table, row int) {
+		if i := r.tables[table].amongFiles; i >= 0 {
+			visit(i, row)
+		}
+	})
+}
 
+// needs is Reader.Needs with the indices of Reader.tables.
 func (s *Set) needs(samples []int, visit func(table, row int)) {
 	for _, sample := range samples {
 		if sample < 0 { // see sampler.Endless
@@ -133,7 +140,7 @@ func (f *forecast) newSpan(epoch, first int) *forecastSpan {
 		span.rows++
 	}
 	for step := range f.steps(epoch, first) {
-		f.reader.Needs(step.Samples, add)
+		f.reader.set.needs(step.Samples, add)
 		span.end++
 		if span.end%spanSteps == 0 || span.rows > spanRows { // tables that start at other steps soon share spans
 			return span

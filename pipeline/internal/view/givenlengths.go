@@ -59,13 +59,13 @@ func (t *table) hasNumbers(column string) bool {
 }
 
 // openNumbers opens the files again, with only a column of numbers. Batches mark its nulls.
-func (t *table) openNumbers(column string) (*shards.Table, error) {
+func (t *table) openNumbers(column string) (Table, error) {
 	opts := t.opts
 	opts.Columns, opts.Nulls, opts.Whole, opts.MaxLength = []string{column}, true, false, 0
 	opts.Pad, opts.Alloc, opts.Matrices, opts.FillText = nil, nil, nil, nil
 	opts.Fill = maps.Clone(opts.Fill)
 	maps.DeleteFunc(opts.Fill, func(name string, _ float64) bool { return name != "*" && name != column })
-	flat, err := shards.Open(t.path, opts)
+	flat, err := t.open(opts)
 	switch {
 	case err != nil:
 		return nil, err
@@ -87,7 +87,7 @@ func (s *Set) readLengths(ctx context.Context, column string) ([]float64, error)
 	if slices.ContainsFunc(s.Tables(), (*shards.Table).Remote) {
 		s.warn(fmt.Sprintf("%s: each machine downloads all of column %q once, to find the lengths of %d rows: for formats whose columns are fetched together, such as tar, give the lengths as an array", s.name, column, s.n))
 	}
-	flat := map[*table]*shards.Table{}
+	flat := map[*table]Table{}
 	for _, t := range s.tables() {
 		numbers, err := t.openNumbers(column)
 		if err != nil {
@@ -126,7 +126,7 @@ func (s *Set) rowsOfOneTable(first, end int) (t *table, rows []int) {
 }
 
 // readNumbers reads some rows from a result of openNumbers.
-func (t *table) readNumbers(ctx context.Context, flat *shards.Table, rows []int, to []float64) error {
+func (t *table) readNumbers(ctx context.Context, flat Table, rows []int, to []float64) error {
 	b, err := flat.Read(ctx, batch.Step{Samples: rows})
 	if err != nil {
 		return fmt.Errorf("pipeline: %s: read the lengths: %w", t.name, err)

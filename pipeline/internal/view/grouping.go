@@ -52,7 +52,12 @@ func (s *Set) groupConfig(strategy groups.Strategy, size int) groups.Config {
 }
 
 // planned opens a plan for the set's rows, and returns the set of its groups.
-func (s *Set) planned(cfg groups.Config) (*Set, error) {
+func (s *Set) planned(cfg groups.Config) (_ *Set, err error) {
+	if slices.ContainsFunc(s.tables(), (*table).isOwn) {
+		if cfg, err = s.withKnownLengths(cfg); err != nil {
+			return nil, err
+		}
+	}
 	plan, err := s.openPlan(cfg)
 	if err != nil {
 		return nil, err

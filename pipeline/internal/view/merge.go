@@ -75,6 +75,9 @@ func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
 		}
 		r.retypeFixedLists(g, i, from[i])
 		sum, longest := 0, 1
+		if r.tables[0].alone { // a table of files doesn't pad if all rows are empty
+			longest = 0
+		}
 		for _, p := range g.refs {
 			_, n := from[i][p.table].row(p.row)
 			sum, longest = sum+n, max(longest, n)

@@ -104,6 +104,9 @@ func (t *table) fieldsOf(top string) (fields []flatField) {
 // flat names. A name alone doesn't tell, since a key may have dots. It is empty for other columns.
 func (t *table) keysOf(top string) map[string][]string {
 	keys := map[string][]string{}
+	if t.isOwn() {
+		return keys
+	}
 	opts := t.opts
 	opts.Columns, opts.Whole, opts.Nulls = []string{top}, true, true
 	opts.Matrices, opts.Fill, opts.FillText, opts.Pad, opts.Types, opts.Categories = nil, nil, nil, nil, nil, nil

@@ -260,6 +260,9 @@ func (t *table) lengthsFrom(column string, first, n int) ([]int, error) {
 	lengths := make([]int, min(n, 16))
 	for row := range lengths {
 		b, err := t.Read(t.opts.Context, batch.Step{Samples: []int{first + row}})
+		if _, bad := isBadRow(err); bad && t.isOwn() { // its tokens count as empty too
+			continue
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -41,8 +41,14 @@ func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 	r := &Reader{set: s, rows: s, tables: s.tables(), alloc: alloc}
 	r.dir, _ = os.Getwd() // without one, no relative name could be opened
 	r.hasSources = s.markSources(-1)
+	files := 0
 	for i, t := range r.tables {
 		t.number = i
+		t.amongFiles = -1
+		if !t.isOwn() {
+			t.amongFiles = files
+			files++
+		}
 		t.warned = &r.warned
 	}
 	head := r.tables[0]
@@ -149,7 +155,7 @@ func (r *Reader) Sources(ctx context.Context, samples []int) ([]int, error) {
 
 // Read returns the batch of a resolved step.
 func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	if t := r.set.table; t != nil && t.stream == nil {
+	if t := r.set.table; t != nil && t.use == Direct {
 		return t.read(ctx, step)
 	}
 	if err := r.rows.check(step.Samples); err != nil {

@@ -3,6 +3,7 @@ package view
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -20,7 +21,7 @@ import (
 // OpenStream returns a set whose samples are the rows of a stream's lanes. An epoch has length of
 // them, or doesn't end if that is 0. The caller closes the topmost set.
 func OpenStream(cfg stream.Config, length int, use Use) (*Set, error) {
-	t := &table{path: cfg.Path, name: redact.Path(cfg.Path), opts: cfg.Options, use: max(use, Copied)}
+	t := &table{open: filesAt(cfg.Path), path: cfg.Path, name: redact.Path(cfg.Path), opts: cfg.Options, use: max(use, Copied)}
 	if t.opts.Whole && use < Packed { // single rows aren't padded
 		t.opts.Pad = nil
 	}
@@ -49,7 +50,10 @@ func Head(s *stream.Stream) *Set { return Borrowed(s.Head(), s.Path, s.Options) 
 
 // Borrowed returns a set with the rows of an open table. It needn't be closed.
 func Borrowed(t *shards.Table, path string, opts shards.Options) *Set {
-	return (&table{Table: t, name: redact.Path(path), opts: opts, borrowed: true}).set()
+	refuse := func(shards.Options) (Table, error) {
+		return nil, errors.New("pipeline: a borrowed table can't be opened with other columns: use Files")
+	}
+	return (&table{Table: t, open: refuse, name: redact.Path(path), opts: opts, borrowed: true}).set()
 }
 
 // HasStreams reports whether the set is a stream, or a mixture with one.

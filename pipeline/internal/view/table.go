@@ -3,9 +3,11 @@ package view
 import (
 	"context"
 	"errors"
+	"iter"
 	"maps"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/once"
@@ -31,19 +33,55 @@ const (
 	Kept              // Packed, with the columns of Packing.Keep
 )
 
+// Table is what the operations need of a leaf. A *shards.Table has it, and so has the program's own data: see own.go.
+type Table interface {
+	Data
+	Rows() []int
+	Units() []int
+	Columns() []shards.Column
+	Paths() map[string][]string
+	Categories() map[string][]string
+	TimeUnits() (map[string]time.Duration, error)
+	LengthsIn(ctx context.Context, column string, first, end int) ([]int, error)
+	StoredLengths(ctx context.Context, column string) (func(shard int) (map[int]int, error), error)
+	File(row int) string
+	ValueFile(column string, row int) string
+	Locate(row int) (file string, rowThere int, err error)
+	Version() string
+	Remote() bool
+	Follow(epoch func(epoch, skip int) iter.Seq[batch.Step]) error
+	Close() error
+}
+
+// opener opens the same rows with other options.
+type opener func(shards.Options) (Table, error)
+
+// filesAt returns the opener of some files.
+func filesAt(path string) opener {
+	return func(opts shards.Options) (Table, error) {
+		t, err := shards.Open(path, opts)
+		if err != nil {
+			return nil, err
+		}
+		return t, nil
+	}
+}
+
 // table is a leaf of the tree: the files of one source, or the program's own data.
 type table struct {
-	*shards.Table                // nil for the program's own data; only the first rows of a stream
-	own           Data           // the program's own data, or nil
-	stream        *stream.Stream // or nil
-	borrowed      bool           // whether someone else closes Table
-	path, name    string
-	opts          shards.Options // as the user has given them
-	use           Use
-	started       atomic.Bool // whether its first read has ended
+	Table                     // nil if own is set; only the first rows of a stream
+	own        Data           // the data of pipeline.New, whose batches go to the loop unchecked, or nil
+	stream     *stream.Stream // or nil
+	borrowed   bool           // whether someone else closes Table
+	open       opener
+	path, name string
+	opts       shards.Options // as the user has given them
+	use        Use
+	alone      bool        // whether it is own data with no operation above it that copies rows
+	started    atomic.Bool // whether its first read has ended
 
-	tokens  string        // the column that is packed or bucketed
-	lengths *shards.Table // has that column as lists; often the same as Table
+	tokens  string // the column that is packed or bucketed
+	lengths Table  // has that column as lists; often the same as Table
 
 	lossMask string        // Packing.LossMask
 	masks    []lossMask    // the columns that packing applies to the labels, or warns of
@@ -56,9 +94,10 @@ type table struct {
 	warnedOf      []string   // the columns that have had a warning as masks
 	warned        *once.Keys // Reader.warned
 
-	number  int   // its index in Reader.tables
-	columns []int // for each column of the Reader, its index in offered(), or -1
-	empty   []int // the columns of the Reader in which it has only empty lists
+	number     int   // its index in Reader.tables
+	amongFiles int   // its index in Set.Tables, or -1
+	columns    []int // for each column of the Reader, its index in offered(), or -1
+	empty      []int // the columns of the Reader in which it has only empty lists
 
 	scales       map[string]int64       // the factor for each column of times that needs a finer unit
 	nested       map[string][]flatField // the flat columns to nest again, by top-level column
@@ -68,22 +107,22 @@ type table struct {
 
 // Files opens a table. The caller closes the topmost set.
 func Files(path string, opts shards.Options, use Use) (_ *Set, err error) {
-	t := &table{path: path, name: redact.Path(path), opts: opts, use: use}
+	t := &table{open: filesAt(path), path: path, name: redact.Path(path), opts: opts, use: use}
 	if opts.Whole && use < Packed { // single rows aren't padded
 		t.opts.Pad, opts.Pad = nil, nil
 	}
 	if use != Direct {
 		opts.Pad, opts.Alloc = nil, nil
 	}
-	open := shards.Open
+	open := t.open
 	if use >= Packed {
-		open, opts.Whole, opts.Nulls = openLazily, false, true // Pack opens it again, with fewer columns
+		open, opts.Whole, opts.Nulls = t.openLazily, false, true // Pack opens it again, with fewer columns
 	}
-	if t.Table, err = open(path, opts); err != nil {
+	if t.Table, err = open(opts); err != nil {
 		return nil, err
 	}
 	t.lengths = t.Table
-	t.opts.Snapshot = t.Snapshot() // for openLists
+	t.opts.Snapshot = t.Table.(*shards.Table).Snapshot() // for openLists
 	return t.set(), nil
 }
 
@@ -91,7 +130,7 @@ func (t *table) set() *Set {
 	return &Set{table: t, n: t.Len(), sizes: Sizes{t.Rows(), t.Units()}, traits: traits{name: t.name}.withFact("%d rows", t.Len())}
 }
 
-// Own returns a set of the program's own data.
+// Own returns the set of pipeline.New. It can only be selected from: see OpenOwn for the other operations.
 func Own(data Data) *Set {
 	return &Set{table: &table{own: data}, n: data.Len(), sizes: oneShard(data.Len()), traits: traits{name: "the data"}}
 }
@@ -123,7 +162,7 @@ func (t *table) File(row int) string {
 }
 
 // openLists opens the files again, with only some columns of lists.
-func (t *table) openLists(columns ...string) (*shards.Table, error) {
+func (t *table) openLists(columns ...string) (Table, error) {
 	if t.stream != nil {
 		return nil, errors.New("a stream is opened only once")
 	}
@@ -133,22 +172,22 @@ func (t *table) openLists(columns ...string) (*shards.Table, error) {
 	maps.DeleteFunc(opts.Fill, func(name string, _ float64) bool { return name != "*" && !slices.Contains(columns, name) })
 	if slices.ContainsFunc(columns, func(name string) bool { return slices.Contains(t.keep, name) }) {
 		opts.Nulls = true // they stand for documents without values: see refuseNulls
-		return shards.Open(t.path, opts)
+		return t.open(opts)
 	}
-	return openLazily(t.path, opts)
+	return t.openLazily(opts)
 }
 
-// openLazily is shards.Open, but fills nulls with 0 instead of using Options.Nulls. That option would
+// openLazily is open, but fills nulls with 0 instead of using Options.Nulls. That option would
 // download all of a small data set to count the nulls.
-func openLazily(path string, opts shards.Options) (*shards.Table, error) {
+func (t *table) openLazily(opts shards.Options) (Table, error) {
 	if filled := opts; opts.Nulls {
 		filled.Nulls, filled.Fill = false, map[string]float64{"*": 0}
 		maps.Copy(filled.Fill, opts.Fill)
-		if t, err := shards.Open(path, filled); err == nil { // nothing fills a missing image
-			return t, nil
+		if lazy, err := t.open(filled); err == nil { // nothing fills a missing image
+			return lazy, nil
 		}
 	}
-	return shards.Open(path, opts)
+	return t.open(opts)
 }
 
 // Close closes the tables and plans of the set. It may be called twice.
@@ -177,11 +216,11 @@ func CloseAll(sets []*Set) {
 
 func hasPlan(s *Set) bool { return s.plan != nil }
 
-// Tables returns the tables of the set.
+// Tables returns the tables of the set that have files.
 func (s *Set) Tables() (tables []*shards.Table) {
 	for _, t := range s.tables() {
-		if t.Table != nil {
-			tables = append(tables, t.Table)
+		if files, ok := t.Table.(*shards.Table); ok {
+			tables = append(tables, files)
 		}
 	}
 	return tables

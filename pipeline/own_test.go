@@ -1,0 +1,266 @@
+package pipeline_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// notes is own data whose rows follow from a seed. If change is set, it sees each batch.
+type notes struct {
+	seed, rows int
+	change     func(*batch.Batch) (*batch.Batch, error)
+}
+
+func (d notes) Len() int { return d.rows }
+
+func (d notes) columns(samples []int) []batch.Column {
+	var ids []int
+	var odd []bool
+	var texts []string
+	var tokens, labels [][]int
+	var seconds []float32
+	for _, sample := range samples {
+		random := sampler.Rand(uint64(d.seed), 0, sample)
+		row := random.Perm(random.IntN(20))
+		ids = append(ids, 1000*d.seed+sample)
+		odd = append(odd, sample%2 == 1)
+		texts = append(texts, strings.Repeat("é", random.IntN(4)))
+		tokens = append(tokens, row)
+		labels = append(labels, random.Perm(len(row)))
+		seconds = append(seconds, float32(len(row))/4)
+	}
+	return []batch.Column{
+		batch.Values("id", ids), batch.Values("odd", odd), batch.Strings("text", texts),
+		batch.Ragged("input_ids", tokens), batch.Ragged("labels", labels), batch.Values("seconds", seconds),
+	}
+}
+
+func (d notes) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
+	b, err := batch.From(step, d.columns(step.Samples)...)
+	if err != nil || d.change == nil {
+		return b, err
+	}
+	return d.change(b)
+}
+
+func (d notes) name() string { return fmt.Sprint("notes", d.seed) }
+
+func (d notes) own() pipeline.Dataset { return pipeline.Own(d.name(), d) }
+
+// written stores the rows in one shard, and returns its folder.
+func (d notes) written(t *testing.T) string {
+	dir := filepath.Join(t.TempDir(), d.name())
+	w, err := shards.Create(dir, shards.WriterConfig{Kinds: map[string]string{"text": "string", "odd": "bool"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	all := make([]int, d.rows)
+	for i := range all {
+		all[i] = i
+	}
+	if err := errors.Join(w.Write(d.columns(all)...), w.Close()); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// printedStep is a batch as text, and the position after it.
+type printedStep struct {
+	text   string
+	cursor sampler.Cursor
+}
+
+// printedRun reads the data from a position to the end of epoch 1.
+func printedRun(t *testing.T, data pipeline.Dataset, cfg pipeline.Config, from sampler.Cursor) (steps []printedStep) {
+	t.Helper()
+	p, err := data.Open(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close()
+	epoch, skip, err := p.Resume(from)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for b, err := range p.Epochs(t.Context(), epoch, skip, 2) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		text := fmt.Sprint(b.Step, b.Sources)
+		for _, f := range b.Layout.Fields() {
+			text += fmt.Sprintf("\n%v %v %x", f, b.Column(f.Name).Offsets, b.Column(f.Name).Data)
+		}
+		for _, origin := range slices.Concat(b.Origins...) {
+			text += fmt.Sprint(" ", origin.Source, origin.SourceName, origin.Row)
+		}
+		steps = append(steps, printedStep{text, p.Cursor(b.Step)})
+	}
+	return steps
+}
+
+func checkSameSteps(t *testing.T, what string, got, want []printedStep) {
+	t.Helper()
+	if len(got) != len(want) || len(want) == 0 {
+		t.Fatalf("%s: %d steps, want %d", what, len(got), len(want))
+	}
+	for i, step := range got {
+		a, b := step.cursor, want[i].cursor
+		if step.text != want[i].text || a.Epoch != b.Epoch || a.Step != b.Step {
+			t.Fatalf("%s: step %d is\n%v\nwant\n%v", what, i, step, want[i])
+		}
+	}
+}
+
+func TestOwnDataEqualsAFile(t *testing.T) {
+	type set = pipeline.Dataset
+	const rows = 47
+	numbers := make([]float64, rows)
+	for i := range numbers {
+		numbers[i] = float64(i % 5)
+	}
+	split := func(d set) set { _, rest := d.Split(0.3, 1, nil); return rest }
+	mix := func(a, b set) set { return pipeline.Mix([]set{a, b}, []float64{2, 1}, 0) }
+	operations := map[string]func(a, b set) set{
+		"all":          func(a, _ set) set { return a },
+		"select":       func(a, _ set) set { return a.Select([]int{40, 3, 3, 9, 21, 22, 0, 46}) },
+		"split":        func(a, _ set) set { return split(a) },
+		"split shards": func(a, _ set) set { some, _ := a.SplitShards(0.5, 1, []int{10, 12, 13, 12}); return some },
+		"weighted":     func(a, _ set) set { return a.Weighted(numbers, 30) },
+		"concat":       func(a, b set) set { return pipeline.Concat(a, b) },
+		"split concat": func(a, b set) set { return split(pipeline.Concat(a, b)) },
+		"mix":          func(a, b set) set { return mix(split(a), b) },
+		"mix named": func(a, b set) set {
+			return pipeline.MixNamed([]pipeline.Source{{Name: "a", Data: a, Weight: 1}, {Name: "b", Data: b, Weight: 3}}, 40)
+		},
+	}
+	groupings := map[string]func(set) set{
+		"rows":     func(d set) set { return d },
+		"padded":   func(d set) set { return d },
+		"best fit": func(d set) set { return d.Pack(pipeline.Packing{Length: 12}) },
+		"joined":   func(d set) set { return d.Pack(pipeline.Packing{Length: 12, Strategy: "concat", Flatten: true}) },
+		"keeping": func(d set) set {
+			return d.Pack(pipeline.Packing{Length: 16, Keep: pipeline.Keep("id"), TooLong: "drop"})
+		},
+		"bucket":    func(d set) set { return d.Bucket(24, "") },
+		"bucket by": func(d set) set { return d.BucketBy(pipeline.Bucketing{Size: 6, Column: "seconds"}) },
+	}
+	first, second := notes{seed: 1, rows: rows}, notes{seed: 2, rows: 31}
+	firstFile, secondFile := pipeline.Files(first.written(t), shards.Options{}), pipeline.Files(second.written(t), shards.Options{})
+	cache := t.TempDir()
+	for i, operation := range slices.Sorted(maps.Keys(operations)) {
+		for k, grouping := range slices.Sorted(maps.Keys(groupings)) {
+			t.Run(operation+", "+grouping, func(t *testing.T) {
+				random := rand.New(rand.NewPCG(uint64(i), uint64(k)))
+				build := func(a, b set) set { return groupings[grouping](operations[operation](a, b)) }
+				files, own, both := build(firstFile, secondFile), build(first.own(), second.own()), build(first.own(), secondFile)
+
+				cfg := pipeline.Config{GlobalBatch: 4, World: 1 + (i+k)%4, Seed: random.Uint64(), Origins: true}
+				cfg.Order = []string{"shuffled", "sequential", "torch"}[random.IntN(3)]
+				cfg.Options = shards.Options{Cache: cache, MaxLength: 15 * random.IntN(2), Warn: func(string) {}}
+				if grouping == "keeping" { // which refuses it
+					cfg.MaxLength = 0
+				}
+				if grouping == "padded" {
+					cfg.Columns, cfg.Pad = []string{"labels", "input_ids", "id"}, map[string]float64{"input_ids": -1}
+				}
+				var saved sampler.Cursor
+				for cfg.Rank = range cfg.World {
+					want := printedRun(t, files, cfg, sampler.Cursor{})
+					checkSameSteps(t, "own data and a file", printedRun(t, both, cfg, sampler.Cursor{}), want)
+					got := printedRun(t, own, cfg, sampler.Cursor{})
+					checkSameSteps(t, "own data", got, want)
+					saved = got[random.IntN(len(got)/2)].cursor
+				}
+				cfg.World = 1 + random.IntN(4)
+				cfg.Rank = random.IntN(cfg.World)
+				whole := printedRun(t, files, cfg, sampler.Cursor{})
+				at := slices.IndexFunc(whole, func(s printedStep) bool { return s.cursor.Epoch == saved.Epoch && s.cursor.Step == saved.Step })
+				checkSameSteps(t, "resumed", printedRun(t, own, cfg, saved), whole[at+1:])
+			})
+		}
+	}
+}
+
+func TestOwnDataMixesWithAStream(t *testing.T) {
+	data := notes{seed: 1, rows: 40}
+	other := pipeline.Stream(notes{seed: 2, rows: 30}.written(t), pipeline.Streaming{})
+	mixed := func(d pipeline.Dataset) pipeline.Dataset {
+		return pipeline.Mix([]pipeline.Dataset{d, other}, []float64{1, 1}, 40)
+	}
+	cfg := pipeline.Config{BatchSize: 4, Options: shards.Options{Cache: t.TempDir(), Warn: func(string) {}}}
+	got := printedRun(t, mixed(data.own()), cfg, sampler.Cursor{})
+	checkSameSteps(t, "own data", got, printedRun(t, mixed(pipeline.Files(data.written(t), shards.Options{})), cfg, sampler.Cursor{}))
+	checkSameSteps(t, "resumed", printedRun(t, mixed(data.own()), cfg, got[2].cursor), got[3:])
+}
+
+// The data has the same name and number of rows as before, and the cache has the earlier plan.
+func TestChangedOwnDataIsPlannedAgain(t *testing.T) {
+	for _, group := range []func(pipeline.Dataset) pipeline.Dataset{
+		func(d pipeline.Dataset) pipeline.Dataset { return d.Pack(pipeline.Packing{Length: 32}) },
+		func(d pipeline.Dataset) pipeline.Dataset {
+			return d.BucketBy(pipeline.Bucketing{Size: 8, Column: "seconds"})
+		},
+	} {
+		run := func(seed int, cache string) []printedStep {
+			cfg := pipeline.Config{Options: shards.Options{Cache: cache}}
+			return printedRun(t, group(pipeline.Own("notes", notes{seed: seed, rows: 40})), cfg, sampler.Cursor{})
+		}
+		cache := t.TempDir()
+		run(1, cache)
+		checkSameSteps(t, "after a change", run(2, cache), run(2, t.TempDir()))
+	}
+}
+
+func TestOwnDataWithBadRows(t *testing.T) {
+	data := notes{seed: 1, rows: 40, change: func(b *batch.Batch) (*batch.Batch, error) {
+		if i := slices.IndexFunc(b.Samples, func(sample int) bool { return sample%10 == 0 }); i >= 0 {
+			return nil, &batch.SampleError{Sample: b.Samples[i], Err: errors.New("damaged")}
+		}
+		return b, nil
+	}}
+	after := pipeline.Concat(notes{seed: 2, rows: 7}.own(), data.own())
+	for _, d := range []pipeline.Dataset{after, after.Bucket(40, ""), after.Pack(pipeline.Packing{Length: 32})} {
+		reports := make(chan string, 100)
+		opts := shards.Options{Cache: t.TempDir(), SkipBad: 4, Warn: func(m string) { reports <- m }, Skipped: func(err error) { reports <- err.Error() }}
+		printedRun(t, d, pipeline.Config{Options: opts}, sampler.Cursor{})
+		if len(reports) < 4 {
+			t.Errorf("4 rows are bad, and %d were reported", len(reports))
+		}
+	}
+	_, err := after.Bucket(40, "").Open(t.Context(), pipeline.Config{Options: shards.Options{Cache: t.TempDir(), SkipBad: 3, Warn: func(string) {}}})
+	if err == nil || !strings.Contains(err.Error(), "SkipBad") {
+		t.Errorf("with room for 3 of 4 bad rows: %v", err)
+	}
+}
+
+func TestOwnDataThatBreaksItsContract(t *testing.T) {
+	for words, change := range map[string]func(*batch.Batch) (*batch.Batch, error){
+		"in their order": func(b *batch.Batch) (*batch.Batch, error) { slices.Reverse(b.Samples); return b, nil },
+		"keep them the same": func(b *batch.Batch) (*batch.Batch, error) {
+			return batch.From(b.Step, batch.Values(fmt.Sprint(b.Rows()), b.Samples))
+		},
+		"no batch":         func(*batch.Batch) (*batch.Batch, error) { return nil, nil },
+		"panicked: broken": func(*batch.Batch) (*batch.Batch, error) { panic("broken") },
+	} {
+		p, err := notes{rows: 4, change: change}.own().Open(t.Context(), pipeline.Config{})
+		if err == nil {
+			_, err = p.Read(t.Context(), batch.Step{Samples: []int{1, 2}})
+			p.Close()
+		}
+		if err == nil || !strings.Contains(err.Error(), words) {
+			t.Errorf("the error is %v, want one with %q", err, words)
+		}
+	}
+}
