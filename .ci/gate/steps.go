@@ -115,7 +115,7 @@ func (p *plan) install() {
 			}
 		},
 		func() {
-			p.run(step{name: "modules", command: "for module in . adapters/gomlx examples/stream; do go -C $module list -deps -test ./...; done"})
+			p.run(step{name: "modules", command: "for module in . adapters/gomlx examples/stream examples/sqlite; do go -C $module list -deps -test ./...; done"})
 		},
 	)
 }
@@ -226,6 +226,7 @@ func (p *plan) testGo() {
 	p.runBuilt(cachedGoTest("go", p.onLoopback+"go test", "./...", p.packages))
 	p.runBuilt(uncachedGoTest("gomlx", p.onLoopback+"go -C adapters/gomlx test ./...", goInputs("./adapters/gomlx/...")))
 	p.runBuilt(uncachedGoTest("stream-example", p.onLoopback+"go -C examples/stream test ./...", goInputs("./examples/stream/...")))
+	p.runBuilt(uncachedGoTest("sqlite-example", p.onLoopback+"go -C examples/sqlite test ./...", goInputs("./examples/sqlite/...")))
 	p.testGate()
 }
 
