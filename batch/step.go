@@ -34,8 +34,8 @@ func (s Step) Rows() int { return len(s.Samples) - s.Padded }
 type Plan struct {
 	// Samples yields the samples of an epoch without the first skip.
 	Samples func(epoch, skip int) iter.Seq[int]
-	// Len is the number of samples in an epoch, including padding. Only Steps
-	// uses it. If it is 0, Steps counts the samples.
+	// Len is the number of samples in an epoch, including padding. If it is 0,
+	// Steps counts the samples.
 	Len int
 	// Padded is the number of padding samples at the end of an epoch.
 	Padded int
@@ -47,6 +47,10 @@ type Plan struct {
 	// Group(epoch) returns the samples of each group. Len, Padded and Size then
 	// count groups.
 	Group func(epoch int) (samples func(group int) []int)
+	// Leftover is the number of samples or groups at the end of an epoch whose step
+	// is short on some rank. DropLast omits them even if they fill this rank's
+	// step, so that all ranks have the same number of steps.
+	Leftover int
 }
 
 // Steps returns the number of steps in an epoch. If Len is 0, each call ranges
@@ -63,7 +67,10 @@ func (p Plan) Steps() int {
 	if n == 0 && p.Samples != nil {
 		n = p.count()
 	}
-	if p.DropLast || n%p.Size == 0 {
+	if p.DropLast {
+		return max(0, n-p.Leftover) / p.Size
+	}
+	if n%p.Size == 0 {
 		return n / p.Size
 	}
 	return n/p.Size + 1
@@ -131,13 +138,17 @@ func (p Plan) steps(epoch, skip int) iter.Seq[Step] {
 		if skip > math.MaxInt/p.Size {
 			return // skip*Size overflows: the epoch is shorter
 		}
+		end := math.MaxInt
+		if p.DropLast && p.Leftover > 0 {
+			end = p.Steps()
+		}
 		index, samples := skip, p.buffer()
 		for sample := range p.Samples(epoch, skip*p.Size) {
 			samples = append(samples, sample)
 			if len(samples)-p.Padded < p.Size {
 				continue // the step may contain padding: wait until Padded samples follow it
 			}
-			if !yield(Step{Epoch: epoch, Index: index, Samples: samples[:p.Size:p.Size]}) {
+			if index >= end || !yield(Step{Epoch: epoch, Index: index, Samples: samples[:p.Size:p.Size]}) {
 				return
 			}
 			index, samples = index+1, append(p.buffer(), samples[p.Size:]...)
@@ -145,7 +156,7 @@ func (p Plan) steps(epoch, skip int) iter.Seq[Step] {
 		for len(samples) >= p.Size || len(samples) > 0 && !p.DropLast {
 			n := min(p.Size, len(samples))
 			follow := len(samples) - n // padding samples after this step
-			if !yield(Step{Epoch: epoch, Index: index, Samples: samples[:n:n], Padded: min(n, p.Padded-follow)}) {
+			if index >= end || !yield(Step{Epoch: epoch, Index: index, Samples: samples[:n:n], Padded: min(n, p.Padded-follow)}) {
 				return
 			}
 			index, samples = index+1, samples[n:]

@@ -145,14 +145,27 @@ func (d Distributed) deal(epoch, skip int) iter.Seq[int] {
 }
 
 // Batches returns the plan of this rank's steps: its share of each global
-// batch. It panics if Global is 0.
+// batch. If the plan's DropLast is set, all ranks omit a last step that is short
+// on any. Batches panics if Global is 0.
 func (d Distributed) Batches() batch.Plan {
 	d.checkGlobal()
 	p := batch.Plan{Samples: d.deal, Len: d.Len(), Padded: d.Padded(), Size: PerRank(d.Global, d.World, d.Rank)}
+	p.Leftover = p.Len - d.fullSteps()*p.Size
 	if o, ok := d.Order.(*groups); ok {
 		p.Group = func(epoch int) func(group int) []int { return o.members(d.Seed, epoch) }
 	}
 	return p
+}
+
+// fullSteps returns the number of steps in which every rank has a full batch.
+func (d Distributed) fullSteps() int {
+	whole := d.Order.Len() / d.Global
+	for d.Rank = range d.world() {
+		if h := d.rankPositions(); h.len()/h.share == whole {
+			return whole
+		}
+	}
+	return whole + 1 // padding fills the last step
 }
 
 // Steps returns the number of steps in an epoch. It panics if Global is 0.

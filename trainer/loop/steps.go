@@ -11,17 +11,12 @@ import (
 
 // epochSteps returns the number of steps in an epoch. It is the same on all ranks.
 func epochSteps(order sampler.Distributed, dropLast bool) int {
-	steps := order.Steps()
 	if !dropLast {
-		return steps
+		return order.Steps()
 	}
-	for rank := range max(1, order.World) {
-		order.Rank = rank
-		plan := order.Batches()
-		plan.DropLast = true
-		steps = min(steps, plan.Steps())
-	}
-	return steps
+	plan := order.Batches()
+	plan.DropLast = true
+	return plan.Steps()
 }
 
 // batchesOf returns the number of batches in an epoch of data, whose optimizer steps an order may have.
