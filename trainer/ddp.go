@@ -44,7 +44,7 @@ type Config struct {
 	// as a second stage of training does. Only parameters without values, such as
 	// those of a new head, get Init's. After [Load], values are always kept.
 	KeepWeights bool
-	// Log receives warnings, on rank 0. nil means slog.Default.
+	// Log receives warnings, on rank 0 or the rank that calls Save. nil means slog.Default.
 	Log *slog.Logger
 }
 
@@ -70,6 +70,8 @@ func (c *Config) setDefaults() {
 //
 // The ranks' parameters stay equal, or the run fails: updates compare learning
 // rates, and some compare checksums of the values, as [DDP.Compare] does.
+// The first updates warn if all ranks have the same samples. For that, B must be
+// a *batch.Batch or embed a batch.Step.
 //
 // Several DDPs can share a group, as a generator and a discriminator do, if all
 // ranks step them in the same order. The methods of a DDP are not safe for
@@ -97,6 +99,8 @@ type DDP[B any] struct {
 	droppedWeights  bool // New has replaced trained values, and no step has warned of that yet
 	rateWasZero     bool // in the last update
 	warnedOfRate    bool
+	comparedSamples bool
+	samples         sampleSums // of this rank's first updates
 
 	// Ranks scale gradients by rows/expectedRows before the sum. apply corrects the sum
 	// once the true number of rows is known.
@@ -308,6 +312,9 @@ func (d *DDP[B]) beginStep() error {
 func (d *DDP[B]) compute(ctx context.Context, b B, ready func(param int)) (loss float64, err error) {
 	if err := d.beginStep(); err != nil {
 		return 0, err
+	}
+	if d.comparesSamples() {
+		d.samples.add(b)
 	}
 	n := rows(b)
 	if loss, err = d.model.Step(ctx, b, float64(n)/d.expectedRows, ready); err != nil {

@@ -16,6 +16,8 @@ type report struct {
 	stop   bool    // whether Config.Stop is closed
 	used   []byte  // 1 for each parameter that had a gradient; empty without FindUnused
 	digest []byte  // of the values before the update; empty unless one is due
+
+	samples sampleSums // zero except in the first updates
 }
 
 // exchange returns the reports of all ranks.
@@ -33,6 +35,12 @@ func (d *DDP[B]) exchange(ctx context.Context, rate float64) ([]report, error) {
 		msg = append(msg, 1)
 	default:
 		msg = append(msg, 0)
+	}
+	samplesAt := len(msg)
+	if d.comparesSamples() {
+		if msg, err = binary.Append(msg, binary.LittleEndian, &d.samples); err != nil {
+			return nil, err
+		}
 	}
 	usedAt := len(msg)
 	if d.cfg.FindUnused {
@@ -59,6 +67,11 @@ func (d *DDP[B]) exchange(ctx context.Context, rate float64) ([]report, error) {
 			stop:   text[28] != 0,
 			used:   text[usedAt:digestAt],
 			digest: text[digestAt:],
+		}
+		if d.comparesSamples() {
+			if _, err := binary.Decode(text[samplesAt:], binary.LittleEndian, &all[rank].samples); err != nil {
+				return nil, err
+			}
 		}
 	}
 	return all, nil

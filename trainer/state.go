@@ -11,9 +11,12 @@ import (
 
 // Save returns what a checkpoint needs: the values under the names of their
 // parameters, and the optimizer's state under optimizer.STATE.PARAMETER. The
-// caller owns the tensors. They don't include the effect of pending steps. Save
-// doesn't communicate, so one rank can call it alone.
+// caller owns the tensors. They don't include the effect of pending steps, so
+// Save warns if there are any. It doesn't communicate, so one rank can call it alone.
 func (d *DDP[B]) Save() ([]Tensor, error) {
+	if d.pending > 0 {
+		d.cfg.Log.Warn("the checkpoint lacks the gradients of pending steps, so a resume after them loses their samples: save when Pending is 0, or call Flush on all ranks first", "steps", d.pending)
+	}
 	tensors, err := d.tensors("", d.value)
 	if err != nil {
 		return nil, err

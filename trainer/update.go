@@ -34,6 +34,7 @@ func (d *DDP[B]) update(ctx context.Context, compute func() error) (loss float64
 	if err := d.checkDrift(reports); err != nil {
 		return 0, err
 	}
+	d.compareSamples(reports)
 	all, exposed := d.reduction.Times(computed)
 	d.stats.AllReduce += all
 	d.stats.Exposed += exposed

@@ -1,0 +1,132 @@
+package trainer_test
+
+import (
+	"bytes"
+	"context"
+	"log/slog"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/trainer"
+	"github.com/shardfeed/shardfeed/trainer/nn"
+	"github.com/shardfeed/shardfeed/trainer/optim"
+	"github.com/shardfeed/shardfeed/trainer/ranks/local"
+)
+
+// warningsOf trains a model on each rank for an epoch of 48 samples, and returns the log.
+func warningsOf[B any](t *testing.T, ranks, size int, sharded bool, model func() trainer.Model[B], read func(rank int, s batch.Step) (B, error)) string {
+	t.Helper()
+	var said bytes.Buffer
+	cfg := trainer.Config{Log: slog.New(slog.NewTextHandler(&said, nil))}
+	err := local.Spawn(t.Context(), ranks, func(ctx context.Context, g *local.Group) error {
+		ddp, err := trainer.New(ctx, g, model(), new(optim.SGD), cfg)
+		if err != nil {
+			return err
+		}
+		share := sampler.Distributed{Order: sampler.Torch(48)}
+		if sharded {
+			share.Rank, share.World = g.Rank(), g.Size()
+		}
+		for step := range (batch.Plan{Samples: share.Epoch, Size: size}).Epoch(0, 0) {
+			b, err := read(g.Rank(), step)
+			if err != nil {
+				return err
+			}
+			if _, err := ddp.Step(ctx, b); err != nil {
+				return err
+			}
+		}
+		return nil
+	}).Wait()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return said.String()
+}
+
+func TestWarnsOfSameSamples(t *testing.T) {
+	model := func() trainer.Model[*batch.Batch] { return &nn.Classifier{Net: nn.MLP(3, 4, 2)} }
+	for _, c := range []struct {
+		name                        string
+		ranks, size, warnings       int
+		sharded, augmented, ownData bool
+	}{
+		{name: "no World", ranks: 2, size: 8, warnings: 1},
+		{name: "single rows", ranks: 3, size: 1, warnings: 1},
+		{name: "one update", ranks: 2, size: 48, warnings: 1},
+		{name: "augmented", ranks: 2, size: 8, augmented: true, warnings: 1},
+		{name: "sharded", ranks: 3, size: 8, sharded: true},
+		{name: "own data", ranks: 2, size: 16, ownData: true},
+		{name: "alone", ranks: 1, size: 8},
+	} {
+		said := warningsOf(t, c.ranks, c.size, c.sharded, model, func(rank int, s batch.Step) (*batch.Batch, error) {
+			stored := batch.Step{}
+			for _, sample := range s.Samples {
+				if c.ownData {
+					sample += 48 * rank
+				}
+				stored.Samples = append(stored.Samples, sample)
+			}
+			b, err := clouds(0).Read(t.Context(), stored)
+			if err != nil {
+				return nil, err
+			}
+			b.Step = s
+			if c.augmented {
+				batch.View[float32](b.Column("image"))[0] += float32(rank)
+			}
+			return b, nil
+		})
+		if n := strings.Count(said, "the same samples"); n != c.warnings {
+			t.Errorf("%s: %d warnings, want %d: %s", c.name, n, c.warnings, said)
+		}
+	}
+}
+
+// ownBatch is a program's own type of batch.
+type ownBatch struct{ batch.Step }
+
+// ownModel is a plane that takes an ownBatch.
+type ownModel struct{ *plane }
+
+func (m ownModel) Step(ctx context.Context, _ ownBatch, scale float64, ready func(int)) (float64, error) {
+	return m.plane.Step(ctx, points{x: make([][3]float32, 1), y: []float32{1}}, scale, ready)
+}
+
+func TestWarnsOfSameSamplesInOwnBatches(t *testing.T) {
+	model := func() trainer.Model[ownBatch] { return ownModel{newPlane()} }
+	read := func(_ int, s batch.Step) (ownBatch, error) { return ownBatch{s}, nil }
+	for _, sharded := range []bool{false, true} {
+		if said := warningsOf(t, 2, 4, sharded, model, read); strings.Contains(said, "the same samples") == sharded {
+			t.Errorf("sharded %v: the log is %q", sharded, said)
+		}
+	}
+}
+
+func TestSaveWarnsOfPendingSteps(t *testing.T) {
+	err := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
+		var said bytes.Buffer
+		cfg := trainer.Config{Accumulate: 2, Log: slog.New(slog.NewTextHandler(&said, nil))}
+		ddp, err := trainer.New(ctx, g, newPlane(), new(optim.SGD), cfg)
+		if err != nil {
+			return err
+		}
+		for step, want := range []int{0, 1, 1, 2} {
+			if _, err := ddp.Save(); err != nil {
+				return err
+			}
+			if n := strings.Count(said.String(), "pending"); n != want {
+				t.Errorf("rank %d after %d steps: %d warnings, want %d", g.Rank(), step, n, want)
+			}
+			if _, err := ddp.Step(ctx, points{x: make([][3]float32, 1), y: []float32{1}}); err != nil {
+				return err
+			}
+		}
+		return nil
+	}).Wait()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
