@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/lazy"
 )
@@ -38,6 +39,10 @@ func (d Distributed) Cursor(epoch, step int) Cursor {
 	return Cursor{Order: d.name(), Seed: d.Seed, Tail: d.Tail, Global: d.Global, Epoch: epoch, Step: step}
 }
 
+// CursorAfter returns the position after a step of Batches. Save it once the
+// step is trained. It panics if Global is 0.
+func (d Distributed) CursorAfter(step batch.Step) Cursor { return d.Cursor(step.Epoch, step.Index+1) }
+
 // WithBookmarks returns the cursor with the Bookmarks of other ranks too. Each comes once.
 func (c Cursor) WithBookmarks(others ...string) Cursor {
 	words := strings.Fields(c.Bookmarks + " " + strings.Join(others, " "))
@@ -59,7 +64,7 @@ var ofBatch = lazy.Regexp(`(, \d+ lanes)?, global batch \d+`)
 
 // Resume returns the position from which d continues a run that was saved at c,
 // so that every sample of the epoch is read once. If c is at the end of an
-// epoch, that is the start of the next one.
+// epoch, that is the start of the next one. The zero Cursor is the start of a run.
 //
 // The number of ranks and Global may have changed since c. If Global has
 // changed, the saved position in the order must be a multiple of the new
@@ -73,6 +78,9 @@ func (d Distributed) Resume(c Cursor) (Cursor, error) {
 	}
 	if d.Global == 0 {
 		return Cursor{}, errors.New("sampler: Global is 0: set it to the size of the global batch")
+	}
+	if c == (Cursor{}) {
+		return d.Cursor(0, 0), nil
 	}
 	if c.Epoch < 0 || c.Step < 0 || c.Global < 1 {
 		return Cursor{}, fmt.Errorf("sampler: the cursor is at epoch %d, step %d of a global batch of %d: epoch and step must not be negative, and the batch must be at least 1", c.Epoch, c.Step, c.Global)

@@ -207,3 +207,17 @@ func (s spy) Epoch(seed uint64, epoch int) func(pos int) int {
 	at := s.Order.Epoch(seed, epoch)
 	return func(pos int) int { *s.seen = append(*s.seen, pos); return at(pos) }
 }
+
+// The zero Cursor resumes at the first step, and the cursor after a step at the next one.
+func TestCursorAfter(t *testing.T) {
+	d := sampler.Distributed{Order: sampler.Shuffled(30), Seed: 5, Global: 8, Rank: 1, World: 3}
+	var saved sampler.Cursor
+	for epoch := range 2 {
+		for step := range d.Batches().Epoch(epoch, 0) {
+			if at, err := d.Resume(saved); err != nil || at != d.Cursor(epoch, step.Index) {
+				t.Fatalf("%+v resumes at %+v, %v; want step %d of epoch %d", saved, at, err, step.Index, epoch)
+			}
+			saved = d.CursorAfter(step)
+		}
+	}
+}

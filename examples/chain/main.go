@@ -1,10 +1,12 @@
 // Chain trains a net on all ranks of a launcher, or alone: on CPUs, or with -tags cuda on
-// CUDA streams and NCCL. Each start adds two epochs. The comments give PyTorch's names.
+// CUDA streams and NCCL. Each start resumes after the last step, even within an epoch, and
+// trains to the end of the next epoch. The comments give PyTorch's names.
 package main
 
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"io/fs"
 	"log"
@@ -22,6 +24,8 @@ import (
 )
 
 func main() {
+	stop := flag.Int("stop", 0, "end after this many steps of the run, as if it was killed")
+	flag.Parse()
 	ctx := context.Background()
 	process, err := backend.Join(ctx) // init_process_group
 	check(err)
@@ -36,7 +40,8 @@ func main() {
 		batches := loader.New(plan, read, loader.Config{Workers: 2})                                // DataLoader
 		return pinned.NewFeeder(batches.Epochs, process.Device, pinned.FeederConfig{})              // .to(device) on a CUDA stream
 	}
-	train := feed(sampler.Torch(60), points(0, pool))
+	whole := sampler.Distributed{Order: sampler.Torch(60), Global: 8 * process.Group.Size()} // the steps of all ranks
+	train := feed(whole.Order, points(0, pool))
 	defer train.Close()
 	test := feed(sampler.Sequential(25), points(60, pool))
 	defer test.Close()
@@ -45,24 +50,29 @@ func main() {
 	sgd := &optim.SGD{LR: optim.Constant(0.1), Momentum: 0.9}
 	ddp, err := trainer.New(ctx, process.Group, model, sgd, trainer.Config{}) // DistributedDataParallel
 	check(err)
-	done := 0 // epochs
-	saved, err := checkpoint.Load("chain-checkpoints", checkpoint.Latest, &done)
+	var cursor sampler.Cursor // the start, unless there is a checkpoint
+	saved, err := checkpoint.Load("chain-checkpoints", checkpoint.Latest, &cursor)
 	if !errors.Is(err, fs.ErrNotExist) {
 		check(err)
 		check(ddp.Restore(ctx, saved.Step, saved.Tensors)) // load_state_dict
 	}
+	start, err := whole.Resume(cursor)
+	check(err)
 
-	for epoch := done; epoch < done+2; epoch++ {
-		for b, err := range train.Epoch(ctx, epoch, 0) { // set_epoch: a new shuffle
+	for epoch, skip := start.Epoch, start.Step; epoch < start.Epoch+2; epoch, skip = epoch+1, 0 {
+		for b, err := range train.Epoch(ctx, epoch, skip) { // set_epoch: a new shuffle
 			check(err)
 			loss, err := ddp.Step(ctx, b) // backward, all-reduce, optimizer.step
 			check(err)
 			fmt.Printf("rank %d, epoch %d, step %d: loss %.6f, samples %v\n", rank, epoch, b.Index, loss, b.Samples)
-		}
-		if rank == 0 {
-			tensors, err := ddp.Save() // state_dict
-			check(err)
-			check(checkpoint.Save("chain-checkpoints", checkpoint.Checkpoint{Step: ddp.Steps(), Tensors: tensors, State: epoch + 1}, 1))
+			if rank == 0 {
+				tensors, err := ddp.Save() // state_dict
+				check(err)
+				check(checkpoint.Save("chain-checkpoints", checkpoint.Checkpoint{Step: ddp.Steps(), Tensors: tensors, State: whole.CursorAfter(b.Step)}, 1))
+			}
+			if ddp.Steps() == *stop {
+				return
+			}
 		}
 	}
 

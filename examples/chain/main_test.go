@@ -70,6 +70,20 @@ func TestResumesOnOtherRanks(t *testing.T) {
 	}
 }
 
+// A run that stops within an epoch goes on with the samples and losses of an unbroken one.
+func TestResumesWithinAnEpoch(t *testing.T) {
+	t.Chdir(t.TempDir())
+	want := byRank(mustRun(t, 2))
+	t.Chdir(t.TempDir())
+	first := mustRun(t, 2, "-stop", "3")
+	if n := len(byRank(first)); n != 2*3 {
+		t.Fatalf("the first start printed %d lines, want 3 for each rank:\n%s", n, first)
+	}
+	if got := byRank(first + mustRun(t, 2)); !slices.Equal(got, want) {
+		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+}
+
 // The program must not take a damaged checkpoint for none, and train from the start.
 func TestDamagedCheckpoint(t *testing.T) {
 	t.Chdir(t.TempDir())
@@ -84,7 +98,7 @@ func TestDamagedCheckpoint(t *testing.T) {
 }
 
 // run starts the program in the current directory, and returns its output. One rank has no launcher.
-func run(t *testing.T, ranks int) (string, error) {
+func run(t *testing.T, ranks int, args ...string) (string, error) {
 	t.Helper()
 	if ranks > 1 && runtime.GOOS != "linux" {
 		t.Skip("ranks are processes on linux only")
@@ -96,7 +110,7 @@ func run(t *testing.T, ranks int) (string, error) {
 	}
 	env := append(os.Environ(), "CHAIN_MAIN=1")
 	if ranks == 1 {
-		alone := exec.CommandContext(t.Context(), self)
+		alone := exec.CommandContext(t.Context(), self, args...)
 		alone.Env = env
 		out, err := alone.CombinedOutput()
 		return string(out), err
@@ -106,7 +120,7 @@ func run(t *testing.T, ranks int) (string, error) {
 		t.Fatal(err)
 	}
 	defer file.Close()
-	failure := launch.Run(t.Context(), launch.Config{Nproc: ranks, Args: []string{self}, Env: env, Stdout: file, Stderr: file})
+	failure := launch.Run(t.Context(), launch.Config{Nproc: ranks, Args: append([]string{self}, args...), Env: env, Stdout: file, Stderr: file})
 	out, err := os.ReadFile(file.Name())
 	if err != nil {
 		t.Fatal(err)
@@ -114,9 +128,9 @@ func run(t *testing.T, ranks int) (string, error) {
 	return string(out), failure
 }
 
-func mustRun(t *testing.T, ranks int) string {
+func mustRun(t *testing.T, ranks int, args ...string) string {
 	t.Helper()
-	out, err := run(t, ranks)
+	out, err := run(t, ranks, args...)
 	if err != nil {
 		t.Fatalf("%v:\n%s", err, out)
 	}

@@ -57,6 +57,9 @@ type plainOrder struct{ order sampler.Distributed }
 func (p plainOrder) Sampler() sampler.Distributed { return p.order }
 
 func (p plainOrder) Resume(saved sampler.Cursor) (epoch, skip int, err error) {
+	if saved == (sampler.Cursor{}) {
+		return 0, 0, errors.New("it has no cursor, so Run didn't save it: to start from its weights, use trainer.Load")
+	}
 	at, err := p.order.Resume(saved)
 	return at.Epoch, at.Step, err
 }
