@@ -50,7 +50,8 @@ type Config struct {
 	// CPU selects CPUs even in a build with the tag cuda.
 	CPU bool
 	// Timeout limits every wait for other ranks. If it is 0, Join waits for up to
-	// 60 s, and later calls until their context ends.
+	// 60 s, and 10 minutes more for NCCL's start. Later calls wait until their
+	// context ends.
 	Timeout time.Duration
 	// BFloat16 sends gradients as bfloat16, in half of the bytes. It needs GPUs.
 	BFloat16 bool

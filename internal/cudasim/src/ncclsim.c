@@ -6,11 +6,12 @@
 // If a rank has died, the others wait until they are aborted, as with NCCL.
 //
 //	SIM_NCCL_VERSION  the result of ncclGetVersion (default 22803)
-//	SIM_NCCL_FAIL     function@nth=code,…
+//	SIM_NCCL_FAIL     function@nth=code,…; a negative code raises that signal
 #define _GNU_SOURCE
 #include <cuda.h>
 #include <fcntl.h>
 #include <pthread.h>
+#include <signal.h>
 #include <stdatomic.h>
 #include <stdbool.h>
 #include <stdio.h>
@@ -52,6 +53,7 @@ typedef struct {
 typedef struct comm {
 	shared_t *shared;
 	int rank, size, device;
+	CUcontext context;
 	unique_id id;
 	_Atomic int aborted, error, running, inside, issuing;
 	uint64_t number;
@@ -87,7 +89,16 @@ static int injected(const char *name) {
 	for (int i = 0; i < n; i++)
 		if (!strcmp(list[i].name, name) && ++list[i].seen == list[i].nth) code = list[i].code;
 	pthread_mutex_unlock(&lock);
+	if (code < 0) raise(-code);
 	return code;
+}
+
+// need_context reports a call on a thread without a context, or with another one
+// than the communicator's. c may be NULL. A GPU that has failed can't tell.
+static void need_context(const char *name, const comm_t *c) {
+	CUcontext current;
+	if (cuCtxGetCurrent(&current) || (current && (!c || current == c->context))) return;
+	cudasim_report("context: %s on a thread without the rank's context: NCCL would open another GPU", name);
 }
 
 #define INJECT(name)            \
@@ -259,6 +270,7 @@ static int issue(void) {
 
 static int collective(comm_t *c, kind_t kind, const void *from, void *to, size_t count, int type, int op, int root, void *stream) {
 	if (!c || !size_of(type) || root < 0 || root >= c->size || (op != SUM && op != AVG)) return ARGUMENT;
+	need_context(kinds[kind], c);
 	INJECT(kinds[kind]);
 	if (c->error == IN_PROGRESS) {
 		say(c->rank, "the last call on the communicator is still in progress: ask ncclCommGetAsyncError first");
@@ -296,12 +308,14 @@ int ncclBroadcast(const void *from, void *to, size_t n, int type, int root, comm
 }
 
 int ncclGroupStart(void) {
+	need_context(__func__, NULL);
 	INJECT("ncclGroupStart");
 	depth++;
 	return OK;
 }
 
 int ncclGroupEnd(void) {
+	need_context(__func__, NULL);
 	INJECT("ncclGroupEnd");
 	if (!depth) return USAGE;
 	return --depth ? OK : issue();
@@ -324,6 +338,7 @@ const char *ncclGetLastError(comm_t *c) {
 }
 
 int ncclGetUniqueId(unique_id *id) {
+	need_context(__func__, NULL);
 	INJECT("ncclGetUniqueId");
 	int fd = memfd_create("ncclsim", MFD_CLOEXEC);
 	if (fd < 0 || ftruncate(fd, sizeof(shared_t))) return SYSTEM;
@@ -379,14 +394,17 @@ typedef struct {
 
 int ncclCommInitRankConfig(comm_t **out, int size, unique_id id, int rank, config_t *config) {
 	if (size < 1 || size > RANKS || rank < 0 || rank >= size || !config || config->magic != 0xcafebeef || config->blocking) return ARGUMENT; // only communicators that don't block are simulated
+	need_context(__func__, NULL);
 	INJECT("ncclCommInitRankConfig");
 	CUdevice device;
-	if (cuCtxGetDevice(&device)) return UNHANDLED_CUDA;
+	CUcontext context;
+	if (cuCtxGetDevice(&device) || cuCtxGetCurrent(&context)) return UNHANDLED_CUDA;
 	comm_t *c = calloc(1, sizeof *c);
 	c->size = size;
 	c->rank = rank;
 	c->id = id;
 	c->device = device;
+	c->context = context;
 	c->error = IN_PROGRESS;
 	*out = c;
 	pthread_create(&c->joiner, NULL, join_later, c);
@@ -395,6 +413,7 @@ int ncclCommInitRankConfig(comm_t **out, int size, unique_id id, int rank, confi
 
 int ncclCommGetAsyncError(comm_t *c, int *error) {
 	if (!c) return ARGUMENT;
+	need_context(__func__, c);
 	INJECT("ncclCommGetAsyncError");
 	*error = c->error;
 	return OK;
@@ -412,6 +431,7 @@ static void settle(comm_t *c) {
 
 int ncclCommFinalize(comm_t *c) {
 	if (!c) return ARGUMENT;
+	need_context(__func__, c);
 	INJECT("ncclCommFinalize");
 	settle(c);
 	return c->error;
@@ -419,6 +439,7 @@ int ncclCommFinalize(comm_t *c) {
 
 int ncclCommDestroy(comm_t *c) {
 	if (!c) return ARGUMENT;
+	need_context(__func__, c);
 	INJECT("ncclCommDestroy");
 	settle(c);
 	drop(c);
@@ -427,6 +448,7 @@ int ncclCommDestroy(comm_t *c) {
 
 int ncclCommAbort(comm_t *c) {
 	if (!c) return ARGUMENT;
+	need_context(__func__, c);
 	if (c->inside) cudasim_report("abort: ncclCommAbort during another call on the communicator");
 	c->aborted = 1;
 	settle(c);

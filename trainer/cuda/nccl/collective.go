@@ -73,7 +73,7 @@ func (g *Group) begin(ctx context.Context, op collective.Op, v trainer.Floats) (
 	n, err := g.ranks.Start(&agreement.Call{Ctx: ctx, Op: op, Perform: func(number uint64) (err error) {
 		defer g.release(ready)
 		if g.comm != nil && v.Len() > 0 {
-			f, err = g.perform(op, v, ready, number)
+			f, err = g.perform(ctx, op, v, ready, number)
 		}
 		return err
 	}})
@@ -99,9 +99,9 @@ func (g *Group) release(ready *cuda.Event) {
 }
 
 // perform gives a call to NCCL. An error ends the group.
-func (g *Group) perform(op collective.Op, v trainer.Floats, ready *cuda.Event, number uint64) (*pendingCall, error) {
+func (g *Group) perform(ctx context.Context, op collective.Op, v trainer.Floats, ready *cuda.Event, number uint64) (*pendingCall, error) {
 	f := &pendingCall{name: fmt.Sprintf("%v (call %d)", op, number), done: make(chan struct{})}
-	if err := g.launch(op, v, ready, f); err != nil {
+	if err := g.launch(ctx, op, v, ready, f); err != nil {
 		f.end.Release()
 		err = fmt.Errorf("nccl: %s: %w", f.name, err)
 		g.ranks.Tell(err)
@@ -113,7 +113,7 @@ func (g *Group) perform(op collective.Op, v trainer.Floats, ready *cuda.Event, n
 }
 
 // launch queues a collective on the group's stream, and records its end.
-func (g *Group) launch(op collective.Op, v trainer.Floats, ready *cuda.Event, f *pendingCall) error {
+func (g *Group) launch(ctx context.Context, op collective.Op, v trainer.Floats, ready *cuda.Event, f *pendingCall) error {
 	n, narrow := v.Len(), g.cfg.BFloat16 && op.Kind != collective.Broadcast
 	if narrow && g.sent.Len < 2*n {
 		if g.last != nil {
@@ -145,9 +145,7 @@ func (g *Group) launch(op collective.Op, v trainer.Floats, ready *cuda.Event, f 
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), cmp.Or(g.cfg.Timeout, time.Minute))
-	defer cancel()
-	if err := g.comm.Settle(ctx, f.name); err != nil {
+	if err := g.settle(ctx, f.name); err != nil {
 		return err
 	}
 	return g.e.Device.Do(func(t *cuda.Thread) (err error) {
@@ -159,6 +157,18 @@ func (g *Group) launch(op collective.Op, v trainer.Floats, ready *cuda.Event, f 
 		f.end, err = t.Record(g.stream)
 		return err
 	})
+}
+
+// settle waits until NCCL has put a collective on the stream. The first one may
+// take minutes, since NCCL connects the GPUs then.
+func (g *Group) settle(ctx context.Context, call string) error {
+	ctx, cancel := g.settling(ctx)
+	defer cancel()
+	if g.cfg.Timeout > 0 {
+		ctx, cancel = within(ctx, g.cfg.Timeout, "it has not started")
+		defer cancel()
+	}
+	return g.explain(g.comm.Settle(ctx, call))
 }
 
 // Overflows returns how many finite values of this rank have become infinite

@@ -5,6 +5,7 @@ package nccl
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"sync"
@@ -29,8 +30,9 @@ func Version() (string, error) { return comm.Version() }
 // Config sets up a group. Its zero value works.
 type Config struct {
 	// Timeout limits every wait for other ranks and for the GPU: in Join, in a
-	// collective, and in rank 0's Close. With 0, Join waits up to 60 s, Close
-	// up to 5 s, and a collective until its context ends.
+	// collective, and in rank 0's Close. With 0, Join waits up to 60 s for the
+	// ranks and 10 minutes for NCCL's start, Close up to 5 s, and a collective
+	// until its context ends. A dead rank ends each of these waits.
 	Timeout time.Duration
 	// BFloat16 sends the values of all-reduces as bfloat16, in half of the
 	// bytes. The values of each rank are rounded to 8 bits of precision, and so
@@ -69,21 +71,61 @@ type Group struct {
 // It also fails if two ranks have the same GPU, unless
 // NCCL_MULTI_RANK_GPU_ENABLE is 1.
 func (c Config) Join(ctx context.Context, w rendezvous.World, e *gpu.Engine) (*Group, error) {
-	wait := cmp.Or(c.Timeout, time.Minute)
-	ctx, cancel := context.WithTimeoutCause(ctx, wait, fmt.Errorf("nccl: the ranks have not joined within %v: %w", wait, context.DeadlineExceeded))
+	joining, cancel := within(ctx, cmp.Or(c.Timeout, time.Minute), "the ranks have not joined")
 	defer cancel()
-	ranks, err := agreement.Join(ctx, "nccl", c.Timeout, w)
+	ranks, err := agreement.Join(joining, "nccl", c.Timeout, w)
 	if err != nil {
 		return nil, err
 	}
 	g := &Group{cfg: c, ranks: ranks, e: e, pending: make(chan *pendingCall, 1024), watched: make(chan struct{}), ready: map[*cuda.Event]bool{}}
 	go g.watch()
-	if err := g.join(ctx); err != nil {
+	starting, cancel := within(ctx, cmp.Or(c.Timeout, 10*time.Minute), "the ranks have not joined NCCL's communicator")
+	defer cancel()
+	if err := g.join(starting); err != nil {
 		g.Fail(err)
 		g.Close()
 		return nil, err
 	}
 	return g, nil
+}
+
+// within returns a context that ends after wait. Its cause says what is late.
+func within(ctx context.Context, wait time.Duration, late string) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, wait, fmt.Errorf("nccl: %s within %v: %w", late, wait, context.DeadlineExceeded))
+}
+
+// settling returns the context for a wait for NCCL's work in the background. It
+// ends a second after ctx has ended or the group has broken. Until then, NCCL may
+// finish with what it has from the other ranks.
+func (g *Group) settling(ctx context.Context) (_ context.Context, cancel func()) {
+	settling, end := context.WithCancelCause(context.Background())
+	go func() {
+		var cause error
+		select {
+		case <-settling.Done():
+			return
+		case <-ctx.Done():
+			cause = context.Cause(ctx)
+		case <-g.Failed():
+			cause = errBroken
+		}
+		select {
+		case <-settling.Done():
+		case <-time.After(time.Second):
+			end(cause)
+		}
+	}()
+	return settling, func() { end(nil) }
+}
+
+var errBroken = errors.New("the group is broken")
+
+// explain replaces errBroken by the reason why the group is broken.
+func (g *Group) explain(err error) error {
+	if errors.Is(err, errBroken) {
+		return g.Err()
+	}
+	return err
 }
 
 // Join is Config.Join with the zero Config.
@@ -103,10 +145,13 @@ func (g *Group) join(ctx context.Context) error {
 		return err
 	}
 	id, err := g.agree(ctx)
-	if err == nil {
-		g.comm, err = comm.New(ctx, g.e.Device, g.Size(), g.Rank(), id)
+	if err != nil {
+		return err
 	}
-	return err
+	ctx, cancel := g.settling(ctx)
+	defer cancel()
+	g.comm, err = comm.New(ctx, g.e.Device, g.Size(), g.Rank(), id)
+	return g.explain(err)
 }
 
 // gpuInfo describes a rank's GPU to the other ranks.
@@ -126,7 +171,7 @@ func (g *Group) agree(ctx context.Context) (id comm.ID, err error) {
 		return id, err
 	}
 	if g.Rank() == 0 {
-		if id, err = comm.NewID(); err != nil {
+		if id, err = comm.NewID(g.e.Device); err != nil {
 			return id, err
 		}
 		mine.ID = id[:]

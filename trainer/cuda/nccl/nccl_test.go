@@ -370,6 +370,8 @@ func TestRanksThatFail(t *testing.T) {
 		{"killed in an all-reduce", "killed", nil, nil, "rank 1 (", "signal: killed"},
 		{"killed in one of several", "killed with several", []string{"SIM_DELAY_US=3000"}, nil, "rank 1 (", "signal: killed"},
 		{"does not arrive", "stopped", []string{"TIMEOUT=1s"}, []int{0, 2}, "all-gather of 0 bytes (call 1): rank 1 has not arrived within 1s", "killed"},
+		{"killed while NCCL starts", "reduce", []string{"TIMEOUT=0", "1:SIM_NCCL_FAIL=ncclCommInitRankConfig@1=-9"}, nil, "rank 1 (", "signal: killed"},
+		{"NCCL does not start", "reduce", []string{"TIMEOUT=0", "1:SIM_NCCL_FAIL=ncclCommInitRankConfig@1=2"}, nil, "rank 1 (", "unhandled system error (2)"},
 		{"all-reduce fails", "reduce", []string{"1:SIM_NCCL_FAIL=ncclAllReduce@2=1"}, nil, "failed: nccl: all-reduce of 1000 values (call 3): nccl: ncclAllReduce: unhandled cuda error (1)", "ncclAllReduce"},
 		{"broadcast fails", "reduce", []string{"1:SIM_NCCL_FAIL=ncclBroadcast@1=5"}, nil, "broadcast of 1000 values from rank 0 (call 2): nccl: ncclBroadcast: invalid usage (5)", "ncclBroadcast"},
 		{"an error comes up later", "reduce", []string{"1:SIM_NCCL_FAIL=ncclCommGetAsyncError@5=6"}, nil, "remote process exited", "remote process exited"},

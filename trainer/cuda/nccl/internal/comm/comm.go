@@ -74,6 +74,7 @@ static const char *last_error(void) { return nccl.GetLastError(NULL); }
 import "C"
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -155,6 +156,16 @@ func check(call string, code C.int) error {
 type Comm struct {
 	mu sync.Mutex // NCCL forbids to abort during another call
 	p  unsafe.Pointer
+
+	// side is the rank's GPU, opened a second time for a thread with its context.
+	// On a thread without one, NCCL would open GPU 0. The first Device's thread
+	// won't do: it may be stuck behind the collective that Abort must end.
+	side *cuda.Device
+}
+
+// call calls a function of NCCL on the thread of side.
+func (c *Comm) call(name string, f func() C.int) error {
+	return c.side.Do(func(*cuda.Thread) error { return check(name, f()) })
 }
 
 var errAborted = errors.New("nccl: the communicator was aborted")
@@ -163,23 +174,31 @@ var errAborted = errors.New("nccl: the communicator was aborted")
 type ID [128]byte
 
 // NewID returns a new ID.
-func NewID() (id ID, err error) {
+func NewID(dev *cuda.Device) (id ID, err error) {
 	if _, err := Version(); err != nil {
 		return id, err
 	}
-	return id, check("ncclGetUniqueId", C.get_unique_id(unsafe.Pointer(&id)))
+	err = dev.Do(func(*cuda.Thread) error { return check("ncclGetUniqueId", C.get_unique_id(unsafe.Pointer(&id))) })
+	return id, err
 }
 
 // New joins a communicator. It returns when all ranks have joined, or when ctx
 // has ended.
 func New(ctx context.Context, dev *cuda.Device, ranks, rank int, id ID) (*Comm, error) {
-	c := new(Comm)
 	if _, err := Version(); err != nil {
 		return nil, err
 	}
-	err := dev.Do(func(*cuda.Thread) error {
-		return check("ncclCommInitRankConfig", C.init_rank(&c.p, C.int(ranks), unsafe.Pointer(&id), C.int(rank)))
-	})
+	side, err := cuda.Open(dev.Info().Ordinal)
+	if err != nil {
+		return nil, err
+	}
+	c := &Comm{side: side}
+	var p unsafe.Pointer
+	err = c.call("ncclCommInitRankConfig", func() C.int { return C.init_rank(&p, C.int(ranks), unsafe.Pointer(&id), C.int(rank)) })
+	if p == nil {
+		return nil, errors.Join(cmp.Or(err, errAborted), side.Close())
+	}
+	c.p = p
 	if err == nil {
 		err = c.Settle(ctx, "ncclCommInitRankConfig")
 	}
@@ -193,15 +212,15 @@ func New(ctx context.Context, dev *cuda.Device, ranks, rank int, id ID) (*Comm, 
 // AllReduce or Broadcast, only then is the collective on its stream.
 func (c *Comm) Settle(ctx context.Context, call string) error {
 	for pause := 20 * time.Microsecond; ; pause = min(2*pause, 5*time.Millisecond) {
+		ended := ctx.Err() != nil // before Busy, so that a finished call never fails
 		busy, err := c.Busy(call)
 		if !busy || err != nil {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if ended {
 			return fmt.Errorf("nccl: %s: %w", call, context.Cause(ctx))
-		case <-time.After(pause):
 		}
+		time.Sleep(pause)
 	}
 }
 
@@ -214,10 +233,13 @@ func (c *Comm) Busy(call string) (bool, error) {
 		return false, errAborted
 	}
 	var code C.int
-	if err := check("ncclCommGetAsyncError", C.async_error(c.p, &code)); err != nil {
-		return false, err
-	}
-	return code == inProgress, check(call, code)
+	var background error
+	err := c.call("ncclCommGetAsyncError", func() C.int {
+		result := C.async_error(c.p, &code)
+		background = check(call, code)
+		return result
+	})
+	return code == inProgress, cmp.Or(background, err)
 }
 
 // Queue queues the collectives that f calls, as one group.
@@ -258,7 +280,8 @@ func (c *Comm) Abort() error {
 	}
 	p := c.p
 	c.p = nil
-	return check("ncclCommAbort", C.abort_comm(p))
+	err := c.call("ncclCommAbort", func() C.int { return C.abort_comm(p) })
+	return cmp.Or(err, c.side.Close())
 }
 
 // Gone reports whether the communicator was aborted or closed.
@@ -275,7 +298,7 @@ func (c *Comm) Close(ctx context.Context) error {
 		c.mu.Unlock()
 		return nil
 	}
-	err := check("ncclCommFinalize", C.finalize(c.p))
+	err := c.call("ncclCommFinalize", func() C.int { return C.finalize(c.p) })
 	c.mu.Unlock()
 	if err == nil {
 		err = c.Settle(ctx, "ncclCommFinalize")
@@ -287,5 +310,6 @@ func (c *Comm) Close(ctx context.Context) error {
 	defer c.mu.Unlock()
 	p := c.p
 	c.p = nil
-	return check("ncclCommDestroy", C.destroy(p))
+	err = c.call("ncclCommDestroy", func() C.int { return C.destroy(p) })
+	return cmp.Or(err, c.side.Close())
 }

@@ -32,6 +32,40 @@ func TestSettle(t *testing.T) {
 	t.Error("the missing Settle is never noticed")
 }
 
+// The simulator reports a call of NCCL on a thread without the context.
+func TestCallWithoutContext(t *testing.T) {
+	if !cudasim.Present() {
+		t.Skip("not on the simulated driver")
+	}
+	defer cudasim.Reset()
+	for _, lost := range []bool{false, true} {
+		cudasim.Reset()
+		d, err := cuda.Open(0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		id, err := NewID(d)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c, err := New(t.Context(), d, 1, 0, id)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if lost {
+			if err := c.Queue(func() error { return nil }); err != nil { // outside of Do
+				t.Fatal(err)
+			}
+		}
+		if err := errors.Join(c.Abort(), d.Close()); err != nil {
+			t.Fatal(err)
+		}
+		if noticed := strings.Join(cudasim.Violations(), "\n"); lost && !strings.Contains(noticed, "context: ncclGroupStart") || !lost && noticed != "" {
+			t.Errorf("without the context: %v; the driver reports %q", lost, noticed)
+		}
+	}
+}
+
 // summed clears the result of an all-reduce after an event behind it. The event
 // is recorded after Settle, or before. summed returns what the simulated driver
 // reports.
@@ -43,7 +77,7 @@ func summed(t *testing.T, settled bool) (noticed string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	id, err := NewID()
+	id, err := NewID(d)
 	if err != nil {
 		t.Fatal(err)
 	}
