@@ -118,7 +118,8 @@ func (l *BatchNorm) Forward(p *Pass, x Matrix) (Matrix, error) {
 		l.both = make([]float64, 2*l.Channels)
 		l.sumDy, l.sumDyXmu = l.both[:l.Channels], l.both[l.Channels:]
 	}
-	l.x, l.y = x, p.result(l.y, x.Rows, out)
+	l.x = x
+	y := p.result(&l.y, x.Rows, out)
 	l.normalized = p.Train && !l.Frozen
 	if l.normalized {
 		l.moments()
@@ -140,12 +141,12 @@ func (l *BatchNorm) Forward(p *Pass, x Matrix) (Matrix, error) {
 	weight, bias := l.params[bnWeight].Value.Host, l.params[bnBias].Value.Host
 	l.planes(func(c, from, to int) {
 		mean, scale, shift := float32(l.mean[c]), float32(l.invstd[c]*float64(weight[c])), bias[c]
-		y := l.y.Data[from:to]
+		plane := y.Data[from:to]
 		for i, v := range x.Data[from:to] {
-			y[i] = (v-mean)*scale + shift
+			plane[i] = (v-mean)*scale + shift
 		}
 	})
-	return l.y, nil
+	return y, nil
 }
 
 // planes calls f for each channel of each row, with its range in x.Data.

@@ -22,6 +22,7 @@ type Sequential struct {
 	dy      Matrix // gradient with respect to its output
 	err     error  // of Gradient
 	xs, dys copies
+	y       Matrix // the output of a prediction, if it can't be a shared buffer
 }
 
 // Layers returns Net.
@@ -43,6 +44,7 @@ func (l *Sequential) Forward(p *Pass, x Matrix) (Matrix, error) {
 	defer func() { p.Layer = outer }()
 	l.pass = p
 	l.numbers = l.numbers[:0]
+	input := x
 	for i := range l.Net {
 		p.inner++
 		p.Layer = -p.inner
@@ -51,9 +53,16 @@ func (l *Sequential) Forward(p *Pass, x Matrix) (Matrix, error) {
 		if err != nil {
 			return Matrix{}, err
 		}
+		p.release(x, input, y)
 		x = y
 	}
-	return x, nil
+	if !p.predicting() || p.lending() || sameMemory(x, input) {
+		return x, nil
+	}
+	y := p.result(&l.y, x.Rows, p.shapeOf(x))
+	copy(y.Data, x.Data)
+	p.release(x)
+	return y, nil
 }
 
 // Gradient makes the backward pass down to the first layer with trained
@@ -177,9 +186,11 @@ func (l *Residual) Forward(p *Pass, x Matrix) (Matrix, error) {
 	if err != nil {
 		return Matrix{}, err
 	}
-	l.y = p.result(l.y, x.Rows, out)
-	add(l.y, main, shortcut)
-	return l.y, nil
+	y := p.result(&l.y, x.Rows, out)
+	add(y, main, shortcut)
+	p.release(main, x)
+	p.release(shortcut, x)
+	return y, nil
 }
 
 // Gradient adds the gradients of both paths.

@@ -25,11 +25,17 @@ type Conv2D struct {
 	NoBias        bool // leaves out the bias, as is usual before a BatchNorm
 
 	affine
-	fanOut     bool // chooses the first values of torchvision's ResNets
-	x, y, dx   Matrix
-	cols, side []float32 // scratch; see unfold and collect
-	sum        []float32 // scratch for the gradient of the weight
+	fanOut   bool // chooses the first values of torchvision's ResNets
+	x, y, dx Matrix
+	convScratch
+	sum []float32 // scratch for the gradient of the weight
 }
+
+// convScratch is the memory for the products of a Conv2D; see unfold and collect.
+// In a prediction, all convolutions use the same.
+type convScratch struct{ cols, side []float32 }
+
+func (s *convScratch) swap(other *convScratch) { *s, *other = *other, *s }
 
 // Size returns the height and width of an output image. Both are 0 if the
 // kernel is larger than the padded input.
@@ -99,8 +105,13 @@ func (l *Conv2D) Forward(p *Pass, x Matrix) (Matrix, error) {
 		return Matrix{}, err
 	}
 	p.warnOfLayout(l, x)
+	if p.predicting() {
+		l.swap(&p.trace.outputs.conv)
+		defer l.swap(&p.trace.outputs.conv)
+	}
 	area := l.area()
-	l.x, l.y = x, p.result(l.y, x.Rows, out)
+	l.x = x
+	y := p.result(&l.y, x.Rows, out)
 	weight := l.Params()[0].Value.Host
 	for from := 0; from < x.Rows; from += l.rowsPerProduct() {
 		to := min(from+l.rowsPerProduct(), x.Rows)
@@ -110,7 +121,7 @@ func (l *Conv2D) Forward(p *Pass, x Matrix) (Matrix, error) {
 		l.product().NN(l.side, weight, l.cols, l.Out, width, l.inputs())
 		for row := from; row < to; row++ {
 			for o := range l.Out {
-				dst := l.y.Row(row)[o*area:]
+				dst := y.Row(row)[o*area:]
 				src := l.side[o*width+(row-from)*area:][:area]
 				if l.NoBias {
 					copy(dst, src)
@@ -120,7 +131,7 @@ func (l *Conv2D) Forward(p *Pass, x Matrix) (Matrix, error) {
 			}
 		}
 	}
-	return l.y, nil
+	return y, nil
 }
 
 // Gradient adds the gradients of weight and bias.

@@ -45,12 +45,13 @@ func (l *Dropout) Forward(p *Pass, x Matrix) (Matrix, error) {
 	}
 	l.layer = p.Layer
 	l.twins = l.countTwins(p)
-	l.mask, l.y = l.mask.Resize(x.Rows, x.Cols), p.result(l.y, x.Rows, out)
+	l.mask = l.mask.Resize(x.Rows, x.Cols)
+	y := p.result(&l.y, x.Rows, out)
 	for row := range x.Rows {
 		l.Mask(p, row, l.mask.Row(row))
 	}
-	vek32.Mul_Into(l.y.Data, x.Data, l.mask.Data)
-	return l.y, nil
+	vek32.Mul_Into(y.Data, x.Data, l.mask.Data)
+	return y, nil
 }
 
 func (l *Dropout) countTwins(p *Pass) (twins uint64) {

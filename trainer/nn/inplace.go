@@ -21,6 +21,8 @@ func (c *copies) of(net []Layer, i int, m Matrix) Matrix {
 
 // forward calls Forward of layer i of net.
 func (c *copies) forward(p *Pass, net []Layer, i int, x Matrix) (Matrix, error) {
+	before := p.lend(isOurs(net[i]))
+	defer p.lend(before)
 	if !isOurs(net[i]) {
 		in := p.shapeOf(x)
 		x = c.of(net, i, x)

@@ -50,16 +50,17 @@ func (l *Linear) Forward(p *Pass, x Matrix) (Matrix, error) {
 	if err != nil {
 		return Matrix{}, err
 	}
-	l.x, l.y = x, p.result(l.y, x.Rows, out)
+	l.x = x
+	y := p.result(&l.y, x.Rows, out)
 	if x.Rows == 0 {
-		return l.y, nil
+		return y, nil
 	}
 	weight, bias := l.Params()[0].Value.Host, l.Params()[1].Value.Host
-	l.product().NT(l.y.Data, x.Data, weight, x.Rows, l.Out, l.In)
-	for i := range l.y.Rows {
-		vek32.Add_Inplace(l.y.Row(i), bias)
+	l.product().NT(y.Data, x.Data, weight, x.Rows, l.Out, l.In)
+	for i := range y.Rows {
+		vek32.Add_Inplace(y.Row(i), bias)
 	}
-	return l.y, nil
+	return y, nil
 }
 
 // Gradient adds dyᵀ·x to the gradient of the weight, and the sum of the rows of
@@ -140,11 +141,11 @@ func (l *ReLU) Forward(p *Pass, x Matrix) (Matrix, error) {
 		l.forwards++
 	}
 	l.lost = false
-	l.y = p.result(l.y, x.Rows, out)
-	for i, v := range x.Data[:len(l.y.Data)] {
-		l.y.Data[i] = max(v, 0)
+	y := p.result(&l.y, x.Rows, out)
+	for i, v := range x.Data[:len(y.Data)] {
+		y.Data[i] = max(v, 0)
 	}
-	return l.y, nil
+	return y, nil
 }
 
 // Backward returns dy, with 0 wherever y is 0.

@@ -6,7 +6,7 @@
 // Formulas, parameters and their names are those of PyTorch, so checkpoints can
 // be exchanged. Layers process a whole batch at once, one example per row.
 // Equal inputs give equal bits. Layers reuse their memory: after the first step
-// they hardly allocate any.
+// they hardly allocate any. A prediction keeps only a few layers' outputs at a time.
 //
 // Matrix products use one of several libraries; see [SetBLAS].
 package nn

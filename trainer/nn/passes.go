@@ -169,6 +169,7 @@ var pixelValue = func() (s [256]float32) {
 func (m *passes) forward(net []Layer, x Matrix, in shape) (Matrix, error) {
 	m.trace.begin(in)
 	defer m.trace.end()
+	m.trace.predicting = !m.pass.Train
 	m.pass.trace = &m.trace
 	m.pass.note(x, in)
 	for i := range net {
@@ -177,6 +178,7 @@ func (m *passes) forward(net []Layer, x Matrix, in shape) (Matrix, error) {
 		if err != nil {
 			return Matrix{}, err
 		}
+		m.pass.release(x, y)
 		x = y
 	}
 	m.output = m.pass.shapeOf(x)

@@ -51,30 +51,31 @@ func (l *MaxPool2D) Forward(p *Pass, x Matrix) (Matrix, error) {
 	if err != nil {
 		return Matrix{}, err
 	}
-	l.x, l.y = x, p.result(l.y, x.Rows, out)
+	l.x = x
+	y := p.result(&l.y, x.Rows, out)
 	if !l.tiled() {
-		l.search()
-		return l.y, nil
+		l.search(y, !p.predicting())
+		return y, nil
 	}
-	l.lines(func(y []float32, first int) {
-		for j := range y {
-			y[j] = float32(math.Inf(-1))
+	l.lines(func(line []float32, first int) {
+		for j := range line {
+			line[j] = float32(math.Inf(-1))
 		}
 		for k := range l.Size * l.Size {
 			src := x.Data[l.index(first, k):]
-			for j, v := range y {
-				y[j] = max(v, src[j*l.Size])
+			for j, v := range line {
+				line[j] = max(v, src[j*l.Size])
 			}
 		}
-	}, l.y.Data)
-	return l.y, nil
+	}, y.Data)
+	return y, nil
 }
 
-// search sets y and at, for any stride and padding.
-func (l *MaxPool2D) search() {
+// search sets out to the maxima, for any stride and padding. If remember is true, it also sets at.
+func (l *MaxPool2D) search(out Matrix, remember bool) {
 	height, width := l.OutputSize()
 	l.at = l.at[:0]
-	for i := range l.y.Data {
+	for i := range out.Data {
 		plane := i / (height * width) * l.Height * l.Width
 		top := i/width%height*l.stride() - l.Padding
 		left := i%width*l.stride() - l.Padding
@@ -88,8 +89,10 @@ func (l *MaxPool2D) search() {
 				}
 			}
 		}
-		l.y.Data[i] = l.x.Data[best]
-		l.at = append(l.at, best)
+		out.Data[i] = l.x.Data[best]
+		if remember {
+			l.at = append(l.at, best)
+		}
 	}
 }
 
@@ -170,12 +173,12 @@ func (l *GlobalAvgPool) Forward(p *Pass, x Matrix) (Matrix, error) {
 	if err != nil {
 		return Matrix{}, err
 	}
-	l.y = p.result(l.y, x.Rows, out)
+	y := p.result(&l.y, x.Rows, out)
 	plane := l.Height * l.Width
-	for i := range l.y.Data {
-		l.y.Data[i] = float32(sum(x.Data[i*plane:][:plane]) / float64(plane))
+	for i := range y.Data {
+		y.Data[i] = float32(sum(x.Data[i*plane:][:plane]) / float64(plane))
 	}
-	return l.y, nil
+	return y, nil
 }
 
 // Backward spreads each value of dy evenly over its channel.

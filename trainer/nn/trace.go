@@ -18,6 +18,9 @@ type trace struct {
 	input  shape              // of the net, until the first Conv2D has run
 	holder *claim.Holder      // of the model; nil if the program's own model runs the pass
 	warned bool               // of the layout of the input
+
+	predicting bool // whether no backward pass follows
+	outputs    outputs
 }
 
 func (t *trace) begin(input shape) {
@@ -28,6 +31,7 @@ func (t *trace) begin(input shape) {
 	t.layers = t.layers[:0]
 	t.err = nil
 	t.input = input
+	t.outputs.reset()
 	t.active = true
 }
 
@@ -95,11 +99,4 @@ func (p *Pass) note(x Matrix, s shape) {
 	if p.traced() && len(x.Data) > 0 {
 		p.trace.shapes[&x.Data[0]] = s
 	}
-}
-
-// result resizes y for the output of a layer, and records its shape.
-func (p *Pass) result(y Matrix, rows int, s shape) Matrix {
-	y = y.Resize(rows, s.values)
-	p.note(y, s)
-	return y
 }

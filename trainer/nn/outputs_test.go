@@ -1,0 +1,117 @@
+package nn_test
+
+import (
+	"math/rand/v2"
+	"runtime"
+	"slices"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/trainer/nn"
+)
+
+// predictor returns a classifier with random weights.
+func predictor(t *testing.T, net []nn.Layer) *nn.Classifier {
+	t.Helper()
+	model := &nn.Classifier{Net: net}
+	for _, p := range model.Params() {
+		p.Value.Host = make([]float32, p.Len())
+	}
+	if err := model.Init(1); err != nil {
+		t.Fatal(err)
+	}
+	return model
+}
+
+func logitsOfValues(t *testing.T, model *nn.Classifier, values []float32, rows int, shape ...int) []float32 {
+	t.Helper()
+	b, err := batch.From(batch.Step{Samples: make([]int, rows)}, batch.Values("image", values, shape...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	logits, err := model.Logits(t.Context(), b, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return logits
+}
+
+// The largest output of this net has 64 KiB for each image. All outputs have over 600 KiB.
+func TestPredictionKeepsFewOutputs(t *testing.T) {
+	model := predictor(t, nn.ResNet18(3, 32, 32, 10))
+	heapAfter := func(rows int) int {
+		logitsOfValues(t, model, make([]float32, rows*3*32*32), rows, 3, 32, 32)
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return int(m.HeapAlloc)
+	}
+	one := heapAfter(1)
+	if each := (heapAfter(17) - one) / 16; each > 5*64<<10 {
+		t.Errorf("the model keeps %d KiB for each image, want at most 5 outputs of 64 KiB", each>>10)
+	}
+	runtime.KeepAlive(model)
+}
+
+// twoPaths is a program's own layer. It keeps the output of its first path while the second runs.
+type twoPaths struct {
+	nn.Sequential // has both, for their parameters
+}
+
+func (l *twoPaths) Forward(p *nn.Pass, x nn.Matrix) (nn.Matrix, error) {
+	first, err := l.Net[0].Forward(p, x)
+	if err != nil {
+		return first, err
+	}
+	second, err := l.Net[1].Forward(p, x)
+	if err != nil {
+		return second, err
+	}
+	for i := range x.Data {
+		x.Data[i] = first.Data[i] - 2*second.Data[i]
+	}
+	return x, nil
+}
+
+// randomChain returns up to three layers that take and give rows of 4 values.
+func randomChain(r *rand.Rand, depth int) (net []nn.Layer) {
+	for range r.IntN(4) {
+		switch kind := r.IntN(4 + 3*min(depth, 1)); kind {
+		case 0, 1:
+			net = append(net, &nn.Linear{Name: string(rune(0x4e00 + r.IntN(1<<14))), In: 4, Out: 4})
+		case 2:
+			net = append(net, new(nn.ReLU))
+		case 3:
+			net = append(net, &nn.Dropout{P: 0.5})
+		case 4:
+			net = append(net, &nn.Sequential{Net: randomChain(r, depth-1)})
+		case 5:
+			net = append(net, &nn.Residual{Main: randomChain(r, depth-1), Shortcut: randomChain(r, depth-1)})
+		case 6:
+			paths := []nn.Layer{&nn.Sequential{Net: randomChain(r, depth-1)}, &nn.Residual{Main: randomChain(r, depth-1)}}
+			net = append(net, &twoPaths{nn.Sequential{Net: paths}})
+		}
+	}
+	return net
+}
+
+// Without a model, each layer has its own output. Sharing them changes no bit.
+func TestSharedOutputsEqualOwnOutputs(t *testing.T) {
+	for seed := range uint64(300) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		net := slices.Concat([]nn.Layer{&nn.Linear{Name: "first", In: 4, Out: 4}}, randomChain(r, 3), randomChain(r, 3))
+		model := predictor(t, net)
+		for _, rows := range []int{2, 5, 1} {
+			x := nn.Matrix{}.Resize(rows, 4)
+			for i := range x.Data {
+				x.Data[i] = float32(r.NormFloat64())
+			}
+			got := logitsOfValues(t, model, x.Data, rows, 4)
+			want, err := (&nn.Sequential{Net: net}).Forward(new(nn.Pass), x)
+			if err != nil || !slices.Equal(got, want.Data) {
+				t.Fatalf("seed %d, %d rows: got %v, want %v, error %v", seed, rows, got, want.Data, err)
+			}
+		}
+	}
+}
