@@ -242,10 +242,12 @@ func (e *SampleError) Unwrap() error { return e.Err }
 // calls get for each sample and passes the results to join, in the order of the
 // step.
 //
-// get is called from several goroutines: up to limit samples are read at once,
-// or 64 if limit is 0. If get fails or panics, the function waits for the other
-// reads and returns a *[SampleError]. A cancelled read is no bad sample: its error
-// is returned as it is.
+// get is called from several goroutines: up to limit samples of a step are read at
+// once, or 64 if limit is 0. The limit holds for each step, so a loader with 4
+// workers makes up to 4 times as many reads.
+//
+// If get fails or panics, the function waits for the other reads and returns a
+// *[SampleError]. A cancelled read is no bad sample: its error is returned as it is.
 func Collate[S, T any](get func(ctx context.Context, epoch, sample int) (S, error), join func(step Step, samples []S) (T, error), limit int) func(context.Context, Step) (T, error) {
 	if limit <= 0 {
 		limit = 64 // enough for a slow disk

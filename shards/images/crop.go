@@ -17,7 +17,8 @@ type Crop func(epoch, sample int, from, to image.Point) image.Rectangle
 // Resize(shorter) and CenterCrop do, to the nearest pixel. For images of 224×224
 // pixels, shorter is usually 256. If shorter is 0, or if the result doesn't fit into
 // the resized image, Center chooses the largest part with the right aspect ratio.
-// Decoder.Resize gives the exact pixels of that recipe.
+// Decoder.Resize comes closer to torchvision, but a few values may differ by 1. For
+// its exact pixels, use [Recipe].
 func Center(shorter int) Crop {
 	return func(_, _ int, from, to image.Point) image.Rectangle {
 		x, y := float64(from.X)/float64(to.X), float64(from.Y)/float64(to.Y)
