@@ -8,6 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/bestfit"
+	"github.com/shardfeed/shardfeed/internal/grouplimit"
 )
 
 // Bucketed returns an order for samples of different lengths, such as texts. It
@@ -27,7 +28,7 @@ import (
 // padding.
 //
 // Samples with a negative length are left out. Bucketed fails if a sample is
-// longer than tokens. It takes 8 bytes for each sample.
+// longer than tokens. It takes 12 bytes for each sample.
 func Bucketed(lengths []int, tokens int) (Order, error) {
 	o, err := newGroups("bucketed", lengths, tokens)
 	if err != nil {
@@ -68,7 +69,7 @@ func Bucketed(lengths []int, tokens int) (Order, error) {
 //
 // Samples with a negative length are left out. Packed fails if a sample is
 // longer than a row. To truncate such samples, give their truncated length, and
-// truncate them when you copy them into the row. Packed takes 16 bytes for each
+// truncate them when you copy them into the row. Packed takes 20 bytes for each
 // sample.
 func Packed(lengths []int, tokens int) (Order, error) {
 	o, err := newGroups("packed", lengths, tokens)
@@ -94,6 +95,18 @@ type groups struct {
 	classes []int // end of each class in samples
 	indices []int // the indices in samples that belong to the groups, or nil if they are in order
 	first   []int // where each group begins in indices, and then the end
+
+	tokens  int     // the limit of a group
+	lengths []int32 // of each sample
+}
+
+// Limit tells a pipeline which samples fit into a group in place of bad ones.
+func (o *groups) Limit() *grouplimit.Limit {
+	return &grouplimit.Limit{
+		Packed: o.row > 0,
+		Size:   func(int) float64 { return float64(o.tokens) },
+		Length: func(sample int) float64 { return float64(o.lengths[sample]) },
+	}
 }
 
 func newGroups(name string, lengths []int, tokens int) (*groups, error) {
@@ -102,11 +115,14 @@ func newGroups(name string, lengths []int, tokens int) (*groups, error) {
 	if tokens < 1 {
 		return nil, fmt.Errorf("sampler: there is room for %d tokens: allow at least 1", tokens)
 	}
+	o.tokens = tokens
+	o.lengths = make([]int32, len(lengths))
 	longest := 0
 	for sample, n := range lengths {
 		if n > tokens {
 			return nil, fmt.Errorf("sampler: sample %d has the length %d, and there is room for %d tokens: allow more tokens, or give it the length -1 to leave it out", sample, n, tokens)
 		}
+		o.lengths[sample] = int32(n)
 		longest = max(longest, n)
 	}
 	next := make([]int, longest+2) // index in samples for the next one of each length, the longest first

@@ -1,0 +1,51 @@
+package pipeline_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// limitData has the samples of limitLength, without their tokens.
+type limitData struct{}
+
+func (limitData) Len() int { return limitTexts }
+
+func (limitData) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
+	return batch.From(step)
+}
+
+func packedTokens(group []int) (tokens int) {
+	for _, sample := range group {
+		tokens += limitLength(sample)
+	}
+	return tokens
+}
+
+func TestReplacementsFitTheGroupsOfASampler(t *testing.T) {
+	lengths := make([]int, limitTexts)
+	for sample := range lengths {
+		lengths[sample] = limitLength(sample)
+	}
+	for _, kind := range []struct {
+		order func([]int, int) (sampler.Order, error)
+		takes func([]int) int
+	}{{sampler.Packed, packedTokens}, {sampler.Bucketed, paddedTokens}} {
+		order, err := kind.order(lengths, limitTokens)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, isBad := range []func(int) bool{
+			func(sample int) bool { return sample%10 == 0 },
+			func(sample int) bool { return sample%7 < 4 },
+			func(sample int) bool { return limitLength(sample) < 15 },
+		} {
+			cfg := failingFor(isBad)
+			cfg.Sampler = func([]int) (sampler.Order, error) { return order, nil }
+			checkLimit(t, func() (*pipeline.Pipeline, error) { return pipeline.New(limitData{}, cfg) }, isBad, kind.takes)
+		}
+	}
+}
