@@ -48,6 +48,10 @@ int cudasim_detector(const char *name, int on);
 // ranges. It returns a CUresult.
 int cudasim_enqueue(void *stream, const char *what, void (*fn)(void *), void *argument, const cudasim_range *ranges, int n);
 
+// cudasim_context returns the context of this thread, or NULL. Unlike
+// cuCtxGetCurrent, it doesn't count as a call, and can't fail.
+void *cudasim_context(void);
+
 // cudasim_host returns the host's address of device memory, or NULL if the
 // range isn't in one allocation.
 char *cudasim_host(uint64_t at, size_t bytes);

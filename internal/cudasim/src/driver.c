@@ -402,6 +402,8 @@ CUresult cuCtxGetCurrent(CUcontext *c) {
 	RETURN(CUDA_SUCCESS);
 }
 
+void *cudasim_context(void) { return current; }
+
 CUresult cuCtxGetDevice(CUdevice *device) {
 	BEGIN("cuCtxGetDevice");
 	NEED_CONTEXT();

@@ -94,10 +94,10 @@ static int injected(const char *name) {
 }
 
 // need_context reports a call on a thread without a context, or with another one
-// than the communicator's. c may be NULL. A GPU that has failed can't tell.
+// than the communicator's. c may be NULL.
 static void need_context(const char *name, const comm_t *c) {
-	CUcontext current;
-	if (cuCtxGetCurrent(&current) || (current && (!c || current == c->context))) return;
+	CUcontext current = cudasim_context();
+	if (current && (!c || current == c->context)) return;
 	cudasim_report("context: %s on a thread without the rank's context: NCCL would open another GPU", name);
 }
 
@@ -397,14 +397,13 @@ int ncclCommInitRankConfig(comm_t **out, int size, unique_id id, int rank, confi
 	need_context(__func__, NULL);
 	INJECT("ncclCommInitRankConfig");
 	CUdevice device;
-	CUcontext context;
-	if (cuCtxGetDevice(&device) || cuCtxGetCurrent(&context)) return UNHANDLED_CUDA;
+	if (cuCtxGetDevice(&device)) return UNHANDLED_CUDA;
 	comm_t *c = calloc(1, sizeof *c);
 	c->size = size;
 	c->rank = rank;
 	c->id = id;
 	c->device = device;
-	c->context = context;
+	c->context = cudasim_context();
 	c->error = IN_PROGRESS;
 	*out = c;
 	pthread_create(&c->joiner, NULL, join_later, c);
