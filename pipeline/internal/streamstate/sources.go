@@ -193,7 +193,7 @@ func (n *Next) keepFacts(source view.Source, saved *Source, facts string) error 
 		saved.FirstLength = saved.firstLength()
 	}
 	if then.DropsLong() != now.DropsLong() {
-		n.Changes = append(n.Changes, fmt.Sprintf("%s has another Packing.TooLong", source.Label()))
+		n.Changes = append(n.Changes, fmt.Sprintf("%s has another Packing.TooLong for the documents that are longer than a row", source.Label()))
 		saved.Repacked = true
 	}
 	saved.Facts = facts
