@@ -454,7 +454,9 @@ class History:
         came = Counter((document_of(value), pass_of[first_token(value)]) for value in self.seen if self.name_of(value) == name)
         lost = whole - came
         left_out = counts.get("left_out", 0)
-        assert left_out == 0 or source.was_repaired or self.keeps
+        if not source.was_repaired:  # then only the rest of a document that a new filter blocks is left out
+            assert left_out <= sum(document not in source.always for document, _ in came)
+            left_out = 0
         for document in sorted((each for each in lost if came[each]), key=lost.get, reverse=True)[:left_out]:
             del lost[document]
         assert sum(lost.values()) <= source.skipped_again, f"{passes} passes of {name} lack {len(lost)} documents"
