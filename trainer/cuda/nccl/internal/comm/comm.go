@@ -168,6 +168,16 @@ func (c *Comm) call(name string, f func() C.int) error {
 	return c.side.Do(func(*cuda.Thread) error { return check(name, f()) })
 }
 
+// closeSide closes side. If that fails, it tries once more to free what is left,
+// since the communicator is gone and nobody else can.
+func (c *Comm) closeSide() error {
+	err := c.side.Close()
+	if err != nil {
+		_ = c.side.Close() // the first error says what went wrong
+	}
+	return err
+}
+
 var errAborted = errors.New("nccl: the communicator was aborted")
 
 // ID identifies a communicator. Rank 0 makes it and sends it to the others.
@@ -196,7 +206,7 @@ func New(ctx context.Context, dev *cuda.Device, ranks, rank int, id ID) (*Comm, 
 	var p unsafe.Pointer
 	err = c.call("ncclCommInitRankConfig", func() C.int { return C.init_rank(&p, C.int(ranks), unsafe.Pointer(&id), C.int(rank)) })
 	if p == nil {
-		return nil, errors.Join(cmp.Or(err, errAborted), side.Close())
+		return nil, errors.Join(cmp.Or(err, errAborted), c.closeSide())
 	}
 	c.p = p
 	if err == nil {
@@ -281,7 +291,7 @@ func (c *Comm) Abort() error {
 	p := c.p
 	c.p = nil
 	err := c.call("ncclCommAbort", func() C.int { return C.abort_comm(p) })
-	return cmp.Or(err, c.side.Close())
+	return cmp.Or(err, c.closeSide())
 }
 
 // Gone reports whether the communicator was aborted or closed.
@@ -311,5 +321,5 @@ func (c *Comm) Close(ctx context.Context) error {
 	p := c.p
 	c.p = nil
 	err = c.call("ncclCommDestroy", func() C.int { return C.destroy(p) })
-	return cmp.Or(err, c.side.Close())
+	return cmp.Or(err, c.closeSide())
 }
