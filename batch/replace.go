@@ -142,7 +142,7 @@ func (r *replacer) good(ctx context.Context, step Step) (_ Step, err error) {
 }
 
 // withinLimit replaces the bad samples of each group by others that fit into it, in place. It leaves out
-// those for which there is no room.
+// a bad sample if no replacement fits.
 func (r *replacer) withinLimit(step Step, limit *grouplimit.Limit) (Step, error) {
 	candidates := func(sample int) iter.Seq[int] { return r.candidates(step.Epoch, sample) }
 	for g, end := range step.Groups[1:] {

@@ -48,13 +48,16 @@ func (d *openData) seekStreams(current *plan, epoch, skip int) {
 // longReplay is the number of batches from which a replay is announced.
 const longReplay = 16
 
+// leastEvenness is the stream.Evenness, in percent, below which files count as too uneven for their lanes.
+const leastEvenness = 80
+
 // warnOfFewFiles warns if the files of a stream don't suffice for its lanes.
 func (d *openData) warnOfFewFiles(s *stream.Stream, component streamstate.Component, lanes int) {
 	files := plural(len(component.Files), "file")
 	if s.Lanes > lanes && lanes == len(component.Files) {
 		d.cfg.Warn(fmt.Sprintf("%s has only %s, so it has %s in place of %d, and shuffles less", component.Label(), files, plural(lanes, "lane"), s.Lanes))
 	}
-	if even := stream.Evenness(component.Files, lanes); even < 80 {
+	if even := stream.Evenness(component.Files, lanes); even < leastEvenness {
 		d.cfg.Warn(fmt.Sprintf("the %s of %s are too few or too uneven for %d lanes: rows begin to repeat when about %d %% of all have come. Use fewer Streaming.Lanes, or smaller files", files, component.Label(), lanes, even))
 	}
 }
@@ -118,9 +121,9 @@ func (d *openData) warnOfSharedLanes(plan *streamPlan) {
 // mostSharing is the most ranks that may share a lane in the advice of warnOfSharedLanes.
 const mostSharing = 4
 
-// lanesToShare returns the most lanes that divide the ranks, with up to mostSharing of them for each, and among
-// which the files of some streams can be dealt evenly. If none is even, it returns the fewest for which all have
-// enough files, or else 0.
+// lanesToShare returns the number of lanes to recommend. The candidates divide the number of ranks, give each lane
+// at most mostSharing ranks, and leave no lane of any stream without a file. It returns the largest candidate that
+// deals all files evenly. If there is none, it returns the smallest candidate, or 0 if there are no candidates.
 func lanesToShare(world int, streams []streamstate.Component) (fewest int) {
 	for sharing := 1; sharing <= mostSharing; sharing++ {
 		lanes := world / sharing
@@ -128,7 +131,7 @@ func lanesToShare(world int, streams []streamstate.Component) (fewest int) {
 		if world%sharing != 0 || lanes > stream.MaxLanes || slices.ContainsFunc(streams, hasFewFiles) {
 			continue
 		}
-		isUneven := func(c streamstate.Component) bool { return stream.Evenness(c.Files, lanes) < 80 }
+		isUneven := func(c streamstate.Component) bool { return stream.Evenness(c.Files, lanes) < leastEvenness }
 		if !slices.ContainsFunc(streams, isUneven) {
 			return lanes
 		}

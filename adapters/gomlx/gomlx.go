@@ -36,7 +36,7 @@ type Dataset struct {
 	//
 	// GoMLX's metrics weigh each batch by all its rows. So evaluate with sampler.Uneven.
 	Mask bool
-	// Endless makes Iter go on with the next epoch, and each call where the last one stopped.
+	// Endless makes Iter continue into the next epoch. Each call of Iter starts where the last one stopped.
 	// Set it for Loop.RunSteps, but not for Loop.RunEpochs or Trainer.Eval, which wouldn't end.
 	Endless bool
 	// Next is the epoch of the next call of Iter, and Skip the number of its batches that are

@@ -31,13 +31,14 @@ type check struct {
 // stream may have changed, the first request for a row begins the check.
 func (s *Stream) Resume(st Start) {
 	o := s.order.Load()
-	mayDiffer := st.AllowChanges && (st.Changed || len(st.Marks) > 0) || st.isRedealt() || slices.ContainsFunc(st.Marks, s.hasOtherLength)
+	isRedealt := st.isRedealt()
+	mayDiffer := st.AllowChanges && (st.Changed || len(st.Marks) > 0) || isRedealt || slices.ContainsFunc(st.Marks, s.hasOtherLength)
 	o.complete.Store(!st.Coverage.Stale && !st.lacksNeededRank())
 	// A change may lie between the cursor and the sections that the lanes hold.
 	wasChanged := o.changed.Swap(st.Changed)
 	forget := wasChanged || st.Changed || mayDiffer && st.CanChange() == nil
 	for number, marks := range st.byLane(o.Lanes) {
-		if st.isRedealt() {
+		if isRedealt {
 			marks = nil
 		}
 		if !st.Changed { // a bookmark without rows then only points to the lane's start

@@ -148,8 +148,8 @@ func (c *contents) recordOf(pending runs) *record {
 			partial[u.window] = append(partial[u.window], u.unit)
 		}
 	}
-	for i, w := range sec.windows {
-		if len(pending) > 0 {
+	if len(pending) > 0 {
+		for i, w := range sec.windows {
 			r.windows = appendSelection(r.windows, selection{spans: w.spans, whole: w.own.without(runsOf(gone[i])), partial: partial[i]})
 		}
 	}

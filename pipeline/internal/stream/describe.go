@@ -101,9 +101,7 @@ func (s *search) inWindow(ctx context.Context, w *window) error {
 		if err := s.learn(r); err != nil {
 			return err
 		}
-		for _, c := range r.columns {
-			s.made += len(c.Data)
-		}
+		s.made += r.bytes()
 		s.rows += n
 		rest = rest[n:]
 	}

@@ -62,7 +62,7 @@ func (s *Stream) countRows(ctx context.Context, file string) (rows int, err erro
 	}
 }
 
-// jump returns where a lane goes on, which is one of so many. before is its next row.
+// jump returns the position at which a lane continues. lanes is the number of lanes, and before is the lane's next row.
 func (e estimate) jump(o *order, lanes, lane, before int) jump {
 	starts := o.startsAmong(lanes, lane, e.pass)
 	files := len(starts) - 1

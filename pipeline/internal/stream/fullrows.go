@@ -25,10 +25,8 @@ var keptLimits = [...]struct {
 
 // isComplete reports whether a section that packs into so many rows takes in no further stored rows.
 func (s *Stream) isComplete(o *order, sec *laneSection, rows int) bool {
-	for _, limit := range keptLimits {
-		if s.keepsColumns() && (rows >= manyRows || sec.bytes >= limit.bytes && s.padding(sec.tokens, rows) <= limit.padding) {
-			return true
-		}
+	if s.keepsColumns() && s.holdsEnough(sec, rows) {
+		return true
 	}
 	if len(sec.windows[len(sec.windows)-1].later) > 0 {
 		return false
@@ -36,6 +34,17 @@ func (s *Stream) isComplete(o *order, sec *laneSection, rows int) bool {
 	// A lane may take few rows of each window in a backlog. It then gathers as many as a window has.
 	isThin := sec.stretch > 0 && sec.lacking > 0
 	return !o.FullRows && !isThin || s.isFull(sec, rows)
+}
+
+// holdsEnough reports whether a section with kept columns has many rows, or has reached one of keptLimits.
+func (s *Stream) holdsEnough(sec *laneSection, rows int) bool {
+	padding := s.padding(sec.tokens, rows)
+	for _, limit := range keptLimits {
+		if sec.bytes >= limit.bytes && padding <= limit.padding {
+			return true
+		}
+	}
+	return rows >= manyRows
 }
 
 // isFull reports whether a section that packs into so many rows needs no further window.

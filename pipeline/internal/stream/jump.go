@@ -22,7 +22,7 @@ func (j jump) bookmark(l *lane) Bookmark {
 }
 
 // jumpFrom returns the jump that goes on with all that a lane hasn't delivered, according to the records of
-// its bookmarks. The lane is one of so many. Where a record is missing, the rest of that section is left out.
+// its bookmarks. lanes is the number of lanes. Where a record is missing, the rest of that section is left out.
 func (o *order) jumpFrom(lanes int, marks bookmarks) jump {
 	old, last := marks.backlog(), marks[len(marks)-1]
 	if last.isJump() {

@@ -78,7 +78,7 @@ func (d piece) keptItems(i int) (values []byte, n int) {
 
 // checkKept fails if the kept values of a document with so many tokens can't be packed.
 func (s *Stream) checkKept(d piece, tokens int) error {
-	if len(s.packing.Keep) == 0 {
+	if !s.keepsColumns() {
 		return nil
 	}
 	for _, c := range s.columns {

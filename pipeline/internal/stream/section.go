@@ -94,10 +94,11 @@ func (sec *laneSection) piecesOf(row int) []piece {
 // makeSection transforms the picked rows of a window from first to end-1, and returns them as a
 // section that isn't packed yet.
 func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*laneSection, error) {
-	batches := slices.Collect(slices.Chunk(w.rowsAt(w.picked.slice(first, end)), s.transformBatchRows(w)))
+	own := w.picked.slice(first, end)
+	batches := slices.Collect(slices.Chunk(w.rowsAt(own), s.transformBatchRows(w)))
 	whole := len(batches)
-	for _, u := range w.partial {
-		if first == 0 {
+	if first == 0 {
+		for _, u := range w.partial {
 			batches = append(batches, w.rowsAt(u.positions.within(0, len(w.rows))))
 		}
 	}
@@ -108,11 +109,9 @@ func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*l
 	sec := &laneSection{readPosition: w.start, inputs: end - first, file: s.files.Path(w.names[0]), hash: s.hash(results), until: endOf(w.Spans), claims: 1}
 	sec.offset = first
 	sec.size = w.Size * int64(end-first) / int64(w.Len())
-	sec.windows = []sectionWindow{{spans: w.Spans, own: w.picked.slice(first, end), later: w.picked.slice(end, Samples)}}
+	sec.windows = []sectionWindow{{spans: w.Spans, own: own, later: w.picked.slice(end, Samples)}}
 	for i, r := range results {
-		for _, c := range r.columns {
-			sec.bytes += len(c.Data)
-		}
+		sec.bytes += r.bytes()
 		if i >= whole {
 			s.addRest(sec, w.partial[i-whole], r)
 			continue

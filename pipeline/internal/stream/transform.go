@@ -61,6 +61,15 @@ func (r *result) rows() int {
 	return r.columns[0].Rows
 }
 
+// bytes returns the size of the values of all columns.
+func (r *result) bytes() int {
+	size := 0
+	for _, c := range r.columns {
+		size += len(c.Data)
+	}
+	return size
+}
+
 // transform reads some rows of a window, and transforms them. A row that the transform calls bad is
 // left out, as far as Options.SkipBad allows.
 func (s *Stream) transform(ctx context.Context, w *window, rows []int) (*result, error) {
@@ -190,7 +199,7 @@ func (s *Stream) conform(r *result) error {
 	if s.packing == nil && len(r.columns) > len(columns) {
 		return s.otherColumns(r)
 	}
-	if s.packing != nil && len(s.packing.Keep) > 0 {
+	if s.keepsColumns() {
 		kept, err := s.keptColumns(r)
 		if err != nil {
 			return err
