@@ -20,7 +20,7 @@ type Config struct {
 	// Workloads and Measures are names from List. nil means all but the
 	// measures that List marks "only if named". The name scale selects all
 	// measures that start with scale/. If Workloads is set, measures without a
-	// workload are left out.
+	// workload run only if Measures names them.
 	Workloads, Measures []string
 	// Time is about how long each comparison takes. 0 means 600 ms.
 	Time time.Duration
@@ -235,7 +235,7 @@ func (c Config) plan() (work []job, err error) {
 		}
 	}
 	for _, m := range wanted {
-		if m.on == noWorkload && c.Workloads == nil {
+		if m.on == noWorkload && (c.Workloads == nil || c.Measures != nil) {
 			work = append(work, job{measure: m})
 		}
 	}
