@@ -21,10 +21,11 @@ type Change struct {
 // Such a result is also judged by the other baselines, such as memcpy, and so is a speed without
 // a baseline. A value below a tenth of its target is never worse.
 //
-// Each side may have a result several times, from several runs. Every later run must then be worse
-// than every earlier one, and the Change has the two that are closest. They must differ by more
-// than the noise: twice the Spread of either side, or twice the spread between its runs. That is at
-// least 10 %, or 40 % with fewer than three earlier runs, since those may have been lucky.
+// Each side may have a result several times, from several runs. The best of the later runs is then
+// ignored, since a shared machine has fast moments. All others must be worse than every earlier one,
+// and the Change has the two that are closest. They must differ by more than the noise: twice the
+// Spread of either side, or twice the spread between its runs. That is at least 10 %, or 40 % with
+// fewer than three earlier runs, since those may have been lucky.
 func Worse(before, after []Result) (worse []Change, compared int) {
 	earlier, later := byKey(before), byKey(after)
 	machine := machineFactor(earlier, later)
@@ -40,6 +41,11 @@ func Worse(before, after []Result) (worse []Change, compared int) {
 			least = unknownNoise
 		}
 		c := closest(was, now, machine)
+		if len(now) > 1 {
+			best := slices.Index(now, c.After)
+			now = slices.Delete(now, best, best+1)
+			c = closest(was, now, machine)
+		}
 		if c.Factor*(1+max(least, noise(was), noise(now))) < 1 {
 			worse = append(worse, c)
 		}

@@ -16,8 +16,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/printable"
 )
 
-// mostRuns is the number of runs in which a result must be worse to fail --against.
-const mostRuns = 5
+// mostRuns is the number of runs after which a result fails --against. bench.Worse ignores the best.
+const mostRuns = 6
 
 // compare prints which results are worse than earlier, and returns an error if any is.
 func (o *options) compare(ctx context.Context, results []bench.Result) error {
@@ -38,7 +38,7 @@ func (o *options) compare(ctx context.Context, results []bench.Result) error {
 		fmt.Fprintln(os.Stderr, printable.Line(line))
 	}
 	if worse != nil {
-		return fmt.Errorf("%d of %d results are worse than in %s, in each of %d runs", len(worse), compared, o.against, mostRuns)
+		return fmt.Errorf("%d of %d results are worse than in %s, in at least %d of %d runs", len(worse), compared, o.against, mostRuns-1, mostRuns)
 	}
 	fmt.Fprintf(os.Stderr, "none of %d results is worse than in %s\n", compared, o.against)
 	return nil

@@ -75,7 +75,7 @@ func TestGateMeasuresOnlySuspectsAgain(t *testing.T) {
 		asked = append(asked, len(suspects))
 		return run(10, 100, 50), nil
 	})
-	if err != nil || compared != 3 || len(worse) != 1 || worse[0].After.Measure != "2" || !slices.Equal(asked, []int{2, 1, 1, 1}) {
+	if err != nil || compared != 3 || len(worse) != 1 || worse[0].After.Measure != "2" || !slices.Equal(asked, []int{2, 2, 1, 1, 1}) {
 		t.Errorf("%v of %d are worse, after measuring %v again; error %v", worse, compared, asked, err)
 	}
 	for _, failure := range []error{nil, errors.New("killed")} {

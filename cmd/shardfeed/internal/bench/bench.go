@@ -54,7 +54,7 @@ absolute values. The first run writes the data below the user's cache directory,
 or --dir. Every byte of an epoch is verified before its speed is measured.
 
 With --against, the exit status is 1 if a result is worse than in earlier runs,
-beyond noise. A result that seems worse is measured up to four more times, in
+beyond noise. A result that seems worse is measured up to five more times, in
 new processes. Append three or more runs to the file to see changes below 40 %.
 
 Some measures run only if --measure names them: see --list. remote counts what
