@@ -32,6 +32,7 @@ type BatchNorm struct {
 	Frozen bool
 
 	ownParams
+	recaller
 	x, y, dx   Matrix
 	count      float64   // values per channel in the batch, on all ranks
 	mean, m2   []float64 // by channel: mean, and sum of squared differences from it
@@ -119,6 +120,7 @@ func (l *BatchNorm) Forward(p *Pass, x Matrix) (Matrix, error) {
 		l.sumDy, l.sumDyXmu = l.both[:l.Channels], l.both[l.Channels:]
 	}
 	l.x = x
+	l.ranIn(p)
 	y := p.result(&l.y, x.Rows, out)
 	l.normalized = p.Train && !l.Frozen
 	if l.normalized {
@@ -230,6 +232,9 @@ func (l *BatchNorm) track() {
 // and the sum of dy to the gradient of the bias. Even with a Group, it uses
 // only this rank's rows: DDP adds up the ranks.
 func (l *BatchNorm) Gradient(dy Matrix) {
+	if l.recall() != nil {
+		return
+	}
 	clear(l.both)
 	l.planes(func(c, from, to int) {
 		a, b := sums(dy.Data[from:to], l.x.Data[from:to], l.mean[c])
@@ -251,6 +256,9 @@ func (l *BatchNorm) Gradient(dy Matrix) {
 // (x-mean)·invstd²·mean(dy·(x-mean)))·invstd·weight. The means of dy are over
 // the whole batch, or 0 if Forward used the running statistics.
 func (l *BatchNorm) Backward(p *Pass, dy Matrix) (Matrix, error) {
+	if err := l.recall(); err != nil {
+		return Matrix{}, err
+	}
 	l.dx = l.dx.Resize(dy.Rows, dy.Cols)
 	total := l.both
 	if l.normalized && l.Group != nil {

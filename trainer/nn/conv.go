@@ -25,6 +25,7 @@ type Conv2D struct {
 	NoBias        bool // leaves out the bias, as is usual before a BatchNorm
 
 	affine
+	recaller
 	fanOut   bool // chooses the first values of torchvision's ResNets
 	x, y, dx Matrix
 	convScratch
@@ -111,6 +112,7 @@ func (l *Conv2D) Forward(p *Pass, x Matrix) (Matrix, error) {
 	}
 	area := l.area()
 	l.x = x
+	l.ranIn(p)
 	y := p.result(&l.y, x.Rows, out)
 	weight := l.Params()[0].Value.Host
 	for from := 0; from < x.Rows; from += l.rowsPerProduct() {
@@ -136,6 +138,9 @@ func (l *Conv2D) Forward(p *Pass, x Matrix) (Matrix, error) {
 
 // Gradient adds the gradients of weight and bias.
 func (l *Conv2D) Gradient(dy Matrix) {
+	if l.recall() != nil {
+		return
+	}
 	weight, area := l.params[0], l.area()
 	if !l.NoBias && trained(l.params[1]) {
 		bias := l.params[1]
@@ -162,6 +167,9 @@ func (l *Conv2D) Gradient(dy Matrix) {
 
 // Backward returns the gradient with respect to x.
 func (l *Conv2D) Backward(_ *Pass, dy Matrix) (Matrix, error) {
+	if err := l.recall(); err != nil {
+		return Matrix{}, err
+	}
 	l.dx = l.dx.Resize(dy.Rows, l.In*l.Height*l.Width)
 	clear(l.dx.Data)
 	for from := 0; from < dy.Rows; from += l.rowsPerProduct() {

@@ -30,7 +30,7 @@ func (m Matrix) Resize(rows, cols int) Matrix {
 // has a new Pass.
 type Pass struct {
 	Context context.Context // ends the communication with other ranks
-	Train   bool            // gradients follow; otherwise layers must not change their state, and a model keeps no outputs for Backward
+	Train   bool            // gradients follow; otherwise layers must not change their state
 	Layer   int             // index of the layer in the net; inside a Sequential or Residual -1, -2, … in the order of running
 	Seed    uint64          // of the run
 	Epoch   int

@@ -19,6 +19,7 @@ type Linear struct {
 	In, Out int // number of inputs and outputs
 
 	affine
+	recaller
 	x     Matrix
 	y, dx Matrix
 }
@@ -51,6 +52,7 @@ func (l *Linear) Forward(p *Pass, x Matrix) (Matrix, error) {
 		return Matrix{}, err
 	}
 	l.x = x
+	l.ranIn(p)
 	y := p.result(&l.y, x.Rows, out)
 	if x.Rows == 0 {
 		return y, nil
@@ -66,6 +68,9 @@ func (l *Linear) Forward(p *Pass, x Matrix) (Matrix, error) {
 // Gradient adds dyᵀ·x to the gradient of the weight, and the sum of the rows of
 // dy to the gradient of the bias.
 func (l *Linear) Gradient(dy Matrix) {
+	if l.recall() != nil {
+		return
+	}
 	weight, bias := l.params[0], l.params[1]
 	if bias.Role == trainer.Trained {
 		for i := range dy.Rows {
@@ -79,6 +84,9 @@ func (l *Linear) Gradient(dy Matrix) {
 
 // Backward returns dy·W.
 func (l *Linear) Backward(_ *Pass, dy Matrix) (Matrix, error) {
+	if err := l.recall(); err != nil {
+		return Matrix{}, err
+	}
 	l.dx = l.dx.Resize(dy.Rows, l.In)
 	if dy.Rows > 0 {
 		l.mul.NN(l.dx.Data, dy.Data, l.params[0].Value.Host, dy.Rows, l.In, l.Out)
@@ -121,6 +129,7 @@ func uniform(r *rand.Rand, params []*trainer.Param, inputs int) {
 // loss.
 type ReLU struct {
 	noParams
+	recaller
 	y, dx Matrix
 	// These find a second use in a model that doesn't check its net.
 	forwards int  // in training, since the last Backward
@@ -141,6 +150,7 @@ func (l *ReLU) Forward(p *Pass, x Matrix) (Matrix, error) {
 		l.forwards++
 	}
 	l.lost = false
+	l.ranIn(p)
 	y := p.result(&l.y, x.Rows, out)
 	for i, v := range x.Data[:len(y.Data)] {
 		y.Data[i] = max(v, 0)
@@ -150,6 +160,9 @@ func (l *ReLU) Forward(p *Pass, x Matrix) (Matrix, error) {
 
 // Backward returns dy, with 0 wherever y is 0.
 func (l *ReLU) Backward(_ *Pass, dy Matrix) (Matrix, error) {
+	if err := l.recall(); err != nil {
+		return Matrix{}, err
+	}
 	if l.lost {
 		return Matrix{}, usedTwice(l.name())
 	}

@@ -6,7 +6,8 @@
 // Formulas, parameters and their names are those of PyTorch, so checkpoints can
 // be exchanged. Layers process a whole batch at once, one example per row.
 // Equal inputs give equal bits. Layers reuse their memory: after the first step
-// they hardly allocate any. A prediction keeps only a few layers' outputs at a time.
+// they hardly allocate any. A prediction keeps only a few layers' outputs at a time,
+// so it runs again if the program then calls a layer's Gradient or Backward.
 //
 // Matrix products use one of several libraries; see [SetBLAS].
 package nn

@@ -40,8 +40,8 @@ func (o *outputs) take(rows, cols int) Matrix {
 	return o.buffers[i].Matrix
 }
 
-// predicting reports whether a model of this package runs p, and no backward pass follows.
-func (p *Pass) predicting() bool { return p.traced() && p.trace.predicting }
+// predicting reports whether the layers of p share their outputs.
+func (p *Pass) predicting() bool { return p.traced() && p.trace.prediction != nil }
 
 // lending reports whether the running layer may return a shared buffer.
 func (p *Pass) lending() bool { return p.predicting() && p.trace.outputs.lending }

@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"runtime"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -113,5 +114,66 @@ func TestSharedOutputsEqualOwnOutputs(t *testing.T) {
 				t.Fatalf("seed %d, %d rows: got %v, want %v, error %v", seed, rows, got, want.Data, err)
 			}
 		}
+	}
+}
+
+// A program may go backward from a prediction, as for a saliency map.
+func TestBackwardAfterPrediction(t *testing.T) {
+	const rows, side = 2, 32
+	model := predictor(t, nn.ResNet18(3, side, side, 4))
+	backward := func() (all []float32) {
+		for _, p := range model.Params() {
+			p.Grad.Host = make([]float32, p.Len())
+		}
+		dy := nn.Matrix{Rows: rows, Cols: 4, Data: []float32{1, 0, 0, 0, 0, 0, 1, 0}}
+		for _, l := range slices.Backward(model.Net) {
+			l.Gradient(dy)
+			var err error
+			if dy, err = l.Backward(new(nn.Pass), dy); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, p := range model.Params() {
+			all = append(all, p.Grad.Host...)
+		}
+		return append(all, dy.Data...)
+	}
+	r := rand.New(rand.NewPCG(1, 0))
+	for round := range 2 { // the second finds the outputs of the first in the layers
+		x := nn.Matrix{}.Resize(rows, 3*side*side)
+		for i := range x.Data {
+			x.Data[i] = r.Float32()
+		}
+		logitsOfValues(t, model, x.Data, rows, 3, side, side)
+		got := backward()
+		if _, err := (&nn.Sequential{Net: model.Net}).Forward(new(nn.Pass), x); err != nil {
+			t.Fatal(err)
+		}
+		if !slices.Equal(got, backward()) {
+			t.Errorf("round %d: the gradients after Logits differ from those after Forward", round)
+		}
+	}
+}
+
+// probing is a program's own layer that goes backward within its Forward.
+type probing struct{ nn.Sequential }
+
+func (l *probing) Forward(p *nn.Pass, x nn.Matrix) (nn.Matrix, error) {
+	y, err := l.Sequential.Forward(p, x)
+	if err != nil {
+		return y, err
+	}
+	l.Gradient(y)
+	return l.Backward(p, y)
+}
+
+func TestBackwardWithinPredictionFails(t *testing.T) {
+	model := predictor(t, []nn.Layer{&probing{nn.Sequential{Net: []nn.Layer{new(nn.ReLU)}}}})
+	b, err := batch.From(batch.Step{Samples: []int{0}}, batch.Values("image", []float32{-1, 2}, 2))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := model.Logits(t.Context(), b, nil); err == nil || !strings.Contains(err.Error(), "a new Pass") {
+		t.Errorf("the error is %v, want one that advises a new Pass", err)
 	}
 }

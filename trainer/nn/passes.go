@@ -27,6 +27,7 @@ type passes struct {
 	xs, dys     copies
 	pass        Pass
 	trace       trace
+	prediction  prediction // the last one
 }
 
 // init sets the first values of all parameters.
@@ -121,7 +122,12 @@ func (m *passes) run(ctx context.Context, net []Layer, b *batch.Batch, column ba
 		return Matrix{}, err
 	}
 	m.pass = Pass{Context: ctx, Train: train, Seed: m.seed, Epoch: b.Epoch, Samples: b.Samples}
-	return m.forward(net, x, shapeOf(column.Shape))
+	in := shapeOf(column.Shape)
+	if !train {
+		m.prediction = prediction{model: m, pass: m.pass, net: net, x: x, in: in}
+		m.trace.prediction = &m.prediction
+	}
+	return m.forward(net, x, in)
 }
 
 // empty makes both passes without any rows.
@@ -169,7 +175,6 @@ var pixelValue = func() (s [256]float32) {
 func (m *passes) forward(net []Layer, x Matrix, in shape) (Matrix, error) {
 	m.trace.begin(in)
 	defer m.trace.end()
-	m.trace.predicting = !m.pass.Train
 	m.pass.trace = &m.trace
 	m.pass.note(x, in)
 	for i := range net {
@@ -182,7 +187,7 @@ func (m *passes) forward(net []Layer, x Matrix, in shape) (Matrix, error) {
 		x = y
 	}
 	m.output = m.pass.shapeOf(x)
-	return x, nil
+	return x, m.trace.err
 }
 
 // backward adds the gradients of all trained parameters, and calls ready from

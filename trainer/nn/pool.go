@@ -15,6 +15,7 @@ type MaxPool2D struct {
 	Stride              int // distance between squares; 0 means Size
 	Padding             int // how far squares reach over each edge; at most Size/2
 
+	recaller
 	x, y, dx Matrix
 	at       []int // indexes in x.Data of the maxima: of a line of y if tiled, or else of all
 }
@@ -52,9 +53,10 @@ func (l *MaxPool2D) Forward(p *Pass, x Matrix) (Matrix, error) {
 		return Matrix{}, err
 	}
 	l.x = x
+	l.ranIn(p)
 	y := p.result(&l.y, x.Rows, out)
 	if !l.tiled() {
-		l.search(y, !p.predicting())
+		l.search(y, !p.lending())
 		return y, nil
 	}
 	l.lines(func(line []float32, first int) {
@@ -99,6 +101,9 @@ func (l *MaxPool2D) search(out Matrix, remember bool) {
 // Backward returns dy at the indexes of the maxima, and 0 elsewhere. If a
 // square has equal maxima, the first one counts.
 func (l *MaxPool2D) Backward(_ *Pass, dy Matrix) (Matrix, error) {
+	if err := l.recall(); err != nil {
+		return Matrix{}, err
+	}
 	l.dx = l.dx.Resize(l.x.Rows, l.x.Cols)
 	clear(l.dx.Data)
 	if !l.tiled() {

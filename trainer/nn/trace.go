@@ -19,7 +19,7 @@ type trace struct {
 	holder *claim.Holder      // of the model; nil if the program's own model runs the pass
 	warned bool               // of the layout of the input
 
-	predicting bool // whether no backward pass follows
+	prediction *prediction // the running one; nil if each layer keeps its output
 	outputs    outputs
 }
 
@@ -35,7 +35,10 @@ func (t *trace) begin(input shape) {
 	t.active = true
 }
 
-func (t *trace) end() { t.active = false }
+func (t *trace) end() {
+	t.active = false
+	t.prediction = nil
+}
 
 func (p *Pass) traced() bool { return p != nil && p.trace != nil && p.trace.active }
 
