@@ -145,26 +145,12 @@ func (r *replacer) good(ctx context.Context, step Step) (_ Step, err error) {
 // a bad sample if no replacement fits.
 func (r *replacer) withinLimit(step Step, limit *grouplimit.Limit) (Step, error) {
 	candidates := func(sample int) iter.Seq[int] { return r.candidates(step.Epoch, sample) }
+	isGood := func(sample int) bool { return !r.isBad(sample) }
 	for g, end := range step.Groups[1:] {
 		group := step.Samples[step.Groups[g]:end]
-		var good, bad, places []int
-		for i, sample := range group {
-			if r.isBad(sample) {
-				bad = append(bad, sample)
-				places = append(places, i)
-			} else {
-				good = append(good, sample)
-			}
-		}
-		if bad == nil {
-			continue
-		}
-		chosen := limit.Fill(good, bad, candidates)
-		if len(good)+len(chosen) == 0 {
-			return step, fmt.Errorf("no sample that fits the limit can be read: %w", r.bad[bad[0]])
-		}
-		for i, other := range chosen {
-			group[places[i]] = other
+		limit.Replace(group, r.isBad, candidates)
+		if len(group) > 0 && !slices.ContainsFunc(group, isGood) {
+			return step, fmt.Errorf("no sample that fits the limit can be read: %w", r.bad[group[0]])
 		}
 	}
 	return r.withoutBad(step)

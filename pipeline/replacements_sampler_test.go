@@ -2,6 +2,7 @@ package pipeline_test
 
 import (
 	"context"
+	"slices"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -46,6 +47,35 @@ func TestReplacementsFitTheGroupsOfASampler(t *testing.T) {
 			cfg := failingFor(isBad)
 			cfg.Sampler = func([]int) (sampler.Order, error) { return order, nil }
 			checkLimit(t, func() (*pipeline.Pipeline, error) { return pipeline.New(limitData{}, cfg) }, isBad, kind.takes)
+		}
+	}
+}
+
+func TestReplacementsOfALostShardFitTheGroupsOfASampler(t *testing.T) {
+	const limit = 12
+	data := newLossy(t, 0, 4, 1)
+	data.lose(t, 1)
+	lengths := make([]int, 4*shardRows)
+	for sample := range lengths {
+		lengths[sample] = 1 + sample%5
+	}
+	order, err := sampler.Packed(lengths, limit)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cfg := pipeline.Config{BatchSize: 1, Sampler: func([]int) (sampler.Order, error) { return order, nil }}
+	cfg.Columns = []string{"id"}
+	got := passOf(t, filesAt(data.remote()), skipping(shardRows, cfg), 0, 0)
+	if got.err != nil || len(got.ids()) != len(lengths) {
+		t.Fatalf("%d rows, want %d: %v", len(got.ids()), len(lengths), got.err)
+	}
+	for _, row := range got.steps {
+		tokens := 0
+		for _, id := range row {
+			tokens += lengths[id]
+		}
+		if tokens > limit || slices.ContainsFunc(row, func(id int) bool { return id/shardRows == 1 }) {
+			t.Errorf("the row of %v has %d tokens: want at most %d, and no lost sample", row, tokens, limit)
 		}
 	}
 }

@@ -1,6 +1,6 @@
 // Package grouplimit chooses replacements that keep a bucket or a packed row within its limit.
 //
-// Of all choices that fit, [Limit.Fill] takes the one that replaces the most samples, and then the one
+// Of all choices that fit, [Limit.Replace] takes the one that replaces the most samples, and then the one
 // whose candidates come first. This order doesn't depend on which samples are known to be bad. So once a
 // choice can be read, it is the one that full knowledge would give, whatever other steps have found before.
 package grouplimit
@@ -35,10 +35,28 @@ func (l load) with(n int, length float64) load {
 	return load{l.samples + n, l.sum + float64(n)*length, max(l.longest, length)}
 }
 
-// Fill returns replacements for the bad samples of a group, whose other samples are good. candidates
-// yields the samples that may replace one, the best first. If the group has no room to replace them all,
-// the result is shorter than bad.
-func (l *Limit) Fill(good, bad []int, candidates func(sample int) iter.Seq[int]) []int {
+// Replace puts other samples in place of the bad ones of a group. candidates yields the samples that may
+// replace one, the best first. If the group has no room to replace them all, the last bad ones stay.
+func (l *Limit) Replace(group []int, isBad func(sample int) bool, candidates func(sample int) iter.Seq[int]) {
+	var good, bad, places []int
+	for i, sample := range group {
+		if isBad(sample) {
+			bad = append(bad, sample)
+			places = append(places, i)
+		} else {
+			good = append(good, sample)
+		}
+	}
+	if bad == nil {
+		return
+	}
+	for i, other := range l.fill(good, bad, candidates) {
+		group[places[i]] = other
+	}
+}
+
+// fill returns replacements for as many of the bad samples as fit beside the good ones.
+func (l *Limit) fill(good, bad []int, candidates func(sample int) iter.Seq[int]) []int {
 	size := l.Size(bad[0])
 	fits := func(group load) bool {
 		if l.Packed {

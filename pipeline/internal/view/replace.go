@@ -29,6 +29,7 @@ const replacementSalt = 0x6c6f73745f726f77
 
 // Replace returns the step with other samples in place of the lost ones. Each comes from the same
 // source and selection, and is one of those that allowed returns, which is called only if a sample is lost.
+// In a group with a limit, it also fits. If none does, the lost sample stays.
 func (r *Replacer) Replace(step batch.Step, lost *Losses, allowed func() (*Allowed, error)) (batch.Step, error) {
 	if lost.files == nil || !slices.ContainsFunc(step.Samples, lost.Has) { // the usual case needs no look at each sample
 		return step, nil
@@ -37,32 +38,52 @@ func (r *Replacer) Replace(step batch.Step, lost *Losses, allowed func() (*Allow
 	if err != nil {
 		return step, err
 	}
+	candidates := func(sample int) iter.Seq[int] { return r.usable(sample, step.Epoch, lost, among) }
+	limited := among.Limit != nil && step.Groups != nil
 	samples := slices.Clone(step.Samples)
 	for k, sample := range step.Samples {
 		if !lost.Has(sample) {
 			continue
 		}
-		if samples[k], err = r.replacement(sample, step.Epoch, lost, among); err != nil {
-			return step, err
+		other, ok := firstOf(candidates(sample))
+		if !ok {
+			return step, lost.reader.rows.sourceOf(sample).errorf("all of its rows that this run reads are lost, so none can replace them: restore the files")
+		}
+		if !limited {
+			samples[k] = other
+		}
+	}
+	if limited {
+		for g, end := range step.Groups[1:] {
+			among.Limit.Replace(samples[step.Groups[g]:end], lost.Has, candidates)
 		}
 	}
 	step.Samples = samples
 	return step, nil
 }
 
-func (r *Replacer) replacement(sample, epoch int, lost *Losses, among *Allowed) (int, error) {
+func firstOf(samples iter.Seq[int]) (int, bool) {
+	for sample := range samples {
+		return sample, true
+	}
+	return 0, false
+}
+
+// usable yields the candidates for a lost sample that are allowed and aren't lost.
+func (r *Replacer) usable(sample, epoch int, lost *Losses, among *Allowed) iter.Seq[int] {
 	set, offset := lost.reader.rows, 0
 	for set.children != nil {
 		i := interval(set.childStarts, sample-offset)
 		set, offset = set.children[i], offset+set.childStarts[i]
 	}
 	source := set.sourceOf(sample - offset)
-	for other := range r.candidates(set, sample-offset, epoch) {
-		if !lost.has(set, other) && set.sourceOf(other) == source && among.Has(offset+other) {
-			return offset + other, nil
+	return func(yield func(int) bool) {
+		for other := range r.candidates(set, sample-offset, epoch) {
+			if !lost.has(set, other) && set.sourceOf(other) == source && among.Has(offset+other) && !yield(offset+other) {
+				return
+			}
 		}
 	}
-	return 0, source.errorf("all of its rows that this run reads are lost, so none can replace them: restore the files")
 }
 
 // sourceOf returns the set with the table or plan that has a sample. If a plan packs several sources,
