@@ -76,9 +76,9 @@ func planOf(c Config, data runstate.Data, run runstate.State) (*plan, error) {
 		return nil, err
 	}
 	p := &plan{runState: run, sampler: d, batches: d.Batches()}
-	if p.steps = p.batches.Steps(); c.DropLast {
-		p.steps = wholeSteps(d)
-	}
+	counted := p.batches
+	counted.DropLast = c.DropLast
+	p.steps = counted.Steps()
 	p.splitSteps(c, false)
 	return p, nil
 }
@@ -100,12 +100,6 @@ func streamPlanOf(c Config, data runstate.Data, run streamstate.Run) (*plan, err
 	}
 	p.splitSteps(c, data.Set.Endless())
 	return p, nil
-}
-
-// wholeSteps returns the number of steps in which every rank has a full batch.
-func wholeSteps(d sampler.Distributed) int {
-	d.Rank = (d.Global - 1) % max(1, d.World) // it gets the last position of a step
-	return d.Len() / sampler.PerRank(d.Global, d.World, d.Rank)
 }
 
 // splitSteps applies Config.Accumulation to a new plan, which then gives batches instead of optimizer steps.

@@ -45,3 +45,12 @@ func checkDropLast(t *testing.T, d sampler.Distributed) {
 		}
 	}
 }
+
+func TestDropLastWithAnotherSize(t *testing.T) {
+	plan := sampler.Distributed{Order: sampler.Shuffled(30), Global: 8}.Batches()
+	plan.Size = 2
+	plan.DropLast = true
+	if got := len(slices.Collect(plan.Epoch(0, 0))); got != 15 {
+		t.Errorf("30 samples make %d steps of 2, want 15", got)
+	}
+}

@@ -150,7 +150,9 @@ func (d Distributed) deal(epoch, skip int) iter.Seq[int] {
 func (d Distributed) Batches() batch.Plan {
 	d.checkGlobal()
 	p := batch.Plan{Samples: d.deal, Len: d.Len(), Padded: d.Padded(), Size: PerRank(d.Global, d.World, d.Rank)}
-	p.Leftover = p.Len - d.fullSteps()*p.Size
+	if d.World > 1 { // a single rank may give its plan another Size
+		p.Leftover = p.Len - d.fullSteps()*p.Size
+	}
 	if o, ok := d.Order.(*groups); ok {
 		p.Group = func(epoch int) func(group int) []int { return o.members(d.Seed, epoch) }
 	}
@@ -159,13 +161,8 @@ func (d Distributed) Batches() batch.Plan {
 
 // fullSteps returns the number of steps in which every rank has a full batch.
 func (d Distributed) fullSteps() int {
-	whole := d.Order.Len() / d.Global
-	for d.Rank = range d.world() {
-		if h := d.rankPositions(); h.len()/h.share == whole {
-			return whole
-		}
-	}
-	return whole + 1 // padding fills the last step
+	d.Rank = (d.Global - 1) % d.world() // it gets the last position of a step
+	return d.Len() / PerRank(d.Global, d.World, d.Rank)
 }
 
 // Steps returns the number of steps in an epoch. It panics if Global is 0.
