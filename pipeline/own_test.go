@@ -251,6 +251,10 @@ func TestOwnDataThatBreaksItsContract(t *testing.T) {
 		"keep them the same": func(b *batch.Batch) (*batch.Batch, error) {
 			return batch.From(b.Step, batch.Values(fmt.Sprint(b.Rows()), b.Samples))
 		},
+		"use SetNull": func(b *batch.Batch) (*batch.Batch, error) {
+			b.Nulls = map[string][]batch.Null{"id": make([]batch.Null, 1)}
+			return b, nil
+		},
 		"no batch":         func(*batch.Batch) (*batch.Batch, error) { return nil, nil },
 		"panicked: broken": func(*batch.Batch) (*batch.Batch, error) { panic("broken") },
 	} {

@@ -72,7 +72,7 @@ func (c *Config) transform(ctx context.Context, in *batch.Batch) (*batch.Batch, 
 			out.Sources, out.Origins, out.Nulls = nil, nil, nil
 			inheritMetadata(out, before, step.Samples)
 		}
-		if err := checkNulls(out, "Config.Transform"); err != nil {
+		if err := view.CheckNulls(out, "Config.Transform"); err != nil {
 			return nil, err
 		}
 		return out, nil
@@ -99,22 +99,12 @@ func (c Config) adoptBatch(b *batch.Batch, step batch.Step, from string) (*batch
 	if err != nil {
 		return nil, fmt.Errorf("pipeline: the batch from %s: %w", from, err)
 	}
-	if err := checkNulls(b, from); err != nil {
+	if err := view.CheckNulls(b, from); err != nil {
 		b.Release()
 		return nil, err
 	}
 	c.setStep(b, step, from)
 	return b, nil
-}
-
-// checkNulls fails if the program has set Nulls that belong to other rows.
-func checkNulls(b *batch.Batch, from string) error {
-	for column, nulls := range b.Nulls {
-		if nulls != nil && len(nulls) != len(b.Samples) {
-			return fmt.Errorf("pipeline: the batch from %s has %d samples, but %d Nulls for column %q: give one for each sample, or use SetNull", from, len(b.Samples), len(nulls), column)
-		}
-	}
-	return nil
 }
 
 // setStep gives a batch the epoch, index and padding of a step.

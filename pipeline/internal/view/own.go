@@ -94,21 +94,26 @@ func (s *ownSource) read(ctx context.Context, step batch.Step) (b *batch.Batch, 
 	}
 	if err := s.check(b, step); err != nil {
 		b.Release()
-		return nil, fmt.Errorf("pipeline: %s: Data.Read %w", s.name, err)
+		return nil, err
 	}
 	return b, nil
 }
 
 func (s *ownSource) check(b *batch.Batch, step batch.Step) error {
 	if !slices.Equal(b.Samples, step.Samples) || b.Layout.Rows() != len(step.Samples) {
-		return fmt.Errorf("returned the samples %v for %v: return all of them, in their order", b.Samples, step.Samples)
+		return fmt.Errorf("pipeline: %s: Data.Read returned the samples %v for %v: return all of them, in their order", s.name, b.Samples, step.Samples)
 	}
 	if s.fields != nil && !slices.EqualFunc(b.Layout.Fields(), s.fields, batch.Field.Equal) {
-		return fmt.Errorf("returned the columns %v, and %v before: keep them the same, and use batch.Ragged for rows that differ in length", b.Layout.Fields(), s.fields)
+		return fmt.Errorf("pipeline: %s: Data.Read returned the columns %v, and %v before: keep them the same, and use batch.Ragged for rows that differ in length", s.name, b.Layout.Fields(), s.fields)
 	}
+	return CheckNulls(b, s.name)
+}
+
+// CheckNulls fails if the program has set Nulls that belong to other rows.
+func CheckNulls(b *batch.Batch, from string) error {
 	for column, nulls := range b.Nulls {
 		if nulls != nil && len(nulls) != len(b.Samples) {
-			return fmt.Errorf("returned %d samples, but %d Nulls for column %q: give one for each sample, or use SetNull", len(b.Samples), len(nulls), column)
+			return fmt.Errorf("pipeline: the batch from %s has %d samples, but %d Nulls for column %q: give one for each sample, or use SetNull", from, len(b.Samples), len(nulls), column)
 		}
 	}
 	return nil
