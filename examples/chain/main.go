@@ -5,12 +5,14 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
 	"io/fs"
 	"log"
 	"math"
+	"strconv"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/loader"
@@ -51,9 +53,15 @@ func main() {
 	ddp, err := trainer.New(ctx, process.Group, model, sgd, trainer.Config{}) // DistributedDataParallel
 	check(err)
 	var cursor sampler.Cursor // the start, unless there is a checkpoint
-	saved, err := checkpoint.Load("chain-checkpoints", checkpoint.Latest, &cursor)
+	var state json.RawMessage
+	saved, err := checkpoint.Load("chain-checkpoints", checkpoint.Latest, &state)
 	if !errors.Is(err, fs.ErrNotExist) {
 		check(err)
+		if epochs, err := strconv.Atoi(string(state)); err == nil { // as v0.3.0 saves it
+			cursor = whole.Cursor(epochs, 0)
+		} else {
+			check(json.Unmarshal(state, &cursor))
+		}
 		check(ddp.Restore(ctx, saved.Step, saved.Tensors)) // load_state_dict
 	}
 	start, err := whole.Resume(cursor)

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
 
@@ -80,6 +81,29 @@ func TestResumesWithinAnEpoch(t *testing.T) {
 		t.Fatalf("the first start printed %d lines, want 3 for each rank:\n%s", n, first)
 	}
 	if got := byRank(first + mustRun(t, 2)); !slices.Equal(got, want) {
+		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+}
+
+// The state of a checkpoint of v0.3.0 is the number of finished epochs.
+func TestResumesFromANumberOfEpochs(t *testing.T) {
+	t.Chdir(t.TempDir())
+	mustRun(t, 1)
+	saved, err := checkpoint.Load("chain-checkpoints", checkpoint.Latest, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := mustRun(t, 1)
+	t.Chdir(t.TempDir())
+	saved.State = 2
+	old := t.TempDir() // this process keeps its lock, so the program gets a copy
+	if err := checkpoint.Save(old, saved, 1); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.CopyFS("chain-checkpoints", os.DirFS(old)); err != nil {
+		t.Fatal(err)
+	}
+	if got := mustRun(t, 1); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }
