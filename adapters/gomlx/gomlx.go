@@ -53,7 +53,7 @@ func (*Dataset) Name() string { return "shardfeed" }
 // Last returns the step of the last batch that Iter has yielded. ok is false before the first.
 // In a hook such as train.EveryNSteps, and after the loop, the model has been trained on that batch,
 // unless another train.Dataset reads ahead from this one. Save the cursor with the model:
-// Cursor(step) of a pipeline, or Cursor(step.Epoch, step.Index+1) of a sampler.
+// Cursor(step) of a pipeline, or CursorAfter(step) of a sampler.
 func (d *Dataset) Last() (step batch.Step, ok bool) {
 	if d.last == nil {
 		return batch.Step{}, false
