@@ -268,3 +268,35 @@ func TestOwnDataThatBreaksItsContract(t *testing.T) {
 		}
 	}
 }
+
+// The lengths of own data are read in several parts.
+func TestManyOwnRowsAreBucketedLikeAFile(t *testing.T) {
+	data := notes{seed: 1, rows: 600}
+	cfg := pipeline.Config{Options: shards.Options{Cache: t.TempDir()}}
+	want := printedRun(t, pipeline.Files(data.written(t), shards.Options{}).Bucket(400, ""), cfg, sampler.Cursor{})
+	checkSameSteps(t, "own data", printedRun(t, data.own().Bucket(400, ""), cfg, sampler.Cursor{}), want)
+}
+
+func TestOwnDataKeepsItsNulls(t *testing.T) {
+	data := notes{rows: 4, change: func(b *batch.Batch) (*batch.Batch, error) {
+		for row, sample := range b.Samples {
+			b.SetNull("seconds", row, batch.Null{Row: sample == 2})
+		}
+		return b, nil
+	}}
+	for _, columns := range [][]string{nil, {"seconds"}} {
+		p, err := data.own().Open(t.Context(), pipeline.Config{Options: shards.Options{Columns: columns}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer p.Close()
+		b, err := p.Read(t.Context(), batch.Step{Samples: []int{3, 2}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if b.Null("seconds", 0).Any() || !b.Null("seconds", 1).Row {
+			t.Errorf("columns %q: the nulls are %v, want one in row 1", columns, b.Nulls)
+		}
+		b.Release()
+	}
+}

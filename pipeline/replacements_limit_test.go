@@ -145,3 +145,27 @@ func TestReplacementsYieldsRowsThatExceedTheLimitLast(t *testing.T) {
 		t.Errorf("the last row needs %d tokens: the longest never came", most)
 	}
 }
+
+func TestReplacementsFitTheBucketsOfEachSource(t *testing.T) {
+	texts := limitFile(t)
+	limits := []int{4 * limitTokens, limitTokens}
+	sources := []pipeline.Dataset{texts.Bucket(limits[0], "input_ids"), texts.Bucket(limits[1], "input_ids")}
+	isBad := func(sample int) bool { return sample >= limitTexts && sample%10 == 0 }
+	p, err := pipeline.Mix(sources, []float64{1, 4}, 60).Open(t.Context(), failingFor(isBad))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close()
+	for b, err := range p.Epoch(t.Context(), 0, 0) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		var group []int
+		for _, sample := range b.Samples {
+			group = append(group, sample%limitTexts)
+		}
+		if limit := limits[b.Samples[0]/limitTexts]; paddedTokens(group) > limit {
+			t.Errorf("the samples %v take %d tokens, want at most %d", b.Samples, paddedTokens(group), limit)
+		}
+	}
+}
