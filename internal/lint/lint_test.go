@@ -33,7 +33,6 @@ const module = "github.com/shardfeed/shardfeed/"
 // wrong place.
 const policy = `
 internal < github.com/ebitengine/purego
-internal/job/output < shards
 internal/value < batch github.com/apache/arrow/go/v15
 batch    <
 sampler  <

@@ -11,8 +11,8 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/job/output"
 	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/shards/output"
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/internal/fault"
-	"github.com/shardfeed/shardfeed/internal/job/output"
 	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/shards/output"
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
 

@@ -8,7 +8,7 @@ import (
 	"io"
 
 	"github.com/shardfeed/shardfeed/internal/job"
-	"github.com/shardfeed/shardfeed/internal/job/output"
+	"github.com/shardfeed/shardfeed/shards/output"
 )
 
 // overview describes a job to the driver, which is the process that starts its parts.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/job"
-	"github.com/shardfeed/shardfeed/internal/job/output"
+	"github.com/shardfeed/shardfeed/shards/output"
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
 

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/internal/job/output"
 	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/shards/output"
 )
 
 // join checks the parts, gives their tables the same columns, and returns the receipt. It may be

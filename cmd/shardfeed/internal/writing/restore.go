@@ -5,7 +5,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/shardfeed/shardfeed/internal/job/output"
+	"github.com/shardfeed/shardfeed/shards/output"
 )
 
 // restore sets the part to where earlier attempts have left it.

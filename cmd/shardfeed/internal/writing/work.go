@@ -6,7 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/shardfeed/shardfeed/internal/job/output"
+	"github.com/shardfeed/shardfeed/shards/output"
 )
 
 // Each table of a part is a segment of package output. Its directory has these files.

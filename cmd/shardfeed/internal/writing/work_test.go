@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/job/output"
+	"github.com/shardfeed/shardfeed/shards/output"
 )
 
 // addedSegments is an attempt that only notes the segments that are added.
