@@ -47,7 +47,7 @@ func join(dir string, tables []string) error {
 			return err
 		}
 		if i == 0 {
-			all.Schema = index.Schema
+			all.Version, all.Schema = index.Version, index.Schema
 		} else if err := schema.SameFields(tables[0], all.Schema, table, index.Schema); err != nil {
 			return err
 		}

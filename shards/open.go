@@ -11,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/format/arrow"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/manifest"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
@@ -65,6 +66,8 @@ func Open(path string, opts Options) (*Table, error) {
 	for _, c := range rows.Columns() {
 		t.columns = append(t.columns, Column(c))
 	}
+	hasClasses := slices.ContainsFunc(t.columns, func(c Column) bool { return len(c.Classes) > 0 })
+	t.byClass = hasClasses && found.Format != nil && found.Format.ImageFolder
 	t.exact = exactRowsOf(t, path, found, given)
 	return t, nil
 }
@@ -136,7 +139,7 @@ func openRows(path string, found *discover.Found, opts Options) (mapped.Reader, 
 	if opts.Whole {
 		local.Prepare = func(file *ipcfile.File) error {
 			index, _ := found.Indexes.Beside(file.Name)
-			return arrow.KeepWhole(file, opts.reading().WholeColumns(), index != nil)
+			return arrow.KeepWhole(file, opts.reading().WholeColumns(), index != nil, opts.ImageNames)
 		}
 	}
 	t, err := mapped.Open(local, opts.reading())
@@ -151,12 +154,14 @@ func openRows(path string, found *discover.Found, opts Options) (mapped.Reader, 
 	}
 	// Some files are compressed, or have types that can't be read in place. Those with a
 	// checksum were written by this package, so they must be damaged.
-	if index, _ := found.Indexes.Beside(names[0]); index != nil && !errors.Is(err, mapped.ErrMeaning) {
+	if index, _ := found.Indexes.Beside(names[0]); index != nil && index.Version == manifest.Plain && !errors.Is(err, mapped.ErrMeaning) {
 		return nil, err
 	}
 	f, files, err := discover.Format(opts.Context, path, found.Files, opts.decoding().Format)
 	if err != nil {
 		return nil, err
 	}
-	return cache.Open(opts.Context, path, f, files, opts.decoding())
+	decoding := opts.decoding()
+	decoding.Format.ImageNames = opts.ImageNames
+	return cache.Open(opts.Context, path, f, files, decoding)
 }

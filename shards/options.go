@@ -64,6 +64,9 @@ type Options struct {
 	// Matrices name their fields. Every column of a batch is ragged and on the Go heap, and has its
 	// values in an internal encoding that may change.
 	Whole bool
+	// ImageNames is for copies of a table with Whole. An image of an Arrow or Parquet file then keeps the name
+	// of its file, and its column has the kind "value". It has no effect on an index.
+	ImageNames bool
 
 	// Split chooses a split, such as "train". "train+test" joins two, and "all" joins all.
 	// Without it, a directory with several splits is a *SplitError. "*" reads every file,
@@ -193,6 +196,7 @@ func (o Options) decodingOf(found *discover.Found) cache.Options {
 	opts := o.decoding()
 	opts.Counts = found.Counts
 	opts.Format.Classes, opts.Format.EveryIndex = found.Classes, o.Split == discover.EveryFile
+	opts.Format.ImageNames = o.ImageNames && found.Index == nil && (found.Shards != nil || found.Format != nil && found.Format.RichTypes)
 	if found.Format != nil && found.Format.Takes&format.TakesCSV != 0 && o.namesSpaces() {
 		opts.Format.CSV = map[string]string{"skipinitialspace": "false"}
 		maps.Copy(opts.Format.CSV, o.CSV)

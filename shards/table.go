@@ -51,6 +51,7 @@ type Table struct {
 	unpin   func() // see cachedir.Pin
 	oldRows string
 	remote  bool
+	byClass bool       // whether its images are in a folder for each class
 	exact   *exactRows // may be nil
 
 	version    string

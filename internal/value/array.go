@@ -23,6 +23,15 @@ func Array(v []byte) (batch.Column, error) {
 	return a.Column, nil
 }
 
+// TensorOf returns a Tensor as a column with one row. The type of booleans is Bool.
+func TensorOf(v []byte) (batch.Column, error) {
+	c, err := Array(v)
+	if _, name, _, _ := Next(v[header:]); string(name) == "bool" {
+		c.Type = Bool
+	}
+	return c, err
+}
+
 type array struct{ batch.Column }
 
 // add adds the first of some values, which lies in depth lists, and returns the others.

@@ -40,6 +40,25 @@ func (b *Buffer) Row(c batch.Column, kind string, k int, null Nulls) {
 	}
 }
 
+// List adds all rows of a column of numbers or booleans as one list.
+func (b *Buffer) List(items batch.Column, kind string) {
+	if kind == "bool" {
+		b.list(items, Bool, 0, nil)
+	} else {
+		b.list(items, items.Type, 0, nil)
+	}
+}
+
+// Numbers adds a number, or nested lists with a shape.
+func (b *Buffer) Numbers(t batch.Type, shape []int, data []byte) {
+	if len(shape) == 0 {
+		b.Typed(Number, t, data)
+		return
+	}
+	items := batch.Column{Field: batch.Field{Type: max(t, batch.Int8), Shape: shape[1:]}, Rows: shape[0], Data: data} // a boolean has the size of an int8
+	b.list(items, t, 0, nil)
+}
+
 // Null adds a null row of a column with a kind of shards.Column.
 func (b *Buffer) Null(kind string) {
 	defer b.End(b.Begin(Null))

@@ -30,6 +30,8 @@ func AppendJSON(to, v []byte) ([]byte, error) {
 		return appendNumber(to, batch.Type(body[0]), body[1:]), nil
 	case Text:
 		return appendText(to, body), nil
+	case Named:
+		return AppendJSON(to, body)
 	case Bytes:
 		to = base64.StdEncoding.AppendEncode(append(to, '"'), body)
 		return append(to, '"'), nil

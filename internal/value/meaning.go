@@ -18,6 +18,18 @@ type Meaning struct {
 	JSON   bool `json:"json,omitempty"`   // its text is JSON
 	Tagged bool `json:"tagged,omitempty"` // its text is tagged JSON: see AppendTagged
 
+	// Typed says that its Arrow type has the values of rows, as in a file of another program. The type may
+	// be nested, and the inner fields may have meanings too. Only shards with an index.json of version 2 have it.
+	Typed bool `json:"typed,omitempty"`
+
+	Varies   bool `json:"varies,omitempty"`   // its lists have one length only by chance
+	Photo    bool `json:"photo,omitempty"`    // its images are those of a class folder
+	Tensor   bool `json:"tensor,omitempty"`   // rows have its lists as tensors
+	Optional bool `json:"optional,omitempty"` // rows lack this field of a struct where it is null
+	AsJSON   bool `json:"as_json,omitempty"`  // batches have it as one column of tagged JSON
+	AsBytes  bool `json:"as_bytes,omitempty"` // batches have only the bytes of this struct of bytes and a path
+	Hidden   bool `json:"hidden,omitempty"`   // batches don't have it
+
 	// Unit is set if its integers count times. It is for batches: rows have the exact column.
 	Unit time.Duration `json:"unit,omitempty"`
 
@@ -67,6 +79,9 @@ func appendLeaves(leaves [][]byte, values []byte, depth int) [][]byte {
 		switch tag {
 		case List, Fixed, Struct, Pair, Map:
 			leaves = appendLeaves(leaves, body, depth+1)
+		case Named:
+			image, _ := Split(body)
+			leaves = append(leaves, image)
 		case JSON:
 			var parsed Buffer
 			if parsed.Parse(body) == nil {
@@ -78,6 +93,22 @@ func appendLeaves(leaves [][]byte, values []byte, depth int) [][]byte {
 		values = rest
 	}
 	return leaves
+}
+
+// Blobs returns a list of the text, bytes and images in a value. Unlike Leaves, they don't depend on how
+// its numbers are encoded.
+func Blobs(v []byte) (list Buffer) {
+	begin := list.Begin(List)
+	for _, leaf := range Leaves(v) {
+		switch Tag(leaf[0]) {
+		case Text, Bytes, Image:
+			list = append(list, leaf...)
+		case Photo:
+			list.Add(Image, leaf[header:])
+		}
+	}
+	list.End(begin)
+	return list
 }
 
 // NumberType returns the type of the numbers in a value that has only numbers and nulls, perhaps in

@@ -11,7 +11,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/float16"
 )
 
 // Tagged JSON is how shards store any value. It is JSON in which an object such as
@@ -25,7 +24,7 @@ const tagPrefix = "$$"
 const field Tag = 'f'
 
 var tagNames = map[Tag]string{
-	Bytes: "bytes", Image: "image", Bad: "bad", Pair: "tuple", Map: "dict", Tensor: "tensor", Decimal: "decimal",
+	Bytes: "bytes", Image: "image", Photo: "photo", Bad: "bad", Pair: "tuple", Map: "dict", Tensor: "tensor", Decimal: "decimal",
 	Timestamp: "timestamp", Date: "date", Time: "time", Duration: "duration", field: "field",
 }
 
@@ -64,6 +63,11 @@ func (p *parser) tag(depth int) bool {
 		*p.to = (*p.to)[:begin]
 		p.to.Add(tag, data)
 		return err == nil && malformed == nil
+	case Photo:
+		image := bytes.Clone(first)
+		*p.to = (*p.to)[:begin]
+		p.to.Add(Photo, image)
+		return err == nil
 	case field:
 		leaf := p.leaf(string(first), others)
 		*p.to = append((*p.to)[:begin], leaf...)
@@ -157,7 +161,13 @@ func (w *tagger) value(values []byte, depth int) []byte {
 	case Bytes, Image, Bad:
 		w.base64(tag, body)
 	case Photo:
-		w.base64(Image, body)
+		var image Buffer
+		image.Add(Image, body)
+		w.begin(Photo)
+		w.value(image, depth+1)
+		w.add("]}")
+	case Named:
+		w.value(body, depth+1)
 	case JSON:
 		var parsed Buffer
 		if err := parsed.Parse(body); err != nil {
@@ -268,31 +278,15 @@ func (w *tagger) numbers(body []byte) {
 }
 
 func (w *tagger) number(t batch.Type, data []byte) {
-	var bits uint64
-	switch order := binary.NativeEndian; len(data) {
-	case 1:
-		bits = uint64(data[0])
-	case 2:
-		bits = uint64(order.Uint16(data))
-	case 4:
-		bits = uint64(order.Uint32(data))
+	switch {
+	case t == Bool:
+		w.text = strconv.AppendBool(w.text, data[0] != 0)
+	case IsSigned(t):
+		w.text = strconv.AppendInt(w.text, int64(Bits(t, data)), 10)
+	case IsFloat(t):
+		w.float(Float64(t, data))
 	default:
-		bits = order.Uint64(data)
-	}
-	switch t {
-	case Bool:
-		w.text = strconv.AppendBool(w.text, bits != 0)
-	case batch.Int8, batch.Int16, batch.Int32, batch.Int64:
-		unused := 64 - 8*len(data)
-		w.text = strconv.AppendInt(w.text, int64(bits<<unused)>>unused, 10)
-	case batch.Float16:
-		w.float(float64(float16.Float32(uint16(bits))))
-	case batch.Float32:
-		w.float(float64(math.Float32frombits(uint32(bits))))
-	case batch.Float64:
-		w.float(math.Float64frombits(bits))
-	default:
-		w.text = strconv.AppendUint(w.text, bits, 10)
+		w.text = strconv.AppendUint(w.text, Bits(t, data), 10)
 	}
 }
 

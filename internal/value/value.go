@@ -44,6 +44,7 @@ const (
 	Struct    Tag = '{' // a Text and a value for each field
 	Pair      Tag = '(' // a key and a value of a map
 	Map       Tag = 'M' // a key and a value for each entry; keys may have any type
+	Named     Tag = 'F' // an Image, and a Text with the name of its file
 	Tensor    Tag = 'A' // the name of a type, the Bytes, and each dimension
 	Decimal   Tag = 'D' // a Text
 	Integer   Tag = 'I' // a Text, for those that int64 lacks
@@ -74,6 +75,12 @@ func Next(values []byte) (tag Tag, body, rest []byte, err error) {
 		return 0, nil, nil, ErrMalformed
 	}
 	return Tag(values[0]), rest[:n], rest[n:], nil
+}
+
+// Split returns the first of some values, and the others. A malformed value has no others.
+func Split(values []byte) (first, rest []byte) {
+	_, _, rest, _ = Next(values)
+	return values[:len(values)-len(rest)], rest
 }
 
 // Buffer is a sequence of values.

@@ -5,12 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"path/filepath"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/coltype"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/output"
 	"github.com/shardfeed/shardfeed/shards/upload"
@@ -21,6 +20,8 @@ import (
 type conversion struct {
 	job       output.Job
 	table     *shards.Table
+	reader    *shards.TypedReader // of the table; it counts only if the plan is Typed
+	keys      []coltype.Type      // of the rows of this part so far
 	splits    []split
 	shardRows int // the rows in a shard
 	stepRows  int // the rows that are copied at once
@@ -51,7 +52,7 @@ func (c *conversion) run(ctx context.Context) (complete bool, err error) {
 	c.job.Agree = func(stored json.RawMessage) error { return c.plan.check(stored, c.job.Target().Name()) }
 	return c.job.Run(ctx, output.Writer{
 		Write: func(a output.Attempt, recorded output.Part) error { return c.write(ctx, a, recorded) },
-		Join:  func(output.Attempt, []output.Part) ([]byte, error) { return c.job.Plan, nil },
+		Join:  func(a output.Attempt, parts []output.Part) ([]byte, error) { return c.job.Plan, c.fit(ctx, a, parts) },
 		Accept: func(receipt []byte) error {
 			if err := c.plan.check(receipt, c.job.Out); err != nil {
 				return fmt.Errorf("the output exists already: %w", err)
@@ -61,11 +62,26 @@ func (c *conversion) run(ctx context.Context) (complete bool, err error) {
 	})
 }
 
+// fit gives the tables of all parts the same columns. Those of JSON may differ, since their values decide.
+func (c *conversion) fit(ctx context.Context, a output.Attempt, parts []output.Part) error {
+	if !c.plan.Typed {
+		return nil
+	}
+	return output.Fit(ctx, a, parts, false, c.shardRows)
+}
+
 // write writes the tables of this process that have no record yet.
 func (c *conversion) write(ctx context.Context, a output.Attempt, recorded output.Part) error {
 	tables := c.outputTables()
 	if recorded.Done {
 		tables = nil
+	}
+	if n := len(recorded.Segments); n > 0 && c.plan.Typed {
+		var last output.Keys
+		if err := json.Unmarshal(recorded.Segments[n-1], &last); err != nil {
+			return fmt.Errorf("%s has damaged records: remove it, and run this part again: %w", recorded.Name, err)
+		}
+		c.keys = last.Keys
 	}
 	if err := c.copy(ctx, a, tables[min(len(tables), len(recorded.Segments)):]); err != nil {
 		return err
@@ -79,60 +95,38 @@ func (c *conversion) copy(ctx context.Context, a output.Attempt, tables []output
 	for _, t := range tables {
 		total += t.end - t.first
 	}
-	err := c.table.Follow(singleEpoch(func(yield func(batch.Step) bool) {
-		for _, step := range c.steps(tables) {
-			if !yield(step) {
-				return
-			}
-		}
-	}))
-	if err != nil {
-		return err
+	read := []*shards.Table{c.table}
+	if c.plan.Typed {
+		read = c.reader.Tables()
 	}
-	c.progress(0, total)
-	var w *shards.Writer
-	defer func() {
-		if w != nil {
-			w.Abort() // does nothing after Close
-		}
-	}()
-	last := -1
-	next := func() error {
-		if err := finish(w); err != nil || last < 0 {
+	for _, table := range read {
+		if err := table.Follow(singleEpoch(c.steps(tables))); err != nil {
 			return err
 		}
-		return a.Add(tables[last].segment, tables[last].split.name, nil)
 	}
-	for i, step := range c.steps(tables) {
-		if i != last {
-			if err := next(); err != nil {
-				return err
+	c.progress(0, total)
+	index := 0
+	for _, t := range tables {
+		w := tableWriter{conversion: c, dir: filepath.Join(a.Dir(t.segment), output.TableName)}
+		for step := range c.steps([]outputTable{t}) {
+			step.Index = index
+			index++
+			if err := w.copy(ctx, step); err != nil {
+				return errors.Join(err, w.abort())
 			}
-			if w, err = shards.Create(filepath.Join(a.Dir(tables[i].segment), output.TableName), shards.WriterConfig{RowsPerShard: c.shardRows}); errors.Is(err, fs.ErrExist) {
-				w = nil // another process has just written it
-			} else if err != nil {
-				return err
-			}
-			last = i
+			done += len(step.Samples)
+			c.progress(done, total)
 		}
-		if w != nil {
-			if err := w.Copy(ctx, c.table, step); err != nil {
-				return err
-			}
+		if err := w.close(); err != nil {
+			return err
 		}
-		done += len(step.Samples)
-		c.progress(done, total)
-	}
-	return next()
-}
-
-// finish closes a table, if there is one. Another process may have written the same.
-func finish(w *shards.Writer) error {
-	if w == nil {
-		return nil
-	}
-	if err := w.Close(); !errors.Is(err, fs.ErrExist) {
-		return err
+		note, err := json.Marshal(output.Keys{Keys: c.keys})
+		if err == nil {
+			err = a.Add(t.segment, t.split.name, note)
+		}
+		if err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -121,6 +121,12 @@ func Write(ctx context.Context, table *shards.Table, dir string, opts Options) (
 	if err := c.measure(ctx, opts.Rows, cmp.Or(opts.Size, 128e6)); err != nil {
 		return nil, err
 	}
+	if c.reader, err = table.TypedReader(); err != nil {
+		return nil, err
+	}
+	if c.plan.Typed = c.reader != nil; c.plan.Typed {
+		defer c.reader.Close()
+	}
 	if c.job.Parts > 1 || remote {
 		if err := c.identify(ctx, opts); err != nil {
 			return nil, err

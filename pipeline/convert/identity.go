@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 
 	"github.com/shardfeed/shardfeed/internal/job"
 	"github.com/shardfeed/shardfeed/shards/upload"
@@ -21,6 +22,8 @@ type identity struct {
 	Stamp string `json:"stamp"`
 	// Listing is a hash of the names and sizes that go with Stamp, and of remote files' versions.
 	Listing string `json:"listing"`
+	// Typed says that the shards are written by package typed. The first part decides that for all.
+	Typed bool `json:"typed,omitempty"`
 }
 
 // identify completes c.plan. It hashes the contents of the local files only if that is necessary.
@@ -38,6 +41,9 @@ func (c *conversion) identify(ctx context.Context, opts Options) (err error) {
 	}
 
 	first, notes, err := c.firstPlan(ctx)
+	if first != (identity{}) {
+		c.plan.Typed = c.plan.Typed && first.Typed
+	}
 	switch {
 	case err != nil:
 		return err
@@ -104,7 +110,7 @@ func (id identity) check(stored []byte, dir string) error {
 
 func (id identity) fingerprint() job.Fingerprint {
 	return job.Fingerprint{
-		Plan:   map[string]string{"the list of options": id.Options},
+		Plan:   map[string]string{"the list of options": id.Options, "whether Arrow's types are kept": strconv.FormatBool(id.Typed)},
 		Checks: map[string]string{"one of the source's files": id.Files, "the data, the size of shards or the number of parts": id.Layout},
 	}
 }

@@ -106,18 +106,17 @@ func (c *conversion) outputTables() (all []outputTable) {
 // shardCount returns the number of shards of a split. Even an empty table has one.
 func (c *conversion) shardCount(s split) int { return max(1, (s.rows+c.shardRows-1)/c.shardRows) }
 
-// steps yields the source rows to copy, c.stepRows at a time, each with the index of its table. An empty
-// table gets one empty step.
-func (c *conversion) steps(tables []outputTable) iter.Seq2[int, batch.Step] {
-	return func(yield func(int, batch.Step) bool) {
+// steps yields the source rows to copy, c.stepRows at a time. An empty table gets one empty step.
+func (c *conversion) steps(tables []outputTable) iter.Seq[batch.Step] {
+	return func(yield func(batch.Step) bool) {
 		index := 0
-		for i, t := range tables {
+		for _, t := range tables {
 			for first := t.first; first == t.first || first < t.end; first += c.stepRows {
 				step := batch.Step{Index: index}
 				for row := first; row < min(first+c.stepRows, t.end); row++ {
 					step.Samples = append(step.Samples, t.split.at(row))
 				}
-				if !yield(i, step) {
+				if !yield(step) {
 					return
 				}
 				index++

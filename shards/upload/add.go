@@ -82,6 +82,9 @@ func readTable(table, dir string) (shard *storedShard, file string, err error) {
 		return nil, "", fmt.Errorf("%s has %d shards: upload a table of one, such as with RowsPerShard: math.MaxInt", dir, len(index.Shards))
 	}
 	shard = &storedShard{Table: table, Shard: index.Shards[0], Schema: index.Schema}
+	if index.Version != manifest.Plain {
+		shard.Version = index.Version
+	}
 	lengths, err := histogram.Read(dir, 1)
 	if lengths != nil {
 		shard.Lengths = lengths[0].Columns
@@ -287,6 +290,6 @@ func (a *Attempt) download(s *storedShard, dir string) error {
 	if manifest.Checksum(sum.Sum32()) != s.CRC32C {
 		return a.out.damaged(s.path(), errors.New("its checksum is wrong"))
 	}
-	index := manifest.Manifest{Schema: s.Schema, Shards: []manifest.Shard{s.Shard}}
+	index := manifest.Manifest{Version: s.Version, Schema: s.Schema, Shards: []manifest.Shard{s.Shard}}
 	return index.Write(dir, false)
 }

@@ -109,7 +109,8 @@ func (a *Attempt) newCommit(shards []*storedShard, hidden map[string][]byte) (*c
 				continue
 			}
 			if first == "" {
-				first, index.Schema = a.out.url(s.path()), s.Schema
+				first = a.out.url(s.path())
+				index.Version, index.Schema = s.Version, s.Schema
 			}
 			if err := schema.SameFields(first, index.Schema, a.out.url(s.path()), s.Schema); err != nil {
 				return nil, err

@@ -34,6 +34,7 @@ type Shard struct {
 type storedShard struct {
 	Table string `json:"table,omitempty"`
 	manifest.Shard
+	Version int                         `json:"version,omitempty"` // of its index.json, unless that is 1
 	Schema  []batch.Field               `json:"schema"`
 	Lengths map[string]histogram.Counts `json:"lengths,omitempty"`
 }

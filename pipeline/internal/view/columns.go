@@ -121,6 +121,10 @@ func (r *Reader) commonColumn(a, b shards.Column) (_ shards.Column, ok bool) {
 	if r.whole && isNested(a) && isNested(b) { // each value has its own type
 		return a, true
 	}
+	if kinds := a.Kind + " " + b.Kind; r.whole && (kinds == "image value" || kinds == "value image") { // see Options.ImageNames
+		a.Kind = "value"
+		return a, true
+	}
 	packed := r.set.packing != nil
 	fitsInt64 := func(c shards.Column) bool { return (packed || c.Kind == "number") && c.Type < batch.Uint64 }
 	if len(a.Shape) < 2 && fitsInt64(a) && fitsInt64(b) && (a.Type != b.Type || a.Kind != b.Kind) {

@@ -76,6 +76,11 @@ class Source:
             self.files = self.files and self.files.changed(pad=None, max_length=None)  # they apply after the transform
 
     @property
+    def asks_feed(self) -> bool:
+        """Whether the rows come from the Go process."""
+        return self.files is not None or hasattr(self.data, "_is_held")
+
+    @property
     def is_stream(self) -> bool:
         """Whether the data is a Stream."""
         return isinstance(self.dataset, Stream)

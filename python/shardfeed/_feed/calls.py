@@ -154,13 +154,20 @@ class Calls(Caller):
         self._limits_all = all_calls
 
     def exchange(self, request: RequestFields, warn: Warn | None = None) -> bytearray:
-        message = _EncodedRequest(request)
-        may_wait = self._limits_all or not request.keys().isdisjoint(_TIMED)
+        return self._exchange(_EncodedRequest(request), warn, self._limits_all or not request.keys().isdisjoint(_TIMED))
+
+    def _exchange(self, message: _EncodedRequest, warn: Warn | None, may_wait: bool) -> bytearray:
         with self._lock, self._closing_on_error():
             kind, data = self._converse(message, warn or partial(warn_once, warned=self._warned), may_wait)
         if kind == _FAILURE:
             raise error_of(json.loads(data))
         return data
+
+    def put(self, block: Array, warnings: list[str]) -> int:
+        """Send a block of write that refers to the rows of this socket's last call, and return its number."""
+        message = _EncodedRequest({"Put": len(block)})
+        message.text += block.data
+        return int(self._exchange(message, warnings.append, False))
 
     def send(self, pieces: Sequence[bytes | memoryview]) -> None:
         """Send some pieces of bytes on a socket for jobs."""

@@ -175,6 +175,12 @@ def undecoded_original(image: Any) -> Original | None:
     return original if is_as_opened and image.mode != "P" and "transparency" not in image.info else None
 
 
+def unchanged(value: Any) -> Original | None:
+    """Return the Original of an image that is still as it was read, or None for any other value."""
+    original = _original_of(value)
+    return original if original is not None and file_of(value) is not None else None
+
+
 def file_of(image: Image) -> bytes | None:
     """Return the file that an image was read from, unless the image has changed."""
     original = _original_of(image)

@@ -140,7 +140,7 @@ class Runner:
     def _new_pool(self, spec: BatchSpec, feed: Feed) -> Pool:
         """Start workers. If the program hasn't asked for any, and they can't start, go on without them."""
         count = 1 if self.has_one_worker else feed.table["workers"]
-        pool = self._settings().start(spec, count, lambda _: feed.connect() if spec.source.files else None, self._timeout)
+        pool = self._settings().start(spec, count, lambda _: feed.connect() if spec.source.asks_feed else None, self._timeout)
         if pool is not None:
             return pool
         self._workers = 0
@@ -166,7 +166,7 @@ class Runner:
 
 def _here(spec: BatchSpec, feed: Feed, steps: Iterator[Step], reader: Reader) -> Generator[tuple[Step, Result], None, None]:
     """Run the user's code for each step in this process."""
-    context = WorkerContext.without_pool(feed.calls() if spec.source.files else None)
+    context = WorkerContext.without_pool(feed.calls() if spec.source.asks_feed else None)
     builder = BatchBuilder(spec, context, generators.GeneratorWatch(code_of(spec.source), in_loop=True))
     with closing(builder):
         for step in steps:

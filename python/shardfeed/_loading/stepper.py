@@ -7,6 +7,7 @@ from itertools import islice
 from typing import Any
 
 from .._batches.step import Step
+from .._feed.calls import Calls
 from .._workers.stateful import Finding
 from .reader import Reader
 from .runner import Runner
@@ -32,6 +33,14 @@ class Stepper:
     def skipped(self) -> int:
         """The number of rows that skip_bad has left out."""
         return self._runner.skipped
+
+    def calls(self) -> Calls:
+        """Return this process's socket to the Loader's process."""
+        return self._reader.calls()
+
+    def connect(self) -> Calls:
+        """Return a new socket to the Loader's process."""
+        return self._reader.ready().connect()
 
     def stamp(self) -> str:
         """Return a hash that changes if a file is replaced or touched."""

@@ -19,13 +19,15 @@ from .._data.blame import as_exception, is_bad_row
 from .._data.holdout import Holdout
 from .._data.source import Source
 from .._deferred import Recorder
-from .._feed.rows import decode
+from .._feed.held import HeldRows
+from .._feed.rows import all_good, decode
 from .._hints import Collated, Index, Sample, Transform, UserDataset, WorkerInit
 from .._imaging.report import Report, Settings
 from .._imaging.runner import NativeRunner
 from .._states import get_states
 from . import passing
 from .context import CURRENT_ROW, MUST_EXIT, NO_ROW, WorkerContext, prepare_worker
+from .copies import Tracking, source_row
 from .copying import copy_row
 from .errors import Failure
 from .generators import GeneratorWatch
@@ -112,6 +114,15 @@ class BatchBuilder:
         self._call = partial(passing.call_batched, transform, known=known)
         if not self._is_batched:
             self._call = partial(_transformed, transform, drops=spec.drops, known=known)
+        tracking: Tracking | None = getattr(self._source.collator, "tracking", None) if spec.drops else None
+        self._holds = tracking is not None and self._calls is not None  # whether Go holds the rows, for write
+        self._copies_results = tracking is not None and transform is not None and not self._is_batched
+        if tracking is None and self._is_batched:
+            self._call = partial(_copied, self._call)
+        elif tracking is not None and self._is_batched:
+            self._call = partial(tracking.call_batched, transform)
+        elif tracking is not None:
+            self._call = partial(tracking.call, self._call, None if callable(transform) else transform)
         self._watch = StateWatch(transform if spec.notes_memory else None, in_loop=not context.workers)
 
     def close(self) -> None:
@@ -192,6 +203,9 @@ class BatchBuilder:
         return call_together(partial(self._samples, step, rows), call, skip)
 
     def _join(self, samples: Sample) -> Collated:
+        if self._holds:
+            assert self._calls is not None
+            return self._source.collator(samples, partial(self._calls.put, warnings=self._warnings))
         if self._source.collator is not None:
             return self._source.collator(samples)
         if self._native is not None:
@@ -209,9 +223,11 @@ class BatchBuilder:
         elif self._decodes_images():
             together = self._read_with_images(step, rows)
         else:
-            together = self._read_together(step, rows) if self._in_batches or data is None else None
+            together = self._read_together(step, rows) if self._in_batches or data is None or self._holds else None
         if self._in_batches and transform is None:
             return together  # the result of __getitems__ may have a form that only the collator understands
+        if self._holds and transform is None and type(together) is list and not self._lost:  # nothing is left to do for a row
+            return together
         seed = seeder(*key)
         runs_code = transform is not None or not (data is None or hasattr(data, "_makes_new_rows"))  # of the user's
         samples: list[Sample] = []
@@ -232,7 +248,7 @@ class BatchBuilder:
                     sample = self._native.transformed(sample, k, partial(self._read_one, step, row))
                 elif transform is not None:
                     sample = self._call(sample)
-                if spec.drops and runs_code:
+                if spec.drops and runs_code and not self._copies_results:
                     sample = copy_row(sample)
             except BaseException as error:
                 rows[k], sample = self._replace(step, row, error, lambda: seed(position))  # noqa: B023
@@ -293,7 +309,11 @@ class BatchBuilder:
         if self._calls is None:
             data = self._source.data
             return data.__getitems__(list(rows)) if self._in_batches else [data[row] for row in rows]
+        if type(step.samples) is HeldRows:
+            return _source_rows(self._calls.exchange({"Held": step.samples.number}, self._warnings.append), step.samples.names)
         payload = self._payload(step, rows)
+        if self._holds:
+            return _source_rows(payload, None)
         return self._decoder.stream_rows(payload) if self._has_streams else decode(payload)
 
     def _read_one(self, step: Step, row: int) -> Sample:
@@ -396,6 +416,32 @@ def _transformed(transform: Transform, row: Sample, drops: bool = False, known: 
     if not isinstance(row, Mapping):
         raise TypeError(f"transform names columns, and the sample is a {type(row).__name__}: use one function for the whole sample")
     return passing.call_by_column(transform, row, known)
+
+
+def _copied(function: Transform, rows: list[Sample]) -> Sample:
+    return copy_row(function(rows))
+
+
+def _source_rows(payload: bytearray, names: list[str] | None) -> Sequence[Sample]:
+    """Return the rows of a payload that Go holds, as a list if all are good. names is the order of their keys, or None."""
+    rows = all_good(payload)
+    if rows is None or names is not None:
+        return _SourceRows(decode(payload), names)
+    return list(map(source_row, rows, range(len(rows))))
+
+
+class _SourceRows(Sequence[Sample]):
+    """Makes each row when it is asked for, so that a bad one raises its error then."""
+
+    def __init__(self, rows: Sequence[dict[str, Sample]], names: list[str] | None) -> None:
+        self._rows, self._names = rows, names
+
+    def __len__(self) -> int:
+        return len(self._rows)
+
+    def __getitem__(self, index: Any) -> Any:
+        row = self._rows[index]
+        return source_row(row if self._names is None else {name: row[name] for name in self._names}, index)
 
 
 def _reads_batches(data: UserDataset) -> bool:

@@ -114,7 +114,7 @@ class _Given:
                     return StoredList(value, stored.stored, stored.column)
         if kind is int and type(before) is Code and value == before:  # as after int(label)
             return before
-        if type(before) is Code and _is_integer_scalar(value) and int(value) == before:  # as after torch.tensor(label)
+        if type(before) is Code and is_integer_scalar(value) and int(value) == before:  # as after torch.tensor(label)
             return ConvertedCode.around(value, before.column)
         if kind is int or kind is float:
             for column in self._numbers.get(id(value), ()):
@@ -124,7 +124,7 @@ class _Given:
         return value
 
 
-def _is_integer_scalar(value: Sample) -> bool:
+def is_integer_scalar(value: Sample) -> bool:
     """Report whether a value is a single integer of numpy or torch."""
     is_known = isinstance(value, numpy.integer) or type(value) is numpy.ndarray or type(value).__module__ == "torch"
     return is_known and getattr(value, "ndim", None) == 0 and str(value.dtype).removeprefix("torch.").startswith(("int", "uint"))

@@ -18,6 +18,7 @@ BOOLEANS_WARNING = (
     "the transform returns True or False, which write stores in place of the row: return the row to keep it, or None to drop it. "
     'To store the booleans, name their column, as in names=["keep"]'
 )
+_GETS_ROWS = 'With batched=True, the transform gets a list of rows, and not a dict of columns: use [row["text"] for row in rows]'
 _INPUT_KEY = "__input__"
 _UNKNOWN_INPUT = -1  # as in Go's Rows.SetInputs
 _get_input = operator.itemgetter(_INPUT_KEY)
@@ -119,7 +120,21 @@ class WriteTransform(NamedTuple):
         """Return copies of the rows that some rows give."""
         if not self.batched:
             return [copy_row(made) for row in rows for made in rows_of(self.of_row(row))]
-        return [copy_row(without_input(made)) for made in rows_of_batch(drained(self.function(rows)))] if rows else []
+        return list(map(copy_row, self.of_batch(rows)))
+
+    def of_batch(self, rows: list[Sample]) -> list[Sample]:
+        """Return the rows that a batched function gives for some rows."""
+        if not rows:
+            return []
+        try:
+            made = rows_of_batch(drained(self.function(rows)))
+        except TypeError as error:
+            if "list indices must be integers" in str(error):  # as a function for datasets.map causes it
+                error.args = (f"{error}. {_GETS_ROWS}",)
+            raise
+        if set(map(type, made)) == {dict} and not any(_INPUT_KEY in row for row in made):
+            return made
+        return list(map(without_input, made))
 
 
 def _is_numeric(item: object) -> bool:
@@ -142,6 +157,8 @@ class WriteTransforms:
         """Return a list of rows for a list if this is batched, and otherwise what WriteTransform.of_row does."""
         if self._only is not None and not self.batched:
             return self._only.of_row(given)
+        if self._only is not None:  # the caller copies the results
+            return self._only.of_batch(given)
         rows = given if self.batched else [given]
         for transform in self._transforms:
             rows = transform.of_rows(rows)

@@ -1,100 +1,99 @@
-"""Read the rows of a pyarrow.Table or a datasets.Dataset as Go reads those of files: with their types, and the files of images."""
+"""Read the rows of a pyarrow.Table or a datasets.Dataset, so that a transform's result can refer to them."""
 
 from __future__ import annotations
 
+import copy
 import json
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from pyarrow import types  # type: ignore[import-untyped, unused-ignore]
-
-from .._batches.stored import StoredList
 from .._feed import originals
-from .._feed.calls import ColumnInfo
-from .column_types import NARROW
 
 if TYPE_CHECKING:
     import datasets
     import pyarrow
 
 
-class ArrowRows:
-    """Gives a row for its number. stored and classes describe the columns, as for files."""
+def classes_of(schema: pyarrow.Schema) -> dict[str, str]:
+    """Return numpy's name for the type of each column that has the numbers of classes."""
+    features = json.loads((schema.metadata or {}).get(b"huggingface", "{}")).get("info", {}).get("features") or {}
+    labels = [name for name, feature in features.items() if isinstance(feature, dict) and feature.get("_type") == "ClassLabel"]
+    return {field.name: str(field.type) for field in schema if field.name in labels and "int" in str(field.type)}
 
-    def __init__(self, get: Callable[[int], dict[str, Any]], schema: Iterable[pyarrow.Field], classes: dict[str, list[str]], images: dict[str, datasets.Image]) -> None:
-        self.classes = classes
-        self.stored: list[ColumnInfo] = []
-        self._get = get
-        self._images = images  # the features of the columns in which get leaves images undecoded
-        self._lists: dict[str, str] = {}  # the types of their numbers
-        for field in schema:
-            item, name = _item_of(field.type)
-            if types.is_integer(item) or types.is_floating(item):
-                self.stored.append({"name": field.name, "kind": "number", "type": name})
-            elif types.is_temporal(field.type):
-                self.stored.append({"name": field.name, "kind": "time", "unit": _unit_of(field.type)})
-            elif types.is_struct(field.type):
-                self.stored.append({"name": field.name, "kind": "object", "fields": _flat_types(field)})
-            if name in NARROW and item != field.type:
-                self._lists[field.name] = name
+
+def converts_images(data: datasets.Dataset) -> bool:
+    """Report whether datasets gives some images another mode than their files have."""
+    return any(getattr(leaf, "mode", None) for leaf in _leaves(data.features))
+
+
+def decodes_sounds(feature: object) -> bool:
+    """Report whether rows have samples in place of the files of some sounds, as before version 4 of datasets."""
+    import datasets  # type: ignore[import-untyped, import-not-found, unused-ignore]
+
+    return not hasattr(datasets, "List") and any(isinstance(leaf, datasets.Audio) and leaf.decode for leaf in _leaves(feature))
+
+
+class DatasetRows:
+    """Gives the rows of a datasets.Dataset, whose images remember their files."""
+
+    def __init__(self, data: datasets.Dataset) -> None:
+        self._features = {name: feature for name, feature in data.features.items() if any(map(_is_decoded_image, _leaves(feature)))}
+        self._data = copy.copy(data)
+        self._data._info = copy.deepcopy(data.info)
+        for name in self._features:
+            self._data._info.features[name] = _with_leaves(self._features[name], _undecoded)
 
     def __call__(self, number: int) -> dict[str, Any]:
-        row = self._get(number)
-        for name, stored in self._lists.items():
-            if type(row.get(name)) is list:
-                row[name] = StoredList(row[name], stored)
-        for name, feature in self._images.items():
-            if row.get(name) is not None:
-                row[name] = _image(row[name], feature, f"column {name!r}")
+        row: dict[str, Any] = self._data[number]
+        for name, feature in self._features.items():
+            row[name] = _with_images(row[name], feature, f"column {name!r}")
         return row
 
 
-def _item_of(kind: pyarrow.DataType) -> tuple[pyarrow.DataType, str]:
-    """Return a type without the lists around it, and numpy's name for it if it is one of numbers."""
-    while types.is_list(kind) or types.is_large_list(kind) or types.is_fixed_size_list(kind):
-        kind = kind.value_type
-    return kind, {"halffloat": "float16", "float": "float32"}.get(str(kind), str(kind))
+def _is_decoded_image(feature: object) -> bool:
+    return type(feature).__name__ == "Image" and bool(getattr(feature, "decode", False))
 
 
-def _flat_types(field: pyarrow.Field) -> dict[str, str]:
-    """Return the types of a field's flat columns, by name."""
-    if not types.is_struct(field.type):
-        return {field.name: _item_of(field.type)[1]}
-    return {name: kind for inner in field.flatten() for name, kind in _flat_types(inner).items()}
+def _undecoded(feature: Any) -> Any:
+    return type(feature)(decode=False) if _is_decoded_image(feature) else feature
 
 
-def _unit_of(kind: pyarrow.DataType) -> int:
-    """Return the nanoseconds in the unit of a type of times, or 0 if it has none."""
-    if types.is_date(kind):
-        return 86400 * 10**9 if types.is_date32(kind) else 10**6
-    return {"s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}.get(getattr(kind, "unit", ""), 0)
+def _leaves(feature: object) -> list[Any]:
+    """Return the features in a feature that have no others in them."""
+    found: list[Any] = []
+    _with_leaves(feature, found.append)
+    return found
 
 
-def of_table(table: pyarrow.Table, get: Callable[[int], dict[str, Any]]) -> ArrowRows:
-    """Return the rows that get reads from a pyarrow.Table."""
-    features = json.loads((table.schema.metadata or {}).get(b"huggingface", "{}")).get("info", {}).get("features") or {}
-    labels = {name: feature for name, feature in features.items() if isinstance(feature, dict) and feature.get("_type") == "ClassLabel"}
-    classes = {name: feature["names"] for name, feature in labels.items() if name in table.column_names and feature.get("names")}
-    return ArrowRows(get, table.schema, classes, {})
+def _with_leaves(feature: Any, replace: Callable[[Any], Any]) -> Any:
+    if isinstance(feature, Mapping):
+        return {name: _with_leaves(field, replace) for name, field in feature.items()}
+    if isinstance(feature, list):
+        return [_with_leaves(item, replace) for item in feature]
+    if hasattr(feature, "feature"):
+        other = copy.copy(feature)
+        other.feature = _with_leaves(feature.feature, replace)
+        return other
+    return replace(feature)
 
 
-def of_dataset(data: datasets.Dataset) -> ArrowRows:
-    """Return the rows of a datasets.Dataset. If it has a format or a transform, nothing is known about them."""
-    import datasets  # type: ignore[import-untyped, import-not-found, unused-ignore]
+def _with_images(value: Any, feature: Any, where: str) -> Any:
+    """Return a value with the images that its feature would decode."""
+    if value is None:
+        return None
+    if isinstance(feature, Mapping):
+        return {name: _with_images(item, feature[name], where) for name, item in value.items()}
+    inner = feature[0] if isinstance(feature, list) else getattr(feature, "feature", None)
+    if isinstance(value, dict) and isinstance(inner, Mapping):  # a Sequence of dicts is a dict of lists
+        return {name: _with_images(items, [inner[name]], where) for name, items in value.items()}
+    if inner is not None:
+        return [_with_images(item, inner, where) for item in value]
+    return image_of(value, feature, where) if _is_decoded_image(feature) else value
 
-    if data._format_type is not None or data._format_kwargs:
-        return ArrowRows(data.__getitem__, (), {}, {})
-    features = data.features
-    classes = {name: list(feature.names) for name, feature in features.items() if isinstance(feature, datasets.ClassLabel)}
-    images = {name: feature for name, feature in features.items() if isinstance(feature, datasets.Image) and feature.decode}
-    for name in images:
-        data = data.cast_column(name, datasets.Image(decode=False))
-    return ArrowRows(data.__getitem__, data.data.schema, classes, images)
 
-
-def _image(value: dict[str, Any], feature: datasets.Image, where: str) -> object:
+def image_of(value: dict[str, Any], feature: datasets.Image, where: str) -> object:
     """Return the image that the feature would decode."""
     file = value["bytes"]
     if file is None and os.path.isfile(value["path"] or ""):

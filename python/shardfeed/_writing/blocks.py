@@ -1,85 +1,137 @@
-"""Encode rows for the Go program, so that the process that calls write only passes bytes on."""
+"""Encode what a transform has made of some rows, for Go's package writing."""
 
 from __future__ import annotations
 
-import functools
 import json
-from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy
 
-from .._feed.calls import ColumnInfo
-from .._workers.passing import Known
-from .column_types import in_source_type, in_source_unit, taken_from
-from .columns import Column, FromRows, RowError
-from .images import LOSSLESS
+from .._workers.copies import SourceRow, Tracking
+from .images import LOSSLESS, ImageFormat
+from .pieces import Column, Piece, column_of, of_array
+from .program import BLOCK
+from .values import RowError, named, numbers
+
+if TYPE_CHECKING:
+    from .arrow import ArrowSource
+
+Put = Callable[[bytes], int]  # gives a block to the process that holds its source, and returns its number there
+
+_ARRAY_BYTES = 4 << 20  # of a block that is made of arrays
 
 
 class Block(NamedTuple):
-    """Some encoded rows, as Go's package writing reads them: two lines of JSON, and then the bytes of the columns."""
+    """Some encoded rows: see Go's writing.header."""
 
     rows: int
     used: int  # rows of the source
-    data: Any  # an array of bytes
-    traits: int = 0  # the size of its first line, which the stored hashes of probes don't cover
-
-
-@functools.cache
-def _name(dtype: numpy.dtype[numpy.generic]) -> str:
-    return str(dtype.name)  # which numpy computes slowly
-
-
-def _traits(column: Column) -> dict[str, object]:
-    nulls = column.null is not None
-    none = column.null is not None and bool(column.null.all())
-    traits: dict[str, object] = {"key": column.key, "holds": column.holds, "bool": column.is_bool, "mixed": column.mixed, "nulls": nulls, "none": none}
-    traits.update(unit=column.unit, source_unit=column.source_unit)
-    traits["own"] = column.own
-    return {name: trait for name, trait in traits.items() if trait}
-
-
-def encode(columns: list[Column], dropped: Sequence[int] = (), classes_of: Mapping[str, str] | None = None) -> Block:
-    """Return columns as a Block. dropped has the indices of the source's rows that gave no row."""
-    rows = columns[0].rows if columns else 0
-    fields = [{"name": c.name, "type": _name(c.data.dtype), "shape": c.shape, "kind": c.feature and c.feature.get("dtype", "image")} for c in columns]
-    for field in fields:
-        if classes_of and field["name"] in classes_of:
-            field["classes_of"] = classes_of[str(field["name"])]
-    line = json.dumps({"rows": rows, "columns": fields, "dropped": dropped}).encode() + b"\n"
-    traits = json.dumps({"traits": list(map(_traits, columns))}).encode() + b"\n"
-    arrays = [numpy.ravel(array).data for c in columns for array in (c.null, c.offsets, c.data) if array is not None]
-    return Block(rows, rows + len(dropped), numpy.frombuffer(b"".join([traits, line, *arrays]), numpy.uint8), len(traits))
+    data: Any  # an array of bytes, or None if the block is held
+    unhashed: int = 0  # the size of the start of the data, which the hash of a probe doesn't cover
+    held: int = 0  # its number in the process that reads the files
 
 
 class Encoder:
     """The collator of write."""
 
-    _keeps = "all"  # see Go's rows.Keep
+    _keeps = "source"  # see Go's rows.Keep
 
     def __init__(self, names: Sequence[str] | None, drops: bool) -> None:
-        self._convert, self._drops = FromRows(names), drops
-        self.types: dict[str, str] = {}  # of columns whose numbers were stored with another type than Python's
-        self.field_types: dict[str, str] = {}  # the same for the fields of objects
-        self.units: dict[str, int] = {}  # of the source's times, in nanoseconds
-        self._known = Known()  # for the transform
-        self.image_format = LOSSLESS
+        self._names, self._drops = names, drops
+        self.image_format: ImageFormat = LOSSLESS
+        self.tracking = Tracking()
+        self.mixed: Collection[str] = ()  # the keys in which the source has values of any type
+        self.arrow: ArrowSource | None = None  # the source, if Python has it as Arrow data
 
-    def allow_any_type(self, stored: list[ColumnInfo]) -> None:
-        """Let the values differ in type in those columns of files that do so in the files."""
-        self._convert.mixed = {column["name"] for column in stored if column["kind"] in ("json", "value")}
-
-    def __call__(self, rows: list[Any]) -> Block | RowError:
-        """Return the rows as a Block."""
+    def __call__(self, rows: list[Any], put: Put | None = None, continued: Sequence[int] = ()) -> Block | RowError:
+        """Return the rows as a Block. continued has the index of each row whose successor has the same row of the source."""
         dropped = [k for k, row in enumerate(rows) if row is None] if self._drops else []
         kept = [k for k, row in enumerate(rows) if row is not None] if dropped else range(len(rows))
-        rows, stays = taken_from([rows[k] for k in kept] if dropped else rows, self._convert.names, self.types)
-        with self.image_format.in_use():
-            columns = self._convert(rows)
-        if isinstance(columns, RowError):
-            return RowError(kept[columns.row], columns.problem)
-        if kept and not columns:
-            return RowError(kept[0], "it has no columns: a transform returns None to drop a row")
-        columns = [c._replace(data=stays.typed(c.name, c.data)) if c.name in stays.types and c.feature is None else c for c in columns]
-        columns = [in_source_type(in_source_unit(column, self.units), self.field_types) for column in columns]
-        return encode(columns, dropped, stays.classes_of)
+        if dropped:
+            rows = [rows[k] for k in kept]
+        if rows and type(rows[0]) is SourceRow:  # there is no transform
+            rows = list(map(self.tracking.untouched, rows))
+        try:
+            by_key, are_tuples = _by_key(rows, self._names)
+            columns = [self._column(key, values) for key, values in by_key.items()]
+        except RowError as error:
+            return RowError(kept[error.row], error.problem)
+        header = {"rows": len(rows), "dropped": dropped, "continued": continued, "tuples": are_tuples}
+        source = b"" if self.arrow is None else self._source_of(columns)
+        block = encode(header, columns, source)._replace(used=len(rows) + len(dropped) - len(continued))
+        return block if put is None else block._replace(data=None, held=put(block.data))
+
+    def _column(self, key: object, values: Sequence[Any]) -> Column:
+        name = str(key)
+        return column_of(name, values, partial(self.image_format.file_of, name), key in self.mixed)
+
+    def _source_of(self, columns: list[Column]) -> bytes:
+        """Return the rows of the Arrow data that some columns refer to, and count the references from the first of these."""
+        assert self.arrow is not None
+        copies = [(column, number, piece) for column in columns for number, piece in enumerate(column.pieces) if piece.rows]
+        if not copies:
+            return b""
+        first = min(min(piece.rows or ()) for _, _, piece in copies)
+        last = max(max(piece.rows or ()) for _, _, piece in copies)
+        for column, number, _ in copies:
+            assert column.cells is not None
+            column.cells[column.cells[:, 0] == number, 1] -= first
+        names = list({str(piece.about["source"]): None for _, _, piece in copies})
+        return self.arrow.message(range(first, last + 1), names)
+
+    def of_arrays(self, data: Mapping[Any, Any], span: range, before: int) -> Iterator[Block]:
+        """Yield some rows of a dict of arrays or lists. Errors count so many rows before them."""
+        step = BLOCK
+        in_arrow = () if self.arrow is None else self.arrow.names
+        if all(hasattr(values, "dtype") or key in in_arrow for key, values in data.items()):
+            size = sum(8 if key in in_arrow else values.dtype.itemsize * int(numpy.prod(values.shape[1:])) for key, values in data.items())
+            step = max(1, min(1 << 16 if self.arrow is None else self.arrow.step, _ARRAY_BYTES // max(size, 1)))
+        for first in span[::step]:
+            rows = range(first, min(first + step, span.stop))
+            try:
+                columns = [self._of_slice(key, values, rows, key in in_arrow) for key, values in data.items()]
+            except RowError as error:
+                raise ValueError(f"row {before + first + error.row}: {error.problem}") from None
+            yield encode({"rows": len(rows)}, columns, b"" if self.arrow is None else self.arrow.message(rows, list(in_arrow)))
+
+    def _of_slice(self, key: object, values: Any, rows: range, is_arrow: bool) -> Column:
+        if is_arrow:
+            return Column(str(key), [Piece({"source": key})])
+        part = values[rows.start : rows.stop]
+        if hasattr(part, "dtype") and 0 not in part.shape:
+            with suppress(TypeError):  # an array of objects or text
+                return Column(str(key), [of_array(numbers(part), array=True)])
+        return self._column(key, list(part))
+
+
+def encode(header: dict[str, Any], columns: Sequence[Column] = (), source: bytes = b"") -> Block:
+    """Return a block that has no dropped rows. source is the message with the Arrow data that its columns refer to."""
+    described = [{"name": c.name, "cells": c.cells is not None, "pieces": [piece.about for piece in c.pieces]} for c in columns]
+    parts: list[Any] = [source, json.dumps({**header, "columns": described}).encode(), b"\n"]
+    for column in columns:
+        arrays = [column.cells, *(array for piece in column.pieces for array in piece.arrays)]
+        parts += [array if type(array) is bytes else numpy.ravel(array).view(numpy.uint8) for array in arrays if array is not None]
+    return Block(header["rows"], header["rows"], numpy.frombuffer(b"".join(parts), numpy.uint8), len(source))
+
+
+def _by_key(rows: list[Any], names: Sequence[str] | None) -> tuple[Mapping[Any, Sequence[Any]], bool]:
+    """Return the values of each key, and whether the rows are tuples. A dict that lacks a key has None there."""
+    kinds = set(map(type, rows))
+    if kinds == {tuple} and len(set(map(len, rows))) == 1 and rows[0]:  # the loop below is slower
+        return named(0, tuple(zip(*rows)), names), True
+    if kinds == {dict} and not names and rows[0] and len(set(map(tuple, rows))) == 1:  # the same keys, in one order
+        return dict(zip(rows[0], zip(*map(dict.values, rows)))), False
+    are_tuples = not all(issubclass(kind, Mapping) for kind in kinds)
+    dicts: list[Mapping[Any, Any]] = []
+    for number, row in enumerate(rows):
+        values = named(number, row, names)
+        if not values:
+            raise RowError(number, "it has no columns: a transform returns None to drop a row")
+        if are_tuples and dicts and values.keys() != dicts[0].keys():
+            raise RowError(number, f"its columns are {list(values)}, and {list(dicts[0])} before: give all rows the same columns")
+        dicts.append(values)
+    keys = {key: None for values in dicts for key in values}
+    return {key: [values.get(key) for values in dicts] for key in keys}, are_tuples

@@ -38,7 +38,7 @@ def files_of_stream(stream: Stream) -> Files:
     return Files.changed(files)
 
 
-def divide(data: Any, transform: object, seed: int | None) -> Division | None:
+def divide(data: Any, transform: object, seed: int | None, is_released: bool) -> Division | None:
     """Return the Division of data that has uncounted files, or else None. A list must have paths."""
     if isinstance(data, Stream):
         paths: list[Files] | None = [files_of_stream(data)]
@@ -51,7 +51,8 @@ def divide(data: Any, transform: object, seed: int | None) -> Division | None:
         return None
     for files, listing in zip(paths, listings):
         files.remember(iter([listing["Snapshot"]]))
-    return Division(paths, listings, data if is_plain(data) else None, transform, seed)
+    request = {"Seed": seed or 0, "Keep": "all" if is_released else "source"}  # see Go's rows.Keep
+    return Division(paths, listings, data if is_plain(data) else None, transform, request)
 
 
 def _concatenated(files: Files) -> list[Files] | None:
@@ -72,15 +73,16 @@ def _listed(files: Files) -> dict[str, Any]:
 class Division:
     """Uncounted files, and how they are divided among tasks. counted is the user's Dataset, if that has counted them anyway."""
 
-    def __init__(self, paths: list[Files], listings: list[dict[str, Any]], counted: Dataset | None, transform: object, seed: int | None) -> None:
+    def __init__(self, paths: list[Files], listings: list[dict[str, Any]], counted: Dataset | None, transform: object, request: dict[str, Any]) -> None:
         self.length = None if counted is None else len(counted)
         self.may_skip = sum(files.options.get("skip_bad", 0) for files in paths)
         self.version = fingerprint.of_data([" ".join(listing["Version"] for listing in listings[k : k + 64]) for k in range(0, len(paths), 64)])
         self.stamp = fingerprint.of_data([listing["Stamp"] for listing in listings])
         self.options = [dict(files.options) for files in paths]
-        self._request: dict[str, Any] = {"Seed": seed or 0, "Keep": "all"}
+        self._request = request
         self._paths = paths if counted is None else [_with_types(files, counted) for files in paths]
         self._known: dict[int, str] = {}
+        self._declared: dict[int, str | None] = {}
         self._inputs: list[_Input] = []
         columns = None if counted is None else Columns.of(counted._table, "all rows", True)
         for number, listing in enumerate(listings):
@@ -98,9 +100,10 @@ class Division:
         if columns is None or number == 0 or is_divided:
             request = {**self._request, "Scan": {}}
             with advising():
-                files, feed = (files, open_files(files, request)) if columns is None else open_like(files, request, columns)
+                files, feed = (files, open_files(files, request)) if columns is None else open_like(files, request, columns, open_files)
             feed.close()
             self._paths[number] = files
+            self._declared[number] = feed.table.get("declared")
             columns = columns or Columns.of(feed.table, f"those of {files.shown_path()}", False)
         if is_divided:
             self._known[number] = feed.table["known"]
@@ -128,7 +131,7 @@ class Division:
         groups = []
         for number, inputs in groupby(self._inputs[span.start : span.stop], lambda each: each.path):
             numbers = [each.file for each in inputs if each.file is not None]
-            groups.append(FileGroup(self._paths[number], number, self._known.get(number), numbers or None))
+            groups.append(FileGroup(self._paths[number], number, self._known.get(number), numbers or None, self._declared.get(number)))
         return FileShare(groups, self.columns, self._request, max(options.get("skip_bad", 0) for options in self.options))
 
     def name(self, number: int) -> str:

@@ -4,10 +4,7 @@ from __future__ import annotations
 
 import io
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
-from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .._feed import originals
 from .._feed.lazy_images import pillow
@@ -15,8 +12,6 @@ from .._options.checks import integer
 
 if TYPE_CHECKING:
     from PIL.Image import Image
-
-_Item = TypeVar("_Item")
 
 _DEFAULT_QUALITY = 90
 _LOSSY_MODES = {"jpeg": ("L", "RGB"), "webp": ("RGB", "RGBA")}  # that each format holds
@@ -48,33 +43,16 @@ class ImageFormat(NamedTuple):
         """Return what a resume compares."""
         return {"image_format": self.name, "image_quality": str(self.quality)} if self.quality else {}
 
-    @contextmanager
-    def in_use(self) -> Iterator[None]:
-        """Make image_file use this format."""
-        token = _format.set(self)
-        try:
-            yield
-        finally:
-            _format.reset(token)
+    def file_of(self, column: str, image: Image) -> bytes:
+        """Return the file that an image of a column was read from if it is unchanged, or else a new file."""
+        return originals.file_of(image) or opened_file(image) or _new_file(image, self)
 
-    def during(self, items: Iterator[_Item]) -> Iterator[_Item]:
-        """Yield some items, and use this format while each is made. None can't be one."""
-        while True:
-            with self.in_use():
-                item = next(items, None)
-            if item is None:
-                return
-            yield item
+    def released_file_of(self, image: Image) -> bytes:
+        """Return the file that the package released stores for an image."""
+        return originals.file_of(image) or opened_file(image) or _new_file(image, self)
 
 
 LOSSLESS = ImageFormat()
-
-_format = ContextVar("image_format", default=LOSSLESS)
-
-
-def image_file(image: Image) -> bytes:
-    """Return the file that the image was read from if it is unchanged, or else a new file."""
-    return originals.file_of(image) or opened_file(image) or _new_file(image, _format.get())
 
 
 def opened_file(image: Image) -> bytes | None:

@@ -13,9 +13,9 @@ from .._options.checks import integer
 from .blocks import Block
 from .iterable import NO_END
 from .probes import ProbeRecord, check_other_parts, check_own, warn_of, warn_of_memory
-from .program import BLOCK, Overtaken, Program
+from .program import BLOCK, Conversation, Overtaken, Program
 from .rows import Rows
-from .target import StatusWatcher, is_url
+from .target import RELEASED_VERSION, VERSION, StatusWatcher, is_url
 
 
 def run(path: str, rows: Rows, rows_per_shard: int, part: object, resume: bool, *, span: range | None = None, driven: bool = False) -> int:
@@ -39,7 +39,8 @@ def run(path: str, rows: Rows, rows_per_shard: int, part: object, resume: bool, 
 def describe(rows: Rows, rows_per_shard: int, parts: int, resume: bool) -> dict[str, object]:
     """Return the fields of Go's writing.Job that are the same for all parts. Call rows.identify first."""
     plan = {**rows.plan, "rows_per_shard": str(rows_per_shard or None)}
-    return {"Parts": parts, "Resume": resume, "Plan": plan, "Checks": rows.checks, "Classes": rows.classes, "SourceClasses": rows.source_classes}
+    version = RELEASED_VERSION if rows.is_released else VERSION
+    return {"Version": version, "Parts": parts, "Resume": resume, "Plan": plan, "Checks": rows.checks, **rows.job_fields}
 
 
 class _Attempt:
@@ -75,12 +76,12 @@ class _Attempt:
 
     def _run(self, job: dict[str, Any] | None) -> int:
         arrow = None
-        if self._rows.arrow is not None and self._expected:
-            from .arrow import Stream as ArrowSender  # imports pyarrow
+        if self._rows.is_released and self._rows.arrow is not None and self._expected:
+            from .released.arrow import Stream as ArrowSender  # imports pyarrow
 
             arrow = ArrowSender(self._rows.arrow)
-        with Program(self._path, self._rows_per_shard) as program:
-            program.line({"job": job, "arrow": arrow is not None})
+        with self._rows.program(self._path, self._rows_per_shard) as program:
+            program.line({"job": job, "arrow": arrow is not None, "schema": self._rows.schema()})
             stored = _StoredPart(self._rows, program)
             if job is not None:
                 stored.check(self._span.start)
@@ -145,7 +146,7 @@ def _span(number: int, parts: int, rows: Rows, rows_per_shard: int) -> range:
 class _StoredPart:
     """The rows of this part that the Go program has stored. It sends more, and checks the stored ones against this process's."""
 
-    def __init__(self, source: Rows, program: Program) -> None:
+    def __init__(self, source: Rows, program: Conversation) -> None:
         self._source, self._program = source, program
         self.rows = 0
         self.used = 0  # the rows of the source that gave them
@@ -176,11 +177,13 @@ class _StoredPart:
 
     def add(self, first: int, block: Block) -> None:
         """Send the block that the source has given from row first on."""
-        if self._record is not None and self._record.add(first, block, bool(block.rows and not self.rows)):
+        if self._record is not None and self._record.add(first, block, bool(block.rows and not self.rows), self._source):
             self._program.line({"probe": self._record.stored()})
-        self._program.input.write(block.data)
-        if self._record is not None:  # so that a kill doesn't lose it
-            self._program.input.flush()
+        if block.held:
+            self._program.send_held(block.held)
+        else:
+            self._program.input.write(block.data)
+            self._program.input.flush()  # so that a kill doesn't lose it
         self.rows += block.rows
         self.used += block.used
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from hashlib import blake2b
 from typing import Any, NamedTuple
 
 from .._options.warning import warn
@@ -58,12 +57,12 @@ class ProbeRecord:
         if self.main is not None and self.main.first >= end:
             self.main = None
 
-    def add(self, first: int, block: Block, is_main: bool) -> bool:
+    def add(self, first: int, block: Block, is_main: bool, rows: Rows) -> bool:
         """Take a block as a probe if one is due, and report whether it was."""
         due = first >= self._next_probe
         if not (due or is_main):
             return False
-        probe = Probe(first, block.used, _hash(block))
+        probe = Probe(first, block.used, rows.digest(block))
         if is_main or self.main is None:
             self.main = probe
         if due:
@@ -138,7 +137,7 @@ def is_repeatable(rows: Rows, probe: Probe) -> bool:
         blocks = _computed(rows, probe, 2)
     except Exception:  # it may refuse a row that it has seen
         return False
-    return len(set(map(_hash, blocks))) == 1 and blocks[0].rows > 0
+    return len({block.hash for block in blocks}) == 1 and blocks[0].rows > 0
 
 
 def _compare(rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, folder: str, when: str, twice: bool = False) -> bool:
@@ -154,10 +153,10 @@ def _compare(rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, fo
         if changed:
             raise
         return True  # nothing suggests a change, and the input of finished rows may have been removed
-    equal = bool(blocks) and _hash(blocks[0]) == main.hash
+    equal = bool(blocks) and blocks[0].hash == main.hash
     if not equal and not twice and (is_filled or not changed):
         blocks = _computed(rows, main, 2)
-    varies = len(set(map(_hash, blocks))) > 1
+    varies = len({block.hash for block in blocks}) > 1
     if varies and (equal or not changed):
         return False
     # What a transform remembers excuses other rows only if it shows in them. A count for statistics doesn't.
@@ -201,14 +200,17 @@ def warn_of(doubts: set[str], kept: str, memory: TransformMemory) -> None:
     warn(f"{what} remove the {'prefix' if '://' in kept else 'folder'} and start again: write keeps {kept}")
 
 
-def _computed(rows: Rows, probe: Probe, times: int) -> list[Block]:
+class _Computed(NamedTuple):
+    """A block that was computed again."""
+
+    rows: int
+    hash: str
+
+
+def _computed(rows: Rows, probe: Probe, times: int) -> list[_Computed]:
     """Compute a probe so many times in one process, whose transform has then seen the rows before."""
-    return list(rows.blocks([probe.span] * times, in_one_process=True))
+    return [_Computed(block.rows, rows.digest(block, drop=True)) for block in rows.blocks([probe.span] * times, in_one_process=True)]
 
 
 def _hashes(rows: Rows, probes: Sequence[Probe]) -> list[str]:
-    return [_hash(block) for block in rows.blocks([probe.span for probe in probes])]
-
-
-def _hash(block: Block) -> str:
-    return blake2b(block.data[block.traits :].data, digest_size=8).hexdigest()
+    return [rows.digest(block, drop=True) for block in rows.blocks([probe.span for probe in probes])]

@@ -7,8 +7,9 @@ import os
 import subprocess
 import sys
 import weakref
+from abc import ABC, abstractmethod
 from contextlib import suppress
-from typing import Any
+from typing import IO, Any
 
 from .. import _command
 from .._forks import after_fork, starting_child
@@ -22,10 +23,56 @@ class Overtaken(OSError):
     """Another attempt at the same part has stored its rows first."""
 
 
-_EXCEPTIONS = {kind.__name__: kind for kind in (Overtaken, FileExistsError, PermissionError)}
+EXCEPTIONS: dict[str, type[Exception]] = {kind.__name__: kind for kind in (Overtaken, FileExistsError, PermissionError, ValueError)}
 
 
-class Program:
+class Conversation(ABC):
+    """The lines and blocks that go to Go's writing.Write, and its answers. Leaving a with block ends it, and raises Go's error."""
+
+    input: IO[bytes]
+    answers: IO[bytes]
+
+    def __init__(self) -> None:
+        self._told = False  # whether the user knows that Go waits
+
+    def line(self, value: object) -> None:
+        """Send a line of JSON."""
+        self.input.write(json.dumps(value).encode() + b"\n")
+        self.input.flush()
+
+    def send_held(self, number: int) -> None:
+        """Send the number of a block that the Go process has already."""
+        raise NotImplementedError
+
+    def answer(self) -> Any:
+        """Wait for the next line of JSON. Return None if Go ends instead."""
+        while True:
+            answer = self._next_answer()
+            if answer is None or "waiting" not in answer:
+                return answer
+            if not self._told:
+                self._told = True
+                print(f"shardfeed.write: waiting, since {answer['waiting'].partition(': wait ')[0]}", file=sys.stderr, flush=True)
+            self.line({})
+
+    def _next_answer(self) -> Any:
+        return json.loads(self.answers.readline() or "null")
+
+    def expect(self) -> Any:
+        """Return the next answer. Only call it in a with block, which says why Go has ended instead."""
+        answer = self.answer()
+        if answer is None:
+            raise BrokenPipeError
+        return answer
+
+    def __enter__(self) -> Conversation:
+        return self
+
+    @abstractmethod
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None: ...
+
+
+class Program(Conversation):
     """The Go program that writes the shards. The function writing.Write describes its input.
 
     If its input ends early, it removes what it has written, unless it keeps progress.
@@ -34,7 +81,7 @@ class Program:
     """
 
     def __init__(self, path: str, rows_per_shard: int = 0, action: str = "write", was_reached: bool = False) -> None:
-        self._told = False  # whether the user knows that the program waits
+        super().__init__()
         warnings = _copy_of_stderr() if "://" in path else ()  # for outages of the store
         flags = [f"--action={action}", f"--rows={rows_per_shard}", f"--reached={was_reached}", *(f"--warnings={copy}" for copy in warnings)]
         try:
@@ -59,32 +106,6 @@ class Program:
             with suppress(OSError):  # with room for several blocks, the processes take turns less often
                 fcntl.fcntl(self.input, 1031, 1 << 20)  # F_SETPIPE_SZ, which Python 3.9 doesn't name
 
-    def line(self, value: object) -> None:
-        """Send a line of JSON."""
-        self.input.write(json.dumps(value).encode() + b"\n")
-        self.input.flush()
-
-    def answer(self) -> Any:
-        """Wait for the program's next line of JSON. Return None if it ends instead."""
-        while True:
-            answer = json.loads(self.answers.readline() or "null")
-            if answer is None or "waiting" not in answer:
-                return answer
-            if not self._told:
-                self._told = True
-                print(f"shardfeed.write: waiting, since {answer['waiting'].partition(': wait ')[0]}", file=sys.stderr, flush=True)
-            self.line({})
-
-    def expect(self) -> Any:
-        """Return the next answer. Only call it in a with block, which says why the program has ended instead."""
-        answer = self.answer()
-        if answer is None:
-            raise BrokenPipeError
-        return answer
-
-    def __enter__(self) -> Program:
-        return self
-
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         try:
             self.input.close()
@@ -104,8 +125,8 @@ class Program:
             if self.process.returncode == 2 and message.startswith("shardfeed: "):  # it refuses the data
                 raise ValueError(message.splitlines()[0].removeprefix("shardfeed: ")) from None
             name, _newline, rest = message.partition("\n")
-            if name in _EXCEPTIONS:
-                raise _EXCEPTIONS[name](rest.removeprefix("shardfeed: ")) from None
+            if name in EXCEPTIONS:
+                raise EXCEPTIONS[name](rest.removeprefix("shardfeed: ")) from None
             raise OSError(message or f"the program that writes the shards ended with status {self.process.returncode}") from None
 
 

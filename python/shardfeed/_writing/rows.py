@@ -4,27 +4,29 @@ from __future__ import annotations
 
 import os
 import sys
+from base64 import b64encode
 from collections.abc import Generator, Iterable, Sequence
 from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import dataclass
+from hashlib import blake2b
 from typing import Any, NamedTuple
 
 from .._batches.step import Step
-from .._feed.calls import ColumnInfo
 from .._forks import cached_property
 from .._loading.loader import Loader
 from .._loading.stepper import Stepper
 from .._options.warning import warn
 from .._workers.results import WriteTransforms
 from .._workers.stateful import Finding
-from . import column_types, fingerprint, without_loader
-from .blocks import Block, Encoder, encode
-from .columns import RowError, from_arrays
+from . import fingerprint, without_loader
+from .blocks import Block, Encoder
 from .digest import CodeDigest, DataDigest
+from .held import FeedProgram
 from .images import LOSSLESS, ImageFormat
-from .program import BLOCK
+from .program import BLOCK, Conversation, Program
 from .sources import CountedFiles, Excerpt, SourceOptions, UncountedFiles, source_of
 from .transforms import ResultEncoder, users_code
+from .values import RowError
 
 _HAS_LOADER = sys.platform == "linux"
 _SEED_WARNING = (
@@ -53,7 +55,7 @@ class Rows:
     """The source of a write and the user's code. It gives any range of the source's rows as blocks.
 
     transform is a result of transforms.joined. keep says that the write has parts, resume or a transform, so that Go
-    keeps its progress.
+    keeps its progress. is_released is that of target.Target.
     """
 
     task_lock: AbstractContextManager[object] = nullcontext()  # is held while the user's code may run in this process
@@ -61,7 +63,7 @@ class Rows:
 
     def __init__(
         self, data: object, names: Sequence[str] | None, transform: Any, workers: int | None, seed: int | None, keep: bool, identity: Identity | None = None,
-        image_format: ImageFormat = LOSSLESS,
+        image_format: ImageFormat = LOSSLESS, is_released: bool = False,
     ) -> None:
         self._names, self._transform, self._workers, self._seed = names, transform, workers, seed
         self._has_identity = identity is not None
@@ -70,11 +72,12 @@ class Rows:
         if identity is not None:
             self.plan, self.checks, self.fingerprints = identity
         self.is_batched = isinstance(transform, WriteTransforms) and transform.batched  # then a part must begin where a block does
-        source = self._source = source_of(data, SourceOptions(names, transform, seed, keep, self.is_batched))
-        encoder_class = ResultEncoder if isinstance(transform, WriteTransforms) else Encoder
-        self._encoder = encoder_class(names, transform is not None or source.is_files)
-        if isinstance(self._encoder, ResultEncoder):
-            self._encoder.batched, self._encoder.is_named = self.is_batched, bool(names)
+        self.is_released = is_released
+        source = self._source = source_of(data, SourceOptions(names, transform, seed, keep, self.is_batched, is_released))
+        self._encoder = _encoder_class(is_released)(names, transform is not None or source.is_files)
+        self._collator = self._encoder
+        if isinstance(transform, WriteTransforms):
+            self._collator = ResultEncoder(self._encoder, self.is_batched, bool(names))
         self.keeps_progress = keep or source.is_files  # whether the stored rows survive a kill
         if isinstance(source, CountedFiles):
             source.learn(self._stepper)
@@ -83,21 +86,34 @@ class Rows:
         self.is_table_copy = source.arrow is not None and source.in_memory  # Arrow data in memory, which Go copies
         self.has_transform = transform is not None
         self._encoder.image_format = image_format
-        self._keep_types(source.stored, source.classes)
-        self._encoder.allow_any_type(source.stored)
+        self.job_fields: dict[str, object] = {}  # of Go's writing.Job
+        if is_released:
+            self.job_fields = self._encoder.keep_types(source.stored, source.classes, transform)
+        else:
+            self._encoder.tracking = source.tracking()
+            self._encoder.mixed = {column["name"] for column in source.stored if column["kind"] in ("json", "value")}
+            self._encoder.arrow = source.copied
         if source.may_hold_file:
             self._prefer_this_process()
         if transform is None and not names and identity is None:
             _warn_of_paths(source.head())
 
-    def _keep_types(self, stored: list[ColumnInfo], categories: dict[str, list[str]]) -> None:
-        """Let the columns that the transform doesn't touch keep their stored types and their classes."""
-        self.source_classes = {name: classes for name, classes in categories.items() if any(column["name"] == name for column in stored)}
-        self.classes = column_types.untouched(self.source_classes, self._transform)
-        self._encoder._known = column_types.known_of(stored, self.source_classes)
-        self._encoder.types = column_types.untouched(self._encoder._known.types, self._transform)
-        self._encoder.field_types = column_types.field_types(stored, self._transform)
-        self._encoder.units = {column["name"]: column["unit"] for column in stored if "unit" in column}
+    def program(self, path: str, rows_per_shard: int) -> Conversation:
+        """Start Go's side of the write. If Go reads the source, that runs in the same process."""
+        if self._source.is_files and not self.is_released:
+            return FeedProgram(self._stepper.connect(), path, rows_per_shard)
+        return Program(path, rows_per_shard)
+
+    def schema(self) -> str | None:
+        """Return the schema of a source of Arrow data for Go, or None."""
+        copied = self._source.copied
+        return None if copied is None else b64encode(copied.schema()).decode()
+
+    def digest(self, block: Block, drop: bool = False) -> str:
+        """Return the hash of a block for a probe. drop says that the block won't be written."""
+        if block.held:
+            return str(self._stepper.calls().call({"Digest": {"Block": block.held, "Drop": drop}}))
+        return blake2b(block.data[block.unhashed :].data, digest_size=8).hexdigest()
 
     def _prefer_this_process(self) -> None:
         """Start no workers by default, unless the data looks made for those of torch."""
@@ -155,7 +171,7 @@ class Rows:
         options: dict[str, Any] = {"skip_bad": source.skip_bad} if isinstance(source, UncountedFiles) else {}  # a Dataset has its own
         return Loader(
             source.indexed, BLOCK, shuffle=False, seed=self._seed or 0, rank=0, world_size=1, as_="numpy", transform=self._transform,
-            collate_rows=self._encoder, num_workers=self._workers, prefetch_factor=4, worker_init_fn=_one_thread, persistent_workers=False, **options,
+            collate_rows=self._collator, num_workers=self._workers, prefetch_factor=4, worker_init_fn=_one_thread, persistent_workers=False, **options,
         )
 
     @cached_property
@@ -169,9 +185,11 @@ class Rows:
             spans = [range(self.length or 0)[span.start : span.stop] for span in spans]
         if source.arrays is not None:
             for span in spans:
-                blocks_of_span = from_arrays(source.arrays, BLOCK, span.start - source.first, span.stop - source.first, source.first)
-                for columns in self._encoder.image_format.during(blocks_of_span):
-                    yield encode(columns)
+                yield from self._encoder.of_arrays(source.arrays, range(span.start - source.first, span.stop - source.first), source.first)
+            return
+        if source.arrow is not None and source.copied is not None:
+            for span in spans:
+                yield from source.copied.blocks(range(span.start - source.first, span.stop - source.first), source.first)
             return
         with closing(self._encoded(spans, in_one_process)) as blocks:
             while True:
@@ -196,7 +214,7 @@ class Rows:
             yield from without_loader.blocks(source.indexed, spans, self._encoder, self._workers, self._seed or 0)
         else:
             with closing(self._from_loader(spans, in_one_process)) as steps:
-                yield from self._encoder.finished(steps) if isinstance(self._encoder, ResultEncoder) else steps
+                yield from self._collator.finished(steps) if isinstance(self._collator, ResultEncoder) else steps
 
     def _from_loader(self, spans: Sequence[range], in_one_process: bool) -> Generator[tuple[Sequence[int], Any], None, None]:
         stepper = self._stepper
@@ -220,6 +238,14 @@ class Rows:
         self._source.close()
         if "_loader" in vars(self):
             self._stepper.close()
+
+
+def _encoder_class(is_released: bool) -> Any:
+    if not is_released:
+        return Encoder
+    from .released import blocks
+
+    return blocks.Encoder
 
 
 def _warn_of_paths(first: Sequence[object]) -> None:

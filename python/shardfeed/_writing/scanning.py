@@ -1,23 +1,27 @@
-"""Read each row of some uncounted files once. Go's side is cmd/shardfeed/internal/feed/scan.go."""
+"""Open uncounted files, whose rows a write reads once. Go's side is cmd/shardfeed/internal/feed/scan.go."""
 
 from __future__ import annotations
 
-import json
-from collections.abc import Generator, Iterable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
-from itertools import chain, groupby, islice
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol, TypeVar
 
-from .._data.bad_rows import samples_in
 from .._data.files import Files
 from .._feed.calls import ColumnInfo, RequestFields
-from .._feed.rows import in_pieces
 from .._feed.tables import Table
-from .program import BLOCK
 
-_ROW_BITS = 36  # of a sample. The number of the file is above them.
-_SAMPLE_BITS = 64  # of a FileRow. The number of the path is above them.
+
+class _Opened(Protocol):
+    """Files that a Go process has opened."""
+
+    table: dict[str, Any]  # see Go's feed.Table
+
+    def close(self) -> None: ...
+
+
+_Feed = TypeVar("_Feed", bound=_Opened)
+
 _DECLARABLE = ("int64", "uint64", "float64")
 
 _INDEX = "run shardfeed index, and give write the index"
@@ -63,46 +67,12 @@ class FileGroup(NamedTuple):
     number: int  # of the path
     known: str | None  # what the driver has learned from the first rows, or None to read all files of the path
     numbers: list[int] | None  # of the files, if known is set
-
-
-class FileRow(int):
-    """A row that has yet to be decoded. It goes to a worker in place of its index, and its number seeds the generators."""
-
-    file: str
-    names: list[str] | None  # the order of its keys, if its path has another
-    rows: Sequence[dict[str, object]]  # has it at the index
-    index: int
-
-    def __repr__(self) -> str:
-        return f"{self & (1 << _ROW_BITS) - 1} of {self.file}"
-
-    def unpack(self) -> dict[str, object]:
-        row = self.rows[self.index]
-        return row if self.names is None else {name: row[name] for name in self.names}
-
-
-class FileRows:
-    """The map-style Dataset for a Loader whose indices are FileRows. It only decodes them."""
-
-    _makes_new_rows = True  # without the user's code, so they need no seeds and no copies
-
-    def __len__(self) -> int:
-        return 1
-
-    def __getitem__(self, row: FileRow) -> dict[str, object]:
-        return row.unpack()
-
-
-def within_files(blocks: Iterable[list[FileRow]]) -> Iterator[list[FileRow]]:
-    """Yield the same rows in blocks that begin anew with each file, and so don't depend on the files of a task."""
-    for _, rows in groupby(chain.from_iterable(blocks), lambda row: row >> _ROW_BITS):
-        while block := list(islice(rows, BLOCK)):
-            yield block
+    declared: str | None  # likewise: see Go's feed.Table
 
 
 @dataclass
 class FileShare:
-    """The files that one process reads. It is an iterable of FileRow."""
+    """The files that one process reads."""
 
     groups: Sequence[FileGroup]
     columns: Columns
@@ -110,33 +80,10 @@ class FileShare:
     skip_bad: int  # how often the transform may fail
     bad: int = 0  # the rows that couldn't be decoded, and were left out
 
-    def __iter__(self) -> Generator[FileRow, None, None]:
-        self.bad = 0
-        for group in self.groups:
-            request = {**self.request, "Seed": (self.request["Seed"] + group.number) % 2**64}
-            request["Scan"] = {"Rows": True, "Known": group.known, "Files": group.numbers}
-            with advising():
-                if group.known is None:
-                    _, feed = open_like(group.files, request, self.columns)
-                else:
-                    feed = open_files(group.files, request)
-                with closing(feed):
-                    yield from self._read(feed, group.number)
-
-    def _read(self, feed: Table, number: int) -> Generator[FileRow, None, None]:
-        before = self.bad
-        while True:
-            answer = feed.exchange({"Next": True})
-            end = 8 + memoryview(answer)[:8].cast("q")[0]
-            described, payload = json.loads(answer[8:end]), answer[end:]
-            self.bad = before + described["bad"]
-            if not payload:
-                return
-            names = None if described["names"] == self.columns.names else self.columns.names
-            for sample, (rows, index) in zip(samples_in(payload), in_pieces(payload, BLOCK // 2)):
-                row = FileRow(number << _SAMPLE_BITS | sample)
-                row.file, row.names, row.rows, row.index = described["file"], names, rows, index
-                yield row
+    def request_of(self, group: FileGroup) -> dict[str, Any]:
+        """Return the fields of the request for a group's rows."""
+        scan = {"Rows": True, "Known": group.known, "Files": group.numbers}
+        return {**self.request, "Seed": (self.request["Seed"] + group.number) % 2**64, "Scan": scan, "Declared": group.declared}
 
 
 def open_files(files: Files, request: RequestFields) -> Table:
@@ -144,7 +91,7 @@ def open_files(files: Files, request: RequestFields) -> Table:
     return Table({**files.request(), **request}, files.folder, files.warned, files.timeout)
 
 
-def open_like(files: Files, request: RequestFields, wanted: Columns) -> tuple[Files, Table]:
+def open_like(files: Files, request: RequestFields, wanted: Columns, open_files: Callable[[Files, RequestFields], _Feed]) -> tuple[Files, _Feed]:
     """Open files, and check that their first rows have the wanted columns. Also return the files with any types that this had to declare."""
     feed = open_files(files, request)
     differing = _differing(feed, wanted)
@@ -165,7 +112,7 @@ def open_like(files: Files, request: RequestFields, wanted: Columns) -> tuple[Fi
     )
 
 
-def _differing(feed: Table, wanted: Columns) -> dict[str, tuple[str, str]]:
+def _differing(feed: _Opened, wanted: Columns) -> dict[str, tuple[str, str]]:
     """Return both types of each column that has two."""
     found, expected = Columns.of(feed.table, "", False).types(), wanted.types()
     pairs = {name: (found.get(name, "missing"), expected.get(name, "missing")) for name in {**expected, **found}}

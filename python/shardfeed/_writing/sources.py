@@ -19,18 +19,22 @@ from .._data.stream import Stream
 from .._feed.calls import ColumnInfo
 from .._loading.loader import Loader
 from .._loading.stepper import Stepper
+from .._workers.copies import Tracking, source_row
 from .._workers.copying import copy_row
-from . import fingerprint
-from .columns import is_arrow
+from . import fingerprint, series
 from .division import Division, divide, files_of_stream
+from .held import HeldScan
 from .images import for_pickle
 from .iterable import SequentialRows
 from .program import BLOCK
-from .scanning import FileRow, FileRows, FileShare, within_files
+from .scanning import FileShare
+from .values import is_arrow
 
 if TYPE_CHECKING:
     import datasets
     import pyarrow
+
+    from .arrow import ArrowSource
 
 Blocks = Iterator[tuple[range, list[Any]]]  # some rows at a time, with their numbers
 
@@ -45,6 +49,7 @@ class SourceOptions(NamedTuple):
     seed: int | None
     keeps_progress: bool  # whether it has parts, resume or a transform
     is_batched: bool
+    is_released: bool  # see target.Target
 
 
 class Excerpt(NamedTuple):
@@ -93,7 +98,7 @@ def _unwrapped(data: Any, options: SourceOptions) -> Any:
     if isinstance(data, (str, bytes, os.PathLike)):
         return Dataset(data)
     if isinstance(data, Stream):
-        return divide(data, options.transform, options.seed) or Dataset(Dataset._of(files_of_stream(data), {}))
+        return divide(data, options.transform, options.seed, options.is_released) or Dataset(Dataset._of(files_of_stream(data), {}))
     if lists_paths(data, options.transform, options.names):
         return concat(data) if len(data) > 1 else Dataset(data[0])
     if type(data).__name__ == "TensorDataset":
@@ -136,10 +141,12 @@ class Source:
     in_memory = False  # whether it holds its rows
     has_code = False  # whether the user's code may compute its rows
     may_hold_file = False  # whether it may have an open file, which workers would share
+    changes_images = False  # see Tracking
     first = 0  # the rows before an excerpt
     skip_bad = 0  # how often the transform may fail
-    iterable: SequentialRows | None = None  # if the rows can only be read in sequence
-    arrow: Any = None  # the data, if Go can copy it
+    iterable: Any = None  # reads the rows if that can only be done in sequence
+    copied: ArrowSource | None = None  # has the values that Go can copy, unless Go reads them itself
+    arrow: Any = None  # the data, if Go can copy all of it, so that it needn't become rows
     arrays: dict[Any, Any] | None = None  # the columns, if they needn't become rows
 
     def __init__(self, data: Any, indexed: Any, length: int | None) -> None:
@@ -153,6 +160,12 @@ class Source:
         self.first = first
         self.length = first + (self.length or 0)
         self.indexed = _Indexed(partial(_row_after, self.indexed, first), self.length)
+
+    def tracking(self) -> Tracking:
+        """Return what the workers need to find the values that a transform passes on."""
+        types = {column["name"]: column["type"] for column in self.stored if column["kind"] == "number" and not column.get("shape")}
+        classes = {name: types[name] for name in self.classes if name in types}
+        return Tracking(classes, None if self.copied is None else set(self.copied.names), self.changes_images)
 
     def sample(self) -> object:
         """Return what identifies the data in the plan."""
@@ -214,6 +227,7 @@ class CountedFiles(Source):
         self._stepper = stepper
         self.options = {f"the source's option {name}": repr(value) for name, value in stepper.options.items()}
         self.skip_bad = stepper.skip_bad
+        self.changes_images = "images" in stepper.options
         self.stored, self.classes = stepper.table["stored"], self.data.categories
 
     def sample(self) -> object:
@@ -227,13 +241,18 @@ class UncountedFiles(Source):
     """Files that are read from first row to last: all of a division, or the share of a task, which has no division."""
 
     is_files = True
-    iterable: SequentialRows
 
     def __init__(self, share: FileShare, division: Division | None, options: SourceOptions) -> None:
-        super().__init__(share, FileRows(), None)
+        super().__init__(share, _HeldRows(), None)
         self._division = division
         self._is_batched = options.is_batched
-        self.iterable = SequentialRows(share, None)
+        self.iterable = HeldScan(share)
+        if options.is_released:
+            from .released import scanning
+
+            self.indexed = scanning.SentRows()
+            self.iterable = SequentialRows(scanning.ShareRows(share), None)
+        self.changes_images = any("images" in group.files.options for group in share.groups)
         self.skip_bad = share.skip_bad
         self.stored, self.classes = share.columns.stored, share.columns.classes
         if division is not None:
@@ -248,12 +267,19 @@ class UncountedFiles(Source):
         return None if self._division is None else self._division.stamp
 
     def steps(self, span: range, stepper: Stepper) -> Generator[Step, None, None]:
-        blocks: Iterator[list[FileRow]] = (rows for _, rows in self.iterable.read(span))
+        if isinstance(self.iterable, HeldScan):
+            for number, held in enumerate(self.iterable.read(span, stepper.calls())):
+                yield Step(0, number, held, 0, False, held.rows)
+            return
+        from .released.scanning import within_files
+
+        blocks = (rows for _, rows in self.iterable.read(span))
         for number, rows in enumerate(within_files(blocks) if self._is_batched else blocks):
-            yield Step(0, number, rows, 0, False, list(map(int, rows)))  # its rows are their own numbers, which the parts don't change
+            yield Step(0, number, rows, 0, False, list(map(int, rows)))
 
     def numbers(self, step: Step) -> Sequence[int]:
-        return list(step.samples)
+        numbers: Sequence[int] = step.samples
+        return numbers
 
     def undecodable(self) -> int:
         return int(self.data.bad)
@@ -273,18 +299,41 @@ class Arrays(Source):
         if len(set(lengths.values())) > 1:
             raise ValueError(f"the columns differ in length: {lengths}")
         length = max(lengths.values(), default=0)
-        super().__init__(data, _Indexed(partial(_row_of_arrays, data), length), length)
+        super().__init__(data, None, length)
         self.has_code = _computes_rows(data)
         if columns is data:
             _refuse_names(options)
+        if not options.is_released:
+            columns = series.plain(columns)
+        self.indexed = _Indexed(partial(_row_of_arrays, columns, type(data) if isinstance(data, (dict, tuple)) else None), length)
         if options.transform is None and not (options.names and len(options.names) != len(columns)):  # or a row shows the mistake
-            self.arrays = dict(zip(options.names or columns, columns.values()))
+            self.arrays = columns = dict(zip(options.names or columns, columns.values()))
+        in_arrow = {name: values for name, values in columns.items() if series.is_arrow_array(values) and isinstance(name, str)}
+        if in_arrow and not options.is_released:
+            import pyarrow  # type: ignore[import-untyped, unused-ignore]
+
+            from .arrow import ArrowSource
+
+            self.copied = ArrowSource(pyarrow.table(in_arrow), options.transform is not None)
+            self.indexed = _Indexed(partial(_tracked_row, self.indexed.__getitem__), length)
 
     def head(self) -> Sequence[object]:
         return list(islice(self.data, BLOCK)) if _is_array(self.data) and len(self.data.shape) == 1 else ()
 
 
-class ArrowTable(Source):
+class _ArrowRows(Source):
+    """Arrow data whose rows Python reads."""
+
+    def _has_classes(self, types: dict[str, str]) -> None:
+        self.stored = [{"name": name, "kind": "number", "type": stored} for name, stored in types.items()]
+        self.classes = dict.fromkeys(types, [])  # Go finds their names in the schema
+
+    def _read_as_released(self, rows: Any) -> None:
+        self.indexed = _Indexed(rows, self.length or 0)
+        self.stored, self.classes = rows.stored, rows.classes
+
+
+class ArrowTable(_ArrowRows):
     """Data in memory that exports Arrow."""
 
     in_memory = True
@@ -293,31 +342,52 @@ class ArrowTable(Source):
     def __init__(self, data: Any, options: SourceOptions) -> None:
         import pyarrow  # type: ignore[import-untyped, unused-ignore]
 
-        from . import arrow_rows
+        from . import arrow, arrow_rows
 
         table = pyarrow.table(data)
-        rows = arrow_rows.of_table(table, partial(_row_of_table, table))
-        super().__init__(table, _Indexed(rows, len(table)), len(table))
-        self.stored, self.classes = rows.stored, rows.classes
+        get: Any = partial(_row_of_table, table)
+        super().__init__(table, _Indexed(partial(_tracked_row, get), len(table), is_fresh=True), len(table))
         self.arrow = table if options.transform is None else None
+        if options.is_released:
+            from .released.arrow_rows import of_table
+
+            self._read_as_released(of_table(table, get))
+        else:
+            self.copied = arrow.ArrowSource(table, options.transform is not None)
+            self._has_classes(arrow_rows.classes_of(table.schema))
 
     def sample(self) -> object:
         return [_row_of_table(self.data, row) for row in fingerprint.spread(len(self.data), 256)]
 
 
-class HuggingFace(Source):
+class HuggingFace(_ArrowRows):
     """A datasets.Dataset."""
 
     has_code = True
     may_hold_file = True
 
     def __init__(self, data: datasets.Dataset, options: SourceOptions) -> None:
-        from . import arrow_rows
+        from .._data.huggingface import formatted
+        from . import arrow, arrow_rows
 
+        super().__init__(data, _Indexed(data.__getitem__, len(data)), len(data))
         self.arrow = data if options.transform is None and is_arrow(data) else None
-        rows = arrow_rows.of_dataset(data)
-        super().__init__(data, _Indexed(rows, len(data)), len(data))
-        self.stored, self.classes = rows.stored, rows.classes
+        if options.is_released:
+            from .released.arrow_rows import of_dataset
+
+            self._read_as_released(of_dataset(data))
+            return
+        has_plain_rows = data._format_type is None and not data._format_kwargs
+        if self.arrow is None and not has_plain_rows:
+            return
+        self.copied = arrow.ArrowSource(data)
+        self.changes_images = arrow_rows.converts_images(data)
+        if self.changes_images or self.arrow is None:
+            self.arrow = None
+            rows = arrow_rows.DatasetRows(formatted(data).with_format(None))
+            self.indexed = _Indexed(partial(_tracked_row, rows), len(data), is_fresh=True)
+            self.copied.names = [name for name in self.copied.names if not arrow_rows.decodes_sounds(data.features[name])]
+            self._has_classes(arrow_rows.classes_of(data.features.arrow_schema))
 
     def sample(self) -> object:
         return self.data._fingerprint
@@ -432,26 +502,48 @@ def _row_of_batch(data: Any, row: int) -> object:
     raise IndexError("__getitems__ has returned no row: its code may have raised StopIteration")
 
 
-def _row_of_arrays(data: Any, row: int) -> object:
-    def of(values: Any) -> object:
-        return getattr(values, "iloc", values)[row]
+def _row_of_arrays(columns: Mapping[Any, Any], kind: type | None, row: int) -> object:
+    """Return a row of the columns of a dict or a tuple, or else the value of the only column."""
 
-    if isinstance(data, Mapping):
-        return {name: of(values) for name, values in data.items()}
-    return tuple([of(values) for values in data]) if isinstance(data, tuple) else of(data)
+    def of(values: Any) -> object:
+        value = getattr(values, "iloc", values)[row]
+        return value.as_py() if series.is_arrow_array(values) else value
+
+    if kind is not None and issubclass(kind, dict):
+        return {name: of(values) for name, values in columns.items()}
+    return of(columns[0]) if kind is None else tuple(map(of, columns.values()))
+
+
+def _tracked_row(get: Callable[[int], Any], number: int) -> object:
+    row = get(number)
+    return source_row(row, number) if type(row) is dict else row
 
 
 class _Indexed:
-    """A map-style Dataset. A transform may change its rows, and the source stays the same."""
+    """A map-style Dataset. A transform may change its rows, and the source stays the same. is_fresh says that each is made anew."""
 
-    def __init__(self, get: Callable[[Any], object], length: int) -> None:
-        self._get, self._length = get, length
+    def __init__(self, get: Callable[[Any], object], length: int, is_fresh: bool = False) -> None:
+        self._get, self._length, self._is_fresh = get, length, is_fresh
 
     def __len__(self) -> int:
         return self._length
 
     def __getitem__(self, index: object) -> object:
-        return copy_row(self._get(index))
+        row = self._get(index)
+        return row if self._is_fresh else copy_row(row)
+
+
+class _HeldRows:
+    """The data of a Loader whose steps have HeldRows as their samples."""
+
+    _is_held = True
+    _makes_new_rows = True  # without the user's code, so they need no seeds and no copies
+
+    def __len__(self) -> int:
+        return 1
+
+    def __getitem__(self, index: object) -> object:
+        raise IndexError("the rows come from the Go process")
 
 
 class _SentRow:

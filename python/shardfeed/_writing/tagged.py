@@ -5,15 +5,15 @@ from __future__ import annotations
 import base64
 import json
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from itertools import chain
 from typing import Any
 
 import numpy
-
-from .images import image_file
 
 AS_THEY_ARE = frozenset({str, int, float, bool, type(None)})
 
@@ -22,6 +22,22 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _MICROSECOND = timedelta(microseconds=1)
 _DAY = 86_400 * 10**9  # nanoseconds
 _encode = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":")).encode
+_file_of: ContextVar[Callable[[Any], bytes]] = ContextVar("file_of")
+
+
+@contextmanager
+def images_by(file_of: Callable[[Any], bytes]) -> Iterator[None]:
+    """Make image_file use this function."""
+    token = _file_of.set(file_of)
+    try:
+        yield
+    finally:
+        _file_of.reset(token)
+
+
+def image_file(image: Any) -> bytes:
+    """Return the file to store for an image."""
+    return _file_of.get()(image)
 
 
 def dumps(plain: object) -> bytes:

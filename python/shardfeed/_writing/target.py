@@ -9,6 +9,8 @@ from typing import Any, NamedTuple
 
 from .program import Program
 
+RELEASED_VERSION, VERSION = 1, 2  # of jobs, as in Go
+
 
 class PartStatus(NamedTuple):
     """How far a part has come. In a store it moves by whole shards."""
@@ -33,11 +35,19 @@ def is_url(path: str) -> bool:
     return "://" in path
 
 
-def check(path: str, again: bool, sources: list[str]) -> str:
-    """Return the URL or the absolute folder, if it can be written, is vacant, and lies in no source. With again, a finished job is no error."""
+class Target(NamedTuple):
+    """Where a write goes."""
+
+    path: str  # a URL or an absolute folder
+    is_released: bool  # whether it has a job of version 1, which the package released goes on with
+
+
+def check(path: str, again: bool, sources: list[str]) -> Target:
+    """Check that a path can be written, is vacant, and lies in no source. With again, an earlier job goes on, or is finished."""
     with Program(path, action="check-again" if again else "check") as program:
         program.line(sources)
-    return path if is_url(path) else os.path.abspath(path)
+        version = program.expect()["version"] if again else VERSION
+    return Target(path if is_url(path) else os.path.abspath(path), version == RELEASED_VERSION)
 
 
 def begin(path: str, job: Mapping[str, object]) -> None:

@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Generator, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
-import numpy
-
 from .._data.stream import Stream
 from .._data.streamed import Streamed
 from .._options.warning import warn
+from .._workers.copies import Copy
 from .._workers.passing import call_by_column
 from .._workers.results import BOOLEANS_WARNING, WriteTransform, WriteTransforms, is_boolean
-from .blocks import Block, Encoder
-from .columns import RowError
+from .blocks import Block, Put
+from .values import RowError
 
 
 def joined(data: object, transform: object, batched: bool, names: Sequence[str] | None) -> object:
@@ -54,24 +52,33 @@ class _Encoded(NamedTuple):
     are_booleans: bool = False
 
 
-class ResultEncoder(Encoder):
-    """The collator for the results of WriteTransforms.
+class ResultEncoder:
+    """The collator for the results of WriteTransforms. It gives their rows to an Encoder.
 
     A transform that returns the tokens of its only column, as a list, means a row without tokens by an empty list.
     One that returns a list of rows means no rows. So its other results decide.
     """
 
-    batched = False  # then a RowError has the number of a row in the result of the call
-    is_named = False  # whether names has the only column
     _lists_are_values: bool | None = None  # as the blocks have shown so far
     _has_warned = False
 
-    def __call__(self, results: list[Any]) -> Any:
+    def __init__(self, encoder: Any, batched: bool, is_named: bool) -> None:
+        self._encoder = encoder
+        self.batched = batched  # then a RowError has the number of a row in the result of the call
+        self.is_named = is_named  # whether names has the only column
+
+    def __getattr__(self, name: str) -> Any:
+        """Return what the Loader asks a collator for."""
+        if name not in ("_keeps", "_known", "tracking"):
+            raise AttributeError(name)
+        return getattr(self._encoder, name)
+
+    def __call__(self, results: list[Any], put: Put | None = None) -> Any:
         made = next((result for result in results if result is not None and not _is_empty(result)), None)
         if made is None and any(map(_is_empty, results)):
             return _Encoded(None, None, results)
         are_values = None if made is None else _is_one_list(made)
-        return _Encoded(self._block(results, bool(are_values)), are_values, [], is_boolean(made))
+        return _Encoded(self._block(results, bool(are_values), put), are_values, [], is_boolean(made))
 
     def finished(self, steps: Iterable[tuple[Sequence[int], _Encoded]]) -> Generator[tuple[Sequence[int], Any], None, None]:
         """Yield a Block or RowError for each result of the collator, in this process."""
@@ -93,12 +100,12 @@ class ResultEncoder(Encoder):
         for numbers, encoded in steps:
             yield numbers, self._block(encoded.results, are_values) if encoded.block is None else encoded.block
 
-    def _block(self, results: list[Any], lists_are_values: bool) -> Any:
+    def _block(self, results: list[Any], lists_are_values: bool, put: Put | None = None) -> Any:
         if list not in map(type, results):
-            return super().__call__(results)
+            return self._encoder(results, put)
         rows: list[Any] = []  # with None for a row of the source that has given none
         inputs: list[int] = []  # the index of the result that has each
-        continued: list[int] = []  # see Go's writing.rowBatch
+        continued: list[int] = []  # see Go's writing.sourceRows
         count = 0
         for k, result in enumerate(results):
             made = result if type(result) is list else [result]
@@ -109,13 +116,10 @@ class ResultEncoder(Encoder):
             if made[0] is not None:
                 continued += range(count, count + len(made) - 1)
                 count += len(made)
-        block: Any = super().__call__(rows)
-        if isinstance(block, RowError):
-            return block if self.batched else RowError(inputs[block.row], block.problem)
-        if not continued:
-            return block
-        start = b'{"continued": %s, ' % json.dumps(continued).encode()  # in place of the brace that opens its line
-        return block._replace(used=len(results), traits=0, data=numpy.concatenate([numpy.frombuffer(start, numpy.uint8), block.data[1:]]))
+        block = self._encoder(rows, put, continued)
+        if isinstance(block, RowError) and not self.batched:
+            return RowError(inputs[block.row], block.problem)
+        return block
 
 
 def _is_empty(result: object) -> bool:
@@ -125,5 +129,6 @@ def _is_empty(result: object) -> bool:
 def _is_one_list(result: object) -> bool:
     """Report whether a result is a row whose only column has a list or an array."""
     if type(result) is tuple and len(result) == 1:
-        return isinstance(result[0], list) or hasattr(result[0], "shape")
+        value = result[0].value if type(result[0]) is Copy else result[0]
+        return isinstance(value, list) or hasattr(value, "shape")
     return hasattr(result, "shape")

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterable, Iterator, Sequence
-from typing import Any
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any, Union
 
 from .._workers.copying import copy_row
 from .._workers.errors import Failure
 from .._workers.seeds import like_a_worker, seeder
-from .blocks import Block, Encoder
-from .columns import RowError
+from .blocks import Block
 from .program import BLOCK
+from .values import RowError
+
+Encoder = Callable[[list[Any]], Union[Block, RowError]]
 
 
 def blocks(data: Any, spans: Sequence[range], encoder: Encoder, workers: int | None, seed: int) -> Iterator[tuple[range, Block | RowError]]:

@@ -104,7 +104,7 @@ def write(
     _check_executor(executor, tasks, part)
     images = ImageFormat.of(image_format, image_quality)
     transform = transforms.joined(data, transform, batched, names)
-    path = target.check(with_home(os.fsdecode(path)), bool(resume) or part is not None, urls_of(data, transform, names))
+    path, is_released = target.check(with_home(os.fsdecode(path)), bool(resume) or part is not None, urls_of(data, transform, names))
     one_split(data)
     if rows_per_shard is not None and rows_per_shard < 1:
         raise ValueError(f"rows_per_shard is {rows_per_shard}: it must be at least 1")
@@ -114,8 +114,8 @@ def write(
         if executor is not None:
             tasks = None if tasks is None else integer("tasks", tasks, 1)
             workers = 0 if num_workers is None else integer("num_workers", num_workers, 0)
-            return driver.write(path, data, names, rows_per_shard or 0, workers, transform, bool(resume), seed, executor, tasks, images)
-        rows = Rows(data, names, transform, num_workers, seed, transform is not None or part is not None or bool(resume), image_format=images)
+            return driver.write(path, data, names, rows_per_shard or 0, workers, transform, bool(resume), seed, executor, tasks, images, is_released)
+        rows = Rows(data, names, transform, num_workers, seed, transform is not None or part is not None or bool(resume), image_format=images, is_released=is_released)
         return job.run(path, rows, rows_per_shard or 0, part, bool(resume))
 
 

@@ -28,6 +28,7 @@ type Column struct {
 
 	Path  []string // see ipcfile.Paths
 	Index bool     // whether it is the index of a pandas DataFrame
+	Photo bool     // see value.Meaning
 	// Unsure is set in Part.Columns if some rows may need another type.
 	Unsure bool
 	// Fault says why the column can't be read, and Note how its values were changed. Only a
@@ -92,7 +93,7 @@ func (c Column) Refs() bool {
 
 // Empty returns the column without its rows.
 func (c Column) Empty() Column {
-	return Column{Column: batch.Column{Field: c.Field}, Kind: c.Kind, Unit: c.Unit, Classes: c.Classes, Path: c.Path, Index: c.Index, Unsure: c.Unsure, Fault: c.Fault, Exact: c.Exact}
+	return Column{Column: batch.Column{Field: c.Field}, Kind: c.Kind, Unit: c.Unit, Classes: c.Classes, Path: c.Path, Index: c.Index, Photo: c.Photo, Unsure: c.Unsure, Fault: c.Fault, Exact: c.Exact}
 }
 
 // Merge returns a type that holds the values of both columns: a wider number, lists of
@@ -182,7 +183,9 @@ func (c Column) IsNested() bool {
 }
 
 // fitsValue reports whether other files may have the column with the kind Value.
-func (c Column) fitsValue() bool { return c.IsNested() || c.Kind == ipcfile.Bool && len(c.Shape) > 0 }
+func (c Column) fitsValue() bool {
+	return c.IsNested() || c.Kind == ipcfile.Image || c.Kind == ipcfile.Bool && len(c.Shape) > 0
+}
 
 // empty reports whether all rows are lists without items, which can become any lists.
 func (c Column) empty() bool {

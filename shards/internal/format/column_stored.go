@@ -23,6 +23,7 @@ type Stored struct {
 	Unsure  bool          `json:"unsure,omitempty"`
 	Fault   string        `json:"fault,omitempty"`
 	Note    string        `json:"note,omitempty"`
+	Photo   bool          `json:"photo,omitempty"`
 }
 
 // Store returns the types of columns. References get the type of their values.
@@ -34,16 +35,26 @@ func Store(columns []Column) (types []Stored) {
 		} else if c.Refs() {
 			c.Type, c.Shape = batch.Uint8, Ragged
 		}
-		types = append(types, Stored{c.Name, c.Type, c.Shape, c.Kind, c.Classes, c.Unit, c.Index, c.Path, c.Unsure, c.Fault, c.Note})
+		types = append(types, Stored{c.Name, c.Type, c.Shape, c.Kind, c.Classes, c.Unit, c.Index, c.Path, c.Unsure, c.Fault, c.Note, c.Photo})
 	}
 	return types
+}
+
+// Photos returns the columns whose images are those of a class folder.
+func Photos(columns []Column) (names []string) {
+	for _, c := range columns {
+		if c.Photo {
+			names = append(names, c.Name)
+		}
+	}
+	return names
 }
 
 // Restore returns columns without rows.
 func Restore(types []Stored) (columns []Column) {
 	columns = slices.Grow(columns, len(types))
 	for _, t := range types {
-		c := Column{Kind: t.Kind, Classes: t.Classes, Unit: t.Unit, Index: t.Index, Path: t.Path, Unsure: t.Unsure, Fault: t.Fault, Note: t.Note}
+		c := Column{Kind: t.Kind, Classes: t.Classes, Unit: t.Unit, Index: t.Index, Path: t.Path, Unsure: t.Unsure, Fault: t.Fault, Note: t.Note, Photo: t.Photo}
 		c.Field = batch.Field{Name: t.Name, Type: t.Type, Shape: t.Shape}
 		columns = append(columns, c)
 	}

@@ -51,6 +51,8 @@ type Options struct {
 	EveryIndex bool `json:"every_index,omitempty"`
 	// FileNames gives folders the column FileName.
 	FileNames bool `json:"-"`
+	// ImageNames keeps the names of image files in the columns that stay whole: see value.Named.
+	ImageNames bool `json:"-"`
 	// Wanted has the columns that are read.
 	Wanted Wanted `json:"-"`
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 
+	"github.com/shardfeed/shardfeed/internal/coltype"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -49,6 +50,9 @@ type Part struct {
 	// FileOf returns the file that has a row, and the number of the row there. It is nil if
 	// Name tells the file.
 	FileOf func(row int) (file string, rowThere int)
+
+	// Declared returns the types that the file declares for the keys of its rows. It may be nil.
+	Declared func() ([]coltype.Type, error)
 
 	// Typed returns the part with these columns. It is nil if the part doesn't guess their
 	// types. See [Guess].

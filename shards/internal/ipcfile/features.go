@@ -42,6 +42,8 @@ type feature struct {
 	Shape []int    `json:"shape,omitempty"` // of tensors; null becomes 0
 	// Decode is false if the program wants the files of images as they are.
 	Decode *bool `json:"decode,omitempty"`
+
+	text json.RawMessage // all its members
 }
 
 // kind returns what the files in a column are, or "" if the feature is something else.
@@ -71,6 +73,11 @@ func describe(opts Options) (arrow.Metadata, error) {
 			features[name] = feature{Type: "ClassLabel", Names: classes}
 		}
 	}
+	return Describe(features)
+}
+
+// Describe returns the metadata of a schema with some features of datasets, by column.
+func Describe[Feature any](features map[string]Feature) (arrow.Metadata, error) {
 	if len(features) == 0 {
 		return arrow.Metadata{}, nil
 	}
@@ -81,11 +88,12 @@ func describe(opts Options) (arrow.Metadata, error) {
 	return arrow.NewMetadata([]string{"huggingface"}, []string{string(text)}), err
 }
 
-// Extension is the key in a field's metadata for the name of a type that extends Arrow's.
-// JSONType is the name for text that is JSON.
+// Extension is the key in a field's metadata for the name of a type that extends Arrow's, and
+// ExtensionData for its parameters. JSONType is the name for text that is JSON.
 const (
-	Extension = "ARROW:extension:name"
-	JSONType  = "arrow.json"
+	Extension     = "ARROW:extension:name"
+	ExtensionData = "ARROW:extension:metadata"
+	JSONType      = "arrow.json"
 )
 
 // maxFeatures limits the JSON text. It suits 100,000 classes.
@@ -122,6 +130,7 @@ func (f *features) find(column string) (found feature, err error) {
 				at = of
 				continue
 			}
+			found.text = at
 			err := json.Unmarshal(at, &found)
 			if err != nil {
 				err = fmt.Errorf("its metadata for datasets: column %q: %w", column, err)
@@ -145,7 +154,7 @@ func arrayShape(field table) []int {
 	if !bytes.HasPrefix(name, []byte("datasets.features.features.Array")) {
 		return nil
 	}
-	text := valueOf(field, metaOf, "ARROW:extension:metadata") // [[28, 28], "uint8"]
+	text := valueOf(field, metaOf, ExtensionData) // [[28, 28], "uint8"]
 	var parts []json.RawMessage
 	var sizes []int // null becomes 0
 	if len(text) > 1000 || json.Unmarshal(text, &parts) != nil || len(parts) == 0 || json.Unmarshal(parts[0], &sizes) != nil {
@@ -172,8 +181,9 @@ func valueOf(t table, slot flatbuffers.VOffsetT, key string) []byte {
 type Feature struct {
 	Known       bool
 	Image, JSON bool
-	Fixed       bool // whether they are tensors whose first dimension doesn't vary
-	Encoded     bool // whether the program decodes them itself
+	Fixed       bool            // whether they are tensors whose first dimension doesn't vary
+	Encoded     bool            // whether the program decodes them itself
+	Text        json.RawMessage // as the file has it
 }
 
 // Feature returns the feature of a column. It may read the file: see Guard.
@@ -181,7 +191,7 @@ func (f *File) Feature(column string) (Feature, error) {
 	c, err := f.features.find(column)
 	return Feature{
 		Known: c.Type != "", Image: c.kind() == Image, JSON: c.Type == "Json",
-		Fixed: len(c.Shape) > 0 && c.Shape[0] > 0, Encoded: c.Decode != nil && !*c.Decode,
+		Fixed: len(c.Shape) > 0 && c.Shape[0] > 0, Encoded: c.Decode != nil && !*c.Decode, Text: c.text,
 	}, err
 }
 

@@ -8,8 +8,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// meaningKey has a value.Meaning in the metadata of a top-level field.
-const meaningKey = "shardfeed:kind"
+// MeaningKey has a value.Meaning in the metadata of a field.
+const MeaningKey = "shardfeed:kind"
 
 // Meanings returns the meanings that top-level fields have for rows, without their units. The caller
 // must not change them.
@@ -20,7 +20,7 @@ func (f *File) Unit(column string) time.Duration { return f.units[column] }
 
 // readMeaning takes note of the meaning of a top-level field, and returns it.
 func (f *File) readMeaning(field table) value.Meaning {
-	text := valueOf(field, metaOf, meaningKey)
+	text := valueOf(field, metaOf, MeaningKey)
 	if text == nil {
 		return value.Meaning{}
 	}
@@ -39,10 +39,30 @@ func (f *File) readMeaning(field table) value.Meaning {
 	return m
 }
 
+// PlainColumns returns the top-level columns that are neither typed nor exact.
+func (f *File) PlainColumns() (names []string) {
+	for _, top := range f.tops {
+		if m := f.meanings[top.name]; !m.Typed && !m.Exact {
+			names = append(names, top.name)
+		}
+	}
+	return names
+}
+
+// Photos returns the top-level columns whose images are those of a class folder.
+func (f *File) Photos() (columns []string) {
+	for name, m := range f.meanings {
+		if m.Photo {
+			columns = append(columns, name)
+		}
+	}
+	return columns
+}
+
 // withMeaning adds a meaning to the metadata of a field.
 func withMeaning(m arrow.Metadata, meaning string) arrow.Metadata {
 	if meaning == "" {
 		return m
 	}
-	return arrow.NewMetadata(append(m.Keys(), meaningKey), append(m.Values(), meaning))
+	return arrow.NewMetadata(append(m.Keys(), MeaningKey), append(m.Values(), meaning))
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/value"
 )
 
 // field is a column of the file.
@@ -99,7 +100,7 @@ func (f *File) readSchema(t table) error {
 	f.readIndex(t)
 	f.readPaths(t)
 	for i := range n {
-		f.tops = append(f.tops, topField{len(f.fields), s.counts})
+		f.tops = append(f.tops, topField{string(fieldAt(i).bytes(nameOf)), len(f.fields), s.counts})
 		if err := s.add(fieldAt(i), partialColumn{extra: f.readMeaning(fieldAt(i)).Exact}); err != nil {
 			return fmt.Errorf("malformed schema: %w", err)
 		}
@@ -151,6 +152,12 @@ func (s *schema) add(t table, p partialColumn) error {
 	if s.levelsLeft -= len(p.levels); s.fieldsLeft < 0 || s.levelsLeft < 0 || len(p.levels) > maxDepth {
 		return fmt.Errorf("column %q: its type is nested too deeply", p.name)
 	}
+	meaning := value.ParseMeaning(string(valueOf(t, metaOf, MeaningKey)))
+	p.extra = p.extra || meaning.Hidden
+	if meaning.AsJSON {
+		s.append(p, Column{}, fmt.Errorf("%w: it becomes JSON", ErrEncoding))
+		return s.skip(t, len(p.levels))
+	}
 	kind, before := t.byte(kindOf), s.counts
 	if err := s.count(t); err != nil {
 		s.append(p, Column{}, err)
@@ -176,7 +183,7 @@ func (s *schema) add(t table, p partialColumn) error {
 			return nil
 		}
 		p.levels = append(slices.Clip(p.levels), next)
-		return s.addStruct(p, n, child)
+		return s.addStruct(p, n, child, meaning.AsBytes)
 	case list, largeList, fixedSizeList:
 		if n != 1 {
 			p.fail(fmt.Errorf("malformed: lists of %d types", n))
@@ -272,7 +279,7 @@ func (s *schema) append(p partialColumn, c Column, err error) {
 
 // addStruct adds the fields of a struct. The files of images and sounds are structs
 // of bytes and a path. They become one column with the bytes.
-func (s *schema) addStruct(p partialColumn, n int, child func(i int) table) error {
+func (s *schema) addStruct(p partialColumn, n int, child func(i int) table, asBytes bool) error {
 	if n == 0 {
 		s.append(p, Column{}, unsupported(p.levels[:len(p.levels)-1], "struct without fields"))
 		return nil
@@ -283,7 +290,9 @@ func (s *schema) addStruct(p partialColumn, n int, child func(i int) table) erro
 		if err != nil {
 			return err
 		}
-		kind = feature.kind()
+		if kind = feature.kind(); asBytes {
+			kind = Bytes
+		}
 	}
 	first := len(s.fields)
 	p.extra = p.extra || kind != ""

@@ -30,6 +30,7 @@ func (w Whole) Keeps(name string) bool {
 
 // topField is the start of a top-level field.
 type topField struct {
+	name   string
 	field  int // in File.fields
 	before counts
 }
@@ -109,6 +110,13 @@ func (s *Nodes) Next(n int) (length, nulls int, buffers [][]byte, err error) {
 	}
 	s.at.nodes, s.at.buffers = s.at.nodes+1, s.at.buffers+n
 	return int(all), int(missing), buffers, err
+}
+
+// NextOfNulls is Next for an array of the type null, which has no buffers.
+func (s *Nodes) NextOfNulls() (length int, err error) {
+	all, _, err := s.record.node(s.at.nodes, -1)
+	s.at.nodes++
+	return int(all), err
 }
 
 // AddWhole adds a row of a column that SetTrees has made, and returns false for other columns.

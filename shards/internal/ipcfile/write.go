@@ -31,6 +31,7 @@ type Writer struct {
 	crc    uint32
 	sync   func() error
 
+	typed   *Typed
 	packing Packing
 	rows    []byte // the packed columns of a record batch
 }
@@ -77,6 +78,15 @@ type Options struct {
 	Pack bool
 	// Refs are columns that have references instead of bytes: see File.SetOriginal.
 	Refs []string
+	// Typed, unless it is nil, replaces Kinds, Classes and Meanings.
+	Typed *Typed
+}
+
+// Typed gives columns Arrow types that batches don't have.
+type Typed struct {
+	Schema *arrow.Schema
+	// Data returns the array for some rows of a column, or nil if the column has the bytes of that array.
+	Data func(column int, rows batch.Column) (arrow.ArrayData, error)
 }
 
 // Create creates a file with the columns. The caller calls Close or Abort.
@@ -136,6 +146,11 @@ func (w *Writer) begin(fields []batch.Field, opts Options) error {
 
 func (w *Writer) setSchema(fields []batch.Field, opts Options) error {
 	w.packing.packed = make([]*packed, len(fields))
+	if w.typed = opts.Typed; w.typed != nil {
+		metadata := withIndex(w.typed.Schema.Metadata(), opts.Index)
+		w.schema = arrow.NewSchema(w.typed.Schema.Fields(), &metadata)
+		return nil
+	}
 	if opts.Pack {
 		w.packing = NewPacking(fields, opts)
 	}
@@ -152,11 +167,11 @@ func (w *Writer) setSchema(fields []batch.Field, opts Options) error {
 		case kind == Value:
 			column.Metadata = arrow.NewMetadata([]string{valueKey}, []string{"1"})
 		case kind == Image && column.Type == arrow.BinaryTypes.Binary:
-			column.Type = imageType
+			column.Type = ImageType
 		case (kind == Text || kind == JSON) && column.Type == arrow.BinaryTypes.Binary:
 			column.Type = arrow.BinaryTypes.String
 			if kind == JSON {
-				column.Metadata = arrow.NewMetadata([]string{Extension, "ARROW:extension:metadata"}, []string{JSONType, ""})
+				column.Metadata = arrow.NewMetadata([]string{Extension, ExtensionData}, []string{JSONType, ""})
 			}
 		}
 		column.Metadata = withMeaning(column.Metadata, opts.Meanings[f.Name])
@@ -185,8 +200,10 @@ func (w *Writer) Write(columns []batch.Column, null []Null) error {
 	}
 	arrays := make([]arrow.Array, len(columns))
 	for i, c := range columns {
-		typ := w.schema.Field(i).Type
-		data := arrowData(typ, c.Rows, c)
+		data, err := w.data(i, c)
+		if err != nil {
+			return err
+		}
 		defer data.Release()
 		if i < len(null) && slices.Contains(null[i].Values, true) {
 			data = withNullValues(data, null[i].Values)
@@ -205,6 +222,24 @@ func (w *Writer) Write(columns []batch.Column, null []Null) error {
 		return fmt.Errorf("shards: %s: %w", w.name, err)
 	}
 	return nil
+}
+
+// data returns the array of column i, without its nulls unless it is typed.
+func (w *Writer) data(i int, c batch.Column) (arrow.ArrayData, error) {
+	if w.typed != nil {
+		if data, err := w.typed.Data(i, c); data != nil || err != nil {
+			return data, err
+		}
+	}
+	return arrowData(w.schema.Field(i).Type, c.Rows, c), nil
+}
+
+// Flush passes all record batches on to the system, and returns the size and the CRC-32C of the file so far.
+func (w *Writer) Flush() (size int64, crc uint32, err error) {
+	if err := w.buf.Flush(); err != nil {
+		return 0, 0, fmt.Errorf("shards: %w", err)
+	}
+	return w.size, w.crc, nil
 }
 
 // Close writes the footer, and syncs the file to disk unless it is volatile. It returns the file's size
@@ -247,7 +282,7 @@ func arrowType(f batch.Field) arrow.DataType {
 	if f.Type == batch.Uint8 && f.Ragged() && len(f.Shape) == 1 {
 		return arrow.BinaryTypes.Binary
 	}
-	return nested(f, numbers[f.Type])
+	return nested(f, Numbers[f.Type])
 }
 
 // nested returns the Arrow type of a column whose values have the given type.
@@ -261,13 +296,14 @@ func nested(f batch.Field, typ arrow.DataType) arrow.DataType {
 	return typ
 }
 
-// imageType is how Python's datasets stores images. We leave the path null.
-var imageType = arrow.StructOf(
+// ImageType is how Python's datasets stores images. Columns of batches have no path, so it is null for them.
+var ImageType = arrow.StructOf(
 	arrow.Field{Name: "bytes", Type: arrow.BinaryTypes.Binary, Nullable: true},
 	arrow.Field{Name: "path", Type: arrow.BinaryTypes.String, Nullable: true},
 )
 
-var numbers = map[batch.Type]arrow.DataType{
+// Numbers has Arrow's type for each type of numbers.
+var Numbers = map[batch.Type]arrow.DataType{
 	batch.Int8: arrow.PrimitiveTypes.Int8, batch.Int16: arrow.PrimitiveTypes.Int16,
 	batch.Int32: arrow.PrimitiveTypes.Int32, batch.Int64: arrow.PrimitiveTypes.Int64,
 	batch.Uint8: arrow.PrimitiveTypes.Uint8, batch.Uint16: arrow.PrimitiveTypes.Uint16,

@@ -21,15 +21,19 @@ import (
 // Name is the name of the file.
 const Name = "index.json"
 
+// MaxSize is the size of an index.json with two million shards, in bytes.
+const MaxSize = 256 << 20
+
+// The versions. A table has the lowest that describes it, so that earlier releases can read most.
 const (
-	version = 1
-	MaxSize = 256 << 20 // bytes; two million shards
+	Plain = 1 // Schema has all columns of batches
+	Typed = 2 // the shards also have columns whose value.Meaning is Typed, and which Schema leaves out
 )
 
 // Manifest is the content of an index.json.
 type Manifest struct {
 	Version int           `json:"version"`
-	Schema  []batch.Field `json:"schema"` // all columns of each shard
+	Schema  []batch.Field `json:"schema"` // of each shard
 	Shards  []Shard       `json:"shards"` // in order
 
 	path   string
@@ -128,8 +132,8 @@ func parse(text io.Reader) (*Manifest, error) {
 }
 
 func (m *Manifest) checkVersion() error {
-	if m.Version != version {
-		return fmt.Errorf("version %d: this program reads version %d", m.Version, version)
+	if m.Version != Plain && m.Version != Typed {
+		return fmt.Errorf("version %d: this program reads versions %d and %d", m.Version, Plain, Typed)
 	}
 	return nil
 }
@@ -192,7 +196,7 @@ func (m *Manifest) Path() string { return m.path }
 
 // Encode returns the content of index.json.
 func (m *Manifest) Encode() ([]byte, error) {
-	m.Version = version
+	m.Version = max(m.Version, Plain)
 	text, err := json.MarshalIndent(m, "", " ")
 	if err != nil {
 		return nil, fmt.Errorf("manifest: %w", err)

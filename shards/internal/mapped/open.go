@@ -23,7 +23,8 @@ import (
 // Options configure a Table. shards.Options describes the fields.
 type Options struct {
 	schema.Selection
-	ClassFolders bool // whether the images come from a folder for each class
+	ClassFolders bool     // whether the images come from a folder for each class
+	Photos       []string // the columns whose images have come from one
 	Checksums    bool
 	Alloc        batch.Allocator
 	Types        map[string]string       // that the columns should have
@@ -150,7 +151,14 @@ func (t *Table) add(name string, files Files) error {
 	if len(t.shards) > 1 { // the first shard describes all
 		defer file.ForgetSchema()
 	}
-	stored := sync.OnceValues(func() ([]ipcfile.Column, error) { return file.Columns(nil) })
+	if len(t.shards) == 1 {
+		t.opts.Photos = append(file.Photos(), t.opts.Photos...)
+	}
+	index, err := files.Indexes.Beside(name)
+	if err != nil {
+		return err
+	}
+	stored := sync.OnceValues(func() ([]ipcfile.Column, error) { return listedColumns(file, index) })
 	if files.Prepare != nil {
 		if len(file.Meanings()) > 0 {
 			_, _ = stored() // before Prepare replaces some; compare reports the error
@@ -170,10 +178,6 @@ func (t *Table) add(name string, files Files) error {
 			return err
 		}
 	}
-	index, err := files.Indexes.Beside(name)
-	if err != nil {
-		return err
-	}
 	entry := index.Find(name)
 	if err := t.checkShard(s, files, index, entry, stored); err != nil {
 		return err
@@ -185,6 +189,17 @@ func (t *Table) add(name string, files Files) error {
 		return fault.MarkUnreadable(file.Err(fmt.Errorf("it has %d rows, but %d in %s", s.rows, entry.Rows, index.Path())))
 	}
 	return nil
+}
+
+// listedColumns returns the columns of a file that the index.json beside it should list. index may be nil.
+func listedColumns(file *ipcfile.File, index *manifest.Manifest) ([]ipcfile.Column, error) {
+	if index == nil || index.Version == manifest.Plain {
+		return file.Columns(nil)
+	}
+	if plain := file.PlainColumns(); plain != nil {
+		return file.Columns(plain)
+	}
+	return nil, nil
 }
 
 // checkShard compares a shard with its entry in the index.json beside it. Both may be nil. stored

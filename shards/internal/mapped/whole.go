@@ -32,6 +32,11 @@ func (o Options) WholeColumns() (w ipcfile.Whole) {
 	return w
 }
 
+// HasPhotos reports whether the images of a column are those of a class folder.
+func (o Options) HasPhotos(column string) bool {
+	return o.ClassFolders || slices.Contains(o.Photos, column)
+}
+
 // Paths implements Reader.
 func (t *Table) Paths() ipcfile.Paths {
 	paths, whole, file := ipcfile.Paths{}, t.opts.WholeColumns(), t.shards[0].File
@@ -128,7 +133,7 @@ func (r *reader) addValue(to *value.Buffer, i int, from batch.Column, k int) err
 			return nil
 		}
 	}
-	if kind := r.about[i].Kind; kind == string(ipcfile.Image) && r.opts.ClassFolders {
+	if kind := r.about[i].Kind; kind == string(ipcfile.Image) && r.opts.HasPhotos(from.Name) {
 		to.Add(value.Photo, from.Row(k).Data)
 	} else {
 		to.Row(from, kind, k, nulls)

@@ -32,6 +32,7 @@ type WriterConfig struct {
 	Refs     []string // columns of references: see format.Ref
 	Index    []string // see Reader.Index
 	Paths    ipcfile.Paths
+	Typed    *ipcfile.Typed
 	// Stores chooses the columns to store, unless it is nil. Shards end where they would with all.
 	Stores func(column string) bool
 	// Finish is called with the complete files before their directory is renamed, unless it is nil.
@@ -251,9 +252,17 @@ func (w *Writer) CopyWith(ctx context.Context, from Reader, step batch.Step, mea
 	return w.Write(append(columns, more...), null)
 }
 
-// listed returns the columns that index.json lists: all but the exact ones, which batches don't have.
-func (w *Writer) listed(fields []batch.Field) []batch.Field {
-	return slices.DeleteFunc(slices.Clone(fields), func(f batch.Field) bool { return value.ParseMeaning(w.Config.Meanings[f.Name]).Exact })
+// manifestOf returns the index.json for shards with these columns. It lists neither exact nor typed ones.
+func (w *Writer) manifestOf(fields []batch.Field, shards []manifest.Shard) manifest.Manifest {
+	index := manifest.Manifest{Schema: []batch.Field{}, Shards: shards}
+	for _, f := range fields {
+		if m := value.ParseMeaning(w.Config.Meanings[f.Name]); m.Typed {
+			index.Version = manifest.Typed
+		} else if !m.Exact {
+			index.Schema = append(index.Schema, f)
+		}
+	}
+	return index
 }
 
 // writeBatch writes the rows, which have the given size, as a record batch, without
@@ -328,25 +337,14 @@ func appendRows(dst, src *batch.Column, size, first, n int) int {
 // flush writes the pending record batch to the current shard.
 func (w *Writer) flush() (err error) {
 	if w.file == nil {
-		opts := ipcfile.Options{Kinds: map[string]ipcfile.Kind{}, Classes: w.Config.Classes, Volatile: w.Config.Volatile, Pack: w.Config.Pack, Refs: w.Config.Refs, Index: w.Config.Index, Paths: w.Config.Paths, Meanings: w.Config.Meanings}
-		for name, kind := range w.Config.Kinds {
-			opts.Kinds[name] = ipcfile.Kind(kind)
-		}
-		if w.file, err = w.createShard(filepath.Join(w.temp.Name, ShardName(len(w.index.Shards))), opts); err != nil {
+		if w.file, err = w.createShard(w.openShard(), w.fileOptions()); err != nil {
 			return err
 		}
 	}
 	if w.record.rows == 0 {
 		return nil
 	}
-	for i, null := range w.null {
-		if null.Rows != nil {
-			w.null[i].Rows = extend(null.Rows, w.record.rows)
-		}
-		if null.Values != nil {
-			w.null[i].Values = extend(null.Values, valuesBefore(&w.pending[i], w.record.rows))
-		}
-	}
+	w.completeNulls()
 	if !w.Config.Volatile {
 		w.lengths.add(w.pending, w.Config.Kinds)
 	}
@@ -361,6 +359,32 @@ func (w *Writer) flush() (err error) {
 	}
 	w.record = size{}
 	return err
+}
+
+// openShard returns the file of the current shard.
+func (w *Writer) openShard() string {
+	return filepath.Join(w.temp.Name, ShardName(len(w.index.Shards)))
+}
+
+func (w *Writer) fileOptions() ipcfile.Options {
+	c := w.Config
+	opts := ipcfile.Options{Kinds: map[string]ipcfile.Kind{}, Classes: c.Classes, Volatile: c.Volatile, Pack: c.Pack, Refs: c.Refs, Index: c.Index, Paths: c.Paths, Meanings: c.Meanings, Typed: c.Typed}
+	for name, kind := range c.Kinds {
+		opts.Kinds[name] = ipcfile.Kind(kind)
+	}
+	return opts
+}
+
+// completeNulls extends the nulls of each column that has some to all pending rows.
+func (w *Writer) completeNulls() {
+	for i, null := range w.null {
+		if null.Rows != nil {
+			w.null[i].Rows = extend(null.Rows, w.record.rows)
+		}
+		if null.Values != nil {
+			w.null[i].Values = extend(null.Values, valuesBefore(&w.pending[i], w.record.rows))
+		}
+	}
 }
 
 // ShardName returns the file name of a shard.
@@ -393,7 +417,7 @@ func (w *Writer) handOver(i int) error {
 	if err := os.Rename(filepath.Join(w.temp.Name, name), filepath.Join(dir, name)); err != nil {
 		return err
 	}
-	index := manifest.Manifest{Schema: w.listed(w.index.Schema), Shards: w.index.Shards[i:]}
+	index := w.manifestOf(w.index.Schema, w.index.Shards[i:])
 	if err := errors.Join(index.Write(dir, false), histogram.Write(dir, w.lengths.done[i:])); err != nil {
 		return err
 	}
@@ -417,7 +441,7 @@ func (w *Writer) Close() error {
 	if w.err != nil {
 		return w.err
 	}
-	w.index.Schema = w.listed(elementsAt(w.index.Schema, w.stored()))
+	w.index = w.manifestOf(elementsAt(w.index.Schema, w.stored()), w.index.Shards)
 	err := errors.Join(w.index.Write(w.temp.Name, !w.Config.Volatile), histogram.Write(w.temp.Name, w.lengths.done))
 	if err == nil && w.Config.Finish != nil {
 		err = w.Config.Finish(w.temp.Name, w.index.Shards)

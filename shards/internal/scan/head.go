@@ -204,6 +204,7 @@ func (s *Stream) columnsOf(v *survey, u *Unit) (*columns, error) {
 			h.reading.ClassFolders = true
 		}
 	}
+	h.reading.Photos = format.Photos(h.types)
 	if len(h.types) == 0 && h.wanted == nil {
 		return nil, fmt.Errorf("shards: %s: %w", u.path, format.ErrNoValue)
 	}

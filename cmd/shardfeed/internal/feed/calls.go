@@ -17,6 +17,7 @@ var errUnknownCall = errors.New("feed: unknown call: the Python package may have
 type caller struct {
 	socket *net.UnixConn
 	calls  *json.Decoder
+	source *heldSource // of the last payload, in a write
 }
 
 // newCaller takes the call socket that came with a message.
@@ -30,6 +31,7 @@ func newCaller(rights []byte) (c caller, err error) {
 	}
 	c.calls = json.NewDecoder(c.socket)
 	c.calls.DisallowUnknownFields()
+	c.source = new(heldSource)
 	return c, nil
 }
 
@@ -83,14 +85,21 @@ func (s *server) answerCall(ctx context.Context, c caller, call Call) {
 		s.serveJobs(ctx, c, *call.Enlist)
 		return
 	}
+	if call.Write != nil {
+		s.serveWrite(ctx, c, *call.Write)
+		return
+	}
 	restore := func() {}
 	if call.Seek != nil || call.Describe { // the loop waits for this answer, and not for a batch
 		restore = s.warnings.redirect(c.warn)
 	}
-	result, err := s.call(ctx, call)
+	result, isOfWrite, err := s.callOfWrite(ctx, c, call)
+	if !isOfWrite {
+		result, err = s.call(ctx, call)
+	}
 	restore()
 	switch {
-	case call.Rows != nil || call.Replacement != nil || call.Origin != nil || call.Origins != nil: // from a worker
+	case call.Rows != nil || call.Replacement != nil || call.Origin != nil || call.Origins != nil || call.Held != 0 || call.Put != 0: // from a worker
 		s.warnings.peek(c.warn)
 	case call.Bookmarks == nil: // state_dict must not fail if warnings are errors
 		s.warnings.flush(c.warn)

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math"
 	"os"
+	"reflect"
 	"runtime"
 	"slices"
 	"strconv"
@@ -30,7 +31,7 @@ func (s *server) answerRequest(ctx context.Context, c caller, show Show) bool {
 		s.answer(c, nil, invalidRequest{err})
 		return false
 	}
-	go exitWith(r.Parent)
+	go exitWith(r.Parent, s.writes.end)
 	shown := show(&r.Options)
 	s.warnOfExceptions(&r.Options)
 	if r.Timeout != 0 {
@@ -57,10 +58,13 @@ func (s *server) answerRequest(ctx context.Context, c caller, show Show) bool {
 func (r *Request) hasColumns() bool { return r.Length == nil && !r.AsRows && r.Scan == nil }
 
 // exitWith ends this process when its parent has ended. The socket may not show that, because forks of the
-// parent may keep it open. It does nothing if parent is 0.
-func exitWith(parent int) {
+// parent may keep it open. It calls the last functions first. It does nothing if parent is 0.
+func exitWith(parent int, last ...func()) {
 	if parent != 0 {
 		awaitExit(parent)
+		for _, f := range last {
+			f()
+		}
 		os.Exit(0)
 	}
 }
@@ -133,7 +137,7 @@ func (s *server) open(ctx context.Context, c caller) error {
 		return err
 	}
 	s.describeWhole(ctx)
-	return nil
+	return s.declare(ctx)
 }
 
 // setColumns sets the fields of s.table that depend on the pipeline's columns.
@@ -167,7 +171,8 @@ func (r Request) config() (cfg pipeline.Config, err error) {
 		cfg.Workers = r.cores(runtime.NumCPU())
 	}
 	cfg.Prefetch = cfg.Workers * min(r.PrefetchFactor, math.MaxInt/max(1, cfg.Workers))
-	if r.OwnSampler { // Python's order isn't known in advance
+	cfg.ImageNames = r.Keep == rows.KeepSource && reflect.ValueOf(cfg.Images).IsZero() // those options look at the kinds of columns
+	if r.OwnSampler {                                                                  // Python's order isn't known in advance
 		cfg.Order, cfg.Sampler = "", func([]int) (sampler.Order, error) { return sampler.Sequential(0), nil }
 	}
 	if cfg.Fill, err = numbers(r.Fill); err == nil {

@@ -70,6 +70,8 @@ type Request struct {
 	// OnlyListing is set if Python only wants the Table of streams. Their bad rows aren't reported then,
 	// because the process that reads the streams will report them.
 	OnlyListing bool
+	// Declared is Table.Declared of an earlier process for the same files, or nil.
+	Declared []byte
 	// Keep applies to the rows of Call.Rows, and to those that the transforms of streams get.
 	Keep rows.Keep
 	// OwnSampler is set if Python says which samples to read.
@@ -130,6 +132,9 @@ type Table struct {
 
 	// Snapshots are those of pipeline.Pipeline.Snapshots. Python sends them back in later requests.
 	Snapshots [][]byte `json:"snapshots"`
+
+	// Declared has the types that the source of a write declares, with rows.KeepSource.
+	Declared []byte `json:"declared,omitempty"`
 
 	// These answer Request.Scan.
 	Listing *shards.Listing     `json:"listing,omitempty"`
@@ -208,6 +213,37 @@ type Call struct {
 	Origins []int
 	// Enlist turns the socket into a job socket. The value is the worker's number, or jobs.Loop.
 	Enlist *int
+
+	// The other calls are for shardfeed.write: see write.go.
+
+	// Scan opens some files, in place of those of the Scan before. The result is their Table.
+	Scan *Request
+	// Advance holds the next rows of these files, and asks for a [scanned].
+	Advance *Advance
+	// Held asks for the payload of the rows that an Advance has held under this number.
+	Held int64
+	// Put is the size of a block that follows the call. The block refers to the rows of the socket's last
+	// payload. The result is its number.
+	Put int64
+	// Digest asks for writing.Held.Digest.
+	Digest *Digest
+	// Write turns the socket into the input and the answers of writing.Write.
+	Write *Writing
+}
+
+// Advance says how many rows to skip, and how many to hold after those at most.
+type Advance struct{ Skip, Rows int }
+
+// Digest has the arguments of writing.Held.Digest.
+type Digest struct {
+	Block int64
+	Drop  bool
+}
+
+// Writing has the arguments of writing.Write.
+type Writing struct {
+	Out          string
+	RowsPerShard int
 }
 
 // Replacement names one of the rows that pipeline.Pipeline.Replacements yields. Try counts from 0.

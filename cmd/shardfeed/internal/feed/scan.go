@@ -29,19 +29,31 @@ type scan struct {
 	files   []int          // the numbers of the files that are left; the first is being read
 	first   *shards.Window // stays open, because the rows.Reader uses its table; may be nil
 	bad     atomic.Int64   // rows that were left out
+	limit   shards.WindowLimit
+
+	// With Call.Advance, window has the next rows from row at on. It may be nil.
+	window *shards.Window
+	at     int
 }
 
-// scanned describes the result of Call.Next.
+// scanned describes the result of Call.Next or Call.Advance.
 type scanned struct {
 	File  string   `json:"file"`  // all rows of a call are from this file; "" after the last file
 	Names []string `json:"names"` // the keys of the rows
 	Bad   int64    `json:"bad"`   // rows that were left out so far
+
+	// These answer Call.Advance. Blocks is empty only after the last file.
+	Skipped int         `json:"skipped"`
+	Blocks  []heldBlock `json:"blocks"`
 }
 
 // openScan opens the files of Request.Scan.
 func (s *server) openScan(ctx context.Context, cfg pipeline.Config) (err error) {
 	r, t := s.request, &s.table
-	c := &scan{cfg: cfg, files: r.Scan.Files}
+	c := &scan{cfg: cfg, files: r.Scan.Files, limit: scanWindow}
+	if r.Keep == rows.KeepSource {
+		c.limit = shards.WindowLimit{Rows: blockRows}
+	}
 	s.scan = c
 	opts := rows.Options(cfg.Options)
 	opts.Context = ctx
@@ -88,7 +100,7 @@ func (s *server) readLike(ctx context.Context, t *shards.Table) (err error) {
 		return err
 	}
 	s.describeWhole(ctx)
-	return nil
+	return s.declare(ctx)
 }
 
 // nextRows returns the result of Call.Next: the size of a scanned in JSON as an int64, that JSON, and
@@ -147,7 +159,7 @@ func (c *scan) next(ctx context.Context) (*shards.Window, error) {
 			return nil, fmt.Errorf("feed: there is no file %d", c.files[0])
 		}
 		if c.scanner == nil {
-			c.scanner = c.stream.Scan(ctx, []string{c.name()}, 0, scanWindow)
+			c.scanner = c.stream.Scan(ctx, []string{c.name()}, 0, c.limit)
 		}
 		w, err := c.scanner.Next()
 		if err != io.EOF { // not errors.Is: the error of a truncated file may wrap io.EOF
@@ -164,6 +176,7 @@ func (c *scan) close() {
 	if c == nil || c.stream == nil {
 		return
 	}
+	c.closeWindow()
 	if c.first != nil {
 		c.first.Close()
 	}

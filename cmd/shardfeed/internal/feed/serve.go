@@ -33,6 +33,7 @@ type server struct {
 	pipeline *pipeline.Pipeline
 	rows     *rows.Reader // nil without Request.AsRows
 	scan     *scan        // nil without Request.Scan
+	writes   writeState
 	warnings warnings
 	// encodedCalls caches the results of encodeCall. The key is a weak pointer to the first candidate.
 	encodedCalls sync.Map
@@ -60,6 +61,7 @@ func Serve(socket int, show Show) (err error) {
 		cancel()
 		s.socket.Close()
 		s.running.Wait()
+		s.writes.closeScan()
 		if s.pipeline != nil {
 			s.pipeline.Close()
 		}

@@ -3,10 +3,8 @@ package python
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,7 +14,6 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/writing"
 	"github.com/shardfeed/shardfeed/internal/disk"
-	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/printable"
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/shards/upload"
@@ -45,9 +42,9 @@ func newWrite() *cobra.Command {
 			input, answers := cmd.InOrStdin(), cmd.OutOrStdout()
 			switch action {
 			case "write":
-				err = writing.Write(ctx, out, rows, input, answers)
+				err = writing.Write(ctx, out, rows, input, answers, nil)
 			case "check", "check-again":
-				err = check(ctx, out, action == "check-again", input)
+				err = check(ctx, out, action == "check-again", input, answers)
 			case "watch":
 				err = writing.Watch(ctx, out, input, answers)
 			case "begin":
@@ -59,10 +56,11 @@ func newWrite() *cobra.Command {
 			default:
 				return cli.Usagef("there is no action %q", action)
 			}
-			if _, refused := errors.AsType[writing.Refusal](err); refused || fault.KindOf(err) == fault.BadOption {
+			switch name := writing.Exception(err); name {
+			case "":
+			case "ValueError":
 				return cli.Usage(err)
-			}
-			if name := exceptionFor(err); name != "" {
+			default:
 				fmt.Fprintln(cmd.ErrOrStderr(), name) // the message follows
 			}
 			return err
@@ -76,8 +74,8 @@ func newWrite() *cobra.Command {
 }
 
 // check checks that out can be written, and doesn't lie inside the source. The input has the source's paths,
-// as a list in JSON.
-func check(ctx context.Context, out string, again bool, input io.Reader) error {
+// as a list in JSON. With again, it answers with the version of the job.
+func check(ctx context.Context, out string, again bool, input io.Reader, answers io.Writer) error {
 	var sources []string
 	if err := json.NewDecoder(input).Decode(&sources); err != nil {
 		return err
@@ -85,7 +83,14 @@ func check(ctx context.Context, out string, again bool, input io.Reader) error {
 	if err := cli.CheckApart(sources, out); err != nil {
 		return cli.Usage(err)
 	}
-	return writing.Check(ctx, out, again)
+	if err := writing.Check(ctx, out, again); err != nil || !again {
+		return err
+	}
+	version, err := writing.Version(ctx, out)
+	if err != nil {
+		return err
+	}
+	return json.NewEncoder(answers).Encode(map[string]int{"version": version})
 }
 
 // warnTo returns a function that prints warnings to a descriptor, or nowhere if that is 0. They can't go
@@ -107,17 +112,4 @@ func outputOf(name string) (string, error) {
 		return strings.TrimSuffix(name, "/"), nil
 	}
 	return filepath.Abs(name)
-}
-
-// exceptionFor returns the name of the exception that Python raises for an error, or "" for OSError.
-func exceptionFor(err error) string {
-	switch {
-	case errors.Is(err, writing.ErrOvertaken):
-		return "Overtaken"
-	case errors.Is(err, fs.ErrExist):
-		return "FileExistsError"
-	case errors.Is(err, fs.ErrPermission):
-		return "PermissionError"
-	}
-	return ""
 }

@@ -15,11 +15,11 @@ import (
 type overview struct {
 	Finished bool `json:"finished"`
 	Parts    int  `json:"parts"` // 0 if there is no job
+	Version  int  `json:"version"`
 	job.Fingerprint
 	Progress map[int]partOverview `json:"progress"` // of the parts that have begun
 
-	version int
-	dir     string // the directory or URL that has the rows
+	dir string // the directory or URL that has the rows
 }
 
 type partOverview struct {
@@ -61,7 +61,7 @@ func overviewOf(ctx context.Context, out string, target output.Target) (overview
 // describe copies the job's plan from a state, unless the overview has it already.
 func (o *overview) describe(s state) {
 	if o.Parts == 0 {
-		o.Parts, o.Fingerprint, o.version = s.Parts, withoutSecrets(s.Fingerprint), s.Version
+		o.Parts, o.Fingerprint, o.Version = s.Parts, withoutSecrets(s.Fingerprint), s.Version
 		o.Progress = map[int]partOverview{}
 	}
 }
@@ -86,6 +86,12 @@ func Check(ctx context.Context, out string, again bool) error {
 		return output.Occupied(out)
 	}
 	return err
+}
+
+// Version returns the version of the job for out, or that of new jobs if there is none.
+func Version(ctx context.Context, out string) (int, error) {
+	o, err := overviewOf(ctx, out, Job{}.outputJob(out, caller{}).Target())
+	return cmp.Or(o.Version, typedVersion), err
 }
 
 // Watch answers each line of its input with an overview of the job, as a line of JSON. If the input
@@ -136,7 +142,7 @@ func Begin(ctx context.Context, out string, input io.Reader, answers io.Writer) 
 	}
 	o, err := overviewOf(ctx, out, target)
 	if err == nil && o.Parts > 0 {
-		err = j.check(state{Version: o.version, Parts: o.Parts, Fingerprint: o.Fingerprint}, o.dir)
+		err = j.check(state{Version: o.Version, Parts: o.Parts, Fingerprint: o.Fingerprint}, o.dir)
 	}
 	if err != nil || o.Finished {
 		return err
@@ -161,7 +167,7 @@ func Join(ctx context.Context, out string, answers io.Writer) error {
 	if o.Parts == 0 {
 		return incomplete
 	}
-	p := &part{Job: Job{Parts: o.Parts, Resume: true, Driven: true, Fingerprint: o.Fingerprint}, out: out, offered: true}
+	p := &part{Job: Job{Version: o.Version, Parts: o.Parts, Resume: true, Driven: true, Fingerprint: o.Fingerprint}, out: out, offered: true}
 	complete, err := p.run(ctx, output.Writer{}, true)
 	if err != nil {
 		return err

@@ -11,36 +11,41 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/coltype"
 	"github.com/shardfeed/shardfeed/internal/job"
 	"github.com/shardfeed/shardfeed/shards/output"
+	"github.com/shardfeed/shardfeed/shards/typed"
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
 // Job describes one part of a write.
 type Job struct {
+	Version     int // see [Version]
 	Part, Parts int
 	First       int  // the part's first row in the source, for errors
 	Resume      bool // whether to resume an unfinished part, instead of starting it again
 	Driven      bool // whether a driver calls Join; the part then ignores the other parts
-	Classes     map[string][]string
-	// Classes has the class names of columns that no transform has seen. SourceClasses has those of the
-	// source's columns, to which column.ClassesOf refers.
-	SourceClasses map[string][]string
 	job.Fingerprint
 
+	// These are for the released version. Classes has the class names of columns that no transform has seen.
+	// SourceClasses has those of the source's columns, to which column.ClassesOf refers.
+	Classes, SourceClasses map[string][]string
+
 	rowsPerShard int
-	arrow        bool // whether the input is in Arrow's IPC format, instead of rowBatches
 	temporary    bool // whether the write can't be resumed, so that a failure leaves nothing
 
 	// These depend on the kind of output.
-	logs     bool // whether the batches of an unfinished table are kept
+	logs bool // whether the rows of an unfinished table are kept
+
+	// These are only set for the released version.
+	arrow    bool // whether the input is in Arrow's IPC format, instead of rowBatches
 	oneTable bool // whether all shards go into one table, which can't be resumed
 }
 
 // status describes the progress of a part.
 type status struct {
 	progress
-	// Probes has the last rowBatch.Probe of this part, and then of other parts. With them, Python
+	// Probes has the last header.Probe of this part, and then of other parts. With them, Python
 	// checks that its code still gives the same rows.
 	Probes []json.RawMessage `json:"probes,omitempty"`
 	Dir    string            `json:"dir"` // the directory or URL that has the rows
@@ -64,25 +69,32 @@ var ErrOvertaken = errors.New("another process is writing the same rows")
 // a status as the package comment describes. It sends more lines before it joins several parts, and while it
 // waits for another process. Python must answer each with a line. Without a "job", it sends no status.
 //
-// Unless the part is done, its rows follow: in Arrow's format if the first line has "arrow", and
-// otherwise as batches.
-func Write(ctx context.Context, out string, rowsPerShard int, input io.Reader, answers io.Writer) error {
-	p := &part{caller: newCaller(input, answers), out: out}
+// Unless the part is done, its rows follow as blocks. held has those that are only named there, and may be nil.
+func Write(ctx context.Context, out string, rowsPerShard int, input io.Reader, answers io.Writer, held *Held) error {
+	p := &part{caller: newCaller(input, answers), out: out, held: held}
 	var request struct {
-		Job   *Job
-		Arrow bool
+		Job *Job
+		// Schema is an Arrow stream without rows, with the columns of a source that Python reads.
+		Schema []byte
+		Arrow  bool // see Job.arrow
 	}
-	if err := readLine(p.in, &request); err != nil {
+	err := readLine(p.in, &request)
+	if err != nil {
 		return err
 	}
-	p.Job = Job{Parts: 1, temporary: true}
+	if request.Schema != nil {
+		if p.declared, err = typed.DeclaredByArrow(request.Schema); err != nil {
+			return Refusal{err}
+		}
+	}
+	p.Job = Job{Version: typedVersion, Parts: 1, temporary: true}
 	if request.Job != nil {
 		p.Job = *request.Job
 		p.Fingerprint = withoutSecrets(p.Fingerprint)
 	}
 	p.rowsPerShard, p.arrow = rowsPerShard, request.Arrow
 	w := output.Writer{Write: func(a output.Attempt, recorded output.Part) error { return p.write(ctx, a, recorded) }}
-	_, err := p.run(ctx, w, !p.Driven)
+	_, err = p.run(ctx, w, !p.Driven)
 	if err == nil && p.interrupted {
 		return fmt.Errorf("%s: %w, and has finished", out, ErrOvertaken)
 	}
@@ -94,7 +106,7 @@ func (p *part) run(ctx context.Context, w output.Writer, joins bool) (complete b
 	j := p.outputJob(p.out, p.caller)
 	p.work = work{dir: j.Target().Name(), inStore: upload.IsURL(p.out)}
 	p.logs = !p.work.inStore && !p.temporary
-	p.oneTable = !p.work.inStore && (p.temporary || p.arrow)
+	p.oneTable = !p.work.inStore && p.arrow
 	if !p.Driven && !p.temporary {
 		j.Compare = p.takeProbe
 	}
@@ -133,7 +145,10 @@ type part struct {
 	saved       time.Time // when the state was last saved
 	probed      bool      // whether this process has saved a probe
 	all         totals    // of all rows of the part
-	open        table     // takes the next rows
+	held        *Held
+	declared    []coltype.Type // by the source that Python reads
+	next        openTable      // takes the next rows
+	open        table          // does so in the released version
 }
 
 // caller is the Python process on the other side of the pipes.
@@ -144,6 +159,18 @@ type caller struct {
 
 func newCaller(input io.Reader, answers io.Writer) caller {
 	return caller{bufio.NewReaderSize(input, 1<<20), json.NewEncoder(answers)}
+}
+
+// errIncomplete says that Python has failed, or was killed.
+var errIncomplete = errors.New("the input is incomplete")
+
+// readLine reads a line of JSON.
+func readLine(in *bufio.Reader, v any) error {
+	line, err := in.ReadBytes('\n')
+	if err != nil {
+		return fmt.Errorf("%w: %w", errIncomplete, err)
+	}
+	return json.Unmarshal(line, v)
 }
 
 // confirm sends a line, and waits until Python answers with one.
@@ -196,6 +223,7 @@ func (p *part) takeProbe(text json.RawMessage) (bool, error) {
 // write restores what earlier attempts have stored, and receives the rest of the part.
 func (p *part) write(ctx context.Context, a output.Attempt, recorded output.Part) (err error) {
 	defer p.open.abort()
+	defer p.next.suspend()
 	p.work.Attempt = a
 	if p.work.inStore {
 		p.giveUp = filepath.Join(filepath.Dir(a.Dir(0)), "given-up")
@@ -213,9 +241,12 @@ func (p *part) write(ctx context.Context, a output.Attempt, recorded output.Part
 	}
 	p.interrupted = true
 	p.saved = time.Now()
-	if p.arrow {
+	switch {
+	case !p.isReleased():
+		err = p.receiveBlocks(ctx)
+	case p.arrow:
 		err = p.receiveArrow(ctx)
-	} else {
+	default:
 		err = p.receiveBatches(ctx)
 	}
 	if err != nil {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/output"
 )
 
@@ -30,7 +29,15 @@ func (p *part) join(ctx context.Context, a output.Attempt, parts []output.Part) 
 	if !hasRows {
 		return nil, errors.Join(refuse("the data has no rows, or the transform has returned None for all: there is nothing to write"), a.Clean())
 	}
-	if err := fitTables(ctx, a, parts); err != nil {
+	if p.isReleased() {
+		err = fitTables(ctx, a, parts)
+	} else {
+		err = output.Fit(ctx, a, parts, listsAreTensors, 0)
+	}
+	if _, isClash := errors.AsType[output.Clash](err); isClash {
+		return nil, Refusal{err}
+	}
+	if err != nil {
 		return nil, err
 	}
 	receipt, err = json.Marshal(states)
@@ -50,57 +57,4 @@ func (p *part) compare(states []state) error {
 		return nil
 	}
 	return p.offer(status{progress: progress{Done: true}, Probes: probes, Dir: p.work.dir})
-}
-
-// fitTables gives the tables of all parts the same columns.
-func fitTables(ctx context.Context, a output.Attempt, parts []output.Part) (err error) {
-	var all []column
-	tables := make([][][]column, len(parts))
-	for i, recorded := range parts {
-		for _, text := range recorded.Segments {
-			var t totals
-			if err := decode(recorded.Name, text, &t); err != nil {
-				return err
-			}
-			tables[i] = append(tables[i], t.Columns)
-			all, err = merge(all, t.Columns)
-			if err != nil {
-				return refuse("part %d: %v. To write that part again, remove %s", i, err, recorded.Name)
-			}
-		}
-	}
-	for i := range tables {
-		for k, columns := range tables[i] {
-			if slices.EqualFunc(columns, all, column.equal) {
-				continue
-			}
-			err := a.Rewrite(i, k, func(from, to string) error { return writeFittedCopy(ctx, from, to, all) })
-			if err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// writeFittedCopy copies the table in from to a new one in to, with these columns.
-func writeFittedCopy(ctx context.Context, from, to string, columns []column) error {
-	table, err := shards.Open(from, shards.Options{Nulls: true})
-	if err != nil {
-		return err
-	}
-	defer table.Close()
-	j := Job{Classes: map[string][]string{}} // a driver doesn't know them
-	for _, c := range table.Columns() {
-		j.Classes[c.Name] = c.Classes
-	}
-	w, err := j.create(to, columns)
-	if err != nil {
-		return err
-	}
-	defer w.Abort() // does nothing after Close
-	if err := copyTable(ctx, w, from, columns); err != nil {
-		return err
-	}
-	return w.Close()
 }

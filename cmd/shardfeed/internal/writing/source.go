@@ -1,27 +1,39 @@
 package writing
 
-import "sort"
+import (
+	"slices"
+	"sort"
+)
 
-// This file maps between stored rows and rows of the source. Python sends all rows that one row of the
-// source gives in the same batch, but a table may end between them. The package comment has an example.
+// sourceRows maps between some stored rows and the rows of the source. Python sends all rows that one row of
+// the source gives in the same block, but a table may end between them. The package comment has an example.
+type sourceRows struct {
+	Rows int `json:"rows"`
+	// Dropped has an index for each row of the source that gave no row. The indices count both the
+	// stored rows and the dropped ones: [1] means that one was dropped between rows 0 and 1.
+	Dropped []int `json:"dropped,omitempty"`
+	// Continued has the index of each row whose successor comes from the same row of the source.
+	Continued []int `json:"continued,omitempty"`
+}
 
-// empty reports whether the batch has no rows, not even dropped ones.
-func (b rowBatch) empty() bool { return b.Rows == 0 && len(b.Dropped) == 0 }
+// empty reports whether there are no rows, not even dropped ones.
+func (s sourceRows) empty() bool { return s.Rows == 0 && len(s.Dropped) == 0 }
 
-// used returns the number of rows of the source whose last row, if they have any, is in the batch.
-func (b rowBatch) used() int { return b.Rows + len(b.Dropped) - len(b.Continued) }
+// used returns the number of rows of the source whose last row, if they have any, is among these.
+func (s sourceRows) used() int { return s.Rows + len(s.Dropped) - len(s.Continued) }
 
-func (b rowBatch) totals() totals {
-	t := totals{Rows: b.Rows, Used: b.used(), Bytes: b.bytes(b.Rows), Columns: b.Columns}
-	for i := len(b.Continued) - 1; i >= 0 && b.Continued[i] == b.Rows-1-t.Begun; i-- {
+// counts returns the totals, without bytes and types.
+func (s sourceRows) counts() totals {
+	t := totals{Rows: s.Rows, Used: s.used()}
+	for i := len(s.Continued) - 1; i >= 0 && s.Continued[i] == s.Rows-1-t.Begun; i-- {
 		t.Begun++
 	}
 	return t
 }
 
 // withDropped returns the index that a row has if the dropped rows are counted too.
-func (b rowBatch) withDropped(row int) int {
-	for _, dropped := range b.Dropped {
+func (s sourceRows) withDropped(row int) int {
+	for _, dropped := range s.Dropped {
 		if dropped <= row {
 			row++
 		}
@@ -29,21 +41,36 @@ func (b rowBatch) withDropped(row int) int {
 	return row
 }
 
-func (b rowBatch) continuedBefore(row int) int { return sort.SearchInts(b.Continued, row) }
+func (s sourceRows) continuedBefore(row int) int { return sort.SearchInts(s.Continued, row) }
 
-// sourceRow returns the row of the source that gave a row, counted from the batch's first.
-func (b rowBatch) sourceRow(row int) int { return b.withDropped(row) - b.continuedBefore(row) }
+// sourceRow returns the row of the source that gave a row, counted from the first.
+func (s sourceRows) sourceRow(row int) int { return s.withDropped(row) - s.continuedBefore(row) }
 
-// withoutStored removes the leading rows of a batch that an earlier attempt has stored: see totals.Begun.
-func (p *part) withoutStored(b rowBatch) (rowBatch, error) {
-	stored := p.all.Begun
-	if stored == 0 {
-		return b, nil
+// splitAt returns the first n rows, and the others.
+func (s sourceRows) splitAt(n int) (head, tail sourceRows) {
+	if n == s.Rows {
+		return s, sourceRows{}
 	}
-	if b.Rows <= stored || b.sourceRow(stored) > 0 {
-		return b, refuse("row %d gave more than %d rows before, and doesn't now: use the same source and transform, or remove %s to start again",
+	index, continued := s.withDropped(n), s.continuedBefore(n)
+	head = sourceRows{n, s.Dropped[:index-n], s.Continued[:continued]}
+	tail = sourceRows{s.Rows - n, minus(s.Dropped[index-n:], index), minus(s.Continued[continued:], n)}
+	return head, tail
+}
+
+func minus[T int | int32](values []T, n T) []T {
+	values = slices.Clone(values)
+	for i := range values {
+		values[i] -= n
+	}
+	return values
+}
+
+// storedOf returns how many of the next rows an earlier attempt has stored: see totals.Begun.
+func (p *part) storedOf(s sourceRows) (int, error) {
+	stored := p.all.Begun
+	if stored > 0 && (s.Rows <= stored || s.sourceRow(stored) > 0) {
+		return 0, refuse("row %d gave more than %d rows before, and doesn't now: use the same source and transform, or remove %s to start again",
 			p.First+p.all.Used, stored, p.work.dir)
 	}
-	_, rest := b.split(stored)
-	return rest, nil
+	return stored, nil
 }

@@ -10,8 +10,13 @@ import (
 	"github.com/shardfeed/shardfeed/internal/redact"
 )
 
-// version is the format version of the unfinished files.
-const version = 1
+// The versions of a job. A new one has typedVersion, and an unfinished one goes on with its own.
+const (
+	releasedVersion = 1 // flat columns with exact ones beside them, in the files released_*.go
+	typedVersion    = 2
+)
+
+func (j Job) isReleased() bool { return j.Version == releasedVersion }
 
 // executorKey is in the plan of a job whose parts are the tasks of a Python executor. Its value is the job's token.
 const executorKey = "executor"
@@ -39,7 +44,7 @@ type state struct {
 
 // newState returns the state of a part that has no rows yet.
 func (j Job) newState() state {
-	return state{Version: version, Parts: j.Parts, Fingerprint: j.Fingerprint}
+	return state{Version: j.Version, Parts: j.Parts, Fingerprint: j.Fingerprint}
 }
 
 func (p *part) save() error {
@@ -85,7 +90,7 @@ func (j Job) check(s state, dir string) error {
 		return refuse("%s belongs to another call of write, which has begun meanwhile: wait for that call, or call write again with resume=True", dir)
 	}
 	var changes []string
-	if s.Version != version {
+	if s.Version != j.Version {
 		changes = append(changes, "another version of shardfeed wrote them")
 	}
 	if s.Parts != j.Parts {

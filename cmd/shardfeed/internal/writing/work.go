@@ -12,8 +12,10 @@ import (
 // Each table of a part is a segment of package output. Its directory has these files.
 const (
 	tableName = output.TableName
-	logName   = "log" // the batches of the table, until that is full
-	oldName   = "old" // the rows so far, while they are copied to wider columns
+
+	// These are of the released version.
+	logName = "log" // the batches of the table, until that is full
+	oldName = "old" // the rows so far, while they are copied to wider columns
 )
 
 // writtenName is the receipt of a finished output. It has the states of all parts.
@@ -82,7 +84,7 @@ func (w *work) keep(dir string, t totals, probe json.RawMessage) error {
 	}
 	if w.inStore {
 		w.kept.count(t)
-		w.kept.Columns = t.Columns
+		w.kept.Keys, w.kept.Columns = t.Keys, t.Columns
 		t = w.kept
 	}
 	text, err := json.Marshal(note{t, probe})

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/apache/arrow/go/v15/arrow"
 	arrays "github.com/apache/arrow/go/v15/arrow/array"
@@ -23,6 +24,7 @@ type flatColumn struct {
 
 	encoder *encoder // of a column of the kind Value
 	key     *key     // instead of encoder, if our shards have stored it
+	within  []string // if the column has a part of that key as JSON: the names of the fields down to it
 	whole   bool     // whether an image without bytes is empty instead of null
 }
 
@@ -45,11 +47,23 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 			names[c.Name], columns = len(columns), append(columns, c)
 		}
 	}
+	allKeys := sync.OnceValues(func() (map[int]*key, error) { return keysOf(hints, schema, ipcfile.Whole{All: true}, false) })
 	var add func(name string, path []int, field arrow.Field) error
 	add = func(name string, path []int, field arrow.Field) error {
 		h, err := hints.Hints(name)
-		if err != nil {
+		m := itemMeaning(field)
+		if err != nil || m.Hidden {
 			return err
+		}
+		if m.AsJSON {
+			keys, err := allKeys()
+			if k := keys[path[0]]; k != nil || err != nil {
+				keep(flatColumn{Column: format.BytesColumn(name, ipcfile.JSON).Empty(), path: path, key: k, within: namesOf(schema.Field(path[0]), path[1:])[1:]})
+				return err
+			}
+		}
+		if m.AsBytes {
+			h.Kind = ipcfile.Bytes
 		}
 		if fields := fieldsOf(field.Type); len(fields) > 0 {
 			files := h.Kind != "" && len(fields) == 2 && fields[0].Name == "bytes" && fields[1].Name == "path"
@@ -65,7 +79,7 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 			return nil
 		}
 		c := flatColumn{path: path, whole: n.Whole.Keeps(schema.Field(path[0]).Name)}
-		c.Name, c.Classes = name, h.Classes
+		c.Name, c.Classes, c.Photo = name, h.Classes, hints.Meanings()[name].Photo
 		c.setType(field, h)
 		if c.Unit == 0 && c.Kind == ipcfile.Number {
 			c.Unit = hints.Unit(name)
@@ -73,13 +87,17 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 		keep(c)
 		return nil
 	}
-	keys, err := keysOf(hints, schema, n.Whole)
+	keys, err := keysOf(hints, schema, n.Whole, n.ImageNames)
 	if err != nil {
 		return nil, err
 	}
 	for i, field := range schema.Fields() {
 		if k := keys[i]; k != nil && i == k.members[0].index {
-			keep(flatColumn{Column: format.BytesColumn(k.name, ipcfile.Value).Empty(), path: []int{i}, key: k})
+			c := flatColumn{Column: format.BytesColumn(k.name, ipcfile.Value).Empty(), path: []int{i}, key: k}
+			if c.Classes, err = hints.Classes(k.name); err != nil {
+				return nil, err
+			}
+			keep(c)
 		}
 		if keys[i] != nil || hints.Meanings()[field.Name].Exact {
 			continue
@@ -98,6 +116,15 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 		return nil, errors.New("it has no columns")
 	}
 	return columns, nil
+}
+
+// itemMeaning returns the meaning of a field. If its lists have structs, it says whether these are AsBytes.
+func itemMeaning(field arrow.Field) value.Meaning {
+	m := meaningOf(field)
+	if list, ok := field.Type.(arrow.ListLikeType); ok {
+		m.AsBytes = itemMeaning(list.ElemField()).AsBytes
+	}
+	return m
 }
 
 // setType sets the type of the column.
@@ -227,6 +254,9 @@ func (f *flatColumn) read(columns []arrow.Array) (format.Column, error) {
 	a, null := f.find(columns)
 	c := f.Empty()
 	c.Rows = a.Len()
+	if f.key != nil && f.Kind == ipcfile.JSON {
+		return f.key.asJSON(c, f.key.among(columns), f.within)
+	}
 	if f.key != nil {
 		members := f.key.among(columns)
 		return format.Encode(c, func(to *value.Buffer, row int) { f.key.add(to, members, row) }), nil

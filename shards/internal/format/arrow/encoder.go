@@ -26,6 +26,14 @@ type encoder struct {
 	name   string
 	below  []*encoder
 	mapped bool // whether the arrays may be on disk
+
+	meaning value.Meaning
+	named   bool // whether images keep the names of their files
+
+	// These are for the method declared.
+	stored  arrow.DataType
+	written arrow.Field
+	feature ipcfile.Feature
 }
 
 // stripped returns a type without its encodings.
@@ -41,26 +49,26 @@ func stripped(t arrow.DataType) arrow.DataType {
 	return t
 }
 
-// newEncoder returns the encoder for a field, whose name in batches is path. written is its type
-// before it was written to Parquet, which loses some of it, or else its own.
-func newEncoder(f *ipcfile.File, path string, field arrow.Field, written arrow.DataType) (*encoder, error) {
-	typ, written := stripped(field.Type), stripped(written)
+// newEncoder returns the encoder for a field, whose name in batches is path. writtenField is the
+// field before it was written to Parquet, which loses some of it, or else the same.
+func newEncoder(f *ipcfile.File, path string, field, writtenField arrow.Field) (*encoder, error) {
+	typ, written := stripped(field.Type), stripped(writtenField.Type)
 	if typ.ID() == arrow.INT64 && written.ID() == arrow.DURATION {
 		typ = written
 	}
-	e := &encoder{name: field.Name, mapped: f.Data != nil}
+	e := &encoder{name: field.Name, mapped: f.Data != nil, stored: typ, written: writtenField, meaning: meaningOf(writtenField)}
 	e.setType(typ)
 	if t, ok := written.(*arrow.TimestampType); ok {
 		e.zone = t.TimeZone
-	}
-	if e.tag == value.Number {
-		return e, nil
 	}
 	feature, err := f.Feature(path)
 	if err != nil {
 		return nil, err
 	}
-	e.fixed = written.ID() == arrow.FIXED_SIZE_LIST || feature.Fixed
+	if e.feature = feature; e.tag == value.Number {
+		return e, nil
+	}
+	e.fixed = written.ID() == arrow.FIXED_SIZE_LIST && !e.meaning.Varies || feature.Fixed
 	fields, writtenFields := fieldsIn(typ), fieldsIn(written)
 	if len(writtenFields) != len(fields) {
 		writtenFields = fields
@@ -70,7 +78,7 @@ func newEncoder(f *ipcfile.File, path string, field arrow.Field, written arrow.D
 		if e.tag == value.Struct {
 			name += "." + child.Name
 		}
-		below, err := newEncoder(f, name, child, writtenFields[i].Type)
+		below, err := newEncoder(f, name, child, writtenFields[i])
 		if err != nil {
 			return nil, err
 		}
@@ -85,6 +93,19 @@ func newEncoder(f *ipcfile.File, path string, field arrow.Field, written arrow.D
 		e.tag = value.Image
 	}
 	return e, nil
+}
+
+func meaningOf(field arrow.Field) value.Meaning {
+	text, _ := field.Metadata.GetValue(ipcfile.MeaningKey)
+	return value.ParseMeaning(text)
+}
+
+// keepNames lets all images keep the names of their files.
+func (e *encoder) keepNames() {
+	e.named = e.tag == value.Image && len(e.below) == 2
+	for _, below := range e.below {
+		below.keepNames()
+	}
 }
 
 func fieldsIn(t arrow.DataType) []arrow.Field {
@@ -152,11 +173,21 @@ func (e *encoder) add(to *value.Buffer, a arrow.Array, i int) {
 	case *arrays.Struct:
 		e.addStruct(to, a, i)
 	case arrays.ListLike:
+		begin := len(*to)
 		e.addList(to, a, i)
+		if e.meaning.Tensor {
+			e.toTensor(to, begin)
+		}
 	case *arrays.Boolean:
 		to.Bool(a.Value(i))
 	case interface{ Value(int) string }:
-		to.Add(e.tag, []byte(a.Value(i)))
+		if e.meaning.Tagged {
+			to.ParseTagged([]byte(a.Value(i)), nil)
+		} else {
+			begin := to.Begin(e.tag)
+			*to = append(*to, a.Value(i)...)
+			to.End(begin)
+		}
 	case interface{ Value(int) []byte }:
 		if e.tag == value.Numbers {
 			to.Typed(e.tag, e.number, e.need(a.Value(i)))
@@ -172,13 +203,36 @@ func (e *encoder) add(to *value.Buffer, a arrow.Array, i int) {
 	}
 }
 
+// toTensor replaces the lists from begin on by a tensor, unless they have nulls.
+func (e *encoder) toTensor(to *value.Buffer, begin int) {
+	tensor, err := value.Array((*to)[begin:])
+	if err != nil {
+		return
+	}
+	for e.tag == value.List {
+		e = e.below[0]
+	}
+	kind := "number"
+	if e.number == value.Bool {
+		kind = "bool"
+	}
+	*to = (*to)[:begin]
+	to.Row(tensor, kind, 0, nil)
+}
+
 func (e *encoder) addNull(to *value.Buffer) {
-	switch e.tag {
-	case value.Number:
-		to.Typed(value.Null, e.number, nil)
-	case value.Numbers:
+	switch {
+	case e.meaning.Nulls == value.NullsAreList:
 		to.Add(value.Null, []byte{byte(value.List)})
-	case value.Text, value.Bytes, value.List:
+	case e.meaning.Nulls == value.NullsStay || e.meaning.Tagged:
+		to.Add(value.Null, nil)
+	case e.tag == value.Null && e.meaning.Typed: // as in a file of another program, whose column is flat
+		to.Typed(value.Null, batch.Float64, nil)
+	case e.tag == value.Number:
+		to.Typed(value.Null, e.number, nil)
+	case e.tag == value.Numbers:
+		to.Add(value.Null, []byte{byte(value.List)})
+	case e.tag == value.Text || e.tag == value.Bytes || e.tag == value.List:
 		to.Add(value.Null, []byte{byte(e.tag)})
 	default:
 		to.Add(value.Null, nil)
@@ -187,19 +241,34 @@ func (e *encoder) addNull(to *value.Buffer) {
 
 func (e *encoder) addStruct(to *value.Buffer, a *arrays.Struct, i int) {
 	if e.tag == value.Image {
-		if a.Field(0).IsNull(i) && a.Field(1).IsValid(i) {
-			to.Add(value.Image, nil) // it has only a path
-		} else {
-			e.below[0].add(to, a.Field(0), i)
-		}
+		e.addImage(to, a.Field(0), a.Field(1), i)
 		return
 	}
 	defer to.End(to.Begin(e.tag))
 	for k, field := range e.below {
+		if field.meaning.Optional && (field.tag == value.Null || a.Field(k).IsNull(i)) {
+			continue
+		}
 		if e.tag == value.Struct {
 			to.Text(field.name)
 		}
 		field.add(to, a.Field(k), i)
+	}
+}
+
+func (e *encoder) addImage(to *value.Buffer, files, names arrow.Array, i int) {
+	if e.named && names.IsValid(i) {
+		defer to.End(to.Begin(value.Named))
+		defer e.below[1].add(to, names, i)
+	}
+	begin := len(*to)
+	if files.IsNull(i) && names.IsValid(i) {
+		to.Add(value.Image, nil) // it has only a path
+	} else {
+		e.below[0].add(to, files, i)
+	}
+	if e.meaning.Photo && value.Tag((*to)[begin]) == value.Image {
+		(*to)[begin] = byte(value.Photo)
 	}
 }
 

@@ -2,6 +2,7 @@ package arrow
 
 import (
 	"bytes"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
@@ -29,11 +31,11 @@ type member struct {
 }
 
 // keysOf returns the keys that stay whole, by the indices of their members.
-func keysOf(f *ipcfile.File, schema *arrow.Schema, w ipcfile.Whole) (map[int]*key, error) {
+func keysOf(f *ipcfile.File, schema *arrow.Schema, w ipcfile.Whole, imageNames bool) (map[int]*key, error) {
 	meanings := f.Meanings()
 	owners := map[string]string{} // the key of each column
 	for name, m := range meanings {
-		if m.Bool || m.List || m.JSON || m.Tagged {
+		if m.Bool || m.List || m.JSON || m.Tagged || m.Typed {
 			owners[name] = name
 		}
 	}
@@ -52,11 +54,14 @@ func keysOf(f *ipcfile.File, schema *arrow.Schema, w ipcfile.Whole) (map[int]*ke
 		if !ok || !w.Keeps(name) {
 			continue
 		}
-		e, err := newEncoder(f, field.Name, field, field.Type)
+		e, err := newEncoder(f, field.Name, field, field)
 		if err != nil {
 			return nil, err
 		}
 		e.apply(meanings[field.Name])
+		if imageNames {
+			e.keepNames()
+		}
 		if byName[name] == nil {
 			byName[name] = &key{name: name}
 		}
@@ -68,6 +73,8 @@ func keysOf(f *ipcfile.File, schema *arrow.Schema, w ipcfile.Whole) (map[int]*ke
 
 // apply makes the encoder give what a column means.
 func (e *encoder) apply(m value.Meaning) {
+	e.meaning = m // Parquet may have it only in the schema that Arrow has stored
+	e.fixed = e.fixed && !m.Varies
 	for e.tag == value.List {
 		e = e.below[0]
 	}
@@ -117,41 +124,34 @@ func (k *key) typedNull(name string, v []byte) []byte {
 		return nil
 	}
 	var typed value.Buffer
-	if i := slices.IndexFunc(k.members, func(m member) bool { return m.Name == name }); i >= 0 {
-		k.members[i].addNull(&typed)
+	for _, m := range k.members {
+		if e := m.encoder.field(m.Name, name); e != nil {
+			e.addNull(&typed)
+			break
+		}
 	}
 	return typed
 }
 
-// addNull adds a null of the member's type.
-func (m member) addNull(to *value.Buffer) {
-	switch {
-	case m.meaning.Nulls == value.NullsAreList:
-		to.Add(value.Null, []byte{byte(value.List)})
-	case m.meaning.Nulls == value.NullsStay || m.meaning.Tagged:
-		to.Add(value.Null, nil)
-	default:
-		m.encoder.addNull(to)
+// field returns the encoder of the field with a name in batches, or nil. own is the name of e.
+func (e *encoder) field(own, name string) *encoder {
+	if own == name {
+		return e
 	}
+	for i := 0; e.tag == value.Struct && i < len(e.below); i++ {
+		if found := e.below[i].field(own+"."+e.below[i].name, name); found != nil {
+			return found
+		}
+	}
+	return nil
 }
 
 // add adds a row of the member's array.
 func (m member) add(to *value.Buffer, a arrow.Array, row int) {
-	if a.IsNull(row) {
-		m.addNull(to)
-		return
-	}
-	if m.meaning.Tagged {
-		to.ParseTagged(textOf(a, row), nil)
-		return
-	}
 	begin := len(*to)
 	m.encoder.add(to, a, row)
 	if m.meaning.Bool && !m.meaning.List && m.encoder.fixed {
-		if tensor, err := value.Array((*to)[begin:]); err == nil { // or it has nulls
-			*to = (*to)[:begin]
-			to.Row(tensor, "bool", 0, nil)
-		}
+		m.encoder.toTensor(to, begin)
 	}
 }
 
@@ -159,8 +159,42 @@ func (m member) add(to *value.Buffer, a arrow.Array, row int) {
 func (k *key) column(name string, columns []arrow.Array, row int) (v value.Buffer) {
 	if i := slices.IndexFunc(k.members, func(m member) bool { return m.Name == name }); i >= 0 {
 		k.members[i].add(&v, columns[i], row)
+		if k.members[i].meaning.Typed || k.members[i].meaning.Photo {
+			return value.Blobs(v)
+		}
 	}
 	return v
+}
+
+// asJSON sets the rows of a column to the key's values, or to a field in them, as tagged JSON.
+func (k *key) asJSON(c format.Column, columns []arrow.Array, within []string) (_ format.Column, err error) {
+	c.Offsets = make([]int32, c.Rows+1)
+	c.Null = make([]bool, c.Rows)
+	var whole value.Buffer
+	for row := range c.Rows {
+		whole = whole[:0]
+		k.add(&whole, columns, row)
+		v := []byte(whole)
+		for _, name := range within {
+			tag, fields, _, _ := value.Next(v)
+			if v = nil; tag == value.Struct {
+				v = value.Field(fields, name)
+			}
+		}
+		if c.Null[row] = v == nil || value.Tag(v[0]) == value.Null; !c.Null[row] {
+			if c.Data, err = value.AppendTagged(c.Data, v, nil); err != nil {
+				return c, &format.RowError{Row: row, Err: fmt.Errorf("column %q: %w", c.Name, err)}
+			}
+		}
+		if len(c.Data) > format.MaxBlockBytes {
+			return c, fmt.Errorf("column %q: as JSON, some rows have more than %d bytes", c.Name, format.MaxBlockBytes)
+		}
+		c.Offsets[row+1] = int32(len(c.Data))
+	}
+	if !slices.Contains(c.Null, true) {
+		c.Null = nil
+	}
+	return c, nil
 }
 
 // textOf returns a row of an array of text. It is empty for nulls and other arrays.
@@ -186,7 +220,7 @@ func (k *key) inRecord(nodes *ipcfile.Nodes) (ipcfile.AddRow, error) {
 		if err := nodes.MoveTo(m.index); err != nil {
 			return nil, err
 		}
-		data, err := nextArray(nodes, m.Type)
+		data, err := nextArray(nodes, m.Type, m.meaning.Typed)
 		if err != nil {
 			return nil, err
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/apache/arrow/go/v15/arrow"
 
+	"github.com/shardfeed/shardfeed/internal/coltype"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
@@ -21,11 +22,12 @@ type File struct {
 	// aren't chosen may be null.
 	Read func(ctx context.Context, part int, chosen ipcfile.Choice, use func(arrays []arrow.Array, row int) error) error
 	// Cost returns how many bytes some fields of a part have in the file, and at least in memory.
-	Cost    func(part int, chosen ipcfile.Choice) (input, values int64)
-	columns []flatColumn
-	Wanted  format.Wanted
-	Whole   ipcfile.Whole
-	Written *arrow.Schema // before the file was written as Parquet, or nil
+	Cost       func(part int, chosen ipcfile.Choice) (input, values int64)
+	columns    []flatColumn
+	Wanted     format.Wanted
+	Whole      ipcfile.Whole
+	ImageNames bool          // see format.Options
+	Written    *arrow.Schema // before the file was written as Parquet, or nil
 
 	Int96       bool           // whether it has times of Parquet's type INT96
 	unsupported map[int]string // the types that can't be read, by top-level field
@@ -43,11 +45,12 @@ func (n *File) Parts(ctx context.Context, schema *arrow.Schema, hints *ipcfile.F
 	if n.Wanted != nil {
 		chosen = n.choose(func(c flatColumn) bool { return n.Wanted.Has(c.Name) })
 	}
+	declared := func() ([]coltype.Type, error) { return n.declared(schema, hints) }
 	for i, rows := range n.Rows {
 		if rows == 0 {
 			continue
 		}
-		p := format.Part{Name: n.Names[i], Rows: rows}
+		p := format.Part{Name: n.Names[i], Rows: rows, Declared: declared}
 		var fixed, values int64 // bytes of the wanted columns
 		for _, c := range n.columns {
 			p.Columns = append(p.Columns, c.Empty())

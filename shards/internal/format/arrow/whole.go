@@ -30,11 +30,17 @@ func Schema(stream []byte) (schema *arrow.Schema, err error) {
 }
 
 // wholeEncoder returns the encoder for a top-level field, or nil if a flat column has its values
-// exactly. written is the field's type before it was written to Parquet, or else its own.
-func wholeEncoder(f *ipcfile.File, field arrow.Field, written arrow.DataType) (*encoder, error) {
+// exactly. written is the field before it was written to Parquet, or else the same.
+func wholeEncoder(f *ipcfile.File, field, written arrow.Field, imageNames bool) (*encoder, error) {
 	e, err := newEncoder(f, field.Name, field, written)
 	if err != nil {
 		return nil, err
+	}
+	if imageNames {
+		e.keepNames()
+	}
+	if e.named {
+		return e, nil
 	}
 	switch e.tag {
 	case value.Null, value.Number, value.Bytes, value.Image:
@@ -68,9 +74,10 @@ func isTensor(t arrow.DataType) bool {
 }
 
 // KeepWhole applies format.Mode.Whole to a memory-mapped file, whose columns are then read in place.
-// own says that it is one of our shards, whose columns are flat unless they have a meaning.
-func KeepWhole(file *ipcfile.File, w ipcfile.Whole, own bool) error {
-	if own && len(file.Meanings()) == 0 {
+// own says that it is one of our shards, whose columns are flat unless they have a meaning. imageNames is
+// format.Options.ImageNames.
+func KeepWhole(file *ipcfile.File, w ipcfile.Whole, own, imageNames bool) error {
+	if own && len(file.Meanings()) == 0 && !imageNames {
 		return nil
 	}
 	err := ipcfile.Guard(func() error {
@@ -82,7 +89,7 @@ func KeepWhole(file *ipcfile.File, w ipcfile.Whole, own bool) error {
 		if err != nil { // see ipcfile.WithOldTypes
 			return fmt.Errorf("%w: %v", ipcfile.ErrEncoding, err)
 		}
-		keys, err := keysOf(file, schema, w)
+		keys, err := keysOf(file, schema, w, imageNames)
 		if err != nil {
 			return err
 		}
@@ -92,10 +99,10 @@ func KeepWhole(file *ipcfile.File, w ipcfile.Whole, own bool) error {
 				trees[i] = ipcfile.Tree{Name: k.name, Read: k.inRecord, Joined: i != k.members[0].index}
 				continue
 			}
-			if own || !w.Keeps(field.Name) {
+			if own && !arrow.TypeEqual(field.Type, ipcfile.ImageType) || !w.Keeps(field.Name) {
 				continue
 			}
-			if e, err := wholeEncoder(file, field, field.Type); err != nil {
+			if e, err := wholeEncoder(file, field, field, imageNames); err != nil {
 				return err
 			} else if e != nil {
 				trees[i] = ipcfile.Tree{Name: field.Name, Read: e.inRecord(field.Type)}
@@ -112,14 +119,19 @@ func KeepWhole(file *ipcfile.File, w ipcfile.Whole, own bool) error {
 // inRecord returns the function for Tree.Read.
 func (e *encoder) inRecord(t arrow.DataType) func(*ipcfile.Nodes) (ipcfile.AddRow, error) {
 	return func(nodes *ipcfile.Nodes) (ipcfile.AddRow, error) {
-		data, err := nextArray(nodes, t)
+		data, err := nextArray(nodes, t, false)
 		rows := sync.OnceValue(func() arrow.Array { return arrays.MakeFromData(data) }) // which reads from the disk
 		return func(to *value.Buffer, row int) { e.add(to, rows(), row) }, err
 	}
 }
 
-// nextArray returns the next array of a record batch, without a copy.
-func nextArray(nodes *ipcfile.Nodes, t arrow.DataType) (arrow.ArrayData, error) {
+// nextArray returns the next array of a record batch, without a copy. isTyped says that package typed has
+// written it.
+func nextArray(nodes *ipcfile.Nodes, t arrow.DataType, isTyped bool) (arrow.ArrayData, error) {
+	if isTyped && t.ID() == arrow.NULL {
+		length, err := nodes.NextOfNulls()
+		return arrays.NewData(t, length, []*memory.Buffer{nil}, nil, length, 0), err
+	}
 	if slices.Contains(notInPlace, t.ID()) {
 		return nil, fmt.Errorf("%w: type %v can't be read in place", ipcfile.ErrEncoding, t)
 	}
@@ -135,7 +147,7 @@ func nextArray(nodes *ipcfile.Nodes, t arrow.DataType) (arrow.ArrayData, error) 
 	}
 	var below []arrow.ArrayData
 	for _, field := range fieldsIn(t) {
-		data, err := nextArray(nodes, field.Type)
+		data, err := nextArray(nodes, field.Type, isTyped)
 		if err != nil {
 			return nil, err
 		}
@@ -151,16 +163,20 @@ var notInPlace = []arrow.Type{
 	arrow.STRING_VIEW, arrow.BINARY_VIEW, arrow.LIST_VIEW, arrow.LARGE_LIST_VIEW,
 }
 
+// written returns field i of a schema as it was before it was written to Parquet.
+func (n *File) written(i int, field arrow.Field) arrow.Field {
+	if n.Written != nil && i < n.Written.NumFields() && n.Written.Field(i).Name == field.Name {
+		return n.Written.Field(i)
+	}
+	return field
+}
+
 // wholeColumn returns the column for field i of a schema, or false if that is to be flattened.
 func (n *File) wholeColumn(i int, field arrow.Field, hints *ipcfile.File) (c flatColumn, ok bool, err error) {
 	if !n.Whole.Keeps(field.Name) {
 		return c, false, nil
 	}
-	written := field.Type
-	if n.Written != nil && i < n.Written.NumFields() && n.Written.Field(i).Name == field.Name {
-		written = n.Written.Field(i).Type
-	}
-	if c.encoder, err = wholeEncoder(hints, field, written); c.encoder == nil {
+	if c.encoder, err = wholeEncoder(hints, field, n.written(i, field), n.ImageNames); c.encoder == nil {
 		return c, false, err
 	}
 	c.Field = batch.Field{Name: field.Name, Type: batch.Uint8, Shape: format.Ragged}

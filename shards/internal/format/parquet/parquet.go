@@ -35,7 +35,7 @@ func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part,
 	if err != nil {
 		return nil, err
 	}
-	t := arrowfile.File{File: in, Wanted: set.Wanted, Whole: set.Mode.Whole, Cost: footer.cost}
+	t := arrowfile.File{File: in, Wanted: set.Wanted, Whole: set.Mode.Whole, ImageNames: set.ImageNames, Cost: footer.cost}
 	t.Read = func(ctx context.Context, part int, chosen ipcfile.Choice, use func(arrays []arrow.Array, row int) error) (err error) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()

@@ -12,7 +12,7 @@ import (
 // isArray reports whether a mask is a tensor or has lists of numbers.
 func isArray(v []byte) bool {
 	tag, _, _, _ := value.Next(v)
-	return tag == value.Tensor || tag == value.JSON || tag != value.Null && numeric(v, 0)
+	return tag == value.Tensor || tag == value.JSON || tag != value.Null && value.IsNumeric(v, 0)
 }
 
 // mask adds a mask that is an array.

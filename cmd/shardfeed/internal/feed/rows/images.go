@@ -43,11 +43,20 @@ func (r *Reader) setDecoders() (err error) {
 	return err
 }
 
+// imageIn returns the tag and the body of a value, without the name of an image's file.
+func imageIn(v []byte) (value.Tag, []byte) {
+	tag, body, _, _ := value.Next(v) // a malformed value has no tag
+	if tag == value.Named {
+		return imageIn(body)
+	}
+	return tag, body
+}
+
 // withImages adds the value of a column in a table that has images.
 func (e *encoder) withImages(v []byte, at valuePath) error {
 	e.decoder = e.decoders[at.name]
 	own, named := e.cfg.Images.Columns[at.name]
-	tag, file, _, _ := value.Next(v)
+	tag, file := imageIn(v)
 	isImage := tag == value.Image || tag == value.Photo || named && tag == value.Bytes
 	if isImage {
 		rgb := tag == value.Photo || isJPEG(file)
@@ -77,7 +86,7 @@ func (e *encoder) image(file []byte, column string, rgb bool) error {
 	if d.Mode == images.Labels || d.Planar || d.Type.Size() > 1 {
 		return e.array(batch.Ragged(d.Column, [][]byte{file}))
 	}
-	if e.Keep == KeepAll && e.original(file, column, rgb) {
+	if (e.Keep == KeepAll || e.Keep == KeepSource) && e.original(file, column, rgb) {
 		return nil
 	}
 	if !rgb && d.Mode == "" {
@@ -186,7 +195,7 @@ func (e *encoder) frame(file []byte) (image.Point, error) {
 // image. It is zero if there is none.
 func (e *encoder) photo() (largest image.Point) {
 	for _, c := range e.columns {
-		tag, file, _, _ := value.Next(c.Row(e.k).Data)
+		tag, file := imageIn(c.Row(e.k).Data)
 		if tag != value.Image {
 			continue
 		}

@@ -50,22 +50,18 @@ func (e *encoder) key(k key) error {
 			e.text(t.String())
 			defer e.endObject()
 		}
-		return e.column(k.columns[0], e.cfg.MaxLength)
+		return e.column(k.columns[0], e.changes)
 	}
 	e.object("struct")
 	for i, path := range k.paths {
 		if !e.has(k.columns[i]) {
 			continue
 		}
-		most := e.cfg.MaxLength
-		if slices.Contains(path, "") {
-			most = 0
-		}
 		e.op(opMark)
 		for _, name := range path {
 			e.text(name)
 		}
-		if err := e.column(k.columns[i], most); err != nil {
+		if err := e.column(k.columns[i], e.changesAt(path)); err != nil {
 			return err
 		}
 		e.op(opTuple)
@@ -80,7 +76,7 @@ func (e *encoder) has(i int) bool { return !value.IsAbsent(e.columns[i].Row(e.k)
 // listType returns the type of a list of numbers in the current row, if e.Keep asks for it and Python
 // has none like it. Otherwise it returns 0.
 func (e *encoder) listType(k key) batch.Type {
-	if e.Keep == "" {
+	if e.Keep == "" || e.Keep == KeepSource {
 		return 0
 	}
 	i := k.columns[0]
@@ -108,9 +104,23 @@ func (e *encoder) listType(k key) batch.Type {
 	return 0
 }
 
-func (e *encoder) column(i, most int) (err error) {
+// changesAt returns the changes for the flat column of a field. Lists of structs keep their length.
+func (r *Reader) changesAt(path []string) value.Changes {
+	changes := r.changes
+	if slices.Contains(path, "") {
+		changes.MaxLength = 0
+	}
+	return changes
+}
+
+func (e *encoder) column(i int, changes value.Changes) (err error) {
 	c := &e.columns[i]
-	v, at := c.Row(e.k).Data, (valuePath{name: c.Name, most: most})
+	v, at := c.Row(e.k).Data, valuePath{name: c.Name}
+	if changes.Any() {
+		e.changed = e.changed[:0]
+		changes.Apply(&e.changed, v, c.Name)
+		v = e.changed
+	}
 	if len(e.decoders) > 0 {
 		err = e.withImages(v, at)
 	} else {

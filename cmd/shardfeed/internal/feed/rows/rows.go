@@ -53,6 +53,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/images"
@@ -66,7 +67,10 @@ const (
 	// KeepFloats gives fixed-size lists of narrow floats their type, which Python's floats don't have.
 	KeepFloats Keep = "floats"
 	// KeepAll does so for all lists of numbers. It also gives an image its file, unless the options change it.
+	// It is for writes that a release has left unfinished.
 	KeepAll Keep = "all"
+	// KeepSource gives an image its file in the same way. The process holds the rows themselves: see [Held].
+	KeepSource Keep = "source"
 )
 
 // Reader reads rows. Several goroutines may use it at once.
@@ -75,6 +79,7 @@ type Reader struct {
 	Keep Keep
 
 	cfg      pipeline.Config
+	changes  value.Changes
 	keys     []key
 	decoders map[string]images.Decoder // by column
 	decoding atomic.Int64              // nanoseconds
@@ -88,7 +93,7 @@ func Open(ctx context.Context, data pipeline.Dataset, cfg pipeline.Config) (*Rea
 	if err != nil {
 		return nil, err
 	}
-	r := &Reader{Pipeline: p, cfg: cfg}
+	r := &Reader{Pipeline: p, cfg: cfg, changes: value.Changes{Fill: cfg.Fill, FillText: cfg.FillText, MaxLength: cfg.MaxLength}}
 	if err := r.Prepare(); err != nil {
 		return nil, errors.Join(err, r.Close())
 	}
@@ -245,6 +250,7 @@ type encoder struct {
 	decoder images.Decoder  // of the current column
 	frames  pipeline.Frames // of the current row
 	k       int             // the current row of the batch
+	changed value.Buffer    // the current value, after Reader.changes
 }
 
 func (e *encoder) sample() int { return e.step.Samples[e.k] }

@@ -2,7 +2,6 @@ package rows
 
 import (
 	"errors"
-	"math"
 	"unicode/utf8"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -11,9 +10,8 @@ import (
 
 // valuePath says where in a row a value is.
 type valuePath struct {
-	name  string // of the column, and of the fields around the value if nulls are filled
+	name  string // of the column
 	depth int
-	most  int // the length to which a list of numbers is truncated; 0 means none
 }
 
 // objects has the kind of object for each value that pickle has no opcode for.
@@ -32,12 +30,12 @@ func (e *encoder) value(values []byte, at valuePath) (rest []byte, err error) {
 	}
 	switch tag {
 	case value.Null:
-		e.null(body, at.name)
+		e.op(opNone)
 	case value.Number:
-		err = e.numbers(body, 1)
+		err = e.numbers(body)
 	case value.Numbers:
 		e.op(opMark)
-		err = e.numbers(body, at.most)
+		err = e.numbers(body)
 		e.op(opList)
 	case value.Text:
 		e.sized(opText, body)
@@ -55,13 +53,9 @@ func (e *encoder) value(values []byte, at valuePath) (rest []byte, err error) {
 		}
 	case value.Bad:
 		err = errors.New(string(body))
-	case value.Fixed:
-		at.most = 0
+	case value.Fixed, value.Named:
 		_, err = e.value(body, at)
 	case value.List:
-		if at.most > 0 && !numeric(body, at.depth) {
-			at.most = 0
-		}
 		e.op(opMark)
 		err = e.items(body, at)
 		e.op(opList)
@@ -70,7 +64,6 @@ func (e *encoder) value(values []byte, at valuePath) (rest []byte, err error) {
 		err = e.items(body, at)
 		e.op(opTuple)
 	case value.Map:
-		at.most = 0
 		e.op(opMark)
 		err = e.items(body, at)
 		e.op(opDict)
@@ -80,7 +73,6 @@ func (e *encoder) value(values []byte, at valuePath) (rest []byte, err error) {
 		if objects[tag] == "" {
 			return nil, value.ErrMalformed
 		}
-		at.most = 0
 		e.object(objects[tag])
 		err = e.items(body, at)
 		e.endObject()
@@ -88,10 +80,9 @@ func (e *encoder) value(values []byte, at valuePath) (rest []byte, err error) {
 	return rest, err
 }
 
-// items adds up to at.most values. Lists in them keep their length.
 func (e *encoder) items(values []byte, at valuePath) (err error) {
-	for n := 0; len(values) > 0 && err == nil && (at.most == 0 || n < at.most); n++ {
-		values, err = e.value(values, valuePath{name: at.name, depth: at.depth})
+	for len(values) > 0 && err == nil {
+		values, err = e.value(values, at)
 	}
 	return err
 }
@@ -105,11 +96,7 @@ func (e *encoder) fields(values []byte, at valuePath) error {
 			return err
 		}
 		e.sized(opText, name)
-		field := at
-		if len(e.cfg.Fill)+len(e.cfg.FillText) > 0 {
-			field.name += "." + string(name)
-		}
-		if values, err = e.value(rest, field); err != nil {
+		if values, err = e.value(rest, at); err != nil {
 			return err
 		}
 	}
@@ -117,8 +104,8 @@ func (e *encoder) fields(values []byte, at valuePath) error {
 	return nil
 }
 
-// numbers adds up to most numbers, or all if most is 0.
-func (e *encoder) numbers(body []byte, most int) error {
+// numbers adds the body of a Number or Numbers.
+func (e *encoder) numbers(body []byte) error {
 	if len(body) == 0 || batch.Type(body[0]) > batch.Float64 {
 		return value.ErrMalformed
 	}
@@ -127,56 +114,8 @@ func (e *encoder) numbers(body []byte, most int) error {
 	if len(data)%size != 0 {
 		return value.ErrMalformed
 	}
-	if most > 0 && most < len(data)/size {
-		data = data[:most*size]
-	}
 	for ; len(data) > 0; data = data[size:] {
 		e.number(t, data)
 	}
 	return nil
-}
-
-// null adds None, or the value that fills the nulls of a column or field.
-func (e *encoder) null(body []byte, name string) {
-	missing := byte(batch.Int64)
-	if len(body) > 0 {
-		missing = body[0]
-	}
-	text, hasText := e.cfg.FillText[name]
-	number, hasNumber := e.cfg.Fill[name]
-	if !hasText && !hasNumber && len(body) > 0 { // a missing image or struct stays None
-		number, hasNumber = e.cfg.Fill["*"]
-		if value.Tag(missing) == value.Text || value.Tag(missing) == value.Bytes {
-			text, hasText = e.cfg.FillText["*"]
-		}
-	}
-	switch tag, t := value.Tag(missing), batch.Type(missing); {
-	case !hasText && !hasNumber:
-		e.op(opNone)
-	case tag == value.List:
-		e.op(opMark, opList)
-	case tag == value.Bytes:
-		e.sized(opBytes, []byte(text))
-	case tag == value.Text || hasText:
-		e.text(text)
-	case t == value.Bool:
-		e.bool(number != 0)
-	case t < batch.Float16 && number == math.Trunc(number) && math.Abs(number) < 1<<63:
-		e.int(int64(number))
-	default:
-		e.float(number)
-	}
-}
-
-// numeric reports whether some values are only numbers, nulls and lists of them.
-func numeric(values []byte, depth int) bool {
-	for len(values) > 0 {
-		tag, body, rest, _ := value.Next(values) // a malformed value has no tag
-		list := (tag == value.List || tag == value.Fixed) && depth < value.MaxDepth
-		if tag != value.Null && tag != value.Number && tag != value.Numbers && !(list && numeric(body, depth+1)) {
-			return false
-		}
-		values = rest
-	}
-	return true
 }

@@ -17,31 +17,6 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// shardBytes is the size of the values in a full shard. Tests change it.
-var shardBytes = 128 << 20
-
-// totals describes some rows: those of a batch, a table or a part.
-type totals struct {
-	Rows    int      `json:"rows"`
-	Used    int      `json:"used"` // rows of the source that are used up
-	Bytes   int      `json:"bytes"`
-	Columns []column `json:"columns"`
-	// Begun is set if the rows end in the middle of a row of the source. It is the number of rows that this
-	// row of the source has given so far. Used doesn't count that row yet.
-	Begun int `json:"begun,omitempty"`
-}
-
-// count adds the numbers of the following rows, and leaves Columns as it is.
-func (t *totals) count(more totals) {
-	t.Rows += more.Rows
-	t.Used += more.Used
-	t.Bytes += more.Bytes
-	if more.Used > 0 {
-		t.Begun = 0
-	}
-	t.Begun += more.Begun
-}
-
 // add is like count, and also merges the columns.
 func (t *totals) add(more totals) (err error) {
 	t.count(more)
@@ -55,18 +30,6 @@ type table struct {
 	dir    string
 	writer *shards.Writer // nil before the first row
 	log    log
-}
-
-// full reports whether a table of this size takes no more rows. Batch boundaries don't matter,
-// so a resumed run has the same shards.
-func (j Job) full(rows, bytes int) bool {
-	switch {
-	case j.oneTable:
-		return false
-	case j.rowsPerShard > 0:
-		return rows >= j.rowsPerShard
-	}
-	return bytes >= shardBytes
 }
 
 // shardRows returns the RowsPerShard of the writer of a table.
@@ -130,9 +93,12 @@ func (p *part) receiveBatches(ctx context.Context) error {
 
 // append writes and logs a new batch, and calls finish whenever the open table is full.
 func (p *part) append(ctx context.Context, b rowBatch, finish func()) error {
-	b, err := p.withoutStored(b)
+	stored, err := p.storedOf(b.sourceRows)
 	if err != nil {
 		return err
+	}
+	if stored > 0 {
+		_, b = b.split(stored)
 	}
 	first := p.First + p.all.Used
 	if err := p.all.add(b.totals()); err != nil {

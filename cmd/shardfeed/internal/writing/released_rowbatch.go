@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"encoding/binary"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -20,13 +19,8 @@ import (
 // Python sends the traits of the columns in a separate line before that. It hashes the rest for its probes, and
 // those hashes must equal the ones that earlier releases have stored, which had no traits.
 type rowBatch struct {
-	Rows    int      `json:"rows"`
+	sourceRows
 	Columns []column `json:"columns"`
-	// Dropped has an index for each row of the source that gave no row. The indices count both the
-	// batch's rows and the dropped ones: [1] means that one was dropped between rows 0 and 1.
-	Dropped []int `json:"dropped,omitempty"`
-	// Continued has the index of each row whose successor comes from the same row of the source.
-	Continued []int `json:"continued,omitempty"`
 	// Probe, if set, replaces the part's probe. Such a batch has no rows.
 	Probe json.RawMessage `json:"probe,omitempty"`
 
@@ -34,16 +28,11 @@ type rowBatch struct {
 	null map[string][]bool // for each column with None values, which rows are None
 }
 
-// errIncomplete says that Python has failed, or was killed.
-var errIncomplete = errors.New("the input is incomplete")
-
-// readLine reads a line of JSON.
-func readLine(in *bufio.Reader, v any) error {
-	line, err := in.ReadBytes('\n')
-	if err != nil {
-		return fmt.Errorf("%w: %w", errIncomplete, err)
-	}
-	return json.Unmarshal(line, v)
+func (b rowBatch) totals() totals {
+	t := b.counts()
+	t.Bytes = b.bytes(b.Rows)
+	t.Columns = b.Columns
+	return t
 }
 
 // readRowBatch reads the next batch.
@@ -140,9 +129,8 @@ func (b rowBatch) split(n int) (head, tail rowBatch) {
 	if n == b.Rows {
 		return b, rowBatch{}
 	}
-	index, continued := b.withDropped(n), b.continuedBefore(n)
-	head = rowBatch{Rows: n, Columns: b.Columns, Dropped: b.Dropped[:index-n], Continued: b.Continued[:continued]}
-	tail = rowBatch{Rows: b.Rows - n, Columns: b.Columns, Dropped: minus(b.Dropped[index-n:], index), Continued: minus(b.Continued[continued:], n)}
+	head.sourceRows, tail.sourceRows = b.splitAt(n)
+	head.Columns, tail.Columns = b.Columns, b.Columns
 	head.null, tail.null = map[string][]bool{}, map[string][]bool{}
 	for name, null := range b.null {
 		head.null[name], tail.null[name] = null[:n], null[n:]
@@ -156,12 +144,4 @@ func (b rowBatch) split(n int) (head, tail rowBatch) {
 		head.Data, tail.Data = append(head.Data, h), append(tail.Data, t)
 	}
 	return head, tail
-}
-
-func minus[T int | int32](values []T, n T) []T {
-	values = slices.Clone(values)
-	for i := range values {
-		values[i] -= n
-	}
-	return values
 }

@@ -12,9 +12,9 @@ from typing import Any, Iterator, NamedTuple, Optional, Sequence, Union
 
 import numpy as np
 
-from . import tagged
-from .images import image_file
-from .widening import check_exact, may_be_rounded, widened, wider
+from .. import tagged, values as shared
+from ..values import RowError, first_item as _first_item, item_types as _item_types, named, offsets
+from .widening import widened, wider
 
 # What columns of bytes hold, in the words of Hugging Face's datasets.
 TEXT = {"dtype": "string", "_type": "Value"}
@@ -52,14 +52,6 @@ class Column(NamedTuple):
     source_unit: int = 0
 
 
-class RowError(ValueError):
-    """A row that can't be stored. Workers return it, so that write can count the rows before it."""
-
-    def __init__(self, row: int, problem: str) -> None:
-        super().__init__(row, problem)
-        self.row, self.problem = row, problem
-
-
 class FromRows:
     """Converts a list of rows to columns."""
 
@@ -91,20 +83,7 @@ class FromRows:
         return [column for key, values in by_key.items() for column in of_key(str(key), values, key in self.mixed, by_key)]
 
     def named(self, i: int, row: Any) -> Mapping[Any, Any]:
-        if type(row) is dict or isinstance(row, Mapping):
-            if self.names:
-                raise RowError(i, "names are for tuples, and this row is a dict, which names its columns itself")
-            return row
-        if not isinstance(row, tuple):
-            if not self.names and type(row).__name__ in ("DataFrame", "Table", "RecordBatch") and hasattr(row, "columns"):
-                raise RowError(i, f"it is a {type(row).__name__}, which has many rows: give write their file, or one table, or yield each row")
-            if type(row) is list and row and type(row[0]) is dict:
-                raise RowError(i, "it is a list of rows: write takes one row at a time, so return one row or None, or give write a generator of rows")
-            row = (row,)
-        names = self.names or getattr(row, "_fields", None) or [str(k) for k in range(len(row))]
-        if len(names) != len(row):
-            raise RowError(i, f"it has {len(row)} values, and there are {len(names)} names: {list(names)}")
-        return dict(zip(names, row))
+        return named(i, row, self.names)
 
 
 def of_key(name: str, values: Sequence[Any], mixed: bool = False, taken: Collection[Any] = ()) -> list[Column]:
@@ -187,20 +166,6 @@ def _plain(name: str, values: Sequence[Any], holds: str) -> list[Column]:
     if holds == "list" and len(column.shape) > 1 and any(value and type(value[0]) is tuple for value in values):  # the pairs of a map
         columns.append(_json(name + _EXACT_SUFFIX, values, EXACT, holds, name))
     return columns
-
-
-def _first_item(value: Any) -> Any:
-    for _ in range(64):  # a list may contain itself
-        if not (isinstance(value, (list, tuple)) and value):
-            break
-        value = value[0]
-    return value
-
-
-def _item_types(values: Sequence[Any]) -> set[type]:
-    """Return the types of what lists have, at the depth at which that isn't only lists."""
-    types = set(map(type, values))
-    return _item_types([item for value in values for item in value]) if types == {list} else types
 
 
 def _is_bool(value: Any) -> bool:
@@ -411,24 +376,8 @@ def _list_beside_text(name: str, values: Sequence[Any], row: int) -> Optional[Ro
 
 def stack(values: Sequence[Any]) -> Optional[np.ndarray]:
     """Return tensors or arrays of numbers as one array, or None if they differ. from_values is slower."""
-    first = values[0]
-    torch: Any = sys.modules.get("torch")
-    if not isinstance(first, np.ndarray) and not (torch and isinstance(first, torch.Tensor)):
-        return None
-    if hasattr(first, "_mask"):  # np.stack drops the masks of numpy.ma
-        return None
-    kind, dtype, shape = type(first), first.dtype, first.shape
-    if 0 in shape or not all(type(v) is kind and v.dtype == dtype and v.shape == shape for v in values):
-        return None
-    try:
-        return numbers(np.stack(values) if isinstance(first, np.ndarray) else torch.stack(list(values)))
-    except (TypeError, RuntimeError):
-        return None
-
-
-def offsets(lengths: Any) -> np.ndarray:
-    """Return the offset of each row, and the end of the last."""
-    return np.concatenate([[0], np.cumsum(lengths, dtype=np.int64)]).astype(np.int32)
+    array = shared.stack(values)
+    return None if array is None else numbers(array)
 
 
 def to_array(value: Any) -> tuple[np.ndarray, Optional[dict[str, Any]]]:
@@ -439,38 +388,14 @@ def to_array(value: Any) -> tuple[np.ndarray, Optional[dict[str, Any]]]:
         return np.frombuffer(value, np.uint8), BINARY
     pil = sys.modules.get("PIL.Image")
     if pil and isinstance(value, pil.Image):
-        return np.frombuffer(image_file(value), np.uint8), IMAGE
+        return np.frombuffer(tagged.image_file(value), np.uint8), IMAGE
     return numbers(value), None
 
 
 def numbers(value: Any) -> np.ndarray:
     """Return a tensor, an array, a number or a list of numbers as an array."""
-    if hasattr(value, "detach"):
-        if str(value.dtype) == "torch.bfloat16":
-            raise TypeError("numpy has no bfloat16: convert the tensor with .float() or .half()")
-        value = value.detach().cpu().numpy()
-    if getattr(value, "_mask", None) is not None and np.ma.is_masked(value):
-        raise TypeError("it has masked values, and shards can't store the mask: replace them with .filled(value)")
-    try:
-        array = np.asarray(value)
-    except ValueError:
-        raise TypeError("its parts differ: make them equal in length, or return a tuple or a dict if they are columns") from None
-    if array.dtype.kind == "b":
-        return array.astype(np.uint8)
-    if array.dtype.kind not in "iuf" or array.dtype.itemsize > 8:
-        what = f"an array of {array.dtype}" if isinstance(value, np.ndarray) else f"a {type(value).__name__}"
-        raise TypeError(f"it is {what}: convert it to numbers, text, bytes, a list, a dict or a PIL image. If its parts are columns, return a tuple or a dict")
-    if array.dtype.kind == "f" and array.ndim and not hasattr(value, "dtype"):  # numpy has chosen the type
-        if not {float}.issuperset(map(type, value)) and may_be_rounded(array):
-            check_exact(value)
-    return array.astype(array.dtype.newbyteorder("="), copy=False)
-
-
-def is_arrow(data: Any) -> bool:
-    """Whether the data exports Arrow: pyarrow, datasets, polars and others."""
-    if type(data).__module__ == "datasets.arrow_dataset":
-        return not data._format_kwargs  # such as a transform, which only rows have seen
-    return hasattr(data, "__arrow_c_stream__") and not hasattr(type(data), "dtype")  # a Series is an array
+    array = shared.numbers(value)
+    return array.astype(np.uint8) if array.dtype.kind == "b" else array
 
 
 def from_arrays(data: Mapping[str, Any], few: int, start: int = 0, end: Optional[int] = None, before: int = 0) -> Iterator[list[Column]]:

@@ -8,17 +8,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/output"
 )
 
-// restore sets the part to where earlier attempts have left it.
-func (p *part) restore(ctx context.Context, recorded output.Part) (err error) {
-	p.state, p.work.kept, err = stateOf(p.newState(), recorded)
-	p.work.tables = p.state.Tables
-	switch {
-	case err != nil || p.state.Done:
-		return err
-	case p.work.inStore:
-		p.all = p.work.kept
-		return nil
-	case p.oneTable:
+// restoreReleased is the rest of part.restore in a folder, for the released version.
+func (p *part) restoreReleased(ctx context.Context, recorded output.Part) error {
+	if p.oneTable {
 		p.state, p.work.tables = p.newState(), 0
 		return p.work.Truncate(0)
 	}

@@ -6,9 +6,8 @@ from typing import Any
 
 import numpy
 
-from .._hints import Array
-
-_EXACT = 2**53  # float64 holds all integers up to here
+from ..._hints import Array
+from ..values import check_exact, may_be_rounded
 
 
 def wider(one: numpy.dtype[Any], other: numpy.dtype[Any]) -> numpy.dtype[Any] | None:
@@ -27,20 +26,3 @@ def widened(array: Array, dtype: numpy.dtype[Any]) -> Array:
     if array.dtype.kind != "f" and dtype.kind == "f" and may_be_rounded(array):
         check_exact(array)
     return array.astype(dtype, copy=False)
-
-
-def may_be_rounded(array: Array) -> bool:
-    """Report whether an array has values so large that float64 may not hold integers of their size."""
-    return array.dtype.itemsize == 8 and bool((numpy.abs(array) >= _EXACT).any())
-
-
-def check_exact(value: Any) -> None:
-    """Raise ValueError if a number, an array or nested lists have an integer that float64 would round."""
-    if hasattr(value, "tolist"):
-        value = value.tolist()
-    if isinstance(value, int):
-        if float(value) != value:
-            raise ValueError(f"it needs the type float64, which would round the integer {value}: give its values one type, or convert it with float()")
-    elif not isinstance(value, float):
-        for item in value:
-            check_exact(item)

@@ -1,0 +1,24 @@
+package writing
+
+import (
+	"errors"
+	"io/fs"
+
+	"github.com/shardfeed/shardfeed/internal/fault"
+)
+
+// Exception returns the name of the exception that Python raises for an error, or "" for OSError.
+func Exception(err error) string {
+	_, refused := errors.AsType[Refusal](err)
+	switch {
+	case refused || fault.KindOf(err) == fault.BadOption:
+		return "ValueError"
+	case errors.Is(err, ErrOvertaken):
+		return "Overtaken"
+	case errors.Is(err, fs.ErrExist):
+		return "FileExistsError"
+	case errors.Is(err, fs.ErrPermission):
+		return "PermissionError"
+	}
+	return ""
+}

@@ -1,0 +1,275 @@
+package writing
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shardfeed/shardfeed/internal/coltype"
+	"github.com/shardfeed/shardfeed/shards/output"
+	"github.com/shardfeed/shardfeed/shards/typed"
+)
+
+// listsAreTensors is the argument of coltype.Fields: lists that all have one length need no padding.
+const listsAreTensors = true
+
+// saveInterval is the least time between two saves of the open table. A kill of this process loses the
+// blocks that have come since the last one.
+const saveInterval = 200 * time.Millisecond
+
+// openTable is the table that takes the next rows. It has one shard.
+type openTable struct {
+	totals
+	dir    string        // of its segment
+	writer *typed.Writer // nil before the first row
+	saved  time.Time
+}
+
+func (t *openTable) table() string { return filepath.Join(t.dir, tableName) }
+
+// receiveBlocks writes blocks until an empty one comes. A full table is finished while the next one
+// arrives, so that Python's workers don't wait for the disk.
+func (p *part) receiveBlocks(ctx context.Context) error {
+	finishing, ctx := errgroup.WithContext(ctx)
+	finishing.SetLimit(1)
+	finish := func() {
+		t, probe := p.next, p.state.Probe
+		p.next = openTable{}
+		p.state.Tables++
+		finishing.Go(func() error { return p.finishTable(t, probe) })
+	}
+	for {
+		isLast, err := p.receiveMessage(ctx, finish)
+		if err != nil {
+			if p.state.Probe != nil {
+				_ = p.save() // if this fails, an older probe is good enough
+			}
+			_ = finishing.Wait() // if that fails too, its rows are computed again
+			return err
+		}
+		if isLast {
+			if p.next.Rows > 0 {
+				finish()
+			}
+			return finishing.Wait()
+		}
+	}
+}
+
+// receiveMessage handles the next message. After a refusal, or if Python has gone, the rows before it are saved.
+func (p *part) receiveMessage(ctx context.Context, finish func()) (isLast bool, err error) {
+	b, probe, err := p.readMessage()
+	if err == nil && b != nil {
+		defer b.free()
+		err = p.widen(b)
+	}
+	switch {
+	case err != nil:
+		return false, errors.Join(err, p.saveTable())
+	case probe != nil:
+		return false, p.setProbe(probe)
+	case ctx.Err() != nil:
+		return false, context.Cause(ctx)
+	case b.empty():
+		return true, nil
+	}
+	if err := p.appendBlock(ctx, b, finish); err != nil {
+		return false, err
+	}
+	if !p.temporary && time.Since(p.saved) > progressInterval {
+		err = p.save()
+	}
+	if err == nil && time.Since(p.next.saved) > saveInterval {
+		err = p.saveTable()
+	}
+	return false, err
+}
+
+// readMessage returns a block or a probe. It tells Python when it takes a held block, so that Python doesn't
+// let too many wait.
+func (p *part) readMessage() (b *block, probe json.RawMessage, err error) {
+	var h header
+	if err := readLine(p.in, &h); err != nil || h.Probe != nil {
+		return nil, h.Probe, err
+	}
+	if h.Held == 0 || p.held == nil {
+		b, err = readBlock(h, p.in, Source{Declared: p.declared})
+		return b, nil, err
+	}
+	_ = p.answers.Encode(map[string]bool{"taken": true}) // if Python has gone, the input ends soon
+	b, err = p.held.find(h.Held, true)
+	return b, nil, err
+}
+
+// widen adds the types of a block to those of the part, or refuses its first row that doesn't fit.
+func (p *part) widen(b *block) error {
+	if b.Rows == 0 {
+		return nil
+	}
+	before := p.all.Keys.Keys
+	rowOf := func(row int) int { return p.First + p.all.Used + b.sourceRow(row) }
+	if now := keyNames(b.types); b.tuples && before != nil && b.types != nil && !slices.Equal(now, keyNames(before)) {
+		return refuse("row %d: its columns are %q, and %q before: give all rows the same columns", rowOf(0), now, keyNames(before))
+	}
+	keys, err := coltype.WidenKeys(before, b.types)
+	if err != nil || b.types == nil {
+		row, err := b.values.FirstClash(before)
+		return refuse("row %d: %v", rowOf(row), err)
+	}
+	p.all.Keys.Keys = keys
+	return nil
+}
+
+func keyNames(keys []coltype.Type) (names []string) {
+	for _, key := range keys {
+		names = append(names, key.Name)
+	}
+	return names
+}
+
+// appendBlock writes a block, and calls finish whenever the open table is full.
+func (p *part) appendBlock(ctx context.Context, b *block, finish func()) error {
+	first, err := p.storedOf(b.sourceRows)
+	if err != nil {
+		return err
+	}
+	rest := b.sourceRows
+	if first > 0 {
+		_, rest = rest.splitAt(first)
+	}
+	for !rest.empty() {
+		t := &p.next
+		n, bytes := 0, 0
+		for ; n < rest.Rows && !p.full(t.Rows+n, t.Bytes+bytes); n++ {
+			bytes += b.values.RowBytes(first + n)
+		}
+		t.dir = p.work.Dir(p.state.Tables)
+		if err := p.writeRows(ctx, b.values, first, first+n); err != nil {
+			return err
+		}
+		var head sourceRows
+		head, rest = rest.splitAt(n)
+		added := head.counts()
+		added.Bytes = bytes
+		t.count(added)
+		p.all.count(added)
+		first += n
+		if p.full(t.Rows, t.Bytes) {
+			finish()
+		}
+	}
+	return nil
+}
+
+// writeRows writes some rows to the open table, with the fields that fit all rows so far.
+func (p *part) writeRows(ctx context.Context, rows typed.Rows, first, end int) error {
+	if first == end {
+		return nil
+	}
+	if err := p.next.fit(ctx, p.all.Keys); err != nil {
+		return err
+	}
+	return p.next.writer.Write(rows, first, end)
+}
+
+// fit gives the table a writer with the fields for some types.
+func (t *openTable) fit(ctx context.Context, keys output.Keys) (err error) {
+	t.Keys = keys
+	fields := coltype.Fields(keys.Keys, listsAreTensors)
+	if t.writer == nil {
+		t.writer, err = typed.Create(t.table(), typed.Config{Keys: fields})
+	} else {
+		t.writer, err = t.writer.Widen(ctx, fields)
+	}
+	return err
+}
+
+// saveTable lets a later attempt go on after the rows of the open table.
+func (p *part) saveTable() error {
+	t := &p.next
+	if !p.logs || t.dir == "" {
+		return nil
+	}
+	t.saved = time.Now()
+	note, err := json.Marshal(t.totals)
+	if err != nil {
+		return err
+	}
+	return typed.Save(t.table(), t.writer, note)
+}
+
+// finishTable closes a table, and records it. probe is the part's probe at its last row.
+func (p *part) finishTable(t openTable, probe json.RawMessage) error {
+	if err := t.writer.Close(); err != nil {
+		return err
+	}
+	if err := p.work.keep(t.dir, t.totals, probe); err != nil || !p.logs {
+		return err
+	}
+	return typed.Forget(t.table())
+}
+
+// suspend removes the rows of an unfinished table, except for those that were saved.
+func (t *openTable) suspend() {
+	if t.writer != nil {
+		_ = t.writer.Suspend() // the next attempt removes what is left
+	}
+	if t.dir != "" {
+		_ = os.Remove(t.dir) // only if it is empty
+	}
+}
+
+// restore sets the part to where earlier attempts have left it.
+func (p *part) restore(ctx context.Context, recorded output.Part) (err error) {
+	p.state, p.work.kept, err = stateOf(p.newState(), recorded)
+	p.work.tables = p.state.Tables
+	switch {
+	case err != nil || p.state.Done:
+		return err
+	case p.work.inStore:
+		p.all = p.work.kept
+		return nil
+	case p.isReleased():
+		return p.restoreReleased(ctx, recorded)
+	}
+	for _, text := range recorded.Segments {
+		var t totals
+		if err := decode(recorded.Name, text, &t); err != nil {
+			return err
+		}
+		p.all.count(t)
+		p.all.Keys = t.Keys
+	}
+	return p.restoreTable(ctx)
+}
+
+// restoreTable opens the table after the recorded ones with its saved rows, and removes all later ones.
+func (p *part) restoreTable(ctx context.Context) error {
+	t := openTable{dir: p.work.Dir(p.state.Tables)}
+	saved, err := typed.Restore(t.table())
+	if err != nil {
+		return err
+	}
+	if saved == nil || json.Unmarshal(saved.Note, &t.totals) != nil {
+		return p.work.Truncate(p.state.Tables)
+	}
+	if err := errors.Join(p.work.Truncate(p.state.Tables+1), os.RemoveAll(t.table())); err != nil {
+		return err
+	}
+	p.next = t
+	p.all.count(t.totals)
+	if t.Rows == 0 {
+		return nil
+	}
+	p.all.Keys = t.Keys
+	if err := p.next.fit(ctx, t.Keys); err != nil {
+		return err
+	}
+	return saved.CopyTo(ctx, p.next.writer)
+}

@@ -1,0 +1,420 @@
+package coltype
+
+import (
+	"bytes"
+	"math"
+	"math/bits"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
+)
+
+// Origin says where a value comes from.
+type Origin struct {
+	// Facts are true of the value and of all values in it: Made or FromJSON, or none for a copy.
+	Facts Facts
+	// Declared is the type of the source's column with the same name, or nil. Python has one type for all
+	// integers, one for floats and one unit for times. So a time that it has made takes the declared
+	// unit, and a field the declared type of number, if that changes no value.
+	Declared *Type
+
+	isField bool
+}
+
+// item returns the origin of item i of a List or a Map.
+func (o Origin) item(kind Kind, i int) Origin {
+	if o.Declared == nil || o.Declared.Kind != kind {
+		o.Declared = nil
+	} else {
+		o.Declared = &o.Declared.Of[i]
+	}
+	return o
+}
+
+// field returns the origin of a field, which is probably at this index.
+func (o Origin) field(name string, guess int) Origin {
+	o.isField = true
+	if o.Declared == nil || o.Declared.Kind != Struct {
+		o.Declared = nil
+	} else {
+		o.Declared = Find(o.Declared.Of, name, guess)
+	}
+	return o
+}
+
+func (o Origin) declares(kind Kind) bool { return o.Declared != nil && o.Declared.Kind == kind }
+
+// isUntyped reports whether the value has lost the types that its source's batches have.
+func (o Origin) isUntyped() bool {
+	return o.Facts&Made != 0 || o.Declared != nil && o.Declared.Has(Guessed)
+}
+
+// Add widens t to hold a value. t must share no memory with another type.
+func (t *Type) Add(v []byte, from Origin) { t.add(v, from, 0) }
+
+// mostDepth is how deeply types may be nested. Arrow's readers stop at 64 levels, and a Map has two.
+const mostDepth = 30
+
+func (t *Type) add(v []byte, from Origin, depth int) {
+	tag, body, _, _ := value.Next(v) // a malformed value has no tag, and fails when it is written
+	switch {
+	case tag == value.Null:
+		t.Facts |= Nulls | from.Facts
+	case t.Kind == Tagged || depth > mostDepth:
+		t.see(&Type{Base: Base{Kind: Tagged}}, from)
+	case tag == value.Struct:
+		t.addStruct(body, from, depth)
+	case tag == value.Fixed:
+		t.addList(body, Fixed, from, depth)
+	case tag == value.List && isMap(body, from):
+		t.addMap(body, from, depth)
+	case tag == value.List || tag == value.Numbers:
+		t.addList(v, Varying, from, depth)
+	case tag == value.Pair:
+		t.addList(v, Varying|Inexact, from, depth)
+	case tag == value.Tensor:
+		tensor, _ := value.TensorOf(v) // a malformed one fails when it is written
+		t.AddArray(tensor, Tensor, from)
+	case tag == value.Number && len(body) > 1:
+		t.addNumbers(batch.Type(body[0]), body[1:], from)
+	default:
+		own := scalar(tag, body, from)
+		t.see(&own, from)
+	}
+}
+
+// see merges the type of one value into t, without the types in it. It reports whether t has its kind.
+func (t *Type) see(own *Type, from Origin) bool {
+	own.Name = t.Name
+	own.Facts |= Seen | from.Facts
+	if t.Has(Seen) {
+		t.mergeOwn(own)
+	} else {
+		own.Facts |= t.Facts & (Nulls | Absent | Mixed)
+		*t = *own
+	}
+	return t.Kind == own.Kind
+}
+
+// AddArray is Add for some rows of numbers at once. shape has their facts: Tensor, Fixed or Varying.
+// The type of booleans is value.Bool.
+func (t *Type) AddArray(c batch.Column, shape Facts, from Origin) {
+	for level, size := range c.Shape {
+		own := Type{Base: Base{Kind: List, Size: size}, Facts: shape}
+		if level > 0 && shape == Tensor {
+			own.Facts = Fixed
+		}
+		if size == 0 && shape == Tensor { // empty lists wouldn't tell its shape
+			own.Facts |= Inexact
+		}
+		if !t.see(&own, from) {
+			return
+		}
+		t = t.item(1, 0)
+		from = from.item(List, 0)
+	}
+	if len(c.Data) > 0 {
+		t.addNumbers(c.Type, c.Data, Origin{Facts: from.Facts})
+	} else if !t.Has(Seen) {
+		t.Base = numberBase(c.Type)
+	}
+}
+
+// item returns type i of the n types in a List or a Map.
+func (t *Type) item(n, i int) *Type {
+	if t.Of == nil {
+		t.Of = make([]Type, n)
+	}
+	return &t.Of[i]
+}
+
+func (t *Type) addList(v []byte, facts Facts, from Origin, depth int) {
+	tag, body, _, _ := value.Next(v)
+	own := Type{Base: Base{Kind: List}, Facts: facts}
+	if tag == value.Numbers && len(body) > 0 {
+		own.Size = (len(body) - 1) / value.SizeOf(batch.Type(body[0]))
+	}
+	for rest := body; tag != value.Numbers && len(rest) > 0; own.Size++ {
+		_, rest = value.Split(rest)
+	}
+	if !t.see(&own, from) {
+		return
+	}
+	items := t.item(1, 0)
+	from = from.item(List, 0)
+	switch {
+	case tag != value.Numbers:
+		for len(body) > 0 {
+			var item []byte
+			item, body = value.Split(body)
+			items.add(item, from, depth+1)
+		}
+	case own.Size > 0:
+		items.addNumbers(batch.Type(body[0]), body[1:], from)
+	case len(body) > 0 && !items.Has(Seen):
+		items.Base = numberBase(batch.Type(body[0]))
+	}
+}
+
+// isMap reports whether a list has the entries of a map that the source declares.
+func isMap(items []byte, from Origin) bool {
+	if !from.declares(Map) {
+		return false
+	}
+	for len(items) > 0 {
+		tag, pair, rest, _ := value.Next(items)
+		key, _, others, _ := value.Next(pair)
+		_, _, more, err := value.Next(others)
+		if tag != value.Pair || key == value.Null || err != nil || len(more) > 0 {
+			return false
+		}
+		items = rest
+	}
+	return true
+}
+
+func (t *Type) addMap(pairs []byte, from Origin, depth int) {
+	if !t.see(&Type{Base: Base{Kind: Map}}, from) {
+		return
+	}
+	keys, values := t.item(2, 0), t.item(2, 1)
+	for len(pairs) > 0 {
+		var pair []byte
+		_, pair, pairs, _ = value.Next(pairs)
+		key, v := value.Split(pair)
+		keys.add(key, from.item(Map, 0), depth+2)
+		values.add(v, from.item(Map, 1), depth+2)
+	}
+}
+
+func (t *Type) addStruct(fields []byte, from Origin, depth int) {
+	isFirst := !t.Has(Seen)
+	own := Type{Base: Base{Kind: Struct}}
+	if from.Declared != nil && from.Facts&Made == 0 {
+		own.Facts = from.Declared.Facts & AsJSON // it lowers the limit for fields
+	}
+	if from.Facts&Made != 0 && isFile(fields) {
+		own.Facts |= AsBytes
+		own.Of = []Type{{Base: Base{Name: "bytes"}}, {Base: Base{Name: "path"}}}
+	}
+	if !t.see(&own, from) {
+		return
+	}
+	last, count := -1, 0
+	for rest := fields; len(rest) > 0; count++ {
+		var key, v []byte
+		_, key, rest, _ = value.Next(rest)
+		v, rest = value.Split(rest)
+		i := last + 1
+		if i >= len(t.Of) || t.Of[i].Name != string(key) {
+			i = t.fieldIndex(string(key), isFirst)
+		}
+		if i <= last {
+			t.Facts |= Inexact
+		}
+		last = i
+		t.Of[i].add(v, from.field(t.Of[i].Name, i), depth+1)
+	}
+	if count != len(t.Of) || t.Has(Inexact) {
+		t.markAbsent(fields)
+	}
+	t.limitFields()
+}
+
+// fieldIndex returns the index of a field, which it adds if it is new.
+func (t *Type) fieldIndex(name string, isFirst bool) int {
+	if i := index(t.Of, name, 0); i >= 0 {
+		return i
+	}
+	field := Type{Base: Base{Name: name}}
+	if !isFirst {
+		field.Facts = Absent
+	}
+	t.Of = append(t.Of, field)
+	return len(t.Of) - 1
+}
+
+// markAbsent marks the fields of t that the body of a struct lacks.
+func (t *Type) markAbsent(fields []byte) {
+	for i := range t.Of {
+		if field := &t.Of[i]; !field.Has(Absent) && value.Field(fields, field.Name) == nil {
+			field.Facts |= Absent
+		}
+	}
+}
+
+// isFile reports whether a struct has bytes and a path, as datasets stores audio and video.
+func isFile(fields []byte) bool {
+	content, path := value.Field(fields, "bytes"), value.Field(fields, "path")
+	if content == nil || path == nil || value.Tag(content[0]) != value.Bytes {
+		return false
+	}
+	for range 4 {
+		_, fields = value.Split(fields)
+	}
+	return len(fields) == 0
+}
+
+func numberBase(number batch.Type) Base {
+	if number == value.Bool {
+		return Base{Kind: Bool}
+	}
+	return Base{Kind: Number, Number: number}
+}
+
+// addNumbers adds at least one number or boolean.
+func (t *Type) addNumbers(number batch.Type, data []byte, from Origin) {
+	own := Type{Base: numberBase(number)}
+	if from.isField && from.declares(Number) && from.isUntyped() && holdsAll(from.Declared.Number, number, data) {
+		own.Number = from.Declared.Number
+	}
+	if from.Facts&(Made|FromJSON) == 0 || from.Facts&Sized != 0 {
+		own.Facts |= Sized
+	}
+	if value.IsSigned(number) || number == batch.Uint64 {
+		own.noteIntegers(number, data)
+	}
+	t.see(&own, from)
+}
+
+// holdsAll reports whether a narrow type has some of Python's numbers. Floats stay floats.
+func holdsAll(narrow, number batch.Type, data []byte) bool {
+	if number != batch.Int64 && number != batch.Float64 || value.IsFloat(narrow) != value.IsFloat(number) {
+		return false
+	}
+	for ; len(data) > 0 && narrow != number; data = data[8:] {
+		if !value.Holds(narrow, value.Float64(number, data)) {
+			return false
+		}
+	}
+	return true
+}
+
+// noteIntegers sets Large and the fact Negative.
+func (t *Type) noteIntegers(number batch.Type, data []byte) {
+	isSigned := value.IsSigned(number)
+	for size := number.Size(); len(data) >= size; data = data[size:] {
+		magnitude, sign := value.Bits(number, data), ""
+		if magnitude < 1<<53 {
+			continue
+		}
+		if isSigned && int64(magnitude) < 0 {
+			t.Facts |= Negative
+			magnitude, sign = -magnitude, "-"
+		}
+		if t.Large == "" && bits.Len64(magnitude)-bits.TrailingZeros64(magnitude) > 53 {
+			t.Large = sign + strconv.FormatUint(magnitude, 10)
+		}
+	}
+}
+
+var timeKinds = map[value.Tag]Kind{value.Timestamp: Timestamp, value.Date: Date, value.Time: Time, value.Duration: Duration}
+
+// scalar returns the type of a value that has no others in it.
+func scalar(tag value.Tag, body []byte, from Origin) Type {
+	var t Type
+	switch tag {
+	case value.Text:
+		t.Kind = Text
+	case value.Bytes:
+		t.Kind = Bytes
+		t.Size = len(body)
+	case value.Photo:
+		t.Kind = Image
+		t.Facts = Photo
+	case value.Image:
+		t.Kind = Image
+		if !isRGB(body) {
+			t.Facts = OwnMode
+		}
+	case value.Named:
+		_, file, _, _ := value.Next(body)
+		t = scalar(value.Image, file, from)
+		t.Facts |= Named
+	case value.JSON:
+		t.Kind = Tagged
+		if from.declares(JSON) {
+			t.Kind = JSON
+		}
+	case value.Integer:
+		t = bigInteger(body)
+	case value.Decimal:
+		t = decimal(body)
+	case value.Timestamp, value.Date, value.Time, value.Duration:
+		t = timeType(timeKinds[tag], body, from)
+	default:
+		t.Kind = Tagged
+	}
+	return t
+}
+
+// isRGB reports whether rows surely have an image file as RGB.
+func isRGB(file []byte) bool {
+	const colorType, trueColor = 25, 2 // in the header of a PNG file
+	isPNG := bytes.HasPrefix(file, []byte("\x89PNG")) && len(file) > colorType
+	return bytes.HasPrefix(file, []byte("\xff\xd8")) || isPNG && file[colorType] == trueColor
+}
+
+// bigInteger returns the type of an integer that int64 lacks.
+func bigInteger(body []byte) Type {
+	_, digits, _, _ := value.Next(body)
+	n, err := strconv.ParseUint(string(digits), 10, 64)
+	if err != nil {
+		return Type{Base: Base{Kind: Integer}}
+	}
+	t := Type{Base: numberBase(batch.Uint64)}
+	t.noteIntegers(batch.Uint64, batch.Values("", []uint64{n}).Data)
+	return t
+}
+
+func decimal(body []byte) Type {
+	t := Type{Base: Base{Kind: Decimal}}
+	_, text, _, _ := value.Next(body)
+	digits, scale, ok := value.ParseDecimal(string(text))
+	significant := strings.TrimLeft(digits, "-0")
+	t.Scale = scale
+	t.Digits = len(significant) - scale
+	switch {
+	case !ok: // such as NaN, which no precision holds
+		t.Digits = math.MaxInt32
+	case significant == "" && digits[0] == '-':
+		t.Facts = Inexact
+	}
+	return t
+}
+
+func timeType(kind Kind, body []byte, from Origin) Type {
+	count, unit, zone := value.TimeOf(body)
+	t := Type{Base: Base{Kind: kind, Unit: unit, Zone: zone}}
+	if count > math.MaxInt64/int64(unit) || count < math.MinInt64/int64(unit) {
+		t.Facts = Far
+	}
+	if len(zone) > 0 && (zone[0] == '+' || zone[0] == '-') && !strings.Contains(zone, ":") { // Python's offset
+		if len(zone) == len("+0100") {
+			t.Zone = zone[:3] + ":" + zone[3:]
+		} else {
+			t.Zone = "UTC"
+			t.Facts |= Inexact
+		}
+	}
+	hasUnit := from.declares(kind) || from.declares(Number) && from.Declared.Unit > 0 // batches have times as numbers
+	if from.isUntyped() && hasUnit && fitsUnit(count, unit, from.Declared.Unit) {
+		t.Unit = from.Declared.Unit
+	} else if from.Facts&Made != 0 && unit < time.Microsecond { // of pandas
+		t.Unit = time.Microsecond
+		t.Facts |= Inexact
+	}
+	return t
+}
+
+// fitsUnit reports whether int64 can count a time in another unit.
+func fitsUnit(count int64, unit, other time.Duration) bool {
+	if other >= unit {
+		return count%int64(other/unit) == 0
+	}
+	factor := int64(unit / other)
+	return math.MinInt64/factor <= count && count <= math.MaxInt64/factor
+}

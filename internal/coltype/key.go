@@ -1,0 +1,131 @@
+package coltype
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// WidenKeys returns the types of a table's keys after some more rows. A key that some rows lack is null
+// there. New keys go to the end.
+func WidenKeys(keys, more []Type) ([]Type, error) {
+	keys = slices.Clone(keys)
+	for guess, key := range more {
+		old := Find(keys, key.Name, guess)
+		if old == nil {
+			keys = append(keys, key)
+			continue
+		}
+		var err error
+		if *old, err = Widen(*old, key); err != nil {
+			return nil, err
+		}
+	}
+	return keys, nil
+}
+
+// Widen is Merge for a key of the rows. Batches need one type there, so values that only JSON could hold
+// together are probably a mistake, and an error. They are allowed if all are lists or dicts, if all are
+// Python's integers, or if the source has any types in this key.
+func Widen(old, now Type) (Type, error) {
+	if !old.Has(Seen) || !now.Has(Seen) || old.Has(Mixed) || now.Has(Mixed) {
+		return Merge(old, now), nil
+	}
+	if a, b := old.innermost(), now.innermost(); a.Has(Seen) && b.Has(Seen) {
+		if a.Kind == Bool && b.Kind == Number {
+			old = old.withBooleansAsNumbers()
+		} else if a.Kind == Number && b.Kind == Bool {
+			now = now.withBooleansAsNumbers()
+		}
+	}
+	both := Merge(old, now)
+	items := both.innermost()
+	switch {
+	case old.isContainer() && now.isContainer():
+	case both.Kind == Tagged || both.Has(Tensor) && items.Kind != Number && items.Kind != Bool && items.Has(Seen):
+		return old, clash(old, now)
+	case items.overflows() && items.Number == batch.Float64:
+		return old, fmt.Errorf("column %q has floats, and the integer %s, which float64 would round: use only integers, or convert it with float()", old.Name, items.Large)
+	case (items.overflows() || items.Kind == Integer) && items.Has(Sized):
+		return old, clash(old, now)
+	case both.Has(Tensor) && !both.isRectangular():
+		return old, clash(old, now)
+	}
+	return both, nil
+}
+
+// innermost returns the type in a type's lists, or else the type itself.
+func (t *Type) innermost() *Type {
+	for t.Kind == List {
+		t = &t.Of[0]
+	}
+	return t
+}
+
+// isRectangular reports whether all lists in a list have one length on each level.
+func (t *Type) isRectangular() bool {
+	for t.Kind == List {
+		t = &t.Of[0]
+		if t.Kind == List && t.Size <= 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// isContainer reports whether the values are lists or dicts, and no tensors.
+func (t *Type) isContainer() bool {
+	return t.Kind == List && !t.Has(Tensor) || t.Kind == Struct || t.Kind == Map || t.Kind == Tagged
+}
+
+func (t Type) withBooleansAsNumbers() Type {
+	t = t.Clone()
+	items := t.innermost()
+	items.Kind = Number
+	items.Number = batch.Uint8
+	return t
+}
+
+// clash returns the error for two types that no column holds together.
+func clash(old, now Type) error {
+	a, b := old.innermost(), now.innermost()
+	isNumeric := func(t *Type) bool { return t.Kind == Number || t.Kind == Bool || !t.Has(Seen) }
+	if isNumeric(a) && isNumeric(b) && !slices.Equal(old.innerShape(), now.innerShape()) {
+		const text = "column %q has the shape %v, and %v before: only the first dimension may differ. Make the others equal, or return PIL images"
+		return fmt.Errorf(text, old.Name, now.shape(), old.shape())
+	}
+	return fmt.Errorf("column %q is %s, and %s before: convert one of them", old.Name, now.describe(), old.describe())
+}
+
+// shape returns the length of the lists on each level.
+func (t *Type) shape() []int {
+	shape := []int{}
+	for ; t.Kind == List; t = &t.Of[0] {
+		shape = append(shape, t.Size)
+	}
+	return shape
+}
+
+// innerShape is shape, but any first length is the same.
+func (t *Type) innerShape() []int {
+	shape := t.shape()
+	if len(shape) > 0 {
+		shape[0] = Varies
+	}
+	return shape
+}
+
+var descriptions = map[Kind]string{
+	Bool: "bool", Integer: "an integer beyond 64 bits", Text: "text", Bytes: "bytes", Image: "an image", JSON: "JSON", Tagged: "JSON",
+	Decimal: "a Decimal", Timestamp: "a datetime", Date: "a date", Time: "a time", Duration: "a timedelta",
+	List: "a list", Map: "a list", Struct: "a dict",
+}
+
+// describe names a type in Python's words.
+func (t *Type) describe() string {
+	if items := t.innermost(); items.Kind == Number && (t == items || t.Has(Tensor)) {
+		return items.Number.String()
+	}
+	return descriptions[t.Kind]
+}

@@ -1,0 +1,80 @@
+package value
+
+import (
+	"encoding/binary"
+	"math"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/float16"
+)
+
+// SizeOf returns the bytes of a number or a boolean.
+func SizeOf(t batch.Type) int { return max(1, t.Size()) }
+
+// IsFloat reports whether a type has fractions.
+func IsFloat(t batch.Type) bool { return t >= batch.Float16 }
+
+// IsSigned reports whether a type is one of integers with a sign.
+func IsSigned(t batch.Type) bool { return batch.Int8 <= t && t <= batch.Int64 }
+
+// Bits returns the first number in data, which needn't be aligned. A signed one is extended to 64 bits.
+func Bits(t batch.Type, data []byte) (bits uint64) {
+	size := SizeOf(t)
+	switch order := binary.NativeEndian; size {
+	case 1:
+		bits = uint64(data[0])
+	case 2:
+		bits = uint64(order.Uint16(data))
+	case 4:
+		bits = uint64(order.Uint32(data))
+	default:
+		return order.Uint64(data)
+	}
+	if unused := 64 - 8*size; IsSigned(t) {
+		return uint64(int64(bits<<unused) >> unused)
+	}
+	return bits
+}
+
+// Float64 returns the first number in data, or the nearest float64.
+func Float64(t batch.Type, data []byte) float64 {
+	bits := Bits(t, data)
+	switch {
+	case t == batch.Float16:
+		return float64(float16.Float32(uint16(bits)))
+	case t == batch.Float32:
+		return float64(math.Float32frombits(uint32(bits)))
+	case t == batch.Float64:
+		return math.Float64frombits(bits)
+	case IsSigned(t):
+		return float64(int64(bits))
+	}
+	return float64(bits)
+}
+
+// Holds reports whether a type has exactly this number.
+func Holds(t batch.Type, v float64) bool {
+	data := Of(t, v)
+	return data != nil && (math.IsNaN(v) || Float64(t, data) == v)
+}
+
+// AppendAs appends some numbers with another type, which must hold them.
+func AppendAs(to []byte, t, from batch.Type, data []byte) []byte {
+	if t == from {
+		return append(to, data...)
+	}
+	order := binary.NativeEndian
+	for size := SizeOf(from); len(data) >= size; data = data[size:] {
+		switch {
+		case t == batch.Float64:
+			to = order.AppendUint64(to, math.Float64bits(Float64(from, data)))
+		case t == batch.Int64 || t == batch.Uint64:
+			to = order.AppendUint64(to, Bits(from, data))
+		case SizeOf(t) == 1:
+			to = append(to, byte(Bits(from, data)))
+		default:
+			to = append(to, Of(t, Float64(from, data))...)
+		}
+	}
+	return to
+}

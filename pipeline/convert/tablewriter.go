@@ -1,0 +1,91 @@
+package convert
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/coltype"
+	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/shards/typed"
+)
+
+// tableWriter writes one table of a conversion. Another process may write the same at the same time, and the
+// first to finish wins.
+type tableWriter struct {
+	*conversion
+	dir    string
+	exists bool // whether the other process has won
+
+	// At most one of these is set.
+	typed *typed.Writer
+	flat  *shards.Writer // unless the plan is Typed
+}
+
+// copy appends the rows of a step.
+func (w *tableWriter) copy(ctx context.Context, step batch.Step) (err error) {
+	if w.plan.Typed {
+		err = w.reader.Read(ctx, step, func(rows typed.Rows) error { return w.write(ctx, rows) })
+	} else if !w.exists {
+		err = w.copyFlat(ctx, step)
+	}
+	if errors.Is(err, fs.ErrExist) {
+		w.exists = true
+		return w.abort()
+	}
+	return err
+}
+
+func (w *tableWriter) write(ctx context.Context, rows typed.Rows) error {
+	types, err := rows.Types(0, rows.Len)
+	if err == nil {
+		w.keys, err = coltype.WidenKeys(w.keys, types)
+	}
+	if err != nil || w.exists { // the table's record needs the keys anyway
+		return err
+	}
+	keys := coltype.Fields(w.keys, false)
+	if w.typed == nil {
+		w.typed, err = typed.Create(w.dir, typed.Config{Keys: keys, RowsPerShard: w.shardRows})
+	} else {
+		w.typed, err = w.typed.Widen(ctx, keys)
+	}
+	if err != nil {
+		return err
+	}
+	return w.typed.Write(rows, 0, rows.Len)
+}
+
+func (w *tableWriter) copyFlat(ctx context.Context, step batch.Step) (err error) {
+	if w.flat == nil {
+		if w.flat, err = shards.Create(w.dir, shards.WriterConfig{RowsPerShard: w.shardRows}); err != nil {
+			return err
+		}
+	}
+	return w.flat.Copy(ctx, w.table, step)
+}
+
+func (w *tableWriter) close() (err error) {
+	switch {
+	case w.exists:
+	case w.typed != nil:
+		err = w.typed.Close()
+	default:
+		err = w.flat.Close()
+	}
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	}
+	return err
+}
+
+func (w *tableWriter) abort() error {
+	switch {
+	case w.typed != nil:
+		return w.typed.Abort()
+	case w.flat != nil:
+		return w.flat.Abort()
+	}
+	return nil
+}

@@ -1,0 +1,208 @@
+"""Divide the values of a key into pieces: those that are copies of one column of the source, or that Python has made with one type.
+
+This module chooses no type for the key. Go joins the types of the pieces: see its package coltype.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from datetime import date, time, timedelta
+from decimal import Decimal
+from operator import attrgetter
+from typing import Any, NamedTuple
+
+import numpy
+
+from .._batches.stored import Code, ConvertedCode
+from .._hints import Array
+from .._workers.copies import Copy
+from . import tagged
+from .values import RowError, first_item, item_types, numbers, offsets, stack
+
+_BAD_VALUE = (TypeError, ValueError, OverflowError, OSError, RecursionError)
+_NESTED = (Mapping, Decimal, date, time, timedelta)  # the values that go to Go as tagged JSON
+_column_of, _row_of = attrgetter("column"), attrgetter("row")
+
+
+class Piece(NamedTuple):
+    """Some values of a key."""
+
+    about: dict[str, object]  # the fields of Go's writing.sentPiece
+    arrays: Sequence[Array | bytes] = ()  # its data
+    rows: Sequence[int] | None = None  # in the source, of each value that is a copy
+
+
+class Column(NamedTuple):
+    """The values of a key in some rows."""
+
+    name: str
+    pieces: list[Piece]
+    cells: Array | None = None  # for each row, its piece or -1, and its row there; None if one piece has all rows in order
+
+
+_Group = tuple[Piece, Sequence[int]]  # a piece, and the index that each of its values has among the given ones
+
+
+def column_of(name: str, values: Sequence[Any], image_file: Callable[[Any], bytes], is_mixed: bool = False) -> Column:
+    """Return the column for the values of a key, or raise RowError.
+
+    is_mixed says that the source has any types in this key. The items of a list then keep theirs.
+    """
+    groups: list[_Group] = []
+    try:
+        for kind, rows in _indices(list(map(type, values))).items():
+            own = values if len(rows) == len(values) else [values[row] for row in rows]
+            try:
+                found = list(_Divider(image_file, is_mixed).groups(kind, own))
+            except RowError as error:
+                raise RowError(rows[error.row], error.problem) from None
+            groups += [(piece, rows if len(indices) == len(rows) else [rows[i] for i in indices]) for piece, indices in found]
+    except RowError as error:
+        raise RowError(error.row, f"column {name!r}: {error.problem}") from None
+    if len(groups) == 1 and len(groups[0][1]) == len(values) and groups[0][0].rows is None:
+        return Column(name, [groups[0][0]])
+    cells = numpy.full((len(values), 2), -1, numpy.int32)
+    for number, (piece, rows) in enumerate(groups):
+        at: Any = slice(None) if len(rows) == len(values) else numpy.array(rows)
+        cells[at, 0] = number
+        cells[at, 1] = numpy.arange(len(rows)) if piece.rows is None else piece.rows
+    return Column(name, [piece for piece, _ in groups], cells)
+
+
+def of_array(array: Array, **about: object) -> Piece:
+    """Return a piece with a value for each index of an array's first dimension."""
+    return Piece({**_numbers_about(array.dtype), "shape": array.shape[1:], "rows": len(array), **about}, [array])
+
+
+def _indices(keys: Sequence[Any]) -> Mapping[Any, Sequence[int]]:
+    """Return the indices of each different key, in the order of their first ones."""
+    distinct = dict.fromkeys(keys)
+    if len(distinct) == 1:
+        return {keys[0]: range(len(keys))}
+    indices: dict[Any, list[int]] = {key: [] for key in distinct}
+    for index, key in enumerate(keys):
+        indices[key].append(index)
+    return indices
+
+
+@functools.cache
+def _numbers_about(dtype: numpy.dtype[Any]) -> dict[str, object]:
+    return {"kind": "bool", "type": "uint8"} if dtype.kind == "b" else {"kind": "number", "type": dtype.name}
+
+
+def _of_bytes(kind: str, items: Sequence[bytes]) -> _Group:
+    about = {"kind": kind, "type": "uint8", "shape": (-1,), "rows": len(items)}
+    return Piece(about, [offsets(list(map(len, items))), b"".join(items)]), range(len(items))
+
+
+def _each(convert: Callable[[Any], Any], values: Sequence[Any]) -> list[Any]:
+    """Convert each value, or raise RowError."""
+    converted: list[Any] = []
+    try:
+        converted += map(convert, values)  # after an error, it has those before the bad one
+    except _BAD_VALUE as error:
+        raise RowError(len(converted), str(error)) from None
+    return converted
+
+
+class _Numbers(NamedTuple):
+    """What some arrays must have in common to be in one piece."""
+
+    dtype: numpy.dtype[Any]
+    inner: tuple[int, ...] | None  # the shape after the first dimension; None for a single number
+    is_list: bool
+    is_typed: bool
+
+
+class _Divider(NamedTuple):
+    """Divides values of one Python type into pieces."""
+
+    image_file: Callable[[Any], bytes]
+    is_mixed: bool
+
+    def groups(self, kind: type, values: Sequence[Any]) -> Iterator[_Group]:
+        """Yield the pieces, each with the indices of its values. None is in no piece."""
+        if kind is Copy:
+            for column, indices in _indices(list(map(_column_of, values))).items():
+                own = values if len(indices) == len(values) else [values[i] for i in indices]
+                yield Piece({"source": column}, rows=list(map(_row_of, own))), indices
+        elif issubclass(kind, str):
+            yield _of_bytes("string", _each(str.encode, values))
+        elif issubclass(kind, Code):
+            yield from self._codes(values)
+        elif kind is bool or kind is float:
+            yield of_array(numpy.array(values, kind)), range(len(values))
+        elif issubclass(kind, int):
+            try:
+                yield of_array(numpy.array(values, numpy.int64)), range(len(values))
+            except OverflowError:
+                yield from self._tagged(values, range(len(values)))
+        elif issubclass(kind, (bytes, bytearray, memoryview)):
+            yield _of_bytes("binary", _each(bytes, values))
+        elif issubclass(kind, _NESTED):
+            yield from self._tagged(values, range(len(values)))
+        elif issubclass(kind, (list, tuple)):
+            yield from self._lists(values)
+        elif tagged.is_image(values[0]):
+            yield _of_bytes("image", _each(self.image_file, values))
+        elif (equal := stack(values)) is not None:
+            yield of_array(equal, array=True), range(len(values))
+        elif kind is not type(None):
+            arrays = _each(numbers, values)
+            yield from _of_arrays(arrays, [_Numbers(a.dtype, a.shape[1:] if a.ndim else None, False, True) for a in arrays], range(len(values)))
+
+    def _codes(self, codes: Sequence[Code]) -> Iterator[_Group]:
+        """Yield the numbers of classes, with the type that they were stored with or converted to."""
+        for (column, stored), indices in _indices([(code.column, code.stored) for code in codes]).items():
+            is_typed = isinstance(codes[0], ConvertedCode) or stored != "int64"
+            yield of_array(numpy.array([codes[i] for i in indices], stored), array=is_typed, classes_of=column), indices
+
+    def _tagged(self, values: Sequence[Any], indices: Sequence[int]) -> Iterator[_Group]:
+        own = [values[i] for i in indices]
+        with tagged.images_by(self.image_file):
+            try:
+                texts = tagged.dumps_each(tagged.each_to_plain(own))
+            except _BAD_VALUE:  # this finds the row
+                try:
+                    texts = _each(lambda value: tagged.dumps(tagged.to_plain(value)), own)
+                except RowError as error:
+                    raise RowError(indices[error.row], error.problem) from None
+        yield _of_bytes("tagged", texts)[0], indices
+
+    def _lists(self, values: Sequence[Any]) -> Iterator[_Group]:
+        found = _each(self._array_of_list, values)
+        if others := [i for i, each in enumerate(found) if each is None]:
+            yield from self._tagged(values, others)
+        indices = [i for i, each in enumerate(found) if each is not None]
+        if indices:
+            yield from _of_arrays([found[i][0] for i in indices], [found[i][1] for i in indices], indices)
+
+    def _array_of_list(self, value: Sequence[Any]) -> tuple[Array, _Numbers] | None:
+        """Return a list as an array, or None if no array would give it back. A list of arrays is one array."""
+        first = first_item(value)
+        if getattr(first, "ndim", 0):
+            array = numbers(value)
+            return array, _Numbers(array.dtype, array.shape[1:], False, True)
+        is_typed = hasattr(first, "dtype")
+        if value and not (isinstance(first, (int, float)) or is_typed) or value and type(value[0]) is tuple:
+            return None
+        with suppress(*_BAD_VALUE):
+            if not (self.is_mixed and len(item_types([value])) > 1):
+                array = numbers(value)
+                return array, _Numbers(array.dtype, array.shape[1:], True, is_typed)
+        return None
+
+
+def _of_arrays(arrays: Sequence[Array], keys: Sequence[Hashable], indices: Sequence[int]) -> Iterator[_Group]:
+    """Yield a piece for the arrays with each _Numbers."""
+    for key, members in _indices(keys).items():
+        own = [arrays[i] for i in members]
+        about = {"list": key.is_list, "array": key.is_typed}
+        if key.inner is None:
+            piece = of_array(numpy.stack(own), **about)
+        else:
+            about = {**_numbers_about(key.dtype), "shape": (-1, *key.inner), "rows": len(own), **about}
+            piece = Piece(about, [offsets(list(map(len, own))), numpy.concatenate(own)])
+        yield piece, [indices[i] for i in members]

@@ -1,0 +1,104 @@
+"""Encode rows for the Go program, so that the process that calls write only passes bytes on."""
+
+from __future__ import annotations
+
+import functools
+import json
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+import numpy
+
+from ..._feed.calls import ColumnInfo
+from ..._workers.passing import Known
+from .. import tagged
+from ..blocks import Block
+from ..images import LOSSLESS
+from ..program import BLOCK
+from ..values import RowError
+from . import column_types
+from .columns import Column, FromRows, from_arrays
+
+
+@functools.cache
+def _name(dtype: numpy.dtype[numpy.generic]) -> str:
+    return str(dtype.name)  # which numpy computes slowly
+
+
+def _traits(column: Column) -> dict[str, object]:
+    nulls = column.null is not None
+    none = column.null is not None and bool(column.null.all())
+    traits: dict[str, object] = {"key": column.key, "holds": column.holds, "bool": column.is_bool, "mixed": column.mixed, "nulls": nulls, "none": none}
+    traits.update(unit=column.unit, source_unit=column.source_unit)
+    traits["own"] = column.own
+    return {name: trait for name, trait in traits.items() if trait}
+
+
+def encode(columns: list[Column], dropped: Sequence[int] = (), classes_of: Mapping[str, str] | None = None) -> Block:
+    """Return columns as two lines of JSON, and then their bytes. dropped has the indices of the source's rows that gave no row."""
+    rows = columns[0].rows if columns else 0
+    fields = [{"name": c.name, "type": _name(c.data.dtype), "shape": c.shape, "kind": c.feature and c.feature.get("dtype", "image")} for c in columns]
+    for field in fields:
+        if classes_of and field["name"] in classes_of:
+            field["classes_of"] = classes_of[str(field["name"])]
+    line = json.dumps({"rows": rows, "columns": fields, "dropped": dropped}).encode() + b"\n"
+    traits = json.dumps({"traits": list(map(_traits, columns))}).encode() + b"\n"
+    arrays = [numpy.ravel(array).data for c in columns for array in (c.null, c.offsets, c.data) if array is not None]
+    return Block(rows, rows + len(dropped), numpy.frombuffer(b"".join([traits, line, *arrays]), numpy.uint8), len(traits))
+
+
+class Encoder:
+    """The collator of write."""
+
+    _keeps = "all"  # see Go's rows.Keep
+
+    def __init__(self, names: Sequence[str] | None, drops: bool) -> None:
+        self._convert, self._drops = FromRows(names), drops
+        self.types: dict[str, str] = {}  # of columns whose numbers were stored with another type than Python's
+        self.field_types: dict[str, str] = {}  # the same for the fields of objects
+        self.units: dict[str, int] = {}  # of the source's times, in nanoseconds
+        self._known = Known()  # for the transform
+        self.image_format = LOSSLESS
+
+    def keep_types(self, stored: list[ColumnInfo], categories: dict[str, list[str]], transform: object) -> dict[str, object]:
+        """Let the columns that the transform doesn't touch keep their types and classes. Return the fields of Go's writing.Job for those."""
+        classes = {name: names for name, names in categories.items() if any(column["name"] == name for column in stored)}
+        self._known = column_types.known_of(stored, classes)
+        self.types = column_types.untouched(self._known.types, transform)
+        self.field_types = column_types.field_types(stored, transform)
+        self.units = {column["name"]: column["unit"] for column in stored if "unit" in column}
+        self._convert.mixed = {column["name"] for column in stored if column["kind"] in ("json", "value")}
+        return {"Classes": column_types.untouched(classes, transform), "SourceClasses": classes}
+
+    def of_arrays(self, data: Mapping[Any, Any], span: range, before: int) -> Iterator[Block]:
+        """Yield some rows of a dict of arrays or lists. Errors count so many rows before them."""
+        blocks = from_arrays(data, BLOCK, span.start, span.stop, before)
+        while True:
+            with tagged.images_by(self.image_format.released_file_of):
+                columns = next(blocks, None)
+            if columns is None:
+                return
+            yield encode(columns)
+
+    def __call__(self, rows: list[Any], put: None = None, continued: Sequence[int] = ()) -> Block | RowError:
+        """Return the rows as a Block."""
+        block = self._encoded(rows)
+        if isinstance(block, RowError) or not continued:
+            return block
+        start = b'{"continued": %s, ' % json.dumps(continued).encode()  # in place of the brace that opens its line
+        data = numpy.concatenate([numpy.frombuffer(start, numpy.uint8), block.data[1:]])
+        return Block(block.rows, block.used - len(continued), data)
+
+    def _encoded(self, rows: list[Any]) -> Block | RowError:
+        dropped = [k for k, row in enumerate(rows) if row is None] if self._drops else []
+        kept = [k for k, row in enumerate(rows) if row is not None] if dropped else range(len(rows))
+        rows, stays = column_types.taken_from([rows[k] for k in kept] if dropped else rows, self._convert.names, self.types)
+        with tagged.images_by(self.image_format.released_file_of):
+            columns = self._convert(rows)
+        if isinstance(columns, RowError):
+            return RowError(kept[columns.row], columns.problem)
+        if kept and not columns:
+            return RowError(kept[0], "it has no columns: a transform returns None to drop a row")
+        columns = [c._replace(data=stays.typed(c.name, c.data)) if c.name in stays.types and c.feature is None else c for c in columns]
+        columns = [column_types.in_source_type(column_types.in_source_unit(column, self.units), self.field_types) for column in columns]
+        return encode(columns, dropped, stays.classes_of)

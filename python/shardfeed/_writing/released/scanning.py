@@ -1,0 +1,83 @@
+"""Read uncounted files through the calling process, which passes their rows on to the workers."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from contextlib import closing
+from dataclasses import dataclass
+from itertools import chain, groupby, islice
+from operator import attrgetter
+
+from ..._data.bad_rows import samples_in
+from ..._feed.held import FileRow
+from ..._feed.rows import in_pieces
+from ..._feed.tables import Table
+from ..program import BLOCK
+from ..scanning import FileShare, advising, open_files, open_like
+
+
+class SentRow(FileRow):
+    """A row that has yet to be decoded. It goes to a worker in place of its index."""
+
+    names: list[str] | None  # the order of its keys, if its path has another
+    rows: Sequence[dict[str, object]]  # has it at the index
+    index: int
+
+    def unpack(self) -> dict[str, object]:
+        row = self.rows[self.index]
+        return row if self.names is None else {name: row[name] for name in self.names}
+
+
+class SentRows:
+    """The map-style Dataset for a Loader whose indices are SentRows. It only decodes them."""
+
+    _makes_new_rows = True  # without the user's code, so they need no seeds and no copies
+
+    def __len__(self) -> int:
+        return 1
+
+    def __getitem__(self, row: SentRow) -> dict[str, object]:
+        return row.unpack()
+
+
+def within_files(blocks: Iterable[list[SentRow]]) -> Iterator[list[SentRow]]:
+    """Yield the same rows in blocks that begin anew with each file, and so don't depend on the files of a task."""
+    for _, rows in groupby(chain.from_iterable(blocks), attrgetter("file_number")):
+        while block := list(islice(rows, BLOCK)):
+            yield block
+
+
+@dataclass
+class ShareRows:
+    """The rows of a share, as an iterable."""
+
+    share: FileShare
+
+    def __iter__(self) -> Generator[SentRow, None, None]:
+        self.share.bad = 0
+        for group in self.share.groups:
+            request = self.share.request_of(group)
+            with advising():
+                if group.known is None:
+                    _, feed = open_like(group.files, request, self.share.columns, open_files)
+                else:
+                    feed = open_files(group.files, request)
+                with closing(feed):
+                    yield from self._read(feed, group.number)
+
+    def _read(self, feed: Table, number: int) -> Generator[SentRow, None, None]:
+        share = self.share
+        before = share.bad
+        while True:
+            answer = feed.exchange({"Next": True})
+            end = 8 + memoryview(answer)[:8].cast("q")[0]
+            described, payload = json.loads(answer[8:end]), answer[end:]
+            share.bad = before + described["bad"]
+            if not payload:
+                return
+            names = None if described["names"] == share.columns.names else share.columns.names
+            for sample, (rows, index) in zip(samples_in(payload), in_pieces(payload, BLOCK // 2)):
+                row = SentRow(FileRow.number(number, sample))
+                row.file, row.names, row.rows, row.index = described["file"], names, rows, index
+                yield row

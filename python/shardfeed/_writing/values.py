@@ -1,0 +1,127 @@
+"""Name the values of a row, and convert numbers and tensors to arrays."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import numpy
+
+from .._hints import Array
+
+_EXACT = 2**53  # float64 holds all integers up to here
+
+
+class RowError(ValueError):
+    """A row that can't be stored. Workers return it, so that write can count the rows before it."""
+
+    def __init__(self, row: int, problem: str) -> None:
+        super().__init__(row, problem)
+        self.row, self.problem = row, problem
+
+
+def named(number: int, row: Any, names: Sequence[str] | None) -> Mapping[Any, Any]:
+    """Return the values of a row by their keys. names are for the items of tuples."""
+    if type(row) is dict or isinstance(row, Mapping):
+        if names:
+            raise RowError(number, "names are for tuples, and this row is a dict, which names its columns itself")
+        return row
+    if not isinstance(row, tuple):
+        kind = type(row).__name__
+        if not names and kind in ("DataFrame", "Table", "RecordBatch") and hasattr(row, "columns"):
+            raise RowError(number, f"it is a {kind}, which has many rows: give write their file, or one table, or yield each row")
+        if type(row) is list and row and type(row[0]) is dict:
+            advice = "write takes one row at a time, so return one row or None, or give write a generator of rows"
+            raise RowError(number, f"it is a list of rows: {advice}")
+        row = (row,)
+    names = names or getattr(row, "_fields", None) or [str(k) for k in range(len(row))]
+    if len(names) != len(row):
+        raise RowError(number, f"it has {len(row)} values, and there are {len(names)} names: {list(names)}")
+    return dict(zip(names, row))
+
+
+def is_arrow(data: Any) -> bool:
+    """Report whether the data exports Arrow, as that of pyarrow, datasets and polars does."""
+    if type(data).__module__ == "datasets.arrow_dataset":
+        return not data._format_kwargs  # such as a transform, which only rows have seen
+    return hasattr(data, "__arrow_c_stream__") and not hasattr(type(data), "dtype")  # a Series is an array
+
+
+def offsets(lengths: Any) -> Array:
+    """Return the offset of each row, and the end of the last."""
+    result = numpy.zeros(len(lengths) + 1, numpy.int32)
+    result[1:] = numpy.cumsum(lengths, dtype=numpy.int64)
+    return result
+
+
+def first_item(value: Any) -> Any:
+    """Return the first value in nested lists, or an empty list."""
+    for _ in range(64):  # a list may contain itself
+        if not (isinstance(value, (list, tuple)) and value):
+            break
+        value = value[0]
+    return value
+
+
+def item_types(values: Sequence[Any]) -> set[type]:
+    """Return the types of what lists have, at the depth at which that isn't only lists."""
+    types = set(map(type, values))
+    return item_types([item for value in values for item in value]) if types == {list} else types
+
+
+def stack(values: Sequence[Any]) -> Array | None:
+    """Return tensors or arrays of numbers as one array, or None if they differ."""
+    first = values[0]
+    torch: Any = sys.modules.get("torch")
+    if not isinstance(first, numpy.ndarray) and not (torch and isinstance(first, torch.Tensor)):
+        return None
+    if hasattr(first, "_mask"):  # numpy.stack drops the masks of numpy.ma
+        return None
+    kind, dtype, shape = type(first), first.dtype, first.shape
+    if 0 in shape or not all(type(v) is kind and v.dtype == dtype and v.shape == shape for v in values):
+        return None
+    try:
+        return numbers(numpy.stack(values) if isinstance(first, numpy.ndarray) else torch.stack(list(values)))
+    except (TypeError, RuntimeError):
+        return None
+
+
+def numbers(value: Any) -> Array:
+    """Return a tensor, an array, a number or a list of numbers as an array. Booleans count as numbers."""
+    if hasattr(value, "detach"):
+        if str(value.dtype) == "torch.bfloat16":
+            raise TypeError("numpy has no bfloat16: convert the tensor with .float() or .half()")
+        value = value.detach().cpu().numpy()
+    if getattr(value, "_mask", None) is not None and numpy.ma.is_masked(value):
+        raise TypeError("it has masked values, and shards can't store the mask: replace them with .filled(value)")
+    try:
+        array = numpy.asarray(value)
+    except ValueError:
+        raise TypeError("its parts differ: make them equal in length, or return a tuple or a dict if they are columns") from None
+    if array.dtype.kind not in "biuf" or array.dtype.itemsize > 8:
+        what = f"an array of {array.dtype}" if isinstance(value, numpy.ndarray) else f"a {type(value).__name__}"
+        advice = "convert it to numbers, text, bytes, a list, a dict or a PIL image. If its parts are columns, return a tuple or a dict"
+        raise TypeError(f"it is {what}: {advice}")
+    is_chosen = array.dtype.kind == "f" and array.ndim > 0 and not hasattr(value, "dtype")  # the type, by numpy
+    if is_chosen and not {float}.issuperset(map(type, value)) and may_be_rounded(array):
+        check_exact(value)
+    return array.astype(array.dtype.newbyteorder("="), copy=False)
+
+
+def may_be_rounded(array: Array) -> bool:
+    """Report whether an array has values so large that float64 may not hold integers of their size."""
+    return array.dtype.itemsize == 8 and bool((numpy.abs(array) >= _EXACT).any())
+
+
+def check_exact(value: Any) -> None:
+    """Raise ValueError if a number, an array or nested lists have an integer that float64 would round."""
+    if hasattr(value, "tolist"):
+        value = value.tolist()
+    if isinstance(value, int):
+        if float(value) != value:
+            advice = "give its values one type, or convert it with float()"
+            raise ValueError(f"it needs the type float64, which would round the integer {value}: {advice}")
+    elif not isinstance(value, float):
+        for item in value:
+            check_exact(item)

@@ -1,0 +1,141 @@
+package shards
+
+import (
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/coltype"
+	"github.com/shardfeed/shardfeed/shards/typed"
+)
+
+// Declare returns the types that the source of a copy declares. columns are those of a table with
+// Options.Whole, and classes has their class names. It is plumbing for convert and the Python package.
+//
+// Such columns don't tell the types in nested values. If there are any, Declare calls each function in
+// inFiles, which returns [DeclaredInFiles] for one path of the table. The first that has a key decides.
+func Declare(columns []Column, classes map[string][]string, inFiles ...func() []coltype.Type) []coltype.Type {
+	types := make([]coltype.Type, len(columns))
+	for i, c := range columns {
+		if c.Classes == nil {
+			c.Classes = classes[c.Name]
+		}
+		types[i] = typed.Declare(c.Field, c.Kind, c.Classes)
+	}
+	mayBeNull := func(c Column) bool { return c.Kind == "number" && c.Type == batch.Float64 && len(c.Shape) == 0 }
+	if !slices.ContainsFunc(columns, func(c Column) bool { return isNested(c) || mayBeNull(c) }) {
+		return types
+	}
+	isKnown := make([]bool, len(columns))
+	for _, read := range inFiles {
+		declared := read()
+		for i, c := range columns {
+			t := coltype.Find(declared, c.Name, i)
+			switch {
+			case t == nil:
+			case isKnown[i]:
+				dropOtherNotes(&types[i], t)
+			case isNested(c) || mayBeNull(c) && t.Kind == coltype.Null:
+				types[i] = *t
+				isKnown[i] = true
+			default:
+				types[i].Facts |= t.Facts & coltype.Index
+			}
+		}
+	}
+	return types
+}
+
+func isNested(c Column) bool { return c.Kind == "value" || c.Kind == "json" }
+
+// dropOtherNotes removes the notes that another source contradicts, such as the names of classes.
+func dropOtherNotes(t, other *coltype.Type) {
+	if t.Kind != other.Kind {
+		return
+	}
+	if t.Notes != other.Notes && other.Notes != (coltype.Notes{}) {
+		t.Notes = coltype.Notes{}
+	}
+	for i := range t.Of {
+		if t.Kind != coltype.Struct {
+			dropOtherNotes(&t.Of[i], &other.Of[i])
+		} else if field := coltype.Find(other.Of, t.Of[i].Name, i); field != nil {
+			dropOtherNotes(&t.Of[i], field)
+		}
+	}
+}
+
+// DeclaredInFiles returns the types of the keys in the first file of a data set. It is plumbing, like [Declare].
+//
+// Arrow and Parquet have a schema. For other formats, the columns that batches have for the first rows say
+// which values are JSON there, and which numbers are floats. Values tell their own types, so if the file
+// can't be read twice, as a pipe can't, the result is just nil.
+func DeclaredInFiles(path string, opts Options) []coltype.Type {
+	if info, err := os.Stat(path); err == nil && info.Mode().Type()&^fs.ModeDir != 0 {
+		return nil
+	}
+	opts.Whole, opts.Nulls, opts.Checksums = true, true, false
+	opts.Matrices, opts.Fill, opts.FillText, opts.Pad, opts.Categories, opts.MaxLength = nil, nil, nil, nil, nil, 0
+	opts.Alloc, opts.Unread, opts.Progress, opts.Skipped, opts.Warn = nil, nil, nil, nil, func(string) {}
+	opts.Types = maps.Clone(opts.Types)
+	maps.DeleteFunc(opts.Types, func(_, name string) bool { return name == "category" })
+	whole, err := OpenStream(path, opts)
+	if err != nil {
+		return nil
+	}
+	defer whole.Close()
+	types, err := whole.inner.DeclaredTypes()
+	isUnknown := func(c Column) bool { return coltype.Find(types, c.Name, 0) == nil }
+	if err != nil || whole.head == nil || !slices.ContainsFunc(whole.head.columns, isUnknown) {
+		return types
+	}
+	opts.Whole = false
+	flat, err := OpenStream(path, opts)
+	if err != nil {
+		return types
+	}
+	defer flat.Close()
+	units := flat.TimeUnits()
+	for _, key := range whole.head.columns {
+		if isUnknown(key) && flat.head != nil {
+			types = append(types, guess(key.Name, flat.head.columns, columnsOfKey(key.Name, flat.head.columns, whole.head.columns), units))
+		}
+	}
+	return types
+}
+
+// guess returns the type of a key, for which batches have the flat columns with these indices.
+func guess(key string, flat []Column, own []int, units map[string]time.Duration) coltype.Type {
+	root := coltype.Type{Base: coltype.Base{Name: key}}
+	if len(own) == 0 {
+		root.Facts = coltype.Hidden
+	}
+	for _, i := range own {
+		c, t := flat[i], &root
+		for _, name := range strings.Split(c.Name[len(key):], ".")[1:] {
+			if t.Kind != coltype.Struct {
+				*t = coltype.Type{Base: coltype.Base{Name: t.Name, Kind: coltype.Struct}}
+			}
+			if coltype.Find(t.Of, name, 0) == nil {
+				t.Of = append(t.Of, coltype.Type{Base: coltype.Base{Name: name}})
+			}
+			t = coltype.Find(t.Of, name, 0)
+		}
+		name := t.Name
+		*t = typed.Declare(c.Field, c.Kind, c.Classes)
+		t.Name = name
+		if c.Kind == "binary" { // it may be a struct of bytes and a path
+			t.Facts |= coltype.AsBytes
+		}
+		for ; t.Kind == coltype.List; t = &t.Of[0] {
+			t.Facts &^= coltype.Tensor // rows may have lists
+		}
+		t.Facts |= coltype.Guessed
+		t.Unit = units[c.Name]
+	}
+	return root
+}

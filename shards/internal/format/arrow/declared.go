@@ -1,0 +1,128 @@
+package arrow
+
+import (
+	"encoding/json"
+	"slices"
+
+	"github.com/apache/arrow/go/v15/arrow"
+
+	"github.com/shardfeed/shardfeed/internal/coltype"
+	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+)
+
+// declared implements format.Part.Declared. It leaves out the keys that earlier releases have stored as
+// flat columns with an exact one.
+func (n *File) declared(schema *arrow.Schema, hints *ipcfile.File) (types []coltype.Type, err error) {
+	err = ipcfile.Guard(func() error {
+		for i, field := range schema.Fields() {
+			m := hints.Meanings()[field.Name]
+			if m.Exact || m.Member && !m.Typed || n.unsupported[i] != "" {
+				continue
+			}
+			e, err := newEncoder(hints, field.Name, field, n.written(i, field))
+			if err != nil {
+				return err
+			}
+			e.apply(m)
+			t := e.declared()
+			if slices.Contains(hints.Index(), field.Name) {
+				t.Facts |= coltype.Index
+			}
+			types = append(types, t)
+		}
+		return nil
+	})
+	return types, err
+}
+
+var kinds = map[value.Tag]coltype.Kind{
+	value.Null: coltype.Null, value.Number: coltype.Number, value.Text: coltype.Text, value.Bytes: coltype.Bytes, value.JSON: coltype.JSON,
+	value.Image: coltype.Image, value.Decimal: coltype.Decimal, value.List: coltype.List, value.Numbers: coltype.List, value.Struct: coltype.Struct,
+	value.Timestamp: coltype.Timestamp, value.Date: coltype.Date, value.Time: coltype.Time, value.Duration: coltype.Duration,
+}
+
+// declared returns the type of the encoder's values.
+func (e *encoder) declared() coltype.Type {
+	t := coltype.Type{Base: coltype.Base{Name: e.name, Kind: kinds[e.tag], Unit: e.unit, Zone: e.zone}, Facts: e.facts()}
+	if _, isKnown := kinds[e.tag]; !isKnown || e.meaning.Tagged { // or a union or an interval
+		return coltype.Type{Base: coltype.Base{Name: e.name}, Facts: coltype.AsJSON}
+	}
+	t.Notes = e.notes()
+	switch stored := e.stored.(type) {
+	case arrow.DecimalType:
+		t.Precision = int(stored.GetPrecision())
+		t.Scale = int(stored.GetScale())
+	case *arrow.FixedSizeBinaryType:
+		t.Size = stored.ByteWidth
+		t.Facts |= coltype.Fixed
+	case *arrow.MapType:
+		t.Kind = coltype.Map
+		t.Of = []coltype.Type{e.below[0].below[0].declared(), e.below[0].below[1].declared()}
+		return t
+	}
+	if fixed, ok := stripped(e.written.Type).(*arrow.FixedSizeListType); ok && !e.meaning.Varies {
+		t.Size = int(fixed.Len())
+		t.Facts |= coltype.Fixed
+	}
+	switch e.tag {
+	case value.Number:
+		if t.Number = e.number; e.number == value.Bool {
+			t.Kind = coltype.Bool
+		}
+	case value.Numbers: // earlier releases have stored such lists as bytes
+		t.Of = []coltype.Type{{}}
+	case value.List, value.Struct:
+		for _, below := range e.below {
+			t.Of = append(t.Of, below.declared())
+		}
+	}
+	if e.meaning.Bool {
+		markMade(&t)
+	}
+	return t
+}
+
+// markMade says that booleans are to be stored as uint8 again.
+func markMade(t *coltype.Type) {
+	t.Facts |= coltype.Made
+	for i := range t.Of {
+		markMade(&t.Of[i])
+	}
+}
+
+func (e *encoder) facts() (facts coltype.Facts) {
+	m := e.meaning
+	if m.AsJSON {
+		facts |= coltype.AsJSON
+	}
+	if m.AsBytes {
+		facts |= coltype.AsBytes
+	}
+	if m.Hidden {
+		facts |= coltype.Hidden
+	}
+	if m.Nulls == value.NullsStay || m.Nulls == value.NullsAreList && m.Typed && !m.AsJSON {
+		facts |= coltype.FromJSON
+	}
+	return facts
+}
+
+// notes returns the extension of the encoder's own type, and its feature unless the Arrow type says the same.
+func (e *encoder) notes() (notes coltype.Notes) {
+	if name, _ := e.written.Metadata.GetValue(ipcfile.Extension); name != ipcfile.JSONType && stripped(e.written.Type) == e.written.Type {
+		notes.Extension = name
+		notes.ExtensionData, _ = e.written.Metadata.GetValue(ipcfile.ExtensionData)
+	}
+	var feature struct {
+		Type string `json:"_type"`
+	}
+	isOwn := e.tag != value.List || notes.Extension != "" // a list has the feature of its items
+	if json.Unmarshal(e.feature.Text, &feature) == nil && feature.Type != "Value" && isOwn {
+		var members any
+		_ = json.Unmarshal(e.feature.Text, &members) // it was parsed
+		text, _ := json.Marshal(members)             // in one spelling, so that equal features are equal text
+		notes.Feature = string(text)
+	}
+	return notes
+}

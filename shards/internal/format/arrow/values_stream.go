@@ -1,0 +1,99 @@
+package arrow
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/apache/arrow/go/v15/arrow"
+
+	"github.com/shardfeed/shardfeed/internal/coltype"
+	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+)
+
+// ReadWhole reads the first rows of an Arrow stream that this program or its Python package has written. It
+// calls use with some rows at a time, whose columns are whole, and with the declared types. If there are no rows,
+// use gets no columns. name is for errors.
+func ReadWhole(name string, in io.Reader, rows int, use func([]format.Column, []coltype.Type) error) error {
+	n := File{File: new(format.File), Rows: []int{rows}, Whole: ipcfile.Whole{All: true}, ImageNames: true}
+	n.Name = name
+	message, err := firstMessage(in)
+	if err != nil {
+		return n.Err(err)
+	}
+	hints, err := ipcfile.ReadSchema(message, nil)
+	if err == nil {
+		message, n.unsupported, err = ipcfile.WithOldTypes(message)
+	}
+	if err != nil {
+		return n.Err(err)
+	}
+	schema, err := Schema(message)
+	if err == nil {
+		n.columns, err = n.flatten(schema, hints)
+	}
+	if err != nil {
+		return n.Err(err)
+	}
+	declared, err := n.declared(schema, hints)
+	if err != nil {
+		return n.Err(err)
+	}
+	if rows == 0 {
+		return use(nil, declared)
+	}
+	done := errors.New("done")
+	err = n.readRecords(io.MultiReader(bytes.NewReader(message), in), func(arrays []arrow.Array, row int) error {
+		columns, err := columnsOf(n.columns, arrays, nil)
+		if err != nil {
+			return n.ErrInRow(err, row)
+		}
+		for _, c := range columns {
+			if c.Fault != "" {
+				return errors.New(c.Fault)
+			}
+		}
+		if err := use(columns, declared); err != nil || row+arrays[0].Len() < rows {
+			return err
+		}
+		return done // a footer may follow
+	})
+	if err == done {
+		return nil
+	}
+	return err
+}
+
+// firstMessage reads the schema at the start of a stream.
+func firstMessage(in io.Reader) ([]byte, error) {
+	var message bytes.Buffer
+	_, err := io.CopyN(&message, in, 8) // a marker and the size
+	if err == nil {
+		_, err = io.CopyN(&message, in, int64(binary.LittleEndian.Uint32(message.Bytes()[4:])))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("its schema: %w", err)
+	}
+	return message.Bytes(), nil
+}
+
+// ValuesOf returns a function that adds an item of an array, as rows get it from a shard with this schema.
+// The array is of field i.
+func ValuesOf(schema *arrow.Schema, i int) (func(to *value.Buffer, a arrow.Array, row int), error) {
+	features, _ := schema.Metadata().GetValue("huggingface")
+	hints, err := ipcfile.ReadSchema(nil, []byte(features))
+	if err != nil {
+		return nil, err
+	}
+	field := schema.Field(i)
+	e, err := newEncoder(hints, field.Name, field, field)
+	if err != nil {
+		return nil, err
+	}
+	e.apply(e.meaning)
+	return member{meaning: e.meaning, encoder: e}.add, nil
+}

@@ -1,0 +1,20 @@
+package scan
+
+import (
+	"github.com/shardfeed/shardfeed/internal/coltype"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// DeclaredTypes returns the types that the first file with rows declares, if its format has any.
+func (s *Stream) DeclaredTypes() ([]coltype.Type, error) {
+	for i := 0; i < len(s.Units) && s.Format.RichTypes; i++ {
+		parts, err := s.partsOf(source.Peeking(s.ctx), &s.Units[i])
+		if err != nil {
+			return nil, err
+		}
+		if len(parts) > 0 && parts[0].Declared != nil {
+			return parts[0].Declared()
+		}
+	}
+	return nil, nil
+}

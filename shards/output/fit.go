@@ -1,0 +1,55 @@
+package output
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/shardfeed/shardfeed/internal/coltype"
+	"github.com/shardfeed/shardfeed/shards/typed"
+)
+
+// Keys is the part of a segment's note that Fit reads.
+type Keys struct {
+	// Keys has the types for which the segment's fields were chosen.
+	Keys []coltype.Type `json:"keys,omitempty"`
+}
+
+// Clash is the error if no column holds the values of a key in two parts.
+type Clash struct{ error }
+
+// Fit gives the segments of all parts the same fields, before they are joined. It rewrites those that have
+// narrower ones. tensors is the argument of coltype.Fields, and rowsPerShard that of typed.Config.
+func Fit(ctx context.Context, a Attempt, parts []Part, tensors bool, rowsPerShard int) error {
+	var all []coltype.Type
+	each := func(use func(part, segment int, keys []coltype.Type) error) error {
+		for i, part := range parts {
+			for k, note := range part.Segments {
+				var own Keys
+				if err := json.Unmarshal(note, &own); err != nil {
+					return fmt.Errorf("%s has damaged records: remove it to write its rows again: %w", part.Name, err)
+				}
+				if err := use(i, k, own.Keys); err != nil {
+					return err
+				}
+			}
+		}
+		return nil
+	}
+	err := each(func(part, _ int, keys []coltype.Type) (err error) {
+		if all, err = coltype.WidenKeys(all, keys); err != nil {
+			return Clash{fmt.Errorf("part %d: %w. To write that part again, remove %s", part, err, parts[part].Name)}
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	cfg := typed.Config{Keys: coltype.Fields(all, tensors), RowsPerShard: rowsPerShard}
+	return each(func(part, segment int, keys []coltype.Type) error {
+		if coltype.Equal(coltype.Fields(keys, tensors), cfg.Keys) {
+			return nil
+		}
+		return a.Rewrite(part, segment, func(from, to string) error { return typed.Rewrite(ctx, from, to, cfg) })
+	})
+}

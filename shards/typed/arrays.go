@@ -1,0 +1,329 @@
+package typed
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"math/big"
+	"slices"
+	"strconv"
+
+	"github.com/apache/arrow/go/v15/arrow"
+	"github.com/apache/arrow/go/v15/arrow/array"
+	"github.com/apache/arrow/go/v15/arrow/bitutil"
+	"github.com/apache/arrow/go/v15/arrow/memory"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/coltype"
+	"github.com/shardfeed/shardfeed/internal/value"
+)
+
+// builder collects the buffers of an Arrow array. The values must be among those that its field was chosen for.
+// It converts them to that field's numbers and units, and puts the fields of structs in its order.
+type builder struct {
+	field   coltype.Field
+	typ     arrow.DataType
+	null    []bool  // for each value
+	offsets []int32 // of text, bytes and lists without a size
+	data    []byte  // a boolean takes a byte
+	of      []*builder
+	scratch value.Buffer
+}
+
+func newBuilder(f coltype.Field, typ arrow.DataType) *builder {
+	b := &builder{field: f, typ: typ}
+	switch typ := typ.(type) {
+	case *arrow.MapType:
+		pair := coltype.Field{Base: coltype.Base{Kind: coltype.Struct}, Of: f.Of}
+		b.of = []*builder{newBuilder(pair, typ.Elem())}
+	case arrow.NestedType:
+		below := f.Of
+		if f.Kind == coltype.Image {
+			below = []coltype.Field{{Base: coltype.Base{Kind: coltype.Bytes}}, {Base: coltype.Base{Kind: coltype.Text}}}
+		}
+		for i, field := range typ.Fields() {
+			b.of = append(b.of, newBuilder(below[i], field.Type))
+		}
+	}
+	b.reset()
+	return b
+}
+
+// reset removes all values, and keeps the memory.
+func (b *builder) reset() {
+	b.null = b.null[:0]
+	b.data = b.data[:0]
+	switch b.typ.ID() {
+	case arrow.STRING, arrow.BINARY, arrow.LIST, arrow.MAP:
+		b.offsets = append(b.offsets[:0], 0)
+	}
+	for _, below := range b.of {
+		below.reset()
+	}
+}
+
+// end ends a value, whose content was added.
+func (b *builder) end(isNull bool) error {
+	b.null = append(b.null, isNull)
+	if b.offsets == nil {
+		return nil
+	}
+	size := len(b.data)
+	if b.of != nil {
+		size = len(b.of[0].null)
+	}
+	b.offsets = append(b.offsets, int32(size))
+	if size > math.MaxInt32 {
+		return errors.New("some rows have more than 2 GiB: make them smaller")
+	}
+	return nil
+}
+
+// addZero adds a null, or else the zero that stands for an item of a null list with a size.
+func (b *builder) addZero(isNull bool) {
+	switch typ := b.typ.(type) {
+	case *arrow.FixedSizeListType:
+		for range typ.Len() {
+			b.of[0].addZero(false)
+		}
+	case *arrow.StructType:
+		for _, field := range b.of {
+			field.addZero(true)
+		}
+	case *arrow.NullType:
+	case arrow.FixedWidthDataType:
+		b.data = append(b.data, make([]byte, max(1, typ.BitWidth()/8))...)
+	}
+	_ = b.end(isNull) // the size hasn't grown
+}
+
+var errMisfit = errors.New("a value doesn't fit the type of its column")
+
+func (b *builder) add(v []byte) (err error) {
+	tag, body, _, err := value.Next(v)
+	switch kind := b.field.Kind; {
+	case err != nil:
+		return err
+	case tag == value.Null:
+		b.addZero(true)
+		return nil
+	case kind == coltype.Tagged:
+		b.data, err = value.AppendTagged(b.data, v, nil)
+	case kind == coltype.List || kind == coltype.Map:
+		err = b.addItems(v)
+	case kind == coltype.Struct:
+		err = b.addFields(tag, body)
+	case kind == coltype.Image:
+		err = b.addImage(tag, body)
+	case kind == coltype.Bool || kind == coltype.Number:
+		err = b.addNumber(tag, body)
+	case kind == coltype.Decimal && tag == value.Decimal:
+		err = b.addDecimal(body)
+	case b.field.Unit > 0:
+		b.addTime(body)
+	case b.offsets != nil || len(body) == b.field.Size && kind == coltype.Bytes:
+		b.data = append(b.data, body...)
+	default:
+		err = errMisfit
+	}
+	if err != nil {
+		return err
+	}
+	return b.end(false)
+}
+
+// addItems adds the items of a list in any of its encodings.
+func (b *builder) addItems(list []byte) error {
+	items := b.of[0]
+	before := len(items.null)
+	tag, body, _, _ := value.Next(list)
+	var err error
+	switch {
+	case tag == value.Fixed:
+		return b.addItems(body)
+	case tag == value.Tensor:
+		var tensor batch.Column
+		if tensor, err = value.TensorOf(list); err == nil {
+			err = items.addArrays(tensor.Type, tensor.Shape, tensor.Data)
+		}
+	case tag == value.Numbers && len(body) > 0:
+		t := batch.Type(body[0])
+		err = items.addArrays(t, []int{(len(body) - 1) / value.SizeOf(t)}, body[1:])
+	case tag == value.List || tag == value.Pair:
+		for len(body) > 0 && err == nil {
+			var item []byte
+			item, body = value.Split(body)
+			err = items.add(item)
+		}
+	default:
+		err = errMisfit
+	}
+	if err == nil && b.field.Size > 0 && len(items.null)-before != b.field.Size {
+		return errMisfit
+	}
+	return err
+}
+
+// addArrays adds shape[0] values, each of which is a number or has the other dimensions.
+func (b *builder) addArrays(t batch.Type, shape []int, data []byte) (err error) {
+	if len(shape) == 1 && (b.field.Kind == coltype.Number || b.field.Kind == coltype.Bool) {
+		b.data = value.AppendAs(b.data, b.field.Number, t, data)
+		b.null = append(b.null, make([]bool, shape[0])...)
+		return nil
+	}
+	for i := 0; i < shape[0] && err == nil; i++ {
+		size := len(data) / shape[0]
+		item := data[i*size:][:size]
+		if b.field.Kind == coltype.List && len(shape) > 1 {
+			err = errors.Join(b.of[0].addArrays(t, shape[1:], item), b.end(false))
+			continue
+		}
+		b.scratch = b.scratch[:0]
+		b.scratch.Numbers(t, shape[1:], item)
+		err = b.add(b.scratch)
+	}
+	return err
+}
+
+// addFields adds the fields of a struct, or the key and the value of an entry in a map.
+func (b *builder) addFields(tag value.Tag, body []byte) error {
+	if tag == value.Pair {
+		key, item := value.Split(body)
+		return errors.Join(b.of[0].add(key), b.of[1].add(item))
+	}
+	if tag != value.Struct {
+		return errMisfit
+	}
+	next := body // usually the fields are in order
+	for _, field := range b.of {
+		var v []byte
+		if _, key, rest, _ := value.Next(next); len(next) > 0 && string(key) == field.field.Name {
+			v, next = value.Split(rest)
+		} else if v = value.Field(body, field.field.Name); v == nil {
+			v = null
+		}
+		if err := field.add(v); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (b *builder) addImage(tag value.Tag, body []byte) error {
+	files, names := b.of[0], b.of[1]
+	name := []byte(null)
+	if tag == value.Named {
+		_, body, name, _ = value.Next(body)
+	}
+	files.data = append(files.data, body...)
+	return errors.Join(files.end(len(body) == 0 && tag == value.Named), names.add(name))
+}
+
+func (b *builder) addNumber(tag value.Tag, body []byte) error {
+	_, text, _, _ := value.Next(body)
+	switch {
+	case tag == value.Number && len(body) > 1:
+		b.data = value.AppendAs(b.data, b.field.Number, batch.Type(body[0]), body[1:])
+	case tag == value.Integer && b.field.Number == batch.Uint64:
+		n, err := strconv.ParseUint(string(text), 10, 64)
+		b.data = binary.NativeEndian.AppendUint64(b.data, n)
+		return err
+	case (tag == value.Integer || tag == value.Decimal) && b.field.Number == batch.Float64:
+		f, err := strconv.ParseFloat(string(text), 64)
+		if errors.Is(err, strconv.ErrSyntax) { // a signalling NaN
+			f = math.NaN()
+		}
+		b.data = binary.NativeEndian.AppendUint64(b.data, math.Float64bits(f))
+	default:
+		return errMisfit
+	}
+	return nil
+}
+
+func (b *builder) addDecimal(body []byte) error {
+	_, text, _, _ := value.Next(body)
+	digits, scale, _ := value.ParseDecimal(string(text))
+	n, ok := new(big.Int).SetString(digits, 10)
+	if !ok || scale > b.field.Scale {
+		return errMisfit
+	}
+	if scale < b.field.Scale {
+		n.Mul(n, new(big.Int).Exp(big.NewInt(10), big.NewInt(int64(b.field.Scale-scale)), nil))
+	}
+	size := b.typ.(arrow.FixedWidthDataType).BitWidth() / 8
+	if n.BitLen() >= 8*size {
+		return fmt.Errorf("the decimal %s has too many digits", text)
+	}
+	if n.Sign() < 0 { // Arrow has the two's complement
+		n.Add(n, new(big.Int).Lsh(big.NewInt(1), uint(8*size)))
+	}
+	b.data = append(b.data, make([]byte, size)...)
+	slices.Reverse(n.FillBytes(b.data[len(b.data)-size:]))
+	return nil
+}
+
+// addTime rounds down if the field has a coarser unit, as Python does. The key then has an exact column.
+func (b *builder) addTime(body []byte) {
+	count, unit, _ := value.TimeOf(body)
+	if unit >= b.field.Unit {
+		count *= int64(unit / b.field.Unit)
+	} else if factor := int64(b.field.Unit / unit); count%factor < 0 {
+		count = count/factor - 1
+	} else {
+		count /= factor
+	}
+	if b.typ.(arrow.FixedWidthDataType).BitWidth() == 32 {
+		b.data = binary.NativeEndian.AppendUint32(b.data, uint32(count))
+	} else {
+		b.data = binary.NativeEndian.AppendUint64(b.data, uint64(count))
+	}
+}
+
+// array returns the values so far. It shares their memory until the next reset.
+func (b *builder) array() arrow.ArrayData {
+	n := len(b.null)
+	if b.typ.ID() == arrow.NULL {
+		return array.NewData(b.typ, n, []*memory.Buffer{nil}, nil, n, 0)
+	}
+	buffers, nulls := []*memory.Buffer{nil}, 0
+	if slices.Contains(b.null, true) {
+		valid := bitmap(n, func(i int) bool { return !b.null[i] })
+		buffers[0] = memory.NewBufferBytes(valid)
+		nulls = n - bitutil.CountSetBits(valid, 0, n)
+	}
+	if b.offsets != nil {
+		buffers = append(buffers, memory.NewBufferBytes(arrow.Int32Traits.CastToBytes(b.offsets)))
+	}
+	var children []arrow.ArrayData
+	for _, below := range b.of {
+		children = append(children, below.array())
+	}
+	if b.typ.ID() == arrow.BOOL {
+		buffers = append(buffers, memory.NewBufferBytes(bitmap(n, func(i int) bool { return b.data[i] != 0 })))
+	} else if b.of == nil {
+		buffers = append(buffers, memory.NewBufferBytes(b.data))
+	}
+	return array.NewData(b.typ, n, buffers, children, nulls, 0)
+}
+
+func bitmap(n int, bit func(i int) bool) []byte {
+	bits := make([]byte, bitutil.BytesForBits(int64(n)))
+	for i := range n {
+		bitutil.SetBitTo(bits, i, bit(i))
+	}
+	return bits
+}
+
+// flat returns the values of a plain key as a column of a batch. It shares their memory until the next reset.
+func (b *builder) flat() batch.Column {
+	c := batch.Column{Field: b.field.Flat(), Rows: len(b.null), Offsets: b.offsets}
+	for b.of != nil {
+		b = b.of[0]
+	}
+	c.Data = b.data
+	if c.Offsets == nil && c.Ragged() { // the files of images
+		c.Offsets = b.offsets
+	}
+	return c
+}

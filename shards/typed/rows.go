@@ -1,0 +1,313 @@
+package typed
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/coltype"
+	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/arrow"
+)
+
+// Rows are some rows of a table.
+type Rows struct {
+	Len     int
+	Columns []Column
+}
+
+// Column has the values of one key.
+type Column struct {
+	Name   string
+	Pieces []Piece
+	// Cells has an element for each row. If it is nil, row i has value i of the only piece.
+	Cells []Cell
+	// Mixed says that the source has values of any type in this key.
+	Mixed bool
+}
+
+// Cell names a value of a piece. A Piece of -1 means null.
+type Cell struct{ Piece, Row int32 }
+
+// Piece has some values with one origin.
+type Piece struct {
+	batch.Column
+	// Kind is that of a shards.Column, or "photo" for the images of a class folder.
+	Kind string
+	// Null says which rows are null, and NullValues which numbers in lists are. Both may be nil.
+	Null, NullValues []bool
+	// IsList says that rows with a fixed shape are lists, and no tensors. IsTensor says that ragged rows are tensors.
+	IsList, IsTensor bool
+	// Origin.Declared may be nil.
+	Origin coltype.Origin
+	// Feature, unless it is "", is that of single numbers that Python has made, such as their class names.
+	Feature string
+}
+
+// Values returns a piece of the kind "value", with the values that add adds.
+func Values(rows int, add func(to *value.Buffer, row int)) Piece {
+	c := format.BytesColumn("", "")
+	c.Rows = rows
+	return Piece{Column: format.Encode(c, add).Column, Kind: "value"}
+}
+
+// Whole returns a copy for a column of a batch with shards.Options.Whole. It parses JSON, unless the source
+// declares it as a type. declared may be nil.
+func Whole(c batch.Column, changes value.Changes, declared *coltype.Type) Piece {
+	p := Piece{Column: c, Kind: "value", Origin: coltype.Origin{Declared: declared}}
+	isText := declared != nil && declared.Kind == coltype.JSON && !changes.Any()
+	isJSON := func(row int) bool { return !isText && value.Tag(p.bytes(row)[0]) == value.JSON }
+	hasJSON := false
+	for row := 0; row < c.Rows && !hasJSON; row++ {
+		hasJSON = isJSON(row)
+	}
+	if !hasJSON && !changes.Any() {
+		return p
+	}
+	parsed := Values(c.Rows, func(to *value.Buffer, row int) {
+		begin := len(*to)
+		if row == 0 {
+			*to = slices.Grow(*to, 2*len(c.Data))
+		}
+		if changes.Any() {
+			changes.Apply(to, p.bytes(row), c.Name)
+		} else if _, text, _, _ := value.Next(p.bytes(row)); !isJSON(row) || to.Parse(text) != nil {
+			*to = append((*to)[:begin], p.bytes(row)...)
+		}
+	})
+	parsed.Origin = p.Origin
+	if hasJSON {
+		parsed.Origin.Facts = coltype.FromJSON
+	}
+	return parsed
+}
+
+// FromArrow returns the rows of an Arrow stream that Python has written.
+func FromArrow(stream []byte, rows int) (Rows, error) {
+	var chunks []Rows
+	err := arrow.ReadWhole("the table", bytes.NewReader(stream), rows, func(columns []format.Column, declared []coltype.Type) error {
+		if columns != nil {
+			chunks = append(chunks, rowsOf(columns, declared))
+		}
+		return nil
+	})
+	if err != nil || len(chunks) == 0 {
+		return Rows{}, err
+	}
+	all := chunks[0]
+	for _, chunk := range chunks[1:] {
+		for i := range all.Columns {
+			c := &all.Columns[i]
+			if c.Cells == nil {
+				c.Cells = appendCells(nil, 0, all.Len)
+			}
+			c.Cells = appendCells(c.Cells, len(c.Pieces), chunk.Len)
+			c.Pieces = append(c.Pieces, chunk.Columns[i].Pieces[0])
+		}
+		all.Len += chunk.Len
+	}
+	return all, nil
+}
+
+func appendCells(cells []Cell, piece, rows int) []Cell {
+	for row := range rows {
+		cells = append(cells, Cell{int32(piece), int32(row)})
+	}
+	return cells
+}
+
+// rowsOf returns the rows of some columns that are whole.
+func rowsOf(columns []format.Column, declared []coltype.Type) Rows {
+	rows := Rows{Len: columns[0].Rows}
+	for i, c := range columns {
+		p := Piece{Column: c.Column, Kind: string(c.Kind), Null: c.Null, NullValues: c.NullValues}
+		p.Origin.Declared = coltype.Find(declared, c.Name, i)
+		if c.Photo {
+			p.Kind = "photo"
+		}
+		rows.Columns = append(rows.Columns, Column{Name: c.Name, Pieces: []Piece{p}, Mixed: p.Kind == "value" || p.Kind == "json"})
+	}
+	return rows
+}
+
+// Cell returns the cell of a row.
+func (c *Column) Cell(row int) Cell {
+	if c.Cells == nil {
+		return Cell{0, int32(row)}
+	}
+	return c.Cells[row]
+}
+
+// null is the value of a cell without a piece.
+var null = func() (v value.Buffer) {
+	v.Add(value.Null, nil)
+	return v
+}()
+
+// Value returns the value of a row. It may be in scratch.
+func (c *Column) Value(row int, scratch *value.Buffer) []byte {
+	cell := c.Cell(row)
+	if cell.Piece < 0 {
+		return null
+	}
+	return c.Pieces[cell.Piece].value(int(cell.Row), scratch)
+}
+
+// bytes returns a row of a ragged column of uint8.
+func (p *Piece) bytes(row int) []byte { return p.Data[p.Offsets[row]:p.Offsets[row+1]] }
+
+func (p *Piece) isNull(row int) bool { return p.Kind == "" || p.Null != nil && p.Null[row] }
+
+func (p *Piece) hasNumbers() bool { return p.Kind == "number" || p.Kind == "bool" }
+
+var tags = map[string]value.Tag{"string": value.Text, "binary": value.Bytes, "image": value.Image, "photo": value.Photo, "json": value.JSON}
+
+func (p *Piece) value(row int, scratch *value.Buffer) []byte {
+	*scratch = (*scratch)[:0]
+	switch {
+	case p.isNull(row):
+		return null
+	case p.Kind == "value":
+		return p.bytes(row)
+	case !p.hasNumbers():
+		scratch.Add(tags[p.Kind], p.bytes(row))
+	case p.NullValues != nil:
+		first, n := p.valuesOf(row)
+		nulls := p.NullValues[first : first+n]
+		if !slices.Contains(nulls, true) {
+			scratch.Row(p.Column, p.Kind, row, nil)
+			break
+		}
+		scratch.Row(p.Column, p.Kind, row, func(i, n int) bool { return n == 1 && nulls[i] })
+	case p.IsList && !p.Ragged() && len(p.Shape) > 0:
+		scratch.List(p.Row(row), p.Kind)
+	default:
+		scratch.Row(p.Column, p.Kind, row, nil)
+	}
+	return *scratch
+}
+
+// valuesOf returns the index of the first number of a row, and how many it has.
+func (p *Piece) valuesOf(row int) (first, n int) {
+	if !p.Ragged() {
+		return row * p.Values(), p.Values()
+	}
+	each := p.Item().Values()
+	return int(p.Offsets[row]) * each, int(p.Offsets[row+1]-p.Offsets[row]) * each
+}
+
+// RowBytes returns about how many bytes the values of a row have. It doesn't depend on the other rows.
+func (r Rows) RowBytes(row int) (n int) {
+	for i := range r.Columns {
+		c := &r.Columns[i]
+		cell := c.Cell(row)
+		if cell.Piece < 0 || c.Pieces[cell.Piece].isNull(int(cell.Row)) {
+			continue
+		}
+		if p := &c.Pieces[cell.Piece]; p.Kind == "value" {
+			n += value.Size(p.bytes(int(cell.Row)))
+		} else {
+			_, values := p.valuesOf(int(cell.Row))
+			n += values * p.Type.Size()
+		}
+	}
+	return n
+}
+
+// Types returns the types of the rows from first up to end. The error is that of coltype.Widen.
+func (r Rows) Types(first, end int) ([]coltype.Type, error) {
+	types := make([]coltype.Type, len(r.Columns))
+	for i := range r.Columns {
+		var err error
+		if types[i], err = r.Columns[i].typeOf(first, end); err != nil {
+			return nil, err
+		}
+	}
+	return types, nil
+}
+
+// FirstClash returns the first row that can't join some types and the rows before it, and why.
+func (r Rows) FirstClash(types []coltype.Type) (row int, err error) {
+	for row := range r.Len {
+		own, err := r.Types(row, row+1)
+		if err == nil {
+			types, err = coltype.WidenKeys(types, own)
+		}
+		if err != nil {
+			return row, err
+		}
+	}
+	return 0, fmt.Errorf("the types of %d rows clash, and those of no single one", r.Len)
+}
+
+func (c *Column) typeOf(first, end int) (all coltype.Type, err error) {
+	types := make([]coltype.Type, len(c.Pieces))
+	if p := &c.Pieces[0]; c.Cells == nil && first == 0 && end == p.Rows && end > 0 && p.hasNumbers() && p.Null == nil && p.NullValues == nil && !p.Ragged() {
+		p.addArray(&types[0], p.Column) // all rows at once
+		end = 0
+	}
+	var scratch value.Buffer
+	last := Cell{-1, -1}
+	for row := first; row < end; row++ {
+		cell := c.Cell(row)
+		if cell == last || cell.Piece < 0 {
+			continue
+		}
+		last = cell
+		c.Pieces[cell.Piece].addTo(&types[cell.Piece], int(cell.Row), &scratch)
+	}
+	all.Name = c.Name
+	if c.Mixed {
+		all.Facts = coltype.Mixed
+	}
+	for i := range types {
+		if all, err = coltype.Widen(all, c.Pieces[i].completed(types[i], c.Name)); err != nil {
+			return all, err
+		}
+	}
+	return all, nil
+}
+
+// addTo adds a row to a type.
+func (p *Piece) addTo(t *coltype.Type, row int, scratch *value.Buffer) {
+	switch {
+	case p.hasNumbers() && p.NullValues == nil && !p.isNull(row):
+		numbers := p.Row(row)
+		if len(p.Shape) > 0 {
+			numbers.Shape = append([]int{numbers.Rows}, numbers.Shape...)
+		}
+		p.addArray(t, numbers)
+	case p.Kind != "string" || t.Kind != coltype.Text: // more text changes nothing
+		t.Add(p.value(row, scratch), p.Origin)
+	}
+}
+
+// addArray adds some rows that have one shape.
+func (p *Piece) addArray(t *coltype.Type, rows batch.Column) {
+	if p.Kind == "bool" {
+		rows.Type = value.Bool
+	}
+	if p.IsList || p.Ragged() && !p.IsTensor {
+		t.AddArray(rows, coltype.Varying, p.Origin)
+	} else {
+		t.AddArray(rows, coltype.Tensor, p.Origin)
+	}
+}
+
+// completed returns the type of some values of the piece, with all that its origin says about them.
+func (p *Piece) completed(t coltype.Type, name string) coltype.Type {
+	t.Facts |= p.Origin.Facts
+	if p.Origin.Facts&coltype.Made == 0 {
+		t.Complete(p.Origin.Declared)
+	}
+	if p.Origin.Facts&coltype.FromJSON != 0 && t.Kind != coltype.Struct { // JSON files keep only these as text
+		t.Facts |= coltype.AsJSON
+	}
+	if p.Feature != "" {
+		t.Feature = p.Feature
+	}
+	t.Name = name
+	return t
+}

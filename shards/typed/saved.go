@@ -1,0 +1,173 @@
+package typed
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/shardfeed/shardfeed/internal/coltype"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	arrowfile "github.com/shardfeed/shardfeed/shards/internal/format/arrow"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+)
+
+// These files lie beside the directory of an unfinished table.
+const (
+	// savedName has a line of JSON with a Saved, and then its pending rows.
+	savedName = "saved"
+	// keptName is the open shard, once it was taken from its Writer.
+	keptName = "kept.arrow"
+)
+
+// Saved says which rows an unfinished table of one shard had. Nothing of it is synced to disk, so it has
+// checksums. What a crash damages is computed again.
+type Saved struct {
+	Note json.RawMessage // of the caller
+	mapped.Unfinished
+	PendingCRC uint32
+
+	dir string // that has the files
+}
+
+// Save notes the rows that a table of one shard has so far, so that [Restore] finds them after a kill. w is its
+// Writer, or nil if it has no rows yet.
+func Save(table string, w *Writer, note json.RawMessage) (err error) {
+	var rows mapped.Unfinished
+	dir := filepath.Dir(table)
+	if w == nil {
+		err = os.MkdirAll(dir, 0o777)
+	} else {
+		rows, err = w.shards.Unfinished()
+	}
+	if err != nil {
+		return err
+	}
+	if rows.File != "" {
+		if rows.File, err = filepath.Rel(dir, rows.File); err != nil { // other machines may mount it elsewhere
+			return err
+		}
+	}
+	line, err := json.Marshal(Saved{Note: note, Unfinished: rows, PendingCRC: crc32.Checksum(rows.Pending, ipcfile.CRC32C)})
+	if err != nil {
+		return err
+	}
+	next := filepath.Join(dir, savedName+".next")
+	if err := os.WriteFile(next, append(append(line, '\n'), rows.Pending...), 0o666); err != nil {
+		return err
+	}
+	if err := os.Rename(next, filepath.Join(dir, savedName)); err != nil {
+		return err
+	}
+	return os.RemoveAll(filepath.Join(dir, keptName))
+}
+
+// Suspend is Abort, but keeps the rows of the last Save.
+func (w *Writer) Suspend() error {
+	_, err := take(filepath.Dir(w.dir))
+	return errors.Join(err, w.Abort())
+}
+
+// Restore returns what was saved for the table in dir, or nil if nothing intact was. Call it before Create,
+// which removes the files of earlier Writers.
+func Restore(table string) (*Saved, error) {
+	s, err := take(filepath.Dir(table))
+	if s == nil || err != nil || s.File == "" {
+		return s, err
+	}
+	file, err := os.Open(filepath.Join(s.dir, keptName))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	sum := crc32.New(ipcfile.CRC32C)
+	size, err := io.Copy(sum, io.LimitReader(file, s.Size))
+	if err != nil || size != s.Size || sum.Sum32() != s.CRC {
+		return nil, err
+	}
+	return s, nil
+}
+
+// take reads the Saved in dir, and moves its file out of the Writer's directory. It returns nil if there is none.
+func take(dir string) (*Saved, error) {
+	content, err := os.ReadFile(filepath.Join(dir, savedName))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	s := &Saved{dir: dir}
+	line, pending, _ := bytes.Cut(content, []byte{'\n'})
+	if json.Unmarshal(line, s) != nil || crc32.Checksum(pending, ipcfile.CRC32C) != s.PendingCRC {
+		return nil, nil
+	}
+	s.Pending = pending
+	if !filepath.IsLocal(s.File) {
+		return s, nil
+	}
+	if err := os.Rename(filepath.Join(dir, s.File), filepath.Join(dir, keptName)); err != nil && !errors.Is(err, fs.ErrNotExist) { // or it was moved before
+		return nil, err
+	}
+	return s, nil
+}
+
+// Forget removes what was saved for a table.
+func Forget(table string) error {
+	dir := filepath.Dir(table)
+	return errors.Join(os.RemoveAll(filepath.Join(dir, savedName)), os.RemoveAll(filepath.Join(dir, savedName+".next")), os.RemoveAll(filepath.Join(dir, keptName)))
+}
+
+// CopyTo appends the saved rows to a Writer, whose keys may be wider.
+func (s *Saved) CopyTo(ctx context.Context, w *Writer) error {
+	rows := s.Unfinished
+	rows.File = filepath.Join(s.dir, keptName)
+	return w.copyUnfinished(ctx, rows)
+}
+
+func (w *Writer) copyUnfinished(ctx context.Context, rows mapped.Unfinished) error {
+	if err := w.copyShard(ctx, rows.File, rows.FileRows); err != nil {
+		return err
+	}
+	return w.copyFile(ctx, w.dir, bytes.NewReader(rows.Pending), rows.PendingRows)
+}
+
+func (w *Writer) copyShard(ctx context.Context, name string, rows int) error {
+	if rows == 0 {
+		return nil
+	}
+	file, err := os.Open(name)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	return w.copyFile(ctx, name, file, rows)
+}
+
+// copyFile appends the first rows of an Arrow file that a Writer has written. It needs no footer.
+func (w *Writer) copyFile(ctx context.Context, name string, file io.Reader, rows int) error {
+	if rows == 0 {
+		return nil
+	}
+	in := bufio.NewReader(file)
+	if _, err := in.Discard(len("ARROW1\x00\x00")); err != nil {
+		return err
+	}
+	return arrowfile.ReadWhole(name, in, rows, func(columns []format.Column, _ []coltype.Type) error {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		some := rowsOf(columns, nil)
+		return w.Write(some, 0, some.Len)
+	})
+}

@@ -1,0 +1,169 @@
+package typed
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/apache/arrow/go/v15/arrow"
+
+	"github.com/shardfeed/shardfeed/internal/coltype"
+	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+)
+
+// withExact returns the columns of a shard: each key, followed by its exact column if it has one.
+func withExact(keys []coltype.Field) (columns []coltype.Field) {
+	for _, key := range keys {
+		columns = append(columns, key)
+		if key.Exact {
+			exact := coltype.Field{Meaning: value.Meaning{Exact: true, Key: key.Name, Columns: []string{key.Name}}}
+			exact.Name = key.Name + value.ExactSuffix
+			exact.Kind = coltype.Text
+			columns = append(columns, exact)
+		}
+	}
+	return columns
+}
+
+// schemaOf returns the schema of a shard with these columns.
+func schemaOf(columns []coltype.Field) (*arrow.Schema, error) {
+	fields := make([]arrow.Field, len(columns))
+	features := map[string]any{}
+	for i, c := range columns {
+		fields[i] = arrowField(c, c.Name)
+		if needsFeature(c) {
+			features[c.Name] = featureOf(c)
+		}
+	}
+	metadata, err := ipcfile.Describe(features)
+	return arrow.NewSchema(fields, &metadata), err
+}
+
+func arrowField(f coltype.Field, name string) arrow.Field {
+	var keys, values []string
+	if f.Kind == coltype.JSON || f.Kind == coltype.Tagged {
+		f.Extension = ipcfile.JSONType
+	}
+	if f.Extension != "" {
+		keys = append(keys, ipcfile.Extension, ipcfile.ExtensionData)
+		values = append(values, f.Extension, f.ExtensionData)
+	}
+	if meaning := f.Meaning.String(); meaning != "" {
+		keys = append(keys, ipcfile.MeaningKey)
+		values = append(values, meaning)
+	}
+	return arrow.Field{Name: name, Type: arrowType(f), Nullable: true, Metadata: arrow.NewMetadata(keys, values)}
+}
+
+var units = map[time.Duration]arrow.TimeUnit{
+	time.Second: arrow.Second, time.Millisecond: arrow.Millisecond, time.Microsecond: arrow.Microsecond, time.Nanosecond: arrow.Nanosecond,
+}
+
+func arrowType(f coltype.Field) arrow.DataType {
+	switch f.Kind {
+	case coltype.Bool:
+		return arrow.FixedWidthTypes.Boolean
+	case coltype.Number:
+		return ipcfile.Numbers[f.Number]
+	case coltype.Text, coltype.JSON, coltype.Tagged:
+		return arrow.BinaryTypes.String
+	case coltype.Bytes:
+		if f.Size > 0 {
+			return &arrow.FixedSizeBinaryType{ByteWidth: f.Size}
+		}
+		return arrow.BinaryTypes.Binary
+	case coltype.Image:
+		return ipcfile.ImageType
+	case coltype.Decimal:
+		if f.Precision > coltype.Digits128 {
+			return &arrow.Decimal256Type{Precision: int32(f.Precision), Scale: int32(f.Scale)}
+		}
+		return &arrow.Decimal128Type{Precision: int32(f.Precision), Scale: int32(f.Scale)}
+	case coltype.Timestamp:
+		return &arrow.TimestampType{Unit: units[f.Unit], TimeZone: f.Zone}
+	case coltype.Duration:
+		return &arrow.DurationType{Unit: units[f.Unit]}
+	case coltype.Date:
+		if f.Unit == time.Millisecond {
+			return arrow.FixedWidthTypes.Date64
+		}
+		return arrow.FixedWidthTypes.Date32
+	case coltype.Time:
+		if f.Unit >= time.Millisecond {
+			return &arrow.Time32Type{Unit: units[f.Unit]}
+		}
+		return &arrow.Time64Type{Unit: units[f.Unit]}
+	case coltype.List:
+		if f.Size > 0 {
+			return arrow.FixedSizeListOfField(int32(f.Size), arrowField(f.Of[0], "item"))
+		}
+		return arrow.ListOfField(arrowField(f.Of[0], "item"))
+	case coltype.Map:
+		key, item := arrowField(f.Of[0], ""), arrowField(f.Of[1], "")
+		return arrow.MapOfWithMetadata(key.Type, key.Metadata, item.Type, item.Metadata)
+	case coltype.Struct:
+		fields := make([]arrow.Field, len(f.Of))
+		for i, field := range f.Of {
+			fields[i] = arrowField(field, field.Name)
+		}
+		return arrow.StructOf(fields...)
+	}
+	return arrow.Null
+}
+
+// needsFeature reports whether datasets knows more about a field than its Arrow type says.
+func needsFeature(f coltype.Field) bool {
+	return f.Feature != "" || f.Kind == coltype.Image || slices.ContainsFunc(f.Of, needsFeature)
+}
+
+// featureOf describes a field as datasets does, in a form that its versions 2 to 4 read.
+func featureOf(f coltype.Field) any {
+	switch {
+	case f.Feature != "":
+		return json.RawMessage(f.Feature)
+	case f.Kind == coltype.Image:
+		return map[string]string{"_type": "Image"}
+	case f.Kind == coltype.List && f.Size > 0 && f.Of[0].Kind != coltype.Struct: // a Sequence of structs is a struct of lists
+		return map[string]any{"_type": "Sequence", "feature": featureOf(f.Of[0]), "length": f.Size}
+	case f.Kind == coltype.List:
+		return []any{featureOf(f.Of[0])}
+	case f.Kind == coltype.Struct:
+		return fieldFeatures(f.Of)
+	}
+	return map[string]string{"_type": "Value", "dtype": typeName(arrowType(f))}
+}
+
+// fieldFeatures is an object in JSON, whose members keep their order.
+type fieldFeatures []coltype.Field
+
+// MarshalJSON implements json.Marshaler.
+func (fields fieldFeatures) MarshalJSON() ([]byte, error) {
+	text := []byte{'{'}
+	for i, f := range fields {
+		member, err := json.Marshal(map[string]any{f.Name: featureOf(f)})
+		if err != nil {
+			return nil, err
+		}
+		if i > 0 {
+			text = append(text, ',')
+		}
+		text = append(text, member[1:len(member)-1]...)
+	}
+	return append(text, '}'), nil
+}
+
+// typeName returns the name that datasets has for a type. It has none for maps and bytes of one size, so it
+// takes the features of their column from the Arrow type.
+func typeName(t arrow.DataType) string {
+	switch t := t.(type) {
+	case *arrow.StringType:
+		return "string"
+	case *arrow.FixedSizeBinaryType, *arrow.MapType:
+		return "binary"
+	case arrow.DecimalType:
+		return fmt.Sprintf("decimal%d(%d, %d)", 8*t.Layout().Buffers[1].ByteWidth, t.GetPrecision(), t.GetScale())
+	}
+	return t.String()
+}

@@ -1,0 +1,251 @@
+package typed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"path/filepath"
+	"slices"
+
+	"github.com/apache/arrow/go/v15/arrow"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/coltype"
+	"github.com/shardfeed/shardfeed/internal/value"
+	arrowfile "github.com/shardfeed/shardfeed/shards/internal/format/arrow"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/manifest"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+)
+
+// Config describes a table.
+type Config struct {
+	Keys []coltype.Field
+	// RowsPerShard is 0 if the table has one shard.
+	RowsPerShard int
+}
+
+// Writer writes a table to a directory, as a shards.Writer does.
+type Writer struct {
+	dir     string
+	config  Config
+	shards  *mapped.Writer
+	columns []output
+}
+
+// output is a column of the shards.
+type output struct {
+	*builder
+	exact *exact // is set for an exact column
+	// If the column goes to package mapped as encoded values, these have them.
+	isEncoded bool
+	values    value.Buffer
+	ends      []int32
+}
+
+// Create returns a Writer of a new table. The caller calls Close or Abort.
+func Create(dir string, cfg Config) (*Writer, error) {
+	fields := withExact(cfg.Keys)
+	schema, err := schemaOf(fields)
+	if err != nil {
+		return nil, err
+	}
+	w := &Writer{dir: dir, config: cfg, columns: make([]output, len(fields))}
+	shards := mapped.WriterConfig{RowsPerShard: cfg.RowsPerShard, Kinds: map[string]string{}, Meanings: map[string]string{}}
+	shards.Typed = &ipcfile.Typed{Schema: schema, Data: w.arrayOf}
+	if cfg.RowsPerShard == 0 {
+		shards.RowsPerShard = math.MaxInt
+	}
+	for i, f := range fields {
+		c := &w.columns[i]
+		c.builder = newBuilder(f, schema.Field(i).Type)
+		c.isEncoded = f.Meaning.Typed || f.Named
+		shards.Meanings[f.Name] = f.Meaning.String()
+		if f.Kind == coltype.List && !c.isEncoded {
+			shards.Kinds[f.Name] = string(ipcfile.Number) // so that its lengths are counted
+		}
+		if f.Index {
+			shards.Index = append(shards.Index, f.Name)
+		}
+		if f.Meaning.Exact {
+			c.exact = &exact{trial: newBuilder(fields[i-1], schema.Field(i-1).Type)}
+			if c.exact.read, err = arrowfile.ValuesOf(schema, i-1); err != nil {
+				return nil, err
+			}
+		}
+	}
+	if w.shards, err = mapped.Create(dir, shards); err != nil {
+		return nil, err
+	}
+	return w, nil
+}
+
+// Widen returns a Writer of the same table with these keys. If they are other ones, that is a new Writer, which
+// has a copy of the rows so far, and w is aborted. After an error, w is as it was.
+func (w *Writer) Widen(ctx context.Context, keys []coltype.Field) (*Writer, error) {
+	if coltype.Equal(keys, w.config.Keys) {
+		return w, nil
+	}
+	rows, err := w.shards.Unfinished()
+	if err != nil {
+		return w, err
+	}
+	wider, err := Create(w.dir, Config{Keys: keys, RowsPerShard: w.config.RowsPerShard})
+	if err != nil {
+		return w, err
+	}
+	err = w.shards.Finished(func(file string, rows int) error { return wider.copyShard(ctx, file, rows) })
+	if err == nil {
+		err = wider.copyUnfinished(ctx, rows)
+	}
+	if err != nil {
+		return w, errors.Join(err, wider.Abort())
+	}
+	return wider, w.Suspend()
+}
+
+// Write appends the rows from first up to end. The Writer's keys must have been chosen for their types. A key
+// that the rows lack is null.
+func (w *Writer) Write(rows Rows, first, end int) (err error) {
+	columns, null := make([]batch.Column, len(w.columns)), make([]ipcfile.Null, len(w.columns))
+	var from *Column
+	next := 0 // the keys of the rows are usually in order
+	for i := range w.columns {
+		to := &w.columns[i]
+		if to.exact == nil {
+			from = rows.column(to.field.Name, next)
+			next++
+		}
+		if columns[i], null[i].Rows, err = to.convert(from, first, end); err != nil {
+			return fmt.Errorf("shards: column %q: %w", from.Name, err)
+		}
+	}
+	return w.shards.Write(columns, null)
+}
+
+// column returns the column with a name, or one of nulls. It looks at index guess first.
+func (r Rows) column(name string, guess int) *Column {
+	if guess < len(r.Columns) && r.Columns[guess].Name == name {
+		return &r.Columns[guess]
+	}
+	if i := slices.IndexFunc(r.Columns, func(c Column) bool { return c.Name == name }); i >= 0 {
+		return &r.Columns[i]
+	}
+	return &Column{Name: name, Pieces: []Piece{{}}}
+}
+
+// convert returns some rows as package mapped gets them. They are valid until the next call.
+func (o *output) convert(c *Column, first, end int) (_ batch.Column, null []bool, err error) {
+	switch {
+	case o.exact != nil:
+		o.reset()
+		err = o.exact.fill(o.builder, c, first, end)
+		return o.flat(), nil, err
+	case o.isEncoded:
+		return o.encoded(c, first, end)
+	}
+	flat := o.field.Flat()
+	if p := &c.Pieces[0]; c.Cells == nil && p.isStoredAs(o.field, flat) {
+		if p.Null != nil {
+			null = p.Null[first:end]
+		}
+		return o.slice(p.Column, flat, first, end), null, nil
+	}
+	if err = o.addRows(c, first, end); slices.Contains(o.null, true) {
+		null = o.null
+	}
+	return o.flat(), null, err
+}
+
+// isStoredAs reports whether a piece has the bytes of a plain key, whose column in batches is flat.
+func (p *Piece) isStoredAs(f coltype.Field, flat batch.Field) bool {
+	if p.Kind == "" || p.Kind == "value" || f.Kind == coltype.Tagged || p.NullValues != nil {
+		return false
+	}
+	return p.Type == flat.Type && slices.Equal(p.Shape, flat.Shape)
+}
+
+// slice returns some rows of a column, as a column with the given field.
+func (o *output) slice(c batch.Column, f batch.Field, first, end int) batch.Column {
+	some := batch.Column{Field: f, Rows: end - first}
+	if !c.Ragged() {
+		some.Data = c.Data[first*c.RowBytes() : end*c.RowBytes()]
+		return some
+	}
+	o.ends = o.ends[:0]
+	for _, offset := range c.Offsets[first : end+1] {
+		o.ends = append(o.ends, offset-c.Offsets[first])
+	}
+	size := c.Item().RowBytes()
+	some.Offsets = o.ends
+	some.Data = c.Data[int(c.Offsets[first])*size : int(c.Offsets[end])*size]
+	return some
+}
+
+// encoded returns some rows as a column of values.
+func (o *output) encoded(c *Column, first, end int) (batch.Column, []bool, error) {
+	o.values = o.values[:0]
+	o.ends = append(o.ends[:0], 0)
+	for row := first; row < end; row++ {
+		o.values = append(o.values, c.Value(row, &o.scratch)...)
+		o.ends = append(o.ends, int32(len(o.values)))
+	}
+	if len(o.values) > math.MaxInt32 {
+		return batch.Column{}, nil, fmt.Errorf("%d rows have more than 2 GiB: make them smaller", end-first)
+	}
+	field := batch.Field{Name: o.field.Name, Type: batch.Uint8, Shape: []int{-1}}
+	return batch.Column{Field: field, Rows: end - first, Data: o.values, Offsets: o.ends}, nil, nil
+}
+
+// addRows replaces the values by some rows of a column.
+func (b *builder) addRows(c *Column, first, end int) error {
+	b.reset()
+	var scratch value.Buffer
+	for row := first; row < end; row++ {
+		if err := b.add(c.Value(row, &scratch)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// arrayOf implements ipcfile.Typed.Data.
+func (w *Writer) arrayOf(column int, rows batch.Column) (arrow.ArrayData, error) {
+	o := &w.columns[column]
+	if !o.isEncoded {
+		return nil, nil
+	}
+	if err := o.addRows(&Column{Pieces: []Piece{{Column: rows, Kind: "value"}}}, 0, rows.Rows); err != nil {
+		return nil, fmt.Errorf("shards: column %q: %w", o.field.Name, err)
+	}
+	return o.array(), nil
+}
+
+// Close completes the table, as shards.Writer.Close does.
+func (w *Writer) Close() error { return w.shards.Close() }
+
+// Abort removes all files of the Writer. After Close it does nothing.
+func (w *Writer) Abort() error { return w.shards.Abort() }
+
+// Rewrite copies a table that a Writer has made to a new one with wider keys.
+func Rewrite(ctx context.Context, from, to string, cfg Config) error {
+	index, err := manifest.Read(from)
+	if err != nil {
+		return err
+	}
+	w, err := Create(to, cfg)
+	if err != nil {
+		return err
+	}
+	defer w.Abort()                               // does nothing after Close
+	if err := w.Write(Rows{}, 0, 0); err != nil { // even a table without rows has columns
+		return err
+	}
+	for _, shard := range index.Shards {
+		if err := w.copyShard(ctx, filepath.Join(from, shard.Name), shard.Rows); err != nil {
+			return err
+		}
+	}
+	return w.Close()
+}

@@ -1,0 +1,174 @@
+package shards
+
+import (
+	"context"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/coltype"
+	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/shards/typed"
+)
+
+// TypedReader reads the rows of a table for package typed. It is plumbing for convert.
+//
+// Plain keys come from the table's own batches. For all others, it opens the files again with Options.Whole.
+type TypedReader struct {
+	flat, whole *Table // either may be nil
+	keys        []typedKey
+}
+
+// typedKey says which column of which table has a key.
+type typedKey struct {
+	declared coltype.Type
+	isWhole  bool
+	column   int
+	isPhoto  bool
+}
+
+// TypedReader returns a reader, which the caller closes. It returns nil if the table's options change nested
+// values or times in its batches, or name single fields. Only [Writer.Copy] keeps both those batches and the rows.
+func (t *Table) TypedReader() (_ *TypedReader, err error) {
+	r := &TypedReader{flat: t}
+	if t.exact == nil {
+		for i, declared := range Declare(t.columns, t.categories) {
+			r.keys = append(r.keys, typedKey{declared: declared, column: i, isPhoto: t.byClass})
+		}
+		return r, nil
+	}
+	x := t.exact
+	opts := x.opts
+	opts.ImageNames = true
+	if r.whole, err = Open(x.path, opts); err != nil {
+		return nil, err
+	}
+	if r.whole.Len() != t.Len() || len(r.whole.Paths()) > 0 && r.hasFields() || !r.chooseKeys(x) {
+		return nil, r.Close()
+	}
+	var names []string
+	for _, key := range r.keys {
+		if key.isWhole {
+			names = append(names, key.declared.Name)
+		}
+	}
+	switch {
+	case len(names) == len(r.keys):
+		r.flat = nil
+	case len(names) == 0:
+		err = r.Close()
+	case len(opts.Matrices)+len(opts.Types)+len(opts.Categories) == 0: // which may name other columns
+		if err := r.Close(); err != nil {
+			return nil, err
+		}
+		opts.Columns = names
+		r.whole, err = Open(x.path, opts)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for i := range r.keys {
+		if key := &r.keys[i]; key.isWhole {
+			key.column = indexOf(r.whole.columns, key.declared.Name)
+		}
+	}
+	return r, nil
+}
+
+func indexOf(columns []Column, name string) int {
+	return slices.IndexFunc(columns, func(c Column) bool { return c.Name == name })
+}
+
+// hasFields reports whether rows put a struct together from flat columns.
+func (r *TypedReader) hasFields() bool {
+	paths := r.whole.Paths()
+	return slices.ContainsFunc(r.whole.columns, func(c Column) bool { return paths[c.Name] != nil })
+}
+
+// chooseKeys sets the keys, and reports whether the table's options allow that.
+func (r *TypedReader) chooseKeys(x *exactRows) bool {
+	flat, whole := r.flat.columns, r.whole.columns
+	hasImages := slices.ContainsFunc(flat, func(c Column) bool { return c.Kind == "image" }) // which aren't worth decoding twice
+	inFiles := func() []coltype.Type { return DeclaredInFiles(x.path, x.opts) }
+	for i, declared := range Declare(whole, r.flat.categories, inFiles) {
+		own := columnsOfKey(declared.Name, flat, whole)
+		isChanged := len(x.fillsOf(own, flat)) > 0 || slices.ContainsFunc(own, func(k int) bool { return x.padsOrCuts(flat[k]) })
+		key := typedKey{declared: declared, column: indexOf(flat, declared.Name)}
+		isPlain := !isNested(whole[i]) && key.column >= 0 && declared.Kind != coltype.Null
+		isImage := key.column >= 0 && flat[key.column].Kind == "image"
+		if isChanged && !isPlain && !isImage {
+			return false
+		}
+		key.isWhole = !isPlain || isImage || hasImages && !isChanged
+		if !key.isWhole {
+			key.declared = typed.Declare(flat[key.column].Field, flat[key.column].Kind, flat[key.column].Classes)
+			key.declared.Facts |= declared.Facts & coltype.Index
+		}
+		r.keys = append(r.keys, key)
+	}
+	return true
+}
+
+// Tables returns the tables that Read reads, for [Table.Follow].
+func (r *TypedReader) Tables() []*Table {
+	return slices.DeleteFunc([]*Table{r.flat, r.whole}, func(t *Table) bool { return t == nil })
+}
+
+// Read calls use with the rows step.Samples. They are valid until it returns.
+func (r *TypedReader) Read(ctx context.Context, step batch.Step, use func(typed.Rows) error) error {
+	rows := typed.Rows{Len: len(step.Samples), Columns: make([]typed.Column, len(r.keys))}
+	if r.flat != nil {
+		b, nulls, err := r.flat.rows.ReadNulls(ctx, step)
+		if err != nil {
+			return err
+		}
+		defer b.Release()
+		for i := range r.keys {
+			if key := &r.keys[i]; !key.isWhole {
+				p := typed.Piece{Column: b.Layout.At(b.Slab, key.column), Kind: r.flat.columns[key.column].Kind}
+				if nulls != nil {
+					p.Null, p.NullValues = nulls[key.column].Rows, nulls[key.column].Values
+				}
+				rows.Columns[i] = key.flatColumn(p)
+			}
+		}
+	}
+	if r.whole != nil {
+		b, err := r.whole.Read(ctx, step)
+		if err != nil {
+			return err
+		}
+		defer b.Release()
+		for i := range r.keys {
+			if key := &r.keys[i]; key.isWhole {
+				p := typed.Whole(b.Layout.At(b.Slab, key.column), value.Changes{}, &key.declared)
+				rows.Columns[i] = typed.Column{Name: key.declared.Name, Pieces: []typed.Piece{p}, Mixed: true}
+			}
+		}
+	}
+	return use(rows)
+}
+
+// flatColumn returns the column for a piece from the table's own batches.
+func (k *typedKey) flatColumn(p typed.Piece) typed.Column {
+	p.Origin.Declared = &k.declared
+	if k.isPhoto && p.Kind == "image" {
+		p.Kind = "photo"
+	}
+	c := typed.Column{Name: k.declared.Name, Pieces: []typed.Piece{p}, Mixed: true}
+	if p.Kind == "json" {
+		var scratch value.Buffer
+		texts := typed.Values(p.Rows, func(to *value.Buffer, row int) { *to = append(*to, c.Value(row, &scratch)...) })
+		c.Pieces = []typed.Piece{typed.Whole(texts.Column, value.Changes{}, &k.declared)}
+	}
+	return c
+}
+
+// Close closes what the reader has opened.
+func (r *TypedReader) Close() error {
+	if r.whole == nil {
+		return nil
+	}
+	whole := r.whole
+	r.whole = nil
+	return whole.Close()
+}
