@@ -71,7 +71,7 @@ def column_of(name: str, values: Sequence[Any], image_file: Callable[[Any], byte
     return Column(name, [piece for piece, _ in groups], cells)
 
 
-def of_array(array: Array, **about: object) -> Piece:
+def of_array(array: Array, /, **about: object) -> Piece:
     """Return a piece with a value for each index of an array's first dimension."""
     return Piece({**_numbers_about(array.dtype), "shape": array.shape[1:], "rows": len(array), **about}, [array])
 

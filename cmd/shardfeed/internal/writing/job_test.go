@@ -26,7 +26,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
-const sourceRows = 90
+const inputRows = 90
 
 // tokens returns the row that a row of the source gives, or nil.
 func tokens(row int) []int32 {
@@ -85,8 +85,8 @@ func (p *python) send(used int) (err error) {
 		p.blockOf = blockOf
 	}
 	var input []byte
-	end := (p.Part + 1) * sourceRows / p.Parts
-	for row := p.Part*sourceRows/p.Parts + used; row < end && err == nil; row += p.rows {
+	end := (p.Part + 1) * inputRows / p.Parts
+	for row := p.Part*inputRows/p.Parts + used; row < end && err == nil; row += p.rows {
 		input, err = p.blockOf(row, min(row+p.rows, end)).appendTo(input)
 	}
 	p.input.Write(append(input, "{}\n"...))
@@ -186,7 +186,7 @@ func (p destination) checked(t *testing.T) (contents []string) {
 		t.Fatal(err)
 	}
 	defer b.Release()
-	if got, want := b.Column("x"), blockOf(0, sourceRows).Data[0]; !bytes.Equal(got.Data, want.Data) || !slices.Equal(got.Offsets, want.Offsets) {
+	if got, want := b.Column("x"), blockOf(0, inputRows).Data[0]; !bytes.Equal(got.Data, want.Data) || !slices.Equal(got.Offsets, want.Offsets) {
 		t.Fatalf("got %v, want %v", got, want)
 	}
 	files := p.files()
@@ -252,7 +252,7 @@ func TestResume(t *testing.T) {
 		for _, rows := range []int{0, 11, 100} {
 			job := Job{Parts: 1, Resume: true, rowsPerShard: rows}
 			whole := newFolder(t)
-			python{Job: job, rows: sourceRows}.mustRun(t, whole.out)
+			python{Job: job, rows: inputRows}.mustRun(t, whole.out)
 			for range 2 {
 				p := newPlace(t)
 				most := 500
