@@ -98,6 +98,7 @@ func From(step Step, columns ...Column) (*Batch, error) {
 		if err := c.checkData(layout.spans[i]); err != nil {
 			return nil, err
 		}
+		layout.spans[i].bools = c.Bool && c.Type == Uint8
 	}
 	b, err := New(step, layout, nil)
 	if err != nil {

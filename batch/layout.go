@@ -168,7 +168,8 @@ type Layout struct {
 // columnSpan is the position of a column in a slab, in bytes.
 type columnSpan struct {
 	offsets, begin, end int
-	items               int // number of items, if ragged
+	items               int  // number of items, if ragged
+	bools               bool // Column.Bool
 }
 
 // NewLayout returns a layout with the given columns and number of rows. For
@@ -245,7 +246,7 @@ func (l Layout) At(slab []byte, i int) Column {
 	if slab == nil && l.Size() > 0 {
 		panic(fmt.Sprintf("batch: column %q is used after the batch was released, or in device memory: a batch is valid until the loop's body returns; to keep it, copy it or call Retain", l.fields[i].Name))
 	}
-	c := Column{Field: l.fields[i], Rows: l.rows, Data: slab[p.begin:p.end:p.end]}
+	c := Column{Field: l.fields[i], Rows: l.rows, Data: slab[p.begin:p.end:p.end], Bool: p.bools}
 	if c.Ragged() {
 		c.Offsets = View[int32](Column{Field: Field{Name: c.Name, Type: Int32}, Data: slab[p.offsets:][:4*(l.rows+1)]})
 	}
@@ -296,11 +297,14 @@ type Column struct {
 	// Offsets holds the index of the first item of each row, then the number of
 	// items. It is nil unless the column is ragged.
 	Offsets []int32
+	// Bool marks the Uint8 values of a program's own data as booleans, so that pipeline.Own doesn't take
+	// them for bytes. [Values] and [Ragged] set it, and [From] keeps it. Batches of files don't have it.
+	Bool bool
 }
 
 // Row returns row i as a column of its items. Use View to read its values.
 func (c Column) Row(i int) Column {
-	row := Column{Field: c.Item(), Rows: 1}
+	row := Column{Field: c.Item(), Rows: 1, Bool: c.Bool}
 	size := row.RowBytes()
 	begin := i
 	if len(c.Shape) > 0 {
@@ -329,6 +333,7 @@ type Element interface {
 func Values[T Element | int | bool](name string, values []T, shape ...int) Column {
 	c := Column{Field: Field{Name: name, Shape: shape}}
 	c.Type, c.Data = encode(values)
+	_, c.Bool = any(values).([]bool)
 	if n := c.Values(); n > 0 {
 		c.Rows = len(values) / n
 	}
@@ -343,6 +348,7 @@ func Values[T Element | int | bool](name string, values []T, shape ...int) Colum
 func Ragged[T Element | int | bool](name string, rows [][]T) Column {
 	c := Column{Field: Field{Name: name, Shape: []int{-1}}, Rows: len(rows), Offsets: make([]int32, 1, len(rows)+1)}
 	c.Type, _ = encode[T](nil)
+	_, c.Bool = any(rows).([][]bool)
 	for _, row := range rows {
 		_, data := encode(row)
 		c.Data = append(c.Data, data...)

@@ -31,6 +31,7 @@ func (d notes) columns(samples []int) []batch.Column {
 	var texts []string
 	var tokens, labels [][]int
 	var seconds []float32
+	var marks [][]bool
 	for _, sample := range samples {
 		random := sampler.Rand(uint64(d.seed), 0, sample)
 		row := random.Perm(random.IntN(20))
@@ -40,10 +41,16 @@ func (d notes) columns(samples []int) []batch.Column {
 		tokens = append(tokens, row)
 		labels = append(labels, random.Perm(len(row)))
 		seconds = append(seconds, float32(len(row))/4)
+		marked := make([]bool, len(row))
+		for i, token := range row {
+			marked[i] = token%3 > 0
+		}
+		marks = append(marks, marked)
 	}
 	return []batch.Column{
 		batch.Values("id", ids), batch.Values("odd", odd), batch.Strings("text", texts),
 		batch.Ragged("input_ids", tokens), batch.Ragged("labels", labels), batch.Values("seconds", seconds),
+		batch.Ragged("marks", marks),
 	}
 }
 
@@ -62,7 +69,7 @@ func (d notes) own() pipeline.Dataset { return pipeline.Own(d.name(), d) }
 // written stores the rows in one shard, and returns its folder.
 func (d notes) written(t *testing.T) string {
 	dir := filepath.Join(t.TempDir(), d.name())
-	w, err := shards.Create(dir, shards.WriterConfig{Kinds: map[string]string{"text": "string", "odd": "bool"}})
+	w, err := shards.Create(dir, shards.WriterConfig{Kinds: map[string]string{"text": "string", "odd": "bool", "marks": "bool"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -173,7 +180,7 @@ func TestOwnDataEqualsAFile(t *testing.T) {
 					cfg.MaxLength = 0
 				}
 				if grouping == "padded" {
-					cfg.Columns, cfg.Pad = []string{"labels", "input_ids", "id"}, map[string]float64{"input_ids": -1}
+					cfg.Columns, cfg.Pad = []string{"labels", "input_ids", "marks", "id"}, map[string]float64{"input_ids": -1, "marks": 1}
 				}
 				var saved sampler.Cursor
 				for cfg.Rank = range cfg.World {
@@ -296,6 +303,38 @@ func TestOwnDataKeepsItsNulls(t *testing.T) {
 		}
 		if b.Null("seconds", 0).Any() || !b.Null("seconds", 1).Row {
 			t.Errorf("columns %q: the nulls are %v, want one in row 1", columns, b.Nulls)
+		}
+		b.Release()
+	}
+}
+
+func TestOwnListsOfOneByte(t *testing.T) {
+	data := notes{rows: 2, change: func(b *batch.Batch) (*batch.Batch, error) {
+		defer b.Release()
+		var bools [][]bool
+		var bytes [][]uint8
+		for _, sample := range b.Samples {
+			bools = append(bools, []bool{false, true, true, true}[:2+2*sample])
+			bytes = append(bytes, []uint8{5, 6, 7, 8}[:2+2*sample])
+		}
+		return batch.From(b.Step, batch.Ragged("bools", bools), batch.Ragged("bytes", bytes))
+	}}.own()
+	for want, opts := range map[string]shards.Options{
+		"[0 1 0 1 1] [5 6 5 6 7 8]":       {MaxLength: 3},
+		"[0 1 0 0 1 1] [5 6 9 5 6 7]":     {MaxLength: 3, Pad: map[string]float64{"bools": 0, "bytes": 9}},
+		"[0 1 0 0 0 1 1 1] [5 6 5 6 7 8]": {Pad: map[string]float64{"bools": 0}},
+	} {
+		p, err := data.Open(t.Context(), pipeline.Config{Options: opts})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer p.Close()
+		b, err := p.Read(t.Context(), batch.Step{Samples: []int{0, 1}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := fmt.Sprint(b.Column("bools").Data, b.Column("bytes").Data); got != want {
+			t.Errorf("MaxLength %d, Pad %v: %s, want %s", opts.MaxLength, opts.Pad, got, want)
 		}
 		b.Release()
 	}

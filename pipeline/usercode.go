@@ -32,8 +32,11 @@ type Data interface {
 // be the same in every epoch; Bucketing.Lengths avoids that. With Options.SkipBad, a row that is bad then counts
 // as empty. A resume notices other numbers of rows or tokens, but not other values.
 //
-// Of Config.Options, Columns, Pad, MaxLength and SkipBad apply to it, and Matrices and Whole are refused. Its bytes
-// count as text, booleans or images if they are mixed with files in which that column has those.
+// Of Config.Options, Columns, Pad, MaxLength and SkipBad apply to it, and Matrices and Whole are refused.
+//
+// Ragged rows of bool are lists, as in files. Ragged rows of uint8 are bytes, which are neither cut nor padded,
+// unless Options.Pad names their column: then they are lists too. Bytes count as text, booleans or images if
+// they are mixed with files in which that column has those.
 func Own(name string, data Data) Dataset {
 	rows := data.Len()
 	return Dataset{open: func(opts shards.Options, use view.Use) (*view.Set, error) {

@@ -42,6 +42,7 @@ type ownSource struct {
 	data    Data
 	rows    int
 	fields  []batch.Field // of every batch
+	bools   []bool        // for each field, whether it has booleans
 	skipBad int
 	warn    func(string)
 
@@ -65,6 +66,9 @@ func (s *ownSource) findFields(ctx context.Context) error {
 		b, err := s.read(ctx, step)
 		if err == nil {
 			s.fields = append([]batch.Field{}, b.Layout.Fields()...)
+			for _, f := range s.fields {
+				s.bools = append(s.bools, b.Column(f.Name).Bool)
+			}
 			b.Release()
 			return nil
 		}
@@ -134,12 +138,16 @@ func (s *ownSource) skipLength(bad *batch.SampleError) error {
 	return nil
 }
 
-// open returns a table with Options.Columns and Options.MaxLength.
+// open returns a table with Options.Columns and Options.MaxLength. Bytes that Options.Pad names are a list of numbers.
 func (s *ownSource) open(opts shards.Options) (Table, error) {
 	all := make([]shards.Column, len(s.fields))
 	for i, f := range s.fields {
 		all[i] = shards.Column{Field: f, Kind: "number"}
-		if f.Type == batch.Uint8 && f.Ragged() && len(f.Shape) == 1 { // as shards store it
+		_, padded := opts.Pad[f.Name]
+		switch {
+		case s.bools[i]:
+			all[i].Kind = "bool"
+		case f.Type == batch.Uint8 && f.Ragged() && len(f.Shape) == 1 && !padded: // as shards store it
 			all[i].Kind = "binary"
 		}
 	}
@@ -273,7 +281,7 @@ func (t *table) isOwn() bool {
 }
 
 // adoptKinds gives the bytes of own data the kind that the same column has in files, such as text, booleans
-// or images. A batch has no way to say that.
+// or images. A batch can only mark booleans.
 func (r *Reader) adoptKinds() {
 	for _, t := range r.tables {
 		if !t.isOwn() {
