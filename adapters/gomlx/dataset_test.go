@@ -15,6 +15,7 @@ import (
 	"github.com/gomlx/gomlx/ml/model"
 	"github.com/gomlx/gomlx/ml/train"
 	"github.com/gomlx/gomlx/ml/train/loss"
+	"github.com/gomlx/gomlx/ml/train/metric"
 	"github.com/gomlx/gomlx/ml/train/optimizer"
 
 	"github.com/shardfeed/shardfeed/adapters/gomlx"
@@ -177,21 +178,30 @@ func TestLossesLeaveOutPadding(t *testing.T) {
 	zero := func(_ *model.Scope, _ any, inputs []*Node) []*Node {
 		return []*Node{ZerosLike(InsertAxes(inputs[0], -1))}
 	}
+	id := func(_ *model.Scope, _ any, inputs []*Node) []*Node {
+		return []*Node{InsertAxes(inputs[0], -1)}
+	}
 	idAndZero := func(_ *model.Scope, _ any, inputs []*Node) []*Node {
 		id := InsertAxes(inputs[0], -1)
 		return []*Node{Concatenate([]*Node{id, ZerosLike(id)}, -1)}
 	}
 	for _, c := range []struct {
 		label string
+		axes  int
 		model func(*model.Scope, any, []*Node) []*Node
 		loss  func(labels, predictions []*Node) *Node
 		want  float64
 	}{
-		{"id", zero, loss.MeanSquaredError, (1 + 9) / 2},
-		{"class", idAndZero, loss.SparseCategoricalCrossEntropyLogits, (math.Log1p(math.E) + math.Log1p(math.Exp(3))) / 2},
+		{"id", 0, zero, loss.MeanSquaredError, (1 + 9) / 2},
+		{"id", 1, zero, loss.MeanSquaredError, (1 + 9) / 2},
+		{"id", 2, zero, loss.MeanAbsoluteError, (1 + 3) / 2},
+		{"id", 2, zero, loss.MakeHuberLoss(1), (0.5 + 2.5) / 2},
+		{"id", 2, zero, loss.MakeAdaptivePowerLoss(2, 2, 1, 1), (1 + 9) / 2},
+		{"class", 2, id, loss.BinaryCrossentropyLogits, (math.Log1p(math.Exp(-1)) + math.Log1p(math.Exp(-3))) / 2},
+		{"class", 0, idAndZero, loss.SparseCategoricalCrossEntropyLogits, (math.Log1p(math.E) + math.Log1p(math.Exp(3))) / 2},
 	} {
 		d := numbered(sampler.Distributed{Order: sampler.Sequential(5), Global: 6, Rank: 1, World: 2})
-		d.Labels, d.LabelAxis, d.Mask = []string{c.label}, true, true
+		d.Labels, d.LabelAxis, d.Mask, d.MaskAxes = []string{c.label}, true, true, c.axes
 		metrics, err := train.NewTrainer(compute.MustNew(), model.NewStore(), c.model, c.loss, optimizer.Adam().Done(), nil, nil).Eval(d)
 		if err != nil {
 			t.Fatal(err)
@@ -202,14 +212,45 @@ func TestLossesLeaveOutPadding(t *testing.T) {
 	}
 }
 
+// Rank 1 has the samples 1 and 3, and then a batch with only 0, as padding.
+func TestBatchOfOnlyPaddingIsLeftOut(t *testing.T) {
+	d := numbered(sampler.Distributed{Order: sampler.Sequential(5), Global: 4, Rank: 1, World: 2})
+	if got := take(t, d, 9); !slices.Equal(got, []float32{1, 3, 0}) {
+		t.Errorf("without Mask: %v, want all rows", got)
+	}
+	d.Labels, d.LabelAxis, d.Mask = []string{"class"}, true, true
+	rightAbove2 := func(_ *model.Scope, _ any, inputs []*Node) []*Node {
+		id := InsertAxes(inputs[0], -1)
+		return []*Node{Concatenate([]*Node{ZerosLike(id), AddScalar(id, -2)}, -1)}
+	}
+	accuracy := []metric.Interface{metric.NewSparseCategoricalAccuracy("accuracy", "acc")}
+	metrics, err := train.NewTrainer(compute.MustNew(), model.NewStore(), rightAbove2, loss.SparseCategoricalCrossEntropyLogits, optimizer.Adam().Done(), nil, accuracy).Eval(d)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := metrics[len(metrics)-1].Value().(float32); got != 0.5 {
+		t.Errorf("the accuracy is %v, want 0.5", got)
+	}
+	d.Endless = true
+	if got := slices.Concat(take(t, d, 1), take(t, d, 2)); !slices.Equal(got, []float32{1, 3, 1, 3, 1, 3}) {
+		t.Errorf("with Endless: %v, want 1 and 3 three times", got)
+	}
+}
+
 func TestErrors(t *testing.T) {
 	for want, change := range map[string]func(*gomlx.Dataset){
 		`no column "idd": there are [id float32`: func(d *gomlx.Dataset) { d.Inputs = []string{"idd"} },
 		`no column "clas"`:                       func(d *gomlx.Dataset) { d.Labels = []string{"clas"} },
-		"text have different lengths":            func(d *gomlx.Dataset) { d.Inputs = []string{"text"} },
+		"MaskAxes needs Dataset.Mask":            func(d *gomlx.Dataset) { d.MaskAxes = 1 },
+		"has the shape [4]: use 0 to 1":          func(d *gomlx.Dataset) { d.Mask, d.MaskAxes = true, 2 },
+		"lengths: pad them with Options.Pad":     func(d *gomlx.Dataset) { d.Inputs = []string{"text"} },
 		"Epoch is nil":                           func(d *gomlx.Dataset) { d.Epoch = nil },
 		"Skip is -1":                             func(d *gomlx.Dataset) { d.Skip = -1 },
 		"need a column in Dataset.Labels":        func(d *gomlx.Dataset) { d.Labels, d.Mask = nil, true },
+		"no samples, or too few": func(d *gomlx.Dataset) { // only padding
+			d.Epoch = numbered(sampler.Distributed{Order: sampler.Sequential(1), Global: 2, Rank: 1, World: 2}).Epoch
+			d.Endless, d.Mask = true, true
+		},
 		"epoch 0 has no batches": func(d *gomlx.Dataset) {
 			d.Epoch, d.Endless = numbered(sampler.Distributed{Order: sampler.Sequential(0), Global: 4}).Epoch, true
 		},

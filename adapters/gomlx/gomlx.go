@@ -3,6 +3,7 @@
 package gomlx
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,16 +27,29 @@ type Dataset struct {
 	// pipeline.Pipeline or a loader.Loader.
 	Epoch func(ctx context.Context, epoch, skip int) iter.Seq2[*batch.Batch, error]
 	// Inputs and Labels are the names of the columns for the model and for the loss.
+	// Trainer.Eval computes the loss too, so its Dataset needs the same Labels, LabelAxis, Mask and MaskAxes.
 	Inputs, Labels []string
 	// LabelAxis adds a last axis of length 1 to the first of Labels. GoMLX's losses need it
 	// if a label is one number, such as a class: n of them must have the shape [n, 1].
 	LabelAxis bool
 	// Mask adds a last label of type bool, which is false for the rows that only fill up the
-	// steps of a rank: see batch.Step.Padded. GoMLX's losses leave those out. The mask has the
-	// shape of the first label, without the last axis if there are several.
+	// steps of a rank: see batch.Step.Padded. GoMLX's losses leave those out if the mask has
+	// their shape: see MaskAxes. It masks rows, and not the tokens that pad a row.
 	//
-	// GoMLX's metrics weigh each batch by all its rows. So evaluate with sampler.Uneven.
+	// A batch that has only such rows is left out, since its accuracy would be NaN. The rank then has
+	// fewer batches than the others, so save the cursor of rank 0.
+	//
+	// GoMLX's metrics weigh each batch by all its rows, and its binary accuracies refuse any mask.
+	// So evaluate with sampler.Uneven, and for those accuracies without Mask.
 	Mask bool
+	// MaskAxes is the number of axes of the mask, which are the first axes of the first label.
+	// 0 means all but the last, and at least one. GoMLX's losses differ in what they need:
+	//
+	//   - the categorical cross-entropies: 0;
+	//   - MeanSquaredError: 1;
+	//   - the binary cross-entropies, MeanAbsoluteError, and the Huber and adaptive power losses:
+	//     all axes, so 2 for a label of the shape [n, 1].
+	MaskAxes int
 	// Endless makes Iter continue into the next epoch. Each call of Iter starts where the last one stopped.
 	// Set it for Loop.RunSteps, but not for Loop.RunEpochs or Trainer.Eval, which wouldn't end.
 	Endless bool
@@ -66,7 +80,7 @@ func (d *Dataset) Iter() iter.Seq2[train.Batch, error] {
 	if d.Endless {
 		return d.endless
 	}
-	batches := d.epoch(d.Next, d.Skip)
+	batches := d.epoch(d.Next, d.Skip, func() {})
 	d.Next++
 	d.Skip = 0
 	return batches
@@ -75,15 +89,14 @@ func (d *Dataset) Iter() iter.Seq2[train.Batch, error] {
 // endless yields all further batches, and keeps Next and Skip at the one that comes next.
 func (d *Dataset) endless(yield func(train.Batch, error) bool) {
 	for {
-		for b, err := range d.epoch(d.Next, d.Skip) {
-			if err == nil {
-				d.Skip++
-			}
+		empty := d.Skip == 0
+		for b, err := range d.epoch(d.Next, d.Skip, func() { d.Skip++ }) {
+			empty = false
 			if !yield(b, err) || err != nil {
 				return
 			}
 		}
-		if d.Skip == 0 {
+		if empty {
 			yield(train.Batch{}, fmt.Errorf("gomlx: epoch %d has no batches: the data has no samples, or too few for a step", d.Next))
 			return
 		}
@@ -93,7 +106,8 @@ func (d *Dataset) endless(yield func(train.Batch, error) bool) {
 }
 
 // epoch yields the batches of an epoch without the first skip. An error comes last.
-func (d *Dataset) epoch(epoch, skip int) iter.Seq2[train.Batch, error] {
+// It calls count before it yields a batch, and for each one that Mask leaves out.
+func (d *Dataset) epoch(epoch, skip int, count func()) iter.Seq2[train.Batch, error] {
 	ctx := d.Context
 	if ctx == nil {
 		ctx = context.Background()
@@ -104,6 +118,10 @@ func (d *Dataset) epoch(epoch, skip int) iter.Seq2[train.Batch, error] {
 			return
 		}
 		for b, err := range d.Epoch(ctx, epoch, skip) {
+			if err == nil && d.Mask && b.Padded == b.Layout.Rows() {
+				count()
+				continue
+			}
 			var out train.Batch
 			if err == nil {
 				out, err = d.convert(b)
@@ -112,6 +130,7 @@ func (d *Dataset) epoch(epoch, skip int) iter.Seq2[train.Batch, error] {
 				step := b.Step
 				step.Samples, step.Groups = slices.Clone(step.Samples), slices.Clone(step.Groups)
 				d.last = &step
+				count()
 			}
 			if !yield(out, err) || err != nil {
 				return
@@ -128,6 +147,8 @@ func (d *Dataset) check(epoch, skip int) error {
 		return fmt.Errorf("gomlx: Dataset.Skip is %d in epoch %d: it must not be negative", skip, epoch)
 	case len(d.Labels) == 0 && (d.Mask || d.LabelAxis):
 		return errors.New("gomlx: Dataset.Mask and Dataset.LabelAxis need a column in Dataset.Labels")
+	case d.MaskAxes != 0 && !d.Mask:
+		return errors.New("gomlx: Dataset.MaskAxes needs Dataset.Mask")
 	}
 	return nil
 }
@@ -143,18 +164,25 @@ func (d *Dataset) convert(b *batch.Batch) (train.Batch, error) {
 		all = append(all, t)
 	}
 	out := train.Batch{Inputs: slices.Clip(all[:len(d.Inputs)]), Labels: all[len(d.Inputs):]}
-	if d.Mask {
-		out.Labels = append(out.Labels, mask(out.Labels[0].Shape().Dimensions, b.Padded))
+	if !d.Mask {
+		return out, nil
 	}
+	label := out.Labels[0].Shape().Dimensions
+	axes := cmp.Or(d.MaskAxes, max(1, len(label)-1))
+	if axes < 1 || axes > len(label) {
+		err := fmt.Errorf("gomlx: Dataset.MaskAxes is %d, and label %s has the shape %v: use 0 to %d", axes, d.Labels[0], label, len(label))
+		return train.Batch{}, errors.Join(err, out.Finalize())
+	}
+	out.Labels = append(out.Labels, mask(label[:axes], b.Padded))
 	return out, nil
 }
 
-// mask returns the mask for a label with these dimensions, whose last rows are padding.
-func mask(label []int, padded int) *tensors.Tensor {
-	shape := shapes.Make(dtypes.Bool, label[:max(1, len(label)-1)]...)
+// mask returns a mask with these dimensions, whose last rows are padding.
+func mask(dimensions []int, padded int) *tensors.Tensor {
+	shape := shapes.Make(dtypes.Bool, dimensions...)
 	values := make([]bool, shape.Size())
-	perRow := len(values) / max(1, label[0])
-	for i := range (label[0] - padded) * perRow {
+	perRow := len(values) / dimensions[0]
+	for i := range (dimensions[0] - padded) * perRow {
 		values[i] = true
 	}
 	return tensors.FromFlatDataAndDimensions(values, shape.Dimensions...)
@@ -178,7 +206,7 @@ func copyColumn(b *batch.Batch, name string, addAxis bool) (*tensors.Tensor, err
 	}
 	c := b.Column(name)
 	if c.Offsets != nil {
-		return nil, fmt.Errorf("gomlx: rows of column %s have different lengths: pad them", name)
+		return nil, fmt.Errorf("gomlx: rows of column %s have different lengths: pad them with Options.Pad of the pipeline's Config", name)
 	}
 	dimensions := append([]int{c.Rows}, c.Shape...)
 	if addAxis {
