@@ -126,10 +126,18 @@ func (r resumer) resumeSame(c sampler.Cursor) (_ sampler.Cursor, err error) {
 		c.Order, d.Data = order, ""
 	}
 	otherRows := c.Order != d.Order.String() && r.oldRows() != ""
-	if c, err = d.Resume(c); err != nil && otherRows {
+	if c, err = d.Resume(withinEpoch(c, d)); err != nil && otherRows {
 		err = fmt.Errorf("%w: %s", err, r.oldRows())
 	}
 	return c, err
+}
+
+// withinEpoch moves a cursor that is past the end of an epoch of d to that end, as positionOf does.
+func withinEpoch(c sampler.Cursor, d sampler.Distributed) sampler.Cursor {
+	if c.Global > 0 {
+		c.Step = min(c.Step, (d.Order.Len()-1)/c.Global+1) // divideUp may overflow
+	}
+	return c
 }
 
 // resumeRunState is continuation for a run whose state is stored as JSON, or whose data has
@@ -178,7 +186,7 @@ func (r resumer) resumeAt(next *plan, c sampler.Cursor, at runstate.EpochPositio
 	}
 	c.Epoch = at.Epoch
 	c.Step = at.Position / c.Global
-	c, err := next.sampler.Resume(c)
+	c, err := next.sampler.Resume(withinEpoch(c, next.sampler))
 	if err != nil {
 		return nil, c, err
 	}

@@ -40,7 +40,8 @@ func (d Distributed) Cursor(epoch, step int) Cursor {
 }
 
 // CursorAfter returns the position after a step of Batches. Save it once the
-// step is trained. It panics if Global is 0.
+// step is trained. A cursor counts steps of Global samples, so the plan must keep
+// its Size. CursorAfter panics if Global is 0.
 func (d Distributed) CursorAfter(step batch.Step) Cursor { return d.Cursor(step.Epoch, step.Index+1) }
 
 // WithBookmarks returns the cursor with the Bookmarks of other ranks too. Each comes once.
@@ -69,9 +70,9 @@ var ofBatch = lazy.Regexp(`(, \d+ lanes)?, global batch \d+`)
 // The number of ranks and Global may have changed since c. If Global has
 // changed, the saved position in the order must be a multiple of the new
 // Global. Otherwise the error names the nearest steps and global batches that
-// fit. Resume also fails if the order, the seed or the tail has changed. An
-// order that depends on Global, such as Streaming, allows another only between
-// epochs.
+// fit. Resume also fails if the order, the seed or the tail has changed, or if
+// c is past the end of its epoch. An order that depends on Global, such as
+// Streaming, allows another only between epochs.
 func (d Distributed) Resume(c Cursor) (Cursor, error) {
 	if err := d.Validate(); err != nil {
 		return Cursor{}, err
@@ -99,6 +100,9 @@ func (d Distributed) Resume(c Cursor) (Cursor, error) {
 	if differ != nil {
 		return Cursor{}, errors.New("sampler: the cursor is from another run: " + strings.Join(differ, "; "))
 	}
+	if n := d.Order.Len(); c.Order == d.name() && c.isPastEnd(n) {
+		return Cursor{}, fmt.Errorf("sampler: the cursor is at step %d of epoch %d, which has only %d steps with a global batch of %d: count steps within the epoch, and keep the Size of the plan from Batches; to go on with the next epoch, resume from Cursor(%d, 0)", c.Step, c.Epoch, steps(n, c.Global), c.Global, c.Epoch+1)
+	}
 	end := min(d.total(), d.Order.Len()) // of the epoch, without padding
 	if c.Step >= steps(end, c.Global) {
 		return d.Cursor(c.Epoch+1, 0), nil
@@ -110,6 +114,21 @@ func (d Distributed) Resume(c Cursor) (Cursor, error) {
 		return d.Cursor(c.Epoch, position/d.Global), nil
 	}
 	return Cursor{}, d.misaligned(c, end)
+}
+
+// isPastEnd reports whether c has more steps than an epoch of n samples, with any number of ranks.
+// Two other counts mean the end too, and saved cursors may have them. One includes the attempt that
+// found no step. The other counts equal parts of global batches, with or without a short one.
+func (c Cursor) isPastEnd(n int) bool {
+	if c.Step-1 <= steps(n, c.Global) {
+		return false
+	}
+	for part := 1; part <= min(c.Global/2, 1<<20); part++ {
+		if c.Global%part == 0 && (c.Step == n/part || c.Step == steps(n, part)) {
+			return false
+		}
+	}
+	return true
 }
 
 // steps returns how many global batches n positions make.

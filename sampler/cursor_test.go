@@ -221,3 +221,32 @@ func TestCursorAfter(t *testing.T) {
 		}
 	}
 }
+
+func TestResumePastTheEnd(t *testing.T) {
+	d := sampler.Distributed{Order: sampler.Torch(20480), World: 2, Global: 64}
+	for _, step := range []int{322, 500, 639, 641, math.MaxInt} {
+		if at, err := d.Resume(d.Cursor(3, step)); err == nil || !strings.Contains(err.Error(), "epoch 3, which has only 320 steps") {
+			t.Errorf("step %d: %v, %v", step, at, err)
+		}
+	}
+	for _, step := range []int{320, 321, 640, 1280} { // the last two count halves and quarters of batches
+		if at, err := d.Resume(d.Cursor(3, step)); err != nil || at != d.Cursor(4, 0) {
+			t.Errorf("step %d: %v, %v, want the next epoch", step, at, err)
+		}
+	}
+}
+
+// With the tail Drop, an epoch may have had one step more than it has now.
+func TestResumeAtTheEndOnOtherRanks(t *testing.T) {
+	for n := range 30 {
+		for _, tail := range []sampler.Tail{sampler.Pad, sampler.Drop, sampler.Uneven} {
+			for world := 1; world <= 4; world++ {
+				old := sampler.Distributed{Order: sampler.Shuffled(n), World: world, Tail: tail, Global: 6}
+				now := sampler.Distributed{Order: old.Order, World: 5, Tail: tail, Global: 6}
+				if _, err := now.Resume(old.Cursor(0, old.Steps())); err != nil {
+					t.Errorf("%+v: %v", old, err)
+				}
+			}
+		}
+	}
+}
