@@ -477,3 +477,16 @@ func TestTotals(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestRankWithFewerBatches(t *testing.T) {
+	err := local.Spawn(t.Context(), 2, func(ctx context.Context, g *local.Group) error {
+		d, err := newDDP(ctx, g, trainer.Config{})
+		for step := 0; step < 2-g.Rank() && err == nil; step++ {
+			_, err = d.Step(ctx, whole(step))
+		}
+		return err
+	}).Wait()
+	if err == nil || !strings.Contains(err.Error(), "rank 1 has left") || !strings.Contains(err.Error(), "DDP.StepEmpty, or set DropLast") {
+		t.Errorf("the error is %v, want the rank and the cure", err)
+	}
+}

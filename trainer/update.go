@@ -7,10 +7,13 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
 // update runs compute, averages the gradients over all ranks and applies them.
 func (d *DDP[B]) update(ctx context.Context, compute func() error) (loss float64, err error) {
+	defer func() { err = explainLeaving(err) }()
 	d.reduction.Reset()
 	// Other ranks may already wait for this one in an all-reduce. They end when
 	// the caller fails the group.
@@ -42,6 +45,16 @@ func (d *DDP[B]) update(ctx context.Context, compute func() error) (loss float64
 	d.reset()
 	return loss, err
 }
+
+// explainLeaving adds the usual cure to the error about a rank that has left. Groups pass it on as text.
+func explainLeaving(err error) error {
+	if err == nil || !rankLeft().MatchString(err.Error()) {
+		return err
+	}
+	return fmt.Errorf("%w: if a rank has fewer batches than others, as with sampler.Uneven, let it call DDP.StepEmpty, or set DropLast", err)
+}
+
+var rankLeft = lazy.Regexp(`\(call \d+\): ranks? .* (has|have) left`)
 
 // takeOptimizer makes the state of a built-in optimizer this DDP's.
 func (d *DDP[B]) takeOptimizer() error {
