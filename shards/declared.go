@@ -16,7 +16,7 @@ import (
 // Declare returns the types that the source of a copy declares. columns are those of a table with
 // Options.Whole, and classes has their class names. It is plumbing for convert and the Python package.
 //
-// Such columns don't tell the types in nested values. If there are any, Declare calls each function in
+// Such columns don't tell the types in nested values, or whether bytes are UUIDs. If there are any, Declare calls each function in
 // inFiles, which returns [DeclaredInFiles] for one path of the table. The first that has a key decides.
 func Declare(columns []Column, classes map[string][]string, inFiles ...func() []coltype.Type) []coltype.Type {
 	types := make([]coltype.Type, len(columns))
@@ -27,7 +27,7 @@ func Declare(columns []Column, classes map[string][]string, inFiles ...func() []
 		types[i] = typed.Declare(c.Field, c.Kind, c.Classes)
 	}
 	mayBeNull := func(c Column) bool { return c.Kind == "number" && c.Type == batch.Float64 && len(c.Shape) == 0 }
-	if !slices.ContainsFunc(columns, func(c Column) bool { return isNested(c) || mayBeNull(c) }) {
+	if !slices.ContainsFunc(columns, func(c Column) bool { return isNested(c) || mayBeNull(c) || c.Kind == "binary" }) {
 		return types
 	}
 	isKnown := make([]bool, len(columns))
@@ -39,11 +39,9 @@ func Declare(columns []Column, classes map[string][]string, inFiles ...func() []
 			case t == nil:
 			case isKnown[i]:
 				dropOtherNotes(&types[i], t)
-			case isNested(c) || mayBeNull(c) && t.Kind == coltype.Null:
+			case isNested(c) || mayBeNull(c) && t.Kind == coltype.Null || c.Kind == "binary" && t.Kind == coltype.Bytes:
 				types[i] = *t
 				isKnown[i] = true
-			default:
-				types[i].Facts |= t.Facts & coltype.Index
 			}
 		}
 	}

@@ -32,7 +32,7 @@ func (t *Table) TypedReader() (_ *TypedReader, err error) {
 	r := &TypedReader{flat: t}
 	if t.exact == nil {
 		for i, declared := range Declare(t.columns, t.categories) {
-			r.keys = append(r.keys, typedKey{declared: declared, column: i, isPhoto: t.byClass})
+			r.add(typedKey{declared: declared, column: i, isPhoto: t.byClass})
 		}
 		return r, nil
 	}
@@ -74,6 +74,13 @@ func (t *Table) TypedReader() (_ *TypedReader, err error) {
 	return r, nil
 }
 
+func (r *TypedReader) add(key typedKey) {
+	if slices.Contains(r.flat.rows.Index(), key.declared.Name) {
+		key.declared.Facts |= coltype.Index
+	}
+	r.keys = append(r.keys, key)
+}
+
 func indexOf(columns []Column, name string) int {
 	return slices.IndexFunc(columns, func(c Column) bool { return c.Name == name })
 }
@@ -99,11 +106,10 @@ func (r *TypedReader) chooseKeys(x *exactRows) bool {
 			return false
 		}
 		key.isWhole = !isPlain || isImage || hasImages && !isChanged
-		if !key.isWhole {
+		if !key.isWhole && declared.Kind != coltype.Bytes { // options may have changed its shape
 			key.declared = typed.Declare(flat[key.column].Field, flat[key.column].Kind, flat[key.column].Classes)
-			key.declared.Facts |= declared.Facts & coltype.Index
 		}
-		r.keys = append(r.keys, key)
+		r.add(key)
 	}
 	return true
 }

@@ -1,8 +1,10 @@
 package coltype
 
 import (
+	"cmp"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -130,6 +132,8 @@ type place struct {
 	inJSON   bool  // whether batches have a type around it as JSON
 	inTensor bool  // whether it is part of a tensor that rows give back
 	isDense  bool  // whether it is an inner level of lists that batches have as a tensor
+	inNull bool // whether it or a struct around it is null in some row
+	extension string // of it or of a type around it, which dictates the sizes of its lists
 	origin   Facts // of the nearest type that has seen a value
 }
 
@@ -137,6 +141,8 @@ func (r *rules) field(t *Type, at place) Field {
 	if t.Has(Seen) {
 		at.origin = t.Facts
 	}
+	at.inNull = at.inNull || t.Has(Nulls|Absent)
+	at.extension = cmp.Or(at.extension, t.Extension)
 	f := Field{Base: t.Base}
 	f.Size = 0
 	isContainer := t.Kind == List || t.Kind == Map || t.Kind == Struct
@@ -222,12 +228,12 @@ func (r *rules) list(f *Field, t *Type, at place) {
 		f.Meaning.AsJSON = true
 		at.inJSON = true
 	}
-	isOuter := isArray && !at.inList && !at.inJSON && t.Extension == ""
+	isOuter := isArray && !at.inList && !at.inJSON && at.extension == ""
 	switch {
-	case t.Size <= 0:
-	case t.Has(Fixed|Tensor) && !t.Has(Varying) && !isNested(t.Extension), at.isDense:
+	case t.Size <= 0 || strings.HasPrefix(at.extension, "datasets."): // which stores tensors as lists of any length
+	case t.Has(Fixed|Tensor) && !t.Has(Varying), at.isDense:
 		f.Size = t.Size
-	case isOuter && r.tensors && t.Has(Seen):
+	case isOuter && r.tensors && t.Has(Seen) && (t.Has(Made) || !at.inNull): // a fill leaves the source's null lists empty
 		f.Size = t.Size
 		f.Meaning.Varies = true
 	}
@@ -249,16 +255,12 @@ func (r *rules) list(f *Field, t *Type, at place) {
 	}
 }
 
-// isNested reports whether an extension type stores tensors as lists of any length, as datasets does.
-func isNested(extension string) bool {
-	return extension != "" && extension != "arrow.fixed_shape_tensor"
-}
-
 // fields sets the types in a Struct or a Map.
 func (r *rules) fields(f *Field, t *Type, at place) {
 	f.Meaning.AsJSON = !at.inJSON && !at.inList && (t.Has(AsJSON) || t.Kind == Map && t.Has(Made))
 	f.Meaning.AsBytes = t.Has(AsBytes) && len(t.Of) == 2 && t.Of[0].Name == "bytes" && t.Of[0].Kind == Bytes && t.Of[1].Name == "path"
 	within := place{inList: at.inList || t.Kind == Map, inJSON: at.inJSON || f.Meaning.AsJSON || t.Kind == Map, origin: at.origin}
+	within.inNull, within.extension = at.inNull, at.extension
 	for i := range t.Of {
 		own := &t.Of[i]
 		field := r.field(own, within)

@@ -91,7 +91,8 @@ func (t Type) withBooleansAsNumbers() Type {
 func clash(old, now Type) error {
 	a, b := old.innermost(), now.innermost()
 	isNumeric := func(t *Type) bool { return t.Kind == Number || t.Kind == Bool || !t.Has(Seen) }
-	if isNumeric(a) && isNumeric(b) && !slices.Equal(old.innerShape(), now.innerShape()) {
+	hasShapes := old.Kind == now.Kind || old.Has(Tensor) || now.Has(Tensor)
+	if hasShapes && isNumeric(a) && isNumeric(b) && !slices.Equal(old.innerShape(), now.innerShape()) {
 		const text = "column %q has the shape %v, and %v before: only the first dimension may differ. Make the others equal, or return PIL images"
 		return fmt.Errorf(text, old.Name, now.shape(), old.shape())
 	}

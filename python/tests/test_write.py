@@ -121,8 +121,8 @@ def test_data_frame(tmp_path):
     pandas = pytest.importorskip("pandas")
     frame = pandas.DataFrame({"x": [1.5, np.nan], "dtype": pandas.Categorical(["a", None]), "ok": [True, False]})
     shardfeed.write(tmp_path / "a", frame)
-    assert read(tmp_path / "a").to_pydict() == {"x": [1.5, None], "dtype": ["a", None], "ok": [1, 0]}
-    assert read(tmp_path / "a")["ok"].type == pa.uint8()
+    assert read(tmp_path / "a").to_pydict() == {"x": [1.5, None], "dtype": ["a", None], "ok": [True, False]}
+    assert read(tmp_path / "a")["ok"].type == pa.bool_()
     shardfeed.write(tmp_path / "b", frame["ok"])
     assert read(tmp_path / "b").to_pydict() == {"0": [1, 0]}
 
@@ -209,12 +209,13 @@ def test_map_style(tmp_path, workers):
         (pa.table({"x": [1]})[:0], "no rows"),
         (pa.table([[1], [2]], names=["x", "x"]), "the table: .*two columns"),
         ([{"x": 1}, {"x": {1}}], "row 1: column 'x': it is a set"),
-        ([{"x": 1}, {"x": "a"}], "row 1: column 'x' is text, and int64 before"),
-        (({"x": "a" if i < 99 else b"a"} for i in range(200)), "row 99: column 'x' is bytes, and text before"),
+        ([{"x": 1}, {"x": "a"}], "row 1: column .x. is text, and int64 before"),
+        (({"x": "a" if i < 99 else b"a"} for i in range(200)), "row 99: column .x. is bytes, and text before"),
         (({"x": 1 if i < 128 else "a"} for i in range(200)), 'row 128: column "x" is text, and int64 before'),
-        ([{"x": 1}, {"y": 1}], r"row 1: its columns are \['y'\]"),
+        ([{"x": 1}, {}], "row 1: it has no columns"),
+        ([(1, 2)] * 64 + [(1,)], "row 64: its columns are"),
         ([(1, 2), (1,)], "row 1: "),
-        ([np.zeros((2, 3)), np.zeros((2, 4))], "row 1: column '0' has the shape"),
+        ([np.zeros((2, 3)), np.zeros((2, 4))], "row 1: column .0. has the shape"),
         ([{"x": {"y": 1j}}], "row 0: column 'x': it has a complex"),
         ({"x": [1, 2], "y": [1]}, "differ in length"),
     ],

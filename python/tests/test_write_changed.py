@@ -49,7 +49,7 @@ def test_a_list_that_only_begins_alike_loses_its_type(tmp_path):
 
 
 def test_an_untouched_column_keeps_values_that_its_stored_type_lacks(tmp_path):
-    from shardfeed._writing.column_types import Kept
+    from shardfeed._writing.released.column_types import Kept
 
     assert Kept({"n": "uint8"}, {}).typed("n", numpy.array([1, -1])).tolist() == [1, -1]
 

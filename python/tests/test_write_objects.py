@@ -5,7 +5,8 @@ from datetime import date
 
 import pytest
 
-from shardfeed._writing import blocks, columns, tagged
+from shardfeed._writing import tagged
+from shardfeed._writing.released import blocks, columns
 
 KEYS = ["a", "b", "a.b", "", "bytes", "path", "$$border", "__exact__", 1]
 SCALARS = [None, True, 1, 2**70, 0.5, float("nan"), "", "é\n", "x" * 31, "x" * 32, ',{"$$border":[]},']

@@ -135,10 +135,10 @@ def test_no_integer_is_rounded(tmp_path, mode, values):
 @pytest.mark.parametrize(
     "values, problem",
     [
-        ([np.array([2**64 - 1], np.uint64), [0.5]], "row 0.*round the integer 18446744073709551615"),
+        ([np.array([2**64 - 1], np.uint64), [0.5]], "row 1.*round the integer 18446744073709551615"),
         ([np.uint64(1), -1], "int64, and uint64 before"),
         ([np.uint64(1)] * 64 + [-1], "int64, and uint64 before"),
-        ([[], 1], "row 0: column 'x' is an empty list"),
+        ([[], 1], "row 1: column .x. is int64, and a list before"),
     ],
 )
 def test_values_without_a_common_type(tmp_path, values, problem):

@@ -160,7 +160,7 @@ def test_a_resume_refuses_an_input_that_gives_fewer_rows(monkeypatch):
     monkeypatch.setenv("FAILS_AT", "130")
     with pytest.raises(ZeroDivisionError):
         shardfeed.write("out", range(200), transform=cut, rows_per_shard=110, num_workers=0, resume=True)
-    Path(".out.writing/0/1/log").unlink()
+    Path(".out.writing/0/1/saved").unlink()
     monkeypatch.setenv("COUNT", "5")
     monkeypatch.setenv("FAILS_AT", "-1")
     with pytest.raises(ValueError, match="row 100 gave more than 10 rows before"):

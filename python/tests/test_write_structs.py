@@ -33,7 +33,7 @@ def test_fields_keep_their_types(tmp_path, file, source, transform):
     assert types_of(tmp_path / "out") == ["float32", "int8"]
     assert Dataset(tmp_path / "out")[0] == Dataset(file)[0]
     with pa.ipc.open_file(min((tmp_path / "out").glob("*.arrow"))) as shard:
-        assert shard.schema.field("s.c.d").type.value_type == pa.uint16()
+        assert shard.schema.field("s").type["c"].type["d"].type.value_type == pa.uint16()
 
 
 def test_a_late_change_widens_the_field(tmp_path, file):

@@ -79,7 +79,7 @@ def first_batch(path, **options):
 def test_rows_come_back(tmp_path, rows_per_shard):
     shardfeed.write(tmp_path / "a", iter(rows()), rows_per_shard=rows_per_shard)
     assert_same(Dataset(tmp_path / "a"), rows())
-    assert json.loads((tmp_path / "a/index.json").read_text())["version"] == 1
+    assert json.loads((tmp_path / "a/index.json").read_text())["version"] == 2
 
 
 def test_parts_and_copies(tmp_path):
@@ -160,7 +160,7 @@ def test_datasets_reads_the_shards(tmp_path):
     datasets = pytest.importorskip("datasets")
     shardfeed.write(tmp_path / "a", rows([name for name in VALUES if name != "huge"]), rows_per_shard=100)  # its JSON parser stops at 64 bits
     loaded = datasets.load_dataset("arrow", data_files=str(tmp_path / "a/*.arrow"), cache_dir=str(tmp_path / "cache"), split="train")
-    assert (len(loaded), loaded[199]["meta.url"]) == (ROWS, "u" * 199)
+    assert (len(loaded), loaded[199]["meta"]["url"]) == (ROWS, "u" * 199)
 
 
 @pytest.mark.parametrize(

@@ -16,6 +16,7 @@ value, which Python encodes.
 
 from __future__ import annotations
 
+import inspect
 import pickle
 import sys
 from collections.abc import Callable, Collection, Mapping
@@ -114,7 +115,8 @@ class _Snapshots(pickle.Pickler):
 
     def reducer_override(self, value: Any) -> Any:
         kind = type(value)
-        if kind.__module__.partition(".")[0] in _KNOWN and (self._takes_arrays or kind is not numpy.ndarray):
+        is_known = kind.__module__.partition(".")[0] in _KNOWN and (self._takes_arrays or kind is not numpy.ndarray)
+        if is_known or inspect.isroutine(value):  # such as the function that unpickles a known value
             return NotImplemented
         original = originals.unchanged(value)
         if original is None:

@@ -15,10 +15,12 @@ import numpy
 
 from .._batches.step import Step
 from .._data.dataset import Dataset, concat, is_plain
+from .._data.files import Files
 from .._data.stream import Stream
 from .._feed.calls import ColumnInfo
 from .._loading.loader import Loader
 from .._loading.stepper import Stepper
+from .._options.reading import config_of
 from .._workers.copies import Tracking, source_row
 from .._workers.copying import copy_row
 from . import fingerprint, series
@@ -227,7 +229,7 @@ class CountedFiles(Source):
         self._stepper = stepper
         self.options = {f"the source's option {name}": repr(value) for name, value in stepper.options.items()}
         self.skip_bad = stepper.skip_bad
-        self.changes_images = "images" in stepper.options
+        self.changes_images = _changes_images(self.data._files)
         self.stored, self.classes = stepper.table["stored"], self.data.categories
 
     def sample(self) -> object:
@@ -252,7 +254,7 @@ class UncountedFiles(Source):
 
             self.indexed = scanning.SentRows()
             self.iterable = SequentialRows(scanning.ShareRows(share), None)
-        self.changes_images = any("images" in group.files.options for group in share.groups)
+        self.changes_images = any(_changes_images(group.files) for group in share.groups)
         self.skip_bad = share.skip_bad
         self.stored, self.classes = share.columns.stored, share.columns.classes
         if division is not None:
@@ -441,6 +443,10 @@ class Iterated(Source):
     def steps(self, span: range, stepper: Stepper) -> Generator[Step, None, None]:
         for number, (positions, rows) in enumerate(self.iterable.read(span)):
             yield Step(0, number, list(map(_SentRow, positions, rows)), 0, False, positions)
+
+
+def _changes_images(files: Files) -> bool:
+    return any("Images" in config_of(each.options) for each in (files, *files.leaves()))
 
 
 def _refuse_names(options: SourceOptions) -> None:

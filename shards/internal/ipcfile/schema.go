@@ -26,7 +26,7 @@ type Column struct {
 	Field batch.Field
 	Kind  Kind
 	Unit  time.Duration // of times, or 0
-	// Recorded says that Unit is from the metadata of our shards, and not from the type.
+	// Recorded says that Unit is that of our own shards, which earlier releases didn't store.
 	Recorded bool
 	// Fill is the value that replaces nulls. Without it, nulls are an error. Null
 	// rows of ragged columns become empty.
@@ -129,6 +129,7 @@ type partialColumn struct {
 	levels []level
 	sizes  []int // of the next lists, from the metadata; 0 if a size varies
 	extra  bool
+	typed bool // see value.Meaning
 	err    error // why it can't be read
 }
 
@@ -154,6 +155,7 @@ func (s *schema) add(t table, p partialColumn) error {
 	}
 	meaning := value.ParseMeaning(string(valueOf(t, metaOf, MeaningKey)))
 	p.extra = p.extra || meaning.Hidden
+	p.typed = p.typed || meaning.Typed
 	if meaning.AsJSON {
 		s.append(p, Column{}, fmt.Errorf("%w: it becomes JSON", ErrEncoding))
 		return s.skip(t, len(p.levels))
@@ -247,6 +249,7 @@ func (s *schema) addValues(t table, p partialColumn, last level) {
 		column.Kind = Number
 	}
 	column.Field.Type, column.Unit = typ, unitOf(t)
+	column.Recorded = p.typed && column.Unit != 0
 	if column.Unit == 0 && column.Kind == Number {
 		column.Unit = s.Unit(p.name)
 		column.Recorded = column.Unit != 0

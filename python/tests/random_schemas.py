@@ -1,0 +1,123 @@
+"""Random Arrow types, nested to some depth, with random values."""
+
+import io
+from datetime import date, timedelta
+from decimal import Decimal
+from typing import Any, Callable, NamedTuple
+
+import numpy as np
+import pyarrow as pa
+from PIL import Image
+
+
+class Kind(NamedTuple):
+    type: Any
+    draw: Callable  # takes a random.Random, and returns a value that pyarrow.array takes
+    feature: Any = None  # of datasets, if the type doesn't tell it
+
+
+def integers(kind):
+    info = np.iinfo(kind.to_pandas_dtype())
+    return Kind(kind, lambda r: r.choice([0, 1, 7, int(info.min), int(info.max), r.randint(int(info.min), int(info.max))]))
+
+
+def floats(kind):
+    as_stored = kind.to_pandas_dtype()
+    return Kind(kind, lambda r: as_stored(r.choice([0.1, 1, -0.0, r.uniform(-100, 100), float("inf"), float("nan")])))
+
+
+def decimals(kind):
+    most = 10 ** min(kind.precision, 18) - 1
+    return Kind(kind, lambda r: Decimal(r.choice([0, 5, most, r.randint(-most, most)])).scaleb(-kind.scale))
+
+
+def counts(kind, most):
+    return Kind(kind, lambda r: r.randrange(most))
+
+
+def image(r):
+    file = io.BytesIO()
+    mode, kind = r.choice([("RGB", "JPEG"), ("L", "PNG"), ("RGBA", "PNG")])
+    Image.new(mode, (r.randint(1, 5), 3), r.randrange(200)).save(file, kind)
+    return {"bytes": file.getvalue(), "path": r.choice([None, f"{r.randrange(99)}.{kind}"])}
+
+
+def text(r):
+    return r.choice(["", "a", 'é"\n\\', "long " * r.randrange(20)])
+
+
+FILE = pa.struct([("bytes", pa.binary()), ("path", pa.string())])
+OF_JSON = [
+    Kind(pa.int64(), lambda r: r.choice([0, 1, r.randrange(-(2**62), 2**62)])),
+    Kind(pa.float64(), lambda r: r.choice([0.5, 1.0, 1e-7, r.uniform(-1e9, 1e9)])),
+    Kind(pa.bool_(), lambda r: r.random() < 0.5),
+    Kind(pa.string(), text),
+]
+SCALARS = [
+    *OF_JSON,
+    *(integers(getattr(pa, f"{sign}int{bits}")()) for sign in ("", "u") for bits in (8, 16, 32, 64)),
+    *map(floats, [pa.float16(), pa.float32(), pa.float64()]),
+    *map(decimals, [pa.decimal128(5, 2), pa.decimal128(38, 0), pa.decimal128(18, 9), pa.decimal256(50, 3)]),
+    counts(pa.timestamp("s"), 2**31),
+    counts(pa.timestamp("ms", "UTC"), 2**41),
+    counts(pa.timestamp("us", "Europe/Berlin"), 2**50),
+    counts(pa.timestamp("ns", "+05:30"), 2**60),
+    counts(pa.duration("s"), 10**6),
+    counts(pa.duration("ns"), 10**15),
+    counts(pa.time32("ms"), 86_400_000),
+    counts(pa.time64("ns"), 86_400 * 10**9),
+    Kind(pa.date32(), lambda r: date(1960, 1, 1) + timedelta(r.randrange(30_000))),
+    Kind(pa.date64(), lambda r: date(1960, 1, 1) + timedelta(r.randrange(30_000))),
+    Kind(pa.large_string(), text),
+    Kind(pa.binary(), lambda r: r.randbytes(r.randrange(40))),
+    Kind(pa.binary(3), lambda r: r.randbytes(3)),
+    Kind(pa.null(), lambda r: None),
+    Kind(pa.int64(), lambda r: r.randrange(3), {"_type": "ClassLabel", "names": ["a", "b", "c"]}),
+    Kind(FILE, image, {"_type": "Image"}),
+    Kind(FILE, lambda r: {"bytes": r.randbytes(50), "path": "a.wav"}, {"_type": "Audio", "sampling_rate": 8000, "decode": False}),
+]
+DICTIONARY = Kind(pa.dictionary(pa.int8(), pa.string()), lambda r: r.choice("pqr"))
+
+
+def with_nulls(kind):
+    return kind._replace(draw=lambda r: None if r.random() < 0.2 else kind.draw(r))
+
+
+def feature_of(kind):
+    """Return the feature of datasets for a kind, or None if it has none."""
+    import datasets
+
+    try:
+        return kind.feature or datasets.Features.from_arrow_schema(pa.schema({"x": kind.type})).to_dict()["x"]
+    except (ValueError, NotImplementedError):
+        return None
+
+
+def draw_kind(r, is_json, depth=0, in_fixed=False):
+    """Return a kind that JSON holds, or any. Parquet holds no nulls in lists of a fixed size."""
+    shape = r.choice(["scalar"] * (1 + 2 * depth) + ["list", "struct"] + ["fixed", "map"] * (not is_json)) if depth < 3 else "scalar"
+    in_fixed = in_fixed or shape == "fixed"
+
+    def inner():
+        return draw_kind(r, is_json, depth + 1, in_fixed)
+
+    if shape == "scalar":
+        kind = r.choice(OF_JSON if is_json else SCALARS + [DICTIONARY] * (depth == 0))
+    elif shape == "list":
+        item = inner()
+        of = r.choice([pa.list_, pa.list_, pa.large_list]) if item.feature is None and not is_json else pa.list_
+        kind = Kind(of(item.type), lambda r: [item.draw(r) for _ in range(r.randrange(4))], item.feature and [item.feature])
+    elif shape == "fixed":
+        item = r.choice([kind for kind in SCALARS if kind.feature is None and kind.type != pa.null()])
+        kind = Kind(pa.list_(item.type, 2), lambda r: [item.draw(r), item.draw(r)])
+    elif shape == "map":
+        item = r.choice([kind for kind in SCALARS if kind.feature is None])
+        kind = Kind(pa.map_(pa.string(), item.type), lambda r: [(key, item.draw(r)) for key in "xyz"[: r.randrange(4)]])
+    else:
+        fields = {name: inner() for name in r.sample("abcd", r.randint(1, 3))}
+        features = {name: feature_of(field) for name, field in fields.items()} if any(field.feature for field in fields.values()) else None
+        if features is not None and None in features.values():
+            return draw_kind(r, is_json, depth, in_fixed)
+        kind = Kind(pa.struct({name: field.type for name, field in fields.items()}), lambda r: {name: field.draw(r) for name, field in fields.items()}, features)
+    has_fixed = "fixed_size_list" in str(kind.type)
+    return with_nulls(kind) if r.random() < 0.3 and not has_fixed else kind
