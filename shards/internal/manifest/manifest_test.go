@@ -98,8 +98,8 @@ func TestRead(t *testing.T) {
 	for _, tt := range []struct{ name, old, new, want string }{
 		{"no JSON", `{`, `[`, "malformed: "},
 		{"more after the end", "]\n}\n", "]\n}\n{}", "malformed: "},
-		{"another version", `"version": 1`, `"version": 2`, "version 2: this program reads version 1"},
-		{"no version", `"version": 1,`, ``, "version 0: this program reads version 1"},
+		{"another version", `"version": 1`, `"version": 3`, "version 3: this program reads versions 1 and 2"},
+		{"no version", `"version": 1,`, ``, "version 0: this program reads versions 1 and 2"},
 		{"an unknown key", `"rows": 10`, `"rows": 10, "cols": 1`, `malformed: json: unknown field "cols"`},
 		{"an unknown type", `"int64"`, `"int65"`, `malformed: batch: "int65" is not a type of values`},
 		{"a column without a name", `"name": "label"`, `"name": ""`, "schema: batch: a column has no name"},

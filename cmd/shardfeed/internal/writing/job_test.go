@@ -58,6 +58,38 @@ func blockOf(first, end int) (b rowBatch) {
 	return b
 }
 
+// appendBlock appends the rows of a batch as a block of tuples.
+func appendBlock(out []byte, b rowBatch) ([]byte, error) {
+	h := header{sourceRows: b.sourceRows, Tuples: true}
+	var data []byte
+	for i, c := range b.Data {
+		piece := sentPiece{Kind: "number", Type: c.Type, Shape: c.Shape, Rows: c.Rows, Array: true}
+		h.Columns = append(h.Columns, sentColumn{Name: b.Columns[i].Name, Pieces: []sentPiece{piece}})
+		data = slices.Concat(data, batch.Values("", c.Offsets).Data, c.Data)
+	}
+	text, err := json.Marshal(h)
+	text = bytes.Replace(text, []byte(`"probe":null,`), nil, 1)
+	return slices.Concat(out, text, []byte("\n"), data), err
+}
+
+// jobVersion is the version of all jobs of a test.
+var jobVersion = typedVersion
+
+// inVersions runs a test with each version of a job.
+func inVersions(t *testing.T, test func(t *testing.T)) {
+	jobVersion = releasedVersion
+	t.Run("released", test)
+	jobVersion = typedVersion
+	t.Run("typed", test)
+}
+
+// bytesOf returns the size of the input for the first rows of the source.
+func bytesOf(rows int) int {
+	p := python{Job: Job{Parts: inputRows / rows, Version: jobVersion}, rows: 7}
+	_ = p.send(0) // a later use shows the error
+	return p.input.Len()
+}
+
 // python answers a status with the rest of a part, in batches of some rows, and dies after some bytes.
 type python struct {
 	Job
@@ -84,10 +116,14 @@ func (p *python) send(used int) (err error) {
 	if p.blockOf == nil {
 		p.blockOf = blockOf
 	}
+	appendTo := appendBlock
+	if p.isReleased() {
+		appendTo = func(out []byte, b rowBatch) ([]byte, error) { return b.appendTo(out) }
+	}
 	var input []byte
 	end := (p.Part + 1) * inputRows / p.Parts
 	for row := p.Part*inputRows/p.Parts + used; row < end && err == nil; row += p.rows {
-		input, err = p.blockOf(row, min(row+p.rows, end)).appendTo(input)
+		input, err = appendTo(input, p.blockOf(row, min(row+p.rows, end)))
 	}
 	p.input.Write(append(input, "{}\n"...))
 	return err
@@ -95,15 +131,17 @@ func (p *python) send(used int) (err error) {
 
 func (p python) run(t *testing.T, out string) error {
 	p.rows, p.bytes = cmp.Or(p.rows, 7), cmp.Or(p.bytes, 1e6)
+	p.Version = jobVersion
 	request := map[string]Job{"job": p.Job}
 	if p.temporary {
+		p.Version = typedVersion
 		request = nil
 		if err := p.send(0); err != nil {
 			return err
 		}
 	}
 	input := io.MultiReader(line(request), io.LimitReader(&p.input, int64(p.bytes)))
-	return Write(t.Context(), out, p.rowsPerShard, input, &p)
+	return Write(t.Context(), out, p.rowsPerShard, input, &p, nil)
 }
 
 func (p python) mustRun(t *testing.T, out string) {
@@ -167,10 +205,12 @@ func newBucket(t *testing.T) (destination, *testserver.Bucket) {
 	}}, b
 }
 
-// inBoth runs a test with folders, and with a store.
+// inBoth runs a test with folders, and with a store, in each version.
 func inBoth(t *testing.T, test func(t *testing.T, newPlace func(*testing.T) destination)) {
-	t.Run("folder", func(t *testing.T) { test(t, newFolder) })
-	t.Run("store", func(t *testing.T) { test(t, newStore) })
+	inVersions(t, func(t *testing.T) {
+		t.Run("folder", func(t *testing.T) { test(t, newFolder) })
+		t.Run("store", func(t *testing.T) { test(t, newStore) })
+	})
 }
 
 // checked compares the rows of an output with the source, and returns its shards in their order.
@@ -229,15 +269,19 @@ func planned(seed string) job.Fingerprint {
 	return job.Fingerprint{Plan: map[string]string{"seed": seed}}
 }
 
-// damageLog flips a bit in the log of a folder, if there is one.
+// damageLog flips a bit in a file that keeps the rows of a folder's open table, if there is one.
 func damageLog(t *testing.T, out string, random *rand.Rand) {
 	logs, _ := filepath.Glob(filepath.Join(filepath.Dir(out), "*/0/*", logName))
+	if saved, _ := filepath.Glob(filepath.Join(filepath.Dir(out), "*/0/*/*/saved")); saved != nil {
+		logs, _ = filepath.Glob(filepath.Join(filepath.Dir(saved[0]), "*"))
+	}
 	if logs == nil {
 		return
 	}
-	if data, _ := os.ReadFile(logs[0]); len(data) > 0 {
+	name := logs[random.IntN(len(logs))]
+	if data, _ := os.ReadFile(name); len(data) > 0 {
 		data[random.IntN(len(data))] ^= 4
-		if err := os.WriteFile(logs[0], data, 0o666); err != nil {
+		if err := os.WriteFile(name, data, 0o666); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -255,7 +299,7 @@ func TestResume(t *testing.T) {
 			python{Job: job, rows: inputRows}.mustRun(t, whole.out)
 			for range 2 {
 				p := newPlace(t)
-				most := 500
+				most := bytesOf(30)
 				for tries := 0; ; tries++ {
 					err := python{Job: job, rows: 1 + random.IntN(12), bytes: 1 + random.IntN(most)}.run(t, p.out)
 					if err == nil {
@@ -381,7 +425,10 @@ func TestNoRows(t *testing.T) {
 func TestDriver(t *testing.T) {
 	inBoth(t, func(t *testing.T, newPlace func(*testing.T) destination) {
 		p, ctx := newPlace(t), t.Context()
-		begin := func(j Job) error { return Begin(ctx, p.out, line(j), io.Discard) }
+		begin := func(j Job) error {
+			j.Version = jobVersion
+			return Begin(ctx, p.out, line(j), io.Discard)
+		}
 		part := func(j Job, i int) python {
 			j.Part, j.Driven, j.Resume, j.rowsPerShard = i, true, true, 5
 			j.Classes = map[string][]string{"x": {"a", "b"}}
@@ -445,7 +492,7 @@ func TestDriver(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer table.Close()
-		if got := table.Columns()[0].Classes; len(got) != 2 { // the first shard was written again
+		if got := table.Columns()[0].Classes; jobVersion == releasedVersion && len(got) != 2 { // the first shard was written again
 			t.Errorf("the classes are %q", got)
 		}
 	})

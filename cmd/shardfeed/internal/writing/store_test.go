@@ -13,7 +13,9 @@ import (
 )
 
 // A second attempt runs when the first has got its status. It ends early, or finishes its part.
-func TestDoubledAttempt(t *testing.T) {
+func TestDoubledAttempt(t *testing.T) { inVersions(t, testDoubledAttempt) }
+
+func testDoubledAttempt(t *testing.T) {
 	other := func(first, end int) rowBatch {
 		b := blockOf(first, end)
 		if b.Rows > 0 {
@@ -22,7 +24,7 @@ func TestDoubledAttempt(t *testing.T) {
 		return b
 	}
 	for _, parts := range []int{1, 2} {
-		for _, bytes := range []int{700, 0} {
+		for _, bytes := range []int{bytesOf(30), 0} {
 			for _, differs := range []bool{false, true} {
 				p, job := newStore(t), Job{Parts: parts, Resume: true, rowsPerShard: 5}
 				first := python{Job: job, before: func(status) { _ = python{Job: job, bytes: bytes}.run(t, p.out) }}
@@ -43,14 +45,16 @@ func TestDoubledAttempt(t *testing.T) {
 	}
 }
 
-func TestGivingUp(t *testing.T) {
+func TestGivingUp(t *testing.T) { inVersions(t, testGivingUp) }
+
+func testGivingUp(t *testing.T) {
 	p, job := newStore(t), Job{Parts: 1, rowsPerShard: 5}
 	giveUp := func(s status) {
 		if err := os.WriteFile(s.GiveUp, nil, 0o666); err != nil {
 			t.Error(err)
 		}
 	}
-	if err := (python{Job: job, bytes: 700, before: giveUp}).run(t, p.out); !errors.Is(err, errIncomplete) {
+	if err := (python{Job: job, bytes: bytesOf(30), before: giveUp}).run(t, p.out); !errors.Is(err, errIncomplete) {
 		t.Fatal(err)
 	}
 	p.checkEmpty(t)
@@ -65,7 +69,7 @@ func TestGivingUp(t *testing.T) {
 	checkRefused(t, python{Job: job, blockOf: renamed}.run(t, p.out), "the same columns")
 	p.checkEmpty(t)
 
-	if err := (python{Job: job, bytes: 700}).run(t, p.out); !errors.Is(err, errIncomplete) { // as after a kill
+	if err := (python{Job: job, bytes: bytesOf(30)}).run(t, p.out); !errors.Is(err, errIncomplete) { // as after a kill
 		t.Fatal(err)
 	}
 	if got := p.overviewOf(t).Progress[0]; got.Rows == 0 || got.Rows%5 != 0 || got.Done {

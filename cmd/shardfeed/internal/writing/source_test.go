@@ -8,10 +8,10 @@ import (
 // A resume starts at the row of the source that the totals of the stored rows name.
 func TestSplitKeepsTheRowsOfTheSource(t *testing.T) {
 	// Seven rows of the source give 0, 1, 0, 2, 0, 1 and 1 rows.
-	whole := rowBatch{Rows: 5, Dropped: []int{0, 2, 5}, Continued: []int{1}}
+	whole := sourceRows{Rows: 5, Dropped: []int{0, 2, 5}, Continued: []int{1}}
 	sources := []int{1, 3, 3, 5, 6}
 	for n := 1; n < whole.Rows; n++ {
-		head, tail := whole.split(n)
+		head, tail := whole.splitAt(n)
 		var got []int
 		for row := range head.Rows {
 			got = append(got, head.sourceRow(row))
