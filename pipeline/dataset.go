@@ -196,7 +196,7 @@ type Bucketing struct {
 // above Size is an error. Batches get an attention_mask only if they have the column input_ids.
 func (d Dataset) BucketBy(b Bucketing) Dataset {
 	d = d.refusingStreams("bucket", "pack it, or pad its batches")
-	return d.then(view.Copied, func(s *view.Set) (*view.Set, error) { return s.Bucket(view.Bucketing(b)) })
+	return d.then(view.Bucketed, func(s *view.Set) (*view.Set, error) { return s.Bucket(view.Bucketing(b)) })
 }
 
 const splitStreams = "make a stream of the files for each part"

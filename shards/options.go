@@ -44,11 +44,16 @@ type Options struct {
 	// LooseFill suits values such as the medians of a whole table. Fill and FillText may then
 	// name columns that aren't read, and named columns become float64 like those of "*".
 	LooseFill bool
-	// Pad has a value for columns whose rows are lists of different lengths, by name. Their
-	// rows get the length of the longest in the batch, and the value fills the others.
+	// Pad has a value for columns whose rows are lists, by name. Their rows get the length of
+	// the longest in the batch, and the value fills the others. A column of a fixed shape that it
+	// names is read as lists.
 	Pad map[string]float64
-	// MaxLength truncates longer lists of numbers. 0 means no limit.
+	// MaxLength truncates longer lists of numbers, also those of Table.OneLength. It leaves other
+	// columns of a fixed shape alone, unless Pad or Lists names them. 0 means no limit.
 	MaxLength int
+	// Lists names columns of a fixed shape that are read as ragged ones, without padding. The name
+	// "*" stands for those of Table.OneLength. Other names have no effect.
+	Lists []string
 	// Checksums makes Open read all files and compare them with the checksums in
 	// index.json. Open fails if there are none.
 	Checksums bool
@@ -216,7 +221,7 @@ func (o Options) namesSpaces() bool {
 // reading returns the options that say how to read shards.
 func (o Options) reading() mapped.Options {
 	return mapped.Options{
-		Selection: schema.Selection{Columns: o.Columns, Matrices: o.Matrices, Fill: o.Fill, FillText: o.FillText, LooseFill: o.LooseFill, Pad: o.Pad, MaxLength: o.MaxLength, Nulls: o.Nulls, Whole: o.Whole},
+		Selection: schema.Selection{Columns: o.Columns, AsLists: o.Lists, Matrices: o.Matrices, Fill: o.Fill, FillText: o.FillText, LooseFill: o.LooseFill, Pad: o.Pad, MaxLength: o.MaxLength, Nulls: o.Nulls, Whole: o.Whole},
 		Checksums: o.Checksums,
 		Alloc:     o.Alloc,
 		Types:     o.Types,

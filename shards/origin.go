@@ -109,6 +109,7 @@ func (o Options) describe() string {
 	o.CopyFiles = false
 	o.KeepDownloads = false
 	o.Checksums = false
+	o.Lists = nil
 	o.Snapshot = nil
 	o.Timeout = 0
 	var set []string

@@ -138,6 +138,11 @@ func (t *Table) Categories() map[string][]string { return t.categories }
 // names down to the field, and "" for each list between them: {"messages", "", "role"}.
 func (t *Table) Paths() map[string][]string { return t.rows.Paths() }
 
+// OneLength returns the columns that were written as lists, which all happened to have one length.
+// They have a fixed shape, unless Options.Pad, MaxLength or Lists applies to them. The caller must not
+// change the result.
+func (t *Table) OneLength() []string { return t.rows.OneLength() }
+
 // Nulls returns the number of nulls in each column, if Options.Nulls is set. It returns
 // nil if some rows aren't decoded yet.
 func (t *Table) Nulls() []int { return t.rows.Nulls() }

@@ -71,14 +71,25 @@ func (s *Set) bucketByTokens(b Bucketing) (*Set, error) {
 
 // openLengths chooses the column that buckets are sorted by.
 func (t *table) openLengths(column string) error {
+	columns := slices.Clone(t.Columns())
+	if files, ok := t.Table.(*shards.Table); ok {
+		for i, c := range columns {
+			if c.Kind == "value" && slices.Contains(files.OneLength(), c.Name) { // batches have it as lists
+				columns[i].Kind = "number"
+			}
+		}
+	}
 	fits := isList
-	if column == "" && slices.ContainsFunc(t.Columns(), isRagged) {
+	if column == "" && slices.ContainsFunc(columns, isRagged) {
 		fits = isRagged
 	}
-	err := t.chooseTokens(column, t.Columns(), fits)
+	err := t.chooseTokens(column, columns, fits)
+	if err == nil {
+		column = t.tokens
+	}
 	i := columnIndex(t.Columns(), column)
 	isText := i >= 0 && (t.Columns()[i].Kind == "string" || t.Columns()[i].Kind == "image")
-	if err != nil && t.opts.Whole && column != "" && !isText { // it may be a list only in batches
+	if (err != nil || !isList(t.Columns()[i])) && t.opts.Whole && column != "" && !isText { // it may be a list only in batches
 		var flat Table
 		if flat, err = t.openLists(column); err == nil {
 			t.lengths = flat

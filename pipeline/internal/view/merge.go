@@ -25,6 +25,12 @@ func (r *Reader) describeRows() error {
 			return fmt.Errorf("pipeline: source %d (%s) has buckets of column %q, and source 0 of %q: use the same", t.number, t.name, t.tokens, r.Tokens)
 		}
 	}
+	for i, c := range r.Columns { // a transform or the program's own data may give them a fixed shape
+		isPadded := func(t *table) bool { _, ok := t.opts.Pad[c.Name]; return ok }
+		if isList(c) && slices.ContainsFunc(r.tables, isPadded) {
+			r.Columns[i].Shape = append([]int{-1}, c.Shape[1:]...)
+		}
+	}
 	if r.set.buckets && !r.whole {
 		r.describeBuckets(pad)
 	}

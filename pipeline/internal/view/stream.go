@@ -26,6 +26,9 @@ func OpenStream(cfg stream.Config, length int, use Use) (*Set, error) {
 		t.opts.Pad = nil
 	}
 	reading := &cfg.Options
+	if use < Packed && cfg.Transform == nil { // otherwise Pad is for the columns that the transform makes
+		reading.Lists = withPadded(*reading)
+	}
 	reading.Pad, reading.Alloc = nil, nil
 	if cfg.Foreign {
 		reading.Whole, reading.Nulls = true, true

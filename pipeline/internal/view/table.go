@@ -27,10 +27,11 @@ type Use int
 
 // The uses of a table.
 const (
-	Direct Use = iota // the table's own batches go to the loop, so it pads and allocates them
-	Copied            // a Reader copies its rows into the batches
-	Packed            // only its lists of tokens are read
-	Kept              // Packed, with the columns of Packing.Keep
+	Direct   Use = iota // the table's own batches go to the loop, so it pads and allocates them
+	Copied              // a Reader copies its rows into the batches
+	Bucketed            // Copied, and lists that have one length by chance count as lists
+	Packed              // only its lists of tokens are read
+	Kept                // Packed, with the columns of Packing.Keep
 )
 
 // Table is what the operations need of a leaf. A *shards.Table has it, and so has the program's own data: see own.go.
@@ -107,6 +108,12 @@ type table struct {
 
 // Files opens a table. The caller closes the topmost set.
 func Files(path string, opts shards.Options, use Use) (_ *Set, err error) {
+	if use == Copied || use == Bucketed {
+		opts.Lists = withPadded(opts)
+	}
+	if use == Bucketed {
+		opts.Lists = append(opts.Lists, "*")
+	}
 	t := &table{open: filesAt(path), path: path, name: redact.Path(path), opts: opts, use: use}
 	if opts.Whole && use < Packed { // single rows aren't padded
 		t.opts.Pad, opts.Pad = nil, nil
@@ -124,6 +131,11 @@ func Files(path string, opts shards.Options, use Use) (_ *Set, err error) {
 	t.lengths = t.Table
 	t.opts.Snapshot = t.Table.(*shards.Table).Snapshot() // for openLists
 	return t.set(), nil
+}
+
+// withPadded returns Options.Lists for a table whose rows a Reader pads.
+func withPadded(opts shards.Options) []string {
+	return slices.AppendSeq(slices.Clone(opts.Lists), maps.Keys(opts.Pad))
 }
 
 func (t *table) set() *Set {

@@ -96,6 +96,7 @@ func (d *dataset) table(ctx context.Context, opts Options) (mapped.Reader, error
 		opts.Read.ClassFolders = slices.ContainsFunc(types, func(c format.Column) bool { return len(c.Classes) > 0 })
 	}
 	opts.Read.Photos = format.Photos(types)
+	opts.Read.OneLength = format.OneLength(types)
 	r, err := d.reader(ctx, opts, types)
 	return r, d.offerFileNames(err)
 }

@@ -29,6 +29,8 @@ type Column struct {
 	Path  []string // see ipcfile.Paths
 	Index bool     // whether it is the index of a pandas DataFrame
 	Photo bool     // see value.Meaning
+	// OneLength says that its lists have one length only by chance.
+	OneLength bool
 	// Unsure is set in Part.Columns if some rows may need another type.
 	Unsure bool
 	// Fault says why the column can't be read, and Note how its values were changed. Only a
@@ -93,7 +95,7 @@ func (c Column) Refs() bool {
 
 // Empty returns the column without its rows.
 func (c Column) Empty() Column {
-	return Column{Column: batch.Column{Field: c.Field}, Kind: c.Kind, Unit: c.Unit, Classes: c.Classes, Path: c.Path, Index: c.Index, Photo: c.Photo, Unsure: c.Unsure, Fault: c.Fault, Exact: c.Exact}
+	return Column{Column: batch.Column{Field: c.Field}, Kind: c.Kind, Unit: c.Unit, Classes: c.Classes, Path: c.Path, Index: c.Index, Photo: c.Photo, OneLength: c.OneLength, Unsure: c.Unsure, Fault: c.Fault, Exact: c.Exact}
 }
 
 // Merge returns a type that holds the values of both columns: a wider number, lists of

@@ -24,6 +24,8 @@ type Stored struct {
 	Fault   string        `json:"fault,omitempty"`
 	Note    string        `json:"note,omitempty"`
 	Photo   bool          `json:"photo,omitempty"`
+
+	OneLength bool `json:"one_length,omitempty"`
 }
 
 // Store returns the types of columns. References get the type of their values.
@@ -35,7 +37,7 @@ func Store(columns []Column) (types []Stored) {
 		} else if c.Refs() {
 			c.Type, c.Shape = batch.Uint8, Ragged
 		}
-		types = append(types, Stored{c.Name, c.Type, c.Shape, c.Kind, c.Classes, c.Unit, c.Index, c.Path, c.Unsure, c.Fault, c.Note, c.Photo})
+		types = append(types, Stored{c.Name, c.Type, c.Shape, c.Kind, c.Classes, c.Unit, c.Index, c.Path, c.Unsure, c.Fault, c.Note, c.Photo, c.OneLength})
 	}
 	return types
 }
@@ -50,11 +52,21 @@ func Photos(columns []Column) (names []string) {
 	return names
 }
 
+// OneLength returns the columns whose lists have one length only by chance.
+func OneLength(columns []Column) (names []string) {
+	for _, c := range columns {
+		if c.OneLength && (!c.Ragged() || c.Kind == ipcfile.Value) { // other files may have had other lengths
+			names = append(names, c.Name)
+		}
+	}
+	return names
+}
+
 // Restore returns columns without rows.
 func Restore(types []Stored) (columns []Column) {
 	columns = slices.Grow(columns, len(types))
 	for _, t := range types {
-		c := Column{Kind: t.Kind, Classes: t.Classes, Unit: t.Unit, Index: t.Index, Path: t.Path, Unsure: t.Unsure, Fault: t.Fault, Note: t.Note, Photo: t.Photo}
+		c := Column{Kind: t.Kind, Classes: t.Classes, Unit: t.Unit, Index: t.Index, Path: t.Path, Unsure: t.Unsure, Fault: t.Fault, Note: t.Note, Photo: t.Photo, OneLength: t.OneLength}
 		c.Field = batch.Field{Name: t.Name, Type: t.Type, Shape: t.Shape}
 		columns = append(columns, c)
 	}

@@ -30,10 +30,11 @@ type Converted struct {
 
 // mask is a validity bitmap: a bit is 0 if a value is null.
 type mask struct {
-	bits  []byte
-	first int
-	size  int  // how many of the column's numbers each bit stands for
-	inner bool // whether it belongs to a field or to items, and not to the top-level column
+	bits   []byte
+	first  int
+	size   int  // how many of the column's numbers each bit stands for
+	inner  bool // whether it belongs to a field or to items, and not to the top-level column
+	ofRows bool // whether no list is around it
 }
 
 func (m mask) null(i int) bool {
@@ -82,7 +83,7 @@ func (v *Values) NullWithin(row, values int) bool {
 		return false
 	}
 	begin, end := row, row+1
-	if v.offsets != nil {
+	if v.ragged() {
 		begin, end, _ = v.Row(row)
 	} else if v.Null(row, values) {
 		return false
@@ -103,7 +104,7 @@ func (v *Values) NullsIn(row, values int) value.Nulls {
 	if !v.NullWithin(row, values) {
 		return nil
 	}
-	if v.offsets != nil {
+	if v.ragged() {
 		row, _, _ = v.Row(row)
 	}
 	return func(first, n int) bool {
@@ -122,6 +123,9 @@ func (v *Values) Stored(begin, end, size int) []byte {
 	if c := v.Converted; c != nil && c.bits {
 		return v.Data[(c.first+begin*size)/8 : (c.first+end*size+7)/8]
 	} else if c != nil && c.stride > 0 {
+		if v.length > 0 {
+			begin, end = begin/v.length, (end+v.length-1)/v.length
+		}
 		return v.Data[begin*c.stride : end*c.stride]
 	} else if v.InFolder() {
 		return nil
@@ -139,6 +143,8 @@ func (v *Values) Copy(dst []byte, begin, end, size int) {
 		for i := range dst {
 			dst[i] = v.Data[(at+i)>>3] >> ((at + i) & 7) & 1
 		}
+	case c != nil && c.stride > 0 && v.length > 0: // the items are the first of one row
+		copy(dst, v.Data[begin/v.length*c.stride+c.offset:])
 	case c != nil && c.stride > 0:
 		for i := range end - begin {
 			copy(dst[i*size:(i+1)*size], v.Data[(begin+i)*c.stride+c.offset:])

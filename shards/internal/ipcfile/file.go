@@ -45,20 +45,21 @@ type File struct {
 	// AllNames returns the columns of the data that the file has some of, for errors. It may be nil.
 	AllNames func() []string
 
-	file     *mmap.File
-	original *mmap.File     // nil if there is none
-	from     *source.File   // that original maps
-	folder   *source.Folder // see SetFolder
-	end      string         // the last bytes of the file
-	features features
-	fields   []field
-	index    []string // see Index
-	paths    Paths
-	meanings map[string]value.Meaning
-	units    map[string]time.Duration
-	tops     []topField
-	total    counts // of all columns, if unknown is nil
-	batches  []batchLocation
+	file      *mmap.File
+	original  *mmap.File     // nil if there is none
+	from      *source.File   // that original maps
+	folder    *source.Folder // see SetFolder
+	end       string         // the last bytes of the file
+	features  features
+	fields    []field
+	index     []string // see Index
+	paths     Paths
+	meanings  map[string]value.Meaning
+	units     map[string]time.Duration
+	oneLength []string // see OneLength
+	tops      []topField
+	total     counts // of all columns, if unknown is nil
+	batches   []batchLocation
 	// unknown says why the columns after a column of an unknown type can't be found.
 	unknown error
 }

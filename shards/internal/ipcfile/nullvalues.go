@@ -4,7 +4,7 @@ package ipcfile
 // arguments are those of NullWithin, which must be true. null may have any length.
 func (v *Values) MarkNulls(row, values int, null []bool) {
 	begin, end := row, row+1
-	if v.offsets != nil {
+	if v.ragged() {
 		begin, end, _ = v.Row(row)
 	}
 	for _, m := range v.Converted.nulls {

@@ -159,8 +159,14 @@ func (s *schema) addPacked(p partialColumn, last level, text []byte) {
 }
 
 // Packed returns the column that has the values of a packed column, and their offset in
-// each of its rows, in bytes. It returns nil for other columns.
-func (c Column) Packed() (rows *Column, offset int) { return c.rows, c.offset }
+// each of its rows, in bytes. It returns nil for other columns, and for those of AsLists, whose rows
+// are copied one by one.
+func (c Column) Packed() (rows *Column, offset int) {
+	if c.length > 0 {
+		return nil, 0
+	}
+	return c.rows, c.offset
+}
 
 // findRows finds the rows of the packed columns. last is the last field of the schema.
 func (f *File) findRows(last table) {

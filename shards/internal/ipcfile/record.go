@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/shardfeed/shardfeed/internal/mmap"
 )
@@ -23,6 +24,8 @@ type Values struct {
 	offsets []byte
 	width   int
 	items   uint64
+
+	length int // of all rows, instead of offsets: see Column.AsLists
 }
 
 // Row returns the first item of row i of a ragged column, and the end of the row.
@@ -34,6 +37,8 @@ func (v *Values) Row(i int) (begin, end int, ok bool) {
 	var from, to uint64
 	if v.width == 4 {
 		from, to = uint64(binary.NativeEndian.Uint32(v.offsets[4*i:])), uint64(binary.NativeEndian.Uint32(v.offsets[4*i+4:]))
+	} else if v.length > 0 {
+		return i * v.length, (i + 1) * v.length, true
 	} else {
 		at := v.offsets[i*v.width:]
 		from, to = binary.NativeEndian.Uint64(at), binary.NativeEndian.Uint64(at[8:])
@@ -85,6 +90,9 @@ func (s *File) Values(k int, columns []Column) (values []Values, rows int, err e
 			v, err := c.values(r)
 			if err != nil {
 				return &columnError{c.Field.Name, err}
+			}
+			if c.length > 0 {
+				v.asLists(c.length)
 			}
 			values = append(values, v)
 		}
@@ -235,6 +243,7 @@ func (w *levelWalk) enter(c *Column, r *record, i int) (buffer int, err error) {
 	m, err := c.nulls(*r, buffer, w.first, w.n, missing, &w.found)
 	if err == nil && m.bits != nil {
 		m.inner = i > 0
+		m.ofRows = !slices.ContainsFunc(c.levels[:i], func(l level) bool { return l.kind != structOf })
 		w.nulls = append(w.nulls, m)
 	}
 	return buffer, err

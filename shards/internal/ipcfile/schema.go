@@ -38,6 +38,7 @@ type Column struct {
 	levels []level
 	tree   *Tree // instead of levels: see File.SetTrees
 	refs   bool  // whether it has references
+	length int   // of its lists, if AsLists has made it ragged
 
 	// If the column is packed, rows has its values, at this offset.
 	rows   *Column
@@ -119,6 +120,7 @@ func (f *File) readSchema(t table) error {
 // ForgetSchema frees the description of the columns. Values that were returned stay valid.
 func (f *File) ForgetSchema() {
 	f.fields, f.tops, f.paths, f.index, f.meanings, f.units = nil, nil, nil, nil, nil, nil
+	f.oneLength = nil
 }
 
 // partialColumn is a column whose outer types have been read.
@@ -187,6 +189,9 @@ func (s *schema) add(t table, p partialColumn) error {
 		p.levels = append(slices.Clip(p.levels), next)
 		return s.addStruct(p, n, child, meaning.AsBytes)
 	case list, largeList, fixedSizeList:
+		if meaning.Varies {
+			s.oneLength = append(s.oneLength, p.name)
+		}
 		if n != 1 {
 			p.fail(fmt.Errorf("malformed: lists of %d types", n))
 			break

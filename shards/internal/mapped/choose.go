@@ -48,6 +48,11 @@ func (t *Table) choose(file *ipcfile.File, files Files) ([]ipcfile.Column, error
 			names, members = append(names, c.Field.Name), append(members, []int{i})
 		}
 	}
+	for i, name := range names {
+		if matrices[name] == nil && t.opts.WantsLists(name, slices.Contains(t.opts.OneLength, name)) {
+			columns[i] = columns[i].AsLists()
+		}
+	}
 	for i := range columns {
 		columns[i].Strict = t.strict
 	}

@@ -25,6 +25,7 @@ type Options struct {
 	schema.Selection
 	ClassFolders bool     // whether the images come from a folder for each class
 	Photos       []string // the columns whose images have come from one
+	OneLength    []string // see ipcfile.File.OneLength
 	Checksums    bool
 	Alloc        batch.Allocator
 	Types        map[string]string       // that the columns should have
@@ -153,6 +154,7 @@ func (t *Table) add(name string, files Files) error {
 	}
 	if len(t.shards) == 1 {
 		t.opts.Photos = append(file.Photos(), t.opts.Photos...)
+		t.opts.OneLength = slices.Concat(file.OneLength(), t.opts.OneLength)
 	}
 	index, err := files.Indexes.Beside(name)
 	if err != nil {

@@ -23,6 +23,7 @@ type Reader interface {
 	// Index returns the columns that were the index of a pandas DataFrame.
 	Index() []string
 	Paths() ipcfile.Paths
+	OneLength() []string
 	Nulls() []int
 	// Null reports whether a column is null in a row, or only some values in the row are.
 	Null(column, row int) (null, within bool, err error)

@@ -125,6 +125,9 @@ func (s *Sparse) Index() []string { return s.head.Index() }
 // Paths is like Reader.Paths.
 func (s *Sparse) Paths() ipcfile.Paths { return s.head.Paths() }
 
+// OneLength is like Reader.OneLength.
+func (s *Sparse) OneLength() []string { return s.head.OneLength() }
+
 // Verify checks the shard that has the columns.
 func (s *Sparse) Verify(ctx context.Context) error { return s.head.Verify(ctx) }
 

@@ -154,6 +154,9 @@ func (t *Table) Columns() []schema.Column { return t.about }
 // Index implements Reader.
 func (t *Table) Index() []string { return t.shards[0].Index() }
 
+// OneLength implements Reader.
+func (t *Table) OneLength() []string { return t.opts.OneLength }
+
 // Close implements Reader.
 func (t *Table) Close() error {
 	t.tuner.stop()

@@ -205,6 +205,12 @@ func (s *Stream) columnsOf(v *survey, u *Unit) (*columns, error) {
 		}
 	}
 	h.reading.Photos = format.Photos(h.types)
+	h.reading.OneLength = format.OneLength(h.types)
+	for i, c := range h.types {
+		if len(c.Shape) > 0 && len(h.reading.Matrices) == 0 && h.reading.WantsLists(c.Name, c.OneLength) { // later files may have other lengths
+			h.types[i].Shape = append([]int{-1}, c.Shape[1:]...)
+		}
+	}
 	if len(h.types) == 0 && h.wanted == nil {
 		return nil, fmt.Errorf("shards: %s: %w", u.path, format.ErrNoValue)
 	}

@@ -15,6 +15,7 @@ import (
 // truncated. shards.Options describes the fields.
 type Selection struct {
 	Columns   []string
+	AsLists   []string
 	Matrices  map[string][]string
 	Fill, Pad map[string]float64
 	FillText  map[string]string
@@ -26,6 +27,16 @@ type Selection struct {
 
 // Nested reports whether Whole leaves the nulls and lists in a kind of column to the caller.
 func (o Selection) Nested(kind string) bool { return o.Whole && (kind == "value" || kind == "json") }
+
+// WantsLists reports whether a column of a fixed shape is read as lists. oneLength says that it has
+// its shape only by chance.
+func (o Selection) WantsLists(column string, oneLength bool) bool {
+	if o.Whole { // single rows have the values that were written
+		return oneLength
+	}
+	_, padded := o.Pad[column]
+	return padded || slices.Contains(o.AsLists, column) || oneLength && (o.MaxLength > 0 || slices.Contains(o.AsLists, Others))
+}
 
 // unnamedIndex matches the names that pandas gives an index without one.
 var unnamedIndex = lazy.Regexp(`^(__index_level_\d+__|Unnamed: 0)$`)

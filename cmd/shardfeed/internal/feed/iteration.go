@@ -160,6 +160,10 @@ func (s *server) read(ctx context.Context, step batch.Step) (b *batch.Batch, err
 	if err != nil {
 		return nil, err
 	}
+	if err := s.checkOneLength(b); err != nil {
+		b.Release()
+		return nil, err
+	}
 	numbers := 8*len(b.Samples) + 8*len(b.Sources)
 	size := len(b.Slab) + numbers
 	var origins []byte
@@ -191,6 +195,23 @@ func (s *server) read(ctx context.Context, step batch.Step) (b *batch.Batch, err
 		copy(to[numbers+8:], origins)
 	}
 	return b, nil
+}
+
+// checkOneLength fails unless the ragged columns that Python gets as tensors have rows of one length.
+// Nulls and other sources may have another.
+func (s *server) checkOneLength(b *batch.Batch) error {
+	for i, f := range b.Layout.Fields() {
+		if !f.Ragged() || !s.table.Columns[i].Pad {
+			continue
+		}
+		offsets := b.Layout.At(b.Slab, i).Offsets
+		for row, offset := range offsets[1:] {
+			if offset-offsets[row] != offsets[1] {
+				return needsPad(f.Name)
+			}
+		}
+	}
+	return nil
 }
 
 // resolve returns the batch of a step without its columns.
@@ -229,7 +250,10 @@ func (s *server) lend(message []byte, id int64, b *batch.Batch) []byte {
 		message = encode(message, int64(at))
 	}
 	for i, f := range b.Layout.Fields() {
-		if f.Ragged() {
+		if f.Ragged() && s.table.Columns[i].Pad { // see checkOneLength
+			_, items := b.Layout.Offsets(f.Name)
+			message = encode(message, 0, int64(items/max(1, len(b.Samples))))
+		} else if f.Ragged() {
 			at, items := b.Layout.Offsets(f.Name)
 			message = encode(message, int64(at), int64(items))
 			if s.table.Columns[i].Kind == "kept" {

@@ -175,6 +175,7 @@ func (r Request) config() (cfg pipeline.Config, err error) {
 	if r.OwnSampler {                                                                  // Python's order isn't known in advance
 		cfg.Order, cfg.Sampler = "", func([]int) (sampler.Order, error) { return sampler.Sequential(0), nil }
 	}
+	cfg.Lists = slices.Sorted(maps.Keys(r.Pad))
 	if cfg.Fill, err = numbers(r.Fill); err == nil {
 		cfg.Pad, err = numbers(r.Pad)
 	}
@@ -219,8 +220,11 @@ func (r Request) describe(p *pipeline.Pipeline) (all []Column, err error) {
 		switch list := c.Ragged() && (c.Kind == "number" || c.Kind == "bool"); {
 		case named && !list:
 			return nil, fmt.Errorf("pad names column %q, whose rows are not lists of different lengths: leave it out", c.Name)
+		case !named && list && p.Table() != nil && slices.Contains(p.Table().OneLength(), c.Name): // max_length has made it ragged
+			all = append(all, Column{Field: c.Field, Kind: c.Kind, Pad: true})
+			continue
 		case !named && list:
-			return nil, fmt.Errorf("the rows of column %q may differ in length, since its type doesn't fix it: pad them with pad={%q: 0}, or get them end to end, with their offsets, with pad={%q: None}; or choose other columns", c.Name, c.Name, c.Name)
+			return nil, needsPad(c.Name)
 		case r.Fill[c.Name] != nil && (c.Kind == "string" || c.Kind == "binary"):
 			return nil, fmt.Errorf("fill has a number for column %q, which has text: use text, as in fill={%q: \"\"}", c.Name, c.Name)
 		}
@@ -232,6 +236,11 @@ func (r Request) describe(p *pipeline.Pipeline) (all []Column, err error) {
 		}
 	}
 	return all, nil
+}
+
+// needsPad returns the error for a column of lists that Request.Pad doesn't name.
+func needsPad(column string) error {
+	return fmt.Errorf("the rows of column %q may differ in length, since its type doesn't fix it: pad them with pad={%q: 0}, or get them end to end, with their offsets, with pad={%q: None}; or choose other columns", column, column, column)
 }
 
 // describeGroups is describe for buckets and packed rows, whose lists are all padded.

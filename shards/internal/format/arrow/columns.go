@@ -37,6 +37,7 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 			c.Path = namesOf(schema.Field(top), c.path[1:])
 		}
 		c.Index = slices.Contains(index, schema.Field(top).Name)
+		c.OneLength = slices.Contains(hints.OneLength(), c.Name)
 		c.Unsure = c.Unsure || c.Unit != 0 && n.Int96
 		if name := n.unsupported[top]; name != "" {
 			c.Column = format.Faulty(c.Name, 0, n.Err(fault.Optionf("column %q: type %s is unsupported: convert it, or name other columns (Options.Columns)", c.Name, name)))
