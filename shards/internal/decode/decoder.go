@@ -161,7 +161,7 @@ func (d *Decoder) write(columns []format.Column) (err error) {
 		types = d.Wanted.Of(types)
 	}
 	if d.w == nil {
-		cfg := mapped.WriterConfig{Stores: d.Wanted.Has, Finish: seal, Volatile: true, Pack: true, Paths: ipcfile.Paths{}, RowsPerShard: d.rowsPerShard, Kinds: map[string]string{}, Classes: map[string][]string{}}
+		cfg := mapped.WriterConfig{Stores: d.Wanted.Has, Finish: seal, Volatile: true, Pack: true, ByteLists: true, Paths: ipcfile.Paths{}, RowsPerShard: d.rowsPerShard, Kinds: map[string]string{}, Classes: map[string][]string{}}
 		for _, c := range types {
 			cfg.Kinds[c.Name], cfg.Classes[c.Name] = string(c.Kind), c.Classes
 			cfg.Paths.Add(c.Name, c.Path)

@@ -76,6 +76,9 @@ type Options struct {
 	Volatile bool
 	// Pack stores small columns side by side.
 	Pack bool
+	// ByteLists stores ragged uint8 of the kind Number as lists, so that they keep that kind. Otherwise
+	// they are binary.
+	ByteLists bool
 	// Refs are columns that have references instead of bytes: see File.SetOriginal.
 	Refs []string
 	// Typed, unless it is nil, replaces Kinds, Classes and Meanings.
@@ -164,6 +167,8 @@ func (w *Writer) setSchema(fields []batch.Field, opts Options) error {
 			column.Metadata = arrow.NewMetadata([]string{refsKey}, []string{string(kind)})
 		case kind == Bool && f.Type == batch.Uint8:
 			column.Type = nested(f, arrow.FixedWidthTypes.Boolean)
+		case kind == Number && opts.ByteLists:
+			column.Type = nested(f, Numbers[f.Type])
 		case kind == Value:
 			column.Metadata = arrow.NewMetadata([]string{valueKey}, []string{"1"})
 		case kind == Image && column.Type == arrow.BinaryTypes.Binary:

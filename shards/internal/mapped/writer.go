@@ -27,12 +27,13 @@ type WriterConfig struct {
 	Classes                    map[string][]string
 	Meanings                   map[string]string
 
-	Volatile bool     // whether the table can be made again, so that nothing is synced to disk
-	Pack     bool     // whether small columns are stored side by side
-	Refs     []string // columns of references: see format.Ref
-	Index    []string // see Reader.Index
-	Paths    ipcfile.Paths
-	Typed    *ipcfile.Typed
+	Volatile  bool     // whether the table can be made again, so that nothing is synced to disk
+	Pack      bool     // whether small columns are stored side by side
+	ByteLists bool     // see ipcfile.Options
+	Refs      []string // columns of references: see format.Ref
+	Index     []string // see Reader.Index
+	Paths     ipcfile.Paths
+	Typed     *ipcfile.Typed
 	// Stores chooses the columns to store, unless it is nil. Shards end where they would with all.
 	Stores func(column string) bool
 	// Finish is called with the complete files before their directory is renamed, unless it is nil.
@@ -368,7 +369,7 @@ func (w *Writer) openShard() string {
 
 func (w *Writer) fileOptions() ipcfile.Options {
 	c := w.Config
-	opts := ipcfile.Options{Kinds: map[string]ipcfile.Kind{}, Classes: c.Classes, Volatile: c.Volatile, Pack: c.Pack, Refs: c.Refs, Index: c.Index, Paths: c.Paths, Meanings: c.Meanings, Typed: c.Typed}
+	opts := ipcfile.Options{Kinds: map[string]ipcfile.Kind{}, Classes: c.Classes, Volatile: c.Volatile, Pack: c.Pack, ByteLists: c.ByteLists, Refs: c.Refs, Index: c.Index, Paths: c.Paths, Meanings: c.Meanings, Typed: c.Typed}
 	for name, kind := range c.Kinds {
 		opts.Kinds[name] = ipcfile.Kind(kind)
 	}

@@ -175,7 +175,7 @@ func (b *builder) finish(s *Stream) (*Window, error) {
 
 // describe returns the metadata of a file with some columns.
 func describe(types []format.Column) ipcfile.Options {
-	opts := ipcfile.Options{Kinds: map[string]ipcfile.Kind{}, Classes: map[string][]string{}, Paths: ipcfile.Paths{}, Pack: true}
+	opts := ipcfile.Options{Kinds: map[string]ipcfile.Kind{}, Classes: map[string][]string{}, Paths: ipcfile.Paths{}, Pack: true, ByteLists: true}
 	for _, c := range types {
 		opts.Kinds[c.Name] = c.Kind
 		opts.Classes[c.Name] = c.Classes

@@ -49,7 +49,7 @@ func wholeEncoder(f *ipcfile.File, field, written arrow.Field, imageNames bool) 
 		if extension, _ := field.Metadata.GetValue(ipcfile.Extension); (extension == ipcfile.JSONType) == (e.tag == value.JSON) {
 			return nil, nil
 		}
-	case value.List: // the cache would store a list of uint8 as bytes
+	case value.List: // indexes have stored that a list of uint8 has the kind Value
 		if of := e.below[0]; !e.fixed && of.tag == value.Number && of.number != batch.Uint8 && stripped(field.Type) == field.Type {
 			return nil, nil
 		}
