@@ -1,6 +1,11 @@
 package cache
 
-import "github.com/shardfeed/shardfeed/shards/internal/decode"
+import (
+	"slices"
+
+	"github.com/shardfeed/shardfeed/shards/internal/decode"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+)
 
 // A data set can have a million small files. They are decoded together, since each part takes
 // a few files in the cache, and time whenever the data set is opened.
@@ -20,7 +25,7 @@ func joinSmall(parts []listedPart, earlier func(first int) int) (joined []partRa
 	for r := (partRange{}); r.first < len(parts); r.first = r.end {
 		first, size := &parts[r.first], parts[r.first].Bytes
 		fits := func(p *listedPart) bool {
-			return size+p.Bytes <= limit && first.File.Name == "" && p.File.Name == "" && (first.Rows < 0) == (p.Rows < 0) && decode.SameTypes(first.Columns, p.Columns)
+			return size+p.Bytes <= limit && first.File.Name == "" && p.File.Name == "" && (first.Rows < 0) == (p.Rows < 0) && slices.EqualFunc(first.Columns, p.Columns, sameInFile)
 		}
 		r.end += earlier(r.first)
 		if r.end == r.first {
@@ -31,4 +36,10 @@ func joinSmall(parts []listedPart, earlier func(first int) int) (joined []partRa
 		joined = append(joined, r)
 	}
 	return joined
+}
+
+// sameInFile reports whether two columns have the same name, and the same type in their files.
+func sameInFile(a, b format.Column) bool {
+	a, b = a.WithoutLooseUnit(), b.WithoutLooseUnit()
+	return decode.SameType(&a, &b)
 }

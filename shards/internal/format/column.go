@@ -31,6 +31,9 @@ type Column struct {
 	Photo bool     // see value.Meaning
 	// OneLength says that its lists have one length only by chance.
 	OneLength bool
+	// LooseUnit says that only the metadata of the file has the Unit. The same column may then be plain
+	// numbers in other files, and in the indexes of earlier releases.
+	LooseUnit bool
 	// Unsure is set in Part.Columns if some rows may need another type.
 	Unsure bool
 	// Fault says why the column can't be read, and Note how its values were changed. Only a
@@ -95,12 +98,24 @@ func (c Column) Refs() bool {
 
 // Empty returns the column without its rows.
 func (c Column) Empty() Column {
-	return Column{Column: batch.Column{Field: c.Field}, Kind: c.Kind, Unit: c.Unit, Classes: c.Classes, Path: c.Path, Index: c.Index, Photo: c.Photo, OneLength: c.OneLength, Unsure: c.Unsure, Fault: c.Fault, Exact: c.Exact}
+	return Column{Column: batch.Column{Field: c.Field}, Kind: c.Kind, Unit: c.Unit, Classes: c.Classes, Path: c.Path, Index: c.Index, Photo: c.Photo, OneLength: c.OneLength, LooseUnit: c.LooseUnit, Unsure: c.Unsure, Fault: c.Fault, Exact: c.Exact}
+}
+
+// WithoutLooseUnit returns the column as the type of its file describes it.
+func (c Column) WithoutLooseUnit() Column {
+	if c.LooseUnit {
+		c.Unit = 0
+		c.LooseUnit = false
+	}
+	return c
 }
 
 // Merge returns a type that holds the values of both columns: a wider number, lists of
 // any length, or JSON for lists of different types. It fails if there is none.
 func Merge(a, b Column) (Column, error) {
+	if a.Kind != "" && b.Kind != "" && (a.Unit == 0 || b.Unit == 0) {
+		a, b = a.WithoutLooseUnit(), b.WithoutLooseUnit()
+	}
 	switch {
 	case a.Kind == "":
 		return b.Empty(), nil
@@ -239,6 +254,7 @@ func (c Column) As(to Column) Column {
 	c.Field = to.Field
 	c.Kind = to.Kind
 	c.Unit = to.Unit
+	c.LooseUnit = to.LooseUnit
 	c.Classes = to.Classes
 	return c
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/apache/arrow/go/v15/arrow"
 	flatbuffers "github.com/google/flatbuffers/go"
@@ -15,9 +16,9 @@ import (
 // features is what Python's datasets writes about its columns into a schema, as
 // JSON.
 type features struct {
-	text   []byte // in the mapping
-	all    *parsedFeatures
-	levels map[string][]level // of each column, once Hints has needed them
+	text    []byte // in the mapping
+	all     *parsedFeatures
+	columns map[string]Column // by name, once Hints has needed them
 }
 
 // parsedFeatures parses each object of the features only once, however many columns there are.
@@ -263,9 +264,10 @@ func FirstMessage(footer []byte, end int64) (first int64, err error) {
 
 // Hints say about a column what its type doesn't.
 type Hints struct {
-	Kind    Kind     // of the files in it, or ""
-	Classes []string // their names
-	Sizes   []int    // the lengths of its lists, from the outermost; 0 if a length varies
+	Kind     Kind          // of the files in it, or ""
+	Classes  []string      // their names
+	Sizes    []int         // the lengths of its lists, from the outermost; 0 if a length varies
+	Duration time.Duration // the unit, if it has durations
 }
 
 // ReadSchema reads the schema at the start of a stream, for a reader that doesn't check
@@ -322,16 +324,20 @@ func checkFields(t table, fields, values flatbuffers.VOffsetT, depth int, left *
 func (f *File) Hints(column string) (h Hints, err error) {
 	err = Guard(func() error {
 		feature, err := f.features.find(column)
-		h = Hints{feature.kind(), feature.Names, feature.Shape}
-		if f.features.levels == nil {
-			f.features.levels = map[string][]level{}
+		h = Hints{Kind: feature.kind(), Classes: feature.Names, Sizes: feature.Shape}
+		if f.features.columns == nil {
+			f.features.columns = map[string]Column{}
 			for _, c := range f.fields {
 				if len(c.column.levels) > 0 {
-					f.features.levels[c.name] = c.column.levels
+					f.features.columns[c.name] = c.column
 				}
 			}
 		}
-		if levels := f.features.levels[column]; levels != nil {
+		if c, ok := f.features.columns[column]; ok {
+			levels := c.levels
+			if levels[len(levels)-1].kind == duration {
+				h.Duration = c.Unit
+			}
 			h.Sizes = nil
 			for _, l := range levels[:len(levels)-1] {
 				if l.kind != structOf {

@@ -94,7 +94,7 @@ func (t Retyper) Columns(columns []format.Column) []format.Column {
 		if t.codes[c.Name] != nil && c.Fault == "" {
 			c, err = t.encode(c)
 		}
-		if err == nil && (c.Kind == ipcfile.Number || c.Kind == ipcfile.Bool) && c.Unit == 0 && slices.Contains(t.Floats, c.Name) {
+		if err == nil && (c.Kind == ipcfile.Number || c.Kind == ipcfile.Bool) && c.WithoutLooseUnit().Unit == 0 && slices.Contains(t.Floats, c.Name) {
 			c.Kind, c.Unsure = ipcfile.Number, false
 			to := c.Empty()
 			to.Type = batch.Float64

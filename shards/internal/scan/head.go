@@ -278,7 +278,7 @@ func (s *Stream) declare(types []format.Column) []format.Column {
 			continue
 		}
 		c := types[i]
-		numbers := c.Kind == ipcfile.Number && to.Kind == ipcfile.Number && len(c.Shape) == 0 && c.Unit == 0 && c.Classes == nil
+		numbers := c.Kind == ipcfile.Number && to.Kind == ipcfile.Number && len(c.Shape) == 0 && c.WithoutLooseUnit().Unit == 0 && c.Classes == nil
 		if numbers || c.Kind == "" && c.Fault == "" {
 			to.Path, to.Index = c.Path, c.Index
 			types[i] = to

@@ -85,6 +85,10 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 		if c.Unit == 0 && c.Kind == ipcfile.Number {
 			c.Unit = hints.Unit(name)
 		}
+		if c.Unit == 0 && c.Type == batch.Int64 && h.Duration != 0 { // Parquet has no type for durations
+			c.Unit = h.Duration
+			c.LooseUnit = true
+		}
 		keep(c)
 		return nil
 	}
