@@ -2,14 +2,13 @@ package shards
 
 import (
 	"github.com/shardfeed/shardfeed/internal/footprint"
-	"github.com/shardfeed/shardfeed/shards/internal/cache"
 )
 
 // Footprint describes the disk space that the table's chunks take in the cache, not its memory. It
 // returns nil unless chunks are fetched and evicted while the table is read. It is plumbing for package
 // pipeline, which checks with it that an order fits the budget.
 func (t *Table) Footprint() footprint.Table {
-	if lazy, ok := t.rows.(*cache.Lazy); ok {
+	if lazy, ok := lazyOf(t.rows); ok {
 		return lazy
 	}
 	return nil

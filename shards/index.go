@@ -148,7 +148,7 @@ func describeShards(job *cache.Job, found *discover.Found) error {
 	if err := errors.Join(found.Indexes.Missing(found.Shards)...); err != nil {
 		return err
 	}
-	t, err := mapped.Open(mapped.Files{Names: found.Shards, Indexes: found.Indexes}, mapped.Options{Selection: schema.Selection{Nulls: true}})
+	t, err := mapped.Open(mapped.Files{Names: found.Shards, Indexes: found.Indexes, Partial: true}, mapped.Options{Selection: schema.Selection{Nulls: true}})
 	if errors.Is(err, ipcfile.ErrEncoding) || errors.Is(err, ErrUnsupported) {
 		return nil
 	} else if err != nil {
@@ -156,19 +156,14 @@ func describeShards(job *cache.Job, found *discover.Found) error {
 	} else if job.Options.Retype.Any() { // then Open decodes them, too
 		return t.Close()
 	}
-	byName := map[string]source.File{}
-	for _, f := range found.Files {
-		byName[f.Name] = f
-	}
-	job.Files, job.Shards = nil, t.Rows()
+	job.Files, job.Shards = filesNamed(found, found.Shards), t.Rows()
 	if found.Counts != nil {
 		job.Options.Counts = job.Shards
 	}
-	for _, name := range found.Shards {
-		if byName[name].Name == "" {
+	for i, name := range found.Shards {
+		if job.Files[i].Name == "" {
 			return errors.Join(fmt.Errorf("shards: %s is hidden, so it can't be indexed: rename it", name), t.Close())
 		}
-		job.Files = append(job.Files, byName[name])
 		if found.Counts != nil {
 			sum, _ := strconv.ParseUint(found.Indexes.ByDir[filepath.Dir(name)].Find(name).CRC32C, 16, 32) // it was checked
 			job.Sums = append(job.Sums, uint32(sum))

@@ -57,7 +57,7 @@ func (t *Table) explain(ctx context.Context, err error) error {
 // has to be mapped again, or if it lies on a network file system.
 func (t *Table) mappedLoss(ctx context.Context, row int, err error) error {
 	switch t.rows.(type) {
-	case *mapped.Table, *gapped:
+	case *mapped.Table, *mapped.Joined, *gapped:
 	default:
 		return cache.Loss(ctx, t.rows, row, err)
 	}

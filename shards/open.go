@@ -27,6 +27,9 @@ import (
 // what Dataset.save_to_disk of Python's datasets has written: the files that state.json lists,
 // in that order.
 //
+// If shards of convert or of Python's write have columns that batches can't take in place, such as decimals
+// and lists of text, only those are decoded, and only if they are read.
+//
 // Other data is decoded into shards once, in Options.Cache, on all cores. Later calls and
 // other processes use these. If the numbers of rows are known before, as in Parquet files,
 // Open returns at once, and Read decodes what it needs first.
@@ -135,7 +138,7 @@ func openRows(path string, found *discover.Found, opts Options) (mapped.Reader, 
 	}
 	lost := lostShards(found)
 	left := slices.DeleteFunc(slices.Clone(names), func(name string) bool { _, ok := lost[name]; return ok })
-	local := mapped.Files{Names: left, Indexes: found.Indexes}
+	local := mapped.Files{Names: left, Indexes: found.Indexes, Partial: true}
 	if opts.Whole {
 		local.Prepare = func(file *ipcfile.File) error {
 			index, _ := found.Indexes.Beside(file.Name)
@@ -145,12 +148,14 @@ func openRows(path string, found *discover.Found, opts Options) (mapped.Reader, 
 	t, err := mapped.Open(local, opts.reading())
 	if err == nil {
 		t.AllowCopy(opts.Context, cachedir.Rows{Cache: opts.Cache, Limit: opts.CacheSize, Source: cachedir.Absolute(path)})
-	}
-	if err == nil && len(lost) > 0 {
-		return withGaps(t, names, lost), nil
+		rows, err := withRest(t, path, filesNamed(found, left), opts)
+		if err != nil || len(lost) == 0 {
+			return rows, err
+		}
+		return withGaps(rows, names, lost), nil
 	}
 	if !errors.Is(err, ipcfile.ErrEncoding) || opts.Checksums {
-		return t, err
+		return nil, err
 	}
 	// Some files are compressed, or have types that can't be read in place. Those with a
 	// checksum were written by this package, so they must be damaged.
@@ -164,4 +169,46 @@ func openRows(path string, found *discover.Found, opts Options) (mapped.Reader, 
 	decoding := opts.decoding()
 	decoding.Format.ImageNames = opts.ImageNames
 	return cache.Open(opts.Context, path, f, files, decoding)
+}
+
+// withRest adds the columns that a table of some files has left out. It closes the table if it fails.
+func withRest(t *mapped.Table, path string, files []source.File, opts Options) (mapped.Reader, error) {
+	rest, ok := t.Rest()
+	if !ok {
+		return t, nil
+	}
+	decoding := opts.decoding()
+	decoding.Format.ImageNames = opts.ImageNames
+	decoding.Read = mapped.Options{Selection: rest}
+	decoded, err := cache.Open(opts.Context, path, arrow.Format, files, decoding)
+	if err != nil {
+		return nil, errors.Join(err, t.Close())
+	}
+	joined, err := mapped.Join(t, decoded)
+	if err != nil {
+		return nil, errors.Join(err, joined.Close())
+	}
+	return joined, nil
+}
+
+// filesNamed returns some of the files that were found, in the order of their names.
+func filesNamed(found *discover.Found, names []string) []source.File {
+	byName := map[string]source.File{}
+	for _, f := range found.Files {
+		byName[f.Name] = f
+	}
+	files := make([]source.File, len(names))
+	for i, name := range names {
+		files[i] = byName[name]
+	}
+	return files
+}
+
+// lazyOf returns the part of a table that is decoded on demand, if it has one.
+func lazyOf(rows mapped.Reader) (_ *cache.Lazy, ok bool) {
+	if joined, ok := rows.(*mapped.Joined); ok {
+		rows = joined.Decoded
+	}
+	lazy, ok := rows.(*cache.Lazy)
+	return lazy, ok
 }

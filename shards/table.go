@@ -118,7 +118,7 @@ func (t *Table) Follow(epoch func(epoch, skip int) iter.Seq[batch.Step]) error {
 			return err
 		}
 	}
-	if lazy, ok := t.rows.(*cache.Lazy); ok {
+	if lazy, ok := lazyOf(t.rows); ok {
 		return lazy.Follow(epoch)
 	}
 	return nil

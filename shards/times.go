@@ -14,7 +14,11 @@ import (
 // that it has in the files. A date counts days. The Head and the windows of a stream don't tell:
 // ask the Stream.
 func (t *Table) TimeUnits() (map[string]time.Duration, error) {
-	units, err := cache.TimeUnits(t.rows)
+	rows := t.rows
+	if g, ok := rows.(*gapped); ok {
+		rows = g.Reader
+	}
+	units, err := cache.TimeUnits(rows)
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}

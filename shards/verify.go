@@ -10,6 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/arrow"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
@@ -102,7 +103,10 @@ func verifyFound(ctx context.Context, path string, found *discover.Found, opts f
 	var first string       // the first good shard
 	var want []batch.Field // its columns
 	for _, name := range names {
-		fields, rows, err := mapped.Check(name, found.Indexes, decode)
+		fields, rows, partial, err := mapped.Check(name, found.Indexes, decode)
+		if err == nil && partial {
+			verifyDecoded(ctx, name, arrow.Format, &format.Set{Files: files[name], Options: opts}, nil, func(p Problem) { err = p.Err })
+		}
 		if errors.Is(err, ipcfile.ErrEncoding) && mapped.NeedsDecoding(name, found.Indexes) {
 			if f, file, unknown := discover.Format(ctx, name, files[name], opts); unknown == nil {
 				if d := verifyDecoded(ctx, name, f, &format.Set{Files: file, Options: opts}, decode, func(Problem) {}); d.Bad == 0 && d.Rows > 0 {

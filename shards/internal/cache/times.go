@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"maps"
 	"time"
 
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
@@ -16,6 +17,11 @@ func TimeUnits(r mapped.Reader) (map[string]time.Duration, error) {
 	}
 	if inPlace, ok := r.(*mapped.Table); ok {
 		return inPlace.TimeUnits(), nil
+	}
+	if joined, ok := r.(*mapped.Joined); ok {
+		units, err := TimeUnits(joined.Decoded)
+		maps.Copy(units, joined.TimeUnits())
+		return units, err
 	}
 	return nil, nil
 }

@@ -374,6 +374,27 @@ func (f *File) Columns(names []string) ([]Column, error) {
 	return columns, nil
 }
 
+// Names returns the names of all columns, also of those that can't be read.
+func (f *File) Names() (names []string) {
+	for _, c := range f.fields {
+		if !c.extra {
+			names = append(names, c.name)
+		}
+	}
+	return names
+}
+
+// NotInPlace returns the columns that have to be decoded, or whose shape only their rows tell.
+func (f *File) NotInPlace() map[string]bool {
+	names := map[string]bool{}
+	for _, c := range f.fields {
+		if errors.Is(c.err, ErrEncoding) || c.column.measured() {
+			names[c.name] = true
+		}
+	}
+	return names
+}
+
 // Has reports whether the file has a column, of any type.
 func (f *File) Has(column string) bool {
 	return slices.ContainsFunc(f.fields, func(c field) bool { return c.name == column })

@@ -15,12 +15,18 @@ var ErrMeaning = fmt.Errorf("%w", ipcfile.ErrEncoding)
 
 // choose returns the columns to read from a file. Column i of a batch is column i of
 // these, or a matrix that begins with it. The other columns of matrices follow, and then
-// the rows of packed columns. The first file sets the table's columns.
-func (t *Table) choose(file *ipcfile.File, files Files) ([]ipcfile.Column, error) {
-	names, matrices, err := t.selection(file).Names(t.Index(), func() ([]batch.Field, error) {
-		columns, err := file.Columns(nil)
-		return fieldsOf(columns), err
+// the rows of packed columns. The first file sets the table's columns. partial says that
+// Files.Partial applies to the file.
+func (t *Table) choose(file *ipcfile.File, files Files, partial bool) ([]ipcfile.Column, error) {
+	names, matrices, err := t.selection(file).Names(t.Index(), func() (_ []string, err error) {
+		if !partial {
+			_, err = file.Columns(nil)
+		}
+		return file.Names(), err
 	})
+	if err == nil {
+		names, err = t.leaveRest(file, names, matrices, partial)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -36,7 +42,10 @@ func (t *Table) choose(file *ipcfile.File, files Files) ([]ipcfile.Column, error
 			}
 		}
 	}
-	columns, err := file.Columns(stored)
+	var columns []ipcfile.Column
+	if len(stored) > 0 || t.inRest == nil {
+		columns, err = file.Columns(stored)
+	}
 	if err == nil && files.Check != nil {
 		err = files.Check(file.Name, columns)
 	}

@@ -30,6 +30,12 @@
 // The system limits the mappings of a process. A table whose files don't fit maps them on demand, and
 // unmaps them when it exceeds its share (limit.go).
 //
+// # Columns that need decoding
+//
+// Our typed shards may have some columns that can't be read in place, such as decimals and lists of text.
+// With Files.Partial, a table leaves these to another Reader, and [Joined] makes one batch of both
+// (joined.go). The mapped columns are still copied only once.
+//
 // # Writing
 //
 // A [Writer] fills a temporary directory with shards and their index.json, and renames it in Close. It

@@ -10,8 +10,8 @@ import (
 )
 
 // readMasked is readFrom, and with Options.Nulls it also sets batch.Batch.Nulls.
-func (t *Table) readMasked(ctx context.Context, step batch.Step, subtables *Subtables) (*batch.Batch, error) {
-	b, err := t.readFrom(ctx, step, subtables)
+func (t *Table) readMasked(ctx context.Context, step batch.Step, subtables *Subtables, rest *batch.Batch) (*batch.Batch, error) {
+	b, err := t.readFrom(ctx, step, subtables, rest)
 	if err == nil && t.opts.nullsAreBadRows() {
 		if err := t.checkComplete(step, subtables); err != nil {
 			b.Release()

@@ -73,14 +73,14 @@ func (t *Table) locate(row int, subtables *Subtables) (*Table, int) {
 
 // ReadNulls implements Reader.
 func (t *Table) ReadNulls(ctx context.Context, step batch.Step) (*batch.Batch, []ipcfile.Null, error) {
-	return t.readNulls(ctx, step, nil)
+	return t.readNulls(ctx, step, nil, nil)
 }
 
-func (t *Table) readNulls(ctx context.Context, step batch.Step, subtables *Subtables) (*batch.Batch, []ipcfile.Null, error) {
+func (t *Table) readNulls(ctx context.Context, step batch.Step, subtables *Subtables, rest *batch.Batch) (*batch.Batch, []ipcfile.Null, error) {
 	if t.opts.Whole {
 		return nil, nil, fault.Optionf("shards: a table with Options.Whole can't be copied: leave it out")
 	}
-	b, err := t.readFrom(ctx, step, subtables)
+	b, err := t.readFrom(ctx, step, subtables, rest)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -107,7 +107,7 @@ func (t *Table) nullRows(b *batch.Batch, rows []int, subtables *Subtables) ([]ip
 				return nil, err
 			}
 			if within {
-				c := b.Layout.At(b.Slab, column)
+				c := b.Column(t.fields[column].Name)
 				if null[column].Values == nil {
 					null[column].Values = make([]bool, valuesBefore(&c, c.Rows))
 				}

@@ -55,6 +55,9 @@ type Files struct {
 	// Check may refuse the columns that are chosen from a file. It may be nil.
 	Check func(file string, columns []ipcfile.Column) error
 
+	// Partial leaves out the typed columns of our shards that can't be read in place: see Table.Rest.
+	Partial bool
+
 	content []byte // of the only file, if it isn't on a disk: see OpenRecords
 }
 
@@ -169,7 +172,7 @@ func (t *Table) add(name string, files Files) error {
 			return err
 		}
 	}
-	columns, err := t.choose(file, files)
+	columns, err := t.choose(file, files, files.Partial && index != nil && index.Version == manifest.Typed)
 	if err != nil {
 		return err
 	}

@@ -17,7 +17,12 @@ import (
 
 // Read implements Reader.
 func (t *Table) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	b, err := t.readMasked(ctx, step, nil)
+	return t.readWith(ctx, step, nil)
+}
+
+// readWith is Read for a batch that also has the columns of rest, unless that is nil.
+func (t *Table) readWith(ctx context.Context, step batch.Step, rest *batch.Batch) (*batch.Batch, error) {
+	b, err := t.readMasked(ctx, step, nil, rest)
 	if err == nil {
 		t.tuner.count(step.Samples)
 	}
@@ -25,28 +30,29 @@ func (t *Table) Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
 }
 
 // readFrom reads a batch from the subtables, or from the table's own shards if subtables is nil.
-func (t *Table) readFrom(ctx context.Context, step batch.Step, subtables *Subtables) (*batch.Batch, error) {
-	b, err := t.readShared(ctx, step, subtables)
+// It adds the columns of rest, unless that is nil: see Joined.
+func (t *Table) readFrom(ctx context.Context, step batch.Step, subtables *Subtables, rest *batch.Batch) (*batch.Batch, error) {
+	b, err := t.readShared(ctx, step, subtables, rest)
 	if err == errCopyLost {
 		t.tuner.ready.Store(nil)
-		b, err = t.readShared(ctx, step, subtables)
+		b, err = t.readShared(ctx, step, subtables, rest)
 	}
 	if errors.Is(err, mmap.ErrFull) {
-		b, err = t.readAlone(ctx, step, subtables)
+		b, err = t.readAlone(ctx, step, subtables, rest)
 	}
 	t.trimSpace()
 	return b, err
 }
 
 // readShared reads a batch while other calls may do the same.
-func (t *Table) readShared(ctx context.Context, step batch.Step, subtables *Subtables) (*batch.Batch, error) {
+func (t *Table) readShared(ctx context.Context, step batch.Step, subtables *Subtables, rest *batch.Batch) (*batch.Batch, error) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	return t.read(ctx, step, subtables)
+	return t.read(ctx, step, subtables, rest)
 }
 
 // readAlone waits for other calls, unmaps all shards to make room, and reads a batch.
-func (t *Table) readAlone(ctx context.Context, step batch.Step, subtables *Subtables) (*batch.Batch, error) {
+func (t *Table) readAlone(ctx context.Context, step batch.Step, subtables *Subtables, rest *batch.Batch) (*batch.Batch, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.closed {
@@ -57,11 +63,11 @@ func (t *Table) readAlone(ctx context.Context, step batch.Step, subtables *Subta
 	}
 	t.wide = true
 	defer func() { t.wide = false }()
-	return t.read(ctx, step, subtables)
+	return t.read(ctx, step, subtables, rest)
 }
 
 // read reads a batch. The caller holds t.mu.
-func (t *Table) read(ctx context.Context, step batch.Step, subtables *Subtables) (b *batch.Batch, err error) {
+func (t *Table) read(ctx context.Context, step batch.Step, subtables *Subtables, rest *batch.Batch) (b *batch.Batch, err error) {
 	if t.closed {
 		return nil, ErrClosed
 	}
@@ -104,7 +110,12 @@ func (t *Table) read(ctx context.Context, step batch.Step, subtables *Subtables)
 	if err != nil {
 		return nil, err
 	}
-	if b, err = batch.New(step, layout, t.opts.Alloc); err != nil {
+	if rest == nil || t.opts.Whole {
+		b, err = batch.New(step, layout, t.opts.Alloc)
+	} else {
+		b, err = t.newJoined(step, layout, rest)
+	}
+	if err != nil {
 		return nil, err
 	}
 	if err = r.copyRows(b); err == nil && copied != nil && !copied.intact() {
@@ -114,7 +125,7 @@ func (t *Table) read(ctx context.Context, step batch.Step, subtables *Subtables)
 		return b, err
 	}
 	defer b.Release()
-	return r.encode(b)
+	return r.encode(b, rest)
 }
 
 // wasReading reports whether the address of a fault is in a file that was being read. gatherRows
@@ -335,8 +346,11 @@ func (r *reader) copyRows(b *batch.Batch) error {
 	s := scratches.Get().(*scratch)
 	defer s.free()
 	s.targets = s.targets[:0]
-	for i := range r.fields {
-		s.targets = append(s.targets, target{Column: b.Layout.At(b.Slab, i)})
+	all := len(b.Layout.Fields())
+	for i := range all {
+		if all == len(r.fields) || !r.inRest[i] {
+			s.targets = append(s.targets, target{Column: b.Layout.At(b.Slab, i)})
+		}
 	}
 	targets := s.targets
 	if len(r.gather.pieces) > 0 {

@@ -102,12 +102,12 @@ func (s *Sparse) Opened(subtable *Table, written bool, all int64) {
 
 // Read is like Reader.Read.
 func (s *Sparse) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
-	return s.head.readMasked(ctx, step, s.subtables)
+	return s.head.readMasked(ctx, step, s.subtables, nil)
 }
 
 // ReadNulls is like Reader.ReadNulls.
 func (s *Sparse) ReadNulls(ctx context.Context, step batch.Step) (*batch.Batch, []ipcfile.Null, error) {
-	return s.head.readNulls(ctx, step, s.subtables)
+	return s.head.readNulls(ctx, step, s.subtables, nil)
 }
 
 // Len returns the number of rows of all subtables.

@@ -33,6 +33,9 @@ type Table struct {
 	alone   []int            // the fields that are copied one by one
 	gather  gather           // how to copy the others
 
+	rest   schema.Selection // see Rest
+	inRest []bool           // for each column of a Joined table; nil if there is no rest
+
 	records []record
 	// The record of a row is one of buckets[row>>shift] to buckets[row>>shift+1].
 	buckets []int32

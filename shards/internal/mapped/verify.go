@@ -20,10 +20,11 @@ import (
 )
 
 // Check reads all bytes of a shard, and calls decode for each image, unless it is nil. It
-// returns the columns and the number of rows, as far as it has found them.
-func Check(name string, indexes manifest.Set, decode func([]byte) error) (fields []batch.Field, rows int, err error) {
+// returns the columns and the number of rows, as far as it has found them. partial says that it has
+// left out the values of some columns: see Files.Partial.
+func Check(name string, indexes manifest.Set, decode func([]byte) error) (fields []batch.Field, rows int, partial bool, err error) {
 	t := &Table{strict: true, opts: withNulls}
-	err = t.add(name, Files{Indexes: indexes})
+	err = t.add(name, Files{Indexes: indexes, Partial: true})
 	if err == nil {
 		err = t.shards[0].readAll()
 	}
@@ -33,7 +34,7 @@ func Check(name string, indexes manifest.Set, decode func([]byte) error) (fields
 	if err == nil && decode != nil {
 		err = t.checkImages(decode)
 	}
-	return t.fields, t.rows, cmp.Or(err, t.Close())
+	return t.fields, t.rows, t.inRest != nil, cmp.Or(err, t.Close())
 }
 
 var withNulls = Options{Selection: schema.Selection{Nulls: true}}

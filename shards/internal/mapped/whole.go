@@ -80,8 +80,9 @@ func (t *Table) keepListsOfStructs() {
 	}
 }
 
-// encode returns a copy of a batch as shards.Options.Whole describes it.
-func (r *reader) encode(flat *batch.Batch) (*batch.Batch, error) {
+// encode returns a copy of a batch as shards.Options.Whole describes it. It adds the columns of rest,
+// unless that is nil.
+func (r *reader) encode(flat, rest *batch.Batch) (*batch.Batch, error) {
 	columns := make([]batch.Column, len(r.fields))
 	for i := range columns {
 		from := flat.Layout.At(flat.Slab, i)
@@ -100,6 +101,9 @@ func (r *reader) encode(flat *batch.Batch) (*batch.Batch, error) {
 			}
 		}
 		columns[i] = batch.Column{Field: batch.Field{Name: from.Name, Type: batch.Uint8, Shape: []int{-1}}, Rows: from.Rows, Data: values, Offsets: offsets}
+	}
+	if rest != nil {
+		columns = interleave(r.inRest, columns, columnsOf(rest))
 	}
 	return batch.From(flat.Step, columns...)
 }

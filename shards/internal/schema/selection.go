@@ -23,6 +23,8 @@ type Selection struct {
 	MaxLength int
 	Nulls     bool
 	Whole     bool
+
+	partial bool // whether batches have other columns too: see Split
 }
 
 // Nested reports whether Whole leaves the nulls and lists in a kind of column to the caller.
@@ -44,7 +46,7 @@ var unnamedIndex = lazy.Regexp(`^(__index_level_\d+__|Unnamed: 0)$`)
 // Names returns the names of the columns of batches, or none for all columns of the
 // file, and the columns of each matrix. all returns the columns of the file, and index has
 // those that its metadata calls an index.
-func (o Selection) Names(index []string, all func() ([]batch.Field, error)) (names []string, matrices map[string][]string, err error) {
+func (o Selection) Names(index []string, all func() ([]string, error)) (names []string, matrices map[string][]string, err error) {
 	if len(o.Matrices) == 0 {
 		return o.Columns, nil, nil
 	}
@@ -59,9 +61,9 @@ func (o Selection) Names(index []string, all func() ([]batch.Field, error)) (nam
 		chosen := slices.Concat(append(slices.Collect(maps.Values(matrices)), names)...)
 		slices.Sort(chosen)
 		var others []string
-		for _, c := range columns {
-			if _, is := slices.BinarySearch(chosen, c.Name); !is {
-				others = append(others, c.Name)
+		for _, name := range columns {
+			if _, is := slices.BinarySearch(chosen, name); !is {
+				others = append(others, name)
 			}
 		}
 		if i := slices.IndexFunc(sorted, isOpen); i >= 0 {
@@ -120,7 +122,7 @@ func (o Selection) Lists(columns []Column) ([]List, error) {
 		}
 		some = some || o.Nested(c.Kind)
 	}
-	if o.MaxLength > 0 && !some {
+	if o.MaxLength > 0 && !some && !o.partial {
 		return nil, fault.Optionf("shards: Options.MaxLength: no column has lists of different lengths: leave it out, or choose other columns")
 	}
 	for _, name := range slices.Sorted(maps.Keys(o.Pad)) {
