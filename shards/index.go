@@ -12,9 +12,9 @@ import (
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/internal/redact"
-	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/format/arrow"
+	"github.com/shardfeed/shardfeed/shards/internal/indexing"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 	"github.com/shardfeed/shardfeed/shards/internal/scanlog"
@@ -61,7 +61,7 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 	if err := disk.CheckTarget(file); err != nil {
 		return false, fmt.Errorf("shards: %w", err)
 	}
-	job := cache.Job{Path: redact.Path(path), Out: file, Part: opts.Part, Parts: cmp.Or(opts.Parts, 1), Lengths: opts.Lengths}
+	job := indexing.Job{Path: redact.Path(path), Out: file, Part: opts.Part, Parts: cmp.Or(opts.Parts, 1), Lengths: opts.Lengths}
 	if job.Part < 0 || job.Part >= job.Parts {
 		return false, fmt.Errorf("shards: there is no part %d of %d: they are counted from 0", job.Part, job.Parts)
 	} else if file == "" || strings.HasSuffix(file, "/") {
@@ -135,7 +135,7 @@ func prepareUpload(url string, o Options) (dir string, err error) {
 	o = o.withDefaults()
 	ctx := source.With(o.Context, "", o.Warn)
 	defer source.Release(ctx)
-	return filepath.Join(root, "indexing", scanlog.Key(url)), cache.CheckURL(ctx, url)
+	return filepath.Join(root, "indexing", scanlog.Key(url)), indexing.CheckURL(ctx, url)
 }
 
 // bucketOf returns the start of a URL, up to the slash after its bucket.
@@ -143,7 +143,7 @@ func bucketOf(url string) string { return strings.Join(strings.SplitAfter(url, "
 
 // describeShards gives local Arrow files the order and the boundaries that they have when they
 // are mapped.
-func describeShards(job *cache.Job, found *discover.Found) error {
+func describeShards(job *indexing.Job, found *discover.Found) error {
 	job.Format = arrow.Format
 	if err := errors.Join(found.Indexes.Missing(found.Shards)...); err != nil {
 		return err

@@ -213,7 +213,8 @@ decode    < source ipcfile manifest format mapped
 index     < histogram source ipcfile format
 discover  < histogram source ipcfile manifest format index
 mapped    < histogram source schema ipcfile manifest cpucache strips
-cache     < histogram source schema ipcfile manifest format index mapped residency retype scanlog progress decode target
+cache     < source schema ipcfile manifest format index mapped residency retype scanlog progress decode
+indexing  < histogram source ipcfile manifest format index scanlog progress target cache
 scan      < source ipcfile format index mapped retype decode discover cache
 `
 

@@ -133,7 +133,7 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 		listed, where = []source.File{in.index.File}, "index "+cachedir.Absolute(dirOf(in.index.File.Name))
 	}
 	var local []string
-	if d.listing, local, err = digest(listed); err == nil {
+	if d.listing, local, err = Digest(listed); err == nil {
 		err = d.chooseRefs(ctx)
 	}
 	if err != nil {
@@ -168,7 +168,7 @@ func (d *dataset) chooseRefs(ctx context.Context) (err error) {
 	switch {
 	case !d.format.Folder:
 		*refs = d.format.Refs && d.len() <= mapped.MaxFiles()/2 // they are mapped beside their shards
-	case d.opts.indexer != nil: // so that it reads no image
+	case d.opts.survey != nil: // so that it reads no image
 		*refs = true
 	case d.opts.CopyFiles:
 		*refs = false

@@ -21,7 +21,7 @@
 //
 // Shards are what orders see, and saved positions depend on their boundaries. So these follow from the
 // data alone. Chunks may differ from them, to reuse earlier work. An index has the result of a scan,
-// and replaces it (indexed.go). [Job] writes one.
+// and replaces it (indexed.go). Package indexing writes one, from the scans that [Survey] runs for it.
 //
 // A scan logs what it learns about each file. After a kill it goes on from that log, and a new entry
 // takes the notes and the unchanged chunks of related entries (related.go). For example, if one file is

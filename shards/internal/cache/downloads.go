@@ -38,7 +38,7 @@ func newDownloads(in input, opts Options) *downloads {
 		return nil
 	}
 	root, rootErr := cachedir.Root(opts.Dir)
-	listing, _, err := digest(in.files)
+	listing, _, err := Digest(in.files)
 	if rootErr != nil || err != nil { // newDataset reports it
 		return nil
 	}

@@ -108,7 +108,7 @@ func (d *dataset) openGroup(ctx context.Context, i int) ([]format.Part, error) {
 		return d.opened.all[i], nil
 	}
 	most := 16384 // so that the footers of a scan serve for decoding
-	if d.index != nil || d.opts.indexer != nil {
+	if d.index != nil || d.opts.survey != nil {
 		most = 512
 	}
 	g := d.opened.get(i, most)
@@ -208,9 +208,9 @@ func (d *dataset) partsOf(ctx context.Context, i int) (decode.Parts, error) {
 			parts[k] = d.retyper().Part(p)
 		}
 	}
-	if d.opts.indexer != nil {
+	if d.opts.survey != nil {
 		for k, p := range parts {
-			parts[k] = d.opts.indexer.listening(p)
+			parts[k] = d.opts.survey.Wrap(p)
 		}
 	}
 	unplanned := d.unplanned()

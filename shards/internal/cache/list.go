@@ -35,8 +35,8 @@ func bytesOf(parts []listedPart) (n int64) {
 	return n
 }
 
-// identities returns a function that describes a file, whatever the working directory is.
-func identities() func(source.File) string {
+// FileIdentities returns a function that describes a file, whatever the working directory is.
+func FileIdentities() func(source.File) string {
 	dir, _ := os.Getwd() // without one, no relative name could be listed
 	return func(f source.File) string {
 		name := f.Name
@@ -52,7 +52,7 @@ func (s *scan) list(ctx context.Context) (err error) {
 	if s.meta.Groups, s.opened.all, err = s.format.Groups(ctx, format.Set{Files: s.files, Options: s.opts.Format, Mode: s.opts.mode}); err != nil {
 		return err
 	}
-	salt, identity := scanlog.Key(s.variantKey, fmt.Sprintf("%#v", s.meta.Groups.Shared)), identities()
+	salt, identity := scanlog.Key(s.variantKey, fmt.Sprintf("%#v", s.meta.Groups.Shared)), FileIdentities()
 	if s.meta.Groups.All {
 		s.listOneGroup(salt, identity)
 		return nil

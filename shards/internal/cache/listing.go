@@ -13,9 +13,9 @@ import (
 // sampledFiles is how many names digest returns at most.
 const sampledFiles = 1000
 
-// digest returns a hash of the names, classes and versions of files, and the absolute names of
+// Digest returns a hash of the names, classes and versions of files, and the absolute names of
 // a sample of the local ones.
-func digest(files []source.File) (sum string, local []string, err error) {
+func Digest(files []source.File) (sum string, local []string, err error) {
 	hash, step := sha256.New(), (len(files)+sampledFiles-1)/sampledFiles
 	var text []byte
 	var last [4]string

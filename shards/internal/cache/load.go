@@ -14,8 +14,8 @@ import (
 // load finds the columns of the files, and their numbers of rows. If only the rows tell these, it
 // reads all new files. One process of a machine does that, and the others wait.
 func (d *dataset) load(ctx context.Context) error {
-	if x := d.opts.indexer; x != nil {
-		x.last = &scan{dataset: d, log: x.log}
+	if x := d.opts.survey; x != nil {
+		x.last = &scan{dataset: d, log: x.Log}
 		return x.last.run(ctx)
 	}
 	read := func() error { return d.read(ctx) }

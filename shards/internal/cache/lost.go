@@ -48,7 +48,7 @@ func Loss(ctx context.Context, r mapped.Reader, row int, err error) error {
 // loss returns an error of reading chunk i as a *LostError, if one of its files is lost.
 func (d *dataset) loss(ctx context.Context, i int, err error) error {
 	missing, ok := source.Missing(err)
-	if !ok || d.opts.indexer != nil || strings.HasPrefix(missing.Name, d.root+string(filepath.Separator)) {
+	if !ok || d.opts.survey != nil || strings.HasPrefix(missing.Name, d.root+string(filepath.Separator)) {
 		return err
 	}
 	group, number := d.locate(ctx, d.meta.Chunks[i], missing)

@@ -35,7 +35,7 @@ type Options struct {
 	Counts        []int // the rows of each file, or nil; then all files have the same columns
 
 	downloads *downloads  // or nil
-	indexer   *indexer    // nil unless an index is being made
+	survey    *survey     // nil unless an index is being made
 	mode      format.Mode // newDataset sets all but Skip
 }
 

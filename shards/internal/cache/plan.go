@@ -46,7 +46,7 @@ func (p planner) open(ctx context.Context) planAttempt {
 	if !p.hasJSON {
 		return a
 	}
-	if x := p.opts.indexer; x != nil && x.parts > 1 && errors.Is(a.err, format.ErrIrregular) {
+	if x := p.opts.survey; x != nil && x.Parts > 1 && errors.Is(a.err, format.ErrIrregular) {
 		a.err = errShareDone // a plan needs all files
 		return a
 	}
@@ -97,7 +97,7 @@ func (p planner) planned(ctx context.Context, plain *dataset, names []string) pl
 		}
 		plain.storePlan(names, plan)
 	}
-	if names == nil && p.opts.indexer == nil {
+	if names == nil && p.opts.survey == nil {
 		for i := range plain.meta.Chunks {
 			_ = cachedir.RemoveChunk(plain.chunkDir(i)) // or else eviction does
 		}
@@ -124,8 +124,8 @@ func (d *dataset) planFile(names []string) string {
 
 // storedPlan returns the plan for some columns of the files, or nil.
 func (d *dataset) storedPlan(names []string) (plan *format.Plan) {
-	if x := d.opts.indexer; x != nil {
-		x.log.Get(d.planFile(names), &plan)
+	if x := d.opts.survey; x != nil {
+		x.Log.Get(d.planFile(names), &plan)
 		return plan
 	}
 	for _, dir := range append([]string{d.dir}, d.relatedEntries()...) {
@@ -142,8 +142,8 @@ func (d *dataset) storedPlan(names []string) (plan *format.Plan) {
 
 // storePlan stores a plan, or that there is none. That only saves time.
 func (d *dataset) storePlan(names []string, plan *format.Plan) {
-	if x := d.opts.indexer; x != nil {
-		x.log.Put(d.planFile(names), plan)
+	if x := d.opts.survey; x != nil {
+		x.Log.Put(d.planFile(names), plan)
 	} else if d.createEntry() == nil {
 		_ = cachedir.WriteJSON(filepath.Join(d.dir, d.planFile(names)), planNote{plan})
 	}

@@ -47,7 +47,7 @@ func readMetadata(dir string) (a metadata, err error) {
 
 // useOtherEntry switches to a related entry that has the same rows, if that saves work.
 func (d *dataset) useOtherEntry() {
-	if _, err := os.Stat(d.metadataFile()); err != nil && d.index == nil && d.opts.indexer == nil {
+	if _, err := os.Stat(d.metadataFile()); err != nil && d.index == nil && d.opts.survey == nil {
 		d.useEquivalentEntry()
 	}
 	d.useWiderEntry()

@@ -40,13 +40,13 @@ type partRange struct{ first, end int }
 var errShareDone = errors.New("the share is done")
 
 // isMine reports whether this process reads file or chunk i.
-func (s *scan) isMine(i int) bool { return s.opts.indexer == nil || s.opts.indexer.isMine(i) }
+func (s *scan) isMine(i int) bool { return s.opts.survey == nil || s.opts.survey.Has(i) }
 
-func (s *scan) partial() bool { return s.opts.indexer != nil && s.opts.indexer.parts > 1 }
+func (s *scan) partial() bool { return s.opts.survey != nil && s.opts.survey.Parts > 1 }
 
 // announce warns of long work on remote files that an index avoids.
 func (s *scan) announce(work string) {
-	if s.remote() && s.opts.indexer == nil {
+	if s.remote() && s.opts.survey == nil {
 		s.announced.Do(func() {
 			s.warn([]string{fmt.Sprintf("%s: %s before the first batch, on each machine: to avoid that, run shardfeed index once, and open the index", s.path, work)})
 		})
@@ -133,7 +133,7 @@ type joinRecord struct {
 // again keeps a new file from shifting all chunks behind it.
 func (s *scan) joinedBefore(first int) int {
 	var j joinRecord
-	if s.opts.indexer != nil || !s.log.Get("joined-"+s.parts[first].key, &j) || first+j.Parts > len(s.parts) || j.Key != s.keyOf(partRange{first, first + j.Parts}) {
+	if s.opts.survey != nil || !s.log.Get("joined-"+s.parts[first].key, &j) || first+j.Parts > len(s.parts) || j.Key != s.keyOf(partRange{first, first + j.Parts}) {
 		return 0
 	}
 	return j.Parts
@@ -168,7 +168,7 @@ func (s *scan) setChunks(ranges []partRange) {
 			p.File = &file
 		}
 		s.meta.Chunks = append(s.meta.Chunks, p)
-		if len(ranges) < len(s.parts) && s.opts.indexer == nil {
+		if len(ranges) < len(s.parts) && s.opts.survey == nil {
 			s.log.Put("joined-"+parts[0].key, joinRecord{len(parts), key})
 		}
 	}

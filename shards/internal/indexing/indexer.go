@@ -1,14 +1,14 @@
-package cache
+package indexing
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
 
+	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
 	"github.com/shardfeed/shardfeed/shards/internal/progress"
@@ -19,9 +19,7 @@ import (
 // indexer makes an index, or a share of the notes for one. It stores no rows.
 type indexer struct {
 	*Job
-	log         *scanlog.Log
-	part, parts int
-	last        *scan
+	share cache.Share
 
 	mu sync.Mutex
 	// warnings are about the rows. The index doesn't store them, since decoding gives them again.
@@ -48,8 +46,6 @@ func (x *indexer) listening(p format.Part) format.Part {
 	return p
 }
 
-func (x *indexer) isMine(i int) bool { return i%x.parts == x.part }
-
 // build returns the index, or nil if it has done only a share.
 func (x *indexer) build(ctx context.Context) (*index.Index, error) {
 	var mu sync.Mutex
@@ -59,23 +55,23 @@ func (x *indexer) build(ctx context.Context) (*index.Index, error) {
 		defer mu.Unlock()
 		beside[f.Name] = f
 	})
-	flat, err := x.view(ctx, false)
+	flat, err := x.survey(ctx, false)
 	if err != nil {
 		return nil, err
 	}
-	about, o := x.last.meta, x.Options
-	all := &index.Index{Format: x.Format.Name, Groups: about.Groups, Flat: flat, Warnings: about.Warnings}
-	all.Options = index.Options{Options: o.Format, Split: o.Split, Config: o.Config, SkipBad: o.SkipBad, Categories: about.Categories, Missing: o.Retype.Missing}
+	o := x.Options
+	all := &index.Index{Format: x.Format.Name, Groups: flat.Groups, Flat: flat.View, Warnings: flat.Warnings}
+	all.Options = index.Options{Options: o.Format, Split: o.Split, Config: o.Config, SkipBad: o.SkipBad, Categories: flat.Categories, Missing: o.Retype.Missing}
 	all.Options.NoClasses = o.Format.Classes != nil && len(o.Format.Classes) == 0
-	if all.Lengths, err = x.histograms(flat.Shards); err != nil {
+	if all.Lengths, err = x.histograms(ctx, flat); err != nil {
 		return nil, err
 	}
-	if x.wholeMayDiffer() {
-		whole, err := x.view(ctx, true)
+	if x.wholeMayDiffer(flat) {
+		whole, err := x.survey(ctx, true)
 		if err != nil {
 			return nil, err
-		} else if !reflect.DeepEqual(whole, flat) {
-			all.Whole = &whole
+		} else if !reflect.DeepEqual(whole.View, flat.View) {
+			all.Whole = &whole.View
 		}
 	}
 	for _, f := range x.Files {
@@ -86,63 +82,54 @@ func (x *indexer) build(ctx context.Context) (*index.Index, error) {
 		files = append(files, beside[name])
 	}
 	if all.Files, err = source.NewInventory(files, x.indexDir()); err == nil && !source.IsRemote(all.Files.Base) {
-		err = x.sum(ctx, files, &all.Files)
+		err = x.addSums(ctx, files, &all.Files, sum(flat.View.Shards))
 	}
 	slices.Sort(x.warnings)
-	LimitWarnings(o.Warn)(x.warnings)
+	cache.LimitWarnings(o.Warn)(x.warnings)
 	all.Files.Beside = len(beside)
-	if err != nil || x.parts > 1 {
+	if err != nil || x.share.Parts > 1 {
 		return nil, err
 	}
-	LimitWarnings(o.Warn)(all.Warnings)
+	cache.LimitWarnings(o.Warn)(all.Warnings)
 	return all, nil
 }
 
-// view scans the data with flat columns, or with whole values.
-func (x *indexer) view(ctx context.Context, whole bool) (v index.View, err error) {
-	opts := x.Options
-	opts.indexer, opts.Read.Whole = x, whole
+// survey scans the data with flat columns, or with whole values.
+func (x *indexer) survey(ctx context.Context, whole bool) (*cache.Surveyed, error) {
+	opts, share := x.Options, x.share
+	opts.Read.Whole = whole
 	if whole {
 		opts.Skipped = nil // they were reported
 	}
-	a := planner{listedInput(x.Path, x.Format, x.Files), opts}.open(ctx)
-	a.keep()
-	if errors.Is(a.err, errShareDone) {
-		return v, nil
-	} else if a.err != nil {
-		return v, a.err
-	}
-	s := x.last
-	v = index.View{Columns: format.Store(s.types), Plan: a.plan, Shards: s.meta.Shards}
-	v.Parts.Rows, v.Parts.Bytes = s.sizes()
-	for i := range s.parts {
-		v.Parts.Groups = append(v.Parts.Groups, s.parts[i].at.Group)
-		v.Parts.Bytes[i] = max(v.Parts.Bytes[i], s.parts[i].File.Size) // elsewhere, the rows may be copied
+	share.Wrap = x.listening
+	found, err := cache.Survey(ctx, x.Path, x.Format, x.Files, opts, share)
+	if err != nil {
+		return nil, err
 	}
 	if x.Shards != nil {
-		v.Shards = x.Shards
-	} else if !slices.Equal(s.meta.Units, v.Shards) {
-		v.Units = s.meta.Units
+		found.View.Shards = x.Shards
+	} else if !slices.Equal(found.Units, found.View.Shards) {
+		found.View.Units = found.Units
 	}
-	return v, nil
+	return found, nil
 }
 
 // wholeMayDiffer reports whether whole values need a scan of their own.
-func (x *indexer) wholeMayDiffer() bool {
+func (x *indexer) wholeMayDiffer(flat *cache.Surveyed) bool {
 	if x.Format.OnlyJSONNests {
-		return x.last.nested.Load()
+		return flat.Nested
 	}
 	return !x.Format.IsFlat(x.Files)
 }
 
-// sum adds the checksums of local files.
-func (x *indexer) sum(ctx context.Context, files []source.File, v *source.Inventory) error {
+// addSums adds the checksums of local files. rows is for the progress.
+func (x *indexer) addSums(ctx context.Context, files []source.File, v *source.Inventory, rows int) error {
 	v.Sums, v.Tails = make([]uint32, len(files)), make([]uint32, len(files))
-	identity, rows := identities(), sum(x.last.meta.Shards)
+	identity := cache.FileIdentities()
 	var done atomic.Int64
 	return progress.ForEach(ctx, len(files), 8, func(i int) int64 { return files[i].Size }, func(ctx context.Context, i int) (err error) {
 		var sums [2]uint32
-		if key := scanlog.Key(identity(files[i])); x.isMine(i) && !x.log.Get(key, &sums) {
+		if key := scanlog.Key(identity(files[i])); x.share.Has(i) && !x.share.Log.Get(key, &sums) {
 			if i < len(x.Sums) {
 				sums[0] = x.Sums[i]
 			} else if sums[0], err = source.Sum(ctx, files[i]); err != nil {
@@ -151,10 +138,17 @@ func (x *indexer) sum(ctx context.Context, files []source.File, v *source.Invent
 			if sums[1], err = source.TailSum(ctx, files[i]); err != nil {
 				return err
 			}
-			x.log.Put(key, sums)
+			x.share.Log.Put(key, sums)
 		}
 		v.Sums[i], v.Tails[i] = sums[0], sums[1]
 		x.Options.Progress(progress.Report{Source: x.Path, Done: int(done.Add(1)), Parts: len(files), Rows: rows})
 		return nil
 	})
+}
+
+func sum(all []int) (n int) {
+	for _, v := range all {
+		n += v
+	}
+	return n
 }

@@ -1,4 +1,4 @@
-package cache
+package indexing
 
 import (
 	"cmp"
@@ -16,6 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/disk"
 	"github.com/shardfeed/shardfeed/internal/job"
 	"github.com/shardfeed/shardfeed/internal/owned"
+	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/internal/index"
@@ -31,7 +32,7 @@ type Job struct {
 	Part, Parts int
 	Format      *format.Format
 	Files       []source.File
-	Options     Options
+	Options     cache.Options
 	Shards      []int    // the rows of each shard, if the files are mapped without an index
 	Sums        []uint32 // of the files, if they are known
 
@@ -81,7 +82,7 @@ func (j *Job) Run(ctx context.Context) (complete bool, err error) {
 	if _, err := source.NewInventory(j.Files, "."); err != nil { // before the long work
 		return false, err
 	}
-	listing, _, err := digest(j.Files)
+	listing, _, err := cache.Digest(j.Files)
 	if err != nil {
 		return false, err
 	}
@@ -182,7 +183,7 @@ func (j *Job) build(ctx context.Context, part, parts int) (*index.Index, error) 
 	if err != nil {
 		return nil, err
 	}
-	x, err := (&indexer{Job: j, log: notes, part: part, parts: parts}).build(ctx)
+	x, err := (&indexer{Job: j, share: cache.Share{Part: part, Parts: parts, Log: notes}}).build(ctx)
 	err = cmp.Or(err, notes.Close())
 	if notes.Len() == 0 {
 		os.Remove(j.file(j.Part, ".notes"))

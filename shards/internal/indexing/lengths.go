@@ -1,4 +1,4 @@
-package cache
+package indexing
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/internal/parallel"
+	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
@@ -17,19 +18,19 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/scanlog"
 )
 
-// histograms returns the lengths in each of the shards that the last scan has found: those of
+// histograms returns the lengths in each of the shards that a scan has found: those of
 // Job.Stored, and of the columns Job.Lengths. A share only takes notes.
-func (x *indexer) histograms(shards []int) ([]histogram.Shard, error) {
-	s, stored := x.last, histogram.Columns(x.Stored)
+func (x *indexer) histograms(ctx context.Context, found *cache.Surveyed) ([]histogram.Shard, error) {
+	shards, stored := found.View.Shards, histogram.Columns(x.Stored)
 	columns := slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(x.Lengths))), func(name string) bool { return slices.Contains(stored, name) })
-	if s.partial() {
-		_, err := s.measureAll(columns)
+	if x.share.Parts > 1 {
+		_, err := x.measureAll(ctx, found, columns)
 		return nil, err
 	} else if len(stored)+len(columns) == 0 {
 		return nil, nil
 	}
 	ragged := map[string]bool{}
-	for _, c := range s.types {
+	for _, c := range format.Restore(found.View.Columns) {
 		if len(c.Shape) > 0 && (c.Kind == ipcfile.Number || c.Kind == ipcfile.Bool) {
 			ragged[c.Name] = c.Ragged()
 		}
@@ -39,7 +40,7 @@ func (x *indexer) histograms(shards []int) ([]histogram.Shard, error) {
 			return nil, fmt.Errorf("%s has no lists of numbers in a column %q, to store their lengths: choose one of %q, or tokenize text first", x.Path, name, slices.Sorted(maps.Keys(ragged)))
 		}
 	}
-	measured, err := s.measureAll(slices.DeleteFunc(columns, func(name string) bool { return !ragged[name] }))
+	measured, err := x.measureAll(ctx, found, slices.DeleteFunc(columns, func(name string) bool { return !ragged[name] }))
 	if err != nil {
 		return nil, err
 	}
@@ -65,78 +66,50 @@ func (x *indexer) histograms(shards []int) ([]histogram.Shard, error) {
 	return all, nil
 }
 
-// rowsByShard returns the rows that each part has in one shard after another. Parts of other
-// shares have none.
-func (s *scan) rowsByShard() [][]int {
-	byShard := make([][]int, len(s.parts))
-	ownFooters := s.opts.Counts == nil && s.opened.all == nil // so there are only this share's parts
-	for k := range s.parts {
-		if m := &s.parts[k]; !m.counted() && m.Rows > 0 && (ownFooters || s.isMine(k)) {
-			byShard[k] = []int{m.Rows}
-		}
-	}
-	for i, c := range s.counts {
-		if c == nil {
-			continue
-		}
-		shards := slices.Clone(c.Shards)
-		for k, rows := range c.Rows {
-			for k += s.ranges[i].first; rows > 0; {
-				n := min(rows, shards[0])
-				byShard[k] = append(byShard[k], n)
-				rows = rows - n
-				shards[0] = shards[0] - n
-				if shards[0] == 0 {
-					shards = shards[1:]
-				}
-			}
-		}
-	}
-	return byShard
-}
-
-// measureAll returns a histogram for each count of rowsByShard: the rows that one part has in one shard.
-// It reads the parts that have no note.
-func (s *scan) measureAll(columns []string) ([]histogram.Shard, error) {
+// measureAll returns a histogram for the rows that each part has in each shard. It reads the parts that
+// have no note.
+func (x *indexer) measureAll(ctx context.Context, found *cache.Surveyed, columns []string) ([]histogram.Shard, error) {
 	if len(columns) == 0 {
 		return nil, nil
 	}
-	opts := s.opts
-	opts.Format.Wanted = columns
-	narrow, err := newDataset(s.ctx, s.input, opts, opts.mode.Plan)
+	parts, workers, err := found.Parts(columns)
 	if err != nil {
 		return nil, err
 	}
-	narrow.meta.Groups, narrow.opened.all = s.meta.Groups, s.opened.all
-	byShard, lengths := s.rowsByShard(), make([][]histogram.Shard, len(s.parts))
+	lengths := make([][]histogram.Shard, len(parts))
 	key := func(k int) string {
-		return scanlog.Key(s.parts[k].key, fmt.Sprintf("lengths %q %d", columns, byShard[k]))
+		return scanlog.Key(parts[k].Key, fmt.Sprintf("lengths %q %d", columns, parts[k].Rows))
 	}
 	var missing []int
-	for k := range byShard {
-		if byShard[k] != nil && !s.log.Get(key(k), &lengths[k]) {
+	for k := range parts {
+		if !x.share.Log.Get(key(k), &lengths[k]) {
 			missing = append(missing, k)
 		}
 	}
 	var done, rows atomic.Int64
-	quiet := format.WithWarn(s.ctx, func(string) {}) // reading the rows warns
-	err = parallel.For(quiet, len(missing), Workers(s.where(), len(s.parts), bytesOf(s.parts)), func(ctx context.Context, i int) error {
+	quiet := format.WithWarn(ctx, func(string) {}) // reading the rows warns
+	err = parallel.For(quiet, len(missing), workers, func(ctx context.Context, i int) error {
 		k := missing[i]
-		parts, err := narrow.partsBetween(ctx, s.parts[k].at, s.parts[k].at)
+		part, err := parts[k].Open(ctx)
 		for again := err == nil; again; again = errors.Is(err, format.ErrAgain) {
-			lengths[k], err = s.measure(ctx, parts[0], columns, byShard[k])
+			lengths[k], err = measure(ctx, part, columns, parts[k].Rows)
 		}
 		if err == nil {
-			s.log.Put(key(k), lengths[k])
-			s.report(progress.Report{Source: s.path, Done: int(done.Add(1)), Parts: len(missing), Rows: int(rows.Add(int64(sum(byShard[k]))))})
+			x.share.Log.Put(key(k), lengths[k])
+			x.Options.Progress(progress.Report{Source: x.Path, Done: int(done.Add(1)), Parts: len(missing), Rows: int(rows.Add(int64(sum(parts[k].Rows))))})
 		}
 		return err
 	})
 	return slices.Concat(lengths...), err
 }
 
+// errChanged returns the error for a part that has more or fewer rows than the scan has counted.
+func errChanged(part format.Part, moreOrFewer string) error {
+	return fmt.Errorf("%s has %s rows: it was changed after its rows were counted", part.Name, moreOrFewer)
+}
+
 // measure reads a part, and returns a histogram for each shard that has rows of it.
-func (s *scan) measure(ctx context.Context, part format.Part, names []string, byShard []int) (lengths []histogram.Shard, err error) {
+func measure(ctx context.Context, part format.Part, names []string, byShard []int) (lengths []histogram.Shard, err error) {
 	counts, have := make([]map[int]int, len(names)), 0
 	for i := range counts {
 		counts[i] = map[int]int{}
@@ -150,7 +123,7 @@ func (s *scan) measure(ctx context.Context, part format.Part, names []string, by
 		}
 		for row := range columns[0].Rows {
 			if len(lengths) == len(byShard) {
-				return s.differs(part.Name, "more rows")
+				return errChanged(part, "more")
 			}
 			for i := range chosen {
 				counts[i][lengthOf(&chosen[i], row)]++
@@ -168,7 +141,7 @@ func (s *scan) measure(ctx context.Context, part format.Part, names []string, by
 		return nil
 	})
 	if err == nil && len(lengths) < len(byShard) {
-		err = s.differs(part.Name, "fewer rows")
+		err = errChanged(part, "fewer")
 	}
 	return lengths, err
 }
