@@ -73,7 +73,7 @@ func (n *typeNeeds) apply(c *format.Column) {
 		c.Type = batch.Uint8
 		c.Shape = []int{-1}
 		c.Kind = ipcfile.JSON
-	case n.unit > c.Unit:
+	case c.Unit != 0 && n.unit > c.Unit: // see format.Column.LooseUnit
 		c.Note = fmt.Sprintf("column %q: its times count units of %v, since some are out of range in units of %v: finer digits are dropped", c.Name, n.unit, c.Unit)
 		c.Unit = n.unit
 	case c.Type == batch.Float64 && len(n.types) > 0:

@@ -48,7 +48,7 @@ func (one Merger) column(a, b format.Column, where string) format.Column {
 		return format.Faulty(a.Name, 0, fmt.Errorf("%s: %w", where, err))
 	}
 	wide := func(c format.Column) bool { return c.Type == batch.Int64 || c.Type == batch.Uint64 }
-	mayChange := a.Kind == b.Kind && (a.Unit != b.Unit || to.Type == batch.Float64 && (wide(a) || wide(b)))
+	mayChange := a.Kind == b.Kind && (a.Unit != b.Unit && to.Unit != 0 || to.Type == batch.Float64 && (wide(a) || wide(b)))
 	to.Index, to.Unsure = a.Index || b.Index, a.Unsure || b.Unsure || mayChange
 	return to
 }
