@@ -131,7 +131,7 @@ type partialColumn struct {
 	levels []level
 	sizes  []int // of the next lists, from the metadata; 0 if a size varies
 	extra  bool
-	typed bool // see value.Meaning
+	typed  bool  // see value.Meaning
 	err    error // why it can't be read
 }
 
