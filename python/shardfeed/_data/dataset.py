@@ -476,7 +476,7 @@ def _opened(files: Operation) -> Dataset:
 
 
 def _row_feed(files: Files) -> Table:
-    feed = Table({**files.request(), "AsRows": True, "OwnSampler": True}, files.folder, files.warned, files.timeout)
+    feed = Table({**files.request(), "AsRows": True, "OwnSampler": True, "Keep": "files"}, files.folder, files.warned, files.timeout)
     files.remember(iter(feed.table.pop("snapshots")))
     return feed
 

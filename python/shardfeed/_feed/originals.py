@@ -1,43 +1,72 @@
 """Let an image remember the file that it was read from, so that write can store that file again.
 
-The file travels in the image's info, which Pillow copies to each image that it derives from another. So it is only a
-candidate: file_of compares the pixels, unless the image has never had any. An image is decoded when its pixels are
-first needed, so a filter that looks at other columns, or at the size, decodes nothing.
+A transform of write gets an image that hasn't opened its file. At the first access to an attribute, it reads the header and
+becomes an ordinary image. Its pixels are decoded when they are needed. So a filter on other columns costs nothing for the
+image, and one on its size decodes nothing.
+
+An image has its Original in an attribute, which programs don't see. In a write, it also has it in its info, which Pillow copies
+to each image that it derives from another. Either way the file is only a candidate: the pixels are compared, unless the image
+has never had any.
 """
 
 from __future__ import annotations
 
+import functools
 import io
-from typing import TYPE_CHECKING, Any
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from enum import Enum
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .. import _lazy_pixels
+from . import image_info
+from .image_info import Info
 from .lazy_images import pillow
 
 if TYPE_CHECKING:
     from PIL.Image import Image
     from PIL.ImageFile import ImageFile
 
-ORIENTATION = 0x112  # the tag in EXIF
+KEY = "shardfeed"  # in the info
+OPENED_FORMATS = ("JPEG", "MPO", "PNG", "WEBP", "GIF")  # of files that the program has opened, and that write keeps
 
-_KEY = "shardfeed"  # in the info
-_UNKNOWN_SIZE = (0, 0)
-_TURNS_SIDEWAYS = (5, 6, 7, 8)  # orientations
-_ORIENTING_CHUNKS = (b"eXIf", b"Raw profile type exif", b"tiff:Orientation", b"tEXtexif")  # of PNG
+_LINK = "_shardfeed_file"  # the attribute with an image's _Link
+_INHERITED = "_shardfeed_info"  # the attribute with the info that an image without a file had when write first copied it
+_GO_PIXELS = 1 << 20  # maxPixels in Go's package rows
+_JPEG = ("JPEG", "MPO")
+_TRANSPOSITIONS = {2: "FLIP_LEFT_RIGHT", 3: "ROTATE_180", 4: "FLIP_TOP_BOTTOM", 5: "TRANSPOSE", 6: "ROTATE_270", 7: "TRANSVERSE", 8: "ROTATE_90"}
+_SIDEWAYS = (5, 6, 7, 8)  # orientations
+
+
+class Turning(Enum):
+    """Which orientation of a file is applied to its image."""
+
+    NEVER = 0  # as by Image.open
+    AS_PILLOW = 1  # as by ImageOps.exif_transpose, which also looks at XMP
+    AS_ROWS = 2  # as in the rows of a Dataset: for a small photo, only that in plain EXIF data
+
+
+class Header(NamedTuple):
+    """What is known of an image before it is decoded. All but the format is as the program gets it."""
+
+    format: str | None
+    mode: str
+    size: tuple[int, int]
+    orientation: int  # that is applied
+    info: Info
+    is_as_opened: bool  # whether the program gets the object that Image.open returns
 
 
 def decoded(file: bytes | memoryview, where: str, rgb: bool) -> Image:
     """Return the upright image in a file. where names the file in errors."""
-    image: Image = _opened(file, where)
-    try:
-        image.load()
-        if image.getexif().get(ORIENTATION, 1) != 1:
-            image = pillow().ImageOps.exif_transpose(image)
-    except Exception as error:  # Pillow's decoders raise many types
-        raise OSError(f"{where}: {error}") from error
-    return image.convert("RGB") if rgb and image.mode != "RGB" else image
+    image = _loaded(opened(file, where), where)
+    orientation = image_info.orientation_of(image)
+    info = image_info.upright(image.info, orientation)
+    return _converted(image, orientation, "RGB" if rgb else image.mode, info)
 
 
-def _opened(file: bytes | memoryview, where: str) -> ImageFile:
+def opened(file: bytes | memoryview, where: str) -> ImageFile:
     """Return the image in a file, of which only the header is read."""
     pil = pillow()
     try:
@@ -51,142 +80,369 @@ def _opened(file: bytes | memoryview, where: str) -> ImageFile:
     return image
 
 
+def _loaded(image: Image, where: str) -> Image:
+    try:
+        image.load()
+    except Exception as error:  # Pillow's decoders raise many types
+        raise OSError(f"{where}: {error}") from error
+    return image
+
+
+def _converted(image: Image, orientation: int, mode: str, info: Info) -> Image:
+    if orientation != 1:
+        image = image.transpose(pillow().Image.Transpose[_TRANSPOSITIONS[orientation]])
+    image.info = info
+    return image if image.mode == mode else image.convert(mode)
+
+
 class Original:
     """An image file. It is also the promise of its lazy images, as _lazy_pixels explains."""
 
-    mode = "RGB"  # of a lazy image
-
-    def __init__(self, file: bytes, where: str, rgb: bool, size: tuple[int, int] = _UNKNOWN_SIZE) -> None:
-        """rgb says whether the image is converted to RGB. If Go knows its size, it is, and its info is empty."""
-        self.file = file
-        self.size = size
+    def __init__(self, file: bytes | Callable[[], bytes], where: str, rgb: bool, turning: Turning = Turning.AS_ROWS) -> None:
+        """file may be a function, which is called when the bytes are first needed. rgb says whether the image is converted to RGB."""
+        self._file = file
         self._where = where
         self._rgb = rgb
-        self._has_info = size == _UNKNOWN_SIZE
+        self.turning = turning
+        self._header: Header | None = None
         self._decoded: Image | None = None  # no code of the user's gets it
 
-    def __getstate__(self) -> dict[str, object]:
-        return {**vars(self), "_decoded": None}
+    def __reduce__(self) -> tuple[object, ...]:
+        return Original, (self.file, self._where, self._rgb, self.turning)
 
     def __deepcopy__(self, memo: object) -> Original:
         return self
 
+    @property
+    def file(self) -> bytes:
+        if callable(self._file):
+            self._file = self._file()
+        return self._file
+
     def image(self) -> Image:
-        """Return a new image, which is undecoded if possible."""
-        image = self._from_header() if self._has_info else self._lazy({})
-        if self._is_converted():
-            return image
-        entry = image.info[_KEY] = _Entry("original")
-        entry.original = self
-        entry.metadata = _metadata(image.info)
-        entry.tags = len(getattr(image, "_exif", None) or ())
+        """Return a new image, which hasn't opened the file."""
+        image: Image = object.__new__(_unopened_class())
+        object.__setattr__(image, _LINK, _Link(self))
         return image
 
-    def _is_converted(self) -> bool:
-        """Report whether a shard with the file would give another mode. Rows have each JPEG file as RGB."""
-        return self._rgb and not self.file.startswith(b"\xff\xd8") and _opened(self.file, self._where).mode != "RGB"
+    def header(self) -> Header:
+        """Read the file's header, or all of it if its metadata may come later."""
+        if self._header is not None:
+            return self._header
+        image = opened(self.file, self._where)
+        if not self._has_whole_header(image):
+            _loaded(image, self._where)
+        is_small = image.width * image.height <= _GO_PIXELS or image.format not in (*_JPEG, "PNG")
+        is_from_go = self.turning is Turning.AS_ROWS and self._rgb and is_small
+        orientation = 1
+        if is_from_go:
+            orientation = image_info.plain_orientation(image.info)
+        elif self.turning is not Turning.NEVER:
+            orientation = image_info.orientation_of(image)
+        mode = "RGB" if self._rgb else image.mode
+        info = dict(image.info) if self.turning is Turning.NEVER else image_info.as_given(image, orientation, mode)
+        if mode != image.mode:
+            info.pop("transparency", None)
+        size = (image.height, image.width) if orientation in _SIDEWAYS else image.size
+        self._header = Header(image.format, mode, size, orientation, info, orientation == 1 and mode == image.mode and not is_from_go)
+        return self._header
+
+    def _has_whole_header(self, image: Image) -> bool:
+        return image.format in (*_JPEG, "WEBP") or (image.format == "PNG" and not image_info.has_late_metadata(self.file))
+
+    def opened(self) -> Image:
+        """Return a new ordinary image, which is undecoded if possible."""
+        header = self.header()
+        image: Any
+        if header.is_as_opened:
+            image = opened(self.file, self._where)
+            if not self._has_whole_header(image):
+                _loaded(image, self._where)
+            if header.format != "TIFF":  # whose tags aren't in its info
+                image._exif = None
+        elif _lazy_pixels.knows_version() and header.mode not in ("P", "PA"):
+            image = pillow().Image.Image()._new(self)
+            _lazy_pixels.make_lazy(image, self)
+        else:
+            image = self.decoded().copy()
+        image.info = dict(header.info)
+        return linked(image, self)
+
+    @property
+    def mode(self) -> str:
+        return self.header().mode
+
+    @property
+    def size(self) -> tuple[int, int]:
+        return self.header().size
 
     def decoded(self) -> Image:
         """Return the image as it was read. It must not be changed."""
         if self._decoded is None:
-            self._decoded = decoded(self.file, self._where, self._rgb)
+            header = self.header()
+            image = _loaded(opened(self.file, self._where), self._where)
+            self._decoded = _converted(image, header.orientation, header.mode, dict(header.info))
         return self._decoded
 
     def get(self) -> object:
         """Return a new core."""
         return self.decoded().copy().im
 
-    def _from_header(self) -> Image:
-        image = _opened(self.file, self._where)
-        if image.format in ("JPEG", "MPO", "WEBP"):
-            orientation = image.getexif().get(ORIENTATION, 1)
-        elif image.format == "PNG" and not any(chunk in self.file for chunk in _ORIENTING_CHUNKS):
-            orientation = 1  # getexif would decode it
-        else:
-            return decoded(self.file, self._where, self._rgb)
-        if orientation == 1 and (image.mode == "RGB" or not self._rgb):
-            return image  # Pillow loads it when it must
-        if image.format == "PNG" or not (self._rgb or image.mode == "RGB"):
-            return decoded(self.file, self._where, self._rgb)
-        self.size = image.size[::-1] if orientation in _TURNS_SIDEWAYS else image.size
-        pixel = pillow().Image.new("L", (1, 1))
-        pixel.info = image.info
-        return self._lazy(pillow().ImageOps.exif_transpose(pixel).info)  # which has lost the orientation
+    def has_pixels_of(self, image: Image, is_its_file: bool = False) -> bool:
+        """Report whether an image looks as the file's does. is_its_file says that the program has opened it from this file."""
+        header = self.header()
+        if (image.mode, image.size, image.info.get("transparency")) != (header.mode, header.size, header.info.get("transparency")):
+            return False
+        if (is_its_file or _linked_original(image) is self) and _is_undecoded(image):
+            return True
+        try:
+            return are_equal(image, self.decoded())
+        except OSError:  # the program has got its pixels in another way
+            return False
 
-    def _lazy(self, info: dict[Any, Any]) -> Image:
-        empty = pillow().Image.Image()
-        if _lazy_pixels.knows_version():
-            image: Image = empty._new(self)
-            _lazy_pixels.make_lazy(image, self)
-        else:
-            image = self.decoded().copy()
-        image.info = info
-        return image
+    def changes_in(self, image: Image) -> Info:
+        """Return the entries of metadata in which an image differs from the file. One that it has lost is None."""
+        return image_info.changes(self.header().info, info_of(image))
 
 
-class _Entry(str):
+class _Link(NamedTuple):
+    """Ties an image to its file."""
+
+    original: Original
+    is_bare: bool = False  # whether Go has decoded the image, so that its info lacks the file's metadata
+    shows_no_exif: bool = False  # whether the program has asked a bare image for its EXIF data
+
+
+class _Entry(image_info.OwnText):
     """The entry in an image's info that refers to its Original. It is a str, since programs may print or store an info."""
 
     original: Original
-    metadata: list[object]  # as it was read
-    tags: int  # of its EXIF data, if that was parsed
 
 
-def _metadata(info: dict[Any, Any]) -> list[object]:
-    """Return the entries of an info that a program would remove to strip a file."""
-    return [info.get(key) for key in ("exif", "xmp", "icc_profile", "comment")]
+class ReleasedEntry(image_info.OwnText):
+    """The entry of an image in an unfinished write of a release: see _writing/released/images.py."""
+
+    def untouched(self, image: Image) -> Any:
+        """Stand in for the function untouched."""
+        raise NotImplementedError
 
 
-def image_of(file: bytes | memoryview, where: str, rgb: bool, size: tuple[int, int] = _UNKNOWN_SIZE, is_checked: bool = False) -> Any:
-    """Return an image that remembers its file. With is_checked, a damaged file raises OSError now."""
-    original = Original(bytes(file), where, rgb, size)
+class _Unopened:
+    """An image that hasn't opened its file. It has no attribute but its _Link."""
+
+    def __getattribute__(self, name: str) -> Any:
+        if name == "__class__":  # which isinstance and == ask for
+            return sys.modules["PIL.Image"].Image
+        if name == "__reduce_ex__":
+            original = unopened(self)
+            return lambda protocol: (Original.image, (original,))
+        return getattr(_open(self), name)
+
+    def __setattr__(self, name: str, value: object) -> None:
+        setattr(_open(self), name, value)
+
+    def __delattr__(self, name: str) -> None:
+        delattr(_open(self), name)
+
+    def __eq__(self, other: object) -> bool:
+        return _open(self) == _open(other)
+
+
+@functools.cache
+def _unopened_class() -> type:
+    return type("Image", (pillow().Image.Image,), {name: member for name, member in vars(_Unopened).items() if callable(member)})
+
+
+def unopened(value: object) -> Original | None:
+    """Return the Original of an image that hasn't opened its file, or None for any other value."""
+    if type(value).__getattribute__ is not _Unopened.__getattribute__:
+        return None
+    link: _Link = object.__getattribute__(value, _LINK)
+    return link.original
+
+
+def _open(value: object) -> object:
+    """Turn an image that hasn't opened its file into an ordinary one."""
+    original = unopened(value)
+    if original is not None:
+        image = original.opened()
+        object.__setattr__(value, "__dict__", vars(image))
+        object.__setattr__(value, "__class__", type(image))
+    return value
+
+
+def image_of(file: bytes | memoryview | Callable[[], bytes], where: str, rgb: bool, is_checked: bool = False) -> Image:
+    """Return the image of a row for write. With is_checked, a damaged file raises OSError now."""
+    original = Original(file if callable(file) else bytes(file), where, rgb)
     if is_checked:
         original.decoded()
     return original.image()
 
 
-def has_original(image: Image) -> bool:
-    """Report whether an image, or one that it is derived from, was made by image_of."""
-    return type(image.info.get(_KEY)) is _Entry
+def as_in_datasets(file: bytes, where: str) -> Image:
+    """Return the image that the library datasets would decode."""
+    return Original(file, where, False, Turning.AS_PILLOW).image()
 
 
-def _original_of(image: object) -> Original | None:
-    info = getattr(image, "info", None)
-    if not isinstance(info, dict):
-        return None
-    entry: _Entry | None = info.get(_KEY)
-    if not isinstance(entry, _Entry):
-        return None
-    is_stripped = any(then is not None and now != then for now, then in zip(_metadata(info), entry.metadata))
-    exif = getattr(image, "_exif", None)  # which getexif returns, for editing
-    is_stripped = is_stripped or (exif is not None and len(exif) < entry.tags)
-    return None if is_stripped else entry.original
+def remembering(file: memoryview, rgb: bool, image: Image) -> Image:
+    """Let the decoded image of a Dataset's row remember its file."""
+    vars(image)[_LINK] = _Link(Original(bytes(file), "the image's file", rgb), not image.info)
+    return image
 
 
-def undecoded_original(image: Any) -> Original | None:
-    """Return the Original of an image that has never had pixels, or None for any other value."""
-    original = _original_of(image)
-    if original is None:
-        return None
-    is_promised = _lazy_pixels.promise_of(image) is original
-    if is_promised:
+def linked(image: Image, original: Original) -> Image:
+    """Let an image, and all that Pillow derives from it, remember a file."""
+    vars(image)[_LINK] = _Link(original)
+    entry = image.info[KEY] = _Entry("original")
+    entry.original = original
+    return image
+
+
+def prepare(value: object) -> None:
+    """Prepare the images in a row of Python's for a transform: they show their files' metadata, and keep their files if they are loaded."""
+    if isinstance(value, (list, tuple)) and value and isinstance(value[0], (int, float)) and isinstance(value[-1], (int, float)):
+        return
+    if isinstance(value, (dict, list, tuple)):
+        for item in value.values() if isinstance(value, dict) else value:
+            prepare(item)
+    elif _is_image(value) and unopened(value) is None:
+        image: Any = value
+        _, attributes = memory_of(image)
+        link = attributes.get(_LINK)
+        if link is not None and link.is_bare:
+            image.info = info_of(image)
+            linked(image, link.original)
+        else:
+            vars(image).update(attributes)
+
+
+def memory_of(image: Image) -> tuple[Info | None, dict[str, Any]]:
+    """Return what a copy of an image needs, so that write stores the same file for it: its info if the EXIF data was edited, and attributes."""
+    if isinstance(image.info.get(KEY), ReleasedEntry):
+        return None, {}
+    info = image_info.with_edits(image)
+    edited = None if info == image.info else info
+    members = vars(image)
+    link = members.get(_LINK)
+    is_in_memory = getattr(image, "fp", None) is not None and not getattr(image, "filename", "")
+    if link is None and is_in_memory and image.format in OPENED_FORMATS and not _lazy_pixels.has_core(image):
+        file = read_again(image)
+        link = _Link(Original(file, "the image's file", False, Turning.NEVER)) if file else None
+    if link is None:
+        return edited, {_INHERITED: inherited_by(image)}
+    return edited, {_LINK: link._replace(shows_no_exif=_shows_no_exif(image, link))}
+
+
+def with_memory(image: Image, info: Info | None, attributes: dict[str, Any]) -> Image:
+    """Give an image the result of memory_of."""
+    if info is not None:
+        image.info = info
+    vars(image).update(attributes)
+    return image
+
+
+def inherited_by(image: Image) -> Info:
+    """Return the info that an image of an unknown file had before the program changed it, as far as that is known."""
+    inherited: Info | None = vars(image).get(_INHERITED)
+    return dict(image.info) if inherited is None else inherited
+
+
+def _shows_no_exif(image: Image, link: _Link) -> bool:
+    return link.shows_no_exif or (link.is_bare and getattr(image, "_exif", None) is not None)
+
+
+def info_of(image: Image) -> Info:
+    """Return an image's info as the program has left it, with the metadata of its file that it had no way to see."""
+    info = image_info.with_edits(image)
+    link = vars(image).get(_LINK)
+    if link is None or not link.is_bare:
+        return info
+    unseen = dict(link.original.header().info)
+    if _shows_no_exif(image, link):
+        unseen = image_info.without(unseen, "exif")
+    return {**unseen, **info}
+
+
+def _is_image(value: object) -> bool:
+    return isinstance(value, getattr(sys.modules.get("PIL.Image"), "Image", ()))
+
+
+def _linked_original(image: Image) -> Original | None:
+    link: _Link | None = vars(image).get(_LINK)
+    return None if link is None else link.original
+
+
+def original_of(image: Image) -> Original | None:
+    """Return the file that an image, or one that it is derived from, was read from."""
+    original = unopened(image) or _linked_original(image)
+    if original is not None:
         return original
-    is_as_opened = not _lazy_pixels.has_core(image) and image.tell() == 0 and not getattr(image, "decoderconfig", ())  # see Image.draft
-    return original if is_as_opened and image.mode != "P" and "transparency" not in image.info else None
+    entry = image.info.get(KEY)
+    return entry.original if isinstance(entry, _Entry) else None
+
+
+def _is_undecoded(image: Image) -> bool:
+    """Report whether an image has never had pixels, and would get those of its file's first frame."""
+    if type(_lazy_pixels.promise_of(image)) is Original:
+        return True
+    is_drafted = bool(getattr(image, "decoderconfig", ()))
+    return not _lazy_pixels.has_core(image) and image.tell() == 0 and not is_drafted and image.mode != "P"
+
+
+def untouched(image: Image) -> Any:
+    """Return an object whose method image gives an equal image, if that takes no decoding. Otherwise return None."""
+    original = unopened(image)
+    if original is not None:
+        return original
+    entry = getattr(image, "info", {}).get(KEY)
+    if isinstance(entry, ReleasedEntry):
+        return entry.untouched(image)
+    if not isinstance(entry, _Entry) or _linked_original(image) is not entry.original or not _is_undecoded(image):
+        return None
+    return entry.original if image_info.with_edits(image) == {**entry.original.header().info, KEY: entry} else None
 
 
 def unchanged(value: Any) -> Original | None:
-    """Return the Original of an image that is still as it was read, or None for any other value."""
-    original = _original_of(value)
-    return original if original is not None and file_of(value) is not None else None
-
-
-def file_of(image: Image) -> bytes | None:
-    """Return the file that an image was read from, unless the image has changed."""
-    original = _original_of(image)
-    if original is None:
+    """Return the Original of an image whose pixels and metadata are still as the row gave them, or None for any other value."""
+    original = unopened(value)
+    if original is not None or not _is_image(value):
+        return original
+    original = original_of(value)
+    if original is None or not original.has_pixels_of(value) or original.changes_in(value):
         return None
-    return original.file if undecoded_original(image) or are_equal(image, original.decoded()) else None
+    header = original.header()
+    if original.turning is Turning.AS_PILLOW and _as_in_rows(original.file).orientation != header.orientation:
+        return None  # the transform has seen it turned in another way than a copy would be
+    return original
+
+
+def _as_in_rows(file: bytes) -> Header:
+    return Original(file, "the image's file", file.startswith(b"\xff\xd8")).header()
+
+
+def reads_back(file: bytes, header: Header) -> bool:
+    """Report whether a Dataset gives the image of a stored file this mode, size and orientation."""
+    try:
+        found = _as_in_rows(file)
+    except OSError:
+        return False
+    return (found.mode, found.size, found.orientation) == (header.mode, header.size, header.orientation)
+
+
+def read_again(image: Any) -> bytes | None:
+    """Return the file that the image was opened from, if it is still there."""
+    stream = getattr(image, "fp", None)
+    with suppress(OSError, ValueError):  # closed, or moved
+        if stream is not None:
+            offset = stream.tell()
+            stream.seek(0)
+            data: bytes = stream.read()
+            stream.seek(offset)
+            return data
+        if getattr(image, "filename", ""):
+            with open(image.filename, "rb") as file:
+                return file.read()
+    return None
 
 
 def are_equal(image: Image, other: Image) -> bool:

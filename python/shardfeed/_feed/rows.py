@@ -177,7 +177,7 @@ class _Unpickler(pickle.Unpickler):
             return self.make_image(self.payload[first[0] : first[1]], *others)
         if kind == "unchecked":
             return self.make_image(first, *others)
-        if kind in ("pixels", "file", "original", "undecoded", "array"):
+        if kind in ("pixels", "file", "original", "released", "remembered", "undecoded", "array"):
             first = self.payload[first[0] : first[1]]
         try:
             return _OBJECTS[kind](first, *others)
@@ -269,12 +269,18 @@ def _file(
     return pil.ImageOps.mirror(image) if flip else image
 
 
+def add_object(kind: str, make: Callable[..., Any]) -> None:
+    """Name the function that makes the objects of a kind which only one part of this package asks Go for."""
+    _OBJECTS[kind] = make
+
+
 _OBJECTS: dict[str, Callable[..., Any]] = {
     "error": _error,
     "pixels": lazy_images.ordinary,
     "array": image_options.array,
     "file": _file,
     "original": originals.image_of,
+    "remembered": originals.remembering,
     "undecoded": Undecoded,
     "tensor": _tensor,
     "list": lambda stored, values: StoredList(values, stored),

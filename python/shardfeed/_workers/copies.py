@@ -147,6 +147,7 @@ class _Given:
     def add(self, row: Sample) -> Sample:
         """Note the values of a row, and return the row for the transform."""
         if type(row) is not SourceRow:
+            originals.prepare(row)
             return row
         self._rows.append(row)
         tracking, number, unchanged = self._tracking, row.number, self._unchanged

@@ -41,6 +41,8 @@ def copy_row(value: Sample) -> Sample:
 def _of_other(value: Sample) -> Sample:
     if isinstance(value, int):
         return value
+    if (original := originals.unopened(value)) is not None:
+        return original.image()
     if type(value) is StoredList:
         return StoredList(copy_row(list(value)), value.stored, value.column)
     if isinstance(value, numpy.generic):
@@ -72,13 +74,15 @@ def _is_instance(value: Sample, module: str, name: str) -> bool:
 
 
 def _of_image(image: Any) -> Any:
-    original = originals.undecoded_original(image)
+    original = originals.untouched(image)
     if original is not None:
         return original.image()
     if getattr(image, "tile", None) and not getattr(image, "is_animated", False):
         return image  # its pixels are still in its file
     content = lazy_images.content_of(image)
+    memory = originals.memory_of(image)  # before the copy loads it, and closes its file
     other = image.copy() if content is None else lazy_images.lazy(content)
+    originals.with_memory(other, *memory)
     other.copy_of = getattr(image, "copy_of", type(image))  # the plan of a write has this type
     if not getattr(image, "is_animated", False):  # write stores its file, if that has the same pixels
         other.format = image.format

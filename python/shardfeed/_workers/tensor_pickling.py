@@ -34,8 +34,8 @@ def dumps(value: object, in_band: Callable[[pickle.PickleBuffer], bool] | None) 
 class _Pickler(pickle.Pickler):
     def reducer_override(self, value: Any) -> Any:
         if not is_dense(value):
-            original = originals.undecoded_original(value) if type(value).__module__.startswith("PIL.") else None
-            return lazy_images.reduced(value) if original is None else (originals.Original.image, (original,))
+            original = originals.untouched(value) if type(value).__module__.startswith("PIL.") else None
+            return lazy_images.reduced(value) if original is None else (type(original).image, (original,))
         import torch
 
         subclass = None if type(value) is torch.Tensor else type(value)  # such as torchvision's BoundingBoxes

@@ -6,6 +6,7 @@ import copy
 import json
 import os
 from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -39,7 +40,7 @@ class DatasetRows:
     """Gives the rows of a datasets.Dataset, whose images remember their files."""
 
     def __init__(self, data: datasets.Dataset) -> None:
-        self._features = {name: feature for name, feature in data.features.items() if any(map(_is_decoded_image, _leaves(feature)))}
+        self._features = {name: feature for name, feature in data.features.items() if has_images(feature)}
         self._data = copy.copy(data)
         self._data._info = copy.deepcopy(data.info)
         for name in self._features:
@@ -50,6 +51,29 @@ class DatasetRows:
         for name, feature in self._features.items():
             row[name] = _with_images(row[name], feature, f"column {name!r}")
         return row
+
+
+def remembering(features: datasets.Features) -> datasets.Features:
+    """Return equal features whose images remember their files."""
+    return type(features)({name: _with_leaves(feature, partial(_remembering, f"column {name!r}")) for name, feature in features.items()})
+
+
+def _remembering(where: str, feature: Any) -> Any:
+    if not _is_decoded_image(feature):
+        return feature
+    other = copy.copy(feature)
+    other.decode_example = partial(_decoded, feature, where)
+    return other
+
+
+def _decoded(feature: datasets.Image, where: str, value: Any, **options: Any) -> object:
+    is_here = isinstance(value, dict) and (value["bytes"] is not None or os.path.isfile(value["path"] or ""))
+    return image_of(value, feature, where) if is_here else feature.decode_example(value, **options)
+
+
+def has_images(features: object) -> bool:
+    """Report whether datasets decodes some images of these features."""
+    return any(map(_is_decoded_image, _leaves(features)))
 
 
 def _is_decoded_image(feature: object) -> bool:
@@ -93,14 +117,14 @@ def _with_images(value: Any, feature: Any, where: str) -> Any:
     return image_of(value, feature, where) if _is_decoded_image(feature) else value
 
 
-def image_of(value: dict[str, Any], feature: datasets.Image, where: str) -> object:
-    """Return the image that the feature would decode."""
+def image_of(value: dict[str, Any], feature: datasets.Image, where: str, image_in: Callable[[bytes, str], Any] = originals.as_in_datasets) -> object:
+    """Return the image that the feature would decode. image_in makes the image of a file."""
     file = value["bytes"]
     if file is None and os.path.isfile(value["path"] or ""):
         file = Path(value["path"]).read_bytes()
     if file is None:
         return feature.decode_example(value)
-    image = originals.image_of(file, where, False)
+    image = image_in(file, where)
     mode = getattr(feature, "mode", None)
     if mode and mode != image.mode:
         return image.convert(mode)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import numpy
 
 from .._workers.copies import SourceRow, Tracking
-from .images import LOSSLESS, ImageFormat
+from .images import LOSSLESS, Findings, ImageFormat
 from .pieces import Column, Piece, column_of, of_array
 from .program import BLOCK
 from .values import RowError, named, numbers
@@ -32,6 +32,7 @@ class Block(NamedTuple):
     data: Any  # an array of bytes, or None if the block is held
     unhashed: int = 0  # the size of the start of the data, which the hash of a probe doesn't cover
     held: int = 0  # its number in the process that reads the files
+    images: Findings | None = None
 
 
 class Encoder:
@@ -56,17 +57,18 @@ class Encoder:
             rows = list(map(self.tracking.untouched, rows))
         try:
             by_key, are_tuples = _by_key(rows, self._names)
-            columns = [self._column(key, values) for key, values in by_key.items()]
+            findings = Findings(set(map(str, by_key)), set())
+            columns = [self._column(key, values, findings) for key, values in by_key.items()]
         except RowError as error:
             return RowError(kept[error.row], error.problem)
         header = {"rows": len(rows), "dropped": dropped, "continued": continued, "tuples": are_tuples}
         source = b"" if self.arrow is None else self._source_of(columns)
-        block = encode(header, columns, source)._replace(used=len(rows) + len(dropped) - len(continued))
+        block = encode(header, columns, source)._replace(used=len(rows) + len(dropped) - len(continued), images=findings)
         return block if put is None else block._replace(data=None, held=put(block.data))
 
-    def _column(self, key: object, values: Sequence[Any]) -> Column:
+    def _column(self, key: object, values: Sequence[Any], findings: Findings) -> Column:
         name = str(key)
-        return column_of(name, values, partial(self.image_format.file_of, name), key in self.mixed)
+        return column_of(name, values, partial(self.image_format.file_of, name, findings=findings), key in self.mixed)
 
     def _source_of(self, columns: list[Column]) -> bytes:
         """Return the rows of the Arrow data that some columns refer to, and count the references from the first of these."""
@@ -91,20 +93,21 @@ class Encoder:
             step = max(1, min(1 << 16 if self.arrow is None else self.arrow.step, _ARRAY_BYTES // max(size, 1)))
         for first in span[::step]:
             rows = range(first, min(first + step, span.stop))
+            findings = Findings(set(map(str, data)), set())
             try:
-                columns = [self._of_slice(key, values, rows, key in in_arrow) for key, values in data.items()]
+                columns = [self._of_slice(key, values, rows, key in in_arrow, findings) for key, values in data.items()]
             except RowError as error:
                 raise ValueError(f"row {before + first + error.row}: {error.problem}") from None
-            yield encode({"rows": len(rows)}, columns, b"" if self.arrow is None else self.arrow.message(rows, list(in_arrow)))
+            yield encode({"rows": len(rows)}, columns, b"" if self.arrow is None else self.arrow.message(rows, list(in_arrow)))._replace(images=findings)
 
-    def _of_slice(self, key: object, values: Any, rows: range, is_arrow: bool) -> Column:
+    def _of_slice(self, key: object, values: Any, rows: range, is_arrow: bool, findings: Findings) -> Column:
         if is_arrow:
             return Column(str(key), [Piece({"source": key})])
         part = values[rows.start : rows.stop]
         if hasattr(part, "dtype") and 0 not in part.shape:
             with suppress(TypeError):  # an array of objects or text
                 return Column(str(key), [of_array(numbers(part), array=True)])
-        return self._column(key, list(part))
+        return self._column(key, list(part), findings)
 
 
 def encode(header: dict[str, Any], columns: Sequence[Column] = (), source: bytes = b"") -> Block:

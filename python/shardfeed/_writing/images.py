@@ -1,14 +1,24 @@
-"""Choose the file that is stored for a Pillow image."""
+"""Choose the file that is stored for a Pillow image.
+
+It is the file that the image was read from, if a Dataset reads the same pixels in that. If only the metadata or the orientation
+differ, the file gets others, and keeps its encoded pixels. Any other image is encoded. It keeps its color profile and comment. As
+with Pillow's save, it loses the EXIF and XMP data that it has inherited: those describe, and may show, the photo before the change.
+"""
 
 from __future__ import annotations
 
 import io
 import sys
+from collections.abc import Collection, Mapping
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from .._feed import originals
+from .._feed import image_info, originals
+from .._feed.image_info import Info
 from .._feed.lazy_images import pillow
+from .._feed.originals import Original, Turning
 from .._options.checks import integer
+from . import image_files
 
 if TYPE_CHECKING:
     from PIL.Image import Image
@@ -17,87 +27,173 @@ _DEFAULT_QUALITY = 90
 _LOSSY_MODES = {"jpeg": ("L", "RGB"), "webp": ("RGB", "RGBA")}  # that each format holds
 _PNG_MODES = ("1", "L", "LA", "P", "RGB", "RGBA", "I;16")
 _TIFF_MODES = ("CMYK", "F", "I", "I;16B", "LAB", "PA")
-_KEPT_FORMATS = ("JPEG", "MPO", "PNG", "WEBP")  # of files that the program has opened
+_KEPT_FORMATS = ("JPEG", "MPO", "PNG", "WEBP")  # of opened files that travel in place of their pixels
 _SCALARS = frozenset({int, float, bool, str, bytes, type(None)})
+_FEW_VALUES = 64  # a gray image with no more is no photo
+_WHERE = "the image's file"
+
+
+class Codec(NamedTuple):
+    """A format, with its quality if it is lossy."""
+
+    name: str = "png"
+    quality: int = 0
+
+
+class Findings(NamedTuple):
+    """What the process that calls write must know of a block, to warn of image_format."""
+
+    columns: set[str]
+    warnings: set[str]
 
 
 class ImageFormat(NamedTuple):
     """How images without a file of their own are stored."""
 
-    name: str = "png"
-    quality: int = 0
+    default: Codec = Codec()
+    columns: Mapping[str, Codec] = {}
 
     @classmethod
     def of(cls, name: object, quality: object) -> ImageFormat:
         """Check the options of write."""
-        if name is not None and (not isinstance(name, str) or name.lower() not in ("png", "jpg", *_LOSSY_MODES)):
-            raise ValueError(f'image_format is {name!r}: use "png", "jpeg" or "webp"')
-        name = (name or "png").lower().replace("jpg", "jpeg")
-        if name in _LOSSY_MODES:
-            return cls(name, _DEFAULT_QUALITY if quality is None else integer("image_quality", quality, 1, 100))
-        if quality is not None:
-            raise ValueError('image_quality has no effect on PNG, which loses nothing: leave it out, or set image_format to "jpeg" or "webp"')
-        return cls()
+        names = _by_column("image_format", name)
+        qualities = _by_column("image_quality", quality)
+        codecs = {}
+        for column in {None, *names, *qualities}:
+            codecs[column] = _codec(names.get(column, names.get(None)), qualities.get(column, qualities.get(None)))
+        for column in qualities:
+            if not any(codec.quality for key, codec in codecs.items() if column in (None, key)):
+                subject = "image_quality" if column is None else f"image_quality[{column!r}]"
+                raise ValueError(f'{subject} has no effect on PNG, which loses nothing: leave it out, or set image_format to "jpeg" or "webp"')
+        return cls(codecs[None], {column: codec for column, codec in codecs.items() if column is not None})
 
     def plan(self) -> dict[str, str]:
         """Return what a resume compares."""
-        return {"image_format": self.name, "image_quality": str(self.quality)} if self.quality else {}
+        plan = {"image_format": self.default.name, "image_quality": str(self.default.quality)} if self.default.quality else {}
+        for column, codec in sorted(self.columns.items()):
+            if codec != self.default:
+                plan[f"image_format and image_quality of column {column!r}"] = f"{codec.name} {codec.quality}"
+        return plan
 
-    def file_of(self, column: str, image: Image) -> bytes:
-        """Return the file that an image of a column was read from if it is unchanged, or else a new file."""
-        return originals.file_of(image) or opened_file(image) or _new_file(image, self)
+    def warnings_for(self, columns: Collection[str]) -> list[str]:
+        """Return a warning for each column of the options that isn't among these."""
+        unknown = [name for name in self.columns if name not in columns]
+        return [f"image_format or image_quality names the column {name!r}, which the rows don't have: correct the name" for name in unknown]
 
-    def released_file_of(self, image: Image) -> bytes:
-        """Return the file that the package released stores for an image."""
-        return originals.file_of(image) or opened_file(image) or _new_file(image, self)
+    def file_of(self, column: str, image: Image, findings: Findings | None = None) -> bytes:
+        """Return the file to store for an image of a column."""
+        original = _original_of(image)
+        if original is not None and (file := _kept_file(image, original)):
+            return file
+        codec = self.columns.get(column, self.default)
+        if codec.quality and image.mode == "L" and image.getcolors(_FEW_VALUES) is not None:
+            if findings is not None:
+                findings.warnings.add(
+                    f"column {column!r} has gray images with few values, such as masks, which {codec.name} would change. They are stored "
+                    f"as PNG: give image_format a dict with only the columns of photos, as in image_format={{'image': {codec.name!r}}}"
+                )
+            codec = Codec()
+        return _new_file(image, codec, original)
 
 
 LOSSLESS = ImageFormat()
 
 
-def opened_file(image: Image) -> bytes | None:
-    """Return the file of an image that the program has opened, unless it has changed the pixels."""
-    file = _read_again(image) if image.format in _KEPT_FORMATS else None
-    if not file:
-        return None
-    with pillow().Image.open(io.BytesIO(file)) as same:
-        if (same.format, same.size, same.mode) != (image.format, image.size, image.mode):
-            return None
-        is_unread = bool(getattr(image, "tile", None)) and image.tell() == 0
-        return file if is_unread or originals.are_equal(image, same) else None
+def _by_column(option: str, value: object) -> dict[str | None, object]:
+    """Return the values of an option by column. None stands for all columns."""
+    if not isinstance(value, Mapping):
+        return {} if value is None else {None: value}
+    for column in value:
+        if not isinstance(column, str):
+            raise TypeError(f"{option} has the key {column!r}: its keys are the names of columns")
+    return dict(value)
 
 
-def _read_again(image: Any) -> bytes | None:
-    """Return the file that the image was opened from, if it is still there."""
-    if originals.has_original(image):  # file_of has found a change
-        return None
-    opened = getattr(image, "fp", None)
-    try:
-        if opened is not None:
-            offset = opened.tell()
-            opened.seek(0)
-            data: bytes = opened.read()
-            opened.seek(offset)
-            return data
-        if getattr(image, "filename", ""):
-            with open(image.filename, "rb") as file:
-                return file.read()
-    except (OSError, ValueError):  # closed, or moved
-        pass
+def _codec(name: object, quality: object) -> Codec:
+    if name is not None and (not isinstance(name, str) or name.lower() not in ("png", "jpg", *_LOSSY_MODES)):
+        raise ValueError(f'image_format is {name!r}: use "png", "jpeg" or "webp"')
+    name = (name or "png").lower().replace("jpg", "jpeg")
+    if name not in _LOSSY_MODES:
+        return Codec()
+    return Codec(name, _DEFAULT_QUALITY if quality is None else integer("image_quality", quality, 1, 100))
+
+
+def _original_of(image: Image) -> Original | None:
+    """Return the file that an image remembers, or that the program has opened it from, if that is still there and an image."""
+    original = originals.original_of(image)
+    if original is None and image.format in originals.OPENED_FORMATS and (file := originals.read_again(image)):
+        original = Original(file, _WHERE, False, Turning.NEVER)
+    with suppress(OSError):
+        if original is not None and original.header():
+            return original
     return None
 
 
-def _new_file(image: Image, wanted: ImageFormat) -> bytes:
-    """Encode an image. If the wanted format can't hold its mode, it is stored without loss."""
+def _kept_file(image: Image, original: Original) -> bytes | None:
+    """Return an image's own file with the image's metadata, or None if no such file reads back as the image."""
+    if not original.has_pixels_of(image, is_its_file=originals.original_of(image) is None) or not image_files.is_readable(original.file):
+        return None
+    header = original.header()
+    changes = original.changes_in(image)
+    reads_back = originals.reads_back(original.file, header)
+    if reads_back and not changes:
+        return original.file
+    if changes.keys() & {"exif", "xmp"} or not reads_back:
+        changes = {**changes, **image_info.oriented({**image_info.metadata(header.info), **changes}, header.orientation)}
+    file = image_files.with_metadata(original.file, changes)
+    return file if file is not None and originals.reads_back(file, header) else None
+
+
+def _new_file(image: Image, codec: Codec, original: Original | None) -> bytes:
+    """Encode an image with its metadata. If a format can't hold that, the next one is tried."""
+    info = originals.info_of(image)
+    inherited = originals.inherited_by(image) if original is None else original.header().info
+    changed = image_info.changes(inherited, info)
+    entries = {key: value for key, value in {"comment": info.get("comment"), "icc_profile": info.get("icc_profile"), **changed}.items() if value}
+    if "icc_profile" not in changed and not image_info.profile_fits(entries.get("icc_profile"), image.mode):
+        del entries["icc_profile"]
+    if entries.keys() & {"exif", "xmp"}:
+        entries.update(image_info.oriented(entries, 1))
+    profile = entries.pop("icc_profile", None) or b""
+    if codec.name == "webp" and image.mode in _LOSSY_MODES["webp"]:
+        entries.pop("comment", None)  # the format has none
+    for attempt in codec, Codec():
+        file = encoded(image, attempt, profile)
+        if entries:
+            file = image_files.with_metadata(file, entries) or b""
+        with suppress(OSError):  # Pillow refuses a PNG file with a profile or a text above 1 MiB
+            originals.opened(file, _WHERE)
+            return file
+    file = _tiff_file(image, profile, entries)
+    originals.opened(file, _WHERE)  # fails if the image has more pixels than Pillow reads
+    return file
+
+
+def _tiff_file(image: Image, profile: bytes, entries: Info) -> bytes:
+    """Encode an image whose mode or metadata PNG can't hold."""
+    if "transparency" in image.info:  # which only PNG holds
+        return encoded(image, Codec(), b"")
+    tags = image_info.exif_in({"exif": entries.get("exif")})
+    for key, tag in ("xmp", 700), ("comment", 270):
+        if entries.get(key):
+            tags[tag] = image_info.as_bytes(entries[key])
+    file = io.BytesIO()
+    image.copy().save(file, "TIFF", icc_profile=profile, compression="raw", exif=tags.tobytes())
+    return file.getvalue()
+
+
+def encoded(image: Image, codec: Codec, profile: bytes | None = None) -> bytes:
+    """Encode an image, without loss if the format can't hold its mode. A profile replaces the image's own."""
     if image.mode == "I" and _fits_16_bits(image):  # batches can have PNG files, and no TIFF files
         image = pillow().Image.frombytes("I;16", image.size, image.tobytes("raw", "I;16B"), "raw", "I;16B")
+    options = {} if profile is None else {"icc_profile": profile, "xmp": b""}  # Pillow 11.0 would copy the XMP data
     file = io.BytesIO()
-    if image.mode in _LOSSY_MODES.get(wanted.name, ()) and "transparency" not in image.info:
-        image.save(file, wanted.name, quality=wanted.quality, icc_profile=image.info.get("icc_profile") or b"")
+    if image.mode in _LOSSY_MODES.get(codec.name, ()) and "transparency" not in image.info:
+        image.save(file, codec.name, quality=codec.quality, **(options or {"icc_profile": image.info.get("icc_profile") or b""}))
     elif image.mode in _PNG_MODES:
-        image.save(file, "PNG")
+        image.save(file, "PNG", **options)
     elif image.mode in _TIFF_MODES:
-        image.copy().save(file, "TIFF")  # the copy lacks the tags of a TIFF file, such as its compression
+        image.copy().save(file, "TIFF", **options)  # the copy lacks the tags of a TIFF file, such as its compression
     else:
         raise ValueError(f"no file holds an image of mode {image.mode}: convert it with .convert('RGB'), or return numpy.asarray(image)")
     return file.getvalue()
@@ -106,6 +202,18 @@ def _new_file(image: Image, wanted: ImageFormat) -> bytes:
 def _fits_16_bits(image: Any) -> bool:
     least, most = image.getextrema() or (0, 0)
     return bool(least >= 0 and most < 1 << 16)
+
+
+def opened_file(image: Image) -> bytes | None:
+    """Return the file of an image that the program has opened, unless it has changed the pixels."""
+    file = originals.read_again(image) if image.format in _KEPT_FORMATS and originals.KEY not in image.info else None
+    if not file:
+        return None
+    with pillow().Image.open(io.BytesIO(file)) as same:
+        if (same.format, same.size, same.mode) != (image.format, image.size, image.mode):
+            return None
+        is_unread = bool(getattr(image, "tile", None)) and image.tell() == 0
+        return file if is_unread or originals.are_equal(image, same) else None
 
 
 def for_pickle(value: Any) -> Any:
@@ -120,22 +228,26 @@ def for_pickle(value: Any) -> Any:
         return {name: for_pickle(item) for name, item in value.items()}
     if kind is list or kind is tuple:
         return value if _SCALARS.issuperset(map(type, value)) else kind(map(for_pickle, value))
-    if isinstance(value, sys.modules["PIL.Image"].Image) and (file := opened_file(value)):
-        return _PickledFile(file, getattr(value, "filename", ""), value.info)
-    return value
+    if not isinstance(value, sys.modules["PIL.Image"].Image) or originals.untouched(value) is not None:
+        return value
+    memory = originals.memory_of(value)
+    file = opened_file(value)
+    image = _Pickled(_open, file, getattr(value, "filename", ""), value.info) if file else value
+    return _Pickled(originals.with_memory, image, *memory)
 
 
-class _PickledFile:
-    """Is unpickled as an image."""
+class _Pickled:
+    """Is unpickled as the result of a call."""
 
-    def __init__(self, *arguments: object) -> None:
-        self._arguments = arguments
+    def __init__(self, function: object, *arguments: object) -> None:
+        self._call = function, arguments
 
     def __reduce__(self) -> tuple[object, ...]:
-        return _open, self._arguments
+        return self._call
 
 
-def _open(file: bytes, filename: str, info: dict[Any, Any]) -> Any:
+def _open(file: bytes, filename: str, info: Info) -> Any:
     image = pillow().Image.open(io.BytesIO(file))
-    image.filename, image.info = filename, info
+    image.filename = filename
+    image.info = info
     return image

@@ -7,7 +7,7 @@ import sys
 from base64 import b64encode
 from collections.abc import Generator, Iterable, Sequence
 from contextlib import AbstractContextManager, closing, nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Any, NamedTuple
 
@@ -49,6 +49,7 @@ class TransformMemory:
 
     finding: Finding = Finding()  # whether it remembers rows
     has_warned: bool = False  # of that
+    image_warnings: set[str] = field(default_factory=set)  # those that were given
 
 
 class Rows:
@@ -69,6 +70,7 @@ class Rows:
         self._has_identity = identity is not None
         self.worker = ""  # in a task: see hash_code
         self.memory = TransformMemory()
+        self._columns: set[str] = set()  # of the blocks so far
         if identity is not None:
             self.plan, self.checks, self.fingerprints = identity
         self.is_batched = isinstance(transform, WriteTransforms) and transform.batched  # then a part must begin where a block does
@@ -180,6 +182,21 @@ class Rows:
 
     def blocks(self, spans: Sequence[range], in_one_process: bool = False) -> Generator[Block, None, None]:
         """Yield the rows of some ranges. A range may end beyond the last row."""
+        with closing(self._blocks(spans, in_one_process)) as blocks:
+            for block in blocks:
+                if block.images is not None:
+                    self._columns |= block.images.columns
+                    self._warn_of_images(block.images.warnings)
+                yield block
+        if self.arrow is not None and self._source.copied is not None:
+            self._columns.update(self._source.copied.names)
+
+    def _warn_of_images(self, messages: Iterable[str]) -> None:
+        for message in sorted(set(messages) - self.memory.image_warnings):
+            self.memory.image_warnings.add(message)
+            warn(message)
+
+    def _blocks(self, spans: Sequence[range], in_one_process: bool) -> Generator[Block, None, None]:
         source = self._source
         if source.iterable is None:
             spans = [range(self.length or 0)[span.start : span.stop] for span in spans]
@@ -238,6 +255,8 @@ class Rows:
         self._source.close()
         if "_loader" in vars(self):
             self._stepper.close()
+        if self._columns:
+            self._warn_of_images(self._encoder.image_format.warnings_for(self._columns))
 
 
 def _encoder_class(is_released: bool) -> Any:

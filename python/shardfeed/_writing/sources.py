@@ -23,7 +23,7 @@ from .._loading.stepper import Stepper
 from .._options.reading import config_of
 from .._workers.copies import Tracking, source_row
 from .._workers.copying import copy_row
-from . import fingerprint, series
+from . import fingerprint, image_sources, series
 from .division import Division, divide, files_of_stream
 from .held import HeldScan
 from .images import for_pickle
@@ -128,11 +128,11 @@ def _of_kind(data: Any, options: SourceOptions) -> Source:
     iterables = (Loader, *(getattr(sys.modules.get(module), "IterableDataset", ()) for module in ("torch.utils.data", "datasets")))
     if length is not None and not isinstance(data, iterables) and (options.keeps_progress or not _has_own_iter(data)):
         if _has_getitem(data):
-            return MapStyle(data, data, length)
+            return MapStyle(data, data if options.is_released else image_sources.map_style(data), length)
         if hasattr(data, "__getitems__"):
             return MapStyle(data, _Indexed(partial(_row_of_batch, data), length), length)
     if isinstance(data, Iterable):
-        return Iterated(data, length)
+        return Iterated(data if options.is_released else image_sources.iterable(data), data, length)
     raise TypeError(f"can't write a {type(data).__name__}: give a Dataset, an iterable of dicts or tuples, a dict of arrays, or a table")
 
 
@@ -427,9 +427,9 @@ class Iterated(Source):
     has_code = True
     iterable: SequentialRows
 
-    def __init__(self, data: Iterable[object], length: int | None) -> None:
+    def __init__(self, rows: Iterable[object], data: object, length: int | None) -> None:
         super().__init__(data, _Indexed(_SentRow.unpack, 1), length)
-        self.iterable = SequentialRows(data, length)
+        self.iterable = SequentialRows(rows, length)
 
     def sample(self) -> object:
         return self.iterable.head

@@ -29,8 +29,8 @@ def write(
     seed: Optional[int] = None,
     executor: Optional[Executor] = None,
     tasks: Optional[int] = None,
-    image_format: Optional[str] = None,
-    image_quality: Optional[int] = None,
+    image_format: Union[str, Mapping[str, str], None] = None,
+    image_quality: Union[int, Mapping[str, int], None] = None,
 ) -> int:
     """Write data to a new folder of shards, and return the number of rows.
 
@@ -82,9 +82,10 @@ def write(
             generators. Other data is divided by rows.
         tasks: How many tasks the executor gets, at most one for each uncounted file. The default
             depends only on the data. A resume keeps the number of the first call.
-        image_format: "png", "jpeg" or "webp", for new and changed PIL images. By default,
-            and if the format lacks an image's mode, they are stored without loss.
-        image_quality: From 1 to 100, for "jpeg" and "webp". The default is 90.
+        image_format: "png", "jpeg" or "webp", for new and changed PIL images, or a dict of
+            these by column. By default, and if the format lacks an image's mode, they are
+            stored without loss. So is a gray image with few values, such as a mask, with a warning.
+        image_quality: From 1 to 100, for "jpeg" and "webp", or a dict by column. The default is 90.
 
     Raises:
         FileExistsError: The folder has files already.

@@ -11,6 +11,7 @@ from pyarrow import types  # type: ignore[import-untyped, unused-ignore]
 from ..._batches.stored import StoredList
 from ..._feed.calls import ColumnInfo
 from ..arrow_rows import image_of
+from . import images as released_images
 from .column_types import NARROW
 
 if TYPE_CHECKING:
@@ -45,8 +46,12 @@ class ArrowRows:
                 row[name] = StoredList(row[name], stored)
         for name, feature in self._images.items():
             if row.get(name) is not None:
-                row[name] = image_of(row[name], feature, f"column {name!r}")
+                row[name] = image_of(row[name], feature, f"column {name!r}", _image_in)
         return row
+
+
+def _image_in(file: bytes, where: str) -> Any:
+    return released_images.image_of(file, where, False)
 
 
 def _item_of(kind: pyarrow.DataType) -> tuple[pyarrow.DataType, str]:

@@ -16,7 +16,7 @@ from ..blocks import Block
 from ..images import LOSSLESS
 from ..program import BLOCK
 from ..values import RowError
-from . import column_types
+from . import column_types, images
 from .columns import Column, FromRows, from_arrays
 
 
@@ -74,7 +74,7 @@ class Encoder:
         """Yield some rows of a dict of arrays or lists. Errors count so many rows before them."""
         blocks = from_arrays(data, BLOCK, span.start, span.stop, before)
         while True:
-            with tagged.images_by(self.image_format.released_file_of):
+            with tagged.images_by(functools.partial(images.file_of, self.image_format)):
                 columns = next(blocks, None)
             if columns is None:
                 return
@@ -93,7 +93,7 @@ class Encoder:
         dropped = [k for k, row in enumerate(rows) if row is None] if self._drops else []
         kept = [k for k, row in enumerate(rows) if row is not None] if dropped else range(len(rows))
         rows, stays = column_types.taken_from([rows[k] for k in kept] if dropped else rows, self._convert.names, self.types)
-        with tagged.images_by(self.image_format.released_file_of):
+        with tagged.images_by(functools.partial(images.file_of, self.image_format)):
             columns = self._convert(rows)
         if isinstance(columns, RowError):
             return RowError(kept[columns.row], columns.problem)

@@ -14,7 +14,7 @@ import (
 )
 
 // maxPixels is the size above which an image that isn't resized travels as a file. The pixels of
-// a step of large photos would take gigabytes.
+// a step of large photos would take gigabytes. Python's originals.py has the same number.
 const maxPixels = 1 << 20
 
 func isJPEG(file []byte) bool { return bytes.HasPrefix(file, []byte("\xff\xd8")) }
@@ -86,8 +86,16 @@ func (e *encoder) image(file []byte, column string, rgb bool) error {
 	if d.Mode == images.Labels || d.Planar || d.Type.Size() > 1 {
 		return e.array(batch.Ragged(d.Column, [][]byte{file}))
 	}
-	if (e.Keep == KeepAll || e.Keep == KeepSource) && e.original(file, column, rgb) {
-		return nil
+	keepsMode := d.Mode == "" || d.Mode == images.RGB && isJPEG(file)
+	if keepsMode && d.Height == 0 && d.Flip == nil && len(d.Augment) == 0 { // the options don't change the image
+		if (e.Keep == KeepAll || e.Keep == KeepSource) && e.original(file, column, rgb) {
+			return nil
+		}
+		if e.Keep == KeepFiles {
+			copy(e.attach("remembered", len(file)), file)
+			e.bool(rgb)
+			defer e.endObject()
+		}
 	}
 	if !rgb && d.Mode == "" {
 		return e.file(file, column, false)
@@ -114,28 +122,29 @@ func (e *encoder) image(file []byte, column string, rgb bool) error {
 	return d.Decode(pixels, file, e.epoch, e.sample())
 }
 
-// original adds a file that Python decodes if its pixels are needed, and returns true. It adds
-// nothing, and returns false, if the options change the image.
+// original adds a file that Python opens if the image is used, and returns true. It adds nothing, and
+// returns false, if Pillow wouldn't give the image that Go does.
 func (e *encoder) original(file []byte, column string, rgb bool) bool {
-	d := e.decoder
-	keepsMode := d.Mode == "" || d.Mode == images.RGB && isJPEG(file)
-	if !keepsMode || d.Height > 0 || d.Flip != nil || len(d.Augment) > 0 {
-		return false
-	}
 	var size image.Point // stays zero if image would have left the file to Pillow
 	if rgb {
 		var err error
-		if size, err = d.Size(file); err != nil || isPNG(file) && !has8Bits(file) { // Pillow would clip it
+		if size, err = e.decoder.Size(file); err != nil || isPNG(file) && !has8Bits(file) { // Pillow would clip it
 			return false
 		}
 		if size.X*size.Y > maxPixels && has8Bits(file) {
 			size = image.Point{}
 		}
 	}
-	copy(e.attach("original", len(file)), file)
+	kind := "original"
+	if e.Keep == KeepAll {
+		kind = "released"
+	}
+	copy(e.attach(kind, len(file)), file)
 	e.text(e.where(column))
 	e.bool(rgb)
-	e.ints(size.X, size.Y)
+	if e.Keep == KeepAll {
+		e.ints(size.X, size.Y)
+	}
 	e.bool(e.cfg.SkipBad > 0) // damaged files must then be found, to leave them out
 	e.endObject()
 	return true

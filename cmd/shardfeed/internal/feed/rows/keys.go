@@ -76,7 +76,7 @@ func (e *encoder) has(i int) bool { return !value.IsAbsent(e.columns[i].Row(e.k)
 // listType returns the type of a list of numbers in the current row, if e.Keep asks for it and Python
 // has none like it. Otherwise it returns 0.
 func (e *encoder) listType(k key) batch.Type {
-	if e.Keep == "" || e.Keep == KeepSource {
+	if e.Keep == "" || e.Keep == KeepSource || e.Keep == KeepFiles {
 		return 0
 	}
 	i := k.columns[0]

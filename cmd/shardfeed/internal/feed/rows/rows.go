@@ -36,6 +36,8 @@
 //	array      the same, for a mask, or for a layout or type that Pillow can't hold
 //	file       Pillow decodes it, because it keeps its own mode or is very large
 //	original   the stored file, which shardfeed.write can copy without decoding it
+//	released   the same, with the size of a small photo, for KeepAll
+//	remembered the stored file around the object of the decoded image, for KeepFiles
 //	undecoded  a file for a native transform, which Python passes to feed.ServeImages (undecoded.go)
 //	photo      a JPEG file that Go has checked, and decodes later, when Python asks (photos.go)
 //	unchecked  the same, without the check
@@ -71,6 +73,8 @@ const (
 	KeepAll Keep = "all"
 	// KeepSource gives an image its file in the same way. The process holds the rows themselves: see [Held].
 	KeepSource Keep = "source"
+	// KeepFiles adds its file to a decoded image, in case the program writes the row.
+	KeepFiles Keep = "files"
 )
 
 // Reader reads rows. Several goroutines may use it at once.

@@ -1,0 +1,68 @@
+"""Read the data sets of other libraries so that their images remember their files. The user's objects stay as they are."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from .._feed import originals
+from . import arrow_rows, tagged
+
+
+def map_style(data: Any) -> Any:
+    """Return a Dataset with the same rows. It is another one for torchvision's DatasetFolder, also within torch's Subset and ConcatDataset."""
+    changes: dict[str, Any] = {}
+    if _is_instance(data, "torchvision.datasets", "DatasetFolder") and "loader" in vars(data):
+        changes["loader"] = partial(_loaded, data.loader)
+    elif _is_instance(data, "torch.utils.data", "Subset"):
+        if (inner := map_style(data.dataset)) is not data.dataset:
+            changes["dataset"] = inner
+    elif _is_instance(data, "torch.utils.data", "ConcatDataset"):
+        parts = list(map(map_style, data.datasets))
+        if any(new is not old for new, old in zip(parts, data.datasets)):
+            changes["datasets"] = parts
+    return _with(data, changes)
+
+
+def iterable(data: Any) -> Any:
+    """Return an iterable with the same rows. It is another one for a stream of datasets that decodes images."""
+    return _of_stream(data) if type(data) is getattr(sys.modules.get("datasets"), "IterableDataset", None) else data
+
+
+def _of_stream(part: Any) -> Any:
+    """Replace the features in a part of a stream. Each of its steps, such as a filter, decodes images with features of its own."""
+    if _is_instance(part, "datasets", "Features"):
+        return arrow_rows.remembering(part) if arrow_rows.has_images(part) else part
+    if type(part) is list:
+        items = list(map(_of_stream, part))
+        return part if all(new is old for new, old in zip(items, part)) else items
+    if type(part).__module__ not in ("datasets.iterable_dataset", "datasets.info") or not hasattr(part, "__dict__"):
+        return part
+    members = {name: _of_stream(member) for name, member in vars(part).items()}
+    return _with(part, {name: member for name, member in members.items() if member is not vars(part)[name]})
+
+
+def _with(value: Any, changes: dict[str, Any]) -> Any:
+    """Return a copy of an object with other attributes, or the object if there are none."""
+    if not changes:
+        return value
+    other = object.__new__(type(value))  # with copy.copy, a stream would share its attributes
+    vars(other).update(vars(value), **changes)
+    return other
+
+
+def _is_instance(value: object, module: str, name: str) -> bool:
+    return isinstance(value, getattr(sys.modules.get(module), name, ()))
+
+
+def _loaded(loader: Callable[[Any], Any], path: Any) -> object:
+    """Call a loader. An image that it has only opened knows its file already."""
+    image = loader(path)
+    if not tagged.is_image(image) or image.format is not None or not os.path.isfile(path):
+        return image
+    original = originals.Original(Path(path).read_bytes, os.fspath(path), image.mode == "RGB", originals.Turning.NEVER)
+    return originals.linked(image, original)
