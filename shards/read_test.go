@@ -287,7 +287,7 @@ func TestManifestDisagrees(t *testing.T) {
 		}, "part-00001.arrow", " in DIR/index.json: it was truncated or replaced"},
 		{"other rows", replace(`"rows": 2`, `"rows": 3`), "part-00002.arrow", "it has 2 rows, but 3 in DIR/index.json"},
 		{"another schema", replace(`"int32"`, `"int64"`), "part-00000.arrow", "column 1 is label int64 in DIR/index.json, and label int32 in DIR/part-00000.arrow"},
-		{"another version", replace(`"version": 1`, `"version": 9`), "index.json", "version 9: this program reads version 1"},
+		{"another version", replace(`"version": 1`, `"version": 9`), "index.json", "version 9: this program reads versions 1 and 2"},
 		{"no JSON", replace(`{`, `<`), "index.json", "malformed: invalid character"},
 		{"a path", replace(`part-00000.arrow`, `../part-00000.arrow`), "index.json", "is not the name of a file in its directory"},
 	} {
