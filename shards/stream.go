@@ -202,6 +202,10 @@ type Scanner struct {
 	inner  *scan.Scanner
 }
 
+// EndAtMultiples lets a window that has reached the limit of bytes go on, until its rows are a multiple of n.
+// Call it before Next.
+func (s *Scanner) EndAtMultiples(n int) { s.inner.Multiple = max(1, n) }
+
 // Next returns the next window, which has at least one row. After the last one, it returns io.EOF.
 // After an error, it returns that error again.
 func (s *Scanner) Next() (*Window, error) {

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
+from contextlib import closing
 from itertools import islice
 from typing import Any
 
@@ -46,8 +47,17 @@ class Stepper:
         """Return a hash that changes if a file is replaced or touched."""
         return str(self._reader.calls().call({"Stamp": True}))
 
-    def steps(self, span: range) -> Generator[Step, None, None]:
-        """Yield the steps that have a range of rows, without the rows outside it. Go reads ahead for them."""
+    def steps(self, span: range, size: Callable[[], int]) -> Generator[Step, None, None]:
+        """Yield steps that have a range of rows. Each joins some steps of the Loader, which have up to size() rows together."""
+        steps = self._steps(span)
+        with closing(steps):
+            for step in steps:
+                for more in islice(steps, size() // self._reader.request["BatchSize"] - 1):
+                    step.samples.extend(more.samples)
+                yield step._replace(positions=range(step.positions[0], step.positions[0] + len(step.samples)), sources=None)
+
+    def _steps(self, span: range) -> Generator[Step, None, None]:
+        """Yield the Loader's steps that have a range of rows, without the rows outside it. Go reads ahead for them."""
         size = self._reader.request["BatchSize"]
         first, end = span.start, span.stop
         for step in islice(self._reader.steps(0, first // size, False), -(-end // size) - first // size):

@@ -34,7 +34,7 @@ from .generators import GeneratorWatch
 from .image_decoder import ImageDecoder, NotDecoded
 from .native_columns import NativeColumns
 from .reach import code_of
-from .results import WriteTransforms, call_together
+from .results import CALL_ROWS, WriteTransforms, call_together
 from .seeds import seed_loader_worker, seeder, torch_seeder
 from .stateful import Finding, StateWatch
 
@@ -187,7 +187,7 @@ class BatchBuilder:
         return self._join(samples)
 
     def _made_together(self, step: Step, rows: list[Index]) -> list[Sample]:
-        """Return the results of a batched transform of write. A call is seeded by its first row."""
+        """Return the results of a batched transform of write. A call gets 64 rows, and is seeded by the first."""
         seed = seeder("call", self._spec.seed)
 
         def call(k: int, samples: list[Sample]) -> Sample:
@@ -200,7 +200,19 @@ class BatchBuilder:
         def skip(k: int, error: BaseException) -> None:
             self._skipped[int(rows[k])] = self._skippable(rows[k], error)
 
-        return call_together(partial(self._samples, step, rows), call, skip)
+        read = partial(self._samples, step, rows)
+        samples = read()
+        results: list[Sample] = []
+        for first in range(0, len(samples), CALL_ROWS):
+            part = range(first, min(first + CALL_ROWS, len(samples)))
+            try:
+                results += call_together(part, samples, read, call, skip)
+            except Failure:
+                raise
+            except BaseException as error:
+                own = step._replace(number=step.number + first // CALL_ROWS, samples=step.samples[part.start : part.stop])
+                raise Failure(as_exception(error), own.describe()) from None
+        return results
 
     def _join(self, samples: Sample) -> Collated:
         if self._holds:

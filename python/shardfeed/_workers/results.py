@@ -14,6 +14,7 @@ from .._data.blame import as_exception, is_bad_row
 from .._hints import Sample, Transform
 from .copying import copy_row
 
+CALL_ROWS = 64  # that a batched transform of write gets at once
 BOOLEANS_WARNING = (
     "the transform returns True or False, which write stores in place of the row: return the row to keep it, or None to drop it. "
     'To store the booleans, name their column, as in names=["keep"]'
@@ -165,27 +166,33 @@ class WriteTransforms:
         return rows if rows or self.batched else None
 
 
-def call_together(read: Callable[[], list[Sample]], call: Callable[[int, list[Sample]], list[Sample]], skip: Callable[[int, BaseException], object]) -> list[Sample]:
-    """Call batched WriteTransforms for the rows of a step, and return a result for each row.
+def call_together(
+    part: range,
+    rows: list[Sample],
+    read: Callable[[], list[Sample]],
+    call: Callable[[int, list[Sample]], list[Sample]],
+    skip: Callable[[int, BaseException], object],
+) -> list[Sample]:
+    """Call batched WriteTransforms for a part of the rows of a step, and return a result for each of these rows.
 
     If the call fails, call them for each row to find the bad ones. All rows that are made count as the first row's result, so
-    that a resume begins with a whole call. read returns the rows, with None for a bad one. call and skip get the index of a row,
-    and skip raises unless skip_bad covers the error.
+    that a resume begins with a whole call. rows has None for a bad one, and read returns them anew. call and skip get the index
+    of a row, and skip raises unless skip_bad covers the error.
     """
-    rows = read()
-    good = {k: row for k, row in enumerate(rows) if row is not None}
+    good = {k: rows[k] for k in part if rows[k] is not None}
     try:
         made = call(min(good), list(good.values())) if good else []
     except BaseException as error:
         if not is_bad_row(as_exception(error)):
             raise
         made, has_bad_row = [], False
-        for k, row in enumerate(read()):  # the transform may have changed the rows
+        rows = read()  # the transform may have changed them
+        for k in part:
             try:
-                made += [] if row is None else call(k, [row])
+                made += [] if rows[k] is None else call(k, [rows[k]])
             except BaseException as own:
                 skip(k, own)
                 has_bad_row = True
         if not has_bad_row:
             raise
-    return [made or None] + [None] * (len(rows) - 1)
+    return [made or None] + [None] * (len(part) - 1)

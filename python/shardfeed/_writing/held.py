@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import socket
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -17,7 +17,6 @@ from .program import EXCEPTIONS, Conversation
 from .scanning import FileGroup, FileShare, advising, open_like
 
 _MOST_WAITING = 2  # blocks that are sent, and that Go hasn't begun to write
-_MOST_ROWS = 1024  # that one call holds
 
 
 class FeedProgram(Conversation):
@@ -105,8 +104,8 @@ class HeldScan:
         self._next: int | None = None  # the number of the next row; None before the first read
         self._bad_before = 0  # the rows that earlier groups have left out
 
-    def read(self, span: range, calls: Calls) -> Generator[HeldRows, None, None]:
-        """Yield blocks of up to 64 rows, which begin anew with each file."""
+    def read(self, span: range, calls: Calls, size: Callable[[], int]) -> Generator[HeldRows, None, None]:
+        """Yield blocks of up to size() rows, which begin anew with each file."""
         if self._next is None or span.start < self._next:
             self._groups = iter(self._share.groups)
             self._current = None
@@ -115,8 +114,9 @@ class HeldScan:
             assert self._current is not None
             group, scan = self._current
             skip = max(0, span.start - self._next)
+            rows = span.stop - self._next - skip
             with advising():
-                answer = scan.call({"Advance": {"Skip": skip, "Rows": min(_MOST_ROWS, span.stop - self._next - skip)}})
+                answer = scan.call({"Advance": {"Skip": skip, "Rows": rows, "Block": size()}})
             blocks = answer["blocks"] or ()
             self._share.bad = self._bad_before + answer["bad"]
             self._next += answer["skipped"] + sum(block["rows"] for block in blocks)

@@ -106,7 +106,7 @@ class _Attempt:
     def _send_blocks(self, stored: _StoredPart, progress: ProgressLine) -> None:
         rows = self._rows
         rows.is_partial = rows.is_partial or stored.used > 0
-        with closing(rows.blocks([self._span[stored.used :]])) as blocks:
+        with closing(rows.blocks(self._span[stored.used :])) as blocks:
             for number, block in enumerate(blocks):
                 if number > 0 and rows.workers > 1:  # one worker transforms a whole block
                     rows.is_partial = True

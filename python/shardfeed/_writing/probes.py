@@ -209,8 +209,8 @@ class _Computed(NamedTuple):
 
 def _computed(rows: Rows, probe: Probe, times: int) -> list[_Computed]:
     """Compute a probe so many times in one process, whose transform has then seen the rows before."""
-    return [_Computed(block.rows, rows.digest(block, drop=True)) for block in rows.blocks([probe.span] * times, in_one_process=True)]
+    return [_Computed(block.rows, rows.digest(block, drop=True)) for block in rows.blocks_again([probe.span] * times, in_one_process=True)]
 
 
 def _hashes(rows: Rows, probes: Sequence[Probe]) -> list[str]:
-    return [rows.digest(block, drop=True) for block in rows.blocks([probe.span for probe in probes])]
+    return [rows.digest(block, drop=True) for block in rows.blocks_again([probe.span for probe in probes])]

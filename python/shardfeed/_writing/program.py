@@ -13,8 +13,9 @@ from typing import IO, Any
 
 from .. import _command
 from .._forks import after_fork, starting_child
+from .._workers.results import CALL_ROWS
 
-BLOCK = 64  # rows that are converted together
+BLOCK = CALL_ROWS  # rows that are converted together
 
 _running: weakref.WeakSet[Program] = weakref.WeakSet()
 

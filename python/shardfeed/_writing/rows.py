@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from base64 import b64encode
-from collections.abc import Generator, Iterable, Sequence
+from collections.abc import Callable, Generator, Iterable, Sequence
 from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import dataclass, field
 from hashlib import blake2b
@@ -23,10 +23,13 @@ from .blocks import Block, Encoder
 from .digest import CodeDigest, DataDigest
 from .held import FeedProgram
 from .images import LOSSLESS, ImageFormat
+from .pace import MOST_ROWS, Pace
 from .program import BLOCK, Conversation, Program
 from .sources import CountedFiles, Excerpt, SourceOptions, UncountedFiles, source_of
 from .transforms import ResultEncoder, users_code
 from .values import RowError
+
+_Encoded = Generator[tuple[Sequence[int], Any], None, None]
 
 _HAS_LOADER = sys.platform == "linux"
 _SEED_WARNING = (
@@ -180,10 +183,12 @@ class Rows:
     def _stepper(self) -> Stepper:
         return self._loader._stepper()
 
-    def blocks(self, spans: Sequence[range], in_one_process: bool = False) -> Generator[Block, None, None]:
-        """Yield the rows of some ranges. A range may end beyond the last row."""
-        with closing(self._blocks(spans, in_one_process)) as blocks:
+    def blocks(self, span: range) -> Generator[Block, None, None]:
+        """Yield the rows of a range, which may end beyond the last row."""
+        pace = Pace()
+        with closing(self._blocks([span], False, lambda: BLOCK if self.is_released else pace.rows)) as blocks:
             for block in blocks:
+                pace.note(block.used, self.workers)
                 if block.images is not None:
                     self._columns |= block.images.columns
                     self._warn_of_images(block.images.warnings)
@@ -191,12 +196,17 @@ class Rows:
         if self.arrow is not None and self._source.copied is not None:
             self._columns.update(self._source.copied.names)
 
+    def blocks_again(self, spans: Sequence[range], in_one_process: bool = False) -> Generator[Block, None, None]:
+        """Yield a block for each of some ranges, which were those of blocks before."""
+        return self._blocks(spans, in_one_process, lambda: BLOCK if self.is_released else MOST_ROWS)
+
     def _warn_of_images(self, messages: Iterable[str]) -> None:
         for message in sorted(set(messages) - self.memory.image_warnings):
             self.memory.image_warnings.add(message)
             warn(message)
 
-    def _blocks(self, spans: Sequence[range], in_one_process: bool) -> Generator[Block, None, None]:
+    def _blocks(self, spans: Sequence[range], in_one_process: bool, size: Callable[[], int]) -> Generator[Block, None, None]:
+        """Yield the rows of some ranges. size returns the most rows of files for the next block."""
         source = self._source
         if source.iterable is None:
             spans = [range(self.length or 0)[span.start : span.stop] for span in spans]
@@ -208,19 +218,20 @@ class Rows:
             for span in spans:
                 yield from source.copied.blocks(range(span.start - source.first, span.stop - source.first), source.first)
             return
-        with closing(self._encoded(spans, in_one_process)) as blocks:
+        with closing(self._encoded(spans, in_one_process, size)) as blocks:
             while True:
                 with self.task_lock:
                     positions, block = next(blocks, ((), None))
                 if block is None:
                     return
                 if isinstance(block, RowError) and self.is_batched:
-                    raise ValueError(f"rows {positions[0]} to {positions[-1]}, item {block.row} of the transform's result: {block.problem}")
+                    call = positions[block.row :][:BLOCK]
+                    raise ValueError(f"rows {call[0]} to {call[-1]}, {block.problem}")
                 if isinstance(block, RowError):
                     raise ValueError(f"row {positions[block.row]}: {block.problem}")
                 yield block
 
-    def _encoded(self, spans: Sequence[range], in_one_process: bool) -> Generator[tuple[Sequence[int], Any], None, None]:
+    def _encoded(self, spans: Sequence[range], in_one_process: bool, size: Callable[[], int]) -> _Encoded:
         """Yield the numbers of some rows at a time, with what the encoder makes of them."""
         source = self._source
         read = source.read(spans) if self._transform is None else None
@@ -230,13 +241,13 @@ class Rows:
         elif self._transform is None and not isinstance(source, CountedFiles) and not _HAS_LOADER:
             yield from without_loader.blocks(source.indexed, spans, self._encoder, self._workers, self._seed or 0)
         else:
-            with closing(self._from_loader(spans, in_one_process)) as steps:
+            with closing(self._from_loader(spans, in_one_process, size)) as steps:
                 yield from self._collator.finished(steps) if isinstance(self._collator, ResultEncoder) else steps
 
-    def _from_loader(self, spans: Sequence[range], in_one_process: bool) -> Generator[tuple[Sequence[int], Any], None, None]:
+    def _from_loader(self, spans: Sequence[range], in_one_process: bool, size: Callable[[], int]) -> _Encoded:
         stepper = self._stepper
         seed_warning = _SEED_WARNING if self._seed is None and not self.keeps_progress else ""
-        with closing(self._steps(spans)) as steps, closing(stepper.run(steps, in_one_process, seed_warning)) as blocks:
+        with closing(self._steps(spans, size)) as steps, closing(stepper.run(steps, in_one_process, seed_warning)) as blocks:
             try:
                 for step, block in blocks:
                     self.memory.finding = max(self.memory.finding, stepper.finding)
@@ -246,9 +257,9 @@ class Rows:
                     raise RuntimeError(f"your code has raised StopIteration, as next() does without a default: {error.__cause__}") from error.__cause__
                 raise
 
-    def _steps(self, spans: Sequence[range]) -> Generator[Step, None, None]:
+    def _steps(self, spans: Sequence[range], size: Callable[[], int]) -> Generator[Step, None, None]:
         for span in spans:
-            yield from self._source.steps(span, self._stepper)
+            yield from self._source.steps(span, self._stepper, size)
 
     def close(self) -> None:
         """End the Loader's process, and let go of an iterable."""

@@ -196,9 +196,9 @@ class Source:
         """Return the rows of some ranges, or None if that takes a Loader."""
         return None
 
-    def steps(self, span: range, stepper: Stepper) -> Generator[Step, None, None]:
-        """Yield the steps in which a Loader reads a range."""
-        return stepper.steps(span)
+    def steps(self, span: range, stepper: Stepper, size: Callable[[], int]) -> Generator[Step, None, None]:
+        """Yield the steps in which a Loader reads a range. Steps of files may have up to size() rows, and others have 64."""
+        return stepper.steps(span, size if self.is_files else lambda: BLOCK)
 
     def numbers(self, step: Step) -> Sequence[int]:
         """Return the rows of a step as errors name them."""
@@ -268,9 +268,9 @@ class UncountedFiles(Source):
     def stamp(self) -> str | None:
         return None if self._division is None else self._division.stamp
 
-    def steps(self, span: range, stepper: Stepper) -> Generator[Step, None, None]:
+    def steps(self, span: range, stepper: Stepper, size: Callable[[], int]) -> Generator[Step, None, None]:
         if isinstance(self.iterable, HeldScan):
-            for number, held in enumerate(self.iterable.read(span, stepper.calls())):
+            for number, held in enumerate(self.iterable.read(span, stepper.calls(), size)):
                 yield Step(0, number, held, 0, False, held.rows)
             return
         from .released.scanning import within_files
@@ -440,7 +440,7 @@ class Iterated(Source):
     def read(self, spans: Sequence[range]) -> Blocks:
         return (block for span in spans for block in self.iterable.read(span))
 
-    def steps(self, span: range, stepper: Stepper) -> Generator[Step, None, None]:
+    def steps(self, span: range, stepper: Stepper, size: Callable[[], int]) -> Generator[Step, None, None]:
         for number, (positions, rows) in enumerate(self.iterable.read(span)):
             yield Step(0, number, list(map(_SentRow, positions, rows)), 0, False, positions)
 

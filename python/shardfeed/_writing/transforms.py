@@ -64,7 +64,7 @@ class ResultEncoder:
 
     def __init__(self, encoder: Any, batched: bool, is_named: bool) -> None:
         self._encoder = encoder
-        self.batched = batched  # then a RowError has the number of a row in the result of the call
+        self.batched = batched  # then a RowError has the first row of a call, and its problem names the item of the result
         self.is_named = is_named  # whether names has the only column
 
     def __getattr__(self, name: str) -> Any:
@@ -117,9 +117,11 @@ class ResultEncoder:
                 continued += range(count, count + len(made) - 1)
                 count += len(made)
         block = self._encoder(rows, put, continued)
-        if isinstance(block, RowError) and not self.batched:
-            return RowError(inputs[block.row], block.problem)
-        return block
+        if not isinstance(block, RowError):
+            return block
+        k = inputs[block.row]
+        item = f"item {block.row - inputs.index(k)} of the transform's result: " if self.batched else ""
+        return RowError(k, item + block.problem)
 
 
 def _is_empty(result: object) -> bool:

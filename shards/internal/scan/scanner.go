@@ -25,6 +25,10 @@ type Scanner struct {
 	skip   int
 	limit  Limit
 
+	// Multiple lets a window that has reached the limit of bytes go on, until its rows are a multiple of this.
+	// Set it before the first call of Next.
+	Multiple int
+
 	resume  chan struct{} // Next sends on it to let the goroutine decode
 	windows chan *Window  // the goroutine answers on it
 	ended   chan struct{} // closed when the goroutine has set err, and has closed its files
@@ -48,7 +52,7 @@ func (s *Stream) Scan(ctx context.Context, names []string, skip int, limit Limit
 	if limit.Bytes <= 0 {
 		limit.Bytes = math.MaxInt64
 	}
-	c := &Scanner{stream: s, names: slices.Clone(names), skip: max(0, skip), limit: limit}
+	c := &Scanner{stream: s, names: slices.Clone(names), skip: max(0, skip), limit: limit, Multiple: 1}
 	c.ctx, c.cancel = s.within(ctx)
 	c.resume = make(chan struct{})
 	c.windows = make(chan *Window)
@@ -148,14 +152,14 @@ func (c *Scanner) add(i int, b block) error {
 		if c.next == nil {
 			c.next = newBuilder()
 		}
-		end, size := measure(columns, b.from, b.rows(), Limit{c.limit.Rows - c.next.rows, c.limit.Bytes - c.next.size})
+		end, size := measure(columns, b.from, b.rows(), c.room())
 		rows, err := c.stream.columns.conform(columns, b, end)
 		if err != nil {
 			return err
 		}
 		c.next.add(rows, size, i, b)
 		b.from = end
-		if c.next.rows < c.limit.Rows && c.next.size < c.limit.Bytes {
+		if c.room().Rows > 0 {
 			continue
 		}
 		if err := c.deliver(); err != nil {
@@ -163,6 +167,16 @@ func (c *Scanner) add(i int, b block) error {
 		}
 	}
 	return nil
+}
+
+// room returns what the next window can still take. It has no rows if the window is full.
+func (c *Scanner) room() Limit {
+	room := Limit{c.limit.Rows - c.next.rows, c.limit.Bytes - c.next.size}
+	if room.Bytes > 0 {
+		return room
+	}
+	missing := (c.Multiple - c.next.rows%c.Multiple) % c.Multiple
+	return Limit{min(room.Rows, missing), math.MaxInt64}
 }
 
 // deliver hands the window to Next, and pauses.

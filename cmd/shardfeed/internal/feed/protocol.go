@@ -231,8 +231,9 @@ type Call struct {
 	Write *Writing
 }
 
-// Advance says how many rows to skip, and how many to hold after those at most.
-type Advance struct{ Skip, Rows int }
+// Advance says how many rows to skip, and how many to hold after those at most. Block, a multiple of 64,
+// limits the rows that are held under one number.
+type Advance struct{ Skip, Rows, Block int }
 
 // Digest has the arguments of writing.Held.Digest.
 type Digest struct {

@@ -29,7 +29,9 @@ type scan struct {
 	files   []int          // the numbers of the files that are left; the first is being read
 	first   *shards.Window // stays open, because the rows.Reader uses its table; may be nil
 	bad     atomic.Int64   // rows that were left out
-	limit   shards.WindowLimit
+
+	limit    shards.WindowLimit
+	multiple int // see shards.Scanner.EndAtMultiples
 
 	// With Call.Advance, window has the next rows from row at on. It may be nil.
 	window *shards.Window
@@ -50,9 +52,9 @@ type scanned struct {
 // openScan opens the files of Request.Scan.
 func (s *server) openScan(ctx context.Context, cfg pipeline.Config) (err error) {
 	r, t := s.request, &s.table
-	c := &scan{cfg: cfg, files: r.Scan.Files, limit: scanWindow}
+	c := &scan{cfg: cfg, files: r.Scan.Files, limit: scanWindow, multiple: 1}
 	if r.Keep == rows.KeepSource {
-		c.limit = shards.WindowLimit{Rows: blockRows}
+		c.limit, c.multiple = heldWindow, callRows
 	}
 	s.scan = c
 	opts := rows.Options(cfg.Options)
@@ -160,6 +162,7 @@ func (c *scan) next(ctx context.Context) (*shards.Window, error) {
 		}
 		if c.scanner == nil {
 			c.scanner = c.stream.Scan(ctx, []string{c.name()}, 0, c.limit)
+			c.scanner.EndAtMultiples(c.multiple)
 		}
 		w, err := c.scanner.Next()
 		if err != io.EOF { // not errors.Is: the error of a truncated file may wrap io.EOF

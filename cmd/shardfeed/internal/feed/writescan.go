@@ -7,10 +7,14 @@ import (
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/shards"
 )
 
-// blockRows is the number of rows that a batched transform of write gets at once. Blocks begin anew with each file.
-const blockRows = 64
+// callRows is the number of rows that a batched transform of write gets at once. The calls begin anew with each file.
+const callRows = 64
+
+// heldWindow limits the windows of a write. A block lies within one, and no call lies in two.
+var heldWindow = shards.WindowLimit{Rows: 16 * callRows, Bytes: 1 << 20}
 
 // heldBlock describes some rows that Call.Advance has held. Their samples follow each other.
 type heldBlock struct {
@@ -52,7 +56,6 @@ func (w *writeState) closeScan() {
 
 // advance answers Call.Advance. It stops early at an error, which the next call then gets again.
 func (w *writeState) advance(ctx context.Context, by Advance) (result scanned, err error) {
-	const mostBytes = 1 << 20
 	w.mu.Lock()
 	files := w.scan
 	w.mu.Unlock()
@@ -60,7 +63,7 @@ func (w *writeState) advance(ctx context.Context, by Advance) (result scanned, e
 		return result, errUnknownCall
 	}
 	c := files.scan
-	for bytes := 0; by.Rows > 0 && bytes < mostBytes; {
+	for held := (shards.WindowLimit{}); by.Rows > 0 && held.Rows < heldWindow.Rows && held.Bytes < heldWindow.Bytes; {
 		if err = files.nextWindow(ctx); err != nil {
 			break
 		}
@@ -70,7 +73,7 @@ func (w *writeState) advance(ctx context.Context, by Advance) (result scanned, e
 			c.at += skipped
 			continue
 		}
-		n := min(left, by.Rows, blockRows-c.at%blockRows)
+		n := min(left, by.Rows, by.Block-c.at%callRows)
 		b, err := input.ReadRows(ctx, c.window.Table, c.at, n)
 		if err != nil {
 			return result, err
@@ -83,7 +86,8 @@ func (w *writeState) advance(ctx context.Context, by Advance) (result scanned, e
 		result.Blocks = append(result.Blocks, block)
 		c.at += n
 		by.Rows -= n
-		bytes += len(b.Slab)
+		held.Rows += n
+		held.Bytes += int64(len(b.Slab))
 	}
 	result.Names = files.table.Names
 	result.Bad = c.bad.Load()
