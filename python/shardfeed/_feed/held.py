@@ -1,9 +1,15 @@
-"""Name the rows of uncounted files that the Go process holds for write."""
+"""Name the rows that the Go process holds for write, and fetch their image files."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import os
+import threading
+import weakref
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any
+
+from . import originals
 
 _ROW_BITS = 36  # of a sample. The number of the file is above them.
 _SAMPLE_BITS = 64  # of a FileRow. The number of the path is above them.
@@ -50,3 +56,48 @@ class HeldRows(Sequence[FileRow]):
         row = FileRow(self.rows[index])
         row.file = self.file
         return row
+
+
+class HeldFiles:
+    """The image files that a payload has left out. Go has them until the socket asks for other rows.
+
+    The first use of an image fetches all. So does keep, if an image outlives its step.
+    """
+
+    def __init__(self, fetch: Callable[[], bytearray]) -> None:
+        self._fetch: Callable[[], bytearray] | None = fetch
+        self._files: bytearray | None = None
+        self._lock = threading.Lock()
+
+    def image(self, span: tuple[int, int], *others: Any) -> Any:
+        """Return the image whose file has this range of bytes."""
+        _unfetched.add(self)
+        return originals.image_of(lambda: bytes(memoryview(self._fetched())[span[0] : span[1]]), *others)
+
+    def _fetched(self) -> bytearray:
+        with self._lock:
+            fetch, self._fetch = self._fetch, None  # a later call might get the files of other rows
+            if fetch is not None:
+                _unfetched.discard(self)
+                self._files = fetch()
+            if self._files is None:
+                raise OSError("the file of this image was lost when the write failed")
+            return self._files
+
+    def keep(self) -> None:
+        """Fetch the files now, if there are any."""
+        if self in _unfetched:
+            with suppress(OSError):  # a use of an image raises an error then
+                self._fetched()
+
+
+_unfetched: weakref.WeakSet[HeldFiles] = weakref.WeakSet()
+
+
+def _keep_all() -> None:
+    for files in list(_unfetched):
+        files.keep()
+
+
+if hasattr(os, "register_at_fork"):  # a child must not use its parent's socket
+    os.register_at_fork(before=_keep_all)

@@ -79,6 +79,17 @@ def all_good(payload: _Payload, make_image: lazy_images.MakeImage = lazy_images.
         return None
 
 
+def held(payload: bytearray, image: Callable[..., Any]) -> Sequence[dict[str, Any]]:
+    """Return the rows of a write's payload, as a list if all are good. image is HeldFiles.image."""
+    rows = _HeldRows(payload, _Unpickler)
+    rows.held_image = image
+    load = rows.loader(0)
+    try:
+        return [load() for _ in range(len(rows))]
+    except Exception:
+        return rows
+
+
 def undecoded(payload: bytearray, column: str) -> list[Undecoded | None]:
     """Return the undecoded image that each row has in a column, or None. It makes no other image, and raises no error of a row."""
     values = [row and row[column] for row in _Rows(payload, _Skimmer)]
@@ -117,10 +128,13 @@ class _Rows(Sequence[dict[str, Any]]):
         if isinstance(index, slice):
             return [self[k] for k in self._rows[index]]
         k = self._rows[index]
-        row = self._unpickler(io.BytesIO(self._payload[self._offsets[k] : self._offsets[k + 1]]))
-        row.payload = self._payload
-        row.make_image = self._make_image
-        return row.load()
+        return self._reader(k, k + 1).load()
+
+    def _reader(self, first: int, end: int) -> _Unpickler:
+        reader = self._unpickler(io.BytesIO(self._payload[self._offsets[first] : self._offsets[end]]))
+        reader.payload = self._payload
+        reader.make_image = self._make_image
+        return reader
 
     def has_attachments(self) -> bool:
         """Report whether the payload has images before its pickles."""
@@ -134,10 +148,18 @@ class _Rows(Sequence[dict[str, Any]]):
 
     def loader(self, first: int) -> Callable[[], Any]:
         """Return a function that makes the next row at each call, until one fails."""
-        rows = self._unpickler(io.BytesIO(self._payload[self._offsets[first] : self._offsets[-1]]))
-        rows.payload = self._payload
-        rows.make_image = self._make_image
-        return rows.load
+        return self._reader(first, -1).load
+
+
+class _HeldRows(_Rows):
+    """The rows of a payload that may have left out its image files."""
+
+    held_image: Callable[..., Any]
+
+    def _reader(self, first: int, end: int) -> _Unpickler:
+        reader = super()._reader(first, end)
+        reader.held_image = self.held_image
+        return reader
 
 
 class _StreamRows(_Rows):
@@ -167,6 +189,7 @@ class _Unpickler(pickle.Unpickler):
 
     payload: memoryview
     make_image: lazy_images.MakeImage
+    held_image: Callable[..., Any]
 
     def find_class(self, module: str, name: str) -> NoReturn:
         raise pickle.UnpicklingError(f"a row can't contain {module}.{name}")
@@ -177,6 +200,8 @@ class _Unpickler(pickle.Unpickler):
             return self.make_image(self.payload[first[0] : first[1]], *others)
         if kind == "unchecked":
             return self.make_image(first, *others)
+        if kind == "held":
+            return self.held_image(first, *others)
         if kind in ("pixels", "file", "original", "released", "remembered", "undecoded", "array"):
             first = self.payload[first[0] : first[1]]
         try:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import numbers
 import sys
+import weakref
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -19,8 +20,8 @@ from .._data.blame import as_exception, is_bad_row
 from .._data.holdout import Holdout
 from .._data.source import Source
 from .._deferred import Recorder
-from .._feed.held import HeldRows
-from .._feed.rows import all_good, decode
+from .._feed.held import HeldFiles, HeldRows
+from .._feed.rows import decode, held
 from .._hints import Collated, Index, Sample, Transform, UserDataset, WorkerInit
 from .._imaging.report import Report, Settings
 from .._imaging.runner import NativeRunner
@@ -116,6 +117,7 @@ class BatchBuilder:
             self._call = partial(_transformed, transform, drops=spec.drops, known=known)
         tracking: Tracking | None = getattr(self._source.collator, "tracking", None) if spec.drops else None
         self._holds = tracking is not None and self._calls is not None  # whether Go holds the rows, for write
+        self._files: weakref.ref[HeldFiles] | None = None
         self._copies_results = tracking is not None and transform is not None and not self._is_batched
         if tracking is None and self._is_batched:
             self._call = partial(_copied, self._call)
@@ -128,6 +130,7 @@ class BatchBuilder:
     def close(self) -> None:
         """End the Go process that decodes and transforms images."""
         self._runner.close()
+        self._keep_files()
 
     def build(self, step: Step) -> Result | None:
         """Return the batch of a step, or raise a Failure.
@@ -321,12 +324,25 @@ class BatchBuilder:
         if self._calls is None:
             data = self._source.data
             return data.__getitems__(list(rows)) if self._in_batches else [data[row] for row in rows]
-        if type(step.samples) is HeldRows:
-            return _source_rows(self._calls.exchange({"Held": step.samples.number}, self._warnings.append), step.samples.names)
-        payload = self._payload(step, rows)
         if self._holds:
-            return _source_rows(payload, None)
+            return self._read_held(step, rows)
+        payload = self._payload(step, rows)
         return self._decoder.stream_rows(payload) if self._has_streams else decode(payload)
+
+    def _read_held(self, step: Step, rows: list[Index]) -> Sequence[Sample]:
+        """Return rows that Go holds for write."""
+        assert self._calls is not None
+        self._keep_files()
+        files = HeldFiles(partial(self._calls.exchange, {"HeldFiles": True}))
+        self._files = weakref.ref(files)
+        if type(step.samples) is HeldRows:
+            return _source_rows(self._calls.exchange({"Held": step.samples.number}, self._warnings.append), step.samples.names, files)
+        return _source_rows(self._payload(step, rows), None, files)
+
+    def _keep_files(self) -> None:
+        """Fetch the files of the last held rows, if the program still has one of their images."""
+        if self._files is not None and (files := self._files()) is not None:
+            files.keep()
 
     def _read_one(self, step: Step, row: int) -> Sample:
         """Read a row again, with decoded images. A replacement is an error here, since the other columns are already the row's own."""
@@ -434,11 +450,11 @@ def _copied(function: Transform, rows: list[Sample]) -> Sample:
     return copy_row(function(rows))
 
 
-def _source_rows(payload: bytearray, names: list[str] | None) -> Sequence[Sample]:
+def _source_rows(payload: bytearray, names: list[str] | None, files: HeldFiles) -> Sequence[Sample]:
     """Return the rows of a payload that Go holds, as a list if all are good. names is the order of their keys, or None."""
-    rows = all_good(payload)
-    if rows is None or names is not None:
-        return _SourceRows(decode(payload), names)
+    rows = held(payload, files.image)
+    if type(rows) is not list or names is not None:
+        return _SourceRows(rows, names)
     return list(map(source_row, rows, range(len(rows))))
 
 

@@ -33,7 +33,7 @@ from .copying import copy_row
 from .passing import is_integer_scalar
 
 _Row = dict[Any, Sample]
-_Snapshot = tuple[bytes, ...]
+_Snapshot = tuple[object, ...]
 
 _SCALARS = frozenset({int, float, bool, str, bytes, type(None)})
 _SHARED = range(-5, 257)  # the integers of which Python has only one
@@ -116,7 +116,7 @@ class _Snapshots(pickle.Pickler):
     def reducer_override(self, value: Any) -> Any:
         kind = type(value)
         is_known = kind.__module__.partition(".")[0] in _KNOWN and (self._takes_arrays or kind is not numpy.ndarray)
-        if is_known or inspect.isroutine(value):  # such as the function that unpickles a known value
+        if is_known or (not _is_image(value) and inspect.isroutine(value)):  # such as the function that unpickles a known value
             return NotImplemented
         original = originals.unchanged(value)
         if original is None:
@@ -126,7 +126,11 @@ class _Snapshots(pickle.Pickler):
 
 
 def _can_change(value: Sample) -> bool:
-    return isinstance(value, (dict, list, tuple, numpy.ndarray, getattr(sys.modules.get("PIL.Image"), "Image", dict)))
+    return issubclass(type(value), (dict, list, tuple, numpy.ndarray)) or _is_image(value)
+
+
+def _is_image(value: Sample) -> bool:
+    return type(value) is not dict and issubclass(type(value), getattr(sys.modules.get("PIL.Image"), "Image", ()))
 
 
 class _Given:
@@ -168,6 +172,9 @@ class _Given:
         return self._touched is not None and name not in self._touched and not self._tracking.changes_images
 
     def _snapshot(self, value: Sample) -> _Snapshot | None:
+        if _is_image(value):  # this takes less time than a pickle
+            original = originals.unchanged(value)
+            return None if original is None else (original,)
         if self._snapshots is None:
             self._snapshots = _Snapshots(not self._tracking.changes_images)
         return self._snapshots.of(value)

@@ -49,10 +49,10 @@ class Encoder:
 
     def __call__(self, rows: list[Any], put: Put | None = None, continued: Sequence[int] = ()) -> Block | RowError:
         """Return the rows as a Block. continued has the index of each row whose successor has the same row of the source."""
+        given = rows
         dropped = [k for k, row in enumerate(rows) if row is None] if self._drops else []
-        kept = [k for k, row in enumerate(rows) if row is not None] if dropped else range(len(rows))
         if dropped:
-            rows = [rows[k] for k in kept]
+            rows = [row for row in rows if row is not None]
         if rows and type(rows[0]) is SourceRow:  # there is no transform
             rows = list(map(self.tracking.untouched, rows))
         try:
@@ -60,6 +60,7 @@ class Encoder:
             findings = Findings(set(map(str, by_key)), set())
             columns = [self._column(key, values, findings) for key, values in by_key.items()]
         except RowError as error:
+            kept = [k for k, row in enumerate(given) if row is not None or not self._drops]
             return RowError(kept[error.row], error.problem)
         header = {"rows": len(rows), "dropped": dropped, "continued": continued, "tuples": are_tuples}
         source = b"" if self.arrow is None else self._source_of(columns)

@@ -12,7 +12,7 @@ from time import perf_counter
 from .program import BLOCK
 
 MOST_ROWS = 16 * BLOCK  # as in Go's feed/writescan.go
-_SECONDS = 0.04  # that a worker should need for a large block
+_SECONDS = 0.06  # that a worker should need for a large block
 _LEAST_BLOCKS = 32  # so many blocks of a size must fit into the rows that are done
 _RECENT = 16  # blocks, from which the speed is taken
 

@@ -69,7 +69,7 @@ class ProbeRecord:
             self.others.append(probe)
         if len(self.others) > _MOST:
             self.others = self.others[::2]
-            self.gap = 2 * max(self.gap, BLOCK)
+            self.gap = 2 * max(self.gap, BLOCK, block.used)
         self._next_probe = self.others[-1].first + self.gap
         return True
 

@@ -108,6 +108,10 @@ class ResultEncoder:
         continued: list[int] = []  # see Go's writing.sourceRows
         count = 0
         for k, result in enumerate(results):
+            if result is None:  # most results of a batched transform
+                rows.append(None)
+                inputs.append(k)
+                continue
             made = result if type(result) is list else [result]
             if not made:
                 made = [([],) if lists_are_values else None]

@@ -1,6 +1,8 @@
 package format
 
 import (
+	"slices"
+
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/value"
 )
@@ -10,6 +12,9 @@ func Encode(c Column, add func(to *value.Buffer, row int)) Column {
 	var values value.Buffer
 	c.Offsets = make([]int32, c.Rows+1)
 	for i := range c.Rows {
+		if size := len(values); i > 0 && cap(values)-size < size/i { // append would grow large buffers in small steps
+			values = slices.Grow(values, min(size/i*(c.Rows-i)*9/8, 16*size, MaxBlockBytes))
+		}
 		add(&values, i)
 		c.Offsets[i+1] = int32(len(values))
 	}

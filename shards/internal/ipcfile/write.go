@@ -44,7 +44,8 @@ const hugePage = 2 << 20
 // takes a third less time.
 type reservingFile struct {
 	*os.File
-	size int64
+	size       int64
+	isVolatile bool // whether nobody will sync it
 }
 
 // Write implements io.Writer.
@@ -53,6 +54,9 @@ func (f *reservingFile) Write(p []byte) (int, error) {
 		disk.Reserve(f.File, f.size, int64(len(p)))
 	}
 	n, err := f.File.Write(p)
+	if n >= hugePage && !f.isVolatile {
+		disk.StartSync(f.File, f.size, int64(n))
+	}
 	f.size += int64(n)
 	return n, err
 }
@@ -105,7 +109,7 @@ func Create(name string, fields []batch.Field, opts Options) (*Writer, error) {
 	}
 	w := &Writer{name: name, f: f, buf: buffers.Get().(*bufio.Writer), sync: f.Sync}
 	w.to = w.buf
-	w.buf.Reset(&reservingFile{File: f})
+	w.buf.Reset(&reservingFile{File: f, isVolatile: opts.Volatile})
 	if opts.Volatile {
 		w.sync = func() error { return nil }
 	}

@@ -86,6 +86,10 @@ func (r *reader) encode(flat, rest *batch.Batch) (*batch.Batch, error) {
 	columns := make([]batch.Column, len(r.fields))
 	for i := range columns {
 		from := flat.Layout.At(flat.Slab, i)
+		if r.isEncoded(i, flat.Samples) {
+			columns[i] = from
+			continue
+		}
 		values, offsets := make(value.Buffer, 0, len(from.Data)+16*from.Rows), make([]int32, from.Rows+1)
 		for k, sample := range flat.Samples {
 			if err := r.at(sample, &r.rowLocation); err != nil {
@@ -106,6 +110,16 @@ func (r *reader) encode(flat, rest *batch.Batch) (*batch.Batch, error) {
 		columns = interleave(r.inRest, columns, columnsOf(rest))
 	}
 	return batch.From(flat.Step, columns...)
+}
+
+// isEncoded reports whether some rows of column i are stored just as encode would make them.
+func (r *reader) isEncoded(i int, samples []int) bool {
+	if r.about[i].Kind != string(ipcfile.Value) || r.Absent != nil || len(r.members[i]) != 1 {
+		return false
+	}
+	return !slices.ContainsFunc(samples, func(sample int) bool {
+		return r.at(sample, &r.rowLocation) != nil || r.record.values[r.members[i][0]].Converted != nil
+	})
 }
 
 // addValue adds the value of column i at the reader's rowLocation, which is row k of from.

@@ -222,6 +222,8 @@ type Call struct {
 	Advance *Advance
 	// Held asks for the payload of the rows that an Advance has held under this number.
 	Held int64
+	// HeldFiles asks for rows.Held.Files of the socket's last payload.
+	HeldFiles bool
 	// Put is the size of a block that follows the call. The block refers to the rows of the socket's last
 	// payload. The result is its number.
 	Put int64

@@ -50,6 +50,7 @@ type heldSource struct {
 	rows     *rows.Held
 	declared []coltype.Type
 	number   int64 // if Call.Advance has held them
+	hasBlock bool  // whether Call.Put has come for them
 }
 
 // declare finds the types that the source of a write declares.
@@ -108,6 +109,8 @@ func (s *server) callOfWrite(ctx context.Context, c caller, call Call) (result [
 		}
 		result, err = w.replace(ctx, c.source, source)
 		return result, true, err
+	case call.HeldFiles && c.source.rows != nil:
+		return c.source.rows.Files(), true, nil
 	case call.Put != 0:
 		answer, err = w.put(c, call.Put)
 	case call.Digest != nil:
@@ -125,7 +128,7 @@ func (s *server) callOfWrite(ctx context.Context, c caller, call Call) (result [
 	return result, true, err
 }
 
-// replace gives a socket other rows, and returns their payload. It frees earlier ones that have given no block.
+// replace gives a socket other rows, and returns their payload. It releases the earlier ones.
 func (w *writeState) replace(ctx context.Context, h *heldSource, other heldSource) ([]byte, error) {
 	if h.rows != nil && h.rows != other.rows {
 		w.forget(h.number)
@@ -144,7 +147,7 @@ func (w *writeState) forget(number int64) {
 // put reads a block of this size from a socket, and returns its number.
 func (w *writeState) put(c caller, size int64) (int64, error) {
 	held := *c.source
-	*c.source = heldSource{}
+	c.source.hasBlock = true
 	w.forget(held.number)
 
 	message := io.LimitReader(io.MultiReader(c.calls.Buffered(), c.socket), size)
@@ -152,9 +155,10 @@ func (w *writeState) put(c caller, size int64) (int64, error) {
 		_, _ = io.Copy(io.Discard, message)   // after an error
 		*c.calls = *json.NewDecoder(c.socket) // without the bytes that the old one has read ahead
 	}()
-	if held.rows == nil {
+	if held.rows == nil || held.hasBlock {
 		return 0, errors.New("feed: a block has come before its rows")
 	}
+	held.rows.Retain() // the socket may still ask for their files
 	source := writing.Source{Rows: held.rows.Len(), Declared: held.declared, Release: held.rows.Release}
 	source.Column = func(key string) (typed.Column, bool, error) {
 		return held.rows.Column(key, coltype.Find(held.declared, key, 0))

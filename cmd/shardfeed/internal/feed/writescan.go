@@ -14,7 +14,7 @@ import (
 const callRows = 64
 
 // heldWindow limits the windows of a write. A block lies within one, and no call lies in two.
-var heldWindow = shards.WindowLimit{Rows: 16 * callRows, Bytes: 1 << 20}
+var heldWindow = shards.WindowLimit{Rows: 16 * callRows, Bytes: 2 << 20}
 
 // heldBlock describes some rows that Call.Advance has held. Their samples follow each other.
 type heldBlock struct {
@@ -73,7 +73,7 @@ func (w *writeState) advance(ctx context.Context, by Advance) (result scanned, e
 			c.at += skipped
 			continue
 		}
-		n := min(left, by.Rows, by.Block-c.at%callRows)
+		n := min(left, by.Rows, evenBlock(left+c.at%callRows, by.Block)-c.at%callRows)
 		b, err := input.ReadRows(ctx, c.window.Table, c.at, n)
 		if err != nil {
 			return result, err
@@ -98,6 +98,14 @@ func (w *writeState) advance(ctx context.Context, by Advance) (result scanned, e
 		return result, invalidRequest{err}
 	}
 	return result, err
+}
+
+// evenBlock returns a multiple of callRows that divides some rows into about equal blocks, none above most rows.
+// Workers get blocks in turn, so one of them would otherwise get all the large ones.
+func evenBlock(rows, most int) int {
+	calls := (rows + callRows - 1) / callRows
+	blocks := (rows + most - 1) / most
+	return (calls + blocks - 1) / blocks * callRows
 }
 
 // hold keeps some rows until a worker has made their block, and returns their number.

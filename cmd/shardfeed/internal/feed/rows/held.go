@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/coltype"
@@ -20,6 +21,21 @@ type Held struct {
 	step   batch.Step
 	epoch  int
 	fileOf func(row int, column string) string
+	files  heldFiles
+	others atomic.Int32 // owners besides the first
+}
+
+// heldFiles has the image files that a payload only refers to.
+type heldFiles struct {
+	each [][]byte
+	size int
+}
+
+// add returns the range that a file has in the result of Held.Files.
+func (f *heldFiles) add(file []byte) (begin, end int) {
+	f.each = append(f.each, file)
+	f.size += len(file)
+	return f.size - len(file), f.size
 }
 
 // KeyColumns describes the keys of a row. A struct that is put together from flat columns has the kind "value".
@@ -41,23 +57,37 @@ func (r *Reader) Hold(ctx context.Context, step batch.Step) (*Held, error) {
 		return nil, err
 	}
 	fileOf := func(row int, column string) string { return r.FileOf(step.Samples[row], column) }
-	return &Held{r, b, step, r.ImageEpoch(step), fileOf}, nil
+	return &Held{reader: r, batch: b, step: step, epoch: r.ImageEpoch(step), fileOf: fileOf}, nil
 }
 
 // HoldBatch takes over a batch that has the Reader's columns, and whose rows are from one file.
 func (r *Reader) HoldBatch(b *batch.Batch, file string) *Held {
-	return &Held{r, b, b.Step, b.Epoch, func(int, string) string { return file }}
+	return &Held{reader: r, batch: b, step: b.Step, epoch: b.Epoch, fileOf: func(int, string) string { return file }}
 }
 
 // Len returns the number of rows.
 func (h *Held) Len() int { return len(h.step.Samples) }
 
-// Release frees the rows.
-func (h *Held) Release() { h.batch.Release() }
+// Retain adds an owner, who calls Release too.
+func (h *Held) Retain() { h.others.Add(1) }
 
-// Payload returns what [Reader.Rows] does.
+// Release frees the rows, unless they have another owner.
+func (h *Held) Release() {
+	if h.others.Add(-1) < 0 {
+		h.batch.Release()
+	}
+}
+
+// Files returns the image files that the last Payload has left out, end to end.
+func (h *Held) Files() []byte { return slices.Concat(h.files.each...) }
+
+// Payload returns what [Reader.Rows] does. Many transforms never open an image, so it may leave out their files.
 func (h *Held) Payload(ctx context.Context) ([]byte, error) {
 	e := encoder{Reader: h.reader, batch: h.batch, step: h.step, epoch: h.epoch}
+	h.files = heldFiles{}
+	if !e.changes.Any() { // otherwise the values don't stay where they are
+		e.held = &h.files
+	}
 	e.fileOf = func(column string) string { return h.fileOf(e.k, column) }
 	offsets, err := e.rows(ctx)
 	if err != nil {

@@ -135,11 +135,15 @@ func (e *encoder) original(file []byte, column string, rgb bool) bool {
 			size = image.Point{}
 		}
 	}
-	kind := "original"
-	if e.Keep == KeepAll {
-		kind = "released"
+	switch {
+	case e.Keep == KeepAll:
+		copy(e.attach("released", len(file)), file)
+	case e.held != nil:
+		e.object("held")
+		e.ints(e.held.add(file))
+	default:
+		copy(e.attach("original", len(file)), file)
 	}
-	copy(e.attach(kind, len(file)), file)
 	e.text(e.where(column))
 	e.bool(rgb)
 	if e.Keep == KeepAll {

@@ -249,6 +249,7 @@ type encoder struct {
 	fileOf  func(column string) string // names the file of the current row
 	files   []string                   // see Rows
 	defers  deferral
+	held    *heldFiles // takes the files of KeepSource in place of the payload, unless it is nil
 	batch   *batch.Batch
 	columns []batch.Column  // of values
 	decoder images.Decoder  // of the current column
