@@ -138,7 +138,8 @@ func (t *Table) Categories() map[string][]string { return t.categories }
 // names down to the field, and "" for each list between them: {"messages", "", "role"}.
 func (t *Table) Paths() map[string][]string { return t.rows.Paths() }
 
-// OneLength returns the columns that were written as lists, which all happened to have one length.
+// OneLength returns the columns that were written as lists, which all happened to have one length. A
+// table with other lists of numbers, which differ in length, has none.
 // They have a fixed shape, unless Options.Pad, MaxLength or Lists applies to them. The caller must not
 // change the result.
 func (t *Table) OneLength() []string { return t.rows.OneLength() }

@@ -67,7 +67,34 @@ func Fields(keys []Type, tensors bool) []Field {
 			*f = tagged(key.Name)
 		}
 	}
+	if slices.ContainsFunc(fields, Field.hasRaggedNumbers) {
+		fixLengths(fields)
+	}
 	return fields
+}
+
+// hasRaggedNumbers reports whether batches have a list of numbers in this field whose rows differ in length.
+func (f Field) hasRaggedNumbers() bool {
+	if f.Meaning.AsJSON || f.Meaning.Hidden {
+		return false
+	}
+	if f.Kind != List {
+		return slices.ContainsFunc(f.Of, Field.hasRaggedNumbers)
+	}
+	item := f.Of[0]
+	for item.Kind == List {
+		item = item.Of[0]
+	}
+	return f.Size == 0 && (item.Kind == Number || item.Kind == Bool)
+}
+
+// fixLengths gives lists of one length a fixed shape. Beside lists that differ in length, they are no
+// tokens, but such things as embeddings, which a limit on the length must not cut.
+func fixLengths(fields []Field) {
+	for i := range fields {
+		fields[i].Meaning.Varies = false
+		fixLengths(fields[i].Of)
+	}
 }
 
 // eachColumn calls use with the name of each column that batches have for a field.

@@ -117,3 +117,15 @@ def test_durations_beside_plain_numbers_stay_numbers(tmp_path):
     parquet(tmp_path / "a.parquet", pa.table({"d": pa.array([5], pa.duration("s"))}))
     parquet(tmp_path / "b.parquet", pa.table({"d": [6]}))
     assert batch(str(tmp_path), 2) == {"d": ("int64", [5, 6])}
+
+
+@pytest.mark.parametrize("is_copied", [False, True])
+def test_max_length_leaves_embeddings_beside_tokens(tmp_path, is_copied):
+    rows = [{"ids": [1, 2, 3, 4][: 3 + i % 2], "vector": [0.5, 1.5, 2.5, 3.5]} for i in range(4)]
+    out = written(tmp_path / "out", parquet(tmp_path / "a.parquet", pa.Table.from_pylist(rows)) if is_copied else rows)
+    vector = rows[0]["vector"]
+    assert Dataset(out, max_length=2)[0] == {"ids": [1, 2], "vector": vector}
+    for data in out, Stream(out):
+        assert batch(data, 1, pad={"ids": 0}, max_length=2)["vector"] == ("float64", [vector])
+    assert batch(Dataset(out, max_length=2).bucket(2), 1)["vector"] == ("float64", [vector])
+    assert batch(out, 1, pad={"ids": 0, "vector": 0}, max_length=2)["vector"] == ("float64", [vector[:2]])
