@@ -1,5 +1,7 @@
 """Keep the stored types and class names of the values that a transform passes on unchanged.
 
+This is for a Loader's transform, and for unfinished writes of earlier releases. A new write copies such values: see copies.py.
+
 Python's numbers don't know the type that they were stored with, or the names of their classes. So a row from Go has
 StoredLists, and write knows the types of single numbers by their columns. A transform gets plain lists instead.
 In its result, each value that it has passed on gets its type again, even under another key. For example, if a transform

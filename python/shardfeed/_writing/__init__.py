@@ -1,7 +1,8 @@
 """The function write, which stores any Python data as shards.
 
-Python reads the source, runs the transform, and encodes rows as columns. A Go process writes the shards, stores the
-progress, and joins the parts: see cmd/shardfeed/internal/writing. Program (program.py) is the pipe to it.
+Python runs the transform, and encodes the values that it has made. A value that it has passed on is copied from the source
+instead, as Arrow data. A Go process chooses the types, writes the shards, stores the progress, and joins the parts: see
+cmd/shardfeed/internal/writing.
 
 The way of a row
 ----------------
@@ -9,10 +10,23 @@ The way of a row
 write (write.py) checks the destination (target.py), and wraps the data in Rows (rows.py), which can produce any range of
 the source's rows. sources.py has a class for each kind of data: files, arrays, tables, lists, map-style Datasets and
 other iterables. If files have to be read or the user's code has to run, Rows uses a Loader and its workers, through
-_loading/stepper.py. That Loader's collator is an Encoder (blocks.py), so a worker returns a finished block: the columns
-of up to 64 source rows, as bytes. columns.py converts the values, with widening.py for numbers, images.py for images,
-and tagged.py for nested values. column_types.py restores the source's types. job.run (job.py) sends the blocks to Go
-in order. Arrow data without a transform skips all this: arrow.py sends its record batches.
+_loading/stepper.py.
+
+A worker calls the transform, and marks each value of the result that is still the source's (_workers/copies.py). The
+Loader's collator is an Encoder (blocks.py), which turns the results into a block. A block has pieces for each key
+(pieces.py): a column of the source, or values of one type that Python has made. values.py converts numbers, images.py
+images, and tagged.py nested values. A block comes from 64 rows of the source, or from more rows of files if they are
+quick (pace.py). job.run (job.py) sends the blocks to Go in order.
+
+Where the source's values are depends on the source:
+
+- Files are read by a Go process, which holds their rows, and also writes the shards. A worker gives its block to that
+  process, and returns only a number. So the calling process sees no value, and only orders the numbers (held.py).
+- For Arrow data, a block begins with the rows that it refers to (arrow.py), and goes through a pipe (program.py). Without
+  a transform, those rows are the whole block.
+- Python's own objects have no other source, so all their values are encoded.
+
+An unfinished write of v0.2.0 or v0.3.0 goes on with the encoder and the column types of that release (package released).
 
 Each row is seeded by its number in the source. So the stored rows don't depend on the number of workers or parts, or
 on a resume, unless the transform remembers earlier rows. The workers watch its variables (_workers/stateful.py), and

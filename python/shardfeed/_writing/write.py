@@ -41,13 +41,13 @@ def write(
     - a shardfeed.Stream, whose rows are read once, in stored order, and go through its transform;
     - an iterable of rows. A row is a dict, or a tuple;
     - a dict of arrays or lists, one for each column, or a tuple of arrays;
-    - a pyarrow.Table, a datasets.Dataset, or anything else that exports Arrow.
+    - a pandas Series, a pyarrow.Table, a datasets.Dataset, or anything else that exports Arrow.
 
     A Dataset of the output gives the same rows: also objects, nulls, times and decimals.
     Tensors and arrays keep their type and shape, and their first dimension may differ
     between rows. Integers beside floats become float64, and integers of several types
-    int64. What the transform passes on stays as it was: the file of an image, class
-    names, and the types of numbers.
+    int64. A key that a row lacks is None. What the transform passes on is copied from the
+    source, with its type, its unit and its class names. An unchanged image keeps its file.
 
     Arrow data may have every type that Loader reads in an Arrow file.
     Until write returns, up to two temporary copies of the data lie beside the folder.

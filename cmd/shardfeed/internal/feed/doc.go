@@ -10,6 +10,8 @@
 //   - [ServeTables] reads single rows for all Datasets of a Python process.
 //   - [ServeImages] decodes and augments images for one Python process, usually a worker.
 //
+// If a Loader reads files for shardfeed.write, its process also writes the shards: see write.go.
+//
 // The child ignores the signals that a scheduler sends to a whole job, so that Python can save its state
 // first. Python normally kills it when it is done. It also exits if Python closes its socket, or dies.
 //

@@ -24,7 +24,7 @@ import (
 // If the source of shardfeed.write is files, the process that reads them also writes the shards. The values
 // that a transform doesn't change then never leave it.
 //
-// A worker asks for the payload of 64 rows, and the process holds those rows for the worker's socket. The
+// A worker asks for the payload of some rows, and the process holds those rows for the worker's socket. The
 // worker answers with Call.Put: a block that has the values which the transform has made, and refers to the held
 // rows for all others. It passes the block's number on to the program that has called write. That sends the
 // numbers in order to writing.Write, on the socket of Call.Write.

@@ -73,7 +73,7 @@ type Source struct {
 	Release func()
 }
 
-// block is what the transform has made of up to 64 rows of the source.
+// block is what the transform has made of some rows of the source.
 type block struct {
 	sourceRows
 	values  typed.Rows
