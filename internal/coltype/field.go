@@ -152,16 +152,16 @@ type rules struct {
 
 // place says where in a key a type is.
 type place struct {
-	isKey    bool
-	isPlain  bool  // whether the key has plain numbers
-	isItem   bool  // whether it is the item of a list
-	inList   bool  // whether a list is around it
-	inJSON   bool  // whether batches have a type around it as JSON
-	inTensor bool  // whether it is part of a tensor that rows give back
-	isDense  bool  // whether it is an inner level of lists that batches have as a tensor
-	inNull bool // whether it or a struct around it is null in some row
+	isKey     bool
+	isPlain   bool   // whether the key has plain numbers
+	isItem    bool   // whether it is the item of a list
+	inList    bool   // whether a list is around it
+	inJSON    bool   // whether batches have a type around it as JSON
+	inTensor  bool   // whether it is part of a tensor that rows give back
+	isDense   bool   // whether it is an inner level of lists that batches have as a tensor
+	inNull    bool   // whether it or a struct around it is null in some row
 	extension string // of it or of a type around it, which dictates the sizes of its lists
-	origin   Facts // of the nearest type that has seen a value
+	origin    Facts  // of the nearest type that has seen a value
 }
 
 func (r *rules) field(t *Type, at place) Field {

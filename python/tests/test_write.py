@@ -124,7 +124,7 @@ def test_data_frame(tmp_path):
     assert read(tmp_path / "a").to_pydict() == {"x": [1.5, None], "dtype": ["a", None], "ok": [True, False]}
     assert read(tmp_path / "a")["ok"].type == pa.bool_()
     shardfeed.write(tmp_path / "b", frame["ok"])
-    assert read(tmp_path / "b").to_pydict() == {"0": [1, 0]}
+    assert read(tmp_path / "b").equals(pa.table({"0": [True, False]}))
 
 
 def test_arrow_files_by_path(tmp_path):

@@ -4,6 +4,7 @@ import json
 import subprocess
 from datetime import datetime, timezone
 from decimal import Decimal
+from pathlib import Path
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -70,12 +71,21 @@ def test_fill_means_the_same_in_converted_json(tmp_path, flags):
 
 
 def test_a_replaced_column_outdates_its_exact_column(tmp_path):
-    row = {"price": Decimal("1.5"), "meta": {"a": 1}, "other": {"ok": True, "ids": [1, 2]}, "time": NOON}
-    table = pa.ipc.open_file(next(write(tmp_path / "shards", [row]).glob("*.arrow"))).read_all()
-    for name in "price", "meta.a":
-        table = table.set_column(table.column_names.index(name), name, pc.multiply(table[name], 100))
+    given = [{"price": Decimal(text), "cost": Decimal(text), "time": NOON} for text in ("1.50", "2.5")]
+    table = pa.ipc.open_file(next(write(tmp_path / "shards", given).glob("*.arrow"))).read_all()
+    assert "price.__exact__" in table.column_names
+    table = table.set_column(0, "price", pc.multiply(table["price"].cast("float64"), 100))
     pq.write_table(table, tmp_path / "edited.parquet")
-    want = {"price": 150.0, "meta.a": 100, "other": row["other"], "time": NOON}
-    assert rows(write(tmp_path / "edited", table)) == [want]
-    saved = rows(tmp_path / "edited.parquet")[0]
-    assert (saved["price"], saved["meta.a"]) == (150.0, 100)
+    want = [{**row, "price": float(row["price"]) * 100} for row in given]
+    assert repr(rows(write(tmp_path / "edited", table))) == repr(want)
+    assert rows(tmp_path / "edited.parquet") == want
+
+
+def test_a_replaced_field_outdates_the_exact_column_of_a_release(tmp_path):
+    path = Path(__file__).parents[2] / "internal/compat/testdata/39bebf54/columns/object-rows/part-00000.arrow"
+    table = pa.ipc.open_file(path).read_all()
+    name = next(field.name for field in table.schema if "." in field.name and pa.types.is_integer(field.type))
+    table = table.set_column(table.column_names.index(name), name, pa.array([100] * len(table)))
+    pq.write_table(table, tmp_path / "edited.parquet")
+    for edited in write(tmp_path / "edited", table), tmp_path / "edited.parquet":
+        assert [row[name] for row in rows(edited)] == [100] * len(table)

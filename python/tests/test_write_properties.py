@@ -96,8 +96,15 @@ def faults(out, expected, kinds, format):
                 break
         if any(isinstance(value, Photo) for value in values):
             files = [file["bytes"] if isinstance(file, dict) else file for file in stored[name].to_pylist()]
-            if any(value is not None and file != value.content for file, value in zip(files, values)):
-                yield f"{name} has other bytes"
+            for row, file, value in zip(rows, files, values):
+                image = value and value.open()
+                if format == "generator" and image and (image.format, image.mode) == ("JPEG", "L"):  # its file would come back as RGB
+                    is_same = (row[name].mode, row[name].tobytes()) == ("L", image.tobytes())
+                else:
+                    is_same = value is None or file == value.content
+                if not is_same:
+                    yield f"{name} has other bytes"
+                    break
         if format in TYPED and name in kinds and name not in ("gaps", "spans") and (number := number_type(kinds[name].arrow)):  # those two may be JSON
             if number_type(stored[name].type) != number:
                 yield f"{name} is stored as {stored[name].type}, not as {number}"

@@ -135,7 +135,7 @@ def test_no_integer_is_rounded(tmp_path, mode, values):
 @pytest.mark.parametrize(
     "values, problem",
     [
-        ([np.array([2**64 - 1], np.uint64), [0.5]], "row 1.*round the integer 18446744073709551615"),
+        ([np.array([2**64 - 1], np.uint64), [0.5]], "row 1.*the integer 18446744073709551615, which float64 would round"),
         ([np.uint64(1), -1], "int64, and uint64 before"),
         ([np.uint64(1)] * 64 + [-1], "int64, and uint64 before"),
         ([[], 1], "row 1: column .x. is int64, and a list before"),

@@ -100,9 +100,8 @@ def test_arrow_whose_types_depend_on_one_row(tmp_path, s3, monkeypatch):
     )
     shardfeed.write(tmp_path / "out", table)
     monkeypatch.setattr("shardfeed._writing.arrow.BLOCK_BYTES", 1)
-    monkeypatch.setattr("shardfeed._writing.arrow.SHARD_BYTES", 1)
     for part in 1, 0:
-        shardfeed.write(f"{s3.url}/out", table, part=(part, 2))
+        shardfeed.write(f"{s3.url}/out", table, part=(part, 2), rows_per_shard=1)
         shardfeed.write(tmp_path / "parts", table, part=(part, 2))
     assert len(stored(s3, "out")) == len(table)
     assert table_of(stored(s3, "out")) == table_of(local(tmp_path / "parts")) == table_of(local(tmp_path / "out"))

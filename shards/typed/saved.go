@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"hash/crc32"
@@ -21,7 +22,7 @@ import (
 
 // These files lie beside the directory of an unfinished table.
 const (
-	// savedName has a line of JSON with a Saved, and then its pending rows.
+	// savedName has a line of JSON with a Saved, its pending rows, and the CRC-32C of both.
 	savedName = "saved"
 	// keptName is the open shard, once it was taken from its Writer.
 	keptName = "kept.arrow"
@@ -32,7 +33,6 @@ const (
 type Saved struct {
 	Note json.RawMessage // of the caller
 	mapped.Unfinished
-	PendingCRC uint32
 
 	dir string // that has the files
 }
@@ -55,12 +55,14 @@ func Save(table string, w *Writer, note json.RawMessage) (err error) {
 			return err
 		}
 	}
-	line, err := json.Marshal(Saved{Note: note, Unfinished: rows, PendingCRC: crc32.Checksum(rows.Pending, ipcfile.CRC32C)})
+	line, err := json.Marshal(Saved{Note: note, Unfinished: rows})
 	if err != nil {
 		return err
 	}
+	content := append(append(line, '\n'), rows.Pending...)
+	content = binary.LittleEndian.AppendUint32(content, crc32.Checksum(content, ipcfile.CRC32C))
 	next := filepath.Join(dir, savedName+".next")
-	if err := os.WriteFile(next, append(append(line, '\n'), rows.Pending...), 0o666); err != nil {
+	if err := os.WriteFile(next, content, 0o666); err != nil {
 		return err
 	}
 	if err := os.Rename(next, filepath.Join(dir, savedName)); err != nil {
@@ -107,9 +109,13 @@ func take(dir string) (*Saved, error) {
 	if err != nil {
 		return nil, err
 	}
+	end := len(content) - crc32.Size
+	if end < 0 || crc32.Checksum(content[:end], ipcfile.CRC32C) != binary.LittleEndian.Uint32(content[end:]) {
+		return nil, nil
+	}
 	s := &Saved{dir: dir}
-	line, pending, _ := bytes.Cut(content, []byte{'\n'})
-	if json.Unmarshal(line, s) != nil || crc32.Checksum(pending, ipcfile.CRC32C) != s.PendingCRC {
+	line, pending, _ := bytes.Cut(content[:end], []byte{'\n'})
+	if json.Unmarshal(line, s) != nil {
 		return nil, nil
 	}
 	s.Pending = pending

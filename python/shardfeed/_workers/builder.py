@@ -220,7 +220,8 @@ class BatchBuilder:
     def _join(self, samples: Sample) -> Collated:
         if self._holds:
             assert self._calls is not None
-            return self._source.collator(samples, partial(self._calls.put, warnings=self._warnings))
+            encode: Any = self._source.collator
+            return encode(samples, partial(self._calls.put, warnings=self._warnings))
         if self._source.collator is not None:
             return self._source.collator(samples)
         if self._native is not None:

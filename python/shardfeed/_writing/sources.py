@@ -309,7 +309,8 @@ class Arrays(Source):
             columns = series.plain(columns)
         self.indexed = _Indexed(partial(_row_of_arrays, columns, type(data) if isinstance(data, (dict, tuple)) else None), length)
         if options.transform is None and not (options.names and len(options.names) != len(columns)):  # or a row shows the mistake
-            self.arrays = columns = dict(zip(options.names or columns, columns.values()))
+            names = options.names or (columns if options.is_released else map(str, columns))
+            self.arrays = columns = dict(zip(names, columns.values()))
         in_arrow = {name: values for name, values in columns.items() if series.is_arrow_array(values) and isinstance(name, str)}
         if in_arrow and not options.is_released:
             import pyarrow  # type: ignore[import-untyped, unused-ignore]

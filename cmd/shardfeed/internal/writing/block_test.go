@@ -1,0 +1,70 @@
+package writing
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards/typed"
+)
+
+// letters is a source with the rows "a", "b" and "c" in the key "letter". It counts its releases.
+func letters(releases *int) Source {
+	piece := typed.Piece{Column: batch.Strings("letter", []string{"a", "b", "c"}), Kind: "string"}
+	column := func(key string) (typed.Column, bool, error) {
+		return typed.Column{Name: key, Pieces: []typed.Piece{piece}}, key == "letter", nil
+	}
+	return Source{Column: column, Rows: 3, Release: func() { *releases++ }}
+}
+
+// copies returns a block whose rows are those of the source with these numbers.
+func copies(key string, rows ...int32) string {
+	var cells []int32
+	for _, row := range rows {
+		cells = append(cells, 0, row)
+	}
+	header := `{"rows":2,"columns":[{"name":"x","cells":true,"pieces":[{"source":"` + key + `"}]}]}`
+	return header + "\n" + string(batch.Values("", cells).Data)
+}
+
+func TestHeld(t *testing.T) {
+	var held Held
+	releases := 0
+	digest := func(block string) string {
+		t.Helper()
+		number, err := held.Put(strings.NewReader(block), letters(&releases))
+		if err != nil {
+			t.Fatal(err)
+		}
+		hash, err := held.Digest(number, true)
+		if _, again := held.Digest(number, false); err != nil || again == nil {
+			t.Fatalf("the first digest returns %v, and the second %v", err, again)
+		}
+		return hash
+	}
+	made := `{"rows":2,"columns":[{"name":"x","pieces":[{"kind":"string","type":"uint8","shape":[-1],"rows":2}]}]}` + "\n"
+	made += string(batch.Values("", []int32{0, 1, 2}).Data) + "ca"
+	if digest(copies("letter", 2, 0)) != digest(made) {
+		t.Error("copies have another digest than equal values")
+	}
+	if digest(copies("letter", 2, 0)) == digest(copies("letter", 2, 1)) {
+		t.Error("other rows have the same digest")
+	}
+	if releases != 4 {
+		t.Errorf("%d of 4 sources were released", releases)
+	}
+}
+
+func TestBadBlocks(t *testing.T) {
+	for want, block := range map[string]string{
+		"a value that doesn't exist": copies("letter", 0, 3),
+		`refers to column "other"`:   copies("other", 0, 1),
+		"incomplete":                 copies("letter", 0),
+		"too few values":             `{"rows":4,"columns":[{"name":"x","pieces":[{"source":"letter"}]}]}` + "\n",
+	} {
+		_, err := new(Held).Put(strings.NewReader(block), letters(new(int)))
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}

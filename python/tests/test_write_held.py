@@ -1,0 +1,186 @@
+"""The rows of files stay in the Go process. Neither the size of a block nor an image's late fetch changes what is stored."""
+
+import io
+import json
+import os
+import random
+
+import pytest
+
+from shardfeed import Dataset, Stream, write
+from shardfeed._writing import pace
+
+pa = pytest.importorskip("pyarrow")
+pq = pytest.importorskip("pyarrow.parquet")
+
+pytestmark = pytest.mark.filterwarnings("ignore:.*(remember|may have changed)")
+
+SIZES = [2100, 30, 1500]  # of the files
+
+
+@pytest.fixture
+def source(tmp_path):
+    (tmp_path / "raw").mkdir()
+    first = 0
+    for number, size in enumerate(SIZES):
+        rows = ({"n": n, "text": "x" * (n % 3000), "meta": {"file": number}} for n in range(first, first + size))
+        (tmp_path / "raw" / f"{number}.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+        first += size
+    return tmp_path / "raw"
+
+
+@pytest.fixture
+def block_rows(monkeypatch):
+    """Let a test choose the sizes of the blocks after the first, and return those that there were."""
+
+    def choose(sizes):
+        seen = []
+
+        def note(self, rows, workers):
+            seen.append(rows)
+            self.rows = sizes[len(seen) % len(sizes)]
+
+        monkeypatch.setattr(pace.Pace, "note", note)
+        return seen
+
+    return choose
+
+
+def drawn(row):
+    return None if row["n"] % 5 == 0 else {**row, "drawn": random.random()}
+
+
+def calls(rows):
+    about = {"first": rows[0]["n"], "size": len(rows), "drawn": random.random()}
+    return [{**row, **about} for row in rows for _ in range(row["n"] % 3)]
+
+
+def files_of(out):
+    return {path.name: path.read_bytes() for path in out.glob("*.arrow")}
+
+
+@pytest.mark.parametrize("transform", [drawn, calls])
+@pytest.mark.parametrize("open_", [Dataset, Stream])
+def test_the_size_of_blocks_changes_nothing(tmp_path, source, block_rows, open_, transform):
+    outputs = []
+    for sizes, workers in ([64], 0), ([1024, 192, 448], 0), ([1024], 2):
+        seen = block_rows(sizes)
+        out = tmp_path / f"out-{len(outputs)}"
+        write(out, open_(source), transform=transform, batched=transform is calls, num_workers=workers, rows_per_shard=1000)
+        assert (max(seen) > 64) == (sizes != [64])
+        outputs.append(files_of(out))
+    assert outputs[0] == outputs[1] == outputs[2]
+
+
+@pytest.mark.parametrize("open_", [Dataset, Stream])
+def test_calls_have_64_rows(tmp_path, source, block_rows, open_):
+    block_rows([1024, 320])
+    write(tmp_path / "out", open_(source), transform=lambda rows: [{"size": len(rows)}], batched=True, num_workers=0)
+    runs = SIZES if open_ is Stream else [sum(SIZES)]
+    assert [row["size"] for row in Dataset(tmp_path / "out")] == [min(64, size - first) for size in runs for first in range(0, size, 64)]
+
+
+@pytest.mark.parametrize("transform", [drawn, calls])
+@pytest.mark.parametrize("open_", [Dataset, Stream])
+def test_a_resume_checks_large_blocks(tmp_path, source, block_rows, open_, transform):
+    batched = transform is calls
+
+    def run(out, fails_at=None, changes=None):
+        def function(given):
+            for row in given if batched else [given]:
+                if row["n"] == fails_at:
+                    raise KeyError("late")
+                if row["n"] == changes:
+                    row["text"] = "other"
+            return transform(given)
+
+        write(out, open_(source), transform=function, batched=batched, num_workers=0, resume=True, rows_per_shard=1000)
+
+    block_rows([64])
+    run(tmp_path / "whole")
+    block_rows([1024, 192, 448])
+    with pytest.raises(KeyError, match="late"):
+        run(tmp_path / "out", fails_at=3300)
+    with pytest.raises(ValueError, match="rows of a different write"):
+        run(tmp_path / "out", changes=1501)
+    run(tmp_path / "out")
+    assert files_of(tmp_path / "out") == files_of(tmp_path / "whole")
+
+
+def test_errors_name_the_rows_of_their_call(tmp_path, source, block_rows):
+    block_rows([1024])
+
+    def bad_value(rows):
+        return [{"n": object() if row["n"] == 700 else 1} for row in rows]
+
+    with pytest.raises(ValueError, match="rows 640 to 703, item 60 of the transform's result"):
+        write(tmp_path / "out", source, transform=bad_value, batched=True, num_workers=0)
+    with pytest.raises(ValueError, match="row 700: column"):
+        write(tmp_path / "out", source, transform=lambda row: None if row["n"] % 3 == 0 else bad_value([row])[0], num_workers=0)
+
+
+def test_only_quick_rows_come_in_large_blocks(monkeypatch):
+    def sizes(seconds_a_row, workers):
+        now, watch, found = [0.0], pace.Pace(), []
+        monkeypatch.setattr(pace, "perf_counter", lambda: now[0])
+        for _ in range(400):
+            found.append(watch.rows)
+            now[0] += watch.rows * seconds_a_row / workers
+            watch.note(watch.rows, workers)
+        return found
+
+    quick = sizes(1e-6, 2)
+    assert quick[:64] == [64] * 64
+    assert quick[-1] == pace.MOST_ROWS
+    assert set(sizes(1e-3, 1)) == set(sizes(1e-3, 32)) == {64}
+
+
+@pytest.fixture
+def photos(tmp_path):
+    Image = pytest.importorskip("PIL.Image")
+
+    def png(n):
+        file = io.BytesIO()
+        Image.new("L", (1 + n % 7, 2), n).save(file, "PNG")
+        return {"bytes": file.getvalue(), "path": None}
+
+    features = json.dumps({"info": {"features": {"image": {"_type": "Image"}}}})
+    pq.write_table(pa.table({"n": range(200), "image": [png(n) for n in range(200)]}, metadata={"huggingface": features}), tmp_path / "a.parquet")
+    return tmp_path / "a.parquet"
+
+
+@pytest.mark.parametrize("open_", [Dataset, Stream])
+def test_an_image_outlives_its_block(tmp_path, photos, open_):
+    kept = []
+
+    def later(row):
+        kept.append(row["image"])
+        return {"image": kept[max(0, len(kept) - 71)]}
+
+    write(tmp_path / "out", open_(photos), transform=later, num_workers=0)
+    assert [row["image"].getpixel((0, 0)) for row in Dataset(tmp_path / "out")] == [max(0, n - 70) for n in range(200)]
+    assert [image.getpixel((0, 0)) for image in kept] == list(range(200))
+
+
+def test_a_fork_has_the_files(tmp_path, photos):
+    def in_child(row):
+        if row["n"] != 70:
+            return row
+        if not (child := os.fork()):
+            os._exit(row["image"].getpixel((0, 0)))
+        return {**row, "n": -os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])}
+
+    write(tmp_path / "out", photos, transform=in_child, num_workers=1)
+    assert Dataset(tmp_path / "out")[70]["n"] == -70
+
+
+def test_unopened_images_stay_in_go(tmp_path, photos, monkeypatch):
+    from shardfeed._feed.held import HeldFiles
+
+    fetches = []
+    fetched = HeldFiles._fetched
+    monkeypatch.setattr(HeldFiles, "_fetched", lambda self: fetches.append(1) or fetched(self))
+    write(tmp_path / "none", photos, transform=lambda row: row if row["n"] % 2 else None, num_workers=0)
+    assert not fetches
+    assert write(tmp_path / "wide", photos, transform=lambda row: row if row["image"].width == 7 else None, num_workers=0) == 28
+    assert fetches

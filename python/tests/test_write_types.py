@@ -1,0 +1,194 @@
+"""Ordinary data keeps its types and units through write, and a transform's changes are never taken for copies."""
+
+import copy
+import datetime as dt
+import json
+from decimal import Decimal
+
+import numpy as np
+import pytest
+
+from shardfeed import Dataset, Loader, Stream, write
+
+pa = pytest.importorskip("pyarrow")
+pq = pytest.importorskip("pyarrow.parquet")
+
+
+def parquet(folder, **columns):
+    pq.write_table(pa.table(columns), folder / "source.parquet")
+    return folder / "source.parquet"
+
+
+def lines(folder, rows):
+    (folder / "source.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+    return folder / "source.jsonl"
+
+
+def written(folder, data, **options):
+    write(folder / "out", data, **{"num_workers": 0, **options})
+    return folder / "out"
+
+
+def batch(path, **options):
+    with Loader(path, 8, shuffle=False, as_="numpy", **options) as loader:
+        return {name: (str(v.dtype), v.tolist()) if isinstance(v, np.ndarray) else v for name, v in next(iter(loader)).items()}
+
+
+def arrow_of(out):
+    return pa.concat_tables(pa.ipc.open_file(path).read_all() for path in sorted(out.glob("*.arrow")))
+
+
+@pytest.mark.parametrize("transform", [None, dict])
+def test_the_batches_of_a_file(tmp_path, transform):
+    source = parquet(
+        tmp_path,
+        done=[True, False],
+        mask=[[True], [False, True]],
+        watched=pa.array([5, 6], pa.duration("s")),
+        at=pa.array([1, 1001], pa.timestamp("ns")),
+        messages=[[{"role": "user"}], [{"role": "tool"}]],
+    )
+    assert batch(written(tmp_path, source, transform=transform), pad={"mask": 0}) == {
+        "done": ("bool", [True, False]),
+        "mask": ("bool", [[True, False], [False, True]]),
+        "watched": ("int64", [5, 6]),
+        "at": ("int64", [1, 1001]),
+        "messages.role": [["user"], ["tool"]],
+    }
+
+
+@pytest.mark.parametrize(("rows", "version"), [([{"n": 1, "text": "a", "ids": [1, 2]}], 1), ([{"n": 1, "at": dt.date(2024, 1, 2)}], 2)])
+def test_only_typed_columns_need_version_2(tmp_path, rows, version):
+    assert json.loads((written(tmp_path, rows) / "index.json").read_text())["version"] == version
+
+
+def test_lists_of_booleans_and_bytes_are_lists(tmp_path):
+    out = written(tmp_path, [{"mask": np.ones(n, bool), "small": np.full(n, 7, np.uint8)} for n in (2, 1)])
+    assert repr(Dataset(out)[0]) == repr({"mask": [True, True], "small": [7, 7]})
+    assert batch(out, pad={"mask": 0, "small": 0}) == {"mask": ("uint8", [[1, 1], [1, 0]]), "small": ("uint8", [[7, 7], [7, 0]])}
+
+
+@pytest.mark.parametrize("first", [1, 200])
+def test_an_optional_key(tmp_path, first):
+    rows = [{"text": "a"}] * first + [{"text": "b", "tools": [{"name": "f"}]}] + [{"text": "c"}] * 100
+    assert list(Dataset(written(tmp_path, rows, rows_per_shard=90))) == [{"tools": None, **row} for row in rows]
+
+
+def test_series(tmp_path):
+    pd = pytest.importorskip("pandas")
+    columns = {"id": pd.Series([2**60 + 1, None], [7, 3], "Int64"), "text": pd.Series(["a", None], dtype="string")}
+    assert list(Dataset(written(tmp_path, columns))) == [{"id": 2**60 + 1, "text": "a"}, {"id": None, "text": None}]
+
+
+def test_class_names_in_lists(tmp_path):
+    datasets = pytest.importorskip("datasets")
+    features = datasets.Features({"tags": datasets.Sequence(datasets.ClassLabel(names=["O", "PLACE"]))})
+    data = datasets.Dataset.from_dict({"tags": [[0, 1], [1]]}, features)
+    assert Dataset(written(tmp_path, data, transform=dict)).categories == {"tags": ["O", "PLACE"]}
+
+
+def test_fill_within_objects(tmp_path):
+    source = lines(tmp_path, [{"meta": {"a": 1}}, {"meta": {"a": None}}, {"meta": None}])
+    assert list(Dataset(written(tmp_path, source), fill=0)) == list(Dataset(source, fill=0))
+
+
+def test_a_function_for_columns_gets_advice(tmp_path):
+    with pytest.raises(TypeError, match="gets a list of rows"):
+        written(tmp_path, lines(tmp_path, [{"text": "a"}]), transform=lambda columns: {"n": len(columns["text"])}, batched=True)
+
+
+def test_only_what_arrow_lacks_is_json(tmp_path):
+    rows = [{"price": Decimal(text), "even": Decimal("1.25")} for text in ("1.50", "2.5")]
+    out = written(tmp_path, rows)
+    assert repr(list(Dataset(out))) == repr(rows)
+    table = arrow_of(out)
+    assert table.column_names == ["price", "price.__exact__", "even"]
+    assert table["price"].to_pylist() == [Decimal("1.5"), Decimal("2.5")]
+
+
+def test_irregular_json_comes_back(tmp_path):
+    values = [{"a": 1, "b": [1, "x"]}, {"b": None, "a": 2.5}, {}, {"a": {"deep": [[], [{}]]}}, None, {"c": 2**70}]
+    rows = [{"n": n, "meta": values[n % 6] if n > 100 else {"a": n}} for n in range(200)]
+    assert repr(list(Dataset(written(tmp_path, lines(tmp_path, rows), transform=dict, rows_per_shard=70)))) == repr(rows)
+
+
+def in_place(row):
+    row["meta"]["tags"].append("new")
+    return row
+
+
+def only_the_type(row):
+    row["meta"]["score"] = float(row["meta"]["score"])
+    return row
+
+
+def swapped(row):
+    return {**row, "left": row["right"], "right": row["left"]}
+
+
+def reversed_in_place(row):
+    row["ids"].reverse()
+    return row
+
+
+def twice(row):
+    yield row
+    row["ids"].append(9)
+    yield row
+
+
+class Earlier:
+    """Gives each row the list of the one before, which it has changed meanwhile."""
+
+    ids = None
+
+    def __call__(self, row):
+        before, self.ids = self.ids or [0], row["ids"]
+        before.append(5)
+        return {**row, "ids": before}
+
+
+@pytest.mark.filterwarnings("ignore:.*remember")
+@pytest.mark.parametrize("batched", [False, True])
+@pytest.mark.parametrize("kind", ["parquet", "stream", "table"])
+@pytest.mark.parametrize("change", [in_place, only_the_type, swapped, reversed_in_place, twice, Earlier])
+def test_changes_are_stored(tmp_path, change, kind, batched):
+    rows = [{"left": f"l{n}", "right": f"r{n}", "ids": [n, 1000 + n], "meta": {"score": n, "tags": ["a"]}} for n in range(70)]
+
+    def of_rows(function, rows):
+        results = map(function, rows)
+        return [copy.deepcopy(row) for result in results for row in ([result] if type(result) is dict else result)]
+
+    want = of_rows(change() if change is Earlier else change, copy.deepcopy(rows))
+    function = change() if change is Earlier else change
+    table = pa.Table.from_pylist(rows)
+    source = parquet(tmp_path, **table.to_pydict())
+    data = {"parquet": source, "stream": Stream(source), "table": table}[kind]
+    out = written(tmp_path, data, transform=(lambda rows: of_rows(function, rows)) if batched else function, batched=batched)
+    assert repr(list(Dataset(out))) == repr(want)
+
+
+def test_a_renamed_column_keeps_its_type(tmp_path):
+    columns = {"small": pa.array([1, 2], pa.int8()), "ids": pa.array([[1], [2, 3]], pa.list_(pa.uint16())), "at": pa.array([1, 2], pa.timestamp("ms"))}
+    out = written(tmp_path, parquet(tmp_path, **columns), transform=lambda row: {name.upper(): value for name, value in row.items()})
+    assert arrow_of(out).to_pydict() == {name.upper(): values.to_pylist() for name, values in columns.items()}
+    assert arrow_of(out).schema.types == [values.type for values in columns.values()]
+
+
+@pytest.mark.parametrize(
+    ("bad", "message"), [("text", r"row 200: column .n. .*(text|string).*: \w+"), (object(), r"row 200: column .n.: .*object.*: \w+")], ids=["clash", "object"]
+)
+def test_a_resume_goes_on_after_a_bad_value(tmp_path, bad, message):
+    source = parquet(tmp_path, n=range(300), at=pa.array(range(300), pa.timestamp("s")))
+    seen = []
+
+    def transform(row):
+        seen.append(row["n"])
+        return {**row, "n": bad} if row["n"] == 200 and bad is not None else row
+
+    with pytest.raises(ValueError, match=message):
+        written(tmp_path, source, transform=transform, resume=True)
+    bad = None
+    seen.clear()
+    assert list(Dataset(written(tmp_path, source, transform=transform, resume=True))) == list(Dataset(source))
+    assert seen[-108:] == list(range(192, 300))
