@@ -168,8 +168,17 @@ def test_a_transform_strips_the_location_and_keeps_the_encoding(tmp_path, source
         assert pixels(image) == pixels(opened(old) if source == "opened" else ImageOps.exif_transpose(opened(old)))
 
 
-def test_a_generator_strips_the_rows_of_a_dataset(tmp_path):
-    rows = map(in_place(STRIPS["clear"]), Dataset(table(tmp_path, [file_of(exif=tags())])))
+BLIND_STRIPS = {
+    **{name: STRIPS[name] for name in ("clear", "new info")},
+    "pop": lambda image: image.info.pop("exif", None),
+    "if in": lambda image: "exif" in image.info and image.info.pop("exif"),
+    "clear info": lambda image: image.info.clear(),
+}
+
+
+@pytest.mark.parametrize("strip", BLIND_STRIPS)
+def test_a_generator_strips_the_rows_of_a_dataset(tmp_path, strip):
+    rows = map(in_place(BLIND_STRIPS[strip]), Dataset(table(tmp_path, [file_of(exif=tags())])))
     files, _ = stored(tmp_path, rows)
     assert not opened(files[0]).getexif()
 
@@ -302,3 +311,12 @@ def test_formats_by_column(tmp_path):
     write(tmp_path / "parts", [row, row], image_format={"image": "jpeg"}, part=(0, 2))
     with pytest.raises(ValueError, match="image_format"):
         write(tmp_path / "parts", [row, row], image_format={"image": "webp"}, part=(1, 2))
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+@pytest.mark.parametrize("transform", [None, dict])
+def test_a_generator_that_only_looks_keeps_the_files(tmp_path, transform, workers):
+    before = [file_of(exif=tags(orientation)) for orientation in (1, 6)]
+    rows = (row for row in Dataset(table(tmp_path, before)) if row["image"].convert("L").getpixel((0, 0)) >= 0)
+    files, _ = stored(tmp_path, rows, transform=transform, num_workers=workers)
+    assert files == before

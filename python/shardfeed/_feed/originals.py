@@ -33,6 +33,7 @@ OPENED_FORMATS = ("JPEG", "MPO", "PNG", "WEBP", "GIF")  # of files that the prog
 
 _LINK = "_shardfeed_file"  # the attribute with an image's _Link
 _INHERITED = "_shardfeed_info"  # the attribute with the info that an image without a file had when write first copied it
+_ALL = "*"  # among the names of removed metadata
 _GO_PIXELS = 1 << 20  # maxPixels in Go's package rows
 _JPEG = ("JPEG", "MPO")
 _TRANSPOSITIONS = {2: "FLIP_LEFT_RIGHT", 3: "ROTATE_180", 4: "FLIP_TOP_BOTTOM", 5: "TRANSPOSE", 6: "ROTATE_270", 7: "TRANSVERSE", 8: "ROTATE_90"}
@@ -210,7 +211,32 @@ class _Link(NamedTuple):
 
     original: Original
     is_bare: bool = False  # whether Go has decoded the image, so that its info lacks the file's metadata
-    shows_no_exif: bool = False  # whether the program has asked a bare image for its EXIF data
+    removed: frozenset[str] = frozenset()  # what the program has removed from a bare image, or has found it to lack
+
+
+class _BareInfo(dict[Any, Any]):
+    """The info of a bare image. It notes the metadata that the program takes to be gone, which must not come back with the file."""
+
+    removed: frozenset[str] = frozenset()
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return dict, (dict(self),)
+
+    def __contains__(self, key: object) -> bool:
+        if key == "exif":
+            self.removed |= {"exif"}
+        return super().__contains__(key)
+
+    def get(self, key: Any, default: Any = None) -> Any:
+        return self[key] if key in self else default
+
+    def pop(self, key: Any, *default: Any) -> Any:
+        self.removed |= {key}
+        return super().pop(key, *default)
+
+    def clear(self) -> None:
+        self.removed |= {_ALL}
+        super().clear()
 
 
 class _Entry(image_info.OwnText):
@@ -287,6 +313,8 @@ def as_in_datasets(file: bytes, where: str) -> Image:
 def remembering(file: memoryview, rgb: bool, image: Image) -> Image:
     """Let the decoded image of a Dataset's row remember its file."""
     vars(image)[_LINK] = _Link(Original(bytes(file), "the image's file", rgb), not image.info)
+    if not image.info:
+        image.info = _BareInfo()
     return image
 
 
@@ -330,7 +358,7 @@ def memory_of(image: Image) -> tuple[Info | None, dict[str, Any]]:
         link = _Link(Original(file, "the image's file", False, Turning.NEVER)) if file else None
     if link is None:
         return edited, {_INHERITED: inherited_by(image)}
-    return edited, {_LINK: link._replace(shows_no_exif=_shows_no_exif(image, link))}
+    return edited, {_LINK: link._replace(removed=_removed(image, link))}
 
 
 def with_memory(image: Image, info: Info | None, attributes: dict[str, Any]) -> Image:
@@ -338,6 +366,8 @@ def with_memory(image: Image, info: Info | None, attributes: dict[str, Any]) -> 
     if info is not None:
         image.info = info
     vars(image).update(attributes)
+    if _LINK in attributes and attributes[_LINK].is_bare:
+        image.info = _BareInfo(image.info)
     return image
 
 
@@ -347,8 +377,12 @@ def inherited_by(image: Image) -> Info:
     return dict(image.info) if inherited is None else inherited
 
 
-def _shows_no_exif(image: Image, link: _Link) -> bool:
-    return link.shows_no_exif or (link.is_bare and getattr(image, "_exif", None) is not None)
+def _removed(image: Image, link: _Link) -> frozenset[str]:
+    """Return _Link.removed as it is now."""
+    if not link.is_bare:
+        return frozenset()
+    removed = link.removed | (image.info.removed if type(image.info) is _BareInfo else {_ALL})
+    return removed | {"exif"} if getattr(image, "_exif", None) is not None else removed
 
 
 def info_of(image: Image) -> Info:
@@ -357,9 +391,10 @@ def info_of(image: Image) -> Info:
     link = vars(image).get(_LINK)
     if link is None or not link.is_bare:
         return info
-    unseen = dict(link.original.header().info)
-    if _shows_no_exif(image, link):
-        unseen = image_info.without(unseen, "exif")
+    removed = _removed(image, link)
+    unseen = {} if _ALL in removed else dict(link.original.header().info)
+    for name in removed:
+        unseen = image_info.without(unseen, name)
     return {**unseen, **info}
 
 
