@@ -327,6 +327,9 @@ func TestHiddenTypes(t *testing.T) {
 			continue
 		}
 		for _, d := range exported(s.File) {
+			if s.pkg == "shards/internal/ipcfile" && d.name == "Typed" { // typed passes it arrays
+				continue
+			}
 			ast.Inspect(d.signature, func(n ast.Node) bool {
 				if sel, ok := n.(*ast.SelectorExpr); ok {
 					if x, ok := sel.X.(*ast.Ident); ok && names[x.Name] != "" {

@@ -6,7 +6,7 @@ import (
 	"io/fs"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/coltype"
+	"github.com/shardfeed/shardfeed/internal/value/coltype"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/typed"
 )

@@ -320,3 +320,12 @@ def test_a_generator_that_only_looks_keeps_the_files(tmp_path, transform, worker
     rows = (row for row in Dataset(table(tmp_path, before)) if row["image"].convert("L").getpixel((0, 0)) >= 0)
     files, _ = stored(tmp_path, rows, transform=transform, num_workers=workers)
     assert files == before
+
+
+def test_a_gray_photo_of_datasets_comes_back_as_it_was_seen(tmp_path):
+    datasets = pytest.importorskip("datasets")
+    file = io.BytesIO()
+    Image.linear_gradient("L").save(file, "JPEG")
+    data = datasets.Dataset.from_dict({"image": [{"bytes": file.getvalue(), "path": None}]}).cast_column("image", datasets.Image())
+    _, images = stored(tmp_path, data, transform=lambda row: row if row["image"].mode == "L" else None)
+    assert pixels(images[0]) == pixels(opened(file.getvalue()))

@@ -192,3 +192,39 @@ def test_a_resume_goes_on_after_a_bad_value(tmp_path, bad, message):
     seen.clear()
     assert list(Dataset(written(tmp_path, source, transform=transform, resume=True))) == list(Dataset(source))
     assert seen[-108:] == list(range(192, 300))
+
+
+@pytest.mark.parametrize("more", [{}, {"meta": {"a": 1}}])
+@pytest.mark.parametrize("transform", [None, dict])
+def test_batches_lack_a_key_that_is_always_null(tmp_path, transform, more):
+    source = lines(tmp_path, [{"x": 1, "never": None, **more}] * 2)
+    out = written(tmp_path, source, transform=transform)
+    assert list(Dataset(out)) == list(Dataset(source))
+    assert batch(out) == batch(source)
+
+
+def test_a_deep_copy_keeps_nanoseconds(tmp_path):
+    source = parquet(tmp_path, at=pa.array([1001, 2002], pa.timestamp("ns")))
+    assert batch(written(tmp_path, source, transform=copy.deepcopy)) == {"at": ("int64", [1001, 2002])}
+
+
+def relabeled(rows):
+    return [{"text": row["text"][: row["n"] % 4], "number": row["n"], "n": 7, "meta": row["meta"], "ids": list(row["ids"])} for row in rows]
+
+
+def some_in_place(rows):
+    for row in rows[::3]:
+        row["ids"].append(1)
+        row["meta"] = None
+    return rows
+
+
+@pytest.mark.parametrize("transform", [relabeled, some_in_place, lambda rows: [{**row, "new": 1} if len(rows) < 64 else row for row in rows]])
+def test_marking_by_column_is_marking_by_row(tmp_path, monkeypatch, transform):
+    meta = pa.array([{"at": n} if n % 5 else None for n in range(150)], pa.struct({"at": pa.timestamp("ms")}))
+    ids = pa.array([[1] * (n % 3) for n in range(150)], pa.list_(pa.int16()))
+    source = parquet(tmp_path, n=pa.array(range(200, 350), pa.int32()), text=["abc"] * 150, meta=meta, ids=ids)
+    write(tmp_path / "columns", source, transform=transform, batched=True, num_workers=0)
+    monkeypatch.setattr("shardfeed._workers.copies.columns_of", lambda rows, kind: None)
+    write(tmp_path / "rows", source, transform=transform, batched=True, num_workers=0)
+    assert arrow_of(tmp_path / "columns").equals(arrow_of(tmp_path / "rows"), check_metadata=True)

@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/coltype"
+	"github.com/shardfeed/shardfeed/internal/value/coltype"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/arrow"
 )

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/coltype"
 	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/internal/value/coltype"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/arrow"
 )

@@ -13,7 +13,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/shardfeed/shardfeed/internal/coltype"
+	"github.com/shardfeed/shardfeed/internal/value/coltype"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	arrowfile "github.com/shardfeed/shardfeed/shards/internal/format/arrow"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"

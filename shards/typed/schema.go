@@ -8,8 +8,8 @@ import (
 
 	"github.com/apache/arrow/go/v15/arrow"
 
-	"github.com/shardfeed/shardfeed/internal/coltype"
 	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/internal/value/coltype"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
@@ -37,7 +37,8 @@ func schemaOf(columns []coltype.Field) (*arrow.Schema, error) {
 			features[c.Name] = featureOf(c)
 		}
 	}
-	metadata, err := ipcfile.Describe(features)
+	pairs, err := ipcfile.Describe(features)
+	metadata := arrow.MetadataFrom(pairs)
 	return arrow.NewSchema(fields, &metadata), err
 }
 

@@ -11,8 +11,8 @@ import (
 	"github.com/apache/arrow/go/v15/arrow"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/coltype"
 	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/internal/value/coltype"
 	arrowfile "github.com/shardfeed/shardfeed/shards/internal/format/arrow"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"

@@ -446,8 +446,8 @@ def unchanged(value: Any) -> Original | None:
     if original is None or not original.has_pixels_of(value) or original.changes_in(value):
         return None
     header = original.header()
-    if original.turning is Turning.AS_PILLOW and _as_in_rows(original.file).orientation != header.orientation:
-        return None  # the transform has seen it turned in another way than a copy would be
+    if original.turning is Turning.AS_PILLOW and not reads_back(original.file, header):
+        return None  # the transform has seen another mode or orientation than a copy would have
     return original
 
 

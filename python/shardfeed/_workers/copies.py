@@ -9,36 +9,36 @@ small integers, booleans and None, so these count only under their own key, or i
 give a number a narrower type that still holds it. It would give a column wrong class names, though, so the number of a class
 is passed in as a Code.
 
-A list, a dict, an array or an image may be changed in place. So its snapshot is taken before the call, and a value of the
-result is a Copy if it has the same snapshot. That is a pickle, which tells 1 from 1.0 and True. Any doubt makes it a new
-value, which Python encodes.
+A list, a dict, an array or an image may be changed in place. So its snapshot is taken before the call (snapshots.py), and a
+value of the result is a Copy if it has the same snapshot. Any doubt makes it a new value, which Python encodes.
+
+If the rows of a batched call all have the same keys, and so have its results, the same is done by column. That makes no object for
+each unchanged value, and gives MarkedColumns in place of a list of rows.
 """
 
 from __future__ import annotations
 
-import inspect
-import pickle
-import sys
-from collections.abc import Callable, Collection, Mapping
+from collections import defaultdict
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from types import SimpleNamespace
-from typing import Any
-
-import numpy
+from datetime import datetime, time, timedelta
+from itertools import compress
+from operator import not_
+from typing import Any, NamedTuple
 
 from .._batches.stored import Code, ConvertedCode
 from .._feed import originals
 from .._hints import Sample
 from .copying import copy_row
 from .passing import is_integer_scalar
+from .snapshots import Snapshots, can_change
 
 _Row = dict[Any, Sample]
-_Snapshot = tuple[object, ...]
+_Watched = tuple[str, Sequence[int], Sequence[Sample], Sequence[Hashable]]  # a key, some rows, their values and the snapshots of these
 
 _SCALARS = frozenset({int, float, bool, str, bytes, type(None)})
+_TIMES = frozenset({datetime, time, timedelta})  # which may lack the nanoseconds of the source
 _SHARED = range(-5, 257)  # the integers of which Python has only one
-# The modules whose objects a source's rows can have, and whose pickles are quick and complete.
-_KNOWN = frozenset({"builtins", "copyreg", "datetime", "dateutil", "decimal", "numpy", "pandas", "pyarrow", "pytz", "uuid", "zoneinfo"})
 
 
 class SourceRow(dict[Any, Sample]):
@@ -65,6 +65,36 @@ class Copy:
         self.value = value  # as the transform has got it
 
 
+class MarkedValues(NamedTuple):
+    """The values of a key in the result of a call."""
+
+    rows: list[int | None]  # the row of the source whose value of this key each is, or None
+    values: Sequence[Sample]  # where there is no such row, as in a marked row
+
+
+@dataclass
+class MarkedColumns:
+    """The rows that a batched call has made, by key. It has at least one."""
+
+    columns: dict[Any, MarkedValues]
+    count: int
+
+    def __len__(self) -> int:
+        return self.count
+
+    def as_rows(self) -> list[Sample]:
+        """Return the same as a list of marked rows."""
+        marked = [[value if row is None else Copy(name, row, value) for row, value in zip(*each)] for name, each in self.columns.items()]
+        return [dict(zip(self.columns, values)) for values in zip(*marked)]
+
+
+def columns_of(rows: Sequence[Any], kind: type) -> Iterable[tuple[Any, Sequence[Sample]]] | None:
+    """Return the values of each key, or None unless there are several rows of this kind, with the same keys in one order."""
+    if len(rows) < 2 or set(map(type, rows)) != {kind} or len(set(map(tuple, rows))) != 1 or not rows[0]:
+        return None
+    return zip(rows[0], zip(*map(dict.values, rows)))
+
+
 @dataclass
 class Tracking:
     """What write knows about the rows of its source."""
@@ -78,10 +108,11 @@ class Tracking:
         given = _Given(self, touched)
         return given.marked(function(given.add(row)))
 
-    def call_batched(self, function: Callable[[list[Sample]], list[Sample]], rows: list[Sample]) -> list[Sample]:
+    def call_batched(self, function: Callable[[list[Sample]], list[Sample]], rows: list[Sample]) -> list[Sample] | MarkedColumns:
         """Call a transform for a list of rows, and return copies of its results."""
         given = _Given(self, None)
-        return list(map(given.marked, function(list(map(given.add, rows)))))
+        results = function(given.add_all(rows))
+        return given.marked_by_column(results) or list(map(given.marked, results))
 
     def untouched(self, row: SourceRow) -> _Row:
         """Return the result of no transform."""
@@ -91,48 +122,6 @@ class Tracking:
         return result
 
 
-class _Unknown(Exception):
-    """A value has no snapshot."""
-
-
-class _Snapshots(pickle.Pickler):
-    """Takes snapshots. That of an image says which file it is, unless the image has changed."""
-
-    def __init__(self, takes_arrays: bool) -> None:
-        self._parts: list[bytes] = []
-        super().__init__(SimpleNamespace(write=self._parts.append), 4)  # protocol 5 wouldn't copy the memory of arrays
-        self.fast = True  # so that it doesn't matter which values are the same object
-        self._takes_arrays = takes_arrays
-        self._originals: list[object] = []  # keeps their ids theirs
-
-    def of(self, value: Sample) -> _Snapshot | None:
-        self._parts.clear()
-        try:
-            self.dump(value)
-        except Exception:  # also if it contains itself
-            return None
-        return tuple(self._parts)
-
-    def reducer_override(self, value: Any) -> Any:
-        kind = type(value)
-        is_known = kind.__module__.partition(".")[0] in _KNOWN and (self._takes_arrays or kind is not numpy.ndarray)
-        if is_known or (not _is_image(value) and inspect.isroutine(value)):  # such as the function that unpickles a known value
-            return NotImplemented
-        original = originals.unchanged(value)
-        if original is None:
-            raise _Unknown
-        self._originals.append(original)
-        return complex, (id(original),)  # no row of a source has a complex number
-
-
-def _can_change(value: Sample) -> bool:
-    return issubclass(type(value), (dict, list, tuple, numpy.ndarray)) or _is_image(value)
-
-
-def _is_image(value: Sample) -> bool:
-    return type(value) is not dict and issubclass(type(value), getattr(sys.modules.get("PIL.Image"), "Image", ()))
-
-
 class _Given:
     """The values that one call has got. It keeps them alive, so that their ids stay theirs."""
 
@@ -140,13 +129,12 @@ class _Given:
         self._tracking = tracking
         self._touched = touched
         self._rows: list[SourceRow] = []
-        self._unchanged: dict[tuple[object, int], Copy] = {}  # by key and id
-        self._watched: list[tuple[Copy, _Snapshot]] = []  # the values that may change
-        self._snapshots: _Snapshots | None = None
+        self._unchanged: dict[Any, dict[int, int]] = defaultdict(dict)  # the rows of values, by key and then by id
+        self._watched: list[_Watched] = []
+        self._snapshots: Snapshots | None = None
         self._is_checked = False  # whether the call is over, and _unchanged has the watched values that are
         self._sizes: set[tuple[type, int]] | None = None
-        self._by_id: dict[int, list[Copy]] | None = None
-        self._by_snapshot: dict[_Snapshot, list[Copy]] | None = None
+        self._by_snapshot: dict[Hashable, list[Copy]] | None = None
 
     def add(self, row: Sample) -> Sample:
         """Note the values of a row, and return the row for the transform."""
@@ -154,51 +142,93 @@ class _Given:
             originals.prepare(row)
             return row
         self._rows.append(row)
-        tracking, number, unchanged = self._tracking, row.number, self._unchanged
+        only = self._tracking.only
         for name, value in row.items():
-            if tracking.only is not None and name not in tracking.only:
+            if only is not None and name not in only:
                 continue
-            if type(value) in _SCALARS or not _can_change(value) or self._is_safe(name):
-                unchanged[name, id(value)] = Copy(name, number, value)
-            elif (snapshot := self._snapshot(value)) is not None:
-                self._watched.append((Copy(name, number, value), snapshot))
-        plain = dict(row)
-        for name, stored in tracking.classes.items():
-            if type(plain.get(name)) is int and (self._touched is None or name in self._touched):
-                plain[name] = Code.of(plain[name], stored, name)
-        return plain
+            if type(value) in _SCALARS or not can_change(type(value)) or self._is_safe(name):
+                self._unchanged[name][id(value)] = row.number
+            else:
+                self._watched.append((name, (row.number,), (value,), (self._snapshotter().of(value),)))
+        return self._with_codes(dict(row))
+
+    def add_all(self, rows: list[Sample]) -> list[Sample]:
+        """Do what add does for each row."""
+        columns = columns_of(rows, SourceRow)
+        if columns is None:
+            return list(map(self.add, rows))
+        self._rows += rows
+        numbers = [row.number for row in rows]
+        only = self._tracking.only
+        for name, values in columns:
+            if only is not None and name not in only:
+                continue
+            by_id: Iterable[tuple[int, int]] = zip(map(id, values), numbers)
+            if changing := set(filter(can_change, set(map(type, values)))):
+                are_watched = list(map(changing.__contains__, map(type, values)))
+                watched = list(compress(values, are_watched))
+                self._watched.append((name, list(compress(numbers, are_watched)), watched, self._snapshotter().of_each(watched)))
+                by_id = compress(by_id, map(not_, are_watched))
+            self._unchanged[name].update(by_id)
+        plain = list(map(dict, rows))
+        return list(map(self._with_codes, plain)) if self._tracking.classes else plain
+
+    def _with_codes(self, row: _Row) -> _Row:
+        for name, stored in self._tracking.classes.items():
+            if type(row.get(name)) is int and (self._touched is None or name in self._touched):
+                row[name] = Code.of(row[name], stored, name)
+        return row
 
     def _is_safe(self, name: str) -> bool:
         return self._touched is not None and name not in self._touched and not self._tracking.changes_images
 
-    def _snapshot(self, value: Sample) -> _Snapshot | None:
-        if _is_image(value):  # this takes less time than a pickle
-            original = originals.unchanged(value)
-            return None if original is None else (original,)
+    def _snapshotter(self) -> Snapshots:
         if self._snapshots is None:
-            self._snapshots = _Snapshots(not self._tracking.changes_images)
-        return self._snapshots.of(value)
+            self._snapshots = Snapshots(not self._tracking.changes_images)
+        return self._snapshots
 
     def marked(self, result: Sample) -> Sample:
         """Return a copy of a row, or of a list of rows, with a Copy in place of each unchanged value."""
         if not self._rows:
             return copy_row(result)
-        if not self._is_checked:
-            self._check()
-        kind, get = type(result), self._unchanged.get
+        self._check()
+        kind = type(result)
         if kind is dict:
-            return {name: get((name, id(value))) or self._other(name, value, result) for name, value in result.items()}
+            marked = {}
+            for name, value in result.items():
+                row = self._unchanged[name].get(id(value))
+                marked[name] = self._other(name, value, result) if row is None else Copy(name, row, value)
+            return marked
         if kind is list:
             return list(map(self.marked, result))
         if kind is tuple:
             return tuple([self._other(None, value, ()) for value in result])
         return self.marked(dict(result)) if isinstance(result, Mapping) else copy_row(result)
 
+    def marked_by_column(self, results: list[Sample]) -> MarkedColumns | None:
+        """Return what marked does for each result, or None if they don't form columns."""
+        columns = columns_of(results, dict)
+        if columns is None or len(self._rows) < 2:  # call_together joins the results of single rows
+            return None
+        self._check()
+        marked = {}
+        for name, values in columns:
+            rows = list(map(self._unchanged[name].get, map(id, values)))
+            if None in rows and set(map(type, values)) != {str}:
+                values = [self._other(name, value, results[0]) if row is None else value for row, value in zip(rows, values)]
+            marked[name] = MarkedValues(rows, values)
+        return MarkedColumns(marked, len(results))
+
     def _check(self) -> None:
+        """Find the watched values that the call hasn't changed."""
+        if self._is_checked:
+            return
         self._is_checked = True
-        for copy, snapshot in self._watched:
-            if self._snapshot(copy.value) == snapshot:
-                self._unchanged[copy.column, id(copy.value)] = copy
+        for name, rows, values, before in self._watched:
+            unchanged = self._unchanged[name]
+            for row, value, then, now in zip(rows, values, before, self._snapshotter().of_each(values)):
+                if then is not None and then == now:
+                    unchanged[id(value)] = row
 
     def _other(self, name: object, value: Sample, names: Collection[object]) -> Sample:
         """Return a Copy for a value that has another key or is another object, or else a copy of the value."""
@@ -209,17 +239,15 @@ class _Given:
             code = self._as_code(str(name), value)
             if code is not None:
                 return code
-        if self._by_id is None:
-            self._by_id = {}
-            for (_, identity), copy in self._unchanged.items():
-                self._by_id.setdefault(identity, []).append(copy)
+        if kind in _TIMES and len(self._rows) == 1 and self._unchanged.get(name) and repr(value) == repr(self._rows[0][name]):
+            return Copy(str(name), self._rows[0].number, value)  # as after deepcopy
         is_shared = value is None or kind is bool or (kind is int and value in _SHARED)
-        for copy in self._by_id.get(id(value), ()):
-            is_renamed = name not in self._rows[0] and copy.column not in names
-            if copy.column not in self._tracking.classes or kind is not int:
+        for column, rows in self._unchanged.items():
+            if id(value) in rows and (column not in self._tracking.classes or kind is not int):
+                is_renamed = name not in self._rows[0] and column not in names
                 if is_renamed or not is_shared:
-                    return copy
-        return (self._equal(name, value) if self._watched and _can_change(value) else None) or copy_row(value)
+                    return Copy(column, rows[id(value)], value)
+        return (self._equal(name, value) if self._watched and can_change(kind) else None) or copy_row(value)
 
     def _as_code(self, name: str, value: Sample) -> Code | None:
         """Return a Code if the only row's class is the same, as after int(label) or torch.tensor(label)."""
@@ -233,13 +261,14 @@ class _Given:
     def _equal(self, name: object, value: Sample) -> Copy | None:
         """Return a Copy for a value that is equal to one of the source, as it was before the call."""
         if self._sizes is None:
-            self._sizes = {_size(copy.value) for copy, _ in self._watched}
-        if _size(value) not in self._sizes or (snapshot := self._snapshot(value)) is None:
+            self._sizes = {_size(value) for _, _, values, _ in self._watched for value in values}
+        if _size(value) not in self._sizes or (snapshot := self._snapshotter().of(value)) is None:
             return None
         if self._by_snapshot is None:
             self._by_snapshot = {}
-            for copy, before in self._watched:
-                self._by_snapshot.setdefault(before, []).append(copy)
+            for column, rows, values, snapshots in self._watched:
+                for row, given, before in zip(rows, values, snapshots):
+                    self._by_snapshot.setdefault(before, []).append(Copy(column, row, given))
         equal = self._by_snapshot.get(snapshot, ())
         return next((copy for copy in equal if copy.column == name or name not in self._rows[0]), None)
 

@@ -6,11 +6,12 @@ import json
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy
 
-from .._workers.copies import SourceRow, Tracking
+from .._workers.copies import MarkedColumns, SourceRow, Tracking, columns_of
 from .images import LOSSLESS, Findings, ImageFormat
 from .pieces import Column, Piece, column_of, of_array
 from .program import BLOCK
@@ -63,13 +64,42 @@ class Encoder:
             kept = [k for k, row in enumerate(given) if row is not None or not self._drops]
             return RowError(kept[error.row], error.problem)
         header = {"rows": len(rows), "dropped": dropped, "continued": continued, "tuples": are_tuples}
+        return self._block(header, columns, findings, put)
+
+    def of_calls(self, results: list[MarkedColumns | None], put: Put | None) -> Block | None:
+        """Return the results of a batched transform as a Block, or None if their keys differ or a value is bad."""
+        calls = [result for result in results if result is not None]
+        if self._names or len({tuple(call.columns) for call in calls}) != 1:
+            return None
+        findings = Findings(set(map(str, calls[0].columns)), set())
+        columns = []
+        for key in calls[0].columns:
+            rows = list(chain.from_iterable(call.columns[key].rows for call in calls))
+            values = list(chain.from_iterable(call.columns[key].values for call in calls))
+            try:
+                columns.append(self._column(key, values, findings, rows))
+            except RowError:
+                return None
+        dropped: list[int] = []
+        continued: list[int] = []
+        count = 0
+        for result in results:
+            if result is None:
+                dropped.append(count + len(dropped))
+            else:
+                continued += range(count, count + result.count - 1)
+                count += result.count
+        return self._block({"rows": count, "dropped": dropped, "continued": continued, "tuples": False}, columns, findings, put)
+
+    def _block(self, header: dict[str, Any], columns: list[Column], findings: Findings, put: Put | None) -> Block:
         source = b"" if self.arrow is None else self._source_of(columns)
-        block = encode(header, columns, source)._replace(used=len(rows) + len(dropped) - len(continued), images=findings)
+        used = header["rows"] + len(header["dropped"]) - len(header["continued"])
+        block = encode(header, columns, source)._replace(used=used, images=findings)
         return block if put is None else block._replace(data=None, held=put(block.data))
 
-    def _column(self, key: object, values: Sequence[Any], findings: Findings) -> Column:
+    def _column(self, key: object, values: Sequence[Any], findings: Findings, copied: Sequence[int | None] = ()) -> Column:
         name = str(key)
-        return column_of(name, values, partial(self.image_format.file_of, name, findings=findings), key in self.mixed)
+        return column_of(name, values, partial(self.image_format.file_of, name, findings=findings), key in self.mixed, copied)
 
     def _source_of(self, columns: list[Column]) -> bytes:
         """Return the rows of the Arrow data that some columns refer to, and count the references from the first of these."""
@@ -126,8 +156,8 @@ def _by_key(rows: list[Any], names: Sequence[str] | None) -> tuple[Mapping[Any, 
     kinds = set(map(type, rows))
     if kinds == {tuple} and len(set(map(len, rows))) == 1 and rows[0]:  # the loop below is slower
         return named(0, tuple(zip(*rows)), names), True
-    if kinds == {dict} and not names and rows[0] and len(set(map(tuple, rows))) == 1:  # the same keys, in one order
-        return dict(zip(rows[0], zip(*map(dict.values, rows)))), False
+    if not names and (columns := columns_of(rows, dict)) is not None:
+        return dict(columns), False
     are_tuples = not all(issubclass(kind, Mapping) for kind in kinds)
     dicts: list[Mapping[Any, Any]] = []
     for number, row in enumerate(rows):

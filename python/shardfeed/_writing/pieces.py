@@ -23,6 +23,7 @@ from .values import RowError, first_item, item_types, numbers, offsets, stack
 
 _BAD_VALUE = (TypeError, ValueError, OverflowError, OSError, RecursionError)
 _NESTED = (Mapping, Decimal, date, time, timedelta)  # the values that go to Go as tagged JSON
+_COPIED = object()  # stands for the type of the values that MarkedValues.rows names
 _column_of, _row_of = attrgetter("column"), attrgetter("row")
 
 
@@ -45,14 +46,24 @@ class Column(NamedTuple):
 _Group = tuple[Piece, Sequence[int]]  # a piece, and the index that each of its values has among the given ones
 
 
-def column_of(name: str, values: Sequence[Any], image_file: Callable[[Any], bytes], is_mixed: bool = False) -> Column:
+def column_of(name: str, values: Sequence[Any], image_file: Callable[[Any], bytes], is_mixed: bool, copied: Sequence[int | None]) -> Column:
     """Return the column for the values of a key, or raise RowError.
 
-    is_mixed says that the source has any types in this key. The items of a list then keep theirs.
+    is_mixed says that the source has any types in this key. The items of a list then keep theirs. copied is empty, or has
+    MarkedValues.rows.
     """
     groups: list[_Group] = []
+    if copied and None not in copied:
+        kinds: list[Any] = [_COPIED] * len(values)
+    elif copied:
+        kinds = [type(value) if row is None else _COPIED for row, value in zip(copied, values)]
+    else:
+        kinds = list(map(type, values))
     try:
-        for kind, rows in _indices(list(map(type, values))).items():
+        for kind, rows in _indices(kinds).items():
+            if kind is _COPIED:
+                groups.append((Piece({"source": name}, rows=[row for row in copied if row is not None]), rows))
+                continue
             own = values if len(rows) == len(values) else [values[row] for row in rows]
             try:
                 found = list(_Divider(image_file, is_mixed).groups(kind, own))

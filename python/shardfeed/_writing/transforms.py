@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from .._data.stream import Stream
 from .._data.streamed import Streamed
 from .._options.warning import warn
-from .._workers.copies import Copy
+from .._workers.copies import Copy, MarkedColumns
 from .._workers.passing import call_by_column
 from .._workers.results import BOOLEANS_WARNING, WriteTransform, WriteTransforms, is_boolean
 from .blocks import Block, Put
@@ -101,17 +101,17 @@ class ResultEncoder:
             yield numbers, self._block(encoded.results, are_values) if encoded.block is None else encoded.block
 
     def _block(self, results: list[Any], lists_are_values: bool, put: Put | None = None) -> Any:
-        if list not in map(type, results):
+        kinds = set(map(type, results)) - {type(None)}
+        if kinds == {MarkedColumns} and (whole := self._encoder.of_calls(results, put)) is not None:
+            return whole
+        if kinds.isdisjoint({list, MarkedColumns}):
             return self._encoder(results, put)
+        results = [result.as_rows() if type(result) is MarkedColumns else result for result in results]
         rows: list[Any] = []  # with None for a row of the source that has given none
         inputs: list[int] = []  # the index of the result that has each
         continued: list[int] = []  # see Go's writing.sourceRows
         count = 0
         for k, result in enumerate(results):
-            if result is None:  # most results of a batched transform
-                rows.append(None)
-                inputs.append(k)
-                continue
             made = result if type(result) is list else [result]
             if not made:
                 made = [([],) if lists_are_values else None]

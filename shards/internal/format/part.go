@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/shardfeed/shardfeed/internal/coltype"
+	"github.com/shardfeed/shardfeed/internal/value/coltype"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 

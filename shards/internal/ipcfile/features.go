@@ -74,19 +74,20 @@ func describe(opts Options) (arrow.Metadata, error) {
 			features[name] = feature{Type: "ClassLabel", Names: classes}
 		}
 	}
-	return Describe(features)
+	pairs, err := Describe(features)
+	return arrow.MetadataFrom(pairs), err
 }
 
 // Describe returns the metadata of a schema with some features of datasets, by column.
-func Describe[Feature any](features map[string]Feature) (arrow.Metadata, error) {
+func Describe[Feature any](features map[string]Feature) (map[string]string, error) {
 	if len(features) == 0 {
-		return arrow.Metadata{}, nil
+		return nil, nil
 	}
 	text, err := json.Marshal(map[string]any{"info": map[string]any{"features": features}})
 	if len(text) > maxFeatures {
-		return arrow.Metadata{}, fmt.Errorf("shards: the names of the classes have %d bytes, more than %d", len(text), maxFeatures)
+		return nil, fmt.Errorf("shards: the names of the classes have %d bytes, more than %d", len(text), maxFeatures)
 	}
-	return arrow.NewMetadata([]string{"huggingface"}, []string{string(text)}), err
+	return map[string]string{"huggingface": string(text)}, err
 }
 
 // Extension is the key in a field's metadata for the name of a type that extends Arrow's, and

@@ -244,9 +244,22 @@ func (w *levelWalk) enter(c *Column, r *record, i int) (buffer int, err error) {
 	if err == nil && m.bits != nil {
 		m.inner = i > 0
 		m.ofRows = !slices.ContainsFunc(c.levels[:i], func(l level) bool { return l.kind != structOf })
+		if m.ofRows && w.nulls != nil {
+			w.found.Nulls -= w.countedBefore(m)
+		}
 		w.nulls = append(w.nulls, m)
 	}
 	return buffer, err
+}
+
+// countedBefore returns how many nulls of a field are in structs that are null themselves.
+func (w *levelWalk) countedBefore(field mask) (n int) {
+	for row := range int(w.n) {
+		if field.null(row) && slices.ContainsFunc(w.nulls, func(outer mask) bool { return outer.null(row) }) {
+			n++
+		}
+	}
+	return n
 }
 
 // fixedSizeLists steps down to the items of lists whose length is in the schema.

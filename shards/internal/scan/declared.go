@@ -1,7 +1,7 @@
 package scan
 
 import (
-	"github.com/shardfeed/shardfeed/internal/coltype"
+	"github.com/shardfeed/shardfeed/internal/value/coltype"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 

@@ -3,6 +3,7 @@ package python
 import (
 	"context"
 	"encoding/binary"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,10 +20,12 @@ func TestWriteBlocks(t *testing.T) {
 		data, _ := binary.Append(nil, binary.NativeEndian, values)
 		return string(data)
 	}
-	input := `{"text":[]}
-{"rows":2,"columns":[{"name":"x","type":"int32","shape":[2]},{"name":"y","type":"int32"}]}
-` + numbers(1, 2, 3, 4) + numbers(10, 20) + `{"rows":1,"columns":[{"name":"x","type":"int32","shape":[-1]},{"name":"y","type":"int32"}]}
-` + numbers(0, 1) + numbers(5) + numbers(30)
+	header := func(rows, length int) string {
+		const column = `{"name":%q,"pieces":[{"kind":"number","type":"int32","shape":%s,"rows":%d}]}`
+		x := fmt.Sprintf(column, "x", fmt.Sprint([]int{length}), rows)
+		return fmt.Sprintf(`{"rows":%d,"columns":[%s,%s]}`+"\n", rows, x, fmt.Sprintf(column, "y", "[]", rows))
+	}
+	input := "{}\n" + header(2, 2) + numbers(1, 2, 3, 4) + numbers(10, 20) + header(1, -1) + numbers(0, 1) + numbers(5) + numbers(30)
 	parent := t.TempDir()
 	dir := filepath.Join(parent, "out")
 	write := func(input string) error {

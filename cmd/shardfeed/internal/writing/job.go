@@ -11,8 +11,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/coltype"
 	"github.com/shardfeed/shardfeed/internal/job"
+	"github.com/shardfeed/shardfeed/internal/value/coltype"
 	"github.com/shardfeed/shardfeed/shards/output"
 	"github.com/shardfeed/shardfeed/shards/typed"
 	"github.com/shardfeed/shardfeed/shards/upload"

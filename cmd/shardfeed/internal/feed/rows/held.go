@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/coltype"
 	"github.com/shardfeed/shardfeed/internal/value"
+	"github.com/shardfeed/shardfeed/internal/value/coltype"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/typed"
 )

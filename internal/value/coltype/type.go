@@ -153,6 +153,9 @@ func Merge(a, b Type) Type {
 	switch {
 	case !b.Has(Seen) && (a.Has(Seen) || a.Kind != Null || b.Kind == Null && !a.Has(Made)):
 		a.Facts |= b.Facts & ofNulls
+		if a.Kind == Null {
+			a.Facts |= b.Facts & Hidden
+		}
 		return a
 	case !a.Has(Seen):
 		b.Facts |= a.Facts & ofNulls
