@@ -99,6 +99,8 @@ def test_a_list_of_uint8_is_a_list(tmp_path):
     path = parquet(tmp_path / "a.parquet", pa.table({"mask": pa.array([[1], [0, 1]], pa.list_(pa.uint8())), "raw": [b"a", b"bc"]}))
     for data in path, Stream(path):
         assert batch(data, 2, pad={"mask": 7}) == {"mask": ("uint8", [[1, 7], [0, 1]]), "raw": [b"a", b"bc"]}
+        with pytest.warns(UserWarning, match="lists of uint8, which come as bytes"):
+            assert batch(data, 2)["mask"] == [b"\1", b"\0\1"]
 
 
 def durations(path, unit):

@@ -119,6 +119,12 @@ def test_errors_name_the_rows_of_their_call(tmp_path, source, block_rows):
         write(tmp_path / "out", source, transform=lambda row: None if row["n"] % 3 == 0 else bad_value([row])[0], num_workers=0)
 
 
+def test_dropped_rows_dont_make_blocks_larger(tmp_path, source, block_rows):
+    seen = block_rows([64])
+    write(tmp_path / "out", source, transform=lambda row: row if row["n"] >= 3600 else None, num_workers=0)
+    assert sum(seen) == 30
+
+
 def test_only_quick_rows_come_in_large_blocks(monkeypatch):
     def sizes(seconds_a_row, workers):
         now, watch, found = [0.0], pace.Pace(), []

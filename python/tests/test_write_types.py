@@ -228,3 +228,47 @@ def test_marking_by_column_is_marking_by_row(tmp_path, monkeypatch, transform):
     monkeypatch.setattr("shardfeed._workers.copies.columns_of", lambda rows, kind: None)
     write(tmp_path / "rows", source, transform=transform, batched=True, num_workers=0)
     assert arrow_of(tmp_path / "columns").equals(arrow_of(tmp_path / "rows"), check_metadata=True)
+
+
+@pytest.mark.parametrize("batched", [False, True])
+def test_other_classes_lose_their_names(tmp_path, batched):
+    features = json.dumps({"info": {"features": {"label": {"_type": "ClassLabel", "names": ["no", "yes"]}}}})
+    table = pa.table({"label": [0, 1] * 40}, metadata={"huggingface": features})
+    for name, change, classes in ("same", lambda label: label, {"label": ["no", "yes"]}), ("flipped", lambda label: 1 - label, {}):
+
+        def of_row(row, change=change):
+            return {"label": change(row["label"])}
+
+        write(tmp_path / name, table, transform=(lambda rows: list(map(of_row, rows))) if batched else of_row, batched=batched, num_workers=0)
+        assert Dataset(tmp_path / name).categories == classes
+
+
+@pytest.mark.parametrize("batched", [False, True])
+@pytest.mark.parametrize("dropped", [[n % 8 for n in range(100)], [2.5, 1, 0, 2] * 25, [1, "a", True, 0] * 25, [["a"], []] * 50, "uint64", "int8"])
+def test_new_values_take_no_type_of_a_dropped_column(tmp_path, dropped, batched):
+    texts = ["x" * (n % 7) for n in range(100)]
+    if isinstance(dropped, str):
+        source = parquet(tmp_path, text=texts, other=pa.array([n % 8 for n in range(100)], dropped))
+    else:
+        source = lines(tmp_path, [{"text": text, "other": other} for text, other in zip(texts, dropped)])
+
+    def of_row(row):
+        return {"n": len(row["text"]), "signed": len(row["text"]) - 3, "ids": list(row["text"].encode())}
+
+    out = written(tmp_path, source, transform=(lambda rows: list(map(of_row, rows))) if batched else of_row, batched=batched)
+    assert [kind for kind, _ in batch(out, pad={"ids": 0}).values()] == ["int64"] * 3
+    assert repr(list(Dataset(out))) == repr([of_row({"text": text}) for text in texts])
+
+
+def test_renamed_columns_with_equal_values(tmp_path):
+    columns = {"a": pa.array([1, 2], pa.int8()), "b": pa.array([1, 3], pa.int16()), "c": pa.array([True, False]), "d": pa.array([True, True])}
+    out = written(tmp_path, parquet(tmp_path, **columns), transform=lambda row: {name.upper(): value for name, value in row.items()})
+    assert arrow_of(out).schema.types == [values.type for values in columns.values()]
+
+
+def test_a_transform_gets_the_scalars_of_a_series(tmp_path):
+    pd = pytest.importorskip("pandas")
+    columns = {"ok": pd.Series([True, False], [5, 4]), "n": pd.Series([7, None], dtype="Int32")}
+    out = written(tmp_path, columns, transform=lambda row: {**row, "not": ~row["ok"], "half": row["n"] and row["n"].astype(float) / 2})
+    assert repr(list(Dataset(out))) == repr([{"ok": True, "n": 7, "not": False, "half": 3.5}, {"ok": False, "n": None, "not": True, "half": None}])
+    assert arrow_of(out)["n"].type == pa.int32()

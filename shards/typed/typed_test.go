@@ -211,3 +211,28 @@ func FuzzObjectsComeBack(f *testing.F) {
 		checkRows(t, write(t, texts, func() (int, bool) { return 1, true }), texts)
 	})
 }
+
+func TestADamagedShardIsNotRestored(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "table")
+	rows := rowsOf([]string{`"` + strings.Repeat("a", 1<<20) + `"`})
+	keys, err := rows.Types(0, 1)
+	must(t, err)
+	w, err := typed.Create(dir, typed.Config{Keys: coltype.Fields(keys, true)})
+	must(t, err)
+	for range 40 { // more than wait for their record batch
+		must(t, w.Write(rows, 0, 1))
+	}
+	must(t, typed.Save(dir, w, []byte("1")))
+	must(t, w.Suspend())
+	if saved, err := typed.Restore(dir); saved == nil || saved.FileRows == 0 {
+		t.Fatalf("the intact shard has no saved rows: %v", err)
+	}
+	name := filepath.Join(filepath.Dir(dir), "kept.arrow")
+	content, err := os.ReadFile(name)
+	must(t, err)
+	content[1<<19] ^= 1
+	must(t, os.WriteFile(name, content, 0o666))
+	if saved, err := typed.Restore(dir); saved != nil || err != nil {
+		t.Errorf("Restore returns %v, %v", saved != nil, err)
+	}
+}

@@ -333,7 +333,7 @@ def prepare(value: object) -> None:
     if isinstance(value, (dict, list, tuple)):
         for item in value.values() if isinstance(value, dict) else value:
             prepare(item)
-    elif _is_image(value) and unopened(value) is None:
+    elif is_image(value) and unopened(value) is None:
         image: Any = value
         _, attributes = memory_of(image)
         link = attributes.get(_LINK)
@@ -398,8 +398,13 @@ def info_of(image: Image) -> Info:
     return {**unseen, **info}
 
 
-def _is_image(value: object) -> bool:
+def is_image(value: object) -> bool:
     return isinstance(value, getattr(sys.modules.get("PIL.Image"), "Image", ()))
+
+
+def is_image_type(kind: type) -> bool:
+    """Is is_image for the values of a source. It asks an unopened image for nothing."""
+    return kind is not dict and issubclass(kind, getattr(sys.modules.get("PIL.Image"), "Image", ()))
 
 
 def _linked_original(image: Image) -> Original | None:
@@ -440,7 +445,7 @@ def untouched(image: Image) -> Any:
 def unchanged(value: Any) -> Original | None:
     """Return the Original of an image whose pixels and metadata are still as the row gave them, or None for any other value."""
     original = unopened(value)
-    if original is not None or not _is_image(value):
+    if original is not None or not is_image(value):
         return original
     original = original_of(value)
     if original is None or not original.has_pixels_of(value) or original.changes_in(value):

@@ -4,10 +4,10 @@ A row of files or of Arrow data is a SourceRow, which knows its number. The tran
 each unchanged value is then replaced by a Copy, which names a column and a row. Go takes that value from the source, with
 its type. It never gets Python's version, which may have lost something, such as the nanoseconds of a time.
 
-A value that can't change, such as a number or a text, is recognized by its identity, even under another key. Python shares
-small integers, booleans and None, so these count only under their own key, or if that key was renamed. A mistake there can only
-give a number a narrower type that still holds it. It would give a column wrong class names, though, so the number of a class
-is passed in as a Code.
+A value that can't change, such as a number or a text, is recognized by its identity, even under another key. But Python shares
+small integers and booleans, so a new one may be taken for the source's. Under its own key, that only keeps the key's type, which
+holds it. Under a new key, it counts only if the same row had it in a key that is gone, and whose type joins with that of any
+Python integer. A mistake would give a column wrong class names, so the number of a class is passed in as a Code, and is no Copy.
 
 A list, a dict, an array or an image may be changed in place. So its snapshot is taken before the call (snapshots.py), and a
 value of the result is a Copy if it has the same snapshot. Any doubt makes it a new value, which Python encodes.
@@ -100,21 +100,22 @@ class Tracking:
     """What write knows about the rows of its source."""
 
     classes: Mapping[str, str] = field(default_factory=dict)  # the types of the columns that have class names
+    small: Collection[str] = ()  # the columns of booleans, and of integers that int64 holds
     only: Collection[str] | None = None  # the columns that Go has, if it lacks some
     changes_images: bool = False  # whether rows may have other images than the source stores, or arrays in their place
 
     def call(self, function: Callable[[Sample], Sample], touched: Collection[str] | None, row: Sample) -> Sample:
         """Call a transform for a row, and return a copy of its result. touched has the keys that it can change, if it can't all."""
         given = _Given(self, touched)
-        return given.marked(function(given.add(row)))
+        return given.marked(function(given.add(row)), row)
 
     def call_batched(self, function: Callable[[list[Sample]], list[Sample]], rows: list[Sample]) -> list[Sample] | MarkedColumns:
         """Call a transform for a list of rows, and return copies of its results."""
         given = _Given(self, None)
         results = function(given.add_all(rows))
-        return given.marked_by_column(results) or list(map(given.marked, results))
+        return given.marked_by_column(results) or list(map(given.marked, results, given.origins(results)))
 
-    def untouched(self, row: SourceRow) -> _Row:
+    def all_copied(self, row: SourceRow) -> _Row:
         """Return the result of no transform."""
         if self.only is None and not self.changes_images:
             return {name: Copy(name, row.number, value) for name, value in row.items()}
@@ -142,9 +143,8 @@ class _Given:
             originals.prepare(row)
             return row
         self._rows.append(row)
-        only = self._tracking.only
         for name, value in row.items():
-            if only is not None and name not in only:
+            if not self._is_tracked(name):
                 continue
             if type(value) in _SCALARS or not can_change(type(value)) or self._is_safe(name):
                 self._unchanged[name][id(value)] = row.number
@@ -159,9 +159,8 @@ class _Given:
             return list(map(self.add, rows))
         self._rows += rows
         numbers = [row.number for row in rows]
-        only = self._tracking.only
         for name, values in columns:
-            if only is not None and name not in only:
+            if not self._is_tracked(name):
                 continue
             by_id: Iterable[tuple[int, int]] = zip(map(id, values), numbers)
             if changing := set(filter(can_change, set(map(type, values)))):
@@ -173,9 +172,16 @@ class _Given:
         plain = list(map(dict, rows))
         return list(map(self._with_codes, plain)) if self._tracking.classes else plain
 
+    def _is_tracked(self, name: str) -> bool:
+        only = self._tracking.only
+        return (only is None or name in only) and not self._has_codes(name)
+
+    def _has_codes(self, name: str) -> bool:
+        return name in self._tracking.classes and (self._touched is None or name in self._touched)
+
     def _with_codes(self, row: _Row) -> _Row:
         for name, stored in self._tracking.classes.items():
-            if type(row.get(name)) is int and (self._touched is None or name in self._touched):
+            if type(row.get(name)) is int and self._has_codes(name):
                 row[name] = Code.of(row[name], stored, name)
         return row
 
@@ -187,7 +193,11 @@ class _Given:
             self._snapshots = Snapshots(not self._tracking.changes_images)
         return self._snapshots
 
-    def marked(self, result: Sample) -> Sample:
+    def origins(self, results: Sequence[Sample]) -> Sequence[_Row | None]:
+        """Return for each result of a batched call the row that it may be made of, or None."""
+        return self._rows if len(self._rows) == len(results) else [None] * len(results)
+
+    def marked(self, result: Sample, origin: _Row | None) -> Sample:
         """Return a copy of a row, or of a list of rows, with a Copy in place of each unchanged value."""
         if not self._rows:
             return copy_row(result)
@@ -197,13 +207,13 @@ class _Given:
             marked = {}
             for name, value in result.items():
                 row = self._unchanged[name].get(id(value))
-                marked[name] = self._other(name, value, result) if row is None else Copy(name, row, value)
+                marked[name] = self._other(name, value, result, origin) if row is None else Copy(name, row, value)
             return marked
         if kind is list:
-            return list(map(self.marked, result))
+            return [self.marked(row, origin) for row in result]
         if kind is tuple:
-            return tuple([self._other(None, value, ()) for value in result])
-        return self.marked(dict(result)) if isinstance(result, Mapping) else copy_row(result)
+            return tuple([self._other(None, value, (), origin) for value in result])
+        return self.marked(dict(result), origin) if isinstance(result, Mapping) else copy_row(result)
 
     def marked_by_column(self, results: list[Sample]) -> MarkedColumns | None:
         """Return what marked does for each result, or None if they don't form columns."""
@@ -215,7 +225,8 @@ class _Given:
         for name, values in columns:
             rows = list(map(self._unchanged[name].get, map(id, values)))
             if None in rows and set(map(type, values)) != {str}:
-                values = [self._other(name, value, results[0]) if row is None else value for row, value in zip(rows, values)]
+                each = zip(rows, values, self.origins(results))
+                values = [self._other(name, value, results[0], origin) if row is None else value for row, value, origin in each]
             marked[name] = MarkedValues(rows, values)
         return MarkedColumns(marked, len(results))
 
@@ -230,10 +241,10 @@ class _Given:
                 if then is not None and then == now:
                     unchanged[id(value)] = row
 
-    def _other(self, name: object, value: Sample, names: Collection[object]) -> Sample:
-        """Return a Copy for a value that has another key or is another object, or else a copy of the value."""
+    def _other(self, name: object, value: Sample, names: Collection[object], origin: _Row | None) -> Sample:
+        """Return a Copy for a value that has another key or is another object, or else a copy of the value. names has the keys of its row."""
         kind = type(value)
-        if kind is str or kind is Code:
+        if kind is str or kind is Code or value is None:
             return value
         if kind is not bool and name in self._tracking.classes and len(self._rows) == 1:
             code = self._as_code(str(name), value)
@@ -241,13 +252,25 @@ class _Given:
                 return code
         if kind in _TIMES and len(self._rows) == 1 and self._unchanged.get(name) and repr(value) == repr(self._rows[0][name]):
             return Copy(str(name), self._rows[0].number, value)  # as after deepcopy
-        is_shared = value is None or kind is bool or (kind is int and value in _SHARED)
+        if kind is bool or (kind is int and value in _SHARED):
+            return self._renamed(name, value, names, origin) or value
         for column, rows in self._unchanged.items():
-            if id(value) in rows and (column not in self._tracking.classes or kind is not int):
-                is_renamed = name not in self._rows[0] and column not in names
-                if is_renamed or not is_shared:
-                    return Copy(column, rows[id(value)], value)
+            if id(value) in rows and not (kind in (bytes, tuple) and len(value) < 2):  # Python shares those too
+                return Copy(column, rows[id(value)], value)
         return (self._equal(name, value) if self._watched and can_change(kind) else None) or copy_row(value)
+
+    def _renamed(self, name: object, value: int, names: Collection[object], origin: Any) -> Copy | None:
+        """Return a Copy for a shared value under a new key, if a key that is gone had it."""
+        if name in self._rows[0] or (origin is None and type(value) is not bool):
+            return None
+        gone = [column for column in self._rows[0] if column in self._tracking.small and column not in names]
+        if len(gone) > 1 and name in names and len(names) == len(self._rows[0]):  # prefer the key in the same place
+            gone.insert(0, list(self._rows[0])[list(names).index(name)])
+        for column in gone:
+            row = self._unchanged[column].get(id(value))
+            if row is not None and column in self._tracking.small and column not in names and (origin is None or origin.get(column) is value):
+                return Copy(column, row, value)
+        return None
 
     def _as_code(self, name: str, value: Sample) -> Code | None:
         """Return a Code if the only row's class is the same, as after int(label) or torch.tensor(label)."""
@@ -270,7 +293,8 @@ class _Given:
                 for row, given, before in zip(rows, values, snapshots):
                     self._by_snapshot.setdefault(before, []).append(Copy(column, row, given))
         equal = self._by_snapshot.get(snapshot, ())
-        return next((copy for copy in equal if copy.column == name or name not in self._rows[0]), None)
+        may_be_renamed = name not in self._rows[0] and _size(value)[0] is object  # a new list or dict may be equal by chance
+        return next((copy for copy in equal if copy.column == name or may_be_renamed), None)
 
 
 def _size(value: Sample) -> tuple[type, int]:

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import inspect
 import pickle
-import sys
 from collections.abc import Hashable, Sequence
 from contextlib import suppress
 from types import SimpleNamespace
@@ -25,11 +24,7 @@ _SMALL = 4096  # bytes of a pickle
 
 def can_change(kind: type) -> bool:
     """Report whether a source's values of this type need a snapshot."""
-    return issubclass(kind, (dict, list, tuple, numpy.ndarray)) or _is_image(kind)
-
-
-def _is_image(kind: type) -> bool:
-    return kind is not dict and issubclass(kind, getattr(sys.modules.get("PIL.Image"), "Image", ()))
+    return issubclass(kind, (dict, list, tuple, numpy.ndarray)) or originals.is_image_type(kind)
 
 
 class _Unknown(Exception):
@@ -48,7 +43,7 @@ class Snapshots(pickle.Pickler):
 
     def of(self, value: Sample) -> Hashable:
         """Return the snapshot of a value, or None if it has none."""
-        if _is_image(type(value)):
+        if originals.is_image_type(type(value)):
             return originals.unchanged(value)
         self._parts.clear()
         try:
@@ -72,7 +67,7 @@ class Snapshots(pickle.Pickler):
 
     def reducer_override(self, value: Any) -> Any:
         kind = type(value)
-        if not _is_image(kind):
+        if not originals.is_image_type(kind):
             is_known = kind.__module__.partition(".")[0] in _KNOWN and (self._takes_arrays or kind is not numpy.ndarray)
             if is_known or inspect.isroutine(value):  # such as the function that unpickles a known value
                 return NotImplemented

@@ -33,6 +33,7 @@ class ArrowSource:
             self._data = formatted(data).with_format("arrow")
             self._schema, stored = self._data.features.arrow_schema, self._data.data
         self.names = [field.name for field in self._schema if not _UNSUPPORTED.search(str(field.type))]  # that can be copied
+        self.types = {field.name: str(field.type) for field in self._schema}
         self._metadata = _metadata(self._schema, gives_dicts)
         most = 256 if "path: string" in str(self._schema.types) else 1 << 16  # the size of files isn't known yet
         self.step = max(1, min(most, BLOCK_BYTES * stored.num_rows // max(1, stored.nbytes)))  # rows of a block

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import numpy
 
 from .._workers.copies import MarkedColumns, SourceRow, Tracking, columns_of
-from .images import LOSSLESS, Findings, ImageFormat
+from .images import LOSSLESS, ImageFormat, ImageNotes
 from .pieces import Column, Piece, column_of, of_array
 from .program import BLOCK
 from .values import RowError, named, numbers
@@ -33,7 +33,7 @@ class Block(NamedTuple):
     data: Any  # an array of bytes, or None if the block is held
     unhashed: int = 0  # the size of the start of the data, which the hash of a probe doesn't cover
     held: int = 0  # its number in the process that reads the files
-    images: Findings | None = None
+    images: ImageNotes | None = None
 
 
 class Encoder:
@@ -55,29 +55,29 @@ class Encoder:
         if dropped:
             rows = [row for row in rows if row is not None]
         if rows and type(rows[0]) is SourceRow:  # there is no transform
-            rows = list(map(self.tracking.untouched, rows))
+            rows = list(map(self.tracking.all_copied, rows))
         try:
             by_key, are_tuples = _by_key(rows, self._names)
-            findings = Findings(set(map(str, by_key)), set())
-            columns = [self._column(key, values, findings) for key, values in by_key.items()]
+            notes = ImageNotes(set(map(str, by_key)), set())
+            columns = [self._column(key, values, notes) for key, values in by_key.items()]
         except RowError as error:
             kept = [k for k, row in enumerate(given) if row is not None or not self._drops]
             return RowError(kept[error.row], error.problem)
         header = {"rows": len(rows), "dropped": dropped, "continued": continued, "tuples": are_tuples}
-        return self._block(header, columns, findings, put)
+        return self._block(header, columns, notes, put)
 
     def of_calls(self, results: list[MarkedColumns | None], put: Put | None) -> Block | None:
         """Return the results of a batched transform as a Block, or None if their keys differ or a value is bad."""
         calls = [result for result in results if result is not None]
         if self._names or len({tuple(call.columns) for call in calls}) != 1:
             return None
-        findings = Findings(set(map(str, calls[0].columns)), set())
+        notes = ImageNotes(set(map(str, calls[0].columns)), set())
         columns = []
         for key in calls[0].columns:
             rows = list(chain.from_iterable(call.columns[key].rows for call in calls))
             values = list(chain.from_iterable(call.columns[key].values for call in calls))
             try:
-                columns.append(self._column(key, values, findings, rows))
+                columns.append(self._column(key, values, notes, rows))
             except RowError:
                 return None
         dropped: list[int] = []
@@ -89,17 +89,17 @@ class Encoder:
             else:
                 continued += range(count, count + result.count - 1)
                 count += result.count
-        return self._block({"rows": count, "dropped": dropped, "continued": continued, "tuples": False}, columns, findings, put)
+        return self._block({"rows": count, "dropped": dropped, "continued": continued, "tuples": False}, columns, notes, put)
 
-    def _block(self, header: dict[str, Any], columns: list[Column], findings: Findings, put: Put | None) -> Block:
+    def _block(self, header: dict[str, Any], columns: list[Column], notes: ImageNotes, put: Put | None) -> Block:
         source = b"" if self.arrow is None else self._source_of(columns)
         used = header["rows"] + len(header["dropped"]) - len(header["continued"])
-        block = encode(header, columns, source)._replace(used=used, images=findings)
+        block = encode(header, columns, source)._replace(used=used, images=notes)
         return block if put is None else block._replace(data=None, held=put(block.data))
 
-    def _column(self, key: object, values: Sequence[Any], findings: Findings, copied: Sequence[int | None] = ()) -> Column:
+    def _column(self, key: object, values: Sequence[Any], notes: ImageNotes, copied: Sequence[int | None] = ()) -> Column:
         name = str(key)
-        return column_of(name, values, partial(self.image_format.file_of, name, findings=findings), key in self.mixed, copied)
+        return column_of(name, values, partial(self.image_format.file_of, name, notes=notes), key in self.mixed, copied)
 
     def _source_of(self, columns: list[Column]) -> bytes:
         """Return the rows of the Arrow data that some columns refer to, and count the references from the first of these."""
@@ -124,21 +124,21 @@ class Encoder:
             step = max(1, min(1 << 16 if self.arrow is None else self.arrow.step, _ARRAY_BYTES // max(size, 1)))
         for first in span[::step]:
             rows = range(first, min(first + step, span.stop))
-            findings = Findings(set(map(str, data)), set())
+            notes = ImageNotes(set(map(str, data)), set())
             try:
-                columns = [self._of_slice(key, values, rows, key in in_arrow, findings) for key, values in data.items()]
+                columns = [self._of_slice(key, values, rows, key in in_arrow, notes) for key, values in data.items()]
             except RowError as error:
                 raise ValueError(f"row {before + first + error.row}: {error.problem}") from None
-            yield encode({"rows": len(rows)}, columns, b"" if self.arrow is None else self.arrow.message(rows, list(in_arrow)))._replace(images=findings)
+            yield encode({"rows": len(rows)}, columns, b"" if self.arrow is None else self.arrow.message(rows, list(in_arrow)))._replace(images=notes)
 
-    def _of_slice(self, key: object, values: Any, rows: range, is_arrow: bool, findings: Findings) -> Column:
+    def _of_slice(self, key: object, values: Any, rows: range, is_arrow: bool, notes: ImageNotes) -> Column:
         if is_arrow:
             return Column(str(key), [Piece({"source": key})])
         part = values[rows.start : rows.stop]
         if hasattr(part, "dtype") and 0 not in part.shape:
             with suppress(TypeError):  # an array of objects or text
                 return Column(str(key), [of_array(numbers(part), array=True)])
-        return self._column(key, list(part), findings)
+        return self._column(key, list(part), notes)
 
 
 def encode(header: dict[str, Any], columns: Sequence[Column] = (), source: bytes = b"") -> Block:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from .._feed import originals
-from . import arrow_rows, tagged
+from . import arrow_rows
 
 
 def map_style(data: Any) -> Any:
@@ -62,7 +62,7 @@ def _is_instance(value: object, module: str, name: str) -> bool:
 def _loaded(loader: Callable[[Any], Any], path: Any) -> object:
     """Call a loader. An image that it has only opened knows its file already."""
     image = loader(path)
-    if not tagged.is_image(image) or image.format is not None or not os.path.isfile(path):
+    if not originals.is_image(image) or image.format is not None or not os.path.isfile(path):
         return image
     original = originals.Original(Path(path).read_bytes, os.fspath(path), image.mode == "RGB", originals.Turning.NEVER)
     return originals.linked(image, original)

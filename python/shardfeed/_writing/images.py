@@ -40,7 +40,7 @@ class Codec(NamedTuple):
     quality: int = 0
 
 
-class Findings(NamedTuple):
+class ImageNotes(NamedTuple):
     """What the process that calls write must know of a block, to warn of image_format."""
 
     columns: set[str]
@@ -80,15 +80,15 @@ class ImageFormat(NamedTuple):
         unknown = [name for name in self.columns if name not in columns]
         return [f"image_format or image_quality names the column {name!r}, which the rows don't have: correct the name" for name in unknown]
 
-    def file_of(self, column: str, image: Image, findings: Findings | None = None) -> bytes:
+    def file_of(self, column: str, image: Image, notes: ImageNotes | None = None) -> bytes:
         """Return the file to store for an image of a column."""
         original = _original_of(image)
         if original is not None and (file := _kept_file(image, original)):
             return file
         codec = self.columns.get(column, self.default)
         if codec.quality and image.mode == "L" and image.getcolors(_FEW_VALUES) is not None:
-            if findings is not None:
-                findings.warnings.add(
+            if notes is not None:
+                notes.warnings.add(
                     f"column {column!r} has gray images with few values, such as masks, which {codec.name} would change. They are stored "
                     f"as PNG: give image_format a dict with only the columns of photos, as in image_format={{'image': {codec.name!r}}}"
                 )

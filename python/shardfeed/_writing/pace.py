@@ -26,7 +26,7 @@ class Pace:
         self._recent: deque[tuple[float, int]] = deque(maxlen=_RECENT)  # times, and the rows that were done then
 
     def note(self, rows: int, workers: int) -> None:
-        """Count a block that was made of so many rows of the source."""
+        """Count the rows of a block. Dropped ones mustn't count, since they don't tell how large the next results will be."""
         self._done += rows
         now = perf_counter()
         self._recent.append((now, self._done))

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 import numpy
 
 from .._batches.stored import Code, ConvertedCode
+from .._feed.originals import is_image
 from .._hints import Array
 from .._workers.copies import Copy
 from . import tagged
@@ -156,7 +157,7 @@ class _Divider(NamedTuple):
             yield from self._tagged(values, range(len(values)))
         elif issubclass(kind, (list, tuple)):
             yield from self._lists(values)
-        elif tagged.is_image(values[0]):
+        elif is_image(values[0]):
             yield _of_bytes("image", _each(self.image_file, values))
         elif (equal := stack(values)) is not None:
             yield of_array(equal, array=True), range(len(values))

@@ -188,7 +188,7 @@ class Rows:
         pace = Pace()
         with closing(self._blocks([span], False, lambda: BLOCK if self.is_released else pace.rows)) as blocks:
             for block in blocks:
-                pace.note(block.used, self.workers)
+                pace.note(min(block.rows, block.used), self.workers)
                 if block.images is not None:
                     self._columns |= block.images.columns
                     self._warn_of_images(block.images.warnings)

@@ -14,6 +14,28 @@ def plain(columns: Mapping[Any, Any]) -> dict[Any, Any]:
     return {name: _plain(values) for name, values in columns.items()}
 
 
+def by_row(columns: Mapping[Any, Any]) -> dict[Any, Any]:
+    """Return the same columns for a transform. A Series of pandas gives its own scalars, and None for a missing value."""
+    return {name: _Scalars(values) if _is_typed_series(values) else _plain(values) for name, values in columns.items()}
+
+
+class _Scalars:
+    """The values of a Series by position."""
+
+    def __init__(self, values: Any) -> None:
+        self._values = values.array
+        self._is_missing = numpy.asarray(values.isna())
+
+    def __getitem__(self, row: int) -> object:
+        return None if self._is_missing[row] else self._values[row]
+
+
+def _is_typed_series(values: Any) -> bool:
+    """Report whether values are a Series or an Index of pandas, of another type than numpy's numbers or objects."""
+    is_pandas = type(values).__module__.startswith("pandas") and hasattr(values, "array")
+    return is_pandas and not (isinstance(values.dtype, numpy.dtype) and values.dtype.kind in "iufO")
+
+
 def is_arrow_array(values: object) -> bool:
     return type(values).__module__.startswith("pyarrow")
 

@@ -167,7 +167,10 @@ class Source:
         """Return what the workers need to find the values that a transform passes on."""
         types = {column["name"]: column["type"] for column in self.stored if column["kind"] == "number" and not column.get("shape")}
         classes = {name: types[name] for name in self.classes if name in types}
-        return Tracking(classes, None if self.copied is None else set(self.copied.names), self.changes_images)
+        if self.copied is not None:
+            return Tracking(classes, _small(self.copied.types), set(self.copied.names), self.changes_images)
+        booleans = {column["name"]: "bool" for column in self.stored if column["kind"] == "bool"}
+        return Tracking(classes, _small({**types, **booleans}), None, self.changes_images)
 
     def sample(self) -> object:
         """Return what identifies the data in the plan."""
@@ -305,9 +308,10 @@ class Arrays(Source):
         self.has_code = _computes_rows(data)
         if columns is data:
             _refuse_names(options)
+        by_row = columns
         if not options.is_released:
-            columns = series.plain(columns)
-        self.indexed = _Indexed(partial(_row_of_arrays, columns, type(data) if isinstance(data, (dict, tuple)) else None), length)
+            by_row, columns = series.by_row(columns), series.plain(columns)
+        self.indexed = _Indexed(partial(_row_of_arrays, by_row, type(data) if isinstance(data, (dict, tuple)) else None), length)
         if options.transform is None and not (options.names and len(options.names) != len(columns)):  # or a row shows the mistake
             names = options.names or (columns if options.is_released else map(str, columns))
             self.arrays = columns = dict(zip(names, columns.values()))
@@ -444,6 +448,11 @@ class Iterated(Source):
     def steps(self, span: range, stepper: Stepper, size: Callable[[], int]) -> Generator[Step, None, None]:
         for number, (positions, rows) in enumerate(self.iterable.read(span)):
             yield Step(0, number, list(map(_SentRow, positions, rows)), 0, False, positions)
+
+
+def _small(types: Mapping[str, str]) -> set[str]:
+    """Return Tracking.small for columns with these types."""
+    return {name for name, kind in types.items() if re.fullmatch(r"bool|int(8|16|32|64)|uint(8|16|32)", kind)}
 
 
 def _changes_images(files: Files) -> bool:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import json
-import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -14,6 +13,8 @@ from itertools import chain
 from typing import Any
 
 import numpy
+
+from .._feed.originals import is_image
 
 AS_THEY_ARE = frozenset({str, int, float, bool, type(None)})
 
@@ -63,10 +64,6 @@ def is_object(value: Mapping[Any, Any]) -> bool:
         return _PREFIX not in "".join(value) or not any(key.startswith(_PREFIX) for key in value)
     except TypeError:
         return False
-
-
-def is_image(value: object) -> bool:
-    return isinstance(value, getattr(sys.modules.get("PIL.Image"), "Image", ()))
 
 
 def to_plain(value: Any) -> object:

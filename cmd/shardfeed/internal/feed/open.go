@@ -223,6 +223,9 @@ func (r Request) describe(p *pipeline.Pipeline) (all []Column, err error) {
 		case !named && list && p.Table() != nil && slices.Contains(p.Table().OneLength(), c.Name): // max_length has made it ragged
 			all = append(all, Column{Field: c.Field, Kind: c.Kind, Pad: true})
 			continue
+		case !named && list && c.Kind == "number" && c.Type == batch.Uint8 && len(c.Shape) == 1: // as v0.3.0 gave most such lists
+			r.Warn(fmt.Sprintf("column %q has lists of uint8, which come as bytes: for a tensor, pad them with pad={%q: 0}", c.Name, c.Name))
+			c.Kind = "binary"
 		case !named && list:
 			return nil, needsPad(c.Name)
 		case r.Fill[c.Name] != nil && (c.Kind == "string" || c.Kind == "binary"):

@@ -47,5 +47,5 @@
 // # Earlier releases
 //
 // A job that v0.2.0 or v0.3.0 has begun goes on in their way: Python encodes all values as flat columns and
-// exact ones, and a log keeps the open table. Only the files released_*.go serve such jobs.
+// exact ones, and a log keeps the open table. The files released_*.go have that code.
 package writing

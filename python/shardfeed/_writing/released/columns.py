@@ -12,6 +12,7 @@ from typing import Any, Iterator, NamedTuple, Optional, Sequence, Union
 
 import numpy as np
 
+from ..._feed.originals import is_image
 from .. import tagged, values as shared
 from ..values import RowError, first_item as _first_item, item_types as _item_types, named, offsets
 from .widening import widened, wider
@@ -236,7 +237,7 @@ def _split_by_row(name: str, values: Sequence[Any]) -> _Split:
                 plain[key] = tagged.to_plain(item)
             elif fields.setdefault(column, {}).setdefault(len(plains), item) is not item:
                 raise ValueError("two fields have the same column")
-            elif kind is bytes or (kind is str and len(item) >= _LONG_TEXT) or (kind not in tagged.AS_THEY_ARE and tagged.is_image(item)):
+            elif kind is bytes or (kind is str and len(item) >= _LONG_TEXT) or (kind not in tagged.AS_THEY_ARE and is_image(item)):
                 plain[key] = tagged.tag("field", column, 0)
             else:
                 plain[key] = item if kind in tagged.AS_THEY_ARE else tagged.to_plain(item)
