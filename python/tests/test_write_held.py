@@ -136,7 +136,7 @@ def test_only_quick_rows_come_in_large_blocks(monkeypatch):
         return found
 
     quick = sizes(1e-6, 2)
-    assert quick[:64] == [64] * 64
+    assert quick[:32] == [64] * 32
     assert quick[-1] == pace.MOST_ROWS
     assert set(sizes(1e-3, 1)) == set(sizes(1e-3, 32)) == {64}
 

@@ -27,7 +27,7 @@ from .._imaging.report import Report, Settings
 from .._imaging.runner import NativeRunner
 from .._states import get_states
 from . import passing
-from .context import CURRENT_ROW, MUST_EXIT, NO_ROW, WorkerContext, prepare_worker
+from .context import CURRENT_ROW, MUST_EXIT, NO_ROW, WorkerContext, expect_many_rows, prepare_worker
 from .copies import Tracking, source_row
 from .copying import copy_row
 from .errors import Failure
@@ -60,6 +60,8 @@ class BatchSpec:
 
     def start(self, context: WorkerContext) -> Callable[[Step], Result | None]:
         """Prepare a worker, and return the function that makes its batches."""
+        if self.drops:
+            expect_many_rows()
         generators = GeneratorWatch(code_of(self.source), in_loop=False)
         seed = seed_loader_worker(self.seed, self.epoch, self.rank, context.number)
         prepare_worker(context, seed, self.source.dataset, self.init, generators, needs_torch=self.tensors)

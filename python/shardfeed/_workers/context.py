@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import sys
 from collections.abc import Callable
 from contextlib import ExitStack, nullcontext
@@ -50,6 +51,12 @@ class WorkerSpec(Protocol):
 
     def start(self, context: WorkerContext) -> Callable[[Any], object]:
         """Prepare the worker, and return the function that does a task. That may raise a Failure."""
+
+
+def expect_many_rows() -> None:
+    """Tune the memory of a worker that holds hundreds of small rows at a time."""
+    bytes(16 << 20)  # once glibc has freed an allocation this large, it keeps the pages of smaller ones for the next rows
+    gc.set_threshold(max(10_000, gc.get_threshold()[0]))  # with Python's 700 objects, the rows would trigger useless collections
 
 
 def prepare_worker(

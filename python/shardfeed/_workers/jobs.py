@@ -5,7 +5,6 @@ cmd/shardfeed/internal/feed/jobs has the protocol.
 
 from __future__ import annotations
 
-import gc
 import os
 import pickle
 from array import array
@@ -26,7 +25,7 @@ from .._imaging.report import Settings, is_enabled
 from .._imaging.runner import NativeRunner
 from .._states import get_states
 from . import generators, passing
-from .context import MUST_EXIT, Status, WorkerContext, prepare_worker
+from .context import MUST_EXIT, Status, WorkerContext, expect_many_rows, prepare_worker
 from .errors import Failure
 from .image_decoder import ImageDecoder
 from .pickled import PickledRows
@@ -41,8 +40,6 @@ from .tokens import Tokens
 
 _ALL_ROWS = -1  # in place of the row that has failed
 _KEPT_FAILURES = 64
-_HEAP = 16 << 20  # bytes
-_YOUNG = 5000  # objects between collections. With Python's 700, each job would trigger useless ones.
 _SEED = seeder("stream")
 _MEMORY_ADVICE = (
     " Each worker has its own memory, and a resume loses it, so the rows can't be repeated, and a filter for duplicates lets some through, "
@@ -83,8 +80,7 @@ class TransformSpec:
 
     def _prepare(self, context: WorkerContext) -> Transformer:
         os.environ.setdefault("TOKENIZERS_PARALLELISM", "false")  # the workers use all cores already
-        bytes(_HEAP)  # once glibc has freed an allocation this large, it keeps the pages of smaller ones for the next job
-        gc.set_threshold(max(_YOUNG, gc.get_threshold()[0]))
+        expect_many_rows()
         transformer = Transformer(self.transforms, context.status, in_loop=False)
         seed = seed_loader_worker(self.seed, self.epoch, self.rank, context.number)
         prepare_worker(context, seed, self.dataset, self.init, transformer.generators, needs_torch=self.tensors)

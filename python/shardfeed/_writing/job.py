@@ -17,6 +17,8 @@ from .program import BLOCK, Conversation, Overtaken, Program
 from .rows import Rows
 from .target import RELEASED_VERSION, VERSION, StatusWatcher, is_url
 
+_PROBE_SECONDS = 0.5  # for which the probes of large blocks may wait
+
 
 def run(path: str, rows: Rows, rows_per_shard: int, part: object, resume: bool, *, span: range | None = None, driven: bool = False) -> int:
     """Write a part to a path that target.check has returned, and return its number of rows.
@@ -94,10 +96,14 @@ class _Attempt:
                             arrow.send(self._expected[stored.used :], shard, program.input, lambda sent: progress.show(stored.used + sent))
                             return len(self._expected)
                         self._send_blocks(stored, progress)
+                    stored.send_probes()
                     program.line({"rows": 0})
                 stored.check_before_join()
                 return stored.rows
             except BaseException as error:
+                if isinstance(error, Exception):  # an interrupt may have cut a block short
+                    with suppress(OSError):
+                        stored.send_probes()
                 if stored.give_up and not self._resume and not isinstance(error, BrokenPipeError):
                     with suppress(OSError):
                         Path(stored.give_up).touch()
@@ -153,6 +159,8 @@ class _StoredPart:
         self.done = False
         self.give_up = ""  # a file that tells an exception from a kill
         self._record: ProbeRecord | None = None  # if progress is kept
+        self._has_new_probes = False
+        self._probes_due = 0.0
         self._warned = False
 
     def check(self, first: int) -> None:
@@ -178,7 +186,9 @@ class _StoredPart:
     def add(self, first: int, block: Block) -> None:
         """Send the block that the source has given from row first on."""
         if self._record is not None and self._record.add(first, block, bool(block.rows and not self.rows), self._source):
-            self._program.line({"probe": self._record.stored()})
+            self._has_new_probes = True
+            if block.used <= BLOCK or time.monotonic() > self._probes_due or not self.rows:  # large blocks come quickly
+                self.send_probes()
         if block.held:
             self._program.send_held(block.held)
         else:
@@ -186,6 +196,13 @@ class _StoredPart:
             self._program.input.flush()  # so that a kill doesn't lose it
         self.rows += block.rows
         self.used += block.used
+
+    def send_probes(self) -> None:
+        """Send the probes, if Go lacks some."""
+        if self._has_new_probes and self._record is not None:
+            self._has_new_probes = False
+            self._probes_due = time.monotonic() + _PROBE_SECONDS
+            self._program.line({"probe": self._record.stored()})
 
     def check_before_join(self) -> None:
         """Check all other parts if this one is the last. Otherwise the program ends without asking."""

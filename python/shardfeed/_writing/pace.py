@@ -13,7 +13,7 @@ from .program import BLOCK
 
 MOST_ROWS = 16 * BLOCK  # as in Go's feed/writescan.go
 _SECONDS = 0.06  # that a worker should need for a large block
-_LEAST_BLOCKS = 32  # so many blocks of a size must fit into the rows that are done
+_LEAST_BLOCKS = 16  # so many blocks of a size must fit into the rows that are done
 _RECENT = 16  # blocks, from which the speed is taken
 
 
