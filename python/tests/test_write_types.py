@@ -272,3 +272,19 @@ def test_a_transform_gets_the_scalars_of_a_series(tmp_path):
     out = written(tmp_path, columns, transform=lambda row: {**row, "not": ~row["ok"], "half": row["n"] and row["n"].astype(float) / 2})
     assert repr(list(Dataset(out))) == repr([{"ok": True, "n": 7, "not": False, "half": 3.5}, {"ok": False, "n": None, "not": True, "half": None}])
     assert arrow_of(out)["n"].type == pa.int32()
+
+
+@pytest.mark.filterwarnings("ignore:rows truncate")
+@pytest.mark.parametrize("open_", [Dataset, Stream])
+def test_moved_times_keep_their_units(tmp_path, open_):
+    kinds = {"ns": pa.timestamp("ns"), "ms": pa.timestamp("ms", "UTC"), "s": pa.duration("s"), "clock": pa.time32("ms")}
+    times = {name: pa.array([1001, 2002], kind) for name, kind in kinds.items()}
+    source = parquet(tmp_path, meta=pa.StructArray.from_arrays(list(times.values()), list(times)), **{name + "_": v for name, v in times.items()})
+
+    def moved(row):
+        meta = row.pop("meta")
+        return {**meta, "nested": row, "changed": {**meta, "new": 1}}
+
+    found = batch(written(tmp_path, open_(source), transform=moved))
+    del found["changed.new"]
+    assert list(found.values()) == [("int64", [1001, 2002])] * 12

@@ -20,6 +20,8 @@ type Origin struct {
 	// integers, one for floats and one unit for times. So a time that it has made takes the declared
 	// unit, and a field the declared type of number, if that changes no value.
 	Declared *Type
+	// StoredTimes says that Python has moved times of the source into the value. They keep their nanoseconds.
+	StoredTimes bool
 
 	isField bool
 }
@@ -403,7 +405,7 @@ func timeType(kind Kind, body []byte, from Origin) Type {
 	hasUnit := from.declares(kind) || from.declares(Number) && from.Declared.Unit > 0 // batches have times as numbers
 	if from.isUntyped() && hasUnit && fitsUnit(count, unit, from.Declared.Unit) {
 		t.Unit = from.Declared.Unit
-	} else if from.Facts&Made != 0 && unit < time.Microsecond { // of pandas
+	} else if from.Facts&Made != 0 && unit < time.Microsecond && !from.StoredTimes { // of pandas
 		t.Unit = time.Microsecond
 		t.Facts |= Inexact
 	}

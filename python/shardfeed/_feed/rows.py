@@ -18,7 +18,7 @@ import numpy
 from .._batches.stored import StoredList
 from .._options import images as image_options
 from .._options.warning import warn
-from . import lazy_images, originals
+from . import lazy_images, originals, stored_times
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 
@@ -81,7 +81,7 @@ def all_good(payload: _Payload, make_image: lazy_images.MakeImage = lazy_images.
 
 def held(payload: bytearray, image: Callable[..., Any]) -> Sequence[dict[str, Any]]:
     """Return the rows of a write's payload, as a list if all are good. image is HeldFiles.image."""
-    rows = _HeldRows(payload, _Unpickler)
+    rows = _HeldRows(payload, _HeldUnpickler)
     rows.held_image = image
     load = rows.loader(0)
     try:
@@ -158,6 +158,7 @@ class _HeldRows(_Rows):
 
     def _reader(self, first: int, end: int) -> _Unpickler:
         reader = super()._reader(first, end)
+        assert isinstance(reader, _HeldUnpickler)
         reader.held_image = self.held_image
         return reader
 
@@ -189,7 +190,6 @@ class _Unpickler(pickle.Unpickler):
 
     payload: memoryview
     make_image: lazy_images.MakeImage
-    held_image: Callable[..., Any]
 
     def find_class(self, module: str, name: str) -> NoReturn:
         raise pickle.UnpicklingError(f"a row can't contain {module}.{name}")
@@ -200,14 +200,26 @@ class _Unpickler(pickle.Unpickler):
             return self.make_image(self.payload[first[0] : first[1]], *others)
         if kind == "unchecked":
             return self.make_image(first, *others)
-        if kind == "held":
-            return self.held_image(first, *others)
         if kind in ("pixels", "file", "original", "released", "remembered", "undecoded", "array"):
             first = self.payload[first[0] : first[1]]
         try:
             return _OBJECTS[kind](first, *others)
         except OverflowError:
             raise OSError(f"the {kind} {first} is beyond the range of Python's: choose other columns") from None
+
+
+class _HeldUnpickler(_Unpickler):
+    """Reads the rows of a write."""
+
+    held_image: Callable[..., Any]
+
+    def persistent_load(self, pid: Any) -> Any:
+        if pid[0] == "held":
+            return self.held_image(*pid[1:])
+        value = super().persistent_load(pid)
+        if pid[0] in ("timestamp", "time", "duration"):
+            stored_times.note(value, pid[1], pid[2])
+        return value
 
 
 class _Skimmer(_Unpickler):

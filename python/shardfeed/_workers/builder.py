@@ -7,7 +7,7 @@ import numbers
 import sys
 import weakref
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
 from time import perf_counter
@@ -20,6 +20,7 @@ from .._data.blame import as_exception, is_bad_row
 from .._data.holdout import Holdout
 from .._data.source import Source
 from .._deferred import Recorder
+from .._feed import stored_times
 from .._feed.held import HeldFiles, HeldRows
 from .._feed.rows import decode, held
 from .._hints import Collated, Index, Sample, Transform, UserDataset, WorkerInit
@@ -148,7 +149,7 @@ class BatchBuilder:
         self._watch.begin_batch(len(rows))
         self._runner.note_batch(step.epoch, step.number)
         try:
-            with self._recorder.batch(len(rows)):
+            with self._recorder.batch(len(rows)), stored_times.remembering() if self._holds else nullcontext():
                 batch = self._batch(step, rows)
             origins = self._origins(rows)
         except _NeedsAllowed:

@@ -8,12 +8,12 @@ The way of a row
 ----------------
 
 write (write.py) checks the destination (target.py), and wraps the data in Rows (rows.py), which can produce any range of
-the source's rows. sources.py has a class for each kind of data: files, arrays, tables, lists, map-style Datasets and
+the source's rows. There is a Source (source.py) for each kind of data: files, arrays, tables, lists, map-style Datasets and
 other iterables. If files have to be read or the user's code has to run, Rows uses a Loader and its workers, through
 _loading/stepper.py.
 
 A worker calls the transform, and marks each value of the result that is still the source's (_workers/copies.py). The
-Loader's collator is an Encoder (blocks.py), which turns the results into a block. A block has pieces for each key
+Loader's collator is an Encoder (encoder.py), which turns the results into a block. A block has pieces for each key
 (pieces.py): a column of the source, or values of one type that Python has made. values.py converts numbers, images.py
 images, and tagged.py nested values. A block comes from 64 rows of the source, or from more rows of files if they are
 quick (pace.py). job.run (job.py) sends the blocks to Go in order.

@@ -12,7 +12,7 @@ import pyarrow  # type: ignore[import-untyped, unused-ignore]
 from pyarrow import types
 
 from .._data.huggingface import formatted
-from .blocks import Block, encode
+from .block import Block, encode
 
 BLOCK_BYTES = 8 << 20
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from .._options.checks import integer
-from .blocks import Block
+from .block import Block
 from .iterable import NO_END
 from .probes import ProbeRecord, check_other_parts, check_own, warn_of, warn_of_memory
 from .program import BLOCK, Conversation, Overtaken, Program

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 import numpy
 
 from .._batches.stored import Code, ConvertedCode
+from .._feed import stored_times
 from .._feed.originals import is_image
 from .._hints import Array
 from .._workers.copies import Copy
@@ -173,6 +174,7 @@ class _Divider(NamedTuple):
 
     def _tagged(self, values: Sequence[Any], indices: Sequence[int]) -> Iterator[_Group]:
         own = [values[i] for i in indices]
+        finds = stored_times.finds()
         with tagged.images_by(self.image_file):
             try:
                 texts = tagged.dumps_each(tagged.each_to_plain(own))
@@ -181,7 +183,9 @@ class _Divider(NamedTuple):
                     texts = _each(lambda value: tagged.dumps(tagged.to_plain(value)), own)
                 except RowError as error:
                     raise RowError(indices[error.row], error.problem) from None
-        yield _of_bytes("tagged", texts)[0], indices
+        piece, _ = _of_bytes("tagged", texts)
+        piece.about["stored_times"] = stored_times.finds() > finds
+        yield piece, indices
 
     def _lists(self, values: Sequence[Any]) -> Iterator[_Group]:
         found = _each(self._array_of_list, values)

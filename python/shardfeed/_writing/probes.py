@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from .._options.warning import warn
-from .blocks import Block
+from .block import Block
 from .fingerprint import spread
 from .program import BLOCK
 from .rows import Rows, TransformMemory

@@ -19,13 +19,16 @@ from .._options.warning import warn
 from .._workers.results import WriteTransforms
 from .._workers.stateful import Finding
 from . import fingerprint, without_loader
-from .blocks import Block, Encoder
+from .block import Block
 from .digest import CodeDigest, DataDigest
+from .encoder import Encoder
+from .file_sources import CountedFiles, UncountedFiles
 from .held import FeedProgram
 from .images import LOSSLESS, ImageFormat
 from .pace import MOST_ROWS, Pace
 from .program import BLOCK, Conversation, Program
-from .sources import CountedFiles, Excerpt, SourceOptions, UncountedFiles, source_of
+from .source import Excerpt, SourceOptions
+from .sources import source_of
 from .transforms import ResultEncoder, users_code
 from .values import RowError
 

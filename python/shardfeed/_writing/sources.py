@@ -1,4 +1,4 @@
-"""The kinds of data that write takes. Each says how its rows are read, and what identifies them."""
+"""The kinds of data that write takes, besides files (file_sources.py). Each says how its rows are read, and what identifies them."""
 
 from __future__ import annotations
 
@@ -9,59 +9,31 @@ import sys
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence, Sized
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Any, NamedTuple
-
-import numpy
+from typing import TYPE_CHECKING, Any
 
 from .._batches.step import Step
 from .._data.dataset import Dataset, concat, is_plain
-from .._data.files import Files
 from .._data.stream import Stream
-from .._feed.calls import ColumnInfo
 from .._loading.loader import Loader
 from .._loading.stepper import Stepper
-from .._options.reading import config_of
-from .._workers.copies import Tracking, source_row
-from .._workers.copying import copy_row
+from .._workers.copies import source_row
 from . import fingerprint, image_sources, series
 from .division import Division, divide, files_of_stream
-from .held import HeldScan
+from .file_sources import CountedFiles, UncountedFiles
 from .images import for_pickle
 from .iterable import SequentialRows
 from .program import BLOCK
 from .scanning import FileShare
+from .source import Blocks, Excerpt, Indexed, Source, SourceOptions, has_columns, is_array
 from .values import is_arrow
 
 if TYPE_CHECKING:
     import datasets
     import pyarrow
 
-    from .arrow import ArrowSource
 
-Blocks = Iterator[tuple[range, list[Any]]]  # some rows at a time, with their numbers
 
 _TABLE_FILE = re.compile(r"[^\n?]*\.(csv|tsv|json|jsonl|ndjson|parquet|arrow|feather|tar|tfrecords?)(\.(gz|zst|bz2))?(\?.*)?", re.IGNORECASE)
-
-
-class SourceOptions(NamedTuple):
-    """The arguments of write that decide how its data is read."""
-
-    names: Sequence[str] | None
-    transform: object
-    seed: int | None
-    keeps_progress: bool  # whether it has parts, resume or a transform
-    is_batched: bool
-    is_released: bool  # see target.Target
-
-
-class Excerpt(NamedTuple):
-    """The rows of a source from some row on, as data of the same kind. An executor's task gets only these."""
-
-    data: Any
-    first: int
-
-    def __reduce__(self) -> tuple[object, ...]:
-        return Excerpt, (for_pickle(self.data), self.first)
 
 
 def source_of(data: object, options: SourceOptions) -> Source:
@@ -117,7 +89,7 @@ def _of_kind(data: Any, options: SourceOptions) -> Source:
         return UncountedFiles(data.share(range(len(data))), data, options)
     if isinstance(data, FileShare):
         return UncountedFiles(data, None, options)
-    if _has_columns(data):
+    if has_columns(data):
         return Arrays(data, options)
     if is_arrow(data) or _is_of_datasets(data):
         _refuse_names(options)
@@ -130,164 +102,10 @@ def _of_kind(data: Any, options: SourceOptions) -> Source:
         if _has_getitem(data):
             return MapStyle(data, data if options.is_released else image_sources.map_style(data), length)
         if hasattr(data, "__getitems__"):
-            return MapStyle(data, _Indexed(partial(_row_of_batch, data), length), length)
+            return MapStyle(data, Indexed(partial(_row_of_batch, data), length), length)
     if isinstance(data, Iterable):
         return Iterated(data if options.is_released else image_sources.iterable(data), data, length)
     raise TypeError(f"can't write a {type(data).__name__}: give a Dataset, an iterable of dicts or tuples, a dict of arrays, or a table")
-
-
-class Source:
-    """The data of a write. indexed is what a Loader reads it through."""
-
-    is_files = False  # whether Go reads it
-    in_memory = False  # whether it holds its rows
-    has_code = False  # whether the user's code may compute its rows
-    may_hold_file = False  # whether it may have an open file, which workers would share
-    changes_images = False  # see Tracking
-    first = 0  # the rows before an excerpt
-    skip_bad = 0  # how often the transform may fail
-    iterable: Any = None  # reads the rows if that can only be done in sequence
-    copied: ArrowSource | None = None  # has the values that Go can copy, unless Go reads them itself
-    arrow: Any = None  # the data, if Go can copy all of it, so that it needn't become rows
-    arrays: dict[Any, Any] | None = None  # the columns, if they needn't become rows
-
-    def __init__(self, data: Any, indexed: Any, length: int | None) -> None:
-        self.data, self.indexed, self.length = data, indexed, length
-        self.options: dict[str, str] = {}  # of files, for the plan
-        self.stored: list[ColumnInfo] = []  # the columns of files
-        self.classes: dict[str, list[str]] = {}  # of files
-
-    def begin_at(self, first: int) -> None:
-        """Number the rows from first on."""
-        self.first = first
-        self.length = first + (self.length or 0)
-        self.indexed = _Indexed(partial(_row_after, self.indexed, first), self.length)
-
-    def tracking(self) -> Tracking:
-        """Return what the workers need to find the values that a transform passes on."""
-        types = {column["name"]: column["type"] for column in self.stored if column["kind"] == "number" and not column.get("shape")}
-        classes = {name: types[name] for name in self.classes if name in types}
-        if self.copied is not None:
-            return Tracking(classes, _small(self.copied.types), set(self.copied.names), self.changes_images)
-        booleans = {column["name"]: "bool" for column in self.stored if column["kind"] == "bool"}
-        return Tracking(classes, _small({**types, **booleans}), None, self.changes_images)
-
-    def sample(self) -> object:
-        """Return what identifies the data in the plan."""
-        return self.data
-
-    def stamp(self) -> str | None:
-        """Return a hash that changes if a file is replaced or touched, or None if there are no files."""
-        return None
-
-    def head(self) -> Sequence[object]:
-        """Return the first rows, if they may be the names of files."""
-        return ()
-
-    def excerpt(self, span: range) -> Excerpt:
-        """Return the data for a task, which reads only these rows."""
-        if not self.in_memory or self.has_code:
-            return Excerpt(self.data, 0)
-        span = range(self.length or 0)[span.start : span.stop]
-        if isinstance(self.data, dict):
-            return Excerpt({name: _slice(values, span) for name, values in self.data.items()}, span.start)
-        if isinstance(self.data, tuple) and _has_columns(self.data):
-            return Excerpt(tuple(_slice(values, span) for values in self.data), span.start)
-        return Excerpt(_slice(self.data, span), span.start)
-
-    def read(self, spans: Sequence[range]) -> Blocks | None:
-        """Return the rows of some ranges, or None if that takes a Loader."""
-        return None
-
-    def steps(self, span: range, stepper: Stepper, size: Callable[[], int]) -> Generator[Step, None, None]:
-        """Yield the steps in which a Loader reads a range. Steps of files may have up to size() rows, and others have 64."""
-        return stepper.steps(span, size if self.is_files else lambda: BLOCK)
-
-    def numbers(self, step: Step) -> Sequence[int]:
-        """Return the rows of a step as errors name them."""
-        return step.positions[: len(step.samples)]
-
-    def undecodable(self) -> int:
-        """Return how many rows skip_bad has left out before they got a number."""
-        return 0
-
-    def close(self) -> None:
-        """Let go of an iterable."""
-        if self.iterable is not None:
-            self.iterable.close()
-
-
-class CountedFiles(Source):
-    """A shardfeed.Dataset. Call learn first."""
-
-    is_files = True
-
-    def __init__(self, data: Dataset) -> None:
-        super().__init__(data, data, len(data))
-
-    def learn(self, stepper: Stepper) -> None:
-        """Take what the Loader has found out about the files."""
-        if stepper.table["buckets"]:
-            raise ValueError("write stores rows, and this Dataset has buckets of rows: write it before bucket")
-        self._stepper = stepper
-        self.options = {f"the source's option {name}": repr(value) for name, value in stepper.options.items()}
-        self.skip_bad = stepper.skip_bad
-        self.changes_images = _changes_images(self.data._files)
-        self.stored, self.classes = stepper.table["stored"], self.data.categories
-
-    def sample(self) -> object:
-        return self._stepper.table["version"], self._stepper.table["order"]
-
-    def stamp(self) -> str:
-        return self._stepper.stamp()
-
-
-class UncountedFiles(Source):
-    """Files that are read from first row to last: all of a division, or the share of a task, which has no division."""
-
-    is_files = True
-
-    def __init__(self, share: FileShare, division: Division | None, options: SourceOptions) -> None:
-        super().__init__(share, _HeldRows(), None)
-        self._division = division
-        self._is_batched = options.is_batched
-        self.iterable = HeldScan(share)
-        if options.is_released:
-            from .released import scanning
-
-            self.indexed = scanning.SentRows()
-            self.iterable = SequentialRows(scanning.ShareRows(share), None)
-        self.changes_images = any(_changes_images(group.files) for group in share.groups)
-        self.skip_bad = share.skip_bad
-        self.stored, self.classes = share.columns.stored, share.columns.classes
-        if division is not None:
-            self.options = {"the division of the source": "by file"}
-            for number, reading in enumerate(division.options):
-                self.options.update({f"source {number}'s option {name}": repr(value) for name, value in reading.items()})
-
-    def sample(self) -> object:
-        return self._division and self._division.version
-
-    def stamp(self) -> str | None:
-        return None if self._division is None else self._division.stamp
-
-    def steps(self, span: range, stepper: Stepper, size: Callable[[], int]) -> Generator[Step, None, None]:
-        if isinstance(self.iterable, HeldScan):
-            for number, held in enumerate(self.iterable.read(span, stepper.calls(), size)):
-                yield Step(0, number, held, 0, False, held.rows)
-            return
-        from .released.scanning import within_files
-
-        blocks = (rows for _, rows in self.iterable.read(span))
-        for number, rows in enumerate(within_files(blocks) if self._is_batched else blocks):
-            yield Step(0, number, rows, 0, False, list(map(int, rows)))
-
-    def numbers(self, step: Step) -> Sequence[int]:
-        numbers: Sequence[int] = step.samples
-        return numbers
-
-    def undecodable(self) -> int:
-        return int(self.data.bad)
 
 
 class Arrays(Source):
@@ -311,7 +129,7 @@ class Arrays(Source):
         by_row = columns
         if not options.is_released:
             by_row, columns = series.by_row(columns), series.plain(columns)
-        self.indexed = _Indexed(partial(_row_of_arrays, by_row, type(data) if isinstance(data, (dict, tuple)) else None), length)
+        self.indexed = Indexed(partial(_row_of_arrays, by_row, type(data) if isinstance(data, (dict, tuple)) else None), length)
         if options.transform is None and not (options.names and len(options.names) != len(columns)):  # or a row shows the mistake
             names = options.names or (columns if options.is_released else map(str, columns))
             self.arrays = columns = dict(zip(names, columns.values()))
@@ -322,10 +140,10 @@ class Arrays(Source):
             from .arrow import ArrowSource
 
             self.copied = ArrowSource(pyarrow.table(in_arrow), options.transform is not None)
-            self.indexed = _Indexed(partial(_tracked_row, self.indexed.__getitem__), length)
+            self.indexed = Indexed(partial(_tracked_row, self.indexed.__getitem__), length)
 
     def head(self) -> Sequence[object]:
-        return list(islice(self.data, BLOCK)) if _is_array(self.data) and len(self.data.shape) == 1 else ()
+        return list(islice(self.data, BLOCK)) if is_array(self.data) and len(self.data.shape) == 1 else ()
 
 
 class _ArrowRows(Source):
@@ -336,7 +154,7 @@ class _ArrowRows(Source):
         self.classes = dict.fromkeys(types, [])  # Go finds their names in the schema
 
     def _read_as_released(self, rows: Any) -> None:
-        self.indexed = _Indexed(rows, self.length or 0)
+        self.indexed = Indexed(rows, self.length or 0)
         self.stored, self.classes = rows.stored, rows.classes
 
 
@@ -353,7 +171,7 @@ class ArrowTable(_ArrowRows):
 
         table = pyarrow.table(data)
         get: Any = partial(_row_of_table, table)
-        super().__init__(table, _Indexed(partial(_tracked_row, get), len(table), is_fresh=True), len(table))
+        super().__init__(table, Indexed(partial(_tracked_row, get), len(table), is_fresh=True), len(table))
         self.arrow = table if options.transform is None else None
         if options.is_released:
             from .released.arrow_rows import of_table
@@ -377,7 +195,7 @@ class HuggingFace(_ArrowRows):
         from .._data.huggingface import formatted
         from . import arrow, arrow_rows
 
-        super().__init__(data, _Indexed(data.__getitem__, len(data)), len(data))
+        super().__init__(data, Indexed(data.__getitem__, len(data)), len(data))
         self.arrow = data if options.transform is None and is_arrow(data) else None
         if options.is_released:
             from .released.arrow_rows import of_dataset
@@ -392,7 +210,7 @@ class HuggingFace(_ArrowRows):
         if self.changes_images or self.arrow is None:
             self.arrow = None
             rows = arrow_rows.DatasetRows(formatted(data).with_format(None))
-            self.indexed = _Indexed(partial(_tracked_row, rows), len(data), is_fresh=True)
+            self.indexed = Indexed(partial(_tracked_row, rows), len(data), is_fresh=True)
             self.copied.names = [name for name in self.copied.names if not arrow_rows.decodes_sounds(data.features[name])]
             self._has_classes(arrow_rows.classes_of(data.features.arrow_schema))
 
@@ -406,7 +224,7 @@ class Listed(Source):
     in_memory = True
 
     def __init__(self, data: Sequence[object]) -> None:
-        super().__init__(data, _Indexed(data.__getitem__, len(data)), len(data))
+        super().__init__(data, Indexed(data.__getitem__, len(data)), len(data))
         self.has_code = _computes_rows(data)
 
     def head(self) -> Sequence[object]:
@@ -433,7 +251,7 @@ class Iterated(Source):
     iterable: SequentialRows
 
     def __init__(self, rows: Iterable[object], data: object, length: int | None) -> None:
-        super().__init__(data, _Indexed(_SentRow.unpack, 1), length)
+        super().__init__(data, Indexed(_SentRow.unpack, 1), length)
         self.iterable = SequentialRows(rows, length)
 
     def sample(self) -> object:
@@ -448,15 +266,6 @@ class Iterated(Source):
     def steps(self, span: range, stepper: Stepper, size: Callable[[], int]) -> Generator[Step, None, None]:
         for number, (positions, rows) in enumerate(self.iterable.read(span)):
             yield Step(0, number, list(map(_SentRow, positions, rows)), 0, False, positions)
-
-
-def _small(types: Mapping[str, str]) -> set[str]:
-    """Return Tracking.small for columns with these types."""
-    return {name for name, kind in types.items() if re.fullmatch(r"bool|int(8|16|32|64)|uint(8|16|32)", kind)}
-
-
-def _changes_images(files: Files) -> bool:
-    return any("Images" in config_of(each.options) for each in (files, *files.leaves()))
 
 
 def _refuse_names(options: SourceOptions) -> None:
@@ -482,30 +291,8 @@ def _has_getitem(data: object) -> bool:
     return method is not None and method is not getattr(base, "__getitem__", None)
 
 
-def _is_array(data: object) -> bool:
-    return hasattr(type(data), "dtype") and hasattr(data, "shape")
-
-
-def _has_columns(data: object) -> bool:
-    is_tuple_of_arrays = isinstance(data, tuple) and bool(data) and all(map(_is_array, data))
-    return isinstance(data, dict) or _is_array(data) or is_tuple_of_arrays
-
-
 def _is_of_datasets(data: object) -> bool:
     return type(data).__module__ == "datasets.arrow_dataset"
-
-
-def _slice(values: Any, span: range) -> Any:
-    if type(values).__module__.startswith("pyarrow"):  # the pickle of a slice has all rows
-        return values.take(numpy.arange(span.start, span.stop))
-    if isinstance(values, range) or hasattr(values, "dtype"):
-        some = getattr(values, "iloc", values)[span.start : span.stop]
-        return some.detach().clone() if hasattr(some, "detach") else some  # the pickle of a tensor's slice has all rows
-    return [values[row] for row in span]
-
-
-def _row_after(data: Any, first: int, row: int) -> object:
-    return data[row - first]
 
 
 def _row_of_table(table: pyarrow.Table, row: int) -> Any:
@@ -533,33 +320,6 @@ def _row_of_arrays(columns: Mapping[Any, Any], kind: type | None, row: int) -> o
 def _tracked_row(get: Callable[[int], Any], number: int) -> object:
     row = get(number)
     return source_row(row, number) if type(row) is dict else row
-
-
-class _Indexed:
-    """A map-style Dataset. A transform may change its rows, and the source stays the same. is_fresh says that each is made anew."""
-
-    def __init__(self, get: Callable[[Any], object], length: int, is_fresh: bool = False) -> None:
-        self._get, self._length, self._is_fresh = get, length, is_fresh
-
-    def __len__(self) -> int:
-        return self._length
-
-    def __getitem__(self, index: object) -> object:
-        row = self._get(index)
-        return row if self._is_fresh else copy_row(row)
-
-
-class _HeldRows:
-    """The data of a Loader whose steps have HeldRows as their samples."""
-
-    _is_held = True
-    _makes_new_rows = True  # without the user's code, so they need no seeds and no copies
-
-    def __len__(self) -> int:
-        return 1
-
-    def __getitem__(self, index: object) -> object:
-        raise IndexError("the rows come from the Go process")
 
 
 class _SentRow:

@@ -14,6 +14,7 @@ from typing import Any
 
 import numpy
 
+from .._feed import stored_times
 from .._feed.originals import is_image
 
 AS_THEY_ARE = frozenset({str, int, float, bool, type(None)})
@@ -115,7 +116,7 @@ def count_of(value: date | time | timedelta) -> int:
 def _time(value: date | time | timedelta) -> dict[str, object]:
     if value != value:  # noqa: PLR0124
         raise TypeError("it has pandas' NaT: use None")
-    count, unit = count_of(value), 1000
+    count, unit = stored_times.find(value) or (count_of(value), 1000)
     nanoseconds = getattr(value, "nanosecond", 0) or getattr(value, "nanoseconds", 0)  # of pandas
     if nanoseconds:
         count, unit = count * 1000 + nanoseconds, 1

@@ -12,7 +12,8 @@ from .._options.warning import warn
 from .._workers.copies import Copy, MarkedColumns
 from .._workers.passing import call_by_column
 from .._workers.results import BOOLEANS_WARNING, WriteTransform, WriteTransforms, is_boolean
-from .blocks import Block, Put
+from .block import Block
+from .encoder import Put
 from .values import RowError
 
 

@@ -10,7 +10,7 @@ from typing import Any, Union
 from .._workers.copying import copy_row
 from .._workers.errors import Failure
 from .._workers.seeds import like_a_worker, seeder
-from .blocks import Block
+from .block import Block
 from .program import BLOCK
 from .values import RowError
 

@@ -59,6 +59,8 @@ type sentPiece struct {
 	Array bool `json:"array"`
 	// List says that they are lists, even if their numbers have a type.
 	List bool `json:"list"`
+	// StoredTimes says that they have times of the source, with its units.
+	StoredTimes bool `json:"stored_times"`
 	// ClassesOf names the column of the source whose class numbers these are.
 	ClassesOf *string `json:"classes_of"`
 }
@@ -196,6 +198,7 @@ func readNumbers(in io.Reader, n int) ([]int32, error) {
 func readPiece(sent sentPiece, in io.Reader, declared *coltype.Type, all []coltype.Type) (p typed.Piece, err error) {
 	p = typed.Piece{Kind: sent.Kind, IsList: sent.List, IsTensor: !sent.List, Origin: coltype.Origin{Facts: coltype.Made, Declared: declared}}
 	p.Column = batch.Column{Field: batch.Field{Type: sent.Type, Shape: sent.Shape}, Rows: sent.Rows}
+	p.Origin.StoredTimes = sent.StoredTimes
 	if sent.Array {
 		p.Origin.Facts |= coltype.Sized
 	}

@@ -12,7 +12,7 @@ import numpy
 from ..._feed.calls import ColumnInfo
 from ..._workers.passing import Known
 from .. import tagged
-from ..blocks import Block
+from ..block import Block
 from ..images import LOSSLESS
 from ..program import BLOCK
 from ..values import RowError

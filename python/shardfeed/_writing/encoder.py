@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import chain
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 import numpy
 
 from .._workers.copies import MarkedColumns, SourceRow, Tracking, columns_of
+from .block import Block, encode
 from .images import LOSSLESS, ImageFormat, ImageNotes
 from .pieces import Column, Piece, column_of, of_array
 from .program import BLOCK
@@ -23,17 +23,6 @@ if TYPE_CHECKING:
 Put = Callable[[bytes], int]  # gives a block to the process that holds its source, and returns its number there
 
 _ARRAY_BYTES = 4 << 20  # of a block that is made of arrays
-
-
-class Block(NamedTuple):
-    """Some encoded rows: see Go's writing.header."""
-
-    rows: int
-    used: int  # rows of the source
-    data: Any  # an array of bytes, or None if the block is held
-    unhashed: int = 0  # the size of the start of the data, which the hash of a probe doesn't cover
-    held: int = 0  # its number in the process that reads the files
-    images: ImageNotes | None = None
 
 
 class Encoder:
@@ -139,16 +128,6 @@ class Encoder:
             with suppress(TypeError):  # an array of objects or text
                 return Column(str(key), [of_array(numbers(part), array=True)])
         return self._column(key, list(part), notes)
-
-
-def encode(header: dict[str, Any], columns: Sequence[Column] = (), source: bytes = b"") -> Block:
-    """Return a block that has no dropped rows. source is the message with the Arrow data that its columns refer to."""
-    described = [{"name": c.name, "cells": c.cells is not None, "pieces": [piece.about for piece in c.pieces]} for c in columns]
-    parts: list[Any] = [source, json.dumps({**header, "columns": described}).encode(), b"\n"]
-    for column in columns:
-        arrays = [column.cells, *(array for piece in column.pieces for array in piece.arrays)]
-        parts += [array if type(array) is bytes else numpy.ravel(array).view(numpy.uint8) for array in arrays if array is not None]
-    return Block(header["rows"], header["rows"], numpy.frombuffer(b"".join(parts), numpy.uint8), len(source))
 
 
 def _by_key(rows: list[Any], names: Sequence[str] | None) -> tuple[Mapping[Any, Sequence[Any]], bool]:

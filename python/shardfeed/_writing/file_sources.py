@@ -1,0 +1,113 @@
+"""The sources of write that Go reads."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Sequence
+from typing import TYPE_CHECKING
+
+from .._batches.step import Step
+from .._data.dataset import Dataset
+from .._data.files import Files
+from .._loading.stepper import Stepper
+from .._options.reading import config_of
+from .division import Division
+from .held import HeldScan
+from .iterable import SequentialRows
+from .scanning import FileShare
+from .source import Source, SourceOptions
+
+if TYPE_CHECKING:
+
+    pass
+
+
+
+
+class CountedFiles(Source):
+    """A shardfeed.Dataset. Call learn first."""
+
+    is_files = True
+
+    def __init__(self, data: Dataset) -> None:
+        super().__init__(data, data, len(data))
+
+    def learn(self, stepper: Stepper) -> None:
+        """Take what the Loader has found out about the files."""
+        if stepper.table["buckets"]:
+            raise ValueError("write stores rows, and this Dataset has buckets of rows: write it before bucket")
+        self._stepper = stepper
+        self.options = {f"the source's option {name}": repr(value) for name, value in stepper.options.items()}
+        self.skip_bad = stepper.skip_bad
+        self.changes_images = _changes_images(self.data._files)
+        self.stored, self.classes = stepper.table["stored"], self.data.categories
+
+    def sample(self) -> object:
+        return self._stepper.table["version"], self._stepper.table["order"]
+
+    def stamp(self) -> str:
+        return self._stepper.stamp()
+
+
+class UncountedFiles(Source):
+    """Files that are read from first row to last: all of a division, or the share of a task, which has no division."""
+
+    is_files = True
+
+    def __init__(self, share: FileShare, division: Division | None, options: SourceOptions) -> None:
+        super().__init__(share, _HeldRows(), None)
+        self._division = division
+        self._is_batched = options.is_batched
+        self.iterable = HeldScan(share)
+        if options.is_released:
+            from .released import scanning
+
+            self.indexed = scanning.SentRows()
+            self.iterable = SequentialRows(scanning.ShareRows(share), None)
+        self.changes_images = any(_changes_images(group.files) for group in share.groups)
+        self.skip_bad = share.skip_bad
+        self.stored, self.classes = share.columns.stored, share.columns.classes
+        if division is not None:
+            self.options = {"the division of the source": "by file"}
+            for number, reading in enumerate(division.options):
+                self.options.update({f"source {number}'s option {name}": repr(value) for name, value in reading.items()})
+
+    def sample(self) -> object:
+        return self._division and self._division.version
+
+    def stamp(self) -> str | None:
+        return None if self._division is None else self._division.stamp
+
+    def steps(self, span: range, stepper: Stepper, size: Callable[[], int]) -> Generator[Step, None, None]:
+        if isinstance(self.iterable, HeldScan):
+            for number, held in enumerate(self.iterable.read(span, stepper.calls(), size)):
+                yield Step(0, number, held, 0, False, held.rows)
+            return
+        from .released.scanning import within_files
+
+        blocks = (rows for _, rows in self.iterable.read(span))
+        for number, rows in enumerate(within_files(blocks) if self._is_batched else blocks):
+            yield Step(0, number, rows, 0, False, list(map(int, rows)))
+
+    def numbers(self, step: Step) -> Sequence[int]:
+        numbers: Sequence[int] = step.samples
+        return numbers
+
+    def undecodable(self) -> int:
+        return int(self.data.bad)
+
+
+class _HeldRows:
+    """The data of a Loader whose steps have HeldRows as their samples."""
+
+    _is_held = True
+    _makes_new_rows = True  # without the user's code, so they need no seeds and no copies
+
+    def __len__(self) -> int:
+        return 1
+
+    def __getitem__(self, index: object) -> object:
+        raise IndexError("the rows come from the Go process")
+
+
+def _changes_images(files: Files) -> bool:
+    return any("Images" in config_of(each.options) for each in (files, *files.leaves()))
