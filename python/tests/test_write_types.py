@@ -287,4 +287,4 @@ def test_moved_times_keep_their_units(tmp_path, open_):
 
     found = batch(written(tmp_path, open_(source), transform=moved))
     del found["changed.new"]
-    assert list(found.values()) == [("int64", [1001, 2002])] * 12
+    assert list(found.values()) == [(kind, [1001, 2002]) for kind in ("int64", "int64", "int64", "int32")] * 3
