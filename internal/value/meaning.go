@@ -28,6 +28,7 @@ type Meaning struct {
 	Optional bool `json:"optional,omitempty"` // rows lack this field of a struct where it is null
 	AsJSON   bool `json:"as_json,omitempty"`  // batches have it as one column of tagged JSON
 	AsBytes  bool `json:"as_bytes,omitempty"` // batches have only the bytes of this struct of bytes and a path
+	AsCount  bool `json:"as_count,omitempty"` // JSON in batches has its durations as numbers, as that of Parquet does
 	Hidden   bool `json:"hidden,omitempty"`   // batches don't have it
 
 	// Unit is set if its integers count times. It is for batches: rows have the exact column.

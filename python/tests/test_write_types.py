@@ -288,3 +288,11 @@ def test_moved_times_keep_their_units(tmp_path, open_):
     found = batch(written(tmp_path, open_(source), transform=moved))
     del found["changed.new"]
     assert list(found.values()) == [(kind, [1001, 2002]) for kind in ("int64", "int64", "int64", "int32")] * 3
+
+
+def test_durations_within_json_keep_their_form(tmp_path):
+    kind = pa.duration("s")
+    source = parquet(tmp_path, map=pa.array([[("a", 5)], []], pa.map_(pa.string(), kind)), lists=pa.array([[[1], [2, 3]], []], pa.list_(pa.list_(kind))))
+    out = written(tmp_path, source)
+    write(tmp_path / "again", out, num_workers=0)
+    assert batch(tmp_path / "again") == batch(out) == batch(source)

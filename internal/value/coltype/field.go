@@ -202,6 +202,8 @@ func (r *rules) field(t *Type, at place) Field {
 		r.fields(&f, t, at)
 	}
 	r.isInexact = r.isInexact || t.Has(Inexact) && !(at.isPlain && t.Has(Tensor|Fixed)) || at.inTensor && t.Has(Widened)
+	hasCounts := slices.ContainsFunc(f.Of, func(inner Field) bool { return inner.Meaning.AsCount }) // Arrow's reader drops the meanings in maps
+	f.Meaning.AsCount = hasCounts || f.Kind == Duration && t.Has(AsCount) && at.inList
 	r.isRounded = r.isRounded || t.Has(Rounded)
 	if at.origin&FromJSON != 0 && !at.isKey {
 		f.Meaning.Nulls = value.NullsStay

@@ -83,6 +83,7 @@ const (
 	Hidden                     // they don't have it
 	Index                      // it is the index of a pandas DataFrame
 	Guessed                    // the declared type is known only from the columns of batches
+	AsCount                    // it is a duration that JSON in its source's batches has as a number
 )
 
 // Varies is the Size of lists or bytes that differ in length.
@@ -311,7 +312,7 @@ func (t *Type) Complete(declared *Type) {
 		t.Facts |= facts
 		return
 	}
-	t.Facts |= declared.Facts & (Made | FromJSON | AsJSON | AsBytes | Index | Mixed)
+	t.Facts |= declared.Facts & (Made | FromJSON | AsJSON | AsBytes | AsCount | Index | Mixed)
 	if t.Kind != declared.Kind {
 		return
 	}

@@ -22,6 +22,8 @@ type flatColumn struct {
 	format.Column       // without rows; the length of lists in lists is 0 if it is unknown
 	path          []int // of a column of the record, and then of fields in structs
 
+	asCounts bool // see value.Meaning.AsCount
+
 	encoder *encoder // of a column of the kind Value
 	key     *key     // instead of encoder, if our shards have stored it
 	within  []string // if the column has a part of that key as JSON: the names of the fields down to it
@@ -79,7 +81,7 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 			}
 			return nil
 		}
-		c := flatColumn{path: path, whole: n.Whole.Keeps(schema.Field(path[0]).Name)}
+		c := flatColumn{path: path, asCounts: m.AsCount, whole: n.Whole.Keeps(schema.Field(path[0]).Name)}
 		c.Name, c.Classes, c.Photo = name, h.Classes, hints.Meanings()[name].Photo
 		c.setType(field, h)
 		if c.Unit == 0 && c.Kind == ipcfile.Number {
@@ -127,7 +129,9 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 func itemMeaning(field arrow.Field) value.Meaning {
 	m := meaningOf(field)
 	if list, ok := field.Type.(arrow.ListLikeType); ok {
-		m.AsBytes = itemMeaning(list.ElemField()).AsBytes
+		item := itemMeaning(list.ElemField())
+		m.AsBytes = item.AsBytes
+		m.AsCount = m.AsCount || item.AsCount
 	}
 	return m
 }
@@ -273,7 +277,7 @@ func (f *flatColumn) read(columns []arrow.Array) (format.Column, error) {
 		null = addNulls(nil, columns[f.path[0]])
 	}
 	if _, kind := valueType(a.DataType()); f.Kind == ipcfile.JSON && kind != ipcfile.Text {
-		return asJSON(c, a, null)
+		return asJSON(c, a, null, f.asCounts)
 	}
 	if f.Kind != ipcfile.Number && f.Kind != ipcfile.Bool || f.Shape == nil {
 		return readValues(c, a, null)
@@ -292,7 +296,7 @@ func (f *flatColumn) read(columns []arrow.Array) (format.Column, error) {
 			return c, err
 		}
 		if items == nil {
-			return asJSON(c, a, null)
+			return asJSON(c, a, null, f.asCounts)
 		}
 		at = addNulls(nil, items)
 	}

@@ -59,6 +59,9 @@ func (e *encoder) declared() coltype.Type {
 	case *arrow.MapType:
 		t.Kind = coltype.Map
 		t.Of = []coltype.Type{e.below[0].below[0].declared(), e.below[0].below[1].declared()}
+		for i := range t.Of {
+			t.Of[i].Facts |= t.Facts & coltype.AsCount
+		}
 		return t
 	}
 	if fixed, ok := stripped(e.written.Type).(*arrow.FixedSizeListType); ok && !e.meaning.Varies {
@@ -98,6 +101,9 @@ func (e *encoder) facts() (facts coltype.Facts) {
 	}
 	if m.AsBytes {
 		facts |= coltype.AsBytes
+	}
+	if m.AsCount {
+		facts |= coltype.AsCount
 	}
 	if m.Hidden {
 		facts |= coltype.Hidden

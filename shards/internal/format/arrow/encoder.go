@@ -53,10 +53,12 @@ func stripped(t arrow.DataType) arrow.DataType {
 // field before it was written to Parquet, which loses some of it, or else the same.
 func newEncoder(f *ipcfile.File, path string, field, writtenField arrow.Field) (*encoder, error) {
 	typ, written := stripped(field.Type), stripped(writtenField.Type)
-	if typ.ID() == arrow.INT64 && written.ID() == arrow.DURATION {
+	isCount := typ.ID() == arrow.INT64 && written.ID() == arrow.DURATION
+	if isCount {
 		typ = written
 	}
 	e := &encoder{name: field.Name, mapped: f.Data != nil, stored: typ, written: writtenField, meaning: meaningOf(writtenField)}
+	e.meaning.AsCount = e.meaning.AsCount || isCount
 	e.setType(typ)
 	if t, ok := written.(*arrow.TimestampType); ok {
 		e.zone = t.TimeZone

@@ -193,7 +193,7 @@ func readWords(c format.Column, from arrow.Array, index func(i int) int) (format
 }
 
 // asJSON sets the values of a column to JSON.
-func asJSON(c format.Column, a arrow.Array, null []bool) (format.Column, error) {
+func asJSON(c format.Column, a arrow.Array, null []bool, asCounts bool) (format.Column, error) {
 	c.Type = batch.Uint8
 	c.Kind = ipcfile.JSON
 	c.Shape = format.Ragged
@@ -202,7 +202,7 @@ func asJSON(c format.Column, a arrow.Array, null []bool) (format.Column, error) 
 	for i := range c.Rows {
 		if null == nil || !null[i] {
 			begin := text.Len()
-			if err := writeJSON(&text, a, i); err != nil {
+			if err := writeJSON(&text, a, i, asCounts); err != nil {
 				return c, &format.RowError{Row: i, Err: fmt.Errorf("column %q: %w", c.Name, err)}
 			}
 			if string(text.Bytes()[begin:]) == "null" { // of a union
@@ -220,24 +220,24 @@ func asJSON(c format.Column, a arrow.Array, null []bool) (format.Column, error) 
 }
 
 // writeJSON writes value i of an array. Maps become lists of keys and values, times and
-// durations become text, and bytes become base64.
-func writeJSON(to *bytes.Buffer, a arrow.Array, i int) error {
+// durations become text, and bytes become base64. With asCounts, durations become numbers.
+func writeJSON(to *bytes.Buffer, a arrow.Array, i int, asCounts bool) error {
 	if to.Len() > format.MaxBlockBytes/16 { // a malicious file has lists of a billion nulls
 		return fmt.Errorf("as JSON, some rows have more than %d bytes", format.MaxBlockBytes/16)
 	}
 	switch a := a.(type) {
 	case arrays.ExtensionArray:
-		return writeJSON(to, a.Storage(), i)
+		return writeJSON(to, a.Storage(), i, asCounts)
 	case *arrays.Dictionary:
 		if a.IsValid(i) {
-			return writeJSON(to, a.Dictionary(), a.GetValueIndex(i))
+			return writeJSON(to, a.Dictionary(), a.GetValueIndex(i), asCounts)
 		}
 	case *arrays.RunEndEncoded:
-		return writeJSON(to, a.Values(), a.GetPhysicalIndex(i))
+		return writeJSON(to, a.Values(), a.GetPhysicalIndex(i), asCounts)
 	case *arrays.SparseUnion:
-		return writeJSON(to, a.Field(a.ChildID(i)), i)
+		return writeJSON(to, a.Field(a.ChildID(i)), i, asCounts)
 	case *arrays.DenseUnion:
-		return writeJSON(to, a.Field(a.ChildID(i)), int(a.ValueOffset(i)))
+		return writeJSON(to, a.Field(a.ChildID(i)), int(a.ValueOffset(i)), asCounts)
 	case *arrays.Struct:
 		if a.IsNull(i) {
 			break
@@ -251,7 +251,7 @@ func writeJSON(to *bytes.Buffer, a arrow.Array, i int) error {
 				return err
 			}
 			to.WriteByte(':')
-			if err := writeJSON(to, a.Field(k), i); err != nil {
+			if err := writeJSON(to, a.Field(k), i, asCounts); err != nil {
 				return err
 			}
 		}
@@ -270,12 +270,17 @@ func writeJSON(to *bytes.Buffer, a arrow.Array, i int) error {
 			if k > begin {
 				to.WriteByte(',')
 			}
-			if err := writeJSON(to, a.ListValues(), int(k)); err != nil {
+			if err := writeJSON(to, a.ListValues(), int(k), asCounts); err != nil {
 				return err
 			}
 		}
 		to.WriteByte(']')
 		return nil
+	case *arrays.Duration:
+		if asCounts && a.IsValid(i) {
+			return writeValue(to, int64(a.Value(i)))
+		}
+		return writeValue(to, a.GetOneForMarshal(i))
 	case *arrays.Decimal128:
 		if a.IsValid(i) {
 			digits, scale := a.Value(i).BigInt(), a.DataType().(*arrow.Decimal128Type).Scale
