@@ -234,7 +234,10 @@ def test_pack_keeps_the_documents_of_token_files_whole(tmp_path):
     assert batch["cu_seq_lens_q"].tolist() == [0, 1500, 1502, 2048]
     with pytest.warns(UserWarning, match="set tokens to 2048"):
         documents.select([0, 1]).pack(2048)
-    shardfeed.write(tmp_path / "bytes", [{"input_ids": np.ones(n, "uint8")} for n in (1, 2)], num_workers=0)
+    shardfeed.write(tmp_path / "small", [{"input_ids": np.ones(n, "uint8")} for n in (1, 2)], num_workers=0)
+    [batch] = Loader(Dataset(tmp_path / "small").pack(4), as_="numpy")
+    assert batch["input_ids"].tolist() == [[1, 1, 1, 0]]
+    shardfeed.write(tmp_path / "bytes", [{"input_ids": b"a" * n} for n in (1, 2)], num_workers=0)
     with pytest.raises(ValueError, match="uint16 or wider"):
         Dataset(tmp_path / "bytes").pack(4)
 

@@ -100,8 +100,10 @@ def rows_of(path):
 def batch_of(path, format, command):
     columns = json.loads(subprocess.check_output([command, "inspect", "--json", path]))["columns"]
     lists = [c["name"] for c in columns if c.get("shape", [0])[:1] == [-1] and c["type"] not in ("string", "binary", "image", "json")]
-    size = 4 if any(c["type"] == "image" for c in columns) else None
-    with Loader(path, ROWS, shuffle=False, as_="numpy", fill=0, pad=dict.fromkeys(lists), image_size=size) as loader:
+    lacks_image = [c["name"] for c in columns if c["type"] == "image" and c.get("nulls")]  # which no batch can have
+    names = [c["name"] for c in columns if c["name"] not in lacks_image] if lacks_image else None
+    size = 4 if any(c["type"] == "image" and not c.get("nulls") for c in columns) else None
+    with Loader(path, ROWS, shuffle=False, as_="numpy", fill=0, pad=dict.fromkeys(lists), image_size=size, columns=names) as loader:
         batch = dict(sorted(next(iter(loader)).items()))  # in JSON, the first value that isn't null decides a column's place
     if format == "jsonl":  # its batches may have 1 for 1.0 within JSON
         batch.update({name: json.loads(json.dumps(values), parse_int=float) for name, values in batch.items() if type(values) is list})

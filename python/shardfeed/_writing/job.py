@@ -7,6 +7,7 @@ import time
 from contextlib import closing, suppress
 from datetime import timedelta
 from pathlib import Path
+from time import perf_counter
 from typing import Any
 
 from .._options.checks import integer
@@ -187,7 +188,7 @@ class _StoredPart:
         """Send the block that the source has given from row first on."""
         if self._record is not None and self._record.add(first, block, bool(block.rows and not self.rows), self._source):
             self._has_new_probes = True
-            if block.used <= BLOCK or time.monotonic() > self._probes_due or not self.rows:  # large blocks come quickly
+            if block.used <= BLOCK or perf_counter() > self._probes_due or not self.rows:  # large blocks come quickly
                 self.send_probes()
         if block.held:
             self._program.send_held(block.held)
@@ -201,7 +202,7 @@ class _StoredPart:
         """Send the probes, if Go lacks some."""
         if self._has_new_probes and self._record is not None:
             self._has_new_probes = False
-            self._probes_due = time.monotonic() + _PROBE_SECONDS
+            self._probes_due = perf_counter() + _PROBE_SECONDS
             self._program.line({"probe": self._record.stored()})
 
     def check_before_join(self) -> None:
