@@ -79,7 +79,9 @@ func TestLaunchers(t *testing.T) {
 		start func(t *testing.T) (script string, env []string)
 	}{
 		{"torchrun", "RANK", func(t *testing.T) (script string, env []string) {
-			return clusterExample(t, "torchrun.sh", "torchrun --nnodes 2 --nproc-per-node 8", torchrun(t)+" --nnodes 1 --nproc-per-node 2 --local-addr 127.0.0.1", "node0:29400", freeport.Addr(t)), nil
+			// If torchrun looks just after the kill, it ends rank 0 before that has named rank 1. So it looks rarely.
+			const options = " --nnodes 1 --nproc-per-node 2 --local-addr 127.0.0.1 --monitor-interval 3"
+			return clusterExample(t, "torchrun.sh", "torchrun --nnodes 2 --nproc-per-node 8", torchrun(t)+options, "node0:29400", freeport.Addr(t)), nil
 		}},
 		{"OpenMPI", "OMPI_COMM_WORLD_RANK", func(t *testing.T) (script string, env []string) {
 			return clusterExample(t, "mpirun.sh", "exec mpirun --host node0:8,node1:8", "exec "+installed(t, "mpirun.openmpi")+" --host localhost:2"), openMPIOptions

@@ -14,9 +14,6 @@ def read(name):
 
 got = read("convert").to_pylist()
 want = [json.loads(line) for line in open(here / "convert.jsonl", encoding="utf-8")]
-for row in got:
-    if row["tags"] is not None:
-        row["tags"] = json.loads(row["tags"])
 assert got == want, f"{got}\n{want}"
 
 saved = here / "../../../shards/testdata/huggingface/images"
