@@ -1,52 +1,84 @@
 package images
 
 import (
-	"bytes"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/shards/images/internal/kerneltest"
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
-// Vector instructions give the same bytes as plain Go.
-func TestScaleSlowly(t *testing.T) {
-	r := rand.New(rand.NewPCG(3, 4))
-	random := func(n int) []byte {
-		line := make([]byte, 4*n)
-		for i := range line {
-			line[i] = byte(min(max(r.IntN(400)-70, 0), 255)) // often black or white
-		}
-		return line
+// harshPixels returns n random pixels whose values are often 0 or 255.
+func harshPixels(r *rand.Rand, n int) []byte {
+	pix := make([]byte, 4*n)
+	for i := range pix {
+		pix[i] = byte(min(max(r.IntN(400)-70, 0), 255))
 	}
-	for i := range 900 {
-		from, to := 1+r.IntN(300), 1+r.IntN(60)
-		var a axis
+	return pix
+}
+
+// randomAxis returns an axis with the weights of a Decoder, of PyTorch or of Pillow.
+func randomAxis(r *rand.Rand, from, to int) *axis {
+	a := new(axis)
+	flip := r.IntN(2) == 0
+	if r.IntN(3) == 0 {
 		kind := []Interpolation{Bilinear, Bicubic}[r.IntN(2)]
-		if i%3 == 0 {
-			a.set(filter{kind: kind, margin: r.Float64(), size: float64(from) - r.Float64()/2, scaled: to, count: to}, r.IntN(2) == 0)
-		} else {
-			k := kernel{filter: pixels.Bilinear + pixels.Filter(r.IntN(5)), size: from, scaled: to, count: to}
-			k.cover(0, float64(from))
-			a.setExact(&k, r.IntN(2) == 0, i%3 == 1)
+		a.set(filter{kind: kind, margin: r.Float64(), size: float64(from) - r.Float64()/2, scaled: to, count: to}, flip)
+		return a
+	}
+	k := kernel{filter: pixels.Filter(r.IntN(6)), size: from, scaled: to, count: to}
+	k.cover(0, float64(from))
+	a.setExact(&k, flip, r.IntN(2) == 0)
+	return a
+}
+
+// placeAxis returns a copy of an axis whose slices lie in m.
+func placeAxis(m *kerneltest.Memory, a *axis) *axis {
+	placed := *a
+	placed.first = kerneltest.Place(m, a.first)
+	placed.weights = kerneltest.Place(m, a.weights)
+	placed.pairs = kerneltest.Place(m, a.pairs)
+	return &placed
+}
+
+// The pixels of a line have from 1 to 300 sources each.
+func TestScaleLineKernel(t *testing.T) {
+	r := rand.New(rand.NewPCG(3, 4))
+	m := kerneltest.NewMemory(t)
+	for from := 1; from <= 300; from++ {
+		for _, to := range []int{1, 1 + from%13, 1 + r.IntN(60)} {
+			a := randomAxis(r, from, to)
+			a.prepareAcross()
+			line := harshPixels(r, int(slices.Max(a.first))+a.n)
+			call := func() []byte {
+				dst := kerneltest.Place(m, make([]byte, 4*len(a.first)))
+				scaleLine(dst, kerneltest.Place(m, line), placeAxis(m, a))
+				return dst
+			}
+			m.Compare(call, "%d pixels from %d", to, from)
+			m.RequireKernel(call, "scaleLine")
 		}
-		a.prepareAcross()
-		line := random(from + 1 + a.n)
-		got, want := make([]byte, 4*(to+3)), make([]byte, 4*(to+3))
-		scaleLine(got, line, &a)
-		scaleLineSlowly(want, line, &a)
-		if !bytes.Equal(got, want) {
-			t.Fatalf("a line of %d pixels becomes %v, want %v", from, got, want)
-		}
-		width := 8 * (1 + r.IntN(5))
-		lines := random(width * (from + 1 + a.n))
-		got, want = make([]byte, 4*width), make([]byte, 4*width)
-		a.prepareDown()
-		for y, first := range a.first[:to] {
-			lines, weights := lines[4*width*int(first):][:4*width*a.used(y)], a.weights[y*a.n:][:a.n]
-			sumLines(got, lines, &a, y)
-			sumLinesSlowly(want, lines, &a, y)
-			if !bytes.Equal(got, want) {
-				t.Fatalf("%d lines with the weights %v become %v, want %v", from, weights, got, want)
+	}
+}
+
+func TestSumLinesKernel(t *testing.T) {
+	r := rand.New(rand.NewPCG(5, 6))
+	m := kerneltest.NewMemory(t)
+	for from := 1; from <= 150; from++ {
+		for _, to := range []int{1, 1 + r.IntN(12)} {
+			a := randomAxis(r, from, to)
+			a.prepareDown()
+			width := 8 * (1 + r.IntN(5))
+			for y := range to {
+				lines := harshPixels(r, width*a.used(y))
+				call := func() []byte {
+					dst := kerneltest.Place(m, make([]byte, 4*width))
+					sumLines(dst, kerneltest.Place(m, lines), placeAxis(m, a), y)
+					return dst
+				}
+				m.Compare(call, "%d pixels with the weights %v", width, a.weights[y*a.n:][:a.n])
+				m.RequireKernel(call, "sumLines")
 			}
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"golang.org/x/sys/cpu"
+	"github.com/shardfeed/shardfeed/shards/images/internal/kerneltest"
 )
 
 // colorOps calls each operation with one argument. dst starts as a copy of src.
@@ -62,17 +62,10 @@ func colorsAfter(op func(dst, src *Image, argument float64), src *Image, argumen
 	return colorsOf(&dst)
 }
 
-// portably calls f with AVX2 turned off.
-func portably(f func()) {
-	defer func(had bool) { cpu.X86.HasAVX2 = had }(cpu.X86.HasAVX2)
-	cpu.X86.HasAVX2 = false
-	f()
-}
-
 // onBothPaths runs a test with this processor's code, and with the portable code.
 func onBothPaths(t *testing.T, test func(t *testing.T)) {
 	t.Run("default", test)
-	portably(func() { t.Run("portable", test) })
+	kerneltest.Portably(func() { t.Run("portable", test) })
 }
 
 func TestColorsAsPillow(t *testing.T) {
@@ -169,7 +162,7 @@ func TestColorTwins(t *testing.T) {
 func checkColorTwins(t *testing.T, name string, op func(dst, src *Image, argument float64), m *Image, argument float64) {
 	t.Helper()
 	got := colorsAfter(op, m, argument)
-	portably(func() {
+	kerneltest.Portably(func() {
 		if !bytes.Equal(got, colorsAfter(op, m, argument)) {
 			t.Fatalf("%s(%v) of %v pixels differs from the portable code", name, argument, m.Size())
 		}

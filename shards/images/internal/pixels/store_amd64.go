@@ -34,22 +34,11 @@ func storeFloats(dst, pix []byte, channel int, multiply bool, norms []Norm) {
 		storeFloatsSlowly(dst, pix, channel, multiply, norms)
 		return
 	}
-	// For every byte, the sum of the products with these two parts of 1/255 rounds like the quotient.
-	const high = 0x1.01p-8
-	f := floatFormula{high: high, low: 1.0/255 - high, std: 1}
-	if multiply {
-		f.high, f.low = 1.0/255, 0
-	}
-	if len(norms) == 1 {
-		f.mean, f.std = norms[0].Mean[channel], norms[0].Std[channel]
-	}
+	f := formulaFor(channel, multiply, norms)
 	n, last := len(dst)&^31, len(dst)-32
 	storeFloatsAVX2(dst[:n], pix[:n], 8*channel, &f)
 	storeFloatsAVX2(dst[last:], pix[last:len(dst)], 8*channel, &f) // the rest, and some values again
 }
-
-// floatFormula makes a byte b the value (b*high + b*low - mean) / std.
-type floatFormula struct{ high, low, mean, std float32 }
 
 //go:noescape
 func storeFloatsAVX2(dst, pix []byte, shift int, f *floatFormula)

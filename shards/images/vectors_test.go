@@ -1,0 +1,27 @@
+package images
+
+import (
+	"runtime"
+	"testing"
+
+	"golang.org/x/sys/cpu"
+
+	"github.com/shardfeed/shardfeed/shards/images/internal/kerneltest"
+)
+
+func TestKernels(t *testing.T) {
+	want := "scalar"
+	if runtime.GOARCH == "arm64" {
+		want = "NEON"
+	} else if runtime.GOARCH == "amd64" && cpu.X86.HasAVX2 {
+		want = "AVX2"
+	}
+	if got := Kernels(); got != want {
+		t.Errorf("Kernels() = %q, want %q", got, want)
+	}
+	kerneltest.Portably(func() {
+		if got := Kernels(); got != "scalar" {
+			t.Errorf("Kernels() = %q without vector instructions", got)
+		}
+	})
+}
