@@ -62,7 +62,13 @@ func (b *Bookmark) fields() []*int {
 }
 
 // String returns the stored form: the fields in base 36, separated by dots, and then the record and the
-// backlog, each after a slash.
+// backlog, each after a slash:
+//
+//	LANE.PASS.FILE.ROW.OFFSET.BEFORE.ROWS.HASH.ENDFILE.ENDROW.LENGTH.PASSED.STRETCH.DEAL.LOSSES/RECORD/BACKLOG
+//
+// LOSSES is five numbers: the documents that changes have left out before the section, those that were too long,
+// the changes that weren't counted, and the first two for the section itself. RECORD and BACKLOG are empty, or base64
+// of the bits of a [coder] and their CRC-32C. Bookmarks of v0.2.0 end after HASH, and those of v0.3.0 after PASSED.
 func (b Bookmark) String() string {
 	fields := b.fields()
 	if !b.isRecent {

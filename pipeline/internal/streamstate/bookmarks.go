@@ -36,7 +36,8 @@ const (
 	countPrefix = "#"
 )
 
-// String returns the stored form, which leaves out OwnOnly.
+// String returns the stored form, which leaves out OwnOnly. Each word is the ID of a source, a colon, and
+// a bookmark, "changed" or "allowed".
 func (b Bookmarks) String() string {
 	var words []string
 	for _, m := range b.Marks {

@@ -37,7 +37,7 @@ func (s State) prefix() string {
 }
 
 // State is the choices and the history of a run. It is the same on all ranks, and its JSON is a
-// stored format.
+// stored format. If a stored stage has neither rows nor weights, those of the stage before apply.
 type State struct {
 	Slots   int                    `json:"slots"`
 	Length  int                    `json:"length,omitempty"` // of an epoch, before DropLast; 0 if it is endless
