@@ -26,8 +26,8 @@
 //	.upload/commit-TOKEN.json         the files with which an attempt means to finish
 //
 // Begin (upload.go) fails if the prefix has any other object. It registers the token, creates the plan
-// or compares it with the stored one, and reads the part's records. docs/reference/stored-formats.md
-// has the stored form.
+// or compares it with the stored one, and reads the part's records. These objects are a stored
+// format: later releases resume from them.
 //
 // # Records
 //

@@ -54,7 +54,7 @@ begins instead, on any number of ranks.
 
 Augmentation needs no replay. Each task has a key that names its position in the run, and MapReader seeds the global
 generators from that key, so a batch has the same random numbers in any worker and after a restart.
-docs/reference/stored-formats.md has the rule. With SHARDFEED_SEEDS=pytorch, each worker is seeded only once, as in PyTorch,
+map_reader.py has the rule. With SHARDFEED_SEEDS=pytorch, each worker is seeded only once, as in PyTorch,
 and a resumed run has the same rows with other augmentation. seed_warnings.py warns if our seeds change what a program means.
 
 

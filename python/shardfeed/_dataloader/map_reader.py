@@ -1,4 +1,25 @@
-"""Read the batches of a map-style Dataset, each with its seed."""
+"""Read the batches of a map-style Dataset, each with its seed.
+
+The seeds are a stored format. They are the 24-byte BLAKE2b hash of one of these texts:
+
+    ROOT EPOCH REPEAT SHARD BATCH batch CHECKSUM
+    ROOT EPOCH REPEAT SHARD BATCH POSITION ROW
+
+The first seeds a batch. For an ImageFolder, also within a Subset or ConcatDataset, the second seeds each sample, and the
+first the collator. In little-endian order, the hash has 64 bits for random, 64 for torch of which the highest is cleared,
+32 for numpy, and 32 for sample_seed() and albumentations.
+
+  - ROOT: if a sampler has set_epoch, initial_seed() of the loader's generator, or of torch. Otherwise, the base seed that
+    PyTorch draws.
+  - EPOCH: if a sampler has set_epoch, its attribute epoch, or without that the checksum of the first batch. Otherwise, the
+    earlier iterations of the same persistent workers.
+  - REPEAT: if a sampler has set_epoch, how many iterations in a row had that epoch before. Otherwise, 0.
+  - SHARD is a sampler's process_index or rank. Failing that, it is the global rank if there are workers and a
+    worker_init_fn, or else 0. For a Subset, "/" and the checksum of its first four indices follow.
+  - BATCH counts from 0 in the epoch. If a subclass has its own __len__, batches beyond that length carry into EPOCH.
+  - CHECKSUM is the CRC-32 of the batch's indices as int64. fingerprint.py has the rule for other indices.
+  - POSITION counts from 0 in the batch, and ROW is the index that the sampler gave.
+"""
 
 from __future__ import annotations
 
@@ -55,7 +76,7 @@ class BatchTask(NamedTuple):
 
 
 class MapReader:
-    """Does BatchTasks. docs/reference/stored-formats.md has the rule for its seeds, on which resumed runs rely.
+    """Does BatchTasks. The module's docstring has the rule for its seeds, on which resumed runs rely.
 
     It reads a batch in the first of these ways that applies. All give the batch that PyTorch's fetcher would with these seeds.
 

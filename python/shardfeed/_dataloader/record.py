@@ -79,7 +79,7 @@ class Record:
     checksum: int = 0  # of the indices of all drawn batches
     exhausted: bool = False  # whether the sampler's iterator has ended
     drew: bool = False  # whether the sampler drew from a generator for its first batch
-    key: tuple[int, int, int] | None = None  # ROOT, EPOCH and REPEAT of the batches' seeds, as in docs/reference/stored-formats.md
+    key: tuple[int, int, int] | None = None  # ROOT, EPOCH and REPEAT of the batches' seeds, as in map_reader.py
 
     # For an IterableDataset with a state_dict: each worker's last mark in the previous iteration.
     previous: tuple[Mark | None, ...] = ()

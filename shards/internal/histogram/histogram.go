@@ -1,5 +1,11 @@
-// Package histogram stores how many rows of each shard have each length. docs/reference/stored-formats.md
-// describes the bytes.
+// Package histogram stores how many rows of each shard have each length. Its bytes are a stored format.
+//
+// They are the line "shardfeed lengths 1", a record for each shard, and the little-endian CRC-32C of all
+// that. Numbers are unsigned LEB128 varints, and a string is its size and its bytes.
+//
+// A record has the shard's rows, its crc32c as a string, and the number of columns. Each column then has
+// two strings: its name, and pairs of numbers. A pair is a length minus the one before, and the rows of
+// that length. An empty string repeats the pairs of the column before.
 package histogram
 
 import (
