@@ -313,6 +313,6 @@ func (t *pendingSample) set(item int, random *rand.Rand) {
 	}
 	t.aim = float64(t.due)
 	if random != nil {
-		t.aim = float64(t.from) + random.Float64()*float64(t.due-t.from)
+		t.aim = float64(t.from) + float64(random.Float64()*float64(t.due-t.from)) // unfused, so that all processors agree
 	}
 }

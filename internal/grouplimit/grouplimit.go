@@ -32,7 +32,7 @@ func (l load) with(n int, length float64) load {
 	if n == 0 {
 		return l
 	}
-	return load{l.samples + n, l.sum + float64(n)*length, max(l.longest, length)}
+	return load{l.samples + n, l.sum + float64(float64(n)*length), max(l.longest, length)} // unfused, so that all processors agree
 }
 
 // Replace puts other samples in place of the bad ones of a group. candidates yields the samples that may

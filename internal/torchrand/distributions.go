@@ -14,7 +14,7 @@ func (m *MT19937) IntN(n int) int {
 func (m *MT19937) Float32() float32 { return Fraction(m.Uint32()) }
 
 // Fraction returns the result of Float32 if the generator's next word is this one.
-func Fraction(word uint32) float32 { return float32(word&(1<<24-1)) / (1 << 24) }
+func Fraction(word uint32) float32 { return float32(float32(word&(1<<24-1)) / (1 << 24)) }
 
 // Uniform returns a number from low up to but not including high, as Tensor.uniform_ does.
 func (m *MT19937) Uniform(low, high float32) float32 { return Between(low, high, m.Float32()) }
@@ -40,7 +40,7 @@ func Linspace(start, end float32, n, i int) float32 {
 // fma returns x*y+z with one rounding. PyTorch's kernels use this instruction on processors
 // with AVX2, and on arm64.
 func fma(x, y, z float32) float32 {
-	product := float64(x) * float64(y) // exact
+	product := float64(float64(x) * float64(y)) // exact
 	sum := product + float64(z)
 	// Rounding to float64 and then to float32 can differ from rounding once. It doesn't if an
 	// inexact sum is first moved to the neighbor whose last bit is 1.

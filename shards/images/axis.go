@@ -69,7 +69,7 @@ func (a *axis) set(f filter, flip bool) {
 		part, before := 0.0, 0
 		for k, w := range weights[:min(len(weights), a.n)] {
 			part += w
-			after := int(math.Floor(part/sum*(1<<coarseBits) + 0.5))
+			after := int(math.Floor(float64(part/sum*(1<<coarseBits)) + 0.5))
 			rounded[k], before = int32(after-before)<<(shift-coarseBits), after
 		}
 	})

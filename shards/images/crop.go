@@ -47,8 +47,9 @@ func RandomWithin(source func(epoch, sample int) *rand.Rand, scale, ratio [2]flo
 	return func(epoch, sample int, from, _ image.Point) image.Rectangle {
 		r := source(epoch, sample)
 		for range 10 {
-			area := float64(from.X*from.Y) * (scale[0] + (scale[1]-scale[0])*r.Float64())
-			shape := center * math.Exp((2*r.Float64()-1)*spread)
+			// The conversions keep arm64 from fusing a product with a sum, which would round differently.
+			area := float64(from.X*from.Y) * (scale[0] + float64((scale[1]-scale[0])*r.Float64()))
+			shape := center * math.Exp((2*float64(r.Float64())-1)*spread)
 			width, height := int(math.Round(math.Sqrt(area*shape))), int(math.Round(math.Sqrt(area/shape)))
 			if 0 < width && width <= from.X && 0 < height && height <= from.Y {
 				at := image.Pt(r.IntN(from.X-width+1), r.IntN(from.Y-height+1))

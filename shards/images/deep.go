@@ -84,7 +84,7 @@ func sumDeep(lines []uint16, n int, f filter) []uint16 {
 		for k, w := range weights {
 			w /= sum
 			for i, v := range lines[(first-begin+k)*n:][:n] {
-				sums[i] += w * float64(v)
+				sums[i] += float64(w * float64(v))
 			}
 		}
 		for _, v := range sums {

@@ -2,7 +2,8 @@ package images
 
 import "math"
 
-// A filter resizes one dimension of an image, as Pillow's resize does.
+// A filter resizes one dimension of an image, as Pillow's resize does. It gives the same weights on
+// every processor: a conversion to float64 keeps the compiler from fusing a product with a sum.
 type filter struct {
 	kind Interpolation
 	// The part to resize has size pixels of the source, after a margin of less than one.
@@ -28,8 +29,8 @@ func (f filter) reach() float64 {
 // sources returns the range of the source pixels that the result can depend on.
 func (f filter) sources() (first, end int) {
 	scale, reach := f.size/float64(f.scaled), f.reach()
-	return max(int(f.margin+float64(f.offset)*scale-reach), 0),
-		int(math.Ceil(f.margin + min(float64(f.offset+f.count)*scale+reach, f.size)))
+	return max(int(f.margin+float64(float64(f.offset)*scale)-reach), 0),
+		int(math.Ceil(f.margin + min(float64(float64(f.offset+f.count)*scale)+reach, f.size)))
 }
 
 // weights calls visit for each pixel of the result, with the first source pixel that it depends
@@ -46,7 +47,7 @@ func (f filter) weights(visit func(i, first int, weights []float64, sum float64)
 	}
 	bicubic := f.kind == Bicubic
 	for i := range f.count {
-		centre, sum := f.margin+(float64(f.offset+i)+0.5)*scale, 0.0
+		centre, sum := f.margin+float64((float64(f.offset+i)+0.5)*scale), 0.0
 		first, end := max(int(centre-reach+0.5), 0), min(int(centre+reach+0.5), last+1)
 		for k := first; k < end; k++ {
 			w := 0.0
@@ -68,7 +69,7 @@ func (f filter) weights(visit func(i, first int, weights []float64, sum float64)
 // cubic is the Catmull-Rom kernel, for x from 0 to 2.
 func cubic(x float64) float64 {
 	if x < 1 {
-		return 1 + x*x*(1.5*x-2.5)
+		return 1 + float64(x*x*(float64(1.5*x)-2.5))
 	}
 	return 0.5 * (1 - x) * (2 - x) * (2 - x)
 }
@@ -83,7 +84,7 @@ func (f filter) nearest() []int {
 		skip = f.scaled - f.offset - f.count
 	}
 	added := min(skip, 1<<16) // a very narrow image must not take long
-	at := margin + step/2 + float64(skip-added)*step
+	at := margin + float64(step/2) + float64(float64(skip-added)*step)
 	for range added {
 		at += step
 	}

@@ -8,7 +8,7 @@ import (
 
 // A kernel resizes one dimension of an image with the floating-point operations of Pillow and
 // PyTorch. A conversion to float64 keeps the compiler from fusing a product with a sum, which would
-// round differently.
+// round differently. pixels.MulAdd stands where Pillow's compiler fuses them on arm64.
 type kernel struct {
 	filter pixels.Filter
 	size   int // of the source
@@ -50,8 +50,8 @@ func (k *kernel) cover(start, length float64) {
 
 // sources returns the range of the source pixels that the result can depend on.
 func (k *kernel) sources() (first, end int) {
-	return max(int(k.start+float64(k.offset)*k.scale-k.reach), 0),
-		min(int(math.Ceil(k.start+float64(k.offset+k.count)*k.scale+k.reach)), k.size)
+	return max(int(k.start+float64(float64(k.offset)*k.scale)-k.reach), 0),
+		min(int(math.Ceil(k.start+float64(float64(k.offset+k.count)*k.scale)+k.reach)), k.size)
 }
 
 // span returns the most sources that have weight in a pixel.
@@ -69,7 +69,7 @@ func (k *kernel) usesSines() bool { return k.filter == pixels.Lanczos || k.filte
 // taps returns the first source of pixel i of the result, and the weights from there on. They lie
 // in buffer. Divide them by their sum.
 func (k *kernel) taps(buffer []float64, i int) (first int, weights []float64, sum float64) {
-	center := k.start + float64((float64(i)+0.5)*k.scale)
+	center := pixels.MulAdd(float64(i)+0.5, k.scale, k.start)
 	first = max(int(center-k.reach+0.5), 0)
 	weights = buffer[:min(int(center+k.reach+0.5), k.size)-first]
 	source := float64(first)
@@ -80,9 +80,9 @@ func (k *kernel) taps(buffer []float64, i int) (first int, weights []float64, su
 		case f == pixels.Bilinear && x < 1:
 			w = 1 - x
 		case f == pixels.Bicubic && x < 1:
-			w = float64((float64(1.5*x)-2.5)*x*x) + 1
+			w = pixels.MulAdd(pixels.MulAdd(1.5, x, -2.5)*x, x, 1)
 		case f == pixels.Bicubic && x < 2:
-			w = float64((float64((float64((x-5)*x)+8)*x) - 4) * -0.5)
+			w = float64(pixels.MulAdd(pixels.MulAdd(x-5, x, 8), x, -4) * -0.5)
 		case f == pixels.Lanczos && x < 3:
 			w = lanczos(x)
 		case f == pixels.Hamming && x < 1:

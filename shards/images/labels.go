@@ -108,7 +108,9 @@ func putLabels[T int64 | uint64 | float64](dst []byte, values []T, t batch.Type)
 			stored = T(int32(v))
 		case batch.Int64:
 			order.PutUint64(dst[8*i:], uint64(int64(v)))
-			stored = T(int64(v))
+			if float, isFloat := any(v).(float64); !isFloat || float < 1<<63 { // arm64 makes 2⁶³ the largest int64, which rounds back to it
+				stored = T(int64(v))
+			}
 		default:
 			order.PutUint32(dst[4*i:], math.Float32bits(float32(v)))
 			if stored = T(float32(v)); T(int64(v)) != v {

@@ -25,6 +25,7 @@ func TestLabels(t *testing.T) {
 		{Decoder{Type: batch.Uint8}, cube, "the label -8, which uint8 can't hold"},
 		{Decoder{Type: batch.Float32}, file("[[1,2],[3,0.5]]"), "float32[2 1] [2 0.5]"},
 		{Decoder{}, file("[[1,2],[3,0.5]]"), "the label 0.5"},
+		{Decoder{Type: batch.Int64}, batch.Values("m", []float64{0, 1 << 63, 0, 0}, 2, 2), "which int64 can't hold"},
 		{Decoder{}, file("[[true,false],[true,true]]"), "int64[2 1] [0 1]"},
 		{Decoder{}, file("[[1,2],[3]]"), "no array"},
 		{Decoder{}, file("[1,[3]]"), "no array"},

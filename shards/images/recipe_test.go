@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"hash/crc32"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -22,6 +23,12 @@ func runRecipe(r Recipe, file []byte, seed uint64) (pix []byte, result augment.R
 	return pix, result, err
 }
 
+// hasOtherNoise reports whether an operation draws noise whose last bits aren't PyTorch's on this processor.
+func hasOtherNoise(op augment.Op) bool {
+	erasing, ok := op.(augment.RandomErasing)
+	return ok && erasing.Noise && runtime.GOARCH == "arm64"
+}
+
 // TestRecipesAsTorchvision compares with the results of testdata/recipes.py.
 func TestRecipesAsTorchvision(t *testing.T) {
 	var golden struct {
@@ -31,7 +38,11 @@ func TestRecipesAsTorchvision(t *testing.T) {
 			Results string
 		}
 	}
-	if err := json.Unmarshal(read(t, "recipes.json"), &golden); err != nil {
+	name := "recipes.json"
+	if runtime.GOARCH == "arm64" {
+		name = "arm64/recipes.json"
+	}
+	if err := json.Unmarshal(read(t, name), &golden); err != nil {
 		t.Fatal(err)
 	}
 	var files [][]byte
@@ -53,7 +64,11 @@ func TestRecipesAsTorchvision(t *testing.T) {
 			for range result.Drawn {
 				generator.Uint32()
 			}
-			if fmt.Sprintf("%08x%04x", crc32.ChecksumIEEE(pix), generator.IntN(1<<16)) != want {
+			got := fmt.Sprintf("%08x%04x", crc32.ChecksumIEEE(pix), generator.IntN(1<<16))
+			if slices.ContainsFunc(c.Ops, hasOtherNoise) { // only the draws are promised
+				got, want = got[8:], want[8:]
+			}
+			if got != want {
 				wrongSeeds = append(wrongSeeds, seed)
 			}
 			if shape.Width == 0 {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"image"
+	"image/color"
 	"slices"
 )
 
@@ -13,7 +14,7 @@ type source struct {
 	file  []byte
 	size  image.Point // in pixels
 	turn  orientation
-	cmyk  bool   // only set if turbo is
+	cmyk  bool   // only set for JPEG files
 	turbo *turbo // decodes the file, unless it is nil
 	warn  func(string)
 	// strict makes codec.pixels return ErrNotAsPillow unless Pillow would certainly give the
@@ -39,6 +40,7 @@ func open(file []byte) (s source, err error) {
 	}
 	c, err := s.header(file)
 	s.size = image.Pt(c.Width, c.Height)
+	s.cmyk = s.format == jpegFormat && c.ColorModel == color.CMYKModel
 	return s, err
 }
 

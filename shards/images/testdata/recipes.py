@@ -1,6 +1,6 @@
 """Writes what torchvision makes of seeded recipes to recipes.json, for recipe_test.go.
 
-Usage: python recipes.py [SEEDS]. Written with torch 2.15, torchvision 0.29.2 and Pillow 13 on x86-64.
+Usage: python recipes.py [SEEDS], in this folder on x86-64, and in arm64/ on arm64. Written with torch 2.15, torchvision 0.29.2 and Pillow 13.
 """
 
 from __future__ import annotations
@@ -134,7 +134,7 @@ def main() -> None:
     cases = [case(v1, ops, seeds) for ops in BOTH]
     cases += [case(v2, [versioned(o) for o in ops], seeds) for ops in BOTH + ONLY_V2]
     lines = ",\n".join(json.dumps(c) for c in cases)
-    (HERE / "recipes.json").write_text(f'{{"Files": {json.dumps(FILES)}, "Cases": [\n{lines}\n]}}\n')
+    pathlib.Path("recipes.json").write_text(f'{{"Files": {json.dumps(FILES)}, "Cases": [\n{lines}\n]}}\n')
 
 
 if __name__ == "__main__":

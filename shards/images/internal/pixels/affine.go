@@ -7,7 +7,7 @@ import (
 )
 
 // In this file, a conversion to float64 keeps the compiler from fusing a product with a sum,
-// which would round differently.
+// which would round differently. MulAdd stands where Pillow's compiler fuses them on arm64.
 
 // Affine transforms an image as Pillow's Image.transform does. The point (x, y) of dst shows the
 // point (m[0]*x + m[1]*y + m[2], m[3]*x + m[4]*y + m[5]) of src, or fill if that lies outside.
@@ -111,8 +111,8 @@ type path [6]float64
 func interpolateSlowly(line []byte, src *Image, p *path, f Filter, fill Color) {
 	for i := range len(line) / 4 {
 		across := float64(i) + 0.5
-		x := float64(p[0]*across) + p[1] + p[2]
-		y := float64(p[3]*across) + p[4] + p[5]
+		x := MulAdd(p[0], across, p[1]) + p[2]
+		y := MulAdd(p[3], across, p[4]) + p[5]
 		c := fill
 		if src.contains(x, y) && f == Bilinear {
 			c = src.bilinear(x-0.5, y-0.5)
@@ -136,7 +136,7 @@ func (m *Image) bilinear(x, y float64) (c Color) {
 	return c
 }
 
-func linear(a, b, t float64) float64 { return a + float64((b-a)*t) }
+func linear(a, b, t float64) float64 { return MulAdd(b-a, t, a) }
 
 // bicubic is like bilinear.
 func (m *Image) bicubic(x, y float64) (c Color) {
@@ -161,7 +161,7 @@ func (m *Image) bicubic(x, y float64) (c Color) {
 
 // cubic interpolates between b and c. Its kernel is sharper than the one for resizing.
 func cubic(a, b, c, d, t float64) float64 {
-	v := float64(2*(a-b)) + c - d + float64(t*(b-a-c+d))
-	v = c - a + float64(t*v)
-	return b + float64(t*v)
+	v := MulAdd(t, b-a-c+d, float64(2*(a-b))+c-d)
+	v = MulAdd(t, v, c-a)
+	return MulAdd(t, v, b)
 }

@@ -42,11 +42,10 @@ func Sharpness(dst, src *Image, factor float64) {
 // already saturates the smallest difference. It keeps the products within an int32.
 func blendFactor(factor float64) float32 { return float32(min(max(factor, -256), 256)) }
 
-// blend is Pillow's Image.blend for one value. It rounds the product and the sum, as Pillow does
-// on x86-64.
+// blend is Pillow's Image.blend for one value.
 func blend(base, value byte, factor float32) byte {
-	step := float32(factor * float32(int(value)-int(base))) // the conversion prevents a fused multiply-add
-	return byte(min(max(int32(float32(base)+step), 0), 255))
+	blended := mulAdd32(factor, float32(int(value)-int(base)), float32(base))
+	return byte(min(max(int32(blended), 0), 255))
 }
 
 // gray is Pillow's conversion of a pixel to mode L.

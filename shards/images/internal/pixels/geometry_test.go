@@ -31,7 +31,7 @@ func interleaved(m *Image) []byte {
 }
 
 func TestGeometryAsPillow(t *testing.T) {
-	file, err := os.ReadFile("testdata/geometry.json")
+	file, err := os.ReadFile(goldenPath("geometry.json"))
 	if err != nil {
 		t.Fatal(err)
 	}

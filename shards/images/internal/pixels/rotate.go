@@ -60,7 +60,7 @@ func (a doubleDouble) plus(b doubleDouble) doubleDouble {
 
 func (a doubleDouble) times(b float64) doubleDouble {
 	product := float64(a.high * b)
-	return exactSum(product, math.FMA(a.high, b, -product)+a.low*b)
+	return exactSum(product, math.FMA(a.high, b, -product)+float64(a.low*b))
 }
 
 func (a doubleDouble) over(b float64) doubleDouble {

@@ -1,6 +1,6 @@
 """Write color.txt and blur.bin with torchvision and Pillow on x86-64. Run it in this folder.
 
-It also prints shortHues for hue.go.
+On arm64, run it in arm64/, and keep only color.txt. It also prints shortHues for hue.go.
 """
 
 import zlib

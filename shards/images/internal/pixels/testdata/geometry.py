@@ -1,6 +1,6 @@
 """Write geometry.json: checksums of what Pillow and torchvision make of a pattern. Run it in this folder.
 
-An argument sets the number of cases.
+On arm64, run it in arm64/. An argument sets the number of cases.
 """
 
 import json

@@ -1,0 +1,136 @@
+package lint
+
+import (
+	"flag"
+	"go/ast"
+	"os"
+	"os/exec"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// The same seed gives the same rows and values on every processor. Two things in Go can break that
+// without a word. On arm64, the compiler fuses a product with a sum, even across statements and
+// inlined calls, and the result is then rounded once instead of twice. And functions such as
+// math.Exp give other last bits on each processor. The tests in this file find both.
+
+var fused = flag.Bool("fused", false, "compile the module for arm64, and look for fused arithmetic")
+
+// mayDiffer lists the folders whose last bits may depend on the processor. They have measurements,
+// drawings, reports, made-up data, and the arithmetic of models.
+var mayDiffer = []string{
+	"bench", "examples", "trainer",
+	"cmd/shardfeed/internal/bench", "cmd/shardfeed/internal/chart", "cmd/shardfeed/internal/sample", "cmd/shardfeed/internal/train",
+}
+
+// exceptions lists functions in other folders as folder:name, and says why their last bits don't matter.
+type exceptions map[string]string
+
+var mayFuse = exceptions{
+	"internal/torchrand/normal:fma":          "the product is exact",
+	"loader:Add":                             "it computes statistics",
+	"pipeline/internal/stream:isFarBelow":    "it only decides about a warning",
+	"shards/images:hamming":                  "setExact reports a weight that depends on the last bits",
+	"shards/images:lanczos":                  "as hamming",
+	"shards/images:sinc":                     "as hamming",
+	"shards/images/internal/pixels:mulAdd32": "it follows Pillow",
+}
+
+var mayUseInexactMath = exceptions{
+	"internal/torchrand/normal:fillFew":    "the values are rounded to float32",
+	"shards/images:RandomWithin":           "the sizes are rounded to whole pixels",
+	"shards/images:hamming":                "setExact reports a weight that depends on the last bits",
+	"shards/images/augment:drawSize":       "it has a doubt if a box depends on the last bit",
+	"shards/images/augment:possibleRatios": "as drawSize",
+}
+
+func mustRoundAlike(s source) bool {
+	return !s.test && !slices.ContainsFunc(mayDiffer, func(folder string) bool { return strings.HasPrefix(s.pkg+"/", folder+"/") })
+}
+
+// cover reports whether a line of a file is in one of the functions.
+func (e exceptions) cover(s source, line int) bool {
+	for _, declaration := range s.Decls {
+		function, ok := declaration.(*ast.FuncDecl)
+		if ok && fset.Position(function.Pos()).Line <= line && line <= fset.Position(function.End()).Line {
+			return e[s.pkg+":"+function.Name.Name] != ""
+		}
+	}
+	return false
+}
+
+var (
+	// inexactMath matches the functions of package math whose results aren't correctly rounded.
+	inexactMath = regexp.MustCompile(`^(A?(?i:sin|cos|tan)h?|Atan2|Cbrt|Erf.*|Exp.*|Gamma|Hypot|[JY][01n]|Lgamma|Log(10|1p|2)?|Pow|Sincos)$`)
+	// inexactDraws are the functions and methods of math/rand that call those.
+	inexactDraws = []string{"ExpFloat64", "NewZipf", "NormFloat64"}
+)
+
+func TestNoMathThatDependsOnTheProcessor(t *testing.T) {
+	found := 0
+	for _, s := range sources(t) {
+		if !mustRoundAlike(s) {
+			continue
+		}
+		ast.Inspect(s.File, func(node ast.Node) bool {
+			selector, ok := node.(*ast.SelectorExpr)
+			if !ok {
+				return true
+			}
+			name := selector.Sel.Name
+			owner, _ := selector.X.(*ast.Ident)
+			isInexact := owner != nil && owner.Name == "math" && inexactMath.MatchString(name)
+			if !isInexact && !slices.Contains(inexactDraws, name) {
+				return true
+			}
+			found++
+			if line := fset.Position(node.Pos()).Line; !mayUseInexactMath.cover(s, line) {
+				t.Errorf("%s:%d: the last bits of %s depend on the processor: do without it, or say in mayUseInexactMath why they don't matter", s.path, line, name)
+			}
+			return true
+		})
+	}
+	if found == 0 {
+		t.Error("no such function was found, not even in drawSize: the test is broken")
+	}
+}
+
+// fusion matches what the compiler prints for each product that it fuses. After inlining, it names
+// several places, of which the last has the sum.
+var fusion = regexp.MustCompile(`(?m)^fmahash triggered (?:.* )?` + regexp.QuoteMeta(module) + `(\S+\.go):(\d+):\d+ [01]+$`)
+
+func TestNoFusedArithmetic(t *testing.T) {
+	if !*fused {
+		t.Skip("it is slow: go test ./internal/lint -run Fused -fused")
+	}
+	byPath := map[string]source{}
+	arguments := []string{"build", "-trimpath", "-gcflags=-d=fmahash=vy"}
+	for _, s := range sources(t) {
+		byPath[s.path] = s
+		if pkg := path.Join(module, s.pkg); mustRoundAlike(s) && !s.tagged() && !slices.Contains(arguments, pkg) {
+			arguments = append(arguments, pkg)
+		}
+	}
+	build := exec.Command("go", arguments...)
+	build.Env = append(os.Environ(), "GOOS=linux", "GOARCH=arm64", "CGO_ENABLED=0")
+	output, err := build.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %s", err, output)
+	}
+	seen := map[string]bool{}
+	for _, match := range fusion.FindAllStringSubmatch(string(output), -1) {
+		place := match[1] + ":" + match[2]
+		line, _ := strconv.Atoi(match[2]) // it has only digits
+		if s := byPath[match[1]]; !seen[place] && mustRoundAlike(s) && !mayFuse.cover(s, line) {
+			t.Errorf("%s: arm64 fuses a product with this sum: round the product first, as in float64(x*y) + z", place)
+		}
+		seen[place] = true
+	}
+	if len(seen) == 0 {
+		t.Errorf("the compiler has named no fused product, not even that of mulAdd32: the test is broken: %s", output)
+	}
+}

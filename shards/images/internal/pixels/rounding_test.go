@@ -1,0 +1,29 @@
+package pixels
+
+import (
+	"runtime"
+	"testing"
+)
+
+// goldenPath returns the file with the results of Pillow's build for this processor.
+func goldenPath(name string) string {
+	if runtime.GOARCH == "arm64" {
+		return "testdata/arm64/" + name
+	}
+	return "testdata/" + name
+}
+
+// The square of 1+e is 1+2e+e², and rounding the product loses e².
+func TestMulAddIsFusedOnlyOnARM64(t *testing.T) {
+	want64, want32 := 0.0, float32(0)
+	if runtime.GOARCH == "arm64" {
+		want64, want32 = 0x1p-60, 0x1p-30
+	}
+	factors := []float64{1 + 0x1p-30, 1 + 0x1p-15} // not constants, which the compiler would multiply itself
+	if got := MulAdd(factors[0], factors[0], -1-0x1p-29); got != want64 {
+		t.Errorf("MulAdd returns %v, want %v", got, want64)
+	}
+	if got := mulAdd32(float32(factors[1]), float32(factors[1]), -1-0x1p-14); got != want32 {
+		t.Errorf("mulAdd32 returns %v, want %v", got, want32)
+	}
+}
