@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shardfeed/shardfeed/internal/portable"
 )
 
 // notifier reports changes of files. A nil notifier can't.
@@ -17,7 +19,7 @@ type notifier struct {
 // newNotifier returns a notifier for the files in a directory, or nil. The user may have too many,
 // and the system doesn't see the changes that other machines make.
 func newNotifier(dir string) *notifier {
-	if onNetwork(dir) || hasFakeClock() {
+	if portable.Chosen() || onNetwork(dir) || hasFakeClock() {
 		return nil
 	}
 	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)

@@ -4,6 +4,8 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shardfeed/shardfeed/internal/portable"
 )
 
 // The kinds of locks on a byte.
@@ -30,6 +32,9 @@ func lockEnd(f *os.File, at int64) int64 {
 
 // openLockable opens or creates a file. It returns nil if that fails, or its bytes can't be locked.
 func openLockable(name string) *os.File {
+	if portable.Chosen() {
+		return nil
+	}
 	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0o666)
 	if err != nil {
 		return nil
@@ -44,6 +49,9 @@ func openLockable(name string) *os.File {
 // PinChunk protects a decoded chunk from eviction until release is called. Removing a mapped chunk
 // would free no space. The lock lasts as long as a mapping of its file, so it takes no descriptor.
 func PinChunk(dir string) (release func()) {
+	if portable.Chosen() {
+		return func() {}
+	}
 	fd, err := unix.Open(pinFile(dir), unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return func() {}

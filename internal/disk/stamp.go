@@ -6,8 +6,8 @@ import (
 	"os"
 )
 
-// Stamp returns a hash of the sizes and times of files. On Linux it changes if a file is written
-// or replaced, even if its size and modification time are kept. It also changes with a file's
+// Stamp returns a hash of the sizes and times of files. On Linux and macOS it changes if a file is
+// written or replaced, even if its size and modification time are kept. It also changes with a file's
 // permissions. It is the same on all machines that mount the files, under any path.
 func Stamp(names ...string) (string, error) {
 	hash := sha256.New()

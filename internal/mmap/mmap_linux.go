@@ -10,6 +10,8 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shardfeed/shardfeed/internal/portable"
 )
 
 // Memory returns how much memory this process can use: all of the machine's, or
@@ -49,8 +51,16 @@ func explain(err error) error {
 }
 
 // Collapse moves a part of a mapped file into huge pages, if the kernel can.
-func Collapse(b []byte) { advise(b, unix.MADV_COLLAPSE) }
+func Collapse(b []byte) {
+	if !portable.Chosen() {
+		advise(b, unix.MADV_COLLAPSE)
+	}
+}
 
 // adviseHuge asks for huge pages. If they are switched off, memory is only
 // slower to touch.
-func adviseHuge(b []byte) { advise(b, unix.MADV_HUGEPAGE) }
+func adviseHuge(b []byte) {
+	if !portable.Chosen() {
+		advise(b, unix.MADV_HUGEPAGE)
+	}
+}

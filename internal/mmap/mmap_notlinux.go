@@ -4,9 +4,6 @@ package mmap
 
 import "math"
 
-// Memory returns math.MaxInt64, because the amount is unknown.
-func Memory() int64 { return math.MaxInt64 }
-
 // MaxFiles returns the largest int: no limit is known.
 func MaxFiles() int { return math.MaxInt }
 

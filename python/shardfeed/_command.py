@@ -4,13 +4,15 @@ import os
 import sys
 from pathlib import Path
 
-from . import _handshake
+from . import _handshake, _system
 
 
 def path() -> str:
     """Return the path of the program. Raise OSError if it is missing, or doesn't fit this package."""
     program = os.environ.get("SHARDFEED_COMMAND") or str(Path(__file__).parent / "bin" / "shardfeed")
     if not os.path.exists(program):
+        if not _system.is_unix():
+            raise FileNotFoundError(f"{program} is missing: {_system.USE_WSL}")
         raise FileNotFoundError(f"{program} is missing: install a wheel of shardfeed, or Go, and run `pip install ./python` in a clone")
     program = os.path.abspath(program)
     _handshake.check(program)

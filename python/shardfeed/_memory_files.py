@@ -1,16 +1,27 @@
-"""Make files that live in memory, and that the kernel frees with their last user."""
+"""Make files that live in memory, and that the kernel frees with their last user. On the portable path, they are temporary files."""
 
 from __future__ import annotations
 
 import ctypes
+import mmap
 import os
 import tempfile
+from contextlib import suppress
+
+from ._system import is_linux
 
 
 def memory_file(label: str) -> int:
     """Return the descriptor of a file without a name. Conda's Python has no os.memfd_create."""
-    create = getattr(ctypes.CDLL(None), "memfd_create", None)  # since glibc 2.27
+    create = getattr(ctypes.CDLL(None), "memfd_create", None) if is_linux() else None  # since glibc 2.27
     if create is not None and (descriptor := int(create(label.encode(), 1))) >= 0:  # MFD_CLOEXEC
         return descriptor
     with tempfile.TemporaryFile() as file:
         return os.dup(file.fileno())
+
+
+def discard(memory: mmap.mmap, start: int, size: int) -> None:
+    """Give some pages of a mapped memory file back to the system, if it can take them."""
+    if is_linux():
+        with suppress(OSError):  # gVisor doesn't implement it
+            memory.madvise(mmap.MADV_REMOVE, start, size)

@@ -10,19 +10,22 @@ from contextlib import closing
 import numpy
 import pytest
 
+if os.environ.get("SHARDFEED_PORTABLE") == "1" and sys.platform == "linux":
+    importlib.import_module("like_macos")
+
 from launcher import Launcher
-from shardfeed import _command
+from shardfeed import _command, _system
 
 os.environ["NO_ALBUMENTATIONS_UPDATE"] = "1"  # or its import asks the network
 if os.environ.get("CI"):  # a missing library fails instead of skipping its tests
     pytest.importorskip = lambda name, *args, **options: importlib.import_module(name)
 
-if sys.version_info >= (3, 14):  # whose default method can't give the tests' lambdas to PyTorch's workers
+if _system.default_start_method() != "fork":  # no other method can give the tests' lambdas to workers
     multiprocessing.set_start_method("fork")
 
 # The ranks that tests start in this process and in its forks listen on loopback only.
 importlib.import_module("loopback.sitecustomize")
-os.environ.update(GLOO_SOCKET_IFNAME="lo", PET_LOCAL_ADDR="127.0.0.1")
+os.environ.update(GLOO_SOCKET_IFNAME="lo0" if sys.platform == "darwin" else "lo", PET_LOCAL_ADDR="127.0.0.1")
 
 
 def pytest_collection_modifyitems(items):

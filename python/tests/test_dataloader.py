@@ -177,7 +177,7 @@ def test_profiler_sees_the_loader():
 
 @pytest.mark.parametrize("data", [Noisy(), Stream()])
 @pytest.mark.parametrize("persistent", [False, True])
-def test_on_workers_of_torch_off_linux(data, persistent, monkeypatch):
+def test_on_workers_of_torch_on_windows(data, persistent, monkeypatch):
     def run():
         seed_all(0)
         loader = DataLoader(data, 3, shuffle=isinstance(data, Noisy), num_workers=2, persistent_workers=persistent)
@@ -186,7 +186,7 @@ def test_on_workers_of_torch_off_linux(data, persistent, monkeypatch):
         return first, lists(loader), lists(loader, 2), lists(loader)
 
     want = run()
-    monkeypatch.setattr(sys, "platform", "darwin")
+    monkeypatch.setattr(sys, "platform", "win32")
     monkeypatch.delattr("shardfeed._dataloader.fetching.Pool")
     assert run() == want
     with pytest.raises(KeyError, match="five"):

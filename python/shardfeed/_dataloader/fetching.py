@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import multiprocessing
-import sys
 import traceback
 import weakref
 from collections.abc import Collection, Sequence
@@ -19,6 +18,7 @@ from .._hints import Collated
 from .._imaging.engine import Engine, end_idle
 from .._imaging.report import SharedVerdicts
 from .._loading.lifetime import Lifetime
+from .._system import is_unix, settle_start_method
 from .._workers.errors import Failure
 from .._workers.pool import Pool
 from .._workers.seeds import ThreadWarning
@@ -113,7 +113,7 @@ class WorkerFetcher:
         self._worker = 0  # that made the last result
         self._waiting: dict[int, tuple[Task, int]] = {}  # tasks and their workers, by ticket
         self._arrived: dict[int, Result] = {}
-        self._pool = _start(loader, spec) if sys.platform.startswith("linux") else TorchPool(loader, spec, loader.prefetch_factor)
+        self._pool = _start(loader, spec) if is_unix() else TorchPool(loader, spec, loader.prefetch_factor)
         self.processes = self._pool.processes()
         self._pinning = pin_thread() if pins else None
         self.close = weakref.finalize(self, _stop, self._pool, self._pinning)
@@ -241,6 +241,7 @@ def _leave_idle(engine: Engine, lifetime: Lifetime) -> None:
 
 def _start(loader: TorchLoader, spec: ReaderSpec) -> Pool:
     pool = Pool(loader.timeout)
+    settle_start_method()
     context = loader.multiprocessing_context or multiprocessing
     try:
         with SharedVerdicts.for_forks() if context.get_start_method() == "fork" else nullcontext() as shared:

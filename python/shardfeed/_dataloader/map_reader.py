@@ -24,7 +24,6 @@ first the collator. In little-endian order, the hash has 64 bits for random, 64 
 from __future__ import annotations
 
 import importlib
-import os
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
@@ -289,7 +288,7 @@ def native_settings(loader: TorchLoader, tally: Tally) -> Settings:
     if _is_tensor_dataset(loader.dataset):
         return tally.settings(1, 1)
     local = local_ranks()
-    settings = tally.settings(local, ranks_on_my_cores(local) if hasattr(os, "sched_getaffinity") else local)
+    settings = tally.settings(local, ranks_on_my_cores(local))
     has_images = bool(settings.verdicts) or has_image_folder(loader.dataset) or uses_array_reader(loader.dataset)
     if not settings.obstacle and loader.num_workers and (has_images or "PIL.Image" in sys.modules):
         if settings.verdicts:  # earlier workers have used Go. This imports Pillow's plug-in for JPEG, so it waits until then.

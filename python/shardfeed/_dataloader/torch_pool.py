@@ -1,4 +1,4 @@
-"""Run tasks in PyTorch's workers, on systems other than Linux."""
+"""Run tasks in PyTorch's workers, on Windows."""
 
 from __future__ import annotations
 

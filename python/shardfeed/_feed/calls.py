@@ -19,13 +19,15 @@ from typing import Any, TypedDict
 
 import numpy
 
+from .._frames import has_hung_up
 from .._hints import Array
 from .._options.warning import warn
 
-_RESULT, _FAILURE, _WARNING, _WANTS_ARRAY, _STUCK = range(5)  # the kinds of answers
+_RESULT, _FAILURE, _WARNING, _WANTS_ARRAY, _STUCK, _ARRIVED = range(6)  # the kinds of answers
 
 _ARRAY_PIECE = 1 << 16  # values of an array that are converted at once
 _MOST_PIECES = 512  # of one system call
+_MOST_BYTES = 1 << 30  # of one system call. macOS refuses 2 GiB.
 _PATIENCE = 300  # seconds: the default of Go's shards.Options.Timeout
 
 Warn = Callable[[str], None]
@@ -172,10 +174,10 @@ class Calls(Caller):
     def send(self, pieces: Sequence[bytes | memoryview]) -> None:
         """Send some pieces of bytes on a socket for jobs."""
         with self._closing_on_error():
-            sent = self.socket.sendmsg(pieces[:_MOST_PIECES])
+            sent = self.socket.sendmsg(pieces[:_MOST_PIECES]) if sum(map(len, pieces)) <= _MOST_BYTES else 0
             for piece in pieces:
-                if sent < len(piece):
-                    self.socket.sendall(memoryview(piece)[sent:])
+                for start in range(sent, len(piece), _MOST_BYTES):
+                    self.socket.sendall(memoryview(piece)[start : start + _MOST_BYTES])
                 sent = max(0, sent - len(piece))
 
     def receive(self) -> bytearray:
@@ -189,7 +191,7 @@ class Calls(Caller):
             yield
         except BaseException as error:
             self.socket.close()  # the rest of the answer would be taken for the next one
-            if isinstance(error, ConnectionError):
+            if has_hung_up(error):
                 raise Ended("the shardfeed process that reads the data has ended: the machine may be out of memory") from None
             raise
 
@@ -227,7 +229,7 @@ class Calls(Caller):
     def _receive(self, size: int) -> bytearray:
         data, got = bytearray(size), 0
         while got < size:
-            more = self.socket.recv_into(memoryview(data)[got:], 0, socket.MSG_WAITALL)
+            more = self.socket.recv_into(memoryview(data)[got:], min(size - got, _MOST_BYTES), socket.MSG_WAITALL)
             if not more:
                 raise ConnectionResetError
             got += more

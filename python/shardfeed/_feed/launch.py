@@ -4,13 +4,20 @@ from __future__ import annotations
 
 import array
 import os
+import select
 import socket
 import subprocess
+from collections.abc import Sequence
 from contextlib import suppress
 
-from .. import _command
+from .. import _command, _frames, _system
 from .._forks import starting_child
 from .calls import Calls
+
+# A message has at most so many numbers. Its frame is then written whole, whoever else writes: see the package comment of Go's feed.
+MOST_NUMBERS = 127
+
+_ARRIVAL = 2000  # milliseconds to wait until the process has a new socket
 
 
 def program() -> str:
@@ -31,9 +38,11 @@ def usable_folder(folder: str) -> str | None:
 
 def launch(folder: str, *flags: str, environment: dict[str, str] | None = None) -> tuple[subprocess.Popen[bytes], socket.socket]:
     """Start the command feed, and return it with the socket for its messages."""
+    _system.require_unix()
+    _system.allow_more_files()
     command = program()
     with starting_child:
-        ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        ours, theirs = _frames.socket_pair()
         try:
             with theirs:
                 process = subprocess.Popen(
@@ -47,15 +56,24 @@ def launch(folder: str, *flags: str, environment: dict[str, str] | None = None) 
         except BaseException:
             ours.close()
             raise
-    ours.settimeout(None)  # the program may have set a default
     return process, ours
+
+
+def send(to: socket.socket, numbers: Sequence[int], descriptors: Sequence[int] = ()) -> None:
+    """Send a message to the process. Forks, finalizers and signal handlers can do that, too."""
+    assert len(numbers) <= MOST_NUMBERS
+    _frames.send(to, array.array("q", numbers).tobytes(), descriptors)
 
 
 def connect(to: socket.socket, warned: set[str], *message: int) -> Calls:
     """Send a new socket for calls with a message, and return our end. Forks can do that, too."""
-    ours, theirs = socket.socketpair()
+    ours, theirs = _frames.socket_pair()
     with theirs, suppress(OSError):  # the first call reports that the process has ended
-        socket.send_fds(to, [array.array("q", message)], [theirs.fileno()])
+        send(to, message, [theirs.fileno()])
+        if not _system.is_linux():  # macOS may shut down a socket that is on its way, if no process has it open
+            arrival = select.poll()
+            arrival.register(ours, select.POLLIN)
+            arrival.poll(_ARRIVAL)
     return Calls(ours, warned)
 
 

@@ -10,8 +10,9 @@ import threading
 import weakref
 from collections import deque
 from collections.abc import Iterable
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any
+
+from .._memory_files import discard
 
 if TYPE_CHECKING:
     from multiprocessing.connection import Connection
@@ -99,8 +100,7 @@ def free_pages(memory: mmap.mmap, used: Iterable[tuple[int, int]]) -> None:
     start = 0
     for end, size in [*sorted(used), (len(memory), 0)]:
         if start < end:
-            with suppress(OSError):  # gVisor doesn't implement it
-                memory.madvise(mmap.MADV_REMOVE, start, end - start)
+            discard(memory, start, end - start)
         start = end + size
 
 

@@ -17,15 +17,18 @@ import weakref
 from contextlib import suppress
 from typing import Any, Callable, Deque, Dict, List, Optional, Set, Tuple
 
+from .._frames import Receiver
 from .calls import Calls, Ended, awaited, error_of, timeout_error, timeout_fields, warn_once
-from .launch import connect, died, launch
+from .launch import MOST_NUMBERS, connect, died, launch, send
 from .layout import ITEM_AXES
 from .leases import Leases, free_pages
 
 _START, _END, _TAKEN, _SOCKET, _STEP = range(5)  # the messages to the process
 _ALLOWED = 7
-_MEMORY, _FAILED, _WARNING, _PIECE, _ASKS = -1, -2, -3, -4, -5  # the messages from it, instead of a stream
+_MEMORY, _FAILED, _WARNING, _ASKS = -1, -2, -3, -4  # the messages from it, instead of a stream
 
+_LIST = MOST_NUMBERS - 3  # the numbers of a list that fit into a message
+_READ_SIZE = 1 << 14  # memory for 64 KiB would cost more than receiving it
 _IN_A_LOOP = 4  # the most batches that are in use at once if a loop keeps none
 
 _two = struct.Struct("=2q").unpack_from
@@ -50,14 +53,13 @@ if hasattr(os, "register_at_fork"):  # Windows has none
 class Stream:
     """Batches of one or more epochs, in order."""
 
-    __slots__ = ("id", "messages", "taken", "failure", "pieces", "asking")
+    __slots__ = ("id", "messages", "taken", "failure", "asking")
 
     def __init__(self, id: int) -> None:
         self.id = id
         self.messages: Deque[bytes] = collections.deque()
         self.taken = 0
         self.failure: Optional[Dict[str, str]] = None  # after the messages
-        self.pieces = b""  # of a failure that isn't complete yet
         self.asking: Set[int] = set()  # the steps that wait for allow
 
 
@@ -82,6 +84,7 @@ class Feed:
         self.workers: Any = None  # that run the transforms of Streams, and end with the process
         self.in_loop: Callable[[], Any] = lambda: None  # a weak reference to what runs them without workers, since they may refer to the Loader
         self.process, self.socket = launch(folder)
+        self.received = Receiver(self.socket, _READ_SIZE)
         try:
             self.socket.settimeout(timeout or None)
             self.table = self.calls().call({**options, **timeout_fields(timeout), "Parent": self.pid})
@@ -108,8 +111,6 @@ class Feed:
         kept = sum(c["kind"] == "kept" for c in self.table["columns"])
         layout = struct.Struct("=%dq" % (5 + len(self.table["columns"]) + 2 * ragged + (1 + ITEM_AXES) * kept))
         self.unpack = layout.unpack
-        # The longest message. Memory for 64 KiB would cost more than receiving it.
-        self.longest = max(layout.size, 1 << 14)
 
     def connect(self) -> Calls:
         """Return a new socket for calls. Forks can ask for one, too."""
@@ -143,8 +144,8 @@ class Feed:
     def add_step(self, stream: Stream, samples: List[int]) -> None:
         """Give a stream the next step of the user's sampler."""
         self._check()
-        for at in range(0, len(samples) or 1, 4096):  # a message has a limit
-            self._send(_STEP, stream.id, at + 4096 < len(samples), *samples[at : at + 4096])
+        for at in range(0, len(samples) or 1, _LIST):
+            self._send(_STEP, stream.id, at + _LIST < len(samples), *samples[at : at + _LIST])
 
     def asks(self, stream: Stream, step: int) -> bool:
         """Wait for the next batch of a stream, which is this step's. Return True if it has a bad row, and needs allow first."""
@@ -160,8 +161,8 @@ class Feed:
     def allow(self, stream: Stream, rows: bytes) -> None:
         """Tell a stream the set of rows that the user's sampler allows."""
         words = array.array("q", rows + bytes(-len(rows) % 8))
-        for at in range(0, len(words) or 1, 4096):  # a message has a limit
-            self._send(_ALLOWED, stream.id, at + 4096 < len(words), *words[at : at + 4096])
+        for at in range(0, len(words) or 1, _LIST):
+            self._send(_ALLOWED, stream.id, at + _LIST < len(words), *words[at : at + _LIST])
         stream.asking.clear()
 
     def _check(self) -> None:
@@ -240,7 +241,7 @@ class Feed:
         poll = select.poll()
         poll.register(self.socket, select.POLLIN)
         with self.lock, suppress(ConnectionResetError):  # take reports that the process has died
-            return bool(poll.poll(0)) and self.socket.recv(8, socket.MSG_PEEK) == struct.pack("=q", self.latest.id)
+            return bool(self.received.messages or poll.poll(0)) and self.received.peek(8) == struct.pack("=q", self.latest.id)
         return False
 
     def close(self) -> None:
@@ -251,6 +252,8 @@ class Feed:
         self.process.kill()
         self.process.wait()
         self.socket.close()
+        while self.received.descriptors:
+            os.close(self.received.descriptors.popleft())
         if self._calls is not None:
             self._calls.socket.close()
             self._calls = None  # which refers to this Feed
@@ -275,9 +278,9 @@ class Feed:
     def _give_back(self, stream: int, taken: int) -> None:
         """Tell the process how many batches of a stream were taken, and which slots are free."""
         slots = self.leases.ended()
-        while len(slots) > 1000:  # a message has a limit
-            self._send(_TAKEN, 0, 0, *slots[-1000:])
-            del slots[-1000:]
+        while len(slots) > _LIST:
+            self._send(_TAKEN, 0, 0, *slots[-_LIST:])
+            del slots[-_LIST:]
         self._send(_TAKEN, stream, taken, *slots)
 
     def _discard(self, message: bytes) -> None:
@@ -289,7 +292,7 @@ class Feed:
             while not stream.messages and step not in stream.asking:
                 if stream.failure is not None:
                     raise error_of(stream.failure)
-                message = self._receive(self.longest)
+                message = self._receive()
                 kind, other = _two(message)
                 if kind == stream.id:
                     stream.messages.append(message)
@@ -299,10 +302,7 @@ class Feed:
                     warn_once(message[16:].decode(), self.warned)
                 elif kind == _FAILED:
                     if other in self.streams:
-                        self.streams[other].failure = json.loads(self.streams[other].pieces + message[16:])
-                elif kind == _PIECE:
-                    if other in self.streams:
-                        self.streams[other].pieces += message[16:]
+                        self.streams[other].failure = json.loads(message[16:])
                 elif kind == _ASKS:
                     if other in self.streams:
                         self.streams[other].asking.add(array.array("q", message)[2])
@@ -312,9 +312,8 @@ class Feed:
                     self._discard(message)
 
     def _map(self, size: int, count: int) -> None:
-        """Map new memory, whose descriptor comes with the next message."""
-        _, ancillary, _, _ = self.socket.recvmsg(1, socket.CMSG_SPACE(4))
-        fd = array.array("i", ancillary[0][2])[0]
+        """Map new memory, whose descriptor has come with its message."""
+        fd = self.received.descriptors.popleft()
         try:
             memory = mmap.mmap(fd, size * count)
         finally:
@@ -323,22 +322,21 @@ class Feed:
         kind = type("Slot", (ctypes.c_char * size,), {})
         self.slots.extend((memory, i * size, kind) for i in range(count))
 
-    def _receive(self, size: int) -> bytes:
+    def _receive(self) -> bytes:
         try:
-            self.meanwhile(self.socket)
-            message = self.socket.recv(size)
-        except ConnectionResetError:
-            message = b""
+            while not self.received.messages:
+                self.meanwhile(self.socket)
+                self.received.read()
+        except (EOFError, ConnectionResetError):
+            raise self._died() from None
         except socket.timeout:
             raise self._timed_out() from None
-        if not message:
-            raise self._died()
-        return message
+        return self.received.messages.popleft()
 
     def _send(self, *values: int) -> None:
         try:
-            self.socket.send(array.array("q", values))
-        except (BrokenPipeError, ConnectionResetError):
+            send(self.socket, values)
+        except ConnectionError:
             raise self._died() from None
 
     def _died(self) -> RuntimeError:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import array
 import itertools
 import os
 import threading
@@ -13,7 +12,7 @@ from typing import Any
 
 from .._forks import after_fork
 from .calls import Caller, Calls, Ended, RequestFields, Warn, awaited, timeout_error, timeout_fields, warn_once
-from .launch import connect, died, launch, program, usable_folder
+from .launch import connect, died, launch, program, send, usable_folder
 
 _SOCKET, _OPEN, _CLOSE = 3, 5, 6  # the messages to the process
 
@@ -46,7 +45,7 @@ class _SharedProcess:
         self.tables.discard(number)
         if self.tables:
             with suppress(OSError):  # the process has died
-                self.socket.send(array.array("q", [_CLOSE, number]))
+                send(self.socket, [_CLOSE, number])
             return
         self.retire()
         self.process.kill()
@@ -108,7 +107,9 @@ _joining = threading.RLock()
 
 def _join(folder: str, number: int) -> tuple[_SharedProcess, bool]:
     """Add a table to a process, and report whether that process is new. Datasets share one only if their folder and environment are the same."""
-    directory = os.stat(usable_folder(folder) or "/proc/self/cwd")[1:3]  # inode and device: it may have been made anew
+    directory = None
+    with suppress(OSError):  # then no relative path works there
+        directory = os.stat(usable_folder(folder) or ".")[1:3]  # inode and device: it may have been made anew
     setting = program(), folder, directory, frozenset(os.environ.items())
     with _joining:
         shared = _shared_processes.get(setting)

@@ -5,7 +5,6 @@ A call is JSON on a socket. Files and pixels are in shared memory, whose descrip
 
 from __future__ import annotations
 
-import array
 import itertools
 import json
 import multiprocessing.util
@@ -13,7 +12,6 @@ import os
 import socket
 import subprocess
 import sys
-import time
 import weakref
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -22,7 +20,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol, Union
 import numpy
 
 from .._feed.calls import Calls, Ended
-from .._feed.launch import connect, launch
+from .._feed.launch import connect, launch, send
 from .._forks import after_fork
 from .._hints import Array, Json
 
@@ -353,10 +351,10 @@ class Engine:
         try:
             if self._process is None:
                 self._process = _Process()
-                self._process.calls.exchange({"Share": {**self._share, "Chosen": os.environ.get("GOMAXPROCS", "")}})
+                self._process.exchange({"Share": {**self._share, "Chosen": os.environ.get("GOMAXPROCS", "")}})
             for location in locations:
                 self._process.share(location.file, location.descriptor)
-            return self._process.calls.exchange(request)
+            return self._process.exchange(request)
         except BaseException:
             self._end_process()  # after Ctrl-C, it would go on writing into memory that is used again
             raise
@@ -376,27 +374,31 @@ class _Process:
             process, self._socket = launch("/", f"--recipes-of={os.getpid()}", environment=environment)
         except OSError as error:
             raise Unavailable(error) from None
-        self._clock = ~process.pid << 3 | 2  # of its CPU time, as clock_getcpuclockid gives it on Linux
+        self._seconds = 0.0  # that it has computed
         self._earlier_seconds = 0.0
         self._shared: set[int] = set()
         self.calls = connect(self._socket, set(), _SOCKET)
         # Unlike weakref.finalize, this also runs when a worker exits, so no zombie is left. In a fork it does nothing.
         self.end = multiprocessing.util.Finalize(self, _end, (process, self._socket, self.calls), exitpriority=0)
 
+    def exchange(self, request: Json) -> bytearray:
+        """Return the result of a call, without the CPU time at its end."""
+        answer = self.calls.exchange(request)
+        self._seconds = int.from_bytes(answer[-8:], sys.byteorder) / 1e9
+        del answer[-8:]
+        return answer
+
     def share(self, number: int, descriptor: int) -> None:
         if number not in self._shared:
             with suppress(ConnectionError):  # the next call reports that the process has ended
-                socket.send_fds(self._socket, [array.array("q", [_SHARE, number])], [descriptor])
+                send(self._socket, [_SHARE, number], [descriptor])
             self._shared.add(number)
 
     def cpu_time(self) -> float:
-        try:
-            return time.clock_gettime(self._clock) - self._earlier_seconds
-        except OSError:
-            return 0.0
+        return self._seconds - self._earlier_seconds
 
     def reset_cpu_time(self) -> None:
-        self._earlier_seconds += self.cpu_time()
+        self._earlier_seconds = self._seconds
 
 
 def end_idle(owner: object) -> None:

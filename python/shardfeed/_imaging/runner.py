@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Sequence
 from time import perf_counter
 
 from .._feed.calls import Ended
 from .._handshake import Misfit
 from .._hints import Array, Json
+from .._system import USE_WSL, is_unix
 from . import stock
 from .causes import LibraryObstacle
 from .engine import Buffer, Engine, FileBytes, Memory, Unavailable
@@ -155,4 +155,4 @@ class NativeRunner:
     def _find_obstacle(self) -> str:
         if self._settings.obstacle:
             return self._settings.obstacle
-        return stock.changed() if sys.platform.startswith("linux") else "native transforms need Linux"
+        return stock.changed() if is_unix() else f"native transforms need Linux or macOS: {USE_WSL}"

@@ -22,6 +22,7 @@ from .._options.checks import integer, seconds
 from .._options.images import Images
 from .._options.reading import Series
 from .._options.warning import warn
+from .._system import require_unix
 from . import accumulation as accumulating
 from . import advice, arguments, counting, iteration, states, status
 from .lifetime import Loop
@@ -195,8 +196,7 @@ class Loader:
         **options: Any,
     ) -> None:
         options = arguments.reading(locals(), options)
-        if not sys.platform.startswith("linux"):
-            raise NotImplementedError("Loader needs Linux")
+        require_unix()
         if as_ not in ("torch", "numpy", "jax"):
             raise ValueError(f'as_ is {as_!r}: use "torch", "numpy" or "jax"')
         if as_ != "torch" and (pin_memory or device is not None):

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 from .._options.checks import integer
 from .._options.warning import warn
+from .._system import is_linux
 from . import meshes
 
 # The variables of Open MPI, MVAPICH and Hydra: ranks in all, and on this machine.
@@ -146,6 +147,8 @@ def _gpus() -> int:
 
 def ranks_on_my_cores(local: int) -> float:
     """Return how many of the local ranks share the cores that this process may run on. It is 1 if each is bound to its own."""
+    if not is_linux():  # no other system tells
+        return local
     mine = len(os.sched_getaffinity(0))
     of_all = _slurm_cores(local) or _launcher_cores(local) or mine
     return max(1.0, local * min(1.0, mine / of_all))

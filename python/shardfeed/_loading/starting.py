@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from .._feed.calls import Calls
 from .._options.warning import warn
+from .._system import default_start_method, settle_start_method
 from .._workers import main_module
 from .._workers.context import WorkerSpec
 from .._workers.pool import Pool
@@ -30,7 +31,8 @@ class Workers(NamedTuple):
 
     def start(self, spec: WorkerSpec, count: int, connect: Connect, timeout: float) -> Pool | None:
         """Start count workers. If the program hasn't asked for any, and they can't start, warn and return None."""
-        default = multiprocessing.get_all_start_methods()[0]
+        settle_start_method()
+        default = default_start_method()
         method = self.method or multiprocessing.get_start_method(allow_none=True) or default
         asked = bool(self.count or self.method)
         may_fork = self.method is None and method == default == "forkserver"  # as before Python 3.14

@@ -20,6 +20,7 @@ from .._data.streamed import StreamTransform
 from .._feed import jobs
 from .._feed.calls import Calls, Ended
 from .._feed.process import Feed
+from .._frames import widen
 from .._workers.context import NO_ROW
 from .._workers.errors import Failure
 from .._workers.jobs import Transformer, TransformSpec
@@ -145,6 +146,6 @@ class InLoop:
 def _enlisted(feed: Feed, number: int) -> Calls:
     """Return the socket for a worker. From now on, Go notices if it is closed."""
     calls = feed.connect()
-    calls.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 20)  # so that a result needn't wait for Go
+    widen(calls.socket, 1 << 20)  # so that a result needn't wait for Go
     calls.call({"Enlist": number})
     return calls

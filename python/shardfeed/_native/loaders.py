@@ -25,8 +25,8 @@ class TensorLoader(NamedTuple):
         """Call the function for a file with this content."""
         with open(memory_file("picture"), "wb") as file:
             file.write(content)
-            file.flush()
-            return self.function(f"/proc/self/fd/{file.fileno()}")
+            file.seek(0)  # on macOS, opening the path copies the descriptor, with its offset
+            return self.function(f"/dev/fd/{file.fileno()}")
 
 
 def tensor_loader(loader: Any) -> TensorLoader | None:

@@ -32,8 +32,8 @@ When things go wrong
 
 An exception of the user's code returns as a Failure (errors.py), with its type, its traceback and its row. Each worker also
 keeps the number of its current row in shared memory, so the loop can name that row if the worker dies or hangs.
-A worker ends when its socket closes. If the loop's process is killed, a pipe called the lifeline closes, and the kernel kills
-the worker and its children. So workers can ignore a scheduler's signals, and leave them to the loop (signals.py).
+A worker ends when its socket closes. If the loop's process is killed, a pipe called the lifeline closes, which kills
+the worker and its children (lifeline.py). So workers can ignore a scheduler's signals, and leave them to the loop (signals.py).
 
 
 What must stay true
@@ -47,5 +47,5 @@ a set_epoch that persistent workers miss (epochs.py), and a transform that remem
 the objects that these inspect. None of them calls the user's code: they look at its objects around the real calls.
 
 The user's code runs once for each row, except as docs/guides/transforms.md lists. One exception is the search for a
-Stream's columns, whose calls a fork makes and forgets (stream_trials.py and trial.py).
+Stream's columns, whose calls another process makes and forgets (stream_trials.py and trial.py).
 """

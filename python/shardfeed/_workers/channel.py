@@ -2,68 +2,50 @@
 
 from __future__ import annotations
 
-import array
 import pickle
 import socket
-from collections import deque
 from collections.abc import Sequence
 from typing import Any
 
-# Not all systems have these, and the package must import on all.
-_DONT_WAIT, _CLOSE_ON_EXEC, _NO_SIGNAL = (int(getattr(socket, "MSG_" + name, 0)) for name in ("DONTWAIT", "CMSG_CLOEXEC", "NOSIGNAL"))
+from .. import _frames
 
 
 class Channel:
-    """One end of the socket between the loop and a worker."""
+    """One end of the socket between the loop and a worker. The worker's end blocks. The loop's never does, so it uses post."""
 
-    def __init__(self, end: socket.socket) -> None:
-        end.settimeout(None)  # the program may have set a default
+    def __init__(self, end: socket.socket, blocks: bool) -> None:
+        end.setblocking(blocks)  # macOS ignores MSG_DONTWAIT when it sends
         self.socket = end
         self.unsent = bytearray()
-        self.descriptors: deque[int] = deque()  # that were received
-        self._received = bytearray()
+        self._receiver = _frames.Receiver(end, 1 << 16)
+        self.descriptors = self._receiver.descriptors  # that were received
 
     def send(self, message: object, descriptors: Sequence[int] = ()) -> None:
         """Send a message, and wait if the socket is full."""
-        frame = _frame(message)
-        if descriptors:
-            frame = frame[socket.send_fds(self.socket, [frame], descriptors) :]
-        self.socket.sendall(frame)
+        _frames.send(self.socket, pickle.dumps(message, 5), descriptors)
 
     def post(self, message: object) -> None:
         """Send a message without waiting. Call flush while something is unsent."""
-        self.unsent += _frame(message)
+        self.unsent += _frames.frame_of(pickle.dumps(message, 5))
         self.flush()
 
     def flush(self) -> None:
         """Send as much as the socket takes."""
         try:
-            del self.unsent[: self.socket.send(self.unsent, _DONT_WAIT | _NO_SIGNAL)]
+            del self.unsent[: self.socket.send(self.unsent, _frames.NO_SIGNAL)]
         except BlockingIOError:
             pass
-        except ConnectionError:
+        except OSError as error:
+            if not _frames.has_hung_up(error):
+                raise
             self.unsent.clear()  # receive reports the end
 
     def receive(self, wait: bool) -> list[Any]:
         """Read once, and return the messages that are complete. Raise EOFError at the end."""
         try:
-            data, control, _, _ = self.socket.recvmsg(1 << 16, 256, _CLOSE_ON_EXEC | (0 if wait else _DONT_WAIT))
+            self._receiver.read(0 if wait else _frames.DONT_WAIT)
         except BlockingIOError:
             return []
-        except ConnectionError:
-            raise EOFError from None
-        if not data:
-            raise EOFError
-        for _, _, numbers in control:
-            self.descriptors.extend(array.array("i", numbers))
-        received, messages = self._received, []
-        received += data
-        while len(received) >= (end := 8 + int.from_bytes(received[:8], "little")):
-            messages.append(pickle.loads(received[8:end]))
-            del received[:end]
+        messages = [pickle.loads(message) for message in self._receiver.messages]
+        self._receiver.messages.clear()
         return messages
-
-
-def _frame(message: object) -> bytes:
-    data = pickle.dumps(message, 5)
-    return len(data).to_bytes(8, "little") + data

@@ -11,7 +11,7 @@ from array import array
 from base64 import b64encode
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from time import perf_counter
 from typing import Any, Union
@@ -25,7 +25,7 @@ from .._imaging.report import Settings, is_enabled
 from .._imaging.runner import NativeRunner
 from .._states import get_states
 from . import generators, passing
-from .context import MUST_EXIT, Status, WorkerContext, expect_many_rows, prepare_worker
+from .context import MUST_EXIT, NO_ROW, Status, WorkerContext, expect_many_rows, prepare_worker
 from .errors import Failure
 from .image_decoder import ImageDecoder
 from .pickled import PickledRows
@@ -45,6 +45,7 @@ _MEMORY_ADVICE = (
     " Each worker has its own memory, and a resume loses it, so the rows can't be repeated, and a filter for duplicates lets some through, "
     "or drops all of the second pass: run such a transform once with shardfeed.write(..., num_workers=0), and stream its output"
 )
+_TRIAL_ADVICE = ". It also gets the first rows twice, since no other process could run it to find its columns"
 _FIRST_ROWS = 16  # rows that are seeded even if the transform hasn't drawn
 # Code with these names may depend on a generator without changing it.
 _READERS = frozenset({"getstate", "get_state", "get_rng_state", "fork_rng", "initial_seed"})
@@ -81,10 +82,14 @@ class TransformSpec:
     def _prepare(self, context: WorkerContext) -> Transformer:
         os.environ.setdefault("TOKENIZERS_PARALLELISM", "false")  # the workers use all cores already
         expect_many_rows()
-        transformer = Transformer(self.transforms, context.status, in_loop=False)
+        transformer = Transformer(self.transforms, context.status, False, partial(self._prepare_trial, context.number, context.workers))
         seed = seed_loader_worker(self.seed, self.epoch, self.rank, context.number)
         prepare_worker(context, seed, self.dataset, self.init, transformer.generators, needs_torch=self.tensors)
         return transformer
+
+    def _prepare_trial(self, number: int, workers: int) -> Transformer:
+        """Prepare a spawned Trial like the worker that has started it."""
+        return replace(self, tensors=False)._prepare(WorkerContext.without_pool(None, number, workers))
 
 
 def _serve(calls: Calls, transformer: Transformer) -> bool:
@@ -128,9 +133,14 @@ class DrawWatch:
 
 
 class Transformer:
-    """Runs the transforms of Streams in this process. status is that of a WorkerContext."""
+    """Runs the transforms of Streams in this process. status is that of a WorkerContext.
 
-    def __init__(self, transforms: Sequence[StreamTransform], status: Status, in_loop: bool) -> None:
+    A spawned Trial gets no copy of it, but makes its own. anew does that, if the process needs more than the transforms.
+    """
+
+    def __init__(self, transforms: Sequence[StreamTransform], status: Status, in_loop: bool, anew: Callable[[], Transformer] | None = None) -> None:
+        self._anew = anew or partial(Transformer, transforms, [NO_ROW, 0], in_loop)
+        self._has_done_trials = False  # itself, in place of a Trial
         self.generators = generators.GeneratorWatch([transform.function for transform in transforms], in_loop)
         self.failures: dict[str, Failure] = {}  # the latest, by their messages, if this is the loop's process
         self._kept = _KEPT_FAILURES if in_loop else 0
@@ -145,6 +155,9 @@ class Transformer:
         watches = {id(transform.function): StateWatch(transform.function, in_loop) for transform in transforms}
         self._watches = [watches[id(transform.function)] for transform in transforms]  # the sources of a mixture often share one
 
+    def __reduce__(self) -> tuple[object, ...]:
+        return self._anew, ()
+
     def do(self, job: jobs.Job) -> list[Any]:
         """Return the result of a job."""
         if job.is_trial:
@@ -155,6 +168,7 @@ class Transformer:
     def _do(self, job: jobs.Job) -> tuple[Json, list[jobs.Column]]:
         """Do a job in this process, and return the description and the columns of its result."""
         began = perf_counter()
+        self._has_done_trials = self._has_done_trials or job.is_trial
         watch = self._watches[job.transform]
         was_certain = watch.finding.is_certain
         self.generators.begin_batch()
@@ -170,7 +184,8 @@ class Transformer:
         if self.generators.unseeded:
             description["Warning"] = generators.WARNING % self.generators.unseeded
         if watch.finding.is_certain and not was_certain:
-            description["Remembers"] = watch.finding.warning(f"the transform {self._transforms[job.transform].name}") + _MEMORY_ADVICE
+            advice = _MEMORY_ADVICE + (_TRIAL_ADVICE if self._has_done_trials else "")
+            description["Remembers"] = watch.finding.warning(f"the transform {self._transforms[job.transform].name}") + advice
         return description, columns
 
     def _defers(self, job: jobs.Job) -> bool:

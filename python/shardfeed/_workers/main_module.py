@@ -14,8 +14,6 @@ from multiprocessing.reduction import ForkingPickler
 from types import FunctionType
 from typing import Any
 
-from .context import WorkerSpec
-
 
 def _file() -> str | None:
     """Return the file that a new process runs as its main module. A notebook and python -c have none."""
@@ -53,9 +51,9 @@ def _is_unguarded(file: str) -> bool:
     return bool(tree.body) and not any(guard.lineno <= line <= (guard.end_lineno or 0) for guard in guards for line in lines)
 
 
-def checked(spec: WorkerSpec) -> Any:
-    """Return spec. If new processes can't import the main module, wrap it, so that pickling fails if it needs that module."""
-    return _WithoutMain(spec) if _file() is None else spec
+def checked(code: object) -> Any:
+    """Return code. If new processes can't import the main module, wrap it, so that pickling fails if it needs that module."""
+    return _WithoutMain(code) if _file() is None else code
 
 
 class _WithoutMain:

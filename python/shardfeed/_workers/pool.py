@@ -20,6 +20,8 @@ from typing import TYPE_CHECKING, Any
 from .._batches.step import Step
 from .._feed.calls import Calls
 from .._forks import after_fork
+from .._frames import socket_pair
+from .._system import allow_more_files, is_linux
 from . import process, signals
 from .channel import Channel
 from .context import CURRENT_ROW, MUST_EXIT, NO_ROW, Status, Task, WorkerSpec
@@ -43,7 +45,7 @@ class _Worker:
 
     def __init__(self, number: int, end: socket.socket, lifeline: Connection, method: str) -> None:
         self.method = method  # the start method
-        self.number, self.channel, self.lifeline, self.inbox = number, Channel(end), lifeline, Inbox()
+        self.number, self.channel, self.lifeline, self.inbox = number, Channel(end, blocks=False), lifeline, Inbox()
         self.process: Any = None
         self.watched: Connection | None = None  # the worker's end of the lifeline. We keep it open too, so that it can kill the worker's children.
         self.status: Status | None = None  # from the worker's first message
@@ -62,7 +64,7 @@ class _Worker:
     def has_ended(self) -> bool:
         code = self.process.exitcode
         if code == 255 and self.method == "forkserver":  # also if only the server has ended, as by a scheduler's SIGTERM
-            return not os.path.exists(f"/proc/{self.process.pid}")
+            return not _exists(self.process.pid)
         return code is not None
 
     def died(self) -> RuntimeError:
@@ -80,13 +82,24 @@ class _Worker:
                 how += f" ({signal.Signals(-code).name})"
         if code == -signal.SIGKILL:
             advice = "the machine may be out of memory: try a lower num_workers or prefetch_factor"
+        if code == -signal.SIGBUS and not is_linux():
+            advice = "its batches are in temporary files, so that disk may be full: free some space, or set TMPDIR"
         return RuntimeError(f"worker {self.number} (pid {self.process.pid}) {how} {self.doing()}: {advice}")
+
+
+def _exists(pid: int) -> bool:
+    try:
+        os.kill(pid, 0)
+    except OSError:
+        return False
+    return True
 
 
 class Pool:
     """Worker processes, which end with the Pool. Several loops may use them at once. The package comment shows how."""
 
     def __init__(self, timeout: float) -> None:
+        allow_more_files()
         self.workers: list[_Worker] = []
         self.close = weakref.finalize(self, _stop, self.workers)
         self._timeout = timeout
@@ -101,7 +114,7 @@ class Pool:
 
     def start(self, context: Any, spec: WorkerSpec, count: int, calls: Calls | None = None) -> None:
         """Start one of count workers. calls is its socket to the feed, which is closed in this process."""
-        ours, theirs = socket.socketpair()
+        ours, theirs = socket_pair()
         watched, lifeline = multiprocessing.Pipe(duplex=False)
         worker = _Worker(len(self.workers), ours, lifeline, context.get_start_method())
         self.workers.append(worker)

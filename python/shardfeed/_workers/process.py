@@ -5,7 +5,6 @@ from __future__ import annotations
 import gc
 import multiprocessing.util
 import os
-import signal
 import socket
 import sys
 from collections import deque
@@ -18,6 +17,7 @@ from . import signals
 from .channel import Channel
 from .context import CURRENT_ROW, NO_ROW, Task, WorkerContext, WorkerSpec
 from .errors import Failure
+from .lifeline import end_with
 from .shared_memory import Loan, Outbox
 from .stack import Stacker
 
@@ -34,7 +34,7 @@ def main(end: socket.socket, lifeline: Connection, calls: Calls | None, spec: Wo
     gc.freeze()  # or the collector would copy all pages that a fork shares
     end_with(lifeline)
     signals.leave_to_loop()
-    channel, outbox = Channel(end), Outbox()
+    channel, outbox = Channel(end, blocks=True), Outbox()
 
     def send(message: object) -> None:
         flush_output()
@@ -80,15 +80,3 @@ def _answer(do: Callable[[Task], object], outbox: Outbox, task: Task) -> tuple[b
         return outbox.pack(failure)
     except Exception as error:
         return outbox.pack(Failure(error, f"pickling {task.describe()}: return values that can be pickled, or use num_workers=0"))
-
-
-def end_with(lifeline: Connection) -> None:
-    """Have the kernel kill this process and its children when the loop's end of a pipe closes, even if user code hangs."""
-    import fcntl
-
-    for number in signal.SIGTTIN, signal.SIGTTOU:  # the terminal would stop a background group that uses it
-        signal.signal(number, signal.SIG_IGN)
-    os.setpgid(0, 0)
-    fcntl.fcntl(lifeline, fcntl.F_SETOWN, -os.getpid())
-    fcntl.fcntl(lifeline, fcntl.F_SETSIG, signal.SIGKILL)
-    fcntl.fcntl(lifeline, fcntl.F_SETFL, os.O_ASYNC)

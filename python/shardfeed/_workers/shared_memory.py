@@ -1,6 +1,6 @@
 """Return a worker's batches through shared memory that is reused.
 
-The memory is in memfds, so it needs no /dev/shm, and the kernel frees it with its last user. The worker's Outbox divides
+The memory is in files without a name, so it needs no /dev/shm, and the kernel frees it with its last user. The worker's Outbox divides
 those files into segments, whose sizes are powers of two. Each large array has its own segment, so a loop that keeps the
 labels of a batch doesn't keep its images.
 
@@ -19,7 +19,6 @@ import os
 import pickle
 import weakref
 from collections import defaultdict, deque
-from contextlib import suppress
 from typing import Any
 
 import numpy
@@ -28,7 +27,7 @@ from .._batches.memory import is_minor
 from .._feed.leases import Leases, free_pages
 from .._hints import Array
 from .._imaging import Location
-from .._memory_files import memory_file
+from .._memory_files import discard, memory_file
 from .tensor_pickling import dumps
 
 LARGE = 1 << 14  # bytes from which an array is shared instead of copied
@@ -143,8 +142,7 @@ class Outbox(_Files):
         for size, warm in self._warm.items():
             while warm and warm[0][0] < batch:
                 segment = warm.popleft()[1]
-                with suppress(OSError):  # gVisor doesn't implement it
-                    self._maps[segment[0]].madvise(mmap.MADV_REMOVE, segment[1], size)
+                discard(self._maps[segment[0]], segment[1], size)
                 self._cold[size].append(segment)
 
     def _grow(self, size: int) -> Segment:

@@ -1,10 +1,10 @@
-"""Do the trial jobs of Streams in a fork, so that finding the columns costs no row.
+"""Do the trial jobs of Streams in another process, so that finding the columns costs no row.
 
 The feed learns a packed Stream's columns from trial jobs, which transform some rows that come again later. A transform that
-remembers rows, such as a filter for duplicates, would then drop them. So a fork does those jobs, and is thrown away.
+remembers rows, such as a filter for duplicates, would then drop them. So a Trial does those jobs, and is thrown away.
 
-Some code fails in a fork, as on a GPU. This process then does the job, which also gives the user the transform's own
-error. A Stream that isn't packed has pickled rows, whose columns are always the same, so it needs no call.
+Some code fails there, as on a GPU, or can't get there. This process then does the job, which also gives the user the transform's
+own error. A Stream that isn't packed has pickled rows, whose columns are always the same, so it needs no call.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ Do = Callable[[jobs.Job], tuple[Json, list[jobs.Column]]]  # returns the argumen
 
 
 class _Answer(NamedTuple):
-    """What the fork has made of a job."""
+    """What the Trial has made of a job."""
 
     result: bytes
     has_rows: bool
@@ -34,13 +34,13 @@ class _Answer(NamedTuple):
 
 
 class StreamTrials:
-    """Has one fork do the trial jobs, which come before the others."""
+    """Has one Trial do the trial jobs, which come before the others."""
 
     def __init__(self, transforms: Sequence[StreamTransform]) -> None:
         self._transforms = transforms
-        self._unknown = set(range(len(transforms)))  # the transforms that have given no rows in the fork
+        self._unknown = set(range(len(transforms)))  # the transforms that have given no rows in the Trial
         self._empty_jobs = 0  # jobs in a row that have given no rows
-        self._fork: Trial | None = None
+        self._trial: Trial | None = None
 
     def do(self, job: jobs.Job, do: Do) -> list[Any]:
         """Return the result of a trial job."""
@@ -48,9 +48,9 @@ class StreamTrials:
             self._unknown.discard(job.transform)
             return _result_without_call()
         answer: _Answer | None = None
-        if not has_shared_queue([self._transforms[job.transform].function]):  # what a fork puts there would fill it, and never arrive
-            self._fork = self._fork or Trial(partial(_in_fork, do))
-            answer = self._fork.call(job._replace(payload=bytearray(job.payload)))
+        if not has_shared_queue([self._transforms[job.transform].function]):  # what a Trial puts there would fill it, and never arrive
+            self._trial = self._trial or Trial(partial(_in_trial, do))
+            answer = self._trial.call(job._replace(payload=bytearray(job.payload)))
         if answer is None or (answer.has_bad_rows and not answer.has_rows):
             return jobs.encode(*do(job))
         if answer.has_rows:
@@ -60,18 +60,18 @@ class StreamTrials:
                 self.end()
             return [answer.result]
         self._empty_jobs += 1
-        # The transform may catch the errors that it has only in a fork, and drop those rows.
+        # The transform may catch the errors that it has only in a Trial, and drop those rows.
         return jobs.encode(*do(job)) if self._empty_jobs > _MOST_EMPTY_JOBS else [answer.result]
 
     def end(self) -> None:
-        """End the fork, if there is one."""
-        if self._fork is not None:
-            self._fork.close()
-            self._fork = None
+        """End the Trial, if there is one."""
+        if self._trial is not None:
+            self._trial.close()
+            self._trial = None
 
 
-def _in_fork(do: Do, job: jobs.Job) -> _Answer:
-    """Do a job. Its bad rows and warnings may be the fault of the fork, so they are left to the real calls."""
+def _in_trial(do: Do, job: jobs.Job) -> _Answer:
+    """Do a job. Its bad rows and warnings may be the fault of the Trial, so they are left to the real calls."""
     description, columns = do(job)
     result = b"".join(jobs.encode({"Seconds": description["Seconds"], "LeftOut": description["LeftOut"]}, columns))
     return _Answer(result, any(len(column.values) for column in columns), bool(description["Bad"]))

@@ -1,16 +1,20 @@
-"""Call the user's code in a fork that is thrown away, so that it forgets the calls.
+"""Call the user's code in a process that is thrown away, so that it forgets the calls.
 
-The fork is no sandbox: what the code writes to a file that it opens, or to shared memory, stays. But the fork has none of
+The process is no sandbox: what the code writes to a file that it opens, or to shared memory, stays. But it has none of
 this process's connections and output files, and never runs its exit handlers. Like a worker, it ends with its parent.
 
-A fork has none of the other threads, and a lock that was held when it began stays held. So the code may wait forever
-there, and the parent gives up on a fork that is blocked or too slow.
+On Linux it is a fork. A fork has none of the other threads, and a lock that was held when it began stays held. So the code
+may wait forever there, and the parent gives up on a fork that is blocked or too slow.
+
+The libraries of macOS aren't safe in a fork, so the portable path spawns the process. It imports the main module again, and
+gets the code as a pickle. If either is impossible, there is no process.
 """
 
 from __future__ import annotations
 
 import gc
 import glob
+import multiprocessing
 import os
 import pickle
 import signal
@@ -27,33 +31,32 @@ from multiprocessing import Pipe
 from multiprocessing.connection import Connection
 from typing import Any, NoReturn
 
-from . import signals
-from .process import end_with
+from .._system import is_linux, settle_start_method
+from . import main_module, signals
+from .lifeline import end_with
 
+_START = 120  # seconds for the imports of a spawned process
 _PATIENCE = 20  # seconds for a call
 _BLOCKED = 2  # seconds in which no thread of the fork has run
 _GRACE = 1  # seconds for an interrupted call to release its locks
 
 
 class Trial:
-    """A fork of this process that calls a function. It ends with this object."""
+    """A copy of this process that calls a function. It ends with this object."""
 
     def __init__(self, function: Callable[[Any], object]) -> None:
         self._pipe, theirs = map(_connection, socket.socketpair())
         watched, lifeline = Pipe(duplex=False)
-        pid = None
-        with warnings.catch_warnings(), suppress(OSError, RuntimeError):  # without a fork, there is no answer
-            warnings.simplefilter("ignore")  # of deadlocks, which _wait ends
-            pid = os.fork()
-        if pid == 0:
-            _serve(function, theirs, watched)
+        self._is_fork = is_linux()
+        self._pid = (_fork if self._is_fork else _spawn)(function, theirs, watched)
         theirs.close()
         watched.close()
-        self._pid = pid
-        self.close = weakref.finalize(self, _end, os.getpid(), pid, self._pipe, lifeline)
+        self.close = weakref.finalize(self, _end, os.getpid(), self._pid, self._pipe, lifeline)
+        if not self._is_fork and not self._has_started():
+            self.close()
 
     def call(self, argument: object) -> Any:
-        """Return the function's result, or None if the fork has failed, now or earlier."""
+        """Return the function's result, or None if the process has failed, now or earlier."""
         answer = None
         try:
             with suppress(EOFError, OSError):
@@ -65,12 +68,18 @@ class Trial:
                 self.close()
         return answer
 
+    def _has_started(self) -> bool:
+        """Wait for the empty message that a spawned process sends after its imports."""
+        with suppress(EOFError, OSError):
+            return self._pipe.poll(_START) and self._pipe.recv_bytes() == b""
+        return False
+
     def _wait(self) -> Any:
-        """Return the answer, or None if the fork is blocked or too slow."""
+        """Return the answer, or None if the process is blocked or too slow."""
         began = last_ran = time.monotonic()
         switches = None
         while not self._pipe.poll(_BLOCKED / 10):
-            now, earlier, switches = time.monotonic(), switches, _switches(self._pid)
+            now, earlier, switches = time.monotonic(), switches, _switches(self._pid) if self._is_fork else None
             if switches is None or switches != earlier:
                 last_ran = now
             if now - last_ran > _BLOCKED or now - began > _PATIENCE:
@@ -83,6 +92,30 @@ class Trial:
             with suppress(OSError):
                 os.kill(self._pid, signal.SIGINT)
             self._pipe.poll(_GRACE)
+
+
+def _fork(function: Callable[[Any], object], pipe: Connection, lifeline: Connection) -> int | None:
+    """Serve in a fork, and return its id, or None if there is none."""
+    pid = None
+    with warnings.catch_warnings(), suppress(OSError, RuntimeError):
+        warnings.simplefilter("ignore")  # of deadlocks, which _wait ends
+        pid = os.fork()
+    if pid == 0:
+        _serve(function, pipe, lifeline, is_fork=True)
+    return pid
+
+
+def _spawn(function: Callable[[Any], object], pipe: Connection, lifeline: Connection) -> int | None:
+    """Serve in a new interpreter, and return its id, or None if there is none."""
+    from multiprocessing.popen_spawn_posix import Popen
+
+    if main_module.obstacle():
+        return None
+    settle_start_method()
+    process = multiprocessing.get_context("spawn").Process(target=_serve, args=(main_module.checked(function), pipe, lifeline, False))
+    with suppress(Exception), signals.held_back("spawn"):  # the user's objects may refuse to be pickled with any error
+        return int(Popen(process).pid)  # process.start would refuse in a worker, since that is a daemon
+    return None
 
 
 def _connection(end: socket.socket) -> Connection:
@@ -115,13 +148,18 @@ def _end(parent: int, pid: int | None, pipe: Connection, lifeline: Connection) -
     lifeline.close()
 
 
-def _serve(function: Callable[[Any], object], pipe: Connection, lifeline: Connection) -> NoReturn:
+def _serve(function: Callable[[Any], object], pipe: Connection, lifeline: Connection, is_fork: bool) -> NoReturn:
     try:
         gc.freeze()  # the parent's garbage has finalizers
         end_with(lifeline)
         signals.leave_to_loop()
         signal.signal(signal.SIGINT, signal.default_int_handler)
-        _replace_descriptors({pipe.fileno(), lifeline.fileno()})
+        null = os.open(os.devnull, os.O_RDWR)
+        if is_fork:
+            _replace_descriptors(null, {pipe.fileno(), lifeline.fileno()})
+        else:
+            pipe.send_bytes(b"")
+        _silence(null)
         os.environ["TOKENIZERS_PARALLELISM"] = "false"  # its threads are gone
         while True:
             pipe.send_bytes(pickle.dumps(function(pipe.recv())))
@@ -129,20 +167,27 @@ def _serve(function: Callable[[Any], object], pipe: Connection, lifeline: Connec
         os._exit(0)
 
 
-def _replace_descriptors(kept: set[int]) -> None:
+def _silence(null: int) -> None:
+    """Put /dev/null in place of the standard streams."""
+    for descriptor in range(3):
+        os.dup2(null, descriptor)
+    sys.stdin = open(null, closefd=False)  # a notebook's streams are no descriptors
+    sys.stdout = sys.stderr = open(null, "w", closefd=False)
+
+
+def _replace_descriptors(null: int, kept: set[int]) -> None:
     """Give the files that are open for reading an offset of their own, and put /dev/null in place of all other descriptors.
 
     Otherwise the code would move the parent's place in a file, write the parent's buffers a second time, or talk on its connections.
     """
     import fcntl
 
-    null = os.open(os.devnull, os.O_RDWR)
-    for descriptor in set(map(int, os.listdir("/proc/self/fd"))) - kept - {null}:
+    for descriptor in set(map(int, os.listdir("/proc/self/fd"))) - kept - {0, 1, 2, null}:
         try:
             mode = os.fstat(descriptor).st_mode
         except OSError:  # it was that of the listing
             continue
-        if descriptor <= 2 or fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE == os.O_WRONLY:
+        if fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE == os.O_WRONLY:
             os.dup2(null, descriptor)
         elif stat.S_ISSOCK(mode) or stat.S_ISFIFO(mode):
             os.dup2(null, descriptor)
@@ -151,5 +196,3 @@ def _replace_descriptors(kept: set[int]) -> None:
             os.lseek(own, os.lseek(descriptor, 0, os.SEEK_CUR), os.SEEK_SET)
             os.dup2(own, descriptor)
             os.close(own)
-    sys.stdin = open(null, closefd=False)  # a notebook's streams are no descriptors
-    sys.stdout = sys.stderr = open(null, "w", closefd=False)

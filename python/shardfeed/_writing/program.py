@@ -13,6 +13,7 @@ from typing import IO, Any
 
 from .. import _command
 from .._forks import after_fork, starting_child
+from .._system import is_linux, is_unix
 from .._workers.results import CALL_ROWS
 
 BLOCK = CALL_ROWS  # rows that are converted together
@@ -101,7 +102,7 @@ class Program(Conversation):
         assert self.process.stdin and self.process.stdout and self.process.stderr
         self.input, self.answers, self.errors = self.process.stdin, self.process.stdout, self.process.stderr
         _running.add(self)
-        if sys.platform == "linux":
+        if is_linux():
             import fcntl
 
             with suppress(OSError):  # with room for several blocks, the processes take turns less often
@@ -133,7 +134,7 @@ class Program(Conversation):
 
 def _copy_of_stderr() -> tuple[int, ...]:
     """Return a new descriptor of standard error for a child, or none if there can't be one."""
-    if sys.platform != "win32" and sys.__stderr__ is not None:
+    if is_unix() and sys.__stderr__ is not None:
         import fcntl
 
         with suppress(OSError):

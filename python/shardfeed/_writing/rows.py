@@ -16,6 +16,7 @@ from .._forks import cached_property
 from .._loading.loader import Loader
 from .._loading.stepper import Stepper
 from .._options.warning import warn
+from .._system import is_unix
 from .._workers.results import WriteTransforms
 from .._workers.stateful import Finding
 from . import fingerprint, without_loader
@@ -34,7 +35,7 @@ from .values import RowError
 
 _Encoded = Generator[tuple[Sequence[int], Any], None, None]
 
-_HAS_LOADER = sys.platform == "linux"
+_HAS_LOADER = is_unix()
 _SEED_WARNING = (
     "the Dataset draws random numbers, and write seeds each row by its number, whatever torch.manual_seed or numpy.random.seed "
     "say: another write gets the same numbers. Give each write its own seed, as in write(..., seed=1)"

@@ -1,4 +1,4 @@
-"""Read a map-style Dataset without a Loader, which needs Linux. The rows get the same seeds."""
+"""Read a map-style Dataset without a Loader, which Windows lacks. The rows get the same seeds."""
 
 from __future__ import annotations
 

@@ -38,7 +38,7 @@ func (a *allowed) add(words []int64, last bool) {
 func (s *server) askingForAllowed(ctx context.Context, it *iteration) context.Context {
 	ask := func(ctx context.Context, index int) (skipping.Bits, error) {
 		if !it.allowed.isComplete() {
-			if err := s.write(encode(nil, askMessage, it.id, int64(index))); err != nil {
+			if err := s.socket.send(encode(nil, askMessage, it.id, int64(index))); err != nil {
 				return nil, err
 			}
 		}

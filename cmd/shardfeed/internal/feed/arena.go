@@ -18,6 +18,10 @@ type arena struct {
 	// Spare is the number of free buffers of each size that keep their pages.
 	Spare int
 
+	// growing is held while memory is added. Share may wait until Python reads, while Python waits until Go has
+	// read its messages, which free buffers. So Put must never wait for Share.
+	growing sync.Mutex
+
 	mu      sync.Mutex
 	buffers map[*byte]*buffer  // all buffers, by their first byte
 	classes map[int]*sizeClass // by the size of their buffers
@@ -35,13 +39,25 @@ type sizeClass struct {
 	free    []*buffer // the last was used most recently
 }
 
-// maxFileSize limits the size of a memfd that has several buffers. Only the pages that
+// maxFileSize limits the size of a file that has several buffers. Only the pages that
 // are used take memory.
 const maxFileSize = 1 << 30
 
 // Get returns a slab of n bytes.
 func (a *arena) Get(n int) ([]byte, error) {
 	size := 1 << bits.Len(uint(max(n+a.Extra, os.Getpagesize())-1))
+	for {
+		if b := a.take(size); b != nil {
+			return b.memory[:n], nil
+		}
+		if err := a.grow(size); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// take returns a free buffer of a size, or nil.
+func (a *arena) take(size int) *buffer {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	c := a.classes[size]
@@ -50,15 +66,13 @@ func (a *arena) Get(n int) ([]byte, error) {
 		a.classes[size] = c
 	}
 	if len(c.free) == 0 {
-		if err := a.grow(c, size); err != nil {
-			return nil, err
-		}
+		return nil
 	}
 	last := len(c.free) - 1
 	b := c.free[last]
 	c.free = c.free[:last]
 	b.empty = false
-	return b.memory[:n], nil
+	return b
 }
 
 // Put takes back a slab from Get.
@@ -70,7 +84,7 @@ func (a *arena) Put(slab []byte) {
 	c.free = append(c.free, b)
 	// If Python has kept many batches and then frees them, their pages go back to the system.
 	if i := len(c.free) - 1 - a.Spare; i >= 0 && !c.free[i].empty {
-		c.free[i].empty = discard(c.free[i].memory) == nil
+		c.free[i].empty = discard(c.free[i].memory)
 	}
 }
 
@@ -82,13 +96,24 @@ func (a *arena) Number(slab []byte) int {
 }
 
 // grow doubles the number of buffers of a size, so that a million buffers need few
-// files.
-func (a *arena) grow(c *sizeClass, size int) error {
+// files. It does nothing if one has become free.
+func (a *arena) grow(size int) error {
+	a.growing.Lock()
+	defer a.growing.Unlock()
+	a.mu.Lock()
+	c := a.classes[size]
+	free := len(c.free)
 	count := max(1, min(max(16, c.buffers), maxFileSize/size))
+	a.mu.Unlock()
+	if free > 0 {
+		return nil
+	}
 	memory, err := sharedMemory(size*count, func(fd int) error { return a.Share(fd, size, count) })
 	if err != nil {
 		return fmt.Errorf("allocate %d bytes of shared memory: %w", size*count, err)
 	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	for i := range count {
 		b := &buffer{memory: memory[i*size : (i+1)*size : (i+1)*size], number: len(a.buffers), empty: true}
 		a.buffers[&b.memory[0]] = b

@@ -20,9 +20,9 @@ type caller struct {
 	source *heldSource // of the last payload, in a write
 }
 
-// newCaller takes the call socket that came with a message.
-func newCaller(rights []byte) (c caller, err error) {
-	fd, err := descriptorIn(rights)
+// newCaller takes the call socket that came with the last message, and tells Python that it has arrived.
+func newCaller(from *messageSocket) (c caller, err error) {
+	fd, err := from.descriptor()
 	if err != nil {
 		return c, err
 	}
@@ -32,6 +32,7 @@ func newCaller(rights []byte) (c caller, err error) {
 	c.calls = json.NewDecoder(c.socket)
 	c.calls.DisallowUnknownFields()
 	c.source = new(heldSource)
+	c.send(arrivedAnswer)
 	return c, nil
 }
 

@@ -17,19 +17,28 @@
 //
 // # Sockets and shared memory
 //
-// The child inherits the message socket, a Unix socket that keeps messages whole (SOCK_SEQPACKET). A
-// message is a list of int64 in the machine's byte order, and has no answer. In a failure or a warning,
-// text follows the numbers. protocol.go lists all messages.
+// The child inherits the message socket, a Unix stream socket (messages.go). A message is a list of int64 in
+// the machine's byte order, and has no answer. In a failure or a warning, text follows the numbers. protocol.go
+// lists all messages. Each travels in a frame, which begins with the message's length in bytes.
 //
-// Requests that need an answer use call sockets (SOCK_STREAM). Python makes each as a socket pair, and
+// Frames must not interleave. Go holds a mutex while it sends one. Python can't, since its forks, finalizers and
+// signal handlers send too. So it keeps each frame within 1,024 bytes, and writes it with one system call. Linux
+// and macOS take such a short write whole or not at all: it fits into one of Linux's packets, and is below
+// macOS's SO_SNDLOWAT. Longer lists take several messages.
+//
+// Requests that need an answer use call sockets. Python makes each as a socket pair, and
 // passes one end with a message. Each of its workers has its own, and a goroutine serves each (calls.go).
 // Python sends a call as JSON. An answer has two int64, its kind and its length, and then that many
 // bytes. The last answer to a call is a result or a [Failure]. Warnings may come before it.
 //
 // Batches go through neither socket. The pipeline allocates each batch from an arena (arena.go), which
-// divides anonymous shared memory (memfd) into numbered buffers. When the arena needs more memory, it
+// divides shared memory without a name into numbered buffers. When the arena needs more memory, it
 // sends the new descriptor to Python. A batch's message only says which buffer has it, and where each
 // column begins. Python wraps arrays around those bytes.
+//
+// The protocol is the same on all Unix systems. Only the system calls differ (system_unix.go). Linux has memory
+// files, gives the pages of free buffers back, and learns of Python's end at once. Other systems map a temporary
+// file whose name is removed, keep the pages, and look for Python five times a second.
 //
 // # The life of a Loader's feed
 //
@@ -77,7 +86,7 @@
 //	→ {"Path": "data", …}             the Request, on that socket
 //	← {"rows": 100, "window": 2, …}   the Table; "window" is MaxAhead
 //	→ 0, 1, 0, 0, 1<<62               start iteration 1 at epoch 0, batch 0, with no end
-//	← -1, 32768, 16                   memory for buffers 0 to 15; its descriptor follows
+//	← -1, 32768, 16                   memory for buffers 0 to 15; with its descriptor
 //	← 1, 15, 32, 0, 25344, 0, 256     batch 0 is in buffer 15: 32 rows, none of them padding
 //	← 1, 14, 32, 0, 25344, 0, 256     batch 1 is in buffer 14; Go has no credit left
 //	→ 2, 1, 1                         the loop has taken batch 0

@@ -4,8 +4,9 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"iter"
+	"io"
 	"os"
 	"runtime"
 	"strconv"
@@ -53,41 +54,41 @@ type ByteRange struct{ Memory, Offset, Size int }
 
 // imageServer holds the state of ServeImages.
 type imageServer struct {
-	next      func() (message, error, bool) // reads the message socket
-	memories  map[int][]byte                // by the number that Python has given
-	files     sync.Pool                     // of *bytes.Buffer
-	parsedOps map[string]rawimage.Recipe    // the cache of parse
+	socket    *messageSocket
+	memories  map[int][]byte             // by the number that Python has given
+	files     sync.Pool                  // of *bytes.Buffer
+	parsedOps map[string]rawimage.Recipe // the cache of parse
 	replayer  images.Replayer
 }
 
 // ServeImages decodes and augments images for one Python process, until Python closes the call socket or
 // ends. It takes ownership of the message socket.
 //
-// The first message brings the call socket. Each later one is a shareMessage.
+// The first message brings the call socket. Each later one is a shareMessage. Each result ends with
+// an int64: the nanoseconds that the process has computed so far.
 func ServeImages(socket, parent int) error {
-	conn, err := unixConn(socket)
+	messages, err := newMessageSocket(socket)
 	if err != nil {
 		return err
 	}
-	defer conn.Close()
+	defer messages.conn.Close()
 	go exitWith(parent)
-	next, stop := iter.Pull2(messages(conn))
-	defer stop()
-	m, err, ok := next()
-	if !ok || err != nil {
+	if _, err := messages.receive(); errors.Is(err, io.EOF) {
+		return nil
+	} else if err != nil {
 		return err
 	}
-	c, err := newCaller(m.rights)
+	c, err := newCaller(messages)
 	if err != nil {
 		return err
 	}
-	s := &imageServer{next: next, memories: map[int][]byte{}}
+	s := &imageServer{socket: messages, memories: map[int][]byte{}}
 	s.files.New = func() any { return new(bytes.Buffer) }
 	answerCalls(context.Background(), c, func(call ImageCall) {
 		if result, err := s.call(call); err != nil {
 			c.fail(Failure{Error: truncated(err.Error()), Kind: "value"})
 		} else {
-			c.send(resultAnswer, result...)
+			c.send(resultAnswer, append(result, encode(nil, int64(cpuTime())))...)
 		}
 	})
 	return nil
@@ -153,18 +154,18 @@ func (s *imageServer) bytesOf(b ByteRange) ([]byte, error) {
 		return nil, nil
 	}
 	for s.memories[b.Memory] == nil {
-		m, err, ok := s.next()
-		if err != nil {
+		m, err := s.socket.receive()
+		if err != nil && !errors.Is(err, io.EOF) {
 			return nil, err
 		}
-		if !ok || len(m.values) != 2 || m.values[0] != shareMessage {
+		if len(m) != 2 || m[0] != shareMessage {
 			return nil, fmt.Errorf("feed: memory %d wasn't shared", b.Memory)
 		}
-		fd, err := descriptorIn(m.rights)
+		fd, err := s.socket.descriptor()
 		if err != nil {
 			return nil, err
 		}
-		if s.memories[int(m.values[1])], err = mapShared(fd); err != nil {
+		if s.memories[int(m[1])], err = mapShared(fd); err != nil {
 			return nil, fmt.Errorf("feed: map Python's memory: %w", err)
 		}
 	}

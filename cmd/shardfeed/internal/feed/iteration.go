@@ -123,7 +123,7 @@ func (s *server) run(it *iteration, epoch, skip, end int) {
 		case <-it.ctx.Done():
 			return
 		}
-		if message = s.lend(message[:0], it.id, b); s.write(message) != nil {
+		if message = s.lend(message[:0], it.id, b); s.socket.send(message) != nil {
 			return
 		}
 	}
@@ -139,11 +139,7 @@ func (s *server) fail(it *iteration, err error) {
 		err = fault.Optionf("%w (Options.SkipBad allows some bad rows)", err)
 	}
 	text, _ := json.Marshal(s.request.failure(err))
-	const piece = 8 << 10 // Python receives at most 16 KiB in a message
-	for ; len(text) > piece; text = text[piece:] {
-		_ = s.write(append(encode(nil, pieceMessage, it.id), text[:piece]...))
-	}
-	_ = s.write(append(encode(nil, failureMessage, it.id), text...)) // Python has gone if it fails
+	_ = s.socket.send(append(encode(nil, failureMessage, it.id), text...)) // Python has gone if it fails
 }
 
 // read reads the batch of a step into a buffer. After the columns, in the capacity of the slab, it writes:

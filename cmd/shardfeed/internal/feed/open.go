@@ -41,7 +41,7 @@ func (s *server) answerRequest(ctx context.Context, c caller, show Show) bool {
 	r.Warn = func(message string) { s.warnings.add(r.inPython(message)) }
 	err = s.open(ctx, c)
 	if err == nil && r.hasColumns() { // Go makes the batches, so later warnings go on the message socket
-		s.warnings.sendTo(func(text string) { _ = s.write(append(encode(nil, warningMessage, 0), truncated(text)...)) })
+		s.warnings.sendTo(func(text string) { _ = s.socket.send(append(encode(nil, warningMessage, 0), truncated(text)...)) })
 	}
 	restore()
 	shown()

@@ -33,11 +33,10 @@ const (
 // The messages to Python. Their kinds are negative, because the message of a batch begins with the number of
 // its iteration: see server.lend.
 const (
-	memoryMessage  = -1 // size, count: there are count more buffers; the next message has their descriptor
+	memoryMessage  = -1 // size, count: there are count more buffers; their descriptor comes with this message
 	failureMessage = -2 // iteration, and then a Failure in JSON: the iteration has failed
 	warningMessage = -3 // 0, and then the text of a warning
-	pieceMessage   = -4 // iteration, and then a piece of a long Failure; a failureMessage has the last piece
-	askMessage     = -5 // iteration, step: that step has a bad sample, and waits for an allowedMessage
+	askMessage     = -4 // iteration, step: that step has a bad sample, and waits for an allowedMessage
 )
 
 // The kinds of answers on a call socket.
@@ -47,6 +46,7 @@ const (
 	warningAnswer = 2 // the text of a warning; another answer follows
 	arrayAnswer   = 3 // the number of an Array as text; Python sends its values, and another answer follows
 	stuckAnswer   = 4 // names what the opening has waited for during Request.OpenTimeout
+	arrivedAnswer = 5 // nothing: it is the first on each socket, and says that Go has the socket; another answer follows
 )
 
 // Request describes a pipeline to open. Python sets the fields of Config by their names.

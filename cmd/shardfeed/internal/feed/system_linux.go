@@ -1,73 +1,49 @@
 package feed
 
 import (
-	"errors"
-	"time"
+	"os"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shardfeed/shardfeed/internal/portable"
 )
 
-// sharedMemory maps new memory, and lends its descriptor to share. The memory has no name in the
-// file system: the kernel frees it when no process maps it any more.
-func sharedMemory(size int, share func(fd int) error) ([]byte, error) {
+// memoryFile returns an empty file without a name, which the kernel frees with its last user.
+func memoryFile() (*os.File, error) {
+	if portable.Chosen() {
+		return unlinkedFile()
+	}
 	fd, err := unix.MemfdCreate("shardfeed", unix.MFD_CLOEXEC)
 	if err != nil {
 		return nil, err
 	}
-	defer unix.Close(fd)
-	if err := unix.Ftruncate(fd, int64(size)); err != nil {
-		return nil, err
-	}
-	memory, err := unix.Mmap(fd, 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
-	if err != nil {
-		return nil, err
-	}
-	return memory, share(fd)
-}
-
-// mapShared maps all the memory of a descriptor, and closes the descriptor.
-func mapShared(fd int) ([]byte, error) {
-	defer unix.Close(fd)
-	var info unix.Stat_t
-	if err := unix.Fstat(fd, &info); err != nil {
-		return nil, err
-	}
-	return unix.Mmap(fd, 0, int(info.Size), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	return os.NewFile(uintptr(fd), "memfd"), nil
 }
 
 // populate allocates the pages of shared memory, in a third less time than page faults would take.
 // Kernels before 5.14 refuse the call. The pages then come from faults.
 func populate(memory []byte) {
-	if len(memory) > 0 {
+	if len(memory) > 0 && !portable.Chosen() {
 		_ = unix.Madvise(memory, unix.MADV_POPULATE_WRITE)
 	}
 }
 
-// discard gives the pages of shared memory back to the system.
-func discard(memory []byte) error { return unix.Madvise(memory, unix.MADV_REMOVE) }
-
-// rightsOf returns the control message that passes a descriptor.
-func rightsOf(fd int) []byte { return unix.UnixRights(fd) }
-
-// descriptorIn returns the descriptor that a control message has passed.
-func descriptorIn(rights []byte) (int, error) {
-	if control, err := unix.ParseSocketControlMessage(rights); err == nil && len(control) == 1 {
-		if fds, err := unix.ParseUnixRights(&control[0]); err == nil && len(fds) == 1 {
-			return fds[0], nil
-		}
-	}
-	return 0, errors.New("feed: a socket is missing from a message: too many files may be open, or the Python package has another version than the command")
+// discard gives the pages of shared memory back to the system, and reports whether it could.
+func discard(memory []byte) bool {
+	return !portable.Chosen() && unix.Madvise(memory, unix.MADV_REMOVE) == nil
 }
 
-// awaitExit waits until a process has ended.
-func awaitExit(pid int) {
-	fd, err := unix.PidfdOpen(pid, 0)
+// awaitExit waits until the parent process has ended.
+func awaitExit(parent int) {
+	if portable.Chosen() {
+		pollExit(parent)
+		return
+	}
+	fd, err := unix.PidfdOpen(parent, 0)
 	for err == nil {
 		if n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, -1); n > 0 {
 			return
 		}
 	}
-	for unix.Kill(pid, 0) == nil { // the kernel has no pidfds, or the process has gone
-		time.Sleep(200 * time.Millisecond)
-	}
+	pollExit(parent) // the kernel has no pidfds, or the process has gone
 }

@@ -1,15 +1,19 @@
-//go:build !linux
+//go:build !unix
 
 package feed
 
-import "errors"
+import (
+	"errors"
+	"time"
+)
 
-var errSystem = errors.New("feed: sharing batches with Python needs Linux")
+var errSystem = errors.New("feed: sharing batches with Python needs Linux or macOS: on Windows, use WSL")
 
 func sharedMemory(int, func(int) error) ([]byte, error) { return nil, errSystem }
 func mapShared(int) ([]byte, error)                     { return nil, errSystem }
 func populate([]byte)                                   {}
-func discard([]byte) error                              { return errSystem }
+func discard([]byte) bool                               { return false }
 func rightsOf(int) []byte                               { return nil }
-func descriptorIn([]byte) (int, error)                  { return 0, errSystem }
+func descriptorsIn([]byte, int) ([]int, error)          { return nil, errSystem }
 func awaitExit(int)                                     {}
+func cpuTime() time.Duration                            { return 0 }

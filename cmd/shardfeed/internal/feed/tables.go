@@ -26,7 +26,7 @@ type table struct {
 // ServeTables reads rows for all Datasets of a Python process, until Python closes the message socket or
 // ends. It takes ownership of the socket.
 func ServeTables(socket, parent int, show Show) error {
-	conn, err := unixConn(socket)
+	messages, err := newMessageSocket(socket)
 	if err != nil {
 		return err
 	}
@@ -35,23 +35,23 @@ func ServeTables(socket, parent int, show Show) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer func() {
 		cancel()
-		conn.Close()
+		messages.conn.Close()
 		ts.running.Wait()
 	}()
-	for m, err := range messages(conn) {
+	for m, err := range messages.all() {
 		if err != nil {
 			return err
 		}
-		if len(m.values) == 2 && m.values[0] == closeMessage {
-			ts.remove(m.values[1])
+		if len(m) == 2 && m[0] == closeMessage {
+			ts.remove(m[1])
 			continue
 		}
-		c, err := newCaller(m.rights)
+		c, err := newCaller(messages)
 		if err != nil {
 			return err
 		}
-		if len(m.values) == 2 && m.values[0] == openMessage {
-			t := ts.add(ctx, m.values[1])
+		if len(m) == 2 && m[0] == openMessage {
+			t := ts.add(ctx, m[1])
 			ts.running.Go(func() { t.serve(c, show) })
 		} else {
 			ts.running.Go(func() { answerCalls(ctx, c, func(call Call) { ts.answer(c, call) }) })

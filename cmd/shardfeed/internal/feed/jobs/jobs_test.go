@@ -187,3 +187,20 @@ func FuzzParseResult(f *testing.F) {
 		}
 	})
 }
+
+func TestOnlyTheFirstWorkerGetsTrials(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q Queue
+		first := enlist(t, &q, 0)
+		a := submit(t.Context(), &q, "a")
+		expect(t, <-first.jobs, "a")
+		second := enlist(t, &q, 1)
+		trial, b := submit(AsTrial(t.Context()), &q, "trial"), submit(t.Context(), &q, "b")
+		expect(t, <-second.jobs, "b")
+		second.send("B")
+		first.send("A")
+		expect(t, <-first.jobs, "trial")
+		first.send("T")
+		expect(t, <-a+<-b+<-trial, "ABT")
+	})
+}

@@ -32,7 +32,8 @@ type Queue struct {
 type job struct {
 	ctx     context.Context
 	message [][]byte
-	doing   string      // names the transform and the file
+	doing   string // names the transform and the file
+	isTrial bool
 	result  chan []byte // has room for the result
 }
 
@@ -87,7 +88,7 @@ func (q *Queue) Waiting() string {
 
 // do waits until a worker has done a job, and returns the result.
 func (q *Queue) do(ctx context.Context, doing string, message ...[]byte) ([]byte, error) {
-	j := &job{ctx: ctx, message: message, doing: doing, result: make(chan []byte, 1)}
+	j := &job{ctx: ctx, message: message, doing: doing, isTrial: isTrial(ctx), result: make(chan []byte, 1)}
 	q.add(j, false)
 	select {
 	case result := <-j.result:
@@ -123,18 +124,20 @@ func (q *Queue) add(j *job, again bool) {
 	}
 }
 
-// take returns the oldest job. If there is none, it returns a channel that is closed when there may be one.
-func (q *Queue) take() (*job, <-chan struct{}) {
+// take returns the oldest job for a worker. If there is none, it returns a channel that is closed when there may be one.
+// Trial jobs go to one worker, since each that gets one starts a process for them.
+func (q *Queue) take(worker int) (*job, <-chan struct{}) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.waiting) == 0 {
+	i := slices.IndexFunc(q.waiting, func(j *job) bool { return worker <= 0 || !j.isTrial })
+	if i < 0 {
 		if q.added == nil {
 			q.added = make(chan struct{})
 		}
 		return nil, q.added
 	}
-	j := q.waiting[0]
-	q.waiting = slices.Delete(q.waiting, 0, 1)
+	j := q.waiting[i]
+	q.waiting = slices.Delete(q.waiting, i, i+1)
 	q.running = append(q.running, j)
 	return j, nil
 }
@@ -164,7 +167,7 @@ func (q *Queue) Enlist(ctx context.Context, number int, socket io.ReadCloser, se
 	}
 	crew := q.crew
 	return func() {
-		left := q.serve(crew, socket, send)
+		left := q.serve(crew, number, socket, send)
 		if number != Loop { // the loop closes its socket after an interrupt, which is no failure
 			q.ended(crew, left)
 		}
@@ -191,7 +194,7 @@ func (q *Queue) ended(crew context.Context, j *job) {
 
 // serve sends a job for each result, until the socket is closed or ctx ends. It returns the worker's
 // unfinished job, or nil.
-func (q *Queue) serve(ctx context.Context, socket io.ReadCloser, send func(...[]byte)) (j *job) {
+func (q *Queue) serve(ctx context.Context, worker int, socket io.ReadCloser, send func(...[]byte)) (j *job) {
 	ctx, cancel := context.WithCancel(ctx)
 	context.AfterFunc(ctx, func() { socket.Close() })
 	results := make(chan []byte)
@@ -210,7 +213,7 @@ func (q *Queue) serve(ctx context.Context, socket io.ReadCloser, send func(...[]
 		if j != nil {
 			q.finish(j, result)
 		}
-		if j = q.next(ctx); j != nil {
+		if j = q.next(ctx, worker); j != nil {
 			send(j.message...)
 		}
 	}
@@ -218,9 +221,9 @@ func (q *Queue) serve(ctx context.Context, socket io.ReadCloser, send func(...[]
 }
 
 // next waits for a job. It returns nil if ctx ends first.
-func (q *Queue) next(ctx context.Context) *job {
+func (q *Queue) next(ctx context.Context, worker int) *job {
 	for ctx.Err() == nil {
-		j, added := q.take()
+		j, added := q.take(worker)
 		if j != nil {
 			return j
 		}

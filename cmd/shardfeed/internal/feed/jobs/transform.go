@@ -51,6 +51,8 @@ type trialKey struct{}
 // later jobs, so a worker must make sure that a transform with state doesn't count them twice.
 func AsTrial(ctx context.Context) context.Context { return context.WithValue(ctx, trialKey{}, true) }
 
+func isTrial(ctx context.Context) bool { return ctx.Value(trialKey{}) != nil }
+
 // Run is the pipeline.Streaming.Transform. It waits until a worker has transformed the rows.
 func (t *Transform) Run(ctx context.Context, in pipeline.Rows) ([]batch.Column, error) {
 	if in.Len() == 0 {
@@ -126,7 +128,7 @@ func (t *Transform) encode(ctx context.Context, in pipeline.Rows) (head, payload
 	if err != nil {
 		return nil, nil, err
 	}
-	trial := ctx.Value(trialKey{}) != nil
+	trial := isTrial(ctx)
 	fileOf := func(row int) string {
 		file, _ := in.Origin(row)
 		return file

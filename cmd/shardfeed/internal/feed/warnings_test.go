@@ -1,3 +1,5 @@
+//go:build unix
+
 package feed
 
 import (
@@ -24,7 +26,7 @@ type answering struct {
 
 func newAnswering(t *testing.T) *answering {
 	a := &answering{T: t}
-	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
 	a.must(err)
 	a.ours, err = unixConn(pair[0])
 	a.must(err)

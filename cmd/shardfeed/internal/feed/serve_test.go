@@ -1,3 +1,5 @@
+//go:build unix
+
 package feed
 
 import (
@@ -55,7 +57,7 @@ func write(t *testing.T, n int) string {
 
 // dial starts Serve and returns the first answer.
 func dial(t *testing.T, o fields) (*client, []byte) {
-	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,16 +67,17 @@ func dial(t *testing.T, o fields) (*client, []byte) {
 		return func() {}
 	}
 	go func() { c.served <- Serve(pair[1], show) }()
-	calls, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	calls, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer unix.Close(calls[1])
-	if err := unix.Sendmsg(c.socket, encode(nil, socketMessage), rightsOf(calls[1]), nil, 0); err != nil {
+	if err := unix.Sendmsg(c.socket, frameOf(socketMessage), rightsOf(calls[1]), nil, 0); err != nil {
 		t.Fatal(err)
 	}
 	socket := os.NewFile(uintptr(calls[0]), "calls")
 	defer socket.Close()
+	awaitArrival(t, socket)
 	var head [2]int64
 	if err := errors.Join(json.NewEncoder(socket).Encode(o), binary.Read(socket, binary.NativeEndian, &head)); err != nil {
 		t.Fatal(err)
@@ -84,6 +87,17 @@ func dial(t *testing.T, o fields) (*client, []byte) {
 		t.Fatal(err)
 	}
 	return c, answer
+}
+
+// frameOf returns the frame of a message.
+func frameOf(values ...int64) []byte { return appendFrame(nil, encode(nil, values...)) }
+
+// awaitArrival reads the first answer on a call socket.
+func awaitArrival(t *testing.T, calls io.Reader) {
+	var head [2]int64
+	if err := binary.Read(calls, binary.NativeEndian, &head); err != nil || head != [2]int64{arrivedAnswer, 0} {
+		t.Fatalf("the first answer is %v, %v", head, err)
+	}
 }
 
 // fields are the fields of a Request.
@@ -98,32 +112,28 @@ func connect(t *testing.T, o fields) *client {
 }
 
 func (c *client) send(values ...int64) {
-	if _, err := unix.Write(c.socket, encode(nil, values...)); err != nil {
+	if _, err := unix.Write(c.socket, frameOf(values...)); err != nil {
 		c.Fatal(err)
 	}
 }
 
 // receive returns the next message that isn't about memory.
 func (c *client) receive() []byte {
-	message, rights := make([]byte, 4096), make([]byte, 64)
 	for {
-		n, err := unix.Read(c.socket, message)
-		if err != nil || n == 0 {
+		length, rights := make([]byte, lengthSize), make([]byte, 64)
+		n, r, flags, _, err := unix.Recvmsg(c.socket, length, rights, unix.MSG_WAITALL)
+		if err != nil || n != lengthSize {
 			c.Fatalf("%d bytes, %v", n, err)
 		}
-		m := decode(message[:n])
-		if m[0] != -1 {
-			return message[:n]
+		message := make([]byte, decode(length)[0])
+		if n, _, err := unix.Recvfrom(c.socket, message, unix.MSG_WAITALL); err != nil || n != len(message) {
+			c.Fatalf("%d of %d bytes, %v", n, len(message), err)
 		}
-		_, r, _, _, err := unix.Recvmsg(c.socket, make([]byte, 1), rights, 0)
-		if err != nil {
-			c.Fatal(err)
+		m := decode(message)
+		if m[0] != memoryMessage {
+			return message
 		}
-		control, err := unix.ParseSocketControlMessage(rights[:r])
-		if err != nil {
-			c.Fatal(err)
-		}
-		fds, err := unix.ParseUnixRights(&control[0])
+		fds, err := descriptorsIn(rights[:r], flags)
 		if err != nil {
 			c.Fatal(err)
 		}
@@ -230,7 +240,7 @@ func TestServeStreams(t *testing.T) {
 func TestServeOwnSampler(t *testing.T) {
 	c := connect(t, fields{"Path": write(t, 50), "OwnSampler": true, "Columns": []string{"number"}})
 	defer c.hangUp()
-	half := slices.Repeat([]int64{7, 49, 0, 7}, 250)
+	half := slices.Repeat([]int64{7, 49, 0, 7}, 31) // which fills a frame
 	c.send(0, 1, 0, 0, 1)
 	c.send(append([]int64{4, 1, 1}, half...)...)
 	c.send(append([]int64{4, 1, 0}, half...)...)

@@ -1,3 +1,5 @@
+//go:build unix
+
 package feed
 
 import (
@@ -29,22 +31,22 @@ type imageClient struct {
 }
 
 func dialImages(t *testing.T) *imageClient {
-	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer unix.Close(pair[0]) // the messages stay in the socket
-	calls, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	calls, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer unix.Close(calls[1])
-	if err := unix.Sendmsg(pair[0], encode(nil, socketMessage), rightsOf(calls[1]), nil, 0); err != nil {
+	if err := unix.Sendmsg(pair[0], frameOf(socketMessage), rightsOf(calls[1]), nil, 0); err != nil {
 		t.Fatal(err)
 	}
 	page := os.Getpagesize()
 	memory, err := sharedMemory(2*page, func(fd int) error {
-		return unix.Sendmsg(pair[0], encode(nil, shareMessage, 1), rightsOf(fd), nil, 0)
+		return unix.Sendmsg(pair[0], frameOf(shareMessage, 1), rightsOf(fd), nil, 0)
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -52,6 +54,7 @@ func dialImages(t *testing.T) *imageClient {
 	c := &imageClient{t, os.NewFile(uintptr(calls[0]), "calls"), memory[:page], memory[page:]}
 	served := make(chan error, 1)
 	go func() { served <- ServeImages(pair[1], 0) }()
+	awaitArrival(t, c.calls)
 	t.Cleanup(func() {
 		if err := errors.Join(c.calls.Close(), <-served, unix.Munmap(memory)); err != nil {
 			t.Error(err)
@@ -68,6 +71,13 @@ func (c *imageClient) call(call ImageCall) (kind int64, answer []byte) {
 	answer = make([]byte, head[1])
 	if _, err := io.ReadFull(c.calls, answer); err != nil {
 		c.Fatal(err)
+	}
+	if head[0] != resultAnswer {
+		return head[0], answer
+	}
+	answer, computed := answer[:len(answer)-8], decode(answer[len(answer)-8:])[0]
+	if computed <= 0 || computed > int64(cpuTime()) {
+		c.Errorf("the process claims to have computed for %d ns", computed)
 	}
 	return head[0], answer
 }

@@ -1,0 +1,185 @@
+//go:build unix
+
+package feed
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"net"
+	"os"
+	"slices"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/shardfeed/shardfeed/internal/portable"
+)
+
+// messagePair returns both ends of a message socket.
+func messagePair(t *testing.T) (ours *messageSocket, python *net.UnixConn) {
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ours, err = newMessageSocket(pair[0])
+	python, other := unixConn(pair[1])
+	if err := errors.Join(err, other); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		ours.conn.Close()
+		python.Close()
+	})
+	return ours, python
+}
+
+// A message whose first number is odd brings a file of that size. The frames arrive in pieces of any length.
+func TestMessagesKeepTheirDescriptors(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	var messages [][]int64
+	for i := range 600 {
+		message := make([]int64, 1+random.IntN(maxFrame/8-1))
+		for k := range message {
+			message[k] = int64(i + k)
+		}
+		messages = append(messages, message)
+	}
+	ours, python := messagePair(t)
+	sent := make(chan error, 1)
+	go func() {
+		var errs error
+		for _, message := range messages {
+			errs = errors.Join(errs, sendInPieces(python, message, 1+random.IntN(8*len(message)+8)))
+		}
+		sent <- errors.Join(errs, python.Close())
+	}()
+	count := 0
+	for message, err := range ours.all() {
+		if err != nil || !slices.Equal(message, messages[count]) {
+			t.Fatalf("message %d is %v, %v", count, message, err)
+		}
+		count++
+		if message[0]%2 == 0 {
+			continue
+		}
+		var info unix.Stat_t
+		fd, err := ours.descriptor()
+		if err := errors.Join(err, unix.Fstat(fd, &info), unix.Close(fd)); err != nil || info.Size != message[0] {
+			t.Fatalf("message %d has a file of %d bytes, %v", message[0], info.Size, err)
+		}
+	}
+	if err := <-sent; err != nil || count != len(messages) {
+		t.Errorf("%d messages, %v", count, err)
+	}
+	if _, err := ours.descriptor(); !errors.Is(err, errNoDescriptor) {
+		t.Errorf("a descriptor is left: %v", err)
+	}
+}
+
+// sendInPieces sends the first bytes of a frame, and then the others.
+func sendInPieces(to *net.UnixConn, message []int64, first int) error {
+	frame := frameOf(message...)
+	var rights []byte
+	if message[0]%2 == 1 {
+		file, err := unlinkedFile()
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+		if err := file.Truncate(message[0]); err != nil {
+			return err
+		}
+		rights = rightsOf(int(file.Fd()))
+	}
+	sent, _, err := to.WriteMsgUnix(frame[:first], rights, nil)
+	for errors.Is(err, unix.EMSGSIZE) {
+		sent, _, err = to.WriteMsgUnix(frame[:first], rights, nil)
+	}
+	if err == nil {
+		_, err = to.Write(frame[sent:])
+	}
+	return err
+}
+
+// Whatever arrives, the messages are the start of it, and a wrong length is an error.
+func FuzzMessages(f *testing.F) {
+	f.Add(slices.Concat(frameOf(1, 2, 3), frameOf(4)))
+	f.Add(frameOf(1, 2)[:20])
+	f.Add(frameOf())
+	f.Add(frameOf(make([]int64, maxFrame/8)...))
+	f.Add(encode(nil, 9, 1, 1))
+	f.Add(encode(nil, -8, 1))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		ours, python := messagePair(t)
+		go func() {
+			_, _ = python.Write(data) // an error ends the reading
+			python.Close()
+		}()
+		for {
+			message, err := ours.receive()
+			if err != nil {
+				length := decode(data[:min(len(data), lengthSize)])
+				isWrong := len(length) == 1 && (length[0] <= 0 || length[0]%8 != 0 || length[0] >= maxFrame)
+				if errors.Is(err, io.EOF) == isWrong {
+					t.Fatalf("%v before %v", err, data)
+				}
+				return
+			}
+			rest, found := bytes.CutPrefix(data, frameOf(message...))
+			if !found || len(message) == 0 {
+				t.Fatalf("%v from %v", message, data)
+			}
+			data = rest
+		}
+	})
+}
+
+// Python may wait until Go has read a message that frees a buffer, and not read the memory that Go is sending.
+func TestFreeingDoesNotWaitForSharing(t *testing.T) {
+	sharing, read := make(chan struct{}), make(chan struct{})
+	a := &arena{buffers: map[*byte]*buffer{}, classes: map[int]*sizeClass{}, Share: func(int, int, int) error { return nil }}
+	small, err := a.Get(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	a.Share = func(int, int, int) error {
+		close(sharing)
+		<-read
+		return nil
+	}
+	go func() {
+		<-sharing
+		a.Put(small)
+		close(read)
+	}()
+	large, err := a.Get(1 << 20)
+	if err != nil || a.Number(large) != 31 {
+		t.Fatalf("buffer %d, %v", a.Number(large), err)
+	}
+}
+
+func TestPortableMemoryLeavesNoFile(t *testing.T) {
+	folder := t.TempDir()
+	t.Setenv("TMPDIR", folder)
+	t.Setenv(portable.Variable, "1")
+	var other []byte
+	memory, err := sharedMemory(100, func(fd int) (err error) {
+		if fd, err = unix.Dup(fd); err == nil {
+			other, err = mapShared(fd)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	memory[99] = 7
+	if names, err := os.ReadDir(folder); err != nil || len(names) > 0 || other[99] != 7 {
+		t.Errorf("the folder has %v, the other mapping has %d, %v", names, other[99], err)
+	}
+	t.Setenv("TMPDIR", folder+"/missing")
+	if _, err := sharedMemory(100, nil); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("without a folder: %v", err)
+	}
+}

@@ -1,0 +1,12 @@
+//go:build unix && !linux
+
+package feed
+
+import "os"
+
+// These are the fallbacks for the functions of system_linux.go.
+
+func memoryFile() (*os.File, error) { return unlinkedFile() }
+func populate([]byte)               {}
+func discard([]byte) bool           { return false }
+func awaitExit(parent int)          { pollExit(parent) }

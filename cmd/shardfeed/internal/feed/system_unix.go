@@ -1,0 +1,91 @@
+//go:build unix
+
+package feed
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// sharedMemory maps new memory, and lends its descriptor to share. The memory has no name in the
+// file system: the kernel frees it when no process maps it any more.
+func sharedMemory(size int, share func(fd int) error) ([]byte, error) {
+	file, err := memoryFile()
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	if err := file.Truncate(int64(size)); err != nil {
+		return nil, err
+	}
+	fd := int(file.Fd())
+	memory, err := unix.Mmap(fd, 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	if err != nil {
+		return nil, err
+	}
+	return memory, share(fd)
+}
+
+// unlinkedFile returns an empty temporary file whose name is removed already.
+func unlinkedFile() (*os.File, error) {
+	file, err := os.CreateTemp("", "shardfeed-")
+	if err != nil {
+		return nil, fmt.Errorf("%w: set TMPDIR to a folder that you can write to", err)
+	}
+	if err := os.Remove(file.Name()); err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	return file, nil
+}
+
+// mapShared maps all the memory of a descriptor, and closes the descriptor.
+func mapShared(fd int) ([]byte, error) {
+	defer unix.Close(fd)
+	var info unix.Stat_t
+	if err := unix.Fstat(fd, &info); err != nil {
+		return nil, err
+	}
+	return unix.Mmap(fd, 0, int(info.Size), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+}
+
+// rightsOf returns the control message that passes a descriptor.
+func rightsOf(fd int) []byte { return unix.UnixRights(fd) }
+
+// descriptorsIn returns the descriptors that a read from a socket has brought. flags are those of the read.
+func descriptorsIn(rights []byte, flags int) (fds []int, err error) {
+	if flags&unix.MSG_CTRUNC != 0 {
+		return nil, errors.New("a descriptor was lost, since too many files are open: raise ulimit -n")
+	}
+	controls, err := unix.ParseSocketControlMessage(rights)
+	if err != nil {
+		return nil, err
+	}
+	for _, control := range controls {
+		passed, err := unix.ParseUnixRights(&control)
+		if err != nil {
+			return nil, err
+		}
+		fds = append(fds, passed...)
+	}
+	return fds, nil
+}
+
+// pollExit waits until the parent process has ended. Its number exists until its own parent asks for its status,
+// but this process gets a new parent at once.
+func pollExit(parent int) {
+	first := os.Getppid() // a script that has started this process is between it and parent
+	for os.Getppid() == first && unix.Kill(parent, 0) == nil {
+		time.Sleep(200 * time.Millisecond)
+	}
+}
+
+// cpuTime returns how long this process has computed.
+func cpuTime() time.Duration {
+	var usage unix.Rusage
+	_ = unix.Getrusage(unix.RUSAGE_SELF, &usage) // it fails only for wrong arguments
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+}

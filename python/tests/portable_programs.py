@@ -1,0 +1,119 @@
+"""The programs of test_portable.py. Each prints its result as JSON. Their code can be imported, as spawned processes need."""
+
+import ctypes
+import importlib
+import json
+import multiprocessing
+import os
+import resource
+import subprocess
+import sys
+import warnings
+from itertools import islice
+
+if os.environ.get("SHARDFEED_PORTABLE") == "1" and sys.platform == "linux":
+    importlib.import_module("like_macos")
+
+import numpy
+
+import shardfeed
+from stream_data import load, on_ranks, take, together, tokenize
+
+SEEN = set()
+SETTINGS = {}
+
+
+def unseen(row):
+    """Drop the rows that this process has seen."""
+    is_new = row["id"] not in SEEN
+    SEEN.add(row["id"])
+    return {"input_ids": [row["id"]] * SETTINGS.get("length", 4)} if is_new else None
+
+
+def needs_init(row):
+    return SETTINGS["length"] and unseen(row)
+
+
+def init(_):
+    SETTINGS["length"] = 4
+
+
+def noisy(row):
+    return {"id": row["id"], "noise": numpy.random.random(3000)}
+
+
+class Squares:
+    def __len__(self):
+        return 30
+
+    def __getitem__(self, index):
+        return {"x": numpy.full(5000, index * index), "how": multiprocessing.get_start_method()}
+
+
+def everything(folder):
+    """Read the files in all ways."""
+    packed = shardfeed.Stream(folder, tokenize, window=40).pack(16)
+    with load(packed, num_workers=2) as loader:
+        result = {"packed": take(loader, 20, "input_ids")}
+        state = loader.state_dict()
+    ranks = on_ranks(packed, 2)
+    for rank in ranks:
+        rank.load_state_dict(state)
+    result["resumed"] = together(ranks, 10, "input_ids")
+    result["files"] = take(load(folder, columns=["id"]), 60)
+    result["row"] = shardfeed.Dataset(folder)[77]
+    with load(Squares(), num_workers=2) as loader:
+        batches = list(loader)
+    result["own"] = [batch["x"].sum(1).tolist() for batch in batches]
+    shardfeed.write(os.path.join(os.environ["SHARDFEED_CACHE"], "written"), folder, transform=noisy, num_workers=2)
+    result["written"] = [[row["id"], sum(row["noise"])] for row in shardfeed.Dataset(os.path.join(os.environ["SHARDFEED_CACHE"], "written"))]
+    return {**result, "how": batches[0]["how"][0]}
+
+
+def photos(folder):
+    """Compare the native images of a DataLoader with those of its Dataset."""
+    import torch
+    from torchvision import datasets, transforms
+
+    steps = [transforms.Resize(56), transforms.CenterCrop(48), transforms.ToTensor()]
+    dataset = datasets.ImageFolder(folder, transforms.Compose(steps))
+    loader = shardfeed.DataLoader(dataset, 4, num_workers=1)
+    got = torch.cat([images for images, _ in loader])
+    want = torch.stack([image for image, _ in dataset])
+    return {"equal": torch.equal(got, want), "native": loader.stats()["native"]["samples"], "how": multiprocessing.get_start_method()}
+
+
+def remembered(folder, how):
+    """Return the first documents of a Stream whose transform drops those that it has seen, and the warnings."""
+    transform = {"loop": unseen, "worker": needs_init, "lambda": lambda row: unseen(row)}[how]
+    options = {"num_workers": 1, "worker_init_fn": init} if how == "worker" else {}
+    data = shardfeed.Stream(os.path.join(folder, "part-1.jsonl.gz"), transform, window=22).pack(4)
+    with warnings.catch_warnings(record=True) as caught, load(data, 2, shuffle=False, **options) as loader:
+        firsts = [first for batch in islice(loader, 11) for first in batch["input_ids"][:, 0].tolist()]
+    return {"firsts": firsts, "warnings": " ".join(str(warning.message) for warning in caught)}
+
+
+def hang(row):
+    """Start a child, and then wait without letting any other thread run."""
+    subprocess.Popen([sys.executable, "-c", "import signal; signal.pause()"])
+    os.write(os.open(os.environ["READY"], os.O_WRONLY), b"hanging")
+    ctypes.PyDLL(None).sleep(600)
+
+
+def hanging(folder, how):
+    kept = shardfeed.Dataset(folder), next(iter(load(folder, columns=["id"])))
+    data = shardfeed.Stream(folder, hang)
+    return kept, next(iter(load(data.pack(4)) if how == "trial" else load(data, num_workers=1)))
+
+
+def many_loaders(folder):
+    """Have more files open than macOS allows at first."""
+    resource.setrlimit(resource.RLIMIT_NOFILE, (64, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
+    loaders = [iter(load(folder, columns=["id"], shuffle=False)) for _ in range(30)]
+    return [next(loader)["id"].tolist() for loader in loaders]
+
+
+if __name__ == "__main__":
+    if sys.argv[1] != "many_loaders":
+        resource.setrlimit(resource.RLIMIT_NOFILE, (256, 256))
+    print(json.dumps(globals()[sys.argv[1]](*sys.argv[2:])))

@@ -1,0 +1,205 @@
+"""The portable path, which macOS takes, with spawned processes. On Linux, SHARDFEED_PORTABLE=1 chooses it."""
+
+import errno
+import json
+import os
+import random
+import resource
+import select
+import signal
+import socket
+import subprocess
+import sys
+import threading
+from contextlib import suppress
+from pathlib import Path
+
+import numpy
+import pytest
+
+import shardfeed
+from shardfeed import _frames
+from stream_data import load, write_files
+
+PROGRAMS = [sys.executable, str(Path(__file__).with_name("portable_programs.py"))]
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory):
+    path = tmp_path_factory.mktemp("files")
+    write_files(path)
+    return str(path)
+
+
+def variables(tmp_path, portable="1"):
+    for name in "temporary", "cache":
+        (tmp_path / portable / name).mkdir(parents=True)
+    return dict(os.environ, SHARDFEED_PORTABLE=portable, TMPDIR=str(tmp_path / portable / "temporary"), SHARDFEED_CACHE=str(tmp_path / portable / "cache"))
+
+
+def run(environment, *arguments):
+    done = subprocess.run([*PROGRAMS, *arguments], env=environment, capture_output=True, text=True, timeout=300)
+    assert done.returncode == 0 and "Traceback" not in done.stderr, done.stderr
+    return json.loads(done.stdout)
+
+
+def test_both_paths_give_the_same_batches(folder, tmp_path):
+    portable = variables(tmp_path)
+    got, want = run(portable, "everything", folder), run(variables(tmp_path, "0"), "everything", folder)
+    assert got.pop("how") == "spawn"
+    del want["how"]
+    assert got == want
+    assert [len(got[name]) for name in ("packed", "resumed", "files", "own", "written")] == [20, 10, 60, 5, 300]
+    assert os.listdir(portable["TMPDIR"]) == []
+
+
+def test_native_images_in_a_spawned_worker(tmp_path):
+    pytest.importorskip("torchvision")
+    from PIL import Image
+
+    (tmp_path / "photos" / "cat").mkdir(parents=True)
+    for number in range(12):
+        pixels = numpy.random.default_rng(number).integers(0, 256, (90, 120, 3), "uint8")
+        Image.fromarray(pixels).save(tmp_path / "photos" / "cat" / f"{number}.jpg")
+    assert run(variables(tmp_path), "photos", tmp_path / "photos") == {"equal": True, "native": 12, "how": "spawn"}
+
+
+@pytest.mark.parametrize("how", ["loop", "worker"])
+def test_a_spawned_process_finds_the_columns(folder, tmp_path, how):
+    got = run(variables(tmp_path), "remembered", folder, how)
+    assert sorted(got["firsts"]) == list(range(31, 53))  # the first window
+    assert "remembers" in got["warnings"] and "first rows twice" not in got["warnings"]
+
+
+def test_a_transform_that_cannot_be_spawned_and_remembers_rows_gets_a_warning(folder, tmp_path):
+    assert "gets the first rows twice" in run(variables(tmp_path), "remembered", folder, "lambda")["warnings"]
+
+
+def descendants(root):
+    table = subprocess.run(["ps", "-A", "-o", "pid=", "-o", "ppid="], capture_output=True, text=True, check=True).stdout
+    pairs = [tuple(map(int, line.split())) for line in table.splitlines()]
+    found = [root]
+    for parent in found:
+        found += [pid for pid, its_parent in pairs if its_parent == parent]
+    return found[1:]
+
+
+def await_exit(pid):
+    """Report whether a process that isn't our child ends within a minute."""
+    try:
+        if hasattr(select, "kqueue"):
+            return bool(select.kqueue().control([select.kevent(pid, select.KQ_FILTER_PROC, fflags=select.KQ_NOTE_EXIT)], 1, 60))
+        with open(os.pidfd_open(pid)) as process:
+            return bool(select.select([process], [], [], 60)[0])
+    except ProcessLookupError:
+        return True
+
+
+@pytest.mark.parametrize("how", ["worker", "trial"])
+def test_a_kill_leaves_no_process_and_no_file(folder, tmp_path, how):
+    environment = dict(variables(tmp_path), READY=str(tmp_path / "ready"))
+    os.mkfifo(tmp_path / "ready")
+    with open(tmp_path / "ready", "r+b", 0) as ready, subprocess.Popen([*PROGRAMS, "hanging", folder, how], env=environment) as loop:
+        try:
+            assert select.select([ready], [], [], 120)[0]
+            family = descendants(loop.pid)
+            assert len(family) >= 5  # two of Go's, the one that hangs, its shell, and its child
+            for pid in family:
+                if b"/bin/sh" in subprocess.check_output(["ps", "-o", "args=", str(pid)]):
+                    os.kill(pid, signal.SIGTERM)  # as a scheduler does, before it kills
+        finally:
+            loop.kill()
+        assert [pid for pid in family if not await_exit(pid)] == []  # although nobody has asked for the loop's status
+    assert os.listdir(environment["TMPDIR"]) == []
+
+
+def test_more_files_than_the_soft_limit(folder, tmp_path):
+    assert run(variables(tmp_path), "many_loaders", folder) == [list(range(6))] * 30
+
+
+def test_long_messages_and_those_of_forks_and_threads_do_not_interleave(tmp_path):
+    """The socket is full in both directions: each batch has a long message, and each step has many."""
+    numpy.savez(tmp_path / "wide.npz", **{f"c{number}": numpy.arange(500, dtype="int16") for number in range(1200)})
+    steps = numpy.random.default_rng(0).integers(0, 500, (30, 3000)).tolist()
+    with shardfeed.Loader(str(tmp_path / "wide.npz"), batch_sampler=steps, as_="numpy") as loader:
+        batches = iter(loader)
+        got = [next(batches)["c7"].tolist()]
+        feed = loader._reader.feed
+        with suppress(OSError):  # like_macos has made it small already
+            feed.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2048)
+        stop, stopped = socket.socketpair()
+        answers = []
+
+        def call_until_stopped():
+            while not answers or not select.select([stopped], [], [], 0)[0]:
+                calls = feed.connect()
+                with calls.socket:
+                    answers.append(calls.call({"Warnings": True}))
+
+        if (pid := os.fork()) == 0:
+            try:
+                call_until_stopped()
+                os._exit(0)
+            finally:
+                os._exit(1)
+        thread = threading.Thread(target=call_until_stopped)
+        thread.start()
+        with stop, stopped:
+            try:
+                got += [batch["c1199"].tolist() for batch in batches]
+            finally:
+                stop.send(b"x")
+                thread.join()
+                status = os.waitpid(pid, 0)[1]
+    assert got == steps
+    assert status == 0 and set(answers) == {None}
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_frames_arrive_in_any_pieces(seed):
+    rng = random.Random(seed)
+    messages = [rng.randbytes(rng.choice([0, 1, 8, 9, 40, 300])) for _ in range(50)]
+    data = b"".join(map(_frames.frame_of, messages))
+    ours, theirs = _frames.socket_pair()
+    receiver, got = _frames.Receiver(ours, 1000), []
+    with ours, theirs:
+        while data:
+            size = rng.choice([1, 3, 8, 17, 500])
+            theirs.sendall(data[:size])
+            data = data[size:]
+            assert messages[len(got)].startswith(receiver.peek(8)[: len(messages[len(got)])])
+            receiver.read()
+            got += receiver.messages
+            receiver.messages.clear()
+        theirs.close()
+        with pytest.raises(EOFError):
+            receiver.read()
+    assert got == messages
+
+
+def test_a_lost_descriptor_is_an_error():
+    ours, theirs = _frames.socket_pair()
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with ours, theirs:
+        _frames.send(theirs, b"memory", [0])
+        resource.setrlimit(resource.RLIMIT_NOFILE, (3, limits[1]))
+        try:
+            with pytest.raises(OSError) as caught:
+                _frames.Receiver(ours, 100).read()
+        finally:
+            resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+    assert caught.value.errno in (errno.EMFILE, errno.EMSGSIZE)  # macOS gives either
+
+
+def test_on_windows_the_error_names_wsl(folder, tmp_path, monkeypatch):
+    shardfeed.write(tmp_path / "first", folder)  # which imports what it needs, as on this system
+    monkeypatch.setattr(sys, "platform", "win32")
+    for use in (
+        lambda: load(folder),
+        lambda: len(shardfeed.Dataset(folder)),
+        lambda: next(iter(shardfeed.Stream(folder))),
+        lambda: shardfeed.write(tmp_path / "out", folder),
+    ):
+        with pytest.raises(NotImplementedError, match="need Linux or macOS: on Windows, install shardfeed in WSL"):
+            use()
+    assert not (tmp_path / "out").exists()
