@@ -44,6 +44,7 @@ LIBRARIES = [
     Library("libwebp", "webp", "libwebp.so.7", "WebP files", ("doc/libwebp7/copyright", "licenses/libwebp*/COPYING")),
 ]
 SHARPYUV = "libsharpyuv.so.0"  # a part of libwebp since version 1.3, under the same licence
+MACOS_LIBRARIES = ["libturbojpeg.dylib", "libdeflate.dylib", "libwebp.dylib", "libsharpyuv.0.dylib"]
 
 # The fields of go list that name the files of a package, for any system.
 SOURCES = ["GoFiles", "CgoFiles", "IgnoredGoFiles", "SFiles", "CFiles", "HFiles", "IgnoredOtherFiles", "EmbedFiles"]
@@ -84,18 +85,21 @@ class GoBuildHook(BuildHookInterface):
 
         target = json.loads(go("env", "-json", "GOOS", "GOARCH", "GOROOT"))
         system, machine = target["GOOS"], target["GOARCH"]
+        if system == "windows":
+            raise SystemExit("shardfeed has no wheels for Windows: install it in WSL, the Windows Subsystem for Linux (wsl --install)")
         if (system, machine) not in MACHINES:
             raise SystemExit(f"shardfeed has no wheels for {system}/{machine}: set GOOS and GOARCH to one of {sorted(MACHINES)}")
 
         folder = Path(self.root, "shardfeed", "bin")
-        for name in "shardfeed", "LICENSES", SHARPYUV, *(library.file for library in LIBRARIES):
+        linux_libraries = [SHARPYUV, *(library.file for library in LIBRARIES)]
+        for name in "shardfeed", "LICENSES", *linux_libraries, *MACOS_LIBRARIES:
             (folder / name).unlink(missing_ok=True)
         go("build", "-ldflags=-s -w", "-o", str(folder / "shardfeed"), "./cmd/shardfeed")
         modules = go("list", "-deps", "-f", "{{with .Module}}{{if not .Main}}{{.Path}}\t{{.Dir}}{{end}}{{end}}", "./cmd/shardfeed")
         text = licenses(f"{modules}\nGo\t{target['GOROOT']}")
         given = os.environ.get("SHARDFEED_WHEEL_LIBRARIES")
         if given:
-            for name in SHARPYUV, *(library.file for library in LIBRARIES):
+            for name in linux_libraries if system == "linux" else MACOS_LIBRARIES:
                 shutil.copy(Path(given, name), folder / name)
             text += Path(given, "LICENSES").read_text(encoding="utf-8")
         elif system == "linux":

@@ -29,15 +29,15 @@ def make(commit: Commit, work: Path) -> list[Path]:
     sdist = build.sdist(commit, tools, work, work / "dist")
     files = [sdist]
     to_install: dict[str, str | Path] = {}
-    for cpu in PACKAGES:
-        say(f"building and checking the wheel and the archive for {cpu.go}")
-        wheel = build.wheel(commit, tools, work, sdist, cpu)
-        archive = build.archive(commit, wheel, cpu)
+    for target in PACKAGES:
+        say(f"building and checking the wheel and the archive for {target}")
+        wheel = build.wheel(commit, tools, work, sdist, target)
+        archive = build.archive(commit, wheel, target)
         checks.metadata(tools, [sdist, wheel])
-        checks.tag(tools, work, wheel, cpu)
-        checks.command(commit, work, archive, cpu)
+        checks.tag(tools, work, wheel, target)
+        checks.command(commit, work, archive, target)
         files += [wheel, archive]
-        if checks.is_native(cpu):
+        if checks.is_native(target):
             to_install["the wheel"] = wheel
 
     to_install["a git URL"] = f"git+{commit.clone.as_uri()}@{commit.id}#subdirectory=python"

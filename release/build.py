@@ -10,7 +10,7 @@ from pathlib import Path
 
 from . import libraries
 from .clone import Commit
-from .libraries import CPU
+from .libraries import Target
 from .tools import Failure, run
 
 
@@ -24,28 +24,28 @@ def sdist(commit: Commit, tools: Path, work: Path, out: Path) -> Path:
     return out / f"shardfeed-{commit.version}.tar.gz"
 
 
-def wheel(commit: Commit, tools: Path, work: Path, sdist: Path, cpu: CPU) -> Path:
+def wheel(commit: Commit, tools: Path, work: Path, sdist: Path, target: Target) -> Path:
     """Build a wheel beside the sdist."""
-    folder = work / cpu.go
+    folder = work / str(target)
     folder.mkdir()
-    libraries.fetch(cpu, folder / "libraries")
+    libraries.fetch(target, folder / "libraries")
     run("tar", "xf", sdist, cwd=folder)
     env = {
-        "GOOS": "linux",
-        "GOARCH": cpu.go,
+        "GOOS": target.system,
+        "GOARCH": target.cpu,
         "SHARDFEED_WHEEL_LIBRARIES": str(folder / "libraries"),
         "SOURCE_DATE_EPOCH": str(commit.time),
     }
     run(tools, "-m", "hatchling", "build", "-t", "wheel", "-d", sdist.parent, cwd=folder / f"shardfeed-{commit.version}", env=env)
-    file = sdist.parent / f"shardfeed-{commit.version}-py3-none-manylinux_2_{libraries.GLIBC}_{cpu.wheel}.whl"
+    file = sdist.parent / f"shardfeed-{commit.version}-py3-none-{target.tag()}.whl"
     if not file.exists():
         raise Failure(f"the wheel isn't named {file.name}: a library in release/libraries.py may need a newer glibc")
     return file
 
 
-def archive(commit: Commit, wheel: Path, cpu: CPU) -> Path:
+def archive(commit: Commit, wheel: Path, target: Target) -> Path:
     """Pack a wheel's command, libraries and licences, beside the wheel."""
-    name = f"shardfeed-{commit.version}-linux-{cpu.go}"
+    name = f"shardfeed-{commit.version}-{target}"
     contents = {}
     with zipfile.ZipFile(wheel) as source:
         for member in source.namelist():

@@ -8,10 +8,12 @@ import platform
 import re
 import shutil
 import tempfile
+from collections.abc import Container
 from pathlib import Path
 
+from . import macho
 from .clone import Commit
-from .libraries import CPU, GLIBC
+from .libraries import GLIBC, MACOS, Target
 from .tools import Failure, new_venv, run, say
 
 # What the examples and the optional modules need, from conda-forge. Its PyTorch is much smaller than PyPI's.
@@ -20,11 +22,12 @@ PACKAGES = ("pytorch-cpu", "libblas=*=*openblas", "pyarrow-core")
 # The libraries, by their names in shardfeed doctor.
 _PROBES = {"turbojpeg": "libturbojpeg.so.0", "deflate": "libdeflate.so.0", "webp": "libwebp.so.7"}
 _OF_GLIBC = re.compile(r"(libc|libm|libdl|libpthread|ld-linux-[\w-]+)\.so\.\d")
+_OF_MACOS = ("/usr/lib/", "/System/Library/")
 
 
-def is_native(cpu: CPU) -> bool:
-    """Report whether this machine has the CPU."""
-    return platform.machine() == cpu.wheel
+def is_native(target: Target) -> bool:
+    """Report whether this machine has the system and the CPU."""
+    return target.system == "linux" and platform.machine() == target.machine
 
 
 def metadata(tools: Path, files: list[Path]) -> None:
@@ -32,32 +35,52 @@ def metadata(tools: Path, files: list[Path]) -> None:
     run(tools, "-m", "twine", "check", "--strict", *files)
 
 
-def tag(tools: Path, work: Path, wheel: Path, cpu: CPU) -> None:
-    """Check that the program and the libraries in a wheel need no more than its tag says.
-
-    auditwheel 6.8 can't do that: it fails on the section .gnu.version_r of the Go program.
-    """
+def tag(tools: Path, work: Path, wheel: Path, target: Target) -> None:
+    """Check that the program and the libraries in a wheel need no more than its tag says."""
     folder = Path(tempfile.mkdtemp(dir=work))
     shutil.unpack_archive(wheel, folder, "zip")
     binaries = {file.name: file for file in (folder / "shardfeed" / "bin").iterdir() if file.name != "LICENSES"}
     for name, file in binaries.items():
-        content = file.read_bytes()
-        if int.from_bytes(content[18:20], "little") != cpu.elf:
-            raise Failure(f"{name} in {wheel.name} is for another CPU")
-        needed = re.findall(r"Shared library: \[(.*)\]", run(tools, tools.parent / "readelf.py", "--dynamic", file))
-        foreign = [library for library in needed if library not in binaries and not _OF_GLIBC.fullmatch(library)]
-        if foreign:
-            raise Failure(f"{name} in {wheel.name} needs {foreign}, which neither glibc nor the wheel has")
-        newest = max(map(int, re.findall(rb"\0GLIBC_2\.(\d+)", content)), default=0)
-        if newest > GLIBC:
-            raise Failure(f"{name} in {wheel.name} needs glibc 2.{newest}")
+        problem = _linux_problem(tools, file, target, binaries) if target.system == "linux" else _macos_problem(file, target, binaries)
+        if problem:
+            raise Failure(f"{name} in {wheel.name} {problem}")
 
 
-def command(commit: Commit, work: Path, archive: Path, cpu: CPU) -> None:
+def _linux_problem(tools: Path, file: Path, target: Target, beside: Container[str]) -> str:
+    """Say why a binary doesn't fit its wheel, or return "". auditwheel 6.8 fails on the section .gnu.version_r of the Go program."""
+    content = file.read_bytes()
+    if int.from_bytes(content[18:20], "little") != target.number:
+        return "is for another CPU"
+    needed = re.findall(r"Shared library: \[(.*)\]", run(tools, tools.parent / "readelf.py", "--dynamic", file))
+    foreign = [library for library in needed if library not in beside and not _OF_GLIBC.fullmatch(library)]
+    if foreign:
+        return f"needs {foreign}, which neither glibc nor the wheel has"
+    newest = max(map(int, re.findall(rb"\0GLIBC_2\.(\d+)", content)), default=0)
+    return f"needs glibc 2.{newest}" if newest > GLIBC else ""
+
+
+def _macos_problem(file: Path, target: Target, beside: Container[str]) -> str:
+    """Say why a binary doesn't fit its wheel, or return ""."""
+    binary = macho.read(file.name, file.read_bytes())
+    if binary.cpu != target.number:
+        return "is for another CPU"
+    looks_beside = "@loader_path/" in binary.folders
+    for library in binary.libraries:
+        if not library.startswith(_OF_MACOS) and not (looks_beside and library.removeprefix("@rpath/") in beside):
+            return f"needs {library}, which neither macOS nor the wheel has"
+    if target.cpu == "arm64" and not binary.is_signed:
+        return "has no signature, so macOS would refuse it"
+    return "needs macOS {}.{}".format(*binary.macos) if binary.macos > (MACOS, 0) else ""
+
+
+def command(commit: Commit, work: Path, archive: Path, target: Target) -> None:
     """Check that the command of an archive runs, and loads its own libraries."""
-    emulator = [] if is_native(cpu) else [f"qemu-{cpu.wheel}"]
+    if target.system != "linux":
+        say(f"the command for {target} is untested: running it needs a Mac")
+        return
+    emulator = [] if is_native(target) else [f"qemu-{target.machine}"]
     if emulator and not (shutil.which(emulator[0]) and os.environ.get("QEMU_LD_PREFIX")):
-        say(f"the command for {cpu.go} is untested: running it needs {emulator[0]} and QEMU_LD_PREFIX")
+        say(f"the command for {target} is untested: running it needs {emulator[0]} and QEMU_LD_PREFIX")
         return
     run("tar", "xf", archive, cwd=work)
     folder = (work / archive.name.removesuffix(".tar.gz")).resolve()

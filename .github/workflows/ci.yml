@@ -12,3 +12,24 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/gate
+  machines:
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [macos-latest, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version: "1.26.x"
+          check-latest: true
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - if: runner.os == 'macOS'
+        run: brew install jpeg-turbo libdeflate webp
+      - if: runner.os == 'Linux'
+        run: sudo apt-get update && sudo apt-get install -y libturbojpeg libdeflate0 libwebp7
+      - run: .ci/machine

@@ -27,3 +27,29 @@ jobs:
         with:
           name: dist
           path: dist/
+  wheels:
+    needs: files
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [macos-latest, macos-15-intel, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - uses: actions/download-artifact@v4
+        with:
+          name: dist
+          path: dist
+      - name: Use this machine's wheel outside the clone
+        working-directory: ${{ runner.temp }}
+        run: |
+          python -m venv venv
+          venv/bin/pip install numpy cloudpickle
+          venv/bin/pip install --no-index --only-binary :all: --find-links "$GITHUB_WORKSPACE/dist" shardfeed
+          venv/bin/shardfeed doctor --need turbojpeg,deflate,webp
+          mkdir empty && cd empty
+          ../venv/bin/python "$GITHUB_WORKSPACE/python/tests/installed.py"

@@ -8,6 +8,7 @@ import os
 import resource
 import subprocess
 import sys
+import threading
 import warnings
 from itertools import islice
 
@@ -27,15 +28,15 @@ def unseen(row):
     """Drop the rows that this process has seen."""
     is_new = row["id"] not in SEEN
     SEEN.add(row["id"])
-    return {"input_ids": [row["id"]] * SETTINGS.get("length", 4)} if is_new else None
+    return {"input_ids": [row["id"]] * 4} if is_new else None
 
 
 def needs_init(row):
-    return SETTINGS["length"] and unseen(row)
+    return SETTINGS["is_ready"] and unseen(row)
 
 
 def init(_):
-    SETTINGS["length"] = 4
+    SETTINGS["is_ready"] = True
 
 
 def noisy(row):
@@ -85,7 +86,8 @@ def photos(folder):
 
 def remembered(folder, how):
     """Return the first documents of a Stream whose transform drops those that it has seen, and the warnings."""
-    transform = {"loop": unseen, "worker": needs_init, "lambda": lambda row: unseen(row)}[how]
+    lock = threading.Lock()  # which no pickle can hold
+    transform = {"loop": unseen, "worker": needs_init, "lambda": lambda row: unseen(row), "lock": lambda row: lock and unseen(row)}[how]
     options = {"num_workers": 1, "worker_init_fn": init} if how == "worker" else {}
     data = shardfeed.Stream(os.path.join(folder, "part-1.jsonl.gz"), transform, window=22).pack(4)
     with warnings.catch_warnings(record=True) as caught, load(data, 2, shuffle=False, **options) as loader:

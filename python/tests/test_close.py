@@ -45,7 +45,7 @@ def resources():
         except (FileNotFoundError, ProcessLookupError):  # the thread has ended
             pass
     found |= {os.readlink(link) for link in Path("/proc/self/fd").iterdir() if link.exists()}
-    return found | {line for line in Path("/proc/self/maps").read_text().splitlines() if "memfd:" in line}
+    return found | {line for line in Path("/proc/self/maps").read_text().splitlines() if line.endswith("(deleted)")}
 
 
 @pytest.fixture
@@ -100,7 +100,7 @@ def test_in_mid_loop(kind, data, left):
         rows = list(map(ids, kept))
         state = loader.state_dict()
         assert left()
-    assert all("memfd:" in each for each in left())
+    assert all(each.endswith("(deleted)") for each in left())
     assert list(map(ids, kept)) == rows
     del kept
     assert not left()

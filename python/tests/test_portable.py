@@ -64,15 +64,39 @@ def test_native_images_in_a_spawned_worker(tmp_path):
     assert run(variables(tmp_path), "photos", tmp_path / "photos") == {"equal": True, "native": 12, "how": "spawn"}
 
 
-@pytest.mark.parametrize("how", ["loop", "worker"])
+@pytest.mark.parametrize("how", ["loop", "worker", "lambda"])
 def test_a_spawned_process_finds_the_columns(folder, tmp_path, how):
+    pytest.importorskip("cloudpickle")
     got = run(variables(tmp_path), "remembered", folder, how)
     assert sorted(got["firsts"]) == list(range(31, 53))  # the first window
     assert "remembers" in got["warnings"] and "first rows twice" not in got["warnings"]
 
 
 def test_a_transform_that_cannot_be_spawned_and_remembers_rows_gets_a_warning(folder, tmp_path):
-    assert "gets the first rows twice" in run(variables(tmp_path), "remembered", folder, "lambda")["warnings"]
+    assert "gets the first rows twice" in run(variables(tmp_path), "remembered", folder, "lock")["warnings"]
+
+
+def test_a_script_without_a_guard_runs_once_and_loses_no_row(folder, tmp_path):
+    pytest.importorskip("cloudpickle")
+    (tmp_path / "script.py").write_text(
+        "import sys, shardfeed\n"
+        "open(sys.argv[2], 'a').write('once')\n"
+        "seen = set()\n"
+        "def unseen(row):\n"
+        "    return None if row['id'] in seen else seen.add(row['id']) or {'input_ids': [row['id']] * 4}\n"
+        "data = shardfeed.Stream(sys.argv[1], unseen, window=22).pack(4)\n"
+        "print(sorted(next(iter(shardfeed.Loader(data, 22, shuffle=False, num_workers=0, as_='numpy')))['input_ids'][:, 0].tolist()))\n"
+    )
+    command = [sys.executable, tmp_path / "script.py", f"{folder}/part-1.jsonl.gz", tmp_path / "runs"]
+    assert json.loads(subprocess.check_output(command, env=variables(tmp_path))) == list(range(31, 53))
+    assert (tmp_path / "runs").read_text() == "once"
+
+
+def test_empty_documents_come_first_in_a_search_without_a_process(folder, monkeypatch):
+    monkeypatch.setattr("shardfeed._workers.trial.Trial.call", lambda *_: None)
+    data = shardfeed.Stream(f"{folder}/part-0.jsonl.gz", lambda row: {"input_ids": [row["id"]] * 4 * (row["id"] > 2)}).pack(4)
+    with load(data, 28, shuffle=False) as loader:
+        assert sorted(next(iter(loader))["input_ids"][:, 0].tolist()) == list(range(3, 31))
 
 
 def descendants(root):

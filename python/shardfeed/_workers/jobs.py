@@ -178,7 +178,7 @@ class Transformer:
         description = {"Bad": [self._describe(*bad) for bad in attempt.bad], "Seconds": perf_counter() - began}
         if isinstance(attempt.output, Tokens):
             description["LeftOut"] = attempt.output.left_out
-        if not attempt.has_failed():
+        if not attempt.has_failed() and not job.is_trial:  # a trial leaves out empty documents before the first with tokens
             description["Inputs"] = b64encode(array("i", attempt.inputs)).decode()
         description["Defer"] = self._defers(job)
         if self.generators.unseeded:

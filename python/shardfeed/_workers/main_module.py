@@ -14,6 +14,8 @@ from multiprocessing.reduction import ForkingPickler
 from types import FunctionType
 from typing import Any
 
+from .context import WorkerSpec
+
 
 def _file() -> str | None:
     """Return the file that a new process runs as its main module. A notebook and python -c have none."""
@@ -36,6 +38,11 @@ def obstacle() -> str:
     return ""
 
 
+def is_importable() -> bool:
+    """Report whether there is a main module that a new process can import."""
+    return _file() is not None and not obstacle()
+
+
 def _is_unguarded(file: str) -> bool:
     """Report whether the main module is running a line that it would also run if it were imported."""
     main = vars(sys.modules["__main__"])
@@ -51,9 +58,9 @@ def _is_unguarded(file: str) -> bool:
     return bool(tree.body) and not any(guard.lineno <= line <= (guard.end_lineno or 0) for guard in guards for line in lines)
 
 
-def checked(code: object) -> Any:
-    """Return code. If new processes can't import the main module, wrap it, so that pickling fails if it needs that module."""
-    return _WithoutMain(code) if _file() is None else code
+def checked(spec: WorkerSpec) -> Any:
+    """Return spec. If new processes can't import the main module, wrap it, so that pickling fails if it needs that module."""
+    return _WithoutMain(spec) if _file() is None else spec
 
 
 class _WithoutMain:

@@ -15,7 +15,7 @@ _OF_SCHEDULERS = [getattr(signal, name) for name in ("SIGTERM", "SIGHUP", "SIGUS
 
 @contextmanager
 def held_back(method: str) -> Iterator[None]:
-    """Block the signals in this thread while it starts a worker. The worker inherits that, until it calls leave_to_loop."""
+    """Block the signals in this thread while it starts a worker by a method. The worker inherits that, until it calls leave_to_loop."""
     if method == "forkserver":  # the server would pass the mask on to the program's other processes
         yield
         return

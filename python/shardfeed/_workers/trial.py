@@ -6,15 +6,14 @@ this process's connections and output files, and never runs its exit handlers. L
 On Linux it is a fork. A fork has none of the other threads, and a lock that was held when it began stays held. So the code
 may wait forever there, and the parent gives up on a fork that is blocked or too slow.
 
-The libraries of macOS aren't safe in a fork, so the portable path spawns the process. It imports the main module again, and
-gets the code as a pickle. If either is impossible, there is no process.
+The libraries of macOS aren't safe in a fork, so the portable path starts a new interpreter (spawning.py). If the code
+can't get there, there is no process.
 """
 
 from __future__ import annotations
 
 import gc
 import glob
-import multiprocessing
 import os
 import pickle
 import signal
@@ -27,12 +26,14 @@ import warnings
 import weakref
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from multiprocessing import Pipe
 from multiprocessing.connection import Connection
+from subprocess import Popen
 from typing import Any, NoReturn
 
-from .._system import is_linux, settle_start_method
-from . import main_module, signals
+from .._system import is_linux
+from . import signals, spawning
 from .lifeline import end_with
 
 _START = 120  # seconds for the imports of a spawned process
@@ -40,18 +41,26 @@ _PATIENCE = 20  # seconds for a call
 _BLOCKED = 2  # seconds in which no thread of the fork has run
 _GRACE = 1  # seconds for an interrupted call to release its locks
 
+Function = Callable[[Any], object]
+
 
 class Trial:
     """A copy of this process that calls a function. It ends with this object."""
 
-    def __init__(self, function: Callable[[Any], object]) -> None:
+    def __init__(self, function: Function) -> None:
         self._pipe, theirs = map(_connection, socket.socketpair())
         watched, lifeline = Pipe(duplex=False)
         self._is_fork = is_linux()
-        self._pid = (_fork if self._is_fork else _spawn)(function, theirs, watched)
+        spawned = None
+        if self._is_fork:
+            self._pid = _fork(function, theirs, watched)
+        else:
+            with suppress(OSError, RuntimeError):
+                spawned = spawning.spawn(_serve_spawned, [theirs.fileno(), watched.fileno()], function)
+            self._pid = spawned.pid if spawned else None
         theirs.close()
         watched.close()
-        self.close = weakref.finalize(self, _end, os.getpid(), self._pid, self._pipe, lifeline)
+        self.close = weakref.finalize(self, _end, os.getpid(), self._pid, spawned, self._pipe, lifeline)
         if not self._is_fork and not self._has_started():
             self.close()
 
@@ -94,28 +103,15 @@ class Trial:
             self._pipe.poll(_GRACE)
 
 
-def _fork(function: Callable[[Any], object], pipe: Connection, lifeline: Connection) -> int | None:
+def _fork(function: Function, pipe: Connection, lifeline: Connection) -> int | None:
     """Serve in a fork, and return its id, or None if there is none."""
     pid = None
     with warnings.catch_warnings(), suppress(OSError, RuntimeError):
         warnings.simplefilter("ignore")  # of deadlocks, which _wait ends
         pid = os.fork()
     if pid == 0:
-        _serve(function, pipe, lifeline, is_fork=True)
+        _serve(partial(_leave_parent, function, pipe, lifeline), pipe, lifeline)
     return pid
-
-
-def _spawn(function: Callable[[Any], object], pipe: Connection, lifeline: Connection) -> int | None:
-    """Serve in a new interpreter, and return its id, or None if there is none."""
-    from multiprocessing.popen_spawn_posix import Popen
-
-    if main_module.obstacle():
-        return None
-    settle_start_method()
-    process = multiprocessing.get_context("spawn").Process(target=_serve, args=(main_module.checked(function), pipe, lifeline, False))
-    with suppress(Exception), signals.held_back("spawn"):  # the user's objects may refuse to be pickled with any error
-        return int(Popen(process).pid)  # process.start would refuse in a worker, since that is a daemon
-    return None
 
 
 def _connection(end: socket.socket) -> Connection:
@@ -137,57 +133,67 @@ def _switches(pid: int | None) -> list[bytes] | None:
     return switches
 
 
-def _end(parent: int, pid: int | None, pipe: Connection, lifeline: Connection) -> None:
+def _end(parent: int, pid: int | None, spawned: Popen[bytes] | None, pipe: Connection, lifeline: Connection) -> None:
     if pid is not None and os.getpid() == parent:
         with suppress(OSError):  # it may have no group yet
             os.killpg(pid, signal.SIGKILL)
         with suppress(OSError):  # the program may reap all its children
             os.kill(pid, signal.SIGKILL)
-            os.waitpid(pid, 0)
+            if spawned is None:
+                os.waitpid(pid, 0)
+        if spawned is not None:
+            spawned.wait()
     pipe.close()
     lifeline.close()
 
 
-def _serve(function: Callable[[Any], object], pipe: Connection, lifeline: Connection, is_fork: bool) -> NoReturn:
+def _serve(prepare: Callable[[], Function], pipe: Connection, lifeline: Connection) -> NoReturn:
+    """Be the process of a Trial. prepare returns its function."""
     try:
         gc.freeze()  # the parent's garbage has finalizers
         end_with(lifeline)
         signals.leave_to_loop()
         signal.signal(signal.SIGINT, signal.default_int_handler)
-        null = os.open(os.devnull, os.O_RDWR)
-        if is_fork:
-            _replace_descriptors(null, {pipe.fileno(), lifeline.fileno()})
-        else:
-            pipe.send_bytes(b"")
-        _silence(null)
-        os.environ["TOKENIZERS_PARALLELISM"] = "false"  # its threads are gone
+        os.environ["TOKENIZERS_PARALLELISM"] = "false"  # a fork lacks its threads
+        function = prepare()
         while True:
             pipe.send_bytes(pickle.dumps(function(pipe.recv())))
     finally:
         os._exit(0)
 
 
-def _silence(null: int) -> None:
-    """Put /dev/null in place of the standard streams."""
-    for descriptor in range(3):
-        os.dup2(null, descriptor)
-    sys.stdin = open(null, closefd=False)  # a notebook's streams are no descriptors
-    sys.stdout = sys.stderr = open(null, "w", closefd=False)
+def _serve_spawned(pipe_descriptor: int, lifeline_descriptor: int) -> NoReturn:
+    pipe = Connection(pipe_descriptor)
+    os.set_inheritable(pipe_descriptor, False)  # the parent learns of this process's end when it closes
+
+    def prepare() -> Function:
+        function: Function = spawning.receive()
+        pipe.send_bytes(b"")
+        return function
+
+    _serve(prepare, pipe, Connection(lifeline_descriptor))
 
 
-def _replace_descriptors(null: int, kept: set[int]) -> None:
+def _leave_parent(function: Function, pipe: Connection, lifeline: Connection) -> Function:
+    """Prepare a fork, and return its function."""
+    _replace_descriptors({pipe.fileno(), lifeline.fileno()})
+    return function
+
+
+def _replace_descriptors(kept: set[int]) -> None:
     """Give the files that are open for reading an offset of their own, and put /dev/null in place of all other descriptors.
 
     Otherwise the code would move the parent's place in a file, write the parent's buffers a second time, or talk on its connections.
     """
     import fcntl
 
-    for descriptor in set(map(int, os.listdir("/proc/self/fd"))) - kept - {0, 1, 2, null}:
+    null = os.open(os.devnull, os.O_RDWR)
+    for descriptor in set(map(int, os.listdir("/proc/self/fd"))) - kept - {null}:
         try:
             mode = os.fstat(descriptor).st_mode
         except OSError:  # it was that of the listing
             continue
-        if fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE == os.O_WRONLY:
+        if descriptor <= 2 or fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE == os.O_WRONLY:
             os.dup2(null, descriptor)
         elif stat.S_ISSOCK(mode) or stat.S_ISFIFO(mode):
             os.dup2(null, descriptor)
@@ -196,3 +202,5 @@ def _replace_descriptors(null: int, kept: set[int]) -> None:
             os.lseek(own, os.lseek(descriptor, 0, os.SEEK_CUR), os.SEEK_SET)
             os.dup2(own, descriptor)
             os.close(own)
+    sys.stdin = open(null, closefd=False)  # a notebook's streams are no descriptors
+    sys.stdout = sys.stderr = open(null, "w", closefd=False)

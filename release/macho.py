@@ -1,0 +1,50 @@
+"""Read what a program or a library for macOS needs, from the load commands of its Mach-O file. Apple's mach-o/loader.h has the layout."""
+
+from __future__ import annotations
+
+import struct
+from typing import NamedTuple
+
+from .tools import Failure
+
+_MAGIC = 0xFEEDFACF  # of a file for one 64-bit CPU
+_HEADER_SIZE = 32
+_LOAD_DYLIB, _CODE_SIGNATURE, _VERSION_MIN, _BUILD_VERSION, _RPATH = 0xC, 0x1D, 0x24, 0x32, 0x8000001C
+
+
+class Binary(NamedTuple):
+    """The needs of a file."""
+
+    cpu: int
+    macos: tuple[int, int]  # the oldest version on which it runs
+    libraries: list[str]
+    folders: list[str]  # what @rpath stands for in those names
+    is_signed: bool
+
+
+def read(name: str, content: bytes) -> Binary:
+    """Return the needs of a file with this content."""
+    magic, cpu, _, _, count = struct.unpack_from("<5I", content)
+    if magic != _MAGIC:
+        raise Failure(f"{name} is no binary for macOS")
+    commands: dict[int, list[bytes]] = {}
+    start = _HEADER_SIZE
+    for _ in range(count):
+        kind, size = struct.unpack_from("<2I", content, start)
+        commands.setdefault(kind, []).append(content[start : start + size])
+        start += size
+    versions = [_number(command, 12) for command in commands.get(_BUILD_VERSION, [])]
+    versions += [_number(command, 8) for command in commands.get(_VERSION_MIN, [])]
+    if not versions:
+        raise Failure(f"{name} names no version of macOS")
+    libraries = [_path(command) for command in commands.get(_LOAD_DYLIB, [])]
+    folders = [_path(command) for command in commands.get(_RPATH, [])]
+    return Binary(cpu, divmod(max(versions) >> 8, 256), libraries, folders, _CODE_SIGNATURE in commands)
+
+
+def _number(command: bytes, offset: int) -> int:
+    return int.from_bytes(command[offset : offset + 4], "little")
+
+
+def _path(command: bytes) -> str:
+    return command[_number(command, 8) :].partition(b"\0")[0].decode()
