@@ -16,6 +16,7 @@ install_system_packages() {
 	has_library libwebp.so.7 || add libwebp7 || skip "the tests of libwebp" "$why"
 	has_mpi || add libopenmpi-dev openmpi-bin || skip "the package openmpi-bin" "$why"
 	command -v slurmctld >/dev/null || add slurmctld slurmd slurm-client || skip "the tests of Slurm" "$why"
+	{ command -v qemu-aarch64 && test -d /usr/aarch64-linux-gnu/lib; } >/dev/null || add qemu-user libc6-arm64-cross || skip "the package qemu-user" "$why"
 	command -v ip >/dev/null || add iproute2 || skip "the package iproute2" "$why"
 }
 

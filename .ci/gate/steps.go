@@ -48,8 +48,8 @@ func (p *plan) full(all bool) {
 	p.install()
 	p.survey()
 	if !all {
-		p.skip("other versions of Python's libraries, trials of the benchmarks, and the race detector for the tests of "+
-			"benchmarks, samplers, images and Arrow files", "they need --all")
+		p.skip("other versions of Python's libraries, Python on arm64, the baselines on the portable path, trials of the benchmarks, "+
+			"and the race detector for the tests of benchmarks, samplers, images and Arrow files", "they need --all")
 	}
 	p.build()
 	if p.hasPython {
@@ -68,7 +68,10 @@ func (p *plan) full(all bool) {
 		},
 		func() {
 			p.testPython("python-forking", "", forking, "install-shardfeed")
+			p.testPortable(all)
 			p.lintPython()
+			p.vetDarwin()
+			p.testArm64()
 		},
 		func() {
 			p.lintGo()
@@ -89,6 +92,7 @@ func (p *plan) full(all bool) {
 			inputs:  goInputs("./bench ./trainer/ranks/local"),
 		})
 		p.run(step{name: "old-stack", command: ".ci/stack old", needs: []string{"build"}, inputs: allButGoTests, verbose: true})
+		p.run(step{name: "arm64-stack", command: ".ci/arm64", needs: []string{"build"}, inputs: allButGoTests, verbose: true})
 		// It has no record, since a library may have a new release.
 		p.run(step{name: "new-stack", command: ".ci/stack new", needs: []string{"build"}, verbose: true})
 	}

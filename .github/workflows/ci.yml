@@ -32,4 +32,7 @@ jobs:
         run: brew install jpeg-turbo libdeflate webp
       - if: runner.os == 'Linux'
         run: sudo apt-get update && sudo apt-get install -y libturbojpeg libdeflate0 libwebp7
-      - run: .ci/machine
+      - run: go test -short ./sampler ./batch ./loader ./pipeline ./shards/images/... ./cmd/shardfeed/internal/feed/...
+      - run: pip install -c python/tests/requirements.txt ./python cloudpickle pillow pyarrow pytest safetensors torch torchvision
+      - run: python -m pytest -q test_{portable,dataset,loader,samplers,stream,native_differential}.py test_compat*.py deferred/test_differential.py
+        working-directory: python/tests

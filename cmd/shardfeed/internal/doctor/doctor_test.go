@@ -56,6 +56,11 @@ func TestDoctorExamines(t *testing.T) {
 	}
 	withAVX2 := fakeMachine(nil, nil, false)
 	withAVX2.fastJPEG = true
+	on := func(system, kernels string, isPortable bool) machine {
+		m := fakeMachine(nil, nil, false)
+		m.system, m.kernels, m.isPortable = system, kernels, isPortable
+		return m
+	}
 	module := map[string]string{"proc/driver/nvidia/version": "NVRM version: 470.1\nGCC", "dev/nvidia0": "", "proc/meminfo": "MemTotal:  16 kB\nMemAvailable: 8 kB\n"}
 	for _, c := range []struct {
 		name string
@@ -69,6 +74,10 @@ func TestDoctorExamines(t *testing.T) {
 			"missing program this program was built without GPU support", "go build -tags cuda ./cmd/shardfeed", "missing gpu this process sees none", "missing nccl", "nvidia-nccl-cu12", "missing cublas", "SHARDFEED_CUBLAS",
 			"ok cores 2 of",
 		}},
+		{"Linux", on("linux", "AVX2", false), []string{"ok path Linux", "ok kernels AVX2"}},
+		{"Linux like a Mac", on("linux", "scalar", true), []string{"note path portable", "unset SHARDFEED_PORTABLE", "note kernels scalar"}},
+		{"a Mac", on("darwin", "NEON", true), []string{"ok path portable", "ok kernels NEON"}},
+		{"Windows", on("windows", "AVX2", true), []string{"missing path", "WSL"}},
 		{"AVX2 without libjpeg-turbo", withAVX2, []string{"ok jpeg the built-in fast decoder", "only progressive and CMYK JPEG files need it"}},
 		{"a GPU, and the default build", fakeMachine(module, map[string]finding{"cuda": h200, "products": {Version: "openblas 0.3.21 (Zen)"}, "openblas": {Version: "OpenBLAS 0.3.21"}}, false), []string{
 			"ok products openblas 0.3.21 (Zen)", "ok openblas OpenBLAS 0.3.21", "ok size 16 kB, 8 kB available",

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/probe"
+	"github.com/shardfeed/shardfeed/internal/portable"
 	"github.com/shardfeed/shardfeed/shards/images"
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
@@ -30,7 +31,10 @@ type machine struct {
 	gpuSupport bool // the program was built with -tags cuda
 	build      string
 	cpus       int
-	fastJPEG   bool // see images.FastBaseline
+	fastJPEG   bool   // see images.FastBaseline
+	kernels    string // see images.Kernels
+	system     string // GOOS
+	isPortable bool   // see portable.Chosen
 	probe      func(library string) (probe.Finding, error)
 	gpus       func() ([]string, error) // a description of each GPU
 }
@@ -44,6 +48,9 @@ func thisMachine(version string) machine {
 		build:      buildInfo(version),
 		cpus:       launch.CPUs(),
 		fastJPEG:   images.FastBaseline(),
+		kernels:    images.Kernels(),
+		system:     runtime.GOOS,
+		isPortable: portable.Chosen(),
 		probe:      probe.Library,
 		gpus:       probe.Inventory,
 	}
@@ -68,10 +75,12 @@ func (m machine) examine() (checks []check) {
 		checks = append(checks, check{section, name, status, found, fix})
 	}
 	add("program", "build", ok, m.build, "")
+	m.path(add)
 
 	add("processors", "cores", ok, fmt.Sprintf("%d of %d for this process", m.cpus, runtime.NumCPU()), "")
 	m.library(add, "processors", "products", "to use no system library, set SHARDFEED_BLAS to vek or go")
 	m.library(add, "processors", "openblas", "it makes training on CPUs twice as fast")
+	m.imageKernels(add)
 	m.jpeg(add)
 	m.library(add, "processors", "deflate", "only PNG files need it: it decodes them about three times as fast")
 	m.library(add, "processors", "webp", "only WebP files need it: it decodes them more than twice as fast")
@@ -80,6 +89,30 @@ func (m machine) examine() (checks []check) {
 	m.gpu(add)
 	m.clusterChecks(add)
 	return checks
+}
+
+// path adds the check of the system calls with which Python gets its batches.
+func (m machine) path(add adder) {
+	const fallbacks = "portable: batches are in temporary files, and workers are spawned"
+	switch {
+	case m.system == "windows":
+		add("program", "path", missing, "Python's Loader, Dataset and Stream need Linux or macOS", "install shardfeed in WSL")
+	case !m.isPortable:
+		add("program", "path", ok, "Linux: batches are in memory files", "")
+	case m.system == "linux":
+		add("program", "path", note, fallbacks, "unset "+portable.Variable+" for Linux's own")
+	default:
+		add("program", "path", ok, fallbacks, "")
+	}
+}
+
+// imageKernels adds the check of the instructions that resize and change images.
+func (m machine) imageKernels(add adder) {
+	if m.kernels == "scalar" {
+		add("processors", "kernels", note, "scalar", "images are several times as fast with AVX2 or NEON")
+		return
+	}
+	add("processors", "kernels", ok, m.kernels, "")
 }
 
 // jpeg adds the checks of the decoders for JPEG files.

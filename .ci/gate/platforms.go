@@ -1,0 +1,42 @@
+package main
+
+import "regexp"
+
+// These steps stand in for machines that the gate doesn't run on: Macs, and those with arm64 processors.
+
+var (
+	// The Loader's main tests. test_portable.py chooses the portable path itself.
+	ofLoader = regexp.MustCompile(`^python/tests/test_(close|dataset|loader|loader_datasets|samplers|stream|workers)\.py$`)
+	// The tests of what released versions have stored.
+	ofBaselines = regexp.MustCompile(`^python/tests/test_compat(_\w+)?\.py$`)
+)
+
+// testPortable runs tests on the path that macOS takes. conftest.py then hides what macOS lacks.
+func (p *plan) testPortable(all bool) {
+	var files []string
+	for _, file := range p.sources.tests() {
+		if ofLoader.MatchString(file) || all && ofBaselines.MatchString(file) {
+			files = append(files, file)
+		}
+	}
+	p.testPython("python-portable", "SHARDFEED_PORTABLE=1 ", files, "install-shardfeed")
+}
+
+// vetDarwin vets the command and the assembly for Macs.
+func (p *plan) vetDarwin() {
+	p.runBuilt(step{name: "darwin-vet", command: "GOOS=darwin GOARCH=arm64 CGO_ENABLED=0 go vet ./cmd/shardfeed/... ./shards/images/...", inputs: compiled})
+}
+
+// emulatedPackages have kernels for arm64, or compute orders with floats.
+const emulatedPackages = "./shards/images/... ./sampler ./batch ./internal/torchrand/..."
+
+// testArm64 runs short tests in an emulator.
+func (p *plan) testArm64() {
+	const libraries = "/usr/aarch64-linux-gnu"
+	if !succeeds("command -v qemu-aarch64 && test -e " + libraries + "/lib/libc.so.6") {
+		p.require("the tests for arm64", "they need qemu-user and libc6-arm64-cross")
+		return
+	}
+	command := p.onLoopback + "env GOARCH=arm64 CGO_ENABLED=0 QEMU_LD_PREFIX=" + libraries + " go test -vet=off -short -exec qemu-aarch64 "
+	p.runBuilt(uncachedGoTest("arm64", command+emulatedPackages, goInputs(emulatedPackages)))
+}
