@@ -1,7 +1,10 @@
 package pixels
 
 import (
+	"encoding/binary"
 	"math/rand/v2"
+	"runtime"
+	"slices"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/shards/images/internal/kerneltest"
@@ -53,5 +56,167 @@ func TestStoreKernels(t *testing.T) {
 				return dst
 			}
 		})
+	}
+}
+
+// colorsIn returns pixels without their fourth bytes, which kernels may set to any value.
+func colorsIn(pix []byte) []byte {
+	colors := make([]byte, len(pix)/4*3)
+	dropAlphaSlowly(colors, pix)
+	return colors
+}
+
+// randomFactor returns a factor for blend. Tenths give sums that lie close to whole numbers, so the
+// rounding of the product matters.
+func randomFactor(r *rand.Rand) float32 {
+	return []float32{0, 256, -256, 3 * r.Float32(), float32(r.IntN(40)-10) / 10, float32(r.IntN(20)) / 10}[r.IntN(6)]
+}
+
+func TestKernelsInPlace(t *testing.T) {
+	// Each operation draws its arguments, and returns a function that changes pixels.
+	for name, operation := range map[string]func(r *rand.Rand) func(pix []byte){
+		"reverse": func(*rand.Rand) func([]byte) { return reverse },
+		"blendLevel": func(r *rand.Rand) func([]byte) {
+			level, factor := byte(r.Int()), randomFactor(r)
+			return func(pix []byte) { blendLevel(pix, level, factor) }
+		},
+		"blendGray": func(r *rand.Rand) func([]byte) {
+			factor := randomFactor(r)
+			return func(pix []byte) { blendGray(pix, factor) }
+		},
+		"shiftHue": func(r *rand.Rand) func([]byte) {
+			shift := byte(r.Int())
+			return func(pix []byte) { shiftHue(pix, shift) }
+		},
+		"mapLevels": func(r *rand.Rand) func([]byte) {
+			var tables [3]levels
+			for i := range 3 * 256 {
+				tables[i/256][i%256] = byte(r.Int())
+			}
+			return func(pix []byte) { mapLevels(pix, &tables) }
+		},
+	} {
+		compareKernel(t, name, func(m *kerneltest.Memory, r *rand.Rand, pix []byte) kerneltest.Call {
+			change := operation(r)
+			return func() []byte {
+				placed := kerneltest.Place(m, pix)
+				change(placed)
+				return colorsIn(placed)
+			}
+		})
+	}
+}
+
+func TestSumGrayKernel(t *testing.T) {
+	compareKernel(t, "sumGray", func(m *kerneltest.Memory, _ *rand.Rand, pix []byte) kerneltest.Call {
+		return func() []byte { return binary.LittleEndian.AppendUint64(nil, sumGray(kerneltest.Place(m, pix))) }
+	})
+}
+
+func TestBlendSmoothKernel(t *testing.T) {
+	compareKernel(t, "blendSmooth", func(m *kerneltest.Memory, r *rand.Rand, pix []byte) kerneltest.Call {
+		width, factor := 3+r.IntN(20), randomFactor(r)
+		src := harshPixels(r, len(pix)/4+2*width+2)
+		return func() []byte {
+			dst := kerneltest.Place(m, pix)
+			blendSmooth(dst, kerneltest.Place(m, src), 4*width, factor)
+			return colorsIn(dst)
+		}
+	})
+}
+
+// The paths cross the edges of small images, often exactly at a pixel's edge or center.
+func TestBicubicKernel(t *testing.T) {
+	spare := 0
+	if runtime.GOARCH == "amd64" { // AVX2 writes whole vectors
+		spare = 12
+	}
+	compareKernel(t, "interpolate", func(m *kerneltest.Memory, r *rand.Rand, pix []byte) kerneltest.Call {
+		if len(pix) == 0 { // lines are never empty
+			pix = harshPixels(r, 1)
+		}
+		width, height := 1+r.IntN(9), 1+r.IntN(9)
+		src := harshPixels(r, width*height)
+		step := func() float64 { return float64(r.IntN(25)-12) / 60 }
+		p := path{step(), step(), float64(r.IntN(width)), step(), step(), float64(r.IntN(height))}
+		return func() []byte {
+			line := kerneltest.Place(m, slices.Concat(pix, make([]byte, spare)))[:len(pix)]
+			interpolate(line, &Image{kerneltest.Place(m, src), width, height}, &p, Bicubic, Color{1, 2, 3})
+			return colorsIn(line)
+		}
+	})
+}
+
+func bytesOf(values []float32) []byte {
+	data, _ := binary.Append(nil, binary.NativeEndian, values)
+	return data
+}
+
+func TestBlurKernels(t *testing.T) {
+	compareKernel(t, "widen", func(m *kerneltest.Memory, _ *rand.Rand, pix []byte) kerneltest.Call {
+		values := pix[:len(pix)/4]
+		return func() []byte {
+			dst := kerneltest.Place(m, make([]float32, len(values)))
+			widen(dst, kerneltest.Place(m, values))
+			return bytesOf(dst)
+		}
+	})
+	compareKernel(t, "narrow", func(m *kerneltest.Memory, r *rand.Rand, pix []byte) kerneltest.Call {
+		src := make([]float32, len(pix)/4*3)
+		for i := range src {
+			src[i] = float32(r.IntN(4*255+2)) / 4 // with ties
+		}
+		return func() []byte {
+			dst := kerneltest.Place(m, pix)
+			narrow(dst, kerneltest.Place(m, src))
+			return colorsIn(dst)
+		}
+	})
+}
+
+func TestConvolveKernel(t *testing.T) {
+	m := kerneltest.NewMemory(t)
+	r := rand.New(rand.NewPCG(1, 2))
+	for radius := range 24 {
+		n := blurBlock * (1 + radius%3)
+		src := make([]float32, n+2*radius)
+		for i := range src {
+			src[i] = 255 * r.Float32()
+		}
+		var taps []tap
+		for i := range radius + 1 {
+			taps = append(taps, tap{radius - i, radius + i, r.Float32()})
+		}
+		m.Compare(func() []byte {
+			dst := kerneltest.Place(m, src[:n])
+			convolve(dst, kerneltest.Place(m, src), taps)
+			return bytesOf(dst)
+		}, "%d values with %v", n, taps)
+		m.RequireKernel(func() []byte {
+			convolve(make([]float32, n), kerneltest.Place(m, src), taps)
+			return nil
+		}, "convolve")
+	}
+}
+
+// The kernels divide by 13 with a multiplication, which must be right for every sum.
+func TestBlendSmoothKernelWithAllSums(t *testing.T) {
+	const count, stride = 16, 4 * (16 + 2)
+	m := kerneltest.NewMemory(t)
+	for sum := range 13*255 + 1 {
+		// Spread the sum over the 3×3 pixels around the first pixel. Its center counts 5 times.
+		src := make([]byte, 3*stride)
+		center := min(sum/5, 255)
+		src[stride+4] = byte(center)
+		rest := sum - 5*center
+		for _, i := range []int{0, 4, 8, stride, stride + 8, 2 * stride, 2*stride + 4, 2*stride + 8} {
+			src[i] = byte(min(rest, 255))
+			rest -= int(src[i])
+		}
+		m.Compare(func() []byte {
+			dst := kerneltest.Place(m, make([]byte, 4*count))
+			blendSmooth(dst, kerneltest.Place(m, src), stride, 0)
+			return colorsIn(dst)
+		}, "a sum of %d", sum)
 	}
 }

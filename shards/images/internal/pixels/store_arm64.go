@@ -2,10 +2,6 @@ package pixels
 
 import "github.com/shardfeed/shardfeed/shards/images/internal/neon"
 
-// wholeBlocks returns how many of n bytes of pixels the NEON kernels take. The portable functions
-// take the rest.
-func wholeBlocks(n int) int { return 4 * neon.WholeBlocks(n/4) }
-
 // PickChannel copies one channel of a line.
 func PickChannel(dst, line []byte, channel int) {
 	n := neon.WholeBlocks(len(dst))

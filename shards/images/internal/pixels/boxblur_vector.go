@@ -1,0 +1,64 @@
+//go:build amd64 || arm64
+
+package pixels
+
+import (
+	"slices"
+	"sync"
+)
+
+const (
+	// maxVectorRadius is the largest radius of a box whose sum has 16 bits.
+	maxVectorRadius = 128
+	// keptBoxMemory limits the bytes that wait for the next blur.
+	keptBoxMemory = 1 << 26
+)
+
+var boxMemory = sync.Pool{New: func() any { return new([]byte) }}
+
+// boxBlur makes each pass from one buffer into another. The buffers have margins that repeat the edges,
+// so a pass treats all bytes alike: across, its run is a line, and down, it is the whole image.
+func boxBlur(m *Image, across, down box) {
+	if !hasVectors() || max(across.radius, down.radius) > maxVectorRadius {
+		boxBlurSlowly(m, across, down)
+		return
+	}
+	stride := 4 * m.Width
+	left, top := 4*(across.radius+1), stride*(down.radius+1)
+	lineSize, imageSize := stride+2*left+slack, len(m.Pix)+2*top+slack
+	memory := boxMemory.Get().(*[]byte)
+	all := slices.Grow((*memory)[:0], 2*imageSize+2*lineSize)[:2*imageSize+2*lineSize]
+	first, second := all[:imageSize], all[imageSize:2*imageSize]
+	line, spare := all[2*imageSize:][:lineSize], all[2*imageSize+lineSize:]
+	for y := range m.Height {
+		copy(line[left:], m.Line(y))
+		across.pass(spare[left:][:stride], line, 4)
+		across.pass(line[left:][:stride], spare, 4)
+		across.pass(first[top+y*stride:][:stride], line, 4)
+	}
+	down.pass(second[top:][:len(m.Pix)], first, stride)
+	down.pass(first[top:][:len(m.Pix)], second, stride)
+	down.pass(m.Pix, first, stride)
+	if cap(all) <= keptBoxMemory {
+		*memory = all
+		boxMemory.Put(memory)
+	}
+}
+
+// pass fills the margins of src, and blurs the bytes between them. Neighbors lie step bytes apart.
+// It may overwrite 31 bytes behind dst.
+func (b box) pass(dst, src []byte, step int) {
+	margin := step * (b.radius + 1)
+	first, last := margin, margin+len(dst)-step
+	for i := step; i <= margin; i += step {
+		if step == 4 { // saves two calls
+			*(*[4]byte)(src[first-i:]) = [4]byte(src[first:])
+			*(*[4]byte)(src[last+i:]) = [4]byte(src[last:])
+			continue
+		}
+		copy(src[first-i:][:step], src[first:])
+		copy(src[last+i:][:step], src[last:])
+	}
+	n := (len(dst) + 31) &^ 31
+	b.weigh(dst[:n], src[:n+2*margin], step)
+}

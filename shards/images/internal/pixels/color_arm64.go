@@ -1,0 +1,93 @@
+package pixels
+
+import "github.com/shardfeed/shardfeed/shards/images/internal/neon"
+
+// wholeBlocks returns how many of n bytes of pixels the NEON kernels take. The portable functions
+// take the rest.
+func wholeBlocks(n int) int { return 4 * neon.WholeBlocks(n/4) }
+
+func sumGray(pix []byte) (sum uint64) {
+	n := wholeBlocks(len(pix))
+	if n > 0 {
+		sum = neon.SumGray(pix[:n])
+	}
+	return sum + sumGraySlowly(pix[n:])
+}
+
+func blendLevel(pix []byte, level byte, factor float32) {
+	if !neon.Enabled() {
+		blendLevelSlowly(pix, level, factor)
+		return
+	}
+	var t levels
+	for v := range t {
+		t[v] = blend(level, byte(v), factor)
+	}
+	mapLevels(pix, &[3]levels{t, t, t})
+}
+
+func blendGray(pix []byte, factor float32) {
+	n := wholeBlocks(len(pix))
+	if n > 0 {
+		neon.BlendGray(pix[:n], factor)
+	}
+	blendGraySlowly(pix[n:], factor)
+}
+
+func blendSmooth(dst, src []byte, stride int, factor float32) {
+	n := wholeBlocks(len(dst))
+	if n > 0 {
+		neon.BlendSmooth(dst[:n], src[:n+2*stride+8], stride, factor)
+	}
+	blendSmoothSlowly(dst[n:], src[n:], stride, factor)
+}
+
+func shiftHue(pix []byte, shift byte) {
+	n := wholeBlocks(len(pix))
+	if n > 0 {
+		neon.ShiftHue(pix[:n], shift, &shortHues, &sectorOrders)
+	}
+	shiftHueSlowly(pix[n:], shift)
+}
+
+func mapLevels(pix []byte, t *[3]levels) {
+	n := wholeBlocks(len(pix))
+	if n > 0 {
+		neon.MapLevels(pix[:n], (*[256]byte)(&t[0]), (*[256]byte)(&t[1]), (*[256]byte)(&t[2]))
+	}
+	mapLevelsSlowly(pix[n:], t)
+}
+
+func widen(dst []float32, src []byte) {
+	n := wholeBlocks(len(src))
+	if n > 0 {
+		neon.Widen(dst[:n], src[:n])
+	}
+	widenSlowly(dst[n:], src[n:])
+}
+
+// convolve needs a dst whose length is a multiple of blurBlock.
+func convolve(dst, src []float32, taps []tap) {
+	if !neon.Enabled() || len(dst) == 0 {
+		convolveSlowly(dst, src, taps)
+		return
+	}
+	clear(dst)
+	for _, t := range taps {
+		neon.AddTap(dst, src[t.before:][:len(dst)], src[t.after:][:len(dst)], t.weight)
+	}
+}
+
+func narrow(dst []byte, src []float32) {
+	n := wholeBlocks(len(dst))
+	if n > 0 {
+		neon.Narrow(dst[:n], src[:n/4*3])
+	}
+	narrowSlowly(dst[n:], src[n/4*3:])
+}
+
+// These take little of a recipe's time, and have no NEON kernels.
+
+func keepBits(pix []byte, mask byte)        { keepBitsSlowly(pix, mask) }
+func invertFrom(pix []byte, threshold byte) { invertFromSlowly(pix, threshold) }
+func extrema(pix []byte) (low, high Color)  { return extremaSlowly(pix) }

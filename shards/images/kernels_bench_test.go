@@ -1,0 +1,45 @@
+package images
+
+import (
+	"math/rand/v2"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
+)
+
+// BenchmarkKernel calls each kernel for 224×32 pixels of the result. That is few enough to count the
+// instructions in an emulator. The source has 375 pixels on each side.
+func BenchmarkKernel(b *testing.B) {
+	const from, width, height = 375, 224, 32
+	src := harshPixels(rand.New(rand.NewPCG(1, 2)), width*height)
+	dst := make([]byte, 4*width)
+	run := func(name string, line func(y int)) {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				for y := range height {
+					line(y)
+				}
+			}
+		})
+	}
+	for name, filter := range map[string]pixels.Filter{"bilinear": pixels.Bilinear, "bicubic": pixels.Bicubic} {
+		k := kernel{filter: filter, size: from, scaled: width, count: width}
+		k.cover(0, from)
+		var across, down axis
+		across.setExact(&k, false, false)
+		across.prepareAcross()
+		down.setExact(&k, false, false)
+		down.prepareDown()
+		run("scaleLine_"+name, func(int) { scaleLine(dst, src[:4*(from+across.n)], &across) })
+		run("sumLines_"+name, func(y int) { sumLines(dst, src[:len(dst)*down.used(y)], &down, y) })
+	}
+	var n norm
+	for i := range period {
+		n.factor[i] = 1.0 / 255
+	}
+	for _, typ := range pixelTypes {
+		if isFloat(typ) {
+			run("normalize_"+typ.String(), func(int) { normalize(dst, src[:width], &n, typ) })
+		}
+	}
+}
