@@ -67,12 +67,14 @@ class GoBuildHook(BuildHookInterface):
         # Without cgo the program needs no C compiler, and runs with any glibc.
         env = {"GOFLAGS": "-trimpath", **os.environ, "CGO_ENABLED": "0"}
 
-        def go(*args: str) -> str:
-            return subprocess.run(["go", *args], cwd=module, env=env, check=True, stdout=subprocess.PIPE, encoding="utf-8").stdout
+        def go(*args: str, **variables: str) -> str:
+            return subprocess.run(["go", *args], cwd=module, env={**env, **variables}, check=True, stdout=subprocess.PIPE, encoding="utf-8").stdout
 
         if self.target_name == "sdist":
             each_file = "".join("{{range .%s}}{{$.Dir}}/{{.}}\n{{end}}" % field for field in SOURCES)
-            files = go("list", "-deps", "-f", "{{if and .Module .Module.Main}}%s{{end}}" % each_file, "./cmd/shardfeed").splitlines()
+            listing = ["list", "-deps", "-f", "{{if and .Module .Module.Main}}%s{{end}}" % each_file, "./cmd/shardfeed"]
+            # Some packages are imported only for one system or CPU.
+            files = sorted({file for system, machine in MACHINES for file in go(*listing, GOOS=system, GOARCH=machine).splitlines()})
             # Hatch puts a file in one place only, and _version.py belongs in two. So it gets copies.
             self.copies = tempfile.TemporaryDirectory()
             for file in [*files, module / "go.mod", module / "go.sum"]:
