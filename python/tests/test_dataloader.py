@@ -186,7 +186,7 @@ def test_on_workers_of_torch_on_windows(data, persistent, monkeypatch):
         return first, lists(loader), lists(loader, 2), lists(loader)
 
     want = run()
-    monkeypatch.setattr(sys, "platform", "win32")
+    monkeypatch.setattr("shardfeed._dataloader.fetching.is_unix", lambda: False)
     monkeypatch.delattr("shardfeed._dataloader.fetching.Pool")
     assert run() == want
     with pytest.raises(KeyError, match="five"):
