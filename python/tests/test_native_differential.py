@@ -74,13 +74,12 @@ def one_pass(dataset, native, seed=0, **options):
 
 
 def tolerance_of(transform):
-    """Return by how much the values of a sample may differ on average. It is 0, and the bits are equal, with two exceptions."""
+    """Return by how much the values of a sample may differ on average. It is 0, and the bits are equal, with one exception."""
     text = str(translate(transform).ops)
     if "GaussianBlur" in text:  # the order of PyTorch's sums depends on the processor
         scale = min(min(op["Std"]) for op in [{"Std": [1]}, *translate(transform).ops] if "Std" in op)
         return 1 / 255 / scale
-    has_other_noise = torch.backends.cpu.get_cpu_capability() not in ("AVX2", "AVX512")
-    return 1e-5 if "'Noise': True" in text and has_other_noise else 0
+    return 0
 
 
 def compare(dataset, tolerance=0, **options):

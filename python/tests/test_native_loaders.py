@@ -64,8 +64,8 @@ import sys, warnings
 from test_native_loaders import *
 warnings.simplefilter("error", UserWarning)
 resize = v2.Resize((40, 40), antialias=True)
-for folder in ImageFolder(sys.argv[1], resize, loader=AS_RGB), ImageFolder(sys.argv[1], v2.Compose([v2.ToImage(), resize])):
-    assert same_as_python(folder)["transforms"] == []
+assert same_as_python(ImageFolder(sys.argv[1], resize, loader=AS_RGB))["transforms"] == []
+assert same_as_python(ImageFolder(sys.argv[1], v2.Compose([v2.ToImage(), resize])))["transforms"] == ["ToImage"]
 """
 
 

@@ -55,6 +55,7 @@ When Pillow does the work
   - Go refuses a result if it isn't sure of Pillow's bits. specs.replay then runs the same operations in Pillow, and the result
     goes into the same memory. Pillow also does that if the Go process fails, and if another thread or a fork needs the pixels.
     It then computes all living images of that source at once, so that a pool of threads doesn't decode a photo for each tile.
+  - A build of Pillow may round some operations differently than Go. rounding.py finds them, and their handlers record nothing.
   - Nothing is deferred if SHARDFEED_NATIVE is 0 or a library is patched. Nor is it if Go and Pillow differ in a comparison of
     each kind of operation, which runs before the first image is deferred (check.py).
   - Recording takes time too. cost.py counts whether a batch is certain to gain or to lose, and after a loss the Recorder pauses.

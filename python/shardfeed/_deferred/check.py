@@ -20,16 +20,17 @@ ImageCall = Callable[[Any], Sample]  # takes a Pillow image
 SIZE = 67, 53  # of the pictures
 
 
-def difference(runner: NativeRunner, calls: dict[str, ImageCall] | None = None) -> str:
+def difference(runner: NativeRunner, differing: frozenset[str], calls: dict[str, ImageCall] | None = None) -> str:
     """Name a call whose deferred result differs from its usual one, or return "". The functions must be diverted.
 
-    By default, the calls are those of Pillow and torchvision.
+    By default, the calls are those of Pillow and torchvision. differing is as in a Recording.
     """
     calls = calls or {**_pillow_calls(), **(_torchvision_calls() if has_torchvision() else {})}
     with recording_into(None):
         pictures = files()
         usual = _results(calls, pictures)
     recording = Recording(runner, lambda: "")
+    recording.differing = differing
     recording.cost.insist()  # or the later calls would compare Pillow with itself
     with recording_into(recording):
         try:

@@ -23,7 +23,7 @@ import numpy
 from .._imaging import causes, originals
 from .._imaging.interception import Diversion, Handler
 from .._lazy_pixels import has_core
-from . import images, jpeg
+from . import images, jpeg, rounding
 from .cost import area
 from .recording import Recording, is_pending
 from .specs import DEPTHS, ENHANCERS, LARGEST, ImageOperation, ImageSpec, has_torchvision, is_size, pillow
@@ -66,6 +66,21 @@ def _spec_of(recording: Recording, image: Image, work: int | None = 0) -> ImageS
     work = work or area(image.size)
     is_worth = work >= max(_FEWEST_PIXELS, area(image.size) // 2) and is_size(image.size) and (core.mode, core.size) == (image.mode, image.size)
     return recording.copy_of(core) if is_worth and recording.permit() else None
+
+
+def _differs(recording: Recording, spec: ImageSpec) -> bool:
+    """Report whether this build of Pillow gives other pixels than Go for an operation of a spec."""
+    if not recording.differing:
+        return False
+    name = next((name for name in map(rounding.name_of, spec.operations) if name in recording.differing), "")
+    if name:
+        recording.refused = rounding.reason(name)
+    return bool(name)
+
+
+def _result(recording: Recording, spec: ImageSpec, like: Image | None = None) -> object:
+    """Return a handler's result: a deferred image, unless Pillow must compute it."""
+    return NotImplemented if _differs(recording, spec) else images.new_image(recording, spec, like)
 
 
 @functools.cache
@@ -121,6 +136,9 @@ def _load_file(recording: Recording, self: Any) -> object:
         return NotImplemented
     if self.fp.closed or recording.cost.is_hopeless() or not recording.permit():
         return NotImplemented
+    if rounding.DECODING in recording.differing:
+        recording.refused = rounding.reason(rounding.DECODING)
+        return NotImplemented
     self.fp.seek(0)
     file = self.fp.read()
     if not self._exclusive_fp and len(file) > self.decodermaxblock and not file.endswith(jpeg.END):  # the caller may read on
@@ -155,7 +173,7 @@ def _tobytes(recording: Recording, self: Image, *args: object, **kwargs: object)
 
 def _copy(recording: Recording, self: Image) -> object:
     spec = _spec_of(recording, self)
-    return NotImplemented if spec is None else images.new_image(recording, spec, self)
+    return NotImplemented if spec is None else _result(recording, spec, self)
 
 
 def _convert(recording: Recording, self: Image, mode: object = None) -> object:
@@ -164,7 +182,7 @@ def _convert(recording: Recording, self: Image, mode: object = None) -> object:
     spec = _spec_of(recording, self)
     if spec is None or "transparency" in self.info:
         return NotImplemented
-    return images.new_image(recording, _in_mode(spec, mode), self)
+    return _result(recording, _in_mode(spec, mode), self)
 
 
 def _in_mode(spec: ImageSpec, mode: str) -> ImageSpec:
@@ -180,7 +198,7 @@ def _crop(recording: Recording, self: Image, box: object = None) -> object:
     spec = _spec_of(recording, self) if is_size(size) else None
     if spec is None:
         return NotImplemented
-    return images.new_image(recording, spec.then(ImageOperation("crop", (left, top, right, bottom)), size), self)
+    return _result(recording, spec.then(ImageOperation("crop", (left, top, right, bottom)), size), self)
 
 
 def _resize(recording: Recording, self: Image, size: Any, resample: Any = None, box: object = None, reducing_gap: object = None) -> object:
@@ -195,7 +213,7 @@ def _resize(recording: Recording, self: Image, size: Any, resample: Any = None, 
     spec = _spec_of(recording, self, work=max(read, area(size)))
     if spec is None:
         return NotImplemented
-    return images.new_image(recording, spec.then(ImageOperation("resize", (*size, resample, *part)), size), self)
+    return _result(recording, spec.then(ImageOperation("resize", (*size, resample, *part)), size), self)
 
 
 def _transpose(recording: Recording, self: Image, method: Any) -> object:
@@ -205,7 +223,7 @@ def _transpose(recording: Recording, self: Image, method: Any) -> object:
         return NotImplemented
     width, height = spec.size
     size = (height, width) if method in _TURNING else spec.size
-    return images.new_image(recording, spec.then(ImageOperation("transpose", (method,)), size), self)
+    return _result(recording, spec.then(ImageOperation("transpose", (method,)), size), self)
 
 
 def _transform(recording: Recording, self: Image, size: Any, method: object, data: object = None, resample: object = 0, fill: object = 1, fillcolor: object = None) -> object:
@@ -220,7 +238,7 @@ def _transform(recording: Recording, self: Image, size: Any, method: object, dat
     spec = _spec_of(recording, self, work=area(size))
     if spec is None or spec.mode != mode:
         return NotImplemented
-    return images.new_image(recording, spec.then(ImageOperation("affine", (*size, *matrix, resample, *color)), size), unloaded)
+    return _result(recording, spec.then(ImageOperation("affine", (*size, *matrix, resample, *color)), size), unloaded)
 
 
 def _point(recording: Recording, self: Image, lut: Any, mode: object = None) -> object:
@@ -241,7 +259,7 @@ def _point(recording: Recording, self: Image, lut: Any, mode: object = None) -> 
         table = bytes(lut) * (3 // bands)
     except ValueError:  # Pillow clips such values
         return NotImplemented
-    return images.new_image(recording, spec.then(ImageOperation("point", table=table)), self)
+    return _result(recording, spec.then(ImageOperation("point", table=table)), self)
 
 
 def _filter(recording: Recording, self: Image, filter: Any) -> object:
@@ -250,7 +268,7 @@ def _filter(recording: Recording, self: Image, filter: Any) -> object:
     spec = _spec_of(recording, self, work=None) if 0 < filter.radius <= 1000 else None
     if spec is None:
         return NotImplemented
-    return images.new_image(recording, spec.then(ImageOperation("gaussian_blur", (filter.radius, filter.radius))), self)
+    return _result(recording, spec.then(ImageOperation("gaussian_blur", (filter.radius, filter.radius))), self)
 
 
 def _enhancer(op: str) -> Handler:
@@ -260,11 +278,14 @@ def _enhancer(op: str) -> Handler:
         spec = _spec_of(recording, image) if images.pixels_of(image) is not None else None
         if spec is None or "transparency" in image.info or (op == "color" and spec.mode == "L"):
             return NotImplemented
+        degenerate = spec.then(ImageOperation(op, (0.0,)))
+        if _differs(recording, degenerate):
+            return NotImplemented
         self.image = image
         if op == "color":
             self.intermediate_mode = "L"
         keeps_info = op in ("color", "sharpness")
-        self.degenerate = images.new_image(recording, spec.then(ImageOperation(op, (0.0,))), image if keeps_info else None)
+        self.degenerate = images.new_image(recording, degenerate, image if keeps_info else None)
         return None
 
     return initialize
@@ -279,13 +300,13 @@ def _blend(recording: Recording, im1: Image, im2: Image, alpha: object) -> objec
     op = degenerate.operations[-1].op if degenerate is not None and degenerate.operations else ""
     if spec is None or op not in ENHANCERS or degenerate != spec.then(ImageOperation(op, (0.0,))):
         return NotImplemented
-    return images.new_image(recording, spec.then(ImageOperation(op, factor)), im1)
+    return _result(recording, spec.then(ImageOperation(op, factor)), im1)
 
 
 def _by_histogram(op: str) -> Handler:
     def handle(recording: Recording, image: Image) -> object:
         spec = _spec_of(recording, image)
-        return NotImplemented if spec is None else images.new_image(recording, spec.then(ImageOperation(op)), image)
+        return NotImplemented if spec is None else _result(recording, spec.then(ImageOperation(op)), image)
 
     return handle
 
@@ -301,7 +322,7 @@ def _expand(recording: Recording, image: Image, border: Any = 0, fill: object = 
     spec = _spec_of(recording, image)
     if spec is None or color is None or not is_size(size):
         return NotImplemented
-    return images.new_image(recording, spec.then(ImageOperation("pad", (*sides, *color)), size))
+    return _result(recording, spec.then(ImageOperation("pad", (*sides, *color)), size))
 
 
 def _new(recording: Recording, mode: object, size: Any, color: object = 0) -> object:
@@ -331,6 +352,8 @@ def _paste(recording: Recording, self: Image, im: Any, box: Any = None, mask: ob
     if corners[2:] not in ((), (x + width, y + height)) or left >= right or top >= bottom:
         return NotImplemented
     spec = _in_mode(spec, canvas.mode)
+    if _differs(recording, spec):
+        return NotImplemented
     visible = right - left, bottom - top
     if visible != spec.size:
         spec = spec.then(ImageOperation("crop", (left - x, top - y, right - x, bottom - y)), visible)
@@ -346,7 +369,7 @@ def _adjust_hue(recording: Recording, img: Image, hue_factor: object) -> object:
     spec = _spec_of(recording, img, work=None)
     if spec is None or spec.mode != "RGB":
         return NotImplemented
-    return images.new_image(recording, spec.then(ImageOperation("hue", (int(hue_factor * 255) % 256,))))
+    return _result(recording, spec.then(ImageOperation("hue", (int(hue_factor * 255) % 256,))))
 
 
 @functools.cache
@@ -364,7 +387,7 @@ def _to_grayscale(recording: Recording, img: Image, num_output_channels: object)
     spec = _spec_of(recording, img) if type(num_output_channels) is int and num_output_channels == 3 else None
     if spec is None or "transparency" in img.info:
         return NotImplemented
-    return images.new_image(recording, _in_mode(_in_mode(spec, "L"), "RGB"))
+    return _result(recording, _in_mode(_in_mode(spec, "L"), "RGB"))
 
 
 def spec_to_convert(recording: Recording, image: Image) -> ImageSpec | None:

@@ -298,4 +298,4 @@ def _compare(recording: Recording) -> Verdict:
     if _BACKENDS in sys.modules:
         backends = ["PilBackend", "TorchvisionBackend"] if has_torchvision() else ["PilBackend"]
         calls |= {f"{backend} with do_convert_rgb={converts}": process(backend, converts) for backend in backends for converts in (False, True)}
-    return Verdict(check.difference(recording.runner, {name: checking(call) for name, call in calls.items()}))
+    return Verdict(check.difference(recording.runner, recording.differing, {name: checking(call) for name, call in calls.items()}))

@@ -8,14 +8,16 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
 
+from .._feed.calls import Ended
 from .._hints import Collated, Collator, Sample
 from .._imaging import causes
+from .._imaging.engine import Unavailable
 from .._imaging.interception import Diversion, diverting, recording_into, thread
 from .._imaging.report import Report, Verdict
 from .._imaging.runner import NativeRunner
 from .._importing import is_imported
 from .._lazy_pixels import unknown_version
-from . import check, handlers
+from . import check, handlers, rounding
 from .recording import Recording
 from .specs import has_torchvision
 from .trials import Trials
@@ -155,7 +157,13 @@ class Recorder:
         with recording_into(None):
             if obstacle := runner.obstacle():
                 return obstacle
-            verdict = runner.verdict(key, lambda: Verdict(check.difference(runner)))
+            try:
+                differing = rounding.differing(runner)
+            except (Unavailable, Ended, ValueError) as error:
+                return runner.give_up(error)
+            assert self._recording is not None
+            self._recording.differing = differing
+            verdict = runner.verdict(key, lambda: Verdict(check.difference(runner, differing)))
         return runner.difference(verdict, "Pillow's functions") or runner.any_difference()
 
     def _judge(self, recording: Recording) -> None:

@@ -72,6 +72,7 @@ class Recording:
         self.runner = runner
         self.obstacle = obstacle  # why nothing may be deferred, as far as that is known
         self.lasting_obstacle = ""  # why the reader mustn't record again
+        self.differing: frozenset[str] = frozenset()  # the operations that Pillow must run. It is known once permit has agreed.
         self.is_collating = False
         self.was_called = False  # whether the program has called a diverted function
         self.cost = CostEstimate()

@@ -49,6 +49,7 @@ def _agree(runner: NativeRunner, name: str, specs: Callable[[], Iterable[ImageSp
             return Verdict(str(error) or name, is_compared=False)
         with recording_into(recording):
             recording.compute(values)
-        return Verdict("" if [value.value for value in values] == theirs else name, is_compared=False)
+        is_same = [value.value for value in values] == theirs and not runner.known_obstacle()  # without Go, the library has computed both
+        return Verdict("" if is_same else name, is_compared=False)
 
     return not runner.verdict(f"deferred {name}", compare).difference

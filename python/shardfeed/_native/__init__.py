@@ -10,9 +10,10 @@ AddNoise is the program's class. For each batch:
  1. Planner.plan translates the transforms as they are now (transforms.py, operations.py and arguments.py). The first
     three become operations of the Go package augment. Translation stops at AddNoise, and Go says how many of the operations it
     supports. The result is a Plan (plan.py): three transforms for Go, and AddNoise as the rest.
- 2. Before a plan is first used, check.py runs it in Go and in Python on fixed pictures. Both must draw the same random numbers
-    and give the same type and shape. For files, the pixels may differ by half a level of 255 on average, and for arrays not
-    at all. The Verdict goes to the loop, which hands it to later readers.
+ 2. The last bits of some operations depend on the processor, and on the build of a library. rounding.py compares each kind,
+    and the plan ends before the first that differs. Before a plan is first used, check.py runs all of it in Go and in Python
+    on fixed pictures. Both must draw the same random numbers and give the same type, shape and bits. Only with GaussianBlur
+    may the pixels differ, by half a level of 255 on average. Each Verdict goes to the loop, which hands it to later readers.
  3. Planner.run sends Go the path of each file and torch's seed for its sample. Go has a copy of torch's generator, so it
     draws the same crops and flips. It writes the pixels into the reader's shared memory, and answers how many 32-bit words
     each sample has drawn.
@@ -22,8 +23,7 @@ AddNoise is the program's class. For each batch:
 If there is no rest and the batch has the default collator, the memory that Go has filled is the batch's tensor, and a worker
 never copies it.
 
-If the loader is torchvision's decode_image (loaders.py), the transforms begin with a tensor, and Go takes only JPEG files. That
-loader, and PyTorch's resize of tensors, depend on the build and the processor. So check.py also compares them bit for bit.
+If the loader is torchvision's decode_image (loaders.py), the transforms begin with a tensor, and Go takes only JPEG files.
 
 Python makes a single sample if Go refuses the file, so a damaged file raises the program's own error. NativeBatch.put puts
 such images among Go's. metadata.py gives the rest the info that a Pillow image would have.

@@ -10,12 +10,11 @@ import functools
 import io
 import sys
 import threading
-from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 import numpy
 
-from .._hints import Array, Json, Sample
+from .._hints import Array, Sample
 from .._imaging.engine import Engine, FileRequest, FileResult, ImageRows
 from .._imaging.interception import recording_into
 from .._imaging.report import Verdict
@@ -30,14 +29,13 @@ if TYPE_CHECKING:
 _SEEDS = (11, 2**32 + 12, 2**63 - 13, 14, 15, 16)
 _ARRAYS = 16  # that are compared
 _SIDE = 283  # of the pictures, which the usual sizes then scale down
-_LIMIT = 0.5  # of the mean difference, in 255ths of the range of the pixels
+_LIMIT = 0.5  # of a mean difference that rounding can explain, in 255ths of the range of the pixels
 _OTHER_NUMBERS = "they draw other random numbers"
+_OTHER_BITS = Verdict("Go's values differ from those of the transforms on this machine", is_compared=False)
 
 
 def compare(plan: Plan, engine: Engine) -> Verdict:
     """Compare Go's results with those of the transforms. The generators stay as they were."""
-    if difference := _difference_of_build(plan, engine):
-        return Verdict(difference, is_compared=False)
     if plan.input_shape is not None:
         return _compare_arrays(plan, engine)
     crops = [max(op["Height"], op["Width"]) + 8 for op in all_of(plan.ops) if op["Op"] == "RandomCrop"]  # which must fit
@@ -55,47 +53,25 @@ def compare(plan: Plan, engine: Engine) -> Verdict:
     if before is not None and get_states() != before:
         set_states(before)
         return Verdict(_OTHER_NUMBERS)
-    return Verdict(next((each.difference for each in verdicts if each.difference), ""), all(each.interleaves for each in verdicts))
+    if different := [each for each in verdicts if each.difference]:
+        return max(different, key=lambda each: each.is_compared)  # one that warns comes first
+    return Verdict("", all(each.interleaves for each in verdicts))
 
 
 def failure_of(loader: TensorLoader) -> str:
     """Call a loader for a small file, and name its error, or return "". So it gives its warnings, which a filter may make errors."""
     try:
         with recording_into(None):
-            loader.load(_small_file())
+            loader.load(small_file())
     except Exception as error:
         return f"the loader raises {type(error).__name__}: {error}"
     return ""
 
 
 @functools.cache
-def _small_file() -> bytes:
+def small_file() -> bytes:
+    """Return a JPEG file."""
     return _files(48)[0]
-
-
-def _difference_of_build(plan: Plan, engine: Engine) -> str:
-    """Compare the steps whose last bits depend on the build of a library, or on the processor. Such a difference is no fault."""
-    file = _small_file()
-
-    def differs(ops: list[Json], compute: Callable[[], Sample]) -> bool:
-        (result,) = engine.run([FileRequest({"Ops": [{"Op": "ToBytes"}, *ops]}, "bytes", file, 0, 0)])
-        return result.array is None or not numpy.array_equal(result.array, compute().numpy())
-
-    def resize(name: str) -> Sample:
-        functions = sys.modules["torchvision.transforms.v2.functional"]
-        mode = sys.modules["torchvision.transforms"].InterpolationMode(name)
-        return functions.resize(functions.pil_to_tensor(sys.modules["PIL.Image"].open(io.BytesIO(file))), [37, 75], mode, antialias=True)
-
-    if plan.loader is not None and differs([], functools.partial(plan.loader.load, file)):
-        return "this build of torchvision decodes JPEG files to other pixels than Go"
-    is_tensor = False
-    for op in all_of(plan.spec["Ops"]):
-        is_tensor = is_tensor or op["Op"] == "ToBytes"
-        if is_tensor and op["Op"] in ("Resize", "RandomResizedCrop") and op["Interpolation"] != "nearest":
-            probe = {"Op": "Resize", "Height": 37, "Width": 75, "Interpolation": op["Interpolation"], "V2": True}
-            if differs([probe], functools.partial(resize, op["Interpolation"])):
-                return "PyTorch resizes tensors with other rounding than Go on this processor"
-    return ""
 
 
 def _compare_arrays(plan: Plan, engine: Engine) -> Verdict:
@@ -129,7 +105,7 @@ def _compare_arrays(plan: Plan, engine: Engine) -> Verdict:
                 return Verdict(_OTHER_NUMBERS)
             ours = plan.value(series.rows.array[0], None)
             if _kind(ours) != _kind(theirs) or numpy.asarray(ours).tobytes() != numpy.asarray(theirs).tobytes():
-                return Verdict("Go's values differ from those of the transforms on this machine", is_compared=False)
+                return _OTHER_BITS
             verdict = Verdict("", plan.shape.Form != "picture" and theirs.stride(0) == 1)
     return verdict
 
@@ -170,6 +146,8 @@ def _compare_sample(plan: Plan, request: FileRequest, result: FileResult, genera
     mean = (abs(numpy.asarray(ours).astype("float32") - numpy.asarray(theirs)) / _level(plan)).mean()
     if not mean <= _LIMIT:
         return Verdict(f"their pixels differ by {mean:.1f}/255 on average")
+    if mean and not any(op["Op"] == "GaussianBlur" for op in all_of(plan.ops)):  # whose sums have no fixed order in PyTorch
+        return _OTHER_BITS
     return Verdict("", plan.shape.Form != "picture" and theirs.stride(0) == 1)
 
 

@@ -257,7 +257,7 @@ def _random_erasing(transform: Transform, v2: bool, state: ImageState) -> Transl
     _needs(state, BYTES, FLOATS)
     value = transform.value
     is_noise = value is None if v2 else isinstance(value, str)
-    if is_noise and state.exact and sys.modules["torch"].backends.cpu.get_cpu_capability() not in ("AVX2", "AVX512"):
+    if is_noise and sys.modules["torch"].backends.cpu.get_cpu_capability() not in ("AVX2", "AVX512"):
         raise Refusal("Go's noise has torch's last bits only with AVX2")
     if not v2 and isinstance(value, (int, float)):
         value = [value]

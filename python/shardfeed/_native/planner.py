@@ -13,7 +13,7 @@ from .._hints import Json, Transform
 from .._imaging import NativeRunner
 from .._imaging.engine import BatchArray, FileRequest, FileResult, Series, Shape, Unavailable
 from .._imaging.report import remember
-from . import check, loaders
+from . import check, loaders, rounding
 from .batch import NativeBatch, SampleJob
 from .loaders import TensorLoader
 from .plan import Plan, input_operations
@@ -101,6 +101,11 @@ class Planner:
         count, why, shape = self._ask(leading + translation.ops)
         count = max(0, count - len(leading))
         reason = translation.reason if count == len(translation.ops) else _refusal(translation, count, why)
+        alike, why = rounding.count_alike(self.runner, translation.ops[:count], translation.input_shape is None, loader)
+        if alike < count:
+            count = alike
+            reason = f"{name_of(translation.transforms[count])}: {why}"
+            _, _, shape = self._ask(leading + translation.ops[:count])
         if all(op["Op"] == "Identity" for op in translation.ops[:count]):
             return None, reason or "the transform changes nothing"
         limit = sys.modules["PIL.Image"].MAX_IMAGE_PIXELS  # above which Pillow warns

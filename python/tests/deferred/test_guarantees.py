@@ -144,7 +144,7 @@ def test_caches_survive_a_loop_that_changes_its_batches(make_dataset, options):
 
 @pytest.mark.parametrize("make_dataset", [cached_images, cached_tensors])
 def test_cached_files_are_decoded_in_the_first_epoch_only(make_dataset, requests, monkeypatch):
-    monkeypatch.setattr("shardfeed._deferred.specs.decode", None)  # Pillow replays nothing
+    monkeypatch.setattr("shardfeed._deferred.recording.replay", None)  # Pillow replays nothing
     monkeypatch.setattr("shardfeed._deferred.cost.CostEstimate.has_lost", lambda _: False)
     with DataLoader(make_dataset(), BATCH) as loader:
         list(loader)

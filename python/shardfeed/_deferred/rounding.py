@@ -1,0 +1,105 @@
+"""Find the operations in which this build of Pillow gives other pixels than Go.
+
+A C compiler may fuse a product with a sum, which changes the last bit, and so now and then a pixel. Go follows Pillow's wheels for
+Linux, which are fused on arm64 and not on x86-64. Another build may deviate, or have another JPEG library. That is no fault, so
+there is no warning: Pillow then runs those operations, and Go all others. Both deferred images and plans ask here.
+
+Most arguments give the same pixels however they are rounded. Those below put many values exactly on a boundary, so that a single
+product which is fused differently shows. tests/test_other_processor.py holds that, with Go and Pillow on different processors.
+"""
+
+from __future__ import annotations
+
+import importlib
+import io
+from collections.abc import Iterator
+
+import numpy
+
+from .._imaging.report import Verdict
+from .._imaging.runner import NativeRunner
+from .request import Output, Request
+from .specs import DEPTHS, ENHANCERS, ImageOperation, ImageSpec, Size, SourceImage, copy_out, pillow, replay
+
+DECODING = "the decoding of JPEG files"
+
+_SIZE = 67, 53  # of the pictures
+_NEAREST = 0
+_BILINEAR = 2
+_BICUBIC = 3
+_BOX = 4
+
+
+def differing(runner: NativeRunner) -> frozenset[str]:
+    """Return the names of the operations that Pillow must run. Raise the errors of the Engine."""
+    names = runner.verdict("the rounding of Pillow", lambda: _compare(runner)).difference
+    return frozenset(names.split(", ") if names else ())
+
+
+def name_of(operation: ImageOperation) -> str:
+    """Return the name under which an operation is compared. Choosing the nearest pixel shares no arithmetic with the other filters."""
+    op, args, _ = operation
+    is_nearest = (op == "resize" and args[2] == _NEAREST) or (op == "affine" and args[8] == _NEAREST)
+    return f"nearest {op}" if is_nearest else op
+
+
+def reason(name: str) -> str:
+    """Say why Pillow runs an operation."""
+    return f"this build of Pillow gives other pixels than Go in {name}"
+
+
+def _compare(runner: NativeRunner) -> Verdict:
+    for module in "Image", "ImageEnhance", "ImageFilter", "ImageOps":
+        importlib.import_module(f"PIL.{module}")
+    specs = list(_specs(runner))
+    sizes = [DEPTHS[spec.mode] * spec.size[0] * spec.size[1] for spec in specs]
+    buffers = runner.engine.pack([bytes(size) for size in sizes])
+    by_source: dict[SourceImage, list[Output]] = {}
+    for spec, buffer in zip(specs, buffers):
+        by_source.setdefault(spec.source, []).append(Output(spec, "image", b"", buffer))
+    request = Request(runner, by_source)
+    refused = {(refusal["Source"], refusal["Result"]) for refusal in runner.engine.compute(request.fields, request.buffers)}
+
+    names = set()
+    for i, (source, outputs) in enumerate(by_source.items()):
+        images = replay(source, [output.spec.operations for output in outputs])
+        for k, (output, theirs) in enumerate(zip(outputs, images)):
+            if (i, k) not in refused and theirs._new(output.core()).tobytes() != theirs.tobytes():
+                names.add(name_of(output.spec.operations[0]) if output.spec.operations else DECODING)
+    return Verdict(", ".join(sorted(names)), is_compared=False)
+
+
+def _specs(runner: NativeRunner) -> Iterator[ImageSpec]:
+    """Yield a JPEG file without operations, and noise with each single operation."""
+    width, height = _SIZE
+    noise = numpy.random.RandomState(0).randint(10, 240, (height, width, 3), "uint8")
+    noise[..., 1] = noise[..., 1] // 60 * 60  # with few levels, more interpolated values are whole numbers
+    picture = pillow().fromarray(noise)
+
+    file = io.BytesIO()
+    picture.save(file, "JPEG")
+    yield ImageSpec(SourceImage(file.getvalue(), "RGB", _SIZE), (), "RGB", _SIZE)
+
+    pixels = runner.engine.buffer(DEPTHS["RGB"] * width * height)
+    copy_out(picture.im, pixels.array)
+    spec = ImageSpec(SourceImage(pixels, "RGB", _SIZE), (), "RGB", _SIZE)
+    yield spec.then(ImageOperation("gray"), mode="L")
+    for operation, size in _operations():
+        yield spec.then(operation, size)
+
+
+def _operations() -> Iterator[tuple[ImageOperation, Size]]:
+    """Yield operations, each with the size of its result."""
+    for op in ENHANCERS:
+        for factor in 0.3, 1.7:
+            yield ImageOperation(op, (factor,)), _SIZE
+    yield ImageOperation("autocontrast"), _SIZE
+    yield ImageOperation("equalize"), _SIZE
+    yield ImageOperation("hue", (51,)), _SIZE
+    yield ImageOperation("gaussian_blur", (1.82925, 1.82925)), _SIZE
+    for resample in range(6):
+        yield ImageOperation("resize", (81, 19, resample)), (81, 19)
+    yield ImageOperation("resize", (10, 57, _BOX, 9, 6, 40, 53)), (10, 57)  # centers of pixels fall on the edges of the filter
+    for matrix in (0.6, -0.2, 0.3, 0.2, 0.6, 0.1), (1 / 3, 0, 0, 0, 1 / 3, 0):
+        for resample in _NEAREST, _BILINEAR, _BICUBIC:
+            yield ImageOperation("affine", (*_SIZE, *matrix, resample, 0, 0, 0)), _SIZE

@@ -1,0 +1,121 @@
+"""Find the first operation of a plan whose last bits the libraries of this machine compute differently than Go.
+
+They depend on the processor, and on how a library was built. A difference is no fault, so there is no warning. The plan ends before
+that operation, and the rest runs in Python, where Go still computes the calls that can be deferred.
+"""
+
+from __future__ import annotations
+
+import functools
+import io
+import sys
+from collections.abc import Callable, Iterator
+
+import numpy
+
+from .._deferred import rounding as of_pillow
+from .._hints import Json, Sample
+from .._imaging.engine import Engine, FileRequest
+from .._imaging.report import Verdict
+from .._imaging.runner import NativeRunner
+from .check import small_file
+from .loaders import TensorLoader
+from .plan import all_of
+
+_JITTERS = {"Brightness": "brightness", "Contrast": "contrast", "Saturation": "color", "Hue": "hue"}
+_POLICIES = ("RandAugment", "TrivialAugmentWide")
+_OF_POLICIES = ("brightness", "color", "contrast", "sharpness", "autocontrast", "equalize")
+_RESIZES = ("Resize", "RandomResizedCrop")
+_WITH_RANGES = ("ColorJitter", "RandomErasing", "RandomResizedCrop")  # which draw with uniform_
+_DRAWS = 64  # that are compared
+
+
+def count_alike(runner: NativeRunner, ops: list[Json], is_file: bool, loader: TensorLoader | None) -> tuple[int, str]:
+    """Return how many of the leading operations have the libraries' bits, and why the next one hasn't. Raise the errors of the Engine."""
+    if is_file and (why := _difference_of_decoding(runner, loader)):
+        return 0, why
+    is_tensor = loader is not None
+    for count, outer in enumerate(ops):
+        for op in all_of([outer]):
+            is_tensor = is_tensor or op["Op"] == "ToBytes"
+            if why := next(_differences(runner, op, is_tensor), ""):
+                return count, why
+    return len(ops), ""
+
+
+def _difference_of_decoding(runner: NativeRunner, loader: TensorLoader | None) -> str:
+    if loader is None:
+        return of_pillow.reason(of_pillow.DECODING) if of_pillow.DECODING in of_pillow.differing(runner) else ""
+    if _holds(runner, f"decoding by {loader.name}", lambda: _gives(runner.engine, [], loader.load(small_file()))):
+        return ""
+    return "this build of torchvision decodes JPEG files to other pixels than Go"
+
+
+def _differences(runner: NativeRunner, op: Json, is_tensor: bool) -> Iterator[str]:
+    """Yield the reasons to leave an operation to Python."""
+    kind = op["Op"]
+    if kind in _WITH_RANGES and not _holds(runner, "uniform_", _is_uniform_fused):
+        yield "PyTorch rounds random numbers differently than Go on this processor"
+    if kind in _POLICIES and not _holds(runner, "linspace", _is_linspace_fused):
+        yield "PyTorch rounds the magnitudes differently than Go on this processor"
+    if not is_tensor:
+        yield from (of_pillow.reason(name) for name in _names_in_pillow(op) if name in of_pillow.differing(runner))
+    elif kind in _RESIZES and (mode := op["Interpolation"]) != "nearest":
+        if not _holds(runner, f"{mode} resize of tensors", functools.partial(_resizes_alike, runner.engine, mode)):
+            yield "PyTorch resizes tensors with other rounding than Go on this processor"
+
+
+def _names_in_pillow(op: Json) -> list[str]:
+    """Return Pillow's operations that an operation of a plan may use on a picture."""
+    kind = op["Op"]
+    if kind in _RESIZES:
+        return ["nearest resize" if op["Interpolation"] == "nearest" else "resize"]
+    if kind in _POLICIES:
+        return ["nearest affine" if op["Interpolation"] == "nearest" else "affine", *_OF_POLICIES]
+    if kind == "ColorJitter":
+        return [name for field, name in _JITTERS.items() if op[field] is not None]
+    return ["gray"] if kind in ("Grayscale", "RandomGrayscale") else []
+
+
+def _holds(runner: NativeRunner, name: str, test: Callable[[], bool]) -> bool:
+    """Return the result of a test, which runs once."""
+    return not runner.verdict(f"the rounding of {name}", lambda: Verdict("" if test() else name, is_compared=False)).difference
+
+
+def _gives(engine: Engine, ops: list[Json], tensor: Sample) -> bool:
+    """Report whether Go makes a tensor of bytes from the small file."""
+    (result,) = engine.run([FileRequest({"Ops": [{"Op": "ToBytes"}, *ops]}, "bytes", small_file(), 0, 0)])
+    return result.array is not None and numpy.array_equal(result.array, tensor.numpy())
+
+
+def _resizes_alike(engine: Engine, mode: str) -> bool:
+    functions = sys.modules["torchvision.transforms.v2.functional"]
+    interpolation = sys.modules["torchvision.transforms"].InterpolationMode(mode)
+    tensor = functions.pil_to_tensor(sys.modules["PIL.Image"].open(io.BytesIO(small_file())))
+    op = {"Op": "Resize", "Height": 37, "Width": 75, "Interpolation": mode, "V2": True}
+    return _gives(engine, [op], functions.resize(tensor, [37, 75], interpolation, antialias=True))
+
+
+def _fused(x: Sample, y: Sample, z: Sample) -> list[float]:
+    """Return x*y+z for numbers of float32, rounded once, as Go's package torchrand does."""
+    values: list[float] = (numpy.asarray(x, "float64") * numpy.float64(y) + numpy.float64(z)).astype("float32").tolist()
+    return values
+
+
+def _is_uniform_fused() -> bool:
+    torch = sys.modules["torch"]
+    low, high = numpy.float32(0.08), numpy.float32(1.3)
+    generator = torch.Generator().manual_seed(0)
+    fractions = torch.rand(_DRAWS, generator=generator, dtype=torch.float32, device="cpu").tolist()
+    generator.manual_seed(0)
+    one = torch.empty(1, dtype=torch.float32, device="cpu")
+    drawn = [one.uniform_(float(low), float(high), generator=generator).item() for _ in range(_DRAWS)]
+    return drawn == _fused(fractions, high - low, low)
+
+
+def _is_linspace_fused() -> bool:
+    """Compare the second half, which PyTorch counts back from the end."""
+    torch = sys.modules["torch"]
+    end = numpy.float32(0.9)
+    magnitudes = torch.linspace(0, float(end), 31, dtype=torch.float32, device="cpu").tolist()
+    return bool(magnitudes[15:] == _fused(range(-15, 1), end / numpy.float32(30), end))
