@@ -5,6 +5,11 @@
 DATA laneStarts<>+0(SB)/8, $"\x00\x02\x04\x06\x08\x0a\x0c\x0e"
 GLOBL laneStarts<>(SB), RODATA|NOPTR, $8
 
+// factors holds the factors of h and s.
+DATA factors<>+0(SB)/4, $(42.5) // 255/6
+DATA factors<>+4(SB)/4, $(255.0)
+GLOBL factors<>(SB), RODATA|NOPTR, $8
+
 // REPEAT fills a vector with a number.
 #define REPEAT(number, vector) \
 	MOVD $number, R2 \
@@ -53,10 +58,8 @@ TEXT ·ShiftHue(SB), NOSPLIT, $0-48
 	VLD1  (R2), [V20.B8]
 	MOVBU shift+24(FP), R2
 	VDUP  R2, V21.H8
-	FMOVS $(42.5), F22                   // 255/6
-	VDUP  V22.S[0], V22.S4
-	FMOVS $(255.0), F23
-	VDUP  V23.S[0], V23.S4
+	MOVD  $factors<>(SB), R2
+	VLD2R (R2), [V22.S4, V23.S4]
 	REPEAT(1, V24.H8)
 	REPEAT(6, V25.H8)
 	REPEAT(7, V26.H8)
