@@ -14,6 +14,12 @@ const period = 24
 // norm makes value i of a line factor[i%period]*value + addend[i%period].
 type norm struct{ factor, addend [period]float32 }
 
+// of returns what value i of a line becomes.
+func (n *norm) of(value byte, i int) float32 {
+	k := uint(i) % period
+	return float32(float32(value)*n.factor[k]) + n.addend[k] // the conversion forbids a fused operation
+}
+
 // storer writes lines of pixels to the result, in its layout and type. It reuses its memory.
 type storer struct {
 	typ           batch.Type
@@ -67,16 +73,14 @@ func (s *storer) store(dst []byte, y int, line []byte) {
 
 // normalizeSlowly is normalize without vector instructions, for the values from first on.
 func normalizeSlowly(dst, values []byte, n *norm, t batch.Type, first int) {
-	for i, k := first, first%period; i < len(values); i++ {
-		v := float32(float32(values[i])*n.factor[k]) + n.addend[k] // the conversion forbids a fused operation
-		if t == batch.Float32 {
-			binary.NativeEndian.PutUint32(dst[4*i:], math.Float32bits(v))
-		} else {
-			putValue(dst, i, v, t)
+	if t == batch.Float32 { // a loop without calls keeps its variables in registers
+		for i := first; i < len(values); i++ {
+			binary.NativeEndian.PutUint32(dst[4*i:4*i+4:4*i+4], math.Float32bits(n.of(values[i], i)))
 		}
-		if k++; k == period {
-			k = 0
-		}
+		return
+	}
+	for i := first; i < len(values); i++ {
+		putValue(dst, i, n.of(values[i], i), t)
 	}
 }
 
