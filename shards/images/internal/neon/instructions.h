@@ -63,11 +63,12 @@
 // Instructions that shift right by s. One field holds s and the bits in a lane of the result.
 #define SHIFT(word, bits, s, n, d) UNARY((word) | (2*(bits)-(s))<<16, n, d)
 
-#define RSHRN2_16B(s, n, d)    SHIFT(0x4f008c00, 8, s, n, d)  // rshrn2 Vd.16b, Vn.8h, #s
-#define RSHRN2_8H(s, n, d)     SHIFT(0x4f008c00, 16, s, n, d) // rshrn2 Vd.8h, Vn.4s, #s
-#define RSHRN_4H(s, n, d)      SHIFT(0x0f008c00, 16, s, n, d) // rshrn Vd.4h, Vn.4s, #s
-#define RSHRN_8B(s, n, d)      SHIFT(0x0f008c00, 8, s, n, d)  // rshrn Vd.8b, Vn.8h, #s
-#define SQRSHRUN2_16B(s, n, d) SHIFT(0x6f008c00, 8, s, n, d)  // sqrshrun2 Vd.16b, Vn.8h, #s
-#define SQRSHRUN_8B(s, n, d)   SHIFT(0x2f008c00, 8, s, n, d)  // sqrshrun Vd.8b, Vn.8h, #s
-#define URSHR_8H(s, n, d)      SHIFT(0x6f002400, 16, s, n, d) // urshr Vd.8h, Vn.8h, #s
-#define URSRA_8H(s, n, d)      SHIFT(0x6f003400, 16, s, n, d) // ursra Vd.8h, Vn.8h, #s
+#define RSHRN2_16B(s, n, d)     SHIFT(0x4f008c00, 8, s, n, d)  // rshrn2 Vd.16b, Vn.8h, #s
+#define RSHRN2_8H(s, n, d)      SHIFT(0x4f008c00, 16, s, n, d) // rshrn2 Vd.8h, Vn.4s, #s
+#define RSHRN_4H(s, n, d)       SHIFT(0x0f008c00, 16, s, n, d) // rshrn Vd.4h, Vn.4s, #s
+#define RSHRN_8B(s, n, d)       SHIFT(0x0f008c00, 8, s, n, d)  // rshrn Vd.8b, Vn.8h, #s
+#define SQRSHRUN2_16B(s, n, d)  SHIFT(0x6f008c00, 8, s, n, d)  // sqrshrun2 Vd.16b, Vn.8h, #s
+#define SQRSHRUN_8B(s, n, d)    SHIFT(0x2f008c00, 8, s, n, d)  // sqrshrun Vd.8b, Vn.8h, #s
+#define UCVTF_4S_FIXED(s, n, d) SHIFT(0x6f00e400, 32, s, n, d) // ucvtf Vd.4s, Vn.4s, #s
+#define URSHR_8H(s, n, d)       SHIFT(0x6f002400, 16, s, n, d) // urshr Vd.8h, Vn.8h, #s
+#define URSRA_8H(s, n, d)       SHIFT(0x6f003400, 16, s, n, d) // ursra Vd.8h, Vn.8h, #s

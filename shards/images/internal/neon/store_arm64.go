@@ -26,6 +26,13 @@ func SpreadGray(pix, gray []byte)
 //go:noescape
 func StoreFloats(dst, pix []byte, channel int, high, low, mean, std float32)
 
+// ComputePlane stores the bits of a float32 for the first channel of a positive multiple of 2*Block
+// pixels. A byte b becomes y*high + y*low, where y is (b/256 + b/256*extra) - mean. The products with
+// extra and high aren't rounded before their sums.
+//
+//go:noescape
+func ComputePlane(dst []int32, pix []byte, extra, mean, high, low float32)
+
 // Normalize stores values[i]*factor[i%24] + addend[i%24] for a positive multiple of 8 values. The
 // product is rounded before the sum. The results are float32, unless float16 or bfloat16 is set.
 //

@@ -114,6 +114,47 @@ block:
 	BGT    block
 	RET
 
+// COMPUTE_FOUR replaces four pixels by the floats of their first channel. It takes the name and the
+// number of their register. V27 has the channel's mask, and V28 to V31 have extra, mean, high and low.
+#define COMPUTE_FOUR(pixels, number) \
+	VAND  V27.B16, pixels.B16, V4.B16 \
+	UCVTF_4S_FIXED(8, 4, 4)           \
+	VFMLA V28.S4, V4.S4, V4.S4        \
+	FSUB_4S(29, 4, 4)                 \
+	FMUL_4S(31, 4, number)            \
+	VFMLA V30.S4, V4.S4, pixels.S4
+
+#define COMPUTE_BLOCK \
+	VLD1.P 64(R1), [V0.B16, V1.B16, V2.B16, V3.B16] \
+	COMPUTE_FOUR(V0, 0)                             \
+	COMPUTE_FOUR(V1, 1)                             \
+	COMPUTE_FOUR(V2, 2)                             \
+	COMPUTE_FOUR(V3, 3)                             \
+	VST1.P [V0.S4, V1.S4, V2.S4, V3.S4], 64(R0)
+
+// func ComputePlane(dst []int32, pix []byte, extra, mean, high, low float32)
+TEXT ·ComputePlane(SB), NOSPLIT, $0-64
+	MOVD  dst_base+0(FP), R0
+	MOVD  pix_base+24(FP), R1
+	MOVD  pix_len+32(FP), R2
+	MOVW  $255, R3
+	VDUP  R3, V27.S4
+	FMOVS extra+48(FP), F28
+	FMOVS mean+52(FP), F29
+	FMOVS high+56(FP), F30
+	FMOVS low+60(FP), F31
+	VDUP  V28.S[0], V28.S4
+	VDUP  V29.S[0], V29.S4
+	VDUP  V30.S[0], V30.S4
+	VDUP  V31.S[0], V31.S4
+
+blocks:
+	COMPUTE_BLOCK
+	COMPUTE_BLOCK
+	SUBS $128, R2
+	BGT  blocks
+	RET
+
 // NORMALIZE_EIGHT normalizes eight values into V0 and V1, stores them, and jumps to done after the
 // last. Their factors and addends are in two registers each.
 #define NORMALIZE_EIGHT(factors, addends, STORE) \

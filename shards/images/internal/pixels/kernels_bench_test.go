@@ -18,6 +18,7 @@ func BenchmarkKernel(b *testing.B) {
 	floats, sums := make([]float32, 3*n+6), make([]float32, 3*n)
 	taps := []tap{{3, 3, 0.25}, {0, 6, 0.25}}
 	var tables [3]levels
+	table := floatTable(1, false, imageNet)
 	for _, c := range []struct {
 		name string
 		call func()
@@ -27,6 +28,7 @@ func BenchmarkKernel(b *testing.B) {
 		{"Opaque", func() { Opaque(dst.Pix, &src) }},
 		{"SpreadGray", func() { SpreadGray(dst.Pix, src.Pix[:n]) }},
 		{"storeFloats", func() { storeFloats(dst.Pix, src.Pix, 1, false, norms) }},
+		{"lookUpPlane", func() { LookUp(dst.Pix, &src, table, 1, true) }},
 		{"reverse", func() { Mirror(&src) }},
 		{"BoxBlur", func() { BoxBlur(&src, 1.5, 1.5) }},
 		{"shiftHue", func() { shiftHue(src.Pix, 17) }},

@@ -89,7 +89,12 @@ func lookUp[T any](dst []T, m *Image, table []T, channels int, planar bool) {
 	n := m.Width * m.Height
 	if planar || channels == 1 {
 		for c := range channels {
-			lookUpPlane(dst[c*n:][:n], m.Pix[c:c+4*n], (*[256]T)(table[256*c:])) // Pix has slack
+			plane := dst[c*n:][:n]
+			pix := m.Pix[c : c+4*n] // Pix has slack
+			entries := (*[256]T)(table[256*c:])
+			if !computePlane(plane, pix, entries) {
+				lookUpPlane(plane, pix, entries)
+			}
 		}
 		return
 	}

@@ -2,6 +2,8 @@ package pixels
 
 import (
 	"bytes"
+	"encoding/binary"
+	"math"
 	"math/rand/v2"
 	"testing"
 )
@@ -41,4 +43,14 @@ func TestSpreadGray(t *testing.T) {
 			t.Fatalf("%v becomes %v", m.Pix[:n], got)
 		}
 	}
+}
+
+var imageNet = []Norm{{Mean: [3]float32{0.485, 0.456, 0.406}, Std: [3]float32{0.229, 0.224, 0.225}}}
+
+// floatTable returns the table with which LookUp does the work of ToFloats.
+func floatTable(channels int, multiply bool, norms []Norm) (table []byte) {
+	for i := range 256 * channels {
+		table = binary.NativeEndian.AppendUint32(table, math.Float32bits(floatOf(byte(i), i/256, multiply, norms)))
+	}
+	return table
 }
