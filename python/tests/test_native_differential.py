@@ -172,15 +172,18 @@ def extremes(module):
 @both_versions
 def test_each_op_at_its_extremes(roots, module, monkeypatch):
     monkeypatch.setattr(check, "compare", lambda plan, engine: check.Verdict(""))  # which takes longer than the samples
-    parts = {}  # by their tolerance
+    has_same_noise = torch.backends.cpu.get_cpu_capability() in ("AVX2", "AVX512")
+    parts = {}  # by their tolerance, and the reason that they give
     for transform, count in extremes(module):
         folder = folder_of(roots["ordinary"], [transform, v2.PILToTensor()])
-        parts.setdefault(tolerance_of(folder.transform), []).append(Subset(folder, [row % len(folder) for row in range(count)]))
-    for tolerance, subsets in parts.items():
+        is_noise = any(step.value in ("random", None) for step in getattr(transform, "transforms", []) if hasattr(step, "value"))
+        reason = "RandomErasing: Go's noise has torch's last bits only with AVX2" if is_noise and not has_same_noise else ""
+        parts.setdefault((tolerance_of(folder.transform), reason), []).append(Subset(folder, [row % len(folder) for row in range(count)]))
+    for (tolerance, reason), subsets in parts.items():
         dataset = ConcatDataset(subsets)
         batches, stats = compare(dataset, tolerance / 100, batch_size=6, collate_fn=list)
         assert not any(isinstance(batch, str) for batch in batches)
-        assert stats["reason"] == ""
+        assert stats["reason"] == reason
         assert stats["python_samples"] <= 3 * ("normal value" in stats["refused"])  # for noise in a box of under 16 values
 
 
