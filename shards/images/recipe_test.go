@@ -23,6 +23,14 @@ func runRecipe(r Recipe, file []byte, seed uint64) (pix []byte, result augment.R
 	return pix, result, err
 }
 
+// ofThisProcessor returns the name in testdata of the results of the libraries' builds for this processor.
+func ofThisProcessor(name string) string {
+	if runtime.GOARCH == "arm64" {
+		return "arm64/" + name
+	}
+	return name
+}
+
 // hasOtherNoise reports whether an operation draws noise whose last bits aren't PyTorch's on this processor.
 func hasOtherNoise(op augment.Op) bool {
 	erasing, ok := op.(augment.RandomErasing)
@@ -38,11 +46,7 @@ func TestRecipesAsTorchvision(t *testing.T) {
 			Results string
 		}
 	}
-	name := "recipes.json"
-	if runtime.GOARCH == "arm64" {
-		name = "arm64/recipes.json"
-	}
-	if err := json.Unmarshal(read(t, name), &golden); err != nil {
+	if err := json.Unmarshal(read(t, ofThisProcessor("recipes.json")), &golden); err != nil {
 		t.Fatal(err)
 	}
 	var files [][]byte

@@ -27,7 +27,7 @@ type pillowCase struct {
 // pillowCases reads the cases. SHARDFEED_PILLOW can name another file.
 func pillowCases(tb testing.TB) (cases []pillowCase) {
 	tb.Helper()
-	file, err := os.ReadFile(cmp.Or(os.Getenv("SHARDFEED_PILLOW"), "testdata/strict.jsonl.gz"))
+	file, err := os.ReadFile(cmp.Or(os.Getenv("SHARDFEED_PILLOW"), "testdata/"+ofThisProcessor("strict.jsonl.gz")))
 	if err != nil {
 		tb.Fatal(err)
 	}

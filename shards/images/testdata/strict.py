@@ -1,6 +1,7 @@
 """Writes image files, with what Pillow makes of each, to strict.jsonl.gz for strict_test.go.
 
 The files are common ones of each mode, odd ones, and damaged copies. Written by Pillow 13.0.0.
+On arm64, name the output arm64/strict.jsonl.gz: libjpeg-turbo gives other pixels there if its transform overflows.
 
 For a longer comparison, name another output, the number of damaged copies of each file, and a seed:
 
