@@ -108,7 +108,7 @@ def test_only_changed_and_new_modules_are_searched_again(monkeypatch):
 
 
 def test_workers_compare_with_pillow_once(tmp_path, monkeypatch):
-    def difference(runner):
+    def difference(runner, differing):
         with open(tmp_path / "log", "a") as log:
             log.write("x")
         return "resize"
