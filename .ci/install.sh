@@ -17,6 +17,7 @@ install_system_packages() {
 	has_mpi || add libopenmpi-dev openmpi-bin || skip "the package openmpi-bin" "$why"
 	command -v slurmctld >/dev/null || add slurmctld slurmd slurm-client || skip "the tests of Slurm" "$why"
 	{ command -v qemu-aarch64 && test -d /usr/aarch64-linux-gnu/lib; } >/dev/null || add qemu-user libc6-arm64-cross || skip "the package qemu-user" "$why"
+	command -v aarch64-linux-gnu-gcc >/dev/null || [ "${1:-}" != all ] || add gcc-aarch64-linux-gnu libc6-dev-arm64-cross || skip "the compiler for arm64" "$why"
 	command -v ip >/dev/null || add iproute2 || skip "the package iproute2" "$why"
 }
 
@@ -84,7 +85,7 @@ install_azurite() {
 }
 
 case ${1:-} in
-system) install_system_packages ;;
+system) install_system_packages "${2:-}" ;;
 python) [ -n "${SHARDFEED_PYTHON:-}" ] || install_python ;;
 downloads)
 	fetch_models
@@ -93,5 +94,5 @@ downloads)
 versitygw) install_go github.com/versity/versitygw/cmd/versitygw v1.8.0 ;;
 fake-gcs-server) install_go github.com/fsouza/fake-gcs-server v1.56.1 ;;
 azurite) install_azurite ;;
-*) echo "usage: .ci/install.sh system|python|downloads|versitygw|fake-gcs-server|azurite" >&2 && exit 2 ;;
+*) echo "usage: .ci/install.sh system [all]|python|downloads|versitygw|fake-gcs-server|azurite" >&2 && exit 2 ;;
 esac

@@ -30,8 +30,9 @@ func (p *plan) vetDarwin() {
 // emulatedPackages have kernels for arm64, or compute orders with floats.
 const emulatedPackages = "./shards/images/... ./sampler ./batch ./internal/torchrand/..."
 
-// testArm64 runs short tests in an emulator.
+// testArm64 looks for arithmetic that the compiler fuses there, and runs short tests in an emulator.
 func (p *plan) testArm64() {
+	p.runBuilt(uncachedGoTest("arm64-fused", p.onLoopback+"go test ./internal/lint -run Fused -fused", compiled))
 	const libraries = "/usr/aarch64-linux-gnu"
 	if !succeeds("command -v qemu-aarch64 && test -e " + libraries + "/lib/libc.so.6") {
 		p.require("the tests for arm64", "they need qemu-user and libc6-arm64-cross")
@@ -39,4 +40,14 @@ func (p *plan) testArm64() {
 	}
 	command := p.onLoopback + "env GOARCH=arm64 CGO_ENABLED=0 QEMU_LD_PREFIX=" + libraries + " go test -vet=off -short -exec qemu-aarch64 "
 	p.runBuilt(uncachedGoTest("arm64", command+emulatedPackages, goInputs(emulatedPackages)))
+	p.runBuilt(uncachedGoTest("arm64-baselines", command+"-run 'Cursors|Mixtures|Shards|Lengths' ./internal/compat", goInputs("./internal/compat")))
+}
+
+// testArm64Stack runs Python's tests in the emulator, with the libraries that are built for arm64.
+func (p *plan) testArm64Stack() {
+	if !succeeds("command -v qemu-aarch64 && command -v aarch64-linux-gnu-gcc && grep -q bookworm /etc/os-release") {
+		p.skip("Python on arm64", "it needs Debian 12 with qemu-user and gcc-aarch64-linux-gnu")
+		return
+	}
+	p.runBuilt(step{name: "arm64-stack", command: ".ci/arm64", inputs: allButGoTests, verbose: true})
 }

@@ -45,7 +45,7 @@ const asInWheel = `GOFLAGS="-trimpath $GOFLAGS" CGO_ENABLED=0 `
 
 // full runs the gate. With all, it adds the steps of --all.
 func (p *plan) full(all bool) {
-	p.install()
+	p.install(all)
 	p.survey()
 	if !all {
 		p.skip("other versions of Python's libraries, Python on arm64, the baselines on the portable path, trials of the benchmarks, "+
@@ -92,16 +92,20 @@ func (p *plan) full(all bool) {
 			inputs:  goInputs("./bench ./trainer/ranks/local"),
 		})
 		p.run(step{name: "old-stack", command: ".ci/stack old", needs: []string{"build"}, inputs: allButGoTests, verbose: true})
-		p.run(step{name: "arm64-stack", command: ".ci/arm64", needs: []string{"build"}, inputs: allButGoTests, verbose: true})
+		p.testArm64Stack()
 		// It has no record, since a library may have a new release.
 		p.run(step{name: "new-stack", command: ".ci/stack new", needs: []string{"build"}, verbose: true})
 	}
 }
 
 // install gets what the tests need, since they have no network.
-func (p *plan) install() {
+func (p *plan) install(all bool) {
 	if p.ci && succeeds("command -v apt-get") {
-		p.run(step{name: "install-system", command: ".ci/install.sh system"})
+		command := ".ci/install.sh system"
+		if all {
+			command += " all"
+		}
+		p.run(step{name: "install-system", command: command})
 	}
 	emulator := func(name, store string) func() {
 		return func() {
