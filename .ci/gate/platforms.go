@@ -1,6 +1,9 @@
 package main
 
-import "regexp"
+import (
+	"regexp"
+	"slices"
+)
 
 // These steps stand in for machines that the gate doesn't run on: Macs, and those with arm64 processors.
 
@@ -13,13 +16,13 @@ var (
 
 // testPortable runs tests on the path that macOS takes. conftest.py then hides what macOS lacks.
 func (p *plan) testPortable(all bool) {
-	var files []string
-	for _, file := range p.sources.tests() {
-		if ofLoader.MatchString(file) || all && ofBaselines.MatchString(file) {
-			files = append(files, file)
-		}
+	matching := func(pattern *regexp.Regexp) []string {
+		return slices.DeleteFunc(slices.Clone(p.sources.tests()), func(file string) bool { return !pattern.MatchString(file) })
 	}
-	p.testPython("python-portable", "SHARDFEED_PORTABLE=1 ", files, "install-shardfeed")
+	p.testPython("python-portable", "SHARDFEED_PORTABLE=1 ", matching(ofLoader), "install-shardfeed")
+	if all {
+		p.testPython("portable-baselines", "SHARDFEED_PORTABLE=1 SHARDFEED_TEST_START=spawn ", matching(ofBaselines), "install-shardfeed")
+	}
 }
 
 // vetDarwin vets the command and the assembly for Macs.

@@ -10,6 +10,8 @@ from contextlib import suppress
 
 from ._system import is_linux
 
+_ZEROS = 1 << 20  # bytes that reserve writes at once
+
 
 def memory_file(label: str) -> int:
     """Return the descriptor of a file without a name. Conda's Python has no os.memfd_create."""
@@ -18,6 +20,16 @@ def memory_file(label: str) -> int:
         return descriptor
     with tempfile.TemporaryFile() as file:
         return os.dup(file.fileno())
+
+
+def reserve(descriptor: int, start: int, end: int) -> None:
+    """Write zeros to a part of a temporary file that is about to be used. If the disk were full later, that use would crash the process."""
+    try:
+        while start < end:
+            start += os.pwrite(descriptor, bytes(min(end - start, _ZEROS)), start)
+    except OSError as error:
+        advice = f"{error.strerror} for the batches in {tempfile.gettempdir()}: free some space, or set TMPDIR to another folder"
+        raise OSError(error.errno, advice) from None
 
 
 def discard(memory: mmap.mmap, start: int, size: int) -> None:

@@ -20,8 +20,8 @@ os.environ["NO_ALBUMENTATIONS_UPDATE"] = "1"  # or its import asks the network
 if os.environ.get("CI"):  # a missing library fails instead of skipping its tests
     pytest.importorskip = lambda name, *args, **options: importlib.import_module(name)
 
-if _system.default_start_method() != "fork":  # no other method can give the tests' lambdas to workers
-    multiprocessing.set_start_method("fork")
+if _system.default_start_method() != "fork":  # no other method can give the lambdas of most tests to workers
+    multiprocessing.set_start_method(os.environ.get("SHARDFEED_TEST_START", "fork"))
 
 # The ranks that tests start in this process and in its forks listen on loopback only.
 importlib.import_module("loopback.sitecustomize")

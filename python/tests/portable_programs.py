@@ -108,6 +108,13 @@ def hanging(folder, how):
     return kept, next(iter(load(data.pack(4)) if how == "trial" else load(data, num_workers=1)))
 
 
+def large_batches(how):
+    """Keep 4 MB of batches."""
+    path = os.path.join(os.environ["SHARDFEED_CACHE"], "rows")
+    shardfeed.write(path, {"x": numpy.zeros((100, 5000), "int64")})
+    return len(list(load(path) if how == "files" else load(path, transform=dict, num_workers=1)))
+
+
 def many_loaders(folder):
     """Have more files open than macOS allows at first."""
     resource.setrlimit(resource.RLIMIT_NOFILE, (64, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))

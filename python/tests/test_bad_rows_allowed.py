@@ -82,6 +82,20 @@ def test_a_replacement_is_the_next_allowed_row(read):
         assert set(ids(loader)) == set(THIRDS) - {BAD}
 
 
+def test_the_allowed_rows_take_several_messages(tmp_path):
+    file = io.BytesIO()
+    Image.new("RGB", (1, 1)).save(file, "PNG")
+    rows, bad = 17_000, 9_000
+    with tarfile.open(tmp_path / "many.tar", "w") as archive:
+        for row in range(rows):
+            for extension, content in ("id", b"%d" % row), ("png", file.getvalue()[: 40 if row == bad else None]):
+                member = tarfile.TarInfo(f"{row}.{extension}")
+                member.size = len(content)
+                archive.addfile(member, io.BytesIO(content))
+    with Loader(tmp_path / "many.tar", 3, sampler=[2_000, bad, 16_500], skip_bad=1, image_size=4) as loader:
+        assert ids(loader) == [2_000, 16_500, 16_500]
+
+
 def test_if_all_rows_are_allowed_it_is_the_next_row(read):
     ranked = data_utils.DistributedSampler(range(ROWS), num_replicas=2, rank=0, shuffle=False)
     for sampler, rows in (ranked, range(0, ROWS, 2)), (Own(lambda: range(ROWS)), range(ROWS)):

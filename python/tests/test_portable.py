@@ -4,8 +4,10 @@ import errno
 import json
 import os
 import random
+import re
 import resource
 import select
+import shutil
 import signal
 import socket
 import subprocess
@@ -90,6 +92,43 @@ def test_a_script_without_a_guard_runs_once_and_loses_no_row(folder, tmp_path):
     command = [sys.executable, tmp_path / "script.py", f"{folder}/part-1.jsonl.gz", tmp_path / "runs"]
     assert json.loads(subprocess.check_output(command, env=variables(tmp_path))) == list(range(31, 53))
     assert (tmp_path / "runs").read_text() == "once"
+
+
+SET_UP_LATER = """
+import json, logging, multiprocessing, sys, shardfeed, settings
+open(sys.argv[2], "a").write("once")
+WEIGHT = 1
+def transform(row):
+    row = {"input_ids": [7] * 4, "weight": [WEIGHT] * 4, **settings.labels()}
+    return {**row, "extra": [1] * 4} if logging.root.level == 5 else row
+if __name__ == "__main__":
+    WEIGHT, settings.MASKS = 0.5, True
+    logging.root.setLevel(int(sys.argv[3]))
+    batch = next(iter(shardfeed.Loader(shardfeed.Stream(sys.argv[1], transform).pack(4), 1, num_workers=0, as_="numpy")))
+    multiprocessing.set_start_method("spawn")
+    print(json.dumps([batch["weight"].tolist(), batch["labels"].tolist()]))
+"""
+
+
+def test_the_search_sees_the_variables_that_the_program_has_set(folder, tmp_path):
+    pytest.importorskip("cloudpickle")
+    (tmp_path / "script.py").write_text(SET_UP_LATER)
+    (tmp_path / "settings.py").write_text("MASKS = False\ndef labels(): return {'labels': [-100, -100, 3, 3]} if MASKS else {}\n")
+    command, environment = [sys.executable, tmp_path / "script.py", folder, tmp_path / "runs"], variables(tmp_path)
+    assert json.loads(subprocess.check_output([*command, "30"], env=environment)) == [[[0.5] * 4], [[-100, -100, 3, 3]]]
+    assert (tmp_path / "runs").read_text() == "once"
+    done = subprocess.run([*command, "5"], env=environment, capture_output=True, text=True)  # a library's setting doesn't travel
+    assert done.returncode == 1 and "have the keys ['extra', 'input_ids', 'labels', 'weight'], but had ['input_ids'" in done.stderr
+
+
+@pytest.mark.parametrize("how", ["files", "workers"])
+def test_a_full_disk_is_an_error_that_names_tmpdir(folder, tmp_path, how):
+    small = ["unshare", "--map-root-user", "--mount", "sh", "-ec", 'mount -t tmpfs -o size=1m tmpfs "$TMPDIR"; exec "$@"', "sh"]
+    environment = variables(tmp_path)
+    if not shutil.which("unshare") or subprocess.run([*small, "true"], env=environment).returncode:
+        pytest.skip("a small disk needs a mount namespace")
+    done = subprocess.run([*small, *PROGRAMS, "large_batches", how], env=environment, capture_output=True, text=True, timeout=300)
+    assert done.returncode == 1 and re.search("OSError: .*o space left on device.*set TMPDIR to another folder", done.stderr), done.stderr
 
 
 def test_empty_documents_come_first_in_a_search_without_a_process(folder, monkeypatch):

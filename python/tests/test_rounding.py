@@ -112,6 +112,30 @@ def test_a_plan_ends_before_the_operation(root, monkeypatch, name, count):
     assert (rounding.reason(name) in stats["reason"]) == (count < len(steps))
 
 
+@pytest.mark.parametrize("name", ["brightness", "contrast", "color", "hue"])
+@pytest.mark.parametrize("jitter", ["brightness", "contrast", "saturation", "hue"])
+def test_each_part_of_a_jitter_has_its_own_comparison(root, monkeypatch, jitter, name):
+    change_one_bit(monkeypatch, name)
+    stats = same_as_python(ImageFolder(root, v1.Compose([v1.CenterCrop(40), v1.ColorJitter(**{jitter: 0.3}), v1.ToTensor()])))
+    assert ("ColorJitter" in stats["transforms"]) == (name != jitter.replace("saturation", "color"))
+
+
+class Pasted(EachCall):
+    """Pasting a color photo on a gray canvas converts it."""
+
+    def __getitem__(self, row):
+        canvas = Image.new("L", (160, 160))
+        canvas.paste(Image.open(self.paths[row]).convert("RGB"), (3, 4))
+        return v1.functional.pil_to_tensor(canvas)
+
+
+@pytest.mark.parametrize("name", ["gray", "hue"])
+def test_a_paste_leaves_its_conversion_to_pillow(root, computed, monkeypatch, name):
+    change_one_bit(monkeypatch, name)
+    same_as_python(Pasted(root))
+    assert ("gray" in computed) == (name != "gray")
+
+
 def test_a_plan_with_another_last_bit_runs_in_python(root, monkeypatch):
     normalize = v1.functional.normalize
     monkeypatch.setattr(v1.functional, "normalize", lambda *args: normalize(*args) * (1 + 2**-23))

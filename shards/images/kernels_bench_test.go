@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/shards/images/internal/kerneltest"
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
@@ -11,7 +12,7 @@ import (
 // instructions in an emulator. The source has 375 pixels on each side.
 func BenchmarkKernel(b *testing.B) {
 	const from, width, height = 375, 224, 32
-	src := harshPixels(rand.New(rand.NewPCG(1, 2)), width*height)
+	src := kerneltest.HarshPixels(rand.New(rand.NewPCG(1, 2)), width*height)
 	dst := make([]byte, 4*width)
 	run := func(name string, line func(y int)) {
 		b.Run(name, func(b *testing.B) {

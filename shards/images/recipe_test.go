@@ -12,6 +12,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/torchrand"
 	"github.com/shardfeed/shardfeed/shards/images/augment"
+	"github.com/shardfeed/shardfeed/shards/images/internal/kerneltest"
 )
 
 // runRecipe returns the image that a recipe makes.
@@ -21,14 +22,6 @@ func runRecipe(r Recipe, file []byte, seed uint64) (pix []byte, result augment.R
 		return pix
 	})
 	return pix, result, err
-}
-
-// ofThisProcessor returns the name in testdata of the results of the libraries' builds for this processor.
-func ofThisProcessor(name string) string {
-	if runtime.GOARCH == "arm64" {
-		return "arm64/" + name
-	}
-	return name
 }
 
 // hasOtherNoise reports whether an operation draws noise whose last bits aren't PyTorch's on this processor.
@@ -46,7 +39,7 @@ func TestRecipesAsTorchvision(t *testing.T) {
 			Results string
 		}
 	}
-	if err := json.Unmarshal(read(t, ofThisProcessor("recipes.json")), &golden); err != nil {
+	if err := json.Unmarshal(read(t, kerneltest.GoldenName("recipes.json")), &golden); err != nil {
 		t.Fatal(err)
 	}
 	var files [][]byte

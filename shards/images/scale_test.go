@@ -9,15 +9,6 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"
 )
 
-// harshPixels returns n random pixels whose values are often 0 or 255.
-func harshPixels(r *rand.Rand, n int) []byte {
-	pix := make([]byte, 4*n)
-	for i := range pix {
-		pix[i] = byte(min(max(r.IntN(400)-70, 0), 255))
-	}
-	return pix
-}
-
 // randomAxis returns an axis with the weights of a Decoder, of PyTorch or of Pillow.
 func randomAxis(r *rand.Rand, from, to int) *axis {
 	a := new(axis)
@@ -50,7 +41,7 @@ func TestScaleLineKernel(t *testing.T) {
 		for _, to := range []int{1, 1 + from%13, 1 + r.IntN(60)} {
 			a := randomAxis(r, from, to)
 			a.prepareAcross()
-			line := harshPixels(r, int(slices.Max(a.first))+a.n)
+			line := kerneltest.HarshPixels(r, int(slices.Max(a.first))+a.n)
 			call := func() []byte {
 				dst := kerneltest.Place(m, make([]byte, 4*len(a.first)))
 				scaleLine(dst, kerneltest.Place(m, line), placeAxis(m, a))
@@ -71,7 +62,7 @@ func TestSumLinesKernel(t *testing.T) {
 			a.prepareDown()
 			width := 8 * (1 + r.IntN(5))
 			for y := range to {
-				lines := harshPixels(r, width*a.used(y))
+				lines := kerneltest.HarshPixels(r, width*a.used(y))
 				call := func() []byte {
 					dst := kerneltest.Place(m, make([]byte, 4*width))
 					sumLines(dst, kerneltest.Place(m, lines), placeAxis(m, a), y)

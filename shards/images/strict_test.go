@@ -11,6 +11,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/images/internal/kerneltest"
 )
 
 // A pillowCase is a file with what Pillow makes of it. testdata/strict.py writes them.
@@ -27,7 +29,7 @@ type pillowCase struct {
 // pillowCases reads the cases. SHARDFEED_PILLOW can name another file.
 func pillowCases(tb testing.TB) (cases []pillowCase) {
 	tb.Helper()
-	file, err := os.ReadFile(cmp.Or(os.Getenv("SHARDFEED_PILLOW"), "testdata/"+ofThisProcessor("strict.jsonl.gz")))
+	file, err := os.ReadFile(cmp.Or(os.Getenv("SHARDFEED_PILLOW"), "testdata/"+kerneltest.GoldenName("strict.jsonl.gz")))
 	if err != nil {
 		tb.Fatal(err)
 	}

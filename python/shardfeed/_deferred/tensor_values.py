@@ -18,6 +18,7 @@ import torch
 
 from .._hints import Array
 from .._imaging.engine import Buffer
+from .._system import is_linux
 from .miniatures import Miniature, miniature_of
 from .pieces import Digit, Digits, Piece, Shape, whole, with_strides
 from .recording import Deferred, Recording
@@ -167,7 +168,7 @@ class Storage(Deferred):
 
 def _ask_for_huge_pages(address: int, size: int) -> None:
     """Do what numpy does for its own large arrays. Otherwise, the faults of new pages take longer than the copy into them."""
-    if hasattr(mmap, "MADV_HUGEPAGE"):
+    if is_linux() and hasattr(mmap, "MADV_HUGEPAGE"):
         skipped = -address % mmap.PAGESIZE
         whole_pages = (size - skipped) // mmap.PAGESIZE * mmap.PAGESIZE
         ctypes.CDLL(None).madvise(ctypes.c_void_p(address + skipped), ctypes.c_size_t(whole_pages), mmap.MADV_HUGEPAGE)

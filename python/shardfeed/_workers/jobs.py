@@ -174,8 +174,13 @@ class Transformer:
         self.generators.begin_batch()
         attempt = self._run(job)
         self.generators.look()
+        keys = sorted(map(str, self._keys[job.transform]))
+        if not attempt.has_failed() and (error := self._trials.difference(job.transform, keys)):
+            attempt.bad.append((_ALL_ROWS, error, True))
         columns = [] if attempt.has_failed() else attempt.output.columns()
         description = {"Bad": [self._describe(*bad) for bad in attempt.bad], "Seconds": perf_counter() - began}
+        if job.is_trial:
+            description["Keys"] = keys  # for StreamTrials
         if isinstance(attempt.output, Tokens):
             description["LeftOut"] = attempt.output.left_out
         if not attempt.has_failed() and not job.is_trial:  # a trial leaves out empty documents before the first with tokens

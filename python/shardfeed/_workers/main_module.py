@@ -38,11 +38,6 @@ def obstacle() -> str:
     return ""
 
 
-def is_importable() -> bool:
-    """Report whether there is a main module that a new process can import."""
-    return _file() is not None and not obstacle()
-
-
 def _is_unguarded(file: str) -> bool:
     """Report whether the main module is running a line that it would also run if it were imported."""
     main = vars(sys.modules["__main__"])

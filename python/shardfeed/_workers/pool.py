@@ -21,7 +21,7 @@ from .._batches.step import Step
 from .._feed.calls import Calls
 from .._forks import after_fork
 from .._frames import socket_pair
-from .._system import allow_more_files, is_linux
+from .._system import allow_more_files
 from . import process, signals
 from .channel import Channel
 from .context import CURRENT_ROW, MUST_EXIT, NO_ROW, Status, Task, WorkerSpec
@@ -82,8 +82,6 @@ class _Worker:
                 how += f" ({signal.Signals(-code).name})"
         if code == -signal.SIGKILL:
             advice = "the machine may be out of memory: try a lower num_workers or prefetch_factor"
-        if code == -signal.SIGBUS and not is_linux():
-            advice = "its batches are in temporary files, so that disk may be full: free some space, or set TMPDIR"
         return RuntimeError(f"worker {self.number} (pid {self.process.pid}) {how} {self.doing()}: {advice}")
 
 

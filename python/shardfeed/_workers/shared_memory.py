@@ -27,7 +27,8 @@ from .._batches.memory import is_minor
 from .._feed.leases import Leases, free_pages
 from .._hints import Array
 from .._imaging import Location
-from .._memory_files import discard, memory_file
+from .._memory_files import discard, memory_file, reserve
+from .._system import is_linux
 from .tensor_pickling import dumps
 
 LARGE = 1 << 14  # bytes from which an array is shared instead of copied
@@ -70,6 +71,7 @@ class Outbox(_Files):
         self._cold: dict[int, list[Segment]] = defaultdict(list)  # free, without pages
         self._fresh: dict[int, tuple[weakref.ref[object], Segment]] = {}  # allocated for this batch and not lent yet, by address
         self._lent: dict[int, object] = {}
+        self._reserved: dict[Segment, int] | None = None if is_linux() else {}  # the bytes of each that have room on the disk
 
     def allocate(self, size: int) -> Array:
         """Return an array of bytes that pack sends without a copy."""
@@ -79,6 +81,9 @@ class Outbox(_Files):
         self._is_cold = not warm
         segment = warm.pop()[1] if warm else cold.pop() if cold else self._grow(rounded)
         buffer = self._buffer(segment, segment)
+        if self._reserved is not None and size > (done := self._reserved.get(segment, 0)):
+            reserve(self._descriptors[segment[0]], segment[1] + done, segment[1] + size)
+            self._reserved[segment] = size
         self._fresh[ctypes.addressof(buffer)] = weakref.ref(buffer), segment
         return numpy.frombuffer(buffer, numpy.uint8, size)
 

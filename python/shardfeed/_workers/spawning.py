@@ -1,8 +1,9 @@
 """Start a new interpreter that gets the user's code, for a Trial where forks aren't safe.
 
-If it can, the interpreter gets the code as a spawned worker does: it imports the main module again, and unpickles the code by
-its names. That is impossible for a lambda, for a notebook, and for a script that would begin its loop again. cloudpickle
-then sends the functions themselves, with the variables that they use, and the main module stays out.
+The code must see there what it sees here, or the Trial would find other columns. A spawned worker has got its code by importing
+the main module and unpickling names, so its Trial does the same. In any other process, the program may have changed its variables
+since, and doesn't expect its main module to run twice. There, cloudpickle sends the user's functions themselves, with the
+variables that they use. Only libraries are imported.
 
 multiprocessing can't start this process. It always imports the main module, and a worker may have no children there.
 """
@@ -16,12 +17,13 @@ import subprocess
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from types import ModuleType
 from typing import Any
 
 from .._forks import starting_child
 from .._memory_files import memory_file
-from .._system import settle_start_method
-from . import main_module, signals
+from . import signals
+from .reach import is_users
 
 # The interpreter reads three pickles from its standard input. It can import this package once it has the first, sys.path.
 _PROGRAM = "import importlib, pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); importlib.import_module({!r}).{}(*{!r})"
@@ -29,13 +31,13 @@ _PROGRAM = "import importlib, pickle, sys; sys.path[:] = pickle.load(sys.stdin.b
 
 def spawn(main: Callable[..., object], descriptors: Sequence[int], code: object) -> subprocess.Popen[bytes] | None:
     """Call a function of this package in a silent process, with some descriptors. It gets code from receive. Return None if it can't."""
-    settle_start_method()
-    settings = multiprocessing.spawn.get_preparation_data("shardfeed-trial")
-    del settings["authkey"]  # only multiprocessing may pickle it
-    pickled = _pickled(code, "pickle") if main_module.is_importable() else None
-    if pickled is None:
-        pickled = _pickled(code, "cloudpickle") or _pickled(code, "pickle")
-        settings = {name: value for name, value in settings.items() if not name.startswith("init_main")}
+    if sys.modules["__main__"].__name__ == "__mp_main__":  # as multiprocessing names it in a worker
+        settings = multiprocessing.spawn.get_preparation_data("shardfeed-trial")
+        del settings["authkey"]  # only multiprocessing may pickle it
+        pickled = _attempt(pickle.dumps, code)
+    else:
+        settings = {"sys_path": sys.path, "sys_argv": sys.argv}
+        pickled = _attempt(_by_value, code) or _attempt(pickle.dumps, code)
     if pickled is None:
         return None
     flags = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]  # such as -O
@@ -48,7 +50,7 @@ def spawn(main: Callable[..., object], descriptors: Sequence[int], code: object)
 
 
 def receive() -> Any:
-    """In the new process, take over the parent's folder, arguments and main module, and return the code."""
+    """In the new process, take over the parent's settings, and return the code."""
     settings = pickle.load(sys.stdin.buffer)
     pickled = sys.stdin.buffer.read()  # before the main module can read it
     process: Any = multiprocessing.current_process()
@@ -58,8 +60,25 @@ def receive() -> Any:
     return pickle.loads(pickled)
 
 
-def _pickled(code: object, module: str) -> bytes | None:
-    """Return the pickle that a module makes of code, or None."""
-    with suppress(Exception):  # the module may be missing, and the user's objects may refuse with any error
-        return bytes(importlib.import_module(module).dumps(code))
+def _attempt(dumps: Callable[[object], bytes], code: object) -> bytes | None:
+    with suppress(Exception):  # cloudpickle may be missing, and the user's objects may refuse with any error
+        return dumps(code)
     return None
+
+
+def _by_value(code: object) -> bytes:
+    """Return a pickle that needs none of the user's modules. By itself, cloudpickle does that only for the main module."""
+    cloudpickle = importlib.import_module("cloudpickle")
+    registered = cloudpickle.list_registry_pickle_by_value()
+    modules = [module for name, module in list(sys.modules.items()) if name not in registered and _is_users_file(name, module)]
+    try:
+        for module in modules:
+            cloudpickle.register_pickle_by_value(module)
+        return bytes(cloudpickle.dumps(code))
+    finally:
+        for module in modules:
+            cloudpickle.unregister_pickle_by_value(module)
+
+
+def _is_users_file(name: str, module: object) -> bool:
+    return type(module) is ModuleType and module.__name__ == name and bool(vars(module).get("__file__")) and is_users(module)

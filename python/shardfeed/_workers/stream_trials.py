@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 from .._data.streamed import StreamTransform
 from .._feed import jobs
 from .._hints import Json
+from .._system import is_linux
 from .pickled import PickledRows
 from .reach import has_shared_queue
 from .trial import Trial
@@ -31,6 +32,7 @@ class _Answer(NamedTuple):
     result: bytes
     has_rows: bool
     has_bad_rows: bool
+    keys: list[str]  # of the rows
 
 
 class StreamTrials:
@@ -41,6 +43,7 @@ class StreamTrials:
         self._unknown = set(range(len(transforms)))  # the transforms that have given no rows in the Trial
         self._empty_jobs = 0  # jobs in a row that have given no rows
         self._trial: Trial | None = None
+        self._keys: dict[int, list[str]] = {}  # of each transform's rows in the Trial, until they are compared
 
     def do(self, job: jobs.Job, do: Do) -> list[Any]:
         """Return the result of a trial job."""
@@ -54,6 +57,8 @@ class StreamTrials:
         if answer is None or (answer.has_bad_rows and not answer.has_rows):
             return jobs.encode(*do(job))
         if answer.has_rows:
+            if not is_linux():  # a fork has all that this process has
+                self._keys[job.transform] = answer.keys
             self._empty_jobs = 0
             self._unknown.discard(job.transform)
             if not self._unknown:
@@ -62,6 +67,15 @@ class StreamTrials:
         self._empty_jobs += 1
         # The transform may catch the errors that it has only in a Trial, and drop those rows.
         return jobs.encode(*do(job)) if self._empty_jobs > _MOST_EMPTY_JOBS else [answer.result]
+
+    def difference(self, transform: int, keys: list[str]) -> ValueError | None:
+        """Return an error if the first real rows of a transform have other keys than in the Trial. Go would leave those out."""
+        if not keys or (tried := self._keys.pop(transform, keys)) == keys:
+            return None
+        return ValueError(
+            f"its rows have the keys {keys}, but had {tried} in the process that has found the columns: let the keys depend only on "
+            "the arguments of the transform and on your own variables, and not on a library's settings or on the process"
+        )
 
     def end(self) -> None:
         """End the Trial, if there is one."""
@@ -74,7 +88,7 @@ def _in_trial(do: Do, job: jobs.Job) -> _Answer:
     """Do a job. Its bad rows and warnings may be the fault of the Trial, so they are left to the real calls."""
     description, columns = do(job)
     result = b"".join(jobs.encode({"Seconds": description["Seconds"], "LeftOut": description["LeftOut"]}, columns))
-    return _Answer(result, any(len(column.values) for column in columns), bool(description["Bad"]))
+    return _Answer(result, any(len(column.values) for column in columns), bool(description["Bad"]), description["Keys"])
 
 
 def _result_without_call() -> list[Any]:

@@ -31,6 +31,11 @@ type buffer struct {
 	memory []byte
 	number int
 	empty  bool // whether it has no pages
+
+	// These are for memory that is on a disk.
+	file     *os.File
+	offset   int // of memory in file
+	reserved int // the bytes of memory that have room on the disk
 }
 
 // sizeClass has the buffers of one size.
@@ -48,12 +53,29 @@ func (a *arena) Get(n int) ([]byte, error) {
 	size := 1 << bits.Len(uint(max(n+a.Extra, os.Getpagesize())-1))
 	for {
 		if b := a.take(size); b != nil {
+			if err := b.reserve(n + a.Extra); err != nil {
+				a.Put(b.memory)
+				return nil, err
+			}
 			return b.memory[:n], nil
 		}
 		if err := a.grow(size); err != nil {
 			return nil, err
 		}
 	}
+}
+
+// reserve writes zeros to the file, for those of the first n bytes that were never used. If the disk were full
+// later, using them would be a fault.
+func (b *buffer) reserve(n int) error {
+	for b.file != nil && b.reserved < n {
+		written, err := b.file.WriteAt(make([]byte, min(n-b.reserved, 1<<20)), int64(b.offset+b.reserved))
+		if err != nil {
+			return fmt.Errorf("make room for a batch: %w: free some space, or set TMPDIR to another folder", err)
+		}
+		b.reserved += written
+	}
+	return nil
 }
 
 // take returns a free buffer of a size, or nil.
@@ -108,14 +130,14 @@ func (a *arena) grow(size int) error {
 	if free > 0 {
 		return nil
 	}
-	memory, err := sharedMemory(size*count, func(fd int) error { return a.Share(fd, size, count) })
+	memory, file, err := sharedMemory(size*count, func(fd int) error { return a.Share(fd, size, count) })
 	if err != nil {
 		return fmt.Errorf("allocate %d bytes of shared memory: %w", size*count, err)
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for i := range count {
-		b := &buffer{memory: memory[i*size : (i+1)*size : (i+1)*size], number: len(a.buffers), empty: true}
+		b := &buffer{memory: memory[i*size : (i+1)*size : (i+1)*size], number: len(a.buffers), empty: true, file: file, offset: i * size}
 		a.buffers[&b.memory[0]] = b
 		c.free = append(c.free, b)
 	}

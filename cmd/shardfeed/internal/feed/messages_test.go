@@ -165,7 +165,7 @@ func TestPortableMemoryLeavesNoFile(t *testing.T) {
 	t.Setenv("TMPDIR", folder)
 	t.Setenv(portable.Variable, "1")
 	var other []byte
-	memory, err := sharedMemory(100, func(fd int) (err error) {
+	memory, _, err := sharedMemory(100, func(fd int) (err error) {
 		if fd, err = unix.Dup(fd); err == nil {
 			other, err = mapShared(fd)
 		}
@@ -179,7 +179,7 @@ func TestPortableMemoryLeavesNoFile(t *testing.T) {
 		t.Errorf("the folder has %v, the other mapping has %d, %v", names, other[99], err)
 	}
 	t.Setenv("TMPDIR", folder+"/missing")
-	if _, err := sharedMemory(100, nil); !errors.Is(err, os.ErrNotExist) {
+	if _, _, err := sharedMemory(100, nil); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("without a folder: %v", err)
 	}
 }

@@ -9,25 +9,29 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shardfeed/shardfeed/internal/portable"
 )
 
 // sharedMemory maps new memory, and lends its descriptor to share. The memory has no name in the
-// file system: the kernel frees it when no process maps it any more.
-func sharedMemory(size int, share func(fd int) error) ([]byte, error) {
+// file system: the kernel frees it when no process maps it any more. If it is on a disk, its file is
+// returned too, and the caller must reserve each part before its first use.
+func sharedMemory(size int, share func(fd int) error) (memory []byte, onDisk *os.File, err error) {
 	file, err := memoryFile()
 	if err != nil {
-		return nil, err
-	}
-	defer file.Close()
-	if err := file.Truncate(int64(size)); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	fd := int(file.Fd())
-	memory, err := unix.Mmap(fd, 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
-	if err != nil {
-		return nil, err
+	if err = file.Truncate(int64(size)); err == nil {
+		memory, err = unix.Mmap(fd, 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	}
-	return memory, share(fd)
+	if err == nil {
+		err = share(fd)
+	}
+	if err != nil || !portable.Chosen() {
+		return memory, nil, errors.Join(err, file.Close())
+	}
+	return memory, file, nil
 }
 
 // unlinkedFile returns an empty temporary file whose name is removed already.

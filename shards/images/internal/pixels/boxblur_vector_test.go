@@ -32,7 +32,7 @@ func TestBoxKernel(t *testing.T) {
 			}
 			b.outer = (1<<24 - uint32(2*radius+1)*b.inner) / 2
 			n := 32 * (1 + r.IntN(4))
-			harsh := harshPixels(r, (n+2*step*(radius+1))/4)
+			harsh := kerneltest.HarshPixels(r, (n+2*step*(radius+1))/4)
 			for _, src := range [][]byte{harsh, bytes.Repeat([]byte{255}, len(harsh))} {
 				call := func() []byte {
 					weigh := b.weighSlowly

@@ -69,7 +69,7 @@ func onBothPaths(t *testing.T, test func(t *testing.T)) {
 }
 
 func TestColorsAsPillow(t *testing.T) {
-	golden, err := os.ReadFile(goldenPath("color.txt"))
+	golden, err := os.ReadFile("testdata/" + kerneltest.GoldenName("color.txt"))
 	if err != nil {
 		t.Fatal(err)
 	}

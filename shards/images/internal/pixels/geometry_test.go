@@ -9,6 +9,8 @@ import (
 	"math/rand/v2"
 	"os"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/images/internal/kerneltest"
 )
 
 // pattern returns the image of testdata/geometry.py. Green has few levels, so interpolated values
@@ -31,7 +33,7 @@ func interleaved(m *Image) []byte {
 }
 
 func TestGeometryAsPillow(t *testing.T) {
-	file, err := os.ReadFile(goldenPath("geometry.json"))
+	file, err := os.ReadFile("testdata/" + kerneltest.GoldenName("geometry.json"))
 	if err != nil {
 		t.Fatal(err)
 	}

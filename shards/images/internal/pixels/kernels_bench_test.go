@@ -3,6 +3,8 @@ package pixels
 import (
 	"math/rand/v2"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/images/internal/kerneltest"
 )
 
 // BenchmarkKernel calls each kernel for 224×32 pixels. That is few enough to count the instructions
@@ -12,7 +14,7 @@ func BenchmarkKernel(b *testing.B) {
 	const n = width * height
 	var src, dst Image
 	src.Reset(width, height)
-	copy(src.Pix, harshPixels(rand.New(rand.NewPCG(1, 2)), n))
+	copy(src.Pix, kerneltest.HarshPixels(rand.New(rand.NewPCG(1, 2)), n))
 	dst.Reset(width, height)
 	norms := []Norm{{Std: [3]float32{1, 1, 1}}}
 	floats, sums := make([]float32, 3*n+6), make([]float32, 3*n)

@@ -10,15 +10,6 @@ import (
 	"github.com/shardfeed/shardfeed/shards/images/internal/kerneltest"
 )
 
-// harshPixels returns n random pixels whose values are often 0 or 255.
-func harshPixels(r *rand.Rand, n int) []byte {
-	pix := make([]byte, 4*n)
-	for i := range pix {
-		pix[i] = byte(min(max(r.IntN(500)-100, 0), 255))
-	}
-	return pix
-}
-
 // compareKernel tests a kernel with every number of pixels up to a few vectors. callFor returns a
 // call for some pixels, with random arguments.
 func compareKernel(t *testing.T, name string, callFor func(m *kerneltest.Memory, r *rand.Rand, pix []byte) kerneltest.Call) {
@@ -26,9 +17,9 @@ func compareKernel(t *testing.T, name string, callFor func(m *kerneltest.Memory,
 		m := kerneltest.NewMemory(t)
 		r := rand.New(rand.NewPCG(1, 2))
 		for n := range 140 {
-			m.Compare(callFor(m, r, harshPixels(r, n)), "%d pixels", n)
+			m.Compare(callFor(m, r, kerneltest.HarshPixels(r, n)), "%d pixels", n)
 		}
-		m.RequireKernel(callFor(m, r, harshPixels(r, 128)), name)
+		m.RequireKernel(callFor(m, r, kerneltest.HarshPixels(r, 128)), name)
 	})
 }
 
@@ -116,7 +107,7 @@ func TestSumGrayKernel(t *testing.T) {
 func TestBlendSmoothKernel(t *testing.T) {
 	compareKernel(t, "blendSmooth", func(m *kerneltest.Memory, r *rand.Rand, pix []byte) kerneltest.Call {
 		width, factor := 3+r.IntN(20), randomFactor(r)
-		src := harshPixels(r, len(pix)/4+2*width+2)
+		src := kerneltest.HarshPixels(r, len(pix)/4+2*width+2)
 		return func() []byte {
 			dst := kerneltest.Place(m, pix)
 			blendSmooth(dst, kerneltest.Place(m, src), 4*width, factor)
@@ -133,10 +124,10 @@ func TestBicubicKernel(t *testing.T) {
 	}
 	compareKernel(t, "interpolate", func(m *kerneltest.Memory, r *rand.Rand, pix []byte) kerneltest.Call {
 		if len(pix) == 0 { // lines are never empty
-			pix = harshPixels(r, 1)
+			pix = kerneltest.HarshPixels(r, 1)
 		}
 		width, height := 1+r.IntN(9), 1+r.IntN(9)
-		src := harshPixels(r, width*height)
+		src := kerneltest.HarshPixels(r, width*height)
 		step := func() float64 { return float64(r.IntN(25)-12) / 60 }
 		p := path{step(), step(), float64(r.IntN(width)), step(), step(), float64(r.IntN(height))}
 		return func() []byte {

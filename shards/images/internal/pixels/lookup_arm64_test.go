@@ -13,7 +13,7 @@ import (
 // lookUpCall returns a call of LookUp for the planes of n random pixels.
 func lookUpCall(m *kerneltest.Memory, r *rand.Rand, n int, table []byte) kerneltest.Call {
 	channels := len(table) / (4 * 256)
-	pix := harshPixels(r, n+1)[:4*n+channels-1] // with the slack that the last channel needs
+	pix := kerneltest.HarshPixels(r, n+1)[:4*n+channels-1] // with the slack that the last channel needs
 	return func() []byte {
 		dst := kerneltest.Place(m, make([]int32, channels*n))
 		image := Image{Pix: kerneltest.Place(m, pix)[:4*n], Width: n, Height: 1}

@@ -5,14 +5,6 @@ import (
 	"testing"
 )
 
-// goldenPath returns the file with the results of Pillow's build for this processor.
-func goldenPath(name string) string {
-	if runtime.GOARCH == "arm64" {
-		return "testdata/arm64/" + name
-	}
-	return "testdata/" + name
-}
-
 // The square of 1+e is 1+2e+e², and rounding the product loses e².
 func TestMulAddIsFusedOnlyOnARM64(t *testing.T) {
 	want64, want32 := 0.0, float32(0)
