@@ -22,6 +22,11 @@ def memory_file(label: str) -> int:
         return os.dup(file.fileno())
 
 
+def name_for_go() -> str:
+    """Return a new path for the temporary files of a Go process, or "" on Linux. Go removes each at once, but may be killed before."""
+    return "" if is_linux() else os.path.join(tempfile.gettempdir(), f"shardfeed-{os.urandom(12).hex()}")
+
+
 def reserve(descriptor: int, start: int, end: int) -> None:
     """Write zeros to a part of a temporary file that is about to be used. If the disk were full later, that use would crash the process."""
     try:

@@ -39,10 +39,13 @@ def default_start_method() -> str:
     return multiprocessing.get_all_start_methods()[0] if is_linux() else "spawn"
 
 
-def settle_start_method() -> None:
-    """Make the default the program's start method, unless it has one. Starting a process does that too, but with Python's own default."""
-    if not is_linux() and multiprocessing.get_start_method(allow_none=True) is None:
-        multiprocessing.set_start_method(default_start_method(), force=True)
+def spawn_by_default() -> None:
+    """Give multiprocessing the default of macOS, on the portable path. The program can still choose another start method.
+
+    Otherwise, the first lock that a library makes would settle the method as Linux's default.
+    """
+    if not is_linux():
+        multiprocessing.context._default_context._default_context = multiprocessing.get_context("spawn")  # type: ignore[attr-defined]
 
 
 def allow_more_files() -> None:
@@ -56,3 +59,6 @@ def allow_more_files() -> None:
     if soft != resource.RLIM_INFINITY and soft < wanted:
         with suppress(OSError, ValueError):  # the kernel has a lower limit of its own
             resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+
+
+spawn_by_default()

@@ -53,6 +53,7 @@ class Squares:
 
 def everything(folder):
     """Read the files in all ways."""
+    multiprocessing.Lock()  # which settles the start method, as tqdm does
     packed = shardfeed.Stream(folder, tokenize, window=40).pack(16)
     with load(packed, num_workers=2) as loader:
         result = {"packed": take(loader, 20, "input_ids")}

@@ -94,6 +94,22 @@ def test_a_script_without_a_guard_runs_once_and_loses_no_row(folder, tmp_path):
     assert (tmp_path / "runs").read_text() == "once"
 
 
+def test_workers_of_a_script_without_a_guard_are_refused_before_they_start(tmp_path):
+    (tmp_path / "script.py").write_text("import shardfeed\nprint('once')\nlist(shardfeed.Loader(range(8), 2, num_workers=2, as_='numpy'))\n")
+    done = subprocess.run([sys.executable, tmp_path / "script.py"], env=variables(tmp_path), capture_output=True, text=True)
+    assert done.stdout == "once\n" and 'need a loop that starts under if __name__ == "__main__"' in done.stderr
+
+
+def test_closing_removes_a_file_that_go_had_no_time_to(folder, monkeypatch):
+    monkeypatch.setenv("SHARDFEED_PORTABLE", "1")
+    with load(folder, columns=["id"]) as loader:
+        left = Path(loader._feed.temporary)
+        left.touch()
+        with pytest.raises(OSError, match=left.name):  # so Go uses this name
+            next(iter(loader))
+    assert not left.exists()
+
+
 SET_UP_LATER = """
 import json, logging, multiprocessing, sys, shardfeed, settings
 open(sys.argv[2], "a").write("once")

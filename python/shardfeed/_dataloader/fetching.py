@@ -18,7 +18,7 @@ from .._hints import Collated
 from .._imaging.engine import Engine, end_idle
 from .._imaging.report import SharedVerdicts
 from .._loading.lifetime import Lifetime
-from .._system import is_unix, settle_start_method
+from .._system import is_unix, spawn_by_default
 from .._workers.errors import Failure
 from .._workers.pool import Pool
 from .._workers.seeds import ThreadWarning
@@ -241,7 +241,7 @@ def _leave_idle(engine: Engine, lifetime: Lifetime) -> None:
 
 def _start(loader: TorchLoader, spec: ReaderSpec) -> Pool:
     pool = Pool(loader.timeout)
-    settle_start_method()
+    spawn_by_default()
     context = loader.multiprocessing_context or multiprocessing
     try:
         with SharedVerdicts.for_forks() if context.get_start_method() == "fork" else nullcontext() as shared:

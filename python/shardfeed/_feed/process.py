@@ -18,6 +18,7 @@ from contextlib import suppress
 from typing import Any, Callable, Deque, Dict, List, Optional, Set, Tuple
 
 from .._frames import Receiver
+from .._memory_files import name_for_go
 from .calls import Calls, Ended, awaited, error_of, timeout_error, timeout_fields, warn_once
 from .launch import MOST_NUMBERS, connect, died, launch, send
 from .layout import ITEM_AXES
@@ -83,11 +84,12 @@ class Feed:
         self.table: Dict[str, Any] = {}
         self.workers: Any = None  # that run the transforms of Streams, and end with the process
         self.in_loop: Callable[[], Any] = lambda: None  # a weak reference to what runs them without workers, since they may refer to the Loader
+        self.temporary = name_for_go()
         self.process, self.socket = launch(folder)
         self.received = Receiver(self.socket, _READ_SIZE)
         try:
             self.socket.settimeout(timeout or None)
-            self.table = self.calls().call({**options, **timeout_fields(timeout), "Parent": self.pid})
+            self.table = self.calls().call({**options, **timeout_fields(timeout), "Parent": self.pid, "Temporary": self.temporary})
         except Ended:
             died = self._died()
             self.close()
@@ -251,6 +253,8 @@ class Feed:
         self.broken = True
         self.process.kill()
         self.process.wait()
+        with suppress(OSError):
+            os.unlink(self.temporary)
         self.socket.close()
         while self.received.descriptors:
             os.close(self.received.descriptors.popleft())

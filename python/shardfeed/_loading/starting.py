@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from .._feed.calls import Calls
 from .._options.warning import warn
-from .._system import default_start_method, settle_start_method
+from .._system import default_start_method, is_linux, spawn_by_default
 from .._workers import main_module
 from .._workers.context import WorkerSpec
 from .._workers.pool import Pool
@@ -31,13 +31,14 @@ class Workers(NamedTuple):
 
     def start(self, spec: WorkerSpec, count: int, connect: Connect, timeout: float) -> Pool | None:
         """Start count workers. If the program hasn't asked for any, and they can't start, warn and return None."""
-        settle_start_method()
+        spawn_by_default()
         default = default_start_method()
         method = self.method or multiprocessing.get_start_method(allow_none=True) or default
         asked = bool(self.count or self.method)
         may_fork = self.method is None and method == default == "forkserver"  # as before Python 3.14
+        is_unexpected = self.method is None and not is_linux()  # the program may have been written for forks
         try:
-            if method != "fork" and (may_fork or not asked) and (obstacle := main_module.obstacle()):
+            if method != "fork" and (may_fork or is_unexpected or not asked) and (obstacle := main_module.obstacle()):
                 raise TypeError(f"workers that start by {method} need {obstacle}")
             return _start(spec, count, connect, method, timeout)
         except TypeError as error:

@@ -36,7 +36,7 @@ _EXIT_SECONDS = 2  # how long to wait for the status of a worker that has closed
 
 _IMPORTS_AGAIN = (
     "see its output above. A worker that starts by %s imports the program again: define your classes and functions "
-    'in a file, and start the loop under if __name__ == "__main__". Or use the start method fork, or num_workers=0'
+    'at the top level of a file, and start the loop under if __name__ == "__main__". Or use the start method fork, or num_workers=0'
 )
 
 

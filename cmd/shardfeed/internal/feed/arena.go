@@ -17,6 +17,8 @@ type arena struct {
 	Extra int
 	// Spare is the number of free buffers of each size that keep their pages.
 	Spare int
+	// Temporary is that of the Request.
+	Temporary string
 
 	// growing is held while memory is added. Share may wait until Python reads, while Python waits until Go has
 	// read its messages, which free buffers. So Put must never wait for Share.
@@ -130,7 +132,7 @@ func (a *arena) grow(size int) error {
 	if free > 0 {
 		return nil
 	}
-	memory, file, err := sharedMemory(size*count, func(fd int) error { return a.Share(fd, size, count) })
+	memory, file, err := sharedMemory(a.Temporary, size*count, func(fd int) error { return a.Share(fd, size, count) })
 	if err != nil {
 		return fmt.Errorf("allocate %d bytes of shared memory: %w", size*count, err)
 	}

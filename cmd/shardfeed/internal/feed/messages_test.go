@@ -83,7 +83,7 @@ func sendInPieces(to *net.UnixConn, message []int64, first int) error {
 	frame := frameOf(message...)
 	var rights []byte
 	if message[0]%2 == 1 {
-		file, err := unlinkedFile()
+		file, err := unlinkedFile("")
 		if err != nil {
 			return err
 		}
@@ -162,10 +162,9 @@ func TestFreeingDoesNotWaitForSharing(t *testing.T) {
 
 func TestPortableMemoryLeavesNoFile(t *testing.T) {
 	folder := t.TempDir()
-	t.Setenv("TMPDIR", folder)
 	t.Setenv(portable.Variable, "1")
 	var other []byte
-	memory, _, err := sharedMemory(100, func(fd int) (err error) {
+	memory, _, err := sharedMemory(folder+"/name", 100, func(fd int) (err error) {
 		if fd, err = unix.Dup(fd); err == nil {
 			other, err = mapShared(fd)
 		}
@@ -179,7 +178,7 @@ func TestPortableMemoryLeavesNoFile(t *testing.T) {
 		t.Errorf("the folder has %v, the other mapping has %d, %v", names, other[99], err)
 	}
 	t.Setenv("TMPDIR", folder+"/missing")
-	if _, _, err := sharedMemory(100, nil); !errors.Is(err, os.ErrNotExist) {
+	if _, _, err := sharedMemory("", 100, nil); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("without a folder: %v", err)
 	}
 }

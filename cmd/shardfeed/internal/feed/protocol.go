@@ -87,6 +87,9 @@ type Request struct {
 
 	PrefetchFactor int // Config.Prefetch is this times the number of workers
 	Parent         int // the ID of Python's process; if it isn't 0, Serve exits when that process does
+	// Temporary is the path at which the portable path creates each file of shared memory, and removes it at once.
+	// Python removes it too, after it has killed the process.
+	Temporary string
 }
 
 // Streaming has the fields of pipeline.Streaming that aren't options for reading.

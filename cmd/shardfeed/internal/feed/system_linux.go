@@ -9,9 +9,9 @@ import (
 )
 
 // memoryFile returns an empty file without a name, which the kernel frees with its last user.
-func memoryFile() (*os.File, error) {
+func memoryFile(temporary string) (*os.File, error) {
 	if portable.Chosen() {
-		return unlinkedFile()
+		return unlinkedFile(temporary)
 	}
 	fd, err := unix.MemfdCreate("shardfeed", unix.MFD_CLOEXEC)
 	if err != nil {
