@@ -82,7 +82,8 @@ def test_a_replacement_is_the_next_allowed_row(read):
         assert set(ids(loader)) == set(THIRDS) - {BAD}
 
 
-def test_the_allowed_rows_take_several_messages(tmp_path):
+def test_the_allowed_rows_take_several_messages(tmp_path, monkeypatch):
+    monkeypatch.setenv("SHARDFEED_PORTABLE", "1")  # whose messages are short
     file = io.BytesIO()
     Image.new("RGB", (1, 1)).save(file, "PNG")
     rows, bad = 17_000, 9_000

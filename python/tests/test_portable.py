@@ -21,6 +21,7 @@ import pytest
 
 import shardfeed
 from shardfeed import _frames
+from shardfeed._feed.launch import most_numbers
 from stream_data import load, write_files
 
 PROGRAMS = [sys.executable, str(Path(__file__).with_name("portable_programs.py"))]
@@ -196,16 +197,17 @@ def test_more_files_than_the_soft_limit(folder, tmp_path):
     assert run(variables(tmp_path), "many_loaders", folder) == [list(range(6))] * 30
 
 
-def test_long_messages_and_those_of_forks_and_threads_do_not_interleave(tmp_path):
+@pytest.mark.parametrize("portable", "01")
+def test_long_messages_and_those_of_forks_and_threads_do_not_interleave(tmp_path, monkeypatch, portable):
     """The socket is full in both directions: each batch has a long message, and each step has many."""
+    monkeypatch.setenv("SHARDFEED_PORTABLE", portable)
+    monkeypatch.setattr(_frames, "widen", lambda end, _: end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2048))
     numpy.savez(tmp_path / "wide.npz", **{f"c{number}": numpy.arange(500, dtype="int16") for number in range(1200)})
     steps = numpy.random.default_rng(0).integers(0, 500, (30, 3000)).tolist()
     with shardfeed.Loader(str(tmp_path / "wide.npz"), batch_sampler=steps, as_="numpy") as loader:
         batches = iter(loader)
         got = [next(batches)["c7"].tolist()]
         feed = loader._reader.feed
-        with suppress(OSError):  # like_macos has made it small already
-            feed.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2048)
         stop, stopped = socket.socketpair()
         answers = []
 
@@ -232,6 +234,21 @@ def test_long_messages_and_those_of_forks_and_threads_do_not_interleave(tmp_path
                 status = os.waitpid(pid, 0)[1]
     assert got == steps
     assert status == 0 and set(answers) == {None}
+
+
+@pytest.mark.parametrize("portable", "01")
+@pytest.mark.parametrize("buffer", [2048, 10_000, 50_000, 200_000])
+def test_the_longest_frame_is_written_whole_or_not_at_all(monkeypatch, portable, buffer):
+    monkeypatch.setenv("SHARDFEED_PORTABLE", portable)
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        with suppress(OSError):  # like_macos refuses
+            ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, buffer)
+        ours.setblocking(False)
+        frame = _frames.frame_of(bytes(8 * most_numbers(ours)))
+        with pytest.raises(BlockingIOError):
+            while True:
+                assert ours.send(frame) == len(frame)
 
 
 @pytest.mark.parametrize("seed", range(10))

@@ -14,9 +14,7 @@ from .. import _command, _frames, _system
 from .._forks import starting_child
 from .calls import Calls
 
-# A message has at most so many numbers. Its frame is then written whole, whoever else writes: see the package comment of Go's feed.
-MOST_NUMBERS = 127
-
+_SHORT_FRAME, _LONG_FRAME = 1 << 10, 1 << 15  # bytes
 _ARRIVAL = 2000  # milliseconds to wait until the process has a new socket
 
 
@@ -59,9 +57,16 @@ def launch(folder: str, *flags: str, environment: dict[str, str] | None = None) 
     return process, ours
 
 
+def most_numbers(to: socket.socket) -> int:
+    """Return how many numbers a message may have, so that its frame is written whole. The package comment of Go's feed says why."""
+    size = _SHORT_FRAME
+    if _system.is_linux():
+        size = min(_LONG_FRAME, to.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) // 2 - 64)  # of its largest packet
+    return size // 8 - 1
+
+
 def send(to: socket.socket, numbers: Sequence[int], descriptors: Sequence[int] = ()) -> None:
     """Send a message to the process. Forks, finalizers and signal handlers can do that, too."""
-    assert len(numbers) <= MOST_NUMBERS
     _frames.send(to, array.array("q", numbers).tobytes(), descriptors)
 
 

@@ -20,7 +20,7 @@ from typing import Any, Callable, Deque, Dict, List, Optional, Set, Tuple
 from .._frames import Receiver
 from .._memory_files import name_for_go
 from .calls import Calls, Ended, awaited, error_of, timeout_error, timeout_fields, warn_once
-from .launch import MOST_NUMBERS, connect, died, launch, send
+from .launch import connect, died, launch, most_numbers, send
 from .layout import ITEM_AXES
 from .leases import Leases, free_pages
 
@@ -28,7 +28,6 @@ _START, _END, _TAKEN, _SOCKET, _STEP = range(5)  # the messages to the process
 _ALLOWED = 7
 _MEMORY, _FAILED, _WARNING, _ASKS = -1, -2, -3, -4  # the messages from it, instead of a stream
 
-_LIST = MOST_NUMBERS - 3  # the numbers of a list that fit into a message
 _READ_SIZE = 1 << 14  # memory for 64 KiB would cost more than receiving it
 _IN_A_LOOP = 4  # the most batches that are in use at once if a loop keeps none
 
@@ -87,6 +86,7 @@ class Feed:
         self.temporary = name_for_go()
         self.process, self.socket = launch(folder)
         self.received = Receiver(self.socket, _READ_SIZE)
+        self.longest = most_numbers(self.socket) - 3  # of a list in a message
         try:
             self.socket.settimeout(timeout or None)
             self.table = self.calls().call({**options, **timeout_fields(timeout), "Parent": self.pid, "Temporary": self.temporary})
@@ -146,8 +146,8 @@ class Feed:
     def add_step(self, stream: Stream, samples: List[int]) -> None:
         """Give a stream the next step of the user's sampler."""
         self._check()
-        for at in range(0, len(samples) or 1, _LIST):
-            self._send(_STEP, stream.id, at + _LIST < len(samples), *samples[at : at + _LIST])
+        for at in range(0, len(samples) or 1, self.longest):
+            self._send(_STEP, stream.id, at + self.longest < len(samples), *samples[at : at + self.longest])
 
     def asks(self, stream: Stream, step: int) -> bool:
         """Wait for the next batch of a stream, which is this step's. Return True if it has a bad row, and needs allow first."""
@@ -163,8 +163,8 @@ class Feed:
     def allow(self, stream: Stream, rows: bytes) -> None:
         """Tell a stream the set of rows that the user's sampler allows."""
         words = array.array("q", rows + bytes(-len(rows) % 8))
-        for at in range(0, len(words) or 1, _LIST):
-            self._send(_ALLOWED, stream.id, at + _LIST < len(words), *words[at : at + _LIST])
+        for at in range(0, len(words) or 1, self.longest):
+            self._send(_ALLOWED, stream.id, at + self.longest < len(words), *words[at : at + self.longest])
         stream.asking.clear()
 
     def _check(self) -> None:
@@ -282,9 +282,9 @@ class Feed:
     def _give_back(self, stream: int, taken: int) -> None:
         """Tell the process how many batches of a stream were taken, and which slots are free."""
         slots = self.leases.ended()
-        while len(slots) > _LIST:
-            self._send(_TAKEN, 0, 0, *slots[-_LIST:])
-            del slots[-_LIST:]
+        while len(slots) > self.longest:
+            self._send(_TAKEN, 0, 0, *slots[-self.longest:])
+            del slots[-self.longest:]
         self._send(_TAKEN, stream, taken, *slots)
 
     def _discard(self, message: bytes) -> None:

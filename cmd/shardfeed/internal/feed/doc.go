@@ -22,9 +22,9 @@
 // lists all messages. Each travels in a frame, which begins with the message's length in bytes.
 //
 // Frames must not interleave. Go holds a mutex while it sends one. Python can't, since its forks, finalizers and
-// signal handlers send too. So it keeps each frame within 1,024 bytes, and writes it with one system call. Linux
-// and macOS take such a short write whole or not at all: it fits into one of Linux's packets, and is below
-// macOS's SO_SNDLOWAT. Longer lists take several messages.
+// signal handlers send too. So it writes each frame with one system call, and keeps it so short that the system takes
+// it whole or not at all. On Linux, it fits into one packet, which has at most half of the socket's buffer, and 32 KiB.
+// Elsewhere it has at most 1 KiB, which is below the SO_SNDLOWAT of macOS. Longer lists take several messages.
 //
 // Requests that need an answer use call sockets. Python makes each as a socket pair, and
 // passes one end with a message. Each of its workers has its own, and a goroutine serves each (calls.go).

@@ -17,7 +17,7 @@ const (
 	// lengthSize is the size of the number with which a frame begins: the length of its message, in bytes.
 	lengthSize = 8
 	// maxFrame limits the frames from Python, so that each is written whole. The package comment says why.
-	maxFrame = 1024
+	maxFrame = 32 << 10
 )
 
 var errNoDescriptor = errors.New("feed: a descriptor is missing from a message: the Python package may have another version than the command")
@@ -41,7 +41,7 @@ func newMessageSocket(socket int) (*messageSocket, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &messageSocket{conn: conn, buffer: make([]byte, 64*maxFrame), rights: make([]byte, 256)}, nil
+	return &messageSocket{conn: conn, buffer: make([]byte, 2*maxFrame), rights: make([]byte, 256)}, nil
 }
 
 // all yields the messages from Python, until Python closes the socket.

@@ -40,7 +40,7 @@ func TestMessagesKeepTheirDescriptors(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	var messages [][]int64
 	for i := range 600 {
-		message := make([]int64, 1+random.IntN(maxFrame/8-1))
+		message := make([]int64, 1+random.IntN([]int{10, 200, maxFrame/8 - 1}[i%3]))
 		for k := range message {
 			message[k] = int64(i + k)
 		}

@@ -240,7 +240,7 @@ func TestServeStreams(t *testing.T) {
 func TestServeOwnSampler(t *testing.T) {
 	c := connect(t, fields{"Path": write(t, 50), "OwnSampler": true, "Columns": []string{"number"}})
 	defer c.hangUp()
-	half := slices.Repeat([]int64{7, 49, 0, 7}, 31) // which fills a frame
+	half := slices.Repeat([]int64{7, 49, 0, 7}, 250)
 	c.send(0, 1, 0, 0, 1)
 	c.send(append([]int64{4, 1, 1}, half...)...)
 	c.send(append([]int64{4, 1, 0}, half...)...)
