@@ -17,8 +17,8 @@ type arena struct {
 	Extra int
 	// Spare is the number of free buffers of each size that keep their pages.
 	Spare int
-	// Temporary is that of the Request.
-	Temporary string
+	// Temporary names the files of the portable path.
+	Temporary *temporaryName
 
 	// growing is held while memory is added. Share may wait until Python reads, while Python waits until Go has
 	// read its messages, which free buffers. So Put must never wait for Share.
@@ -27,6 +27,12 @@ type arena struct {
 	mu      sync.Mutex
 	buffers map[*byte]*buffer  // all buffers, by their first byte
 	classes map[int]*sizeClass // by the size of their buffers
+}
+
+// temporaryName is the name that each file of shared memory has for a moment, on the portable path.
+type temporaryName struct {
+	path  string     // Request.Temporary; if it is "", each file gets a new name
+	inUse sync.Mutex // is held while a file has the name. The process must not exit then.
 }
 
 type buffer struct {

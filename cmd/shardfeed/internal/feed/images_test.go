@@ -45,7 +45,7 @@ func dialImages(t *testing.T) *imageClient {
 		t.Fatal(err)
 	}
 	page := os.Getpagesize()
-	memory, _, err := sharedMemory("", 2*page, func(fd int) error {
+	memory, _, err := sharedMemory(new(temporaryName), 2*page, func(fd int) error {
 		return unix.Sendmsg(pair[0], frameOf(shareMessage, 1), rightsOf(fd), nil, 0)
 	})
 	if err != nil {

@@ -83,7 +83,7 @@ func sendInPieces(to *net.UnixConn, message []int64, first int) error {
 	frame := frameOf(message...)
 	var rights []byte
 	if message[0]%2 == 1 {
-		file, err := unlinkedFile("")
+		file, err := unlinkedFile(new(temporaryName))
 		if err != nil {
 			return err
 		}
@@ -139,7 +139,7 @@ func FuzzMessages(f *testing.F) {
 // Python may wait until Go has read a message that frees a buffer, and not read the memory that Go is sending.
 func TestFreeingDoesNotWaitForSharing(t *testing.T) {
 	sharing, read := make(chan struct{}), make(chan struct{})
-	a := &arena{buffers: map[*byte]*buffer{}, classes: map[int]*sizeClass{}, Share: func(int, int, int) error { return nil }}
+	a := &arena{Temporary: new(temporaryName), buffers: map[*byte]*buffer{}, classes: map[int]*sizeClass{}, Share: func(int, int, int) error { return nil }}
 	small, err := a.Get(1)
 	if err != nil {
 		t.Fatal(err)
@@ -164,7 +164,7 @@ func TestPortableMemoryLeavesNoFile(t *testing.T) {
 	folder := t.TempDir()
 	t.Setenv(portable.Variable, "1")
 	var other []byte
-	memory, _, err := sharedMemory(folder+"/name", 100, func(fd int) (err error) {
+	memory, _, err := sharedMemory(&temporaryName{path: folder + "/name"}, 100, func(fd int) (err error) {
 		if fd, err = unix.Dup(fd); err == nil {
 			other, err = mapShared(fd)
 		}
@@ -178,7 +178,7 @@ func TestPortableMemoryLeavesNoFile(t *testing.T) {
 		t.Errorf("the folder has %v, the other mapping has %d, %v", names, other[99], err)
 	}
 	t.Setenv("TMPDIR", folder+"/missing")
-	if _, _, err := sharedMemory("", 100, nil); !errors.Is(err, os.ErrNotExist) {
+	if _, _, err := sharedMemory(new(temporaryName), 100, nil); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("without a folder: %v", err)
 	}
 }

@@ -11,7 +11,6 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
-	"sync"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
@@ -32,7 +31,8 @@ func (s *server) answerRequest(ctx context.Context, c caller, show Show) bool {
 		s.answer(c, nil, invalidRequest{err})
 		return false
 	}
-	go exitWith(r.Parent, s.writes.end)
+	s.temporary.path = r.Temporary
+	go exitWith(r.Parent, s.writes.end, s.temporary.inUse.Lock)
 	shown := show(&r.Options)
 	s.warnOfExceptions(&r.Options)
 	if r.Timeout != 0 {
@@ -58,9 +58,6 @@ func (s *server) answerRequest(ctx context.Context, c caller, show Show) bool {
 // hasColumns reports whether the batches have more than the numbers of their samples.
 func (r *Request) hasColumns() bool { return r.Length == nil && !r.AsRows && r.Scan == nil }
 
-// naming is held while a temporary file has a name, so that the process doesn't exit then.
-var naming sync.Mutex
-
 // exitWith ends this process when its parent has ended. The socket may not show that, because forks of the
 // parent may keep it open. It calls the last functions first. It does nothing if parent is 0.
 func exitWith(parent int, last ...func()) {
@@ -69,7 +66,6 @@ func exitWith(parent int, last ...func()) {
 		for _, f := range last {
 			f()
 		}
-		naming.Lock()
 		os.Exit(0)
 	}
 }
@@ -91,7 +87,7 @@ func (s *server) open(ctx context.Context, c caller) error {
 		return s.openScan(ctx, cfg)
 	}
 	data := pipeline.Files(r.Path, shards.Options{})
-	s.arena = &arena{Temporary: s.request.Temporary, Share: s.share, Extra: 8*r.BatchSize + batch.Align, buffers: map[*byte]*buffer{}, classes: map[int]*sizeClass{}}
+	s.arena = &arena{Temporary: &s.temporary, Share: s.share, Extra: 8*r.BatchSize + batch.Align, buffers: map[*byte]*buffer{}, classes: map[int]*sizeClass{}}
 	if r.Operation != nil || r.Stream != nil {
 		if data, err = s.dataset(r, pipeline.Packing{}); err != nil {
 			return err

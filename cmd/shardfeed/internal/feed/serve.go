@@ -32,6 +32,7 @@ type server struct {
 	stall        stallCause
 	jobs         jobs.Queue
 	arena        *arena
+	temporary    temporaryName
 	iterations   map[int64]*iteration // used by handle only
 
 	describing sync.Mutex // is held while the columns of streams are set

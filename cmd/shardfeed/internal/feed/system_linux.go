@@ -9,7 +9,7 @@ import (
 )
 
 // memoryFile returns an empty file without a name, which the kernel frees with its last user.
-func memoryFile(temporary string) (*os.File, error) {
+func memoryFile(temporary *temporaryName) (*os.File, error) {
 	if portable.Chosen() {
 		return unlinkedFile(temporary)
 	}

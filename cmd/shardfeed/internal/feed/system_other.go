@@ -10,11 +10,13 @@ import (
 
 var errSystem = errors.New("feed: sharing batches with Python needs Linux or macOS: on Windows, use WSL")
 
-func sharedMemory(string, int, func(int) error) ([]byte, *os.File, error) { return nil, nil, errSystem }
-func mapShared(int) ([]byte, error)                                       { return nil, errSystem }
-func populate([]byte)                                                     {}
-func discard([]byte) bool                                                 { return false }
-func rightsOf(int) []byte                                                 { return nil }
-func descriptorsIn([]byte, int) ([]int, error)                            { return nil, errSystem }
-func awaitExit(int)                                                       {}
-func cpuTime() time.Duration                                              { return 0 }
+func sharedMemory(*temporaryName, int, func(int) error) ([]byte, *os.File, error) {
+	return nil, nil, errSystem
+}
+func mapShared(int) ([]byte, error)            { return nil, errSystem }
+func populate([]byte)                          {}
+func discard([]byte) bool                      { return false }
+func rightsOf(int) []byte                      { return nil }
+func descriptorsIn([]byte, int) ([]int, error) { return nil, errSystem }
+func awaitExit(int)                            {}
+func cpuTime() time.Duration                   { return 0 }

@@ -18,8 +18,8 @@ import (
 
 // sharedMemory maps new memory, and lends its descriptor to share. The memory has no name in the
 // file system: the kernel frees it when no process maps it any more. If it is on a disk, its file is
-// returned too, and the caller must reserve each part before its first use. temporary is as in a Request.
-func sharedMemory(temporary string, size int, share func(fd int) error) (memory []byte, onDisk *os.File, err error) {
+// returned too, and the caller must reserve each part before its first use.
+func sharedMemory(temporary *temporaryName, size int, share func(fd int) error) (memory []byte, onDisk *os.File, err error) {
 	file, err := memoryFile(temporary)
 	if err != nil {
 		return nil, nil, err
@@ -37,11 +37,11 @@ func sharedMemory(temporary string, size int, share func(fd int) error) (memory 
 	return memory, file, nil
 }
 
-// unlinkedFile creates a file, and removes its name. If name is "", it chooses one.
-func unlinkedFile(name string) (*os.File, error) {
-	naming.Lock()
-	defer naming.Unlock()
-	name = cmp.Or(name, filepath.Join(os.TempDir(), "shardfeed-"+rand.Text()))
+// unlinkedFile creates a file, and removes its name.
+func unlinkedFile(temporary *temporaryName) (*os.File, error) {
+	temporary.inUse.Lock()
+	defer temporary.inUse.Unlock()
+	name := cmp.Or(temporary.path, filepath.Join(os.TempDir(), "shardfeed-"+rand.Text()))
 	file, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("%w: set TMPDIR to a folder that you can write to", err)
