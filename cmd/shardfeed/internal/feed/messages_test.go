@@ -111,12 +111,13 @@ func FuzzMessages(f *testing.F) {
 	f.Add(frameOf(make([]int64, maxFrame/8)...))
 	f.Add(encode(nil, 9, 1, 1))
 	f.Add(encode(nil, -8, 1))
-	f.Fuzz(func(t *testing.T, data []byte) {
+	f.Fuzz(func(t *testing.T, sent []byte) {
 		ours, python := messagePair(t)
 		go func() {
-			_, _ = python.Write(data) // an error ends the reading
+			_, _ = python.Write(sent) // an error ends the reading
 			python.Close()
 		}()
+		data := sent
 		for {
 			message, err := ours.receive()
 			if err != nil {
