@@ -15,7 +15,7 @@ import threading
 import time
 import weakref
 from contextlib import suppress
-from typing import Any, Callable, Deque, Dict, List, Optional, Set, Tuple
+from typing import Any, Callable, Deque, Dict, List, Optional, Sequence, Set, Tuple
 
 from .._frames import Receiver
 from .._memory_files import name_for_go
@@ -146,8 +146,7 @@ class Feed:
     def add_step(self, stream: Stream, samples: List[int]) -> None:
         """Give a stream the next step of the user's sampler."""
         self._check()
-        for at in range(0, len(samples) or 1, self.longest):
-            self._send(_STEP, stream.id, at + self.longest < len(samples), *samples[at : at + self.longest])
+        self._send_list(_STEP, stream, samples)
 
     def asks(self, stream: Stream, step: int) -> bool:
         """Wait for the next batch of a stream, which is this step's. Return True if it has a bad row, and needs allow first."""
@@ -162,9 +161,7 @@ class Feed:
 
     def allow(self, stream: Stream, rows: bytes) -> None:
         """Tell a stream the set of rows that the user's sampler allows."""
-        words = array.array("q", rows + bytes(-len(rows) % 8))
-        for at in range(0, len(words) or 1, self.longest):
-            self._send(_ALLOWED, stream.id, at + self.longest < len(words), *words[at : at + self.longest])
+        self._send_list(_ALLOWED, stream, array.array("q", rows + bytes(-len(rows) % 8)))
         stream.asking.clear()
 
     def _check(self) -> None:
@@ -342,6 +339,12 @@ class Feed:
             send(self.socket, values)
         except ConnectionError:
             raise self._died() from None
+
+    def _send_list(self, kind: int, stream: Stream, values: Sequence[int]) -> None:
+        """Send a list in as many messages as it needs. Each says whether another follows."""
+        for start in range(0, len(values) or 1, self.longest):
+            end = start + self.longest
+            self._send(kind, stream.id, end < len(values), *values[start:end])
 
     def _died(self) -> RuntimeError:
         return died(self.process, "start the loop again, from state_dict() if it should go on here")
