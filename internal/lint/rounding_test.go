@@ -131,6 +131,6 @@ func TestNoFusedArithmetic(t *testing.T) {
 		seen[place] = true
 	}
 	if len(seen) == 0 {
-		t.Errorf("the compiler has named no fused product, not even that of mulAdd32: the test is broken: %s", output)
+		t.Errorf("this test is broken: the compiler's output should list the fused product in mulAdd32, and lists none: %s", output)
 	}
 }

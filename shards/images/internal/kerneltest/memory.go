@@ -6,7 +6,7 @@ import (
 	"unsafe"
 )
 
-// A placement says where a slice lies in its area.
+// A placement is the position of a test's slices, relative to the protected pages.
 type placement string
 
 const (

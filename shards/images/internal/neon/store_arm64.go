@@ -27,8 +27,11 @@ func SpreadGray(pix, gray []byte)
 func StoreFloats(dst, pix []byte, channel int, high, low, mean, std float32)
 
 // ComputePlane stores the bits of a float32 for the first channel of a positive multiple of 2*Block
-// pixels. A byte b becomes y*high + y*low, where y is (b/256 + b/256*extra) - mean. The products with
-// extra and high aren't rounded before their sums.
+// pixels. For each byte b, it computes these steps. FMA is a fused multiply-add, which rounds once.
+//
+//	x = b / 256
+//	y = FMA(x, extra, x) - mean
+//	result = FMA(y, high, y*low)
 //
 //go:noescape
 func ComputePlane(dst []int32, pix []byte, extra, mean, high, low float32)
