@@ -180,7 +180,8 @@ func (d Dataset) Pack(p Packing) Dataset {
 
 // Bucket returns groups of rows that have similar lengths in a column, and at most this many tokens
 // after padding. column has the default of Packing.Column. Config.BatchSize counts these groups.
-// A batch has their rows, padded, and the column attention_mask.
+// A batch has their rows, padded, and the column attention_mask. The limit includes the padding of
+// Options.PadMultiple.
 func (d Dataset) Bucket(tokens int, column string) Dataset {
 	return d.BucketBy(Bucketing{Size: float64(tokens), Column: column})
 }
@@ -198,6 +199,7 @@ type Bucketing struct {
 
 // BucketBy is [Dataset.Bucket] for lengths in any unit. A length that is null, NaN, negative or
 // above Size is an error. Batches get an attention_mask only if they have the column input_ids.
+// Options.PadMultiple pads the batches, but doesn't round given lengths, whose unit may not be tokens.
 func (d Dataset) BucketBy(b Bucketing) Dataset {
 	d = d.refusingStreams("bucket", "pack it, or pad its batches")
 	return d.then(view.Bucketed, func(s *view.Set) (*view.Set, error) { return s.Bucket(view.Bucketing(b)) })

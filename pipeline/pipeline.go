@@ -333,6 +333,20 @@ func (p *Pipeline) Cursor(after batch.Step) sampler.Cursor {
 	return c
 }
 
+// From yields the batches that follow a cursor, until the run has had a number of epochs in all. The
+// zero Cursor is the start of a run. Each loop over the result calls [Pipeline.Resume] and then
+// [Pipeline.Epochs]. If the cursor doesn't fit the data, that error is the only item.
+func (p *Pipeline) From(ctx context.Context, c sampler.Cursor, epochs int) iter.Seq2[*batch.Batch, error] {
+	return func(yield func(*batch.Batch, error) bool) {
+		epoch, skip, err := p.Resume(c)
+		if err != nil {
+			yield(nil, err)
+			return
+		}
+		p.Epochs(ctx, epoch, skip, epochs)(yield)
+	}
+}
+
 // Resume returns the arguments of Epochs that continue a run from a cursor. The number of ranks
 // and the global batch may have changed: see sampler.Distributed.Resume. A [Stream] goes on with any
 // global batch. With Config.AllowChanges, the data may have changed too. The zero Cursor is the start

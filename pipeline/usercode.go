@@ -32,7 +32,7 @@ type Data interface {
 // be the same in every epoch; Bucketing.Lengths avoids that. With Options.SkipBad, a row that is bad then counts
 // as empty. A resume notices other numbers of rows or tokens, but not other values.
 //
-// Of Config.Options, Columns, Pad, MaxLength and SkipBad apply to it, and Matrices and Whole are refused.
+// Of Config.Options, Columns, Pad, PadMultiple, MaxLength and SkipBad apply to it, and Matrices and Whole are refused.
 //
 // Ragged rows of bool are lists, as in files. Ragged rows of uint8 are bytes, which are neither cut nor padded,
 // unless Options.Pad names their column: then they are lists too. Bytes count as text, booleans or images if

@@ -48,6 +48,10 @@ type Options struct {
 	// the longest in the batch, and the value fills the others. A column of a fixed shape that it
 	// names is read as lists.
 	Pad map[string]float64
+	// PadMultiple rounds the length of padded rows up to a multiple, for frameworks that compile a model
+	// for each shape. With 64, a batch whose longest row has 70 items gets 128. MaxLength applies first,
+	// so if both are equal, all batches have that length. 0 means no rounding.
+	PadMultiple int
 	// MaxLength truncates longer lists of numbers, also those of Table.OneLength. It leaves other
 	// columns of a fixed shape alone, unless Pad or Lists names them. 0 means no limit.
 	MaxLength int
@@ -224,7 +228,7 @@ func (o Options) namesSpaces() bool {
 // reading returns the options that say how to read shards.
 func (o Options) reading() mapped.Options {
 	return mapped.Options{
-		Selection: schema.Selection{Columns: o.Columns, AsLists: slices.Concat(o.Lists, o.Optional), Optional: o.Optional, Matrices: o.Matrices, Fill: o.Fill, FillText: o.FillText, LooseFill: o.LooseFill, Pad: o.Pad, MaxLength: o.MaxLength, Nulls: o.Nulls, Whole: o.Whole},
+		Selection: schema.Selection{Columns: o.Columns, AsLists: slices.Concat(o.Lists, o.Optional), Optional: o.Optional, Matrices: o.Matrices, Fill: o.Fill, FillText: o.FillText, LooseFill: o.LooseFill, Pad: o.Pad, PadMultiple: o.PadMultiple, MaxLength: o.MaxLength, Nulls: o.Nulls, Whole: o.Whole},
 		Checksums: o.Checksums,
 		Alloc:     o.Alloc,
 		Types:     o.Types,

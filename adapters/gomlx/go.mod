@@ -5,7 +5,7 @@ go 1.26.5
 require (
 	github.com/gomlx/compute v0.1.2
 	github.com/gomlx/gomlx v0.28.2
-	github.com/shardfeed/shardfeed v0.0.0-20261226230411-332288a828d9
+	github.com/shardfeed/shardfeed v0.0.0-20261229123649-0c05745544b6
 )
 
 require (

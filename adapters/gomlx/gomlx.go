@@ -19,7 +19,8 @@ import (
 )
 
 // Dataset is a train.Dataset. GoMLX compiles the model again for each new shape,
-// so set DropLast in pipeline.Config, or in the loader's plan.
+// so set DropLast in pipeline.Config, or in the loader's plan. For padded rows, also set Options.PadMultiple:
+// by default, GoMLX fails after 32 shapes.
 type Dataset struct {
 	// Context ends the iteration. nil means context.Background.
 	Context context.Context
@@ -206,7 +207,7 @@ func copyColumn(b *batch.Batch, name string, addAxis bool) (*tensors.Tensor, err
 	}
 	c := b.Column(name)
 	if c.Offsets != nil {
-		return nil, fmt.Errorf("gomlx: rows of column %s have different lengths: pad them with Options.Pad of the pipeline's Config", name)
+		return nil, fmt.Errorf("gomlx: rows of column %s have different lengths: pad them with Options.Pad and Options.PadMultiple of the pipeline's Config", name)
 	}
 	dimensions := append([]int{c.Rows}, c.Shape...)
 	if addAxis {

@@ -47,11 +47,7 @@ func rank(ctx context.Context, j job) error {
 		return err
 	}
 	defer data.Close()
-	epoch, skip, err := data.Resume(j.From)
-	if err != nil {
-		return err
-	}
-	for b, err := range data.Epochs(ctx, epoch, skip, 2) {
+	for b, err := range data.From(ctx, j.From, 2) {
 		if err == nil {
 			err = json.NewEncoder(os.Stdout).Encode(step{batch.View[int64](b.Column("input_ids")), data.Cursor(b.Step)})
 		}

@@ -161,16 +161,12 @@ func rank(ctx context.Context, dir, kill string) error {
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	epoch, skip, err := data.Resume(at)
-	if err != nil {
-		return err
-	}
 	log, err := os.OpenFile(filepath.Join(dir, fmt.Sprintf("rank-%d-of-%d.txt", world.Rank, world.Size)), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o666)
 	if err != nil {
 		return err
 	}
 	defer log.Close()
-	for b, err := range data.Epochs(ctx, epoch, skip, epochs) {
+	for b, err := range data.From(ctx, at, epochs) {
 		if err != nil {
 			return err
 		}

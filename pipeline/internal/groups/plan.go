@@ -38,7 +38,7 @@ type Config struct {
 	GivenSize float64
 	Given     func(ctx context.Context) ([]float64, error)
 
-	Options shards.Options // for Cache, CacheSize and Progress
+	Options shards.Options // for Cache, CacheSize, Progress and PadMultiple
 }
 
 // Piece is a run of tokens from a document. It starts at Offset, and ends with the document or when its
@@ -229,7 +229,11 @@ func (c Config) group(ctx context.Context, w *window) (g grouping, tokens int, e
 	if err != nil {
 		return g, 0, err
 	}
-	if g, err = c.Strategy.group(lengths, c.Size, w.first); err != nil {
+	padded, err := c.paddedLengths(lengths, w.first)
+	if err != nil {
+		return g, 0, err
+	}
+	if g, err = c.Strategy.group(padded, c.Size, w.first); err != nil {
 		return g, 0, fmt.Errorf("pipeline: %s: %w", c.Name, err)
 	}
 	g.tooLong = tooLong

@@ -5,6 +5,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/bestfit"
 	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/padding"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -96,6 +97,22 @@ func bestFit(lengths []int, size int) grouping {
 		g.ends[row]++
 	}
 	return g
+}
+
+// paddedLengths returns the lengths that count against the size of a bucket: see
+// shards.Options.PadMultiple. first is the number of the first document, for errors.
+func (c Config) paddedLengths(lengths []int, first int) ([]int, error) {
+	if c.Strategy != Buckets || c.Options.PadMultiple <= 1 {
+		return lengths, nil
+	}
+	padded := make([]int, len(lengths))
+	for i, n := range lengths {
+		padded[i] = padding.Length(n, c.Options.PadMultiple)
+		if padded[i] > c.Size {
+			return nil, fault.Optionf("pipeline: %s: row %d has %d tokens, or %d with Options.PadMultiple, and a bucket has room for %d: allow more tokens, or cut rows with Options.MaxLength", c.Name, first+i, n, padded[i], c.Size)
+		}
+	}
+	return padded, nil
 }
 
 func buckets(lengths []int, size int) (g grouping) {

@@ -61,11 +61,17 @@ func (s *Set) bucketByTokens(b Bucketing) (*Set, error) {
 	}
 	tokens := int(b.Size)
 	fixed := s.fixedFor("bucket")
-	buckets, err := fixed.planned(fixed.groupConfig(groups.Buckets, tokens))
+	cfg := fixed.groupConfig(groups.Buckets, tokens)
+	rounding := "" // it changes the buckets, so the cache and saved positions must know it
+	if multiple := cfg.Options.PadMultiple; multiple > 1 {
+		rounding = fmt.Sprintf(" in multiples of %d", multiple)
+	}
+	cfg.Version += rounding
+	buckets, err := fixed.planned(cfg)
 	if err != nil {
 		return nil, err
 	}
-	buckets.traits = buckets.withFact("%d buckets of %d tokens (%08x)", buckets.n, tokens, buckets.plan.Checksum())
+	buckets.traits = buckets.withFact("%d buckets of %d tokens%s (%08x)", buckets.n, tokens, rounding, buckets.plan.Checksum())
 	return buckets, nil
 }
 

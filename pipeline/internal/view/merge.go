@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/padding"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -32,13 +33,15 @@ func (r *Reader) describeRows() error {
 		}
 	}
 	if r.set.buckets && !r.whole {
-		r.describeBuckets(pad)
+		if err := r.describeBuckets(pad); err != nil {
+			return err
+		}
 	}
 	return r.setPads(pad, isRagged)
 }
 
 // describeBuckets gives the batches what a model of transformers takes, and adds to pad.
-func (r *Reader) describeBuckets(pad map[string]float64) {
+func (r *Reader) describeBuckets(pad map[string]float64) error {
 	masked := r.Tokens
 	if i := columnIndex(r.Columns, inputIDs); masked == givenLengths && i >= 0 && isList(r.Columns[i]) {
 		masked = inputIDs
@@ -60,6 +63,7 @@ func (r *Reader) describeBuckets(pad map[string]float64) {
 			}
 		}
 	}
+	return r.checkMasked(masked)
 }
 
 // merge copies the rows of several tables into one batch, and pads them.
@@ -91,7 +95,7 @@ func (r *Reader) merge(step batch.Step, g *gather) (*batch.Batch, error) {
 		if r.pads[i] == nil {
 			items = append(items, sum)
 		} else {
-			fields[i].Shape = append([]int{longest}, c.Shape[1:]...)
+			fields[i].Shape = append([]int{padding.Length(longest, r.padMultiple())}, c.Shape[1:]...)
 		}
 	}
 	b, err := newBatch(step, fields, items, r.alloc)

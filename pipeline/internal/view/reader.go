@@ -60,6 +60,9 @@ func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
 		r.rows, _ = join(children) // it can't fail: all children have plain rows
 		r.Tokens = head.tokens
 	}
+	if err := r.checkPadMultiple(); err != nil {
+		return r, err
+	}
 	if s.streams {
 		return r, nil
 	}

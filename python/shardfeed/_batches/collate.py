@@ -83,6 +83,7 @@ class Columns:
     max_length: int | None
     types: Mapping[str, str]  # of the stored columns that no transform touches
     tensors: bool
+    pad_multiple: int | None = None
 
     def __call__(self, rows: Sequence[Any], stack: Stack) -> Batch:
         for row in rows:
@@ -128,11 +129,14 @@ class Columns:
         if value is None:
             offsets = numpy.cumsum([0, *lengths], dtype="int32")
             return {name: self._convert(items), name + "_offsets": self._convert(offsets)}
+        width = lengths.max()
+        if self.pad_multiple:  # as Go's padding.Length
+            width = (max(1, width) + self.pad_multiple - 1) // self.pad_multiple * self.pad_multiple
         with numpy.errstate(invalid="ignore"):
             if items.size and items.dtype.kind in "biu" and numpy.array(value).astype(items.dtype).item() != value:
                 raise ValueError(f"pad: column {name!r} can't have the value {value}: its type is {items.dtype}")
-            padded = numpy.full((len(rows), lengths.max(), *items.shape[1:]), numpy.array(value).astype(items.dtype))
-        padded[numpy.arange(lengths.max()) < lengths[:, None]] = items
+            padded = numpy.full((len(rows), width, *items.shape[1:]), numpy.array(value).astype(items.dtype))
+        padded[numpy.arange(width) < lengths[:, None]] = items
         return {name: self._convert(padded)}
 
     def _convert(self, array: Any) -> object:

@@ -546,7 +546,7 @@ def _only(files: Files, name: str, stored: list[ColumnInfo]) -> Files:
     fill = files.options.get("fill")
     if isinstance(fill, Mapping):  # a Series may name any columns
         fill = {column: value for column, value in fill_of(fill).items() if column == "*" or _within(column, name)}
-    files = files.changed(columns=[name], matrices=None, pad=None, fill=fill)
+    files = files.changed(columns=[name], matrices=None, pad=None, pad_multiple=None, fill=fill)
     if not any(_is_list(column) or column["kind"] in ("value", "json") for column in stored):
         files = files.changed(max_length=None)
     if not any(column["kind"] in ("image", "value") for column in stored):

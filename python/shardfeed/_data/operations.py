@@ -99,7 +99,7 @@ def _common(parts: Sequence[Files]) -> dict[str, Any]:
             common[name] = max(value or 0 for value in values)
         elif name == "pad":  # Go refuses two values for a column
             common[name] = {column: x for value in values for column, x in (value or {}).items()}
-        elif name.startswith("image"):
+        elif name.startswith("image") or name == "pad_multiple":
             raise ValueError(f"source {other} has {name}={values[other]!r}, and source 0 has {values[0]!r}: give that option to the Loader")
     return common
 

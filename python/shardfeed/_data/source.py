@@ -69,11 +69,16 @@ class Source:
         options = self.files.options if self.files else options
         self.skip_bad = int(options.get("skip_bad", 0))
         self.has_code = self.files is None or transform is not None or self.collator is not None or self.makes_rows
+        multiple = options.get("pad_multiple")
         if self.files and self.files.groups:
-            self.join = collate.Columns(options.get("pad", {}) if self.files.groups == "bucket" else {}, None, {}, tensors)
+            self.join = collate.Columns(options.get("pad", {}) if self.files.groups == "bucket" else {}, None, {}, tensors, multiple)
+        elif multiple and self.collator is not None:
+            raise ValueError("pad_multiple has no effect, since the collator makes the batch: pad there, or leave out the collator")
+        elif multiple and all(value is None for value in options.get("pad", {}).values()):
+            raise ValueError("pad_multiple has no effect, since no column is padded: give one a value in pad")
         elif self.has_code and self.collator is None and (self.files or "pad" in options):
-            self.join = collate.Columns(options.get("pad", {}), options.get("max_length"), {}, tensors)
-            self.files = self.files and self.files.changed(pad=None, max_length=None)  # they apply after the transform
+            self.join = collate.Columns(options.get("pad", {}), options.get("max_length"), {}, tensors, multiple)
+            self.files = self.files and self.files.changed(pad=None, pad_multiple=None, max_length=None)  # they apply after the transform
 
     @property
     def asks_feed(self) -> bool:
@@ -96,7 +101,7 @@ class Source:
         return self.files is not None and self.files.groups != "pack" and bool(self.transforms)
 
     def _of_dataset(self, data: object, options: dict[str, object], collate_fn: Collator | None) -> None:
-        for name in options.keys() - ({"skip_bad", "pad", "max_length"} if "pad" in options else {"skip_bad"}):
+        for name in options.keys() - {"skip_bad", "pad_multiple"} - ({"pad", "max_length"} if "pad" in options else set()):
             raise ValueError(f"{name} is for files, and the data is a {type(data).__name__}: do that in its __getitem__, or in a transform")
         self.data, self._collate_fn, self.collator = data, collate_fn, self._collator(collate_fn)
 

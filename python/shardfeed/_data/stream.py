@@ -92,7 +92,7 @@ class Stream:
 
     def _open(self, files: Files) -> None:
         """Let Go list the files and check the options. No transform runs."""
-        stored = files.changed(pad=None, max_length=None) if transforms_of(files) else files  # they apply after the transform
+        stored = files.changed(pad=None, pad_multiple=None, max_length=None) if transforms_of(files) else files  # they apply after the transform
         request = {**stored.request(), "AsRows": True, "OnlyListing": True, "BatchSize": 1}
         with closing(Table(request, files.folder, files.warned, files.timeout)) as feed:
             files.remember(iter(feed.table["snapshots"]))

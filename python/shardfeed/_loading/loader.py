@@ -82,6 +82,8 @@ class Loader:
             them with 0, up to the longest in the batch. {"input_ids": None} gives the
             values of all rows end to end, and "input_ids_offsets" with the start of
             each row, then the end. Text and bytes always come as lists.
+        pad_multiple: Round the length of padded rows up to a multiple of this. JAX
+            compiles for each shape, and then sees only a few.
         max_length: The most values to take from the start of such a row.
         image_size: The height and width of images, or one number for both. Images are
             center-cropped and resized. Without it, images keep their size, and

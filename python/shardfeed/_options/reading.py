@@ -69,6 +69,7 @@ OPTIONS: dict[str, Callable[[Any], dict[str, Any]]] = {
     "matrices": lambda v: {"Matrices": {name: list(of or ()) for name, of in v.items()}},
     "fill": _fill,
     "pad": lambda v: {"Pad": {name: None if x is None else number("pad", name, x) for name, x in by_column("pad", v).items()}},
+    "pad_multiple": lambda v: {"PadMultiple": integer("pad_multiple", v, 1, 2**24)},
     "max_length": lambda v: {"MaxLength": integer("max_length", v, 1)},
     "images": image_options.config,
     "image_size": lambda v: {"Images": dict(zip(("Height", "Width"), height_and_width(v)))},

@@ -25,7 +25,7 @@ def joined(data: object, transform: object, batched: bool, names: Sequence[str] 
         raise ValueError("batched=True says that write's transform is a function that takes a list of rows: give one, or leave out batched")
     transforms = []
     if isinstance(data, Stream) and isinstance(data._files, Streamed) and data._files.function is not None:
-        for name in data._files.options.keys() & {"pad", "max_length"}:
+        for name in data._files.options.keys() & {"pad", "pad_multiple", "max_length"}:
             raise ValueError(f"{name} applies to a Loader's batches after the Stream's transform, and write stores rows: give it to the Loader")
         transforms.append(WriteTransform(data._files.function, data._files.batched))
     if callable(transform):

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/mmap"
+	"github.com/shardfeed/shardfeed/internal/padding"
 	"github.com/shardfeed/shardfeed/shards/internal/cpucache"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
@@ -260,7 +261,7 @@ func (r *reader) layout(samples []int) (batch.Layout, error) {
 		}
 		if r.lists[i].Pad != nil {
 			fields = slices.Clone(fields) // r.fields stays as it is
-			fields[i].Shape = append([]int{longest}, f.Shape[1:]...)
+			fields[i].Shape = append([]int{padding.Length(longest, r.lists[i].Multiple)}, f.Shape[1:]...)
 		} else {
 			items = append(items, int(total))
 		}

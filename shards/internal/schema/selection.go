@@ -8,22 +8,24 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/fault"
 	"github.com/shardfeed/shardfeed/internal/lazy"
+	"github.com/shardfeed/shardfeed/internal/padding"
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
 // Selection says which columns batches have, and how their rows are filled, padded and
 // truncated. shards.Options describes the fields.
 type Selection struct {
-	Columns   []string
-	AsLists   []string
-	Optional  []string
-	Matrices  map[string][]string
-	Fill, Pad map[string]float64
-	FillText  map[string]string
-	LooseFill bool
-	MaxLength int
-	Nulls     bool
-	Whole     bool
+	Columns     []string
+	AsLists     []string
+	Optional    []string
+	Matrices    map[string][]string
+	Fill, Pad   map[string]float64
+	FillText    map[string]string
+	LooseFill   bool
+	MaxLength   int
+	PadMultiple int
+	Nulls       bool
+	Whole       bool
 
 	partial bool // whether batches have other columns too: see Split
 }
@@ -108,9 +110,10 @@ func Matrix(name string, columns []batch.Field, members []int) (batch.Field, err
 
 // List says how lists become rows of a batch.
 type List struct {
-	Most    int    // longer ones are truncated
-	Pad     []byte // an item that fills the shorter rows of a batch, or nil
-	Warning string // if Pad is rounded
+	Most     int    // longer ones are truncated
+	Pad      []byte // an item that fills the shorter rows of a batch, or nil
+	Multiple int    // of the length of padded rows, or 0
+	Warning  string // if Pad is rounded
 }
 
 // Lists returns how the rows of each column are truncated and padded.
@@ -137,7 +140,8 @@ func (o Selection) Lists(columns []Column) ([]List, error) {
 		if lists[i].Pad = value.Of(columns[i].Type, o.Pad[name]); lists[i].Pad == nil {
 			return nil, fault.Optionf("shards: Options.Pad: column %q can't have the value %v: its type is %v", name, o.Pad[name], columns[i].Type)
 		}
+		lists[i].Multiple = o.PadMultiple
 		lists[i].Warning = rounded("Pad", columns[i], o.Pad[name])
 	}
-	return lists, nil
+	return lists, padding.Check(o.PadMultiple)
 }

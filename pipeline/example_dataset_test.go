@@ -1,0 +1,154 @@
+package pipeline_test
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"os"
+	"path/filepath"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Open reads a file, a folder, a pattern or a URL. Here it is a CSV file.
+func ExampleOpen() {
+	dir, err := os.MkdirTemp("", "trees")
+	exitOn(err)
+	defer os.RemoveAll(dir)
+	path := filepath.Join(dir, "trees.csv")
+	exitOn(os.WriteFile(path, []byte("name,height\nash,21.5\nelm,30\nyew,12\n"), 0o666))
+
+	ctx := context.Background()
+	data, err := pipeline.Open(ctx, path, pipeline.Config{BatchSize: 2, Order: "sequential"}) // the default order shuffles
+	exitOn(err)
+	defer data.Close()
+	for b, err := range data.Epoch(ctx, 0, 0) {
+		exitOn(err)
+		fmt.Println(batch.View[float64](b.Column("height")))
+	}
+	// Output:
+	// [21.5 30]
+	// [12]
+}
+
+// The same loop starts a run and continues it.
+func ExamplePipeline_From() {
+	data, err := pipeline.New(words{"ash", "elm", "oak", "yew"}, pipeline.Config{BatchSize: 2})
+	exitOn(err)
+	defer data.Close()
+	var cursor sampler.Cursor // from the checkpoint, or zero
+	for b, err := range data.From(context.Background(), cursor, 2) {
+		exitOn(err)
+		fmt.Println("epoch", b.Epoch, "step", b.Index)
+		cursor = data.Cursor(b.Step) // save it as JSON, with the model
+	}
+	// Output:
+	// epoch 0 step 0
+	// epoch 0 step 1
+	// epoch 1 step 0
+	// epoch 1 step 1
+}
+
+// sentences is a program's own data, with the tokens of a sentence in each row.
+type sentences [][]int64
+
+func (s sentences) Len() int { return len(s) }
+
+func (s sentences) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
+	var rows [][]int64
+	for _, sample := range step.Samples {
+		rows = append(rows, s[sample])
+	}
+	return batch.From(step, batch.Ragged("tokens", rows))
+}
+
+// Any type with the methods of Data gets the operations of a Dataset. Here, sentences are packed.
+func ExampleOwn() {
+	ctx := context.Background()
+	text := pipeline.Own("text", sentences{{1, 2, 3}, {4, 5}, {6}, {7, 8}})
+	data, err := text.Pack(pipeline.Packing{Length: 4}).Open(ctx, pipeline.Config{Order: "sequential"})
+	exitOn(err)
+	defer data.Close()
+	for b, err := range data.Epoch(ctx, 0, 0) {
+		exitOn(err)
+		fmt.Println(batch.View[int64](b.Column("input_ids")))
+	}
+	// Unordered output:
+	// [1 2 3 6]
+	// [4 5 7 8]
+}
+
+// A fifth of the rows is held out. The same seed always gives the same parts.
+func ExampleDataset_Split() {
+	test, train := pipeline.Own("trees", words{"ash", "elm", "fir", "oak", "yew"}).Split(0.2, 42, nil)
+	for _, part := range []pipeline.Dataset{train, test} {
+		data, err := part.Open(context.Background(), pipeline.Config{})
+		exitOn(err)
+		fmt.Println(data.Len())
+		data.Close()
+	}
+	// Output:
+	// 4
+	// 1
+}
+
+// An epoch has 8 rows, and three quarters of them are trees.
+func ExampleMix() {
+	ctx := context.Background()
+	trees := pipeline.Own("trees", words{"ash", "elm", "oak"})
+	birds := pipeline.Own("birds", words{"jay", "owl", "hen"})
+	data, err := pipeline.Mix([]pipeline.Dataset{trees, birds}, []float64{3, 1}, 8).Open(ctx, pipeline.Config{BatchSize: 4})
+	exitOn(err)
+	defer data.Close()
+	var rows [2]int
+	for b, err := range data.Epoch(ctx, 0, 0) {
+		exitOn(err)
+		for _, source := range b.Sources {
+			rows[source]++
+		}
+	}
+	fmt.Println(rows)
+	// Output: [6 2]
+}
+
+// A batch has rows of similar length, and at most 8 tokens with its padding.
+func ExampleDataset_Bucket() {
+	ctx := context.Background()
+	text := pipeline.Own("text", sentences{{1}, {2, 2, 2, 2}, {3, 3}, {4, 4, 4}, {5, 5}})
+	data, err := text.Bucket(8, "tokens").Open(ctx, pipeline.Config{})
+	exitOn(err)
+	defer data.Close()
+	for b, err := range data.Epoch(ctx, 0, 0) {
+		exitOn(err)
+		fmt.Println(b.Rows(), "rows:", batch.View[int64](b.Column("tokens")), batch.View[int64](b.Column("attention_mask")))
+	}
+	// Unordered output:
+	// 2 rows: [2 2 2 2 4 4 4 0] [1 1 1 1 1 1 1 0]
+	// 3 rows: [5 5 3 3 1 0] [1 1 1 1 1 0]
+}
+
+// GoMLX and JAX compile a model for each shape. With PadMultiple, batches have only a few.
+func ExampleConfig_padMultiple() {
+	ctx := context.Background()
+	text := pipeline.Own("text", sentences{{1}, {2, 2, 2}, {3, 3, 3, 3, 3}})
+	padding := shards.Options{Pad: map[string]float64{"tokens": 0}, PadMultiple: 4}
+	data, err := text.Open(ctx, pipeline.Config{BatchSize: 2, Order: "sequential", Options: padding})
+	exitOn(err)
+	defer data.Close()
+	for b, err := range data.Epoch(ctx, 0, 0) {
+		exitOn(err)
+		fmt.Println(b.Column("tokens").Shape, batch.View[int64](b.Column("tokens")))
+	}
+	// Output:
+	// [4] [1 0 0 0 2 2 2 0]
+	// [8] [3 3 3 3 3 0 0 0]
+}
+
+func exitOn(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}

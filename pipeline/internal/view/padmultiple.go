@@ -1,0 +1,37 @@
+package view
+
+import (
+	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/padding"
+)
+
+// padMultiple returns Options.PadMultiple, which is the same for all tables.
+func (r *Reader) padMultiple() int { return r.tables[0].opts.PadMultiple }
+
+// checkPadMultiple fails unless the batches can follow Options.PadMultiple.
+func (r *Reader) checkPadMultiple() error {
+	multiple := r.padMultiple()
+	pads := r.set.buckets || r.set.packing != nil || r.whole // the caller pads whole rows
+	for _, t := range r.tables {
+		if t.opts.PadMultiple != multiple {
+			return fault.Optionf("pipeline: Options.PadMultiple is %d for source %d (%s), and %d for source 0: use the same", t.opts.PadMultiple, t.number, t.name, multiple)
+		}
+		pads = pads || len(t.opts.Pad) > 0
+	}
+	if multiple > 0 && !pads {
+		return fault.Optionf("pipeline: Options.PadMultiple has no effect, since no column is padded: give one a value in Options.Pad")
+	}
+	if p := r.set.packing; p != nil && padding.Length(p.Length, multiple) != p.Length {
+		return fault.Optionf("pipeline: Options.PadMultiple is %d, and packed rows always have %d tokens: leave it out, or pack to a multiple", multiple, p.Length)
+	}
+	return padding.Check(multiple)
+}
+
+// checkMasked fails if Options.PadMultiple would make the added attention mask longer than its tokens.
+func (r *Reader) checkMasked(tokens string) error {
+	i := columnIndex(r.Columns, tokens)
+	if r.padMultiple() > 0 && i >= 0 && !r.Columns[i].Ragged() {
+		return fault.Optionf("pipeline: Options.PadMultiple is set, and column %q has a fixed shape: name it in Options.Pad, with the other columns that have a value for each token", tokens)
+	}
+	return nil
+}

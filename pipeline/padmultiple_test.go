@@ -1,0 +1,117 @@
+package pipeline_test
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// staircase returns sentences of 0 to n-1 tokens. Each token is the length of its sentence.
+func staircase(n int) (rows sentences) {
+	for length := range n {
+		rows = append(rows, slices.Repeat([]int64{int64(length)}, length))
+	}
+	return rows
+}
+
+func TestPadMultiple(t *testing.T) {
+	rows := staircase(30)
+	dir := write(t, batch.Ragged("tokens", rows))
+	files, own := pipeline.Files(dir, shards.Options{}), pipeline.Own("own", rows)
+	same := func(_ context.Context, rows pipeline.Rows) ([]batch.Column, error) {
+		return []batch.Column{rows.Column("tokens")}, nil
+	}
+	for name, c := range map[string]struct {
+		data                   pipeline.Dataset
+		batchSize, rows, limit int
+	}{
+		"files":         {files, 3, 30, 0},
+		"single rows":   {files, 1, 30, 0},
+		"own":           {own, 1, 30, 0},
+		"concat":        {pipeline.Concat(files, own), 3, 60, 0},
+		"mix":           {pipeline.Mix([]pipeline.Dataset{files, own}, []float64{1, 2}, 45), 3, 45, 0},
+		"stream":        {pipeline.Stream(dir, pipeline.Streaming{Length: 30}), 3, 30, 0},
+		"transform":     {pipeline.Stream(dir, pipeline.Streaming{Length: 30, Transform: same}), 3, 30, 0},
+		"buckets":       {files.Bucket(60, ""), 1, 30, 60},
+		"own's buckets": {own.Bucket(60, ""), 1, 30, 60},
+	} {
+		t.Run(name, func(t *testing.T) {
+			opts := shards.Options{Pad: map[string]float64{"tokens": -1}, Cache: t.TempDir()}
+			cfg := pipeline.Config{BatchSize: c.batchSize, Options: opts}
+			unrounded := openSet(t, c.data, cfg).Cursor(batch.Step{}) // also leaves its buckets in the cache
+			cfg.PadMultiple = 8
+			p := openSet(t, c.data, cfg)
+			seen := 0
+			for b, err := range p.Epoch(t.Context(), 0, 0) {
+				if err != nil {
+					t.Fatal(err)
+				}
+				seen += b.Rows()
+				checkPaddedTo8(t, b, c.limit)
+			}
+			if seen != c.rows {
+				t.Errorf("got %d rows, want %d", seen, c.rows)
+			}
+			if _, _, err := p.Resume(unrounded); (err != nil) != (c.limit > 0) {
+				t.Errorf("only buckets must refuse a cursor without the option, got %v", err)
+			}
+		})
+	}
+}
+
+// checkPaddedTo8 checks a batch of a staircase. limit is the size of a bucket, or 0.
+func checkPaddedTo8(t *testing.T, b *batch.Batch, limit int) {
+	t.Helper()
+	tokens := batch.View[int64](b.Column("tokens"))
+	width := 8
+	for width < int(slices.Max(tokens)) {
+		width += 8
+	}
+	if len(tokens) != width*len(b.Samples) || limit > 0 && len(tokens) > limit {
+		t.Fatalf("%d rows have %d tokens, want a length of %d within the limit %d", len(b.Samples), len(tokens), width, limit)
+	}
+	var want, mask []int64
+	for row := range slices.Chunk(tokens, width) {
+		n := max(0, int(row[0]))
+		want = slices.Concat(want, slices.Repeat(row[:1], n), slices.Repeat([]int64{-1}, width-n))
+		mask = slices.Concat(mask, slices.Repeat([]int64{1}, n), make([]int64, width-n))
+	}
+	if !slices.Equal(tokens, want) {
+		t.Errorf("got %v, want %v", tokens, want)
+	}
+	if limit > 0 && !slices.Equal(batch.View[int64](b.Column("attention_mask")), mask) {
+		t.Errorf("the mask isn't %v", mask)
+	}
+}
+
+// tokenPairs has rows of a fixed shape.
+type tokenPairs struct{}
+
+func (tokenPairs) Len() int { return 4 }
+
+func (tokenPairs) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
+	return batch.From(step, batch.Values("tokens", make([]int64, 2*len(step.Samples)), 2))
+}
+
+func TestPadMultipleErrors(t *testing.T) {
+	dir := write(t, batch.Ragged("tokens", staircase(30)))
+	files := func(multiple int) pipeline.Dataset { return pipeline.Files(dir, shards.Options{PadMultiple: multiple}) }
+	for want, data := range map[string]pipeline.Dataset{
+		"is -1":                       files(-1),
+		"no column is padded":         files(8),
+		"is 4 for source 1":           pipeline.Concat(files(8), files(4)),
+		"row 25 has 25 tokens, or 32": files(8).Bucket(30, ""),
+		"always have 30 tokens":       files(8).Pack(pipeline.Packing{Length: 30}),
+		"has a fixed shape":           pipeline.Own("pairs", tokenPairs{}).Bucket(30, ""),
+	} {
+		_, err := data.Open(t.Context(), pipeline.Config{Options: shards.Options{PadMultiple: 8, Cache: t.TempDir()}})
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want an error with %q", err, want)
+		}
+	}
+}
