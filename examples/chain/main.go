@@ -1,18 +1,16 @@
 // Chain trains a net on all ranks of a launcher, or alone: on CPUs, or with -gpu on
-// CUDA streams and NCCL. Each start resumes after the last step, even within an epoch, and
-// trains to the end of the next epoch. The comments give PyTorch's names.
+// CUDA streams and NCCL. Each start resumes after the last step, even within an epoch or on
+// other ranks, until the run has had 4 epochs. The comments give PyTorch's names.
 package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
 	"io/fs"
 	"log"
 	"math"
-	"strconv"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/loader"
@@ -24,6 +22,11 @@ import (
 	"github.com/shardfeed/shardfeed/trainer/nn"
 	"github.com/shardfeed/shardfeed/trainer/optim"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
+)
+
+const (
+	epochs = 4
+	folder = "chain-run" // for the checkpoints
 )
 
 func main() {
@@ -40,54 +43,44 @@ func main() {
 	pool := pinned.NewPool(process.Device, pinned.PoolConfig{}) // pin_memory=True
 	defer pool.Close()
 
-	feed := func(order sampler.Order, read loader.Fetch[*batch.Batch]) *pinned.Feeder {
-		share := sampler.Distributed{Order: order, Rank: rank, World: process.Group.Size()}         // DistributedSampler
-		plan := batch.Plan{Samples: share.Epoch, Len: share.Len(), Padded: share.Padded(), Size: 8} // BatchSampler
-		batches := loader.New(plan, read, loader.Config{Workers: 2})                                // DataLoader
-		return pinned.NewFeeder(batches.Epochs, process.Device, pinned.FeederConfig{})              // .to(device) on a CUDA stream
-	}
-	whole := sampler.Distributed{Order: sampler.Torch(60), Global: 8 * process.Group.Size()} // the steps of all ranks
-	train := feed(whole.Order, points(0, pool))
+	// DistributedSampler and BatchSampler. A step has the same 24 samples on any number of ranks.
+	share := sampler.Distributed{Order: sampler.Torch(60), Rank: rank, World: world.Size, Global: 24}
+	batches := loader.New(share.Batches(), points(0, pool), loader.Config{})         // DataLoader
+	train := pinned.NewFeeder(batches.Epochs, process.Device, pinned.FeederConfig{}) // .to(device) on a CUDA stream
 	defer train.Close()
-	test := feed(sampler.Sequential(25), points(60, pool))
-	defer test.Close()
 
 	model := process.Classifier(nn.MLP(2, 16, 3))
 	sgd := &optim.SGD{LR: optim.Constant(0.1), Momentum: 0.9}
 	ddp, err := trainer.New(ctx, process.Group, model, sgd, trainer.Config{}) // DistributedDataParallel
 	check(err)
 	var cursor sampler.Cursor // the start, unless there is a checkpoint
-	var state json.RawMessage
-	saved, err := checkpoint.Load("chain-checkpoints", checkpoint.Latest, &state)
+	saved, err := checkpoint.Load(folder, checkpoint.Latest, &cursor)
 	if !errors.Is(err, fs.ErrNotExist) {
 		check(err)
-		if epochs, err := strconv.Atoi(string(state)); err == nil { // as v0.3.0 saves it
-			cursor = whole.Cursor(epochs, 0)
-		} else {
-			check(json.Unmarshal(state, &cursor))
-		}
 		check(ddp.Restore(ctx, saved.Step, saved.Tensors)) // load_state_dict
 	}
-	start, err := whole.Resume(cursor)
+	at, err := share.Resume(cursor)
 	check(err)
 
-	for epoch, skip := start.Epoch, start.Step; epoch < start.Epoch+2; epoch, skip = epoch+1, 0 {
-		for b, err := range train.Epoch(ctx, epoch, skip) { // set_epoch: a new shuffle
+	for b, err := range train.Epochs(ctx, at.Epoch, at.Step, epochs) { // set_epoch: each has a new shuffle
+		check(err)
+		loss, err := ddp.Step(ctx, b) // backward, all-reduce, optimizer.step
+		check(err)
+		fmt.Printf("rank %d, epoch %d, step %d: loss %.6f, samples %v\n", rank, b.Epoch, b.Index, loss, b.Samples)
+		if rank == 0 {
+			tensors, err := ddp.Save() // state_dict
 			check(err)
-			loss, err := ddp.Step(ctx, b) // backward, all-reduce, optimizer.step
-			check(err)
-			fmt.Printf("rank %d, epoch %d, step %d: loss %.6f, samples %v\n", rank, epoch, b.Index, loss, b.Samples)
-			if rank == 0 {
-				tensors, err := ddp.Save() // state_dict
-				check(err)
-				check(checkpoint.Save("chain-checkpoints", checkpoint.Checkpoint{Step: ddp.Steps(), Tensors: tensors, State: whole.CursorAfter(b.Step)}, 1))
-			}
-			if ddp.Steps() == *stop {
-				return
-			}
+			check(checkpoint.Save(folder, checkpoint.Checkpoint{Step: ddp.Steps(), Tensors: tensors, State: share.CursorAfter(b.Step)}, 1))
+		}
+		if ddp.Steps() == *stop {
+			return
 		}
 	}
 
+	share.Order = sampler.Sequential(25)
+	batches = loader.New(share.Batches(), points(60, pool), loader.Config{})
+	test := pinned.NewFeeder(batches.Epochs, process.Device, pinned.FeederConfig{})
+	defer test.Close()
 	var score nn.Score
 	for b, err := range test.Epoch(ctx, 0, 0) {
 		check(err)

@@ -16,7 +16,6 @@ import (
 	"github.com/shardfeed/shardfeed/internal/cudasim"
 	"github.com/shardfeed/shardfeed/pinned/cuda"
 	"github.com/shardfeed/shardfeed/trainer/backend"
-	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
 
@@ -66,7 +65,7 @@ func TestEqualsPyTorch(t *testing.T) {
 			}
 			want := byRank(text)
 			t.Chdir(t.TempDir())
-			first := mustRun(t, ranks)
+			first := mustRun(t, ranks, "-stop", "6")
 			got := byRank(first + mustRun(t, ranks))
 			if len(got) != len(want) {
 				t.Fatalf("the program printed %d lines, want %d:\n%s", len(got), len(want), strings.Join(got, ""))
@@ -82,11 +81,20 @@ func TestEqualsPyTorch(t *testing.T) {
 	}
 }
 
+// A run that changes its ranks within epochs ends with the model of PyTorch's unbroken run.
 func TestResumesOnOtherRanks(t *testing.T) {
+	golden, err := os.ReadFile("testdata/ranks-1.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
 	t.Chdir(t.TempDir())
-	mustRun(t, 1)
-	if got := byRank(mustRun(t, 2))[0]; !strings.HasPrefix(got, "rank 0, epoch 2, step 0:") {
-		t.Errorf("the second start began with %s", got)
+	got := byRank(mustRun(t, 1, "-stop", "4") + mustRun(t, 3, "-stop", "8") + mustRun(t, 2))
+	for i, want := range byRank(string(golden)) {
+		_, gotLoss := cutLoss(t, got[i])
+		_, wantLoss := cutLoss(t, want)
+		if math.Abs(gotLoss-wantLoss) > 3e-6 {
+			t.Errorf("\n got %swant the loss of %s", got[i], want)
+		}
 	}
 }
 
@@ -95,34 +103,11 @@ func TestResumesWithinAnEpoch(t *testing.T) {
 	t.Chdir(t.TempDir())
 	want := byRank(mustRun(t, 2))
 	t.Chdir(t.TempDir())
-	first := mustRun(t, 2, "-stop", "3")
-	if n := len(byRank(first)); n != 2*3 {
-		t.Fatalf("the first start printed %d lines, want 3 for each rank:\n%s", n, first)
+	first := mustRun(t, 2, "-stop", "4")
+	if n := len(byRank(first)); n != 2*4 {
+		t.Fatalf("the first start printed %d lines, want 4 for each rank:\n%s", n, first)
 	}
 	if got := byRank(first + mustRun(t, 2)); !slices.Equal(got, want) {
-		t.Errorf("got\n%s\nwant\n%s", got, want)
-	}
-}
-
-// The state of a checkpoint of v0.3.0 is the number of finished epochs.
-func TestResumesFromANumberOfEpochs(t *testing.T) {
-	t.Chdir(t.TempDir())
-	mustRun(t, 1)
-	saved, err := checkpoint.Load("chain-checkpoints", checkpoint.Latest, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	want := mustRun(t, 1)
-	t.Chdir(t.TempDir())
-	saved.State = 2
-	old := t.TempDir() // this process keeps its lock, so the program gets a copy
-	if err := checkpoint.Save(old, saved, 1); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.CopyFS("chain-checkpoints", os.DirFS(old)); err != nil {
-		t.Fatal(err)
-	}
-	if got := mustRun(t, 1); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }
@@ -131,7 +116,7 @@ func TestResumesFromANumberOfEpochs(t *testing.T) {
 func TestDamagedCheckpoint(t *testing.T) {
 	t.Chdir(t.TempDir())
 	mustRun(t, 1)
-	if err := os.Truncate("chain-checkpoints/step-16/model.safetensors", 100); err != nil {
+	if err := os.Truncate(folder+"/step-12/model.safetensors", 100); err != nil {
 		t.Fatal(err)
 	}
 	out, err := run(t, 1)

@@ -2,8 +2,8 @@
 
     python golden.py
 
-Only the first weights come from Go. PyTorch trains four epochs without a break, and tests after the
-second and the fourth: these are two starts of the example. Made with torch 2.15 on the CPU.
+Only the first weights come from Go. PyTorch trains four epochs without a break, and then tests.
+Made with torch 2.15 on the CPU.
 """
 
 import json
@@ -44,7 +44,7 @@ def train(rank: int, world: int, weights: dict[str, list[float]], folder: str) -
     sgd = torch.optim.SGD(ddp.parameters(), lr=0.1, momentum=0.9)
     points = [point(n) for n in range(60)]
     sampler = DistributedSampler(points)
-    loader = DataLoader(points, batch_size=8, sampler=sampler)
+    loader = DataLoader(points, batch_size=24 // world, sampler=sampler)
 
     with Path(folder, f"rank-{rank}").open("w") as out:
         for epoch in range(4):
@@ -58,8 +58,7 @@ def train(rank: int, world: int, weights: dict[str, list[float]], folder: str) -
                 dist.all_reduce(mean)
                 numbers = " ".join(map(str, samples.tolist()))
                 print(f"rank {rank}, epoch {epoch}, step {step}: loss {mean:.6f}, samples [{numbers}]", file=out)
-            if epoch % 2 == 1:
-                print(f"rank {rank}, test on cpu: {evaluate(net)}", file=out)
+        print(f"rank {rank}, test on cpu: {evaluate(net)}", file=out)
     dist.destroy_process_group()
 
 

@@ -1,0 +1,68 @@
+package compat
+
+import (
+	"math"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// Users have copied examples/chain. Built with today's packages, each released copy must go on from
+// its checkpoints.
+func TestReleasedChain(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it builds programs")
+	}
+	since(t, fourth, func(t *testing.T, r release) {
+		if r.recording() {
+			check(t, os.MkdirAll(r.path("chain"), 0o777))
+			check(t, os.WriteFile(r.path("chain/main.go"), []byte(readText(t, "../../examples/chain/main.go")), 0o666))
+		}
+		program := filepath.Join(t.TempDir(), "chain.exe")
+		runIn(t, ".", "go", "build", "-buildvcs=false", "-ldflags=-s", "-o", program, r.path("chain/main.go"))
+		if r.recording() {
+			dir := t.TempDir()
+			runIn(t, dir, program, "-stop", "3") // v0.3.0 has no flags, and trains two epochs
+			check(t, os.CopyFS(r.path("chain/saved"), os.DirFS(filepath.Join(dir, "chain-checkpoints"))))
+		}
+		resumeChain(t, program, r)
+		if r == fifth && !r.recording() {
+			resumeChain(t, program, fourth)
+		}
+	})
+}
+
+// resumeChain starts a program with the checkpoint of a release. It must print what the release did.
+func resumeChain(t *testing.T, program string, r release) {
+	dir := t.TempDir()
+	check(t, os.CopyFS(filepath.Join(dir, "chain-checkpoints"), os.DirFS(r.path("chain/saved"))))
+	out := strings.TrimSpace(runIn(t, dir, program))
+	released := strings.Join(r.lines(t, "chain/resumed.txt", []string{out}), "\n")
+	got, want := strings.Fields(out), strings.Fields(released)
+	same := len(got) == len(want)
+	for i := 0; same && i < len(want); i++ {
+		a, errA := strconv.ParseFloat(strings.TrimSuffix(got[i], ","), 64)
+		b, errB := strconv.ParseFloat(strings.TrimSuffix(want[i], ","), 64)
+		same = got[i] == want[i] || errA == nil && errB == nil && math.Abs(a-b) < 1e-5 // losses vary with the CPU
+	}
+	if !same {
+		t.Errorf("now:\n%s\nreleased:\n%s", out, released)
+	}
+}
+
+// runIn returns the standard output of a program that must succeed in a folder.
+func runIn(t *testing.T, dir, program string, args ...string) string {
+	t.Helper()
+	var stderr strings.Builder
+	cmd := exec.CommandContext(t.Context(), program, args...)
+	cmd.Dir = dir
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%v: %v\n%s", cmd, err, &stderr)
+	}
+	return string(out)
+}
