@@ -1,15 +1,37 @@
 // Package pipeline turns a data set into the batches of one rank. Most programs need only [Open]
-// with a [Config], and the methods Epochs, Cursor, Resume, Stats and Close of its [Pipeline].
+// with a [Config], and the methods From, Cursor, Stats and Close of its [Pipeline]:
+//
+//	data, err := pipeline.Open(ctx, "train/*.parquet", pipeline.Config{BatchSize: 64})
+//	if err != nil {
+//		return err
+//	}
+//	defer data.Close()
+//	for b, err := range data.From(ctx, cursor, epochs) { // the zero cursor starts a run
+//		if err != nil {
+//			return err
+//		}
+//		train(b)
+//		cursor = data.Cursor(b.Step) // save it with the model
+//	}
 //
 // Every rank opens the same data with the same Config, apart from Config.Rank, and loops over
 // [Pipeline.Epochs]. The ranks never talk to each other: each computes its own share of every step.
-// To continue a run later, save [Pipeline.Cursor] with the model, and pass it to [Pipeline.Resume].
+// To continue a run later, save [Pipeline.Cursor] with the model, and pass it to [Pipeline.From].
 // Remote data is fetched ahead of the loop. If the cache is too small for all of it, it keeps the
 // shards that are needed next.
 //
-// A [Dataset] selects, mixes and packs samples first. A [Stream] filters, tokenizes and packs files
-// that were never counted. Config.Images decodes photos, and Config.Transform runs your own code on
-// each batch.
+// # Common jobs
+//
+// A [Dataset] describes the samples before they are opened. Start with [Files], or with [Own] for
+// the program's own data. The examples show these jobs:
+//
+//   - [Dataset.Split] holds out rows for a test.
+//   - [Mix] draws from several sources by weight.
+//   - [Dataset.Pack] joins documents into rows of one length.
+//   - [Dataset.Bucket] makes batches of rows that have similar lengths.
+//   - [Stream] filters, tokenizes and packs files that were never counted.
+//   - In [Config], Pad and PadMultiple pad lists, Images decodes photos, and Transform runs your own
+//     code on each batch.
 //
 // To copy batches to a GPU, pass the method Epochs to pinned.NewFeeder. To train with
 // trainer/loop, use the Pipeline as Run.Data, and leave out Run.Order.
@@ -17,8 +39,8 @@
 // [New] takes the program's own data. If that is all you read, the packages sampler, batch and loader
 // do the same job in a far smaller binary: see the examples of package loader.
 //
-// Some methods say that they are plumbing. They serve Python's Loader and trainer/loop, and other
-// programs rarely need them.
+// The names that are marked as deprecated are plumbing for Python's Loader and trainer/loop. They
+// keep working. The mark only makes documentation tools fold them away.
 //
 // # How a batch is made
 //

@@ -1,5 +1,6 @@
 // Package output writes tables in parts, to a folder or to an object store. It is the mechanism behind
-// convert and Python's write, which only supply the rows.
+// convert and Python's write, which only supply the rows. To write shards, call shards.Create or
+// convert.Write.
 //
 // A [Job] has one or more parts, and each process makes an [Attempt] at one of them. First it compares
 // its plan, which says what is written, with the stored one. Then it writes its rows as a series of

@@ -1,4 +1,5 @@
 // Package typed stores rows with Arrow's own types. It is the mechanism behind convert and Python's write.
+// To write shards, call shards.Create or convert.Write.
 //
 // # Rows
 //
