@@ -16,7 +16,9 @@ func Files(path string, opts shards.Options) Dataset {
 }
 
 // Borrowed returns the rows of a table that is open already. path is what it was opened with. The
-// pipeline doesn't close the table: the caller does, after the pipeline. It is plumbing.
+// pipeline doesn't close the table: the caller does, after the pipeline.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func Borrowed(t *shards.Table, path string) Dataset {
 	return Dataset{open: func(opts shards.Options, _ view.Use) (*view.Set, error) { return view.Borrowed(t, path, opts), nil }}
 }

@@ -93,6 +93,8 @@ func (im Images) options() imaging.Options {
 // Frames says how the images of one row share a random crop. It has nothing to do with the frames of a
 // video. The zero Frames shares nothing. Only a program that decodes the files itself needs it: see
 // [Pipeline.Frames].
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 type Frames struct{ row imaging.Frames }
 
 // Of returns images.Decoder.Frame for an image file of a column. If file is nil, it stands for the

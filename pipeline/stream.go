@@ -147,11 +147,15 @@ func (r Rows) Skip(i int, why error) error { return r.input.Skip(i, why) }
 func (r Rows) SetInputs(inputs []int) { r.input.SetInputs(inputs) }
 
 // LeaveOut says that the transform has made a column of arrays, and doesn't return it because it
-// wouldn't be packed. It is plumbing.
+// wouldn't be packed.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (r Rows) LeaveOut(column string) { r.input.LeaveOut(column) }
 
 // Head returns the first rows of the stream's files, which have the columns of r. It is valid until
-// the pipeline is closed. It is plumbing.
+// the pipeline is closed.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (r Rows) Head() Dataset {
 	return Dataset{open: func(shards.Options, view.Use) (*view.Set, error) { return view.Head(r.input.Stream()), nil }}
 }
@@ -164,7 +168,9 @@ func (p *Pipeline) Endless() bool { return p.set.Endless() }
 
 // Describe finds the columns of a pipeline with a Streaming.Foreign transform, which it calls for a few
 // rows. Call it before Read and Columns. After it has succeeded, and for other pipelines, it does
-// nothing. It is plumbing.
+// nothing.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Describe(ctx context.Context) error {
 	p.describing.Lock()
 	defer p.describing.Unlock()
@@ -175,11 +181,15 @@ func (p *Pipeline) Describe(ctx context.Context) error {
 }
 
 // Origin names the file and the row that a sample of a recent batch is, if it is from a stream without
-// a transform or packing. Otherwise it returns "". It is plumbing.
+// a transform or packing. Otherwise it returns "".
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Origin(sample int) string { return p.reader.Origin(sample) }
 
 // ForeignRows returns what a Streaming.Foreign transform has made for each of some samples, if it isn't
-// packed. It returns nil for the other samples, which alone Read takes. It is plumbing.
+// packed. It returns nil for the other samples, which alone Read takes.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) ForeignRows(ctx context.Context, samples []int) ([][]byte, error) {
 	return p.reader.OpaqueRows(ctx, samples)
 }

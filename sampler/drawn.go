@@ -7,6 +7,8 @@ import "fmt"
 //
 // The stages need only their lengths, and the IDs and weights of their sources. slots is the global batch
 // of streaming orders, or 0 without any, and evenly says that one of them is [StreamingEvenly].
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func Drawn(stages []Stage, slots int, evenly bool, seed uint64, epoch, position int) ([]map[int]int, error) {
 	o := &staged{global: slots, evenly: evenly}
 	drawn := make([]map[int]int, len(stages))

@@ -10,6 +10,8 @@ import (
 
 // LaneRows is the most rows that a lane of a stream can have, and the length of an epoch that
 // doesn't end. Row r of lane l is the stream's sample l·LaneRows+r.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 const LaneRows = math.MaxInt>>23 + 1
 
 // Endless is the order of a pipeline with streams, whose rows are not counted. It is plumbing: see
@@ -18,6 +20,8 @@ const LaneRows = math.MaxInt>>23 + 1
 // Each slot mixes the sources by itself, and never ends. A step takes about equally many rows from
 // each slot, and a rank gets neighbouring slots, so it keeps its lanes. An epoch goes on where the one
 // before it has ended.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 type Endless struct {
 	Name    string // for String
 	Slots   int    // in the last stage; divides Global, unless that stage has a Global
@@ -29,6 +33,8 @@ type Endless struct {
 }
 
 // EndlessSource is a stream or a data set. A source that is no longer read may be zero.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 type EndlessSource struct {
 	First int   // the number of its sample 0 in the order
 	Lanes int   // of a stream
@@ -69,6 +75,8 @@ func (o *Endless) Epoch(seed uint64, epoch int) func(pos int) int {
 
 // EndlessRank is the part of an [Endless] order that one rank reads. Several goroutines may use it
 // at once.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 type EndlessRank struct {
 	order       *Endless
 	rank, world int

@@ -13,6 +13,8 @@ import "slices"
 // slot, rounded up or down, and the slots that give one more take turns: 6 rows come from 4 slots as
 // 2 1 2 1, and then as 1 2 1 2. The steps of the first epoch begin at From. They are numbered so that
 // the last one has the same number as in any other epoch.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 type EndlessStage struct {
 	Length  int   `json:"rows,omitempty"`    // of an epoch
 	Weights []int `json:"weights,omitempty"` // by source; those that came later are missing

@@ -18,6 +18,8 @@ import (
 //
 // Such columns don't tell the types in nested values, or whether bytes are UUIDs. If there are any, Declare calls each function in
 // inFiles, which returns [DeclaredInFiles] for one path of the table. The first that has a key decides.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func Declare(columns []Column, classes map[string][]string, inFiles ...func() []coltype.Type) []coltype.Type {
 	types := make([]coltype.Type, len(columns))
 	for i, c := range columns {
@@ -72,6 +74,8 @@ func dropOtherNotes(t, other *coltype.Type) {
 // Arrow and Parquet have a schema. For other formats, the columns that batches have for the first rows say
 // which values are JSON there, and which numbers are floats. Values tell their own types, so if the file
 // can't be read twice, as a pipe can't, the result is just nil.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func DeclaredInFiles(path string, opts Options) []coltype.Type {
 	if info, err := os.Stat(path); err == nil && info.Mode().Type()&^fs.ModeDir != 0 {
 		return nil

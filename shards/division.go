@@ -12,6 +12,8 @@ import (
 // This file lets the processes of Python's write divide uncounted files among them.
 
 // Listing describes the files of a data set. It is plumbing for the Python package.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 type Listing struct {
 	// Uncounted says that [Open] would read all files to count their rows.
 	Uncounted bool
@@ -23,6 +25,8 @@ type Listing struct {
 }
 
 // List finds the files of a data set as [Open] does, and decodes none. It is plumbing for the Python package.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func List(path string, opts Options) (Listing, error) {
 	found, err := find(path, &opts)
 	defer source.Release(opts.Context)
@@ -48,6 +52,8 @@ func List(path string, opts Options) (Listing, error) {
 //
 // known is nil, or the result of [Stream.Known] for the same uncounted files and options. Then no rows
 // are read before a scan, and Head returns nil.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func OpenExact(path string, opts Options, known []byte) (*Stream, error) {
 	cfg := scan.Config{Exact: true}
 	if known != nil {
@@ -62,6 +68,8 @@ func OpenExact(path string, opts Options, known []byte) (*Stream, error) {
 
 // Known returns what the stream has learned from its first rows, for [OpenExact]. Its format may change
 // between releases.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (s *Stream) Known() ([]byte, error) {
 	known, err := json.Marshal(s.inner.Learned())
 	if err != nil {

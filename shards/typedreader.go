@@ -13,6 +13,8 @@ import (
 // TypedReader reads the rows of a table for package typed. It is plumbing for convert.
 //
 // Plain keys come from the table's own batches. For all others, it opens the files again with Options.Whole.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 type TypedReader struct {
 	flat, whole *Table // either may be nil
 	keys        []typedKey
@@ -28,6 +30,8 @@ type typedKey struct {
 
 // TypedReader returns a reader, which the caller closes. It returns nil if the table's options change nested
 // values or times in its batches, or name single fields. Only [Writer.Copy] keeps both those batches and the rows.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (t *Table) TypedReader() (_ *TypedReader, err error) {
 	r := &TypedReader{flat: t}
 	if t.exact == nil {

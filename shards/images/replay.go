@@ -38,6 +38,8 @@ import (
 // Replayer runs the operations of Pillow that the Python package has recorded: see the package comment.
 // It is plumbing for the shardfeed command, and has nothing to do with replaying a loader's position.
 // Go programs use a [Recipe]. The zero Replayer is ready to use.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 type Replayer struct {
 	mu   sync.Mutex
 	idle []*replayWorker // unlike a sync.Pool, it gives the last one back, which has the last file

@@ -26,6 +26,8 @@
 // file of upload.Attempt.Join. An attempt that loses a segment to one with other rows gets
 // upload.ErrOvertaken. [Job.Run] returns that error, unless the job is finished by then and
 // Writer.Accept accepts its receipt.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 package output
 
 import (

@@ -22,4 +22,6 @@
 // same mechanism resumes a killed run: [Save] notes how much of the open file is complete, and keeps
 // the few rows that wait for their record batch. [Saved.CopyTo] reads them all back (saved.go). So the
 // shard is its own log, and its bytes are written once.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 package typed
