@@ -2,10 +2,10 @@ package loader_test
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
-	"iter"
+	"io"
 	"log"
-	"slices"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -13,67 +13,97 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// A loader reads words, three to a batch. Most programs get the plan from
-// sampler.Distributed.Batches, and read files with the packages below shards.
+// A loader shuffles a slice of the program's own values, and deals it to the ranks.
 func Example() {
 	words := strings.Fields("the quick brown fox jumps over the lazy dog again")
-	plan := batch.Plan{
-		Len:  len(words),
-		Size: 3,
-		Samples: func(epoch, skip int) iter.Seq[int] { // the order of the epoch without the first skip
-			return slices.Values([]int{9, 8, 7, 6, 5, 4, 3, 2, 1, 0}[skip:])
-		},
-	}
-	read := func(ctx context.Context, epoch, sample int) (string, error) { return words[sample], nil }
-	join := func(_ batch.Step, words []string) (string, error) { return strings.Join(words, " "), nil }
-
-	l := loader.New(plan, batch.Collate(read, join, 0), loader.Config{})
-	for sentence, err := range l.Epoch(context.Background(), 0, 1) { // resume after one step
-		if err != nil {
-			fmt.Println(err)
-			return
-		}
-		fmt.Println(sentence)
-	}
-	fmt.Println(l.Stats().Steps, "of", plan.Steps(), "batches")
-	// Output:
-	// the over jumps
-	// fox brown quick
-	// the
-	// 3 of 4 batches
-}
-
-// With its own data, a program needs only sampler, batch and loader. This run stops after one step
-// on 2 ranks, of which it shows rank 0, and goes on with 1 rank.
-func Example_resume() {
-	words := strings.Fields("the quick brown fox jumps over the lazy dog again and again")
-	read := func(ctx context.Context, epoch, sample int) (string, error) { return words[sample], nil }
-	join := func(_ batch.Step, words []string) (string, error) { return strings.Join(words, " "), nil }
-
-	order := sampler.Distributed{Order: sampler.Shuffled(len(words)), Seed: 7, Global: 4}
-	cursor := order.Cursor(0, 0) // or the one in a checkpoint
-	for _, ranks := range []int{2, 1} {
-		order.World = ranks
-		at, err := order.Resume(cursor)
+	share := sampler.Distributed{Order: sampler.Shuffled(len(words)), Seed: 7, Global: 4}
+	batches := loader.New(share.Batches(), batch.Slice(words), loader.Config{})
+	for b, err := range batches.Epochs(context.Background(), 0, 0, 2) {
 		if err != nil {
 			log.Fatal(err)
 		}
-		step := at.Step
-		l := loader.New(order.Batches(), batch.Collate(read, join, 0), loader.Config{})
-		for sentence, err := range l.Epoch(context.Background(), at.Epoch, at.Step) {
+		fmt.Println(b.Epoch, b.Index, b.Items)
+	}
+	// Output:
+	// 0 0 [the again over dog]
+	// 0 1 [brown jumps lazy fox]
+	// 0 2 [quick the]
+	// 1 0 [jumps quick brown again]
+	// 1 1 [the lazy the fox]
+	// 1 2 [over dog]
+}
+
+// This run stops after one step on 2 ranks, of which it shows rank 0, and goes on with 1 rank.
+func Example_resume() {
+	words := strings.Fields("the quick brown fox jumps over the lazy dog again and again")
+	share := sampler.Distributed{Order: sampler.Shuffled(len(words)), Seed: 7, Global: 4}
+	cursor := share.Cursor(0, 0) // or the one in a checkpoint
+	for _, ranks := range []int{2, 1} {
+		share.World = ranks
+		at, err := share.Resume(cursor)
+		if err != nil {
+			log.Fatal(err)
+		}
+		batches := loader.New(share.Batches(), batch.Slice(words), loader.Config{})
+		for b, err := range batches.Epoch(context.Background(), at.Epoch, at.Step) {
 			if err != nil {
 				log.Fatal(err)
 			}
-			fmt.Printf("step %d on %d: %s\n", step, ranks, sentence)
-			step++
-			cursor = order.Cursor(at.Epoch, step) // save it as JSON, with the model
+			fmt.Printf("step %d on %d: %s\n", b.Index, ranks, b.Items)
+			cursor = share.CursorAfter(b.Step) // save it as JSON, with the model
 			if ranks == 2 {
 				break
 			}
 		}
 	}
 	// Output:
-	// step 0 on 2: fox the
-	// step 1 on 1: brown again over lazy
-	// step 2 on 1: quick again the jumps
+	// step 0 on 2: [fox the]
+	// step 1 on 1: [brown again over lazy]
+	// step 2 on 1: [quick again the jumps]
+}
+
+// messages stands for a queue.
+func messages() <-chan string {
+	queue := make(chan string, 5)
+	for word := range strings.FieldsSeq("the quick brown fox jumps") {
+		queue <- word
+	}
+	close(queue)
+	return queue
+}
+
+// Workers prepare the messages of a channel, two at a time.
+func ExampleMap() {
+	pairs := batch.Chunk(loader.Channel(messages()), 2)
+	join := func(_ context.Context, words []string) (string, error) { return strings.Join(words, "+"), nil }
+	for text, err := range loader.Map(context.Background(), pairs, join, loader.Config{}) {
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Println(text)
+	}
+	// Output:
+	// the+quick
+	// brown+fox
+	// jumps
+}
+
+// Workers prepare the rows of a query, two at a time. db is any *sql.DB.
+func ExampleRows() {
+	db := openWords("the quick brown fox jumps", io.EOF)
+	defer db.Close()
+
+	query := func(ctx context.Context) (*sql.Rows, error) { return db.QueryContext(ctx, "SELECT word FROM words") }
+	words := loader.Rows(query, func(rows *sql.Rows, word *string) error { return rows.Scan(word) })
+	join := func(_ context.Context, words []string) (string, error) { return strings.Join(words, "+"), nil }
+	for text, err := range loader.Map(context.Background(), batch.Chunk(words, 2), join, loader.Config{}) {
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Println(text)
+	}
+	// Output:
+	// the+quick
+	// brown+fox
+	// jumps
 }

@@ -1,0 +1,65 @@
+package loader
+
+import (
+	"context"
+	"iter"
+	"reflect"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// Map prepares the items of a source ahead of the loop, and yields the results in the source's order. It is
+// for data without a length, such as the [Rows] of a query or a [Channel]. batch.Chunk groups the items into batches.
+//
+// Each loop calls source once, and ranges over it on a goroutine of its own, while up to cfg.Workers others call
+// prepare. So the source must not reuse the memory of an item. The exception is an item with the methods Retain
+// and Release, such as the batch of another loader, which Map retains until the loop has used its result.
+//
+// The rules of [Loader.Epochs] hold, with item i as step i of epoch 0. If the source or prepare fails or
+// panics, the loop gets all earlier results, and then an *[Error]. When the loop ends, also by a break,
+// the context of both is cancelled, and the loop waits for them to return. Items that were read
+// ahead are then dropped, so acknowledge the messages of a queue in the loop's body.
+func Map[S, T any](ctx context.Context, source func(context.Context) iter.Seq2[S, error], prepare func(context.Context, S) (T, error), cfg Config) iter.Seq2[T, error] {
+	return New[T](nil, nil, cfg).loop(ctx, Error{}, func(ctx context.Context, r *run[T], at *Error) error {
+		// An item is taken only when a task is free, because the source can't take it back.
+		t, err := r.awaitTask(ctx)
+		if err != nil {
+			return err
+		}
+		for item, err := range source(ctx) {
+			if err != nil {
+				return err
+			}
+			t.step.Index = at.Step
+			t.retain(item)
+			t.fetch = func(ctx context.Context, _ batch.Step) (T, error) { return prepare(ctx, item) }
+			r.send(t)
+			at.Step++
+			if t, err = r.awaitTask(ctx); err != nil {
+				return err
+			}
+		}
+		return context.Cause(ctx) // a cancelled source may end as if it had no more items
+	})
+}
+
+// retain keeps an item valid after its source has gone on, if it counts references.
+func (t *task[T]) retain(item any) {
+	if counted, ok := item.(interface {
+		Retain()
+		Release()
+	}); ok && !isNil(item) {
+		counted.Retain()
+		t.item = item
+	}
+}
+
+// release releases the result of a task, which may be nil, and its retained item. If they are the same,
+// the result has taken over the item's reference.
+func (t *task[T]) release(value any) {
+	if item := t.item; item != nil && !(reflect.ValueOf(item).Comparable() && item == value) {
+		defer release(item)
+	}
+	t.item = nil
+	release(value)
+}

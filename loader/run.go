@@ -1,0 +1,309 @@
+package loader
+
+import (
+	"context"
+	"errors"
+	"math"
+	"reflect"
+	"runtime"
+	"runtime/trace"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/pace"
+)
+
+// run is a range loop with its goroutines: a planner and the workers.
+//
+// There is a task for each batch that may exist. The planner waits for a free
+// task, puts the next step into it, and sends it first to the loop (queue) and
+// then to the workers (todo). So the loop sees steps in order, and the workers
+// always take the oldest step first.
+//
+// After each step, the loop adds the tasks and workers that the pacer asks for. If
+// batches get larger, the pacer's depth falls below the number of tasks, and
+// workers wait until the loop is near enough.
+type run[T any] struct {
+	loader *Loader[T]
+	tasks  []*task[T]
+	free   chan *task[T] // has room for all tasks, as queue and todo have
+	queue  chan *task[T] // in the order of the plan; closed after the last step
+	todo   chan *task[T] // the same tasks for the workers
+	ready  atomic.Int64  // number of fetched batches that the loop hasn't taken yet
+	err    error         // error of the plan; set before queue is closed
+	sent   int           // number of tasks so far; only the planner uses it
+	wait   sync.WaitGroup
+
+	pacer   *pace.Pacer
+	workers int
+	extra   int // tasks beyond the pacer's depth, for quick fetches
+
+	mu    sync.Mutex
+	moved sync.Cond // signals a change of base
+	base  int       // the number of the task from which the depth counts
+}
+
+// task holds a step from its planning until the loop is done with its batch.
+type task[T any] struct {
+	number int // of the step in this run
+	step   batch.Step
+	at     func(index int) batch.Step // computes the whole step, if it isn't nil
+	fetch  Fetch[T]
+	item   any            // of Map's source, while it is retained
+	done   chan result[T] // has room for one result
+}
+
+type result[T any] struct {
+	value T
+	err   error
+	rows  int
+	took  time.Duration
+}
+
+// quick is the duration of a fetch that takes hardly longer than waking a
+// goroutine.
+const quick = 50 * time.Microsecond
+
+func (l *Loader[T]) start(ctx context.Context) *run[T] {
+	n := l.cfg.pacer.MostDepth() + 1
+	r := &run[T]{loader: l, pacer: l.cfg.pacer, free: make(chan *task[T], n), queue: make(chan *task[T], n), todo: make(chan *task[T], n)}
+	r.moved.L = &r.mu
+	r.grow(ctx)
+	return r
+}
+
+// grow adds the tasks and workers that are missing.
+func (r *run[T]) grow(ctx context.Context) {
+	for len(r.tasks) < min(r.pacer.Depth()+r.extra+1, cap(r.free)) {
+		t := &task[T]{fetch: r.loader.fetch, done: make(chan result[T], 1)}
+		r.tasks = append(r.tasks, t)
+		r.free <- t
+	}
+	for ; r.workers < r.pacer.Workers(); r.workers++ {
+		r.wait.Go(func() { r.work(ctx) })
+	}
+}
+
+// moveTo sets r.base.
+func (r *run[T]) moveTo(base int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.base = base
+	r.moved.Broadcast()
+}
+
+// awaitRoom waits until a task is within the depth, or the loop has ended.
+func (r *run[T]) awaitRoom(t *task[T]) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for t.number-r.base > r.pacer.Depth() {
+		r.moved.Wait()
+	}
+}
+
+// plan runs the planner, and sets r.err.
+func (r *run[T]) plan(ctx context.Context, at Error, plan planner[T]) {
+	at.Err = errors.New("the plan called runtime.Goexit") // replaced if it returns or panics
+	defer func() {
+		if p := recover(); p != nil {
+			at.Err = panicError(p)
+		}
+		if at.Err != nil {
+			r.err = &at
+		}
+		close(r.todo)
+		close(r.queue)
+	}()
+	at.Err = plan(ctx, r, &at)
+}
+
+// planEpochs is the planner for the steps from at until the epoch end.
+func (r *run[T]) planEpochs(ctx context.Context, at *Error, end int) error {
+	for epoch, skip := at.Epoch, at.Step; epoch < end; epoch, skip = epoch+1, 0 {
+		at.Epoch, at.Step = epoch, skip
+		empty := skip == 0
+		steps, stepAt := stepsOf(r.loader.plan, epoch, skip)
+		for step := range steps {
+			at.Epoch, at.Step, empty = step.Epoch, step.Index, false
+			t, err := r.awaitTask(ctx)
+			if err != nil {
+				return err
+			}
+			t.step, t.at = step, stepAt
+			r.send(t)
+			at.Step++
+		}
+		if empty {
+			break // avoid an endless loop if no epoch has steps
+		}
+	}
+	return nil
+}
+
+// awaitTask waits for a free task. It fails once ctx has ended.
+func (r *run[T]) awaitTask(ctx context.Context) (*task[T], error) {
+	select {
+	case t := <-r.free:
+		if ctx.Err() == nil {
+			return t, nil
+		}
+	case <-ctx.Done():
+	}
+	return nil, context.Cause(ctx)
+}
+
+// send gives a task to the loop and the workers.
+func (r *run[T]) send(t *task[T]) {
+	t.number = r.sent
+	r.sent++
+	r.queue <- t
+	r.todo <- t
+}
+
+// work fetches steps until the plan or the loop ends, or a fetch fails. After a
+// failure, only older steps reach the loop, and other workers have these
+// already.
+func (r *run[T]) work(ctx context.Context) {
+	free := time.Now()
+	for t := range r.todo {
+		r.awaitRoom(t)
+		if ctx.Err() != nil {
+			return
+		}
+		began := free.Add(time.Since(free)) // time.Now would read a second clock
+		took, ok := r.fetch(ctx, t, began.Sub(free), began)
+		if !ok {
+			return
+		}
+		free = began.Add(took)
+		if took > quick {
+			runtime.Gosched() // the loop may wait for this batch, and all cores be busy
+		}
+	}
+}
+
+// fetch fetches the step of a task and reports how long that took, and whether it succeeded.
+func (r *run[T]) fetch(ctx context.Context, t *task[T], idle time.Duration, began time.Time) (took time.Duration, ok bool) {
+	res := result[T]{err: errors.New("the fetch called runtime.Goexit")} // replaced if it returns or panics
+	defer func() {
+		if p := recover(); p != nil {
+			res.err = panicError(p)
+		}
+		took = time.Since(began)
+		res.took = took
+		r.loader.fetched(idle, res.took)
+		r.ready.Add(1)
+		t.done <- res
+	}()
+	defer trace.StartRegion(ctx, "shardfeed.fetch").End()
+	step := t.step
+	if t.at != nil {
+		step = t.at(step.Index)
+	}
+	res.rows = step.Rows()
+	res.value, res.err = t.fetch(ctx, step)
+	if res.err == nil {
+		r.pacer.Made(r.loader.cfg.sizeOf(res.value))
+	}
+	return took, res.err == nil
+}
+
+// deliver passes batches to the loop's body. It returns the error that the body
+// gets last. ahead is the context of the workers.
+func (r *run[T]) deliver(ctx, ahead context.Context, yield func(T, error) bool) error {
+	cfg := &r.loader.cfg
+	asked := time.Now()
+	var worked time.Duration
+	var cancelled <-chan struct{}
+	if r.loader.plan == nil { // a source may block; a Plan doesn't, and knows the position for the error
+		cancelled = ctx.Done()
+	}
+	for number := 0; ; number++ {
+		ready := r.ready.Load()
+		var t *task[T]
+		select {
+		case t = <-r.queue:
+		case <-cancelled:
+			return &Error{Step: number, Err: context.Cause(ctx)}
+		}
+		if t == nil {
+			return r.err
+		}
+		res := r.take(ctx, t, asked)
+		if res.err != nil {
+			return &Error{t.step.Epoch, t.step.Index, res.err}
+		}
+		began := asked.Add(time.Since(asked))
+		r.loader.delivered(res.rows, res.value, ready, began.Sub(asked))
+		r.pacer.Record(pace.Step{First: t.number == 0, Work: worked, Wait: began.Sub(asked), Took: res.took})
+		if !r.body(t, res.value, began, yield) {
+			return nil
+		}
+		worked = time.Since(began)
+		asked = began.Add(worked)
+		if ready == 0 && res.took < quick && cfg.Prefetch == 0 && cfg.MinPrefetch == 0 && len(r.tasks) <= pace.MostAhead*cfg.Workers {
+			r.extra++
+		}
+		r.moveTo(t.number + 1 + r.extra)
+		r.free <- t
+		r.grow(ahead)
+	}
+}
+
+// take waits for the task's batch or the end of ctx. If both are there, ctx
+// wins.
+func (r *run[T]) take(ctx context.Context, t *task[T], asked time.Time) result[T] {
+	if len(t.done) == 0 {
+		defer trace.StartRegion(ctx, "shardfeed.wait").End()
+		r.pacer.Block(asked)
+		defer func() { r.pacer.Unblock(ctx.Err() == nil) }()
+	}
+	select {
+	case res := <-t.done:
+		if ctx.Err() == nil {
+			r.ready.Add(-1)
+			return res
+		}
+		t.done <- res // end releases it
+	case <-ctx.Done():
+	}
+	return result[T]{err: context.Cause(ctx)}
+}
+
+func (r *run[T]) body(t *task[T], value T, began time.Time, yield func(T, error) bool) bool {
+	defer t.release(value) // even if the body panics
+	defer func() { r.loader.worked(time.Since(began)) }()
+	return yield(value, nil)
+}
+
+// end waits for the goroutines and releases the batches that the loop did not
+// use.
+func (r *run[T]) end() {
+	r.moveTo(math.MaxInt)
+	r.wait.Wait()
+	for _, t := range r.tasks {
+		var unused any
+		select {
+		case res := <-t.done:
+			if res.err == nil {
+				unused = res.value
+			}
+		default:
+		}
+		defer t.release(unused) // deferred, so that all are released even if one Release panics
+	}
+}
+
+func release(v any) {
+	if r, ok := v.(interface{ Release() }); ok && !isNil(v) {
+		r.Release()
+	}
+}
+
+// isNil reports whether v is a nil pointer.
+func isNil(v any) bool {
+	p := reflect.ValueOf(v)
+	return p.Kind() == reflect.Pointer && p.IsNil()
+}
