@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"log"
 	"slices"
 	"strings"
 
@@ -80,4 +81,42 @@ func ExampleColumn_Row() {
 	// [31 41]
 	// []
 	// [59 26 53 58]
+}
+
+// Structs become a batch, and come back. The example Structs of package pipeline does that with files.
+func ExampleScan() {
+	type Review struct {
+		Text  string `json:"text"`
+		Stars *int8  `json:"stars"` // may be null
+	}
+	b, err := batch.FromStructs(batch.Step{}, []Review{{"fine", new(int8(4))}, {"late", nil}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer b.Release()
+	reviews, err := batch.Scan[Review](b)
+	fmt.Println(reviews[0].Text, *reviews[0].Stars, reviews[1], err)
+
+	type Rating struct{ Stars int }
+	_, err = batch.Scan[Rating](b)
+	fmt.Println(err)
+	// Output:
+	// fine 4 {late <nil>} <nil>
+	// sample 1: batch: field Rating.Stars: a value is null: use a pointer for it
+}
+
+func ExampleFromStructs() {
+	type Photo struct {
+		Label int          `json:"label"`
+		Size  [2]int16     `json:"size"`
+		Boxes [][4]float32 `json:"boxes"`
+	}
+	b, err := batch.FromStructs(batch.Step{Samples: []int{12}}, []Photo{{Label: 3, Size: [2]int16{640, 480}}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer b.Release()
+	fmt.Println(b.Layout.Fields())
+	// Output:
+	// [label int64 size int16[2] boxes float32[-1 4]]
 }

@@ -1,6 +1,7 @@
-// Package batch groups samples into steps and holds the data of a step. To make a [Batch] of your
-// own data, call [From] with [Values] or [Ragged]. To read one, call [Batch.Column] and [View].
-// [Collate] reads the samples of a step in parallel.
+// Package batch turns your values into batches, and batches into your values. [Scan] reads the rows of
+// a [Batch] into structs, and [FromStructs] makes one of them. For tensors, read a column without a copy with
+// [Batch.Column] and [View], and make a batch with [From]. To give a loader values of any type, use [Slice] if
+// they are in memory, and [Collate] to read them in parallel.
 //
 // A [Plan] turns an order of samples into steps, as PyTorch's BatchSampler does. Most programs get
 // theirs from sampler.Distributed.Batches. A [Step] lists the samples that one rank reads at a

@@ -98,6 +98,11 @@ func (w *Writer) WriteNulls(columns []batch.Column, null [][]bool) error {
 	return w.shards.Write(columns, masks)
 }
 
+// WriteBatch appends the rows of a batch, such as one from [batch.FromStructs], with their nulls and
+// without the padding samples. Columns get the kinds that [batch.Layout.Kind] knows, unless
+// WriterConfig.Kinds names them. For the rows of another table, [Writer.Copy] keeps more.
+func (w *Writer) WriteBatch(b *batch.Batch) error { return w.shards.WriteBatch(b) }
+
 // Copy appends rows of another table: step.Samples, in that order. They keep what their
 // columns hold, such as classes, and their nulls if the table was opened with
 // Options.Nulls. Nulls that have a value in Options.Fill get that value.

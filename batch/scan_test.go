@@ -1,0 +1,171 @@
+package batch_test
+
+import (
+	"encoding/json"
+	"errors"
+	"maps"
+	"math"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// scanned returns the one row of a column named x as JSON, after it went through a field of the type T, or the error.
+func scanned[T any](c batch.Column, nulls ...batch.Null) string {
+	b, err := batch.From(batch.Step{Samples: []int{7}}, c)
+	if err != nil {
+		panic(err)
+	}
+	defer b.Release()
+	b.Nulls = map[string][]batch.Null{"x": nulls}
+	rows, err := batch.Scan[struct{ X T }](b)
+	if err != nil {
+		return err.Error()
+	}
+	clear(b.Slab)
+	text, _ := json.Marshal(rows[0].X)
+	return string(text)
+}
+
+func oneValue[T batch.Element | int](value T) batch.Column { return batch.Values("x", []T{value}) }
+
+func TestScanConvertsOnlyWhatFits(t *testing.T) {
+	text := func(s string) batch.Column { return batch.Strings("x", []string{s}) }
+	half := func(t batch.Type, bits uint16) batch.Column {
+		c := oneValue(bits)
+		c.Type = t
+		return c
+	}
+	matrix := batch.Values("x", []int16{1, 2, 3, 4, 5, 6}, 2, 3)
+	fifth := batch.Null{Values: []bool{4: true}}
+	type message struct {
+		Role string
+		Name string `json:"name,omitempty"`
+	}
+	for i, c := range [][2]string{
+		{scanned[int8](oneValue(-128)), "-128"},
+		{scanned[int](oneValue[int8](-3)), "-3"},
+		{scanned[int](oneValue[int32](-3)), "-3"},
+		{scanned[int](oneValue[uint16](65535)), "65535"},
+		{scanned[int](oneValue[uint32](1 << 30)), "1073741824"},
+		{scanned[int](oneValue(-2.0)), "-2"},
+		{scanned[uint64](oneValue[float32](1 << 63)), "9223372036854775808"},
+		{scanned[float32](oneValue(0.1)), "0.1"},
+		{scanned[float32](oneValue(1<<24 - 1)), "16777215"},
+		{scanned[float32](half(batch.Float16, 0xbe00)), "-1.5"},
+		{scanned[float64](half(batch.BFloat16, 0xbfc0)), "-1.5"},
+		{scanned[bool](oneValue(1)), "true"},
+		{scanned[*int](oneValue(0), batch.Null{Row: true}), "null"},
+		{scanned[[]int16](matrix), "[1,2,3,4,5,6]"},
+		{scanned[[2][]float32](matrix), "[[1,2,3],[4,5,6]]"},
+		{scanned[[][3]*int](matrix, fifth), "[[1,2,3],[4,null,6]]"},
+		{scanned[string](text("é")), `"é"`},
+		{scanned[time.Time](text("2020-01-02T03:04:05Z")), `"2020-01-02T03:04:05Z"`},
+		{scanned[[]*string](text(`["a",null]`)), `["a",null]`},
+		{scanned[any](text(`[9007199254740993]`)), `[9007199254740993]`},
+		{scanned[[]message](text(`[{"role":"user"}]`)), `[{"Role":"user"}]`},
+	} {
+		if c[0] != c[1] {
+			t.Errorf("value %d: got %s, want %s", i, c[0], c[1])
+		}
+	}
+	for i, c := range [][2]string{
+		{scanned[int8](oneValue(128)), "sample 7: batch: field struct.X: 128 doesn't fit int8"},
+		{scanned[uint8](oneValue(256)), "doesn't fit"},
+		{scanned[uint64](oneValue(-1)), "doesn't fit"},
+		{scanned[int64](oneValue[uint64](1 << 63)), "doesn't fit"},
+		{scanned[int](oneValue(1.5)), "doesn't fit"},
+		{scanned[int](oneValue(math.NaN())), "doesn't fit"},
+		{scanned[uint64](oneValue[float64](1 << 64)), "doesn't fit"},
+		{scanned[float32](oneValue(1e39)), "doesn't fit"},
+		{scanned[float32](oneValue(1<<25 + 2)), "doesn't fit"},
+		{scanned[float64](oneValue[int64](math.MaxInt64)), "doesn't fit"},
+		{scanned[bool](oneValue[uint8](2)), "doesn't fit"},
+		{scanned[int](oneValue(0), batch.Null{Row: true}), "null"},
+		{scanned[[][]int16](matrix, fifth), "null"},
+		{scanned[[3][2]int16](matrix), "2 items"},
+		{scanned[int](matrix), "can't hold"},
+		{scanned[[]int](oneValue(1)), "can't hold"},
+		{scanned[string](oneValue(1)), "can't hold"},
+		{scanned[time.Duration](oneValue(1)), "can't hold"},
+		{scanned[time.Time](oneValue(1)), "can't hold"},
+		{scanned[int](text("12")), "can't hold"},
+		{scanned[[]int](text("ab")), "needs JSON"},
+		{scanned[[]string](text(`["a",null]`)), "null"},
+		{scanned[[1]string](text(`["a","b"]`)), "2 items"},
+		{scanned[[]message](text(`[{"from":"user"}]`)), "message.Role"},
+		{scanned[int](batch.Values("y", []int{1})), `no column "X"`},
+	} {
+		if !strings.Contains(c[0], c[1]) || !strings.Contains(c[0], "field struct.X") {
+			t.Errorf("error %d: got %s, want %s", i, c[0], c[1])
+		}
+	}
+}
+
+func TestColumnsHaveTheNamesOfJSON(t *testing.T) {
+	type base struct{ ID, Hidden int }
+	type row struct {
+		base
+		Hidden  int
+		Renamed int `json:"other,omitempty"`
+		Skipped int `json:"-"`
+		Plain   int `json:",omitempty"`
+		Lower   int `json:"id"`
+		private int
+	}
+	rows := []row{{base{1, 2}, 3, 4, 5, 6, 7, 8}}
+	text, _ := json.Marshal(rows[0])
+	var want map[string]int64
+	var back row
+	if err := errors.Join(json.Unmarshal(text, &want), json.Unmarshal(text, &back)); err != nil {
+		t.Fatal(err)
+	}
+	b, err := batch.FromStructs(batch.Step{}, rows)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := map[string]int64{}
+	for _, f := range b.Layout.Fields() {
+		got[f.Name] = batch.View[int64](b.Column(f.Name))[0]
+	}
+	if !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+	if rows, err := batch.Scan[row](b); err != nil || rows[0] != back {
+		t.Errorf("got %v, %v, want %v", rows, err, back)
+	}
+	type unclear struct {
+		Number int `json:"Id"`
+	}
+	if _, err := batch.Scan[unclear](b); err == nil {
+		t.Error("a field has chosen between two columns")
+	}
+	b.Release()
+	if _, err := batch.Scan[row](b); err == nil {
+		t.Error("a released batch was scanned")
+	}
+}
+
+func refusal[T any](value T) error {
+	_, err := batch.FromStructs(batch.Step{}, []struct{ X T }{{value}})
+	return err
+}
+
+func TestFromStructsRefusesWhatWouldNotComeBack(t *testing.T) {
+	for i, err := range []error{
+		refusal([]string{"\xff"}),
+		refusal([][]float64{{math.NaN()}}),
+		refusal(make(chan int)),
+		refusal(&struct{ Y *int }{}),
+		refusal(struct{ private int }{1}),
+	} {
+		if err == nil || !strings.Contains(err.Error(), "struct.X") {
+			t.Errorf("%d: %v", i, err)
+		}
+	}
+	if err := refusal([]string{`\ufffd`, "\ufffd"}); err != nil {
+		t.Error(err)
+	}
+}

@@ -1,0 +1,175 @@
+package batch
+
+import (
+	"bytes"
+	"encoding"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+)
+
+// FromStructs returns a batch with a copy of the rows, one for each sample of the step. It is the reverse of
+// [Scan], which says how columns are named. Use it in the Read of your own data, or give the batch to
+// shards.Writer.WriteBatch. If step.Samples is nil, the rows are the samples from 0 on.
+//
+// An array of numbers gives a column of a fixed shape. A slice of numbers or of such arrays gives a ragged
+// column, and so does text. A struct gives a column for each field, and a nil pointer gives a null. Other values,
+// such as a []string, a [][]int or a map, become JSON. If JSON can't hold one, the error is a *[SampleError].
+func FromStructs[T any](step Step, rows []T) (*Batch, error) {
+	tree, err := treeOf(reflect.TypeFor[T]())
+	if err != nil {
+		return nil, err
+	}
+	if step.Samples == nil {
+		for sample := range rows {
+			step.Samples = append(step.Samples, sample)
+		}
+	}
+	if len(rows) != len(step.Samples) {
+		return nil, fmt.Errorf("batch: FromStructs got %d rows for a step of %d samples", len(rows), len(step.Samples))
+	}
+	values := make([]reflect.Value, len(rows))
+	for i := range rows {
+		values[i] = reflect.ValueOf(&rows[i]).Elem()
+	}
+	e := encoder{draft: Batch{Step: step}}
+	if err := e.add(tree, values); err != nil {
+		return nil, err
+	}
+	b, err := From(step, e.columns...)
+	if err != nil {
+		return nil, err
+	}
+	b.Nulls = e.draft.Nulls
+	b.Layout.kinds = e.kinds
+	return b, nil
+}
+
+// encoder collects the columns of a batch of structs.
+type encoder struct {
+	draft   Batch // has the step and the nulls
+	columns []Column
+	kinds   []string // see Layout.Kind
+}
+
+// add adds the columns of a member. values has its value in each row, which is invalid within a nil struct.
+func (e *encoder) add(m member, values []reflect.Value) error {
+	for i := range values {
+		values[i] = reflect.Indirect(values[i])
+	}
+	if len(m.members) == 0 || indirect(m.typ).Kind() != reflect.Struct {
+		return e.addColumn(m, values)
+	}
+	first := len(e.columns)
+	for _, field := range m.members {
+		inner := make([]reflect.Value, len(values))
+		for i, v := range values {
+			if v.IsValid() {
+				inner[i] = v.Field(field.index)
+			}
+		}
+		if err := e.add(field, inner); err != nil {
+			return err
+		}
+	}
+	for row, v := range values {
+		hasValue := func(c Column) bool { return e.draft.Nulls[c.Name] == nil || !e.draft.Nulls[c.Name][row].Row }
+		if m.typ.Kind() == reflect.Pointer && v.IsValid() && !slices.ContainsFunc(e.columns[first:], hasValue) {
+			return m.fail(e.draft.Samples[row], errors.New("it has only nil fields, so it would come back as nil: make it nil, or no pointer"))
+		}
+	}
+	return nil
+}
+
+func (e *encoder) addColumn(m member, values []reflect.Value) error {
+	c, kind := columnOf(m)
+	c.Rows = len(values)
+	if c.Ragged() {
+		c.Offsets = make([]int32, c.Rows+1)
+	}
+	for row, v := range values {
+		var null Null
+		switch {
+		case !v.IsValid():
+			null.Row = true
+			c.Data = append(c.Data, make([]byte, c.RowBytes())...)
+		case kind == "string" || kind == "json":
+			text, err := textOf(v, kind)
+			if err != nil {
+				return m.fail(e.draft.Samples[row], err)
+			}
+			c.Data = append(c.Data, text...)
+		default:
+			c.appendNumbers(v, &null)
+		}
+		if null.Any() {
+			e.draft.SetNull(c.Name, row, null)
+		}
+		if c.Ragged() {
+			c.Offsets[row+1] = int32(len(c.Data) / c.Item().RowBytes()) // From finds an overflow
+		}
+	}
+	e.columns = append(e.columns, c)
+	e.kinds = append(e.kinds, kind)
+	return nil
+}
+
+// columnOf returns the column of a member, without rows, and its kind.
+func columnOf(m member) (Column, string) {
+	t := indirect(m.typ)
+	number, shape := tensorOf(t)
+	c := Column{Field: Field{Name: m.column, Type: numberTypes[number], Shape: shape}, Bool: number == reflect.Bool}
+	if number != reflect.Invalid && !slices.Contains(c.Item().Shape, -1) {
+		return c, ""
+	}
+	c = Column{Field: Field{Name: m.column, Type: Uint8, Shape: []int{-1}}}
+	if parsesText(t) || t.Kind() == reflect.String && !hasEncoding(t) {
+		return c, "string"
+	}
+	return c, "json"
+}
+
+// appendNumbers appends the numbers in v to c.Data. If they are pointers, it notes which are nil.
+func (c *Column) appendNumbers(v reflect.Value, null *Null) {
+	if v.Kind() == reflect.Pointer {
+		null.Values = append(null.Values, v.IsNil())
+		v = v.Elem()
+	}
+	switch memory := memoryOf(v, c.Type); {
+	case memory != nil:
+		c.Data = append(c.Data, memory...)
+	case isList(v):
+		for i := range v.Len() {
+			c.appendNumbers(v.Index(i), null)
+		}
+	case !v.IsValid() || v.IsZero():
+		c.Data = append(c.Data, make([]byte, c.Type.Size())...)
+	case c.Bool:
+		c.Data = append(c.Data, 1)
+	default: // an int or a uint of 32 bits
+		c.Data = binary.NativeEndian.AppendUint64(c.Data, v.Convert(reflect.TypeFor[uint64]()).Uint())
+	}
+}
+
+// textOf returns a value of the kind "string" or "json".
+func textOf(v reflect.Value, kind string) ([]byte, error) {
+	pointer := v.Addr().Interface()
+	if kind == "json" {
+		text, err := json.Marshal(pointer)
+		// Marshal writes this escape only in place of a byte that it has dropped.
+		if !hasEncoding(v.Type()) && bytes.Contains(bytes.ReplaceAll(text, []byte(`\\`), nil), []byte(`\ufffd`)) {
+			return nil, errors.New("JSON can't hold text that isn't UTF-8: use []byte for it")
+		}
+		return text, err
+	}
+	if marshaler, ok := pointer.(encoding.TextMarshaler); ok && parsesText(v.Type()) {
+		return marshaler.MarshalText()
+	}
+	if v.Kind() != reflect.String {
+		return nil, fmt.Errorf("%v has UnmarshalText, so it needs MarshalText too", v.Type())
+	}
+	return []byte(v.String()), nil
+}

@@ -1,0 +1,49 @@
+package pipeline_test
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"os"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// Structs are written as shards, and read in shuffled batches. Parquet, CSV and JSON are read in the same way.
+func Example_structs() {
+	check := func(err error) {
+		if err != nil {
+			log.Fatal(err)
+		}
+	}
+	ctx := context.Background()
+	dir, err := os.MkdirTemp("", "reviews")
+	check(err)
+	defer os.RemoveAll(dir)
+
+	type Review struct {
+		Text  string `json:"text"`
+		Stars int    `json:"stars"`
+	}
+	rows, err := batch.FromStructs(batch.Step{}, []Review{{"fine", 4}, {"late", 2}, {"superb", 5}})
+	check(err)
+	w, err := shards.Create(dir, shards.WriterConfig{})
+	check(err)
+	check(w.WriteBatch(rows))
+	check(w.Close())
+
+	data, err := pipeline.Open(ctx, dir, pipeline.Config{BatchSize: 2, Seed: 1})
+	check(err)
+	defer data.Close()
+	for b, err := range data.Epoch(ctx, 0, 0) {
+		check(err)
+		reviews, err := batch.Scan[Review](b)
+		check(err)
+		fmt.Println(reviews)
+	}
+	// Output:
+	// [{late 2} {superb 5}]
+	// [{fine 4}]
+}

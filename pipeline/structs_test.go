@@ -1,0 +1,177 @@
+package pipeline_test
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand"
+	"os"
+	"path/filepath"
+	"reflect"
+	"testing"
+	"testing/quick"
+	"time"
+
+	"github.com/parquet-go/parquet-go"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// scanAll returns the rows of a shuffled epoch, in their stored order.
+func scanAll[T any](t *testing.T, path string) []T {
+	t.Helper()
+	data, err := pipeline.Open(t.Context(), path, pipeline.Config{BatchSize: 7, Options: shards.Options{Nulls: true, Cache: t.TempDir()}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer data.Close()
+	bySample := map[int]T{}
+	for b, err := range data.Epoch(t.Context(), 0, 0) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		rows, err := batch.Scan[T](b)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i, row := range rows {
+			bySample[b.Samples[i]] = row
+		}
+	}
+	all := make([]T, len(bySample))
+	for i := range all {
+		all[i] = bySample[i]
+	}
+	return all
+}
+
+// roundTrip writes random rows with a field of the type T, and checks what comes back.
+func roundTrip[T any](t *testing.T, kind string) {
+	type row struct {
+		Value    T
+		Optional *T `json:"or null"`
+	}
+	t.Run(reflect.TypeFor[T]().String(), func(t *testing.T) {
+		r := rand.New(rand.NewSource(1))
+		random := func() T {
+			v, _ := quick.Value(reflect.TypeFor[T](), r)
+			return v.Interface().(T)
+		}
+		dir := filepath.Join(t.TempDir(), "table")
+		w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: 25, RowsPerBatch: 9})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var want []row
+		for len(want) < 40 {
+			rows := make([]row, r.Intn(12))
+			for i := range rows {
+				rows[i].Value = random()
+				if r.Intn(3) > 0 {
+					rows[i].Optional = new(random())
+				}
+			}
+			b, err := batch.FromStructs(batch.Step{Padded: min(r.Intn(3), len(rows))}, rows)
+			if err == nil {
+				err = w.WriteBatch(b)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			want = append(want, rows[:b.Rows()]...)
+		}
+		if err := w.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if got := scanAll[row](t, dir); !reflect.DeepEqual(got, want) {
+			t.Errorf("got %.300s\nwant %.300s", fmt.Sprint(got), fmt.Sprint(want))
+		}
+		table, err := shards.Open(dir, shards.Options{Nulls: true, Cache: t.TempDir()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer table.Close()
+		if got := table.Columns()[0].Kind; got != kind {
+			t.Errorf("the kind is %s, want %s", got, kind)
+		}
+	})
+}
+
+// instant is a time that testing/quick can draw.
+type instant struct{ time.Time }
+
+func (instant) Generate(r *rand.Rand, _ int) reflect.Value {
+	return reflect.ValueOf(instant{time.Unix(0, r.Int63()).UTC()})
+}
+
+func TestRandomStructsComeBackFromShards(t *testing.T) {
+	type class uint16
+	type Signed struct {
+		A int8
+		B int16
+		C *int32
+		D int
+	}
+	type numbers struct {
+		*Signed
+		E     uint8
+		F     class
+		G     uint32
+		H     uint
+		Inner struct {
+			I float32
+			J *float64
+		}
+	}
+	roundTrip[numbers](t, "number")
+	roundTrip[bool](t, "bool")
+	roundTrip[[]bool](t, "bool")
+	roundTrip[[2][3]*bool](t, "bool")
+	roundTrip[string](t, "string")
+	roundTrip[instant](t, "string")
+	roundTrip[[]byte](t, "binary")
+	roundTrip[[]*uint8](t, "json")
+	roundTrip[[4]byte](t, "number")
+	roundTrip[[]class](t, "number")
+	roundTrip[[]*int](t, "number")
+	roundTrip[[1]int](t, "number")
+	roundTrip[[2][3]float64](t, "number")
+	roundTrip[[][2]*float32](t, "number")
+	roundTrip[[]string](t, "json")
+	roundTrip[[][]byte](t, "json")
+	roundTrip[[][]int64](t, "json")
+	roundTrip[[]numbers](t, "json")
+	roundTrip[map[string]uint64](t, "json")
+	roundTrip[time.Duration](t, "json")
+}
+
+func TestNestedRowsOfOtherWritersAreScanned(t *testing.T) {
+	type message struct {
+		Role   string
+		Weight float64
+	}
+	type box struct{ X, Y int64 }
+	type chat struct {
+		Messages []message `parquet:",list"`
+		Boxes    []box     `parquet:",list"`
+		Tags     []string  `parquet:",list"`
+		Author   *message
+		Good     bool
+	}
+	want := []chat{
+		{[]message{{"user", 0.5}, {"é\"", 2}}, []box{{1, 2}, {3, 4}}, []string{"a", ""}, nil, true},
+		{[]message{}, []box{}, []string{}, &message{"", 0}, false},
+	}
+	name := filepath.Join(t.TempDir(), "chats")
+	text, err := json.Marshal(want)
+	if err := errors.Join(err, os.WriteFile(name+".json", text, 0o600), parquet.WriteFile(name+".parquet", want)); err != nil {
+		t.Fatal(err)
+	}
+	for _, ending := range []string{".parquet", ".json"} {
+		if got := scanAll[chat](t, name+ending); !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: got %v, want %v", ending, got, want)
+		}
+	}
+}
