@@ -2,6 +2,8 @@ package compat
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -74,4 +76,46 @@ func ownCases(t *testing.T) []runCase {
 // The cursors of Own data, of packing with Keep, and of a stream with other lanes go on as those in TestRuns do.
 func TestOwnAndKept(t *testing.T) {
 	since(t, fifth, func(t *testing.T, r release) { testRuns(t, r, "own", ownCases(t)) })
+}
+
+// damagedDocuments has a bad row in every 20.
+type damagedDocuments struct{ ownDocuments }
+
+func (d damagedDocuments) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	if i := slices.IndexFunc(step.Samples, func(row int) bool { return row%20 == 0 }); i >= 0 {
+		return nil, &batch.SampleError{Sample: step.Samples[i], Err: errors.New("damaged")}
+	}
+	return d.ownDocuments.Read(ctx, step)
+}
+
+func selectedOwnCases(t *testing.T) []runCase {
+	own := pipeline.Own("own", ownDocuments{rows: 600, first: 50_000})
+	var unsorted []int // some come twice
+	for i := range 120 {
+		unsorted = append(unsorted, i*i%199)
+	}
+	selected := own.Select(unsorted)
+	split, _ := own.Split(0.6, 3, nil)
+	joined, _ := pipeline.Concat(documents(t, "books", 90, 8, 30_000), own).Split(0.3, 3, nil)
+	damaged, _ := pipeline.Own("own", damagedDocuments{ownDocuments{rows: 200}}).Split(0.6, 3, nil)
+	packing := pipeline.Packing{Length: 16}
+	steps := func(data pipeline.Dataset) []stage {
+		return []stage{{data: data, global: 8, accumulation: 1, batches: 3, skipBad: 10}}
+	}
+	buckets := func(data pipeline.Dataset) []stage {
+		return []stage{{data: data.Bucket(40, ""), global: 4, accumulation: 1, batches: 3, skipBad: 10, buckets: true}}
+	}
+	return []runCase{
+		{"split, packed", steps(split.Pack(packing))},
+		{"selected, packed by concat", steps(selected.Pack(pipeline.Packing{Length: 16, Strategy: "concat"}))},
+		{"split with files, packed", steps(joined.Pack(packing))},
+		{"split with bad rows, packed", steps(damaged.Pack(packing))},
+		{"selected, in buckets", buckets(selected)},
+		{"split with bad rows, in buckets", buckets(damaged)},
+	}
+}
+
+// Some releases measured the rows between the selected ones too. Their plans must be the same as today's.
+func TestSelectedOwn(t *testing.T) {
+	since(t, fifth, func(t *testing.T, r release) { testRuns(t, r, "own-selected", selectedOwnCases(t)) })
 }

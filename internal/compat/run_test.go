@@ -19,6 +19,8 @@ type stage struct {
 	global, accumulation int
 	batches              int // that each rank reads
 	skipped              int // the batches that it leaves out before those
+	skipBad              int
+	buckets              bool // whether the data has buckets, which allow no accumulation
 }
 
 type runCase struct {
@@ -87,6 +89,7 @@ func (s stage) runOn(t *testing.T, world int, from []sampler.Cursor, allowChange
 		cfg := pipeline.Config{GlobalBatch: s.global, Accumulation: s.accumulation, Rank: rank, World: world, Order: s.order}
 		cfg.Seed = 1<<63 + 5
 		cfg.AllowChanges = allowChanges
+		cfg.SkipBad = s.skipBad
 		cfg.Warn = func(string) {}
 		p, err := s.data.Open(t.Context(), cfg)
 		check(t, err)
@@ -159,8 +162,10 @@ func testRuns(t *testing.T, r release, fixture string, cases []runCase) {
 		if saved[last][0].Step%s.accumulation == 0 { // the shape can't change within an optimizer step
 			s.accumulation = 1
 			goOn("more ranks", s, 4, saved[last], false)
-			s.accumulation = 4
-			goOn("more accumulation", s, 1, saved[last], false)
+			if !s.buckets {
+				s.accumulation = 4
+				goOn("more accumulation", s, 1, saved[last], false)
+			}
 		}
 	}
 	r.same(t, fixture+".txt", got)
