@@ -48,6 +48,9 @@ func newSkipper(batches *batchReader) *skipper {
 	s.replacer.Seed = s.cfg.Seed
 	s.replacer.Everywhere = s.cfg.Sampler == nil && slices.Contains([]string{"shuffled", "torch"}, s.cfg.orderName())
 	s.losses.Store(s.reader.NoLosses())
+	if s.cfg.World > 1 {
+		s.set.WarnOfUnmeasured()
+	}
 	return s
 }
 

@@ -120,8 +120,9 @@ func (t *stageTimes) stats(loop loader.Stats, set *view.Set) Stats {
 	s.Wait += opening
 	s.Images = t.images.Sum()
 	s.Decode = opening + blocked - s.Download + s.Images
-	s.Gather = max(0, t.gather.Sum()-blocked)
-	s.Transform = t.transform.Sum()
+	own := set.OwnTime() // gathering calls Data.Read
+	s.Gather = max(0, t.gather.Sum()-blocked-own)
+	s.Transform = t.transform.Sum() + own
 	s.streams = set.HasStreams()
 	for _, stream := range set.Streams() {
 		if !stream.Foreign { // the process that runs a foreign transform measures it

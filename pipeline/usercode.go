@@ -28,9 +28,15 @@ type Data interface {
 // one local file. name stands for them in errors and in saved positions.
 //
 // Every batch of data must have the same columns, and all samples of its step in their order. Open reads the
-// first row to find the columns. Pack and Bucket read all rows at each Open to find their lengths, which must
-// be the same in every epoch; Bucketing.Lengths avoids that. With Options.SkipBad, a row that is bad then counts
-// as empty. A resume notices other numbers of rows or tokens, but not other values.
+// first selected row to find the columns. A resume notices other numbers of rows or tokens, but not other values.
+//
+// Pack and Bucket read the selected rows at each Open to find their lengths, and use no cache. The lengths
+// must be the same in every epoch. If one changes, its packed row fails with a *batch.SampleError, and Bucket
+// warns if the batches have the measured column. With Bucketing.Lengths, nothing is measured or checked.
+//
+// With Options.SkipBad, a row that is bad when it is measured counts as empty. Pack leaves it out, and passes
+// it to Options.Skipped with its number in data. Bucket replaces it like any bad sample. Each rank plans by
+// itself, so such a row must be bad on all ranks. Otherwise other rows come twice or never.
 //
 // Of Config.Options, Columns, Pad, PadMultiple, MaxLength and SkipBad apply to it, and Matrices and Whole are refused.
 //

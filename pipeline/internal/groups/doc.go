@@ -38,7 +38,8 @@
 //
 // A process keeps only the counts in memory. The groups are in an entry of the cache, in one file for
 // each window (store.go). Each group has a checksum. If a file is missing or damaged, Group plans its
-// window again, with the same result. If the cache can't be written, the groups stay in memory.
+// window again, with the same result. If the cache can't be written, or with Config.InMemory, the
+// groups stay in memory.
 //
 // Streams use none of this storage. They pack the documents that they hold with [Strategy.Rows].
 package groups

@@ -38,7 +38,8 @@ type Config struct {
 	GivenSize float64
 	Given     func(ctx context.Context) ([]float64, error)
 
-	Options shards.Options // for Cache, CacheSize, Progress and PadMultiple
+	Options  shards.Options // for Cache, CacheSize, Progress and PadMultiple
+	InMemory bool           // whether the plan does without the cache, and so without Version
 }
 
 // Piece is a run of tokens from a document. It starts at Offset, and ends with the document or when its
@@ -101,6 +102,9 @@ func (p *Plan) Lengths(ctx context.Context) (lengths []float64, size float64, er
 
 // ensureCounts sets p.Counts. One process of a machine counts, and the others wait for it.
 func (p *Plan) ensureCounts(ctx context.Context) error {
+	if p.cfg.InMemory {
+		return p.count(ctx)
+	}
 	counted := false
 	count := func(error) error {
 		counted = true

@@ -24,7 +24,7 @@ import (
 type store struct {
 	dir, source string
 	opts        shards.Options
-	account     *cachedir.Account
+	account     *cachedir.Account             // nil with Config.InMemory
 	windows     []atomic.Pointer[io.ReaderAt] // an open file, the data in memory, or nil
 }
 
@@ -44,6 +44,9 @@ var maxOpen = int64(min(4096, disk.MaxOpen()/8))
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func openStore(cfg Config, windows int) (*store, error) {
+	if cfg.InMemory {
+		return &store{windows: make([]atomic.Pointer[io.ReaderAt], windows)}, nil
+	}
 	root, err := cachedir.Root(cfg.Options.Cache)
 	if err != nil {
 		return nil, err
@@ -59,6 +62,7 @@ func (c Counts) Checksum() uint32 {
 	return crc32.Checksum(fmt.Append(nil, c.Groups, c.Tokens), castagnoli)
 }
 
+func (s *store) inMemory() bool    { return s.dir == "" }
 func (s *store) aboutFile() string { return filepath.Join(s.dir, "about.json") }
 func (s *store) file(i int) string { return filepath.Join(s.dir, fmt.Sprintf("window-%d", i)) }
 
@@ -92,6 +96,10 @@ func (s *store) saveCounts(c Counts) {
 // save stores the groups of a window.
 func (s *store) save(i int, g grouping) {
 	data := g.encode()
+	if s.inMemory() {
+		s.replace(i, new(io.ReaderAt(bytes.NewReader(data))))
+		return
+	}
 	size := int64(len(data))
 	s.account.Take(cachedir.Claim{Dir: s.file(i), Bytes: size}) // if it doesn't fit, the tables keep fewer chunks
 	var memory *io.ReaderAt
@@ -106,6 +114,9 @@ func (s *store) save(i int, g grouping) {
 func (s *store) load(i, k int) []piece {
 	if r := s.windows[i].Load(); r != nil {
 		return decode(*r, k)
+	}
+	if s.inMemory() {
+		return nil
 	}
 	f, err := os.Open(s.file(i))
 	if err != nil {
@@ -132,7 +143,9 @@ func (s *store) close() {
 	for i := range s.windows {
 		s.replace(i, nil)
 	}
-	s.account.Close()
+	if !s.inMemory() {
+		s.account.Close()
+	}
 }
 
 func (g grouping) encode() []byte {

@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -37,13 +38,22 @@ func (s *Set) Bucket(b Bucketing) (buckets *Set, err error) {
 		return nil, s.errorf("there are %d lengths for %d rows: give one for each", len(b.Lengths), s.Len())
 	case s.children != nil && s.draw != nil:
 		return s.mapChildren(func(child *Set) (*Set, error) { return child.Bucket(b) })
-	case b.Lengths != nil || b.Column != "" && s.tables()[0].hasNumbers(b.Column):
+	}
+	if err := s.describeOwn(); err != nil {
+		return nil, err
+	}
+	if b.Lengths != nil || b.Column != "" && s.tables()[0].hasNumbers(b.Column) {
 		buckets, err = s.bucketByLengths(b)
-	default:
+	} else {
 		buckets, err = s.bucketByTokens(b)
 	}
 	if err != nil {
 		return nil, err
+	}
+	for _, t := range s.tables() {
+		if t.isOwn() && b.Lengths == nil {
+			t.ownSource().bucketedBy = cmp.Or(b.Column, t.tokens)
+		}
 	}
 	buckets.buckets, buckets.sorted, buckets.scattered = true, true, "bucket"
 	return buckets, nil

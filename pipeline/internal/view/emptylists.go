@@ -46,11 +46,9 @@ func (t *table) startsEmpty(column string) bool {
 	if columnIndex(flat.Columns(), column) != 0 || !holdsLists(flat.Columns()[0]) {
 		return false
 	}
-	rows := make([]int, min(flat.Len(), 1024))
-	for i := range rows {
-		rows[i] = i
-	}
-	b, err := flat.Read(t.opts.Context, batch.Step{Samples: rows})
+	head := headOf(flat)
+	rows := rowRange(0, min(head.Len(), 1024))
+	b, err := head.Read(t.opts.Context, batch.Step{Samples: rows})
 	if err != nil {
 		return false
 	}

@@ -68,10 +68,17 @@ func (g *gather) readTable(ctx context.Context, step batch.Step, i int) (err err
 	if step.Samples = g.rows[i]; g.tables[i].use != Direct {
 		step.Padded, step.Groups = 0, nil
 	}
+	if own := g.tables[i].ownSource(); own != nil {
+		defer own.reading.Start().Stop()
+	}
 	g.batches[i], err = g.tables[i].read(ctx, step)
 	if bad, ok := errors.AsType[*batch.SampleError](err); ok && !isLost(err) {
 		if at := slices.IndexFunc(g.refs, func(p rowRef) bool { return p.table == i && g.rows[i][p.row] == bad.Sample }); at >= 0 {
-			err = &batch.SampleError{Sample: g.refs[at].sample, Err: bad.Err}
+			cause := bad.Err
+			if g.tables[i].own != nil { // Config.Select has renumbered the rows
+				cause = fmt.Errorf("row %d of the data: %w", bad.Sample, cause)
+			}
+			err = &batch.SampleError{Sample: g.refs[at].sample, Err: cause}
 		} else { // as a SampleError, it would mark the wrong sample as bad
 			err = fmt.Errorf("the error names a sample that wasn't asked for: %v", err)
 		}

@@ -113,11 +113,11 @@ func (s *Set) readLengths(ctx context.Context, column string) ([]float64, error)
 }
 
 // rowsOfOneTable returns the table of the sample first, and the rows of the samples up to end-1, as
-// long as they are in that table.
+// long as they are in that table. Own data gets at most ownChunk rows.
 func (s *Set) rowsOfOneTable(first, end int) (t *table, rows []int) {
 	for sample := first; sample < end; sample++ {
 		leaf, row := s.find(sample)
-		if t != nil && leaf.table != t {
+		if t != nil && (leaf.table != t || len(rows) == ownChunk && t.isOwn()) {
 			break
 		}
 		t, rows = leaf.table, append(rows, row)
@@ -127,18 +127,31 @@ func (s *Set) rowsOfOneTable(first, end int) (t *table, rows []int) {
 
 // readNumbers reads some rows from a result of openNumbers.
 func (t *table) readNumbers(ctx context.Context, flat Table, rows []int, to []float64) error {
+	if own, ok := flat.(*ownTable); ok {
+		return own.readGood(ctx, rows, t.skipLength, func(b *batch.Batch, indexes []int) {
+			for k, length := range t.numbersOf(b, nil) {
+				to[indexes[k]] = length
+			}
+		})
+	}
 	b, err := flat.Read(ctx, batch.Step{Samples: rows})
 	if err != nil {
 		return fmt.Errorf("pipeline: %s: read the lengths: %w", t.name, err)
 	}
 	defer b.Release()
-	column := flat.Columns()[0].Name
-	batch.Append(to[:0], b.Column(column))
+	t.numbersOf(b, to)
+	return nil
+}
+
+// numbersOf returns the values of a batch from a result of openNumbers. It stores them in to, if that has room.
+func (t *table) numbersOf(b *batch.Batch, to []float64) []float64 {
+	column := b.Layout.Fields()[0].Name
+	to = batch.Append(to[:0], b.Column(column))
 	_, filled := t.fillOf(column)
 	for k, null := range b.Nulls[column] {
 		if null.Any() && !filled {
 			to[k] = math.NaN()
 		}
 	}
-	return nil
+	return to
 }

@@ -60,7 +60,7 @@ func (s *Set) planned(cfg groups.Config) (_ *Set, err error) {
 	}
 	plan, err := s.openPlan(cfg)
 	if err != nil {
-		return nil, err
+		return nil, s.locateMisfit(err, cfg)
 	}
 	return &Set{child: s, plan: plan, n: starts(plan.Groups)[len(plan.Groups)], sizes: Sizes{plan.Groups, plan.Units(s.sizes.Units)}, traits: s.traits}, nil
 }
@@ -97,6 +97,9 @@ func (s *Set) lengthsFunc() func(ctx context.Context, first, end int) ([]int, er
 // each unit of the tables.
 func (s *Set) lengthsIn(ctx context.Context, first, end int, units map[*Set][]int) ([]int, error) {
 	if t := s.table; t != nil {
+		if t.isOwn() {
+			return t.measure(ctx, rowRange(first, end))
+		}
 		return t.lengths.LengthsIn(ctx, t.tokens, first, end)
 	}
 	type wanted struct{ row, at int }
@@ -106,6 +109,20 @@ func (s *Set) lengthsIn(ctx context.Context, first, end int, units map[*Set][]in
 		byTable[leaf] = append(byTable[leaf], wanted{row, at})
 	}
 	for leaf, rows := range byTable {
+		if leaf.table.isOwn() { // the rows between the selected ones cost as much as these, and may be bad
+			selected := make([]int, len(rows))
+			for i, w := range rows {
+				selected[i] = w.row
+			}
+			measured, err := leaf.table.measure(ctx, selected)
+			if err != nil {
+				return nil, err
+			}
+			for i, w := range rows {
+				lengths[w.at] = measured[i]
+			}
+			continue
+		}
 		slices.SortFunc(rows, func(a, b wanted) int { return a.row - b.row })
 		for len(rows) > 0 {
 			n, from := 1, rows[0].row

@@ -138,6 +138,9 @@ func isLost(err error) bool {
 
 // firstReadable returns the first row of the table that isn't lost, or 0 if all are.
 func (t *table) firstReadable() int {
+	if t.isOwn() { // it has no files to lose
+		return 0
+	}
 	for row := 0; row < t.Len(); {
 		_, err := t.LengthsIn(t.opts.Context, t.tokens, row, row+1)
 		lost, ok := errors.AsType[*shards.LostError](err)

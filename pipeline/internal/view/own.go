@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,39 +13,34 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/fault"
-	"github.com/shardfeed/shardfeed/internal/parallel"
-	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
+	"github.com/shardfeed/shardfeed/internal/timing"
+	"github.com/shardfeed/shardfeed/pipeline/internal/orderedopen"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
 // OpenOwn returns a set with the first rows of the program's data, which all operations treat like one
-// local file. A Reader copies its rows, and so pads and allocates their batches.
+// local file. A Reader copies its rows, and so pads and allocates their batches. It reads nothing: see Set.describeOwn.
 func OpenOwn(name string, data Data, rows int, opts shards.Options, use Use) (*Set, error) {
 	if opts.Whole || len(opts.Matrices) > 0 {
 		return nil, fault.Optionf("pipeline: %s: Options.Whole and Options.Matrices are for files: give them to Files, and not to Config", name)
 	}
-	source := &ownSource{name: name, data: data, rows: rows, skipBad: opts.SkipBad, warn: opts.Warn, unmeasured: map[int]bool{}}
-	err := source.findFields(opts.Context)
-	if err != nil {
-		return nil, err
-	}
+	source := &ownSource{name: name, data: data, rows: rows, unmeasured: map[int]bool{}}
 	t := &table{name: name, opts: opts, use: max(use, Copied), alone: use == Direct, open: source.open}
-	if t.Table, err = t.open(opts); err != nil {
-		return nil, err
-	}
+	t.Table = &ownTable{ownSource: source}
 	t.lengths = t.Table
 	return t.set(), nil
 }
 
 // ownSource reads the program's data, and checks its batches.
 type ownSource struct {
-	name    string
-	data    Data
-	rows    int
-	fields  []batch.Field // of every batch
-	bools   []bool        // for each field, whether it has booleans
-	skipBad int
-	warn    func(string)
+	name       string
+	data       Data
+	rows       int
+	fields     []batch.Field // of every batch
+	bools      []bool        // for each field, whether it has booleans
+	first      []int         // the first selected rows, which show what the columns are like
+	reading    timing.Clock  // the time that batches have spent in Read
+	bucketedBy string        // the column of lists or numbers that Bucket has measured, or ""
 
 	mu         sync.Mutex
 	unmeasured map[int]bool // the bad rows whose length was needed
@@ -56,14 +52,54 @@ func isBadRow(err error) (*batch.SampleError, bool) {
 	return bad, ok && !fault.IsPassing(err) && !errors.Is(err, context.Canceled)
 }
 
-// findFields reads the first good row.
-func (s *ownSource) findFields(ctx context.Context) error {
-	for row := 0; ; row++ {
-		var step batch.Step
-		if row < s.rows {
-			step.Samples = []int{row}
+// describeOwn finds the columns of the set's own data, unless they are known. It runs only when an operation
+// needs them. By then the selection is known, and the rows outside it may well be deleted ones.
+func (s *Set) describeOwn() error {
+	tables := slices.DeleteFunc(s.tables(), func(t *table) bool { return !t.isOwn() || t.ownSource().fields != nil })
+	if len(tables) == 0 {
+		return nil
+	}
+	if s.children != nil {
+		return orderedopen.Each(context.Background(), len(s.children), func(_ context.Context, i int) error { return s.children[i].describeOwn() })
+	}
+	fixed := s.Fixed()
+	end := min(fixed.n, max(s.n, optionalSearchRows)) // Weighted may draw billions
+	for sample, full := 0, 0; sample < end && full < len(tables); sample++ {
+		leaf, row := fixed.find(sample)
+		if source := leaf.table.ownSource(); source != nil && len(source.first) < optionalSearchRows {
+			source.first = append(source.first, row)
+			if len(source.first) == optionalSearchRows {
+				full++
+			}
 		}
-		b, err := s.read(ctx, step)
+	}
+	for _, t := range tables {
+		if err := t.ownSource().findFields(t.opts); err != nil {
+			return err
+		}
+		described, err := t.open(t.opts)
+		if err != nil {
+			return err
+		}
+		t.Table, t.lengths = described, described
+	}
+	return nil
+}
+
+// findFields reads the first good row that is selected. If it finds none, any row will do.
+func (s *ownSource) findFields(opts shards.Options) error {
+	tries := min(max(0, opts.SkipBad), s.rows-1, optionalSearchRows) + 1
+	rows := slices.Concat(s.first[:min(tries, len(s.first))], rowRange(0, tries))
+	if len(s.first) == 0 { // its columns must still match those of the other sources
+		s.first = rowRange(0, min(s.rows, 1024))
+	}
+	var firstErr error
+	for i := 0; ; i++ {
+		var step batch.Step
+		if i < len(rows) {
+			step.Samples = rows[i : i+1]
+		}
+		b, err := s.read(opts.Context, step)
 		if err == nil {
 			s.fields = append([]batch.Field{}, b.Layout.Fields()...)
 			for _, f := range s.fields {
@@ -72,29 +108,62 @@ func (s *ownSource) findFields(ctx context.Context) error {
 			b.Release()
 			return nil
 		}
-		if _, bad := isBadRow(err); !bad || row >= min(s.skipBad, s.rows-1) {
-			return fmt.Errorf("pipeline: %s: find the columns: %w", s.name, err)
+		if _, bad := isBadRow(err); !bad {
+			return err
+		}
+		firstErr = cmp.Or(firstErr, err)
+		if i+1 >= len(rows) {
+			return fmt.Errorf("pipeline: find the columns: %w", firstErr)
 		}
 	}
+}
+
+// rowRange returns the numbers from first to end-1.
+func rowRange(first, end int) []int {
+	rows := make([]int, end-first)
+	for i := range rows {
+		rows[i] = first + i
+	}
+	return rows
+}
+
+// nameRows names some rows in a message.
+func (s *ownSource) nameRows(rows ...int) string {
+	const most = 32
+	switch {
+	case len(rows) == 1:
+		return fmt.Sprintf("row %d of %s", rows[0], s.name)
+	case len(rows) > most:
+		return fmt.Sprintf("rows %v and %d more of %s", rows[:most], len(rows)-most, s.name)
+	}
+	return fmt.Sprintf("rows %v of %s", rows, s.name)
 }
 
 // read returns a batch with exactly the samples of the step, and the same columns as all others.
 func (s *ownSource) read(ctx context.Context, step batch.Step) (b *batch.Batch, err error) {
 	defer func() { // it may run on a goroutine of ours, where the program can't recover
 		if p := recover(); p != nil {
-			b, err = nil, fmt.Errorf("pipeline: %s: Data.Read panicked: %v\n%s", s.name, p, debug.Stack())
+			b, err = nil, fmt.Errorf("pipeline: %s: Data.Read panicked: %v\n%s", s.nameRows(step.Samples...), p, debug.Stack())
 		}
 	}()
 	given := step
 	given.Samples = slices.Clone(step.Samples)
 	b, err = s.data.Read(ctx, given)
+	bad, isSample := errors.AsType[*batch.SampleError](err)
 	switch {
 	case isLost(err): // its table isn't one of the Reader's, and its sample has another number there
 		return nil, fmt.Errorf("pipeline: %s: %v", s.name, err)
-	case err != nil:
+	case isSample: // the operations above renumber the sample, so the cause names the row
+		if err == error(bad) {
+			err = bad.Err
+		}
+		return nil, &batch.SampleError{Sample: bad.Sample, Err: fmt.Errorf("%s: %w", s.nameRows(bad.Sample), err)}
+	case err != nil && err == ctx.Err():
 		return nil, err
+	case err != nil:
+		return nil, fmt.Errorf("pipeline: read %s: %w", s.nameRows(step.Samples...), err)
 	case b == nil:
-		return nil, fmt.Errorf("pipeline: %s: Data.Read returned no batch and no error", s.name)
+		return nil, fmt.Errorf("pipeline: %s: Data.Read returned no batch and no error", s.nameRows(step.Samples...))
 	}
 	if err := s.check(b, step); err != nil {
 		b.Release()
@@ -108,7 +177,7 @@ func (s *ownSource) check(b *batch.Batch, step batch.Step) error {
 		return fmt.Errorf("pipeline: %s: Data.Read returned the samples %v for %v: return all of them, in their order", s.name, b.Samples, step.Samples)
 	}
 	if s.fields != nil && !slices.EqualFunc(b.Layout.Fields(), s.fields, batch.Field.Equal) {
-		return fmt.Errorf("pipeline: %s: Data.Read returned the columns %v, and %v before: keep them the same, and use batch.Ragged for rows that differ in length", s.name, b.Layout.Fields(), s.fields)
+		return fmt.Errorf("pipeline: %s: Data.Read returned the columns %v, and %v before: keep them the same, and use batch.Ragged for rows that differ in length", s.nameRows(step.Samples...), b.Layout.Fields(), s.fields)
 	}
 	return CheckNulls(b, s.name)
 }
@@ -120,21 +189,6 @@ func CheckNulls(b *batch.Batch, from string) error {
 			return fmt.Errorf("pipeline: the batch from %s has %d samples, but %d Nulls for column %q: give one for each sample, or use SetNull", from, len(b.Samples), len(nulls), column)
 		}
 	}
-	return nil
-}
-
-// skipLength counts a bad row whose length is needed. It fails if there are too many.
-func (s *ownSource) skipLength(bad *batch.SampleError) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.unmeasured[bad.Sample] {
-		return nil
-	}
-	if len(s.unmeasured) >= s.skipBad {
-		return fault.Optionf("pipeline: %s: more rows can't be read than Options.SkipBad allows (%d): %v", s.name, s.skipBad, bad)
-	}
-	s.unmeasured[bad.Sample] = true
-	s.warn(fmt.Sprintf("%s: a bad row counts as empty, so pack leaves it out and bucket replaces it: %v", s.name, bad))
 	return nil
 }
 
@@ -213,45 +267,6 @@ func truncated(c batch.Column, most int) batch.Column {
 	return short
 }
 
-// LengthsIn has to read the rows.
-func (t *ownTable) LengthsIn(ctx context.Context, column string, first, end int) ([]int, error) {
-	const chunk, readers = 256, 4
-	lengths := make([]int, end-first)
-	err := parallel.For(ctx, (len(lengths)+chunk-1)/chunk, readers, func(ctx context.Context, i int) error {
-		var rows []int
-		for row := first + i*chunk; row < min(end, first+(i+1)*chunk); row++ {
-			rows = append(rows, row)
-		}
-		return t.measure(ctx, column, rows, func(row, length int) { lengths[row-first] = length })
-	})
-	return lengths, err
-}
-
-// measure calls found with the length of each good one of some rows.
-func (t *ownTable) measure(ctx context.Context, column string, rows []int, found func(row, length int)) error {
-	for len(rows) > 0 {
-		b, err := t.Read(ctx, batch.Step{Samples: rows})
-		if err == nil {
-			lists := cellsOf(b.Column(column))
-			for k, row := range rows {
-				_, n := lists.row(k)
-				found(row, n)
-			}
-			b.Release()
-			return nil
-		}
-		bad, ok := isBadRow(err)
-		if !ok || !slices.Contains(rows, bad.Sample) {
-			return fmt.Errorf("pipeline: %s: read the lengths: %w", t.name, err)
-		}
-		if err := t.skipLength(bad); err != nil {
-			return err
-		}
-		rows = slices.DeleteFunc(rows, func(row int) bool { return row == bad.Sample })
-	}
-	return nil
-}
-
 func (t *ownTable) Len() int                 { return t.rows }
 func (t *ownTable) Rows() []int              { return []int{t.rows} }
 func (t *ownTable) Units() []int             { return t.Rows() }
@@ -275,9 +290,53 @@ func (*ownTable) StoredLengths(context.Context, string) (func(int) (map[int]int,
 }
 
 // isOwn reports whether the table comes from OpenOwn.
-func (t *table) isOwn() bool {
-	_, own := t.Table.(*ownTable)
-	return own
+func (t *table) isOwn() bool { return t.ownSource() != nil }
+
+// ownSource returns the data of a table from OpenOwn, or else nil.
+func (t *table) ownSource() *ownSource {
+	if own, ok := t.Table.(*ownTable); ok {
+		return own.ownSource
+	}
+	return nil
+}
+
+// OwnTime returns the time that batches have spent reading the tables from OpenOwn.
+func (s *Set) OwnTime() (sum time.Duration) {
+	for _, t := range s.tables() {
+		if t.isOwn() {
+			sum += t.ownSource().reading.Sum()
+		}
+	}
+	return sum
+}
+
+// selectedHead is the first selected rows of own data, numbered from 0.
+type selectedHead struct{ *ownTable }
+
+// headOf returns the table whose first rows show what the columns of t are like.
+func headOf(t Table) Table {
+	if own, ok := t.(*ownTable); ok {
+		return selectedHead{own}
+	}
+	return t
+}
+
+func (h selectedHead) Len() int { return len(h.first) }
+
+func (h selectedHead) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	return h.ownTable.Read(ctx, batch.Step{Samples: rowsAt(h.first, step.Samples)})
+}
+
+func (h selectedHead) LengthsIn(ctx context.Context, column string, first, end int) ([]int, error) {
+	return h.lengthsOf(ctx, column, h.first[first:end], ignoreBad)
+}
+
+func rowsAt(rows, indexes []int) []int {
+	some := make([]int, len(indexes))
+	for k, i := range indexes {
+		some[k] = rows[i]
+	}
+	return some
 }
 
 // adoptKinds gives the bytes of own data the kind that the same column has in files, such as text, booleans
@@ -295,21 +354,4 @@ func (r *Reader) adoptKinds() {
 			}
 		}
 	}
-}
-
-// withKnownLengths reads all lengths now, and identifies the plan by them. Own data has no version, so the
-// cache could otherwise return the plan of other rows.
-func (s *Set) withKnownLengths(cfg groups.Config) (groups.Config, error) {
-	ctx := cfg.Options.Context
-	cfg.Stored = nil
-	if cfg.Strategy == groups.GivenLengths {
-		given, err := cfg.Given(ctx)
-		cfg.Version += " " + digest(given)
-		cfg.Given = func(context.Context) ([]float64, error) { return given, nil }
-		return cfg, err
-	}
-	lengths, err := cfg.Lengths(ctx, 0, s.n)
-	cfg.Version += " " + digest(lengths)
-	cfg.Lengths = func(_ context.Context, first, end int) ([]int, error) { return slices.Clone(lengths[first:end]), nil }
-	return cfg, err
 }

@@ -54,6 +54,9 @@ func (s *Set) Pack(p Packing) (*Set, error) {
 	case s.children != nil:
 		return s.mapChildren(func(child *Set) (*Set, error) { return child.Pack(p) })
 	}
+	if err := s.describeOwn(); err != nil {
+		return nil, err
+	}
 	for _, t := range s.tables() {
 		t.setPacking(p)
 		if err := t.openTokens(p.Column); err != nil {
@@ -240,9 +243,10 @@ func (t *table) hasValuePerToken(column string) (bool, error) {
 		}
 	}
 	first := t.firstReadable()
-	for end := min(t.Len(), first+optionalSearchRows); first < end; {
+	head := headOf(t.Table)
+	for end := min(head.Len(), first+optionalSearchRows); first < end; {
 		n := min(end-first, max(16, min(rows[shard], 1024)))
-		tokens, err := t.LengthsIn(ctx, t.tokens, first, first+n)
+		tokens, err := head.LengthsIn(ctx, t.tokens, first, first+n)
 		if err != nil {
 			return false, err
 		}
@@ -258,7 +262,8 @@ func (t *table) hasValuePerToken(column string) (bool, error) {
 		}
 		first += len(lengths)
 	}
-	return false, nil
+	// A selection of own data may lack the column by chance. It gets the same columns as the other rows.
+	return head.Len() < min(t.Len(), optionalSearchRows), nil
 }
 
 // optionalSearchRows is how far hasValuePerToken looks for a document that has an optional column.
@@ -267,11 +272,11 @@ const optionalSearchRows = 1 << 16
 // lengthsFrom returns the lengths of n rows from first on. Bytes have to be read, so it takes fewer.
 func (t *table) lengthsFrom(column string, first, n int) ([]int, error) {
 	if isList(t.Columns()[columnIndex(t.Columns(), column)]) {
-		return t.LengthsIn(t.opts.Context, column, first, first+n)
+		return headOf(t.Table).LengthsIn(t.opts.Context, column, first, first+n)
 	}
 	lengths := make([]int, min(n, 16))
 	for row := range lengths {
-		b, err := t.Read(t.opts.Context, batch.Step{Samples: []int{first + row}})
+		b, err := headOf(t.Table).Read(t.opts.Context, batch.Step{Samples: []int{first + row}})
 		if _, bad := isBadRow(err); bad && t.isOwn() { // its tokens count as empty too
 			continue
 		}

@@ -176,6 +176,8 @@ func (r *Reader) readPacked(ctx context.Context, step batch.Step) (*batch.Batch,
 // segments gathers the documents of a step. It returns the segments of all its packed rows, in order.
 func (r *Reader) segments(ctx context.Context, step batch.Step, g *gather) ([]segment, error) {
 	offsets, ends := make([]int, 0, cap(g.refs)), make([]int, len(step.Samples))
+	type plannedRow struct{ ref, length int }
+	var planned []plannedRow // the documents that may have changed
 	for k, sample := range step.Samples {
 		leaf, group := r.set.find(sample)
 		documents, pieces, err := leaf.piecesOf(ctx, group)
@@ -183,6 +185,9 @@ func (r *Reader) segments(ctx context.Context, step batch.Step, g *gather) ([]se
 			return nil, err
 		}
 		for _, p := range pieces {
+			if documents.plannedLength != nil {
+				planned = append(planned, plannedRow{len(g.refs), int(documents.plannedLength(p.Document))})
+			}
 			g.add(documents, p.Document, sample)
 			offsets = append(offsets, p.Offset)
 		}
@@ -197,6 +202,12 @@ func (r *Reader) segments(ctx context.Context, step batch.Step, g *gather) ([]se
 		}
 	}
 	segments, tokens, i := make([]segment, 0, len(offsets)+len(ends)), g.column(idsColumn), 0
+	for _, then := range planned {
+		p := &g.refs[then.ref]
+		if _, n := tokens[p.table].row(p.row); n != then.length {
+			return nil, g.errorAt(p, "its length has changed from %d to %d since it was packed: keep the lengths the same, or open the data again", then.length, n)
+		}
+	}
 	for _, end := range ends {
 		free := r.set.packing.Length
 		for ; i < end; i++ {

@@ -38,6 +38,9 @@ type Reader struct {
 
 // NewReader checks that the tables of a set fit together. If there are streams, call Describe next.
 func NewReader(s *Set, alloc batch.Allocator) (*Reader, error) {
+	if err := s.describeOwn(); err != nil {
+		return nil, err
+	}
 	r := &Reader{set: s, rows: s, tables: s.tables(), alloc: alloc}
 	r.dir, _ = os.Getwd() // without one, no relative name could be opened
 	r.hasSources = s.markSources(-1)
@@ -174,6 +177,9 @@ func (r *Reader) Read(ctx context.Context, step batch.Step) (*batch.Batch, error
 	if err := g.read(ctx, step); err != nil {
 		return nil, err
 	} else if r.tables[0].use != Direct {
+		if r.set.buckets {
+			r.warnOfChangedLengths(g)
+		}
 		return r.merge(step, g)
 	}
 	b := g.batches[0]

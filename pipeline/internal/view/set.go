@@ -31,6 +31,10 @@ type Set struct {
 	// rowWeights is set after Weighted. It tells which samples have a weight above 0.
 	rowWeights *sampler.Allowed
 
+	// plannedLength returns the length that a row had when the plan above this set was made. It is nil
+	// without own data, since files notice their changes themselves.
+	plannedLength func(row int) float64
+
 	// A mixture has these.
 	shares      []float64 // of the children
 	weights     []int     // the shares as whole numbers

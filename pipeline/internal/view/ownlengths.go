@@ -1,0 +1,180 @@
+package view
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/padding"
+	"github.com/shardfeed/shardfeed/internal/parallel"
+	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
+)
+
+// This file measures the rows of own data for Pack and Bucket. Unlike files, own data stores no
+// lengths, and has no version that would show a change.
+
+// ownChunk is the most rows that one call of Data.Read measures.
+const ownChunk = 256
+
+// withKnownLengths reads all lengths now, and sets s.plannedLength. The plan stays in memory: each Open
+// must read the lengths anyway, so the cache would save little.
+func (s *Set) withKnownLengths(cfg groups.Config) (groups.Config, error) {
+	ctx := cfg.Options.Context
+	cfg.Stored = nil
+	cfg.InMemory = true
+	if cfg.Strategy == groups.GivenLengths {
+		given, err := cfg.Given(ctx)
+		s.plannedLength = func(row int) float64 { return given[row] }
+		cfg.Given = func(context.Context) ([]float64, error) { return given, nil }
+		return cfg, err
+	}
+	lengths, err := cfg.Lengths(ctx, 0, s.n)
+	s.plannedLength = func(row int) float64 { return float64(lengths[row]) }
+	cfg.Lengths = func(_ context.Context, first, end int) ([]int, error) { return slices.Clone(lengths[first:end]), nil }
+	return cfg, err
+}
+
+// measure returns the number of tokens in some rows of own data. Bad rows count against Options.SkipBad.
+func (t *table) measure(ctx context.Context, rows []int) ([]int, error) {
+	return t.lengths.(*ownTable).lengthsOf(ctx, t.tokens, rows, t.skipLength)
+}
+
+// LengthsIn has to read the rows. A bad one has the length 0.
+func (t *ownTable) LengthsIn(ctx context.Context, column string, first, end int) ([]int, error) {
+	return t.lengthsOf(ctx, column, rowRange(first, end), ignoreBad)
+}
+
+func ignoreBad(*batch.SampleError) error { return nil }
+
+// lengthsOf returns the lengths of some rows, which may repeat. A bad one has the length 0, unless skip fails.
+func (t *ownTable) lengthsOf(ctx context.Context, column string, rows []int, skip func(*batch.SampleError) error) ([]int, error) {
+	const readers = 4
+	distinct := slices.Compact(slices.Sorted(slices.Values(rows)))
+	found := make([]int, len(distinct))
+	err := parallel.For(ctx, (len(distinct)+ownChunk-1)/ownChunk, readers, func(ctx context.Context, i int) error {
+		first := i * ownChunk
+		return t.readGood(ctx, distinct[first:min(len(distinct), first+ownChunk)], skip, func(b *batch.Batch, indexes []int) {
+			lists := cellsOf(b.Column(column))
+			for k, at := range indexes {
+				_, found[first+at] = lists.row(k)
+			}
+		})
+	})
+	if err != nil || slices.Equal(rows, distinct) {
+		return found, err
+	}
+	lengths := make([]int, len(rows))
+	for i, row := range rows {
+		lengths[i] = found[interval(distinct, row)]
+	}
+	return lengths, nil
+}
+
+// readGood calls skip for each bad one of some rows. It calls use with a batch of the others, and their indexes in rows.
+func (t *ownTable) readGood(ctx context.Context, rows []int, skip func(*batch.SampleError) error, use func(b *batch.Batch, indexes []int)) error {
+	for indexes := rowRange(0, len(rows)); len(indexes) > 0; {
+		asked := rowsAt(rows, indexes)
+		b, err := t.Read(ctx, batch.Step{Samples: asked})
+		if err == nil {
+			use(b, indexes)
+			b.Release()
+			return nil
+		}
+		bad, ok := isBadRow(err)
+		if !ok || !slices.Contains(asked, bad.Sample) {
+			return fmt.Errorf("%w (while reading the lengths)", err)
+		}
+		if err := skip(bad); err != nil {
+			return err
+		}
+		indexes = slices.DeleteFunc(indexes, func(i int) bool { return rows[i] == bad.Sample })
+	}
+	return nil
+}
+
+// skipLength counts a bad row of own data whose length is needed. It fails if there are too many.
+func (t *table) skipLength(bad *batch.SampleError) error {
+	s := t.ownSource()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.unmeasured[bad.Sample] {
+		return nil
+	}
+	if len(s.unmeasured) >= t.opts.SkipBad {
+		return fault.Optionf("pipeline: more rows can't be read than Options.SkipBad allows (%d): %w", t.opts.SkipBad, bad)
+	}
+	s.unmeasured[bad.Sample] = true
+	t.opts.Warn(fmt.Sprintf("a bad row counts as empty, so pack leaves it out and bucket replaces it: %v", bad.Err))
+	if t.use >= Packed && t.opts.Skipped != nil { // a bucket keeps the row, so its batch reports it
+		t.opts.Skipped(bad)
+	}
+	return nil
+}
+
+// WarnOfUnmeasured warns a run on several ranks if bad rows have shaped this rank's plan.
+func (s *Set) WarnOfUnmeasured() {
+	for _, t := range s.tables() {
+		if t.isOwn() && len(t.ownSource().unmeasured) > 0 {
+			t.opts.Warn(fmt.Sprintf("%s: the rows that are bad on this rank (%d) must be bad on all ranks, or their plans differ, and other rows come twice or never: "+
+				"to be sure, select the good rows before pack or bucket", t.name, len(t.ownSource().unmeasured)))
+		}
+	}
+}
+
+// warnOfChangedLengths warns, once for each table, if a row of own data has another length than its bucket was planned for.
+func (r *Reader) warnOfChangedLengths(g *gather) {
+	for i, t := range g.tables {
+		if !t.isOwn() || g.batches[i] == nil || columnIndex(t.Columns(), t.ownSource().bucketedBy) < 0 {
+			continue
+		}
+		lengths := lengthsInColumn(g.batches[i].Column(t.ownSource().bucketedBy))
+		for _, p := range g.refs {
+			if p.table != i {
+				continue
+			}
+			child := interval(r.rows.childStarts, p.sample)
+			planned := r.rows.children[child].plannedLength(p.sample - r.rows.childStarts[child])
+			if lengths[p.row] != planned {
+				r.warned.Do("length "+t.name, func() {
+					t.opts.Warn(fmt.Sprintf("row %d of %s: its length has changed from %v to %v, so buckets may exceed their size or have more padding: "+
+						"keep the lengths the same, or open the data again", g.rows[i][p.row], t.name, planned, lengths[p.row]))
+				})
+			}
+		}
+	}
+}
+
+// lengthsInColumn returns the values of a column of numbers, or the lengths of its lists.
+func lengthsInColumn(c batch.Column) []float64 {
+	lengths := make([]float64, 0, c.Rows)
+	if len(c.Shape) == 0 {
+		return batch.Append(lengths, c)
+	}
+	lists := cellsOf(c)
+	for row := range c.Rows {
+		_, n := lists.row(row)
+		lengths = append(lengths, float64(n))
+	}
+	return lengths
+}
+
+// locateMisfit adds the source's own row to the error about the first length that fits no bucket. Package
+// groups knows only its number in the set.
+func (s *Set) locateMisfit(err error, cfg groups.Config) error {
+	if s.plannedLength == nil || s.table != nil || cfg.Strategy != groups.Buckets && cfg.Strategy != groups.GivenLengths {
+		return err
+	}
+	for sample := range s.n {
+		length := s.plannedLength(sample)
+		if cfg.Strategy == groups.Buckets {
+			length = float64(padding.Length(int(length), cfg.Options.PadMultiple))
+		}
+		if !(length >= 0 && length <= max(cfg.GivenSize, float64(cfg.Size))) {
+			leaf, row := s.find(sample)
+			return fmt.Errorf("%w (row %d is row %d of %s)", err, sample, row, leaf.table.name)
+		}
+	}
+	return err
+}

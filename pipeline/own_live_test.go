@@ -1,0 +1,264 @@
+package pipeline_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+)
+
+// posts is a live table of 300 rows. The function sees each row that is read, and may change its length.
+type posts func(row int) (more int, err error)
+
+func (posts) Len() int { return 300 }
+
+func (d posts) Read(_ context.Context, step batch.Step) (*batch.Batch, error) {
+	var tokens [][]int
+	var sizes []int
+	for _, row := range step.Samples {
+		more, err := d(row)
+		if err != nil {
+			return nil, err
+		}
+		size := 4 + row%11 + more
+		sizes = append(sizes, size)
+		tokens = append(tokens, slices.Repeat([]int{row}, size))
+	}
+	return batch.From(step, batch.Ragged("input_ids", tokens), batch.Ragged("labels", tokens), batch.Values("size", sizes))
+}
+
+func (d posts) own() pipeline.Dataset { return pipeline.Own("posts", d) }
+
+var errNoPost = errors.New("no such post")
+
+func postsWithout(gone ...int) posts {
+	return func(row int) (int, error) {
+		if slices.Contains(gone, row) {
+			return 0, &batch.SampleError{Sample: row, Err: errNoPost}
+		}
+		return 0, nil
+	}
+}
+
+// eachPostView calls f for each combination of a selection and a grouping. All have row 12, and row 47 with its 7 tokens.
+func eachPostView(t *testing.T, f func(t *testing.T, grouping string, view func(pipeline.Dataset) pipeline.Dataset)) {
+	type set = pipeline.Dataset
+	other := pipeline.Own("other", postsWithout()).Select([]int{1, 2, 3, 4, 5})
+	few := func(d set) set { return d.Select([]int{90, 47, 12, 47, 299}) }
+	split := func(d set, seed uint64) set { some, _ := d.Split(0.9, seed, nil); return some }
+	selections := map[string]func(set) set{
+		"all":          func(d set) set { return d },
+		"select":       few,
+		"concat":       func(d set) set { return pipeline.Concat(other, split(d, 3)) },
+		"split concat": func(d set) set { return split(pipeline.Concat(other, d), 2) },
+		"mix":          func(d set) set { return pipeline.Mix([]set{other, few(d)}, []float64{1, 1}, 40) },
+	}
+	groupings := map[string]func(set) set{
+		"rows":         func(d set) set { return d },
+		"pack":         func(d set) set { return d.Pack(pipeline.Packing{Length: 32}) },
+		"pack joined":  func(d set) set { return d.Pack(pipeline.Packing{Length: 32, Strategy: "concat"}) },
+		"pack keeping": func(d set) set { return d.Pack(pipeline.Packing{Length: 32, Keep: pipeline.Keep("size")}) },
+		"bucket":       func(d set) set { return d.Bucket(32, "") },
+		"bucket by":    func(d set) set { return d.BucketBy(pipeline.Bucketing{Size: 32, Column: "size"}) },
+	}
+	for selection, pick := range selections {
+		for grouping, group := range groupings {
+			t.Run(selection+", "+grouping, func(t *testing.T) {
+				f(t, grouping, func(d set) set { return group(pick(d)) })
+			})
+		}
+	}
+}
+
+// postRun is what one epoch has reported.
+type postRun struct {
+	err      error
+	warnings string
+	skipped  []error
+	rows     map[int]bool // that were delivered
+	stats    pipeline.Stats
+}
+
+// runPosts reads an epoch. It calls opened after Open, unless that is nil.
+func runPosts(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, opened func()) *postRun {
+	run := &postRun{rows: map[int]bool{}}
+	var mu sync.Mutex
+	cfg.BatchSize, cfg.Origins = 16, true
+	cfg.Skipped = func(err error) { run.skipped = append(run.skipped, err) }
+	cfg.Warn = func(message string) {
+		mu.Lock()
+		defer mu.Unlock()
+		run.warnings += message + "\n"
+	}
+	p, err := d.Open(t.Context(), cfg)
+	if run.err = err; err != nil {
+		return run
+	}
+	defer p.Close()
+	if opened != nil {
+		opened()
+	}
+	for b, err := range p.Epoch(t.Context(), 0, 0) {
+		if run.err = err; err != nil {
+			break
+		}
+		for _, origin := range slices.Concat(b.Origins...) {
+			run.rows[origin.Row] = true
+		}
+	}
+	run.stats = p.Stats()
+	return run
+}
+
+func checkPostError(t *testing.T, err error, words string) {
+	t.Helper()
+	if !errors.Is(err, errNoPost) || !strings.Contains(err.Error(), words) {
+		t.Errorf("the error is %v, want its cause and %q", err, words)
+	}
+}
+
+func TestOwnErrorsNameSourceAndRow(t *testing.T) {
+	eachPostView(t, func(t *testing.T, _ string, view func(pipeline.Dataset) pipeline.Dataset) {
+		checkPostError(t, runPosts(t, view(postsWithout(47).own()), pipeline.Config{}, nil).err, "row 47 of posts")
+		var failure error
+		failing := posts(func(int) (int, error) { return 0, failure })
+		checkPostError(t, runPosts(t, view(failing.own()), pipeline.Config{}, func() { failure = errNoPost }).err, " of posts")
+	})
+	tooLong := runPosts(t, postsWithout().own().Select([]int{11, 47}).Bucket(6, ""), pipeline.Config{}, nil)
+	if !strings.Contains(fmt.Sprint(tooLong.err), "row 47 of posts") {
+		t.Errorf("row 47 fits no bucket, and the error is %v", tooLong.err)
+	}
+	p, err := pipeline.New(postsWithout(47), pipeline.Config{Select: []int{3, 47}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close()
+	_, err = p.Read(t.Context(), batch.Step{Samples: []int{1}})
+	checkPostError(t, err, "sample 1: row 47 of the data")
+}
+
+func TestOwnBadRowIsSkippedOnce(t *testing.T) {
+	eachPostView(t, func(t *testing.T, grouping string, view func(pipeline.Dataset) pipeline.Dataset) {
+		data := view(postsWithout(12).own())
+		var cfg pipeline.Config
+		cfg.SkipBad = 1
+		run := runPosts(t, data, cfg, nil)
+		if run.err != nil || len(run.skipped) != 1 || strings.Contains(run.warnings, "all ranks") {
+			t.Fatalf("error %v, skipped %v, warnings %q", run.err, run.skipped, run.warnings)
+		}
+		checkPostError(t, run.skipped[0], "row 12 of posts")
+		cfg.World = 2
+		if run = runPosts(t, data, cfg, nil); strings.Contains(run.warnings, "must be bad on all ranks") != (grouping != "rows") {
+			t.Errorf("on two ranks, the warnings are %q", run.warnings)
+		}
+	})
+}
+
+func TestOwnRowsOutsideTheSelectionAreNotRead(t *testing.T) {
+	eachPostView(t, func(t *testing.T, _ string, view func(pipeline.Dataset) pipeline.Dataset) {
+		selected := runPosts(t, view(postsWithout().own()), pipeline.Config{}, nil).rows
+		if !selected[12] || !selected[47] {
+			t.Fatal("the selection lacks a row that the other tests need")
+		}
+		strict := posts(func(row int) (int, error) {
+			if !selected[row] {
+				t.Errorf("row %d was read", row)
+			}
+			return 0, nil
+		})
+		if run := runPosts(t, view(strict.own()), pipeline.Config{}, nil); run.err != nil || strings.Contains(run.warnings, "changed") {
+			t.Errorf("error %v, warnings %q", run.err, run.warnings)
+		}
+	})
+}
+
+func TestOwnRowThatChangesItsLength(t *testing.T) {
+	run := func(t *testing.T, view func(pipeline.Dataset) pipeline.Dataset, length int) *postRun {
+		edits := map[int]int{}
+		live := posts(func(row int) (int, error) { return edits[row], nil })
+		return runPosts(t, view(live.own()), pipeline.Config{}, func() { edits[47] = length - 7 })
+	}
+	eachPostView(t, func(t *testing.T, grouping string, view func(pipeline.Dataset) pipeline.Dataset) {
+		for _, length := range []int{0, 6, 8} {
+			got := run(t, view, length)
+			want := fmt.Sprint("row 47 of posts: its length has changed from 7 to ", length)
+			if (got.err != nil) != strings.HasPrefix(grouping, "pack") || got.err != nil && !strings.Contains(got.err.Error(), want) {
+				t.Errorf("length %d: the error is %v", length, got.err)
+			}
+			if strings.Contains(got.warnings, want) != strings.HasPrefix(grouping, "bucket") {
+				t.Errorf("length %d: the warnings are %q", length, got.warnings)
+			}
+		}
+	})
+	given := pipeline.Bucketing{Size: 32, Lengths: slices.Repeat([]float64{1}, 300)}
+	if got := run(t, func(d pipeline.Dataset) pipeline.Dataset { return d.BucketBy(given) }, 9); got.err != nil || got.warnings != "" {
+		t.Errorf("with given lengths: error %v, warnings %q", got.err, got.warnings)
+	}
+}
+
+func TestOwnDataNeedsNoCache(t *testing.T) {
+	for _, name := range []string{"HOME", "XDG_CACHE_HOME", "SHARDFEED_CACHE"} {
+		t.Setenv(name, "")
+	}
+	cache := t.TempDir()
+	eachPostView(t, func(t *testing.T, _ string, view func(pipeline.Dataset) pipeline.Dataset) {
+		var cfg pipeline.Config
+		for _, cfg.Cache = range []string{"", cache} {
+			if err := runPosts(t, view(postsWithout().own()), cfg, nil).err; err != nil {
+				t.Error(err)
+			}
+		}
+	})
+	if entries, err := os.ReadDir(cache); err != nil || len(entries) > 0 {
+		t.Errorf("the cache has %v, error %v", entries, err)
+	}
+}
+
+func TestOwnReadCountsAsUserCode(t *testing.T) {
+	eachPostView(t, func(t *testing.T, _ string, view func(pipeline.Dataset) pipeline.Dataset) {
+		synctest.Test(t, func(t *testing.T) {
+			var delay time.Duration
+			slow := posts(func(int) (int, error) { time.Sleep(delay); return 0, nil })
+			stats := runPosts(t, view(slow.own()), pipeline.Config{}, func() { delay = time.Millisecond }).stats
+			if stats.Gather != 0 || stats.Transform < 5*delay {
+				t.Errorf("Gather is %v, and Transform %v", stats.Gather, stats.Transform)
+			}
+		})
+	})
+}
+
+func TestOwnSelectionWithoutAFilledColumn(t *testing.T) {
+	data := notes{rows: 4, change: func(b *batch.Batch) (*batch.Batch, error) {
+		defer b.Release()
+		var tokens, weights [][]int
+		for _, row := range b.Samples {
+			tokens = append(tokens, []int{1, 2})
+			weights = append(weights, []int{3, 3}[:row%2*2])
+		}
+		return batch.From(b.Step, batch.Ragged("input_ids", tokens), batch.Ragged("weights", weights))
+	}}
+	var cfg pipeline.Config
+	cfg.Fill = map[string]float64{"weights": 7}
+	p, err := data.own().Select([]int{0, 2}).Pack(pipeline.Packing{Length: 4}).Open(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close()
+	b, err := p.Read(t.Context(), batch.Step{Samples: []int{0}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Release()
+	if got := batch.View[int64](b.Column("weights")); !slices.Equal(got, []int64{7, 7, 7, 7}) {
+		t.Errorf("the weights are %v, want the value of Options.Fill", got)
+	}
+}
