@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
+	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -21,6 +23,9 @@ type Options struct {
 	Time time.Duration
 	// StepTime is how long the loop holds each batch, as a training step on an accelerator does.
 	StepTime time.Duration
+	// MaxWorkers is the most workers to try, such as the number of connections that a database allows. It
+	// also lowers Config.Workers, and turns Config.AutoWorkers off. 0 means no limit.
+	MaxWorkers int
 	// Progress is called with a short description of each part of the work, if it isn't nil.
 	Progress func(doing string)
 }
@@ -67,8 +72,8 @@ type Speed struct {
 // starts its clock. Small data is read for many epochs. Over a pipeline.Stream, each turn begins
 // with the first row, and must wait for the first rows of all lanes.
 //
-// If the setting with the most workers is the best, Measure doubles them for as long as that helps.
-// If it must stop sooner, Report.Note says why.
+// If the setting with the most workers is the best, Measure doubles them for as long as that helps,
+// up to Options.MaxWorkers. If it must stop sooner, Report.Note says why.
 //
 // If no batch comes in time, if reading fails, or if ctx ends, Measure returns an error, and a
 // Report of what it has measured so far. If open, Read or Transform ignore the end of their context,
@@ -80,6 +85,14 @@ func Measure(ctx context.Context, open func(context.Context, pipeline.Config) (*
 	opts.Time = cmp.Or(opts.Time, 50*time.Second)
 	if opts.StepTime < 0 || opts.StepTime >= opts.Time {
 		return Report{}, fmt.Errorf("bench: Options.StepTime is %v: give a duration such as 50ms, below the %v of Options.Time", opts.StepTime, opts.Time)
+	}
+	if opts.MaxWorkers < 0 {
+		return Report{}, fmt.Errorf("bench: Options.MaxWorkers is %d: give a positive number, or 0 for no limit", opts.MaxWorkers)
+	}
+	cfg.AutoWorkers = cfg.AutoWorkers && opts.MaxWorkers == 0
+	opts.MaxWorkers = cmp.Or(opts.MaxWorkers, math.MaxInt)
+	if cmp.Or(cfg.Workers, runtime.GOMAXPROCS(0)) > opts.MaxWorkers {
+		cfg.Workers = opts.MaxWorkers
 	}
 	if opts.Progress == nil {
 		opts.Progress = func(string) {}
@@ -189,6 +202,19 @@ func (m *measurement) current() Report {
 	return m.report
 }
 
+// noteFailure sets the note for a setting whose turn has failed, unless the time was up.
+func (m *measurement) noteFailure(ctx context.Context, setting loader.Config) {
+	if timeLeft(ctx) <= 0 {
+		return
+	}
+	m.update(func(r *Report) {
+		r.Note = fmt.Sprintf("An error ended the measurement at %d workers.", setting.Workers)
+		if ctx.Err() == nil && setting.Workers > r.Best.Workers {
+			r.Note += " If the source can't serve that many at once, set Options.MaxWorkers."
+		}
+	})
+}
+
 // noBatch returns the error for a measurement whose time ended before the first batch.
 func (m *measurement) noBatch() error {
 	first := m.report.FirstPass
@@ -219,6 +245,7 @@ func (m *measurement) run(ctx context.Context) error {
 	}
 	batchBytes := first.stats.Bytes / int64(first.stats.Steps)
 	all := settingsAround(first.setting, batchBytes)
+	all = slices.DeleteFunc(all, func(s loader.Config) bool { return s.Workers > max(m.MaxWorkers, first.setting.Workers) })
 	began := time.Now()
 	steady, err := m.compare(ctx, all)
 	if err == nil && !steady && timeLeft(ctx) >= time.Since(began)*5/4 {
@@ -235,11 +262,11 @@ func (m *measurement) run(ctx context.Context) error {
 func (m *measurement) addWorkers(ctx context.Context, batchBytes int64) error {
 	for {
 		report := m.current()
-		if slices.ContainsFunc(report.Settings, func(s Speed) bool { return s.Workers > report.Best.Workers }) {
+		if report.Best.Workers >= m.MaxWorkers || slices.ContainsFunc(report.Settings, func(s Speed) bool { return s.Workers > report.Best.Workers }) {
 			return nil
 		}
 		best := loader.Config{Workers: report.Best.Workers, Prefetch: report.Best.Prefetch}
-		more := withWorkers(best, 2*best.Workers)
+		more := withWorkers(best, min(2*best.Workers, m.MaxWorkers))
 		if !fits(more, best, batchBytes) {
 			m.update(func(r *Report) { r.Note = noRoomForWorkers })
 			return nil
@@ -250,6 +277,7 @@ func (m *measurement) addWorkers(ctx context.Context, batchBytes int64) error {
 			m.Progress(fmt.Sprintf("trying more workers: workers %d, prefetch %d", setting.Workers, setting.Prefetch))
 			t, err := m.turn(ctx, setting)
 			if err != nil {
+				m.noteFailure(ctx, setting)
 				return err
 			}
 			turns = append(turns, t)
@@ -276,6 +304,7 @@ func (m *measurement) compare(ctx context.Context, all []loader.Config) (steady 
 		began := time.Now()
 		t, err := m.turn(ctx, all[i])
 		if err != nil {
+			m.noteFailure(ctx, all[i])
 			return false, err
 		}
 		turns[i] = append(turns[i], t)

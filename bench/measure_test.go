@@ -354,3 +354,25 @@ func TestMeasureWarnsOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestMeasureWithFewConnections(t *testing.T) {
+	refused := errors.New("too many connections")
+	for _, limit := range []int{1, 3, 12} {
+		open := func(ctx context.Context, cfg pipeline.Config) (*pipeline.Pipeline, error) {
+			if cfg.Workers > limit {
+				return nil, refused
+			}
+			return costly(100, always(300*time.Millisecond))(ctx, cfg)
+		}
+		synctest.Test(t, func(t *testing.T) {
+			r := mustMeasure(t, open, twoWorkers, bench.Options{MaxWorkers: limit})
+			if r.Best.Workers != limit || r.Note != "" {
+				t.Errorf("with at most %d workers, %d are best: %s", limit, r.Best.Workers, r.Note)
+			}
+			r, err := measure(t, open, pipeline.Config{BatchSize: 10, Workers: 1}, bench.Options{})
+			if !errors.Is(err, refused) || !strings.Contains(r.Note, "Options.MaxWorkers") {
+				t.Errorf("%d connections: the error is %v, and the note %q", limit, err, r.Note)
+			}
+		})
+	}
+}
