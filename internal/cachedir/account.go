@@ -137,7 +137,8 @@ func (a *Account) reserve(claims []Claim, urgency Urgency, mayEvict func(Entry) 
 	try := func() { lacking = a.tryReserve(claims, urgency, mayEvict) }
 	tried := false
 	l.update(a, func() {
-		tried = l.Counted || a.own.Limit == 0 && l.space().surelyFit(claims)
+		spare := l.takeSpare(a.own.Limit, claims)
+		tried = l.Counted || spare || a.own.Limit == 0 && l.space().surelyFit(claims)
 		if tried {
 			try()
 		}

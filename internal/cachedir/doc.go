@@ -35,6 +35,9 @@
 // short. It also removes half-written chunks. A stopped process keeps its locks. So the others wait
 // 10 seconds for byte 0, and then go on without that lock.
 //
+// Listing a large cache is slow, so a process skips it for small claims if a recent count has found
+// plenty of room (recent.go).
+//
 // # Eviction
 //
 // This package does all the deleting (evict.go), but it chooses only among what nobody uses. If a

@@ -33,7 +33,7 @@ func (c *candidates) stale(urgency Urgency) bool {
 	if urgency >= Starved {
 		return time.Since(c.countedAt) >= 10*c.took
 	}
-	return time.Since(c.countedAt) >= 200*c.took
+	return time.Since(c.countedAt) >= reuseFactor*c.took
 }
 
 // expire makes the candidates stale.
@@ -63,6 +63,7 @@ func (a *Account) count() {
 	})
 	l.candidates.countedAt = time.Now()
 	l.candidates.took = time.Since(began)
+	l.noteRoom(a.own.Limit, len(entries))
 }
 
 // countEntry adds the chunks of an entry to the candidates. It returns the size of the entry

@@ -43,6 +43,7 @@ func Record(dir, source, digest string, local []string) error {
 	if err := createEntry(dir); err != nil {
 		return err
 	}
+	noteEntry(dir)
 	if _, err := os.Lstat(filepath.Join(dir, originName)); err == nil {
 		return nil
 	}

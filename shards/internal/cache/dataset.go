@@ -217,7 +217,7 @@ func (d *dataset) skipsBeforeCounting() bool {
 // entry returns the directory for some columns of the data set, with or without its bad rows.
 func (d *dataset) entry(wanted format.Wanted, skips bool) string {
 	own := scanlog.Key(d.variantKey, d.listing, wanted.String(), strconv.FormatBool(skips))
-	return filepath.Join(d.root, d.format.Name+"-"+d.optionsKey[:optionsDigits]+own[:ownDigits])
+	return filepath.Join(d.root, d.format.Name+"-"+d.optionsKey[:optionsDigits]+own[:cachedir.OwnDigits])
 }
 
 // choice is what the user has asked for. A newer entry with the same replaces an older one.

@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/shardfeed/shardfeed/internal/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/cachedir"
@@ -19,24 +18,17 @@ import (
 
 const (
 	optionsDigits = 4
-	ownDigits     = 12
-	maxRelated    = 8 // that a new entry looks at
+	// quickBytes is the size of files that are decoded so quickly that missing a related entry costs little.
+	quickBytes = 16 << 20
 )
 
 // relatedEntries returns the directories of entries that may be related, the newest first.
-func (d *dataset) relatedEntries() (dirs []string) {
-	root, own := filepath.Split(d.dir)
-	entries, _ := os.ReadDir(root) // they only save time
-	changed := map[string]time.Time{}
-	for _, e := range entries {
-		if name := e.Name(); e.IsDir() && name != own && len(name) == len(own) && strings.HasPrefix(name, own[:len(own)-ownDigits]) {
-			if info, err := e.Info(); err == nil {
-				dirs, changed[root+name] = append(dirs, root+name), info.ModTime()
-			}
-		}
+func (d *dataset) relatedEntries() []string {
+	var bytes int64
+	for _, f := range d.files {
+		bytes += f.Size
 	}
-	slices.SortFunc(dirs, func(a, b string) int { return changed[b].Compare(changed[a]) })
-	return dirs[:min(len(dirs), maxRelated)]
+	return cachedir.Related(d.dir, d.index != nil || bytes > quickBytes)
 }
 
 // readMetadata reads the about.json of an entry.
