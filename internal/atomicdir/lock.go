@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -24,11 +23,12 @@ var lockTimeout = 2 * time.Second
 
 var errReplaced = errors.New("another process has replaced the lock file")
 
-// locks contains the lock files of this process.
-var locks struct {
+// locks contains the lock files of this process. Its mutex isn't held during a call to a file system,
+// since one mount that hangs would block the locks on all others.
+var locks = struct {
 	sync.Mutex
-	files []*os.File
-}
+	files map[*os.File]fs.FileInfo
+}{files: map[*os.File]fs.FileInfo{}}
 
 // Lock locks a directory until Unlock or until the process ends, even if it is
 // killed. Child processes don't inherit the lock. If this process already has
@@ -45,7 +45,7 @@ func Lock(dir string) error {
 }
 
 // TryLock is like Lock, but doesn't wait. If another process has the lock, the error
-// wraps ErrBusy.
+// wraps ErrBusy. So it may while another goroutine takes or releases the lock.
 func TryLock(dir string) error {
 	for {
 		if err := tryLock(filepath.Join(dir, lockName)); !errors.Is(err, errReplaced) {
@@ -55,52 +55,64 @@ func TryLock(dir string) error {
 }
 
 func tryLock(path string) error {
-	locks.Lock()
-	defer locks.Unlock()
-	if held(path) >= 0 {
+	if held(path) != nil {
 		return nil
 	}
 	f, err := acquire(path)
-	if err == nil {
-		locks.files = append(locks.files, f)
+	if err != nil {
+		return err
 	}
-	return err
+	info, err := f.Stat()
+	if err != nil {
+		return errors.Join(err, f.Close())
+	}
+	locks.Lock()
+	defer locks.Unlock()
+	locks.files[f] = info
+	return nil
 }
 
 // Unlock releases the lock of this process on a directory, if there is one.
-func Unlock(dir string) error {
-	locks.Lock()
-	defer locks.Unlock()
-	i := held(filepath.Join(dir, lockName))
-	if i < 0 {
-		return nil
-	}
-	return release(i)
-}
+func Unlock(dir string) error { return release(held(filepath.Join(dir, lockName))) }
 
 // RemoveLocked removes a directory that this process has locked, if it has only the lock file. It
 // keeps the lock until then, so that no other process locks what is being removed.
 func RemoveLocked(dir string) error {
-	locks.Lock()
-	defer locks.Unlock()
-	i := held(filepath.Join(dir, lockName))
-	err := errors.Join(os.Remove(filepath.Join(dir, lockName)), os.Remove(dir))
-	if i < 0 { // the file system has no locks
-		return err
-	}
-	return errors.Join(err, release(i))
+	f := held(filepath.Join(dir, lockName)) // nil if the file system has no locks
+	return errors.Join(os.Remove(filepath.Join(dir, lockName)), os.Remove(dir), release(f))
 }
 
-// release releases the lock of locks.files[i].
-func release(i int) error {
-	f := locks.files[i]
-	locks.files = slices.Delete(locks.files, i, i+1)
+// release closes a file if it is in locks.files.
+func release(f *os.File) error {
+	locks.Lock()
+	_, ok := locks.files[f]
+	delete(locks.files, f)
+	locks.Unlock()
+	if !ok {
+		return nil
+	}
 	return f.Close()
 }
 
-// held returns the index in locks.files of the file at path, or -1.
-func held(path string) int {
-	return slices.IndexFunc(locks.files, func(f *os.File) bool { return isAt(f, path) })
+// held returns the file of locks.files that is at path, or nil.
+func held(path string) *os.File {
+	// The file is looked up again after the search, since a new file may get the inode of a removed one.
+	there, err := os.Lstat(path)
+	if err != nil {
+		return nil
+	}
+	var found *os.File
+	locks.Lock()
+	for f, info := range locks.files {
+		if os.SameFile(info, there) {
+			found = f
+		}
+	}
+	locks.Unlock()
+	if found == nil || !isAt(found, path) {
+		return nil
+	}
+	return found
 }
 
 // isAt reports whether f is still the file at path, and was not removed or

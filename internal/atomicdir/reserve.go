@@ -24,12 +24,13 @@ func Reserve(dir string) (release func() error, err error) {
 	}
 	same := func(other os.FileInfo) bool { return os.SameFile(info, other) }
 	locks.Lock()
-	defer locks.Unlock()
 	if slices.ContainsFunc(reserved, same) {
+		locks.Unlock()
 		return nil, fmt.Errorf("%s is in use by another run in this process: wait until it ends, or use another directory", dir)
 	}
 	reserved = append(reserved, info)
-	wasLocked := held(filepath.Join(dir, lockName)) >= 0
+	locks.Unlock()
+	wasLocked := held(filepath.Join(dir, lockName)) != nil
 	return sync.OnceValue(func() (err error) {
 		if !wasLocked {
 			err = Unlock(dir)

@@ -13,13 +13,14 @@
 // A memory-mapped file makes its requests by page faults, one at a time. [Pages] announces the parts that will be
 // read, with a slot for each, so that they arrive side by side.
 //
-// Object stores have limits of their own, in package source.
+// Object stores have limits of their own, in package source. [Local] gives each pipeline its own copy of any other limit.
 package inflight
 
 import (
 	"context"
 	"os"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -53,6 +54,7 @@ type Limiter struct {
 	slots    chan struct{} // has an item for each request in flight
 	borrowed chan struct{} // has an item for each goroutine that loops have added
 	score    atomic.Int32
+	locals   sync.Map // the value of each Local
 }
 
 // New returns the Limiter for one of some processes that share a pipeline's bound.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/cachedir"
 	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/internal/inflight"
 	"github.com/shardfeed/shardfeed/internal/mmap"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
@@ -21,6 +22,9 @@ import (
 
 // process has the limits that all tables share.
 var process residency.Process
+
+// pipelines has the limits that the tables of one pipeline share.
+var pipelines = inflight.NewLocal(func() *residency.Pipeline { return new(residency.Pipeline) })
 
 // store implements residency.Store for a data set.
 type store struct {
@@ -152,6 +156,7 @@ func (s *store) residencyConfig() residency.Config {
 		Store:       s,
 		Account:     s.account,
 		Process:     &process,
+		Pipeline:    pipelines.Of(s.ctx),
 		Workers:     min(d.workers(), max(1, disk.MaxOpen()/32)), // a load takes several files and sockets
 		MaxMappings: mapped.MaxSubtableMappings,
 	}

@@ -12,7 +12,7 @@
 // sends a request to the table's manager, and waits. The manager is one goroutine that makes all
 // decisions (manager.go). It reserves room for all chunks of a request or for none, so that ranks can't
 // deadlock with half of their chunks each (requests.go). Then it loads them in the background
-// (load.go). The tables of a process share its limits on loads and mappings (process.go).
+// (load.go). Tables share the loads of their pipeline, and the mappings of the process (process.go).
 //
 // [Table.Follow] gives the table the order of the steps. An order is a pure function, so the manager
 // can compute the steps to come, and knows when each chunk is needed next (schedule.go). It prefetches

@@ -22,9 +22,10 @@ const chunkRows, chunkBytes = 100, 1000
 // without room, exceeds the budget without a warning, closes a chunk that is being read, or leaves
 // something behind.
 type fakeCache struct {
-	t       *testing.T
-	limit   int64
-	process *Process // of all tables
+	t        *testing.T
+	limit    int64
+	process  *Process // of all tables
+	pipeline *Pipeline
 
 	mu        sync.Mutex
 	onDisk    map[string]int64 // the size of each chunk
@@ -39,11 +40,11 @@ type fakeCache struct {
 // bubble runs a test with a fake clock, and a cache that has room for some chunks. It fails if a
 // goroutine or a mapping outlives the tables.
 func bubble(t *testing.T, room int, test func(t *testing.T, c *fakeCache)) {
-	p := new(Process)
+	process, p := new(Process), new(Pipeline)
 	synctest.Test(t, func(t *testing.T) {
-		test(t, &fakeCache{t: t, limit: int64(room) * chunkBytes, process: p, onDisk: map[string]int64{}})
+		test(t, &fakeCache{t: t, limit: int64(room) * chunkBytes, process: process, pipeline: p, onDisk: map[string]int64{}})
 	})
-	if p.mappings.Load() != 0 || p.reading.Load() != 0 || p.loads != [2]int{} || p.starting != 0 || len(p.tables) > 0 {
+	if process.mappings.Load() != 0 || process.loads.Load() != 0 || p.reading.Load() != 0 || p.loads != [2]int{} || p.starting != 0 || len(p.tables) > 0 {
 		t.Errorf("the process still counts something: %+v", p)
 	}
 }
@@ -80,7 +81,7 @@ func (c *fakeCache) open(name string, chunks int, options ...func(*Config)) *fak
 		claims:   map[string]int64{},
 		demanded: make(chan struct{}, 1),
 	}
-	cfg := Config{Name: name, Shards: chunks, Store: f, Account: f, Process: c.process, Workers: 2, MaxMappings: func() int64 { return 1 << 20 }}
+	cfg := Config{Name: name, Shards: chunks, Store: f, Account: f, Process: c.process, Pipeline: c.pipeline, Workers: 2, MaxMappings: func() int64 { return 1 << 20 }}
 	for i := range chunks {
 		cfg.Chunks = append(cfg.Chunks, Chunk{Dir: fmt.Sprint(name, "/", i), Rows: chunkRows, Bytes: chunkBytes - 1}) // estimate adds 1
 	}

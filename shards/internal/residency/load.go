@@ -20,14 +20,14 @@ func (m *manager) loadQueued() {
 			m.Account.Settle(m.Chunks[i].Dir, 0, false)
 			continue
 		}
-		if m.jobs >= m.Workers || !m.Process.takeTurn(m, forReader) {
+		if m.jobs >= m.Workers || !m.Pipeline.takeTurn(m, forReader) {
 			return
 		}
 		m.load(i, forReader)
 	}
 }
 
-// load starts to load a chunk. The caller has reserved its room, and has called Process.takeTurn. When
+// load starts to load a chunk. The caller has reserved its room, and has called Pipeline.takeTurn. When
 // the load ends, the manager answers the readers that wait for the chunk.
 func (m *manager) load(i int, why purpose) {
 	var (
@@ -37,7 +37,7 @@ func (m *manager) load(i int, why purpose) {
 		err      error
 	)
 	job := func() {
-		defer m.Process.endTurn(m, why)
+		defer m.Pipeline.endTurn(m, why)
 		chunk.Mapping, err = m.Store.Load(m.ctx, i, estimate)
 		chunk.size = m.Store.Size(i)
 		chunk.decoded, over = m.Account.Settle(m.Chunks[i].Dir, chunk.size, err == nil)

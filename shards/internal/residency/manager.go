@@ -58,6 +58,7 @@ func newManager(ctx context.Context, cfg Config) *manager {
 	}
 	r := &readers{
 		Config: cfg,
+		opened: ctx,
 		rows:   mapped.NewSubtables(rows),
 		refs:   make([]atomic.Int32, len(rows)),
 		wake:   make(chan struct{}, 1),
@@ -76,7 +77,8 @@ func newManager(ctx context.Context, cfg Config) *manager {
 		finished:      make(chan func()),
 		eviction:      eviction{overBudget: cfg.OverBudget},
 	}
-	cfg.Process.add(m)
+	cfg.Pipeline.add(m)
+	cfg.Process.tables.Store(m, true)
 	return m
 }
 
@@ -114,7 +116,7 @@ func (m *manager) run() {
 		}
 	}
 	for len(m.requests) > 0 {
-		m.answer(m.requests[0], mapped.ErrClosed)
+		m.answer(m.requests[0], m.whyStopped())
 	}
 	for ; m.jobs > 0; m.jobs-- {
 		f := <-m.finished
@@ -132,14 +134,14 @@ func (m *manager) retryDelay() (delay time.Duration, ok bool) {
 	case len(m.queue) > 0 && m.jobs == 0: // the loads of other tables may hang
 		return patience / 10, true
 	}
-	return m.Process.pauseOf(m)
+	return m.Pipeline.pauseOf(m)
 }
 
 // work starts the loads that readers wait for, and then those that they will need.
 func (m *manager) work() {
 	m.advance()
 	admitted := m.admit()
-	m.Process.setStarting(m, !m.served && slices.ContainsFunc(m.requests, (*request).readsStep))
+	m.Pipeline.setStarting(m, !m.served && slices.ContainsFunc(m.requests, (*request).readsStep))
 	m.loadQueued()
 	if admitted {
 		m.trim()
@@ -166,9 +168,10 @@ func (m *manager) allOpen() bool { return len(m.open) == len(m.Chunks) }
 // cancelled the context, and no chunk is being read.
 func (m *manager) close() (err error) {
 	<-m.stopped
-	m.Process.remove(m)
+	m.Pipeline.remove(m)
+	m.Process.tables.Delete(m)
 	if m.served {
-		m.Process.reading.Add(-1)
+		m.Pipeline.reading.Add(-1)
 	}
 	m.schedule.close()
 	if whole := m.whole.Load(); whole != nil {

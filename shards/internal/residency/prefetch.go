@@ -169,7 +169,7 @@ func (m *manager) retriesPrefetch() bool {
 // prefetchSchedule loads enough chunks to keep this table's share of the workers busy, or to
 // replace all chunks of a step.
 func (m *manager) prefetchSchedule() (hadRoom bool) {
-	workers := m.Workers / int(m.Process.reading.Load())
+	workers := m.Workers / int(m.Pipeline.reading.Load())
 	for m.jobs < m.Workers && len(m.prefetched) < max(1, workers, m.widestStep) {
 		n, ok := m.schedule.nextMissing(m.presentOrFailed)
 		if !ok || !m.takeTurnAhead(len(m.prefetched), n.chunk) {
@@ -202,7 +202,7 @@ func (m *manager) prefetchScan() {
 
 func (m *manager) presentOrFailed(i int) bool { return m.present(i) || m.failed[i] }
 
-// takeTurnAhead asks the process for a turn to prefetch chunk i, while n prefetched chunks wait for
+// takeTurnAhead asks the pipeline for a turn to prefetch chunk i, while n prefetched chunks wait for
 // their steps. All these together may take half of this table's share of the budget.
 func (m *manager) takeTurnAhead(n, i int) bool {
 	if m.Process.mappings.Load() > m.MaxMappings() {
@@ -214,13 +214,13 @@ func (m *manager) takeTurnAhead(n, i int) bool {
 			return false
 		}
 	}
-	return m.Process.takeTurn(m, forPrefetch)
+	return m.Pipeline.takeTurn(m, forPrefetch)
 }
 
 // loadAhead starts to prefetch a chunk that has a turn. It returns false if there is no room.
 func (m *manager) loadAhead(i int, urgency cachedir.Urgency, keep int) bool {
 	if !m.reserve([]int{i}, urgency, keep) {
-		m.Process.endTurn(m, forPrefetch)
+		m.Pipeline.endTurn(m, forPrefetch)
 		return false
 	}
 	m.loading[i] = nil

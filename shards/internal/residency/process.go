@@ -4,13 +4,23 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/disk"
 )
 
-// Process has the limits that the tables of a process share, so that a hundred sources take no
-// more connections, descriptors, memory and mappings than one. Its zero value is ready to use.
+// Process counts what the system limits for a whole process: mappings, and the descriptors of loads.
+// Its zero value is ready to use.
 type Process struct {
 	mappings atomic.Int64 // of all open chunks
-	reading  atomic.Int64 // the tables that have served a step
+	loads    atomic.Int64 // that are running
+	tables   sync.Map     // has each *manager as a key
+}
+
+// Pipeline gives turns to the tables of a pipeline, so that a hundred sources take no more connections
+// and memory than one. A load keeps its turn while a server stalls, so pipelines don't share turns.
+// Its zero value is ready to use.
+type Pipeline struct {
+	reading atomic.Int64 // the tables that have served a step
 
 	mu         sync.Mutex
 	tables     map[*manager]*tableState
@@ -20,7 +30,7 @@ type Process struct {
 	lastLoad   time.Time // when a load last began or ended
 }
 
-// tableState is what a Process knows of a table.
+// tableState is what a Pipeline knows of a table.
 type tableState struct {
 	starting bool
 	refused  bool // whether it waits for a turn to load
@@ -43,7 +53,7 @@ const capacity = 1 << 20
 // take the cores from the ranks that still wait for their first batch.
 const quietPerTable = 10 * time.Millisecond
 
-func (p *Process) add(m *manager) {
+func (p *Pipeline) add(m *manager) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.tables == nil {
@@ -52,7 +62,7 @@ func (p *Process) add(m *manager) {
 	p.tables[m] = &tableState{}
 }
 
-func (p *Process) remove(m *manager) {
+func (p *Pipeline) remove(m *manager) {
 	p.setStarting(m, false)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -64,38 +74,42 @@ func (p *Process) remove(m *manager) {
 //
 // Readers never wait for prefetching. Prefetching takes only the capacity that they leave, and none
 // while a first step waits. If all loads seem to hang, a table without one may start one more.
-func (p *Process) takeTurn(m *manager, why purpose) bool {
+// If the process is short of descriptors, a pipeline still gets one load for each purpose.
+func (p *Pipeline) takeTurn(m *manager, why purpose) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	weight := capacity / m.Workers
+	hasFiles := p.loads[why] == 0 || m.Process.loads.Load() < int64(disk.MaxOpen()/16)
 	var ok bool
 	if why == forReader {
-		ok = p.loads[forReader]+weight <= capacity || m.jobs == 0 && time.Since(p.lastLoad) > patience
+		ok = hasFiles && p.loads[forReader]+weight <= capacity || m.jobs == 0 && time.Since(p.lastLoad) > patience
 	} else {
 		paused := time.Now().Before(p.quietUntil)
 		p.tables[m].paused = paused
-		ok = p.loads[forReader]+p.loads[forPrefetch]+weight <= capacity && p.starting == 0 && !paused
+		ok = hasFiles && p.loads[forReader]+p.loads[forPrefetch]+weight <= capacity && p.starting == 0 && !paused
 	}
 	if !ok {
 		p.tables[m].refused = true
 		return false
 	}
 	p.loads[why] += weight
+	m.Process.loads.Add(1)
 	p.lastLoad = time.Now()
 	return true
 }
 
 // endTurn undoes takeTurn.
-func (p *Process) endTurn(m *manager, why purpose) {
+func (p *Pipeline) endTurn(m *manager, why purpose) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.loads[why] -= capacity / m.Workers
+	m.Process.loads.Add(-1)
 	p.lastLoad = time.Now()
 	p.wakeRefused()
 }
 
 // setStarting records whether the first step of a table waits for its chunks.
-func (p *Process) setStarting(m *manager, starting bool) {
+func (p *Pipeline) setStarting(m *manager, starting bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	state := p.tables[m]
@@ -116,7 +130,7 @@ func (p *Process) setStarting(m *manager, starting bool) {
 
 // pauseOf returns how much longer the pause after a first step keeps a table from prefetching. ok is
 // false if it doesn't.
-func (p *Process) pauseOf(m *manager) (left time.Duration, ok bool) {
+func (p *Pipeline) pauseOf(m *manager) (left time.Duration, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	state := p.tables[m]
@@ -125,7 +139,7 @@ func (p *Process) pauseOf(m *manager) (left time.Duration, ok bool) {
 	return time.Until(p.quietUntil), ok
 }
 
-func (p *Process) wakeRefused() {
+func (p *Pipeline) wakeRefused() {
 	for m, state := range p.tables {
 		if state.refused {
 			state.refused = false
@@ -136,10 +150,8 @@ func (p *Process) wakeRefused() {
 
 // askForMappings asks all tables to close the chunks that they don't need soon.
 func (p *Process) askForMappings() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for m := range p.tables {
-		signal(m.mappingsShort)
+	for m := range p.tables.Range {
+		signal(m.(*manager).mappingsShort)
 	}
 }
 

@@ -95,7 +95,7 @@ func TestFirstBatchComesFirst(t *testing.T) {
 	})
 }
 
-// A table whose server hangs delays the other tables of the process, but doesn't stop them.
+// A table whose server hangs delays the other tables of its pipeline, but doesn't stop them.
 func TestHangingLoadsLetOthersPass(t *testing.T) {
 	bubble(t, 100, func(t *testing.T, c *fakeCache) {
 		hanging, f := c.open("hanging", 4), c.open("data", 4)
@@ -122,6 +122,24 @@ func TestIdleTableGivesMappings(t *testing.T) {
 		synctest.Wait()
 		if n := c.process.mappings.Load(); n > 8 {
 			t.Errorf("%d chunks are mapped", n)
+		}
+	})
+}
+
+func TestHangingLoadsDelayNoOtherPipeline(t *testing.T) {
+	bubble(t, 100, func(t *testing.T, c *fakeCache) {
+		hanging := c.open("hanging", 4, func(cfg *Config) { cfg.Pipeline = new(Pipeline) })
+		hanging.decode = func(ctx context.Context, _ int) error {
+			<-ctx.Done()
+			return ctx.Err()
+		}
+		hanging.startRead(context.Background(), 0, 1)
+		c.process.loads.Add(1 << 40) // as if hanging loads had all descriptors
+		defer c.process.loads.Add(-1 << 40)
+		began := time.Now()
+		c.open("data", 4).mustRead(stepOf(0))
+		if waited := time.Since(began); waited > time.Millisecond { // the time of one read
+			t.Errorf("the reader has waited for %v", waited)
 		}
 	})
 }

@@ -3,6 +3,7 @@ package residency
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -30,7 +31,8 @@ type readers struct {
 	calls         chan func(*manager) // run in the manager's goroutine
 	reportRelease atomic.Bool         // whether the manager must learn of each release at once
 
-	ctx    context.Context // ends when the table is closed
+	opened context.Context // of Open
+	ctx    context.Context // ends with opened, or when the table is closed
 	cancel context.CancelFunc
 }
 
@@ -178,6 +180,14 @@ func (r *readers) call(f func(*manager)) error {
 		<-done
 		return nil
 	case <-r.ctx.Done():
-		return mapped.ErrClosed
+		return r.whyStopped()
 	}
+}
+
+// whyStopped returns the error for a reader after r.ctx has ended.
+func (r *readers) whyStopped() error {
+	if cause := context.Cause(r.opened); cause != nil {
+		return fmt.Errorf("shards: %s: the context of Open has ended, but must last while the data is read: %w", r.Name, cause)
+	}
+	return mapped.ErrClosed
 }

@@ -75,7 +75,7 @@ func (m *manager) answer(r *request, err error) {
 		m.requests = without(m.requests, r)
 		if r.readsStep() && !m.served {
 			m.served = true
-			m.Process.reading.Add(1)
+			m.Pipeline.reading.Add(1)
 		}
 	}
 	r.done <- err

@@ -25,8 +25,9 @@ type Config struct {
 	// AnyOrder makes Follow accept an order whose working set exceeds the budget.
 	AnyOrder bool
 
-	Process *Process
-	// Workers is the most chunks like these that the process loads at a time.
+	Process  *Process
+	Pipeline *Pipeline
+	// Workers is the most chunks like these that the pipeline loads at a time.
 	Workers int
 	// MaxMappings returns the most memory mappings that the chunks of the process may have now.
 	MaxMappings func() int64

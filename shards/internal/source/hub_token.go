@@ -18,7 +18,8 @@ import (
 // login finds the token that the Hub's own tools use.
 type login struct {
 	mu      sync.Mutex
-	checked time.Time // when the expiry of the stored token was checked
+	checked time.Time     // when the expiry of the stored token was checked
+	renewed chan struct{} // is closed when that check has ended
 }
 
 // token returns the token, or "": public data needs none.
@@ -29,22 +30,41 @@ func (l *login) token(ctx context.Context) string {
 	if token := strings.TrimSpace(cmp.Or(os.Getenv("HF_TOKEN"), os.Getenv("HUGGING_FACE_HUB_TOKEN"))); token != "" {
 		return token
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
 	file := tokenFile()
-	if time.Since(l.checked) > 5*time.Minute {
-		if l.checked = time.Now(); expiresSoon(file) {
-			// If hf were killed with the request, it could lose the new refresh token.
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
-			defer cancel()
-			renew := exec.CommandContext(ctx, "hf", "auth", "token")
-			renew.Env = append(os.Environ(), "HF_HUB_DISABLE_UPDATE_CHECK=1")
-			if renew.Run() != nil || expiresSoon(file) {
-				warnf(ctx, "the Hub token in %s expires, and the command hf didn't renew it: run hf auth login, or set HF_TOKEN", file)
-			}
-		}
+	select {
+	case <-l.check(ctx, file):
+	case <-ctx.Done(): // the request fails with it
 	}
 	return textOf(file)
+}
+
+// check starts to renew the token in a file if that is due. The channel is closed when the file is ready.
+func (l *login) check(ctx context.Context, file string) <-chan struct{} {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if time.Since(l.checked) > 5*time.Minute {
+		l.checked = time.Now()
+		l.renewed = make(chan struct{})
+		go renewToken(ctx, file, l.renewed)
+	}
+	return l.renewed
+}
+
+// renewToken runs hf if the token in a file expires soon, and then closes done.
+func renewToken(ctx context.Context, file string, done chan<- struct{}) {
+	defer close(done)
+	if !expiresSoon(file) {
+		return
+	}
+	// If hf were killed with the request, it could lose the new refresh token.
+	detached, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
+	defer cancel()
+	renew := exec.CommandContext(detached, "hf", "auth", "token")
+	renew.Env = append(os.Environ(), "HF_HUB_DISABLE_UPDATE_CHECK=1")
+	failed := renew.Run() != nil || expiresSoon(file)
+	if failed && ctx.Err() == nil { // a closed table gets no warnings
+		warnf(ctx, "the Hub token in %s expires, and the command hf didn't renew it: run hf auth login, or set HF_TOKEN", file)
+	}
 }
 
 func tokenFile() string {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/shardfeed/shardfeed/internal/inflight"
 	"github.com/shardfeed/shardfeed/internal/testserver"
 )
 
@@ -110,9 +111,19 @@ func TestDataSetsShareTheLimitOfRequests(t *testing.T) {
 		}
 		synctest.Wait()
 		atOnce := len(s.Requests(""))
+		all.Go(func() {
+			other, _ := inflight.With(t.Context())
+			if _, err := List(With(other, "", nil), "http://store.test/bkt/x"); err != nil {
+				t.Error(err)
+			}
+		})
+		synctest.Wait()
+		if len(s.Requests("")) != atOnce+1 {
+			t.Error("the request of another pipeline waits for the stalled ones")
+		}
 		close(proceed)
 		all.Wait()
-		if total := len(s.Requests("")); atOnce != limit || total != sets {
+		if total := len(s.Requests("")); atOnce != limit+reservedRequests || total != sets+1 {
 			t.Errorf("%d requests at once, and %d in all", atOnce, total)
 		}
 	})

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	storage "github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/internal/inflight"
 	"github.com/shardfeed/shardfeed/internal/scheme"
 )
 
@@ -32,10 +33,16 @@ type remotes struct {
 
 	uploadPart int64 // bytes; larger objects are written in parts
 
-	// All data sets of a process share these limits.
-	requests chan struct{} // has a value for each request that is under way
-	cores    chan struct{} // see awaitCore
+	// Each request that is under way has a value in one of these.
+	requests chan struct{}                  // of the process
+	reserved *inflight.Local[chan struct{}] // of its pipeline
+
+	cores *inflight.Local[chan struct{}] // see awaitCore
 }
+
+// reservedRequests is how many requests a pipeline can send even if the stalled requests of others
+// have used up maxRequests.
+const reservedRequests = rangesAtOnce
 
 // maxRequests returns how many requests a process sends at once. Each takes a descriptor.
 func maxRequests() int { return min(max(storage.MaxOpen()/8, 16), 1024) }
@@ -72,7 +79,8 @@ func newNetwork(dial func(ctx context.Context, network, address string) (net.Con
 		hub:        &hub{client: client},
 		web:        &web{client: client},
 		requests:   make(chan struct{}, maxRequests()),
-		cores:      make(chan struct{}, runtime.GOMAXPROCS(0)+1),
+		reserved:   inflight.NewLocal(func() chan struct{} { return make(chan struct{}, reservedRequests) }),
+		cores:      inflight.NewLocal(func() chan struct{} { return make(chan struct{}, runtime.GOMAXPROCS(0)+1) }),
 	}
 }
 

@@ -265,11 +265,14 @@ type deadlineKey struct{}
 func isNested(ctx context.Context) bool { return ctx.Value(deadlineKey{}) != nil }
 
 // once is one try. It calls do with a deadline, and reports whether that has passed. It first waits
-// until the process has fewer than maxRequests under way.
+// until the process has fewer than maxRequests under way, or one of the pipeline's reservedRequests is free.
 func once(ctx context.Context, do func(ctx context.Context) error) (late bool, err error) {
 	if !isNested(ctx) {
 		requests := network.requests
+		reserved := network.reserved.Of(ctx)
 		select {
+		case reserved <- struct{}{}:
+			defer func() { <-reserved }()
 		case requests <- struct{}{}:
 			defer func() { <-requests }()
 		case <-ctx.Done():

@@ -106,10 +106,10 @@ func (r *remoteFile) sections(spans []Span) ([]io.Reader, func()) {
 	}
 }
 
-// awaitCore lets about as many readers decode as there are cores. Many more download, and each that
+// awaitCore lets about as many readers of a pipeline decode as there are cores. Many more download, and each that
 // decodes needs a multiple of its bytes in memory. The wait is limited, since the others may be stuck.
 func awaitCore(ctx context.Context) (leave func()) {
-	cores := network.cores
+	cores := network.cores.Of(ctx)
 	select {
 	case cores <- struct{}{}:
 		return func() { <-cores }

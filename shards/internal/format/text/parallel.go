@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/shardfeed/shardfeed/internal/inflight"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
@@ -16,9 +17,9 @@ import (
 // Workers is how many passages a Parallel reads at a time, at most.
 var Workers = 2 * runtime.GOMAXPROCS(0)
 
-// inMemory limits the text in memory, for all files together. A block counts as its passages, but
+// inMemory limits the text in memory, for all files of a pipeline. A block counts as its passages, but
 // as at most half the limit, so that two can always be decoded at a time.
-var inMemory = semaphore.NewWeighted(int64(Workers))
+var inMemory = inflight.NewLocal(func() *semaphore.Weighted { return semaphore.NewWeighted(int64(Workers)) })
 
 // oldRows has rows whose memory can be used again.
 var oldRows = sync.Pool{New: func() any { return format.NewRows("", nil) }}
@@ -63,17 +64,18 @@ func (r Parallel) Read(ctx context.Context, write func([]format.Column) error) e
 	if r.Serial {
 		return r.readSerially(ctx, write)
 	}
+	memory := inMemory.Of(ctx)
 	tasks := make(chan *task, Workers)
 	ctx, cancel := context.WithCancel(ctx)
 	defer func() {
 		cancel()
 		for t := range tasks {
-			t.wait()
+			t.wait(memory)
 		}
 	}()
-	go r.start(ctx, tasks)
+	go r.start(ctx, memory, tasks)
 	for t := range tasks {
-		t.wait()
+		t.wait(memory)
 		for _, b := range t.blocks {
 			if err := write(b.columns); err != nil {
 				return err
@@ -108,17 +110,19 @@ func (r Parallel) readSerially(ctx context.Context, write func([]format.Column) 
 	}
 }
 
-func (t *task) wait() {
+func (t *task) wait(memory *semaphore.Weighted) {
 	<-t.done
-	inMemory.Release(t.weight)
+	memory.Release(t.weight)
 }
 
 // start starts the tasks in order. The last one has the error of Next.
-func (r Parallel) start(ctx context.Context, tasks chan<- *task) {
+func (r Parallel) start(ctx context.Context, memory *semaphore.Weighted, tasks chan<- *task) {
 	defer close(tasks)
 	for weight := 1; ; {
 		t := &task{weight: int64(weight), done: make(chan struct{})}
-		_ = inMemory.Acquire(context.Background(), t.weight) // Next returns the error of ctx
+		if memory.Acquire(ctx, t.weight) != nil {
+			t.weight = 0 // Next returns the error of ctx
+		}
 		tasks <- t
 		passages, readErr := r.nextBlock(ctx)
 		weight = max(1, min(len(passages), Workers/2))

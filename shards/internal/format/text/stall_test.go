@@ -1,0 +1,42 @@
+package text
+
+import (
+	"context"
+	"errors"
+	"io"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/shardfeed/shardfeed/internal/inflight"
+)
+
+func TestStalledFilesHoldOnlyTheirPipeline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stalling := Parallel{Next: func(ctx context.Context) (*Passage, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}}
+		empty := Parallel{Next: func(ctx context.Context) (*Passage, error) {
+			if err := ctx.Err(); err != nil {
+				return nil, err
+			}
+			return nil, io.EOF
+		}}
+		stalled, _ := inflight.With(t.Context())
+		for range Workers {
+			go stalling.Read(stalled, nil)
+		}
+		synctest.Wait()
+
+		other, _ := inflight.With(t.Context())
+		if err := empty.Read(other, nil); err != nil {
+			t.Errorf("in another pipeline: %v", err)
+		}
+		same, cancel := context.WithTimeout(stalled, time.Second)
+		defer cancel()
+		if err := empty.Read(same, nil); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("in the same pipeline: %v, want a wait until the deadline", err)
+		}
+	})
+}
