@@ -35,6 +35,7 @@ type Pipeline struct {
 	loader  *loader.Loader[*batch.Batch]
 	skipper *skipper
 	batches batchReader
+	active  activeReads
 
 	// Only streams use these.
 	describing  sync.Mutex
@@ -190,8 +191,11 @@ func (p *Pipeline) addImages(tableAlloc *switchableAllocator) error {
 	return nil
 }
 
-// Close ends the work in the background and closes the files. It may be called twice.
+// Close ends the work in the background and closes the files. It may be called twice, and from any
+// goroutine. Running and later loops and reads fail with [ErrClosed]. Close cancels the context of the
+// program's own Read and Transform, and their loop waits for them to return.
 func (p *Pipeline) Close() error {
+	p.active.close()
 	if p.cancel != nil {
 		defer p.cancel()
 	}
@@ -226,7 +230,7 @@ func (p *Pipeline) assemble() (err error) {
 		p.batches.counter.Store(newCounter(&p.openData, p.fresh))
 	}
 	p.skipper = newSkipper(&p.batches)
-	p.loader = loader.New(&p.current, p.Read, ahead)
+	p.loader = loader.New(&p.current, p.fetch, ahead)
 	return nil
 }
 
@@ -301,6 +305,8 @@ func (p *Pipeline) Epoch(ctx context.Context, epoch, skip int) iter.Seq2[*batch.
 // first. A batch is valid until the loop's body returns. An error is the last item.
 func (p *Pipeline) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*batch.Batch, error] {
 	return func(yield func(*batch.Batch, error) bool) {
+		ctx := p.active.begin(ctx)
+		defer p.active.end(ctx)
 		p.Seek(first, skip)
 		p.batches.counter.Load().delivering(p.loader.Epochs(ctx, first, skip, end))(yield)
 	}
@@ -309,6 +315,12 @@ func (p *Pipeline) Epochs(ctx context.Context, first, skip, end int) iter.Seq2[*
 // Read returns the batch of any step, without prefetching. The caller releases it. If a sample
 // can't be read, the error is a *batch.SampleError. If its file is lost, it is a *shards.LostError.
 func (p *Pipeline) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	b, _, err := p.ReadReplaced(ctx, step)
+	return b, err
+}
+
+// fetch is Read for the loops of Epochs, whose context already ends with Close.
+func (p *Pipeline) fetch(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	b, _, err := p.skipper.read(ctx, step)
 	return b, err
 }

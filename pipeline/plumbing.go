@@ -15,7 +15,16 @@ import (
 // in which the samples of lost shards are replaced. Single bad samples are replaced only in the batch.
 // It is plumbing.
 func (p *Pipeline) ReadReplaced(ctx context.Context, step batch.Step) (*batch.Batch, batch.Step, error) {
-	return p.skipper.read(ctx, step)
+	ctx = p.active.begin(ctx)
+	defer p.active.end(ctx)
+	if context.Cause(ctx) == ErrClosed {
+		return nil, step, ErrClosed
+	}
+	b, step, err := p.skipper.read(ctx, step)
+	if err != nil && context.Cause(ctx) == ErrClosed {
+		err = ErrClosed
+	}
+	return b, step, err
 }
 
 // Resolve returns a step of the plan as its batch will have it. After [Dataset.Bucket], the plan's

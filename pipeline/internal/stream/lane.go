@@ -186,7 +186,7 @@ func (s *Stream) await(ctx context.Context, event <-chan struct{}) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	case <-s.ctx.Done():
-		return fmt.Errorf("pipeline: %s is closed: %w", s.name, context.Cause(s.ctx))
+		return fmt.Errorf("pipeline: %s is closed, or the context of Open has ended: %w", s.name, context.Cause(s.ctx))
 	}
 }
 

@@ -1,0 +1,129 @@
+package pipeline_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/parquet-go/parquet-go"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/internal/testserver"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+func TestCloseEndsStalledReads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stalling := own{8, func(ctx context.Context, _ batch.Step) (*batch.Batch, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}}
+		p := openOwn(t, stalling, pipeline.Config{})
+		ended := make(chan error)
+		for _, when := range []string{"before", "after"} {
+			go func() { ended <- firstError(t, p) }()
+			go func() {
+				_, err := p.Read(t.Context(), batch.Step{Samples: []int{0}})
+				ended <- err
+			}()
+			synctest.Wait()
+			p.Close()
+			for range 2 {
+				if err := <-ended; !errors.Is(err, pipeline.ErrClosed) {
+					t.Errorf("a read that began %s Close: %v", when, err)
+				}
+			}
+		}
+	})
+}
+
+func writeUpload(t *testing.T, dir string, number int) string {
+	name := filepath.Join(dir, fmt.Sprintf("upload%d.csv", number))
+	if err := os.WriteFile(name, []byte("a,b\n1,2\n3,4\n5,6\n"), 0o666); err != nil {
+		t.Fatal(err)
+	}
+	return name
+}
+
+func TestNoBatchFollowsClose(t *testing.T) {
+	file := writeUpload(t, t.TempDir(), 0)
+	for name, d := range map[string]pipeline.Dataset{
+		"own":    pipeline.Own("notes", notes{rows: 9}),
+		"files":  pipeline.Files(file, shards.Options{}),
+		"stream": pipeline.Stream(file, pipeline.Streaming{}),
+	} {
+		p := openSet(t, d, pipeline.Config{BatchSize: 1, Options: shards.Options{Cache: t.TempDir()}})
+		var got []error
+		for _, err := range p.Epoch(t.Context(), 0, 0) {
+			got = append(got, err)
+			p.Close()
+		}
+		if len(got) != 2 || !errors.Is(got[1], pipeline.ErrClosed) {
+			t.Errorf("%s: got %v, want one batch and ErrClosed", name, got)
+		}
+	}
+}
+
+func TestEndOfOpensContextIsTheCause(t *testing.T) {
+	var file bytes.Buffer
+	if err := parquet.Write(&file, make([]struct{ N int32 }, 512), parquet.MaxRowsPerRowGroup(128)); err != nil {
+		t.Fatal(err)
+	}
+	server := testserver.Start(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		http.ServeContent(w, r, "", time.Unix(1, 0), bytes.NewReader(file.Bytes()))
+	}))
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	// A pipeline would prefetch, and might have all rows before the context ends.
+	table, err := shards.Open(server.URL+"/x.parquet", shards.Options{Context: ctx, Cache: t.TempDir()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer table.Close()
+	cancel()
+	if _, err := table.Read(t.Context(), batch.Step{Samples: []int{300}}); !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v, want context.Canceled", err)
+	}
+}
+
+// Allocations measure the work, since they don't depend on the load of the machine.
+func TestOpenCostsTheSameInALargeCache(t *testing.T) {
+	for _, limit := range []int64{0, 1 << 30} {
+		cfg := pipeline.Config{Options: shards.Options{Cache: t.TempDir(), CacheSize: limit}}
+		dir, uploads := t.TempDir(), 0
+		cost := func() float64 {
+			var all []float64
+			for range 4 {
+				all = append(all, testing.AllocsPerRun(1, func() {
+					uploads++
+					openSet(t, pipeline.Files(writeUpload(t, dir, uploads), shards.Options{}), cfg).Close()
+				}))
+			}
+			return slices.Min(all)
+		}
+		small := cost()
+		entries, err := cachedir.List(cfg.Cache)
+		if err != nil {
+			t.Fatal(err)
+		}
+		related := entries[0].Dir[:len(entries[0].Dir)-cachedir.OwnDigits]
+		for i := range 1000 {
+			if err := os.Mkdir(fmt.Sprintf("%s%012x", related, i), 0o777); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if large := cost(); large > 2*small {
+			t.Errorf("limit %d: Open takes %v allocations in a small cache, and %v in a large one", limit, small, large)
+		}
+	}
+}
