@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// With the tag noopenblas the command is a static binary, which needs no C
+// With the tag static the command is a static binary, which needs no C
 // library.
 func TestStatic(t *testing.T) {
 	t.Parallel()
@@ -17,7 +17,7 @@ func TestStatic(t *testing.T) {
 		t.Skip("it builds a program, in which the race detector sees nothing")
 	}
 	program := filepath.Join(t.TempDir(), "shardfeed")
-	build := exec.Command("go", "build", "-tags", "noopenblas", "-buildvcs=false", "-ldflags=-s -w", "-o", program, ".")
+	build := exec.Command("go", "build", "-tags", "static", "-buildvcs=false", "-ldflags=-s -w", "-o", program, ".")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
@@ -32,7 +32,22 @@ func TestStatic(t *testing.T) {
 		t.Errorf("the program is not static: it needs %v, %v", libraries, err)
 	}
 	out, err := exec.Command(program, "doctor").CombinedOutput()
-	if err != nil || !strings.Contains(strings.Join(strings.Fields(string(out)), " "), "without the tag noopenblas") {
+	if err != nil || !strings.Contains(strings.Join(strings.Fields(string(out)), " "), "without the tag static or noopenblas") {
 		t.Errorf("doctor: %v\n%s", err, out)
+	}
+}
+
+// The tag noopenblas is the released name of the tag static.
+func TestNoOpenBLASIsStatic(t *testing.T) {
+	t.Parallel()
+	files := func(tag string) string {
+		out, err := exec.Command("go", "list", "-deps", "-tags", tag, "-f", "{{.ImportPath}} {{.GoFiles}}", ".").Output()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(out)
+	}
+	if files("static") != files("noopenblas") {
+		t.Error("the tags static and noopenblas choose different files: name both in each build constraint")
 	}
 }

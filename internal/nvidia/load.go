@@ -1,4 +1,4 @@
-//go:build cuda || (linux && (amd64 || arm64) && !noopenblas)
+//go:build cuda || (linux && (amd64 || arm64) && !static && !noopenblas)
 
 package nvidia
 

@@ -1,4 +1,4 @@
-//go:build !cuda && !(linux && (amd64 || arm64) && !noopenblas)
+//go:build !cuda && !(linux && (amd64 || arm64) && !static && !noopenblas)
 
 package nvidia
 
@@ -7,7 +7,7 @@ import "errors"
 // Supported reports whether this build can load libraries.
 const Supported = false
 
-var errUnsupported = errors.New("GPUs need Linux on amd64 or arm64, and a build without the tag noopenblas")
+var errUnsupported = errors.New("GPUs need Linux on amd64 or arm64, and a build without the tag static or noopenblas")
 
 func dlopen(string) (uintptr, error) { return 0, errUnsupported }
 

@@ -1,4 +1,4 @@
-//go:build (linux || darwin) && (amd64 || arm64) && !noopenblas
+//go:build (linux || darwin) && (amd64 || arm64) && !static && !noopenblas
 
 package gemm
 
