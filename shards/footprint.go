@@ -9,9 +9,4 @@ import (
 // pipeline, which checks with it that an order fits the budget.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
-func (t *Table) Footprint() footprint.Table {
-	if lazy, ok := lazyOf(t.rows); ok {
-		return lazy
-	}
-	return nil
-}
+func (t *Table) Footprint() footprint.Table { return t.footprint }

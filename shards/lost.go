@@ -45,7 +45,7 @@ func (t *Table) explain(ctx context.Context, err error) error {
 		return nil
 	}
 	if bad, ok := errors.AsType[*batch.SampleError](err); ok && bad.Sample >= 0 && bad.Sample < t.Len() {
-		err = t.mappedLoss(ctx, bad.Sample, err)
+		err = t.findLoss(t, ctx, bad.Sample, err)
 	}
 	if lost, ok := errors.AsType[*cache.LostError](err); ok {
 		return &LostError{Table: t, File: lost.File, First: lost.First, End: lost.End, Err: err}

@@ -62,8 +62,12 @@ func Open(path string, opts Options) (*Table, error) {
 	t := &Table{rows: rows, unpin: unpin, oldRows: strings.Join(found.OldRows, ", and "), snapshot: found.Snapshot}
 	t.version, t.maxLength = versionOf(rows, found.Files, opts), opts.MaxLength
 	t.origin = originOf(found, opts)
+	t.findLoss = (*Table).mappedLoss
 	t.locate = locatorOf(rows)
 	t.files = filesOf(found)
+	if lazy, ok := lazyOf(rows); ok {
+		t.footprint = lazy
+	}
 	if slices.ContainsFunc(rows.Columns(), schema.Column.Ragged) { // it keeps the list of files
 		t.histograms = histogramsOf(opts.Context, found)
 	}

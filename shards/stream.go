@@ -27,6 +27,8 @@ type Stream struct {
 	model   Table // what all windows have in common
 	byClass bool
 	release func()
+	// next is Scanner.next. A direct call would link the decoders into programs that open no files.
+	next func(*Scanner) (*Window, error)
 }
 
 // StreamFile is what a stream can read alone. That is one file, files that have the columns of the
@@ -62,7 +64,7 @@ func newStream(path string, opts Options, use purpose, cfg scan.Config) (_ *Stre
 		return nil, fault.Optionf("shards: a stream can't use Options.Checksums, which reads all files first: run shardfeed verify")
 	}
 	found, err := findFor(path, &opts, use)
-	s := &Stream{release: func() { source.Release(opts.Context) }}
+	s := &Stream{next: (*Scanner).next, release: func() { source.Release(opts.Context) }}
 	if err == nil {
 		s.inner, err = openStream(redact.Path(path), found, opts, cfg)
 	}
@@ -75,6 +77,7 @@ func newStream(path string, opts Options, use purpose, cfg scan.Config) (_ *Stre
 	}
 	s.model = Table{
 		unpin:      func() {},
+		findLoss:   (*Table).mappedLoss,
 		remote:     isRemote(found),
 		origin:     originOf(found, opts),
 		files:      filesOf(found),
@@ -212,7 +215,9 @@ func (s *Scanner) EndAtMultiples(n int) { s.inner.Multiple = max(1, n) }
 
 // Next returns the next window, which has at least one row. After the last one, it returns io.EOF.
 // After an error, it returns that error again.
-func (s *Scanner) Next() (*Window, error) {
+func (s *Scanner) Next() (*Window, error) { return s.stream.next(s) }
+
+func (s *Scanner) next() (*Window, error) {
 	w, err := s.inner.Next()
 	if err != nil {
 		return nil, err

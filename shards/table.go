@@ -24,6 +24,7 @@ import (
 	"iter"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/footprint"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
@@ -55,6 +56,11 @@ type Table struct {
 	exact   *exactRows // may be nil
 	// openWhole opens the files again with Options.Whole. It is set if rows may have keys that batches lack.
 	openWhole func() (*Table, error)
+
+	// These are set when the table is opened. If its methods named them directly, programs that open no
+	// files would link the object stores.
+	findLoss  func(t *Table, ctx context.Context, row int, err error) error // mappedLoss
+	footprint footprint.Table                                               // may be nil
 
 	version    string
 	origin     func() Origin

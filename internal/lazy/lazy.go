@@ -1,5 +1,5 @@
-// Package lazy compiles regular expressions when they are first used. A process needs few of
-// ours, and compiling all would delay the start of each rank and each Loader.
+// Package lazy makes regular expressions and other values when they are first used. A process needs
+// few of ours, and making all would delay the start of each rank and each Loader.
 package lazy
 
 import (

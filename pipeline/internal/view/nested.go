@@ -104,7 +104,7 @@ func (t *table) fieldsOf(top string) (fields []flatField) {
 // flat names. A name alone doesn't tell, since a key may have dots. It is empty for other columns.
 func (t *table) keysOf(top string) map[string][]string {
 	keys := map[string][]string{}
-	if t.isOwn() {
+	if t.openStream == nil {
 		return keys
 	}
 	opts := t.opts
@@ -112,7 +112,7 @@ func (t *table) keysOf(top string) map[string][]string {
 	opts.Matrices, opts.Fill, opts.FillText, opts.Pad, opts.Types, opts.Categories = nil, nil, nil, nil, nil, nil
 	opts.Alloc, opts.Unread, opts.Skipped, opts.Warn = nil, nil, nil, func(string) {}
 	opts.MaxLength, opts.Checksums = 0, false
-	files, err := shards.OpenStream(t.path, opts)
+	files, err := t.openStream(t.path, opts)
 	if err != nil {
 		return keys
 	}

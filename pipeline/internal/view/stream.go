@@ -22,7 +22,7 @@ import (
 // OpenStream returns a set whose samples are the rows of a stream's lanes. An epoch has length of
 // them, or doesn't end if that is 0. The caller closes the topmost set.
 func OpenStream(cfg stream.Config, length int, use Use) (*Set, error) {
-	t := &table{open: filesAt(cfg.Path), path: cfg.Path, name: redact.Path(cfg.Path), opts: cfg.Options, use: max(use, Copied)}
+	t := &table{open: filesAt(cfg.Path), openStream: shards.OpenStream, path: cfg.Path, name: redact.Path(cfg.Path), opts: cfg.Options, use: max(use, Copied)}
 	if t.opts.Whole && use < Packed { // single rows aren't padded
 		t.opts.Pad = nil
 	}

@@ -81,6 +81,10 @@ type table struct {
 	alone      bool        // whether it is own data with no operation above it that copies rows
 	started    atomic.Bool // whether its first read has ended
 
+	// openStream is shards.OpenStream, or nil without a path. A direct call would link all formats into
+	// programs that have only their own data.
+	openStream func(string, shards.Options) (*shards.Stream, error)
+
 	tokens  string // the column that is packed or bucketed
 	lengths Table  // has that column as lists; often the same as Table
 
@@ -116,7 +120,7 @@ func Files(path string, opts shards.Options, use Use) (_ *Set, err error) {
 	if use == Bucketed {
 		opts.Lists = append(opts.Lists, "*")
 	}
-	t := &table{open: filesAt(path), path: path, name: redact.Path(path), opts: opts, use: use}
+	t := &table{open: filesAt(path), openStream: shards.OpenStream, path: path, name: redact.Path(path), opts: opts, use: use}
 	if opts.Whole && use < Packed { // single rows aren't padded
 		t.opts.Pad, opts.Pad = nil, nil
 	}

@@ -37,14 +37,16 @@ type logKind struct {
 	check func(context.Context, *loggedTable) error
 }
 
-var (
-	iceberg  = &logKind{"Iceberg", "metadata/", "pyiceberg", checkIceberg}
-	logKinds = []*logKind{{"Delta", "_delta_log/", "deltalake", checkDelta}, {"Hudi", ".hoodie/", "Spark", checkHudi}, iceberg}
-)
+var iceberg = &logKind{"Iceberg", "metadata/", "pyiceberg", checkIceberg}
+
+// logKinds returns all table formats. As a variable, it would link their readers into every program.
+func logKinds() []*logKind {
+	return []*logKind{{"Delta", "_delta_log/", "deltalake", checkDelta}, {"Hudi", ".hoodie/", "Spark", checkHudi}, iceberg}
+}
 
 // loggedTables returns the tables whose logs are among some files.
 func loggedTables(files []source.File) (tables []*loggedTable) {
-	for _, kind := range logKinds {
+	for _, kind := range logKinds() {
 		logs := map[string][]source.File{}
 		for k := range files {
 			f := &files[k]
@@ -74,7 +76,7 @@ func (s *search) tablesAbove(ctx context.Context, first source.File) (tables []*
 	for strings.Contains(path.Base(dir), "=") {
 		dir, _ = path.Split(strings.TrimSuffix(dir, "/"))
 	}
-	for _, kind := range logKinds {
+	for _, kind := range logKinds() {
 		at, likely := dir, dir != s.base
 		if kind == iceberg {
 			at = strings.TrimSuffix(dir, "data/")

@@ -18,8 +18,6 @@ import (
 	"github.com/shardfeed/shardfeed/internal/lazy"
 )
 
-func init() { linked["az"] = newAzure }
-
 // azureVersion is the version of the API. Since 2021-02-12, listings can have any name.
 const azureVersion = "2021-12-02"
 

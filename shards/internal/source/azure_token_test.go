@@ -59,7 +59,7 @@ func startTokenServer(t *testing.T, valid func(token string) bool) (*testserver.
 	connect(t, s.URL, nil)
 	useAccount(t, s.URL)
 	store := newAzure(s.Client()).(*azureStore)
-	network.stores()["az"].store = store
+	objectStores()["az"].store = store
 	return s, store
 }
 

@@ -24,8 +24,6 @@ type gcs struct {
 	tokens googleTokens
 }
 
-func init() { linked["gs"] = newGCS }
-
 func newGCS(client *http.Client) store {
 	return &gcs{client: client, tokens: googleTokens{client: client}}
 }

@@ -53,17 +53,17 @@ func (f File) checkIndexed(size int64, tag string) error {
 }
 
 // Sum returns the CRC-32C of a file.
-func Sum(ctx context.Context, f File) (uint32, error) { return sumFrom(ctx, f, 0) }
+func Sum(ctx context.Context, f File) (uint32, error) { return sumFrom(ctx, open, f, 0) }
 
 // TailSum returns the CRC-32C of the end of a file.
 func TailSum(ctx context.Context, f File) (uint32, error) {
-	return sumFrom(ctx, f, max(0, f.Size-tailBytes))
+	return sumFrom(ctx, open, f, max(0, f.Size-tailBytes))
 }
 
-func sumFrom(ctx context.Context, f File, off int64) (uint32, error) {
-	r, err := Open(ctx, f)
+func sumFrom(ctx context.Context, open func(context.Context, File) (Reader, error), f File, off int64) (uint32, error) {
+	r, err := open(ctx, f)
 	if err != nil {
-		return 0, err
+		return 0, failure(ctx, err)
 	}
 	defer r.Close()
 	sum := crc32.New(castagnoli)
@@ -90,7 +90,8 @@ func Current(ctx context.Context, f File) (File, error) {
 	if same, _ := p.same.Load(p.number); now.Tag == f.Tag || same == now.Tag {
 		return now, nil
 	}
-	if sum, err := Sum(ctx, now); err != nil {
+	// Sum would link the object stores into programs that open no files.
+	if sum, err := sumFrom(ctx, disk{}.open, now, 0); err != nil {
 		return f, err
 	} else if sum != p.Sums[p.number] {
 		return f, fmt.Errorf("%s %w", f.Name, p.differs("it has another checksum"))

@@ -32,8 +32,6 @@ type s3Store struct {
 	regions map[string]string // of the buckets that are not in the usual one
 }
 
-func init() { linked["s3"] = newS3 }
-
 func newS3(client *http.Client) store {
 	// The SDK applies AWS_CA_BUNDLE only to its own kind of client.
 	shared := client.Transport.(*http.Transport)

@@ -4,14 +4,24 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"sync"
 
 	"github.com/shardfeed/shardfeed/internal/redact"
 	"github.com/shardfeed/shardfeed/internal/scheme"
 )
 
-// linked has the constructors of the object stores in this build, by scheme. The file of each store
-// adds its own in init. The build tag nocloud leaves those files out.
-var linked = map[string]func(*http.Client) store{}
+var (
+	// linked has the constructors of the object stores in this build, by scheme.
+	linked   = map[string]func(*http.Client) store{}
+	linkOnce sync.Once
+)
+
+// objectStores returns the object stores, by scheme. If init filled linked, programs that open no
+// files would include the clouds' libraries too.
+func objectStores() map[string]*objectStore {
+	linkOnce.Do(linkStores)
+	return network.stores()
+}
 
 // schemeOf returns the scheme of a URL.
 func schemeOf(url string) (scheme.Scheme, error) {
@@ -65,7 +75,7 @@ func backendOf(path string) (backend, error) {
 	case s.Name == "hf":
 		return network.hub, nil
 	}
-	if b := network.stores()[s.Name]; b != nil {
+	if b := objectStores()[s.Name]; b != nil {
 		return b, nil
 	}
 	return nil, fmt.Errorf("%s: this program has no object stores: build it without the tag nocloud", redact.Path(path))

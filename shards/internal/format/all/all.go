@@ -17,40 +17,46 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/webdataset"
 )
 
-// Formats has the formats, in the order in which Find tries them.
-var Formats = []*format.Format{
-	parquet.Format,
-	arrow.Format,
-	array.NPY,
-	array.NPZ,
-	array.IDX,
-	mds.Format,
-	tfrecord.Format,
-	webdataset.Format,
-	folder.Images,
-	csv.Format,
-	json.Lines,
-	json.Files,
-	array.Tokens,
-	json.Unnamed,
-	csv.Unnamed,
+// Formats returns the formats, in the order in which Find tries them. A test replaces it.
+//
+// The lists are functions, since every program links all that the initialization of a package mentions.
+var Formats = func() []*format.Format {
+	return []*format.Format{
+		parquet.Format,
+		arrow.Format,
+		array.NPY,
+		array.NPZ,
+		array.IDX,
+		mds.Format,
+		tfrecord.Format,
+		webdataset.Format,
+		folder.Images(),
+		csv.Format,
+		json.Lines(),
+		json.Files(),
+		array.Tokens,
+		json.Unnamed(),
+		csv.Unnamed,
+	}
 }
 
-// Fallbacks are the formats of files that are often stored beside a data set without belonging to it.
+// Fallbacks returns the formats of files that are often stored beside a data set without belonging to it.
 // Choose takes them only if none of Formats fits.
-var Fallbacks = []*format.Format{
-	folder.Audio,
-	folder.Video,
-	folder.RareImages,
-	array.RawTokens,
-	folder.Zips,
-	text.Format,
-	json.ByName,
+func Fallbacks() []*format.Format {
+	return []*format.Format{
+		folder.Audio(),
+		folder.Video(),
+		folder.RareImages(),
+		array.RawTokens,
+		folder.Zips,
+		text.Format,
+		json.ByName(),
+	}
 }
 
 // Named returns the first format with a name, or nil.
 func Named(name string) *format.Format {
-	for _, f := range slices.Concat(Formats, Fallbacks) {
+	for _, f := range slices.Concat(Formats(), Fallbacks()) {
 		if f.Name == name {
 			return f
 		}
@@ -60,7 +66,7 @@ func Named(name string) *format.Format {
 
 // Names returns the names of the formats, each once.
 func Names() (names []string) {
-	for _, f := range slices.Concat(Formats, Fallbacks) {
+	for _, f := range slices.Concat(Formats(), Fallbacks()) {
 		if !slices.Contains(names, f.Name) {
 			names = append(names, f.Name)
 		}

@@ -69,7 +69,7 @@ func namedOtherwise(f *format.Format, name string) bool {
 	if f.HasSuffix(name) || f.Folder && f.HasRows(name) {
 		return false
 	}
-	return slices.ContainsFunc(Fallbacks, func(other *format.Format) bool { return !other.LastResort && other.HasSuffix(name) })
+	return slices.ContainsFunc(Fallbacks(), func(other *format.Format) bool { return !other.LastResort && other.HasSuffix(name) })
 }
 
 // fallBack returns the one of Fallbacks that some files have, and the files to read.
@@ -86,7 +86,7 @@ func fallBack(files []source.File, opts format.Options) (*format.Format, []sourc
 			return f, read, nil
 		}
 	}
-	for _, f := range Fallbacks {
+	for _, f := range Fallbacks() {
 		if f.Folder {
 			continue
 		}

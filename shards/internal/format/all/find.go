@@ -29,7 +29,7 @@ func Find(ctx context.Context, files []source.File, named bool) (*format.Format,
 		s.files = format.FilesWith(s.files, isData)
 		s.others = format.FilesWith(s.others, isData)
 	}
-	for _, f := range Formats {
+	for _, f := range Formats() {
 		if err := s.try(ctx, f); err != nil {
 			return nil, nil, err
 		}
@@ -126,7 +126,7 @@ func byContent(ctx context.Context, files []source.File) (*format.Format, []sour
 	if err != nil {
 		return nil, nil, err
 	}
-	for _, f := range Formats {
+	for _, f := range Formats() {
 		if f.Sniff != nil && f.Sniff(head) {
 			return f, withExtOf(files[0], files), nil
 		}

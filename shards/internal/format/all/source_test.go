@@ -55,7 +55,7 @@ type variable struct{ dir, name string }
 
 // variableOf returns what an expression such as csv.Format refers to, or the zero value.
 func variableOf(f *ast.File, e ast.Expr) variable {
-	pkg, name, _ := strings.Cut(strings.TrimPrefix(types.ExprString(e), "&"), ".")
+	pkg, name, _ := strings.Cut(strings.Trim(types.ExprString(e), "&()"), ".")
 	if dir := formatImports(f)[pkg]; dir != "" {
 		return variable{dir, name}
 	}
@@ -72,8 +72,8 @@ func listed(t *testing.T) (all []variable) {
 			}
 		}
 	}
-	if len(all) != len(Formats)+len(Fallbacks) {
-		t.Fatalf("all.go names %d formats, and the lists have %d", len(all), len(Formats)+len(Fallbacks))
+	if len(all) != len(Formats())+len(Fallbacks()) {
+		t.Fatalf("all.go names %d formats, and the lists have %d", len(all), len(Formats())+len(Fallbacks()))
 	}
 	return all
 }

@@ -49,9 +49,13 @@ var NPZ = &format.Format{
 	Version:  Version,
 	Suffixes: []string{".npz"},
 	Sniff:    func(head []byte) bool { return bytes.HasPrefix(head, []byte("PK\x03\x04")) },
-	Open:     format.EachFile(openNPZ),
+	Open:     openAllNPZ,
 	Footers:  true,
 	Flat:     format.Always,
+}
+
+func openAllNPZ(ctx context.Context, set *format.Set) ([]format.Part, error) {
+	return format.EachFile(openNPZ)(ctx, set)
 }
 
 func openNPZ(ctx context.Context, in *format.File, set *format.Set) ([]format.Part, error) {

@@ -42,10 +42,14 @@ var Format = &format.Format{
 	Sniff: func(head []byte) bool {
 		return bytes.HasPrefix(head, []byte("ARROW1")) || bytes.HasPrefix(head, []byte("\xff\xff\xff\xff"))
 	},
-	Open:      format.EachFile(open),
+	Open:      openAll,
 	Footers:   true,
 	RichTypes: true,
 	Native:    true,
+}
+
+func openAll(ctx context.Context, set *format.Set) ([]format.Part, error) {
+	return format.EachFile(open)(ctx, set)
 }
 
 func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part, error) {

@@ -35,7 +35,7 @@ func Described(files []source.File, find func([]source.File) (*format.Format, []
 	if err != nil || len(format.FilesWith(read, belongs)) < len(read) {
 		return nil, nil
 	}
-	if f != Images {
+	if f != Images() {
 		f = formatOf(m)
 	}
 	return f, format.FilesWith(files, belongs)

@@ -20,6 +20,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/internal/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/array"
 	"github.com/shardfeed/shardfeed/shards/internal/format/csv"
@@ -31,28 +32,42 @@ import (
 // Version is the format.Format.Version of this package's formats.
 const Version = 0 + array.Version + csv.Version + json.Version + parquet.Version
 
+var imagesFormat, rareImagesFormat, audioFormat, videoFormat lazy.Value[*format.Format]
+
 // Images are folders of the image files that package images decodes.
-var Images = func() *format.Format {
+func Images() *format.Format { return imagesFormat.Get(newImages) }
+
+func newImages() *format.Format {
 	f := newFormat("images", format.ImageExts, format.IsCommonImage)
 	f.Sniff = format.IsImage
 	f.Select = selectImages
-	f.Sidecars = slices.Sorted(maps.Keys(metadataFiles))
+	f.Sidecars = slices.Sorted(maps.Keys(metadataFiles()))
 	f.MayBeMetadata = func(files []source.File, hasReadme bool, _ []byte) bool {
 		return hasReadme && len(files) <= illustrations
 	}
 	f.Flat = func(files []source.File) bool { return !HasMetadata(files) }
 	return f
-}()
+}
 
 // illustrations is how many images may belong to a README.
 const illustrations = 10
 
-// These formats are known by their extensions alone. Audio and video are bytes.
-var (
-	RareImages = newFormat("images", slices.Concat(format.ImageAliases, format.PillowExts), format.IsCommonImage)
-	Audio      = newFormat("audio", format.AudioExts, format.AudioMedium.Has)
-	Video      = newFormat("video", format.VideoExts, format.VideoMedium.Has)
-)
+// RareImages are folders of other image files, which are known by their extensions alone.
+func RareImages() *format.Format {
+	return rareImagesFormat.Get(func() *format.Format {
+		return newFormat("images", slices.Concat(format.ImageAliases, format.PillowExts), format.IsCommonImage)
+	})
+}
+
+// Audio is folders of audio files, which are known by their extensions and read as bytes.
+func Audio() *format.Format {
+	return audioFormat.Get(func() *format.Format { return newFormat("audio", format.AudioExts, format.AudioMedium.Has) })
+}
+
+// Video is like Audio, for video files.
+func Video() *format.Format {
+	return videoFormat.Get(func() *format.Format { return newFormat("video", format.VideoExts, format.VideoMedium.Has) })
+}
 
 // newFormat returns a format whose samples have one of some extensions, or pass isSample.
 func newFormat(name string, exts []string, isSample func(name string) bool) *format.Format {
@@ -76,9 +91,9 @@ func newFormat(name string, exts []string, isSample func(name string) bool) *for
 func formatOf(m *format.Medium) *format.Format {
 	switch m {
 	case format.AudioMedium:
-		return Audio
+		return Audio()
 	case format.VideoMedium:
-		return Video
+		return Video()
 	}
-	return RareImages
+	return RareImages()
 }

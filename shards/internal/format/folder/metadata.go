@@ -22,10 +22,12 @@ import (
 
 // metadataFiles have the rows of a folder, as in Python's datasets. Some of their columns have
 // the paths of files: see fileColumn.
-var metadataFiles = map[string]*format.Format{"metadata.csv": csv.Format, "metadata.jsonl": json.Lines, "metadata.parquet": parquet.Format}
+func metadataFiles() map[string]*format.Format {
+	return map[string]*format.Format{"metadata.csv": csv.Format, "metadata.jsonl": json.Lines(), "metadata.parquet": parquet.Format}
+}
 
 func isMetadata(name string) bool {
-	return (strings.HasSuffix(name, ".csv") || strings.HasSuffix(name, ".jsonl") || strings.HasSuffix(name, ".parquet")) && metadataFiles[path.Base(name)] != nil
+	return (strings.HasSuffix(name, ".csv") || strings.HasSuffix(name, ".jsonl") || strings.HasSuffix(name, ".parquet")) && metadataFiles()[path.Base(name)] != nil
 }
 
 // metadata is some rows of a metadata file.
@@ -51,7 +53,7 @@ func (d *folder) described(ctx context.Context, tables []source.File) ([]format.
 		return nil, err
 	}
 	if len(links.columns) == 0 && len(all) > 0 {
-		table := metadataFiles[path.Base(tables[0].Name)]
+		table := metadataFiles()[path.Base(tables[0].Name)]
 		if d.zipped != nil || path.Ext(tables[0].Name) != ".parquet" && len(format.FilesWith(d.Files, format.IsCommonImage)) > 0 {
 			return nil, fmt.Errorf("%s has no column file_name with the paths of the files beside it", tables[0].Name)
 		}
@@ -129,7 +131,7 @@ func (d *folder) readMetadata(ctx context.Context, f source.File) (all []*metada
 			return nil, err
 		}
 	}
-	parts, err := metadataFiles[path.Base(f.Name)].Open(ctx, set)
+	parts, err := metadataFiles()[path.Base(f.Name)].Open(ctx, set)
 	rows := 0
 	for len(parts) > 0 && err == nil {
 		before, first := len(all), rows

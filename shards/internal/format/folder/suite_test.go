@@ -9,10 +9,10 @@ import (
 )
 
 func TestConformance(t *testing.T) {
-	formattest.Run(t, folder.Images, formattest.Recorded(t, "images", "images/cat", "described/*")...)
-	formattest.Run(t, folder.RareImages, formattest.Case{Files: []string{"a.tga", "A", "b.ico", "B"}, Want: "image=<A>|<B>"})
-	formattest.Run(t, folder.Audio, formattest.Case{Files: []string{"no/1.wav", "1,2\n", "yes/0.FLAC", "F"}, Want: "audio=1,2\n|F label=0|1"})
-	formattest.Run(t, folder.Video, formattest.Case{Files: []string{"a.mp4", "V", "a.txt", "waves"}, Want: "video=V text=waves"})
+	formattest.Run(t, folder.Images(), formattest.Recorded(t, "images", "images/cat", "described/*")...)
+	formattest.Run(t, folder.RareImages(), formattest.Case{Files: []string{"a.tga", "A", "b.ico", "B"}, Want: "image=<A>|<B>"})
+	formattest.Run(t, folder.Audio(), formattest.Case{Files: []string{"no/1.wav", "1,2\n", "yes/0.FLAC", "F"}, Want: "audio=1,2\n|F label=0|1"})
+	formattest.Run(t, folder.Video(), formattest.Case{Files: []string{"a.mp4", "V", "a.txt", "waves"}, Want: "video=V text=waves"})
 	formattest.Run(t, folder.Zips, zipped)
 }
 

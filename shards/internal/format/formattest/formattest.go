@@ -84,7 +84,7 @@ var validName = lazy.Regexp(`^[a-z0-9]+$`)
 
 func checkDeclaration(f *format.Format) error {
 	switch {
-	case !slices.Contains(all.Formats, f) && !slices.Contains(all.Fallbacks, f):
+	case !slices.Contains(all.Formats(), f) && !slices.Contains(all.Fallbacks(), f):
 		return fmt.Errorf("format %s isn't listed: add it to all.Formats", f.Name)
 	case !validName().MatchString(f.Name) || f.Name == "copy" || f.Name == "rows":
 		return fmt.Errorf("the name %q must have only lower-case letters and digits, and be neither copy nor rows", f.Name)

@@ -23,25 +23,41 @@ const Version = 0 + text.Version
 const formatName = "jsonl"
 
 // The formats differ only in how their files are recognized.
-var (
-	// Lines is files with an object on each line, or with another layout: see fileLayout.
-	Lines = newFormat(format.Format{Suffixes: []string{".jsonl", ".ndjson"}, Sniff: isLines})
+var linesFormat, filesFormat, unnamedFormat, byNameFormat lazy.Value[*format.Format]
 
-	// Files reads files that end in .json. An object may span several lines. Some, such as
-	// tokenizer.json, are not data.
-	Files = newFormat(format.Format{
-		Suffixes:      []string{".json"},
-		Sniff:         func(head []byte) bool { return isLines(head) || objectStart().Match(asciiOf(head)) },
-		MayBeMetadata: func(_ []source.File, _ bool, head []byte) bool { return isObject(head) || !isLines(head) },
+// Lines is files with an object on each line, or with another layout: see fileLayout.
+func Lines() *format.Format {
+	return linesFormat.Get(func() *format.Format {
+		return newFormat(format.Format{Suffixes: []string{".jsonl", ".ndjson"}, Sniff: isLines})
 	})
+}
 
-	// Unnamed is JSON lines in files whose names don't say so.
-	Unnamed = newFormat(format.Format{Suffixes: []string{".txt"}, Sniff: isLines, LastResort: true})
+// Files reads files that end in .json. An object may span several lines. Some, such as
+// tokenizer.json, are not data.
+func Files() *format.Format {
+	return filesFormat.Get(func() *format.Format {
+		return newFormat(format.Format{
+			Suffixes:      []string{".json"},
+			Sniff:         func(head []byte) bool { return isLines(head) || objectStart().Match(asciiOf(head)) },
+			MayBeMetadata: func(_ []source.File, _ bool, head []byte) bool { return isObject(head) || !isLines(head) },
+		})
+	})
+}
 
-	// ByName is files that only their names call JSON: lists of lists or texts, and files with an
-	// error in line 1.
-	ByName = newFormat(format.Format{Suffixes: []string{".json", ".jsonl", ".ndjson"}, LastResort: true})
-)
+// Unnamed is JSON lines in files whose names don't say so.
+func Unnamed() *format.Format {
+	return unnamedFormat.Get(func() *format.Format {
+		return newFormat(format.Format{Suffixes: []string{".txt"}, Sniff: isLines, LastResort: true})
+	})
+}
+
+// ByName is files that only their names call JSON: lists of lists or texts, and files with an
+// error in line 1.
+func ByName() *format.Format {
+	return byNameFormat.Get(func() *format.Format {
+		return newFormat(format.Format{Suffixes: []string{".json", ".jsonl", ".ndjson"}, LastResort: true})
+	})
+}
 
 // newFormat adds what all formats of this package have.
 func newFormat(f format.Format) *format.Format {

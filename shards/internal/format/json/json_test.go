@@ -39,7 +39,7 @@ func TestJSONLErrors(t *testing.T) {
 		"{\"a\":" + nested("[", 5000):       "more than 1000 JSON values in each other",
 		"{\"a\":" + nested("{\"a\":", 5000): "more than 1000 JSON values in each other",
 	} {
-		if _, err := parttest.ReadText(t, Lines, "a.jsonl", text); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := parttest.ReadText(t, Lines(), "a.jsonl", text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.60q: %v, want %s", text, err, want)
 		}
 	}
@@ -51,7 +51,7 @@ func TestLongObjects(t *testing.T) {
 		"{\n  \"a\": 1,\n  \"b\": {\n\"c\": \"} {\\\"\"\n}\n}\n{\n\"a\":2}{\"a\":3}\n",
 		" \n{\r\n\t\"a\": 1,\"b\":{\"c\":\"} {\\\"\"}}\r\n\r\n{\"a\":2}\n{\"a\":3}\n\n",
 	} {
-		columns, err := parttest.ReadText(t, Lines, "a.json", text)
+		columns, err := parttest.ReadText(t, Lines(), "a.json", text)
 		if err != nil {
 			t.Errorf("%q: %v", text, err)
 		} else if a, c := batch.View[int64](columns[0].Column), string(columns[1].Data); !slices.Equal(a, []int64{1, 2, 3}) || c != `} {"` {
@@ -98,7 +98,7 @@ func FuzzJSON(f *testing.F) {
 }
 
 func TestListsOfSeveralTypes(t *testing.T) {
-	c, err := parttest.ReadText(t, Lines, "a.jsonl", `{"a":[1.5,2]}
+	c, err := parttest.ReadText(t, Lines(), "a.jsonl", `{"a":[1.5,2]}
 {"a":null}
 {"a":[]}
 {"a":[[3]]}

@@ -38,12 +38,12 @@ func FuzzJSONPlan(f *testing.F) {
 		if orient > 0 && int(orient) <= len(orients) {
 			set.Orient = orients[orient-1]
 		}
-		plan, err := NewPlan(t.Context(), Files, *set, nil)
+		plan, err := NewPlan(t.Context(), Files(), *set, nil)
 		if err != nil || plan.First == "" {
 			return
 		}
 		set.Mode.Plan = plan
-		parts, err := Files.Open(t.Context(), set)
+		parts, err := Files().Open(t.Context(), set)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -24,10 +24,14 @@ var Format = &format.Format{
 	Version:   Version,
 	Suffixes:  []string{".parquet", ".parq", ".pq"},
 	Sniff:     func(head []byte) bool { return bytes.HasPrefix(head, []byte(magic)) },
-	Open:      format.EachFile(open),
+	Open:      openAll,
 	Footers:   true,
 	TableLogs: true,
 	RichTypes: true,
+}
+
+func openAll(ctx context.Context, set *format.Set) ([]format.Part, error) {
+	return format.EachFile(open)(ctx, set)
 }
 
 func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part, error) {

@@ -21,10 +21,14 @@ var Format = &format.Format{
 	Name:          "text",
 	Version:       Version,
 	Suffixes:      []string{".txt", ".text"},
-	Open:          format.EachFile(open),
+	Open:          openAll,
 	Uncounted:     true,
 	LastResort:    true,
 	OnlyJSONNests: true,
+}
+
+func openAll(ctx context.Context, set *format.Set) ([]format.Part, error) {
+	return format.EachFile(open)(ctx, set)
 }
 
 func open(_ context.Context, in *format.File, set *format.Set) ([]format.Part, error) {

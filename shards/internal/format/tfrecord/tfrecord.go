@@ -27,9 +27,13 @@ var Format = &format.Format{
 	Version:   Version,
 	Suffixes:  []string{"tfrecord", "tfrecords", ".tfrec"},
 	Sniff:     sniff,
-	Open:      format.EachFile(open),
+	Open:      openAll,
 	Uncounted: true,
 	Flat:      format.Always,
+}
+
+func openAll(ctx context.Context, set *format.Set) ([]format.Part, error) {
+	return format.EachFile(open)(ctx, set)
 }
 
 func sniff(head []byte) bool {

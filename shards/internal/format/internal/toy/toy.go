@@ -18,7 +18,11 @@ var Format = &format.Format{
 	Name:     "twopart",
 	Suffixes: []string{".twopart"},
 	Sniff:    func(head []byte) bool { return bytes.HasPrefix(head, []byte("2PRT")) },
-	Open:     format.EachFile(open),
+	Open:     openAll,
+}
+
+func openAll(ctx context.Context, set *format.Set) ([]format.Part, error) {
+	return format.EachFile(open)(ctx, set)
 }
 
 func open(ctx context.Context, in *format.File, _ *format.Set) ([]format.Part, error) {

@@ -3,13 +3,17 @@ package toy_test
 import (
 	"testing"
 
+	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/all"
 	"github.com/shardfeed/shardfeed/shards/internal/format/formattest"
 	"github.com/shardfeed/shardfeed/shards/internal/format/internal/toy"
 )
 
 // A real format has this line in package all.
-func init() { all.Formats = append(all.Formats, toy.Format) }
+func init() {
+	formats := append(all.Formats(), toy.Format)
+	all.Formats = func() []*format.Format { return formats }
+}
 
 var example = formattest.Case{
 	Files: []string{"a.twopart", "2PRT\x02\x02\x01\x02\x03\x04", "b.twopart", "2PRT\x00\x01\x05"},

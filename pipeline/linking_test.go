@@ -1,0 +1,43 @@
+package pipeline_test
+
+import (
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// A program with only its own data links no format and no object store. They would add about 18 MB.
+func TestOwnDataLinksNoFormatsOrStores(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("it builds a program, in which the race detector sees nothing")
+	}
+	program := filepath.Join(t.TempDir(), "owndata")
+	out, err := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-s -w -dumpdep", "-o", program, "./testdata/owndata").CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+
+	// The linker prints "a -> b" if it keeps b for the sake of a.
+	keptBy := map[string]string{}
+	shorten := strings.NewReplacer("github.com/shardfeed/shardfeed/", "", " <UsedInIface>", "")
+	for line := range strings.SplitSeq(shorten.Replace(string(out)), "\n") {
+		if from, to, ok := strings.Cut(line, " -> "); ok && to != "" && keptBy[to] == "" {
+			keptBy[to] = from
+		}
+	}
+	if keptBy["pipeline.New"] == "" {
+		t.Fatal("the linker's list lacks pipeline.New")
+	}
+
+	// Each format reads through package source, so any of them would bring in the SDK too.
+	if symbol := "github.com/aws/aws-sdk-go-v2/config.LoadDefaultConfig"; keptBy[symbol] != "" {
+		var chain []string
+		for ; symbol != "" && !slices.Contains(chain, symbol); symbol = keptBy[symbol] {
+			chain = append(chain, symbol)
+		}
+		t.Errorf("only opening files may reach the object stores, but the program links\n%s", strings.Join(chain, "\nfor "))
+	}
+}

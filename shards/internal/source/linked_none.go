@@ -1,0 +1,6 @@
+//go:build nocloud
+
+package source
+
+// linkStores leaves linked empty.
+func linkStores() {}
