@@ -13,7 +13,8 @@ import (
 
 // ReadReplaced is like [Pipeline.Read], but also returns the step that it has read: the resolved step,
 // in which the samples of lost shards are replaced. Single bad samples are replaced only in the batch.
-// It is plumbing.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) ReadReplaced(ctx context.Context, step batch.Step) (*batch.Batch, batch.Step, error) {
 	ctx = p.active.begin(ctx)
 	defer p.active.end(ctx)
@@ -29,14 +30,17 @@ func (p *Pipeline) ReadReplaced(ctx context.Context, step batch.Step) (*batch.Ba
 
 // Resolve returns a step of the plan as its batch will have it. After [Dataset.Bucket], the plan's
 // samples are buckets: Resolve replaces them by their rows, and sets Groups. It returns other steps
-// unchanged. Read takes both forms. It is plumbing.
+// unchanged. Read takes both forms.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Resolve(ctx context.Context, step batch.Step) (batch.Step, error) {
 	return p.batches.resolve(ctx, step)
 }
 
 // Sources returns the batch.Batch.Sources of a resolved step, without reading its rows: the index of
-// each row's source in the mixture or concatenation. It is not a list of the [Source] values. It is
-// plumbing.
+// each row's source in the mixture or concatenation. It is not a list of the [Source] values.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Sources(ctx context.Context, step batch.Step) ([]int, error) {
 	return p.reader.Sources(ctx, step.Samples)
 }
@@ -56,24 +60,33 @@ func (p *Pipeline) Jump(after, next batch.Step) {
 
 // DropsLast reports whether Config.DropLast is set, not whether an epoch has a short step to drop.
 // If it is set, [Pipeline.Steps] is the same on all ranks. It is plumbing for trainer/loop.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) DropsLast() bool { return p.cfg.DropLast }
 
 // AddStats adds the statistics of another loader, which calls Read, to [Pipeline.Stats]. It is plumbing
 // for trainer/loop, which uses a loader of its own to call the Read of a type that embeds the Pipeline.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) AddStats(s loader.Stats) { p.loader.Add(s) }
 
 // Buckets returns the name of the column that [Dataset.Bucket] has sorted by, not the buckets
 // themselves. It returns "*" if each row's length is a given number, and "" if the data has no buckets.
-// It is plumbing.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Buckets() string { return p.reader.Tokens }
 
 // Units returns the number of samples in each shard that [Dataset.SplitShards] would keep whole. With
-// these as its sizes, another process makes the same split. It is plumbing.
+// these as its sizes, another process makes the same split.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Units() ([]int, error) { return p.set.Units() }
 
 // Snapshots returns shards.Table.Snapshot for each [Files] of the Dataset, from left to right. A
 // snapshot is a list of files, not a copy of their rows or a saved position. With these in its options,
 // another process reads the same files. It is plumbing: in a Go program, the Dataset keeps them itself.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Snapshots() (all [][]byte) {
 	for _, t := range p.set.Tables() {
 		all = append(all, t.Snapshot())
@@ -82,7 +95,9 @@ func (p *Pipeline) Snapshots() (all [][]byte) {
 }
 
 // Stamp returns a text that changes if one of the local files is written or replaced: see
-// shards.Origin.Stamp. It is not a time. Unlike Version, it looks at each file again. It is plumbing.
+// shards.Origin.Stamp. It is not a time. Unlike Version, it looks at each file again.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Stamp() (string, error) {
 	all := ""
 	for _, table := range p.set.Tables() {
@@ -96,18 +111,23 @@ func (p *Pipeline) Stamp() (string, error) {
 }
 
 // FileOf is like [Pipeline.File] for one column. In a media folder, a row may have a file for each
-// column. It is plumbing.
+// column.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) FileOf(sample int, column string) string { return p.fileOf(sample, column) }
 
 // ImageEpoch returns the number to pass as the epoch to the decoders of [Images.Decoders], where it
 // seeds the crops and flips of a step. It is usually step.Epoch. After Weighted and Mix, and for a
-// [Stream], it is a random number for each step, so that a repeated sample gets another crop. It is
-// plumbing.
+// [Stream], it is a random number for each step, so that a repeated sample gets another crop.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) ImageEpoch(step batch.Step) int { return p.batches.imageEpoch(step) }
 
 // Frames compares the images in one row of a batch of files, for a program that decodes them with
 // [Images.Decoders]. It also warns of columns that don't follow their photo. The result is valid as
-// long as the batch. It is plumbing.
+// long as the batch.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (p *Pipeline) Frames(files *batch.Batch, row int) Frames {
 	if p.images == nil {
 		return Frames{}
@@ -115,7 +135,9 @@ func (p *Pipeline) Frames(files *batch.Batch, row int) Frames {
 	return Frames{p.images.Frames(files, row)}
 }
 
-// ImageAdvice says how to decode images faster, or returns "" unless they take most of Decode. It is plumbing.
+// ImageAdvice says how to decode images faster, or returns "" unless they take most of Decode.
+//
+// Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func (s Stats) ImageAdvice() string {
 	if s.Images <= s.Decode/2 {
 		return ""

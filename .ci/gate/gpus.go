@@ -34,7 +34,7 @@ func (p *plan) testGPUs(all bool) {
 	}
 	prefix := p.inMemory + "nice -n 5 " + withCgo
 	p.runBuilt(step{name: "gpu-vet", command: prefix + "go vet" + tagged, inputs: compiled})
-	p.runBuilt(step{name: "gpu-staticcheck", command: prefix + ".ci/tool staticcheck" + tagged, inputs: compiled})
+	p.runBuilt(step{name: "gpu-staticcheck", command: prefix + ".ci/staticcheck" + tagged, inputs: compiled})
 	p.compareWithNVIDIA()
 }
 

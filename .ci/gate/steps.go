@@ -229,7 +229,7 @@ func (p *plan) runBuilt(s step) {
 
 func (p *plan) lintGo() {
 	p.run(step{name: "tidy", command: "go mod tidy -diff", inputs: compiled})
-	p.runBuilt(step{name: "staticcheck", command: ".ci/tool staticcheck ./... ./.ci/gate", inputs: compiled})
+	p.runBuilt(step{name: "staticcheck", command: ".ci/staticcheck ./... ./.ci/gate", inputs: compiled})
 	// The tag changes only this package.
 	p.runBuilt(step{name: "nocloud", command: "go build -tags nocloud ./shards/internal/source", inputs: compiled})
 	p.runBuilt(uncachedGoTest("other-systems", p.onLoopback+"go test ./internal/lint -run OtherSystems -systems darwin,windows", compiled))
@@ -253,7 +253,7 @@ func (p *plan) testMount() {
 		p.skip("the tests on a mount", "they need Linux")
 		return
 	}
-	p.runBuilt(step{name: "mount-staticcheck", command: "cd bench/slowfs && ../../.ci/tool staticcheck ./...", inputs: compiled})
+	p.runBuilt(step{name: "mount-staticcheck", command: "cd bench/slowfs && ../../.ci/staticcheck ./...", inputs: compiled})
 	p.runBuilt(uncachedGoTest("mount", p.onLoopback+"go -C bench/slowfs test ./...", goInputs("./bench/slowfs/...")))
 }
 
@@ -314,7 +314,7 @@ func (p *plan) testMPI() {
 		return
 	}
 	mpicc := withCgo + "env CC=mpicc "
-	p.runBuilt(step{name: "mpi-staticcheck", command: mpicc + ".ci/tool staticcheck -tags mpi ./trainer/ranks/mpi/... ./trainer/backend", inputs: compiled})
+	p.runBuilt(step{name: "mpi-staticcheck", command: mpicc + ".ci/staticcheck -tags mpi ./trainer/ranks/mpi/... ./trainer/backend", inputs: compiled})
 	test := p.onLoopback + mpicc + "go test -tags mpi "
 	p.runBuilt(uncachedGoTest("mpi", test+"./trainer/ranks/mpi", goInputs("./trainer/ranks/mpi")))
 	p.runBuilt(uncachedGoTest("mpi-command", test+"-run 'MPI|Launchers/machines' ./cmd/shardfeed", goInputs("./cmd/shardfeed")))
