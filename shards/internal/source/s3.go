@@ -25,10 +25,12 @@ import (
 type s3Store struct {
 	http *awshttp.BuildableClient
 
+	connecting mutex // is held while credentials are fetched
+	signed     bool  // whether there have been credentials
+	misses     int   // how often none were found; it changes only while current is nil
+
 	mu      sync.Mutex
 	current *connection       // nil until it is used
-	signed  bool              // whether there have been credentials
-	misses  int               // how often none were found
 	regions map[string]string // of the buckets that are not in the usual one
 }
 

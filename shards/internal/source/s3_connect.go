@@ -32,10 +32,15 @@ type connection struct {
 
 // connect reads the configuration: the variables and files of all AWS tools.
 func (s *s3Store) connect(ctx context.Context) (*connection, error) {
+	if err := s.connecting.lock(ctx); err != nil {
+		return nil, err
+	}
+	defer s.connecting.unlock()
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.current != nil {
-		return s.current, nil
+	current := s.current
+	s.mu.Unlock()
+	if current != nil {
+		return current, nil
 	}
 	// Only machines in EC2 have the metadata service; elsewhere nothing answers. It gets more
 	// time if a bucket has asked for credentials.
@@ -81,6 +86,8 @@ func (s *s3Store) connect(ctx context.Context) (*connection, error) {
 			o.APIOptions = append(o.APIOptions, smithyhttp.SetHeaderValue("X-Amz-Request-Payer", "requester"))
 		}
 	})
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.current = c
 	return c, nil
 }
