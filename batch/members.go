@@ -91,6 +91,11 @@ func (m *member) addFields(t reflect.Type, prefix string, hidden []string, enclo
 	return nil
 }
 
+// hasColumn reports whether the member, or one within it, has a column of exactly this name.
+func (m member) hasColumn(name string) bool {
+	return m.column == name || slices.ContainsFunc(m.members, func(field member) bool { return field.hasColumn(name) })
+}
+
 // fail returns the error for a value of the member in one sample.
 func (m member) fail(sample int, err error) error {
 	return &SampleError{sample, fmt.Errorf("batch: field %s: %w", m.path, err)}

@@ -39,7 +39,7 @@ func Scan[T any](b *Batch) ([]T, error) {
 	if b == nil || b.Slab == nil && b.Layout.Size() > 0 {
 		return nil, errors.New("batch: Scan got a batch that is nil, released, or in device memory: scan it in the loop's body, before it goes to a device")
 	}
-	s, err := newScanner(b, tree)
+	s, err := newScanner(b, tree, tree)
 	if err != nil {
 		return nil, err
 	}
@@ -65,9 +65,12 @@ type scanner struct {
 	size   int                                       // in bytes, if the member is a number that can be copied without a check
 }
 
-func newScanner(b *Batch, m member) (*scanner, error) {
+// newScanner returns the scanner for m, which is a member of tree.
+func newScanner(b *Batch, tree, m member) (*scanner, error) {
 	s := &scanner{member: m, samples: b.Samples}
 	matches := b.Layout.matching(m.column)
+	// As in encoding/json, a column that one field names exactly doesn't fill another.
+	matches = slices.DeleteFunc(matches, func(column string) bool { return column != m.column && tree.hasColumn(column) })
 	if len(matches) == 1 {
 		s.values = b.Column(matches[0])
 		s.nulls = b.Nulls[matches[0]]
@@ -83,7 +86,7 @@ func newScanner(b *Batch, m member) (*scanner, error) {
 		if indirect(m.typ).Kind() == reflect.Slice { // a list of structs is stored as a list for each field
 			field.typ = reflect.SliceOf(field.typ)
 		}
-		inner, err := newScanner(b, field)
+		inner, err := newScanner(b, tree, field)
 		if err != nil {
 			return nil, err
 		}

@@ -169,3 +169,32 @@ func TestFromStructsRefusesWhatWouldNotComeBack(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestScanDoesNotTakeTheColumnOfAnotherField(t *testing.T) {
+	type reading struct {
+		Time        int `json:"t"`
+		Temperature int `json:"T"`
+	}
+	b, err := batch.From(batch.Step{Samples: []int{0}}, batch.Values("t", []int{5}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Release()
+	if rows, err := batch.Scan[reading](b); err == nil || !strings.Contains(err.Error(), "reading.Temperature has no column") {
+		t.Errorf("got %v, %v", rows, err)
+	}
+}
+
+func TestScanRefusesUnequalListsOfOneStruct(t *testing.T) {
+	type row struct{ Points []struct{ X, Y int } }
+	for _, lists := range [][][]int{{{1, 2}, {3}}, {{1}, {2, 3}}, {{}, {1}}} {
+		b, err := batch.From(batch.Step{Samples: []int{0}}, batch.Ragged("points.x", lists[:1]), batch.Ragged("points.y", lists[1:]))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if rows, err := batch.Scan[row](b); err == nil || !strings.Contains(err.Error(), "row.Points.Y") {
+			t.Errorf("%v: got %v, %v", lists, rows, err)
+		}
+		b.Release()
+	}
+}

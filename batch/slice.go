@@ -30,6 +30,7 @@ func Slice[T any](items []T) func(context.Context, Step) (Of[T], error) {
 
 // Chunk groups the items of a source for loader.Map into new slices of size items. The last slice
 // may be shorter. If the source fails, the items before the error come first. A size below 1 is an error.
+// Chunk doesn't retain its items, so they can't be the batches of a loader.
 func Chunk[T any](source func(context.Context) iter.Seq2[T, error], size int) func(context.Context) iter.Seq2[[]T, error] {
 	return func(ctx context.Context) iter.Seq2[[]T, error] {
 		return func(yield func([]T, error) bool) {

@@ -14,6 +14,7 @@ import (
 // Each loop calls source once, and ranges over it on a goroutine of its own, while up to cfg.Workers others call
 // prepare. So the source must not reuse the memory of an item. The exception is an item with the methods Retain
 // and Release, such as the batch of another loader, which Map retains until the loop has used its result.
+// prepare may return that item. If it returns a struct that embeds the item, and so releases it, it must call Retain.
 //
 // The rules of [Loader.Epochs] hold, with item i as step i of epoch 0. If the source or prepare fails or
 // panics, the loop gets all earlier results, and then an *[Error]. When the loop ends, also by a break,
