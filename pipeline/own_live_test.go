@@ -262,3 +262,34 @@ func TestOwnSelectionWithoutAFilledColumn(t *testing.T) {
 		t.Errorf("the weights are %v, want the value of Options.Fill", got)
 	}
 }
+
+func TestOwnErrorAboutAnotherRowKeepsItsCause(t *testing.T) {
+	var failure error
+	failing := posts(func(int) (int, error) { return 0, failure })
+	var cfg pipeline.Config
+	cfg.SkipBad = 1
+	run := runPosts(t, failing.own(), cfg, func() { failure = &batch.SampleError{Sample: 999, Err: errNoPost} })
+	checkPostError(t, run.err, "wasn't asked for")
+	if _, ok := errors.AsType[*batch.SampleError](run.err); ok || len(run.skipped) > 0 {
+		t.Errorf("a sample got the blame: error %v, skipped %v", run.err, run.skipped)
+	}
+}
+
+func TestOwnRowsAreNotBadBecauseOpenWasCancelled(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	interrupted := posts(func(row int) (int, error) {
+		if row != 47 {
+			return 0, nil
+		}
+		cancel()
+		return 0, &batch.SampleError{Sample: row, Err: errors.New("interrupted")}
+	})
+	var cfg pipeline.Config
+	cfg.Columns = []string{"input_ids"}
+	cfg.SkipBad = 1
+	cfg.Skipped = func(err error) { t.Errorf("skipped %v", err) }
+	if _, err := interrupted.own().Pack(pipeline.Packing{Length: 32}).Open(ctx, cfg); !errors.Is(err, context.Canceled) {
+		t.Errorf("the error is %v", err)
+	}
+}

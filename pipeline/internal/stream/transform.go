@@ -90,7 +90,7 @@ func (s *Stream) transform(ctx context.Context, w *window, rows []int) (*result,
 		}
 		i := slices.IndexFunc(c.origins, func(o origin) bool { return o.sample() == bad.Sample })
 		if i < 0 {
-			return nil, fmt.Errorf("%v: give a SampleError a number from Rows.Samples", err)
+			return nil, fmt.Errorf("%w: give a SampleError a number from Rows.Samples", fault.Opaque(err))
 		}
 		if err := c.Skip(i, fmt.Errorf("the transform %s: %w", s.Name, bad.Err)); err != nil {
 			return nil, err

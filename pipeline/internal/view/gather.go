@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/fault"
 )
 
 // gather reads the rows of one step from several tables. add lists each row, and read then gets one batch
@@ -80,7 +81,7 @@ func (g *gather) readTable(ctx context.Context, step batch.Step, i int) (err err
 			}
 			err = &batch.SampleError{Sample: g.refs[at].sample, Err: cause}
 		} else { // as a SampleError, it would mark the wrong sample as bad
-			err = fmt.Errorf("the error names a sample that wasn't asked for: %v", err)
+			err = fmt.Errorf("the error names a sample that wasn't asked for: %w", fault.Opaque(err))
 		}
 	}
 	return err

@@ -152,7 +152,7 @@ func (s *ownSource) read(ctx context.Context, step batch.Step) (b *batch.Batch, 
 	bad, isSample := errors.AsType[*batch.SampleError](err)
 	switch {
 	case isLost(err): // its table isn't one of the Reader's, and its sample has another number there
-		return nil, fmt.Errorf("pipeline: %s: %v", s.name, err)
+		return nil, fmt.Errorf("pipeline: %s: %w", s.name, fault.Opaque(err))
 	case isSample: // the operations above renumber the sample, so the cause names the row
 		if err == error(bad) {
 			err = bad.Err

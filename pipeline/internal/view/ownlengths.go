@@ -82,6 +82,9 @@ func (t *ownTable) readGood(ctx context.Context, rows []int, skip func(*batch.Sa
 			b.Release()
 			return nil
 		}
+		if ctx.Err() != nil { // a driver may blame the row that it was reading
+			return context.Cause(ctx)
+		}
 		bad, ok := isBadRow(err)
 		if !ok || !slices.Contains(asked, bad.Sample) {
 			return fmt.Errorf("%w (while reading the lengths)", err)
