@@ -45,6 +45,9 @@ type Batch struct {
 	// Nulls has an element for each row of the columns that had nulls in this batch. A table or
 	// pipeline sets it if shards.Options.Nulls is set, except for packed rows. See [Batch.Null].
 	Nulls map[string][]Null
+	// Kinds says what columns hold, as shards.Column.Kind does, since a "string", "json" and a "bool" all have the
+	// type Uint8. Tables, pipelines and [FromStructs] set it. Batches share the map, so the caller must not change it.
+	Kinds map[string]string
 
 	alloc Allocator
 	refs  atomic.Int32
@@ -180,6 +183,7 @@ func (b *Batch) Move(alloc Allocator) (*Batch, error) {
 	moved.Sources = b.Sources
 	moved.Origins = b.Origins
 	moved.Nulls = b.Nulls
+	moved.Kinds = b.Kinds
 	return moved, nil
 }
 

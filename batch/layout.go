@@ -161,7 +161,6 @@ type Layout struct {
 	fields []Field
 	names  map[string]int // the index of each column, if there are many; few are compared faster
 	spans  []columnSpan
-	kinds  []string // of each column, if FromStructs has made them
 	rows   int
 	size   int
 }
@@ -234,18 +233,6 @@ func (l *Layout) add(n uint, size int) bool {
 
 // Fields returns the columns. The caller must not change them.
 func (l Layout) Fields() []Field { return l.fields }
-
-// Kind returns "string" or "json" if [FromStructs] has put text or JSON into column i, and "bool" for the
-// program's own booleans. All these have the type Uint8. For other columns, it returns "".
-func (l Layout) Kind(i int) string {
-	switch {
-	case l.spans[i].bools:
-		return "bool"
-	case l.kinds != nil:
-		return l.kinds[i]
-	}
-	return ""
-}
 
 // Rows returns the number of rows, including padding.
 func (l Layout) Rows() int { return l.rows }

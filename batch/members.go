@@ -47,7 +47,7 @@ func treeOf(t reflect.Type) (member, error) {
 func (m *member) addFields(t reflect.Type, prefix string, hidden []string, enclosing []reflect.Type) error {
 	taken := slices.Clone(hidden)
 	for f := range t.Fields() {
-		tag := f.Tag.Get("json")
+		tag := cmp.Or(f.Tag.Get("json"), f.Tag.Get("parquet"), f.Tag.Get("csv"))
 		embedded := f.Anonymous && hasFields(indirect(f.Type)) && !slices.Contains(enclosing, indirect(f.Type))
 		if tag == "-" || !f.IsExported() && !embedded {
 			continue
@@ -56,8 +56,8 @@ func (m *member) addFields(t reflect.Type, prefix string, hidden []string, enclo
 		if !f.IsExported() && f.Type.Kind() == reflect.Pointer {
 			return fmt.Errorf("batch: field %s is a pointer that can't be set: export its type, or embed the struct itself", field.path)
 		}
-		if name, _, _ := strings.Cut(tag, ","); name != "" || !embedded {
-			field.column = prefix + cmp.Or(name, f.Name)
+		if name := nameIn(f, "json"); name != "" || !embedded {
+			field.column = prefix + cmp.Or(name, nameIn(f, "parquet"), nameIn(f, "csv"), f.Name)
 			taken = append(taken, field.column)
 		}
 		if !slices.Contains(hidden, field.column) {
@@ -94,6 +94,12 @@ func (m *member) addFields(t reflect.Type, prefix string, hidden []string, enclo
 // hasColumn reports whether the member, or one within it, has a column of exactly this name.
 func (m member) hasColumn(name string) bool {
 	return m.column == name || slices.ContainsFunc(m.members, func(field member) bool { return field.hasColumn(name) })
+}
+
+// nameIn returns the name that one tag gives a field, or "".
+func nameIn(f reflect.StructField, tag string) string {
+	name, _, _ := strings.Cut(f.Tag.Get(tag), ",")
+	return name
 }
 
 // fail returns the error for a value of the member in one sample.

@@ -2,6 +2,7 @@ package batch
 
 import (
 	"encoding"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
@@ -13,19 +14,21 @@ import (
 // Scan returns the rows of a batch as structs. They are copies, so they stay valid after the loop's
 // body. There is one for each of b.Samples, and rows[:b.Rows()] leaves out the padding.
 //
-// Fields find their columns as in encoding/json: by the name in the tag json, or else by their own name, in
-// any case of letters. Unexported fields and those with `json:"-"` are left alone, and the fields
+// Fields find their columns as in encoding/json: by the name in the tag json, or else in the tag parquet or csv, or
+// else by their own name, in any case of letters.
+// Unexported fields and those with `json:"-"` are left alone, and the fields
 // of an embedded struct count as T's own. Options such as omitempty have no effect. Columns without a
 // field are ignored. A field may be:
 //
 //   - a number or a bool. The value must fit exactly, except that a float64 is rounded to a float32.
-//   - a string, or an encoding.TextUnmarshaler, for text.
+//   - a string, or an encoding.TextUnmarshaler, for text. A []byte gets the bytes of the text, even if that is base64.
 //   - a slice or an array, for a list or a tensor. [][]uint8, [28][28]uint8 and a flat []uint8 all take
 //     an image. A list without items gives an empty slice, not nil.
 //   - a struct or a slice of structs, for columns such as "author.name".
 //   - anything else that encoding/json reads, for a column that batches have as JSON, such as a list of texts.
+//     There, bytes are base64, so they need a []byte, and a map of Parquet is a slice of struct{Key; Value}.
 //   - a pointer to one of these, which is nil for a null. Open files that have nulls with
-//     shards.Options.Nulls. A struct is null if all its columns are.
+//     shards.Options.Nulls. Filled values then count as null too. A struct is null if all its columns are.
 //
 // The dates, times and durations of files are integers: read them as int64, and ask shards.Table.TimeUnits.
 //
@@ -74,7 +77,7 @@ func newScanner(b *Batch, tree, m member) (*scanner, error) {
 	if len(matches) == 1 {
 		s.values = b.Column(matches[0])
 		s.nulls = b.Nulls[matches[0]]
-		return s, s.chooseParser()
+		return s, s.chooseParser(b.Kinds[matches[0]])
 	}
 	if len(matches) > 1 {
 		return nil, fmt.Errorf("batch: field %s matches the columns %q: name one in its tag json", m.path, matches)
@@ -111,21 +114,23 @@ func (l Layout) matching(name string) (columns []string) {
 	return columns
 }
 
-// chooseParser sets s.parse or s.size, or fails if the column can't suit the member. Text, JSON and lists of uint8 look
-// alike in a batch, so their bytes never become wider numbers: the text "12" would give 49 and 50.
-func (s *scanner) chooseParser() error {
+// chooseParser sets s.parse or s.size, or fails if the column can't suit the member. holds is from Batch.Kinds.
+// Bytes become wider numbers only if they are known to be numbers, because the text "12" would give 49 and 50.
+func (s *scanner) chooseParser(holds string) error {
 	t := indirect(s.typ)
 	kind, shape := tensorOf(t)
 	dimensions := len(s.values.Shape)
-	isBytes := s.values.Type == Uint8 && dimensions == 1 && s.values.Ragged()
+	isBytes := s.values.Type == Uint8 && dimensions == 1 && s.values.Ragged() && holds != "number" && holds != "bool"
 	isScalar := kind != reflect.Invalid && len(shape) == 0
 	fitsShape := kind != reflect.Invalid && len(shape) <= dimensions && isScalar == (dimensions == 0)
 	switch {
+	case isBytes && holds == "json":
+		s.parse = parseJSON
 	case fitsShape && isScalar && s.nulls == nil:
 		s.size = len(memoryOf(reflect.New(s.typ).Elem(), s.values.Type))
 	case fitsShape && (!isBytes || numberTypes[kind] == Uint8):
 	case !isBytes || isScalar:
-		return fmt.Errorf("batch: field %s of type %v can't hold the column %v", s.path, s.typ, s.values.Field)
+		return fmt.Errorf("batch: field %s of type %v can't hold the column %v: use a type that suits it, such as a string for text, or int64 for the times of a file", s.path, s.typ, s.values.Field)
 	case parsesText(t):
 		s.parse = func(to reflect.Value, text []byte) error {
 			return to.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText(text)
@@ -134,6 +139,11 @@ func (s *scanner) chooseParser() error {
 		s.parse = func(to reflect.Value, text []byte) error {
 			to.SetString(string(text))
 			return nil
+		}
+	case holds == "string" && (t.Kind() == reflect.Interface || hasEncoding(t)): // the text "12" must not become a number
+		s.parse = func(to reflect.Value, text []byte) error {
+			quoted, _ := json.Marshal(string(text))
+			return parseJSON(to, quoted)
 		}
 	default:
 		s.parse = parseJSON

@@ -165,17 +165,22 @@ func checkJSON(value any, t reflect.Type) (err error) {
 // checkObject is checkJSON for the fields of a struct. A missing key counts as null, unless json.Marshal may omit it.
 func checkObject(object map[string]any, m member) error {
 	for _, field := range m.members {
-		value, ok := object[field.column]
+		f := m.typ.Field(field.index)
+		name := cmp.Or(nameIn(f, "json"), f.Name)
+		value, ok := object[name]
 		for key, other := range object {
-			if !ok && strings.EqualFold(key, field.column) {
+			if !ok && strings.EqualFold(key, name) {
 				value, ok = other, true
 			}
 		}
 		var err error
 		if field.column == "" && field.typ.Kind() == reflect.Struct {
 			err = checkObject(object, field)
-		} else if ok || !strings.Contains(m.typ.Field(field.index).Tag.Get("json"), ",omit") {
+		} else if ok || !strings.Contains(f.Tag.Get("json"), ",omit") {
 			err = checkJSON(value, field.typ)
+		}
+		if !ok && (err == errNull || object[field.column] != nil) {
+			err = fmt.Errorf("the object has no key %q: name its key in the tag json, or use a pointer if it may be absent", name)
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", field.path, err)

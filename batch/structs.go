@@ -35,7 +35,7 @@ func FromStructs[T any](step Step, rows []T) (*Batch, error) {
 	for i := range rows {
 		values[i] = reflect.ValueOf(&rows[i]).Elem()
 	}
-	e := encoder{draft: Batch{Step: step}}
+	e := encoder{draft: Batch{Step: step, Kinds: map[string]string{}}}
 	if err := e.add(tree, values); err != nil {
 		return nil, err
 	}
@@ -44,15 +44,14 @@ func FromStructs[T any](step Step, rows []T) (*Batch, error) {
 		return nil, err
 	}
 	b.Nulls = e.draft.Nulls
-	b.Layout.kinds = e.kinds
+	b.Kinds = e.draft.Kinds
 	return b, nil
 }
 
 // encoder collects the columns of a batch of structs.
 type encoder struct {
-	draft   Batch // has the step and the nulls
+	draft   Batch // has the step, the nulls and the kinds
 	columns []Column
-	kinds   []string // see Layout.Kind
 }
 
 // add adds the columns of a member. values has its value in each row, which is invalid within a nil struct.
@@ -113,7 +112,12 @@ func (e *encoder) addColumn(m member, values []reflect.Value) error {
 		}
 	}
 	e.columns = append(e.columns, c)
-	e.kinds = append(e.kinds, kind)
+	if c.Bool {
+		kind = "bool"
+	}
+	if kind != "" {
+		e.draft.Kinds[c.Name] = kind
+	}
 	return nil
 }
 

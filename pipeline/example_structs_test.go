@@ -41,7 +41,7 @@ func Example_structs() {
 		check(err)
 		reviews, err := batch.Scan[Review](b)
 		check(err)
-		fmt.Println(reviews)
+		fmt.Println(reviews[:b.Rows()]) // without the rows that pad the last step of several ranks
 	}
 	// Output:
 	// [{late 2} {superb 5}]

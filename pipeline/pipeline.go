@@ -167,6 +167,7 @@ func (p *Pipeline) describeStreams(ctx context.Context) error {
 	}
 	if p.set.Packed() || p.reader.Columns == nil { // only the transforms may see images
 		p.columns = p.reader.Columns
+		p.batches.kinds = kindsOf(p.columns)
 	} else if err := p.addImages(p.undescribed); err != nil {
 		return err
 	}
@@ -184,6 +185,7 @@ func (p *Pipeline) addImages(tableAlloc *switchableAllocator) error {
 	}
 	p.images = images
 	p.columns = images.Columns
+	p.batches.kinds = kindsOf(p.reader.Columns)
 	if images.Decodes() {
 		tableAlloc.Allocator = batch.Heap // only the pixels go to the program's memory, which may be pinned or shared
 		p.batches.addImageDecoder(images)

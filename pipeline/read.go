@@ -12,6 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/timing"
 	"github.com/shardfeed/shardfeed/pipeline/internal/imaging"
 	"github.com/shardfeed/shardfeed/sampler"
+	"github.com/shardfeed/shardfeed/shards"
 )
 
 // batchReader makes the batch of a step: it gathers the rows, and then applies the processors. It fails at
@@ -22,6 +23,7 @@ type batchReader struct {
 	processors []processor // decoding images and Config.Transform, if there are any
 	counter    atomic.Pointer[counter]
 	times      stageTimes
+	kinds      map[string]string // of the gathered columns
 }
 
 // resolve returns a step with rows instead of buckets.
@@ -61,6 +63,9 @@ func (r *batchReader) gather(ctx context.Context, step batch.Step) (*batch.Batch
 		return nil, err
 	}
 	b, err := r.reader.Read(ctx, step)
+	if err == nil && b.Kinds == nil {
+		b.Kinds = r.kinds
+	}
 	if err == nil && sources != nil {
 		b.Sources = sources
 	}
@@ -74,6 +79,15 @@ func (r *batchReader) gather(ctx context.Context, step batch.Step) (*batch.Batch
 		bad.Err = fmt.Errorf("%s: %w", r.reader.File(bad.Sample), bad.Err)
 	}
 	return b, err
+}
+
+// kindsOf returns the Kinds of batches with these columns.
+func kindsOf(columns []shards.Column) map[string]string {
+	kinds := map[string]string{}
+	for _, c := range columns {
+		kinds[c.Name] = c.Kind
+	}
+	return kinds
 }
 
 // await waits until the streams have the rows of a step.
@@ -126,8 +140,12 @@ func (s processor) run(ctx context.Context, in *batch.Batch) (out *batch.Batch, 
 
 // addImageDecoder appends the processor that decodes images.
 func (r *batchReader) addImageDecoder(images *imaging.BatchDecoder) {
+	kinds := kindsOf(images.Columns)
 	decode := func(ctx context.Context, files *batch.Batch) (*batch.Batch, error) {
 		b, column, err := images.Decode(ctx, files, r.imageEpoch(files.Step))
+		if err == nil {
+			b.Kinds = kinds
+		}
 		if bad, ok := errors.AsType[*batch.SampleError](err); ok {
 			bad.Err = fmt.Errorf("%s: column %q: %w", r.fileOf(bad.Sample, column), column, bad.Err)
 		}

@@ -175,3 +175,38 @@ func TestNestedRowsOfOtherWritersAreScanned(t *testing.T) {
 		}
 	}
 }
+
+func TestScanTellsTextFromJSON(t *testing.T) {
+	name := filepath.Join(t.TempDir(), "rows.jsonl")
+	lines := `{"mixed": "a", "text": "12", "score": 1, "language_score": 2}` + "\n" + `{"mixed": 3, "text": "b", "score": 1, "language_score": 2}`
+	if err := os.WriteFile(name, []byte(lines), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	type row struct {
+		Mixed string
+		Text  any
+		Score int `parquet:"language_score"`
+	}
+	files := pipeline.Files(name, shards.Options{})
+	for _, d := range []pipeline.Dataset{files, pipeline.Concat(files, files)} {
+		data, err := d.Open(t.Context(), pipeline.Config{Options: shards.Options{Cache: t.TempDir()}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer data.Close()
+		scan := func(samples ...int) ([]row, error) {
+			b, err := data.Read(t.Context(), batch.Step{Samples: samples})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer b.Release()
+			return batch.Scan[row](b)
+		}
+		if rows, err := scan(0, data.Len()-2); err != nil || rows[1] != (row{"a", "12", 2}) {
+			t.Errorf("got %#v, %v", rows, err)
+		}
+		if rows, err := scan(1); err == nil {
+			t.Errorf("the number 3 has become %#v", rows)
+		}
+	}
+}

@@ -73,8 +73,10 @@ func Open(path string, opts Options) (*Table, error) {
 	}
 	t.remote = isRemote(found)
 	t.categories = cache.Categories(rows)
+	t.kinds = map[string]string{}
 	for _, c := range rows.Columns() {
 		t.columns = append(t.columns, Column(c))
+		t.kinds[c.Name] = c.Kind
 	}
 	hasClasses := slices.ContainsFunc(t.columns, func(c Column) bool { return len(c.Classes) > 0 })
 	t.byClass = hasClasses && found.Format != nil && found.Format.ImageFolder

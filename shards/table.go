@@ -49,7 +49,8 @@ type Column struct {
 type Table struct {
 	rows    mapped.Reader
 	columns []Column
-	unpin   func() // see cachedir.Pin
+	kinds   map[string]string // of its batches
+	unpin   func()            // see cachedir.Pin
 	oldRows string
 	remote  bool
 	byClass bool       // whether its images are in a folder for each class
@@ -80,6 +81,9 @@ type Table struct {
 // a *[LostError].
 func (t *Table) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	b, err := t.rows.Read(ctx, step)
+	if err == nil {
+		b.Kinds = t.kinds
+	}
 	return b, t.explain(ctx, err)
 }
 

@@ -19,7 +19,7 @@ func (w *Writer) WriteBatch(b *batch.Batch) error {
 	for i, f := range b.Layout.Fields() {
 		columns = append(columns, b.Layout.At(b.Slab, i))
 		nulls = append(nulls, masksOf(&columns[i], b.Nulls[f.Name]))
-		if kind := b.Layout.Kind(i); kind != "" {
+		if kind := b.Kinds[f.Name]; kind != "" {
 			kinds[f.Name] = kind
 		}
 	}
