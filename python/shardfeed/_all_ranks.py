@@ -26,8 +26,8 @@ class AllRanks:
         state = {"model": model, "loader": AllRanks(loader)}
         torch.distributed.checkpoint.save(state, checkpoint_id=path)
 
-    A Loader loads that on any number of ranks. A DataLoader, or a Loader with a sampler of your own, needs the same ranks
-    until the epoch ends.
+    A Loader loads that on any number of ranks, and so does a DataLoader with a DistributedSampler. A sampler of your own
+    needs the same ranks until the epoch ends.
 
     Args:
         loader: A shardfeed.Loader or shardfeed.DataLoader.

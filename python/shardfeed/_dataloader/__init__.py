@@ -47,10 +47,11 @@ batches. The workers are two batches ahead, so given is 2 and drawn is 4. The re
 and submits 2 and 3. Batch 4 comes from the same iterator of the sampler, as in a run that never stopped.
 
 resume_checks.py then compares the checksum, the number of batches in the epoch, and a checksum of the Dataset's length and
-parts with the saved ones, and a difference raises ValueError. So a resume in mid-epoch needs the saved number of ranks.
-Another rank's indices can't be compared. Its state is refused if the number of ranks has changed, or if the sampler's
-generators have other seeds. If nothing is left of the saved iteration, or the program has set a later epoch, the next epoch
-begins instead, on any number of ranks.
+parts with the saved ones, and a difference raises ValueError. Before that error, the samplers get
+their own saved states, and the replay runs again (sampler_states.py). On the same number of ranks, another rank's indices
+aren't compared, and its state is refused if the sampler's generators have other seeds. On another number, each rank computes
+the saved rank's indices, which needs one of the samplers in shares.py. If nothing is left of the saved iteration, or the
+program has set a later epoch, the next epoch begins instead, on any number of ranks (history.py).
 
 Augmentation needs no replay. Each task has a key that names its position in the run, and MapReader seeds the global
 generators from that key, so a batch has the same random numbers in any worker and after a restart.

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from hashlib import blake2b
 from time import perf_counter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 import torch
 from torch.utils.data import IterableDataset
@@ -26,9 +26,10 @@ from .map_iteration import MapIteration
 from .map_reader import MapReader, native_settings, sampled_rows
 from .position import Position, rank_and_world_size
 from .reader_spec import ReaderSpec
-from .record import Record
+from .record import Record, SamplerStates
 from .sampler_stack import SamplerStack, Snapshot, TorchLoader
 from .seed_warnings import LoaderSetup, root_of
+from .shares import share_of
 
 if TYPE_CHECKING:
     from multiprocessing.process import BaseProcess
@@ -176,8 +177,9 @@ class Iterator(_BaseDataLoaderIter):
         position = self._position
         unrestored_generators = position.shuffling.begin()
         with position.shuffling.drawing(unrestored_generators):
-            start = self._draw_as_torch(loader, samplers, earlier)
+            start, states = self._draw_as_torch(loader, samplers, earlier)
         record = self._record(loader, samplers, earlier, start)
+        record.sampler_states = states
         fetcher = self._start_fetcher(loader, record)
         if record.iterable:
             self._iteration = iterable = IterableIteration(loader, samplers, record)
@@ -186,18 +188,21 @@ class Iterator(_BaseDataLoaderIter):
             self._iteration = iteration = MapIteration(loader, samplers, position, record, unrestored_generators)
             iteration.begin(fetcher, self._sampler_iter)
 
-    def _draw_as_torch(self, loader: TorchLoader, samplers: SamplerStack, earlier: int) -> Snapshot:
+    def _draw_as_torch(self, loader: TorchLoader, samplers: SamplerStack, earlier: int) -> tuple[Snapshot, SamplerStates | None]:
         """Call iter(sampler), draw the base seed, and with workers call iter(sampler) again.
 
-        Return the snapshot from before the last iter(sampler). Persistent workers keep their base seed after the first iteration.
+        Return the snapshot and the samplers' states from before the last iter(sampler). Persistent workers keep their base seed
+        after the first iteration.
         """
+        history = self._position.history
+        start = samplers.snapshot(), history.states(samplers)
         if loader.num_workers == 0:
-            start = samplers.snapshot()
             super().__init__(loader)
             return start
         if earlier == 0:
             super().__init__(loader)
-        start, shared_seed = samplers.snapshot(), self._shared_seed
+            start = samplers.snapshot(), history.states(samplers)
+        shared_seed = self._shared_seed
         super()._reset(loader)
         if earlier == 0:  # new workers get the first of the two seeds that a DataPipe draws
             self._shared_seed = shared_seed
@@ -208,12 +213,13 @@ class Iterator(_BaseDataLoaderIter):
         resume_checks.check_kind(saved, isinstance(loader.dataset, IterableDataset))
         self._shutdown_workers()  # running workers have another base seed than the saved one
         with samplers.undoing_draws():
-            super().__init__(loader)
+            super().__init__(loader if saved.sampler_states is None else cast(TorchLoader, _WithoutSampler(loader)))
+        self._index_sampler = loader._index_sampler
         self._base_seed = saved.base_seed
         self._shared_seed = saved.shared_seed
         record = self._record(loader, samplers, saved.passes, saved.start)
         wants_rest = samplers.skip >= max(1, saved.given)  # Accelerate skips batches of the saved epoch, and wants its rest even if that is empty
-        if (wants_rest or not saved.ended) and self._resume(loader, samplers, saved, record, wants_rest):
+        if (wants_rest or self._position.history.needs_replay(saved, record, samplers)) and self._resume(loader, samplers, saved, record, wants_rest):
             return
         resume_checks.warn_of_next_epoch(saved, record, samplers, self._position.has_generators_of(saved, samplers))
         persists = saved.persistent and record.persistent and (not saved.iterable or can_restore_workers(saved, record))
@@ -251,6 +257,8 @@ class Iterator(_BaseDataLoaderIter):
             shared_seed=self._shared_seed,
             passes=earlier,
             start=start,
+            share=share_of(samplers, world_size)[0],
+            in_order=bool(getattr(loader, "in_order", True)) or loader.num_workers < 2,
         )
 
     def _has_workers(self) -> bool:
@@ -291,6 +299,18 @@ class Iterator(_BaseDataLoaderIter):
         self._fetcher = fetcher
         position.lifetime.own(self, Iterator._release, Iterator._wake)
         return fetcher
+
+
+class _WithoutSampler:
+    """A loader for PyTorch's iterator to take its settings from. A sampler that counts its iterations must not count that one."""
+
+    _index_sampler = ()
+
+    def __init__(self, loader: TorchLoader) -> None:
+        self._loader = loader
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self._loader, name)
 
 
 def _seed_of_resumed_workers(record: Record, root: int) -> int:

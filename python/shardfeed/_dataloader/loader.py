@@ -51,7 +51,7 @@ class DataLoader(torch.utils.data.DataLoader[_T_co]):
     The fast paths see through a Subset, and those for images also through a ConcatDataset. They never bypass an overridden or
     patched method. A TensorDataset is gathered only with the default collator, and plain CPU tensors without gradients.
 
-    It is not shardfeed.Loader, which reads files in Go, shards them by itself, and resumes on another number of ranks.
+    It is not shardfeed.Loader, which reads files in Go, and shards them by itself.
     """
 
     __module__ = "shardfeed"

@@ -16,14 +16,14 @@ from .._states import get_states, set_states
 from .._threads import owns_generators, settable_torch_generator
 from .._workers.copying import copy_row
 from .._workers.seeds import borrowing_generators, keeping_seeds
-from . import resume_checks
+from . import resume_checks, sampler_states, shares
 from .fetching import Fetcher
 from .fingerprint import extend, fingerprint, of_dataset
 from .map_reader import BatchTask
 from .position import Position, count_repeat
 from .reader_spec import Result
-from .record import Progress, Record
-from .sampler_stack import SamplerStack, TorchLoader
+from .record import Progress, Record, SamplerStates, Share
+from .sampler_stack import SamplerStack, Snapshot, TorchLoader
 
 _END = object()
 
@@ -57,15 +57,17 @@ class MapIteration:
         of_program = samplers.snapshot()
         has_generators = self._position.has_generators_of(saved, samplers)
         try:
-            drew = self._replay(saved) if owns_generators() else self._replay_in_thread(saved)
+            share = shares.saved_share(saved, self.record)
+            problem = self._replay_and_check(saved, share, has_generators)
             samplers.set_own_states(saved.now.own if has_generators else of_program.own)
-            problem = resume_checks.of_sampler(saved, self.record, drew and not has_generators)
-            is_over = saved.over if problem else not self._has_more()
+            # Other ranks may have a step more or less in the epoch's tail, and the loop must still end the saved epoch once.
+            has_more = not problem and not saved.left and self._has_more()
+            is_over = saved.over if problem or share is not None else not has_more
             if (may_be_empty or not is_over) and not resume_checks.has_moved_on(saved, of_program.epoch):
                 if problem:
                     raise ValueError(problem)
                 return True
-            if problem and is_over and samplers.epoch_sampler is None:
+            if problem and is_over and (samplers.epoch_sampler is None or saved.has_sampler_states):
                 resume_checks.warn_of_sampler(saved, self.record)
         except BaseException:
             samplers.restore(of_program)
@@ -100,42 +102,68 @@ class MapIteration:
         self.record.progress = Progress(given, early, worker + 1)
         return True
 
-    def _replay_in_thread(self, saved: Record) -> bool:
+    def _replay_and_check(self, saved: Record, share: Share | None, has_generators: bool) -> str:
+        """Replay a saved iteration, and say why it differs, or return "". share is the saved rank's, if the ranks have changed."""
+        samplers, record = self._samplers, self.record
+        replay = self._replay if owns_generators() else self._replay_in_thread
+        record.openings = saved.openings if saved.rank == record.rank else ()
+        if share is not None:
+            with settable_torch_generator(), keeping_seeds():
+                order = shares.Order(samplers, saved, record.world_size)
+            drew = replay(saved)
+            return resume_checks.of_other_ranks(saved, share, record, order, drew and not has_generators)
+        drew = replay(saved)
+        problem = resume_checks.of_sampler(saved, record, drew and not has_generators)
+        if problem and saved.has_sampler_states and record.is_own(saved) and saved.data == record.data:
+            replay(saved, saved.sampler_states)
+            problem = resume_checks.of_sampler(saved, record, False)
+        return problem
+
+    def _replay_in_thread(self, saved: Record, states: SamplerStates | None = None) -> bool:
         """Replay outside the main thread, which may set only a private generator of torch.
 
         If that gives other indices, the sampler may use another global generator. Then borrow those, and replay again.
         """
         record, before = self.record, get_states()
-        drew = self._replay(saved)
+        drew = self._replay(saved, states)
         if (record.drawn, record.checksum) == (saved.drawn, saved.checksum):
             return drew
         if record.rank != saved.rank and get_states()._replace(torch=None) == before._replace(torch=None):
             return drew  # another rank's checksum proves nothing, but only the private generator has moved
         first_checksum = record.checksum
-        record.drawn = record.checksum = 0
-        self._pending.clear()
         with borrowing_generators("sampler"):
-            drew = self._replay(saved)
+            drew = self._replay(saved, states)
             if record.checksum != first_checksum:  # the first attempt has drawn the sampler's numbers from the program's generators
                 set_states(before)
         return drew
 
-    def _replay(self, saved: Record) -> bool:
-        """Draw what the saved iteration had drawn, from the generators that it had. Report whether the sampler uses any."""
+    def _replay(self, saved: Record, states: SamplerStates | None = None) -> bool:
+        """Draw what the saved iteration had drawn, from the generators that it had. Report whether the sampler uses any.
+
+        The samplers get the states, if they are given.
+        """
         samplers, record = self._samplers, self.record
+        self._indices = iter(())  # an earlier replay's generator may change its sampler when it is closed
+        self._pending.clear()
+        record.drawn = record.checksum = 0
         record.progress = saved.progress._replace(given=max(saved.given, samplers.skip))
         root = self._position.root(samplers)  # now, since the replay may set the generators to another rank's
         with settable_torch_generator(), keeping_seeds():
             samplers.restore(saved.start)
+            if states is not None:
+                sampler_states.load(samplers, states.start)
+            record.sampler_states = self._position.history.states(samplers)
             before = samplers.snapshot()
             self._indices = iter(samplers.outer)
             drew = samplers.snapshot().has_drawn_since(before)
             if saved.first is not None:
                 samplers.restore(saved.first)
-                record.first = samplers.snapshot()
+                if states is not None and states.first is not None:
+                    sampler_states.load(samplers, states.first)
+                first = self._note_first()
                 self._epoch = saved.epoch
                 self._draw_again(saved, None if saved.rank == record.rank or samplers.epoch_sampler is None else root)
-                drew = drew or samplers.snapshot().has_drawn_since(record.first)
+                drew = drew or samplers.snapshot().has_drawn_since(first)
         record.length = samplers.length(saved.start)
         record.data = of_dataset(samplers.dataset)
         return drew
@@ -170,13 +198,23 @@ class MapIteration:
         """Draw the next batch that isn't skipped."""
         record = self.record
         if record.first is None:
-            record.first = self._samplers.snapshot()
+            self._note_first()
             self._epoch = record.epoch
         while not record.exhausted and (indices := self._next_indices()) is not _END:
             task = self._task(indices)
+            if task.number == 0:
+                self._position.history.add(record, task.checksum)
             if task.number >= record.progress.given:
                 return task
         return None
+
+    def _note_first(self) -> Snapshot:
+        """Note the generators and the samplers' states before the first batch is drawn. The program may have set an epoch since iter."""
+        record = self.record
+        record.first = self._samplers.snapshot()
+        if record.sampler_states is not None and (states := sampler_states.take(self._samplers)) != record.sampler_states.start:
+            record.sampler_states = record.sampler_states._replace(first=states)
+        return record.first
 
     def _next_indices(self) -> Index:
         epoch = self._samplers.epoch()

@@ -15,8 +15,10 @@ from .._loading.lifetime import Lifetime
 from .._loading.stats import Times
 from .._options.warning import warn
 from .._workers.seeds import ThreadWarning
+from . import sampler_states
 from .dataset_state import DatasetState
 from .fingerprint import fingerprint, of_dataset
+from .history import History
 from .identity import ByIdentity
 from .record import Progress, Record, from_state, to_state
 from .sampler_stack import SamplerStack, Snapshot, TorchLoader
@@ -61,6 +63,7 @@ class Position:
         self.thread_warning = ThreadWarning()
         self.comparer = SeedComparer()
         self.shuffling = Shuffling()
+        self.history = History()
         self._before: deque[tuple[Record, Progress]] = deque()  # the progress before each of the last calls of next
         self._at_end = False  # whether the last of them has ended an iteration
         self._outer: tuple[Callable[[], object], Record, int] | None = None  # the previous iteration, for _forget_peek
@@ -89,6 +92,7 @@ class Position:
         if record is None:
             return
         record.now = self._snapshot(samplers)
+        sampler_states.note_now(samplers, record)
         resumed, given = self._resumed or (None, 0)
         if resumed is record and record.given == given + 1 and not record.over and self.iterator() in (None, iterator):
             warn(
@@ -125,6 +129,8 @@ class Position:
         if record.data is None and not record.iterable:
             record.length = samplers.length(record.start)
             record.data = of_dataset(samplers.dataset)
+        if record is self.current:
+            sampler_states.note_now(samplers, record)
         now = self._snapshot(samplers) if record is self.current or record.now is None else record.now
         return to_state(replace(record, progress=progress, now=now, origins=self.shuffling.origins))
 
@@ -151,6 +157,7 @@ class Position:
             _repeats.set(samplers.epoch_sampler, saved.key[1:])
         rank, world_size = rank_and_world_size()
         self.shuffling.load(saved, world_size)
+        self.history.load(saved, samplers, rank)
         if saved.rank == rank and saved.key is not None and samplers.epoch_sampler is not None and samplers.generator is None:
             self._roots = dict.fromkeys([torch.initial_seed(), saved.seeds[0]], saved.key[0])
 

@@ -51,6 +51,28 @@ class Progress(NamedTuple):
     marks: tuple[Mark | None, ...] = ()  # of an IterableDataset, by worker
 
 
+class Share(NamedTuple):
+    """How a rank gets its batches from one order of all rows. shares.py explains it."""
+
+    # What is dealt to the ranks in turn: "rows", "batches" or the "parts" of each batch. It is "all" if there is
+    # one rank and no sharding, and "unknown" for any other sampler.
+    kind: str
+    rank: int = 0  # as the sampler counts ranks
+    ranks: int = 1
+    global_batch: int = 0
+    drop_last: bool = False  # of the batch sampler
+    pads: bool = True  # whether rows are repeated so that all ranks have as many
+
+
+class SamplerStates(NamedTuple):
+    """The samplers' own states, as sampler_states.take returns them, at the moments of a Record's snapshots."""
+
+    start: list[str | None]
+    origin: int  # a checksum of those before the run's first iteration, by which a new process is recognized
+    first: list[str | None] | None = None  # None if they equal start
+    now: int | None = None  # only a checksum
+
+
 @dataclass
 class Record:
     """All that is needed to replay an iteration, and to check the replay."""
@@ -80,6 +102,10 @@ class Record:
     exhausted: bool = False  # whether the sampler's iterator has ended
     drew: bool = False  # whether the sampler drew from a generator for its first batch
     key: tuple[int, int, int] | None = None  # ROOT, EPOCH and REPEAT of the batches' seeds, as in map_reader.py
+    share: Share | None = None
+    in_order: bool = True  # whether the loader gives its batches in the sampler's order
+    sampler_states: SamplerStates | None = None  # None if no sampler has a state_dict
+    openings: tuple[int, ...] = ()  # a checksum of the first batch of each of the run's first iterations, up to this one
 
     # For an IterableDataset with a state_dict: each worker's last mark in the previous iteration.
     previous: tuple[Mark | None, ...] = ()
@@ -100,6 +126,16 @@ class Record:
         return self.epoch + 1 if self.epoch is not None and self.over else self.epoch
 
     @property
+    def has_sampler_states(self) -> bool:
+        """Whether the state of a sampler could be stored."""
+        return self.sampler_states is not None and any(self.sampler_states.start)
+
+    def is_own(self, saved: Record) -> bool:
+        """Report whether a saved record is that of the same rank, among as many ranks."""
+        same_share = saved.share is None or self.share is None or (saved.share.rank, saved.share.ranks) == (self.share.rank, self.share.ranks)
+        return (saved.rank, saved.world_size) == (self.rank, self.world_size) and same_share
+
+    @property
     def ended(self) -> bool:
         """Whether the data has ended and the loop has got all batches, or the loop has left the iteration."""
         if self.left:
@@ -114,7 +150,7 @@ class Record:
         return self.ended or self.given == self.length
 
 
-_CLASSES = Bookmark, Mark, Progress, Record, Snapshot, States
+_CLASSES = Bookmark, Mark, Progress, Record, SamplerStates, Share, Snapshot, States
 
 
 def to_state(record: Record | None) -> dict[str, Any]:

@@ -5,10 +5,17 @@ from __future__ import annotations
 from .._hints import UserDataset
 from .._options.warning import warn
 from .dataset_state import DatasetState
-from .record import Record
+from .history import CURE, hides_its_epoch
+from .record import Record, Share
 from .sampler_stack import SamplerStack
+from .sampler_states import checksum
+from .shares import Order
 
 _OWN_STATE = "give each rank its own state"
+_OTHER_DATA = (
+    "the Dataset differs from the one before the state was saved, in its length, the parts of a ConcatDataset or the rows of "
+    "a Subset: keep the data, sort a list of files, and seed random_split"
+)
 
 
 def check_kind(saved: Record, iterable: bool) -> None:
@@ -50,7 +57,7 @@ def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, ha
 def warn_of_sampler(saved: Record, replayed: Record) -> None:
     """Warn if a sampler has given other indices for a finished epoch, though nothing else has changed."""
     if (saved.rank, saved.world_size, saved.length, saved.data) == (replayed.rank, replayed.world_size, replayed.length, replayed.data):
-        warn("the sampler doesn't give the saved epoch again, so its next epochs may repeat earlier ones: give it set_epoch and an attribute epoch")
+        warn(f"the sampler doesn't give the saved epoch again, so its next epochs may repeat earlier ones: {CURE}")
 
 
 def of_sampler(saved: Record, replayed: Record, with_other_generators: bool) -> str:
@@ -62,8 +69,8 @@ def of_sampler(saved: Record, replayed: Record, with_other_generators: bool) -> 
         if saved.world_size != replayed.world_size:
             return _other_world(saved, replayed)
         if with_other_generators:
-            return f"the state is from rank {saved.rank}, whose sampler has other seeds than that of rank {replayed.rank}: {_OWN_STATE}"
-        return ""
+            return _other_seeds(saved, replayed)
+        return _of_other_states(saved, replayed)
     if (saved.drawn, saved.checksum, saved.length, saved.data) == (replayed.drawn, replayed.checksum, replayed.length, replayed.data):
         return ""
     if saved.world_size != replayed.world_size:
@@ -71,15 +78,51 @@ def of_sampler(saved: Record, replayed: Record, with_other_generators: bool) -> 
     if saved.length != replayed.length:
         return f"the state is from an epoch of {saved.length} batches, and now it has {replayed.length}: keep the data, the batch size and the ranks"
     if saved.data != replayed.data:
-        return (
-            "the Dataset differs from the one before the state was saved, in its length, the parts of a ConcatDataset or the rows of "
-            "a Subset: keep the data, sort a list of files, and seed random_split"
-        )
+        return _OTHER_DATA
     return (
         f"the sampler's first {saved.drawn} batches differ from those before the state was saved: keep the data, the batch size, the "
         f"ranks and the sampler's seed, set its epoch before iterating, let it draw from a generator that the loop doesn't use, "
-        f"and {_OWN_STATE}"
+        f"and {_OWN_STATE}. If it counts its epochs, it needs state_dict and load_state_dict, with plain values"
     )
+
+
+def _of_other_states(saved: Record, replayed: Record) -> str:
+    """Compare the samplers' own states with another rank's. That rank may load its states, so its check no longer holds for all."""
+    then, now = saved.sampler_states, replayed.sampler_states
+    if then is None or now is None or then.start == now.start or saved.checksum == replayed.checksum:
+        return ""
+    problem = f"the state is from rank {saved.rank}, whose sampler had another state_dict than that of rank {replayed.rank}"
+    if checksum(now.start) == then.origin and hides_its_epoch(saved):
+        return f"{problem}: {_OWN_STATE}, or use AllRanks"
+    if saved.epoch is None or checksum(now.start) != then.origin:  # else they differ only in what an earlier epoch has left
+        warn(f"{problem}, so this rank may get other rows: {_OWN_STATE}, or use AllRanks")
+    return ""
+
+
+def of_other_ranks(saved: Record, then: Share, replayed: Record, order: Order, with_other_generators: bool) -> str:
+    """Say why an iteration that had the share then can't go on with the present ranks, or return "". See shares.py."""
+    now = replayed.share
+    assert now is not None
+    if (saved.drawn, saved.checksum, saved.length, saved.data) == (replayed.drawn, replayed.checksum, replayed.length, replayed.data) and now.ranks == 1:
+        return ""  # each rank reads all rows
+    ranks = f"the state was saved on {then.ranks} ranks, and now there are {now.ranks}"
+    if then.global_batch != now.global_batch or now.global_batch % then.ranks:
+        size = "" if saved.share is None else f" of {then.global_batch}"
+        return f"{ranks}, with {now.global_batch} rows in a step: choose batch_size to keep the global batch size{size}, or resume at the end of an epoch"
+    in_order = replayed.in_order if saved.share is None else saved.in_order
+    if saved.progress.early or (not in_order and then.ranks > 1):
+        return f"{ranks}, but with in_order=False, each rank has got other steps: resume on the same ranks or at the end of an epoch"
+    if saved.data != replayed.data:
+        return _OTHER_DATA
+    if with_other_generators:
+        return _other_seeds(saved, replayed)
+    if not order.gives(then, saved) or not order.gives(now, replayed):
+        return f"{ranks}, whose sampler has another order: keep the sampler, its seed and the global batch size, or resume at the end of an epoch"
+    return ""
+
+
+def _other_seeds(saved: Record, replayed: Record) -> str:
+    return f"the state is from rank {saved.rank}, whose sampler has other seeds than that of rank {replayed.rank}: {_OWN_STATE}"
 
 
 def check_iterable(saved: Record, record: Record, dataset: UserDataset) -> None:
@@ -117,5 +160,5 @@ def _carries_state(dataset: UserDataset) -> bool:
 def _other_world(saved: Record, record: Record) -> str:
     return (
         f"the state was saved on {saved.world_size} ranks, and now there are {record.world_size}: resume on the same ranks or at the "
-        "end of an epoch, or use shardfeed.Loader, which resumes on any"
+        "end of an epoch. Within one, other ranks need a DistributedSampler with its own __iter__, the sharding of Accelerate, or shardfeed.Loader"
     )

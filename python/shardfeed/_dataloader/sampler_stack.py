@@ -50,8 +50,8 @@ class SamplerStack:
             outer = outer.batch_sampler
         self.outer = outer
         self.generator = generator
-        self._members = nested_samplers(outer, _wrapped_samplers)
-        settable = [member for member in self._members if callable(_attribute(member, "set_epoch"))]
+        self.members = nested_samplers(outer, _wrapped_samplers)
+        settable = [member for member in self.members if callable(_attribute(member, "set_epoch"))]
         # The member that has set_epoch, or None. It may lack an attribute epoch.
         self.epoch_sampler: Any = next((member for member in settable if _integer(member, "epoch") is not None), settable[0] if settable else None)
         self._shows_epoch = _integer(self.epoch_sampler, "epoch") is not None
@@ -82,16 +82,16 @@ class SamplerStack:
 
     def rank(self) -> int | None:
         """Return the data-parallel rank for which a member shards, or None."""
-        ranks = (_integer(member, name) for member in self._members for name in ("process_index", "rank"))
+        ranks = (_integer(member, name) for member in self.members for name in ("process_index", "rank"))
         return next((rank for rank in ranks if rank is not None), None)
 
     def is_synchronized(self) -> bool:
         """Report whether Accelerate shards the batches. It then gives the samplers of all ranks the generator of rank 0."""
-        return any(_integer(member, "process_index") is not None for member in self._members)
+        return any(_integer(member, "process_index") is not None for member in self.members)
 
     def generators(self) -> list[RandomGenerator]:
         """Return the generators of the loader and of the members, each once."""
-        held = [self.generator, *(value for member in self._members for value in _attributes(member).values())]
+        held = [self.generator, *(value for member in self.members for value in _attributes(member).values())]
         return list({id(value): value for value in held if is_own(value)}.values())
 
     def own_states(self) -> list[tuple[str, _GeneratorState]]:

@@ -1,0 +1,86 @@
+"""Keep a resumed run from repeating earlier epochs, if its sampler hides which epoch it is in.
+
+Within an epoch, the replay shows whether the sampler is right. At an epoch's end, it doesn't: a sampler that gives other
+rows may be a new one, which needs its saved state, or the program may have set its next epoch already. History tells these
+apart by the samplers' own states. It also remembers how earlier iterations began, and warns if one comes again.
+"""
+
+from __future__ import annotations
+
+from .._options.warning import warn
+from . import sampler_states
+from .record import Record, SamplerStates
+from .sampler_stack import SamplerStack
+
+_OPENINGS = 8  # to keep. A sampler that has lost its count begins with the first.
+CURE = "give it set_epoch and an attribute epoch, or a state_dict and load_state_dict with plain values, and load each rank's own state"
+
+
+class History:
+    """What a loader knows of the run's earlier iterations, also of those before a resume."""
+
+    def __init__(self) -> None:
+        self._origin: int | None = None  # as in SamplerStates
+        self._openings: tuple[int, ...] = ()  # as in Record
+        self._must_not_repeat: tuple[int, ...] = ()
+        self._at_load: int | None = None  # the checksum of the samplers' states after load_state_dict
+        self._has_iterated = False
+
+    def load(self, saved: Record, samplers: SamplerStack, rank: int) -> None:
+        """Take the history of a loaded state."""
+        self._at_load = sampler_states.checksum_in(samplers, saved)
+        self._must_not_repeat = ()
+        if saved.rank != rank:
+            return
+        self._openings = saved.openings
+        if saved.sampler_states is not None:
+            self._origin = saved.sampler_states.origin
+        lacks_state = saved.sampler_states is not None and None in saved.sampler_states.start
+        if hides_its_epoch(saved) or (lacks_state and saved.epoch is None and len(saved.openings) == 1):
+            self._must_not_repeat = saved.openings
+
+    def states(self, samplers: SamplerStack) -> SamplerStates | None:
+        """Return the samplers' states for an iteration that is about to begin, or None if they have none."""
+        start = sampler_states.take(samplers)
+        if not start:
+            return None
+        if self._origin is None:
+            self._origin = sampler_states.checksum(start)
+        return SamplerStates(start, self._origin)
+
+    def add(self, record: Record, opening: int) -> None:
+        """Note the checksum of a new iteration's first batch."""
+        self._has_iterated = True
+        if opening in self._must_not_repeat:
+            warn(f"after the resume, the sampler begins as in an earlier epoch, so its next epochs may repeat earlier ones: {CURE}")
+        self._must_not_repeat = ()  # a later epoch may begin alike by chance
+        record.openings = self._openings = (*self._openings, opening)[:_OPENINGS]
+
+    def needs_replay(self, saved: Record, record: Record, samplers: SamplerStack) -> bool:
+        """Report whether a saved iteration must be replayed, for its remaining batches or to bring the sampler to its end."""
+        states = saved.sampler_states
+        if not saved.over or states is None or not any(states.start):
+            return not saved.ended
+        present = sampler_states.checksum_in(samplers, saved)
+        if present == states.now:
+            return not saved.ended
+        if present != self._at_load:  # the program has set the sampler since
+            return False
+        if not record.is_own(saved):
+            if saved.epoch is None and not saved.drew:
+                warn(f"the state is from rank {saved.rank} of {saved.world_size}, so this rank's sampler may repeat earlier epochs: {CURE}")
+            return False
+        moves_by_itself = states.now != sampler_states.checksum(states.start)
+        may_have_been_set = samplers.epoch_sampler is not None and saved.epoch is None and not self._has_iterated
+        if present == states.origin or (moves_by_itself and not may_have_been_set):
+            return True
+        warn(
+            "the sampler's state is neither the saved one nor that of a new run, so it is kept, and the next epochs may differ from "
+            "those of an unbroken run: seed the sampler, and set its epoch after load_state_dict"
+        )
+        return False
+
+
+def hides_its_epoch(saved: Record) -> bool:
+    """Report whether each saved iteration began with other rows, though the sampler shows no epoch and drew from no known generator."""
+    return saved.epoch is None and not saved.drew and len(set(saved.openings)) == len(saved.openings) > 1

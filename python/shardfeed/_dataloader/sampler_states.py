@@ -1,0 +1,58 @@
+"""Use the state_dict and load_state_dict of samplers, where a replay alone gives other rows.
+
+A sampler may hide what decides its order, such as a count of its iterations. So a Record has the samplers' states from
+before its iteration. They are loaded only after a replay has failed, because many hold a position too: before its second
+epoch, the state of torchdata's sampler says that all rows have been yielded, and loading it would give an empty epoch.
+
+A rank never loads another rank's states, since they may hold that rank's rows.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any
+from zlib import crc32
+
+from . import typed_json
+from .dataset_state import DatasetState
+from .record import Record
+from .sampler_stack import SamplerStack
+
+
+def take(samplers: SamplerStack) -> list[str | None]:
+    """Return the state of each sampler that has the two methods, or None for one that can't be stored."""
+    return [DatasetState(sampler).take_opening() for sampler in _stateful(samplers)]
+
+
+def load(samplers: SamplerStack, states: list[str | None]) -> None:
+    """Load the states that differ from the present ones. A sampler may refuse its state, so the caller checks the rows."""
+    for sampler, state in zip(_stateful(samplers), states):
+        if state is not None and state != DatasetState(sampler).take_opening():
+            with suppress(Exception):
+                sampler.load_state_dict(typed_json.loads(state))
+
+
+def checksum(states: list[str | None]) -> int:
+    """Return a checksum of a result of take. Records store it."""
+    return crc32(repr(states).encode())
+
+
+def note_now(samplers: SamplerStack, record: Record) -> None:
+    """Put the checksum of the present states into a record."""
+    if record.sampler_states is not None:
+        record.sampler_states = record.sampler_states._replace(now=checksum(take(samplers)))
+
+
+def checksum_in(samplers: SamplerStack, saved: Record) -> int | None:
+    """Return the checksum of the present states, with the epoch that the sampler showed when a record was saved."""
+    if saved.sampler_states is None or saved.now is None:
+        return None
+    with samplers.undoing_draws():
+        samplers.set_epoch(saved.now.epoch)
+        return checksum(take(samplers))
+
+
+def _stateful(samplers: SamplerStack) -> list[Any]:
+    if samplers.outer is samplers.dataset:  # an IterableDataset has its own way: see iterable_reader.py
+        return []
+    return [member for member in samplers.members if all(callable(getattr(type(member), name, None)) for name in ("state_dict", "load_state_dict"))]

@@ -1,0 +1,113 @@
+"""Decide whether a saved iteration can go on with other ranks.
+
+Some samplers put all rows into one order that doesn't depend on the ranks, and deal it out. With a global batch of 6,
+step 0 has the first six rows of that order, however many ranks there are:
+
+    order      a b c d e f | g h i j k l
+    2 ranks    ace   bdf   | gik   hjl
+    3 ranks    ad  be  cf  | gj  hk  il
+
+So each new rank only has to leave out as many batches as the saved rank had got. To prove that the order is still the saved
+one, it deals the order as the saved rank did, and compares the checksum.
+
+Only known implementations of __iter__ count. A subclass that gives each rank one block of the order has other rows in each step.
+"""
+
+from __future__ import annotations
+
+import copy
+from contextlib import suppress
+from importlib import import_module
+from itertools import chain, islice
+from typing import Any
+
+from torch.utils.data import BatchSampler, DistributedSampler
+
+from .fingerprint import extend, fingerprint
+from .record import Record, Share
+from .sampler_stack import SamplerStack
+
+# The implementations of __iter__, as the package and the class that define them.
+_BATCHING = {"torch.BatchSampler", "torchdata.BatchSampler"}
+_DEALING_BATCHES = {"torch.BatchSampler", "accelerate.BatchSamplerShard"}
+_DEALING_ROWS = {
+    "torch.DistributedSampler",
+    "torchdata.StatefulDistributedSampler",
+    "lightning.DistributedSamplerWrapper",
+    "lightning_fabric.DistributedSamplerWrapper",
+}
+
+
+def share_of(samplers: SamplerStack, world_size: int) -> tuple[Share, Any]:
+    """Return how the samplers deal their order to this rank, and the sampler of single rows if that is known."""
+    outer = samplers.outer
+    with suppress(AttributeError, TypeError):  # a subclass may lack the usual attributes
+        if _iterates_as(outer, _BATCHING):
+            rows, size = outer.sampler, int(outer.batch_size)
+            if _iterates_as(rows, _DEALING_ROWS):
+                ranks = int(rows.num_replicas)
+                return Share("rows", int(rows.rank), ranks, size * ranks, bool(outer.drop_last), not rows.drop_last), rows
+            if world_size == 1 and samplers.rank() is None:
+                return Share("all", 0, 1, size, bool(outer.drop_last)), rows
+        elif _iterates_as(outer, _DEALING_BATCHES) and _iterates_as(outer.batch_sampler, _BATCHING):
+            ranks = int(outer.num_processes)
+            kind, size = ("parts", outer.batch_size) if outer.split_batches else ("batches", outer.batch_size * ranks)
+            return Share(kind, int(outer.process_index), ranks, int(size), bool(outer.drop_last), bool(outer.even_batches)), outer.batch_sampler.sampler
+    return Share("unknown"), None
+
+
+def _iterates_as(sampler: object, known: set[str]) -> bool:
+    """Report whether each __iter__ that a sampler's classes have is a known one."""
+    methods = [vars(cls)["__iter__"] for cls in type(sampler).__mro__ if "__iter__" in vars(cls)]
+    names = {f"{method.__module__.partition('.')[0]}.{method.__qualname__.partition('.')[0]}" for method in methods} - {"torch.Sampler"}
+    return bool(names) and names <= known
+
+
+def saved_share(saved: Record, record: Record) -> Share | None:
+    """Return the saved rank's share if it belongs to other ranks than this record, and both deal out one order. Else return None."""
+    then, now = saved.share, record.share
+    assert now is not None
+    if then is None and saved.world_size != record.world_size:  # a state of v0.4.0 or earlier, so the checksum must confirm this
+        then = now._replace(rank=saved.rank, ranks=saved.world_size)
+    if then is None or "unknown" in (then.kind, now.kind) or then.kind == now.kind == "all":
+        return None
+    return None if (saved.world_size, then.ranks) == (record.world_size, now.ranks) else then
+
+
+class Order:
+    """The order of a saved iteration, as far as it had drawn. Making it sets the samplers' epoch and generators to the saved ones."""
+
+    def __init__(self, samplers: SamplerStack, saved: Record, world_size: int) -> None:
+        share, sampler = share_of(samplers, world_size)
+        samplers.restore(saved.start)
+        samplers.set_epoch(saved.epoch)
+        sampler = copy.copy(sampler)  # so that one that counts its iterations doesn't count this one
+        if share.kind == "rows":
+            sampler.rank = 0
+            sampler.num_replicas = 1
+            sampler.num_samples = sampler.total_size = len(sampler.dataset)
+        self._size = samplers.length(saved.start, sampler)
+        batching = copy.copy(getattr(samplers.outer, "batch_sampler", samplers.outer))  # it decides when the sampler starts
+        batching.sampler = sampler
+        batching.drop_last = False
+        batches = iter(batching)
+        samplers.restore(saved.first or saved.start)
+        self._rows = list(islice(chain.from_iterable(batches), (saved.drawn + 1) * share.global_batch))
+
+    def gives(self, share: Share, record: Record) -> bool:
+        """Report whether a share of the order has the batches that a record has drawn, and its length."""
+        checksum = 0
+        for positions in islice(_deal(len(self._rows), share), record.drawn):
+            checksum = extend(checksum, fingerprint([self._rows[position] for position in positions]))
+        return checksum == record.checksum and (self._size is None or len(_deal(self._size, share)) == record.length)
+
+
+def _deal(size: int, share: Share) -> Any:
+    """Return a batch sampler that yields a share's positions in an order of so many rows."""
+    positions: Any = range(size)
+    batch_size = share.global_batch // share.ranks
+    if share.kind in ("rows", "all"):
+        return BatchSampler(DistributedSampler(positions, share.ranks, share.rank, shuffle=False, drop_last=not share.pads), batch_size, share.drop_last)
+    splits = share.kind == "parts"
+    batches = BatchSampler(positions, share.global_batch if splits else batch_size, share.drop_last)
+    return import_module("accelerate.data_loader").BatchSamplerShard(batches, share.ranks, share.rank, splits, share.pads)

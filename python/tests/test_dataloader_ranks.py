@@ -1,0 +1,248 @@
+"""Tests of a DataLoader that resumes on other ranks, or with a sampler's own state. The samplers themselves are the oracle."""
+
+import contextlib
+import dataclasses
+import itertools
+import os
+import random
+from unittest import mock
+
+import pytest
+
+torch = pytest.importorskip("torch")
+
+from torch.utils.data import BatchSampler, DistributedSampler  # noqa: E402
+
+from shardfeed import AllRanks, DataLoader  # noqa: E402
+from shardfeed._dataloader.record import from_state, to_state  # noqa: E402
+
+pytestmark = pytest.mark.filterwarnings("error::UserWarning:test_.*")
+
+
+def as_rank(rank, ranks):
+    return mock.patch("shardfeed._dataloader.position._get_distributed_settings", return_value=(ranks, rank))
+
+
+def take(batches, count=None):
+    return [batch.tolist() for batch in itertools.islice(batches, count)]
+
+
+def batch_sampler(kind, rows, rank, ranks, drop_last=False, pads=True, seed=3, size=12):
+    """Return a rank's batch sampler in epoch 2."""
+    if kind in ("batches", "parts"):
+        accelerate = pytest.importorskip("accelerate.data_loader")
+        sampler = accelerate.SeedableRandomSampler(range(rows), data_seed=seed)
+        sampler.set_epoch(2)
+        batches = BatchSampler(sampler, size if kind == "parts" else size // ranks, drop_last)
+        return batches if ranks == 1 else accelerate.BatchSamplerShard(batches, ranks, rank, kind == "parts", pads)
+    data = range(rows)
+    if kind == "torchdata":
+        kind = pytest.importorskip("torchdata.stateful_dataloader.sampler").StatefulDistributedSampler
+    elif kind == "lightning":
+        kind = pytest.importorskip("lightning.fabric.utilities.distributed").DistributedSamplerWrapper
+        data = data[::-1]
+    sampler = kind(data, ranks, rank, seed=seed, drop_last=not pads)
+    sampler.set_epoch(2)
+    return BatchSampler(sampler, size // ranks, drop_last)
+
+
+def run(rank, ranks, state=None, count=None, kind=DistributedSampler, rows=96, options=(), in_group=True, **sharding):
+    """Return a rank's batches, and its state after them."""
+    with as_rank(rank, ranks) if in_group else contextlib.nullcontext():
+        loader = DataLoader(range(rows), batch_sampler=batch_sampler(kind, rows, rank, ranks, **sharding), **dict(options))
+        if state is not None:
+            AllRanks(loader).load_state_dict(state)
+        batches = iter(loader)
+        return take(batches, count), loader.state_dict()
+
+
+@pytest.mark.parametrize("kind", [DistributedSampler, "torchdata", "lightning", "batches", "parts"])
+def test_ranks_change_several_times_in_an_epoch(kind):
+    draw = random.Random(str(kind))
+    for _ in range(25):
+        rows, in_group = draw.randrange(24, 90), draw.random() < 0.7
+        sharding = dict(drop_last=draw.random() < 0.5, pads=draw.random() < 0.5)
+        done, state, seen, ranks = 0, None, [], 0
+        while True:
+            ranks, count = draw.choice([n for n in (1, 2, 3, 4, 6) if in_group or n != ranks]), draw.randrange(1, 4)
+            right = [list(batch_sampler(kind, rows, rank, ranks, **sharding)) for rank in range(ranks)]
+            is_last = done + count >= min(map(len, right))
+            states = []
+            for rank in range(ranks):
+                options = dict(num_workers=2 if draw.random() < 0.05 else 0)
+                got, saved = run(rank, ranks, state, None if is_last else count, kind, rows, options, in_group, **sharding)
+                assert got == right[rank][done : None if is_last else done + count]
+                seen += itertools.chain(*got)
+                states.append(saved)
+            if is_last:
+                break
+            done += count
+            state = draw.choice([states, *states])
+        assert len(set(seen)) == min(rows, len(seen)) > rows - 12
+        assert len(seen) >= rows or sharding != dict(drop_last=False, pads=True)
+
+
+def test_epoch_with_a_step_less_on_other_ranks():
+    """On 4 ranks, padding fills the second step. On 1 rank it is dropped, and the epoch must not start again."""
+    _, state = run(0, 4, count=1, rows=22, drop_last=True)
+    assert run(0, 1, state, rows=22, drop_last=True)[0] == []
+
+
+def test_epoch_with_a_step_more_on_other_ranks_stays_ended():
+    _, state = run(0, 1, count=1, rows=22, drop_last=True)
+    with pytest.warns(UserWarning, match="from the end of epoch 2"):
+        assert len(run(0, 4, state, rows=22, drop_last=True)[0]) == 2
+
+
+def test_state_without_a_share():
+    state = to_state(dataclasses.replace(from_state(run(1, 2, count=3)[1]), share=None))
+    assert run(2, 3, state)[0] == run(2, 3)[0][3:]
+    with pytest.raises(ValueError, match="global batch size"):
+        run(2, 3, state, size=18)
+
+
+class Blocks(DistributedSampler):
+    def __iter__(self):
+        return iter(range(self.rank * self.num_samples, (self.rank + 1) * self.num_samples))
+
+
+@pytest.mark.parametrize("rank, ranks", [(0, 1), (0, 3), (2, 3)])
+@pytest.mark.parametrize(
+    "before, after, words",
+    [
+        ({}, dict(seed=4), "another order"),
+        ({}, dict(rows=95), "Dataset differs"),
+        ({}, dict(size=18), "global batch size of 12"),
+        (dict(kind=Blocks), dict(kind=Blocks), "its own __iter__"),
+        (dict(kind=Blocks), {}, "its own __iter__"),
+    ],
+)
+def test_other_ranks_refuse(before, after, words, rank, ranks):
+    _, state = run(0, 2, count=3, **before)
+    with pytest.raises(ValueError, match=words):
+        run(rank, ranks, state, **after)
+
+
+@pytest.mark.skipif(not hasattr(DataLoader([]), "in_order"), reason="this PyTorch has no in_order")
+def test_other_ranks_refuse_batches_out_of_order():
+    _, state = run(0, 2, count=3, options=dict(num_workers=2, in_order=False))
+    with pytest.raises(ValueError, match="in_order=False"):
+        run(1, 3, state)
+
+
+class Turns:
+    """Shuffles by a count that only its state shows. With step=0, only set_epoch changes that."""
+
+    def __init__(self, step=1, seed=0, rank=0, batched=False):
+        self._state, self._step, self._offset, self._batched = {"turn": 0, "seed": seed}, step, rank, batched
+
+    def __len__(self):
+        return 3 if self._batched else 12
+
+    def __iter__(self):
+        rows = random.Random(str(self._state)).sample(range(24), 24)[self._offset :: 2]
+        self._state["turn"] += self._step
+        return iter(BatchSampler(rows, 4, False) if self._batched else rows)
+
+    def state_dict(self):
+        return self._state
+
+    def load_state_dict(self, state):
+        self._state = state
+
+
+class Settable(Turns):
+    def set_epoch(self, epoch):
+        self._state["turn"] = epoch
+
+
+class Unstorable(Settable):
+    def state_dict(self):
+        return {"file": object()}
+
+
+def loader_of(sampler, workers=0):
+    return DataLoader(range(24), num_workers=workers, **dict(batch_sampler=sampler) if sampler._batched else dict(sampler=sampler, batch_size=4))
+
+
+def train(sampler, workers=0, sets_epoch=False, done=0, state=None):
+    """Return the batches after so many, and each state with the number of batches before it."""
+    loader, batches, states = loader_of(sampler, workers), [], []
+    if state is not None:
+        loader.load_state_dict(state)
+    for epoch in range(done // 3, 4):
+        if sets_epoch:
+            sampler.set_epoch(epoch)
+        for batch in loader:
+            batches.append(batch.tolist())
+            states.append((done + len(batches), loader.state_dict()))
+        states.append((done + len(batches), loader.state_dict()))
+    return batches, states
+
+
+@pytest.mark.parametrize("workers, batched", [(0, False), (0, True), (1, True)])
+@pytest.mark.parametrize("kind, step, sets_epoch", [(Turns, 1, False), (Settable, 1, False), (Settable, 1, True), (Settable, 0, True)])
+def test_sampler_with_a_state(kind, step, sets_epoch, workers, batched):
+    def resume(*saved):
+        return train(kind(step, os.urandom(8) if kind is Turns else 0, batched=batched), workers, sets_epoch, *saved)
+
+    right, states = resume()
+    for done, state in states[5:8] if workers else states[:9]:
+        got, later = resume(done, state)
+        assert got == right[done:]
+        assert resume(*later[0])[0] == right[done + 1 :]
+
+
+@pytest.mark.parametrize("index", [5, 6, 7])
+def test_sampler_with_a_state_rolls_back(index):
+    right, states = train(Settable())
+    done, state = states[index]
+    loader = loader_of(Settable())
+    take(itertools.chain(loader, loader, loader))
+    loader.load_state_dict(state)
+    assert take(itertools.chain(loader, loader), 3) == right[done : done + 3]
+
+
+def test_epoch_that_is_set_before_loading_is_kept():
+    right, states = train(Settable(0), sets_epoch=True)
+    sampler = Settable(0)
+    sampler.set_epoch(2)
+    with pytest.warns(UserWarning, match="set its epoch after load_state_dict"):
+        assert train(sampler, 0, True, *states[7])[0] == right[6:]
+
+
+@pytest.mark.parametrize("index", [3, 6, 7])
+def test_state_that_cannot_be_stored_is_never_silent(index):
+    _, states = train(Unstorable())
+    with pytest.raises(ValueError, match="plain values"):
+        train(Unstorable(), 0, False, *states[4])
+    with pytest.warns(UserWarning, match="may repeat earlier"):
+        train(Unstorable(), 0, False, *states[index])
+
+
+def test_state_of_another_rank_is_not_loaded():
+    with as_rank(0, 2):
+        _, states = train(Settable())
+    with as_rank(1, 2), mock.patch.object(Turns, "load_state_dict") as load:
+        with pytest.raises(ValueError, match="each rank its own state"):
+            train(Settable(rank=1), 0, False, *states[4])
+        with pytest.warns(UserWarning, match="may repeat earlier"):
+            train(Settable(rank=1), 0, False, *states[7])
+        assert train(Settable(rank=1), 0, True, *states[4])[0] == train(Settable(rank=1))[0][4:]
+    load.assert_not_called()
+
+
+@pytest.mark.parametrize("rank", [0, 1])
+def test_sampler_of_torchdata_gets_no_empty_epoch(rank):
+    def make(rank):
+        sampler = pytest.importorskip("torchdata.stateful_dataloader.sampler").StatefulDistributedSampler(range(24), 2, rank)
+        sampler._batched = False
+        return sampler
+
+    with as_rank(0, 2):
+        _, states = train(make(0), sets_epoch=True)
+    with as_rank(rank, 2):
+        right, _ = train(make(rank), sets_epoch=True)
+        for done, state in states:
+            got, _ = train(make(rank), 0, True, done, state)
+            assert got == right[done:]
