@@ -19,12 +19,17 @@ __all__ = ["AllRanks", "Batch", "Dataset", "Images", "Loader", "Stats", "Stream"
 
 _pickles.keep_names()
 
-# DataLoader is a subclass of PyTorch's, so only its first use imports torch, and it isn't in __all__.
+# These are subclasses of PyTorch's DataLoader, so only their first use imports torch, and they aren't in __all__.
 if _TYPE_CHECKING:
     from ._dataloader.loader import DataLoader as DataLoader
+    from ._dataloader.stateful import StatefulDataLoader as StatefulDataLoader
 else:
 
     def __getattr__(name: str) -> object:
+        if name == "StatefulDataLoader":
+            from ._dataloader.stateful import StatefulDataLoader
+
+            return StatefulDataLoader
         if name != "DataLoader":
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         from ._dataloader.loader import DataLoader

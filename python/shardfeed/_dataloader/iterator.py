@@ -160,11 +160,20 @@ class Iterator(_BaseDataLoaderIter):
 
     def _begin_iteration(self, loader: TorchLoader) -> None:
         position, samplers = self._position, SamplerStack.of(loader)
+        of_torchdata = position.of_torchdata
+        if of_torchdata is not None:
+            self._base_seed = 0  # fill sets the record's
+            self._shared_seed = None
+            record = self._record(loader, samplers, 0, samplers.snapshot())
+            record.sampler_states = position.history.states(samplers)
+            of_torchdata.fill(record, samplers)
+            position.loaded = record
+            position.of_torchdata = None
         self._loaded = position.loaded
         self._setup = LoaderSetup(loader, samplers)
         position.leave(samplers, self)
         if self._loaded is not None:
-            self._begin_at(loader, samplers, self._loaded)
+            self._begin_at(loader, samplers, self._loaded, wants_rest=of_torchdata is not None and not of_torchdata.finished)
         elif self._has_workers():
             self._begin_epoch(loader, samplers, self._iteration.record.passes + 1)
         else:
@@ -208,8 +217,8 @@ class Iterator(_BaseDataLoaderIter):
             self._shared_seed = shared_seed
         return start
 
-    def _begin_at(self, loader: TorchLoader, samplers: SamplerStack, saved: Record) -> None:
-        """Resume a saved iteration, or begin the next one if nothing is left of it."""
+    def _begin_at(self, loader: TorchLoader, samplers: SamplerStack, saved: Record, wants_rest: bool) -> None:
+        """Resume a saved iteration, or begin the next one if nothing is left of it. wants_rest resumes even then, as torchdata does."""
         resume_checks.check_kind(saved, isinstance(loader.dataset, IterableDataset))
         self._shutdown_workers()  # running workers have another base seed than the saved one
         with samplers.undoing_draws():
@@ -218,7 +227,7 @@ class Iterator(_BaseDataLoaderIter):
         self._base_seed = saved.base_seed
         self._shared_seed = saved.shared_seed
         record = self._record(loader, samplers, saved.passes, saved.start)
-        wants_rest = samplers.skip >= max(1, saved.given)  # Accelerate skips batches of the saved epoch, and wants its rest even if that is empty
+        wants_rest |= samplers.skip >= max(1, saved.given)  # Accelerate skips batches of the saved epoch, and wants its rest even if that is empty
         if (wants_rest or self._position.history.needs_replay(saved, record, samplers)) and self._resume(loader, samplers, saved, record, wants_rest):
             return
         resume_checks.warn_of_next_epoch(saved, record, samplers, self._position.has_generators_of(saved, samplers))

@@ -150,9 +150,14 @@ class MapIteration:
         root = self._position.root(samplers)  # now, since the replay may set the generators to another rank's
         with settable_torch_generator(), keeping_seeds():
             samplers.restore(saved.start)
-            if states is not None:
-                sampler_states.load(samplers, states.start)
-            record.sampler_states = self._position.history.states(samplers)
+            if saved.sampler_states is not None and saved.sampler_states.is_loaded and record.is_own(saved):
+                sampler_states.load(samplers, saved.sampler_states.start, always=True)
+                record.sampler_states = saved.sampler_states
+                states = None
+            else:
+                if states is not None:
+                    sampler_states.load(samplers, states.start)
+                record.sampler_states = self._position.history.states(samplers)
             before = samplers.snapshot()
             self._indices = iter(samplers.outer)
             drew = samplers.snapshot().has_drawn_since(before)

@@ -24,6 +24,7 @@ from .record import Progress, Record, from_state, to_state
 from .sampler_stack import SamplerStack, Snapshot, TorchLoader
 from .seed_warnings import SeedComparer
 from .shuffling import Shuffling
+from .torchdata_states import TorchdataState, is_of_torchdata
 
 _MOST_BACK = 16  # calls of next that state_dict(back=...) can always undo
 
@@ -53,6 +54,7 @@ class Position:
 
     def __init__(self) -> None:
         self.loaded: Record | None = None  # from load_state_dict, until the loop gets its first batch
+        self.of_torchdata: TorchdataState | None = None  # from load_state_dict, until the next iteration makes loaded from it
         self.current: Record | None = None  # of the iteration that began, or gave a batch, last
         self.iterator: Callable[[], object] = lambda: None  # a weak reference to the iterator of that iteration
         self.ahead = 0  # calls of next that a framework has made before the loop needs their batches
@@ -118,6 +120,8 @@ class Position:
     def state(self, samplers: SamplerStack, back: int) -> dict[str, Any]:
         """Return the state_dict, as it was back calls of next ago. The calls that a framework has made ahead are undone too."""
         self._forget_peek()
+        if self.of_torchdata is not None:
+            return self.of_torchdata.state
         if self.loaded is not None or self.current is None:
             return to_state(self.loaded)
         record, progress = self.current, self.current.progress
@@ -136,7 +140,8 @@ class Position:
 
     def load(self, state: Mapping[str, Any], samplers: SamplerStack) -> None:
         """Set the sampler's epoch and generators as a state has them. The program may change them again before the next iteration."""
-        saved = from_state(state, rank_and_world_size()[0])
+        self.of_torchdata = TorchdataState(state, samplers) if is_of_torchdata(state) else None
+        saved = None if self.of_torchdata else from_state(state, rank_and_world_size()[0])
         if saved is None and self._has_moved_a_dataset(samplers):
             warn(
                 "the state is from before the loader's first iteration, and doesn't say where the IterableDataset was then, so it goes on "

@@ -71,6 +71,7 @@ class SamplerStates(NamedTuple):
     origin: int  # a checksum of those before the run's first iteration, by which a new process is recognized
     first: list[str | None] | None = None  # None if they equal start
     now: int | None = None  # only a checksum
+    is_loaded: bool = False  # whether start is torchdata's, from within an epoch, so that each replay must load it
 
 
 @dataclass

@@ -21,13 +21,13 @@ from .sampler_stack import SamplerStack
 
 def take(samplers: SamplerStack) -> list[str | None]:
     """Return the state of each sampler that has the two methods, or None for one that can't be stored."""
-    return [DatasetState(sampler).take_opening() for sampler in _stateful(samplers)]
+    return [DatasetState(sampler).take_opening() for sampler in stateful(samplers)]
 
 
-def load(samplers: SamplerStack, states: list[str | None]) -> None:
-    """Load the states that differ from the present ones. A sampler may refuse its state, so the caller checks the rows."""
-    for sampler, state in zip(_stateful(samplers), states):
-        if state is not None and state != DatasetState(sampler).take_opening():
+def load(samplers: SamplerStack, states: list[str | None], always: bool = False) -> None:
+    """Load the states that differ from the present ones, or all with always. A sampler may refuse its state, so the caller checks the rows."""
+    for sampler, state in zip(stateful(samplers), states):
+        if state is not None and (always or state != DatasetState(sampler).take_opening()):
             with suppress(Exception):
                 sampler.load_state_dict(typed_json.loads(state))
 
@@ -52,7 +52,8 @@ def checksum_in(samplers: SamplerStack, saved: Record) -> int | None:
         return checksum(take(samplers))
 
 
-def _stateful(samplers: SamplerStack) -> list[Any]:
+def stateful(samplers: SamplerStack) -> list[Any]:
+    """Return the samplers that have state_dict and load_state_dict."""
     if samplers.outer is samplers.dataset:  # an IterableDataset has its own way: see iterable_reader.py
         return []
     return [member for member in samplers.members if all(callable(getattr(type(member), name, None)) for name in ("state_dict", "load_state_dict"))]

@@ -28,7 +28,7 @@ from .record import Record, Share
 from .sampler_stack import SamplerStack
 
 # The implementations of __iter__, as the package and the class that define them.
-_BATCHING = {"torch.BatchSampler", "torchdata.BatchSampler"}
+BATCHING = {"torch.BatchSampler", "torchdata.BatchSampler", "shardfeed.EagerBatchSampler"}
 _DEALING_BATCHES = {"torch.BatchSampler", "accelerate.BatchSamplerShard"}
 _DEALING_ROWS = {
     "torch.DistributedSampler",
@@ -42,24 +42,24 @@ def share_of(samplers: SamplerStack, world_size: int) -> tuple[Share, Any]:
     """Return how the samplers deal their order to this rank, and the sampler of single rows if that is known."""
     outer = samplers.outer
     with suppress(AttributeError, TypeError):  # a subclass may lack the usual attributes
-        if _iterates_as(outer, _BATCHING):
+        if iterates_as(outer, BATCHING):
             rows, size = outer.sampler, int(outer.batch_size)
-            if _iterates_as(rows, _DEALING_ROWS):
+            if iterates_as(rows, _DEALING_ROWS):
                 ranks = int(rows.num_replicas)
                 return Share("rows", int(rows.rank), ranks, size * ranks, bool(outer.drop_last), not rows.drop_last), rows
             if world_size == 1 and samplers.rank() is None:
                 return Share("all", 0, 1, size, bool(outer.drop_last)), rows
-        elif _iterates_as(outer, _DEALING_BATCHES) and _iterates_as(outer.batch_sampler, _BATCHING):
+        elif iterates_as(outer, _DEALING_BATCHES) and iterates_as(outer.batch_sampler, BATCHING):
             ranks = int(outer.num_processes)
             kind, size = ("parts", outer.batch_size) if outer.split_batches else ("batches", outer.batch_size * ranks)
             return Share(kind, int(outer.process_index), ranks, int(size), bool(outer.drop_last), bool(outer.even_batches)), outer.batch_sampler.sampler
     return Share("unknown"), None
 
 
-def _iterates_as(sampler: object, known: set[str]) -> bool:
+def iterates_as(sampler: object, known: set[str]) -> bool:
     """Report whether each __iter__ that a sampler's classes have is a known one."""
     methods = [vars(cls)["__iter__"] for cls in type(sampler).__mro__ if "__iter__" in vars(cls)]
-    names = {f"{method.__module__.partition('.')[0]}.{method.__qualname__.partition('.')[0]}" for method in methods} - {"torch.Sampler"}
+    names = {f"{getattr(method, '__module__', '').partition('.')[0]}.{method.__qualname__.partition('.')[0]}" for method in methods} - {"torch.Sampler"}
     return bool(names) and names <= known
 
 

@@ -1,0 +1,172 @@
+"""StatefulDataLoader gives the rows of torchdata's class, and goes on from its states."""
+
+import io
+import pickle
+import random
+
+import pytest
+
+torch = pytest.importorskip("torch")
+theirs = pytest.importorskip("torchdata.stateful_dataloader")
+
+from torch.utils.data import DistributedSampler, RandomSampler  # noqa: E402
+from torchdata.stateful_dataloader import sampler as their_samplers  # noqa: E402
+
+import shardfeed  # noqa: E402
+from shardfeed import StatefulDataLoader  # noqa: E402
+
+pytestmark = pytest.mark.filterwarnings("error:.*sampler")
+ROWS = list(range(18))
+EPOCHS = 3
+
+
+class Counting:
+    """A sampler whose state has its epoch and its position."""
+
+    def __init__(self):
+        self.passes = self.at = self.start = 0
+
+    def __len__(self):
+        return len(ROWS)
+
+    def __iter__(self):
+        self.at, self.start = self.start, 0
+        for row in random.Random(self.passes).sample(ROWS, len(ROWS))[self.at :]:
+            self.at += 1
+            yield row
+        self.passes += 1
+        self.at = 0
+
+    def state_dict(self):
+        return {"passes": self.passes, "at": self.at}
+
+    def load_state_dict(self, state):
+        self.passes, self.start = state["passes"], state["at"]
+
+
+KINDS = {
+    "plain": dict,
+    "list": lambda: {"sampler": ROWS[::-1]},
+    "shuffle": lambda: {"shuffle": True},
+    "generator": lambda: {"shuffle": True, "generator": torch.Generator().manual_seed(5), "drop_last": True},
+    "unbatched": lambda: {"shuffle": True, "batch_size": None},
+    "replacement": lambda: {"sampler": their_samplers.RandomSampler(ROWS, True, 34), "batch_size": 8, "drop_last": True},
+    "batches": lambda: {"batch_sampler": their_samplers.BatchSampler(their_samplers.RandomSampler(ROWS), 4, False), "batch_size": 1},
+    "distributed": lambda: {"sampler": DistributedSampler(ROWS, 2, 1)},
+    "stateful": lambda: {"sampler": their_samplers.StatefulDistributedSampler(ROWS, 2, 1)},
+    "own": lambda: {"sampler": Counting(), "batch_size": 3},
+}
+PERSISTENT = {"num_workers": 1, "persistent_workers": True, "snapshot_every_n_steps": 4}
+
+
+def stored(state):
+    file = io.BytesIO()
+    torch.save(state, file)
+    file.seek(0)
+    return torch.load(file, weights_only=True)
+
+
+def run(loader, first_epoch=0):
+    """Return the batches with their epochs, and each state with its epoch and the number of batches before it."""
+    batches, states = [], []
+    for epoch in range(first_epoch, EPOCHS):
+        if hasattr(loader.sampler, "set_epoch"):
+            loader.sampler.set_epoch(epoch)
+        iterator = iter(loader)
+        states.append((loader.state_dict(), epoch, len(batches)))
+        for batch in iterator:
+            batches.append((epoch, torch.as_tensor(batch).tolist()))
+            states.append((loader.state_dict(), epoch, len(batches)))
+        states.append((loader.state_dict(), epoch + 1, len(batches)))
+    return batches, states
+
+
+def state_after_two(dataset=ROWS, batch_size=4, **options):
+    loader = theirs.StatefulDataLoader(dataset, batch_size, **options)
+    iterator = iter(loader)
+    next(iterator)
+    next(iterator)
+    return loader.state_dict()
+
+
+@pytest.mark.parametrize(
+    ("kind", "workers"), [*((kind, {}) for kind in KINDS), ("generator", {"num_workers": 1}), ("shuffle", PERSISTENT), ("own", PERSISTENT)]
+)
+def test_rows_are_those_of_an_unbroken_run_of_torchdata(kind, workers):
+    def new(cls, seed, state=None):
+        torch.manual_seed(seed)
+        loader = cls(ROWS, **{"batch_size": 4, **KINDS[kind](), **workers})
+        loader.load_state_dict(stored(state or {}))
+        return loader
+
+    want, states = run(new(theirs.StatefulDataLoader, 0))
+    assert run(new(StatefulDataLoader, 0))[0] == want
+    per_epoch = len(states) // EPOCHS
+    for number in 0, per_epoch + 1, 2 * per_epoch - 3, 2 * per_epoch - 2, 2 * per_epoch - 1:
+        state, epoch, done = states[number]
+        got, ours = run(new(StatefulDataLoader, 1, state), epoch)
+        assert got == want[done:], number
+        state, _, more = ours[1]
+        rest = want[done + more :]
+        assert run(new(StatefulDataLoader, 2, state), rest[0][0])[0] == rest, number
+
+
+def test_other_ranks_after_the_switch():
+    rows = range(36)
+    loader = StatefulDataLoader(rows, 3, sampler=DistributedSampler(rows, 2, 0))
+    loader.load_state_dict(state_after_two(rows, 3, sampler=DistributedSampler(rows, 2, 0)))
+    next(iter(loader))
+    for rank in range(3):
+        resumed = StatefulDataLoader(rows, 2, sampler=DistributedSampler(rows, 3, rank))
+        resumed.load_state_dict(loader.state_dict())
+        assert torch.cat(list(resumed)).tolist() == list(DistributedSampler(rows, 3, rank))[6:]
+
+
+def test_a_pickle_keeps_a_loaded_state():
+    loader = StatefulDataLoader(ROWS, 4)
+    loader.load_state_dict(state_after_two())
+    assert torch.cat(list(pickle.loads(pickle.dumps(loader)))).tolist() == ROWS[8:]
+
+
+class WithState(list):
+    def state_dict(self):
+        return {"seen": 1}
+
+    def load_state_dict(self, state):
+        pass
+
+
+class Stream(torch.utils.data.IterableDataset):
+    def __iter__(self):
+        return iter(ROWS)
+
+
+@pytest.mark.parametrize(
+    ("then", "now", "message"),
+    [
+        ({"dataset": WithState(ROWS)}, {}, "Dataset's own state"),
+        ({"dataset": WithState(ROWS), "num_workers": 1}, {}, "Dataset's own state"),
+        ({"dataset": Stream()}, {}, "IterableDataset"),
+        ({"shuffle": True}, {}, "another kind of sampler"),
+        ({}, {"shuffle": True}, "another kind of sampler"),
+        ({"batch_size": 3}, {}, "6 rows in 2 batches"),
+        ({"sampler": RandomSampler(ROWS)}, {"sampler": RandomSampler(ROWS)}, "how RandomSampler had shuffled"),
+        ({"sampler": WithState(ROWS)}, {"sampler": WithState(ROWS)}, "where WithState was"),
+    ],
+)
+def test_refusals(then, now, message):
+    state = state_after_two(**then)
+    loader = StatefulDataLoader(ROWS, 4, **now)
+    with pytest.raises(ValueError, match=message):
+        loader.load_state_dict(state)
+        iter(loader)
+
+
+def test_dataloader_names_the_class_that_shuffles_as_torchdata():
+    with pytest.raises(ValueError, match=r"use shardfeed\.StatefulDataLoader"):
+        shardfeed.DataLoader(ROWS, 4, shuffle=True).load_state_dict(state_after_two(shuffle=True))
+
+
+def test_a_dataset_with_a_state_gets_a_warning():
+    with pytest.warns(UserWarning, match="doesn't save the state_dict"):
+        StatefulDataLoader(WithState(ROWS))
