@@ -93,5 +93,9 @@ def test_dataloader(launch, tmp_path, program, libraries):
     launch(tmp_path, f"dataloader_{program}.py", "torch", *libraries)
 
 
+def test_dataloader_on_other_ranks(launch, tmp_path):
+    launch(tmp_path, "dataloader_ranks.py", "torch", "accelerate", "transformers", "lightning")
+
+
 def test_launcher(launch, tmp_path):
     launch(tmp_path, "on_launcher.py", "torch", "accelerate", fresh=True, options=["-m", "shardfeed"])

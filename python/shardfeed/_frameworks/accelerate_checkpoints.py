@@ -17,7 +17,9 @@ from weakref import WeakKeyDictionary, ref
 
 from .._importing import ACCELERATE
 from .._options.warning import warn
+from .._states import set_torch_state
 from .accelerate_dataloader import is_a, is_hooked, is_running
+from .epochs import next_epoch
 from .wrapping import Function, around
 
 _offered: WeakKeyDictionary[object, object] = WeakKeyDictionary()  # by adapter, a state from the middle of an iteration
@@ -66,14 +68,20 @@ def save_states(folder: str, rank: int, dataloaders: list[Any], loaders: list[An
     unfinished.replace(file)
 
 
-def load_states(folder: str, rank: int, loaders: list[Any]) -> None:
-    """Load the states of DataLoaders that save_states has written, if they are there and are for as many ranks."""
-    saved = _read(_file(folder, rank))
-    if saved.get("world_size") != _world_size():
-        return
-    for loader, state in zip(loaders, saved["states"]):
+def load_states(folder: str, rank: int, loaders: list[Any]) -> bool:
+    """Load the states of DataLoaders that save_states has written. Report whether there are any from another number of ranks.
+
+    All ranks then get those of the first rank, so they all accept them or all refuse them. A machine may have only its own ranks' files.
+    """
+    saved = _read(min(Path(folder).glob("shardfeed_loaders_*.json"), default=_file(folder, 0)))
+    other_ranks = saved.get("world_size") != _world_size()
+    if not other_ranks:
+        saved = _read(_file(folder, rank))
+    states = saved.get("states", [])
+    for loader, state in zip(loaders, states):
         if state is not None and _needs_state(loader) and not is_running(loader):
-            _load(loader, state)
+            _load(loader, state, other_ranks)
+    return other_ranks and any(states)
 
 
 def offer_states(folder: str, rank: int, loaders: list[Any], accumulation: int = 1) -> None:
@@ -133,11 +141,11 @@ def loading(
     original: Function, input_dir: str, models: object, optimizers: object, schedulers: object, dataloaders: list[Any], process_index: int, *args: object, **kwargs: object
 ) -> object:
     result = original(input_dir, models, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
-    load_states(input_dir, process_index, dataloaders)
+    other_ranks = load_states(input_dir, process_index, dataloaders)
     loaders = _kept_with(dataloaders)
     offer_states(input_dir, process_index, loaders)
-    if isinstance(result, dict) and "step" in result and _has_other_accumulation(input_dir, loaders):
-        result["step"] = 0  # Accelerate ends an optimizer step at each multiple of this count of batches
+    if isinstance(result, dict) and "step" in result and (other_ranks or _has_other_accumulation(input_dir, loaders)):
+        result["step"] = 0  # Accelerate ends an optimizer step at each multiple of this count of batches, which new ranks lack
     return result
 
 
@@ -149,14 +157,23 @@ def _has_other_accumulation(folder: str, loaders: list[Any]) -> bool:
     return any(record and not loader._accumulates_as(record["state"]) for loader, record in saved)
 
 
-def _load(adapter: Any, state: object) -> None:
+def _load(adapter: Any, state: object, other_ranks: bool) -> None:
     """Set the epoch and the generators of a state. If its iteration hadn't ended, keep the rest for skip_first_batches."""
     adapter.load_state_dict(state)
     position = adapter.base_dataloader._position()
     _offered.pop(adapter, None)
-    if position.loaded is not None and not position.loaded.over:
+    loaded = position.loaded
+    if loaded is None:
+        return
+    torch = sys.modules["torch"]
+    if other_ranks and loaded.seeds[0] == torch.initial_seed():
+        # New ranks have no file of generators. Ranks with one seed must stay in step, since their samplers may shuffle with this one.
+        set_torch_state(torch.default_generator, loaded.now.states.torch)
+    if not loaded.over:
         _offered[adapter] = state
         position.loaded = None
+    elif other_ranks and loaded.length is not None and loaded.length != len(adapter):
+        position.loaded = None  # the program counts other batches now, so what it skips isn't the saved iteration
 
 
 @around
@@ -174,6 +191,18 @@ def skipping(original: Function, dataloader: Any, num_batches: int = 0, *args: o
     return original(dataloader, num_batches, *args, **kwargs)
 
 
+def _skips_the_saved_rows(adapter: Any, loaded: Any, skipped: int) -> bool:
+    """Report whether other ranks skip the saved rows in another number of batches, as with another gradient accumulation.
+
+    The state doesn't fit those batches, but a sampler with an epoch gives the right rows without it.
+    """
+    if loaded.world_size == _world_size() or skipped == loaded.given or loaded.epoch is None:
+        return False
+    if loaded.share is None:  # a state of v0.4.0 or earlier doesn't have its batch size
+        return True
+    return bool(loaded.share.kind != "unknown" and loaded.given * loaded.share.global_batch == skipped * adapter.total_batch_size)
+
+
 def _try_state(adapter: Any, state: object, skipped: int) -> None:
     """Load a state, so that its iteration goes on after the skipped batches.
 
@@ -182,6 +211,11 @@ def _try_state(adapter: Any, state: object, skipped: int) -> None:
     adapter.load_state_dict(state)
     position = adapter.base_dataloader._position()
     loaded = position.loaded
+    if _skips_the_saved_rows(adapter, loaded, skipped):
+        position.loaded = None
+        return
+    if loaded.epoch is None and next_epoch(loaded) is not None:  # load_state_dict sets only an epoch that the sampler shows
+        adapter.set_epoch(next_epoch(loaded))
     if skipped < loaded.given:
         position.loaded = replace(loaded, progress=loaded.progress._replace(given=skipped, early=frozenset()))
     try:

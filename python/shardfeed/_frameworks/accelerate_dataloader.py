@@ -14,6 +14,7 @@ from weakref import WeakKeyDictionary
 
 from .._importing import ACCELERATE
 from .._options.warning import warn
+from .epochs import next_epoch, note_epoch
 from .versions import warn_of_version
 from .wrapping import Function, around, dataloader_class
 
@@ -115,10 +116,10 @@ def _follow_loaded_epoch(adapter: Any) -> None:
     """Take an adapter's epoch, which it sets in the sampler at each iteration, from a newly loaded state."""
     loaded = _base(adapter)._position().loaded
     notes = _notes.setdefault(adapter, _Notes())
-    if loaded is None or loaded is notes.followed or loaded.epoch is None:
+    if loaded is notes.followed or next_epoch(loaded) is None:
         return
     notes.followed = loaded
-    adapter.iteration = loaded.next_epoch
+    adapter.iteration = next_epoch(loaded)
 
 
 @around
@@ -166,6 +167,7 @@ def _iterate(adapter: Any, original: Function) -> Iterator[object]:
             position.ahead = _calls_ahead(adapter)
             if number == 0:  # the first state notes the epoch's length, which the loader before prepare would get wrong
                 adapter.state_dict()
+                note_epoch(position.current, vars(adapter).get("iteration"))
             yield batch
     finally:
         adapter.skip_batches = discarded

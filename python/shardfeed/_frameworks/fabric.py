@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from .epochs import next_epoch, note_epoch
 from .lightning_dataloader import link
 from .wrapping import Function, around, dataloader_class
 
@@ -36,8 +37,13 @@ def with_methods(original: Function, self: Any, dataloader: Any, *args: object, 
 def following_loaded_epoch(original: Function, self: Any) -> Iterator[object]:
     # Fabric.load bypasses the wrapper, so the count is set only when an iteration begins.
     loader = self._dataloader
-    if dataloader_class(loader) is not None:
-        loaded = loader._position().loaded
-        if loaded is not None and loaded.epoch is not None:
-            self._num_iter_calls = loaded.next_epoch
-    yield from original(self)
+    if dataloader_class(loader) is None:
+        yield from original(self)
+        return
+    position = loader._position()
+    if next_epoch(position.loaded) is not None:
+        self._num_iter_calls = next_epoch(position.loaded)
+    epoch = self._num_iter_calls
+    for batch in original(self):
+        note_epoch(position.current, epoch)
+        yield batch

@@ -4,9 +4,8 @@ Lightning starts its first iteration before it sets the epoch, and loads no stat
 So the hooks keep the states under a key of their own, load them just before the first batch, and start
 the iteration again. Lightning ignores that key, so its checkpoints also load without shardfeed.
 
-On one rank, a checkpoint also has torch's CPU generator, which shuffles the later epochs. Validation draws
-from it too. So those epochs get another order if the resumed run validates less often, as after a checkpoint
-from the step before a validation.
+On one rank, a checkpoint also has torch's CPU generator, which shuffles the later epochs. Each iteration of any
+DataLoader draws from it. So the hooks make up for those that only one of an unbroken and a resumed run would begin.
 """
 
 from __future__ import annotations
@@ -34,6 +33,7 @@ class _Checkpoint:
     ours: dict[str, Any] | None  # None if it was written without shardfeed
     others: list[object]  # the states that Lightning keeps itself
     epoch: int  # the last one that had started
+    is_loaded: bool = False  # whether the states were loaded early, before Lightning asked for new loaders
 
 
 _pending: WeakKeyDictionary[object, _Checkpoint] = WeakKeyDictionary()  # by fit loop, until its first batch
@@ -87,8 +87,8 @@ def _package(loop: object) -> str:
     return module.partition(".loops")[0]
 
 
-def _loaders(fit_loop: Any) -> list[Any]:
-    return [] if fit_loop._combined_loader is None else fit_loop._combined_loader.flattened
+def _loaders(loop: Any) -> list[Any]:
+    return [] if loop._combined_loader is None else loop._combined_loader.flattened
 
 
 @around
@@ -115,15 +115,70 @@ def _batches_ahead(fit_loop: Any) -> int:
 
 def _collect(trainer: Any, loaders: list[Any], back: int) -> dict[str, object]:
     """Return what a checkpoint keeps of our loaders. Every rank calls it, but only rank 0's result is written."""
-    import torch
-
     states = [dataloader_class(loader).state_dict(loader, back) for loader in loaders]
     ranks = [states]
-    if any(isinstance(loader.dataset, torch.utils.data.IterableDataset) for loader in loaders):  # otherwise rank 0's state suits all
+    if any(_is_iterable(loader) or _has_sampler_states(loader) for loader in loaders):  # otherwise rank 0's state suits all
         ranks = list((of_ranks(trainer, states) or {0: states}).values())
     # On one rank, Lightning adds no DistributedSampler, so later epochs are shuffled by torch's generator.
-    generator = torch.get_rng_state() if trainer.world_size == 1 else None
+    generator = _generator_to_save(trainer.fit_loop) if trainer.world_size == 1 else None
     return {"world_size": trainer.world_size, "ranks": ranks, "generator": generator}
+
+
+def _is_iterable(loader: Any) -> bool:
+    return isinstance(loader.dataset, sys.modules["torch.utils.data"].IterableDataset)
+
+
+def _has_sampler_states(loader: Any) -> bool:
+    record = loader._position().current or loader._position().loaded
+    return record is not None and record.sampler_states is not None
+
+
+def _generator_to_save(fit_loop: Any) -> object:
+    """Return the state of torch's generator, after the draws that a resumed run leaves out."""
+    import torch
+
+    generator = torch.Generator()
+    generator.set_state(torch.get_rng_state())
+    torch.empty(_skipped_seeds(fit_loop), dtype=torch.int64, device="cpu").random_(generator=generator)
+    return generator.get_state()
+
+
+def _skipped_seeds(fit_loop: Any) -> int:
+    """Count the seeds that loaders draw in the validation after this on_train_batch_end, but not in a run that resumes here."""
+    import torch
+
+    loop = fit_loop.epoch_loop
+    count = loop.batch_progress.current
+    if count.processed == count.completed or not loop._should_check_val_fx(fit_loop._data_fetcher):
+        return 0
+    in_mid_epoch = not loop._num_ready_batches_reached()
+    is_old = is_before(_package(loop).partition(".")[0], (2, 5))
+    if is_old and in_mid_epoch:  # it validates after the generator is restored
+        return 0
+    begins_first = not is_old and (in_mid_epoch or _sees_due_validation(fit_loop))
+    loop.val_loop.setup_data()
+    seeds = 0
+    for index, loader in enumerate(_loaders(loop.val_loop)):
+        if not isinstance(loader, torch.utils.data.DataLoader):
+            continue
+        is_begun = begins_first and index == 0
+        shuffles = type(loader.sampler) is torch.utils.data.RandomSampler and loader.sampler.generator is None
+        if loader.generator is None and loader._iterator is None and not is_begun:  # persistent workers keep their seed
+            seeds += 1
+        if shuffles and not (is_begun and loader.num_workers):  # without workers, only the first batch starts the sampler
+            seeds += 1
+    return seeds
+
+
+def _sees_due_validation(fit_loop: Any) -> bool:
+    """Report whether a run that resumes from an epoch's last batch finds out correctly whether a validation was due.
+
+    Lightning decides that by the next epoch's numbers. It skips the validation, but begins an iteration of its first loader.
+    """
+    epochs, batches = fit_loop.trainer.check_val_every_n_epoch, fit_loop.trainer.val_check_batch
+    if batches in (None, math.inf):
+        return False
+    return epochs is None or (epochs == 1 and fit_loop.max_batches % batches == 0)
 
 
 @around
@@ -134,7 +189,26 @@ def loading(original: Function, self: Any, state_dict: dict[str, Any], *args: ob
 
 
 @around
+def reloading(original: Function, self: Any, *args: object, **kwargs: object) -> None:
+    # Ask for new loaders in the same epochs as an unbroken run. The states belong to the old ones, and the new ones draw
+    # from the generator at once, so load both first.
+    pending = _pending.get(self)
+    interval = self.trainer.reload_dataloaders_every_n_epochs
+    loaders = list(filter(is_ours, _loaders(self)))
+    if interval and loaders and pending is not None and pending.ours is not None and not pending.is_loaded:
+        self._last_train_dl_reload_epoch = max(0, pending.epoch) // interval * interval
+        if self._should_reload_train_dl:
+            _load(self.trainer, loaders, pending.ours, trained=0)
+            pending.is_loaded = True
+    original(self, *args, **kwargs)
+
+
+@around
 def starting_next_epoch(original: Function, self: Any, *args: object, **kwargs: object) -> None:
+    pending = _pending.get(self)
+    batches = self.epoch_loop.batch_progress
+    if pending is not None and pending.ours is not None and batches.current.processed == self.max_batches:
+        batches.is_last_batch = True  # with drop_last, the saved ranks may have had one more, and Lightning would repeat the epoch
     # After a checkpoint from an epoch's last batch, Lightning ends that epoch, but treats the next as started. It would
     # leave out on_train_epoch_start, and count one start too few, so that later checkpoints resume at the wrong batch.
     original(self, *args, **kwargs)
@@ -178,20 +252,19 @@ def resuming(original: Function, self: Any, data_fetcher: Any, *args: object, **
     combined = self.trainer.fit_loop._combined_loader
     loaders = list(filter(is_ours, combined.flattened))
     trained = self.batch_progress.current.ready
-    if checkpoint.ours is not None:
+    if checkpoint.ours is not None and not checkpoint.is_loaded:
         _load(self.trainer, loaders, checkpoint.ours, trained)
     _rewind(self, checkpoint)
     first_iterator = combined._iterator
     original(self, data_fetcher, *args, **kwargs)
     if combined._iterator is not first_iterator:  # in later epochs, the original starts an iteration itself
         return
-    try:
-        iter(data_fetcher)
-    except ValueError as error:
-        if all(loader._position().loaded is None for loader in loaders):
-            raise
+    if not trained and checkpoint.ours is not None and self.trainer.world_size == 1:
+        _skip_validation_first(self, data_fetcher)
+    refusal = _try_states(self.trainer, data_fetcher, loaders)
+    if refusal:
         # The user can't leave a refused state out, so go on as Lightning does without one.
-        _warn_of_repeats(str(error))
+        _warn_of_repeats(refusal)
         for loader in loaders:
             loader._position().loaded = None
         _rewind(self, checkpoint)
@@ -199,6 +272,29 @@ def resuming(original: Function, self: Any, data_fetcher: Any, *args: object, **
     data_fetcher.fetched += trained
     if trained and combined._mode == "max_size":
         _keep_exhausted(combined)
+
+
+def _skip_validation_first(loop: Any, fetcher: Any) -> None:
+    """If Lightning is about to skip a validation, do that now. It draws a seed, which an unbroken run drew before that of the epoch."""
+    import torch
+
+    if getattr(loop, "restarted_on_train_batch_end", False) and loop._should_check_val_fx(fetcher):
+        with torch.random.fork_rng(devices=[], enabled=not _sees_due_validation(loop.trainer.fit_loop)):
+            loop.val_loop.increment_progress_to_evaluation_end()
+        loop.restarting = False
+
+
+def _try_states(trainer: Any, fetcher: Any, loaders: list[Any]) -> str:
+    """Start the iteration, and return why any rank refuses its state, or "". If only some went on, they would end the epoch apart."""
+    refusal = ""
+    try:
+        iter(fetcher)
+    except ValueError as error:
+        if all(loader._position().loaded is None for loader in loaders):
+            raise
+        refusal = str(error)
+    refusals = of_ranks(trainer, refusal) or {}
+    return next(filter(None, refusals.values()), refusal)
 
 
 def _rewind(epoch_loop: Any, checkpoint: _Checkpoint) -> None:
@@ -258,7 +354,8 @@ def _load(trainer: Any, loaders: list[Any], saved: dict[str, Any], trained: int)
     import torch
 
     change = None
-    if saved["world_size"] != trainer.world_size:
+    same_ranks = saved["world_size"] == trainer.world_size
+    if not same_ranks and any(map(_is_iterable, loaders)):
         change = f"the number of ranks has changed from {saved['world_size']} to {trainer.world_size}"
     elif len(saved["ranks"][0]) != len(loaders):
         change = f"the number of DataLoaders has changed from {len(saved['ranks'][0])} to {len(loaders)}"
@@ -266,14 +363,24 @@ def _load(trainer: Any, loaders: list[Any], saved: dict[str, Any], trained: int)
         if trained:
             _warn_of_repeats(change)
         return
-    if saved["generator"] is not None:
+    if same_ranks and saved["generator"] is not None:
+        _start_validation_workers(trainer)
         torch.set_rng_state(saved["generator"].cpu())
-    states = saved["ranks"][trainer.global_rank if len(saved["ranks"]) > 1 else 0]
+    states = saved["ranks"][trainer.global_rank if same_ranks and len(saved["ranks"]) > 1 else 0]
     for loader, state in zip(loaders, states):
         dataloader_class(loader).load_state_dict(loader, state)
         position = loader._position()
         if not trained and position.loaded is not None and position.loaded.given:
             position.end_loaded()  # limit_train_batches ends an epoch before its iteration
+
+
+def _start_validation_workers(trainer: Any) -> None:
+    """Start the persistent workers that the saved run had for validation. Later, their seed would move the restored generator."""
+    loop = trainer.fit_loop.epoch_loop.val_loop
+    if trainer.num_sanity_val_steps or loop.batch_progress.current.ready:
+        for loader in _loaders(loop):
+            if isinstance(loader, sys.modules["torch.utils.data"].DataLoader) and loader.persistent_workers:
+                iter(loader)
 
 
 def _warn_of_repeats(reason: str) -> None:

@@ -127,7 +127,7 @@ _ACCELERATE_ADAPTS = Feature((ACCELERATE,), accelerate_dataloader.LOSS, [
     Patch(_DISPATCHER, "_fetch_batches", "self iterator", accelerate_dataloader.fetching, "It reads ahead by a batch for each rank."),
     Patch(
         _SHARD, "__iter__", "self", accelerate_dataloader.iterating, "It reads ahead, sets the epoch, and skips batches that a state has skipped.",
-        needs={_SHARD: "iteration set_epoch skip_batches"},
+        needs={_SHARD: "iteration set_epoch skip_batches total_batch_size"},
     ),
     Patch(
         _DISPATCHER, "__iter__", "self", accelerate_dataloader.iterating, "The same, but only rank 0 reads.",
@@ -178,6 +178,7 @@ _PROCESSOR_BACKENDS = Feature(("transformers",), "The backends of its image proc
 
 _FIT_LOOP = "loops.fit_loop:_FitLoop"
 _EPOCH_LOOP = "loops.training_epoch_loop:_TrainingEpochLoop"
+_VALIDATION_LOOP = "loops.evaluation_loop:_EvaluationLoop"
 _FETCHER = "loops.fetchers:_PrefetchDataFetcher"
 _COMBINED = "utilities.combined_loader:CombinedLoader"
 _CONNECTORS = "trainer.connectors.data_connector"
@@ -245,7 +246,21 @@ _LIGHTNING_SIZES = Feature(LIGHTNING, "DeepSpeedStrategy may not find a Loader's
 _LIGHTNING_RESUMES_DATALOADER = Feature(LIGHTNING, lightning_dataloader.LOSS, [
     Patch(
         _FIT_LOOP, "on_save_checkpoint", "self", lightning_dataloader.saving, "It saves a state that is ahead of the loop, and only that of rank 0.",
-        needs={_FIT_LOOP: "_combined_loader _data_fetcher epoch_loop max_batches", _EPOCH_LOOP: "batch_progress", **_PROGRESS},
+        needs={
+            _FIT_LOOP: "_combined_loader _data_fetcher epoch_loop max_batches",
+            _EPOCH_LOOP: "batch_progress val_loop",
+            _VALIDATION_LOOP: "_combined_loader batch_progress setup_data",
+            **_PROGRESS,
+        },
+    ),
+    Patch(_EPOCH_LOOP, "_should_check_val_fx", "self data_fetcher", None, "The wrapper of on_save_checkpoint calls it."),
+    Patch(
+        _VALIDATION_LOOP, "increment_progress_to_evaluation_end", "self", None, "It draws a seed too late, so the wrapper of on_run_start calls it.",
+        needs={_EPOCH_LOOP: "restarted_on_train_batch_end"}, since=(2, 5),
+    ),
+    Patch(
+        _FIT_LOOP, "setup_data", "self", lightning_dataloader.reloading, "It counts the epochs between reloads from the resume, and begins an iteration.",
+        needs={_FIT_LOOP: "_last_train_dl_reload_epoch _should_reload_train_dl"},
     ),
     Patch(
         _FIT_LOOP, "on_load_checkpoint", "self state_dict", lightning_dataloader.loading, "It doesn't know our key.",

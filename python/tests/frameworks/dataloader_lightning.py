@@ -79,7 +79,7 @@ def saving(folder, world, loader, **options):
 
 
 POINTS = {"step=4": 4, "epoch=0": 4, "step=6": 6}  # an epoch's last batch, its end, and the middle of the next
-STEPS = {**POINTS, "validated-step=4": 4}
+STEPS = {**POINTS, "validated-step=4": 4, "step=8": 8}
 
 
 def resumes(name, world, make, points=POINTS, **options):
@@ -98,9 +98,7 @@ def exact(rank, world):
         resumes("persistent", world, lambda: DataLoader(Rows(), size, shuffle=True, num_workers=1, persistent_workers=True))
         resumes("limited", world, lambda: DataLoader(Rows(), 2, shuffle=True), limit_train_batches=4)
         resumes("stream", world, lambda: DataLoader(Stream(rank=rank), 6))
-        # On one rank, a validation that the resumed run leaves out would have drawn from the generator that shuffles.
-        points = [*POINTS, "validated-step=4"] if world > 1 else ["epoch=0", "validated-step=4"]
-        resumes("validated", world, lambda: DataLoader(Rows(), size, shuffle=True), points, validation=DataLoader(Rows(), 12))
+        resumes("validated", world, lambda: DataLoader(Rows(), size, shuffle=True), STEPS, validation=DataLoader(Rows(), 12))
 
 
 def original_answers_for_the_rebuilt_loader(world):
@@ -160,8 +158,34 @@ def on_fabric(rank, world):
         assert not any(b"shardfeed" in archive.read(name) for name in archive.namelist())
 
 
+class Counting(torch.utils.data.Sampler):
+    """Shuffles a rank's own rows by a seed that only its state_dict shows."""
+
+    def __init__(self, rank):
+        self._state = {"first": 12 * rank, "seed": 100 * rank}
+
+    def __len__(self):
+        return 12
+
+    def __iter__(self):
+        self._state["seed"] += 1
+        order = torch.randperm(12, generator=torch.Generator().manual_seed(self._state["seed"]))
+        yield from (order + self._state["first"]).tolist()
+
+    def state_dict(self):
+        return dict(self._state)
+
+    def load_state_dict(self, state):
+        self._state = dict(state)
+
+
 def on_two_ranks(rank, world):
     exact(rank, world)
+    resumes("counting", world, lambda: DataLoader(Rows(False), 3, sampler=Counting(rank)), use_distributed_sampler=False)
+    with pytest.warns(UserWarning, match="epoch of 4 batches, and now it has 6"):  # only rank 0 can tell
+        assert len(losses(world, DataLoader(Rows(), 2, shuffle=True), resume="plain-2/step=6.ckpt")) == 10
+    saver = ModelCheckpoint("tail", "{step}", every_n_train_steps=3, save_top_k=-1)
+    losses(world, DataLoader(Rows(False, 31), 4, drop_last=True), callbacks=[saver])
     original_answers_for_the_rebuilt_loader(world)
     on_fabric(rank, world)
 
@@ -188,6 +212,17 @@ def exact_on_one_rank():
         return DataLoader(Rows(rows=rows), 6, shuffle=True)
 
     resumes_twice(shuffled)
+    for option, interval in (
+        ("reload_dataloaders_every_n_epochs", 1),
+        ("reload_dataloaders_every_n_epochs", 2),
+        ("check_val_every_n_epoch", 2),
+        ("val_check_interval", 2),
+        ("val_check_interval", 3),
+    ):
+        validation = DataLoader(Rows(False), 12, shuffle=True)
+        resumes(f"{option}-{interval}", 1, shuffled, ["step=4", "step=6", "step=8"], validation=validation, **{option: interval})
+    resumes("reloaded", 1, shuffled, ["epoch=0"], reload_dataloaders_every_n_epochs=1)
+    resumes("kept", 1, shuffled, ["step=4"], validation=DataLoader(Rows(False), 12, num_workers=1, persistent_workers=True))
     resumes("steps", 1, shuffled, max_steps=12)
     resumes("mixed", 1, lambda: [shuffled(), Loader(Rows(), 6, num_workers=0)])
     resumes("limited-loader", 1, lambda: Loader(Rows(), 2, num_workers=0), limit_train_batches=4)
@@ -205,9 +240,11 @@ def exact_on_one_rank():
 
 
 def with_other_settings():
+    # Two ranks pad 31 rows to four steps. One rank has only three, so this checkpoint is at the end of its epoch.
+    assert len(losses(1, DataLoader(Rows(False, 31), 8, drop_last=True), resume="tail/step=3.ckpt")) == 6
     with pytest.warns(UserWarning, match="epoch of 4 batches, and now it has 6.*repeats some rows"):
         assert len(losses(1, DataLoader(Rows(), 4, shuffle=True), resume="plain-1/step=6.ckpt")) == 10
-    with pytest.warns(UserWarning, match="number of ranks has changed from 2 to 1.*repeats some rows"):
+    with pytest.warns(UserWarning, match="saved on 2 ranks, and now there are 1.*repeats some rows"):
         losses(1, DataLoader(Rows(), 6, shuffle=True), resume="plain-2/step=6.ckpt")
     assert len(losses(1, DataLoader(Rows(), 6, shuffle=True), resume="plain-2/epoch=0.ckpt")) == 8
     assert len(losses(1, DataLoader(Rows(), 4, shuffle=True), resume="plain-1/epoch=0.ckpt")) == 12  # with another batch size

@@ -1,0 +1,21 @@
+"""Keep the count of iterations that Accelerate and Fabric pass to set_epoch. In a new process, it would start at 0 again."""
+
+from __future__ import annotations
+
+from typing import Any
+
+
+def note_epoch(record: Any, epoch: int | None) -> None:
+    """Put the epoch that a framework has set before the first batch into an iteration's record, if the sampler doesn't show it."""
+    if record is not None and record.epoch is None and epoch is not None:
+        record.epochs.setdefault(0, int(epoch))
+
+
+def next_epoch(record: Any) -> int | None:
+    """Return the epoch in which a framework goes on from a loaded record, or None if it is unknown."""
+    if record is None:
+        return None
+    epoch: int | None = record.next_epoch
+    if epoch is None and 0 in record.epochs:
+        epoch = record.epochs[0] + int(record.over)
+    return epoch
