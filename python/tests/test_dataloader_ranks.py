@@ -246,3 +246,36 @@ def test_sampler_of_torchdata_gets_no_empty_epoch(rank):
         for done, state in states:
             got, _ = train(make(rank), 0, True, done, state)
             assert got == right[done:]
+
+
+class Showing(Settable):
+    @property
+    def epoch(self):
+        return self._state["turn"]
+
+
+def test_sampler_with_an_epoch_and_a_random_seed():
+    right, states = train(Showing(0, seed=1), sets_epoch=True)
+    for done, state in states:
+        assert train(Showing(0, seed=2), 0, True, done, state)[0] == right[done:]
+
+
+def test_last_batch_of_another_rank_is_replayed():
+    with as_rank(0, 2):
+        _, states = train(Turns())
+    with as_rank(1, 2), pytest.warns(UserWarning, match="may repeat earlier"):
+        assert train(Turns(rank=1), 0, False, *states[2])[0] == train(Turns(rank=1))[0][3:]
+
+
+class SavingItsRank(DistributedSampler):
+    def state_dict(self):
+        return {"rank": self.rank}
+
+    def load_state_dict(self, state):
+        self.rank = state["rank"]
+
+
+def test_state_of_another_share_is_not_loaded_without_a_group():
+    _, state = run(0, 2, count=3, kind=SavingItsRank, in_group=False)
+    with pytest.raises(ValueError, match="each rank its own state"):
+        run(1, 2, state, kind=SavingItsRank, in_group=False)

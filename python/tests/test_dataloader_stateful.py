@@ -170,3 +170,21 @@ def test_dataloader_names_the_class_that_shuffles_as_torchdata():
 def test_a_dataset_with_a_state_gets_a_warning():
     with pytest.warns(UserWarning, match="doesn't save the state_dict"):
         StatefulDataLoader(WithState(ROWS))
+
+
+def test_batches_out_of_order_are_refused():
+    loader = StatefulDataLoader(ROWS, 4, num_workers=2)
+    loader.in_order = False
+    loader.load_state_dict(state_after_two())
+    with pytest.raises(ValueError, match="in_order=False"):
+        iter(loader)
+
+
+def test_a_state_that_is_loaded_after_iter():
+    loader = StatefulDataLoader(ROWS, 4)
+    batches = iter(loader)
+    loader.load_state_dict(state_after_two())
+    assert next(batches).tolist() == ROWS[8:12]
+    loader.load_state_dict(state_after_two())
+    with pytest.raises(RuntimeError, match="load_state_dict"):
+        next(batches)

@@ -97,5 +97,9 @@ def test_dataloader_on_other_ranks(launch, tmp_path):
     launch(tmp_path, "dataloader_ranks.py", "torch", "accelerate", "transformers", "lightning")
 
 
+def test_switch_from_torchdata(launch, tmp_path):
+    launch(tmp_path, "dataloader_torchdata.py", "torch", "torchdata", "accelerate", "lightning")
+
+
 def test_launcher(launch, tmp_path):
     launch(tmp_path, "on_launcher.py", "torch", "accelerate", fresh=True, options=["-m", "shardfeed"])

@@ -69,9 +69,11 @@ class History:
         if not record.is_own(saved):
             if saved.epoch is None and not saved.drew:
                 warn(f"the state is from rank {saved.rank} of {saved.world_size}, so this rank's sampler may repeat earlier epochs: {CURE}")
-            return False
+            return not saved.ended
+        if saved.epoch is not None:  # the sampler shows its epoch, so the one that the program has set outlasts the replay
+            return True
         moves_by_itself = states.now != sampler_states.checksum(states.start)
-        may_have_been_set = samplers.epoch_sampler is not None and saved.epoch is None and not self._has_iterated
+        may_have_been_set = samplers.epoch_sampler is not None and not self._has_iterated
         if present == states.origin or (moves_by_itself and not may_have_been_set):
             return True
         warn(

@@ -89,6 +89,8 @@ class Iterator(_BaseDataLoaderIter):
                 if self._shown_stats is not None:
                     times.show(self._name(), "all iterations so far", self._shown_stats)
                 raise StopIteration
+            if position.of_torchdata is not None:
+                raise RuntimeError(OLD_ITERATOR)
             if position.loaded is not None:
                 self._go_on_after_load(position.loaded, record, before.given)
             position.count(self, record, before)
@@ -136,7 +138,8 @@ class Iterator(_BaseDataLoaderIter):
     def _take_loaded_state(self) -> None:
         """Mark the loaded state as used, at the first batch. If it was loaded after this iterator was made, begin again from it."""
         position, loader = self._position, self._loader()
-        if position.loaded is not None and position.loaded is not self._loaded and loader is not None and position.iterator() is self:
+        is_new = position.of_torchdata is not None or (position.loaded is not None and position.loaded is not self._loaded)
+        if is_new and loader is not None and position.iterator() is self:
             self._begin(loader)
         if position.loaded is self._loaded:
             position.use_loaded(self._iteration.record)

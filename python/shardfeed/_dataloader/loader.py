@@ -182,7 +182,7 @@ class DataLoader(torch.utils.data.DataLoader[_T_co]):
 
     def __getstate__(self) -> dict[str, Any]:
         """Include a loaded state that no iteration has used yet, so that a copy, such as a spawned rank's, resumes too."""
-        if self._position().loaded is None and self._position().of_torchdata is None:
+        if not self._position().has_loaded():
             return vars(self)
         return {**vars(self), "_loaded_state": self.state_dict()}
 

@@ -166,10 +166,21 @@ class Position:
         if saved.rank == rank and saved.key is not None and samplers.epoch_sampler is not None and samplers.generator is None:
             self._roots = dict.fromkeys([torch.initial_seed(), saved.seeds[0]], saved.key[0])
 
+    def has_loaded(self) -> bool:
+        """Report whether a loaded state, ours or torchdata's, is waiting for its first batch."""
+        return self.loaded is not None or self.of_torchdata is not None
+
+    def drop_loaded(self) -> None:
+        """Forget a loaded state."""
+        self.loaded = None
+        self.of_torchdata = None
+
     def end_loaded(self) -> None:
-        """Make the next iteration a new epoch, since the loop that saved the loaded state had left its iteration."""
-        if self.loaded is not None:
+        """Make the next iteration a new epoch, since the loop that saved the loaded state had left its iteration after a batch."""
+        if self.loaded is not None and self.loaded.given:
             self.loaded = replace(self.loaded, left=True)
+        if self.of_torchdata is not None and self.of_torchdata.given:
+            self.of_torchdata.finished = True
 
     def root(self, samplers: SamplerStack) -> int:
         """Return ROOT of the seeds: the program's seed, or that of the saved run after this rank has loaded its own state."""

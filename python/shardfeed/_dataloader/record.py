@@ -93,6 +93,7 @@ class Record:
     now: Snapshot | None = None  # when the state was saved, or the next iteration began
     origins: dict[str, list[int]] | None = None  # Shuffling.origins
     left: bool = False  # whether the loop has left the iteration before its end
+    framework_epoch: int | None = None  # what Accelerate or Fabric has passed to set_epoch, if the sampler doesn't show it
 
     # Of a map-style Dataset.
     length: int | None = None  # of the epoch, in batches. It is computed only for a state, since len(sampler) may be slow.

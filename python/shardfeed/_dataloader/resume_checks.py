@@ -91,6 +91,8 @@ def _of_other_states(saved: Record, replayed: Record) -> str:
     then, now = saved.sampler_states, replayed.sampler_states
     if then is None or now is None or then.start == now.start or saved.checksum == replayed.checksum:
         return ""
+    if saved.over and saved.epoch is not None:  # no rows are left, and the program sets the next epoch
+        return ""
     problem = f"the state is from rank {saved.rank}, whose sampler had another state_dict than that of rank {replayed.rank}"
     if checksum(now.start) == then.origin and hides_its_epoch(saved):
         return f"{problem}: {_OWN_STATE}, or use AllRanks"

@@ -53,7 +53,7 @@ class TorchdataState:
             main = state["_snapshot"]["_main_snapshot"] if "_snapshot" in state else state
             readers = list(state["_snapshot"]["_worker_snapshots"].values()) if "_snapshot" in state else [state]
             self._at_snapshot = int(main["_sampler_iter_yielded"])
-            self._given = self._at_snapshot + (state["_steps_since_snapshot"] if "_snapshot" in state else 0)
+            self.given = self._at_snapshot + (state["_steps_since_snapshot"] if "_snapshot" in state else 0)
             self.finished = bool(state["_iterator_finished"])
             self._base_seed = main.get("_base_seed")  # only with workers
             self._of_sampler = main["_index_sampler_state"]
@@ -90,7 +90,7 @@ class TorchdataState:
         with settable_torch_generator(), keeping_seeds():
             if self._of_iterator is not None:
                 sampler.generator.set_state(self._of_iterator["generator"].cpu())
-                self._draw(record, samplers, self._given, 0)
+                self._draw(record, samplers, self.given, 0)
             elif self._of_sampler is not None and type(sampler).state_dict.__qualname__ != "StatefulDistributedSampler.state_dict":
                 self._load_sampler(record, samplers, sampler)
             elif not self.finished:
@@ -114,13 +114,13 @@ class TorchdataState:
         return sampler
 
     def _check_counts(self, record: Record, samplers: SamplerStack) -> None:
-        if record.length is not None and self._given > record.length:
-            raise _refusal(f"is from batch {self._given}, and an epoch now has {record.length}", _SAME_LOADER)
+        if record.length is not None and self.given > record.length:
+            raise _refusal(f"is from batch {self.given}, and an epoch now has {record.length}", _SAME_LOADER)
         if self._rows is not None and self._at_snapshot:
             size = samplers.outer.batch_size
             if self._rows not in (self._at_snapshot * size, samplers.length(record.start, samplers.outer.sampler)):
                 raise _refusal(f"has {self._rows} rows in {self._at_snapshot} batches, and now batch_size is {size}", _SAME_LOADER)
-        if not record.in_order and self._given not in (0, record.length):
+        if not record.in_order and self.given not in (0, record.length):
             raise _refusal("doesn't say which batches the loop has got with in_order=False", _AT_THE_END)
 
     def _draw(self, record: Record, samplers: SamplerStack, given: int, ahead: int) -> None:
@@ -138,7 +138,7 @@ class TorchdataState:
 
     def _draw_twice(self, record: Record, samplers: SamplerStack, sampler: object) -> None:
         """Draw from a sampler that has no state, and refuse it if each iteration has another order."""
-        self._draw(record, samplers, self._given, _COMPARED if self._given else 0)
+        self._draw(record, samplers, self.given, _COMPARED if self.given else 0)
         checksum = record.checksum
         if samplers.epoch() is not None:
             samplers.epoch_sampler.set_epoch(record.epoch)  # which may seed its generator
@@ -160,18 +160,18 @@ class TorchdataState:
         most = min(record.length or _MOST_COUNTED, _MOST_COUNTED) + 1
         before = samplers.snapshot()
         rest = sum(1 for _ in islice(samplers.outer, most))
-        length = self._given if self.finished else record.length
+        length = self.given if self.finished else record.length
         starts_again = length is not None and self._at_snapshot > 0 and length - self._at_snapshot < rest < most
-        if starts_again and self._given != length:
+        if starts_again and self.given != length:
             raise _refusal(f"doesn't say where {type(sampler).__name__} was within its epoch", _AT_THE_END)
         self.finished = self.finished or starts_again
-        if not self.finished or rest != self._given - self._at_snapshot:  # else the count has brought the sampler to the epoch's end
+        if not self.finished or rest != self.given - self._at_snapshot:  # else the count has brought the sampler to the epoch's end
             samplers.restore(before)
             sampler.load_state_dict(typed_json.loads(text))
         if not self.finished:
             assert record.sampler_states is not None
             start = [text if each is sampler else None for each in sampler_states.stateful(samplers)]
             record.sampler_states = record.sampler_states._replace(start=start, is_loaded=True)
-            self._draw(record, samplers, self._given - self._at_snapshot, 1)
+            self._draw(record, samplers, self.given - self._at_snapshot, 1)
         elif epoch is not None:
             samplers.set_epoch(max(epoch, samplers.epoch() or 0))  # the program may have set the next one

@@ -141,12 +141,22 @@ def loading(
     original: Function, input_dir: str, models: object, optimizers: object, schedulers: object, dataloaders: list[Any], process_index: int, *args: object, **kwargs: object
 ) -> object:
     result = original(input_dir, models, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
+    _warn_of_torchdata(input_dir, process_index, dataloaders)
     other_ranks = load_states(input_dir, process_index, dataloaders)
     loaders = _kept_with(dataloaders)
     offer_states(input_dir, process_index, loaders)
     if isinstance(result, dict) and "step" in result and (other_ranks or _has_other_accumulation(input_dir, loaders)):
         result["step"] = 0  # Accelerate ends an optimizer step at each multiple of this count of batches, which new ranks lack
     return result
+
+
+def _warn_of_torchdata(folder: str, rank: int, dataloaders: list[Any]) -> None:
+    """Warn of a checkpoint with torchdata's states. They aren't loaded, since Accelerate changes their counts on several ranks."""
+    if any(map(is_hooked, dataloaders)) and any(Path(folder).glob("dl_state_dict*.bin")) and not _file(folder, rank).exists():
+        warn(
+            "the checkpoint was saved with use_stateful_dataloader, and without that option, the loader's position isn't loaded: "
+            "switch at the end of an epoch, or call skip_first_batches"
+        )
 
 
 def _has_other_accumulation(folder: str, loaders: list[Any]) -> bool:
@@ -180,8 +190,9 @@ def _load(adapter: Any, state: object, other_ranks: bool) -> None:
 def skipping(original: Function, dataloader: Any, num_batches: int = 0, *args: object, **kwargs: object) -> object:
     if is_a(dataloader, "DataLoaderShard") and is_hooked(dataloader):
         state = _offered.pop(dataloader, None)
-        loaded = dataloader.base_dataloader._position().loaded
-        if loaded is None and state is not None and num_batches:
+        position = dataloader.base_dataloader._position()
+        loaded = position.loaded
+        if not position.has_loaded() and state is not None and num_batches:
             _try_state(dataloader, state, num_batches)
         elif loaded is not None and loaded.over and 0 < num_batches < loaded.given and _needs_state(dataloader):
             warn(

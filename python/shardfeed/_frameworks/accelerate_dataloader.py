@@ -157,7 +157,7 @@ def _iterate(adapter: Any, original: Function) -> Iterator[object]:
     if notes.source is not None:
         notes.source.set_epoch(adapter.iteration)  # the skipping adapter can't reach a sampler that is nested deeply
     if not _reads(adapter):
-        position.loaded = None  # no batch would use it up
+        position.drop_loaded()  # no batch would use it up
     # For an IterableDataset, the adapter reads and discards batches. A loaded state has skipped some of them already.
     discarded = adapter.skip_batches
     adapter.skip_batches = discarded if over else max(0, discarded - steps)

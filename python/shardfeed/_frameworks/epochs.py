@@ -7,8 +7,8 @@ from typing import Any
 
 def note_epoch(record: Any, epoch: int | None) -> None:
     """Put the epoch that a framework has set before the first batch into an iteration's record, if the sampler doesn't show it."""
-    if record is not None and record.epoch is None and epoch is not None:
-        record.epochs.setdefault(0, int(epoch))
+    if record is not None and record.epoch is None and record.framework_epoch is None and epoch is not None:
+        record.framework_epoch = int(epoch)
 
 
 def next_epoch(record: Any) -> int | None:
@@ -16,6 +16,6 @@ def next_epoch(record: Any) -> int | None:
     if record is None:
         return None
     epoch: int | None = record.next_epoch
-    if epoch is None and 0 in record.epochs:
-        epoch = record.epochs[0] + int(record.over)
+    if epoch is None and record.framework_epoch is not None:
+        epoch = record.framework_epoch + int(record.over)
     return epoch

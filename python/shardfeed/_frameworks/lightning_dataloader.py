@@ -23,6 +23,7 @@ from .lightning_gathering import of_ranks
 from .wrapping import Function, around, dataloader_class
 
 _KEY = "shardfeed"
+_NO_STATE = "the checkpoint has no state of the DataLoader"
 LOSS = "A run that resumes from a checkpoint may get other rows and augmentation"
 
 
@@ -33,6 +34,7 @@ class _Checkpoint:
     ours: dict[str, Any] | None  # None if it was written without shardfeed
     others: list[object]  # the states that Lightning keeps itself
     epoch: int  # the last one that had started
+    loads_others: bool = True  # whether Lightning gives its states to other loaders than ours
     is_loaded: bool = False  # whether the states were loaded early, before Lightning asked for new loaders
 
 
@@ -61,9 +63,9 @@ def link(original: Any, rebuilt: Any, with_state: bool) -> None:
     if not with_state:
         return
     running = original if position.rebuilt is None else position.rebuilt  # a loader may be rebuilt many times
-    if running._position().loaded is not None:
+    if running._position().has_loaded():
         ours.load_state_dict(rebuilt, ours.state_dict(running))
-        running._position().loaded = None
+        running._position().drop_loaded()
     position.rebuilt = rebuilt
 
 
@@ -75,10 +77,30 @@ def is_ours(loader: object) -> bool:
 
 @around
 def without_ours(original: Function, self: Any, *args: object, **kwargs: object) -> object:
-    others = [loader for loader in self.flattened if not is_ours(loader)]
-    if len(others) < len(self.flattened):
-        self = type(self)(others)
-    return original(self, *args, **kwargs)
+    return original(_others(self), *args, **kwargs)
+
+
+@around
+def loading_others(original: Function, self: Any, states: list[object], *args: object, **kwargs: object) -> object:
+    switched = _switched(self.flattened, states)
+    states = [state for index, state in enumerate(states) if index not in switched]
+    return original(_others(self), states, *args, **kwargs)
+
+
+def _others(combined: Any) -> Any:
+    """Return a CombinedLoader without our loaders."""
+    others = [loader for loader in combined.flattened if not is_ours(loader)]
+    return type(combined)(others) if len(others) < len(combined.flattened) else combined
+
+
+def _switched(loaders: list[Any], states: list[object]) -> dict[int, Any]:
+    """Return our loaders that have replaced torchdata's since Lightning saved these states, by the index of their state."""
+    stateful = [loader for loader in loaders if hasattr(loader, "state_dict") and hasattr(loader, "load_state_dict")]
+    if len(stateful) != len(states):  # of ours, only a StatefulDataLoader can then have a state
+        stateful = [loader for loader in stateful if not is_ours(loader) or hasattr(loader, "snapshot_every_n_steps")]
+    if len(stateful) != len(states):
+        return {}
+    return {index: loader for index, loader in enumerate(stateful) if is_ours(loader)}
 
 
 def _package(loop: object) -> str:
@@ -252,8 +274,14 @@ def resuming(original: Function, self: Any, data_fetcher: Any, *args: object, **
     combined = self.trainer.fit_loop._combined_loader
     loaders = list(filter(is_ours, combined.flattened))
     trained = self.batch_progress.current.ready
+    switched = _switched(combined.flattened, checkpoint.others)
+    for index, loader in switched.items():
+        _load_of_torchdata(loader, checkpoint.others[index], trained)
+    rest = [loader for loader in loaders if loader not in switched.values()]
     if checkpoint.ours is not None and not checkpoint.is_loaded:
-        _load(self.trainer, loaders, checkpoint.ours, trained)
+        _load(self.trainer, rest, checkpoint.ours, trained)
+    elif checkpoint.ours is None and rest and trained:
+        _warn_of_repeats(_NO_STATE)
     _rewind(self, checkpoint)
     first_iterator = combined._iterator
     original(self, data_fetcher, *args, **kwargs)
@@ -266,7 +294,7 @@ def resuming(original: Function, self: Any, data_fetcher: Any, *args: object, **
         # The user can't leave a refused state out, so go on as Lightning does without one.
         _warn_of_repeats(refusal)
         for loader in loaders:
-            loader._position().loaded = None
+            loader._position().drop_loaded()
         _rewind(self, checkpoint)
         iter(data_fetcher)
     data_fetcher.fetched += trained
@@ -290,7 +318,7 @@ def _try_states(trainer: Any, fetcher: Any, loaders: list[Any]) -> str:
     try:
         iter(fetcher)
     except ValueError as error:
-        if all(loader._position().loaded is None for loader in loaders):
+        if not any(loader._position().has_loaded() for loader in loaders):
             raise
         refusal = str(error)
     refusals = of_ranks(trainer, refusal) or {}
@@ -300,7 +328,8 @@ def _try_states(trainer: Any, fetcher: Any, loaders: list[Any]) -> str:
 def _rewind(epoch_loop: Any, checkpoint: _Checkpoint) -> None:
     """Set the epoch, and load the states of other loaders again, since an earlier iteration has used them up."""
     combined = epoch_loop.trainer.fit_loop._combined_loader
-    combined._load_state_dicts(checkpoint.others)
+    if checkpoint.loads_others:
+        combined._load_state_dicts(checkpoint.others)
     set_epoch = sys.modules[_package(epoch_loop) + ".loops.fit_loop"]._set_sampler_epoch
     in_mid_epoch = epoch_loop.batch_progress.current.ready > 0
     for loader in combined.flattened:
@@ -328,7 +357,7 @@ def _take_checkpoint(epoch_loop: Any, fetcher: Any) -> _Checkpoint | None:
     if not has_ours and not any(isinstance(loader, dataloader_class(loader) or ()) for loader in loaders):
         return None
     if fit_loop._combined_loader_states_to_load:  # Lightning has chosen not to load them
-        checkpoint.others = []
+        checkpoint.loads_others = False
     epoch = epoch_loop.trainer.current_epoch
     after_last_batch = epoch_loop._num_ready_batches_reached()
     if after_last_batch and epoch > checkpoint.epoch:
@@ -340,12 +369,12 @@ def _take_checkpoint(epoch_loop: Any, fetcher: Any) -> _Checkpoint | None:
         fetcher.done = True
         _pending[fit_loop] = checkpoint
         return None
-    if has_ours and checkpoint.ours is not None:
+    if has_ours and (checkpoint.ours is not None or _switched(loaders, checkpoint.others)):
         return checkpoint
     if epoch_loop.batch_progress.current.ready == 0:
         return checkpoint if epoch > 0 else None  # without a state, it is enough to start the iteration after the epoch is set
     if has_ours:
-        _warn_of_repeats("the checkpoint has no state of the DataLoader")
+        _warn_of_repeats(_NO_STATE)
     return None
 
 
@@ -368,10 +397,24 @@ def _load(trainer: Any, loaders: list[Any], saved: dict[str, Any], trained: int)
         torch.set_rng_state(saved["generator"].cpu())
     states = saved["ranks"][trainer.global_rank if same_ranks and len(saved["ranks"]) > 1 else 0]
     for loader, state in zip(loaders, states):
-        dataloader_class(loader).load_state_dict(loader, state)
-        position = loader._position()
-        if not trained and position.loaded is not None and position.loaded.given:
-            position.end_loaded()  # limit_train_batches ends an epoch before its iteration
+        _load_state(loader, state, trained)
+
+
+def _load_state(loader: Any, state: object, trained: int) -> None:
+    dataloader_class(loader).load_state_dict(loader, state)
+    if not trained:
+        loader._position().end_loaded()  # limit_train_batches ends an epoch before its iteration
+
+
+def _load_of_torchdata(loader: Any, state: object, trained: int) -> None:
+    """Load a state that Lightning has saved for torchdata's loader. The user can't leave it out, so a refusal is a warning."""
+    try:
+        _load_state(loader, state, trained)
+    except ValueError as error:
+        if trained:
+            _warn_of_repeats(str(error))
+        else:
+            warn(f"shardfeed begins this epoch without the loader's state ({error})")
 
 
 def _start_validation_workers(trainer: Any) -> None:

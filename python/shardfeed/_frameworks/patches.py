@@ -287,7 +287,7 @@ _LIGHTNING_RESUMES_DATALOADER = Feature(LIGHTNING, lightning_dataloader.LOSS, [
     ),
     Patch("loops.fit_loop", "_set_sampler_epoch", "dataloader epoch", None, "The wrapper of on_run_start calls it."),
     Patch(_COMBINED, "_state_dicts", "self", lightning_dataloader.without_ours, "With our states in it, a checkpoint would need shardfeed."),
-    Patch(_COMBINED, "_load_state_dicts", "self states", lightning_dataloader.without_ours, "It would miss the states that were left out."),
+    Patch(_COMBINED, "_load_state_dicts", "self states", lightning_dataloader.loading_others, "It would miss the states that were left out."),
     Patch(_CONNECTORS, "_update_dataloader", "dataloader sampler mode", lightning_dataloader.rebuilding, "It runs a copy in place of the user's loader."),
 ])
 

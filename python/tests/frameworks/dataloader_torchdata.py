@@ -1,0 +1,79 @@
+"""A job under Lightning, Fabric or Accelerate switches from torchdata's StatefulDataLoader to ours."""
+
+import warnings
+
+import lightning
+import pytest
+import torch
+from accelerate import Accelerator, DataLoaderConfiguration
+from lightning.pytorch.callbacks import ModelCheckpoint
+from lightning.pytorch.plugins.environments import TorchElasticEnvironment
+from torch.utils.data import DistributedSampler, RandomSampler
+from torchdata.stateful_dataloader import StatefulDataLoader as Theirs
+
+from common import fork
+from shardfeed import DataLoader, StatefulDataLoader
+
+ROWS = range(24)
+
+
+def fit(loaders, folder=None, resume=None):
+    seen = []
+
+    class Module(lightning.LightningModule):
+        def training_step(self, batch):
+            seen.append(torch.cat(batch).tolist())
+            return self.weight.sum()
+
+        def configure_optimizers(self):
+            return torch.optim.SGD(self.parameters(), 0.1)
+
+    module = Module()
+    module.weight = torch.nn.Parameter(torch.ones(1))
+    savers = [ModelCheckpoint(folder, "{step}", every_n_train_steps=2, save_top_k=-1), ModelCheckpoint(folder, "{epoch}", save_top_k=-1)] if folder else []
+    quiet = dict(logger=False, enable_progress_bar=False, enable_model_summary=False, enable_checkpointing=bool(folder))
+    lightning.Trainer(accelerator="cpu", max_epochs=3, callbacks=savers, **quiet).fit(module, loaders, ckpt_path=resume)
+    return seen
+
+
+def on_lightning(rank, world):
+    warnings.filterwarnings("error", ".*(shardfeed|the sampler)")
+    kinds = {
+        "shuffled": lambda cls: [cls(ROWS, 6, shuffle=True)],
+        "sharded": lambda cls: [cls(ROWS, 3, sampler=DistributedSampler(ROWS, 2, 1))],
+        "mixed": lambda cls: [DataLoader(ROWS, 6, shuffle=True), cls(ROWS, 6, shuffle=True)],
+    }
+    for name, make in kinds.items():
+        whole = fit(make(Theirs), name)
+        for point, done in {"step=2": 2, "step=4": 4, "epoch=0": 4, "step=6": 6}.items():
+            rest = fit(make(StatefulDataLoader), resume=f"{name}/{point}.ckpt")
+            assert rest == whole[done:], (name, point, rest, whole)
+    for name, size in ("shuffled", 6), ("sharded", 3):  # refused by load_state_dict, and by iter
+        with pytest.warns(UserWarning, match="can't resume in the middle.*torchdata's state"):
+            fit([StatefulDataLoader(ROWS, size, sampler=RandomSampler(ROWS))], resume=f"{name}/step=6.ckpt")
+
+
+def on_fabric(rank, world):
+    fabric = lightning.Fabric(accelerator="cpu", devices=world, strategy="ddp", plugins=TorchElasticEnvironment())
+    fabric.launch()
+    theirs = Theirs(ROWS, 3, sampler=DistributedSampler(ROWS, shuffle=False))
+    batches = iter(theirs)
+    next(batches)
+    loader = StatefulDataLoader(ROWS, 3)
+    loader.load_state_dict(theirs.state_dict())
+    assert [batch.tolist() for batch in fabric.setup_dataloaders(loader)] == [batch.tolist() for batch in batches]
+
+
+def on_accelerate(rank, world):
+    accelerator = Accelerator(dataloader_config=DataLoaderConfiguration(use_stateful_dataloader=True))
+    next(iter(accelerator.prepare(torch.utils.data.DataLoader(ROWS, 3))))
+    accelerator.save_state("accelerate")
+    accelerator = Accelerator()
+    accelerator.prepare(StatefulDataLoader(ROWS, 3))
+    with pytest.warns(UserWarning, match="position isn't loaded"):
+        accelerator.load_state("accelerate")
+
+
+fork(on_fabric, 2)
+fork(on_accelerate, 1)
+fork(on_lightning, 1)
