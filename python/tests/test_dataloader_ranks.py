@@ -279,3 +279,30 @@ def test_state_of_another_share_is_not_loaded_without_a_group():
     _, state = run(0, 2, count=3, kind=SavingItsRank, in_group=False)
     with pytest.raises(ValueError, match="each rank its own state"):
         run(1, 2, state, kind=SavingItsRank, in_group=False)
+
+
+def test_warns_if_the_program_counts_its_epochs_anew():
+    _, states = train(Settable(), sets_epoch=True)
+    with pytest.warns(UserWarning, match="don't set an earlier epoch"):
+        train(Settable(), 0, True, 0, states[6][1])
+
+
+def test_registered_loader_gets_the_state_of_its_own_rank(tmp_path):
+    from shardfeed._frameworks.accelerate_checkpoints import load_states, save_states
+
+    def prepared(rank):
+        return pytest.importorskip("accelerate.data_loader").prepare_data_loader(loader_of(Turns(rank=rank)), num_processes=1, process_index=0)
+
+    states = []
+    for rank in 0, 1:
+        with as_rank(rank, 2):
+            loader = prepared(rank)
+            batches = itertools.chain(loader, loader)
+            take(batches, 4)
+            save_states(tmp_path, rank, [loader], [])
+            states.append(loader.state_dict())
+    with as_rank(1, 2):
+        loader = prepared(1)
+        load_states(tmp_path, 1, [loader])
+        loader.load_state_dict(states[0])
+        assert take(loader) == take(batches)

@@ -13,6 +13,7 @@ from .record import Record, SamplerStates
 from .sampler_stack import SamplerStack
 
 _OPENINGS = 8  # to keep. A sampler that has lost its count begins with the first.
+_WATCHED = 2  # iterations after a resume. Of many, one may begin like an earlier one by chance.
 CURE = "give it set_epoch and an attribute epoch, or a state_dict and load_state_dict with plain values, and load each rank's own state"
 
 
@@ -25,11 +26,13 @@ class History:
         self._must_not_repeat: tuple[int, ...] = ()
         self._at_load: int | None = None  # the checksum of the samplers' states after load_state_dict
         self._has_iterated = False
+        self._since_load = 0  # iterations
 
     def load(self, saved: Record, samplers: SamplerStack, rank: int) -> None:
         """Take the history of a loaded state."""
         self._at_load = sampler_states.checksum_in(samplers, saved)
         self._must_not_repeat = ()
+        self._since_load = 0
         if saved.rank != rank:
             return
         self._openings = saved.openings
@@ -51,9 +54,10 @@ class History:
     def add(self, record: Record, opening: int) -> None:
         """Note the checksum of a new iteration's first batch."""
         self._has_iterated = True
-        if opening in self._must_not_repeat:
-            warn(f"after the resume, the sampler begins as in an earlier epoch, so its next epochs may repeat earlier ones: {CURE}")
-        self._must_not_repeat = ()  # a later epoch may begin alike by chance
+        if opening in self._must_not_repeat and self._since_load < _WATCHED:
+            warn(f"after the resume, the sampler begins as in an earlier epoch, so its next epochs may repeat earlier ones: don't set an earlier epoch, {CURE}")
+            self._must_not_repeat = ()
+        self._since_load += 1
         record.openings = self._openings = (*self._openings, opening)[:_OPENINGS]
 
     def needs_replay(self, saved: Record, record: Record, samplers: SamplerStack) -> bool:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 import sys
 from dataclasses import replace
+from itertools import chain, repeat
 from pathlib import Path
 from typing import Any
 from weakref import WeakKeyDictionary, ref
@@ -18,7 +19,7 @@ from weakref import WeakKeyDictionary, ref
 from .._importing import ACCELERATE
 from .._options.warning import warn
 from .._states import set_torch_state
-from .accelerate_dataloader import is_a, is_hooked, is_running
+from .accelerate_dataloader import is_a, is_hooked, is_running, prefer_own_state
 from .epochs import next_epoch
 from .wrapping import Function, around
 
@@ -75,11 +76,13 @@ def load_states(folder: str, rank: int, loaders: list[Any]) -> bool:
     """
     saved = _read(min(Path(folder).glob("shardfeed_loaders_*.json"), default=_file(folder, 0)))
     other_ranks = saved.get("world_size") != _world_size()
+    of_first_rank = saved.get("states", [])
     if not other_ranks:
         saved = _read(_file(folder, rank))
     states = saved.get("states", [])
-    for loader, state in zip(loaders, states):
+    for loader, state, first in zip(loaders, states, chain(of_first_rank, repeat(None))):
         if state is not None and _needs_state(loader) and not is_running(loader):
+            prefer_own_state(loader, first or state, state)
             _load(loader, state, other_ranks)
     return other_ranks and any(states)
 

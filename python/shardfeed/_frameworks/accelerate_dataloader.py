@@ -30,6 +30,8 @@ class _Notes:
     followed: object = None  # the loaded state that the adapter's epoch was last taken from
     running: bool = False  # whether the loop is in an iteration
     fetched: int = 0  # the calls of next for a dispatcher's latest step
+    of_first_rank: object = None  # the first rank's state in the checkpoint that was loaded last
+    of_this_rank: object = None
 
 
 _notes: WeakKeyDictionary[object, _Notes] = WeakKeyDictionary()
@@ -108,8 +110,15 @@ def loading(original: Function, self: Any, state_dict: object, *args: object, **
     if ours is None:
         original(self, state_dict, *args, **kwargs)
         return
-    ours.load_state_dict(self.base_dataloader, state_dict)
+    notes = _notes.get(self, _Notes())
+    ours.load_state_dict(self.base_dataloader, notes.of_this_rank if state_dict == notes.of_first_rank else state_dict)
     _follow_loaded_epoch(self)
+
+
+def prefer_own_state(adapter: object, of_first_rank: object, of_this_rank: object) -> None:
+    """Let an adapter load this rank's state in place of the first rank's, which is all that Accelerate keeps of a registered one."""
+    _notes[adapter].of_first_rank = of_first_rank
+    _notes[adapter].of_this_rank = of_this_rank
 
 
 def _follow_loaded_epoch(adapter: Any) -> None:
