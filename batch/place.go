@@ -3,7 +3,7 @@ package batch
 import (
 	"slices"
 
-	"github.com/shardfeed/shardfeed/internal/match"
+	"github.com/shardfeed/shardfeed/internal/rows/match"
 )
 
 // Place gives the batch the position of the step that it was read for. If it has samples of the step,

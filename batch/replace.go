@@ -8,9 +8,9 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/shardfeed/shardfeed/internal/fault"
-	"github.com/shardfeed/shardfeed/internal/grouplimit"
-	"github.com/shardfeed/shardfeed/internal/skipping"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/grouplimit"
+	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 )
 
 // ReplaceBad is [ReplaceBadFrom] for an order that may read all samples from 0 to n-1. In place of

@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/skipping"
+	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 )
 
 func TestReplaceBad(t *testing.T) {

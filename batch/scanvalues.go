@@ -12,7 +12,7 @@ import (
 	"strings"
 	"unsafe"
 
-	"github.com/shardfeed/shardfeed/internal/float16"
+	"github.com/shardfeed/shardfeed/internal/encoding/float16"
 )
 
 // setList sets a slice or an array to the rows of c, or to all its values if the elements are no lists. nulls

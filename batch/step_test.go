@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/stagetest"
+	"github.com/shardfeed/shardfeed/internal/testsupport/stagetest"
 )
 
 // order returns an epoch of n samples that tell their epoch and position.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/bench/workload"
-	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
 // Config selects what to measure. The zero Config measures everything except

@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/loopback"
+	"github.com/shardfeed/shardfeed/internal/remote/loopback"
 	"github.com/shardfeed/shardfeed/shards"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/bench/workload"
-	"github.com/shardfeed/shardfeed/internal/clock"
+	"github.com/shardfeed/shardfeed/internal/waiting/clock"
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
 

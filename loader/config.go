@@ -6,7 +6,7 @@ import (
 	"runtime/debug"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/pace"
+	"github.com/shardfeed/shardfeed/internal/waiting/pace"
 )
 
 // Config says how far a Loader reads ahead. The zero Config suits most

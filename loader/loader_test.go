@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/stagetest"
+	"github.com/shardfeed/shardfeed/internal/testsupport/stagetest"
 	"github.com/shardfeed/shardfeed/loader"
 )
 

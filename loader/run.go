@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/pace"
+	"github.com/shardfeed/shardfeed/internal/waiting/pace"
 )
 
 // run is a range loop with its goroutines: a planner and the workers.

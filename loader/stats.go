@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/pace"
+	"github.com/shardfeed/shardfeed/internal/waiting/pace"
 )
 
 // Stats describes all loops over a Loader so far.

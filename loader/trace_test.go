@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/tracetest"
+	"github.com/shardfeed/shardfeed/internal/testsupport/tracetest"
 	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/sampler"
 )

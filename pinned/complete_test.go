@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/stagetest"
+	"github.com/shardfeed/shardfeed/internal/testsupport/stagetest"
 	"github.com/shardfeed/shardfeed/pinned"
 )
 

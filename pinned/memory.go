@@ -2,7 +2,7 @@
 
 package pinned
 
-import "github.com/shardfeed/shardfeed/internal/mmap"
+import "github.com/shardfeed/shardfeed/internal/files/mmap"
 
 // Memory is mapped outside the Go heap, to use huge pages and page-locking.
 func allocate(n int) ([]byte, error) { return mmap.Anonymous(n) }

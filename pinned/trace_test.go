@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/tracetest"
+	"github.com/shardfeed/shardfeed/internal/testsupport/tracetest"
 )
 
 func TestFeederInATrace(t *testing.T) {

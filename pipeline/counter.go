@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/accumulation"
+	"github.com/shardfeed/shardfeed/internal/rows/accumulation"
 	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/tally"

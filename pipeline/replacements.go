@@ -7,9 +7,9 @@ import (
 	"sync"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/grouplimit"
-	"github.com/shardfeed/shardfeed/internal/once"
-	"github.com/shardfeed/shardfeed/internal/skipping"
+	"github.com/shardfeed/shardfeed/internal/base/once"
+	"github.com/shardfeed/shardfeed/internal/rows/grouplimit"
+	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 

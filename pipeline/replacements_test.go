@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
-	skips "github.com/shardfeed/shardfeed/internal/skipping"
+	skips "github.com/shardfeed/shardfeed/internal/rows/skipping"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 )

@@ -5,8 +5,8 @@ import (
 	"runtime"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/pace"
-	"github.com/shardfeed/shardfeed/internal/timing"
+	"github.com/shardfeed/shardfeed/internal/waiting/pace"
+	"github.com/shardfeed/shardfeed/internal/waiting/timing"
 	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )

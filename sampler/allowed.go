@@ -7,7 +7,7 @@ import (
 	"sort"
 	"sync"
 
-	"github.com/shardfeed/shardfeed/internal/skipping"
+	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 )
 
 // Allowed says which samples an order may read, on any rank. Only those may replace a bad one.

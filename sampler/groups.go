@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/bestfit"
-	"github.com/shardfeed/shardfeed/internal/grouplimit"
+	"github.com/shardfeed/shardfeed/internal/rows/bestfit"
+	"github.com/shardfeed/shardfeed/internal/rows/grouplimit"
 )
 
 // Bucketed returns an order for samples of different lengths, such as texts. It

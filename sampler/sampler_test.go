@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/stagetest"
+	"github.com/shardfeed/shardfeed/internal/testsupport/stagetest"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 

@@ -1,7 +1,7 @@
 package shards
 
 import (
-	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/shards/internal/progress"
 )
 

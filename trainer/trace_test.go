@@ -4,7 +4,7 @@ import (
 	"maps"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/tracetest"
+	"github.com/shardfeed/shardfeed/internal/testsupport/tracetest"
 )
 
 func TestAllReducesInATrace(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/lazy"
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
 // update runs compute, averages the gradients over all ranks and applies them.

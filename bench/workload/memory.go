@@ -5,7 +5,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/shardfeed/shardfeed/internal/mmap"
+	"github.com/shardfeed/shardfeed/internal/files/mmap"
 )
 
 // freeMemory returns how many bytes can be allocated without swapping, within the

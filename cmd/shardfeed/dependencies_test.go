@@ -11,7 +11,7 @@ import (
 // The command includes the benchmarks, which could easily bring test helpers into the user's binary.
 func TestNoTestCodeInTheCommand(t *testing.T) {
 	t.Parallel()
-	forbidden := []string{"testing", "net/http/httptest", "github.com/shardfeed/shardfeed/internal/testserver"}
+	forbidden := []string{"testing", "net/http/httptest", "github.com/shardfeed/shardfeed/internal/testsupport/testserver"}
 	for _, build := range []struct{ tags, cgo string }{{"", "0"}, {"cuda,mpi", "1"}} {
 		list := exec.Command("go", "list", "-buildvcs=false", "-deps", "-tags", build.tags, "-f", `{{.ImportPath}} {{join .Imports " "}}`, ".")
 		list.Env = append(os.Environ(), "CGO_ENABLED="+build.cgo) // listing needs no C compiler
@@ -24,7 +24,7 @@ func TestNoTestCodeInTheCommand(t *testing.T) {
 			names := strings.Fields(line)
 			for _, imported := range names[1:] {
 				if slices.Contains(forbidden, imported) {
-					t.Errorf("with the tags %q, %s imports %s <- move that code to a test, or use internal/loopback", build.tags, names[0], imported)
+					t.Errorf("with the tags %q, %s imports %s <- move that code to a test, or use internal/remote/loopback", build.tags, names[0], imported)
 				}
 			}
 		}

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/freeport"
+	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
 )
 
 // node is a launcher of a run on several machines. In these tests, all of them run

@@ -18,8 +18,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/freeport"
-	"github.com/shardfeed/shardfeed/internal/netns"
+	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
+	"github.com/shardfeed/shardfeed/internal/testsupport/netns"
 )
 
 // clusterOptions are options for the examples in examples/cluster, as variables.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/freeport"
-	"github.com/shardfeed/shardfeed/internal/netns"
+	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
+	"github.com/shardfeed/shardfeed/internal/testsupport/netns"
 )
 
 const withMPI = true

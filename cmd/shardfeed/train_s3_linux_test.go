@@ -16,8 +16,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/freeport"
-	"github.com/shardfeed/shardfeed/internal/testserver"
+	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
+	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 )
 
 // writeDigits writes n images of 8×8 pixels and their labels, in the format of MNIST.

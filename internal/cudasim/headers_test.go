@@ -194,7 +194,7 @@ func TestHeadersMatchOurCalls(t *testing.T) {
 		a.addPackage(files...)
 		return nil
 	}
-	for _, root := range []string{"pinned/cuda", "trainer/cuda", "internal/nvidia", "cmd/shardfeed/internal"} {
+	for _, root := range []string{"pinned/cuda", "trainer/cuda", "internal/platform/nvidia", "cmd/shardfeed/internal"} {
 		if err := filepath.WalkDir(filepath.Join("../..", root), visit); err != nil {
 			t.Fatal(err)
 		}

@@ -2,7 +2,7 @@
 // sizes of its chunks, but only a pipeline knows the other sources, the other ranks and the order.
 package footprint
 
-import "github.com/shardfeed/shardfeed/internal/cachedir"
+import "github.com/shardfeed/shardfeed/internal/files/cachedir"
 
 // Table is a table whose chunks are fetched and evicted while it is read.
 type Table interface {

@@ -23,7 +23,7 @@ var fused = flag.Bool("fused", false, "compile the module for arm64, and look fo
 // mayDiffer lists the folders whose last bits may depend on the processor. They have measurements,
 // drawings, reports, made-up data, and the arithmetic of models.
 var mayDiffer = []string{
-	"bench", "examples", "internal/pace", "trainer",
+	"bench", "examples", "internal/waiting/pace", "trainer",
 	"cmd/shardfeed/internal/bench", "cmd/shardfeed/internal/chart", "cmd/shardfeed/internal/sample", "cmd/shardfeed/internal/train",
 }
 

@@ -9,8 +9,8 @@ import (
 func TestOneTestServer(t *testing.T) {
 	starts := regexp.MustCompile(`httptest\.New\w*Server\(`)
 	for _, s := range sources(t) {
-		if s.pkg != "internal/testserver" && starts.Match(s.text) {
-			t.Errorf("%s starts its own server <- use internal/testserver", s.path)
+		if s.pkg != "internal/testsupport/testserver" && starts.Match(s.text) {
+			t.Errorf("%s starts its own server <- use internal/testsupport/testserver", s.path)
 		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"strconv"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/float16"
+	"github.com/shardfeed/shardfeed/internal/encoding/float16"
 )
 
 // AppendJSON appends the JSON text of a value that was made of the columns of batches. Bytes become

@@ -9,7 +9,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/shardfeed/shardfeed/internal/nvidia"
+	"github.com/shardfeed/shardfeed/internal/platform/nvidia"
 	"github.com/shardfeed/shardfeed/pinned"
 	"github.com/shardfeed/shardfeed/pinned/cuda/internal/cu"
 	"github.com/shardfeed/shardfeed/pinned/cuda/internal/driver"

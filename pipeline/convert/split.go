@@ -5,7 +5,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 

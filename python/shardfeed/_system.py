@@ -2,7 +2,7 @@
 
 All of the package runs on any Unix system, with calls that macOS has too. That is the portable path. Linux has faster or surer
 calls for a few things, and code that uses one asks is_linux first. With SHARDFEED_PORTABLE=1 the answer is no, so that Linux
-can test the portable path. Go's twin is internal/portable. Windows can't pass sockets and memory in these ways, so only
+can test the portable path. Go's twin is internal/platform/portable. Windows can't pass sockets and memory in these ways, so only
 DataLoader runs there, on PyTorch's workers.
 """
 

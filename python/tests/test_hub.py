@@ -1,6 +1,6 @@
 """A Parquet data set behind a loopback stand-in for the Hugging Face Hub.
 
-The stand-in is internal/hubtest: TLS, HTTP/2, redirects to a CDN, and 429 with RateLimit.
+The stand-in is internal/testsupport/hubtest: TLS, HTTP/2, redirects to a CDN, and 429 with RateLimit.
 """
 
 import collections
@@ -67,7 +67,7 @@ def program(tmp_path_factory):
         pytest.skip("needs Go, to build the stand-in for the Hub")
     path = tmp_path_factory.mktemp("hub") / "serve"
     root = pathlib.Path(__file__).resolve().parents[2]
-    subprocess.run(["go", "build", "-o", path, "./internal/hubtest/testdata/serve"], cwd=root, check=True)
+    subprocess.run(["go", "build", "-o", path, "./internal/testsupport/hubtest/testdata/serve"], cwd=root, check=True)
     return path
 
 

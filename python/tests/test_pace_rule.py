@@ -54,7 +54,7 @@ def advice_of(times):
 
 
 def test_the_diagnosis_is_that_of_go():
-    cases = json.loads((Path(__file__).parents[2] / "internal/pace/testdata/causes.json").read_text(encoding="utf-8"))
+    cases = json.loads((Path(__file__).parents[2] / "internal/waiting/pace/testdata/causes.json").read_text(encoding="utf-8"))
     texts = [case.pop("text") for case in cases]
     assert [diagnose(Report(4, blocked=case["wait"], **case))[1] for case in cases] == texts
 

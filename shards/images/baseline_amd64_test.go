@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/mutate"
+	"github.com/shardfeed/shardfeed/internal/testsupport/mutate"
 	"github.com/shardfeed/shardfeed/shards/images/internal/baseline"
 )
 

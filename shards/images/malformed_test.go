@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/mutate"
+	"github.com/shardfeed/shardfeed/internal/testsupport/mutate"
 )
 
 // Both libraries accept and refuse the same unusual JPEG files.

@@ -13,7 +13,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/mutate"
+	"github.com/shardfeed/shardfeed/internal/testsupport/mutate"
 	"github.com/shardfeed/shardfeed/shards/images/internal/fastpng"
 )
 

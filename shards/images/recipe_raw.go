@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"image"
 
-	"github.com/shardfeed/shardfeed/internal/rawimage"
+	"github.com/shardfeed/shardfeed/internal/encoding/rawimage"
 	"github.com/shardfeed/shardfeed/internal/torchrand"
 	"github.com/shardfeed/shardfeed/shards/images/augment"
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"

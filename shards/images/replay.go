@@ -28,8 +28,8 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/deferred"
-	"github.com/shardfeed/shardfeed/internal/parallel"
 	"github.com/shardfeed/shardfeed/shards/images/internal/canvas"
 	"github.com/shardfeed/shardfeed/shards/images/internal/operations"
 	"github.com/shardfeed/shardfeed/shards/images/internal/pixels"

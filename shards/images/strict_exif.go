@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/internal/lazy"
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/shards/images/internal/fastpng"
 )
 

@@ -5,7 +5,7 @@ import (
 	"image"
 	"strings"
 
-	"github.com/shardfeed/shardfeed/internal/lazy"
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
 // stillWebP matches the types of the chunks of a still image, in the order of the specification.

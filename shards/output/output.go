@@ -37,7 +37,7 @@ import (
 	"fmt"
 	"io/fs"
 
-	"github.com/shardfeed/shardfeed/internal/job"
+	"github.com/shardfeed/shardfeed/internal/files/job"
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
 

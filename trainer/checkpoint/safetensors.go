@@ -14,8 +14,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/shardfeed/shardfeed/internal/float16"
-	"github.com/shardfeed/shardfeed/internal/jsonstream"
+	"github.com/shardfeed/shardfeed/internal/encoding/float16"
+	"github.com/shardfeed/shardfeed/internal/encoding/jsonstream"
 	"github.com/shardfeed/shardfeed/trainer"
 )
 

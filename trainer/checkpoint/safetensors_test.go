@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/float16"
+	"github.com/shardfeed/shardfeed/internal/encoding/float16"
 	"github.com/shardfeed/shardfeed/trainer"
 )
 

@@ -4,7 +4,7 @@ import (
 	"iter"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/accumulation"
+	"github.com/shardfeed/shardfeed/internal/rows/accumulation"
 	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/sampler"
 )

@@ -9,9 +9,9 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/shardfeed/shardfeed/internal/cachedir"
-	"github.com/shardfeed/shardfeed/internal/parallel"
-	"github.com/shardfeed/shardfeed/internal/runs"
+	"github.com/shardfeed/shardfeed/internal/base/parallel"
+	"github.com/shardfeed/shardfeed/internal/files/cachedir"
+	"github.com/shardfeed/shardfeed/internal/rows/runs"
 	"github.com/shardfeed/shardfeed/shards"
 )
 

@@ -3,9 +3,9 @@ package groups
 import (
 	"slices"
 
-	"github.com/shardfeed/shardfeed/internal/bestfit"
-	"github.com/shardfeed/shardfeed/internal/fault"
-	"github.com/shardfeed/shardfeed/internal/padding"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/bestfit"
+	"github.com/shardfeed/shardfeed/internal/rows/padding"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sort"
 	"sync"
 
-	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 )
 
 // lane serves the rows of one lane to its readers, which are the goroutines that make batches. It

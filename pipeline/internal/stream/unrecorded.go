@@ -5,7 +5,7 @@ import (
 	"errors"
 	"io"
 
-	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 )
 
 // The bookmarks of earlier releases have no records. It is then unknown which documents of a lane's current

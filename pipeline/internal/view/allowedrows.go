@@ -4,8 +4,8 @@ import (
 	"context"
 	"iter"
 
-	"github.com/shardfeed/shardfeed/internal/grouplimit"
-	"github.com/shardfeed/shardfeed/internal/skipping"
+	"github.com/shardfeed/shardfeed/internal/rows/grouplimit"
+	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 )
 
 // Allowed describes the rows that an epoch may read. Only those may replace a bad or lost one.

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/internal/remote/redact"
 )
 
 // Origins returns batch.Batch.Origins for some rows of batches.

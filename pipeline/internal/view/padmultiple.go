@@ -1,8 +1,8 @@
 package view
 
 import (
-	"github.com/shardfeed/shardfeed/internal/fault"
-	"github.com/shardfeed/shardfeed/internal/padding"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/padding"
 )
 
 // padMultiple returns Options.PadMultiple, which is the same for all tables.

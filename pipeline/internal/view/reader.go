@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/match"
-	"github.com/shardfeed/shardfeed/internal/once"
+	"github.com/shardfeed/shardfeed/internal/base/once"
+	"github.com/shardfeed/shardfeed/internal/rows/match"
 	"github.com/shardfeed/shardfeed/pipeline/internal/keep"
 	"github.com/shardfeed/shardfeed/shards"
 )

@@ -3,7 +3,7 @@
 // they are.
 //
 // The package knows what an entry of the cache contains. Package decode writes its chunks, package
-// residency decides which of them stay on disk, and package internal/cachedir has the directory, the
+// residency decides which of them stay on disk, and package internal/files/cachedir has the directory, the
 // locks and the budget, and does the evicting.
 //
 // # Opening

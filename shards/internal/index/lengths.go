@@ -7,7 +7,7 @@ import (
 	"io"
 	"strconv"
 
-	"github.com/shardfeed/shardfeed/internal/lazy"
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )

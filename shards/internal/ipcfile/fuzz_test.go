@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/mutate"
+	"github.com/shardfeed/shardfeed/internal/testsupport/mutate"
 )
 
 // seeds returns valid files and streams.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/internal/inflight"
+	"github.com/shardfeed/shardfeed/internal/files/inflight"
 )
 
 // loader waits until some parts of a file are in memory. It asks for all of them at once.

@@ -7,7 +7,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/internal/mmap"
+	"github.com/shardfeed/shardfeed/internal/files/mmap"
 )
 
 // Values are the values of a column in one record batch. They lie in the mapping.

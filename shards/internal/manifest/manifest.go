@@ -15,7 +15,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/jsonstream"
+	"github.com/shardfeed/shardfeed/internal/encoding/jsonstream"
 )
 
 // Name is the name of the file.

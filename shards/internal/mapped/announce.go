@@ -5,7 +5,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/inflight"
+	"github.com/shardfeed/shardfeed/internal/files/inflight"
 )
 
 // Copying a row that isn't in memory is a page fault, which waits for the storage. At 5 ms each, a shuffled batch of

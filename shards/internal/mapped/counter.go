@@ -1,6 +1,6 @@
 package mapped
 
-import "github.com/shardfeed/shardfeed/internal/atomicdir"
+import "github.com/shardfeed/shardfeed/internal/files/atomicdir"
 
 // Counter returns a Writer that stores nothing: Rows tells where its shards would end. Call neither
 // Close nor Abort.

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 )
 
 // readMasked is readFrom, and with Options.Nulls it also sets batch.Batch.Nulls.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/mmap"
-	"github.com/shardfeed/shardfeed/internal/padding"
+	"github.com/shardfeed/shardfeed/internal/files/mmap"
+	"github.com/shardfeed/shardfeed/internal/rows/padding"
 	"github.com/shardfeed/shardfeed/shards/internal/cpucache"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )

@@ -2,7 +2,7 @@
 // is a run of rows that the cache decodes, keeps and evicts as one.
 //
 // The package touches no file. A [Store], which package cache implements, decodes, maps and pins the
-// chunks. An [Account] of package internal/cachedir reserves their room in the budget of the machine,
+// chunks. An [Account] of package internal/files/cachedir reserves their room in the budget of the machine,
 // and deletes them.
 //
 // # Reading

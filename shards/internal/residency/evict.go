@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	"github.com/shardfeed/shardfeed/internal/footprint"
 )
 

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
 // Process counts what the system limits for a whole process: mappings, and the descriptors of loads.

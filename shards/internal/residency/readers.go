@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/timing"
+	"github.com/shardfeed/shardfeed/internal/waiting/timing"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 

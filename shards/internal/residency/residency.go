@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/shardfeed/shardfeed/internal/cachedir"
+	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	"github.com/shardfeed/shardfeed/internal/footprint"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )

@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/lazy"
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
 // azureVersion is the version of the API. Since 2021-02-12, listings can have any name.

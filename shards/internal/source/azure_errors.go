@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/lazy"
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/testserver"
+	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 )
 
 // The tests of this file play answers that Azure documents, and that Azurite doesn't give.

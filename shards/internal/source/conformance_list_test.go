@@ -12,9 +12,9 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/shardfeed/shardfeed/internal/hubtest"
-	"github.com/shardfeed/shardfeed/internal/scheme"
-	"github.com/shardfeed/shardfeed/internal/testserver"
+	"github.com/shardfeed/shardfeed/internal/remote/scheme"
+	"github.com/shardfeed/shardfeed/internal/testsupport/hubtest"
+	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 )
 
 // namesBelow returns the names of files without root, with spaces between them.

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/testserver"
+	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 )
 
 func sectionOf(b []byte) *io.SectionReader {

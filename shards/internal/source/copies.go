@@ -10,8 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/shardfeed/shardfeed/internal/cachedir"
-	storage "github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/internal/files/cachedir"
+	storage "github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
 // These limit the copies that no reader has open, in all data sets of the process. Each may keep one

@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"sync"
 
-	"github.com/shardfeed/shardfeed/internal/inflight"
+	"github.com/shardfeed/shardfeed/internal/files/inflight"
 )
 
 // disk is the file system of this machine.

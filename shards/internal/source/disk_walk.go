@@ -11,7 +11,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/shardfeed/shardfeed/internal/inflight"
+	"github.com/shardfeed/shardfeed/internal/files/inflight"
 )
 
 // walker lists the files that a pattern selects on this machine. It follows symbolic links.

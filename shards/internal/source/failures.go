@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/lazy"
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
 // failureKind says what a failed request means for the next try.

@@ -14,7 +14,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/internal/remote/redact"
 )
 
 // gcs is Google Cloud Storage, through its JSON API. The tag of an object is its generation, since

@@ -16,8 +16,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/lazy"
-	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/internal/remote/redact"
 )
 
 // hub is the Hugging Face Hub, or a server that HF_ENDPOINT names. Its data sets are

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	storage "github.com/shardfeed/shardfeed/internal/disk"
-	"github.com/shardfeed/shardfeed/internal/lazy"
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	storage "github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
 // login finds the token that the Hub's own tools use.

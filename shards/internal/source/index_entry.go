@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/shardfeed/shardfeed/internal/inflight"
+	"github.com/shardfeed/shardfeed/internal/files/inflight"
 )
 
 // A file that was copied or uploaded has another tag than its index knows. Its checksums then tell

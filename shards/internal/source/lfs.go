@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/shardfeed/shardfeed/internal/fault"
-	"github.com/shardfeed/shardfeed/internal/lazy"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
 // ErrPointer is wrapped by the errors for a file that Git LFS hasn't downloaded. No read returns

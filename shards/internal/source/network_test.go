@@ -9,8 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/shardfeed/shardfeed/internal/inflight"
-	"github.com/shardfeed/shardfeed/internal/testserver"
+	"github.com/shardfeed/shardfeed/internal/files/inflight"
+	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 )
 
 // testStore is a server with the bucket bkt, by S3 and HTTP. It is in memory, connections

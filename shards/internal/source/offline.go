@@ -12,9 +12,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/atomicdir"
-	"github.com/shardfeed/shardfeed/internal/cachedir"
-	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
+	"github.com/shardfeed/shardfeed/internal/files/cachedir"
+	"github.com/shardfeed/shardfeed/internal/remote/redact"
 )
 
 // listingsDir is the folder of the cache that has what opening decoded data needs from a

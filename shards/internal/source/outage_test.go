@@ -15,8 +15,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/hubtest"
-	"github.com/shardfeed/shardfeed/internal/testserver"
+	"github.com/shardfeed/shardfeed/internal/testsupport/hubtest"
+	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 )
 
 // outage starts the server of a URL, with the file. While down is set, it has a fault, or else new

@@ -11,9 +11,9 @@ import (
 	"sync"
 	"time"
 
-	storage "github.com/shardfeed/shardfeed/internal/disk"
-	"github.com/shardfeed/shardfeed/internal/inflight"
-	"github.com/shardfeed/shardfeed/internal/scheme"
+	storage "github.com/shardfeed/shardfeed/internal/files/disk"
+	"github.com/shardfeed/shardfeed/internal/files/inflight"
+	"github.com/shardfeed/shardfeed/internal/remote/scheme"
 )
 
 const (

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/shardfeed/shardfeed/internal/redact"
-	"github.com/shardfeed/shardfeed/internal/scheme"
+	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/internal/remote/scheme"
 )
 
 var (

@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"sync"
 
-	"github.com/shardfeed/shardfeed/internal/timing"
+	"github.com/shardfeed/shardfeed/internal/waiting/timing"
 )
 
 // firstPeek is the size of the first request of a reader that is peeking.

@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/hubtest"
-	"github.com/shardfeed/shardfeed/internal/testserver"
+	"github.com/shardfeed/shardfeed/internal/testsupport/hubtest"
+	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 )
 
 // The conformance suite passes over TLS with servers that prefer HTTP/2.

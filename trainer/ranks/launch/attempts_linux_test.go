@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/freeport"
-	"github.com/shardfeed/shardfeed/internal/netns"
+	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
+	"github.com/shardfeed/shardfeed/internal/testsupport/netns"
 )
 
 // count prints the variables that differ between attempts. Rank 1 fails in all

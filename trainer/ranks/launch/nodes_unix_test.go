@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/freeport"
+	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 

@@ -22,7 +22,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch/internal/process"
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch/internal/relay"
 )

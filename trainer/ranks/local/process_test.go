@@ -21,7 +21,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/shardfeed/shardfeed/internal/freeport"
+	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
 	"github.com/shardfeed/shardfeed/trainer/ranks/grouptest"
 	"github.com/shardfeed/shardfeed/trainer/ranks/local"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"

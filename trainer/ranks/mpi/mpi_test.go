@@ -21,7 +21,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/netns"
+	"github.com/shardfeed/shardfeed/internal/testsupport/netns"
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/ranks/grouptest"
 	"github.com/shardfeed/shardfeed/trainer/ranks/mpi"

@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/netns"
+	"github.com/shardfeed/shardfeed/internal/testsupport/netns"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/addrfile"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/wire"
 )

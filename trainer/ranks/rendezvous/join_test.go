@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/freeport"
-	"github.com/shardfeed/shardfeed/internal/netns"
+	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
+	"github.com/shardfeed/shardfeed/internal/testsupport/netns"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/wire"
 )
 

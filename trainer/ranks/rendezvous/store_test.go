@@ -15,7 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/freeport"
+	"github.com/shardfeed/shardfeed/internal/testsupport/freeport"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/server"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/wire"
 )

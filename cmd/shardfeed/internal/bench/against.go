@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/bench"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
-	"github.com/shardfeed/shardfeed/internal/printable"
+	"github.com/shardfeed/shardfeed/internal/base/printable"
 )
 
 // mostRuns is the number of runs after which a result fails --against. bench.Worse ignores the best.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/bench"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
-	"github.com/shardfeed/shardfeed/internal/atomicdir"
+	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 )
 
 // drawResults draws the results into DIR/loading.svg and so on, and as PNG.

@@ -19,7 +19,7 @@ import (
 	"github.com/shardfeed/shardfeed/bench/workload"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
-	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
 // recipeOptions are the options of bench --recipes, which runs the Python

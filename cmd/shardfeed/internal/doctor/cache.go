@@ -3,8 +3,8 @@ package doctor
 import (
 	"fmt"
 
-	"github.com/shardfeed/shardfeed/internal/cachedir"
-	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/internal/files/cachedir"
+	"github.com/shardfeed/shardfeed/internal/files/disk"
 )
 
 // cacheChecks describes the cache.

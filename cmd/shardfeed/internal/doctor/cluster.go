@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/disk"
+	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous"
 )
 

@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/probe"
-	"github.com/shardfeed/shardfeed/internal/disk"
-	"github.com/shardfeed/shardfeed/internal/portable"
+	"github.com/shardfeed/shardfeed/internal/files/disk"
+	"github.com/shardfeed/shardfeed/internal/platform/portable"
 	"github.com/shardfeed/shardfeed/shards/images"
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )

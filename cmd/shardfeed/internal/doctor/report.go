@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
-	"github.com/shardfeed/shardfeed/internal/printable"
+	"github.com/shardfeed/shardfeed/internal/base/printable"
 )
 
 // check is one result of the report.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"encoding/json"
 
-	"github.com/shardfeed/shardfeed/internal/skipping"
+	"github.com/shardfeed/shardfeed/internal/rows/skipping"
 )
 
 // allowed receives the samples that Python's sampler allows in the epoch of an iteration. Python may have

@@ -12,9 +12,9 @@ import (
 	"strconv"
 	"sync"
 
-	"github.com/shardfeed/shardfeed/internal/inflight"
-	"github.com/shardfeed/shardfeed/internal/pace"
-	"github.com/shardfeed/shardfeed/internal/rawimage"
+	"github.com/shardfeed/shardfeed/internal/encoding/rawimage"
+	"github.com/shardfeed/shardfeed/internal/files/inflight"
+	"github.com/shardfeed/shardfeed/internal/waiting/pace"
 	"github.com/shardfeed/shardfeed/shards/images"
 	"github.com/shardfeed/shardfeed/shards/images/augment"
 )

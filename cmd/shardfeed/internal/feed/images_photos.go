@@ -6,7 +6,7 @@ import (
 	"runtime"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
-	"github.com/shardfeed/shardfeed/internal/parallel"
+	"github.com/shardfeed/shardfeed/internal/base/parallel"
 )
 
 // Photo has the arguments of rows.DecodePhoto.

@@ -19,7 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/shardfeed/shardfeed/internal/pace"
+	"github.com/shardfeed/shardfeed/internal/waiting/pace"
 	"github.com/shardfeed/shardfeed/shards/images"
 	"github.com/shardfeed/shardfeed/shards/images/augment"
 )

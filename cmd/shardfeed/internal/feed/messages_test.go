@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/shardfeed/shardfeed/internal/portable"
+	"github.com/shardfeed/shardfeed/internal/platform/portable"
 )
 
 // messagePair returns both ends of a message socket.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
-	"github.com/shardfeed/shardfeed/internal/stall"
+	"github.com/shardfeed/shardfeed/internal/waiting/stall"
 	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"

@@ -9,8 +9,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
-	"github.com/shardfeed/shardfeed/internal/fault"
-	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/shards"
 )

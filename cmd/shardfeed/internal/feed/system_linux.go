@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/shardfeed/shardfeed/internal/portable"
+	"github.com/shardfeed/shardfeed/internal/platform/portable"
 )
 
 // memoryFile returns an empty file without a name, which the kernel frees with its last user.

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/shardfeed/shardfeed/internal/portable"
+	"github.com/shardfeed/shardfeed/internal/platform/portable"
 )
 
 // sharedMemory maps new memory, and lends its descriptor to share. The memory has no name in the

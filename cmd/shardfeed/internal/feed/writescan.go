@@ -5,8 +5,8 @@ import (
 	"io"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/input"
-	"github.com/shardfeed/shardfeed/internal/fault"
-	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/shards"
 )
 

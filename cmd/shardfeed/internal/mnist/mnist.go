@@ -14,7 +14,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/shardfeed/shardfeed/internal/owned"
+	"github.com/shardfeed/shardfeed/internal/files/owned"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 )

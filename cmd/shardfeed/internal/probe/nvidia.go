@@ -6,7 +6,7 @@ import (
 	"math"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
-	"github.com/shardfeed/shardfeed/internal/nvidia"
+	"github.com/shardfeed/shardfeed/internal/platform/nvidia"
 	"github.com/shardfeed/shardfeed/pinned/cuda"
 	"github.com/shardfeed/shardfeed/pinned/cuda/inventory"
 	"github.com/shardfeed/shardfeed/trainer/backend"

@@ -7,7 +7,7 @@ import (
 	"os"
 	"strconv"
 
-	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 	"github.com/shardfeed/shardfeed/trainer/loop"
 )

@@ -7,7 +7,7 @@ import (
 	"errors"
 	"io"
 
-	"github.com/shardfeed/shardfeed/internal/job"
+	"github.com/shardfeed/shardfeed/internal/files/job"
 	"github.com/shardfeed/shardfeed/shards/output"
 )
 

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"io/fs"
 
-	"github.com/shardfeed/shardfeed/internal/fault"
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 )
 
 // Exception returns the name of the exception that Python raises for an error, or "" for OSError.

@@ -8,7 +8,7 @@ import (
 	"strconv"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/float16"
+	"github.com/shardfeed/shardfeed/internal/encoding/float16"
 )
 
 // widen returns old with a type that also holds the values of now. Numbers of different types

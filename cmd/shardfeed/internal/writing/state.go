@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/job"
-	"github.com/shardfeed/shardfeed/internal/redact"
+	"github.com/shardfeed/shardfeed/internal/files/job"
+	"github.com/shardfeed/shardfeed/internal/remote/redact"
 )
 
 // The versions of a job. A new one has typedVersion, and an unfinished one goes on with its own.

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"unsafe"
 
-	"github.com/shardfeed/shardfeed/internal/nvidia"
+	"github.com/shardfeed/shardfeed/internal/platform/nvidia"
 )
 
 // Code is an error code of the driver, a CUresult. An Error wraps it, for

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/shardfeed/shardfeed/internal/parallel"
+	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 

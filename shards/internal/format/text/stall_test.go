@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/inflight"
+	"github.com/shardfeed/shardfeed/internal/files/inflight"
 )
 
 func TestStalledFilesHoldOnlyTheirPipeline(t *testing.T) {

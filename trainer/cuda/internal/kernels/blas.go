@@ -9,7 +9,7 @@ import (
 	"strings"
 	"unsafe"
 
-	"github.com/shardfeed/shardfeed/internal/nvidia"
+	"github.com/shardfeed/shardfeed/internal/platform/nvidia"
 	"github.com/shardfeed/shardfeed/pinned/cuda"
 )
 

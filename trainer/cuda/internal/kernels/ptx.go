@@ -6,7 +6,7 @@ package kernels
 import (
 	_ "embed"
 
-	"github.com/shardfeed/shardfeed/internal/lazy"
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
 )
 
 //go:embed kernels.ptx

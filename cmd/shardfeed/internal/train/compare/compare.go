@@ -14,7 +14,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
-	"github.com/shardfeed/shardfeed/internal/atomicdir"
+	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 )
 
 // Comparison is a run of train --compare. It trains once for each entry.

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/cli"
-	"github.com/shardfeed/shardfeed/internal/nvidia"
+	"github.com/shardfeed/shardfeed/internal/platform/nvidia"
 	"github.com/shardfeed/shardfeed/trainer/backend"
 	"github.com/shardfeed/shardfeed/trainer/cuda/gpu"
 )

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shardfeed/shardfeed/internal/mutate"
+	"github.com/shardfeed/shardfeed/internal/testsupport/mutate"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 

@@ -11,7 +11,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/shardfeed/shardfeed/internal/nvidia"
+	"github.com/shardfeed/shardfeed/internal/platform/nvidia"
 	"github.com/shardfeed/shardfeed/pinned/cuda"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/cudasim"
-	"github.com/shardfeed/shardfeed/internal/nvidia"
+	"github.com/shardfeed/shardfeed/internal/platform/nvidia"
 	"github.com/shardfeed/shardfeed/pinned/cuda"
 )
 

@@ -16,7 +16,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/atomicdir"
+	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 )
 
 // File is the content of the file, one line of JSON. Only its user can read it.

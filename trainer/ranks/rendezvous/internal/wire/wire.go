@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/shardfeed/shardfeed/internal/printable"
+	"github.com/shardfeed/shardfeed/internal/base/printable"
 )
 
 // Message is a message of the protocol: its length in 4 bytes, big-endian, and

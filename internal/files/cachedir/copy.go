@@ -1,0 +1,122 @@
+package cachedir
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
+	"github.com/shardfeed/shardfeed/internal/files/disk"
+	"github.com/shardfeed/shardfeed/internal/files/owned"
+)
+
+// Copy describes a datasets.Dataset that Python saves to the cache.
+type Copy struct {
+	Key    string   `json:"key"`   // changes if the rows do
+	Bytes  int64    `json:"bytes"` // an estimate
+	Source string   `json:"source"`
+	Files  []string `json:"files"` // that have its rows
+}
+
+// Store returns the directory of the copy. If there is none, it makes room and calls save,
+// which fills a directory. Other processes wait for that.
+//
+// It warns if it replaces a damaged copy, or if the new copy exceeds the budget: it is stored
+// anyway, since it is only usable as a whole.
+func (c Copy) Store(ctx context.Context, save func(dir string) error) (data string, warnings []string, err error) {
+	root, err := Root("")
+	if err == nil {
+		root, err = filepath.Abs(root)
+	}
+	if err != nil {
+		return "", nil, err
+	}
+	dir := filepath.Join(root, fmt.Sprintf("%s-%.8x", copyKind, sha256.Sum256(fmt.Appendln(nil, Version, c.Key))))
+	data = filepath.Join(dir, "data")
+	lock := Lock{Dir: filepath.Join(dir, BuildLock), CreateParent: func() error { return Record(dir, c.Source, "", c.Files) }}
+	use := func() error { return useCopy(ctx, dir) }
+	err = Ensure(ctx, lock, use, func(useErr error) error {
+		defer Pin(data)()
+		warn := func(message string) { warnings = append(warnings, message) }
+		if errors.Is(useErr, ErrDamaged) {
+			warn(fmt.Sprintf("the cached file %v, so the dataset is copied again: if the machine hasn't crashed, check that disk", useErr))
+		}
+		return c.build(data, save, warn)
+	})
+	return data, warnings, err
+}
+
+// build makes room for the copy, and writes it.
+func (c Copy) build(data string, save func(dir string) error, warn func(string)) error {
+	account, err := OpenAccount(filepath.Dir(data), 0)
+	if err != nil {
+		return err
+	}
+	defer account.Close()
+	defer account.Recount()
+	if err := savedLayout.Vacate(data); err != nil { // if it is damaged
+		return err
+	}
+	if excess := account.Take(Claim{data, c.Bytes}); excess > 0 {
+		room := account.Budget(c.Bytes)
+		if room.Bytes >= c.Bytes { // the copy would fit, but other data is in use
+			room.Bytes = c.Bytes - excess
+		}
+		warn(fmt.Sprintf("the copy of the dataset takes about %s, but the cache %s has room for %s: raise SHARDFEED_CACHE_SIZE, or set SHARDFEED_CACHE to a larger disk", disk.FormatSize(c.Bytes), account.ledger.root, room))
+	}
+	return writeCopy(data, save)
+}
+
+var savedLayout = owned.Match(copyFiles)
+
+// aboutCopy is the about.json of a copy.
+type aboutCopy struct {
+	Bytes int64 `json:"bytes"`
+}
+
+// useCopy fails unless an entry has an intact copy. It records the use.
+func useCopy(ctx context.Context, dir string) error {
+	if _, err := os.Lstat(filepath.Join(dir, aboutName)); err != nil {
+		return err
+	}
+	if err := Check(ctx, filepath.Join(dir, "data")); err != nil {
+		return err
+	}
+	Touch(dir)
+	return nil
+}
+
+func writeCopy(data string, save func(dir string) error) error {
+	temp, err := atomicdir.New(data)
+	if err != nil {
+		return err
+	}
+	defer temp.Remove() // it is gone after Rename
+	temp.Volatile = true
+	if err := save(temp.Name); err != nil {
+		return err
+	}
+	if err := Seal(temp.Name, nil); err != nil {
+		return err
+	}
+	if err := temp.Rename(data); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return WriteJSON(filepath.Join(filepath.Dir(data), aboutName), aboutCopy{savedLayout.List(data).Bytes})
+}
+
+// Pin protects a copy from eviction until release is called, since its readers can't make
+// it again. It does nothing if path isn't the directory of a copy.
+func Pin(path string) (release func()) {
+	dir := filepath.Dir(path)
+	if !strings.HasPrefix(filepath.Base(dir), copyKind+"-") || string(readRegular(dir, tagName)) != tagText {
+		return func() {}
+	}
+	release, _ = tryFlock(filepath.Join(dir, tagName), true)
+	return release
+}

@@ -1,0 +1,77 @@
+package cachedir
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/files/disk"
+)
+
+// limitedCache sets up an empty cache with a budget of 100 kB, and opens an account for a table.
+func limitedCache(t *testing.T) (table *Account) {
+	root := t.TempDir()
+	t.Setenv("SHARDFEED_CACHE", root)
+	t.Setenv("SHARDFEED_CACHE_SIZE", "100000B")
+	table, err := OpenAccount(filepath.Join(root, "csv-0123456789abcdef"), 0)
+	must(t, err)
+	t.Cleanup(table.Close)
+	return table
+}
+
+// storeCopy stores a copy of 40 kB. It calls during while the copy is being written.
+func storeCopy(t *testing.T, key string, during func()) (dir, warnings string) {
+	t.Helper()
+	const size = 40_000
+	dir, all, err := Copy{Key: key, Bytes: size}.Store(t.Context(), func(dir string) error {
+		defer during()
+		return os.WriteFile(filepath.Join(dir, "data-00000-of-00001.arrow"), make([]byte, size), 0o666)
+	})
+	must(t, err)
+	return dir, strings.Join(all, "\n")
+}
+
+func TestCopyRespectsReservations(t *testing.T) {
+	table := limitedCache(t)
+	old, _ := storeCopy(t, "old", func() {})
+	if lacking := table.Reserve([]Claim{{filepath.Join(table.ledger.root, "chunk"), 50_000}}, Waiting); lacking > 0 {
+		t.Fatalf("%d bytes are lacking", lacking)
+	}
+	kept, warnings := storeCopy(t, "new", func() {})
+	if Exists(old) || warnings != "" {
+		t.Errorf("the old copy exists: %v; warnings: %q", Exists(old), warnings)
+	}
+	defer Pin(kept)()
+	last, warnings := storeCopy(t, "last", func() {})
+	if !Exists(kept) || !Exists(last) || !strings.Contains(warnings, "has room for 9") {
+		t.Errorf("the pinned copy exists: %v; the last one: %v; warnings: %q", Exists(kept), Exists(last), warnings)
+	}
+}
+
+// A copy that is being written counts against the budget exactly once.
+func TestCopyReservesItsRoom(t *testing.T) {
+	table := limitedCache(t)
+	storeCopy(t, "new", func() {
+		table.Recount()
+		lacking := table.Reserve([]Claim{{filepath.Join(table.ledger.root, "chunk"), 70_000}}, Idle)
+		if lacking < 10_000 || lacking > 11_000 {
+			t.Errorf("%d bytes are lacking, want about 10000", lacking)
+		}
+	})
+}
+
+func TestCopyRespectsFreeSpace(t *testing.T) {
+	limitedCache(t)
+	old, _ := storeCopy(t, "old", func() {})
+	defer func() { DiskFree = disk.Free }()
+	DiskFree = func(string) (free, size int64) {
+		if Exists(old) {
+			return 20_000, 1e9
+		}
+		return 60_000, 1e9
+	}
+	if _, warnings := storeCopy(t, "new", func() {}); Exists(old) || warnings != "" {
+		t.Errorf("the old copy exists: %v; warnings: %q", Exists(old), warnings)
+	}
+}

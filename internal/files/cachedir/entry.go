@@ -1,0 +1,208 @@
+package cachedir
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
+	"github.com/shardfeed/shardfeed/internal/files/owned"
+)
+
+const (
+	aboutName = "about.json"
+	tagName   = "CACHEDIR.TAG"
+	// Backup programs look for the first line. The second proves that an entry is ours,
+	// so it must never change.
+	tagText = "Signature: 8a477f597d28d172789f06886806bc55\n# shardfeed made this cache, and can make it again.\n"
+
+	// copyKind begins the names of the copies that Python makes of a datasets.Dataset.
+	copyKind = "datasets"
+
+	entryFiles = `about\.json|source\.json|notes\.log|plan-[0-9a-f]{16}\.json|window-\d+|\.about-\d+|CACHEDIR\.TAG|lock-build/(\.lock)?|` + atomicdir.TempFile
+	chunkFiles = owned.Table + `|columns\.json|warnings\.json|key|download|\.seal|\.lock`
+	chunkDirs  = `columns|\.columns\.tmp-\w{8}|\d{5,}(-\d+)?/(shards(-again)?|\.shards(-again)?\.tmp-\w{8})`
+	copyFiles  = `data-\d{5,}-of-\d{5,}\.arrow|state\.json|dataset_info\.json|\.seal`
+)
+
+// Eviction removes only the files of these layouts. Add every new kind of file here.
+var (
+	chunkLayout   = owned.Match(chunkFiles)
+	decodedLayout = owned.Match(entryFiles + `|\d{5,}(-\d+)?/|lock-(scan|\d{5,}(-\d+)?)/(\.lock)?|(` + chunkDirs + `)/(` + chunkFiles + `)?`)
+	copyLayout    = owned.Match(entryFiles + `|((data|\.data\.tmp-\w{8})/)?(\.lock|` + copyFiles + `)?`)
+)
+
+var (
+	entryName  = lazy.Regexp(`^([a-z0-9]+)-[0-9a-f]{16}$`)
+	firstChunk = lazy.Regexp(`^00000/shards(-again)?$`)
+)
+
+// untaggedKinds are the kinds of entries of the first release, which wrote no tags.
+var untaggedKinds = []string{copyKind, "arrow", "csv", "idx", "images", "jsonl", "mds", "npy", "npz", "parquet", "tfrecord", "tokens", "webdataset"}
+
+// Entry is a data set in the cache.
+type Entry struct {
+	Dir      string
+	Bytes    int64
+	Used     time.Time
+	Complete bool // whether it has an about.json
+
+	list  func(dir string) owned.Contents // finds our files
+	files []string                        // that list has found
+}
+
+// List returns the entries of the cache, least recently used first. It leaves out
+// everything that isn't provably ours.
+func List(root string) (entries []Entry, err error) {
+	all, err := os.ReadDir(root)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("shards: can't read the cache: %w", err)
+	}
+	for _, d := range all {
+		if e, ok := entryAt(filepath.Join(root, d.Name())); ok {
+			entries = append(entries, e)
+		}
+	}
+	slices.SortStableFunc(entries, func(a, b Entry) int { return a.Used.Compare(b.Used) })
+	return entries, nil
+}
+
+// entryAt returns the entry in a directory, if both its name and its content are ours.
+func entryAt(dir string) (e Entry, ok bool) {
+	name := entryName().FindStringSubmatch(filepath.Base(dir))
+	if name == nil {
+		return e, false
+	}
+	info, err := os.Lstat(dir)
+	if err != nil || !info.IsDir() {
+		return e, false
+	}
+	e = Entry{Dir: dir, Used: info.ModTime(), list: decodedLayout.List}
+	untagged := isDecoded
+	if name[1] == copyKind {
+		e.list, untagged = copyLayout.List, isCopy
+	} else if name[1] == rowsKind {
+		e.list = rowsLayout.List
+	}
+	if info, err := os.Lstat(filepath.Join(dir, aboutName)); err == nil {
+		e.Used, e.Complete = info.ModTime(), true
+	}
+	c := e.list(dir)
+	e.Bytes, e.files = c.Bytes, c.Files
+	return e, string(readRegular(dir, tagName)) == tagText || slices.Contains(untaggedKinds, name[1]) && untagged(dir, c)
+}
+
+// isDecoded recognizes a decoded data set without a tag: by its about.json, or else by a
+// decoded chunk. A tree of empty directories has nothing to lose.
+func isDecoded(dir string, c owned.Contents) bool {
+	if slices.Contains(c.Files, filepath.Join(dir, aboutName)) {
+		var a struct{ Parts []struct{ Dir string } }
+		return json.Unmarshal(readRegular(dir, aboutName), &a) == nil && len(a.Parts) > 0 && firstChunk().MatchString(a.Parts[0].Dir)
+	}
+	return len(c.Files) == 0 && !c.Foreign || slices.ContainsFunc(c.Files, func(file string) bool {
+		if filepath.Base(file) != "columns.json" {
+			return false
+		}
+		var index struct{ Shards []struct{ CRC32C string } }
+		return json.Unmarshal(readRegular(filepath.Dir(file), "index.json"), &index) == nil && len(index.Shards) > 0 && index.Shards[0].CRC32C != ""
+	})
+}
+
+// isCopy recognizes a copy without a tag: an empty about.json beside a saved datasets.Dataset.
+func isCopy(dir string, _ owned.Contents) bool {
+	var state struct {
+		Files []any `json:"_data_files"`
+	}
+	return string(readRegular(dir, aboutName)) == "{}" && json.Unmarshal(readRegular(dir, "state.json"), &state) == nil && state.Files != nil
+}
+
+// is reports whether the entry is of some kind.
+func (e Entry) is(kind string) bool { return strings.HasPrefix(filepath.Base(e.Dir), kind+"-") }
+
+// Touch records that the entry in dir is used now, so that others are evicted first.
+func Touch(dir string) {
+	now := time.Now()
+	_ = os.Chtimes(filepath.Join(dir, aboutName), now, now) // the cache may be read-only
+}
+
+// abandoned reports whether the entry is incomplete, and nothing was added to it for a day.
+func (e Entry) abandoned() bool { return !e.Complete && time.Since(e.Used) > 24*time.Hour }
+
+// Remove removes the entry, except for files that others have put there. A process
+// that reads it keeps what it has open, and decodes the rest again. A pinned copy stays.
+func (e Entry) Remove() error {
+	if e.is(copyKind) {
+		release, busy := tryFlock(filepath.Join(e.Dir, tagName), false)
+		defer release()
+		if busy {
+			return fmt.Errorf("%s is in use: remove it when its Loader is closed", e.Dir)
+		}
+	}
+	c := e.list(e.Dir)
+	for _, proof := range []string{aboutName, tagName} { // last, in case this process is killed
+		proof = filepath.Join(e.Dir, proof)
+		if i := slices.Index(c.Files, proof); i >= 0 {
+			c.Files = append(slices.Delete(c.Files, i, i+1), proof)
+		}
+	}
+	return c.Remove()
+}
+
+// Retire removes an entry that a newer one replaces, unless it is open.
+func (a *Account) Retire(dir string) {
+	a.update(func(l *ledger) {
+		if e, ok := entryAt(dir); ok && !l.inUse(dir) && e.Remove() == nil {
+			l.Counted = false
+		}
+	})
+}
+
+// createEntry creates the directory of an entry, unless it exists, and tags it as ours.
+func createEntry(dir string) error {
+	if string(readRegular(dir, tagName)) == tagText {
+		return nil
+	}
+	if err := Create(filepath.Dir(dir)); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(dir, 0o777); err != nil {
+		return unwritable(filepath.Dir(dir), err)
+	}
+	return writeTag(dir)
+}
+
+// writeTag writes CACHEDIR.TAG, unless it exists.
+func writeTag(dir string) error {
+	f, err := os.OpenFile(filepath.Join(dir, tagName), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666)
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	_, err = f.WriteString(tagText)
+	if err = errors.Join(err, f.Close()); err != nil {
+		os.Remove(f.Name())
+	}
+	return err
+}
+
+// ChunkSize returns the size of a decoded chunk in bytes.
+func ChunkSize(dir string) int64 { return chunkLayout.List(dir).Bytes }
+
+// ChunkFiles returns the files of a decoded chunk.
+func ChunkFiles(dir string) []string { return chunkLayout.List(dir).Files }
+
+// RemoveChunk removes a decoded chunk, so that it can be decoded again.
+func RemoveChunk(dir string) error {
+	if info, err := os.Lstat(filepath.Dir(dir)); err == nil && !info.IsDir() {
+		return fmt.Errorf("%s is a link or a file that shardfeed didn't make: move it out of the cache", filepath.Dir(dir))
+	}
+	return chunkLayout.Vacate(dir)
+}

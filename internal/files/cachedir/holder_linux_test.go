@@ -1,0 +1,120 @@
+package cachedir
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
+	"github.com/shardfeed/shardfeed/internal/waiting/stall"
+)
+
+// A waiter outwaits a running process. It names a stopped one in a warning, and then in its error.
+func TestStoppedHolder(t *testing.T) {
+	other := exec.Command("cat")
+	input, err := other.StdinPipe()
+	must(t, err, other.Start())
+	defer input.Close()
+	defer other.Wait()
+	defer other.Process.Kill()
+	pid := other.Process.Pid
+
+	// The lock is held through another open file, and has atomicdir's record with that process in it.
+	lock := testLock(t)
+	name := filepath.Join(lock.Dir, ".lock")
+	must(t, os.MkdirAll(lock.Dir, 0o777), atomicdir.TryLock(lock.Dir), atomicdir.Unlock(lock.Dir))
+	record := strings.Replace(string(readRegular(lock.Dir, ".lock")), fmt.Sprint(os.Getpid()), fmt.Sprint(pid), 1)
+	must(t, os.WriteFile(name, []byte(record), 0o666))
+	release, _ := tryFlock(name, false)
+	defer release()
+
+	var warnings []string
+	var why, stuck string
+	lock.Timeout = 3 * time.Second
+	lock.Warn = func(message string) { warnings = append(warnings, message) }
+	lock.Waiting = func(text string) { why = text }
+	acquire := func() (err error) {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), 2*lock.Timeout)
+			defer cancel()
+			ctx, stop := stall.Watch(ctx, time.Second, func(cause string) { stuck = cause })
+			defer stop()
+			_, err = lock.Acquire(ctx)
+		})
+		return err
+	}
+	if err := acquire(); err != context.DeadlineExceeded || len(warnings) > 0 || stuck != "" {
+		t.Errorf("while the process runs: %v; warnings: %q; stuck for %q", err, warnings, stuck)
+	}
+
+	must(t, other.Process.Signal(syscall.SIGSTOP), unix.Waitid(unix.P_PID, pid, new(unix.Siginfo), unix.WSTOPPED, nil))
+	named := fmt.Sprintf("process %d, which is stopped", pid)
+	if err := acquire(); err == nil || !strings.Contains(err.Error(), named) || !strings.Contains(stuck, named) {
+		t.Errorf("while it is stopped: %v; stuck for %q", err, stuck)
+	}
+	if len(warnings) != 1 || !strings.Contains(warnings[0], named) || !strings.Contains(why, named) {
+		t.Errorf("the warnings are %q, and the wait is %q", warnings, why)
+	}
+}
+
+func TestCacheOnMountedBucket(t *testing.T) {
+	lock := testLock(t)
+	chunk := filepath.Join(filepath.Dir(lock.Dir), "00000", "shards")
+	for cause, advised := range map[error]bool{
+		&os.LinkError{Op: "rename", New: chunk, Err: syscall.ENOSYS}:         true,
+		&os.PathError{Op: "truncate", Path: chunk, Err: syscall.EPERM}:       true,
+		&os.PathError{Op: "open", Path: chunk, Err: syscall.EMFILE}:          false,
+		&os.PathError{Op: "open", Path: "/data/a.csv", Err: syscall.ENOTSUP}: false,
+	} {
+		err := Ensure(t.Context(), lock, func() error { return os.ErrNotExist }, func(error) error { return cause })
+		if !errors.Is(err, cause) || strings.Contains(err.Error(), "set SHARDFEED_CACHE") != advised {
+			t.Errorf("%v gives: %v", cause, err)
+		}
+	}
+
+	var warning string
+	lock.Warn = func(message string) { warning = message }
+	defer func() { tryLock = atomicdir.TryLock }()
+	tryLock = func(string) error { return errors.ErrUnsupported }
+	unlock, err := lock.Acquire(t.Context())
+	must(t, err)
+	unlock()
+	if !strings.Contains(warning, "without locks") || !strings.Contains(warning, "set SHARDFEED_CACHE") {
+		t.Errorf("without locks, the warning is %q", warning)
+	}
+}
+
+// Callers that have waited for another process use its result, without taking the lock in turn.
+func TestWaitersSkipTheLock(t *testing.T) {
+	lock := testLock(t)
+	name := filepath.Join(lock.Dir, lockFile)
+	must(t, os.MkdirAll(lock.Dir, 0o777), os.WriteFile(name, nil, 0o666))
+	release, _ := tryFlock(name, false)
+	attempts, waits := 0, 0
+	useErr := os.ErrNotExist
+	lock.CreateParent = func() error {
+		attempts++
+		return nil
+	}
+	lock.Waiting = func(string) {
+		waits++
+		if waits == 3 {
+			useErr = nil
+			release()
+		}
+	}
+	err := Ensure(t.Context(), lock, func() error { return useErr }, func(err error) error { return err })
+	if err != nil || attempts != 1 {
+		t.Errorf("%d attempts to lock: %v", attempts, err)
+	}
+}

@@ -1,0 +1,125 @@
+package cachedir
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/shardfeed/shardfeed/internal/files/disk"
+)
+
+// Tests replace these.
+var (
+	DiskFree  = disk.Free
+	onNetwork = disk.Shared
+)
+
+// Root returns the directory of the cache. option is shards.Options.Cache.
+func Root(option string) (string, error) {
+	if dir := disk.WithHome(cmp.Or(option, os.Getenv("SHARDFEED_CACHE"))); dir != "" {
+		if err := disk.CheckOutput(dir); err != nil {
+			return "", fmt.Errorf("shards: the directory of the cache, as in SHARDFEED_CACHE: %w", err)
+		}
+		return dir, nil
+	}
+	user, err := disk.UserCacheDir()
+	if err != nil {
+		return "", fmt.Errorf("shards: no cache directory for decoded data: %w: set SHARDFEED_CACHE", err)
+	}
+	if !onNetwork(user) { // reading random rows over a network is slow
+		return filepath.Join(user, "shardfeed", "data"), nil
+	}
+	return fallback(), Create(fallback())
+}
+
+// fallback returns the cache of a user whose home is on a network file system.
+func fallback() string { return filepath.Join(os.TempDir(), fmt.Sprintf("shardfeed-%d", os.Getuid())) }
+
+// Create creates the directory of the cache, unless it exists. A new one is closed to other users,
+// since it gets the rows of private data. Another one keeps its mode, so a team can share it, and
+// what is in it follows the umask. Only a new directory gets a CACHEDIR.TAG: another one may have
+// files that need a backup.
+func Create(root string) error {
+	const mode = 0o700
+	root = filepath.Clean(root)
+	err := os.MkdirAll(filepath.Dir(root), 0o777)
+	if err == nil {
+		if err = os.Mkdir(root, mode); err == nil {
+			_ = writeTag(root) // the cache works without it
+		} else if errors.Is(err, fs.ErrExist) {
+			err = os.MkdirAll(root, mode) // fails if it is a file
+		}
+	}
+	if err == nil && root == fallback() {
+		err = makePrivate(root, os.Getuid())
+	}
+	if err != nil {
+		return unwritable(root, err)
+	}
+	return nil
+}
+
+// CheckWritable returns an error if this process can't add an entry to the cache. It doesn't create
+// the cache, whose owner and mode would then depend on who has checked it.
+func CheckWritable(root string) error {
+	for dir := root; ; dir = filepath.Dir(dir) {
+		trial, err := os.MkdirTemp(dir, ".shardfeed-trial-")
+		if err == nil {
+			return os.Remove(trial)
+		}
+		if _, missing := os.Lstat(dir); !errors.Is(missing, fs.ErrNotExist) || dir == filepath.Dir(dir) {
+			return unwritable(root, err)
+		}
+	}
+}
+
+func unwritable(root string, err error) error {
+	advice := "set SHARDFEED_CACHE to another directory"
+	if info, missing := os.Stat(root); missing == nil && errors.Is(err, fs.ErrPermission) && info.Mode().Perm() == 0o700 && root != fallback() {
+		advice += fmt.Sprintf(", or ask its owner, user %d, to share it with chmod", owner(info))
+	}
+	return fmt.Errorf("can't write the cache %s: %w: %s", root, err, advice)
+}
+
+// makePrivate checks that a directory belongs to the user, and closes it to others.
+// In the temp directory, anyone could have created it, and filled it with other rows.
+func makePrivate(dir string, uid int) error {
+	info, err := os.Lstat(dir)
+	if err != nil {
+		return err
+	}
+	if !info.IsDir() {
+		return errors.New("it is a symbolic link")
+	}
+	if owner(info) != uid {
+		return fmt.Errorf("it belongs to user %d", owner(info))
+	}
+	if info.Mode().Perm() != 0o700 {
+		if err := os.Chmod(dir, 0o700); err != nil {
+			return err
+		}
+	}
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil && owner(info) != uid {
+			return fmt.Errorf("%q in it belongs to user %d", e.Name(), owner(info))
+		}
+	}
+	return err
+}
+
+// Limit returns the limit of the cache in bytes, or 0. option is shards.Options.CacheSize.
+func Limit(option int64) (int64, error) {
+	text := os.Getenv("SHARDFEED_CACHE_SIZE")
+	if option != 0 || text == "" {
+		return option, nil
+	}
+	limit, err := disk.ParseSize(text)
+	if err != nil {
+		return 0, fmt.Errorf("shards: the size of the cache: %w", err)
+	}
+	return limit, nil
+}

@@ -1,0 +1,267 @@
+package cachedir
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/shardfeed/shardfeed/internal/waiting/clock"
+)
+
+// The files of the cache aren't synced, so a crash can leave them with holes. A directory of rows
+// therefore has a seal. Its first line has the CRC-32C of each file, as JSON. Each further line is a
+// stamp: a hash of the first line, the boot ID, and the sizes and modification times that the files
+// had when they were found whole. If the current stamp is there, nobody reads the files again.
+
+const (
+	sealName = ".seal"
+	// maxStamps is how many stamps a seal keeps. Machines that share a cache need one each.
+	maxStamps = 256
+)
+
+// ErrDamaged is the error for a file of the cache that differs from what was written.
+var ErrDamaged = errors.New("is damaged")
+
+// Tests replace these.
+var (
+	BootID      = clock.BootID
+	OpenToCheck = os.Open
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+func damaged(name string) error { return fmt.Errorf("%s %w", name, ErrDamaged) }
+
+// seal is the content of a seal, with the current state of its files.
+type seal struct {
+	dir   string
+	text  []byte
+	sums  map[string]string // by file name
+	bytes int64             // of the files
+	stamp []byte            // of the files as they are, with a newline before it
+}
+
+// Seal records the checksums of the files in dir, which the caller has just written. known has
+// those that the caller knows already, as 8 hexadecimal digits by file name.
+func Seal(dir string, known map[string]string) error {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	sums := map[string]string{}
+	for _, e := range entries {
+		if !e.Type().IsRegular() || strings.HasPrefix(e.Name(), ".") {
+			continue
+		}
+		name := filepath.Join(dir, e.Name())
+		sum, ok := known[e.Name()]
+		if !ok {
+			if sum, err = checksumOf(context.Background(), name); err != nil {
+				return err
+			}
+		}
+		sums[e.Name()] = sum
+		// Timestamps are coarse. With an earlier one, even a write at this moment changes the stamp.
+		_ = os.Chtimes(name, time.Time{}, time.Now().Add(-2*time.Second)) // not all file systems allow it
+	}
+	text, err := json.Marshal(sums)
+	if err != nil {
+		return err
+	}
+	s, err := parseSeal(dir, text)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(dir, sealName), append(text, s.stamp...), 0o666)
+}
+
+// readSeal reads the seal of dir. The error wraps fs.ErrNotExist if the seal or one of its files is missing.
+func readSeal(dir string) (*seal, error) {
+	text, err := readFile(filepath.Join(dir, sealName))
+	if err != nil {
+		return nil, err
+	}
+	return parseSeal(dir, text)
+}
+
+func parseSeal(dir string, text []byte) (*seal, error) {
+	s := &seal{dir: dir, text: text}
+	if json.Unmarshal(s.firstLine(), &s.sums) != nil || len(s.sums) == 0 {
+		return nil, damaged(filepath.Join(dir, sealName))
+	}
+	hash := sha256.New()
+	fmt.Fprintf(hash, "%s\n%s\n", s.firstLine(), BootID())
+	for _, name := range s.names() {
+		info, err := os.Stat(filepath.Join(dir, name))
+		if err != nil {
+			return nil, err
+		}
+		if !info.Mode().IsRegular() { // opening a pipe could block forever
+			return nil, damaged(filepath.Join(dir, name))
+		}
+		fmt.Fprintln(hash, info.Size(), info.ModTime().UnixNano())
+		s.bytes += info.Size()
+	}
+	s.stamp = fmt.Appendf(nil, "\n%.8x", hash.Sum(nil))
+	return s, nil
+}
+
+func (s *seal) names() []string { return slices.Sorted(maps.Keys(s.sums)) }
+
+func (s *seal) firstLine() []byte {
+	line, _, _ := bytes.Cut(s.text, []byte("\n"))
+	return line
+}
+
+// stamped reports whether the files were found whole as they are now.
+func (s *seal) stamped() bool {
+	if bytes.Contains(s.text, s.stamp) {
+		return true
+	}
+	spare, _ := readFile(spareStamps(s.dir)) // only a read-only cache has one
+	return bytes.Contains(spare, s.stamp)
+}
+
+// spareStamps returns the file that takes the stamps of dir if its seal can't be written.
+func spareStamps(dir string) string {
+	return filepath.Join(fallback(), "stamps", fmt.Sprintf("%.8x", sha256.Sum256([]byte(Absolute(dir)))))
+}
+
+// Exists reports whether dir has a seal and all its files. They may be damaged.
+func Exists(dir string) bool {
+	_, err := readSeal(dir)
+	return err == nil || errors.Is(err, ErrDamaged)
+}
+
+// Checked reports whether Check would succeed without reading the files of dir.
+func Checked(dir string) bool {
+	s, err := readSeal(dir)
+	return err == nil && s.stamped()
+}
+
+// Check compares the files of dir with its seal, unless that was done since they were last modified
+// and since the machine was started. One process reads them, and the others wait for it. The error
+// wraps ErrDamaged if a file differs, and fs.ErrNotExist if one is missing.
+func Check(ctx context.Context, dir string) error {
+	s, err := readSeal(dir)
+	if err != nil || s.stamped() {
+		return err
+	}
+	stamps := openStamps(dir)
+	if stamps == nil {
+		return s.compare(ctx)
+	}
+	defer stamps.Close()
+	const slowDisk = 20 << 20 // bytes a second
+	release, err := flockWithin(ctx, stamps.Name(), time.Duration(10+s.bytes/slowDisk)*time.Second)
+	if err != nil {
+		return err
+	}
+	defer release()
+	s, err = readSeal(dir)
+	if err != nil || s.stamped() {
+		return err
+	}
+	if err := s.compare(ctx); err != nil {
+		return err
+	}
+	s.addStamp(stamps)
+	return nil
+}
+
+// openStamps opens the file that takes the stamps of dir. It returns nil if none can be written.
+func openStamps(dir string) *os.File {
+	f, err := os.OpenFile(filepath.Join(dir, sealName), os.O_RDWR, 0)
+	if err == nil {
+		return f
+	}
+	spare := spareStamps(dir)
+	if errors.Is(err, fs.ErrNotExist) || Create(fallback()) != nil || os.MkdirAll(filepath.Dir(spare), 0o777) != nil {
+		return nil
+	}
+	f, _ = os.OpenFile(spare, os.O_RDWR|os.O_CREATE, 0o666) // nil if it fails
+	return f
+}
+
+// addStamp appends the current stamp to a file. That only saves time, so it ignores errors.
+func (s *seal) addStamp(f *os.File) {
+	text, err := io.ReadAll(f)
+	if err != nil {
+		return
+	}
+	end := len(text)
+	if bytes.Count(text, []byte("\n")) >= maxStamps {
+		end = bytes.IndexByte(text, '\n')
+		_ = f.Truncate(int64(end))
+	}
+	_, _ = f.WriteAt(s.stamp, int64(end))
+}
+
+// flockWithin locks a file until release is called. After some patience it goes on without the lock,
+// since the process that has it may be stopped.
+func flockWithin(ctx context.Context, name string, patience time.Duration) (release func(), err error) {
+	began := time.Now()
+	for {
+		release, busy := tryFlock(name, false)
+		if !busy || time.Since(began) > patience {
+			return release, nil
+		}
+		release()
+		select {
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		case <-time.After(time.Millisecond + time.Since(began)/16):
+		}
+	}
+}
+
+// compare reads all files, and compares their checksums.
+func (s *seal) compare(ctx context.Context) error {
+	for _, name := range s.names() {
+		sum, err := checksumOf(ctx, filepath.Join(s.dir, name))
+		if err != nil {
+			return err
+		}
+		if sum != s.sums[name] {
+			return damaged(filepath.Join(s.dir, name))
+		}
+	}
+	return nil
+}
+
+// checksumOf returns the CRC-32C of a file, as 8 hexadecimal digits.
+func checksumOf(ctx context.Context, name string) (string, error) {
+	f, err := OpenToCheck(name)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return "", err
+	}
+	var sum uint32
+	buffer := make([]byte, min(info.Size()+1, 256<<10))
+	for ctx.Err() == nil {
+		n, err := f.Read(buffer)
+		sum = crc32.Update(sum, castagnoli, buffer[:n])
+		if err == io.EOF {
+			return fmt.Sprintf("%08x", sum), nil
+		} else if err != nil {
+			return "", fmt.Errorf("%w: %w", damaged(name), err)
+		}
+	}
+	return "", context.Cause(ctx)
+}

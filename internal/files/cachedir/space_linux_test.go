@@ -1,0 +1,55 @@
+package cachedir
+
+import (
+	"math"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/files/disk"
+)
+
+// The cache leaves a tenth of the disk free, or half of what other programs leave. Its own chunks
+// don't change its budget, so it never creeps up to fill the disk.
+func TestDefaultBudget(t *testing.T) {
+	defer func() { DiskFree = disk.Free }()
+	const size = 100 * partBytes
+	for free, want := range map[int]int{30: 20, 20: 10, 9: 4, 3: 1} {
+		root := t.TempDir()
+		entry, parts := filepath.Join(root, "csv-0000000000000000"), 0
+		DiskFree = func(string) (int64, int64) { return int64((free - parts) * partBytes), size }
+		for ; parts < free; parts++ {
+			a := openAccount(t, root, 0, 0)
+			budget := a.Budget(size)
+			if budget.Bytes/partBytes != int64(want) || !strings.Contains(budget.String(), "a reserve of "+disk.FormatSize(budget.Reserve)) {
+				t.Fatalf("with %d %% free and %d parts, the budget is %v", free, parts, budget)
+			}
+			a.Recount()
+			if a.Reserve([]Claim{{filepath.Join(entry, "new"), partBytes}}, Idle) > 0 {
+				break
+			}
+			addPart(t, entry, parts, 0)
+			a.Close()
+		}
+		if parts != want {
+			t.Errorf("with %d %% free, the cache takes %d %%, want %d", free, parts, want)
+		}
+	}
+
+	DiskFree = func(string) (int64, int64) { return math.MaxInt64, 0 }
+	root := t.TempDir()
+	if a := openAccount(t, root, 0, 0); a.Budget(1e15).Bytes < 1e15 || a.Reserve([]Claim{{filepath.Join(root, "new"), 1e15}}, Idle) > 0 {
+		t.Error("a disk of unknown size has no room")
+	}
+}
+
+// Counting walks the whole cache, so each source of a mixture must not do it.
+func TestNoCountWhileTheDiskHasRoom(t *testing.T) {
+	defer func() { DiskFree = disk.Free }()
+	DiskFree = func(string) (int64, int64) { return 13 * partBytes, 100 * partBytes }
+	root := t.TempDir()
+	a := openAccount(t, root, 0, 0)
+	if a.Reserve([]Claim{{filepath.Join(root, "new"), partBytes}}, Idle) > 0 || a.ledger.Counted {
+		t.Error("a small claim is refused, or counts the cache")
+	}
+}

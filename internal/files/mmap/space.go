@@ -1,0 +1,155 @@
+package mmap
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/internal/files/disk"
+)
+
+// Space holds more files than a process can map at once. Each file keeps its
+// address. Load maps it there when it is needed, and Clear unmaps all files.
+type Space struct {
+	// ReadAhead says whether files that Load maps use read-ahead: see the
+	// function ReadAhead.
+	ReadAhead bool
+
+	limit func() int // of files mapped at once
+	all   []byte     // the reserved addresses
+	used  int        // how many of them are assigned to files
+
+	mu     sync.Mutex
+	loaded []*File
+}
+
+var (
+	// ErrFull is the error of Load if too many files are mapped.
+	ErrFull = errors.New("too many files are in use at once: take fewer rows at once, or raise vm.max_map_count")
+	// ErrChanged is the error of Load if the file was changed.
+	ErrChanged = errors.New("the file was cut short or replaced after it was opened")
+)
+
+// NewSpace reserves addresses for the files. It maps at most limit() of them at
+// once. The caller closes the Space.
+func NewSpace(files []string, limit func() int) (*Space, error) {
+	size := 0
+	for _, name := range files {
+		info, err := os.Stat(name)
+		if err != nil {
+			return nil, fmt.Errorf("mmap: %w", err)
+		}
+		size += pages(int(info.Size()))
+	}
+	all, err := reserve(max(size, 1))
+	if err != nil {
+		return nil, fmt.Errorf("mmap: %d bytes of addresses for %d files: %w", size, len(files), err)
+	}
+	return &Space{limit: limit, all: all}, nil
+}
+
+// Map maps f, as the function Map does, and gives it an address in the Space. It
+// may unmap the other files: nobody may read them during the call.
+func (s *Space) Map(f *os.File) (*File, error) {
+	info, err := f.Stat()
+	if err != nil {
+		return nil, fmt.Errorf("mmap: %w", err)
+	}
+	name, err := filepath.Abs(f.Name()) // the process may change its directory
+	if err != nil {
+		return nil, fmt.Errorf("mmap: %w", err)
+	}
+	n := int(info.Size())
+	if n > len(s.all)-s.used {
+		return nil, fmt.Errorf("mmap: %s: %w", name, ErrChanged)
+	}
+	m := &File{bytes: s.all[s.used : s.used+n : s.used+n], space: s, name: name, info: info, version: disk.VersionOf(info)}
+	s.used += pages(n)
+	err = m.Load()
+	if err == ErrFull {
+		if err = s.Clear(); err == nil {
+			err = m.Load()
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("mmap: %s: %w", name, err)
+	}
+	return m, nil
+}
+
+// Load maps a file of a Space again, if it isn't mapped. If the error is ErrFull,
+// call Clear first.
+func (m *File) Load() error {
+	if m.space == nil || m.loaded.Load() {
+		return nil
+	}
+	s := m.space
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if m.loaded.Load() {
+		return nil
+	}
+	if len(s.loaded) >= s.limit() {
+		return ErrFull
+	}
+	f, err := os.Open(m.name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return ErrChanged
+	} else if err != nil {
+		return err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	if !os.SameFile(info, m.info) || info.Size() != m.info.Size() {
+		return ErrChanged
+	}
+	if len(m.bytes) > 0 {
+		if err := mapAt(m.bytes, f); err != nil {
+			return explain(err)
+		}
+		ReadAhead(m.bytes, s.ReadAhead)
+	}
+	s.loaded = append(s.loaded, m)
+	m.loaded.Store(true)
+	return nil
+}
+
+// Loaded returns how many files are mapped.
+func (s *Space) Loaded() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.loaded)
+}
+
+// Clear unmaps all files. Nobody may read them during the call.
+func (s *Space) Clear() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := vacate(s.all); err != nil {
+		return fmt.Errorf("mmap: %w", err)
+	}
+	for _, m := range s.loaded {
+		m.loaded.Store(false)
+	}
+	s.loaded = s.loaded[:0]
+	return nil
+}
+
+// Close unmaps all files and frees the addresses. It may be called twice, and on
+// a nil Space.
+func (s *Space) Close() error {
+	if s == nil || s.all == nil {
+		return nil
+	}
+	if err := unmapFile(s.all); err != nil {
+		return fmt.Errorf("mmap: %w", err)
+	}
+	s.all = nil
+	return nil
+}

@@ -1,0 +1,96 @@
+// Package owned removes the files that shardfeed wrote to a directory, and keeps
+// the files that others put there. It never follows or removes a symbolic link.
+// The caller must first make sure that shardfeed created the directory.
+package owned
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
+)
+
+// Table matches the files of a shards.Writer.
+const Table = `part-\d{5,}\.arrow|index\.json|\.lengths`
+
+// Layout describes the files that shardfeed writes to a directory.
+type Layout struct{ paths func() *regexp.Regexp }
+
+// Match returns the layout whose relative paths match a regular expression. The
+// paths of subdirectories end in a slash, and must match, too.
+func Match(expr string) Layout {
+	return Layout{lazy.Regexp(`^(?:` + expr + `)$`)}
+}
+
+// Contents lists the part of a directory that belongs to a Layout.
+type Contents struct {
+	Files   []string
+	Bytes   int64 // of Files
+	Foreign bool  // whether the directory has anything else, or can't be read
+
+	dirs []string // parents first
+}
+
+// List returns the contents of dir, which need not exist.
+func (l Layout) List(dir string) (c Contents) {
+	_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+		if err != nil {
+			c.Foreign = c.Foreign || !errors.Is(err, fs.ErrNotExist)
+			return nil
+		}
+		rel, _ := filepath.Rel(dir, path) // path is below dir
+		switch rel = filepath.ToSlash(rel); {
+		case e.IsDir() && (rel == "." || l.paths().MatchString(rel+"/")):
+			c.dirs = append(c.dirs, path)
+		case e.Type().IsRegular() && l.paths().MatchString(rel):
+			if info, err := e.Info(); err == nil {
+				c.Files, c.Bytes = append(c.Files, path), c.Bytes+info.Size()
+			}
+		default:
+			if c.Foreign = true; e.IsDir() {
+				return fs.SkipDir
+			}
+		}
+		return nil
+	})
+	return c
+}
+
+// Remove removes the files in order, and then the directories that are empty.
+func (c Contents) Remove() error {
+	for _, path := range c.Files {
+		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	for _, dir := range slices.Backward(c.dirs) {
+		if err := os.Remove(dir); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrExist) { // not empty
+			return err
+		}
+	}
+	return nil
+}
+
+// Vacate removes dir, so that it can be written again. If it has foreign files, they
+// stay beside it, in NAME.kept-NUMBER.
+func (l Layout) Vacate(dir string) error {
+	c := l.List(dir)
+	if err := c.Remove(); err != nil || !c.Foreign {
+		return err
+	}
+	return MoveAside(dir)
+}
+
+// MoveAside renames dir to NAME.kept-NUMBER, if it exists.
+func MoveAside(dir string) error {
+	if err := os.Rename(dir, fmt.Sprintf("%s.kept-%08x", dir, rand.Uint32())); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,280 @@
+// Package hubtest is a stand-in for the Hugging Face Hub, with the private data set user/set.
+//
+// It has commits, listings in pages, a rate limit, and a CDN with signed URLs.
+// python/tests/test_hub.py shows that the Hub's own client understands it.
+package hubtest
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha1"
+	"crypto/sha256"
+	"encoding/json"
+	"encoding/pem"
+	"fmt"
+	"maps"
+	"math"
+	"net/http"
+	"net/url"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
+)
+
+const (
+	// Token begins every valid token. Its rest tells clients apart.
+	Token = "hf_secret"
+	// Signature is a part of every signed URL.
+	Signature = "secret-signature"
+
+	small = 50 // the size of the largest files that don't come from the CDN
+)
+
+// Hub serves the Hub and its CDN. Set its fields before the first request.
+type Hub struct {
+	CDN string // the URL of another host with this handler
+	// Limit is how long a client gets 429 after its first API call, and after its first resolve.
+	Limit time.Duration
+
+	mu       sync.Mutex
+	commits  []commit // the hash of a commit is its index
+	signings int      // URLs that were signed before the last call of Expire are invalid
+	first    map[string]time.Time
+	log      []Request
+}
+
+// Request is a request that the Hub has received.
+type Request struct {
+	Kind    string // api or resolve
+	Client  string // the rest of the token
+	File    string
+	Limited bool // whether the answer was 429
+}
+
+type commit map[string]file
+
+type file struct {
+	content []byte
+	git     string
+	lfs     string // "" for a small file
+}
+
+// Put commits a file to all branches.
+func (h *Hub) Put(name string, content []byte) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	c := commit{}
+	if len(h.commits) > 0 {
+		c = maps.Clone(h.commits[len(h.commits)-1])
+	}
+	f := file{content: bytes.Clone(content), git: blob(content)}
+	if len(content) > small {
+		f.lfs = fmt.Sprintf("%x", sha256.Sum256(content))
+	}
+	c[name] = f
+	h.commits = append(h.commits, c)
+}
+
+// Expire ends the validity of all signed URLs.
+func (h *Hub) Expire() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.signings++
+}
+
+// Requests returns the requests so far, without those to the CDN.
+func (h *Hub) Requests() []Request {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Clone(h.log)
+}
+
+// Start starts an empty Hub and its CDN, and sets the environment to use them until the test ends.
+func Start(t testing.TB) *Hub {
+	h := new(Hub)
+	url := testserver.Start(t, h).URL
+	h.CDN = strings.Replace(url, "127.0.0.1", "localhost", 1)
+	Use(t, url)
+	return h
+}
+
+// Use sets the environment to use the Hub at endpoint until the test ends. It hides the user's token.
+func Use(t testing.TB, endpoint string) {
+	for name, value := range map[string]string{
+		"HF_ENDPOINT": endpoint, "HF_TOKEN": Token, "HF_HOME": t.TempDir(),
+		"HF_TOKEN_PATH": "", "HUGGING_FACE_HUB_TOKEN": "", "HF_HUB_OFFLINE": "", "HF_DATASETS_OFFLINE": "",
+	} {
+		t.Setenv(name, value)
+	}
+}
+
+// Certificate returns the certificate of a server, for a file that SSL_CERT_FILE names.
+func Certificate(s *testserver.Server) []byte {
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw})
+}
+
+// ServeHTTP answers a request to the Hub or the CDN.
+func (h *Hub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	h.mu.Lock()
+	commits, signature := h.commits, fmt.Sprint(Signature, h.signings)
+	h.mu.Unlock()
+	if strings.HasSuffix(h.CDN, "//"+r.Host) {
+		serveCDN(w, r, commits, signature)
+		return
+	}
+	if r.URL.Path == "/oauth/token" && r.FormValue("grant_type") == "refresh_token" {
+		json.NewEncoder(w).Encode(map[string]any{"access_token": Token, "expires_in": 30 * 24 * 3600})
+		return
+	}
+	client, known := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer "+Token)
+	_, rest, found := strings.Cut(r.URL.EscapedPath(), "/user/set")
+	if !known {
+		refuse(w, http.StatusUnauthorized, "RepoNotFound", "Repository not found")
+		return
+	}
+	if !found {
+		refuse(w, http.StatusNotFound, "RepoNotFound", "Repository not found")
+		return
+	}
+	parts := append(strings.SplitN(cmp.Or(rest, "/revision/main"), "/", 4), "", "", "")
+	action, revision := parts[1], parts[2]
+	name, _ := url.PathUnescape(parts[3])
+	if h.limited(w, action, client, name) {
+		return
+	}
+	at, err := strconv.Atoi(revision)
+	if slices.Contains([]string{"main", "refs%2Fconvert%2Fparquet", "refs%2Fpr%2F1"}, revision) {
+		at, err = len(commits)-1, nil
+	}
+	if err != nil || at < 0 || at >= len(commits) {
+		refuse(w, http.StatusNotFound, "RevisionNotFound", "Invalid rev id: "+revision)
+		return
+	}
+	hash := fmt.Sprintf("%040d", at)
+	w.Header().Set("X-Repo-Commit", hash)
+	switch f, ok := commits[at][name]; {
+	case action == "revision":
+		json.NewEncoder(w).Encode(map[string]any{"id": "user/set", "sha": hash, "siblings": commits[at].siblings()})
+	case action == "tree":
+		servePage(w, r, commits[at].entries(name, strings.EqualFold(r.FormValue("recursive"), "true")))
+	case action != "resolve" || !ok:
+		refuse(w, http.StatusNotFound, "EntryNotFound", "Entry not found")
+	case f.lfs == "":
+		w.Header().Set("ETag", `"`+f.git+`"`)
+		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(f.content))
+	default:
+		w.Header().Set("X-Linked-Size", strconv.Itoa(len(f.content)))
+		w.Header().Set("X-Linked-Etag", `"`+f.lfs+`"`)
+		query := url.Values{"Signature": {signature}, "commit": {hash}, "file": {name}, "range": {r.Header.Get("Range")}}
+		w.Header().Set("Location", h.CDN+"/"+f.lfs+"?"+query.Encode())
+		w.WriteHeader(http.StatusFound)
+	}
+}
+
+// limited logs a request, and refuses it if the client has to wait.
+func (h *Hub) limited(w http.ResponseWriter, action, client, name string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	kind, quota := "api", "api"
+	if action == "resolve" {
+		kind, quota = action, "resolvers"
+	}
+	if h.first == nil {
+		h.first = map[string]time.Time{}
+	}
+	if h.first[kind+client].IsZero() {
+		h.first[kind+client] = time.Now()
+	}
+	wait := h.Limit - time.Since(h.first[kind+client])
+	h.log = append(h.log, Request{kind, client, name, wait > 0})
+	w.Header().Set("RateLimit", fmt.Sprintf("%q;r=100;t=300", quota))
+	if wait > 0 {
+		w.Header().Set("RateLimit", fmt.Sprintf("%q;r=0;t=%.0f", quota, math.Ceil(wait.Seconds())))
+		w.WriteHeader(http.StatusTooManyRequests)
+	}
+	return wait > 0
+}
+
+// serveCDN refuses tokens, and other ranges than the one that a URL was signed for.
+func serveCDN(w http.ResponseWriter, r *http.Request, commits []commit, signature string) {
+	only := r.FormValue("range")
+	if r.Header.Get("Authorization") != "" || r.FormValue("Signature") != signature || only != "" && only != r.Header.Get("Range") {
+		w.WriteHeader(http.StatusForbidden)
+		return
+	}
+	at, _ := strconv.Atoi(r.FormValue("commit"))
+	w.Header().Set("ETag", `"`+strings.Repeat("e", 64)+`"`) // not the file's SHA-256
+	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(commits[at][r.FormValue("file")].content))
+}
+
+// servePage sends three entries of a listing.
+func servePage(w http.ResponseWriter, r *http.Request, all []map[string]any) {
+	if len(all) == 0 {
+		refuse(w, http.StatusNotFound, "EntryNotFound", "Entry not found")
+		return
+	}
+	begin, _ := strconv.Atoi(r.FormValue("cursor"))
+	end := min(begin+3, len(all))
+	if end < len(all) {
+		q, scheme := r.URL.Query(), "http"
+		if r.TLS != nil {
+			scheme = "https"
+		}
+		q.Set("cursor", strconv.Itoa(end))
+		w.Header().Set("Link", fmt.Sprintf(`<%s://%s%s?%s>; rel="next"`, scheme, r.Host, r.URL.EscapedPath(), q.Encode()))
+	}
+	json.NewEncoder(w).Encode(all[begin:end])
+}
+
+func refuse(w http.ResponseWriter, status int, code, message string) {
+	w.Header().Set("X-Error-Code", code)
+	w.Header().Set("X-Error-Message", message)
+	w.WriteHeader(status)
+}
+
+// entries describes what a directory contains.
+func (c commit) entries(dir string, recursive bool) (all []map[string]any) {
+	seen := map[string]bool{}
+	for name, f := range c {
+		for at := name; at != "."; at = path.Dir(at) {
+			if parent := path.Dir(at); dir != "" && !strings.HasPrefix(at, dir+"/") || !recursive && parent != path.Clean(dir) || seen[at] {
+				continue
+			}
+			seen[at] = true
+			e := map[string]any{"type": "directory", "path": at, "size": 0, "oid": blob([]byte(at))}
+			if at == name {
+				e["type"] = "file"
+				e["size"], e["oid"] = len(f.content), f.git
+				if f.lfs != "" {
+					e["lfs"] = map[string]any{"oid": f.lfs, "size": len(f.content), "pointerSize": 130}
+				}
+			}
+			all = append(all, e)
+		}
+	}
+	slices.SortFunc(all, func(a, b map[string]any) int { return strings.Compare(a["path"].(string), b["path"].(string)) })
+	return all
+}
+
+// siblings describes all files, for the description of the data set.
+func (c commit) siblings() (all []map[string]any) {
+	for name, f := range c {
+		e := map[string]any{"rfilename": name, "size": len(f.content), "blobId": f.git}
+		if f.lfs != "" {
+			e["lfs"] = map[string]any{"sha256": f.lfs, "size": len(f.content), "pointerSize": 130}
+		}
+		all = append(all, e)
+	}
+	return all
+}
+
+// blob returns the name that git gives to a content.
+func blob(content []byte) string {
+	return fmt.Sprintf("%x", sha1.Sum(fmt.Appendf(nil, "blob %d\x00%s", len(content), content)))
+}
