@@ -27,6 +27,7 @@ import numpy as np
 import pytest
 
 import shardfeed
+from test_doc_outputs import is_shown
 
 ROOT = Path(__file__).parents[2]
 sys.path.append(str(ROOT / "bench"))
@@ -44,6 +45,11 @@ class Guide:
 
     def blocks(self, language):
         return re.findall(f"```{language}\n(.*?)```", self.text, re.S)
+
+    def check_output(self, printed, numbers_vary=False):
+        """Compare the text block that is marked as compared by this file."""
+        (shown,) = re.findall(r"test_guides\.py -->\n```text\n(.*?)```", self.text, re.S)
+        assert is_shown(printed, shown, numbers_vary), printed
 
     def shell(self, line):
         """Run a line that starts the command, and return what it prints."""
@@ -171,7 +177,8 @@ def test_object_storage(guide, torch, tmp_path):
             (pytest.fail if os.environ.get("CI") else pytest.skip)(str(error))
         page.shell(index)
         before = s3.sent.value
-        _, whole = page.python(train)
+        printed, whole = page.python(train)
+        page.check_output(printed, numbers_vary=True)
         assert s3.sent.value - before < 1.2 * size_of("s3/photos")  # both machines, in both epochs
         assert samples_of(whole, epoch=0) == samples_of(whole, epoch=1) == list(range(528))
         expected = torch.load("checkpoint.pt")["model"]
@@ -193,6 +200,18 @@ def test_from_pytorch(guide, torch):
     assert resumed == "resuming after step 280\n" + whole
 
 
+def test_containers(guide, torch):
+    page = guide("containers.md")
+    page.check_output("".join(page.python(line)[0] for line in page.lines))
+
+
+def test_frameworks(guide, torch):
+    pytest.importorskip("accelerate")
+    page = guide("frameworks.md")
+    printed, _ = page.python("python resume.py")
+    page.check_output(printed)
+
+
 def test_streams(guide, torch):
     page = guide("streams.md")
     corpus, train, train_on_three = page.lines
@@ -201,6 +220,7 @@ def test_streams(guide, torch):
     assert [line.split()[0] for line in whole.splitlines()] == [str(step) for step in range(25)]
 
     resumed, resumed_steps = page.python(train_on_three)
+    page.check_output(resumed)
     assert resumed.splitlines() == whole.splitlines()[20:]
     for step in range(20, 25):
         assert len(resumed_steps[0, 0, step]) == 12
@@ -226,7 +246,8 @@ def test_pretraining(guide, torch):
         stored = [[words[token] for token in ids] for ids in shardfeed.Dataset(f"tokens/{name}").column("input_ids")]
         assert stored == [[*text.split(), "<|endoftext|>"] for text in texts[name] if len(text) >= 20]
 
-    _, whole = page.python("torchrun train.py")
+    printed, whole = page.python("torchrun train.py")
+    page.check_output(printed, numbers_vary=True)
     rows = samples_of(whole)
     assert len(set(rows)) == len(rows) == 20 * 12
     web_rows = len(shardfeed.Dataset("tokens/web").pack(128))
@@ -245,7 +266,7 @@ def test_tables(guide, torch):
     page = guide("tables.md")
     inspect, train = page.lines
     random = np.random.default_rng(0)
-    lines = re.findall(r"^    (\S+,\S+)$", page.text, re.M)[:1]
+    lines = ["price,rooms,area,age,city"]
     for i in range(5000):
         rooms, area, age = random.integers(1, 5), random.random(), random.random() * (i % 7 > 0)
         lines.append(f"{rooms + area - age + i % 3},{rooms},{area},{age or ''},{['Bern', 'Oslo', 'Rome'][i % 3]}")
