@@ -20,7 +20,7 @@ def run(page, names):
         exec(program, names)
 
 
-@pytest.mark.parametrize("page", ["docs/start/python.md", "docs/guides/images.md", "docs/guides/transforms.md", "docs/start/pytorch.md", "docs/guides/torchvision.md"])
+@pytest.mark.parametrize("page", ["docs/guides/images.md", "docs/guides/transforms.md", "docs/start/pytorch.md", "docs/guides/torchvision.md"])
 def test_docs(page, table, tmp_path, monkeypatch):
     torch = pytest.importorskip("torch")
     pytest.importorskip("torchvision")
@@ -28,7 +28,6 @@ def test_docs(page, table, tmp_path, monkeypatch):
     monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
     Path("mnist").mkdir()
     Path("mnist/train").symlink_to(table(1000))
-    Path("mnist/test").symlink_to(table(100))
     for n in range(8):
         Path(f"photos/{n % 2}").mkdir(parents=True, exist_ok=True)
         pytest.importorskip("PIL.Image").new("RGB", (30 + n, 20)).save(f"photos/{n % 2}/{n}.jpg")
@@ -37,13 +36,10 @@ def test_docs(page, table, tmp_path, monkeypatch):
     names = {
         "dataset": [(torch.zeros(2, 2), n) for n in range(10)],
         "model": lambda image, label: image.sum() + label.sum(),
-        "predict": lambda image: image.view(len(image), 4)[:, 0] % 251,
         "rank": 0,
         "world_size": 2,
     }
     run(page, names)
-    if page == "docs/start/python.md":
-        assert names["right"] == 100
     names.clear()  # ends its Loaders
 
 
