@@ -6,8 +6,8 @@ import (
 	"math"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
-	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/tally"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -112,7 +112,7 @@ func consumedStreams(c sampler.Cursor) ([]Consumption, error) {
 	for id, source := range run.Sources {
 		all[id].Name = source.Name
 		if source.Lanes > 0 {
-			summary := stream.Summarize(marks.Of(id), source.AllLanes(), passed[id])
+			summary := bookmark.Summarize(marks.Of(id), source.AllLanes(), passed[id])
 			all[id].Passes, all[id].LeftOut, all[id].TooLong = summary.Passes, summary.LeftOut, summary.TooLong
 			all[id].Changed = slices.Contains(marks.Changed, id)
 		} else if rows := source.Rows(); rows > 0 && all[id].Rows != unknown {

@@ -8,8 +8,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/rows/accumulation"
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
-	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/tally"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -253,7 +253,7 @@ func (r resumer) resumeStreams(c sampler.Cursor) (*plan, sampler.Cursor, error) 
 		// All ranks must decide alike, so single bookmarks count only if they all have the same.
 		hasAllRanks := len(counts) > 0 && counts.Conflict() == nil && counts.MissingRanks() == nil
 		isOld := !marks.AreRecent() && (c.Epoch > 0 || c.Step > 0)
-		if isOld || hasAllRanks && !stream.HasRecords(marks.Of(id), slices.Max(saved.Sources[id].AllLanes())) {
+		if isOld || hasAllRanks && !bookmark.HasRecords(marks.Of(id), slices.Max(saved.Sources[id].AllLanes())) {
 			return "save a position once each lane has given a row with this release, and resume from that with Config.AllowChanges"
 		}
 		if !r.cfg.AllowChanges {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -77,8 +78,8 @@ func (s Streaming) check() error {
 	switch {
 	case s.Length < 0 || s.Length >= sampler.LaneRows:
 		return fault.Optionf("pipeline: Streaming.Length is %d: use 1 to %d, or leave it out for an endless stream", s.Length, sampler.LaneRows-1)
-	case s.Lanes < 0 || s.Lanes > stream.MaxLanes:
-		return fault.Optionf("pipeline: Streaming.Lanes is %d: use 1 to %d, or leave it out", s.Lanes, stream.MaxLanes)
+	case s.Lanes < 0 || s.Lanes > bookmark.MaxLanes:
+		return fault.Optionf("pipeline: Streaming.Lanes is %d: use 1 to %d, or leave it out", s.Lanes, bookmark.MaxLanes)
 	case s.Window < 0:
 		return fault.Optionf("pipeline: Streaming.Window is %d: use 1 or more rows, or leave it out", s.Window)
 	}

@@ -6,6 +6,7 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
 	"github.com/shardfeed/shardfeed/pipeline/internal/tally"
@@ -20,7 +21,7 @@ type streamPlan struct {
 	// loaded has the bookmarks of the cursor from which the run has resumed. Later cursors pass on
 	// those of streams that were removed from the mixture, in case they are added again.
 	loaded streamstate.Bookmarks
-	starts map[int]stream.Start // by source ID; nil unless the run has resumed
+	starts map[int]bookmark.Start // by source ID; nil unless the run has resumed
 }
 
 // streams yields each stream of the run, with its component.
@@ -45,7 +46,7 @@ func (s *streamPlan) weights() (sum int) {
 // slack returns how many rows of a lane may lie between the slowest and the fastest of its slots.
 // That is the present distance, which changes of the global batch may have increased, plus four
 // rows for each slot.
-func (s *streamPlan) slack(id int, start stream.Start) int {
+func (s *streamPlan) slack(id int, start bookmark.Start) int {
 	apart := 0
 	for lane, passed := range start.Passed {
 		apart = max(apart, start.Reached[lane]-passed)
@@ -79,7 +80,7 @@ func (s *streamPlan) bookmarks(epoch, step int, begun bool, other int) string {
 		hasBegun := slices.Max(taken[id]) > 0 || slices.ContainsFunc(ahead[id], func(rows []int) bool { return len(rows) > 0 })
 		first, end := s.rank.LanesOf(id)
 		for lane := first; lane < end; lane++ {
-			at := stream.Progress{Passed: passed[id][lane], Taken: taken[id][lane], Ahead: ahead[id][lane]}
+			at := bookmark.Progress{Passed: passed[id][lane], Taken: taken[id][lane], Ahead: ahead[id][lane]}
 			for _, forms := range source.Bookmarks(lane, at, hasBegun) {
 				choices = append(choices, streamstate.Choice{ID: id, Forms: forms})
 			}
@@ -90,7 +91,7 @@ func (s *streamPlan) bookmarks(epoch, step int, begun bool, other int) string {
 			continue
 		}
 		first, end := s.rank.LanesOf(mark.ID)
-		if first <= mark.Lane() && mark.Lane() < end || mark.Deal() < len(s.Sources[mark.ID].EarlierLanes) {
+		if first <= mark.Lane && mark.Lane < end || mark.Deal < len(s.Sources[mark.ID].EarlierLanes) {
 			words.Marks = append(words.Marks, mark)
 		}
 	}
@@ -98,15 +99,15 @@ func (s *streamPlan) bookmarks(epoch, step int, begun bool, other int) string {
 	return words.String()
 }
 
-// load makes a stream.Start for each stream from the bookmarks and counts of a cursor. at is the
+// load makes a bookmark.Start for each stream from the bookmarks and counts of a cursor. at is the
 // step at which the run goes on. Without Config.AllowChanges, load fails if a changed stream lacks bookmarks.
 func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.RunCounts, at sampler.Cursor, cfg Config) error {
 	s.loaded = words
-	s.starts = map[int]stream.Start{}
+	s.starts = map[int]bookmark.Start{}
 	passed := s.rank.Passed(at.Epoch, at.Step)
 	reached := s.rank.Reached(at.Epoch, at.Step)
 	counted := len(counts) > 0 && counts.Conflict() == nil
-	coverage := stream.Coverage{
+	coverage := bookmark.Coverage{
 		LacksRank: counted && counts.MissingRanks() != nil,
 		Stale:     slices.ContainsFunc(counts, func(w tally.RankCounts) bool { return w.Since != nil }),
 	}
@@ -118,7 +119,7 @@ func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.RunCounts, a
 	isOfOthers := cfg.AllowChanges && coverage.LacksRank && !slices.ContainsFunc(counts, isOwn)
 	for _, component := range s.streams() {
 		id := component.ID
-		start := stream.Start{Marks: words.Of(id), Passed: passed[id], Reached: reached[id], AllowChanges: cfg.AllowChanges}
+		start := bookmark.Start{Marks: words.Of(id), Passed: passed[id], Reached: reached[id], AllowChanges: cfg.AllowChanges}
 		start.OwnOnly = words.OwnOnly && !isOfOthers
 		start.Deals = len(s.Sources[id].EarlierLanes)
 		start.FirstLane, start.EndLane = s.rank.LanesOf(id)
@@ -145,7 +146,7 @@ func (s *streamPlan) load(words streamstate.Bookmarks, counts tally.RunCounts, a
 // changed at an earlier resume, and allowedBefore that it may have. Without changedBefore,
 // start.Changed means that the run state records another packed length, file or number of lanes, which
 // the lanes have yet to handle.
-func checkStart(start stream.Start, changedBefore, allowedBefore bool) error {
+func checkStart(start bookmark.Start, changedBefore, allowedBefore bool) error {
 	what := "has changed in this run"
 	var err error
 	switch {

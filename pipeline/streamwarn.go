@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 	"github.com/shardfeed/shardfeed/pipeline/internal/lanes"
 	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/pipeline/internal/streamstate"
@@ -128,7 +129,7 @@ func lanesToShare(world int, streams []streamstate.Component) (fewest int) {
 	for sharing := 1; sharing <= mostSharing; sharing++ {
 		lanes := world / sharing
 		hasFewFiles := func(c streamstate.Component) bool { return len(c.Files) < lanes }
-		if world%sharing != 0 || lanes > stream.MaxLanes || slices.ContainsFunc(streams, hasFewFiles) {
+		if world%sharing != 0 || lanes > bookmark.MaxLanes || slices.ContainsFunc(streams, hasFewFiles) {
 			continue
 		}
 		isUneven := func(c streamstate.Component) bool { return stream.Evenness(c.Files, lanes) < leastEvenness }

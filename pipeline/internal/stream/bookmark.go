@@ -1,173 +1,109 @@
 package stream
 
 import (
-	"cmp"
-	"fmt"
-	"strconv"
-	"strings"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
-
-// readPosition is where in the files a section begins. It is all that a producer needs to start
-// there.
-type readPosition struct {
-	stretch int // the stretches of the backlog that are left, with this one; 0 after them
-	pass    int
-	file    int // in which the window begins: an index in the result of order.filesOf
-	row     int // of that file, at which the window begins
-	offset  int // of the section among the picked rows of the window
-}
-
-// fileRow is a row of one of the files that a lane has in a pass.
-type fileRow struct{ file, row int }
-
-// Bookmark says where a section begins in the files and in its lane, and what rows it had. A
-// bookmark without rows is a jump: it says only where the lane goes on after a change. The fields
-// are a stored format: see [Bookmark.String].
-type Bookmark struct {
-	lane int
-	readPosition
-	before int // the rows of the lane before the section
-	rows   int // of the section
-	hash   int // of the section
-
-	// Earlier releases stored a short form without these fields. until is zero only in the short form
-	// and in a jump.
-	until  fileRow // the row after its last window
-	length int     // of its rows, if they are packed
-	passed int     // Start.Passed of the lane when the bookmark was saved: see Start.RewindToBookmarks
-
-	// Earlier releases stored none of the following, so isRecent is false for their bookmarks.
-	isRecent  bool
-	deal      int    // how often the stream's lanes had changed: see Order.EarlierLanes
-	losses    losses // of the lane, before the section
-	ownLosses losses
-	record    *record  // nil for a jump, and while the lane has the contents
-	backlog   *backlog // of the lane. A cursor has it with the first bookmark, for as long as it is needed.
-
-	contents *contents // is set for a while if this process has made the section, and isn't stored
-}
-
-// The numbers of fields in the forms of earlier releases.
-const (
-	shortFields = 8
-	longFields  = 12
-)
-
-func (b *Bookmark) fields() []*int {
-	return []*int{
-		&b.lane, &b.pass, &b.file, &b.row, &b.offset, &b.before, &b.rows, &b.hash,
-		&b.until.file, &b.until.row, &b.length, &b.passed,
-		&b.stretch, &b.deal, &b.losses.leftOut, &b.losses.tooLong, &b.losses.uncounted, &b.ownLosses.leftOut, &b.ownLosses.tooLong,
-	}
-}
-
-// String returns the stored form: the fields in base 36, separated by dots, and then the record and the
-// backlog, each after a slash:
-//
-//	LANE.PASS.FILE.ROW.OFFSET.BEFORE.ROWS.HASH.ENDFILE.ENDROW.LENGTH.PASSED.STRETCH.DEAL.LOSSES/RECORD/BACKLOG
-//
-// LOSSES is five numbers: the documents that changes have left out before the section, those that were too long,
-// the changes that weren't counted, and the first two for the section itself. RECORD and BACKLOG are empty, or base64
-// of the bits of a [coder] and their CRC-32C. Bookmarks of v0.2.0 end after HASH, and those of v0.3.0 after PASSED.
-func (b Bookmark) String() string {
-	fields := b.fields()
-	if !b.isRecent {
-		fields = fields[:longFields]
-	}
-	var text []byte
-	for _, n := range fields {
-		text = append(strconv.AppendInt(text, int64(*n), 36), '.')
-	}
-	text = text[:len(text)-1]
-	if !b.isRecent {
-		return string(text)
-	}
-	return string(text) + "/" + cmp.Or(b.record, new(record)).text + "/" + cmp.Or(b.backlog, new(backlog)).text
-}
-
-// Size returns the length of the stored form.
-func (b Bookmark) Size() int {
-	texts := len(cmp.Or(b.record, new(record)).text) + len(cmp.Or(b.backlog, new(backlog)).text)
-	b.record, b.backlog = nil, nil
-	return len(b.String()) + texts
-}
-
-// ParseBookmark undoes Bookmark.String. A bookmark in the short form gets the given packed length.
-func ParseBookmark(word string, length int) (b Bookmark, err error) {
-	b.length = length
-	parts := strings.Split(word, "/")
-	numbers, fields := strings.Split(parts[0], "."), b.fields()
-	b.isRecent = len(parts) == 3 && len(numbers) == len(fields)
-	if !b.isRecent && (len(parts) > 1 || len(numbers) != shortFields && len(numbers) != longFields) {
-		return b, fmt.Errorf("the bookmark %.80q has %d numbers in %d parts, instead of %d in 3", word, len(numbers), len(parts), len(fields))
-	}
-	for i, text := range numbers {
-		n, numberErr := strconv.ParseUint(text, 36, 48)
-		err = cmp.Or(err, numberErr)
-		*fields[i] = int(n)
-	}
-	if b.isRecent && parts[1] != "" {
-		b.record = &record{text: parts[1]}
-		err = cmp.Or(err, decode(parts[1], b.record.code))
-	}
-	if b.isRecent && parts[2] != "" {
-		b.backlog = &backlog{text: parts[2]}
-		err = cmp.Or(err, decode(parts[2], b.backlog.code))
-	}
-	if err != nil {
-		return b, fmt.Errorf("the bookmark %.80q is damaged: %w", word, err)
-	}
-	return b, nil
-}
 
 // startMark returns the bookmark of a lane that has given no row.
-func (l *lane) startMark() Bookmark {
-	return Bookmark{lane: l.number, isRecent: true, deal: len(l.order.EarlierLanes)}
+func (l *lane) startMark() bookmark.Bookmark {
+	return bookmark.Bookmark{Lane: l.number, IsRecent: true, Deal: len(l.order.EarlierLanes)}
 }
 
 // markOf returns the bookmark of a section that is complete.
-func (l *lane) markOf(sec *laneSection) Bookmark {
+func (l *lane) markOf(sec *laneSection) bookmark.Bookmark {
 	mark := l.startMark()
-	mark.readPosition, mark.until = sec.readPosition, sec.until
-	mark.before, mark.rows = sec.before, sec.end()-sec.before
-	mark.hash = sec.hash
-	mark.length = l.stream.length()
-	mark.losses, mark.ownLosses = sec.losses, sec.ownLosses()
-	if !mark.isJump() {
-		mark.contents = l.stream.contentsOf(sec)
+	mark.Position, mark.Until = sec.Position, sec.until
+	mark.Before, mark.Rows = sec.before, sec.end()-sec.before
+	mark.Hash = sec.hash
+	mark.Length = l.stream.length()
+	mark.Losses, mark.OwnLosses = sec.losses, sec.ownLosses()
+	if !mark.IsJump() {
+		mark.Contents = l.stream.contentsOf(sec)
 	}
 	return mark
 }
 
-// Deal returns how often the stream's lanes had changed when the bookmark was made.
-func (b Bookmark) Deal() int { return b.deal }
-
-// AfterChange returns the bookmark of a stream that has changed. Earlier releases didn't count what they left out.
-func (b Bookmark) AfterChange() Bookmark {
-	if !b.isRecent {
-		b.losses.uncounted = 1
+// Bookmarks returns the bookmarks that a cursor stores for a lane. Once the stream has given a row, even a
+// lane that was never read has one, which points to its start.
+func (s *Stream) Bookmarks(lane int, at bookmark.Progress, hasBegun bool) (all []bookmark.Forms) {
+	o := s.order.Load()
+	l := o.lanes[lane]
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	changed := o.changed.Load()
+	marks := l.marks.Current(at.Passed, at.Reached(), changed)
+	if len(marks) == 0 && (at.Passed == 0 && changed || at.Reached() == 0 && hasBegun) {
+		return []bookmark.Forms{bookmark.Only(l.startMark())}
 	}
-	return b
+	for i, mark := range marks {
+		records := l.recordsOf(mark, at)
+		mark.Passed = at.Passed
+		mark.Contents, mark.Backlog = nil, nil
+		if i == 0 {
+			mark.Backlog = l.backlog.StoredWith(mark)
+		}
+		forms := bookmark.Only(mark)
+		for detail, r := range records {
+			mark.Record, mark.IsRecent = r, true
+			forms[detail] = new(mark)
+		}
+		if !marks.IsEssential(i) {
+			forms[0] = nil
+		}
+		all = append(all, forms)
+	}
+	return all
 }
 
-// IsRecent reports whether the bookmark is from a release that can go on with other lanes.
-func (b Bookmark) IsRecent() bool { return b.isRecent }
+// Replay returns how many rows a lane has to make and discard to get to a row. The section of the
+// bookmark at which it starts doesn't count.
+func (s *Stream) Replay(lane, row int) int {
+	l := s.order.Load().lanes[lane]
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	mark, _ := l.marks.At(row)
+	return max(0, row-mark.End())
+}
 
-func (b Bookmark) isJump() bool { return b.rows == 0 }
-
-// end returns the row of the lane that follows the bookmark's section.
-func (b Bookmark) end() int { return b.before + b.rows }
-
-// Lane returns the number of the bookmark's lane.
-func (b Bookmark) Lane() int { return b.lane }
-
-// agrees reports whether two bookmarks describe the same section. It ignores the hashes if one is
-// of storedRows and the other of storedWholeRows. A Python program switches between these when it
-// gains or loses a collator, and that changes no row.
-func (b Bookmark) agrees(other Bookmark) bool {
-	form, otherForm := b.hash%forms, other.hash%forms
-	if form != otherForm && min(form, otherForm) == storedRows {
-		other.hash = b.hash
+// remember adds bookmarks to the lane. With forget, it first drops the lane's sections and
+// bookmarks.
+func (l *lane) remember(marks bookmark.List, forget bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if forget {
+		l.stop()
+		l.marks = nil
+		l.backlog = marks.Backlog()
 	}
-	return b.readPosition == other.readPosition && b.before == other.before && b.rows == other.rows && b.hash == other.hash && b.length == other.length
+	for _, mark := range marks {
+		if i, found := l.marks.Search(mark.Before); found && !l.marks[i].Agrees(mark) {
+			l.stop() // make the section again, so that add compares it with this bookmark
+		} else if found && l.marks[i].Contents != nil {
+			continue
+		}
+		l.marks = l.marks.With(mark)
+	}
+}
+
+// recordsOf returns the forms of the record that a cursor stores with a bookmark, or nil if it has none. The
+// caller holds the lane's mutex.
+//
+// A lane that hasn't made the section since it resumed passes on the record that it has loaded. That is out
+// of date if rows have gone since. If another rank has delivered them, it saves a better record. If they
+// were skipped, the record still tells what was delivered. But if some rank or step is missing from
+// the cursor that was loaded, neither may hold, and the old record would repeat documents.
+func (l *lane) recordsOf(b bookmark.Bookmark, at bookmark.Progress) []*bookmark.Record {
+	if b.IsJump() || b.Until == (bookmark.FileRow{}) {
+		return nil
+	}
+	pending := at.PendingOf(b)
+	switch {
+	case b.Contents != nil:
+		return b.Contents.Records(pending)
+	case b.Record != nil && (l.order.complete.Load() || slices.Equal(b.Record.Pending, pending)):
+		return b.Record.Forms()
+	}
+	return bookmark.BlankRecord(pending, l.stream.packsWholeWindows()).Forms()
 }

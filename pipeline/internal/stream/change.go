@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
 // This file finds out whether a stream has changed since its bookmarks were saved, and makes the
@@ -21,7 +22,7 @@ const probedLanes = 8
 // and all readers wait for it. If it succeeds, it removes itself from the order. If it fails, it
 // stays there with its error until Retry or Resume replaces it.
 type check struct {
-	start Start
+	start bookmark.Start
 	begun bool
 	done  chan struct{}
 	err   error // is set before done is closed
@@ -29,20 +30,20 @@ type check struct {
 
 // Resume gives the lanes the bookmarks of a cursor. Call it after Arrange. It reads nothing: if the
 // stream may have changed, the first request for a row begins the check.
-func (s *Stream) Resume(st Start) {
+func (s *Stream) Resume(st bookmark.Start) {
 	o := s.order.Load()
-	isRedealt := st.isRedealt()
+	isRedealt := st.IsRedealt()
 	mayDiffer := st.AllowChanges && (st.Changed || len(st.Marks) > 0) || isRedealt || slices.ContainsFunc(st.Marks, s.hasOtherLength)
-	o.complete.Store(!st.Coverage.Stale && !st.lacksNeededRank())
+	o.complete.Store(!st.Coverage.Stale && !st.LacksNeededRank())
 	// A change may lie between the cursor and the sections that the lanes hold.
 	wasChanged := o.changed.Swap(st.Changed)
 	forget := wasChanged || st.Changed || mayDiffer && st.CanChange() == nil
-	for number, marks := range st.byLane(o.Lanes) {
+	for number, marks := range st.ByLane(o.Lanes) {
 		if isRedealt {
 			marks = nil
 		}
 		if !st.Changed { // a bookmark without rows then only points to the lane's start
-			marks = slices.DeleteFunc(marks, Bookmark.isJump)
+			marks = slices.DeleteFunc(marks, bookmark.Bookmark.IsJump)
 		}
 		o.lanes[number].remember(marks, forget)
 	}
@@ -118,10 +119,10 @@ func (o *order) retryCheck() {
 // findChanges finds out which of the rank's own lanes can't go on as their bookmarks say, and makes them jump.
 func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 	st := c.start
-	if st.isRedealt() {
+	if st.IsRedealt() {
 		return s.changeLanes(ctx, o, c)
 	}
-	marks := st.byLane(o.Lanes)
+	marks := st.ByLane(o.Lanes)
 	differences, probed, err := s.compareLanes(ctx, o, st, marks)
 	if err != nil {
 		return err
@@ -154,7 +155,7 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 	group, reading := errgroup.WithContext(ctx)
 	for number := st.FirstLane; number < st.EndLane; number++ {
 		own := marks[number]
-		isRecent := len(own) > 0 && own[len(own)-1].isRecent || len(own) == 0 && slices.ContainsFunc(st.Marks, Bookmark.IsRecent)
+		isRecent := len(own) > 0 && own[len(own)-1].IsRecent || len(own) == 0 && slices.ContainsFunc(st.Marks, func(b bookmark.Bookmark) bool { return b.IsRecent })
 		switch {
 		case len(own) == 0 && doubt != nil && st.Reached[number] > 0:
 			if jumps[number], err = estimated(number, st.Passed[number]); err != nil {
@@ -162,7 +163,7 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 			}
 		case isRecent && differs(number):
 			jumps[number] = new(o.jumpFrom(o.Lanes, own))
-		case !isRecent && (differs(number) || jumpUnknown && !own.cover(st.Reached[number], 0)):
+		case !isRecent && (differs(number) || jumpUnknown && !own.Cover(st.Reached[number], 0)):
 			isUnrecorded = true
 			group.Go(func() error {
 				j, err := o.lanes[number].jumpWithoutRecords(reading, st, own)
@@ -182,22 +183,22 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 
 // compareLanes makes the bookmarked sections of the probed lanes and of the rank's own lanes again. It returns
 // the first difference of each lane, and the probed lanes.
-func (s *Stream) compareLanes(ctx context.Context, o *order, st Start, marks []bookmarks) (differences []*otherRowsError, probed []int, err error) {
+func (s *Stream) compareLanes(ctx context.Context, o *order, st bookmark.Start, marks []bookmark.List) (differences []*otherRowsError, probed []int, err error) {
 	differences = make([]*otherRowsError, o.Lanes)
-	tells := func(b Bookmark) bool { return !b.isJump() || !b.isRecent }
+	tells := func(b bookmark.Bookmark) bool { return !b.IsJump() || !b.IsRecent }
 	group, comparing := errgroup.WithContext(ctx)
 	for number, l := range o.lanes {
-		isProbe := len(probed) < probedLanes && slices.ContainsFunc(marks[number], tells) && st.knowsWindow(number, marks[number])
+		isProbe := len(probed) < probedLanes && slices.ContainsFunc(marks[number], tells) && st.KnowsWindow(number, marks[number])
 		if isProbe {
 			probed = append(probed, number)
 		}
-		if !isProbe && !st.owns(number) {
+		if !isProbe && !st.Owns(number) {
 			continue
 		}
 		group.Go(func() (err error) {
-			current := marks[number].current(st.Passed[number], st.Reached[number], st.Changed)
-			differences[number], err = l.compare(comparing, current.essential())
-			if !st.owns(number) {
+			current := marks[number].Current(st.Passed[number], st.Reached[number], st.Changed)
+			differences[number], err = l.compare(comparing, current.Essential())
+			if !st.Owns(number) {
 				l.pause()
 			}
 			return err
@@ -217,21 +218,21 @@ func (s *Stream) applyJumps(o *order, c *check, jumps []*jump) bool {
 	o.changed.Store(true)
 	for number, j := range jumps {
 		if l := o.lanes[number]; j != nil {
-			l.remember(bookmarks{j.bookmark(l)}, true)
+			l.remember(bookmark.List{j.bookmark(l)}, true)
 		}
 	}
 	return true
 }
 
 // compare makes the sections of some bookmarks again. It returns the first difference, or nil.
-func (l *lane) compare(ctx context.Context, marks bookmarks) (*otherRowsError, error) {
-	if !slices.ContainsFunc(marks, func(b Bookmark) bool { return !b.isJump() }) {
+func (l *lane) compare(ctx context.Context, marks bookmark.List) (*otherRowsError, error) {
+	if !slices.ContainsFunc(marks, func(b bookmark.Bookmark) bool { return !b.IsJump() }) {
 		return nil, nil
 	}
 	if slices.ContainsFunc(marks, l.stream.hasOtherLength) {
 		return &otherRowsError{}, nil
 	}
-	for row := marks[0].before; row <= marks[len(marks)-1].before; {
+	for row := marks[0].Before; row <= marks[len(marks)-1].Before; {
 		sec, err := l.awaitSection(ctx, row)
 		if other, ok := errors.AsType[*otherRowsError](err); ok {
 			return other, nil
@@ -243,29 +244,31 @@ func (l *lane) compare(ctx context.Context, marks bookmarks) (*otherRowsError, e
 			return nil, err
 		}
 		row = sec.end()
-		if mark, _ := marks.at(row - 1); mark.before > sec.before { // a section without a bookmark has another number of rows
+		if mark, _ := marks.At(row - 1); mark.Before > sec.before { // a section without a bookmark has another number of rows
 			return &otherRowsError{}, nil
 		}
 	}
 	return nil, nil
 }
 
-func (s *Stream) hasOtherLength(b Bookmark) bool { return !b.isJump() && b.length != s.length() }
+func (s *Stream) hasOtherLength(b bookmark.Bookmark) bool {
+	return !b.IsJump() && b.Length != s.length()
+}
 
 // checkRepeatable makes a section that differs from its bookmark a second time, and fails if the
 // two results differ too. The cause is then not a change, but a transform that remembers rows or
 // doesn't use their seeds.
 func (l *lane) checkRepeatable(ctx context.Context, first *otherRowsError) error {
-	if first.made == (Bookmark{}) {
+	if first.made == (bookmark.Bookmark{}) {
 		return nil
 	}
 	l.forgetFailure()
-	_, err := l.awaitSection(ctx, first.made.before)
+	_, err := l.awaitSection(ctx, first.made.Before)
 	second, ok := errors.AsType[*otherRowsError](err)
 	if !ok && err != nil {
 		return err
 	}
-	if ok && second.made.agrees(first.made) {
+	if ok && second.made.Agrees(first.made) {
 		return nil
 	}
 	return fault.Optionf("pipeline: the transform %s gives other rows each time that it gets the same ones from %s, so the run can't go on exactly: it must not remember rows, and must draw random numbers only from the seed of a row", l.stream.Name, l.stream.name)
@@ -273,7 +276,7 @@ func (l *lane) checkRepeatable(ctx context.Context, first *otherRowsError) error
 
 // otherRowsError reports a section that differs from its bookmark.
 type otherRowsError struct {
-	made Bookmark // of the new section; zero if the difference showed without making one
+	made bookmark.Bookmark // of the new section; zero if the difference showed without making one
 	err  error
 }
 
@@ -281,9 +284,9 @@ func (e *otherRowsError) Error() string { return e.err.Error() }
 func (e *otherRowsError) Unwrap() error { return e.err }
 
 // otherRows returns the error for a section that differs from its bookmark.
-func (s *Stream) otherRows(sec *laneSection, made Bookmark) error {
+func (s *Stream) otherRows(sec *laneSection, made bookmark.Bookmark) error {
 	const goOn = "To go on with a change, resume from the saved positions of all ranks, with Config.AllowChanges, between two steps of the optimizer"
-	where := fmt.Sprintf("the window from row %d of %s", sec.row, sec.file)
+	where := fmt.Sprintf("the window from row %d of %s", sec.Row, sec.file)
 	if s.Transform == nil {
 		return &otherRowsError{made, fault.Optionf("pipeline: %s has other rows than before: restore the file and the options for reading it. %s", where, goOn)}
 	}

@@ -2,6 +2,8 @@ package stream
 
 import (
 	"fmt"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
 // change is what a check has found in a stream that has changed, now or earlier.
@@ -13,7 +15,7 @@ type change struct {
 
 const namesItsInputs = "names its inputs: with the key __input__ in a batched transform of Python, or with Rows.SetInputs in Go"
 
-func (s *Stream) warnOfChange(st Start, jumps []*jump, c change) {
+func (s *Stream) warnOfChange(st bookmark.Start, jumps []*jump, c change) {
 	const differs = "%s gives other rows than before, since its transform, its packed length or a file has changed. %s. From now on, an exact resume needs the saved positions of all ranks"
 	switch {
 	case c.isNearby:
@@ -23,19 +25,19 @@ func (s *Stream) warnOfChange(st Start, jumps []*jump, c change) {
 	case c.isNew:
 		s.Options.Warn(fmt.Sprintf(differs, s.name, "The lanes go on with the stored rows that haven't come. They may leave out the rest of some, and the counts of what was consumed say how many"))
 	}
-	var omitted losses
+	var omitted bookmark.Losses
 	skipped := st.Skipped
 	for _, j := range jumps {
 		if j != nil {
-			omitted = omitted.plus(j.omitted)
+			omitted = omitted.Plus(j.omitted)
 			skipped = skipped || j.skipped && !c.isNearby
 		}
 	}
-	if omitted.uncounted > 0 && !c.isNearby {
+	if omitted.Uncounted > 0 && !c.isNearby {
 		s.Options.Warn(fmt.Sprintf("%s: some lanes leave out the rest of their current windows, since the saved position doesn't say what has come of them. If such a window ends its pass, the next pass begins", s.name))
 	}
-	if omitted.leftOut > 0 {
-		s.Options.Warn(fmt.Sprintf("%s: the lanes of this rank leave out %d documents, since the saved position had no room to name them. That takes least room if the transform %s", s.name, omitted.leftOut, namesItsInputs))
+	if omitted.LeftOut > 0 {
+		s.Options.Warn(fmt.Sprintf("%s: the lanes of this rank leave out %d documents, since the saved position had no room to name them. That takes least room if the transform %s", s.name, omitted.LeftOut, namesItsInputs))
 	}
 	if skipped {
 		s.Options.Warn(fmt.Sprintf("%s has changed, so the skipped steps have other documents than before the change, and documents that they had then may return. To keep certain ones out, let the transform drop them", s.name))

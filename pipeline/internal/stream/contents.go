@@ -3,6 +3,7 @@ package stream
 import (
 	"slices"
 
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -14,7 +15,7 @@ type contents struct {
 	parts   []part
 	units   []sectionUnit
 
-	records []*record // the latest result of recordsOf
+	records []*bookmark.Record // the latest result of Records
 }
 
 // pieceSource says where a piece comes from. Most pieces are all that one stored row has given.
@@ -26,13 +27,13 @@ type pieceSource struct {
 
 // part is a piece that is not all of its unit. Its length is 0 if it is a whole document.
 type part struct {
-	cut
+	bookmark.Cut
 	unit int
 }
 
 // sectionUnit is a unit of which a section has several pieces. It has no whole and no pieces of its own.
 type sectionUnit struct {
-	unit
+	bookmark.Unit
 	window    int
 	parts     int  // that the section has of it
 	isPartial bool // whether other pieces of it have come before a change
@@ -41,7 +42,7 @@ type sectionUnit struct {
 // sectionWindow is a window from which a section has rows.
 type sectionWindow struct {
 	spans      []shards.Span
-	own, later runs // the positions that the section has transformed, and those that later sections have
+	own, later bookmark.Runs // the positions that the section has transformed, and those that later sections have
 }
 
 // contentsOf describes a section that is complete.
@@ -65,15 +66,15 @@ func (s *Stream) contentsOf(sec *laneSection) *contents {
 		if !ok {
 			number = len(c.units)
 			units[unitKey{p.result, input}] = number
-			c.units = append(c.units, sectionUnit{unit: s.unitOf(p, input), window: p.window, isPartial: p.isPartial})
+			c.units = append(c.units, sectionUnit{Unit: s.unitOf(p, input), window: p.window, isPartial: p.isPartial})
 		}
 		c.units[number].parts++
-		own := part{cut: cut{document: p.row}, unit: number}
+		own := part{Cut: bookmark.Cut{Document: p.row}, unit: number}
 		if input != unknownInput {
-			own.document, _ = slices.BinarySearch(p.siblings[input], p.row)
+			own.Document, _ = slices.BinarySearch(p.siblings[input], p.row)
 		}
 		if !isWhole {
-			own.offset, own.length = p.offset, p.length
+			own.Offset, own.Length = p.offset, p.length
 		}
 		c.pieces[i].position = ^int32(len(c.parts))
 		c.parts = append(c.parts, own)
@@ -82,80 +83,83 @@ func (s *Stream) contentsOf(sec *laneSection) *contents {
 }
 
 // unitOf returns the unit of a piece, whose input may be unknown.
-func (s *Stream) unitOf(p piece, input int) unit {
+func (s *Stream) unitOf(p piece, input int) bookmark.Unit {
 	origins, documents := p.origins, []int{p.row}
 	if input == unknownInput {
-		documents = slices.Collect(between(0, p.rows()).all())
+		documents = slices.Collect(bookmark.Between(0, p.rows()).All())
 	} else if origins = origins[input : input+1]; p.siblings[input] != nil {
 		documents = p.siblings[input]
 	}
-	u := unit{bits: longBits}
+	u := bookmark.Unit{Bits: bookmark.LongBits}
 	for _, o := range origins {
-		u.positions = appendRun(u.positions, o.position, o.position+1)
+		u.Positions = bookmark.AppendRun(u.Positions, o.position, o.position+1)
 	}
 	for _, row := range documents {
-		u.fingerprints = append(u.fingerprints, s.fingerprintOf(p.result, row))
+		u.Fingerprints = append(u.Fingerprints, s.fingerprintOf(p.result, row))
 	}
 	return u
 }
 
-// recordsOf returns the forms of the record for some pending rows of the lane.
-func (c *contents) recordsOf(pending runs) []*record {
-	if c.records == nil || !slices.Equal(c.records[0].pending, pending) {
-		c.records = c.recordOf(pending).forms()
+// Pieces implements [bookmark.Contents].
+func (c *contents) Pieces() int { return len(c.pieces) }
+
+// Records returns the forms of the record for some pending rows of the lane.
+func (c *contents) Records(pending bookmark.Runs) []*bookmark.Record {
+	if c.records == nil || !slices.Equal(c.records[0].Pending, pending) {
+		c.records = c.recordOf(pending).Forms()
 	}
 	return c.records
 }
 
 // recordOf returns the record for some pending rows of the lane. Rows that the transform has dropped haven't
 // come either, so another transform gets them again.
-func (c *contents) recordOf(pending runs) *record {
+func (c *contents) recordOf(pending bookmark.Runs) *bookmark.Record {
 	sec := c.section
-	r := record{pending: pending}
+	r := bookmark.Record{Pending: pending}
 	isPending := make([]bool, len(c.pieces))
-	for row := range pending.all() {
+	for row := range pending.All() {
 		for i, end := sec.rangeOf(row); i < end; i++ {
 			isPending[i] = true
 		}
 	}
 	gone := make([][]int, len(sec.windows)) // the positions of which something has come
 	whole := make([][]int, len(c.units))
-	pieces := make([][]cut, len(c.units))
+	pieces := make([][]bookmark.Cut, len(c.units))
 	for i, p := range c.pieces {
 		switch {
 		case p.position >= 0 && isPending[i]:
-			r.documents++
+			r.Documents++
 		case p.position >= 0:
 			gone[p.window] = append(gone[p.window], int(p.position))
 		case !isPending[i]:
-		case c.parts[^p.position].length == 0:
+		case c.parts[^p.position].Length == 0:
 			part := c.parts[^p.position]
-			whole[part.unit] = append(whole[part.unit], part.document)
+			whole[part.unit] = append(whole[part.unit], part.Document)
 		default:
 			part := c.parts[^p.position]
-			pieces[part.unit] = append(pieces[part.unit], part.cut)
+			pieces[part.unit] = append(pieces[part.unit], part.Cut)
 		}
 	}
-	partial := make([][]unit, len(sec.windows))
+	partial := make([][]bookmark.Unit, len(sec.windows))
 	for i, u := range c.units {
-		u.whole, u.pieces = runsOf(whole[i]), pieces[i]
-		if u.size() == u.parts && !u.isPartial {
-			r.documents += u.documents()
+		u.Whole, u.Pieces = bookmark.RunsOf(whole[i]), pieces[i]
+		if u.Size() == u.parts && !u.isPartial {
+			r.Documents += u.Documents()
 			continue
 		}
-		gone[u.window] = slices.AppendSeq(gone[u.window], u.positions.all())
-		if u.size() > 0 {
-			partial[u.window] = append(partial[u.window], u.unit)
+		gone[u.window] = slices.AppendSeq(gone[u.window], u.Positions.All())
+		if u.Size() > 0 {
+			partial[u.window] = append(partial[u.window], u.Unit)
 		}
 	}
 	if len(pending) > 0 {
 		for i, w := range sec.windows {
-			r.windows = appendSelection(r.windows, selection{spans: w.spans, whole: w.own.without(runsOf(gone[i])), partial: partial[i]})
+			r.Windows = bookmark.AppendSelection(r.Windows, bookmark.Selection{Spans: w.spans, Whole: w.own.Without(bookmark.RunsOf(gone[i])), Partial: partial[i]})
 		}
 	}
 	last := sec.windows[len(sec.windows)-1]
-	r.later = appendSelection(nil, selection{spans: last.spans, whole: last.later})
-	return r.sealed()
+	r.Later = bookmark.AppendSelection(nil, bookmark.Selection{Spans: last.spans, Whole: last.later})
+	return r.Sealed()
 }
 
 // provenance is what a section notes of each of its results.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -153,4 +154,13 @@ func ChooseLanes(files []shards.StreamFile, slots, limit int) int {
 		}
 	}
 	return most
+}
+
+// stretchAt returns the stretch that has a position of a lane, which is one of so many. After the backlog, that
+// is a whole pass.
+func (o *order) stretchAt(b bookmark.Backlog, lanes, lane int, at bookmark.Position) bookmark.Stretch {
+	if at.Stretch > 0 {
+		return b.Stretches[len(b.Stretches)-at.Stretch]
+	}
+	return bookmark.Stretch{Lanes: lanes, Lane: lane, Pass: at.Pass, EndFile: len(o.groupOf(lanes, lane, at.Pass))}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 	"github.com/shardfeed/shardfeed/pipeline/internal/keep"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -79,7 +80,7 @@ func (s *search) in(ctx context.Context, files []string, windows int) error {
 		if err != nil {
 			return err
 		}
-		if err := s.inWindow(ctx, newWindow(s.order, read, files, 0, share{})); err != nil {
+		if err := s.inWindow(ctx, newWindow(s.order, read, files, 0, bookmark.Share{})); err != nil {
 			return err
 		}
 	}

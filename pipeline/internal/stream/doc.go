@@ -5,7 +5,8 @@
 // transformed and perhaps packed rows, and row r of lane l is the stream's sample
 // l*sampler.LaneRows + r. This package makes the row that a sample stands for. sampler.Endless
 // decides which samples a step has, and package streamstate stores the choices of a run, such as
-// the number of lanes. The files are decoded by shards.Scanner.
+// the number of lanes. The files are decoded by shards.Scanner. Package bookmark defines the stored
+// position of a lane, and this package has the running lanes.
 //
 // # Lanes, passes, windows and sections
 //
@@ -74,8 +75,8 @@
 // # Bookmarks and resuming
 //
 // The step of a cursor tells which row each lane gives next, but not where in the files that row
-// is, because nobody has counted the rows and the transform may drop some. A [Bookmark]
-// (bookmark.go) tells that for one section: its pass, the file and row at which its window begins,
+// is, because nobody has counted the rows and the transform may drop some. A
+// [bookmark.Bookmark] tells that for one section: its pass, the file and row at which its window begins,
 // the number of the lane's rows before it, its own number of rows, and a hash of them. A lane
 // records one for each section that it makes. A rank's cursor has those of the current sections of
 // its own lanes ([Stream.Bookmarks]), and pipeline.JoinCursors joins the cursors of all ranks.
@@ -102,16 +103,16 @@
 // exactly. A lane that has skipped a lost file needs no option: it accepts the different section,
 // and drops its bookmarks from there on.
 //
-// In a lane that differs, the old rows can't be made again. So a cursor stores a record (record.go)
+// In a lane that differs, the old rows can't be made again. So a cursor stores a record ([bookmark.Record])
 // with each bookmark, which says what is still to come of the section in terms of stored rows. For
 // that, a lane notes the contents (contents.go) of each section that it makes. Most stored rows have
 // come whole or not at all, and take one bit. Others have come in part, because packing has split their
 // document, or because they gave several. If the transform doesn't name its inputs, all rows of a call
-// count as one unit (unit.go). Of such rows, the record has a fingerprint of each document, and lists the
+// count as one unit ([bookmark.Unit]). Of such rows, the record has a fingerprint of each document, and lists the
 // pieces that are to come. They come if the new transform makes those documents again, and are counted as left out
 // if it doesn't. A cursor that would get too large has less detailed records, and leaves out more.
 //
-// The lane then jumps. It gets a backlog (backlog.go): a list of stretches of files, which it reads
+// The lane then jumps. It gets a backlog ([bookmark.Backlog]): a list of stretches of files, which it reads
 // before it goes on with its own passes. Here the only stretch is the current window, restricted to the
 // rows that the record selects. The row numbers go on without a gap, and around the holes, which are the
 // rows that some slots have taken ahead of others. If the example resumes after step 2 with a transform
@@ -124,7 +125,7 @@
 // pass (redeal.go). Bookmarks of earlier releases have no records (unrecorded.go).
 //
 // After a jump, a replay from row 0 would give other rows than the run has had. So the cursor marks
-// the stream as changed, and each later resume needs a bookmark for every lane ([Start.CanGoOn]). If it
+// the stream as changed, and each later resume needs a bookmark for every lane ([bookmark.Start.CanGoOn]). If it
 // allows changes, a lane without one jumps to an estimate instead (estimate.go). To learn of a change
 // that its own lanes don't show, a rank also checks the first few lanes that have bookmarks, even if it
 // doesn't read them.

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
@@ -49,18 +50,18 @@ func readStep(t *testing.T, ranks []exampleRank, step int) string {
 }
 
 // startAt returns the Start of the rank before a step, without bookmarks.
-func (r exampleRank) startAt(step int) Start {
-	st := Start{Passed: r.steps.Passed(0, step)[0], Reached: r.steps.Reached(0, step)[0]}
+func (r exampleRank) startAt(step int) bookmark.Start {
+	st := bookmark.Start{Passed: r.steps.Passed(0, step)[0], Reached: r.steps.Reached(0, step)[0]}
 	st.FirstLane, st.EndLane = r.steps.Lanes(2)
 	return st
 }
 
 // save returns the bookmarks that all ranks save before a step.
-func save(ranks []exampleRank, step int) (marks []Bookmark) {
+func save(ranks []exampleRank, step int) (marks []bookmark.Bookmark) {
 	for _, r := range ranks {
 		st := r.startAt(step)
 		for lane := st.FirstLane; lane < st.EndLane; lane++ {
-			at := Progress{Passed: st.Passed[lane], Taken: st.Passed[lane], Ahead: r.steps.Ahead(0, step)[0][lane]}
+			at := bookmark.Progress{Passed: st.Passed[lane], Taken: st.Passed[lane], Ahead: r.steps.Ahead(0, step)[0][lane]}
 			for _, forms := range r.Bookmarks(lane, at, step > 0) {
 				marks = append(marks, *forms[len(forms)-1])
 			}
@@ -69,7 +70,7 @@ func save(ranks []exampleRank, step int) (marks []Bookmark) {
 	return marks
 }
 
-func resume(ranks []exampleRank, step int, marks []Bookmark, allowChanges bool) {
+func resume(ranks []exampleRank, step int, marks []bookmark.Bookmark, allowChanges bool) {
 	for _, r := range ranks {
 		st := r.startAt(step)
 		st.Marks = marks
@@ -79,7 +80,7 @@ func resume(ranks []exampleRank, step int, marks []Bookmark, allowChanges bool) 
 }
 
 // afterStep2 returns the bookmarks of two ranks that have read the steps 0 to 2.
-func afterStep2(t *testing.T, rename func(string) string) []Bookmark {
+func afterStep2(t *testing.T, rename func(string) string) []bookmark.Bookmark {
 	ranks := openExample(t, 2, rename)
 	for step := range 3 {
 		readStep(t, ranks, step)
@@ -116,15 +117,15 @@ func TestStepsAreTheSameOnAnyRanks(t *testing.T) {
 
 func TestBookmarksNameTheCurrentSections(t *testing.T) {
 	got := afterStep2(t, nil)
-	if r := got[1].record; len(got[0].record.windows) > 0 || !slices.Equal(r.pending, between(6, 9)) || !slices.Equal(r.windows[0].whole, between(1, 4)) {
-		t.Errorf("the records are %+v and %+v", got[0].record, r)
+	if r := got[1].Record; len(got[0].Record.Windows) > 0 || !slices.Equal(r.Pending, bookmark.Between(6, 9)) || !slices.Equal(r.Windows[0].Whole, bookmark.Between(1, 4)) {
+		t.Errorf("the records are %+v and %+v", got[0].Record, r)
 	}
 	for i := range got {
-		got[i].hash, got[i].record, got[i].isRecent = 0, nil, false
+		got[i].Hash, got[i].Record, got[i].IsRecent = 0, nil, false
 	}
-	want := []Bookmark{
-		{lane: 0, readPosition: readPosition{row: 4}, before: 4, rows: 2, until: fileRow{row: 6}, passed: 6},
-		{lane: 1, readPosition: readPosition{pass: 1}, before: 5, rows: 4, until: fileRow{row: 4}, passed: 6},
+	want := []bookmark.Bookmark{
+		{Lane: 0, Position: bookmark.Position{Row: 4}, Before: 4, Rows: 2, Until: bookmark.FileRow{Row: 6}, Passed: 6},
+		{Lane: 1, Position: bookmark.Position{Pass: 1}, Before: 5, Rows: 4, Until: bookmark.FileRow{Row: 4}, Passed: 6},
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("the bookmarks are %v, want %v", got, want)
@@ -133,7 +134,7 @@ func TestBookmarksNameTheCurrentSections(t *testing.T) {
 
 func TestBookmarksOnlySaveWork(t *testing.T) {
 	for _, c := range []struct {
-		marks []Bookmark
+		marks []bookmark.Bookmark
 		first string // that the transform gets on the last rank
 	}{
 		{afterStep2(t, unchanged), "a0"},
@@ -190,7 +191,7 @@ func TestOnlyLanesThatDifferJump(t *testing.T) {
 func TestLanesWithoutRecordsLeaveOutTheirWindow(t *testing.T) {
 	marks := afterStep2(t, unchanged)
 	for i := range marks {
-		marks[i].record, marks[i].isRecent = nil, false
+		marks[i].Record, marks[i].IsRecent = nil, false
 	}
 	ranks := openExample(t, 2, strings.ToUpper)
 	resume(ranks, 3, marks, true)
@@ -205,7 +206,7 @@ func TestRefusedChanges(t *testing.T) {
 	marks := afterStep2(t, unchanged)
 	for _, c := range []struct {
 		rename       func(string) string
-		marks        []Bookmark
+		marks        []bookmark.Bookmark
 		allowChanges bool
 		row          int // of lane 1
 		want         string

@@ -7,6 +7,7 @@ import (
 	"sort"
 	"sync"
 
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -22,26 +23,26 @@ type estimate struct {
 }
 
 // estimateFrom returns the estimate from the first of some lanes that has given rows, or nil if none has.
-func (s *Stream) estimateFrom(ctx context.Context, o *order, marks []bookmarks) (*estimate, error) {
-	hasMoved := func(b Bookmark) bool { return !b.isJump() || b.readPosition != readPosition{} }
-	lane := slices.IndexFunc(marks, func(all bookmarks) bool { return slices.ContainsFunc(all, hasMoved) })
+func (s *Stream) estimateFrom(ctx context.Context, o *order, marks []bookmark.List) (*estimate, error) {
+	hasMoved := func(b bookmark.Bookmark) bool { return !b.IsJump() || b.Position != bookmark.Position{} }
+	lane := slices.IndexFunc(marks, func(all bookmark.List) bool { return slices.ContainsFunc(all, hasMoved) })
 	if lane < 0 {
 		return nil, nil
 	}
 	mark := marks[lane][len(marks[lane])-1]
-	at := fileRow{mark.file, mark.row}
-	if s.packsWholeWindows() && mark.until != (fileRow{}) && 2*(mark.passed-mark.before) > mark.rows {
-		at = mark.until
+	at := bookmark.FileRow{File: mark.File, Row: mark.Row}
+	if s.packsWholeWindows() && mark.Until != (bookmark.FileRow{}) && 2*(mark.Passed-mark.Before) > mark.Rows {
+		at = mark.Until
 	}
-	in := marks[lane].backlog().stretchAt(o, len(marks), lane, mark.readPosition)
-	files, starts := o.filesAmong(in.lanes, in.lane, in.pass), o.startsAmong(in.lanes, in.lane, in.pass)
-	at.file = min(at.file, len(files)-1)
-	rows, err := s.countRows(ctx, files[at.file])
+	in := o.stretchAt(marks[lane].Backlog(), len(marks), lane, mark.Position)
+	files, starts := o.filesAmong(in.Lanes, in.Lane, in.Pass), o.startsAmong(in.Lanes, in.Lane, in.Pass)
+	at.File = min(at.File, len(files)-1)
+	rows, err := s.countRows(ctx, files[at.File])
 	if err != nil {
 		return nil, err
 	}
-	e := &estimate{pass: in.pass, offset: mark.offset, rowsPerByte: float64(max(1, rows)) / float64(starts[at.file+1]-starts[at.file])}
-	e.passed = (float64(starts[at.file]) + float64(at.row)/e.rowsPerByte) / float64(starts[len(files)])
+	e := &estimate{pass: in.Pass, offset: mark.Offset, rowsPerByte: float64(max(1, rows)) / float64(starts[at.File+1]-starts[at.File])}
+	e.passed = (float64(starts[at.File]) + float64(at.Row)/e.rowsPerByte) / float64(starts[len(files)])
 	return e, nil
 }
 
@@ -70,13 +71,13 @@ func (e estimate) jump(o *order, lanes, lane, before int) jump {
 	bytes := float64(e.passed * float64(starts[files]))
 	file := sort.Search(files-1, func(i int) bool { return float64(starts[i+1]) > bytes })
 	row := int(float64((bytes-float64(starts[file]))*e.rowsPerByte) + 0.5)
-	next := readPosition{pass: e.pass, file: file, row: row, offset: e.offset}
-	return jump{backlog: backlog{next: next}, before: before, losses: losses{uncounted: 1}}
+	next := bookmark.Position{Pass: e.pass, File: file, Row: row, Offset: e.offset}
+	return jump{Backlog: bookmark.Backlog{Next: next}, before: before, losses: bookmark.Losses{Uncounted: 1}}
 }
 
 // estimating returns a function that estimates the jump of a lane without bookmarks. Its result is nil if no lane
 // has any, and the lane then begins at its start.
-func (s *Stream) estimating(ctx context.Context, o *order, marks []bookmarks) func(lane, before int) (*jump, error) {
+func (s *Stream) estimating(ctx context.Context, o *order, marks []bookmark.List) func(lane, before int) (*jump, error) {
 	known := sync.OnceValues(func() (*estimate, error) { return s.estimateFrom(ctx, o, marks) })
 	return func(lane, before int) (*jump, error) {
 		e, err := known()

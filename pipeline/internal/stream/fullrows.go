@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
 // A packed section ends with a row that is half empty on average. That hardly matters if the section has
@@ -32,7 +34,7 @@ func (s *Stream) isComplete(o *order, sec *laneSection, rows int) bool {
 		return false
 	}
 	// A lane may take few rows of each window in a backlog. It then gathers as many as a window has.
-	isThin := sec.stretch > 0 && sec.lacking > 0
+	isThin := sec.Stretch > 0 && sec.lacking > 0
 	return !o.FullRows && !isThin || s.isFull(sec, rows)
 }
 
@@ -64,7 +66,7 @@ func (s *Stream) padding(tokens, rows int) float64 {
 func (sec *laneSection) extend(next *laneSection) {
 	if sec.until == next.until {
 		last := len(sec.windows) - 1
-		next.windows[0].own = next.windows[0].own.union(sec.windows[last].own)
+		next.windows[0].own = next.windows[0].own.Union(sec.windows[last].own)
 		sec.windows = sec.windows[:last]
 	}
 	for _, p := range next.pieces {
@@ -81,7 +83,7 @@ func (sec *laneSection) extend(next *laneSection) {
 	sec.tokens += next.tokens
 	sec.until = next.until
 	both := binary.LittleEndian.AppendUint64(nil, uint64(sec.hash)<<32|uint64(next.hash))
-	sec.hash = int(crc32.Checksum(both, castagnoli))/forms*forms + sec.hash%forms
+	sec.hash = int(crc32.Checksum(both, castagnoli))/bookmark.RowKinds*bookmark.RowKinds + sec.hash%bookmark.RowKinds
 }
 
 // packingStats sums up what a lane has read and packed in its current pass.

@@ -5,6 +5,7 @@ import (
 	"hash/crc32"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -30,7 +31,7 @@ func (s *Stream) hash(results []*result) int {
 			}
 		}
 	}
-	return int(h.Sum32())/forms*forms + s.form()
+	return int(h.Sum32())/bookmark.RowKinds*bookmark.RowKinds + s.form()
 }
 
 // hashedColumns returns the columns of a result that a hash covers, apart from their floats. Kept columns are
@@ -45,23 +46,30 @@ func (s *Stream) hashedColumns(r *result) []batch.Column {
 	return r.columns
 }
 
-// The forms that the rows of a section can have. They are stored in the hash of a bookmark.
-const (
-	transformedRows = iota
-	packedRows
-	storedRows
-	storedWholeRows // see shards.Options.Whole
-	forms
-)
-
 func (s *Stream) form() int {
 	switch {
 	case s.Transform != nil:
-		return transformedRows
+		return bookmark.TransformedRows
 	case s.packing != nil:
-		return packedRows
+		return bookmark.PackedRows
 	case s.Options.Whole:
-		return storedWholeRows
+		return bookmark.StoredWholeRows
 	}
-	return storedRows
+	return bookmark.StoredRows
+}
+
+// fingerprintOf returns a CRC-32C of the values of a document that Stream.hash covers.
+func (s *Stream) fingerprintOf(r *result, row int) (sum uint32) {
+	for _, c := range s.hashedColumns(r) {
+		if c.Type >= batch.Float16 {
+			continue
+		}
+		values := c.Row(row)
+		if s.Foreign && s.packing != nil && c.Type.Size() != 4 { // each call chooses its own width
+			values = batch.Values("", batch.Append(make([]int32, 0, len(values.Data)/values.Type.Size()), values))
+		}
+		sum = crc32.Update(sum, castagnoli, values.Data)
+	}
+	// A CRC is linear, so that a few of its bits might agree in all documents that are alike.
+	return uint32(scramble(uint64(sum)))
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
 // lane serves the rows of one lane to its readers, which are the goroutines that make batches. It
@@ -19,12 +20,12 @@ type lane struct {
 	number int
 
 	mu         sync.Mutex
-	marks      bookmarks
-	backlog    backlog       // from its last change
-	production *production   // or nil
-	waiting    []int         // the rows that readers wait for
-	changed    chan struct{} // is closed and replaced to wake those readers
-	retired    bool          // whether Arrange has replaced the lane
+	marks      bookmark.List
+	backlog    bookmark.Backlog // from its last change
+	production *production      // or nil
+	waiting    []int            // the rows that readers wait for
+	changed    chan struct{}    // is closed and replaced to wake those readers
+	retired    bool             // whether Arrange has replaced the lane
 }
 
 // production is one uninterrupted reading of a lane, from a bookmark on. It holds the sections
@@ -74,23 +75,23 @@ func (l *lane) request(row int) *production {
 // between the current production and the row. It is false while a reader waits for a row before
 // that bookmark, or the two readers would keep restarting each other's production.
 func (l *lane) shouldSeek(row int) bool {
-	mark, _ := l.marks.at(row)
-	return mark.before > l.production.end && !slices.ContainsFunc(l.waiting, func(other int) bool { return other < mark.before })
+	mark, _ := l.marks.At(row)
+	return mark.Before > l.production.end && !slices.ContainsFunc(l.waiting, func(other int) bool { return other < mark.Before })
 }
 
 // restart replaces the production by one that begins at the last bookmark at or before a row, or
 // else at row 0. If the lane can't make the row, the new production has only an error.
 func (l *lane) restart(row int) *production {
 	l.stop()
-	from, known := l.marks.at(row)
+	from, known := l.marks.At(row)
 	ctx, cancel := context.WithCancel(l.stream.ctx)
-	prod := &production{cancel: cancel, wake: make(chan struct{}, 1), first: from.before, end: from.before, began: row, wanted: row}
+	prod := &production{cancel: cancel, wake: make(chan struct{}, 1), first: from.Before, end: from.Before, began: row, wanted: row}
 	l.production = prod
 	if l.retired {
 		prod.err = errRetired
 		return prod
 	}
-	if !known && len(l.marks) > 0 && l.order.changed.Load() && l.marks[0].before > 0 {
+	if !known && len(l.marks) > 0 && l.order.changed.Load() && l.marks[0].Before > 0 {
 		prod.err = fault.Optionf("pipeline: %s has changed in this run, so it can't go back before the saved position: load an earlier one, with the transform and the files of that time", l.stream.name)
 		return prod
 	}
@@ -210,7 +211,7 @@ func (l *lane) evict() {
 		prod.first = prod.sections[0].end()
 		prod.sections[0] = nil
 		prod.sections = prod.sections[1:]
-		l.marks = l.marks.from(prod.first - 8*slack) // a program may save an earlier position than the latest
+		l.marks = l.marks.From(prod.first - 8*slack) // a program may save an earlier position than the latest
 	}
 }
 
@@ -275,16 +276,16 @@ func (l *lane) add(prod *production, sec *laneSection, afterGap bool) error {
 	if l.production != prod {
 		return context.Canceled
 	}
-	known, isKnown := l.marks.at(sec.before)
-	isKnown = isKnown && !known.isJump() && known.before == sec.before && (sec.rows() > 0 || known.readPosition == sec.readPosition)
-	if isKnown && !known.agrees(mark) {
-		if !afterGap || known.record != nil && l.order.check.Load() != nil {
+	known, isKnown := l.marks.At(sec.before)
+	isKnown = isKnown && !known.IsJump() && known.Before == sec.before && (sec.rows() > 0 || known.Position == sec.Position)
+	if isKnown && !known.Agrees(mark) {
+		if !afterGap || known.Record != nil && l.order.check.Load() != nil {
 			return l.stream.otherRows(sec, mark)
 		}
-		l.marks = slices.DeleteFunc(l.marks, func(m Bookmark) bool { return m.before >= sec.before })
+		l.marks = slices.DeleteFunc(l.marks, func(m bookmark.Bookmark) bool { return m.Before >= sec.before })
 	}
 	if sec.rows() > 0 {
-		l.marks = l.marks.with(mark)
+		l.marks = l.marks.With(mark)
 		prod.sections = append(prod.sections, sec)
 	}
 	prod.end = sec.end()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -27,25 +28,25 @@ type task struct {
 type producer struct {
 	*lane
 	production *production
-	backlog    backlog
+	backlog    bookmark.Backlog
 	tasks      chan *task
 	working    sync.WaitGroup
 	claimed    bool // whether claim has reserved a pending section that has no task yet
 	gaps       bool // whether a lost file was skipped so far
 
 	// These belong to the goroutine that adds sections.
-	pass     int          // of the last section
-	losses   losses       // of the lane, before the next section
-	unfilled *laneSection // a packed section that waits for more windows, or nil
+	pass     int             // of the last section
+	losses   bookmark.Losses // of the lane, before the next section
+	unfilled *laneSection    // a packed section that waits for more windows, or nil
 	packed   packingStats
 	counted  passCounter
 }
 
 // produce makes sections from a bookmark on, as they are needed, until that fails or ctx ends.
-func (l *lane) produce(ctx context.Context, prod *production, from Bookmark, first backlog) {
-	p := &producer{lane: l, production: prod, backlog: first, losses: from.losses, tasks: make(chan *task, l.order.pace.Load().Sections)}
-	p.pass = from.pass
-	p.packed.fromStart = from.readPosition == readPosition{pass: from.pass}
+func (l *lane) produce(ctx context.Context, prod *production, from bookmark.Bookmark, first bookmark.Backlog) {
+	p := &producer{lane: l, production: prod, backlog: first, losses: from.Losses, tasks: make(chan *task, l.order.pace.Load().Sections)}
+	p.pass = from.Pass
+	p.packed.fromStart = from.Position == bookmark.Position{Pass: from.Pass}
 	defer p.working.Wait()
 	var readErr error
 	p.working.Go(func() {
@@ -93,7 +94,7 @@ func (p *producer) fill(sec *laneSection, gaps bool) error {
 	if s.packing == nil {
 		return p.addSection(sec, gaps)
 	}
-	if sec.stretch == 0 { // the rest of a window tells nothing about a filter
+	if sec.Stretch == 0 { // the rest of a window tells nothing about a filter
 		p.packed.inputs += sec.inputs
 		p.packed.documents += len(sec.pieces)
 	}
@@ -136,11 +137,11 @@ func (p *producer) packRows(sec *laneSection, rows [][]groups.Segment, passEnded
 
 // addSection gives the lane its next section.
 func (p *producer) addSection(sec *laneSection, gaps bool) error {
-	sec.place(p.production.end, p.backlog.holes) // only this goroutine changes the end
+	sec.place(p.production.end, p.backlog.Holes) // only this goroutine changes the end
 	sec.losses = p.losses
-	p.losses = p.losses.plus(sec.ownLosses())
+	p.losses = p.losses.Plus(sec.ownLosses())
 	p.count(&p.counted, sec)
-	p.pass = sec.pass
+	p.pass = sec.Pass
 	return p.add(p.production, sec, gaps)
 }
 
@@ -157,11 +158,11 @@ const manyDropped = 1_000_000
 // and warns after manyDropped stored rows.
 func (p *producer) watch(empty *emptySections, sec *laneSection) error {
 	s := p.stream
-	if sec.stretch > 0 || len(sec.pieces) > 0 && (s.packing == nil || sec.tokens > 0) {
-		*empty = emptySections{since: sec.pass}
+	if sec.Stretch > 0 || len(sec.pieces) > 0 && (s.packing == nil || sec.tokens > 0) {
+		*empty = emptySections{since: sec.Pass}
 		return nil
 	}
-	if sec.pass > empty.since+p.order.Lanes+1 {
+	if sec.Pass > empty.since+p.order.Lanes+1 {
 		return s.nothingLeft("its files")
 	}
 	if empty.dropped < manyDropped && empty.dropped+sec.inputs >= manyDropped {
@@ -173,44 +174,44 @@ func (p *producer) watch(empty *emptySections, sec *laneSection) error {
 
 // readPasses starts a task for each section of the backlog, and then of the lane's passes. It returns only
 // with an error.
-func (p *producer) readPasses(ctx context.Context, start Bookmark) error {
-	from := start.readPosition
+func (p *producer) readPasses(ctx context.Context, start bookmark.Bookmark) error {
+	from := start.Position
 	for empty := 0; empty <= p.order.Lanes+1; {
-		in := p.backlog.stretchAt(p.order, p.order.Lanes, p.number, from)
+		in := p.order.stretchAt(p.backlog, p.order.Lanes, p.number, from)
 		windows, err := p.readStretch(ctx, in, from)
-		if (start.isJump() || from != start.readPosition) && errors.Is(err, fault.ErrShortened) { // the file was replaced
-			windows, err = p.readStretch(ctx, in, readPosition{stretch: from.stretch, pass: from.pass, file: from.file + 1})
+		if (start.IsJump() || from != start.Position) && errors.Is(err, fault.ErrShortened) { // the file was replaced
+			windows, err = p.readStretch(ctx, in, bookmark.Position{Stretch: from.Stretch, Pass: from.Pass, File: from.File + 1})
 		}
 		if err != nil {
 			return err
 		}
 		p.tasks <- &task{gaps: p.gaps}
 		empty++
-		if windows > 0 || from.stretch > 0 {
+		if windows > 0 || from.Stretch > 0 {
 			empty = 0
 		}
-		if from.stretch > 0 {
-			from = p.backlog.start(len(p.backlog.stretches) - from.stretch + 1)
+		if from.Stretch > 0 {
+			from = p.backlog.Start(len(p.backlog.Stretches) - from.Stretch + 1)
 		} else {
-			from = readPosition{pass: from.pass + 1}
+			from = bookmark.Position{Pass: from.Pass + 1}
 		}
 	}
 	return fmt.Errorf("pipeline: %s: no file has a row that can be read: restore the files", p.stream.name)
 }
 
 // readStretch starts the tasks for the rest of a stretch, and returns the number of its windows.
-func (p *producer) readStretch(ctx context.Context, in stretch, from readPosition) (windows int, err error) {
+func (p *producer) readStretch(ctx context.Context, in bookmark.Stretch, from bookmark.Position) (windows int, err error) {
 	s := p.stream
-	files := p.order.filesAmong(in.lanes, in.lane, in.pass)
-	files = files[:min(len(files), in.endFile)]
-	if from.file >= len(files) {
+	files := p.order.filesAmong(in.Lanes, in.Lane, in.Pass)
+	files = files[:min(len(files), in.EndFile)]
+	if from.File >= len(files) {
 		return 0, nil
 	}
 	limit := s.windowLimit(s.length())
-	if in.windows != nil {
-		limit = s.windowLimit(in.length)
+	if in.Windows != nil {
+		limit = s.windowLimit(in.Length)
 	}
-	scanner := s.files.Scan(ctx, files[from.file:], from.row, limit)
+	scanner := s.files.Scan(ctx, files[from.File:], from.Row, limit)
 	defer scanner.Close()
 	var opening histograms
 	for ; ; windows++ {
@@ -229,16 +230,16 @@ func (p *producer) readStretch(ctx context.Context, in stretch, from readPositio
 		}
 		p.gaps = p.gaps || read.Gaps
 		opening = s.watchSorting(ctx, opening, read)
-		countFrom(read, from.file)
-		w := newWindow(p.order, read, files, from.pass, in.share)
-		w.start.stretch = from.stretch
-		if in.windows != nil {
+		countFrom(read, from.File)
+		w := newWindow(p.order, read, files, from.Pass, in.Share)
+		w.start.Stretch = from.Stretch
+		if in.Windows != nil {
 			w.pick(in, files)
 		}
-		if w.start.file == from.file && w.start.row == from.row {
-			w.start.offset = max(0, min(from.offset, w.picked.size()-1))
+		if w.start.File == from.File && w.start.Row == from.Row {
+			w.start.Offset = max(0, min(from.Offset, w.picked.Size()-1))
 		}
-		isLast := in.windows != nil && endOf(w.Spans).compare(in.windows[len(in.windows)-1].end()) >= 0
+		isLast := in.Windows != nil && bookmark.EndOf(w.Spans).Compare(in.Windows[len(in.Windows)-1].End()) >= 0
 		if err := p.startTasks(ctx, w); err != nil || isLast {
 			return windows + 1, err
 		}
@@ -270,9 +271,9 @@ func (p *producer) startTasks(ctx context.Context, w *window) error {
 		_ = w.Close() // it was only read
 	})
 	size := p.stream.sectionRows(w)
-	rows := w.picked.size()
+	rows := w.picked.Size()
 	hasPieces := len(w.partial) > 0
-	for offset := w.start.offset; offset < rows || offset == 0 && hasPieces; offset += size {
+	for offset := w.start.Offset; offset < rows || offset == 0 && hasPieces; offset += size {
 		if err := p.claim(ctx); err != nil {
 			return err
 		}

@@ -5,6 +5,8 @@ import (
 	"context"
 	"math/bits"
 	"slices"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
 // This file divides the work of a stream among another number of lanes.
@@ -34,9 +36,9 @@ func mulDiv(a, b, d int) int {
 // endOfPasses returns the first pass that none of some lanes has begun.
 func endOfPasses(old []jump) (pass int) {
 	for _, j := range old {
-		pass = max(pass, j.next.pass)
-		if j.next.file > 0 || j.next.row > 0 {
-			pass = max(pass, j.next.pass+1)
+		pass = max(pass, j.Next.Pass)
+		if j.Next.File > 0 || j.Next.Row > 0 {
+			pass = max(pass, j.Next.Pass+1)
 		}
 	}
 	return pass
@@ -44,69 +46,69 @@ func endOfPasses(old []jump) (pass int) {
 
 // redeal returns the jump with which a new lane begins. old says how each of the earlier lanes would go on.
 func (o *order) redeal(old []jump, lane int) jump {
-	j := jump{backlog: backlog{next: readPosition{pass: endOfPasses(old)}}}
+	j := jump{Backlog: bookmark.Backlog{Next: bookmark.Position{Pass: endOfPasses(old)}}}
 	// An old lane is o.Lanes units wide, and a new one len(old).
 	first, end := lane*len(old), (lane+1)*len(old)
 	for number := first / o.Lanes; number*o.Lanes < end; number++ {
 		f := fraction{first: max(0, first-number*o.Lanes), end: min(o.Lanes, end-number*o.Lanes), of: o.Lanes}
 		j.skipped = j.skipped || old[number].skipped
 		if f.first == 0 {
-			j.losses = j.losses.plus(old[number].losses)
-			j.omitted = j.omitted.plus(old[number].omitted)
+			j.losses = j.losses.Plus(old[number].losses)
+			j.omitted = j.omitted.Plus(old[number].omitted)
 		}
-		stretches := slices.Clone(old[number].stretches)
-		for at := old[number].next; at.pass < j.next.pass; at = (readPosition{pass: at.pass + 1}) {
-			s := backlog{}.stretchAt(o, len(old), number, at)
-			s.from = fileRow{at.file, at.row}
+		stretches := slices.Clone(old[number].Stretches)
+		for at := old[number].Next; at.Pass < j.Next.Pass; at = (bookmark.Position{Pass: at.Pass + 1}) {
+			s := o.stretchAt(bookmark.Backlog{}, len(old), number, at)
+			s.From = bookmark.FileRow{File: at.File, Row: at.Row}
 			stretches = append(stretches, s)
 		}
 		for _, s := range stretches {
-			j.stretches = append(j.stretches, o.partOf(s, f)...)
+			j.Stretches = append(j.Stretches, o.partOf(s, f)...)
 		}
 	}
-	slices.SortStableFunc(j.stretches, func(a, b stretch) int { return cmp.Compare(a.pass, b.pass) })
+	slices.SortStableFunc(j.Stretches, func(a, b bookmark.Stretch) int { return cmp.Compare(a.Pass, b.Pass) })
 	return j
 }
 
 // partOf returns a fraction of a stretch.
-func (o *order) partOf(s stretch, f fraction) (parts []stretch) {
+func (o *order) partOf(s bookmark.Stretch, f fraction) (parts []bookmark.Stretch) {
 	switch {
-	case s.from.file >= s.endFile:
+	case s.From.File >= s.EndFile:
 		return nil
 	case f.end-f.first == f.of:
-		return []stretch{s}
-	case s.windows != nil:
+		return []bookmark.Stretch{s}
+	case s.Windows != nil:
 		return partOfSelections(s, f)
 	}
 	// file returns the stretch of one file, with a fraction of its rows.
-	file := func(from fileRow, f fraction) stretch {
+	file := func(from bookmark.FileRow, f fraction) bookmark.Stretch {
 		part := s
-		part.from, part.endFile = from, from.file+1
-		width := shareNumbers - s.share.below - s.share.above
+		part.From, part.EndFile = from, from.File+1
+		width := bookmark.ShareNumbers - s.Share.Below - s.Share.Above
 		first, end := f.cut(width)
-		part.share = share{below: s.share.below + first, above: s.share.above + width - end}
+		part.Share = bookmark.Share{Below: s.Share.Below + first, Above: s.Share.Above + width - end}
 		return part
 	}
-	if s.from.row > 0 { // nobody knows how much of it is left
-		parts = append(parts, file(s.from, f))
-		s.from = fileRow{file: s.from.file + 1}
+	if s.From.Row > 0 { // nobody knows how much of it is left
+		parts = append(parts, file(s.From, f))
+		s.From = bookmark.FileRow{File: s.From.File + 1}
 	}
-	starts := o.startsAmong(s.lanes, s.lane, s.pass)
-	s.endFile = min(s.endFile, len(starts)-1)
-	if s.from.file >= s.endFile {
+	starts := o.startsAmong(s.Lanes, s.Lane, s.Pass)
+	s.EndFile = min(s.EndFile, len(starts)-1)
+	if s.From.File >= s.EndFile {
 		return parts
 	}
-	base := starts[s.from.file]
-	first, end := f.cut(int(starts[s.endFile] - base))
-	for i := s.from.file; i < s.endFile; i++ {
+	base := starts[s.From.File]
+	first, end := f.cut(int(starts[s.EndFile] - base))
+	for i := s.From.File; i < s.EndFile; i++ {
 		start, size := int(starts[i]-base), int(starts[i+1]-starts[i])
 		own := fraction{first: max(0, first-start), end: min(size, end-start), of: size}
 		if own.first >= own.end {
 			continue
 		}
-		part := file(fileRow{file: i}, own)
-		if last := len(parts) - 1; last >= 0 && parts[last].share == (share{}) && part.share == (share{}) {
-			parts[last].endFile = part.endFile
+		part := file(bookmark.FileRow{File: i}, own)
+		if last := len(parts) - 1; last >= 0 && parts[last].Share == (bookmark.Share{}) && part.Share == (bookmark.Share{}) {
+			parts[last].EndFile = part.EndFile
 		} else {
 			parts = append(parts, part)
 		}
@@ -115,33 +117,33 @@ func (o *order) partOf(s stretch, f fraction) (parts []stretch) {
 }
 
 // partOfSelections is partOf for the rest of some sections.
-func partOfSelections(s stretch, f fraction) []stretch {
-	var windows []selection
-	for _, w := range s.windows {
-		w.whole = w.whole.slice(f.cut(w.whole.size()))
-		w.partial = partOfUnits(w.partial, f)
-		windows = appendSelection(windows, w)
+func partOfSelections(s bookmark.Stretch, f fraction) []bookmark.Stretch {
+	var windows []bookmark.Selection
+	for _, w := range s.Windows {
+		w.Whole = w.Whole.Slice(f.cut(w.Whole.Size()))
+		w.Partial = partOfUnits(w.Partial, f)
+		windows = bookmark.AppendSelection(windows, w)
 	}
 	if windows == nil {
 		return nil
 	}
-	s.from, s.windows = windows[0].start(), windows
-	return []stretch{s}
+	s.From, s.Windows = windows[0].Start(), windows
+	return []bookmark.Stretch{s}
 }
 
 // partOfUnits returns a fraction of what is to come of some units.
-func partOfUnits(units []unit, f fraction) (parts []unit) {
+func partOfUnits(units []bookmark.Unit, f fraction) (parts []bookmark.Unit) {
 	size := 0
 	for _, u := range units {
-		size += u.size()
+		size += u.Size()
 	}
 	first, end := f.cut(size)
 	for _, u := range units {
-		if part := u.slice(first, end); part.size() > 0 {
+		if part := u.Slice(first, end); part.Size() > 0 {
 			parts = append(parts, part)
 		}
-		first -= u.size()
-		end -= u.size()
+		first -= u.Size()
+		end -= u.Size()
 	}
 	return parts
 }
@@ -149,7 +151,7 @@ func partOfUnits(units []unit, f fraction) (parts []unit) {
 // changeLanes is findChanges for bookmarks that are from other lanes. All lanes jump, so it needn't compare any.
 func (s *Stream) changeLanes(ctx context.Context, o *order, c *check) error {
 	st := c.start
-	marks := st.byLane(o.EarlierLanes[st.deal(st.Deals)])
+	marks := st.ByLane(o.EarlierLanes[st.Deal(st.Deals)])
 	estimated := s.estimating(ctx, o, marks)
 	isNearby := st.CanChange() != nil
 	old := make([]jump, len(marks))

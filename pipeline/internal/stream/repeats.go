@@ -3,6 +3,8 @@ package stream
 import (
 	"fmt"
 	"sync"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
 // This file only warns, and changes no row.
@@ -89,27 +91,27 @@ func (all *groupYields) record(group int, y groupYield) bool {
 // section.
 type passCounter struct {
 	groupYield
-	from      readPosition // of the first section
-	before    int          // the rows of the lane before that section
-	starts    []int64      // see order.startsAmong
-	fromStart bool         // whether least counts from the start of the pass
-	recorded  int64        // the size at the last comparison
+	from      bookmark.Position // of the first section
+	before    int               // the rows of the lane before that section
+	starts    []int64           // see order.startsAmong
+	fromStart bool              // whether least counts from the start of the pass
+	recorded  int64             // the size at the last comparison
 }
 
 // count adds the next section of a production to its passCounter, and warns if the groups are uneven.
 func (l *lane) count(t *passCounter, sec *laneSection) {
-	if l.order.Lanes == 1 || sec.stretch > 0 {
+	if l.order.Lanes == 1 || sec.Stretch > 0 {
 		return
 	}
-	if running := t.starts != nil; !running || sec.pass != t.from.pass {
+	if running := t.starts != nil; !running || sec.Pass != t.from.Pass {
 		if running {
 			t.complete = t.fromStart
 			l.compareGroups(t)
 		}
-		*t = passCounter{from: sec.readPosition, before: sec.before, starts: l.order.startsAmong(l.order.Lanes, l.number, sec.pass)}
+		*t = passCounter{from: sec.Position, before: sec.before, starts: l.order.startsAmong(l.order.Lanes, l.number, sec.Pass)}
 		t.stored = t.starts[len(t.starts)-1]
 		t.fromStart = running
-		if sec.pass == 0 && !l.order.changed.Load() { // so the rows before a resume count too
+		if sec.Pass == 0 && !l.order.changed.Load() { // so the rows before a resume count too
 			t.fromStart = true
 			t.before = 0
 		}
@@ -117,7 +119,7 @@ func (l *lane) count(t *passCounter, sec *laneSection) {
 	t.rows += sec.rows()
 	t.size += sec.size
 	t.least = sec.end() - t.before
-	opened := t.starts[sec.until.file+1] - t.starts[t.from.file]
+	opened := t.starts[sec.until.File+1] - t.starts[t.from.File]
 	t.share = float64(min(opened, typicalPart*t.size)) / float64(t.stored)
 	if t.size > t.recorded+t.recorded/16 { // not for each section, since it visits all groups
 		l.compareGroups(t)
@@ -126,7 +128,7 @@ func (l *lane) count(t *passCounter, sec *laneSection) {
 
 func (l *lane) compareGroups(t *passCounter) {
 	t.recorded = t.size
-	if l.order.groupYields.record((l.number+t.from.pass)%l.order.Lanes, t.groupYield) {
+	if l.order.groupYields.record((l.number+t.from.Pass)%l.order.Lanes, t.groupYield) {
 		l.stream.warnOfRepeats()
 	}
 }
@@ -138,19 +140,19 @@ func (s *Stream) CompareBookmarks() {
 	var all groupYields
 	for _, l := range o.lanes {
 		l.mu.Lock()
-		mark, ok := l.marks.at(Samples)
+		mark, ok := l.marks.At(bookmark.Samples)
 		l.mu.Unlock()
-		if !ok || mark.until == (fileRow{}) || mark.stretch > 0 || mark.deal > 0 {
+		if !ok || mark.Until == (bookmark.FileRow{}) || mark.Stretch > 0 || mark.Deal > 0 {
 			continue
 		}
-		starts := o.startsAmong(o.Lanes, l.number, mark.pass)
-		if max(mark.file, mark.until.file)+1 >= len(starts) {
+		starts := o.startsAmong(o.Lanes, l.number, mark.Pass)
+		if max(mark.File, mark.Until.File)+1 >= len(starts) {
 			continue
 		}
 		// The first and the last file of the bookmark's window bound the bytes that the lane has read.
-		passed := int64(mark.pass) * starts[len(starts)-1]
-		atLeast := groupYield{stored: passed + starts[mark.until.file+1], least: mark.end()}
-		atMost := groupYield{stored: passed + starts[mark.file], least: mark.before, complete: true}
+		passed := int64(mark.Pass) * starts[len(starts)-1]
+		atLeast := groupYield{stored: passed + starts[mark.Until.File+1], least: mark.End()}
+		atMost := groupYield{stored: passed + starts[mark.File], least: mark.Before, complete: true}
 		if all.record(2*l.number, atLeast) || atMost.stored > 0 && all.record(2*l.number+1, atMost) {
 			s.warnOfRepeats()
 			return

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -23,9 +24,9 @@ func TestShuffledRowsAreAStoredFormat(t *testing.T) {
 		{"c0 d1 d2 d0 c1 c2 b0 a0 b2 b1 a2 a1", "[1.1.1.1.0.a.2.1o0zki6.1.3.0.c]"},
 	} {
 		rows := read(t, s, laneRows(lane, 0, 12))
-		mark := *s.Bookmarks(lane, Progress{Passed: 12, Taken: 12}, true)[0][0]
-		mark.isRecent = false
-		bookmarks := fmt.Sprint([]Bookmark{mark})
+		mark := *s.Bookmarks(lane, bookmark.Progress{Passed: 12, Taken: 12}, true)[0][0]
+		mark.IsRecent = false
+		bookmarks := fmt.Sprint([]bookmark.Bookmark{mark})
 		if rows != want.rows || bookmarks != want.bookmarks {
 			t.Errorf("lane %d has %q and the bookmarks %q, want %q", lane, rows, bookmarks, want)
 		}

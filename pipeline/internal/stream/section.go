@@ -7,24 +7,26 @@ import (
 	"slices"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
 // laneSection is the consecutive rows of a lane that are made and bookmarked as one. It doesn't
 // change once the lane has it.
 type laneSection struct {
-	readPosition
-	before int     // the rows of the lane before it
-	hash   int     // see Stream.hash
-	inputs int     // the number of stored rows that were read for it
-	size   int64   // their decoded bytes
-	file   string  // in which its window begins, for messages
-	until  fileRow // the row after its last window
-	claims int     // what it adds to production.pending: 1, or 0 if lane.release has taken that back
+	bookmark.Position
+	before int              // the rows of the lane before it
+	hash   int              // see Stream.hash
+	inputs int              // the number of stored rows that were read for it
+	size   int64            // their decoded bytes
+	file   string           // in which its window begins, for messages
+	until  bookmark.FileRow // the row after its last window
+	claims int              // what it adds to production.pending: 1, or 0 if lane.release has taken that back
 
 	windows []sectionWindow
-	holes   runs   // the rows of the lane within it that have no pieces: see backlog.holes
-	losses  losses // of the lane, before it
-	leftOut int    // the documents of a selection that the transform hasn't made again
+	holes   bookmark.Runs   // the rows of the lane within it that have no pieces: see backlog.holes
+	losses  bookmark.Losses // of the lane, before it
+	leftOut int             // the documents of a selection that the transform hasn't made again
 
 	// These are set if it is packed.
 	tokens  int
@@ -58,24 +60,26 @@ func (sec *laneSection) rows() int {
 	return len(sec.pieces)
 }
 
-func (sec *laneSection) end() int { return sec.before + sec.rows() + sec.holes.size() }
+func (sec *laneSection) end() int { return sec.before + sec.rows() + sec.holes.Size() }
 
-func (sec *laneSection) ownLosses() losses { return losses{leftOut: sec.leftOut, tooLong: sec.tooLong} }
+func (sec *laneSection) ownLosses() bookmark.Losses {
+	return bookmark.Losses{LeftOut: sec.leftOut, TooLong: sec.tooLong}
+}
 
 // place gives a section the rows of the lane from before on, apart from holes. Its last row is no hole.
-func (sec *laneSection) place(before int, holes runs) {
+func (sec *laneSection) place(before int, holes bookmark.Runs) {
 	sec.before = before
 	if len(holes) == 0 || sec.rows() == 0 {
 		return
 	}
-	own := holes.gaps(before, Samples).slice(0, sec.rows())
-	sec.holes = holes.within(before, own[len(own)-1].end)
+	own := holes.Gaps(before, bookmark.Samples).Slice(0, sec.rows())
+	sec.holes = holes.Within(before, own[len(own)-1].End)
 }
 
 // rangeOf returns the index of the first piece of a row of the lane, and that after its last. A hole stands
 // for the next row.
 func (sec *laneSection) rangeOf(row int) (first, end int) {
-	i := row - sec.before - sec.holes.within(0, row).size()
+	i := row - sec.before - sec.holes.Within(0, row).Size()
 	switch {
 	case sec.ends == nil:
 		return i, i + 1
@@ -94,22 +98,22 @@ func (sec *laneSection) piecesOf(row int) []piece {
 // makeSection transforms the picked rows of a window from first to end-1, and returns them as a
 // section that isn't packed yet.
 func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*laneSection, error) {
-	own := w.picked.slice(first, end)
+	own := w.picked.Slice(first, end)
 	batches := slices.Collect(slices.Chunk(w.rowsAt(own), s.transformBatchRows(w)))
 	whole := len(batches)
 	if first == 0 {
 		for _, u := range w.partial {
-			batches = append(batches, w.rowsAt(u.positions.within(0, len(w.rows))))
+			batches = append(batches, w.rowsAt(u.Positions.Within(0, len(w.rows))))
 		}
 	}
 	results, err := s.transformAll(ctx, w, batches)
 	if err != nil {
 		return nil, err
 	}
-	sec := &laneSection{readPosition: w.start, inputs: end - first, file: s.files.Path(w.names[0]), hash: s.hash(results), until: endOf(w.Spans), claims: 1}
-	sec.offset = first
+	sec := &laneSection{Position: w.start, inputs: end - first, file: s.files.Path(w.names[0]), hash: s.hash(results), until: bookmark.EndOf(w.Spans), claims: 1}
+	sec.Offset = first
 	sec.size = w.Size * int64(end-first) / int64(w.Len())
-	sec.windows = []sectionWindow{{spans: w.Spans, own: own, later: w.picked.slice(end, Samples)}}
+	sec.windows = []sectionWindow{{spans: w.Spans, own: own, later: w.picked.Slice(end, bookmark.Samples)}}
 	for i, r := range results {
 		sec.bytes += r.bytes() - r.addedBytes
 		if i >= whole {
@@ -127,17 +131,17 @@ func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*l
 	sec.shuffle = w.shuffle
 	sec.lacking = w.Len() - sec.inputs
 	err = s.measure(sec)
-	sec.hash = (sec.hash + forms*sec.tooLong) % (1 << 32) // so that a change of Packing.Drop shows
+	sec.hash = (sec.hash + bookmark.RowKinds*sec.tooLong) % (1 << 32) // so that a change of Packing.Drop shows
 	return sec, err
 }
 
 // addRest adds to a section what is still to come of a unit, from the result that its rows give now.
-func (s *Stream) addRest(sec *laneSection, u unit, r *result) {
+func (s *Stream) addRest(sec *laneSection, u bookmark.Unit, r *result) {
 	r.isPartial, r.isUntraced = true, true
 	pieces, missing := s.pendingOf(u, r)
 	sec.pieces = append(sec.pieces, pieces...)
 	sec.leftOut += missing
-	if u.positions.size() > 1 && missing > 1 && len(pieces) == 0 {
+	if u.Positions.Size() > 1 && missing > 1 && len(pieces) == 0 {
 		s.warningOfInputs.Do(func() {
 			s.Options.Warn(fmt.Sprintf("%s: the transform %s gives other values than before, and gets several rows at once. So it is unknown which rows have made the documents that came before the change, and the lanes leave out the other documents of those calls. That doesn't happen if it %s", s.name, s.Name, namesItsInputs))
 		})
@@ -168,4 +172,31 @@ func (s *Stream) transformAll(ctx context.Context, w *window, batches [][]int) (
 		return nil, s.blameOmitted(w, err)
 	}
 	return results, nil
+}
+
+// pendingOf returns the pieces that are still to come of a unit, from the result that its rows give now. It also
+// returns how many of their documents it can't find there.
+func (s *Stream) pendingOf(u bookmark.Unit, r *result) (pieces []piece, missing int) {
+	fingerprints := make([]uint32, r.rows())
+	for row := range fingerprints {
+		fingerprints[row] = s.fingerprintOf(r, row)
+	}
+	found := u.Identify(fingerprints)
+	var lost bookmark.Unit
+	for document := range u.Whole.All() {
+		if found[document] < 0 {
+			lost.Whole = bookmark.AppendRun(lost.Whole, document, document+1)
+			continue
+		}
+		pieces = append(pieces, piece{result: r, row: found[document]})
+	}
+	for _, c := range u.Pieces {
+		p := piece{result: r, row: found[c.Document], offset: c.Offset, length: c.Length}
+		if p.row < 0 || c.Offset+c.Length > p.tokens() {
+			lost.Pieces = append(lost.Pieces, c)
+			continue
+		}
+		pieces = append(pieces, p)
+	}
+	return pieces, lost.Documents()
 }

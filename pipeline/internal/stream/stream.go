@@ -17,12 +17,6 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// MaxLanes is the most lanes that a stream can have.
-const MaxLanes = 1 << 12
-
-// Samples is the upper bound of the sample numbers of a stream: see sampler.LaneRows.
-const Samples = MaxLanes * sampler.LaneRows
-
 // Config describes a stream. pipeline.Streaming explains its fields.
 type Config struct {
 	Path          string

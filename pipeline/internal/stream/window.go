@@ -11,6 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -18,15 +19,15 @@ import (
 type window struct {
 	*shards.Window
 	order *order
-	start readPosition // of the first section to make
+	start bookmark.Position // of the first section to make
 	// rows has the rows of the table that belong to the lane's share, in shuffled order. The position of a
 	// row is its index here.
 	rows      []int
 	positions []int32 // of each row of the table
 
-	picked runs // the positions that the lane takes: all, unless it has a selection
+	picked bookmark.Runs // the positions that the lane takes: all, unless it has a selection
 	// partial is selection.partial. It belongs to the window's first section.
-	partial []unit
+	partial []bookmark.Unit
 
 	// These have an element for each span.
 	names []string // of its file
@@ -35,9 +36,9 @@ type window struct {
 }
 
 // newWindow shuffles a share of a window that was read from some files. It doesn't use the window's table.
-func newWindow(o *order, read *shards.Window, files []string, pass int, own share) *window {
+func newWindow(o *order, read *shards.Window, files []string, pass int, own bookmark.Share) *window {
 	first := read.Spans[0]
-	w := &window{Window: read, order: o, start: readPosition{pass: pass, file: first.File, row: first.Row}}
+	w := &window{Window: read, order: o, start: bookmark.Position{Pass: pass, File: first.File, Row: first.Row}}
 	end := 0
 	for _, span := range read.Spans {
 		end += span.Rows
@@ -46,48 +47,48 @@ func newWindow(o *order, read *shards.Window, files []string, pass int, own shar
 		w.seeds = append(w.seeds, hashOf(o.Seed, "rows", pass, strings.TrimPrefix(files[span.File], o.Folder)))
 	}
 	w.rows = w.shuffle(end, "window")
-	if own != (share{}) {
-		w.rows = slices.DeleteFunc(w.rows, func(row int) bool { return !own.has(int(w.counterOf(w.locate(row)) >> 32)) })
+	if own != (bookmark.Share{}) {
+		w.rows = slices.DeleteFunc(w.rows, func(row int) bool { return !own.Has(int(w.counterOf(w.locate(row)) >> 32)) })
 	}
 	w.positions = make([]int32, end)
 	for position, row := range w.rows {
 		w.positions[row] = int32(position)
 	}
-	w.picked = between(0, len(w.rows))
+	w.picked = bookmark.Between(0, len(w.rows))
 	return w
 }
 
 // pick restricts a window to what the selections of a stretch have of it. Each selection describes a window
 // that was read earlier. That is the same as w, unless a file has changed.
-func (w *window) pick(in stretch, files []string) {
-	if i := slices.IndexFunc(in.windows, func(old selection) bool { return slices.Equal(old.spans, w.Spans) }); i >= 0 {
-		w.picked = in.windows[i].whole.within(0, len(w.rows))
-		w.partial = in.windows[i].partial
+func (w *window) pick(in bookmark.Stretch, files []string) {
+	if i := slices.IndexFunc(in.Windows, func(old bookmark.Selection) bool { return slices.Equal(old.Spans, w.Spans) }); i >= 0 {
+		w.picked = in.Windows[i].Whole.Within(0, len(w.rows))
+		w.partial = in.Windows[i].Partial
 		return
 	}
 	w.picked = nil
-	positions := make(map[fileRow]int, len(w.rows))
+	positions := make(map[bookmark.FileRow]int, len(w.rows))
 	for position := range w.rows {
 		positions[w.fileRowAt(position)] = position
 	}
-	start := fileRow{w.start.file, w.start.row}
-	for _, old := range in.windows {
-		if old.end().compare(start) <= 0 || old.start().compare(endOf(w.Spans)) >= 0 || old.end().file >= len(files) {
+	start := bookmark.FileRow{File: w.start.File, Row: w.start.Row}
+	for _, old := range in.Windows {
+		if old.End().Compare(start) <= 0 || old.Start().Compare(bookmark.EndOf(w.Spans)) >= 0 || old.End().File >= len(files) {
 			continue
 		}
-		before := newWindow(w.order, &shards.Window{Spans: old.spans}, files, in.pass, in.share)
-		moved := func(some runs) runs {
+		before := newWindow(w.order, &shards.Window{Spans: old.Spans}, files, in.Pass, in.Share)
+		moved := func(some bookmark.Runs) bookmark.Runs {
 			var found []int
-			for position := range some.within(0, len(before.rows)).all() {
+			for position := range some.Within(0, len(before.rows)).All() {
 				if now, ok := positions[before.fileRowAt(position)]; ok {
 					found = append(found, now)
 				}
 			}
-			return runsOf(found)
+			return bookmark.RunsOf(found)
 		}
-		w.picked = w.picked.union(moved(old.whole))
-		for _, u := range old.partial {
-			if u.positions = moved(u.positions); len(u.positions) > 0 {
+		w.picked = w.picked.Union(moved(old.Whole))
+		for _, u := range old.Partial {
+			if u.Positions = moved(u.Positions); len(u.Positions) > 0 {
 				w.partial = append(w.partial, u)
 			}
 		}
@@ -95,18 +96,18 @@ func (w *window) pick(in stretch, files []string) {
 }
 
 // fileRowAt returns the stored row at a position.
-func (w *window) fileRowAt(position int) fileRow {
+func (w *window) fileRowAt(position int) bookmark.FileRow {
 	span, row := w.locate(w.rows[position])
-	return fileRow{w.Spans[span].File, row}
+	return bookmark.FileRow{File: w.Spans[span].File, Row: row}
 }
 
 // rowsAt returns the rows of the table at some positions.
-func (w *window) rowsAt(positions runs) []int {
+func (w *window) rowsAt(positions bookmark.Runs) []int {
 	if len(positions) == 1 {
-		return w.rows[positions[0].first:positions[0].end]
+		return w.rows[positions[0].First:positions[0].End]
 	}
 	var rows []int
-	for position := range positions.all() {
+	for position := range positions.All() {
 		rows = append(rows, w.rows[position])
 	}
 	return rows
@@ -115,7 +116,7 @@ func (w *window) rowsAt(positions runs) []int {
 // shuffle returns a permutation of 0 to n-1 that depends on the seed, the pass, the file and row at
 // which the window begins, and a purpose.
 func (w *window) shuffle(n int, purpose string) []int {
-	return w.order.shuffle(n, purpose, w.seeds[0], w.start.row)
+	return w.order.shuffle(n, purpose, w.seeds[0], w.start.Row)
 }
 
 // origin says where a row is stored, and has the row's seed in the current pass.
@@ -178,7 +179,7 @@ func (s *Stream) sectionRows(w *window) int {
 func (s *Stream) readComplete(ctx context.Context, w *window, rows []int) (*batch.Batch, error) {
 	rows = slices.Clone(rows)
 	for {
-		b, err := w.Read(ctx, batch.Step{Epoch: w.start.pass, Samples: rows})
+		b, err := w.Read(ctx, batch.Step{Epoch: w.start.Pass, Samples: rows})
 		bad, ok := errors.AsType[*batch.SampleError](err)
 		if !ok {
 			return b, err

@@ -7,13 +7,13 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
 // Bookmark is a lane's bookmark, with the ID of its source.
 type Bookmark struct {
 	ID int
-	stream.Bookmark
+	bookmark.Bookmark
 }
 
 // Bookmarks is the parsed form of sampler.Cursor.Bookmarks, without the counts.
@@ -62,29 +62,29 @@ const spareBytes = 36_000
 // Choice is a bookmark that a cursor can store in several forms, with the ID of its source.
 type Choice struct {
 	ID int
-	stream.Forms
+	bookmark.Forms
 }
 
 // Choose adds some bookmarks in as much detail as stateBytes allows. other is the size of the cursor without
 // b. All bookmarks get their second form before any gets its third, and so on, and the cheapest come first.
 func (b *Bookmarks) Choose(choices []Choice, other int) {
 	const wordBytes = len("999: ")
-	size := func(mark *stream.Bookmark) int {
+	size := func(mark *bookmark.Bookmark) int {
 		if mark == nil {
 			return 0
 		}
 		return mark.Size() + wordBytes
 	}
 	free := stateBytes - other - len(b.String())
-	chosen := make([]*stream.Bookmark, len(choices))
+	chosen := make([]*bookmark.Bookmark, len(choices))
 	order := make([]int, len(choices))
 	for i, c := range choices {
 		chosen[i], order[i] = c.Forms[0], i
 		free -= size(chosen[i])
 	}
 	costs := make([]int, len(choices))
-	for detail := 1; detail < len(stream.Forms{}); detail++ {
-		if detail == len(stream.Forms{})-1 {
+	for detail := 1; detail < len(bookmark.Forms{}); detail++ {
+		if detail == len(bookmark.Forms{})-1 {
 			free -= spareBytes
 		}
 		for i, c := range choices {
@@ -106,10 +106,12 @@ func (b *Bookmarks) Choose(choices []Choice, other int) {
 }
 
 // AreRecent reports whether some bookmark is from a release that can go on with other lanes.
-func (b Bookmarks) AreRecent() bool { return slices.ContainsFunc(b.Marks, Bookmark.IsRecent) }
+func (b Bookmarks) AreRecent() bool {
+	return slices.ContainsFunc(b.Marks, func(m Bookmark) bool { return m.IsRecent })
+}
 
 // Of returns the bookmarks of a source.
-func (b Bookmarks) Of(id int) (marks []stream.Bookmark) {
+func (b Bookmarks) Of(id int) (marks []bookmark.Bookmark) {
 	for _, m := range b.Marks {
 		if m.ID == id {
 			marks = append(marks, m.Bookmark)
@@ -138,11 +140,11 @@ func (s State) Bookmarks(text string) (b Bookmarks, err error) {
 			b.Allowed = append(b.Allowed, id)
 			continue
 		}
-		mark, err := stream.ParseBookmark(rest, s.Sources[id].firstLength())
+		mark, err := bookmark.Parse(rest, s.Sources[id].firstLength())
 		if err != nil {
 			return b, fmt.Errorf("sampler: the cursor is damaged: %w", err)
 		}
-		if lanes := s.Sources[id].AllLanes(); mark.Deal() >= len(lanes) || mark.Lane() >= lanes[mark.Deal()] {
+		if lanes := s.Sources[id].AllLanes(); mark.Deal >= len(lanes) || mark.Lane >= lanes[mark.Deal] {
 			return b, noLane(word)
 		}
 		b.Marks = append(b.Marks, Bookmark{id, mark})

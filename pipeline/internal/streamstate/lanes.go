@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -22,10 +23,10 @@ const (
 // so a large global batch of them means many ranks, and these need more lanes.
 func (d Data) mostLanes() int {
 	if d.Set.Keeps() { // each lane may hold hundreds of megabytes
-		return min(max(fewLanes, d.Global/8), stream.MaxLanes)
+		return min(max(fewLanes, d.Global/8), bookmark.MaxLanes)
 	}
 	if d.Set.Packed() {
-		return min(max(usualLanes, d.Global/8), stream.MaxLanes)
+		return min(max(usualLanes, d.Global/8), bookmark.MaxLanes)
 	}
 	return usualLanes
 }

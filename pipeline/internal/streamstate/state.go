@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
-	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
@@ -189,7 +189,7 @@ func Parse(cursorOrder string) (s State, err error) {
 
 func (s *State) validate() error {
 	for id, source := range s.Sources {
-		isStream := source.Listing != nil && source.Listing.Files > 0 && len(source.Listing.Cells) > 0 && slices.Min(source.AllLanes()) > 0 && slices.Max(source.AllLanes()) <= stream.MaxLanes
+		isStream := source.Listing != nil && source.Listing.Files > 0 && len(source.Listing.Cells) > 0 && slices.Min(source.AllLanes()) > 0 && slices.Max(source.AllLanes()) <= bookmark.MaxLanes
 		isCounted := source.Listing == nil && source.Lanes == 0 && !slices.ContainsFunc(source.AutoLanes, func(n int) bool { return n < 0 })
 		if !isStream && !isCounted {
 			return fmt.Errorf("source %d is impossible", id)

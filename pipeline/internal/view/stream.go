@@ -12,6 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
 	"github.com/shardfeed/shardfeed/pipeline/internal/keep"
 	"github.com/shardfeed/shardfeed/pipeline/internal/stream"
@@ -46,7 +47,7 @@ func OpenStream(cfg stream.Config, length int, use Use) (*Set, error) {
 		return nil, err
 	}
 	t.Table = t.stream.Head()
-	s := &Set{table: t, n: stream.Samples, length: cmp.Or(length, sampler.LaneRows), traits: traits{name: t.name, streams: true}.withFact("a stream")}
+	s := &Set{table: t, n: bookmark.Samples, length: cmp.Or(length, sampler.LaneRows), traits: traits{name: t.name, streams: true}.withFact("a stream")}
 	if cfg.Window > 0 {
 		s.traits = s.withFact("windows of %d rows", cfg.Window)
 	}
@@ -98,7 +99,7 @@ func (s *Set) RefuseStreams(operation, instead string) error {
 
 // mixStreams completes a mixture that has streams. Its order comes from package streamstate.
 func (s *Set) mixStreams(shares []float64, length int) error {
-	if most := math.MaxInt / stream.Samples; len(s.children) >= most {
+	if most := math.MaxInt / bookmark.Samples; len(s.children) >= most {
 		return s.errorf("a mixture with streams has %d sources: use fewer than %d", len(s.children), most)
 	}
 	sum := 0

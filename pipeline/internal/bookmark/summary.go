@@ -1,4 +1,4 @@
-package stream
+package bookmark
 
 import "slices"
 
@@ -11,29 +11,29 @@ type Summary struct {
 // HasRecords reports whether the bookmarks of a stream with so many lanes say what has come of their sections.
 func HasRecords(marks []Bookmark, lanes int) bool {
 	lacksRecord := func(b Bookmark) bool {
-		return !b.isJump() && (b.record == nil || b.record.omitted.uncounted > 0)
+		return !b.IsJump() && (b.Record == nil || b.Record.Omitted.Uncounted > 0)
 	}
-	return !slices.ContainsFunc(Start{Marks: marks}.byLane(lanes), func(own bookmarks) bool { return slices.ContainsFunc(own, lacksRecord) })
+	return !slices.ContainsFunc(Start{Marks: marks}.ByLane(lanes), func(own List) bool { return slices.ContainsFunc(own, lacksRecord) })
 }
 
 // Summarize returns the Summary of a stream. lanes has each number of lanes that it has had, and passed the
 // rows that each of the present lanes has given.
 func Summarize(marks []Bookmark, lanes, passed []int) Summary {
 	st := Start{Marks: marks, Deals: len(lanes) - 1}
-	deal := st.deal(st.Deals)
-	var sum losses
+	deal := st.Deal(st.Deals)
+	var sum Losses
 	var passes []int
-	for lane, own := range st.byLane(lanes[deal]) {
+	for lane, own := range st.ByLane(lanes[deal]) {
 		var rows int
 		if deal == st.Deals {
 			rows = passed[lane]
 		} else if len(own) > 0 {
-			rows = own[0].passed
+			rows = own[0].Passed
 		}
 		pass := -1
 		for _, mark := range own {
-			if mark.before <= rows { // a section that begins with the next row counts, as after a jump
-				pass = max(pass, mark.pass)
+			if mark.Before <= rows { // a section that begins with the next row counts, as after a jump
+				pass = max(pass, mark.Pass)
 			}
 		}
 		if rows == 0 && deal == 0 {
@@ -41,14 +41,14 @@ func Summarize(marks []Bookmark, lanes, passed []int) Summary {
 		}
 		passes = append(passes, pass)
 		if len(own) > 0 {
-			sum = sum.plus(own[len(own)-1].losses).plus(own[len(own)-1].ownLosses)
+			sum = sum.Plus(own[len(own)-1].Losses).Plus(own[len(own)-1].OwnLosses)
 		}
 	}
-	summary := Summary{Passes: slices.Min(passes), LeftOut: sum.leftOut, TooLong: sum.tooLong}
+	summary := Summary{Passes: slices.Min(passes), LeftOut: sum.LeftOut, TooLong: sum.TooLong}
 	if slices.Contains(passes, 0) {
 		summary.Passes = 0
 	}
-	if sum.uncounted > 0 {
+	if sum.Uncounted > 0 {
 		summary.LeftOut = -1
 	}
 	return summary

@@ -1,4 +1,4 @@
-package stream
+package bookmark
 
 import (
 	"fmt"
@@ -52,51 +52,53 @@ type Coverage struct {
 }
 
 // needs reports whether the rank must have the bookmarks of a lane after a change.
-func (st Start) needs(lane int) bool { return !st.OwnOnly || st.owns(lane) }
+func (st Start) needs(lane int) bool { return !st.OwnOnly || st.Owns(lane) }
 
-func (st Start) owns(lane int) bool { return st.FirstLane <= lane && lane < st.EndLane }
+// Owns reports whether the rank reads a lane.
+func (st Start) Owns(lane int) bool { return st.FirstLane <= lane && lane < st.EndLane }
 
-func (st Start) lacksNeededRank() bool { return st.Coverage.LacksRank && !st.OwnOnly }
+// LacksNeededRank reports whether this rank needs the bookmarks of all ranks, and some are missing.
+func (st Start) LacksNeededRank() bool { return st.Coverage.LacksRank && !st.OwnOnly }
 
-// knowsWindow reports whether the bookmarks of a lane tell which window it has reached.
-func (st Start) knowsWindow(lane int, marks bookmarks) bool {
-	return st.Coverage.Exact || marks.cover(st.Passed[lane], st.Coverage.Tolerance)
+// KnowsWindow reports whether the bookmarks of a lane tell which window it has reached.
+func (st Start) KnowsWindow(lane int, marks List) bool {
+	return st.Coverage.Exact || marks.Cover(st.Passed[lane], st.Coverage.Tolerance)
 }
 
-// deal returns the Bookmark.deal of the bookmarks that count. If the lanes have changed and haven't jumped yet,
+// Deal returns the Bookmark.deal of the bookmarks that count. If the lanes have changed and haven't jumped yet,
 // that is an earlier one than the stream's own, which is now.
-func (st Start) deal(now int) int {
+func (st Start) Deal(now int) int {
 	for _, mark := range st.Marks {
-		now = min(now, mark.deal)
+		now = min(now, mark.Deal)
 	}
 	return now
 }
 
-// byLane returns the bookmarks of each lane, in the deal that counts. A jump removes the bookmarks before it,
+// ByLane returns the bookmarks of each lane, in the deal that counts. A jump removes the bookmarks before it,
 // and gives way to the bookmark of a section that begins at the same row. Where several ranks have saved a
 // bookmark, it has the best of their records. The first bookmark of a lane has its backlog.
-func (st Start) byLane(lanes int) []bookmarks {
-	deal := st.deal(Samples)
-	marks := slices.DeleteFunc(slices.Clone(st.Marks), func(m Bookmark) bool { return m.deal != deal || m.lane >= lanes })
-	all := make([]bookmarks, lanes)
-	backlogs := make([]*backlog, lanes)
+func (st Start) ByLane(lanes int) []List {
+	deal := st.Deal(Samples)
+	marks := slices.DeleteFunc(slices.Clone(st.Marks), func(m Bookmark) bool { return m.Deal != deal || m.Lane >= lanes })
+	all := make([]List, lanes)
+	backlogs := make([]*Backlog, lanes)
 	for _, mark := range marks {
-		i, taken := all[mark.lane].search(mark.before)
-		if !taken || !mark.isJump() && !all[mark.lane][i].record.isBetterThan(mark.record) {
-			all[mark.lane] = all[mark.lane].with(mark)
+		i, taken := all[mark.Lane].Search(mark.Before)
+		if !taken || !mark.IsJump() && !all[mark.Lane][i].Record.isBetterThan(mark.Record) {
+			all[mark.Lane] = all[mark.Lane].With(mark)
 		}
-		if longest := backlogs[mark.lane]; mark.backlog != nil && (longest == nil || mark.backlog.isLongerThan(longest)) {
-			backlogs[mark.lane] = mark.backlog
+		if longest := backlogs[mark.Lane]; mark.Backlog != nil && (longest == nil || mark.Backlog.isLongerThan(longest)) {
+			backlogs[mark.Lane] = mark.Backlog
 		}
 	}
 	for _, mark := range marks {
-		if mark.isJump() {
-			all[mark.lane] = slices.DeleteFunc(all[mark.lane], func(m Bookmark) bool { return m.before < mark.before })
+		if mark.IsJump() {
+			all[mark.Lane] = slices.DeleteFunc(all[mark.Lane], func(m Bookmark) bool { return m.Before < mark.Before })
 		}
 	}
 	for lane, backlog := range backlogs {
 		if backlog != nil {
-			all[lane][0].backlog = backlog
+			all[lane][0].Backlog = backlog
 		}
 	}
 	return all
@@ -104,16 +106,16 @@ func (st Start) byLane(lanes int) []bookmarks {
 
 // Validate fails if a bookmark is in a stretch that the cursor lacks. lanes is the most that the stream has had.
 func (st Start) Validate(lanes int) error {
-	for lane, marks := range st.byLane(lanes) {
-		if slices.ContainsFunc(marks, func(m Bookmark) bool { return !marks.backlog().has(m.readPosition) }) {
+	for lane, marks := range st.ByLane(lanes) {
+		if slices.ContainsFunc(marks, func(m Bookmark) bool { return !marks.Backlog().has(m.Position) }) {
 			return fmt.Errorf("the bookmarks of lane %d lack its backlog: load the states as they were saved", lane)
 		}
 	}
 	return nil
 }
 
-// isRedealt reports whether the bookmarks are from before a change of the lanes.
-func (st Start) isRedealt() bool { return st.deal(st.Deals) < st.Deals }
+// IsRedealt reports whether the bookmarks are from before a change of the lanes.
+func (st Start) IsRedealt() bool { return st.Deal(st.Deals) < st.Deals }
 
 // RewindToBookmarks returns the Start with Passed and Reached as they were when the bookmarks were
 // saved. They differ if a program has skipped steps by raising the step of a saved cursor.
@@ -126,33 +128,33 @@ func (st Start) RewindToBookmarks() Start {
 	if st.Coverage.Stale {
 		return st
 	}
-	if st.isRedealt() {
+	if st.IsRedealt() {
 		st.Skipped = slices.Max(st.Reached) > 0
 		return st
 	}
 	st.Passed, st.Reached = slices.Clone(st.Passed), slices.Clone(st.Reached)
-	for lane, marks := range st.byLane(len(st.Passed)) {
+	for lane, marks := range st.ByLane(len(st.Passed)) {
 		if len(marks) == 0 {
 			continue
 		}
 		last := marks[len(marks)-1]
-		st.Skipped = st.Skipped || (last.isRecent || last.until != fileRow{}) && last.passed < st.Passed[lane]
-		if last.until != (fileRow{}) && last.passed < st.Passed[lane] {
-			st.Passed[lane] = last.passed
-			st.Reached[lane] = min(st.Reached[lane], max(last.passed, last.end()))
+		st.Skipped = st.Skipped || (last.IsRecent || last.Until != FileRow{}) && last.Passed < st.Passed[lane]
+		if last.Until != (FileRow{}) && last.Passed < st.Passed[lane] {
+			st.Passed[lane] = last.Passed
+			st.Reached[lane] = min(st.Reached[lane], max(last.Passed, last.End()))
 		}
 	}
 	return st
 }
 
-// delivered returns Passed and Reached of a lane without the rows beyond its last bookmark, if
+// Delivered returns Passed and Reached of a lane without the rows beyond its last bookmark, if
 // those are known to have been skipped. See RewindToBookmarks.
-func (st Start) delivered(lane int, marks bookmarks) (passed, reached int) {
+func (st Start) Delivered(lane int, marks List) (passed, reached int) {
 	if !st.Coverage.Exact || len(marks) == 0 {
 		return st.Passed[lane], st.Reached[lane]
 	}
 	last := marks[len(marks)-1]
-	return min(st.Passed[lane], last.end()), min(st.Reached[lane], last.end())
+	return min(st.Passed[lane], last.End()), min(st.Reached[lane], last.End())
 }
 
 // CanChange fails unless lanes may jump now. For that, the bookmarks must tell which window each
@@ -161,17 +163,17 @@ func (st Start) CanChange() error {
 	if st.Coverage.Exact {
 		return nil
 	}
-	if st.lacksNeededRank() {
+	if st.LacksNeededRank() {
 		return errNeedsAllRanks
 	}
 	if st.Coverage.Stale {
 		return fault.Optionf("its saved position has the bookmarks of an earlier step, since their process had ended: go on without the change, and make it from a later position. " + orGoOnNearby)
 	}
-	if st.isRedealt() {
+	if st.IsRedealt() {
 		return nil
 	}
-	for lane, marks := range st.byLane(len(st.Passed)) {
-		if st.needs(lane) && !st.knowsWindow(lane, marks) {
+	for lane, marks := range st.ByLane(len(st.Passed)) {
+		if st.needs(lane) && !st.KnowsWindow(lane, marks) {
 			return errNeedsAllRanks
 		}
 	}
@@ -181,13 +183,13 @@ func (st Start) CanChange() error {
 // CanGoOn fails unless a stream that has changed earlier can resume. It can't be replayed, so each
 // lane that was read needs a bookmark.
 func (st Start) CanGoOn() error {
-	if st.isRedealt() {
+	if st.IsRedealt() {
 		return st.CanChange()
 	}
-	if st.lacksNeededRank() {
+	if st.LacksNeededRank() {
 		return errNeedsAllRanks
 	}
-	for lane, marks := range st.byLane(len(st.Passed)) {
+	for lane, marks := range st.ByLane(len(st.Passed)) {
 		if st.needs(lane) && len(marks) == 0 && st.Reached[lane] > 0 && !st.Coverage.Exact {
 			return errNeedsAllRanks
 		}

@@ -1,4 +1,4 @@
-package stream
+package bookmark
 
 import (
 	"encoding/base64"
@@ -11,22 +11,22 @@ import (
 )
 
 func TestParseBookmark(t *testing.T) {
-	short := Bookmark{lane: 1, readPosition: readPosition{pass: 2, file: 3, row: 36, offset: 5}, before: 10, rows: 7, hash: 35, length: 64}
+	short := Bookmark{Lane: 1, Position: Position{Pass: 2, File: 3, Row: 36, Offset: 5}, Before: 10, Rows: 7, Hash: 35, Length: 64}
 	long := short
-	long.until = fileRow{file: 4, row: 11}
-	long.length = 16
-	long.passed = 12
+	long.Until = FileRow{File: 4, Row: 11}
+	long.Length = 16
+	long.Passed = 12
 	const longWord = "1.2.3.10.5.a.7.z.4.b.g.c"
 	if got := long.String(); got != longWord {
 		t.Errorf("the bookmark is stored as %s, want %s", got, longWord)
 	}
 	for word, want := range map[string]Bookmark{longWord: long, "1.2.3.10.5.a.7.z": short} {
-		if got, err := ParseBookmark(word, 64); got != want || err != nil {
+		if got, err := Parse(word, 64); got != want || err != nil {
 			t.Errorf("%s gives %v and the error %v, want %v", word, got, err, want)
 		}
 	}
 	for _, word := range []string{"", "1.2.3", longWord + ".0", "1.2.3.10.5.a.7.-1"} {
-		if _, err := ParseBookmark(word, 0); err == nil {
+		if _, err := Parse(word, 0); err == nil {
 			t.Errorf("%q is accepted", word)
 		}
 	}
@@ -34,7 +34,7 @@ func TestParseBookmark(t *testing.T) {
 
 // markOfRows10To19 returns a bookmark that was saved when its lane had passed so many rows.
 func markOfRows10To19(lane, passed int) Bookmark {
-	return Bookmark{lane: lane, before: 10, rows: 10, until: fileRow{row: 20}, passed: passed}
+	return Bookmark{Lane: lane, Before: 10, Rows: 10, Until: FileRow{Row: 20}, Passed: passed}
 }
 
 // The rank reads lane 0 of two.
@@ -83,9 +83,9 @@ func TestJumpBeginsBeforeSkippedRows(t *testing.T) {
 		{"perhaps a skip before saving", 50, Coverage{}, 50, 52},
 		{"no skip, but stale bookmarks", 15, Coverage{Stale: true}, 50, 52},
 	} {
-		marks := bookmarks{markOfRows10To19(0, c.savedAt)}
+		marks := List{markOfRows10To19(0, c.savedAt)}
 		st := Start{Marks: marks, Coverage: c.coverage, Passed: []int{50}, Reached: []int{52}}
-		if passed, reached := st.RewindToBookmarks().delivered(0, marks); passed != c.passed || reached != c.reached {
+		if passed, reached := st.RewindToBookmarks().Delivered(0, marks); passed != c.passed || reached != c.reached {
 			t.Errorf("%s: got %d and %d, want %d and %d", c.name, passed, reached, c.passed, c.reached)
 		}
 	}
@@ -93,16 +93,16 @@ func TestJumpBeginsBeforeSkippedRows(t *testing.T) {
 
 // exampleBookmark returns a bookmark with a record and a backlog.
 func exampleBookmark() Bookmark {
-	windows := []selection{{
-		spans:   []shards.Span{{File: 2, Row: 7, Rows: 5}, {File: 4, Rows: 300}},
-		whole:   runs{{0, 3}, {9, 10}, {200, 305}},
-		partial: []unit{{positions: runs{{4, 6}}, fingerprints: []uint32{1<<19 + 5, 77, 0}, bits: 20, whole: runs{{0, 1}}, pieces: []cut{{2, 4096, 12}}}},
+	windows := []Selection{{
+		Spans:   []shards.Span{{File: 2, Row: 7, Rows: 5}, {File: 4, Rows: 300}},
+		Whole:   Runs{{0, 3}, {9, 10}, {200, 305}},
+		Partial: []Unit{{Positions: Runs{{4, 6}}, Fingerprints: []uint32{1<<19 + 5, 77, 0}, Bits: 20, Whole: Runs{{0, 1}}, Pieces: []Cut{{2, 4096, 12}}}},
 	}}
-	b := Bookmark{lane: 3, readPosition: readPosition{stretch: 1, pass: 2}, before: 10, rows: 7, isRecent: true, deal: 1}
-	b.losses, b.ownLosses = losses{leftOut: 1, tooLong: 2, uncounted: 3}, losses{leftOut: 4, tooLong: 5}
-	b.record = record{pending: runs{{12, 13}, {15, 17}}, windows: windows, documents: 9, omitted: losses{leftOut: 6}, later: windows}.sealed()
-	s := stretch{lanes: 8, lane: 5, pass: 2, from: fileRow{2, 7}, endFile: 6, share: share{1 << 30, 9}, windows: windows, length: 64}
-	b.backlog = backlog{stretches: []stretch{s}, next: readPosition{pass: 3, file: 1, row: 2}, holes: runs{{11, 12}}}.storedWith(b)
+	b := Bookmark{Lane: 3, Position: Position{Stretch: 1, Pass: 2}, Before: 10, Rows: 7, IsRecent: true, Deal: 1}
+	b.Losses, b.OwnLosses = Losses{LeftOut: 1, TooLong: 2, Uncounted: 3}, Losses{LeftOut: 4, TooLong: 5}
+	b.Record = Record{Pending: Runs{{12, 13}, {15, 17}}, Windows: windows, Documents: 9, Omitted: Losses{LeftOut: 6}, Later: windows}.Sealed()
+	s := Stretch{Lanes: 8, Lane: 5, Pass: 2, From: FileRow{2, 7}, EndFile: 6, Share: Share{1 << 30, 9}, Windows: windows, Length: 64}
+	b.Backlog = Backlog{Stretches: []Stretch{s}, Next: Position{Pass: 3, File: 1, Row: 2}, Holes: Runs{{11, 12}}}.StoredWith(b)
 	return b
 }
 
@@ -116,11 +116,11 @@ func TestRecordsAndBacklogsAreAStoredFormat(t *testing.T) {
 	if got := want.String(); got != exampleWord || want.Size() != len(got) {
 		t.Errorf("the bookmark is stored as %s", got)
 	}
-	if got, err := ParseBookmark(exampleWord, 0); !reflect.DeepEqual(got, want) || err != nil {
+	if got, err := Parse(exampleWord, 0); !reflect.DeepEqual(got, want) || err != nil {
 		t.Errorf("the word gives %+v and the error %v, want %+v", got, err, want)
 	}
 	for i := strings.Index(exampleWord, "/") + 1; i < len(exampleWord); i++ {
-		if _, err := ParseBookmark(exampleWord[:i]+exampleWord[i+1:], 0); err == nil {
+		if _, err := Parse(exampleWord[:i]+exampleWord[i+1:], 0); err == nil {
 			t.Errorf("it is accepted without byte %d", i)
 		}
 	}
@@ -134,11 +134,11 @@ func FuzzRecordsAndBacklogs(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		text := encode(func(c *coder) { c.data = slices.Clone(data) })
-		var r, sameRecord record
+		var r, sameRecord Record
 		if decode(text, r.code) == nil && (decode(encode(r.code), sameRecord.code) != nil || !reflect.DeepEqual(r, sameRecord)) {
 			t.Errorf("the record %+v is read back as %+v", r, sameRecord)
 		}
-		var b, sameBacklog backlog
+		var b, sameBacklog Backlog
 		if decode(text, b.code) == nil && (decode(encode(b.code), sameBacklog.code) != nil || !reflect.DeepEqual(b, sameBacklog)) {
 			t.Errorf("the backlog %+v is read back as %+v", b, sameBacklog)
 		}

@@ -1,4 +1,4 @@
-package stream
+package bookmark
 
 import (
 	"encoding/base64"
@@ -24,6 +24,8 @@ type coder struct {
 
 // numberBits limits the numbers, so that no sum of them overflows.
 const numberBits = 44
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // encode returns the stored form of what a function passes to a coder: base64 of the bits and their CRC-32C.
 func encode(code func(*coder)) string {
@@ -123,13 +125,13 @@ func list[S ~[]T, T any](c *coder, elements *S, code func(*T)) {
 }
 
 // runs writes or reads a set.
-func (c *coder) runs(r *runs) {
+func (c *coder) runs(r *Runs) {
 	least := 0 // where the next run can begin
-	list(c, r, func(each *run) {
-		first := least + c.number(each.first-least)
-		end := first + 1 + c.number(each.end-first-1)
+	list(c, r, func(each *Run) {
+		first := least + c.number(each.First-least)
+		end := first + 1 + c.number(each.End-first-1)
 		c.check(end < 1<<numberBits)
-		set(c, each, run{first, end})
+		set(c, each, Run{first, end})
 		least = end + 1
 	})
 }

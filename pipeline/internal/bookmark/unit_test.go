@@ -1,4 +1,4 @@
-package stream
+package bookmark
 
 import (
 	"math/rand/v2"
@@ -19,20 +19,20 @@ func TestIdentifyDocuments(t *testing.T) {
 			}
 		}
 		for _, c := range []struct{ before, now []uint32 }{{all, all}, {all, fewer}, {fewer, all}, {all, others}} {
-			long := unit{fingerprints: c.before, bits: longBits}
-			for _, u := range []unit{long, long.shortened()} {
+			long := Unit{Fingerprints: c.before, Bits: LongBits}
+			for _, u := range []Unit{long, long.shortened()} {
 				missed := 0
-				for i, got := range u.identify(c.now) {
+				for i, got := range u.Identify(c.now) {
 					want := slices.Index(c.now, c.before[i])
 					if got >= 0 && got != want {
-						t.Fatalf("seed %d, %d bits: document %d is found at %d, want %d", seed, u.bits, i, got, want)
+						t.Fatalf("seed %d, %d bits: document %d is found at %d, want %d", seed, u.Bits, i, got, want)
 					}
 					if got != want {
 						missed++
 					}
 				}
-				if most := (longBits - u.bits) * max(len(c.before)-len(c.now), len(c.now)-len(c.before)) / 8; missed > most {
-					t.Errorf("seed %d, %d bits: %d documents are missed, want at most %d", seed, u.bits, missed, most)
+				if most := (LongBits - u.Bits) * max(len(c.before)-len(c.now), len(c.now)-len(c.before)) / 8; missed > most {
+					t.Errorf("seed %d, %d bits: %d documents are missed, want at most %d", seed, u.Bits, missed, most)
 				}
 			}
 		}
@@ -41,11 +41,11 @@ func TestIdentifyDocuments(t *testing.T) {
 
 // Documents may differ only in floats, which have no fingerprint. If one of them is dropped, nobody knows which.
 func TestEqualFingerprintsAreIdentifiedOnlyByTheirPlaces(t *testing.T) {
-	u := unit{fingerprints: []uint32{7, 5, 5, 9}, bits: longBits}
-	if got := u.identify(u.fingerprints); !slices.Equal(got, []int{0, 1, 2, 3}) {
+	u := Unit{Fingerprints: []uint32{7, 5, 5, 9}, Bits: LongBits}
+	if got := u.Identify(u.Fingerprints); !slices.Equal(got, []int{0, 1, 2, 3}) {
 		t.Errorf("the same documents are found at %v", got)
 	}
-	if got := u.identify([]uint32{7, 5, 9}); !slices.Equal(got, []int{0, -1, -1, 2}) {
+	if got := u.Identify([]uint32{7, 5, 9}); !slices.Equal(got, []int{0, -1, -1, 2}) {
 		t.Errorf("without one of them, they are found at %v", got)
 	}
 }
@@ -57,14 +57,14 @@ func TestRunsAgreeWithLists(t *testing.T) {
 		a, b := draw(), draw()
 		first := random.IntN(len(a) + 1)
 		end := first + random.IntN(len(a)-first+1)
-		those := func(of []int, keep func(int) bool) runs {
-			return runsOf(slices.DeleteFunc(slices.Clone(of), func(n int) bool { return !keep(n) }))
+		those := func(of []int, keep func(int) bool) Runs {
+			return RunsOf(slices.DeleteFunc(slices.Clone(of), func(n int) bool { return !keep(n) }))
 		}
-		for name, pair := range map[string][2]runs{
-			"union":   {runsOf(a).union(runsOf(b)), runsOf(slices.Concat(a, b))},
-			"without": {runsOf(a).without(runsOf(b)), those(a, func(n int) bool { return !slices.Contains(b, n) })},
-			"within":  {runsOf(a).within(first, end), those(a, func(n int) bool { return first <= n && n < end })},
-			"slice":   {runsOf(a).slice(first, end), runsOf(a[first:end])},
+		for name, pair := range map[string][2]Runs{
+			"union":   {RunsOf(a).Union(RunsOf(b)), RunsOf(slices.Concat(a, b))},
+			"without": {RunsOf(a).Without(RunsOf(b)), those(a, func(n int) bool { return !slices.Contains(b, n) })},
+			"within":  {RunsOf(a).Within(first, end), those(a, func(n int) bool { return first <= n && n < end })},
+			"slice":   {RunsOf(a).Slice(first, end), RunsOf(a[first:end])},
 		} {
 			if !slices.Equal(pair[0], pair[1]) {
 				t.Fatalf("%s of %v, with %v or %d to %d, is %v, want %v", name, a, b, first, end, pair[0], pair[1])

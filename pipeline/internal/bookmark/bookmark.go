@@ -1,0 +1,172 @@
+package bookmark
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/sampler"
+)
+
+// Position is where in the files a section begins. It is all that a producer needs to start
+// there.
+type Position struct {
+	Stretch int // the stretches of the backlog that are left, with this one; 0 after them
+	Pass    int
+	File    int // in which the window begins: an index in the result of order.filesOf
+	Row     int // of that file, at which the window begins
+	Offset  int // of the section among the picked rows of the window
+}
+
+// FileRow is a row of one of the files that a lane has in a pass.
+type FileRow struct{ File, Row int }
+
+// Bookmark says where a section begins in the files and in its lane, and what rows it had. A
+// bookmark without rows is a jump: it says only where the lane goes on after a change. The fields
+// are a stored format: see [Bookmark.String].
+type Bookmark struct {
+	Lane int
+	Position
+	Before int // the rows of the lane before the section
+	Rows   int // of the section
+	Hash   int // of the section
+
+	// Earlier releases stored a short form without these fields. until is zero only in the short form
+	// and in a jump.
+	Until  FileRow // the row after its last window
+	Length int     // of its rows, if they are packed
+	Passed int     // Start.Passed of the lane when the bookmark was saved: see Start.RewindToBookmarks
+
+	// Earlier releases stored none of the following, so isRecent is false for their bookmarks.
+	IsRecent  bool
+	Deal      int    // how often the stream's lanes had changed: see Order.EarlierLanes
+	Losses    Losses // of the lane, before the section
+	OwnLosses Losses
+	Record    *Record  // nil for a jump, and while the lane has the contents
+	Backlog   *Backlog // of the lane. A cursor has it with the first bookmark, for as long as it is needed.
+
+	Contents Contents // is set for a while if this process has made the section, and isn't stored
+}
+
+// Contents describes a section that this process has made. A record depends on the step at which the
+// cursor is saved, so a running lane keeps this description, and builds the record on demand.
+type Contents interface {
+	// Records returns the result of [Record.Forms], given the rows of the lane that are still pending.
+	Records(pending Runs) []*Record
+	// Pieces returns the number of documents, or parts of documents, that it describes.
+	Pieces() int
+}
+
+// The numbers of fields in the forms of earlier releases.
+const (
+	shortFields = 8
+	longFields  = 12
+)
+
+func (b *Bookmark) fields() []*int {
+	return []*int{
+		&b.Lane, &b.Pass, &b.File, &b.Row, &b.Offset, &b.Before, &b.Rows, &b.Hash,
+		&b.Until.File, &b.Until.Row, &b.Length, &b.Passed,
+		&b.Stretch, &b.Deal, &b.Losses.LeftOut, &b.Losses.TooLong, &b.Losses.Uncounted, &b.OwnLosses.LeftOut, &b.OwnLosses.TooLong,
+	}
+}
+
+// String returns the stored form: the fields in base 36, separated by dots, and then the record and the
+// backlog, each after a slash:
+//
+//	LANE.PASS.FILE.ROW.OFFSET.BEFORE.ROWS.HASH.ENDFILE.ENDROW.LENGTH.PASSED.STRETCH.DEAL.LOSSES/RECORD/BACKLOG
+//
+// LOSSES is five numbers: the documents that changes have left out before the section, those that were too long,
+// the changes that weren't counted, and the first two for the section itself. RECORD and BACKLOG are empty, or base64
+// of the bits of a [coder] and their CRC-32C. Bookmarks of v0.2.0 end after HASH, and those of v0.3.0 after PASSED.
+func (b Bookmark) String() string {
+	fields := b.fields()
+	if !b.IsRecent {
+		fields = fields[:longFields]
+	}
+	var text []byte
+	for _, n := range fields {
+		text = append(strconv.AppendInt(text, int64(*n), 36), '.')
+	}
+	text = text[:len(text)-1]
+	if !b.IsRecent {
+		return string(text)
+	}
+	return string(text) + "/" + cmp.Or(b.Record, new(Record)).text + "/" + cmp.Or(b.Backlog, new(Backlog)).text
+}
+
+// Size returns the length of the stored form.
+func (b Bookmark) Size() int {
+	texts := len(cmp.Or(b.Record, new(Record)).text) + len(cmp.Or(b.Backlog, new(Backlog)).text)
+	b.Record, b.Backlog = nil, nil
+	return len(b.String()) + texts
+}
+
+// Parse undoes Bookmark.String. A bookmark in the short form gets the given packed length.
+func Parse(word string, length int) (b Bookmark, err error) {
+	b.Length = length
+	parts := strings.Split(word, "/")
+	numbers, fields := strings.Split(parts[0], "."), b.fields()
+	b.IsRecent = len(parts) == 3 && len(numbers) == len(fields)
+	if !b.IsRecent && (len(parts) > 1 || len(numbers) != shortFields && len(numbers) != longFields) {
+		return b, fmt.Errorf("the bookmark %.80q has %d numbers in %d parts, instead of %d in 3", word, len(numbers), len(parts), len(fields))
+	}
+	for i, text := range numbers {
+		n, numberErr := strconv.ParseUint(text, 36, 48)
+		err = cmp.Or(err, numberErr)
+		*fields[i] = int(n)
+	}
+	if b.IsRecent && parts[1] != "" {
+		b.Record = &Record{text: parts[1]}
+		err = cmp.Or(err, decode(parts[1], b.Record.code))
+	}
+	if b.IsRecent && parts[2] != "" {
+		b.Backlog = &Backlog{text: parts[2]}
+		err = cmp.Or(err, decode(parts[2], b.Backlog.code))
+	}
+	if err != nil {
+		return b, fmt.Errorf("the bookmark %.80q is damaged: %w", word, err)
+	}
+	return b, nil
+}
+
+// AfterChange returns the bookmark of a stream that has changed. Earlier releases didn't count what they left out.
+func (b Bookmark) AfterChange() Bookmark {
+	if !b.IsRecent {
+		b.Losses.Uncounted = 1
+	}
+	return b
+}
+
+// IsJump reports whether the bookmark has no rows, and so only marks the position at which its lane continues.
+func (b Bookmark) IsJump() bool { return b.Rows == 0 }
+
+// End returns the row of the lane that follows the bookmark's section.
+func (b Bookmark) End() int { return b.Before + b.Rows }
+
+// Agrees reports whether two bookmarks describe the same section. It ignores the hashes if one is
+// of storedRows and the other of storedWholeRows. A Python program switches between these when it
+// gains or loses a collator, and that changes no row.
+func (b Bookmark) Agrees(other Bookmark) bool {
+	form, otherForm := b.Hash%RowKinds, other.Hash%RowKinds
+	if form != otherForm && min(form, otherForm) == StoredRows {
+		other.Hash = b.Hash
+	}
+	return b.Position == other.Position && b.Before == other.Before && b.Rows == other.Rows && b.Hash == other.Hash && b.Length == other.Length
+}
+
+// The forms that the rows of a section can have. They are stored in the hash of a bookmark.
+const (
+	TransformedRows = iota
+	PackedRows
+	StoredRows
+	StoredWholeRows // see shards.Options.Whole
+	RowKinds
+)
+
+// MaxLanes is the most lanes that a stream can have.
+const MaxLanes = 1 << 12
+
+// Samples is the upper bound of the sample numbers of a stream: see sampler.LaneRows.
+const Samples = MaxLanes * sampler.LaneRows

@@ -1,0 +1,106 @@
+package bookmark
+
+import (
+	"cmp"
+	"iter"
+	"slices"
+)
+
+// Runs is a set of numbers, as ascending ranges that don't touch. No method changes its receiver.
+type Runs []Run
+
+// Run is the numbers from first to end-1.
+type Run struct{ First, End int }
+
+// RunsOf returns the set of some numbers, which it sorts.
+func RunsOf(numbers []int) (r Runs) {
+	slices.Sort(numbers)
+	for _, n := range numbers {
+		r = AppendRun(r, n, n+1)
+	}
+	return r
+}
+
+// Between returns the numbers from first to end-1.
+func Between(first, end int) Runs { return AppendRun(nil, first, end) }
+
+// AppendRun adds a range that doesn't begin before the last one of r. It may change that one.
+func AppendRun(r Runs, first, end int) Runs {
+	switch last := len(r) - 1; {
+	case first >= end:
+	case last >= 0 && first <= r[last].End:
+		r[last].End = max(r[last].End, end)
+	default:
+		r = append(r, Run{first, end})
+	}
+	return r
+}
+
+// Size returns how many numbers the set has.
+func (r Runs) Size() (n int) {
+	for _, each := range r {
+		n += each.End - each.First
+	}
+	return n
+}
+
+// All yields the numbers in ascending order.
+func (r Runs) All() iter.Seq[int] {
+	return func(yield func(int) bool) {
+		for _, each := range r {
+			for n := each.First; n < each.End; n++ {
+				if !yield(n) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Within returns the numbers of the set that lie from first to end-1.
+func (r Runs) Within(first, end int) (some Runs) {
+	for _, each := range r {
+		some = AppendRun(some, max(first, each.First), min(end, each.End))
+	}
+	return some
+}
+
+// Slice returns the set without its first smallest numbers, and with no more than end-first of them.
+func (r Runs) Slice(first, end int) (some Runs) {
+	for _, each := range r {
+		size := each.End - each.First
+		some = AppendRun(some, each.First+max(0, first), each.First+min(size, end))
+		first -= size
+		end -= size
+	}
+	return some
+}
+
+// Gaps returns the numbers from first to end-1 that the set lacks.
+func (r Runs) Gaps(first, end int) Runs { return Between(first, end).Without(r) }
+
+// Without returns the numbers that another set lacks.
+func (r Runs) Without(other Runs) (rest Runs) {
+	for _, each := range r {
+		for len(other) > 0 && other[0].First < each.End {
+			rest = AppendRun(rest, each.First, other[0].First)
+			each.First = max(each.First, other[0].End)
+			if other[0].End > each.End {
+				break
+			}
+			other = other[1:]
+		}
+		rest = AppendRun(rest, each.First, each.End)
+	}
+	return rest
+}
+
+// Union returns the numbers that are in either set.
+func (r Runs) Union(other Runs) (both Runs) {
+	sorted := slices.Concat(r, other)
+	slices.SortFunc(sorted, func(a, b Run) int { return cmp.Compare(a.First, b.First) })
+	for _, each := range sorted {
+		both = AppendRun(both, each.First, each.End)
+	}
+	return both
+}
