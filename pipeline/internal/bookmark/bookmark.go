@@ -9,44 +9,45 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// Position is where in the files a section begins. It is all that a producer needs to start
-// there.
+// Position is the place in the files at which a section begins. A lane can start reading there without any
+// other state.
 type Position struct {
-	Stretch int // the stretches of the backlog that are left, with this one; 0 after them
+	Stretch int // how many stretches of the backlog are left, including this one; 0 after the backlog
 	Pass    int
-	File    int // in which the window begins: an index in the result of order.filesOf
-	Row     int // of that file, at which the window begins
-	Offset  int // of the section among the picked rows of the window
+	File    int // the file in which the window begins, as an index in the files of the pass
+	Row     int // the row of that file at which the window begins
+	Offset  int // how many of the window's shuffled rows belong to earlier sections
 }
 
-// FileRow is a row of one of the files that a lane has in a pass.
+// FileRow identifies a stored row. File is an index in the files that a lane reads in a pass.
 type FileRow struct{ File, Row int }
 
-// Bookmark says where a section begins in the files and in its lane, and what rows it had. A
-// bookmark without rows is a jump: it says only where the lane goes on after a change. The fields
-// are a stored format: see [Bookmark.String].
+// Bookmark marks the start of a section, both in the files and in its lane. It also has a hash of the
+// section, so that a resume can detect a change. A bookmark without rows is a jump: it only marks the
+// position at which the lane continues after a change. The fields are a stored format: see
+// [Bookmark.String].
 type Bookmark struct {
 	Lane int
 	Position
-	Before int // the rows of the lane before the section
-	Rows   int // of the section
-	Hash   int // of the section
+	Before int // the number of the section's first row in the lane
+	Rows   int // the number of rows in the section
+	Hash   int // a checksum of the section; Hash % RowKinds is the kind of its rows
 
-	// Earlier releases stored a short form without these fields. until is zero only in the short form
-	// and in a jump.
-	Until  FileRow // the row after its last window
-	Length int     // of its rows, if they are packed
+	// v0.2.0 stored a short form without these three fields. Until is zero only in the short form and in a
+	// jump.
+	Until  FileRow // the stored row after the section's last window
+	Length int     // the length of a packed row, or 0 without packing
 	Passed int     // Start.Passed of the lane when the bookmark was saved: see Start.RewindToBookmarks
 
-	// Earlier releases stored none of the following, so isRecent is false for their bookmarks.
+	// Releases up to v0.3.0 stored none of the following, so IsRecent is false for their bookmarks.
 	IsRecent  bool
-	Deal      int    // how often the stream's lanes had changed: see Order.EarlierLanes
-	Losses    Losses // of the lane, before the section
-	OwnLosses Losses
-	Record    *Record  // nil for a jump, and while the lane has the contents
-	Backlog   *Backlog // of the lane. A cursor has it with the first bookmark, for as long as it is needed.
+	Deal      int      // how often the number of lanes had changed when the bookmark was made
+	Losses    Losses   // the documents that the lane has left out before the section
+	OwnLosses Losses   // the documents that the section itself has left out
+	Record    *Record  // nil for a jump, and while Contents is set
+	Backlog   *Backlog // only a lane's first bookmark has it, until the lane has finished it
 
-	Contents Contents // is set for a while if this process has made the section, and isn't stored
+	Contents Contents // set for sections that this process has made recently; never stored
 }
 
 // Contents describes a section that this process has made. A record depends on the step at which the
@@ -103,7 +104,8 @@ func (b Bookmark) Size() int {
 	return len(b.String()) + texts
 }
 
-// Parse undoes Bookmark.String. A bookmark in the short form gets the given packed length.
+// Parse reads the result of [Bookmark.String]. The short form has no packed length, so such a bookmark
+// gets the given one.
 func Parse(word string, length int) (b Bookmark, err error) {
 	b.Length = length
 	parts := strings.Split(word, "/")
@@ -131,7 +133,8 @@ func Parse(word string, length int) (b Bookmark, err error) {
 	return b, nil
 }
 
-// AfterChange returns the bookmark of a stream that has changed. Earlier releases didn't count what they left out.
+// AfterChange adjusts a bookmark that was loaded for a changed stream. Earlier releases didn't count the
+// documents that a change left out, so it marks the losses of their bookmarks as unknown.
 func (b Bookmark) AfterChange() Bookmark {
 	if !b.IsRecent {
 		b.Losses.Uncounted = 1
@@ -146,17 +149,18 @@ func (b Bookmark) IsJump() bool { return b.Rows == 0 }
 func (b Bookmark) End() int { return b.Before + b.Rows }
 
 // Agrees reports whether two bookmarks describe the same section. It ignores the hashes if one is
-// of storedRows and the other of storedWholeRows. A Python program switches between these when it
+// of StoredRows and the other of StoredWholeRows. A Python program switches between these when it
 // gains or loses a collator, and that changes no row.
 func (b Bookmark) Agrees(other Bookmark) bool {
-	form, otherForm := b.Hash%RowKinds, other.Hash%RowKinds
-	if form != otherForm && min(form, otherForm) == StoredRows {
+	kind, otherKind := b.Hash%RowKinds, other.Hash%RowKinds
+	if kind != otherKind && min(kind, otherKind) == StoredRows {
 		other.Hash = b.Hash
 	}
 	return b.Position == other.Position && b.Before == other.Before && b.Rows == other.Rows && b.Hash == other.Hash && b.Length == other.Length
 }
 
-// The forms that the rows of a section can have. They are stored in the hash of a bookmark.
+// These are the kinds of rows that a section can have. The lowest two bits of Bookmark.Hash store the
+// kind. RowKinds is their number.
 const (
 	TransformedRows = iota
 	PackedRows

@@ -27,14 +27,14 @@ const numberBits = 44
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// encode returns the stored form of what a function passes to a coder: base64 of the bits and their CRC-32C.
+// encode runs code with a writing coder. It returns the bits and their CRC-32C in base64.
 func encode(code func(*coder)) string {
 	var c coder
 	code(&c)
 	return base64.RawURLEncoding.EncodeToString(binary.LittleEndian.AppendUint32(c.data, crc32.Checksum(c.data, castagnoli)))
 }
 
-// decode undoes encode.
+// decode verifies the checksum of a result of encode, and runs code with a coder that reads its bits.
 func decode(text string, code func(*coder)) error {
 	data, err := base64.RawURLEncoding.DecodeString(text)
 	end := len(data) - crc32.Size
@@ -77,7 +77,8 @@ func (c *coder) read(n int) (value uint64) {
 	return value
 }
 
-// number writes a number that isn't negative and returns it, or reads one.
+// number writes n and returns it, or ignores n and reads a number. n must not be negative. The code is n+1
+// in binary, after one zero for each digit but the first: 0 is 1, 1 is 010, and 4 is 00101.
 func (c *coder) number(n int) int {
 	if !c.reading {
 		width := bits.Len64(uint64(n + 1))
@@ -106,7 +107,8 @@ func (c *coder) fields(numbers ...*int) {
 // check makes reading fail unless a condition holds.
 func (c *coder) check(ok bool) { c.failed = c.failed || !ok }
 
-// set stores a value that was read. Writing changes nothing, since several goroutines may write a value at once.
+// set assigns value to field if c is reading. A writing coder must not assign, because several goroutines
+// may encode the same record at once.
 func set[T any](c *coder, field *T, value T) {
 	if c.reading {
 		*field = value
@@ -126,7 +128,7 @@ func list[S ~[]T, T any](c *coder, elements *S, code func(*T)) {
 
 // runs writes or reads a set.
 func (c *coder) runs(r *Runs) {
-	least := 0 // where the next run can begin
+	least := 0 // the lowest number at which the next run can begin
 	list(c, r, func(each *Run) {
 		first := least + c.number(each.First-least)
 		end := first + 1 + c.number(each.End-first-1)

@@ -5,13 +5,15 @@ import (
 	"slices"
 )
 
-// Record says what is still to come of a section, in terms that outlast a change of the transform. A
-// cursor stores it with the section's bookmark. It doesn't change once it is sealed.
+// Record lists the undelivered part of a section in terms of stored rows. The lane's row numbers lose
+// their meaning if the transform changes, but stored rows don't. So a record lets the lane continue after
+// a change without repeating documents. A cursor stores it with the section's bookmark. It is immutable
+// once it is sealed.
 type Record struct {
-	Pending   Runs        // the rows of the lane that the section has yet to give
-	Windows   []Selection // the stored rows that those are made of
-	Documents int         // that the whole rows of windows have given
-	Omitted   Losses      // the documents of those rows that windows doesn't name
+	Pending   Runs        // the section's undelivered rows, as row numbers of the lane
+	Windows   []Selection // the stored rows that the pending rows were made from
+	Documents int         // how many documents the Whole rows of Windows have given
+	Omitted   Losses      // the pending documents that Windows doesn't list, and that a change would lose
 	// Later has the rows of the section's last window that belong to later sections, if there are any.
 	Later []Selection
 
@@ -20,8 +22,8 @@ type Record struct {
 
 // Losses counts the documents that a lane has left out.
 type Losses struct {
-	LeftOut   int // because of a change, whole or in part
-	TooLong   int // because of their length
+	LeftOut   int // documents that a change has lost, entirely or in part
+	TooLong   int // documents that were longer than a packed row
 	Uncounted int // how often a change has left out an unknown number
 }
 
@@ -43,7 +45,9 @@ func (r Record) Sealed() *Record {
 	return &r
 }
 
-// BlankRecord returns the record of a section whose contents aren't known.
+// BlankRecord returns the record of a section whose contents aren't known. It lists no stored rows, so a
+// change loses an unknown number of documents, unless nothing is pending and the section ends with its
+// window.
 func BlankRecord(pending Runs, isWholeWindow bool) *Record {
 	r := Record{Pending: pending}
 	if len(pending) > 0 || !isWholeWindow {
@@ -55,8 +59,13 @@ func BlankRecord(pending Runs, isWholeWindow bool) *Record {
 // details is the number of forms that a record has.
 const details = 4
 
-// Forms returns the record in ascending detail, so that a cursor can choose by its size: with no stored
-// rows, with the whole rows, with the partial ones and short fingerprints, and as it is.
+// Forms returns four versions of the record, from the smallest to the largest, so that a cursor can choose
+// one that fits. A smaller version loses more documents if the stream changes. The versions list:
+//
+//   - none of the section's stored rows,
+//   - only the stored rows that are entirely pending,
+//   - also the partly delivered ones, with short fingerprints,
+//   - everything, with full fingerprints.
 func (r *Record) Forms() []*Record {
 	short, onlyWhole := *r, *r
 	short.Windows, onlyWhole.Windows = nil, nil
@@ -78,8 +87,9 @@ func (r *Record) Forms() []*Record {
 	return []*Record{least.Sealed(), onlyWhole.Sealed(), short.Sealed(), r}
 }
 
-// isBetterThan reports whether a record is more recent than another of the same section, or else more
-// detailed. Ranks that share a lane may save different ones. Either may be nil.
+// isBetterThan chooses between two records of one section, since ranks that share a lane may save
+// different ones. It prefers the more recent record, which has fewer pending rows, and then the more
+// detailed one. Either may be nil.
 func (r *Record) isBetterThan(other *Record) bool {
 	if r == nil || other == nil {
 		return r != nil
@@ -93,16 +103,16 @@ func (r *Record) isBetterThan(other *Record) bool {
 	) < 0
 }
 
-// Progress says which rows of a lane all ranks together have had before a step.
+// Progress says which rows of a lane were delivered before a step, on all ranks together.
 type Progress struct {
 	Passed int // see Start
-	// Taken and Ahead say exactly which rows are gone: those below Taken, and those in Ahead. If some
-	// batches of the step have come, they include the whole step.
+	// The delivered rows are all rows below Taken, and the rows in Ahead. For rows 0 to 5 and 7, Taken is 6
+	// and Ahead has 7. If some batches of the step were delivered, the whole step counts as delivered.
 	Taken int
 	Ahead []int
 }
 
-// Reached returns one more than the highest row that is gone.
+// Reached returns the number of the row after the highest delivered one.
 func (p Progress) Reached() int {
 	if len(p.Ahead) == 0 {
 		return p.Taken
@@ -110,7 +120,7 @@ func (p Progress) Reached() int {
 	return slices.Max(p.Ahead) + 1
 }
 
-// PendingOf returns the rows of a section that aren't gone.
+// PendingOf returns the undelivered rows of a bookmark's section.
 func (p Progress) PendingOf(b Bookmark) Runs {
 	return RunsOf(slices.Clone(p.Ahead)).Gaps(max(b.Before, p.Taken), b.End())
 }

@@ -6,13 +6,14 @@ import (
 	"slices"
 )
 
-// Runs is a set of numbers, as ascending ranges that don't touch. No method changes its receiver.
+// Runs is a set of numbers, stored as ascending ranges that don't touch. For example, the set 1, 2, 3, 7
+// is Runs{{1, 4}, {7, 8}}. No method changes its receiver.
 type Runs []Run
 
-// Run is the numbers from first to end-1.
+// Run is the range of numbers from First to End-1.
 type Run struct{ First, End int }
 
-// RunsOf returns the set of some numbers, which it sorts.
+// RunsOf returns the set of the given numbers. It sorts its argument in place.
 func RunsOf(numbers []int) (r Runs) {
 	slices.Sort(numbers)
 	for _, n := range numbers {
@@ -24,7 +25,8 @@ func RunsOf(numbers []int) (r Runs) {
 // Between returns the numbers from first to end-1.
 func Between(first, end int) Runs { return AppendRun(nil, first, end) }
 
-// AppendRun adds a range that doesn't begin before the last one of r. It may change that one.
+// AppendRun adds the numbers from first to end-1 to r. They must not begin before r's last range. If they
+// touch that range, AppendRun extends it in place.
 func AppendRun(r Runs, first, end int) Runs {
 	switch last := len(r) - 1; {
 	case first >= end:
@@ -58,28 +60,29 @@ func (r Runs) All() iter.Seq[int] {
 }
 
 // Within returns the numbers of the set that lie from first to end-1.
-func (r Runs) Within(first, end int) (some Runs) {
+func (r Runs) Within(first, end int) (subset Runs) {
 	for _, each := range r {
-		some = AppendRun(some, max(first, each.First), min(end, each.End))
+		subset = AppendRun(subset, max(first, each.First), min(end, each.End))
 	}
-	return some
+	return subset
 }
 
-// Slice returns the set without its first smallest numbers, and with no more than end-first of them.
-func (r Runs) Slice(first, end int) (some Runs) {
+// Slice selects numbers by their index in ascending order, like list[first:end]. For the set 1, 2, 3, 7,
+// Slice(2, 4) is 3, 7. Indexes out of range are clipped.
+func (r Runs) Slice(first, end int) (subset Runs) {
 	for _, each := range r {
 		size := each.End - each.First
-		some = AppendRun(some, each.First+max(0, first), each.First+min(size, end))
+		subset = AppendRun(subset, each.First+max(0, first), each.First+min(size, end))
 		first -= size
 		end -= size
 	}
-	return some
+	return subset
 }
 
 // Gaps returns the numbers from first to end-1 that the set lacks.
 func (r Runs) Gaps(first, end int) Runs { return Between(first, end).Without(r) }
 
-// Without returns the numbers that another set lacks.
+// Without returns the numbers of r that aren't in other.
 func (r Runs) Without(other Runs) (rest Runs) {
 	for _, each := range r {
 		for len(other) > 0 && other[0].First < each.End {

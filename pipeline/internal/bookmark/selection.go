@@ -6,12 +6,14 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// Selection is what is still to come of one window. It names rows by their positions: see window.rows.
+// Selection lists the stored rows of one window that still have undelivered output. It identifies a row by
+// its position, which is its index in the window after shuffling. Rows are transformed in that order, so
+// the pending positions tend to form ranges, which take little room.
 type Selection struct {
-	Spans []shards.Span // of the window. Their File is an index in the files of a pass.
+	Spans []shards.Span // the window's rows in each file; File is an index in the files of the pass
 
-	Whole   Runs // the rows of which nothing has come
-	Partial []Unit
+	Whole   Runs   // the positions of the rows with no delivered output
+	Partial []Unit // the rows whose output was partly delivered
 }
 
 func (w Selection) isEmpty() bool { return len(w.Whole) == 0 && len(w.Partial) == 0 }
@@ -28,7 +30,7 @@ func EndOf(spans []shards.Span) FileRow {
 	return FileRow{File: last.File, Row: last.Row + last.Rows}
 }
 
-// partialDocuments returns how many documents of the partial rows are still to come.
+// partialDocuments returns the number of pending documents in the partly delivered units.
 func (w Selection) partialDocuments() (n int) {
 	for _, u := range w.Partial {
 		n += u.Documents()
@@ -36,8 +38,8 @@ func (w Selection) partialDocuments() (n int) {
 	return n
 }
 
-// AppendSelection adds a selection of the last window or a later one, unless it is empty. It may change
-// the last element of windows.
+// AppendSelection appends w to a list in reading order, unless w is empty. If the last element selects
+// from the same window, it merges w into that element in place.
 func AppendSelection(windows []Selection, w Selection) []Selection {
 	if w.isEmpty() {
 		return windows
@@ -51,9 +53,11 @@ func AppendSelection(windows []Selection, w Selection) []Selection {
 	return windows
 }
 
-// mostWindowRows is more rows than a window can have.
+// mostWindowRows exceeds the rows of any real window, so a larger count shows that a cursor is damaged.
 const mostWindowRows = 1 << 30
 
+// code writes or reads the stored form: see [coder]. Each file is stored as its distance from the previous
+// one.
 func (w *Selection) code(c *coder) {
 	file, rows := 0, 0
 	list(c, &w.Spans, func(span *shards.Span) {

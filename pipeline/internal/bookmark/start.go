@@ -7,16 +7,17 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 )
 
-// Start is what a cursor tells one rank about one stream. The zero Start is the beginning of a run.
+// Start holds everything from a cursor that one rank needs to resume one stream. The zero Start is the
+// beginning of a run.
 type Start struct {
-	// Passed and Reached have a row for each lane, and follow from the cursor's step. The steps before
-	// it have all rows of the lane below Passed, and none from Reached on. The two differ if some of
-	// the lane's slots are ahead of others, as in a mixture.
+	// Passed and Reached have a row number for each lane, computed from the cursor's step. The earlier steps
+	// used all rows below Passed, and none from Reached on. The two differ if some of the lane's slots are
+	// ahead of others, as in a mixture. After rows 0 to 5 and 7, Passed is 6 and Reached is 8.
 	Passed, Reached []int
 
-	Deals int // how often the lanes have changed
+	Deals int // how often the number of lanes has changed in the run
 
-	Marks    []Bookmark // of all lanes, from all ranks that the cursor has
+	Marks    []Bookmark // the bookmarks of all lanes, from all ranks in the cursor
 	Coverage Coverage
 
 	// The rank reads the lanes from FirstLane to EndLane-1.
@@ -31,11 +32,11 @@ type Start struct {
 	AllowChanges bool // a lane that differs from its bookmarks, or lacks them after a change, jumps instead of failing
 }
 
-// Coverage says whether the bookmarks of a cursor account for all rows that were delivered. That
-// matters only for a change: a jump that begins too early would repeat documents.
+// Coverage says whether the bookmarks of a cursor account for all rows that were delivered. That matters
+// only for a change: a jump that begins too early would repeat documents.
 //
-// The counts that each rank saves beside its bookmarks tell it: see package tally. If no flag is set,
-// as for a cursor without counts, the bookmarks are compared with Start.Passed instead.
+// It is derived from the counts that each rank saves beside its bookmarks: see package tally. If no flag
+// is set, as for a cursor without counts, the bookmarks are compared with Start.Passed instead.
 type Coverage struct {
 	// Exact says that each delivered row is in a bookmarked section or before one. So any later rows
 	// below Start.Reached belong to skipped steps. It excludes LacksRank and Stale.
@@ -45,9 +46,9 @@ type Coverage struct {
 	// Stale says that the bookmarks are from an earlier step than the cursor, because the process that
 	// had the later ones has ended. The steps in between were delivered.
 	Stale bool
-	// Tolerance is how far Start.Passed may lie beyond a lane's bookmarks if they aren't Exact. It is 0
-	// unless the stream has changed before. The rows beyond them may be holes, or after the jump of an
-	// earlier release rows that nobody requests, so their section may have no bookmark.
+	// Tolerance is how many rows Start.Passed may lie beyond a lane's bookmarks if they aren't Exact. It is 0
+	// unless the stream has changed before. A change can leave row numbers that are never requested, such as
+	// holes, so their section may have no bookmark.
 	Tolerance int
 }
 
@@ -65,8 +66,8 @@ func (st Start) KnowsWindow(lane int, marks List) bool {
 	return st.Coverage.Exact || marks.Cover(st.Passed[lane], st.Coverage.Tolerance)
 }
 
-// Deal returns the Bookmark.deal of the bookmarks that count. If the lanes have changed and haven't jumped yet,
-// that is an earlier one than the stream's own, which is now.
+// Deal returns the lowest Bookmark.Deal in the cursor, but at most now. A resume uses the bookmarks of
+// that deal. It is lower than Deals if the number of lanes has changed, and the lanes haven't jumped yet.
 func (st Start) Deal(now int) int {
 	for _, mark := range st.Marks {
 		now = min(now, mark.Deal)
@@ -74,9 +75,13 @@ func (st Start) Deal(now int) int {
 	return now
 }
 
-// ByLane returns the bookmarks of each lane, in the deal that counts. A jump removes the bookmarks before it,
-// and gives way to the bookmark of a section that begins at the same row. Where several ranks have saved a
-// bookmark, it has the best of their records. The first bookmark of a lane has its backlog.
+// ByLane merges the bookmarks of all ranks into a list for each lane. It uses only the bookmarks of
+// [Start.Deal]. Ranks that share a lane may have saved different ones, so these rules apply:
+//
+//   - Of two bookmarks for the same section, the one with the better record wins.
+//   - A section's bookmark replaces a jump at the same row.
+//   - A jump removes all bookmarks before it, since they describe rows from before the change.
+//   - The longest backlog wins, and is attached to the lane's first bookmark.
 func (st Start) ByLane(lanes int) []List {
 	deal := st.Deal(Samples)
 	marks := slices.DeleteFunc(slices.Clone(st.Marks), func(m Bookmark) bool { return m.Deal != deal || m.Lane >= lanes })
@@ -104,7 +109,8 @@ func (st Start) ByLane(lanes int) []List {
 	return all
 }
 
-// Validate fails if a bookmark is in a stretch that the cursor lacks. lanes is the most that the stream has had.
+// Validate fails if a bookmark points into a backlog that the cursor doesn't have. lanes is the highest
+// number of lanes that the stream has had.
 func (st Start) Validate(lanes int) error {
 	for lane, marks := range st.ByLane(lanes) {
 		if slices.ContainsFunc(marks, func(m Bookmark) bool { return !marks.Backlog().has(m.Position) }) {
@@ -114,16 +120,18 @@ func (st Start) Validate(lanes int) error {
 	return nil
 }
 
-// IsRedealt reports whether the bookmarks are from before a change of the lanes.
+// IsRedealt reports whether the number of lanes has changed since the bookmarks were saved.
 func (st Start) IsRedealt() bool { return st.Deal(st.Deals) < st.Deals }
 
-// RewindToBookmarks returns the Start with Passed and Reached as they were when the bookmarks were
-// saved. They differ if a program has skipped steps by raising the step of a saved cursor.
+// RewindToBookmarks returns the Start with Passed and Reached as they were when the bookmarks were saved.
+// They differ if a program has skipped steps by raising the step of a saved cursor.
 //
-// A jump must begin after the rows that were delivered, not after those that were skipped: the
-// skipped steps then drop rows of the changed stream, and the bookmarks needn't cover them. This
-// method undoes a skip after the cursor was saved, which Bookmark.passed shows in any cursor. A
-// skip before the cursor was saved shows only with exact coverage, and delivered undoes it.
+// For example, a lane was saved at row 15, and the raised step puts it at row 50. No bookmark says where
+// row 50 was in the files. So a jump must begin at row 15, and the skipped steps then drop rows 15 to 49
+// of the changed stream.
+//
+// This method handles a skip after saving, which Bookmark.Passed reveals. [Start.Delivered] handles a skip
+// before saving, which shows only with exact coverage.
 func (st Start) RewindToBookmarks() Start {
 	if st.Coverage.Stale {
 		return st
@@ -147,8 +155,8 @@ func (st Start) RewindToBookmarks() Start {
 	return st
 }
 
-// Delivered returns Passed and Reached of a lane without the rows beyond its last bookmark, if
-// those are known to have been skipped. See RewindToBookmarks.
+// Delivered returns a lane's Passed and Reached without skipped rows. With exact coverage, all rows beyond
+// the last bookmark must have been skipped, so it caps both numbers there. See [Start.RewindToBookmarks].
 func (st Start) Delivered(lane int, marks List) (passed, reached int) {
 	if !st.Coverage.Exact || len(marks) == 0 {
 		return st.Passed[lane], st.Reached[lane]
@@ -157,8 +165,8 @@ func (st Start) Delivered(lane int, marks List) (passed, reached int) {
 	return min(st.Passed[lane], last.End()), min(st.Reached[lane], last.End())
 }
 
-// CanChange fails unless lanes may jump now. For that, the bookmarks must tell which window each
-// lane has reached.
+// CanChange returns nil if the bookmarks tell which window each lane has reached, which an exact jump
+// needs. Otherwise its error tells the user what to do.
 func (st Start) CanChange() error {
 	if st.Coverage.Exact {
 		return nil
@@ -180,8 +188,8 @@ func (st Start) CanChange() error {
 	return nil
 }
 
-// CanGoOn fails unless a stream that has changed earlier can resume. It can't be replayed, so each
-// lane that was read needs a bookmark.
+// CanGoOn returns nil if a stream that has changed earlier in the run can resume. Its lanes can't replay
+// their rows from the start, so each lane that was read needs a bookmark.
 func (st Start) CanGoOn() error {
 	if st.IsRedealt() {
 		return st.CanChange()

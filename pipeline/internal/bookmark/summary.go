@@ -2,36 +2,38 @@ package bookmark
 
 import "slices"
 
-// Summary is what the bookmarks of all ranks say of a stream's past. A number is -1 if they can't tell it.
+// Summary reports a stream's progress and losses, according to the bookmarks of all ranks. A number is -1
+// if it is unknown.
 type Summary struct {
-	Passes           int // that the slowest lane has completed
-	LeftOut, TooLong int // documents: see losses
+	Passes           int // the passes that the slowest lane has completed
+	LeftOut, TooLong int // numbers of documents: see Losses
 }
 
-// HasRecords reports whether the bookmarks of a stream with so many lanes say what has come of their sections.
+// HasRecords reports whether every bookmarked section has a record that accounts for its pending rows.
+// lanes is the number of lanes.
 func HasRecords(marks []Bookmark, lanes int) bool {
 	lacksRecord := func(b Bookmark) bool {
 		return !b.IsJump() && (b.Record == nil || b.Record.Omitted.Uncounted > 0)
 	}
-	return !slices.ContainsFunc(Start{Marks: marks}.ByLane(lanes), func(own List) bool { return slices.ContainsFunc(own, lacksRecord) })
+	return !slices.ContainsFunc(Start{Marks: marks}.ByLane(lanes), func(laneMarks List) bool { return slices.ContainsFunc(laneMarks, lacksRecord) })
 }
 
-// Summarize returns the Summary of a stream. lanes has each number of lanes that it has had, and passed the
-// rows that each of the present lanes has given.
+// Summarize returns the Summary of a stream. lanes lists the numbers of lanes that the run has had, with
+// the current one last. passed has the number of rows that each current lane has delivered.
 func Summarize(marks []Bookmark, lanes, passed []int) Summary {
 	st := Start{Marks: marks, Deals: len(lanes) - 1}
 	deal := st.Deal(st.Deals)
 	var sum Losses
 	var passes []int
-	for lane, own := range st.ByLane(lanes[deal]) {
+	for lane, laneMarks := range st.ByLane(lanes[deal]) {
 		var rows int
 		if deal == st.Deals {
 			rows = passed[lane]
-		} else if len(own) > 0 {
-			rows = own[0].Passed
+		} else if len(laneMarks) > 0 {
+			rows = laneMarks[0].Passed
 		}
 		pass := -1
-		for _, mark := range own {
+		for _, mark := range laneMarks {
 			if mark.Before <= rows { // a section that begins with the next row counts, as after a jump
 				pass = max(pass, mark.Pass)
 			}
@@ -40,11 +42,12 @@ func Summarize(marks []Bookmark, lanes, passed []int) Summary {
 			pass = 0
 		}
 		passes = append(passes, pass)
-		if len(own) > 0 {
-			sum = sum.Plus(own[len(own)-1].Losses).Plus(own[len(own)-1].OwnLosses)
+		if len(laneMarks) > 0 {
+			sum = sum.Plus(laneMarks[len(laneMarks)-1].Losses).Plus(laneMarks[len(laneMarks)-1].OwnLosses)
 		}
 	}
 	summary := Summary{Passes: slices.Min(passes), LeftOut: sum.LeftOut, TooLong: sum.TooLong}
+	// A lane in its first pass decides the minimum, even if the passes of other lanes are unknown.
 	if slices.Contains(passes, 0) {
 		summary.Passes = 0
 	}

@@ -6,7 +6,10 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// startMark returns the bookmark of a lane that has given no row.
+// This file connects a running lane with its stored position. The stored form of a bookmark is
+// described at Bookmark.String, in ../bookmark/bookmark.go.
+
+// startMark returns a bookmark without rows that points to the start of the lane.
 func (l *lane) startMark() bookmark.Bookmark {
 	return bookmark.Bookmark{Lane: l.number, IsRecent: true, Deal: len(l.order.EarlierLanes)}
 }
@@ -25,8 +28,11 @@ func (l *lane) markOf(sec *laneSection) bookmark.Bookmark {
 	return mark
 }
 
-// Bookmarks returns the bookmarks that a cursor stores for a lane. Once the stream has given a row, even a
-// lane that was never read has one, which points to its start.
+// Bookmarks returns the bookmarks that a cursor stores for a lane, each in several levels of detail. at
+// says which rows of the lane were delivered.
+//
+// hasBegun says that the stream has delivered a row. Even a lane that was never read then gets a bookmark,
+// which points to its start. So a resume can tell an unread lane from one whose bookmarks are missing.
 func (s *Stream) Bookmarks(lane int, at bookmark.Progress, hasBegun bool) (all []bookmark.Forms) {
 	o := s.order.Load()
 	l := o.lanes[lane]
@@ -57,8 +63,8 @@ func (s *Stream) Bookmarks(lane int, at bookmark.Progress, hasBegun bool) (all [
 	return all
 }
 
-// Replay returns how many rows a lane has to make and discard to get to a row. The section of the
-// bookmark at which it starts doesn't count.
+// Replay returns how many rows a lane must make and discard before it reaches a row. It counts from the
+// end of the last bookmarked section before that row, or from row 0 if there is none.
 func (s *Stream) Replay(lane, row int) int {
 	l := s.order.Load().lanes[lane]
 	l.mu.Lock()
@@ -67,8 +73,8 @@ func (s *Stream) Replay(lane, row int) int {
 	return max(0, row-mark.End())
 }
 
-// remember adds bookmarks to the lane. With forget, it first drops the lane's sections and
-// bookmarks.
+// remember adds the bookmarks of a cursor or a jump to the lane. If forget is set, the lane's present
+// sections, bookmarks and backlog may be out of date, so it drops them first.
 func (l *lane) remember(marks bookmark.List, forget bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -78,22 +84,25 @@ func (l *lane) remember(marks bookmark.List, forget bool) {
 		l.backlog = marks.Backlog()
 	}
 	for _, mark := range marks {
-		if i, found := l.marks.Search(mark.Before); found && !l.marks[i].Agrees(mark) {
+		if i, exists := l.marks.Search(mark.Before); exists && !l.marks[i].Agrees(mark) {
 			l.stop() // make the section again, so that add compares it with this bookmark
-		} else if found && l.marks[i].Contents != nil {
+		} else if exists && l.marks[i].Contents != nil {
 			continue
 		}
 		l.marks = l.marks.With(mark)
 	}
 }
 
-// recordsOf returns the forms of the record that a cursor stores with a bookmark, or nil if it has none. The
-// caller holds the lane's mutex.
+// recordsOf returns the versions of the record that a cursor can store with a bookmark. It returns nil for
+// a jump, and for a bookmark in the short form. The caller holds the lane's mutex.
 //
-// A lane that hasn't made the section since it resumed passes on the record that it has loaded. That is out
-// of date if rows have gone since. If another rank has delivered them, it saves a better record. If they
-// were skipped, the record still tells what was delivered. But if some rank or step is missing from
-// the cursor that was loaded, neither may hold, and the old record would repeat documents.
+// If the lane has made the section, it builds the record from the section's contents. Otherwise it only
+// has the record that it loaded, and the run may have advanced since. Reusing that record is normally
+// safe. If another rank has delivered more rows, that rank saves a newer record, which wins. If the rows
+// were skipped, they are still undelivered.
+//
+// But if the loaded cursor lacked some rank or step, an outdated record could repeat documents. The lane
+// then stores a blank record.
 func (l *lane) recordsOf(b bookmark.Bookmark, at bookmark.Progress) []*bookmark.Record {
 	if b.IsJump() || b.Until == (bookmark.FileRow{}) {
 		return nil

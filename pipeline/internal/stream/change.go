@@ -12,10 +12,12 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// This file finds out whether a stream has changed since its bookmarks were saved, and makes the
-// lanes jump that have. The package comment explains why.
+// This file detects whether the transform, the packed length or a file has changed since a cursor was
+// saved. It makes the bookmarked sections again, and compares them with their bookmarks. A lane that
+// differs can't continue with its old rows, so it jumps: see jump.go.
 
-// probedLanes is the number of lanes that every rank checks, whether it reads them or not.
+// probedLanes is the number of lanes that every rank checks, even if it doesn't read them. That lets a
+// rank learn of a change that its own lanes don't show.
 const probedLanes = 8
 
 // check is the search for a change after a resume. Resume creates it, the first reader begins it,
@@ -35,7 +37,8 @@ func (s *Stream) Resume(st bookmark.Start) {
 	isRedealt := st.IsRedealt()
 	mayDiffer := st.AllowChanges && (st.Changed || len(st.Marks) > 0) || isRedealt || slices.ContainsFunc(st.Marks, s.hasOtherLength)
 	o.complete.Store(!st.Coverage.Stale && !st.LacksNeededRank())
-	// A change may lie between the cursor and the sections that the lanes hold.
+	// After a change, the sections in memory and the cursor may number the rows differently. The lanes must
+	// then forget their sections.
 	wasChanged := o.changed.Swap(st.Changed)
 	forget := wasChanged || st.Changed || mayDiffer && st.CanChange() == nil
 	for number, marks := range st.ByLane(o.Lanes) {
@@ -58,8 +61,9 @@ func (s *Stream) Resume(st bookmark.Start) {
 // Changed reports whether the stream is known to have changed since the run began.
 func (s *Stream) Changed() bool { return s.order.Load().changed.Load() }
 
-// IsUnchecked reports whether the lanes may still have to jump from the bookmarks that Resume has got. A cursor
-// then passes those on as they are, since records in another form could give another jump.
+// IsUnchecked reports whether the check after Resume has yet to succeed, so that lanes may still jump. A
+// cursor that is saved meanwhile must copy the loaded bookmarks unchanged, because records with another
+// level of detail could give a different jump.
 func (s *Stream) IsUnchecked() bool { return s.order.Load().check.Load() != nil }
 
 // beginCheck begins the check if necessary, and returns it. It returns nil if readers need not
@@ -116,7 +120,13 @@ func (o *order) retryCheck() {
 	}
 }
 
-// findChanges finds out which of the rank's own lanes can't go on as their bookmarks say, and makes them jump.
+// findChanges runs a check. It compares the lanes with their bookmarks, and fails if they differ and may
+// not jump. Otherwise, each lane of this rank continues in one of four ways:
+//
+//   - If it agrees with its bookmarks, it continues exactly.
+//   - If it differs, it jumps to the pending rows that its records list (jump.go).
+//   - If it differs and an earlier release saved it, it jumps to the next window (unrecorded.go).
+//   - If its bookmarks are missing, it jumps to an estimate (estimate.go).
 func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 	st := c.start
 	if st.IsRedealt() {
@@ -128,23 +138,25 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 		return err
 	}
 	differs := func(lane int) bool { return differences[lane] != nil }
-	first := slices.IndexFunc(differences, func(d *otherRowsError) bool { return d != nil })
-	doubt := st.CanChange()
+	firstDiff := slices.IndexFunc(differences, func(d *otherRowsError) bool { return d != nil })
+	// coverageErr is set if the bookmarks don't locate every lane. A new change needs more of them than a
+	// resume after an earlier change, in which no lane differs (firstDiff < 0).
+	coverageErr := st.CanChange()
 	switch {
-	case first < 0 && !st.Changed:
+	case firstDiff < 0 && !st.Changed:
 		return nil
-	case first < 0 && st.OwnOnly:
-		doubt = nil
-	case first < 0:
-		doubt = st.CanGoOn()
-	case doubt != nil && !st.AllowChanges:
-		return fmt.Errorf("pipeline: %s gives other rows than before, but %w", s.name, doubt)
+	case firstDiff < 0 && st.OwnOnly:
+		coverageErr = nil
+	case firstDiff < 0:
+		coverageErr = st.CanGoOn()
+	case coverageErr != nil && !st.AllowChanges:
+		return fmt.Errorf("pipeline: %s gives other rows than before, but %w", s.name, coverageErr)
 	default:
-		if err := o.lanes[first].checkRepeatable(ctx, differences[first]); err != nil {
+		if err := o.lanes[firstDiff].checkRepeatable(ctx, differences[firstDiff]); err != nil {
 			return err
 		}
 	}
-	estimated := s.estimating(ctx, o, marks)
+	estimateJump := s.estimating(ctx, o, marks)
 
 	// Bookmarks that aren't exact may lack a section of which some rows were delivered. That section
 	// can't be compared, so without records its lane jumps if a probed lane differs. All ranks probe the same
@@ -154,19 +166,19 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 	isUnrecorded := false
 	group, reading := errgroup.WithContext(ctx)
 	for number := st.FirstLane; number < st.EndLane; number++ {
-		own := marks[number]
-		isRecent := len(own) > 0 && own[len(own)-1].IsRecent || len(own) == 0 && slices.ContainsFunc(st.Marks, func(b bookmark.Bookmark) bool { return b.IsRecent })
+		laneMarks := marks[number]
+		isRecent := len(laneMarks) > 0 && laneMarks[len(laneMarks)-1].IsRecent || len(laneMarks) == 0 && slices.ContainsFunc(st.Marks, func(b bookmark.Bookmark) bool { return b.IsRecent })
 		switch {
-		case len(own) == 0 && doubt != nil && st.Reached[number] > 0:
-			if jumps[number], err = estimated(number, st.Passed[number]); err != nil {
+		case len(laneMarks) == 0 && coverageErr != nil && st.Reached[number] > 0:
+			if jumps[number], err = estimateJump(number, st.Passed[number]); err != nil {
 				return errors.Join(err, group.Wait())
 			}
 		case isRecent && differs(number):
-			jumps[number] = new(o.jumpFrom(o.Lanes, own))
-		case !isRecent && (differs(number) || jumpUnknown && !own.Cover(st.Reached[number], 0)):
+			jumps[number] = new(o.jumpFrom(o.Lanes, laneMarks))
+		case !isRecent && (differs(number) || jumpUnknown && !laneMarks.Cover(st.Reached[number], 0)):
 			isUnrecorded = true
 			group.Go(func() error {
-				j, err := o.lanes[number].jumpWithoutRecords(reading, st, own)
+				j, err := o.lanes[number].jumpWithoutRecords(reading, st, laneMarks)
 				jumps[number] = &j
 				return err
 			})
@@ -176,7 +188,7 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 		return err
 	}
 	if s.applyJumps(o, c, jumps) {
-		s.warnOfChange(st, jumps, change{isNew: first >= 0, isUnrecorded: isUnrecorded, isNearby: doubt != nil})
+		s.warnOfChange(st, jumps, change{isNew: firstDiff >= 0, isUnrecorded: isUnrecorded, isNearby: coverageErr != nil})
 	}
 	return nil
 }
@@ -185,10 +197,10 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 // the first difference of each lane, and the probed lanes.
 func (s *Stream) compareLanes(ctx context.Context, o *order, st bookmark.Start, marks []bookmark.List) (differences []*otherRowsError, probed []int, err error) {
 	differences = make([]*otherRowsError, o.Lanes)
-	tells := func(b bookmark.Bookmark) bool { return !b.IsJump() || !b.IsRecent }
+	isComparable := func(b bookmark.Bookmark) bool { return !b.IsJump() || !b.IsRecent }
 	group, comparing := errgroup.WithContext(ctx)
 	for number, l := range o.lanes {
-		isProbe := len(probed) < probedLanes && slices.ContainsFunc(marks[number], tells) && st.KnowsWindow(number, marks[number])
+		isProbe := len(probed) < probedLanes && slices.ContainsFunc(marks[number], isComparable) && st.KnowsWindow(number, marks[number])
 		if isProbe {
 			probed = append(probed, number)
 		}
@@ -207,8 +219,8 @@ func (s *Stream) compareLanes(ctx context.Context, o *order, st bookmark.Start, 
 	return differences, probed, group.Wait()
 }
 
-// applyJumps marks the stream as changed, and gives each lane its jump, if that isn't nil. It does
-// nothing if another Resume has replaced the check, and reports whether it has done it.
+// applyJumps marks the stream as changed, and applies each jump that isn't nil to its lane. If another
+// Resume has replaced the check meanwhile, it does nothing and returns false.
 func (s *Stream) applyJumps(o *order, c *check, jumps []*jump) bool {
 	o.checking.Lock()
 	defer o.checking.Unlock()
@@ -244,31 +256,32 @@ func (l *lane) compare(ctx context.Context, marks bookmark.List) (*otherRowsErro
 			return nil, err
 		}
 		row = sec.end()
-		if mark, _ := marks.At(row - 1); mark.Before > sec.before { // a section without a bookmark has another number of rows
+		if mark, _ := marks.At(row - 1); mark.Before > sec.before { // the boundaries of the sections have moved
 			return &otherRowsError{}, nil
 		}
 	}
 	return nil, nil
 }
 
+// hasOtherLength reports whether a bookmark was saved with a different packed length.
 func (s *Stream) hasOtherLength(b bookmark.Bookmark) bool {
 	return !b.IsJump() && b.Length != s.length()
 }
 
-// checkRepeatable makes a section that differs from its bookmark a second time, and fails if the
-// two results differ too. The cause is then not a change, but a transform that remembers rows or
-// doesn't use their seeds.
-func (l *lane) checkRepeatable(ctx context.Context, first *otherRowsError) error {
-	if first.made == (bookmark.Bookmark{}) {
+// checkRepeatable tells a changed transform from a nondeterministic one. It makes the differing section a
+// second time, and fails if the two new results disagree. The transform then keeps state between calls or
+// ignores the rows' seeds, and a jump wouldn't help.
+func (l *lane) checkRepeatable(ctx context.Context, firstDiff *otherRowsError) error {
+	if firstDiff.made == (bookmark.Bookmark{}) {
 		return nil
 	}
 	l.forgetFailure()
-	_, err := l.awaitSection(ctx, first.made.Before)
+	_, err := l.awaitSection(ctx, firstDiff.made.Before)
 	second, ok := errors.AsType[*otherRowsError](err)
 	if !ok && err != nil {
 		return err
 	}
-	if ok && second.made.Agrees(first.made) {
+	if ok && second.made.Agrees(firstDiff.made) {
 		return nil
 	}
 	return fault.Optionf("pipeline: the transform %s gives other rows each time that it gets the same ones from %s, so the run can't go on exactly: it must not remember rows, and must draw random numbers only from the seed of a row", l.stream.Name, l.stream.name)
@@ -276,7 +289,7 @@ func (l *lane) checkRepeatable(ctx context.Context, first *otherRowsError) error
 
 // otherRowsError reports a section that differs from its bookmark.
 type otherRowsError struct {
-	made bookmark.Bookmark // of the new section; zero if the difference showed without making one
+	made bookmark.Bookmark // describes the new section; zero if the difference showed without making one
 	err  error
 }
 

@@ -6,15 +6,17 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// change is what a check has found in a stream that has changed, now or earlier.
+// change holds the findings of a check that decide which warning the user gets.
 type change struct {
 	isNew        bool // some lane gives other rows than its bookmarks say
 	isUnrecorded bool // such a lane has bookmarks without records
-	isNearby     bool // the bookmarks of some rank or step are missing
+	isNearby     bool // the bookmarks of some rank or step are missing, so lanes resume only approximately
 }
 
 const namesItsInputs = "names its inputs: with the key __input__ in a batched transform of Python, or with Rows.SetInputs in Go"
 
+// warnOfChange tells the user how a changed stream continues, and whether its jumps lose or repeat
+// documents.
 func (s *Stream) warnOfChange(st bookmark.Start, jumps []*jump, c change) {
 	const differs = "%s gives other rows than before, since its transform, its packed length or a file has changed. %s. From now on, an exact resume needs the saved positions of all ranks"
 	switch {

@@ -7,42 +7,49 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// contents says which stored rows the rows of a section are made of. It has no values, so it is small, and
-// stays with the bookmark after the section has left memory. The lane's mutex guards it.
+// contents maps the rows of a section back to the stored rows that they were made from. When a cursor is
+// saved, it turns "rows 6 to 8 of the lane are pending" into a [bookmark.Record] of stored rows, which
+// stays valid if the transform changes.
+//
+// It holds no column data, so it is small enough to stay with the bookmark after the section is evicted.
+// The lane's mutex guards it.
 type contents struct {
-	section *laneSection // without its pieces
+	section *laneSection // a copy of the section's layout, without its data
 	pieces  []pieceSource
 	parts   []part
 	units   []sectionUnit
 
-	records []*bookmark.Record // the latest result of Records
+	records []*bookmark.Record // caches the latest result of Records
 }
 
-// pieceSource says where a piece comes from. Most pieces are all that one stored row has given.
+// pieceSource says which stored row a piece was made from. contents has one for each piece of the section.
 type pieceSource struct {
 	window int32 // an index in laneSection.windows
-	// position is that of the stored row. For other pieces, it is the complement of an index in contents.parts.
+	// Usually, a stored row gives exactly one piece, and position is the row's position in the shuffled
+	// window. Otherwise position is negative, and the piece is described by contents.parts[^position].
 	position int32
 }
 
-// part is a piece that is not all of its unit. Its length is 0 if it is a whole document.
+// part describes a piece that is only a part of its unit's output: one of several documents, or a range of
+// a split document. Length is 0 for a whole document. unit is an index in contents.units.
 type part struct {
 	bookmark.Cut
 	unit int
 }
 
-// sectionUnit is a unit of which a section has several pieces. It has no whole and no pieces of its own.
+// sectionUnit is a unit whose output the section tracks piece by piece. Its Whole and Pieces stay empty,
+// since they depend on the step: recordOf fills them in a copy.
 type sectionUnit struct {
 	bookmark.Unit
 	window    int
-	parts     int  // that the section has of it
-	isPartial bool // whether other pieces of it have come before a change
+	parts     int  // how many pieces of the unit the section has
+	isPartial bool // whether other pieces of it were delivered before a change
 }
 
 // sectionWindow is a window from which a section has rows.
 type sectionWindow struct {
-	spans      []shards.Span
-	own, later bookmark.Runs // the positions that the section has transformed, and those that later sections have
+	spans        []shards.Span
+	taken, later bookmark.Runs // the positions that the section has transformed, and those that later sections have
 }
 
 // contentsOf describes a section that is complete.
@@ -69,20 +76,21 @@ func (s *Stream) contentsOf(sec *laneSection) *contents {
 			c.units = append(c.units, sectionUnit{Unit: s.unitOf(p, input), window: p.window, isPartial: p.isPartial})
 		}
 		c.units[number].parts++
-		own := part{Cut: bookmark.Cut{Document: p.row}, unit: number}
+		piecePart := part{Cut: bookmark.Cut{Document: p.row}, unit: number}
 		if input != unknownInput {
-			own.Document, _ = slices.BinarySearch(p.siblings[input], p.row)
+			piecePart.Document, _ = slices.BinarySearch(p.siblings[input], p.row)
 		}
 		if !isWhole {
-			own.Offset, own.Length = p.offset, p.length
+			piecePart.Offset, piecePart.Length = p.offset, p.length
 		}
 		c.pieces[i].position = ^int32(len(c.parts))
-		c.parts = append(c.parts, own)
+		c.parts = append(c.parts, piecePart)
 	}
 	return c
 }
 
-// unitOf returns the unit of a piece, whose input may be unknown.
+// unitOf returns the unit that a piece belongs to. That is the stored row with the index input, or all
+// rows of the transform's call if input is unknownInput.
 func (s *Stream) unitOf(p piece, input int) bookmark.Unit {
 	origins, documents := p.origins, []int{p.row}
 	if input == unknownInput {
@@ -103,7 +111,7 @@ func (s *Stream) unitOf(p piece, input int) bookmark.Unit {
 // Pieces implements [bookmark.Contents].
 func (c *contents) Pieces() int { return len(c.pieces) }
 
-// Records returns the forms of the record for some pending rows of the lane.
+// Records implements [bookmark.Contents].
 func (c *contents) Records(pending bookmark.Runs) []*bookmark.Record {
 	if c.records == nil || !slices.Equal(c.records[0].Pending, pending) {
 		c.records = c.recordOf(pending).Forms()
@@ -111,8 +119,14 @@ func (c *contents) Records(pending bookmark.Runs) []*bookmark.Record {
 	return c.records
 }
 
-// recordOf returns the record for some pending rows of the lane. Rows that the transform has dropped haven't
-// come either, so another transform gets them again.
+// recordOf builds the record for the given pending rows of the lane. It sorts the stored rows into three
+// kinds:
+//
+//   - If none of a row's output was delivered, the record selects the whole row.
+//   - If some was delivered, the record has a unit that lists the remaining pieces.
+//   - If all was delivered, the record leaves the row out.
+//
+// A row that the transform has dropped is of the first kind, so a new transform gets it again.
 func (c *contents) recordOf(pending bookmark.Runs) *bookmark.Record {
 	sec := c.section
 	r := bookmark.Record{Pending: pending}
@@ -122,7 +136,7 @@ func (c *contents) recordOf(pending bookmark.Runs) *bookmark.Record {
 			isPending[i] = true
 		}
 	}
-	gone := make([][]int, len(sec.windows)) // the positions of which something has come
+	delivered := make([][]int, len(sec.windows)) // for each window, the positions with some delivered output
 	whole := make([][]int, len(c.units))
 	pieces := make([][]bookmark.Cut, len(c.units))
 	for i, p := range c.pieces {
@@ -130,8 +144,8 @@ func (c *contents) recordOf(pending bookmark.Runs) *bookmark.Record {
 		case p.position >= 0 && isPending[i]:
 			r.Documents++
 		case p.position >= 0:
-			gone[p.window] = append(gone[p.window], int(p.position))
-		case !isPending[i]:
+			delivered[p.window] = append(delivered[p.window], int(p.position))
+		case !isPending[i]: // a delivered part, which its unit just doesn't list
 		case c.parts[^p.position].Length == 0:
 			part := c.parts[^p.position]
 			whole[part.unit] = append(whole[part.unit], part.Document)
@@ -140,6 +154,7 @@ func (c *contents) recordOf(pending bookmark.Runs) *bookmark.Record {
 			pieces[part.unit] = append(pieces[part.unit], part.Cut)
 		}
 	}
+	// A unit that is entirely pending needs no fingerprints: its stored rows are simply read again.
 	partial := make([][]bookmark.Unit, len(sec.windows))
 	for i, u := range c.units {
 		u.Whole, u.Pieces = bookmark.RunsOf(whole[i]), pieces[i]
@@ -147,14 +162,14 @@ func (c *contents) recordOf(pending bookmark.Runs) *bookmark.Record {
 			r.Documents += u.Documents()
 			continue
 		}
-		gone[u.window] = slices.AppendSeq(gone[u.window], u.Positions.All())
+		delivered[u.window] = slices.AppendSeq(delivered[u.window], u.Positions.All())
 		if u.Size() > 0 {
 			partial[u.window] = append(partial[u.window], u.Unit)
 		}
 	}
 	if len(pending) > 0 {
 		for i, w := range sec.windows {
-			r.Windows = bookmark.AppendSelection(r.Windows, bookmark.Selection{Spans: w.spans, Whole: w.own.Without(bookmark.RunsOf(gone[i])), Partial: partial[i]})
+			r.Windows = bookmark.AppendSelection(r.Windows, bookmark.Selection{Spans: w.spans, Whole: w.taken.Without(bookmark.RunsOf(delivered[i])), Partial: partial[i]})
 		}
 	}
 	last := sec.windows[len(sec.windows)-1]
@@ -162,16 +177,17 @@ func (c *contents) recordOf(pending bookmark.Runs) *bookmark.Record {
 	return r.Sealed()
 }
 
-// provenance is what a section notes of each of its results.
+// provenance holds the facts about a result that contentsOf needs to trace its documents to stored rows.
 type provenance struct {
 	window    int  // an index in laneSection.windows
-	isPartial bool // whether the rows are a unit of selection.partial
+	isPartial bool // whether the result finishes a unit that was partly delivered before a change
 
-	isUntraced bool          // whether all its rows are one unit, as if the transform hasn't named an input
-	siblings   map[int][]int // the documents of each input that has made several
+	isUntraced bool          // whether all its stored rows count as one unit, because a document may be from any of them
+	siblings   map[int][]int // for each input that has made several documents, their rows in the result
 }
 
-// trace sets isUntraced and siblings.
+// trace groups the documents of a result by their inputs, and sets r.siblings. If the input of any
+// document is unknown, it sets r.isUntraced instead.
 func (s *Stream) trace(r *result) {
 	if s.Transform == nil {
 		return
@@ -195,7 +211,8 @@ func (s *Stream) trace(r *result) {
 	}
 }
 
-// tracedInput is inputOf, unless some other document of the result may come from the same row.
+// tracedInput is like inputOf, but returns unknownInput for all rows of an untraced result. One document
+// with an unknown input could be a sibling of any other.
 func (s *Stream) tracedInput(r *result, row int) int {
 	if r.isUntraced {
 		return unknownInput

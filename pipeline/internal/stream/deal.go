@@ -54,8 +54,9 @@ func fill(sizes []int64, groups int, add func(i, group int)) []int64 {
 	return sums
 }
 
-// groupOf returns the files that a lane reads in a pass, if there are so many lanes. The lane takes the
-// next group in each pass, so that in the long run all rows come equally often.
+// groupOf returns the files that a lane reads in a pass. lanes is the number of lanes, which may be an
+// earlier one for a backlog. The lane takes the next group in each pass, so that in the long run all rows
+// are read equally often.
 func (o *order) groupOf(lanes, lane, pass int) []string {
 	o.dealing.Lock()
 	defer o.dealing.Unlock()
@@ -65,7 +66,7 @@ func (o *order) groupOf(lanes, lane, pass int) []string {
 	return o.groups[lanes][(lane+pass)%lanes]
 }
 
-// filesOf is filesAmong for the present lanes.
+// filesOf calls filesAmong with the current number of lanes.
 func (o *order) filesOf(lane, pass int) []string { return o.filesAmong(o.Lanes, lane, pass) }
 
 // filesAmong returns the files of groupOf, with their folder, in the order in which the lane reads them.
@@ -79,7 +80,8 @@ func (o *order) filesAmong(lanes, lane, pass int) []string {
 	return shuffled
 }
 
-// startsAmong returns the stored bytes before each file of filesAmong, and then those of all.
+// startsAmong returns the cumulative sizes of the files of filesAmong. For files of 10, 30 and 5 bytes, it
+// returns 0, 10, 40 and 45.
 func (o *order) startsAmong(lanes, lane, pass int) []int64 {
 	o.listing.Do(func() {
 		o.bytes = make(map[string]int64, len(o.Files))
@@ -108,6 +110,7 @@ func (o *order) shuffle(n int, key ...any) []int {
 	return numbers
 }
 
+// hashOf derives an independent seed for a key. Saved positions rely on its values.
 func hashOf(seed uint64, key ...any) uint64 {
 	sum := sha256.Sum256(fmt.Appendln(fmt.Appendln(nil, seed), key...))
 	return binary.BigEndian.Uint64(sum[:])
@@ -117,6 +120,7 @@ func hashOf(seed uint64, key ...any) uint64 {
 // rows has been read when the first lane begins its second pass.
 func Evenness(files []shards.StreamFile, lanes int) int { return evenness(descending(files), lanes) }
 
+// descending returns the sizes of the files, largest first.
 func descending(files []shards.StreamFile) []int64 {
 	sizes := make([]int64, len(files))
 	for i, f := range files {
@@ -156,8 +160,8 @@ func ChooseLanes(files []shards.StreamFile, slots, limit int) int {
 	return most
 }
 
-// stretchAt returns the stretch that has a position of a lane, which is one of so many. After the backlog, that
-// is a whole pass.
+// stretchAt returns the stretch that a lane is reading at a position. lanes is the number of lanes. If the
+// lane has finished its backlog b, the stretch is a whole pass over the lane's own files.
 func (o *order) stretchAt(b bookmark.Backlog, lanes, lane int, at bookmark.Position) bookmark.Stretch {
 	if at.Stretch > 0 {
 		return b.Stretches[len(b.Stretches)-at.Stretch]

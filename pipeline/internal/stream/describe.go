@@ -13,19 +13,20 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// The search for the first transformed row has these sizes.
+// A stream learns its columns from the first row that the transform returns. A filter may drop many rows
+// before that one, so these constants limit the search.
 const (
 	firstRows   = 16      // the rows in the first call of the transform
-	sampleFiles = 32      // about so many files are tried first, since a filter may drop whole files
-	searchBytes = 1 << 30 // after these, or manyDropped rows, the search gives up
+	sampleFiles = 32      // the search first samples about this many files, since a filter may drop whole files
+	searchBytes = 1 << 30 // it gives up after reading this many bytes, or manyDropped rows
 
-	largeResults = 1 << 24 // after results with so many bytes, each call gets only firstRows
+	largeResults = 1 << 24 // once the results total this many bytes, each call gets only firstRows, to save memory
 )
 
 var searchWindow = shards.WindowLimit{Rows: 256, Bytes: 1 << 20}
 
-// Describe finds the columns. For that, it transforms rows until one is left, so it fails if the
-// transform drops everything. It does nothing if the columns are known.
+// Describe determines the stream's columns, unless they are known. It transforms rows until the transform
+// returns one, so it fails if the transform drops everything.
 func (s *Stream) Describe(ctx context.Context) error {
 	if s.columns != nil {
 		return nil
@@ -40,36 +41,38 @@ func (s *Stream) Describe(ctx context.Context) error {
 	return s.nothingLeft("its files")
 }
 
-// search transforms the first rows of some files, until it has found what it looks for.
+// search transforms rows from the start of the files to learn the columns, until isDone returns true.
 type search struct {
 	*Stream
-	order  *order
-	isDone func() bool
-	rows   int
-	bytes  int64 // that were read
-	made   int   // the bytes of the results
+	order       *order
+	isDone      func() bool
+	rows        int
+	bytes       int64 // the bytes read so far
+	resultBytes int   // the bytes of the results
 }
 
+// run tries the first window of evenly spaced files. If that isn't enough, it reads all files in order.
 func (s *search) run(ctx context.Context) error {
 	var names []string
 	for _, f := range s.Files() {
 		names = append(names, f.Name)
 	}
 	for i := 0; i < len(names) && !s.isDone(); i += 1 + len(names)/sampleFiles {
-		if err := s.in(ctx, names[i:i+1], 1); err != nil {
+		if err := s.inFiles(ctx, names[i:i+1], 1); err != nil {
 			return err
 		}
 	}
 	if s.isDone() {
 		return nil
 	}
-	return s.in(ctx, names, manyDropped)
+	return s.inFiles(ctx, names, manyDropped)
 }
 
+// isOver reports whether the search has reached its limits, and must give up.
 func (s *search) isOver() bool { return s.rows >= manyDropped || s.bytes >= searchBytes }
 
-// in searches the first windows of some files.
-func (s *search) in(ctx context.Context, files []string, windows int) error {
+// inFiles searches at most the given number of windows from the start of some files.
+func (s *search) inFiles(ctx context.Context, files []string, windows int) error {
 	scanner := s.files.Scan(ctx, files, 0, searchWindow)
 	defer scanner.Close()
 	for ; windows > 0 && !s.isDone() && !s.isOver(); windows-- {
@@ -87,12 +90,14 @@ func (s *search) in(ctx context.Context, files []string, windows int) error {
 	return nil
 }
 
+// inWindow searches a window, and closes it. The calls of the transform double in size, so that the usual
+// search is short, and a selective filter needs few calls.
 func (s *search) inWindow(ctx context.Context, w *window) error {
 	defer w.Close()
 	s.bytes += w.Size
 	for rest := w.rows; len(rest) > 0 && !s.isDone(); {
 		n := min(len(rest), max(firstRows, s.rows))
-		if s.made > largeResults {
+		if s.resultBytes > largeResults {
 			n = min(n, firstRows)
 		}
 		r, err := s.transform(ctx, w, rest[:n])
@@ -105,14 +110,16 @@ func (s *search) inWindow(ctx context.Context, w *window) error {
 		if s.packing != nil && s.columns != nil {
 			s.learnOptional(r)
 		}
-		s.made += r.bytes()
+		s.resultBytes += r.bytes()
 		s.rows += n
 		rest = rest[n:]
 	}
 	return nil
 }
 
-// learn sets the columns to those of a result, unless it is empty or they are known.
+// learn takes the stream's columns from a result that has rows. A packed stream takes only the columns
+// that Packing.Choose selects, followed by the kept ones. From later results, it only notes the columns'
+// names and the types of the kept ones.
 func (s *Stream) learn(r *result) error {
 	if r.rows() == 0 {
 		return nil
@@ -143,7 +150,7 @@ func (s *Stream) learn(r *result) error {
 		}
 		c := columns[i]
 		c.Shape = append([]int{-1}, c.Shape[1:]...)
-		if s.Foreign && c.Type < batch.Uint64 { // each call chooses its own width
+		if s.Foreign && c.Type < batch.Uint64 { // a foreign transform may return another integer width in each call
 			c.Type = batch.Int64
 		}
 		packed = append(packed, c)
@@ -156,7 +163,8 @@ func (s *Stream) learn(r *result) error {
 	return nil
 }
 
-// nothingLeft returns the error for a stream that gives no rows. rows names what was read.
+// nothingLeft returns the error for a stream that gives no rows. rows describes the input, as in "its
+// files".
 func (s *Stream) nothingLeft(rows string) error {
 	switch {
 	case s.columns != nil && s.packing != nil && s.packing.Drop:

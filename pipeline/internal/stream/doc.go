@@ -74,8 +74,8 @@
 //
 // # Bookmarks and resuming
 //
-// The step of a cursor tells which row each lane gives next, but not where in the files that row
-// is, because nobody has counted the rows and the transform may drop some. A
+// The step of a cursor tells which row each lane gives next, but not that row's place in the
+// files, because nobody has counted the rows and the transform may drop some. A
 // [bookmark.Bookmark] tells that for one section: its pass, the file and row at which its window begins,
 // the number of the lane's rows before it, its own number of rows, and a hash of them. A lane
 // records one for each section that it makes. A rank's cursor has those of the current sections of
@@ -99,29 +99,30 @@
 //
 // A section that differs from its bookmark is an error, unless the resume allows changes. Then,
 // before any row is read, findChanges (change.go) makes the bookmarked sections again. That is the
-// only way to detect a new transform. A lane whose sections agree with their bookmarks goes on
+// only way to detect a new transform. A lane whose sections agree with their bookmarks continues
 // exactly. A lane that has skipped a lost file needs no option: it accepts the different section,
 // and drops its bookmarks from there on.
 //
 // In a lane that differs, the old rows can't be made again. So a cursor stores a record ([bookmark.Record])
-// with each bookmark, which says what is still to come of the section in terms of stored rows. For
-// that, a lane notes the contents (contents.go) of each section that it makes. Most stored rows have
-// come whole or not at all, and take one bit. Others have come in part, because packing has split their
+// with each bookmark, which lists the undelivered part of the section in terms of stored rows. For
+// that, a lane notes the contents (contents.go) of each section that it makes. Most stored rows are
+// delivered whole or not at all, and take one bit. Others are delivered in part, because packing has split their
 // document, or because they gave several. If the transform doesn't name its inputs, all rows of a call
 // count as one unit ([bookmark.Unit]). Of such rows, the record has a fingerprint of each document, and lists the
-// pieces that are to come. They come if the new transform makes those documents again, and are counted as left out
-// if it doesn't. A cursor that would get too large has less detailed records, and leaves out more.
+// pending pieces. These are delivered if the new transform makes those documents again, and are
+// counted as left out if it doesn't. A cursor that would get too large has less detailed records,
+// and leaves out more.
 //
 // The lane then jumps. It gets a backlog ([bookmark.Backlog]): a list of stretches of files, which it reads
-// before it goes on with its own passes. Here the only stretch is the current window, restricted to the
-// rows that the record selects. The row numbers go on without a gap, and around the holes, which are the
+// before it continues with its own passes. Here the only stretch is the current window, restricted to the
+// rows that the record selects. The row numbers continue without a gap, but skip the holes, which are the
 // rows that some slots have taken ahead of others. If the example resumes after step 2 with a transform
 // that gives capitals, lane 1 has the backlog a1 a2 a3, and step 3 is B0 B1 | A1 A2. A jump depends only
 // on the bookmarks, so ranks that share a lane agree on it. It is stored as a bookmark without rows, and
 // cursors have the backlog until the lane is through it. Its sections have records like any others, so a
 // second change needs nothing more.
 //
-// Another number of lanes is a jump of all of them, with backlogs that divide the rest of the current
+// If the number of lanes changes, all lanes jump, with backlogs that divide the rest of the current
 // pass (redeal.go). Bookmarks of earlier releases have no records (unrecorded.go).
 //
 // After a jump, a replay from row 0 would give other rows than the run has had. So the cursor marks

@@ -11,18 +11,21 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// estimate places the lanes whose bookmarks are missing after a change. All lanes are read equally fast and
-// have about equal bytes. So a lane is probably in the same pass as another whose bookmark is known, and
-// as far through the bytes of its files.
+// estimate approximates the position of a lane whose bookmarks are missing after a change. Such a lane
+// can't replay its rows from the start, because they are different now.
+//
+// All lanes are read equally fast and have about equal bytes. So if a lane with a bookmark is 40 % through
+// the bytes of pass 2, the others are probably near 40 % of pass 2 as well.
 type estimate struct {
 	pass   int
-	passed float64 // the fraction of the pass's bytes
-	offset int     // see readPosition
+	passed float64 // the fraction of the pass's bytes that the known lane has read
+	offset int     // the known lane's Position.Offset
 	// rowsPerByte converts bytes to rows within a file. It is counted in the file that the known lane is in.
 	rowsPerByte float64
 }
 
-// estimateFrom returns the estimate from the first of some lanes that has given rows, or nil if none has.
+// estimateFrom bases an estimate on the first lane whose bookmarks show progress. It returns nil if no
+// lane's do.
 func (s *Stream) estimateFrom(ctx context.Context, o *order, marks []bookmark.List) (*estimate, error) {
 	hasMoved := func(b bookmark.Bookmark) bool { return !b.IsJump() || b.Position != bookmark.Position{} }
 	lane := slices.IndexFunc(marks, func(all bookmark.List) bool { return slices.ContainsFunc(all, hasMoved) })
@@ -31,17 +34,18 @@ func (s *Stream) estimateFrom(ctx context.Context, o *order, marks []bookmark.Li
 	}
 	mark := marks[lane][len(marks[lane])-1]
 	at := bookmark.FileRow{File: mark.File, Row: mark.Row}
+	// If the lane has delivered over half of a packed window, the window's end is nearer than its start.
 	if s.packsWholeWindows() && mark.Until != (bookmark.FileRow{}) && 2*(mark.Passed-mark.Before) > mark.Rows {
 		at = mark.Until
 	}
-	in := o.stretchAt(marks[lane].Backlog(), len(marks), lane, mark.Position)
-	files, starts := o.filesAmong(in.Lanes, in.Lane, in.Pass), o.startsAmong(in.Lanes, in.Lane, in.Pass)
+	current := o.stretchAt(marks[lane].Backlog(), len(marks), lane, mark.Position)
+	files, starts := o.filesAmong(current.Lanes, current.Lane, current.Pass), o.startsAmong(current.Lanes, current.Lane, current.Pass)
 	at.File = min(at.File, len(files)-1)
 	rows, err := s.countRows(ctx, files[at.File])
 	if err != nil {
 		return nil, err
 	}
-	e := &estimate{pass: in.Pass, offset: mark.Offset, rowsPerByte: float64(max(1, rows)) / float64(starts[at.File+1]-starts[at.File])}
+	e := &estimate{pass: current.Pass, offset: mark.Offset, rowsPerByte: float64(max(1, rows)) / float64(starts[at.File+1]-starts[at.File])}
 	e.passed = (float64(starts[at.File]) + float64(at.Row)/e.rowsPerByte) / float64(starts[len(files)])
 	return e, nil
 }
@@ -75,12 +79,13 @@ func (e estimate) jump(o *order, lanes, lane, before int) jump {
 	return jump{Backlog: bookmark.Backlog{Next: next}, before: before, losses: bookmark.Losses{Uncounted: 1}}
 }
 
-// estimating returns a function that estimates the jump of a lane without bookmarks. Its result is nil if no lane
-// has any, and the lane then begins at its start.
+// estimating returns a function that estimates the jump of a lane without bookmarks. An estimate reads a
+// whole file, so it is made once, on the first call. The function returns nil if no lane shows progress,
+// and the lane then begins at its start.
 func (s *Stream) estimating(ctx context.Context, o *order, marks []bookmark.List) func(lane, before int) (*jump, error) {
-	known := sync.OnceValues(func() (*estimate, error) { return s.estimateFrom(ctx, o, marks) })
+	estimateOnce := sync.OnceValues(func() (*estimate, error) { return s.estimateFrom(ctx, o, marks) })
 	return func(lane, before int) (*jump, error) {
-		e, err := known()
+		e, err := estimateOnce()
 		if e == nil {
 			return nil, err
 		}

@@ -8,24 +8,28 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// A packed section ends with a row that is half empty on average. That hardly matters if the section has
-// many rows, but a selective filter leaves only a few of a window. So with Order.FullRows, a section
-// takes in the following windows until it has little padding or many rows. It always ends with its
-// pass, so that no document of the next one comes early.
+// These limits decide when a packed section ends.
+//
+// The last row of a packed section is half empty on average. That is 0.5 % of 100 rows, but 25 % if a
+// selective filter leaves only 2 rows of a window. So with Order.FullRows, a section takes in the
+// following windows until it has little padding or many rows. It never extends beyond its pass, so that no
+// document of the next pass is delivered early.
 const (
 	littlePadding = 0.0025
 	manyRows      = 100
 	manyTokens    = 1 << 25 // limits the memory if rows are very long
 )
 
-// A section with kept columns is made a few documents at a time, since these may be large. The more bytes it
-// has, the more padding it accepts to end.
+// keptLimits bound the memory of a section with kept columns, which may hold large values such as images.
+// Such a section grows by a few documents at a time. From 32 MiB on, it ends if it has at most 3 %
+// padding. From 128 MiB on, it accepts 10 %, and at 256 MiB it always ends.
 var keptLimits = [...]struct {
 	bytes   int
 	padding float64
 }{{32 << 20, 0.03}, {128 << 20, 0.1}, {256 << 20, 1}}
 
-// isComplete reports whether a section that packs into so many rows takes in no further stored rows.
+// isComplete reports whether a packed section should end now, rather than take in more stored rows. rows
+// is the number of packed rows that its documents fill.
 func (s *Stream) isComplete(o *order, sec *laneSection, rows int) bool {
 	if s.keepsColumns() && s.holdsEnough(sec, rows) {
 		return true
@@ -33,7 +37,8 @@ func (s *Stream) isComplete(o *order, sec *laneSection, rows int) bool {
 	if len(sec.windows[len(sec.windows)-1].later) > 0 {
 		return false
 	}
-	// A lane may take few rows of each window in a backlog. It then gathers as many as a window has.
+	// A backlog may select only a few rows of each window, which would pack badly. The section then grows
+	// until it has a whole window's number of stored rows, even without FullRows.
 	isThin := sec.Stretch > 0 && sec.lacking > 0
 	return !o.FullRows && !isThin || s.isFull(sec, rows)
 }
@@ -49,12 +54,13 @@ func (s *Stream) holdsEnough(sec *laneSection, rows int) bool {
 	return rows >= manyRows
 }
 
-// isFull reports whether a section that packs into so many rows needs no further window.
+// isFull reports whether a section with the given number of packed rows has reached one of the limits
+// above.
 func (s *Stream) isFull(sec *laneSection, rows int) bool {
 	return rows >= manyRows || sec.tokens >= manyTokens || s.padding(sec.tokens, rows) <= littlePadding
 }
 
-// padding returns the share of some packed rows that their tokens leave empty.
+// padding returns the fraction of the packed rows that the tokens leave empty.
 func (s *Stream) padding(tokens, rows int) float64 {
 	if rows == 0 {
 		return 0
@@ -62,11 +68,12 @@ func (s *Stream) padding(tokens, rows int) float64 {
 	return 1 - float64(tokens)/float64(rows*s.packing.Length)
 }
 
-// extend adds the next documents to a section that isn't packed yet.
+// extend merges the following section into sec. Neither is packed yet. If next continues sec's last
+// window, the two entries for that window become one.
 func (sec *laneSection) extend(next *laneSection) {
 	if sec.until == next.until {
 		last := len(sec.windows) - 1
-		next.windows[0].own = next.windows[0].own.Union(sec.windows[last].own)
+		next.windows[0].taken = next.windows[0].taken.Union(sec.windows[last].taken)
 		sec.windows = sec.windows[:last]
 	}
 	for _, p := range next.pieces {
@@ -98,9 +105,9 @@ type packingStats struct {
 // passEnded says that the pass has just ended.
 func (s *Stream) warnOfPadding(o *order, stats packingStats, passEnded bool) {
 	const enoughRows = 50 // in a section, so that one partly empty row is at most 2 % of it
-	known := passEnded && stats.fromStart || !o.FullRows && stats.rows >= enoughRows/2
+	hasEnoughData := passEnded && stats.fromStart || !o.FullRows && stats.rows >= enoughRows/2
 	padding := s.padding(stats.tokens, stats.rows)
-	if !known || padding <= 0.02 || stats.rows >= enoughRows*stats.sections || 2*stats.documents >= stats.inputs {
+	if !hasEnoughData || padding <= 0.02 || stats.rows >= enoughRows*stats.sections || 2*stats.documents >= stats.inputs {
 		return
 	}
 	advice := "use fewer Streaming.Lanes or more data, or filter once with shardfeed.write"

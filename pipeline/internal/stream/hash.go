@@ -10,8 +10,9 @@ import (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// hash returns a checksum of the seeds of the stored rows and of the results. It leaves out floats,
-// which other processors may round differently. Its lowest two bits are the result of form.
+// hash returns the checksum that a bookmark stores to detect a changed section. It covers the seeds of the
+// stored rows, and the values of the results. It leaves out floats, which other processors may round
+// differently. Its lowest two bits are the result of rowKind.
 func (s *Stream) hash(results []*result) int {
 	h := crc32.New(castagnoli)
 	var numbers []byte
@@ -31,11 +32,11 @@ func (s *Stream) hash(results []*result) int {
 			}
 		}
 	}
-	return int(h.Sum32())/bookmark.RowKinds*bookmark.RowKinds + s.form()
+	return int(h.Sum32())/bookmark.RowKinds*bookmark.RowKinds + s.rowKind()
 }
 
-// hashedColumns returns the columns of a result that a hash covers, apart from their floats. Kept columns are
-// large, and may have pixels that another decoder rounds differently.
+// hashedColumns returns the columns of a result that hashes and fingerprints use. It excludes kept
+// columns, because they are large, and may have pixels that another decoder rounds differently.
 func (s *Stream) hashedColumns(r *result) []batch.Column {
 	switch {
 	case s.Opaque():
@@ -46,7 +47,8 @@ func (s *Stream) hashedColumns(r *result) []batch.Column {
 	return r.columns
 }
 
-func (s *Stream) form() int {
+// rowKind returns the kind of rows that the stream makes.
+func (s *Stream) rowKind() int {
 	switch {
 	case s.Transform != nil:
 		return bookmark.TransformedRows
@@ -58,18 +60,20 @@ func (s *Stream) form() int {
 	return bookmark.StoredRows
 }
 
-// fingerprintOf returns a CRC-32C of the values of a document that Stream.hash covers.
+// fingerprintOf hashes one document, so that it can be recognized after a change: see [bookmark.Unit]. It
+// covers the same values as Stream.hash.
 func (s *Stream) fingerprintOf(r *result, row int) (sum uint32) {
 	for _, c := range s.hashedColumns(r) {
 		if c.Type >= batch.Float16 {
 			continue
 		}
 		values := c.Row(row)
-		if s.Foreign && s.packing != nil && c.Type.Size() != 4 { // each call chooses its own width
+		if s.Foreign && s.packing != nil && c.Type.Size() != 4 { // the integer width may differ between calls
 			values = batch.Values("", batch.Append(make([]int32, 0, len(values.Data)/values.Type.Size()), values))
 		}
 		sum = crc32.Update(sum, castagnoli, values.Data)
 	}
-	// A CRC is linear, so that a few of its bits might agree in all documents that are alike.
+	// A cursor may keep only the lowest bits. A CRC is linear, so without scrambling, those could be equal for
+	// all similar documents.
 	return uint32(scramble(uint64(sum)))
 }

@@ -2,13 +2,15 @@ package stream
 
 import "github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 
-// jump says how a lane goes on after a change.
+// jump says how a lane continues after a change. The lane can't make its old rows again. Instead it reads
+// the backlog, and numbers the resulting rows from before on.
 type jump struct {
 	bookmark.Backlog
-	before  int // the row of the lane that comes first
-	losses  bookmark.Losses
+	before  int             // the number of the lane's first row after the jump
+	losses  bookmark.Losses // all documents that the lane has left out so far
 	omitted bookmark.Losses // the part of losses that this jump leaves out, since no record names it
-	// skipped says that skipped steps have had rows beyond those that the records know as gone.
+	// skipped says that the program has skipped steps whose rows the records still list as pending. Those
+	// steps now drop different documents, so the user gets a warning.
 	skipped bool
 }
 
@@ -23,13 +25,21 @@ func (j jump) bookmark(l *lane) bookmark.Bookmark {
 	return mark
 }
 
-// jumpFrom returns the jump that goes on with all that a lane hasn't delivered, according to the records of
-// its bookmarks. lanes is the number of lanes. Where a record is missing, the rest of that section is left out.
+// jumpFrom builds a lane's jump from the records of its bookmarks. lanes is the number of lanes when they
+// were saved. The new backlog has, in this order:
+//
+//   - the pending stored rows of each bookmarked section,
+//   - the rows of the last window that no section had reached,
+//   - the rest of the old backlog, if the lane was still reading one.
+//
+// The lane then continues after its last window. If a section has no record, its remaining rows are left
+// out, because it is unknown which of them were delivered.
 func (o *order) jumpFrom(lanes int, marks bookmark.List) jump {
-	old, last := marks.Backlog(), marks[len(marks)-1]
+	oldBacklog, last := marks.Backlog(), marks[len(marks)-1]
+	// If the lane has delivered nothing since its last jump, that jump still holds.
 	if last.IsJump() {
-		j := jump{Backlog: old.After(last.Position), before: last.Before, losses: last.Losses}
-		j.Holes = old.Holes
+		j := jump{Backlog: oldBacklog.After(last.Position), before: last.Before, losses: last.Losses}
+		j.Holes = oldBacklog.Holes
 		return j
 	}
 	passed := 0
@@ -38,14 +48,16 @@ func (o *order) jumpFrom(lanes int, marks bookmark.List) jump {
 	}
 	j := jump{before: min(passed, last.End()), losses: last.Losses.Plus(last.OwnLosses)}
 	var leftovers []bookmark.Stretch
-	var from bookmark.Position // of the last of the leftovers
-	add := func(mark bookmark.Bookmark, windows []bookmark.Selection) {
+	var from bookmark.Position // tells the stretch and the pass of the last leftover
+	// addLeftover appends pending rows to the new backlog. A stretch refers to one list of files, so a
+	// section from another pass or stretch begins a new one.
+	addLeftover := func(mark bookmark.Bookmark, windows []bookmark.Selection) {
 		if len(windows) == 0 {
 			return
 		}
 		if len(leftovers) == 0 || from.Stretch != mark.Stretch || from.Pass != mark.Pass {
 			from = mark.Position
-			s := o.stretchAt(old, lanes, mark.Lane, from)
+			s := o.stretchAt(oldBacklog, lanes, mark.Lane, from)
 			if s.Windows == nil {
 				s.Length = mark.Length
 			}
@@ -57,22 +69,23 @@ func (o *order) jumpFrom(lanes int, marks bookmark.List) jump {
 			s.Windows = bookmark.AppendSelection(s.Windows, w)
 		}
 	}
-	holes := old.Holes
-	known := passed // the rows before it are accounted for
+	holes := oldBacklog.Holes
+	coveredEnd := passed // a bookmark that begins after this row shows that one is missing
 	for _, mark := range marks {
 		if mark.End() <= passed || mark.IsJump() {
 			continue
 		}
-		if mark.Before > known || mark.Record == nil {
+		if mark.Before > coveredEnd || mark.Record == nil {
 			j.omitted.Uncounted++
 		}
-		known = mark.End()
+		coveredEnd = mark.End()
 		if r := mark.Record; r != nil {
-			add(mark, r.Windows)
+			addLeftover(mark, r.Windows)
 			j.omitted = j.omitted.Plus(r.Omitted)
-			if len(r.Windows) > 0 { // they are met again
+			if len(r.Windows) > 0 { // the lane will read and count these documents again
 				j.losses.TooLong -= mark.OwnLosses.TooLong
 			}
+			// The section's delivered rows have used up their numbers, so they become holes.
 			holes = holes.Union(r.Pending.Gaps(mark.Before, mark.End()))
 			if len(r.Pending) > 0 {
 				j.before = min(j.before, r.Pending[0].First)
@@ -80,18 +93,19 @@ func (o *order) jumpFrom(lanes int, marks bookmark.List) jump {
 		}
 	}
 	if last.Record != nil {
-		add(last, last.Record.Later)
+		addLeftover(last, last.Record.Later)
 	}
 	if last.Record != nil && last.End() <= passed { // the rest of its window may be unknown
 		j.omitted.Uncounted += last.Record.Omitted.Uncounted
 	}
 	j.losses = j.losses.Plus(j.omitted)
 	j.losses.TooLong = max(0, j.losses.TooLong)
+	// After the leftovers, the lane continues at the end of its last window.
 	until := last.Until
-	if until == (bookmark.FileRow{}) { // a short bookmark doesn't say where its window ends
+	if until == (bookmark.FileRow{}) { // a short bookmark lacks the end of its window
 		until.File = last.File + 1
 	}
-	j.Backlog = old.After(bookmark.Position{Stretch: last.Stretch, Pass: last.Pass, File: until.File, Row: until.Row})
+	j.Backlog = oldBacklog.After(bookmark.Position{Stretch: last.Stretch, Pass: last.Pass, File: until.File, Row: until.Row})
 	j.Stretches = append(leftovers, j.Stretches...)
 	j.Holes = holes.Within(j.before, bookmark.Samples)
 	j.skipped = len(j.Holes.Gaps(j.before, passed)) > 0

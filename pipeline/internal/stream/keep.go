@@ -12,10 +12,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// The columns of Packing.Keep come last in the results and batches of a stream, after those that
-// have a value for each token. See package keep.
+// This file handles the kept columns of a packed stream (Packing.Keep). A kept column, such as an image,
+// belongs to a whole document, and isn't cut along with its tokens. In results and batches, the kept
+// columns follow the token columns, which have a value for each token. See package keep.
 
-// tokenColumns returns the number of columns that aren't kept ones.
+// tokenColumns returns the number of columns before the kept ones. Without packing, that is all of them.
 func (s *Stream) tokenColumns() int {
 	if s.packing == nil {
 		return len(s.columns)
@@ -32,13 +33,16 @@ func (s *Stream) TokenColumns() (names []string) {
 	return names
 }
 
-// KeptField is keep.Fields.Of for the documents that were transformed so far.
+// KeptField returns the type and shape of a kept column. known is false until a document has had a value
+// in it.
 func (s *Stream) KeptField(name string) (_ batch.Field, known bool) { return s.kept.Of(name) }
 
-// LeaveOut says that the transform has made an array that it doesn't return, since it wouldn't be packed.
+// LeaveOut notes that the transform has made an array, but doesn't return it because it wouldn't be
+// packed. The stream passes its name to Packing.LeftOut.
 func (c *TransformBatch) LeaveOut(column string) { c.leftOut = append(c.leftOut, column) }
 
-// keptColumns returns the kept columns of a result. One that the result lacks has no items.
+// keptColumns returns the kept columns of a result, in the order of Packing.Keep. It learns or checks the
+// type of each column that has a value. A column that the result lacks is empty for every document.
 func (s *Stream) keptColumns(r *result) ([]batch.Column, error) {
 	columns := make([]batch.Column, len(s.packing.Keep))
 	described := s.describe(r)
@@ -76,7 +80,8 @@ func (d piece) keptItems(i int) (values []byte, n int) {
 	return keep.Items(c, d.nulls[c.Name], d.row)
 }
 
-// checkKept fails if the kept values of a document with so many tokens can't be packed.
+// checkKept fails if a document's kept values can't be packed. tokens is the document's length. A document
+// with kept values must fit into one row, because those values can't be split.
 func (s *Stream) checkKept(d piece, tokens int) error {
 	if !s.keepsColumns() {
 		return nil
@@ -111,14 +116,14 @@ func copyKept(to batch.Column, pieces []piece, i int) {
 	}
 }
 
-// The search for a kept column gives up after so many stored rows, or bytes of results.
+// The search for a kept or optional column gives up after this many stored rows, or bytes of results.
 const (
 	keptSearchRows  = 1 << 14
 	keptSearchBytes = 1 << 28
 )
 
-// Has reports whether Describe or Find has seen a kept column. It needn't have had values, unless
-// it has the positions, whose axes decide the shape of all batches.
+// Has reports whether Describe or Find has seen a kept column. An empty column counts, except for
+// keep.Positions: its axes decide the shape of all batches, so a value must have been seen.
 func (s *Stream) Has(name string) bool {
 	_, known := s.kept.Of(name)
 	return known || name != keep.Positions && s.seen[name]
@@ -127,12 +132,14 @@ func (s *Stream) Has(name string) bool {
 // searchUntil transforms the first rows again, and further ones, until isFound is true or it gives up.
 func (s *Stream) searchUntil(ctx context.Context, isFound func() bool) error {
 	search := &search{Stream: s, order: &order{Order: Order{Sequential: true}}}
-	search.isDone = func() bool { return isFound() || search.rows >= keptSearchRows || search.made >= keptSearchBytes }
+	search.isDone = func() bool {
+		return isFound() || search.rows >= keptSearchRows || search.resultBytes >= keptSearchBytes
+	}
 	return search.run(ctx)
 }
 
-// Find transforms further rows, until the stream has a kept column. If it gives up, it says what it
-// has seen instead. Call it after Describe.
+// Find transforms more rows until it sees the kept column name, which the first documents may lack. If it
+// gives up, instead describes the columns that it saw, for an error message. Call it after Describe.
 func (s *Stream) Find(ctx context.Context, name string) (instead string, err error) {
 	if err := s.searchUntil(ctx, func() bool { return s.Has(name) }); err != nil || s.Has(name) {
 		return "", err

@@ -21,7 +21,7 @@ type lane struct {
 
 	mu         sync.Mutex
 	marks      bookmark.List
-	backlog    bookmark.Backlog // from its last change
+	backlog    bookmark.Backlog // the rows to read first since the last change; may be empty
 	production *production      // or nil
 	waiting    []int            // the rows that readers wait for
 	changed    chan struct{}    // is closed and replaced to wake those readers
@@ -41,7 +41,7 @@ type production struct {
 
 	began, wanted int // the first and the highest row that was asked for
 	pending       int // sections that are being made
-	made, rows    int // the number of sections so far, and of their rows
+	made, rows    int // how many sections it has made so far, and their total rows
 }
 
 var errRetired = errors.New("pipeline: Resume has changed the order while a loop was reading: start the loop again")
@@ -95,11 +95,12 @@ func (l *lane) restart(row int) *production {
 		prod.err = fault.Optionf("pipeline: %s has changed in this run, so it can't go back before the saved position: load an earlier one, with the transform and the files of that time", l.stream.name)
 		return prod
 	}
-	first := l.backlog
-	l.stream.start(func() { l.produce(ctx, prod, from, first) })
+	backlog := l.backlog
+	l.stream.start(func() { l.produce(ctx, prod, from, backlog) })
 	return prod
 }
 
+// stop cancels the production, and drops its sections. The caller holds the mutex.
 func (l *lane) stop() {
 	if l.production != nil {
 		l.production.cancel()
@@ -108,11 +109,13 @@ func (l *lane) stop() {
 	}
 }
 
+// notify wakes all waiting readers. The caller holds the mutex.
 func (l *lane) notify() {
 	close(l.changed)
 	l.changed = make(chan struct{})
 }
 
+// retire stops the lane for good. Its readers get errRetired.
 func (l *lane) retire() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -127,6 +130,7 @@ func (l *lane) pause() {
 	l.stop()
 }
 
+// forgetFailure drops a failed production, so that the next request starts a new one.
 func (l *lane) forgetFailure() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -191,6 +195,7 @@ func (s *Stream) await(ctx context.Context, event <-chan struct{}) error {
 	}
 }
 
+// leave removes a reader's row from l.waiting. The caller holds the mutex.
 func (l *lane) leave(row int) {
 	i := slices.Index(l.waiting, row)
 	l.waiting = slices.Delete(l.waiting, i, i+1)
@@ -265,10 +270,12 @@ func (l *lane) awaitNeed(ctx context.Context, prod *production) error {
 	}
 }
 
-// add appends a section to a production, records its bookmark, and wakes the readers. It fails if
-// the lane already has another bookmark for these rows. The exception is afterGap, which says that
-// the production has skipped a lost file: the rows must differ then, so the old bookmarks from here
-// on are dropped. But if a check compares the section, and it has a record, the lane can jump instead.
+// add appends a section to a production, records its bookmark, and wakes the readers. It fails if the lane
+// already has a different bookmark for these rows. That is how a resume detects a change.
+//
+// afterGap says that the production has skipped a lost file. The rows are then expected to differ, so add
+// accepts them, and drops the old bookmarks from here on. It still fails during a check if the old
+// bookmark has a record, because the check can then make the lane jump to its pending rows.
 func (l *lane) add(prod *production, sec *laneSection, afterGap bool) error {
 	mark := l.markOf(sec)
 	l.mu.Lock()
@@ -298,8 +305,8 @@ func (l *lane) add(prod *production, sec *laneSection, afterGap bool) error {
 	return nil
 }
 
-// release takes back a pending section whose window hasn't filled it, so that the producer reads
-// another window.
+// release stops counting a section as pending, because it needs more documents before it can be packed.
+// That lets the producer start the task that supplies them.
 func (l *lane) release(prod *production) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -309,7 +316,7 @@ func (l *lane) release(prod *production) {
 	}
 }
 
-// fail ends a production.
+// fail ends a production. Readers get err for all rows that it hasn't made.
 func (l *lane) fail(prod *production, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -6,9 +6,9 @@ import (
 	"fmt"
 )
 
-// blameOmitted adds the likely cause to an error of packing or of the transform, if the window
-// omits a column in which its files differ. That is no error by itself, since the run may not need
-// the column: see shards.Stream.OmitOddColumns.
+// blameOmitted adds the likely cause to an error of packing or of the transform. If the files disagree on
+// a column, a window omits that column (see shards.Stream.OmitOddColumns). That isn't an error by itself,
+// since the run may not need the column. But if something then fails, the missing column is probably why.
 func (s *Stream) blameOmitted(w *window, err error) error {
 	switch {
 	case w.Omitted == nil || errors.Is(err, context.Canceled):

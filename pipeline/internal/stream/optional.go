@@ -10,9 +10,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// A document may lack the columns of Packing.Fills, and then has an empty list there. If some of the first
-// documents lack such a column, it is added after the other token columns. Earlier releases left it out,
-// so it counts neither for the hashes of bookmarks nor for the size of a window.
+// This file handles optional columns: the token columns in Packing.Fills, which a document may lack. Such
+// a document has an empty list in the column, and the stream's caller fills it in.
+//
+// If some of the first documents lack the column, AddOptional adds it after the other token columns.
+// Earlier releases left such a column out. To keep their saved positions valid, it counts neither for the
+// hashes of bookmarks nor for the size of a section.
 
 // Optional returns the names of the token columns that a document of a packed stream may lack.
 func (s *Stream) Optional() []string {
@@ -29,7 +32,8 @@ func (s *Stream) lacksOptional(r *result, name string) bool {
 	if k := slices.IndexFunc(r.columns, func(c batch.Column) bool { return c.Name == name }); k >= 0 {
 		return s.isOptional(name) && len(r.columns[k].Data) == 0
 	}
-	// A window omits a stored column if a file has another type in it. Its values must not be filled over.
+	// A window also omits a stored column if a file has another type in it. That must be an error, or fill
+	// values would silently replace real ones.
 	isOmitted := s.Transform == nil && slices.ContainsFunc(s.Head().Columns(), func(c shards.Column) bool { return c.Name == name })
 	return s.isOptional(name) && !isOmitted
 }
@@ -42,15 +46,16 @@ func (s *Stream) AddOptional(c shards.Column) {
 	}
 	s.columns = slices.Insert(s.columns, s.tokenColumns(), c)
 	s.added++
-	s.files.Need(c.Name) // or else the values of a later file would be filled over
+	s.files.Need(c.Name) // otherwise fill values could replace the real values of a later file
 }
 
-// FindOptional transforms further rows, until the stream has an optional column, or it gives up.
+// FindOptional transforms more rows until it sees the optional column name. Giving up is not an error.
 func (s *Stream) FindOptional(ctx context.Context, name string) error {
 	return s.searchUntil(ctx, func() bool { return slices.Contains(s.TokenColumns(), name) })
 }
 
-// learnOptional adds the optional columns in which the documents of a result have a value for each token.
+// learnOptional adds the optional columns that first appear in a result. It adds a column only if it seems
+// to have one value for each token. Each document with values votes on that, by comparing the two lengths.
 func (s *Stream) learnOptional(r *result) {
 	tokens := slices.IndexFunc(r.columns, func(c batch.Column) bool { return c.Name == s.columns[0].Name })
 	for i, c := range s.describe(r) {

@@ -8,10 +8,12 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 )
 
-// unknownInput stands for the input of a row that the transform hasn't named.
+// unknownInput replaces the index of an input row if the transform hasn't said which input made an output
+// row.
 const unknownInput = -1
 
-// SetInputs says which row of c has made each row of the transform's result.
+// SetInputs says which row of c has made each row of the transform's result. For example, 0, 0, 2 means
+// that row 0 gave two rows, row 1 was dropped, and row 2 gave one.
 func (c *TransformBatch) SetInputs(inputs []int) { c.inputs = slices.Clone(inputs) }
 
 // checkInputs checks the argument of SetInputs, if the transform has called it.
@@ -43,8 +45,11 @@ func (s *Stream) inputOf(r *result, row int) int {
 	return r.inputs[row]
 }
 
-// Origins waits for a sample, and returns the origins of its documents. The function at makes the
-// origin of a stored row. Its results are cached, so each call must pass an equivalent function.
+// Origins waits for a sample, and returns the file and row of each of its documents. If a document's input
+// is unknown, its origin lists all rows of that call of the transform as candidates.
+//
+// The function at makes the origin of a stored row. Its results are cached, so each call must pass an
+// equivalent function.
 func (s *Stream) Origins(ctx context.Context, sample int, at func(file string, row int) batch.Origin) ([]batch.Origin, error) {
 	pieces, err := s.awaitPieces(ctx, sample)
 	if err != nil {
@@ -72,7 +77,8 @@ func (s *Stream) Origins(ctx context.Context, sample int, at func(file string, r
 	return origins, nil
 }
 
-// locateAll returns the origins of all rows that were read. The documents of the result share them.
+// locateAll returns the origins of all input rows of a result. It computes them once, for all of its
+// documents.
 func (r *result) locateAll(locate func(origin) batch.Origin) []batch.Origin {
 	r.locating.Do(func() {
 		r.located = make([]batch.Origin, len(r.origins))

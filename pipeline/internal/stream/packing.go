@@ -26,9 +26,11 @@ type Packing struct {
 	Split   func()
 }
 
-// measure sets the length of each document of a section, which is 0 for one that is too long and left
-// out. The rest of a document from before a change has its length already. measure fails if the columns of
-// a document differ in length, or if its kept values can't be packed.
+// measure sets the length of each document of a section, and sums the tokens. A document that Packing.Drop
+// leaves out gets the length 0. The remainder of a document that was partly delivered before a change
+// keeps the length that it has.
+//
+// measure fails if the columns of a document differ in length, or if its kept values can't be packed.
 func (s *Stream) measure(sec *laneSection) error {
 	for i, d := range sec.pieces {
 		_, length := itemsOf(&d.columns[0], d.row)
@@ -79,16 +81,16 @@ func (sec *laneSection) pack(rows [][]groups.Segment) {
 		}
 		sec.ends = append(sec.ends, len(sec.pieces))
 	}
-	sec.shuffle = nil // which frees the window
+	sec.shuffle = nil // the function refers to the window, which can now be freed
 }
 
 // documentName names a row of a result in a message.
 func (s *Stream) documentName(d piece) string {
 	if s.Transform == nil {
-		return s.where(d.origins[d.row])
+		return s.rowName(d.origins[d.row])
 	}
 	if input := s.inputOf(d.result, d.row); input != unknownInput {
-		return fmt.Sprintf("what the transform %s has made from %s", s.Name, s.where(d.origins[input]))
+		return fmt.Sprintf("what the transform %s has made from %s", s.Name, s.rowName(d.origins[input]))
 	}
 	return fmt.Sprintf("a row that the transform %s has made from %s", s.Name, s.files.Path(d.origins[0].file))
 }

@@ -35,16 +35,16 @@ type producer struct {
 	gaps       bool // whether a lost file was skipped so far
 
 	// These belong to the goroutine that adds sections.
-	pass     int             // of the last section
-	losses   bookmark.Losses // of the lane, before the next section
+	pass     int             // the pass of the last section
+	losses   bookmark.Losses // the documents that the lane has left out so far
 	unfilled *laneSection    // a packed section that waits for more windows, or nil
 	packed   packingStats
 	counted  passCounter
 }
 
 // produce makes sections from a bookmark on, as they are needed, until that fails or ctx ends.
-func (l *lane) produce(ctx context.Context, prod *production, from bookmark.Bookmark, first bookmark.Backlog) {
-	p := &producer{lane: l, production: prod, backlog: first, losses: from.Losses, tasks: make(chan *task, l.order.pace.Load().Sections)}
+func (l *lane) produce(ctx context.Context, prod *production, from bookmark.Bookmark, backlog bookmark.Backlog) {
+	p := &producer{lane: l, production: prod, backlog: backlog, losses: from.Losses, tasks: make(chan *task, l.order.pace.Load().Sections)}
 	p.pass = from.Pass
 	p.packed.fromStart = from.Position == bookmark.Position{Pass: from.Pass}
 	defer p.working.Wait()
@@ -87,14 +87,14 @@ func (p *producer) addSections() error {
 	return nil
 }
 
-// fill packs a section if the stream packs, and adds it to the lane. A section that isn't full
-// waits for the next window instead: see fullrows.go.
+// fill packs a section if the stream packs, and adds it to the lane. If the section has too few documents
+// to pack well, fill keeps it, and merges the next one into it: see fullrows.go.
 func (p *producer) fill(sec *laneSection, gaps bool) error {
 	s := p.stream
 	if s.packing == nil {
 		return p.addSection(sec, gaps)
 	}
-	if sec.Stretch == 0 { // the rest of a window tells nothing about a filter
+	if sec.Stretch == 0 { // a backlog has only parts of windows, which would distort the statistics
 		p.packed.inputs += sec.inputs
 		p.packed.documents += len(sec.pieces)
 	}
@@ -112,7 +112,8 @@ func (p *producer) fill(sec *laneSection, gaps bool) error {
 	return p.addSection(sec, gaps)
 }
 
-// endPass adds the section that waits for more windows, if there is one.
+// endPass ends a pass or a stretch. No section extends beyond it, so endPass packs and adds the unfilled
+// one.
 func (p *producer) endPass(gaps bool) error {
 	defer func() { p.packed = packingStats{fromStart: true} }()
 	sec := p.unfilled
@@ -151,7 +152,8 @@ type emptySections struct {
 	dropped int // the stored rows that were read for them
 }
 
-// manyDropped is the number of dropped rows from which a filter seems to drop everything.
+// manyDropped is how many consecutive rows a filter may drop before it is suspected of dropping
+// everything.
 const manyDropped = 1_000_000
 
 // watch counts empty sections. It fails once the lane has read all groups without getting a row,
@@ -176,11 +178,12 @@ func (p *producer) watch(empty *emptySections, sec *laneSection) error {
 // with an error.
 func (p *producer) readPasses(ctx context.Context, start bookmark.Bookmark) error {
 	from := start.Position
+	// empty counts consecutive passes without a window. Beyond Lanes+1, the lane has tried all files.
 	for empty := 0; empty <= p.order.Lanes+1; {
-		in := p.order.stretchAt(p.backlog, p.order.Lanes, p.number, from)
-		windows, err := p.readStretch(ctx, in, from)
+		current := p.order.stretchAt(p.backlog, p.order.Lanes, p.number, from)
+		windows, err := p.readStretch(ctx, current, from)
 		if (start.IsJump() || from != start.Position) && errors.Is(err, fault.ErrShortened) { // the file was replaced
-			windows, err = p.readStretch(ctx, in, bookmark.Position{Stretch: from.Stretch, Pass: from.Pass, File: from.File + 1})
+			windows, err = p.readStretch(ctx, current, bookmark.Position{Stretch: from.Stretch, Pass: from.Pass, File: from.File + 1})
 		}
 		if err != nil {
 			return err
@@ -200,20 +203,20 @@ func (p *producer) readPasses(ctx context.Context, start bookmark.Bookmark) erro
 }
 
 // readStretch starts the tasks for the rest of a stretch, and returns the number of its windows.
-func (p *producer) readStretch(ctx context.Context, in bookmark.Stretch, from bookmark.Position) (windows int, err error) {
+func (p *producer) readStretch(ctx context.Context, current bookmark.Stretch, from bookmark.Position) (windows int, err error) {
 	s := p.stream
-	files := p.order.filesAmong(in.Lanes, in.Lane, in.Pass)
-	files = files[:min(len(files), in.EndFile)]
+	files := p.order.filesAmong(current.Lanes, current.Lane, current.Pass)
+	files = files[:min(len(files), current.EndFile)]
 	if from.File >= len(files) {
 		return 0, nil
 	}
 	limit := s.windowLimit(s.length())
-	if in.Windows != nil {
-		limit = s.windowLimit(in.Length)
+	if current.Windows != nil {
+		limit = s.windowLimit(current.Length)
 	}
 	scanner := s.files.Scan(ctx, files[from.File:], from.Row, limit)
 	defer scanner.Close()
-	var opening histograms
+	var firstHistograms histograms
 	for ; ; windows++ {
 		if err := p.claim(ctx); err != nil {
 			return windows, err
@@ -229,24 +232,25 @@ func (p *producer) readStretch(ctx context.Context, in bookmark.Stretch, from bo
 			return windows, err
 		}
 		p.gaps = p.gaps || read.Gaps
-		opening = s.watchSorting(ctx, opening, read)
+		firstHistograms = s.watchSorting(ctx, firstHistograms, read)
 		countFrom(read, from.File)
-		w := newWindow(p.order, read, files, from.Pass, in.Share)
+		w := newWindow(p.order, read, files, from.Pass, current.Share)
 		w.start.Stretch = from.Stretch
-		if in.Windows != nil {
-			w.pick(in, files)
+		if current.Windows != nil {
+			w.pick(current, files)
 		}
 		if w.start.File == from.File && w.start.Row == from.Row {
 			w.start.Offset = max(0, min(from.Offset, w.picked.Size()-1))
 		}
-		isLast := in.Windows != nil && bookmark.EndOf(w.Spans).Compare(in.Windows[len(in.Windows)-1].End()) >= 0
+		isLast := current.Windows != nil && bookmark.EndOf(w.Spans).Compare(current.Windows[len(current.Windows)-1].End()) >= 0
 		if err := p.startTasks(ctx, w); err != nil || isLast {
 			return windows + 1, err
 		}
 	}
 }
 
-// countFrom renumbers the files of a window whose scan began at the file with the index first.
+// countFrom makes a window's file indexes relative to the whole pass. The scanner counts from the file at
+// which it began, whose index in the pass is first.
 func countFrom(w *shards.Window, first int) {
 	for i := range w.Spans {
 		w.Spans[i].File += first

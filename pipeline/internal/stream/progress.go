@@ -8,11 +8,12 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// stall reports the progress of the lanes once a second, for as long as a reader waits for a row.
+// stall reports the progress of the lanes once a second while any reader waits for a row, so that a long
+// wait doesn't look like a hang.
 type stall struct {
 	source string
 	report func(p shards.Progress, over bool) // shards.Options.Stalled
-	rows   atomic.Int64                       // that were transformed since the wait began
+	rows   atomic.Int64                       // the rows transformed since the wait began
 
 	mu       sync.Mutex
 	waiters  int
@@ -38,7 +39,8 @@ func (s *stall) begin() {
 	}
 }
 
-// end undoes begin.
+// end records that a reader has stopped waiting. After the last one, it reports that a reported wait is
+// over.
 func (s *stall) end() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

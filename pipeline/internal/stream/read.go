@@ -62,11 +62,11 @@ func (s *Stream) File(sample int) string {
 	return s.name
 }
 
-// Origin names the stored row that a sample is, which is the same in each pass. It returns "" after a
-// transform or packing, and if the sample has left memory.
+// Origin names the file and row of a sample. Unlike the sample's number, that name is the same in each
+// pass. It returns "" if the stream transforms or packs its rows, or if the sample was evicted.
 func (s *Stream) Origin(sample int) string {
 	if o, ok := s.originOf(sample); ok {
-		return s.where(o)
+		return s.rowName(o)
 	}
 	return ""
 }
@@ -84,8 +84,11 @@ func (s *Stream) originOf(sample int) (origin, bool) {
 	return p.origins[p.row], true
 }
 
-// Read returns the rows of a step, on the heap. For a packed row, the step has its sample once for
-// each of its Pieces, and the batch has a row for each piece.
+// Read copies the rows of a step into a new batch on the heap.
+//
+// For a packed stream, the batch has a row for each piece, and the caller joins them. The step must repeat
+// each sample once for each of its [Stream.Pieces]. If sample 7 has three pieces and sample 8 has one,
+// step.Samples is 7, 7, 7, 8.
 func (s *Stream) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
 	all := make([]piece, 0, len(step.Samples))
 	for len(all) < len(step.Samples) {
@@ -166,6 +169,7 @@ func (s *Stream) rangeOf(p piece, i int) (first, n int) {
 	return first, n
 }
 
+// countItems returns the total number of items that the pieces have in column i.
 func (s *Stream) countItems(pieces []piece, i int) (sum int) {
 	for _, p := range pieces {
 		_, n := s.rangeOf(p, i)
@@ -182,7 +186,7 @@ func (s *Stream) copyColumn(to batch.Column, pieces []piece, i int) {
 	if to.Ragged() {
 		to.Offsets[0] = 0
 	}
-	rest, values := to.Data, to.Item().Values() // in an item
+	rest, values := to.Data, to.Item().Values() // values is the number of elements in one item
 	for k, p := range pieces {
 		from := &p.columns[i]
 		first, n := s.rangeOf(p, i)

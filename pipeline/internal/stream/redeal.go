@@ -9,19 +9,25 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// This file divides the work of a stream among another number of lanes.
+// This file lets a run resume with a different number of lanes.
 //
-// The new lanes can't just begin their own groups of files, since the old ones have read a part of the
-// current pass. So they first finish that pass, and any later one that an old lane has begun. Lay the old
-// lanes side by side, and cut that row into one equal part for each new lane. A new lane takes that
-// fraction of all that the old ones have left: of their current sections, of the files that they are
-// in, and of the bytes of their other files. A file that lies across a cut is read by both lanes, and each
-// transforms its share of the rows. So all new lanes get to the next pass at about the same time.
+// The new lanes can't just begin their own groups of files, because they would repeat the rows that the
+// old lanes have read in the current pass. So they first finish that pass, and any later one that an old
+// lane has begun. Each new lane takes an equal part of the old lanes. From 2 lanes to 3:
+//
+//	old  |     0     |     1     |
+//	new  |   0   |   1   |   2   |
+//
+// New lane 1 takes the last third of old lane 0's remaining work, and the first third of old lane 1's. The
+// fraction applies separately to the current sections, to the current file, and to the bytes of the unread
+// files. If a cut falls inside a file, both lanes read the file, and each transforms its share of the
+// rows. So all new lanes reach the next pass at about the same time.
 
-// fraction is the part of something from first/of to end/of.
+// fraction is a range within a whole, from first/of to end/of. For example, {2, 3, 3} is the last third.
 type fraction struct{ first, end, of int }
 
-// cut returns that part of the numbers from 0 to n-1. Neighbouring fractions get neighbouring parts.
+// cut applies the fraction to the numbers from 0 to n-1. Adjacent fractions get ranges without a gap or an
+// overlap.
 func (f fraction) cut(n int) (first, end int) {
 	return mulDiv(n, f.first, f.of), mulDiv(n, f.end, f.of)
 }
@@ -33,7 +39,7 @@ func mulDiv(a, b, d int) int {
 	return int(quotient)
 }
 
-// endOfPasses returns the first pass that none of some lanes has begun.
+// endOfPasses returns the first pass that no old lane has begun.
 func endOfPasses(old []jump) (pass int) {
 	for _, j := range old {
 		pass = max(pass, j.Next.Pass)
@@ -44,10 +50,10 @@ func endOfPasses(old []jump) (pass int) {
 	return pass
 }
 
-// redeal returns the jump with which a new lane begins. old says how each of the earlier lanes would go on.
+// redeal returns the jump that starts a new lane. old has the remaining work of each old lane, as a jump.
 func (o *order) redeal(old []jump, lane int) jump {
 	j := jump{Backlog: bookmark.Backlog{Next: bookmark.Position{Pass: endOfPasses(old)}}}
-	// An old lane is o.Lanes units wide, and a new one len(old).
+	// To keep the cuts at integers, an old lane has the width o.Lanes, and a new lane the width len(old).
 	first, end := lane*len(old), (lane+1)*len(old)
 	for number := first / o.Lanes; number*o.Lanes < end; number++ {
 		f := fraction{first: max(0, first-number*o.Lanes), end: min(o.Lanes, end-number*o.Lanes), of: o.Lanes}
@@ -70,7 +76,7 @@ func (o *order) redeal(old []jump, lane int) jump {
 	return j
 }
 
-// partOf returns a fraction of a stretch.
+// partOf returns the stretches that make up a fraction of s. It divides unread files by their bytes.
 func (o *order) partOf(s bookmark.Stretch, f fraction) (parts []bookmark.Stretch) {
 	switch {
 	case s.From.File >= s.EndFile:
@@ -80,8 +86,8 @@ func (o *order) partOf(s bookmark.Stretch, f fraction) (parts []bookmark.Stretch
 	case s.Windows != nil:
 		return partOfSelections(s, f)
 	}
-	// file returns the stretch of one file, with a fraction of its rows.
-	file := func(from bookmark.FileRow, f fraction) bookmark.Stretch {
+	// shareOfFile returns a stretch with a fraction of the rows that s has in one file.
+	shareOfFile := func(from bookmark.FileRow, f fraction) bookmark.Stretch {
 		part := s
 		part.From, part.EndFile = from, from.File+1
 		width := bookmark.ShareNumbers - s.Share.Below - s.Share.Above
@@ -89,8 +95,8 @@ func (o *order) partOf(s bookmark.Stretch, f fraction) (parts []bookmark.Stretch
 		part.Share = bookmark.Share{Below: s.Share.Below + first, Above: s.Share.Above + width - end}
 		return part
 	}
-	if s.From.Row > 0 { // nobody knows how much of it is left
-		parts = append(parts, file(s.From, f))
+	if s.From.Row > 0 { // the remaining bytes of a partly read file are unknown, so divide it separately
+		parts = append(parts, shareOfFile(s.From, f))
 		s.From = bookmark.FileRow{File: s.From.File + 1}
 	}
 	starts := o.startsAmong(s.Lanes, s.Lane, s.Pass)
@@ -102,11 +108,11 @@ func (o *order) partOf(s bookmark.Stretch, f fraction) (parts []bookmark.Stretch
 	first, end := f.cut(int(starts[s.EndFile] - base))
 	for i := s.From.File; i < s.EndFile; i++ {
 		start, size := int(starts[i]-base), int(starts[i+1]-starts[i])
-		own := fraction{first: max(0, first-start), end: min(size, end-start), of: size}
-		if own.first >= own.end {
+		inFile := fraction{first: max(0, first-start), end: min(size, end-start), of: size}
+		if inFile.first >= inFile.end {
 			continue
 		}
-		part := file(bookmark.FileRow{File: i}, own)
+		part := shareOfFile(bookmark.FileRow{File: i}, inFile)
 		if last := len(parts) - 1; last >= 0 && parts[last].Share == (bookmark.Share{}) && part.Share == (bookmark.Share{}) {
 			parts[last].EndFile = part.EndFile
 		} else {
@@ -116,7 +122,8 @@ func (o *order) partOf(s bookmark.Stretch, f fraction) (parts []bookmark.Stretch
 	return parts
 }
 
-// partOfSelections is partOf for the rest of some sections.
+// partOfSelections returns a fraction of a stretch that has selections. It divides the pending rows of
+// each window.
 func partOfSelections(s bookmark.Stretch, f fraction) []bookmark.Stretch {
 	var windows []bookmark.Selection
 	for _, w := range s.Windows {
@@ -131,7 +138,7 @@ func partOfSelections(s bookmark.Stretch, f fraction) []bookmark.Stretch {
 	return []bookmark.Stretch{s}
 }
 
-// partOfUnits returns a fraction of what is to come of some units.
+// partOfUnits returns a fraction of the pending documents and pieces of some units.
 func partOfUnits(units []bookmark.Unit, f fraction) (parts []bookmark.Unit) {
 	size := 0
 	for _, u := range units {
@@ -148,23 +155,24 @@ func partOfUnits(units []bookmark.Unit, f fraction) (parts []bookmark.Unit) {
 	return parts
 }
 
-// changeLanes is findChanges for bookmarks that are from other lanes. All lanes jump, so it needn't compare any.
+// changeLanes replaces findChanges if the bookmarks were saved with another number of lanes. All lanes
+// must jump then, so it compares no sections.
 func (s *Stream) changeLanes(ctx context.Context, o *order, c *check) error {
 	st := c.start
 	marks := st.ByLane(o.EarlierLanes[st.Deal(st.Deals)])
-	estimated := s.estimating(ctx, o, marks)
+	estimateJump := s.estimating(ctx, o, marks)
 	isNearby := st.CanChange() != nil
 	old := make([]jump, len(marks))
-	for lane, own := range marks {
-		if len(own) > 0 {
-			old[lane] = o.jumpFrom(len(marks), own)
+	for lane, laneMarks := range marks {
+		if len(laneMarks) > 0 {
+			old[lane] = o.jumpFrom(len(marks), laneMarks)
 			continue
 		}
-		if st.Coverage.Exact { // only skipped steps have had rows of it
+		if st.Coverage.Exact { // the lane has delivered nothing, so all its work remains
 			continue
 		}
 		isNearby = true
-		j, err := estimated(lane, 0)
+		j, err := estimateJump(lane, 0)
 		if err != nil {
 			return err
 		}

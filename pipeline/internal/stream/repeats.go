@@ -7,23 +7,24 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// This file only warns, and changes no row.
+// This file warns if some rows will repeat long before others are read. It changes no row.
 //
-// Files are dealt by their bytes, so only reading shows whether a filter or the sizes of rows make
-// the groups uneven. A lane whose group gives few rows begins its next pass early, and repeats rows
-// that another lane has given. Each production counts the rows of its current pass in a
-// passCounter, and groupYields compares these counts. A lane reads another group in each pass, so
-// even a rank with one lane can compare groups.
+// Files are dealt by their bytes, so only reading shows whether a filter or the sizes of rows make the
+// groups uneven. A lane whose group gives few rows begins its next pass early, and repeats rows that
+// another lane has delivered. Each production counts the rows of its current pass in a passCounter, and
+// groupYields compares these counts. A lane reads another group in each pass, so even a rank with one lane
+// can compare groups.
 
 const (
-	// unevenCounts is the ratio between the rows of two groups at which the smaller has 80 % of their mean.
+	// unevenCounts is the ratio between the rows of two groups that causes the warning. With 100 and 150 rows,
+	// the smaller group has 80 % of their mean.
 	unevenCounts = 1.5
 	// unevenEstimates replaces unevenCounts while the rows are estimated from a part of the files.
 	unevenEstimates = 2
-	// significantRows is the number of rows from which a difference is more than chance.
+	// significantRows is the least number of rows to compare. Smaller counts may differ by chance.
 	significantRows = 100
-	// typicalPart limits how far an estimate extrapolates: the bytes read stand for at most so many
-	// times as many stored bytes.
+	// typicalPart limits how far an estimate extrapolates: 1 MB that was read is taken as typical of at most 8
+	// MB of the files.
 	typicalPart = 8
 )
 
@@ -31,15 +32,17 @@ const (
 type groupYield struct {
 	stored int64 // the bytes of the group's files
 
-	rows  int     // of the sections that the production has made
+	rows  int     // the rows that the production has made in this pass
 	size  int64   // the decoded bytes that were read for them
-	share float64 // the fraction of the group for which they are representative, up to 1
+	share float64 // the fraction of the group that these rows represent, up to 1
 
 	least    int  // a lower bound for the rows of the whole group
-	complete bool // whether least is also an upper bound
+	complete bool // whether the pass has ended, so that least is the exact count
 }
 
-// isFarBelow reports whether y gives far fewer rows than another group, for the same bytes.
+// isFarBelow reports whether y gives far fewer rows per byte than another group. If y is complete, it
+// first compares the counts. It then compares estimates from the parts read so far, which must differ by
+// more.
 func (y groupYield) isFarBelow(other groupYield) bool {
 	if y.complete && other.least >= significantRows {
 		expected := float64(y.least) * float64(other.stored) / float64(y.stored)
@@ -55,7 +58,7 @@ func (y groupYield) isFarBelow(other groupYield) bool {
 	if high*float64(y.size) < significantRows {
 		return false
 	}
-	mean := (y.share*low + other.share*high) / (y.share + other.share) // is assumed for the rest of each group
+	mean := (y.share*low + other.share*high) / (y.share + other.share) // assume this rate for the unread part of each group
 	low = mean + y.share*(low-mean)
 	high = mean + other.share*(high-mean)
 	return high >= unevenEstimates*low
@@ -64,11 +67,12 @@ func (y groupYield) isFarBelow(other groupYield) bool {
 // groupYields compares the groups that the lanes of a rank have read.
 type groupYields struct {
 	mu     sync.Mutex
-	groups map[int]groupYield // the latest, unless an earlier one is complete
+	groups map[int]groupYield // each group's latest yield; a complete one is never replaced
 	warned bool
 }
 
-// record takes note of a group. It reports whether that shows for the first time that the groups are uneven.
+// record stores the yield of a group, and compares it with the others. It returns true only the first time
+// that it finds them uneven.
 func (all *groupYields) record(group int, y groupYield) bool {
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -91,7 +95,7 @@ func (all *groupYields) record(group int, y groupYield) bool {
 // section.
 type passCounter struct {
 	groupYield
-	from      bookmark.Position // of the first section
+	from      bookmark.Position // the position of the first counted section
 	before    int               // the rows of the lane before that section
 	starts    []int64           // see order.startsAmong
 	fromStart bool              // whether least counts from the start of the pass
@@ -99,36 +103,36 @@ type passCounter struct {
 }
 
 // count adds the next section of a production to its passCounter, and warns if the groups are uneven.
-func (l *lane) count(t *passCounter, sec *laneSection) {
+func (l *lane) count(counter *passCounter, sec *laneSection) {
 	if l.order.Lanes == 1 || sec.Stretch > 0 {
 		return
 	}
-	if running := t.starts != nil; !running || sec.Pass != t.from.Pass {
+	if running := counter.starts != nil; !running || sec.Pass != counter.from.Pass {
 		if running {
-			t.complete = t.fromStart
-			l.compareGroups(t)
+			counter.complete = counter.fromStart
+			l.compareGroups(counter)
 		}
-		*t = passCounter{from: sec.Position, before: sec.before, starts: l.order.startsAmong(l.order.Lanes, l.number, sec.Pass)}
-		t.stored = t.starts[len(t.starts)-1]
-		t.fromStart = running
+		*counter = passCounter{from: sec.Position, before: sec.before, starts: l.order.startsAmong(l.order.Lanes, l.number, sec.Pass)}
+		counter.stored = counter.starts[len(counter.starts)-1]
+		counter.fromStart = running
 		if sec.Pass == 0 && !l.order.changed.Load() { // so the rows before a resume count too
-			t.fromStart = true
-			t.before = 0
+			counter.fromStart = true
+			counter.before = 0
 		}
 	}
-	t.rows += sec.rows()
-	t.size += sec.size
-	t.least = sec.end() - t.before
-	opened := t.starts[sec.until.File+1] - t.starts[t.from.File]
-	t.share = float64(min(opened, typicalPart*t.size)) / float64(t.stored)
-	if t.size > t.recorded+t.recorded/16 { // not for each section, since it visits all groups
-		l.compareGroups(t)
+	counter.rows += sec.rows()
+	counter.size += sec.size
+	counter.least = sec.end() - counter.before
+	opened := counter.starts[sec.until.File+1] - counter.starts[counter.from.File]
+	counter.share = float64(min(opened, typicalPart*counter.size)) / float64(counter.stored)
+	if counter.size > counter.recorded+counter.recorded/16 { // a comparison visits all groups, so wait until size has grown by a sixteenth
+		l.compareGroups(counter)
 	}
 }
 
-func (l *lane) compareGroups(t *passCounter) {
-	t.recorded = t.size
-	if l.order.groupYields.record((l.number+t.from.Pass)%l.order.Lanes, t.groupYield) {
+func (l *lane) compareGroups(counter *passCounter) {
+	counter.recorded = counter.size
+	if l.order.groupYields.record((l.number+counter.from.Pass)%l.order.Lanes, counter.groupYield) {
 		l.stream.warnOfRepeats()
 	}
 }

@@ -11,32 +11,32 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/bookmark"
 )
 
-// laneSection is the consecutive rows of a lane that are made and bookmarked as one. It doesn't
-// change once the lane has it.
+// laneSection is a section: a run of a lane's rows that are made, kept in memory and bookmarked together.
+// It is immutable once it is added to the lane.
 type laneSection struct {
 	bookmark.Position
-	before int              // the rows of the lane before it
+	before int              // the number of its first row in the lane
 	hash   int              // see Stream.hash
 	inputs int              // the number of stored rows that were read for it
 	size   int64            // their decoded bytes
-	file   string           // in which its window begins, for messages
+	file   string           // the file in which its window begins, for messages
 	until  bookmark.FileRow // the row after its last window
-	claims int              // what it adds to production.pending: 1, or 0 if lane.release has taken that back
+	claims int              // its count in production.pending: 1, or 0 after lane.release
 
 	windows []sectionWindow
-	holes   bookmark.Runs   // the rows of the lane within it that have no pieces: see backlog.holes
-	losses  bookmark.Losses // of the lane, before it
-	leftOut int             // the documents of a selection that the transform hasn't made again
+	holes   bookmark.Runs   // the row numbers that it skips: see bookmark.Backlog.Holes
+	losses  bookmark.Losses // the documents that the lane has left out before it
+	leftOut int             // pending documents from before a change that the new transform hasn't made again
 
 	// These are set if it is packed.
 	tokens  int
 	tooLong int                               // the documents that were left out for their length
-	bytes   int                               // of its results
-	lacking int                               // how many more stored rows its first window has than the section
-	shuffle func(n int, purpose string) []int // of its first window
+	bytes   int                               // the size of its results
+	lacking int                               // how many more stored rows it needs to match the size of its first window
+	shuffle func(n int, purpose string) []int // window.shuffle of its first window
 
-	pieces []piece // of all rows, in order
-	ends   []int   // of each packed row in pieces; nil if each piece is a row
+	pieces []piece // the pieces of all rows, in order
+	ends   []int   // the index in pieces at which each packed row ends; nil if each piece is a row
 }
 
 // piece is one row of a result. With packing that row is a document, and the piece is the range of
@@ -66,18 +66,19 @@ func (sec *laneSection) ownLosses() bookmark.Losses {
 	return bookmark.Losses{LeftOut: sec.leftOut, TooLong: sec.tooLong}
 }
 
-// place gives a section the rows of the lane from before on, apart from holes. Its last row is no hole.
+// place numbers the section's rows from before on, and skips the holes. For example, 3 rows from 6 on,
+// with the holes 7 and 10, get the numbers 6, 8 and 9. The hole 10 is left to the next section.
 func (sec *laneSection) place(before int, holes bookmark.Runs) {
 	sec.before = before
 	if len(holes) == 0 || sec.rows() == 0 {
 		return
 	}
-	own := holes.Gaps(before, bookmark.Samples).Slice(0, sec.rows())
-	sec.holes = holes.Within(before, own[len(own)-1].End)
+	numbers := holes.Gaps(before, bookmark.Samples).Slice(0, sec.rows())
+	sec.holes = holes.Within(before, numbers[len(numbers)-1].End)
 }
 
-// rangeOf returns the index of the first piece of a row of the lane, and that after its last. A hole stands
-// for the next row.
+// rangeOf returns the range of sec.pieces that makes up a row of the lane. For a hole, it returns the next
+// row's range.
 func (sec *laneSection) rangeOf(row int) (first, end int) {
 	i := row - sec.before - sec.holes.Within(0, row).Size()
 	switch {
@@ -95,12 +96,14 @@ func (sec *laneSection) piecesOf(row int) []piece {
 	return sec.pieces[first:end]
 }
 
-// makeSection transforms the picked rows of a window from first to end-1, and returns them as a
-// section that isn't packed yet.
+// makeSection transforms the picked rows of a window from first to end-1, and returns them as a section
+// that isn't packed yet. A window's first section also finishes the units that were partly delivered
+// before a change. Each of those gets its own call of the transform, so that its documents can be
+// identified.
 func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*laneSection, error) {
-	own := w.picked.Slice(first, end)
-	batches := slices.Collect(slices.Chunk(w.rowsAt(own), s.transformBatchRows(w)))
-	whole := len(batches)
+	taken := w.picked.Slice(first, end)
+	batches := slices.Collect(slices.Chunk(w.rowsAt(taken), s.transformBatchRows(w)))
+	wholeBatches := len(batches)
 	if first == 0 {
 		for _, u := range w.partial {
 			batches = append(batches, w.rowsAt(u.Positions.Within(0, len(w.rows))))
@@ -113,11 +116,11 @@ func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*l
 	sec := &laneSection{Position: w.start, inputs: end - first, file: s.files.Path(w.names[0]), hash: s.hash(results), until: bookmark.EndOf(w.Spans), claims: 1}
 	sec.Offset = first
 	sec.size = w.Size * int64(end-first) / int64(w.Len())
-	sec.windows = []sectionWindow{{spans: w.Spans, own: own, later: w.picked.Slice(end, bookmark.Samples)}}
+	sec.windows = []sectionWindow{{spans: w.Spans, taken: taken, later: w.picked.Slice(end, bookmark.Samples)}}
 	for i, r := range results {
 		sec.bytes += r.bytes() - r.addedBytes
-		if i >= whole {
-			s.addRest(sec, w.partial[i-whole], r)
+		if i >= wholeBatches {
+			s.addRest(sec, w.partial[i-wholeBatches], r)
 			continue
 		}
 		s.trace(r)
@@ -135,7 +138,8 @@ func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*l
 	return sec, err
 }
 
-// addRest adds to a section what is still to come of a unit, from the result that its rows give now.
+// addRest adds the pending pieces of a partly delivered unit to a section. r is the result of transforming
+// the unit's rows again.
 func (s *Stream) addRest(sec *laneSection, u bookmark.Unit, r *result) {
 	r.isPartial, r.isUntraced = true, true
 	pieces, missing := s.pendingOf(u, r)
@@ -167,31 +171,31 @@ func (s *Stream) transformAll(ctx context.Context, w *window, batches [][]int) (
 			return errs[i]
 		})
 	}
-	_ = group.Wait() // errs has it
+	_ = group.Wait() // errs has the errors
 	if err := cmp.Or(errs...); err != nil {
 		return nil, s.blameOmitted(w, err)
 	}
 	return results, nil
 }
 
-// pendingOf returns the pieces that are still to come of a unit, from the result that its rows give now. It also
-// returns how many of their documents it can't find there.
+// pendingOf finds the pending pieces of a unit in r, the result of transforming the unit's rows again.
+// missing is the number of pending documents that it can't find there.
 func (s *Stream) pendingOf(u bookmark.Unit, r *result) (pieces []piece, missing int) {
 	fingerprints := make([]uint32, r.rows())
 	for row := range fingerprints {
 		fingerprints[row] = s.fingerprintOf(r, row)
 	}
-	found := u.Identify(fingerprints)
+	newIndex := u.Identify(fingerprints)
 	var lost bookmark.Unit
 	for document := range u.Whole.All() {
-		if found[document] < 0 {
+		if newIndex[document] < 0 {
 			lost.Whole = bookmark.AppendRun(lost.Whole, document, document+1)
 			continue
 		}
-		pieces = append(pieces, piece{result: r, row: found[document]})
+		pieces = append(pieces, piece{result: r, row: newIndex[document]})
 	}
 	for _, c := range u.Pieces {
-		p := piece{result: r, row: found[c.Document], offset: c.Offset, length: c.Length}
+		p := piece{result: r, row: newIndex[c.Document], offset: c.Offset, length: c.Length}
 		if p.row < 0 || c.Offset+c.Length > p.tokens() {
 			lost.Pieces = append(lost.Pieces, c)
 			continue

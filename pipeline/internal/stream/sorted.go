@@ -28,7 +28,7 @@ const (
 	maxSortedOverlap = 0.25 // the files are sorted if two histograms have at most this fraction in common
 )
 
-// bookkeeping matches the names of columns that say where or when a row was stored. Such columns are
+// bookkeeping matches the names of columns that hold a row's ID, source or time. Such columns are
 // sorted in well-shuffled data too, so probe ignores them.
 var bookkeeping = lazy.Regexp(`[a-z]I[dD]$|(?i)(^|[-_. ])(id|idx|index|key|file|filename|path|url|shard|part|dump|date|day|month|year|time|timestamp|created|added|at)_*$`)
 
@@ -53,16 +53,16 @@ func probe(ctx context.Context, t *shards.Table, first, end int) histograms {
 		return nil
 	}
 	defer b.Release()
-	found := histograms{}
+	byColumn := histograms{}
 	for _, c := range columnsOf(b) {
 		if bookkeeping().MatchString(c.Name) && !classID().MatchString(c.Name) {
 			continue
 		}
 		if histogram := histogramOf(c, b.Nulls[c.Name]); histogram != nil {
-			found[c.Name] = histogram
+			byColumn[c.Name] = histogram
 		}
 	}
-	return found
+	return byColumn
 }
 
 // histogramOf returns the fraction of rows that have each value. It returns nil if the column doesn't look
@@ -106,8 +106,8 @@ type sortWatch struct {
 	report atomic.Pointer[func(column string)]
 }
 
-// found calls the callback, unless column is "" or it was called before.
-func (w *sortWatch) found(column string) {
+// notify calls the callback, unless column is "" or it was called before.
+func (w *sortWatch) notify(column string) {
 	if column == "" {
 		return
 	}
@@ -116,9 +116,9 @@ func (w *sortWatch) found(column string) {
 	}
 }
 
-// WatchSorting calls report at most once, with a column by which the files are sorted. It checks the rows
-// of [Stream.Head] before it returns, if they fill two windows. After that, the lanes check each window
-// that they read. Only the first call of WatchSorting has an effect.
+// WatchSorting calls report at most once, with the name of a column that the files are sorted by. It
+// checks the rows of [Stream.Head] before it returns, if they fill two windows. After that, the lanes
+// check each window that they read. Only the first call of WatchSorting has an effect.
 func (s *Stream) WatchSorting(report func(column string)) {
 	if s.sorting.began.Swap(true) {
 		return
@@ -131,7 +131,7 @@ func (s *Stream) WatchSorting(report func(column string)) {
 	}
 	first := probe(s.ctx, head, 0, rows)
 	for _, end := range []int{2 * rows, head.Len()} {
-		s.sorting.found(first.sortedColumn(probe(s.ctx, head, end-rows, end)))
+		s.sorting.notify(first.sortedColumn(probe(s.ctx, head, end-rows, end)))
 	}
 }
 
@@ -145,6 +145,6 @@ func (s *Stream) watchSorting(ctx context.Context, first histograms, w *shards.W
 	if first == nil {
 		return now
 	}
-	s.sorting.found(first.sortedColumn(now))
+	s.sorting.notify(first.sortedColumn(now))
 	return first
 }

@@ -37,7 +37,7 @@ type Stream struct {
 	name    string // for messages
 	files   *shards.Stream
 	packing *Packing        // or nil
-	columns []shards.Column // of the rows; nil before Describe
+	columns []shards.Column // the columns of the rows; nil before Describe
 	stall   stall
 	sorting sortWatch
 
@@ -120,8 +120,8 @@ func (s *Stream) packsWholeWindows() bool { return s.packing != nil && !s.keepsC
 type Order struct {
 	Seed  uint64
 	Lanes int
-	// EarlierLanes has the numbers of lanes that the run has had before. Bookmark.deal is an index in it,
-	// or its length.
+	// EarlierLanes lists the run's earlier numbers of lanes, oldest first. If a run went from 8 lanes to 4, it
+	// is [8]. Bookmark.Deal is then 0 for the bookmarks of the 8 lanes, and 1 for the current ones.
 	EarlierLanes []int
 	Sequential   bool // keeps the files and rows in their stored order
 	FullRows     bool // lets a packed section take in more windows: see fullrows.go
@@ -157,9 +157,9 @@ type order struct {
 	dealing sync.Mutex
 	groups  map[int][][]string // the results of deal, by the number of lanes
 	listing sync.Once
-	bytes   map[string]int64 // of each file
+	bytes   map[string]int64 // the size of each file, by name
 
-	changed  atomic.Bool           // see Start.Changed
+	changed  atomic.Bool           // see bookmark.Start.Changed
 	complete atomic.Bool           // whether the cursor that was loaded accounts for all ranks and steps
 	check    atomic.Pointer[check] // nil unless the lanes may differ from their bookmarks
 	checking sync.Mutex            // is held to begin, replace or apply the check

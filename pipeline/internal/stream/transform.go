@@ -39,16 +39,16 @@ func (c *TransformBatch) Skip(i int, why error) error {
 	return c.stream.files.Skip(c.origins[i].file, c.origins[i].row, why)
 }
 
-// result is the rows that the transform has returned for a TransformBatch, or its own rows if there
-// is no transform. It owns its memory.
+// result holds the output of one call of the transform. Without a transform, it holds the stored rows
+// themselves. It owns its memory.
 type result struct {
 	columns []batch.Column
 	nulls   map[string][]batch.Null // nil after a transform
-	origins []origin                // of the rows that were read
+	origins []origin                // one for each input row
 	inputs  []int                   // see TransformBatch.SetInputs; nil if the transform hasn't called it
 	leftOut []string                // see TransformBatch.LeaveOut
 
-	addedBytes int // in the columns from AddOptional
+	addedBytes int // the size of the columns from AddOptional
 
 	provenance
 
@@ -72,8 +72,8 @@ func (r *result) bytes() int {
 	return size
 }
 
-// transform reads some rows of a window, and transforms them. A row that the transform calls bad is
-// left out, as far as Options.SkipBad allows.
+// transform reads some rows of a window, and transforms them. If the transform rejects a row with a
+// batch.SampleError, and Options.SkipBad allows it, the call is repeated without that row.
 func (s *Stream) transform(ctx context.Context, w *window, rows []int) (*result, error) {
 	for len(rows) > 0 {
 		c, err := s.read(ctx, w, rows)
@@ -108,12 +108,12 @@ func columnsOf(b *batch.Batch) []batch.Column {
 	return columns
 }
 
-// call calls the transform, and releases c.
+// call runs the user's transform on c, checks its result, and releases c. A panic becomes an error.
 func (s *Stream) call(ctx context.Context, c *TransformBatch) (*result, error) {
 	defer c.Release()
 	r := &result{origins: c.origins}
 	failed := make(chan error, 1)
-	go func() { // a goroutine of its own, since the transform may end it
+	go func() { // a separate goroutine, since the transform may call runtime.Goexit
 		err := errors.New("it called runtime.Goexit")
 		defer func(began time.Time) {
 			if p := recover(); p != nil {
@@ -158,7 +158,8 @@ func checkColumns(columns []batch.Column) error {
 	return nil
 }
 
-// cloneColumns copies the result of the transform, which may refer to memory that is used again.
+// cloneColumns copies the result of the transform, because the transform or the input batch may reuse its
+// memory.
 func cloneColumns(columns []batch.Column) []batch.Column {
 	clones := make([]batch.Column, len(columns))
 	for i, c := range columns {
@@ -185,7 +186,9 @@ func isWhole(c batch.Column) bool {
 	return c.Offsets[0] == 0 && slices.IsSorted(c.Offsets) && int(c.Offsets[c.Rows])*c.Item().RowBytes() == len(c.Data)
 }
 
-// conform gives a result the columns of the stream, in their order.
+// conform puts the columns of a result into the stream's order, so that later code can find them by index.
+// It fails if a required column is missing or has another type. An extra column is an error without
+// packing, and is dropped with packing.
 func (s *Stream) conform(r *result) error {
 	if r.rows() == 0 || s.Transform == nil && s.packing == nil {
 		return nil
@@ -229,7 +232,7 @@ func (s *Stream) reportLeftOut(r *result) {
 	}
 	for _, c := range r.columns {
 		isPacked := slices.ContainsFunc(s.columns, func(packed shards.Column) bool { return packed.Name == c.Name })
-		isText := c.Type == batch.Uint8 && c.Ragged() && len(c.Shape) == 1 // or may be
+		isText := c.Type == batch.Uint8 && c.Ragged() && len(c.Shape) == 1 // a list of bytes is probably text
 		if !isPacked && !isText && len(c.Shape) > 0 && len(c.Data) > 0 {
 			s.packing.LeftOut(c.Name)
 		}
@@ -245,6 +248,7 @@ func (s *Stream) fits(got, want batch.Field) bool {
 	return (got.Type == want.Type || widens) && len(got.Shape) > 0 && slices.Equal(got.Shape[1:], want.Shape[1:])
 }
 
+// otherColumns returns the error for a result whose columns differ from the first result's.
 func (s *Stream) otherColumns(r *result) error {
 	var first, now []batch.Field
 	for _, c := range s.columns[:s.tokenColumns()] {
@@ -256,7 +260,8 @@ func (s *Stream) otherColumns(r *result) error {
 	return fault.Optionf("pipeline: the transform %s has returned the columns %v for its first rows, and %v for rows of %s: return the same for all", s.Name, first, now, s.files.Path(r.origins[0].file))
 }
 
-// describe returns the columns of a result. One that the transform has passed on keeps its kind.
+// describe returns the columns of a result. A column with the name, type and shape of a stored one keeps
+// the stored column's Kind, unless the transform is foreign.
 func (s *Stream) describe(r *result) (columns []shards.Column) {
 	stored := s.Head().Columns()
 	for _, c := range r.columns {

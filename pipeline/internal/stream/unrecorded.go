@@ -12,18 +12,18 @@ import (
 // The bookmarks of earlier releases have no records. It is then unknown which documents of a lane's current
 // window were delivered, so a change leaves out the rest of that window.
 
-// jumpWithoutRecords returns the jump of a lane that has such bookmarks, or none.
+// jumpWithoutRecords returns the jump of a lane whose bookmarks have no records, or that has no bookmarks.
 func (l *lane) jumpWithoutRecords(ctx context.Context, st bookmark.Start, marks bookmark.List) (jump, error) {
 	passed, reached := st.Delivered(l.number, marks)
 	next, err := l.nextWindowStart(ctx, marks, reached)
 	return jump{Backlog: bookmark.Backlog{Next: next}, before: passed, losses: bookmark.Losses{Uncounted: 1}}, err
 }
 
-// nextWindowStart returns the target of a jump: the start of the first window from which none of
-// the lane's rows before reached has come.
+// nextWindowStart returns the start of the first window that has no delivered rows, so that a jump to it
+// repeats nothing. reached is the number of the row after the lane's highest delivered one.
 func (l *lane) nextWindowStart(ctx context.Context, marks bookmark.List, reached int) (bookmark.Position, error) {
 	last, ok := marks.At(reached - 1)
-	if !ok && len(marks) > 0 { // nothing has come since a jump
+	if !ok && len(marks) > 0 { // no row was delivered since a jump
 		return marks[0].Position, nil
 	}
 	if !ok {
@@ -32,9 +32,11 @@ func (l *lane) nextWindowStart(ctx context.Context, marks bookmark.List, reached
 	if last.IsJump() {
 		return last.Position, nil
 	}
-	// A bookmark in the short form doesn't say where its window ends, so that window is read again.
-	// Such a cursor may also have delivered rows beyond its only bookmark. They are assumed to come
-	// from sections with about as many rows as the bookmarked one, and their windows are left out too.
+	// A bookmark in the short form lacks the end of its window, so that window is read again.
+	//
+	// Such a cursor may also have delivered rows beyond its only bookmark, and their windows must be skipped
+	// as well. With packing, their number is estimated from the size of the bookmarked section, plus a margin
+	// of a quarter.
 	windows, needed := 0, 0
 	if beyond := reached - last.End(); beyond > 0 && last.Length > 0 {
 		windows = 1 + beyond*5/4/last.Rows

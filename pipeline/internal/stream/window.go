@@ -15,28 +15,32 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// window is a run of stored rows that are shuffled together. It has a span for each of its files.
+// window is a run of stored rows that are held in one table and shuffled together. It has a span for each
+// of its files. A row has three numbers: its row in its file, its row in the table, and its position in
+// the shuffled order.
 type window struct {
 	*shards.Window
 	order *order
-	start bookmark.Position // of the first section to make
+	start bookmark.Position // the position of the first section to make
 	// rows has the rows of the table that belong to the lane's share, in shuffled order. The position of a
 	// row is its index here.
 	rows      []int
-	positions []int32 // of each row of the table
+	positions []int32 // the inverse of rows: the position of each row of the table
 
 	picked bookmark.Runs // the positions that the lane takes: all, unless it has a selection
-	// partial is selection.partial. It belongs to the window's first section.
+	// partial has the units that were partly delivered before a change. The window's first section finishes
+	// them.
 	partial []bookmark.Unit
 
 	// These have an element for each span.
-	names []string // of its file
-	seeds []uint64 // from which the seeds of its rows follow
-	ends  []int    // the row of the table after its last
+	names []string // the name of the span's file
+	seeds []uint64 // the file's seed in this pass, which gives the seeds of its rows
+	ends  []int    // the row of the table at which the span ends
 }
 
-// newWindow shuffles a share of a window that was read from some files. It doesn't use the window's table.
-func newWindow(o *order, read *shards.Window, files []string, pass int, own bookmark.Share) *window {
+// newWindow shuffles the rows of read, and keeps those in the lane's share. It uses only read.Spans, so
+// pick can also call it to recompute the order of a window that is no longer in memory.
+func newWindow(o *order, read *shards.Window, files []string, pass int, laneShare bookmark.Share) *window {
 	first := read.Spans[0]
 	w := &window{Window: read, order: o, start: bookmark.Position{Pass: pass, File: first.File, Row: first.Row}}
 	end := 0
@@ -47,8 +51,8 @@ func newWindow(o *order, read *shards.Window, files []string, pass int, own book
 		w.seeds = append(w.seeds, hashOf(o.Seed, "rows", pass, strings.TrimPrefix(files[span.File], o.Folder)))
 	}
 	w.rows = w.shuffle(end, "window")
-	if own != (bookmark.Share{}) {
-		w.rows = slices.DeleteFunc(w.rows, func(row int) bool { return !own.Has(int(w.counterOf(w.locate(row)) >> 32)) })
+	if laneShare != (bookmark.Share{}) {
+		w.rows = slices.DeleteFunc(w.rows, func(row int) bool { return !laneShare.Has(int(w.counterOf(w.locate(row)) >> 32)) })
 	}
 	w.positions = make([]int32, end)
 	for position, row := range w.rows {
@@ -58,12 +62,15 @@ func newWindow(o *order, read *shards.Window, files []string, pass int, own book
 	return w
 }
 
-// pick restricts a window to what the selections of a stretch have of it. Each selection describes a window
-// that was read earlier. That is the same as w, unless a file has changed.
-func (w *window) pick(in bookmark.Stretch, files []string) {
-	if i := slices.IndexFunc(in.Windows, func(old bookmark.Selection) bool { return slices.Equal(old.Spans, w.Spans) }); i >= 0 {
-		w.picked = in.Windows[i].Whole.Within(0, len(w.rows))
-		w.partial = in.Windows[i].Partial
+// pick restricts a window to the pending rows that a stretch of the backlog selects.
+//
+// Usually, one selection has exactly the spans of w, and its positions apply directly. If a file has
+// changed, the windows may have other boundaries, and so another shuffle. pick then recomputes the order
+// of each old window that overlaps w, and translates its positions through their files and rows.
+func (w *window) pick(current bookmark.Stretch, files []string) {
+	if i := slices.IndexFunc(current.Windows, func(old bookmark.Selection) bool { return slices.Equal(old.Spans, w.Spans) }); i >= 0 {
+		w.picked = current.Windows[i].Whole.Within(0, len(w.rows))
+		w.partial = current.Windows[i].Partial
 		return
 	}
 	w.picked = nil
@@ -72,23 +79,23 @@ func (w *window) pick(in bookmark.Stretch, files []string) {
 		positions[w.fileRowAt(position)] = position
 	}
 	start := bookmark.FileRow{File: w.start.File, Row: w.start.Row}
-	for _, old := range in.Windows {
+	for _, old := range current.Windows {
 		if old.End().Compare(start) <= 0 || old.Start().Compare(bookmark.EndOf(w.Spans)) >= 0 || old.End().File >= len(files) {
 			continue
 		}
-		before := newWindow(w.order, &shards.Window{Spans: old.Spans}, files, in.Pass, in.Share)
-		moved := func(some bookmark.Runs) bookmark.Runs {
-			var found []int
-			for position := range some.Within(0, len(before.rows)).All() {
-				if now, ok := positions[before.fileRowAt(position)]; ok {
-					found = append(found, now)
+		oldWindow := newWindow(w.order, &shards.Window{Spans: old.Spans}, files, current.Pass, current.Share)
+		translate := func(oldPositions bookmark.Runs) bookmark.Runs {
+			var newPositions []int
+			for position := range oldPositions.Within(0, len(oldWindow.rows)).All() {
+				if now, ok := positions[oldWindow.fileRowAt(position)]; ok {
+					newPositions = append(newPositions, now)
 				}
 			}
-			return bookmark.RunsOf(found)
+			return bookmark.RunsOf(newPositions)
 		}
-		w.picked = w.picked.Union(moved(old.Whole))
+		w.picked = w.picked.Union(translate(old.Whole))
 		for _, u := range old.Partial {
-			if u.Positions = moved(u.Positions); len(u.Positions) > 0 {
+			if u.Positions = translate(u.Positions); len(u.Positions) > 0 {
 				w.partial = append(w.partial, u)
 			}
 		}
@@ -119,12 +126,12 @@ func (w *window) shuffle(n int, purpose string) []int {
 	return w.order.shuffle(n, purpose, w.seeds[0], w.start.Row)
 }
 
-// origin says where a row is stored, and has the row's seed in the current pass.
+// origin identifies a stored row, and has the row's seed in the current pass.
 type origin struct {
 	file     string
 	row      int
 	seed     uint64
-	position int // in its window
+	position int // the row's index in its shuffled window
 }
 
 func (w *window) originOf(row int) origin {
@@ -166,7 +173,8 @@ func (s *Stream) transformBatchRows(w *window) int {
 	return min(most, 1<<(bits.Len64(uint64(max(1, fit)))-1))
 }
 
-// sectionRows returns how many rows of a window make a section, before a packed one takes in others.
+// sectionRows returns how many stored rows of a window go into one call of makeSection. A packed section
+// may later be merged with the following ones: see fullrows.go.
 func (s *Stream) sectionRows(w *window) int {
 	if s.packsWholeWindows() {
 		return max(1, len(w.rows))
@@ -186,7 +194,7 @@ func (s *Stream) readComplete(ctx context.Context, w *window, rows []int) (*batc
 		}
 		from := w.originOf(bad.Sample) // its number means nothing outside the window
 		if !errors.Is(bad, fault.ErrIncomplete) {
-			return nil, fmt.Errorf("pipeline: %s: %w", s.where(from), bad.Err)
+			return nil, fmt.Errorf("pipeline: %s: %w", s.rowName(from), bad.Err)
 		}
 		if err := s.files.Skip(from.file, from.row, bad.Err); err != nil {
 			return nil, err
@@ -213,8 +221,8 @@ func (s *Stream) read(ctx context.Context, w *window, rows []int) (*TransformBat
 // almost surely unique, and fits into a float64.
 func (o origin) sample() int { return int(o.seed >> 11) }
 
-// where names a row in a message.
-func (s *Stream) where(o origin) string {
+// rowName names a row in a message.
+func (s *Stream) rowName(o origin) string {
 	file, row := s.locateRow(o)
 	return fmt.Sprintf("row %d of %s", row, file)
 }

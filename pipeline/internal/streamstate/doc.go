@@ -32,7 +32,7 @@
 // pipeline refuses without Config.AllowChanges. [Run.Order] then makes a sampler.Endless, whose
 // method Deal brings in the rank and the number of ranks. From the stages and the step, that
 // computes how many rows each lane has given. The pipeline hands these numbers and the bookmarks to
-// each stream as a stream.Start (pipeline/streamplan.go).
+// each stream as a bookmark.Start (pipeline/streamplan.go).
 //
 // Another number of ranks needs no stage. Other weights, sources or lengths do. So does a global
 // batch that is no multiple of the slots or doesn't divide the position, but that isn't a change
