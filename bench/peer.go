@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-//go:embed peers/*.py recipes/__init__.py recipes/adapters.py recipes/meter.py recipes/recipe.py
+//go:embed peers/*.py recipes/__init__.py recipes/adapters.py recipes/meter.py recipes/pinning.py recipes/recipe.py
 var scripts embed.FS
 
 // peerGrace is how long a peer may take to end: after its input has ended, and again after SIGTERM.
