@@ -35,6 +35,7 @@ from . import (
     user_code,
     waits,
 )
+from .meter import hardware
 from .recipe import Job
 
 MODULES = (
@@ -73,7 +74,7 @@ def in_order(results: dict[str, Any]) -> list[Any]:
 
 def save(file: Path, results: dict[str, Any]) -> None:
     draft = file.with_name(f"{file.name}.{os.getpid()}")
-    draft.write_text(json.dumps({"recipes": in_order(results)}, indent=1) + "\n")
+    draft.write_text(json.dumps({"hardware": hardware(), "recipes": in_order(results)}, indent=1) + "\n")
     draft.replace(file)
 
 

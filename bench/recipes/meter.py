@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import itertools
+import platform
+import re
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
@@ -16,6 +18,12 @@ try:
     import psutil
 except ImportError:  # python/bench.py and bench/peers run without it: they print no CPU times
     psutil = None
+
+
+def hardware() -> str:
+    """Describe the cores that this process may use, and the machine's memory."""
+    model = re.search(r"model name\s*: (.+)", Path("/proc/cpuinfo").read_text())  # Linux on ARM has no such line
+    return f"{CORES} cores ({model[1] if model else platform.machine()}) and {psutil.virtual_memory().total / 2**30:.0f} GiB of memory"
 
 
 def family(pid: int | None = None) -> list[Any]:

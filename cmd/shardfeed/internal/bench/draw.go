@@ -42,12 +42,12 @@ func drawResults(dir string, results []bench.Result) (err error) {
 }
 
 // drawPanels writes NAME.png and NAME.svg.
-func drawPanels(name string, panels []chart.Panel, columns int, width float64) error {
+func drawPanels(name string, panels []chart.Panel, columns int, width float64, heading ...string) error {
 	height := 0.0
 	for _, panel := range panels {
 		height = max(height, panel.Height())
 	}
-	png, svg, err := chart.Draw(panels, columns, width, height)
+	png, svg, err := chart.Draw(panels, columns, width, height, heading...)
 	if err != nil {
 		return err
 	}

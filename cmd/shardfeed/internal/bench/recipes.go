@@ -147,7 +147,8 @@ func callRecipes(ctx context.Context, action string, args []string) error {
 // drawRecipes draws a panel for each speed into DIR/recipes.svg, and as PNG.
 func drawRecipes(dir string, text []byte) error {
 	var results struct {
-		Recipes []struct {
+		Hardware string
+		Recipes  []struct {
 			Title string
 			Rows  []struct {
 				Figure, Unit string
@@ -182,5 +183,5 @@ func drawRecipes(dir string, text []byte) error {
 	if panels == nil {
 		return errors.New("it has no speeds: measure a recipe such as train")
 	}
-	return drawPanels(filepath.Join(dir, "recipes"), panels, 3, 310)
+	return drawPanels(filepath.Join(dir, "recipes"), panels, 3, 310, "The speed of a Python loop", results.Hardware)
 }

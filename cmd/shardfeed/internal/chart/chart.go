@@ -2,6 +2,7 @@
 package chart
 
 import (
+	"cmp"
 	"image/color"
 	"math"
 	"slices"
@@ -43,12 +44,16 @@ type Line struct {
 // Point is a point in the units of the axes.
 type Point struct{ X, Y float64 }
 
-// Bar is a bar with its name on the left and its value on the right.
+// Bar is a bar with its name on the left and its value on the right. The zero Bar is a gap.
 type Bar struct {
 	Name  string
 	Value float64
 	Color color.NRGBA
+	Label string // is shown instead of the value, if it is set
+	Group string // is shown to the left of the name
 }
+
+func (b Bar) label() string { return cmp.Or(b.Label, Number(b.Value)) }
 
 // Height returns a suitable height for the panel.
 func (p Panel) Height() float64 {
@@ -65,13 +70,20 @@ var (
 )
 
 // Draw draws panels of the given size, columns of them in a row.
-func Draw(panels []Panel, columns int, width, height float64) (png, svg []byte, err error) {
+// The heading is drawn above them. Its first line is a title, and the others are notes in small type.
+func Draw(panels []Panel, columns int, width, height float64, heading ...string) (png, svg []byte, err error) {
 	columns = min(columns, len(panels))
 	rows := (len(panels) + columns - 1) / columns
-	vector := newSVG(width*float64(columns), height*float64(rows))
-	dots := newPNG(width*float64(columns), height*float64(rows))
+	top := 0.0
+	if len(heading) > 0 {
+		top = 26 + lineSpace*float64(len(heading))
+	}
+	vector := newSVG(width*float64(columns), top+height*float64(rows))
+	dots := newPNG(width*float64(columns), top+height*float64(rows))
+	drawHeading(vector, heading)
+	drawHeading(dots, heading)
 	for i, p := range panels {
-		x, y := width*float64(i%columns), height*float64(i/columns)
+		x, y := width*float64(i%columns), top+height*float64(i/columns)
 		for _, c := range []canvas{vector, dots} {
 			f := frame{canvas: c, left: x + 16, top: y + 14, right: x + width - 24, bottom: y + height - 14}
 			if p.Bars != nil {
@@ -85,6 +97,16 @@ func Draw(panels []Panel, columns int, width, height float64) (png, svg []byte, 
 	return png, vector.encode(), err
 }
 
+func drawHeading(c canvas, lines []string) {
+	for i, line := range lines {
+		if i == 0 {
+			c.text(line, 16, 24, headingSize, start, black)
+		} else {
+			c.text(line, 16, 32+lineSpace*float64(i), textSize, start, gray)
+		}
+	}
+}
+
 // frame is the part of the canvas that is still free for a panel.
 type frame struct {
 	canvas
@@ -92,13 +114,17 @@ type frame struct {
 }
 
 const (
-	titleSize = 15
-	textSize  = 11
-	lineSpace = 16
-	barHeight = 24
+	headingSize = 19
+	titleSize   = 15
+	textSize    = 11
+	lineSpace   = 16
+	barHeight   = 24
 )
 
 func (f *frame) title(text string) {
+	if text == "" {
+		return
+	}
 	f.text(text, f.left, f.top+titleSize/2, titleSize, start, black)
 	f.top += titleSize + 9
 }
@@ -168,22 +194,31 @@ func (f *frame) bars(p Panel) {
 	f.title(p.Title)
 	f.text(p.X.Label, f.left, f.top+textSize/2, textSize, start, gray)
 	f.top += lineSpace + 4
+	groups := 0.0
 	names := 0.0
 	values := 0.0
 	longest := math.SmallestNonzeroFloat64 // all values may be 0
 	for _, b := range p.Bars {
+		groups = max(groups, textWidth(b.Group, titleSize))
 		names = max(names, textWidth(b.Name, textSize))
-		values = max(values, textWidth(Number(b.Value), textSize))
+		values = max(values, textWidth(b.label(), textSize))
 		longest = max(longest, b.Value)
 	}
-	f.left += names + 8
+	edge := f.left
+	f.left += 1.15*groups + names + 8 // with some space between the groups and the names
 	room := f.right - f.left - values - 6
 	height := min(barHeight, (f.bottom-f.top)/float64(len(p.Bars)))
 	for i, b := range p.Bars {
+		if b == (Bar{}) {
+			continue
+		}
 		y, length := f.top+(float64(i)+0.5)*height, room*b.Value/longest
+		if b.Group != "" {
+			f.text(b.Group, edge, y, titleSize, start, black)
+		}
 		f.text(b.Name, f.left-8, y, textSize, end, black)
 		f.line([]Point{{f.left, y}, {f.left + length, y}}, b.Color, 0.7*height, nil)
-		f.text(Number(b.Value), f.left+length+6, y, textSize, start, black)
+		f.text(b.label(), f.left+length+6, y, textSize, start, black)
 	}
 }
 
