@@ -95,6 +95,8 @@ def of_torch(job: Job, workers: int) -> Iterator[Turn]:
 SYSTEMS = [
     ours(partial(of_shardfeed, True)),
     System("shardfeed, padded", "shardfeed", partial(of_shardfeed, False), module="shardfeed"),
-    System("PyTorch, padded", "torch", of_torch, [{"workers": 0}, {"workers": CORES}]),
+    # These are two systems, because a search would keep only the one without workers, which sends no pixels between processes.
+    System("PyTorch with workers", "torch", of_torch, [{"workers": CORES}]),
+    System("PyTorch without workers", "torch", of_torch, [{"workers": 0}]),
 ]
 RECIPES = [Recipe("pack-images", "packing chats with their images, beside padded batches", SYSTEMS, chats)]

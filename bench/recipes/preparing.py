@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
 import tempfile
 import threading
@@ -20,6 +21,7 @@ from .store import kept
 from .texts import MIN_SCORE, document, vocabulary
 
 FILES = 8
+COPIES = 3  # of each file, so that a turn takes seconds and the start of the processes hardly counts
 DROPPED_CLASS = 3
 PIECE = 1000  # characters
 MEMORY_FILES = 2
@@ -54,6 +56,19 @@ def web_text(job: Job, folder: Path) -> None:
                 print(json.dumps(row), file=file)
 
 
+def link_source(job: Job, files: Path) -> None:
+    """Fill the folder that the timed systems read with COPIES hard links to each file."""
+    (job.scratch / "source").mkdir()
+    for copy in range(COPIES):
+        for file in files.iterdir():
+            os.link(file, job.scratch / "source" / f"{copy}-{file.name}")
+
+
+def prepare_text(job: Job) -> None:
+    piece_count(job)
+    link_source(job, web_text(job))
+
+
 def by_label(row: Row) -> Row | None:
     return None if row["label"] == DROPPED_CLASS else row
 
@@ -84,11 +99,11 @@ def pieces_of_columns(batch: dict[str, list[Any]]) -> dict[str, list[Any]]:
 def photos_shardfeed(job: Job, folder: Path, workers: int) -> int:
     import shardfeed
 
-    return shardfeed.write(folder / "out", photo_parquet(job), transform=by_label, num_workers=workers)
+    return shardfeed.write(folder / "out", job.scratch / "source", transform=by_label, num_workers=workers)
 
 
 def photos_datasets(job: Job, folder: Path, workers: int) -> int:
-    data = loaded("parquet", photo_parquet(job), folder, workers)
+    data = loaded("parquet", job.scratch / "source", folder, workers)
     data = data.filter(lambda labels: [label != DROPPED_CLASS for label in labels], input_columns="label", batched=True)
     data.save_to_disk(folder / "out", num_proc=workers or None)
     return len(data)
@@ -97,13 +112,13 @@ def photos_datasets(job: Job, folder: Path, workers: int) -> int:
 def text_shardfeed(job: Job, folder: Path, workers: int, batched: bool = True) -> int:
     import shardfeed
 
-    stream = shardfeed.Stream(web_text(job), pieces_of_rows if batched else pieces, batched=batched)
+    stream = shardfeed.Stream(job.scratch / "source", pieces_of_rows if batched else pieces, batched=batched)
     return shardfeed.write(folder / "out", stream, num_workers=workers)
 
 
 def text_datasets(job: Job, folder: Path, workers: int) -> int:
     """The result stays in the files that map has written."""
-    return len(loaded("json", web_text(job), folder, workers).map(pieces_of_columns, batched=True, num_proc=workers or None))
+    return len(loaded("json", job.scratch / "source", folder, workers).map(pieces_of_columns, batched=True, num_proc=workers or None))
 
 
 def loaded(kind: str, source: Path, folder: Path, workers: int) -> Any:
@@ -119,7 +134,7 @@ def size_of(files: Iterator[Path]) -> int:
 
 
 def photo_turns(write: Callable[..., int], job: Job, workers: int) -> Iterator[Turn]:
-    files = list(photos(job).glob("*/*"))
+    files = COPIES * list(photos(job).glob("*/*"))
     wanted = [file for file in files if int(file.parent.name) != DROPPED_CLASS]
     with tempfile.TemporaryDirectory(dir=job.scratch) as folder:
         meter = Meter()
@@ -134,8 +149,8 @@ def text_turns(write: Callable[..., int], job: Job, workers: int) -> Iterator[Tu
     with tempfile.TemporaryDirectory(dir=job.scratch) as folder:
         meter = Meter()
         rows = write(job, Path(folder), workers)
-        speed = meter.rate(FILES * job.size(12_000, 200), "documents")
-    require(rows == int(piece_count(job).joinpath("count").read_text()), "the documents are not filtered and split")
+        speed = meter.rate(COPIES * FILES * job.size(12_000, 200), "documents")
+    require(rows == COPIES * int(piece_count(job).joinpath("count").read_text()), "the documents are not filtered and split")
     yield {"": speed}
 
 
@@ -189,7 +204,7 @@ TEXT = [
     system("datasets in one process", text_turns, text_datasets, [0]),
 ]
 RECIPES = [
-    Recipe("write-photos", "filter Parquet with photos by label", PHOTOS, photo_parquet, cold=True),
-    Recipe("write-text", "filter and split JSON lines with metadata", TEXT, piece_count, cold=True),
+    Recipe("write-photos", "filter Parquet with photos by label", PHOTOS, lambda job: link_source(job, photo_parquet(job)), cold=True),
+    Recipe("write-text", "filter and split JSON lines with metadata", TEXT, prepare_text, cold=True),
     Recipe("write-memory", "memory of write", [ours(memory_turns)], lambda job: (photo_parquet(job), web_text(job)), cold=True, spawn=True),
 ]
