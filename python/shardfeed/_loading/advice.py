@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from .._frameworks import trainer as trainers
 from .._frameworks.accelerate import SPLIT_BATCHES
 from .._options.warning import warn
 from .reader import Reader
 from .sampler import OwnSampler
-
-if TYPE_CHECKING:
-    from .loader import Loader
 
 _SHUFFLING_ORDERS = ("torch", "interleaved", "lanes", "streaming")
 
@@ -49,12 +46,12 @@ def check_count(loaded: int, counted: int) -> None:
         )
 
 
-def check_first_batch(loader: Loader, reader: Reader, own: OwnSampler | None, prepared: bool, batch: object) -> bool:
+def check_first_batch(loader: object, batch_size: int | None, reader: Reader, own: OwnSampler | None, prepared: bool, batch: object) -> bool:
     """Warn of settings that Accelerate or a Trainer applies only to a DataLoader. Report whether either uses this Loader."""
     trainer = trainers.calling_trainer()
     if trainer is None and not prepared:
         return False
-    problems = [] if trainer is None else list(_under_trainer(trainer, loader, reader, own, batch))
+    problems = [] if trainer is None else list(_under_trainer(trainer, loader, batch_size, reader, own, batch))
     if own is not None:
         problems.append(_overlap(own, reader.table["rows"], reader.place.world_size))
     for problem in filter(None, problems):
@@ -62,7 +59,7 @@ def check_first_batch(loader: Loader, reader: Reader, own: OwnSampler | None, pr
     return True
 
 
-def _under_trainer(trainer: Any, loader: Loader, reader: Reader, own: OwnSampler | None, batch: object) -> Iterator[str]:
+def _under_trainer(trainer: Any, loader: object, batch_size: int | None, reader: Reader, own: OwnSampler | None, batch: object) -> Iterator[str]:
     groups = reader.source.files.groups if reader.source.files else ""
     if groups == "pack":
         yield trainers.attention_leak(trainer, batch)
@@ -70,7 +67,7 @@ def _under_trainer(trainer: Any, loader: Loader, reader: Reader, own: OwnSampler
         return
     if not groups:
         yield trainers.lost_groups(trainer)
-    unsplit = reader.place.world_size > 1 and loader.batch_size == trainer.args.per_device_train_batch_size
+    unsplit = reader.place.world_size > 1 and batch_size == trainer.args.per_device_train_batch_size
     if unsplit and trainer.accelerator.split_batches:
         yield SPLIT_BATCHES
 

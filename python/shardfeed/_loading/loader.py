@@ -348,7 +348,7 @@ class Loader:
         self.close()
 
     def __repr__(self) -> str:
-        return summary(self, partial(status.of_loader, self))
+        return summary(self, lambda: status.of_loader(self, self.batch_size, self._reader, self._position))
 
     def _counted_pass(self, count: counting.Count) -> Generator[Any, None, None]:
         """Yield what a program that has resumed by its own count takes for the rest of an epoch."""
@@ -416,7 +416,7 @@ class Loader:
                     batch = finish(batch)
                 if not checked:
                     checked = True
-                    self._checked = advice.check_first_batch(self, reader, self._own, self._prepared, batch)
+                    self._checked = advice.check_first_batch(self, self.batch_size, reader, self._own, self._prepared, batch)
                 self._note_step(step, active, claim)
                 given = times.give(asked, is_first=given is None)
                 if shows_stats and times.batches == 1:

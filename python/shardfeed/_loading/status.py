@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from .._data.dataset import end_process_of
 from .._data.summary import counted, name_of
@@ -14,19 +13,14 @@ from .reader import Reader
 from .runner import Runner
 from .stats import Stats, Times
 
-if TYPE_CHECKING:
-    from .loader import Loader
-
 _PATIENCE = 5  # seconds
 
 
-def of_loader(loader: Loader) -> Iterator[str]:
+def of_loader(loader: object, batch_size: int | None, reader: Reader, position: Position) -> Iterator[str]:
     """Yield the parts of a Loader's repr: its data, settings and position."""
-    reader = loader._reader
-    position = loader._position
     yield f"{type(loader).__name__} of {name_of(reader.source.dataset)}"
     yield "endless" if is_endless(reader) else counted(reader.table["rows"], "bucket" if reader.table["buckets"] else "row")
-    yield "batch_sampler" if "batch_sampler" in vars(loader) else f"batch_size={loader.batch_size}"
+    yield "batch_sampler" if "batch_sampler" in vars(loader) else f"batch_size={batch_size}"
     yield f"rank {reader.place.rank} of {reader.place.world_size}"
     yield "at epoch {}, batch {}".format(*position.epoch_and_batch())
     yield "closed" if reader.lifetime.closed else ""
