@@ -13,11 +13,11 @@ to do with shardfeed.Stream or its slots.
 
 Go must not reuse a buffer while the program can still see it. Each array refers to the buffer's Python object, and
 Leases (leases.py) watches that object with a weak reference. If a loop keeps a tensor of batch 3 and drops batches 4
-and 5, Feed.take later reports the buffers of 4 and 5 as free, and that of 3 stays untouched. A fork inherits the
+and 5, Feed.take later reports the buffers of 4 and 5 as free, and the buffer of 3 stays untouched. A fork inherits the
 batches of its parent, so those also stay until the fork has ended.
 
 Calls. Any other question is a JSON request with one answer, on a socket of its own: Calls (calls.py). Examples are
-where a saved state goes on, the statistics, and the rows of a step. Each worker has its own socket. Warnings arrive
+the position of a saved state, the statistics, and the rows of a step. Each worker has its own socket. Warnings arrive
 ahead of the answer, and error_of turns a failure into FileNotFoundError, ValueError or OSError. An interrupted call
 closes its socket, since the next call would read the rest of the answer.
 

@@ -1,4 +1,8 @@
-"""Ask the Go process for one thing, and wait for its answer."""
+"""Send a request to the Go process, and wait for its answer.
+
+A request is JSON. An answer is a kind and a size, both int64, followed by that many bytes. Go may send several answers
+to one request, such as warnings. The last one is always a result or a failure.
+"""
 
 from __future__ import annotations
 
@@ -25,8 +29,8 @@ from .._options.warning import warn
 
 _RESULT, _FAILURE, _WARNING, _WANTS_ARRAY, _STUCK, _ARRIVED = range(6)  # the kinds of answers
 
-_ARRAY_PIECE = 1 << 16  # values of an array that are converted at once
-_MOST_PIECES = 512  # of one system call
+_ARRAY_PIECE = 1 << 16  # an array is converted and sent this many values at a time
+_MOST_PIECES = 512  # the most buffers to pass to one sendmsg call
 _PATIENCE = 300  # seconds: the default of Go's shards.Options.Timeout
 
 Warn = Callable[[str], None]
@@ -38,10 +42,10 @@ class ColumnInfo(TypedDict, total=False):
 
     name: str
     type: str  # numpy's name for it
-    shape: list[int]  # of a row. It begins with -1 if rows differ in length.
+    shape: list[int]  # the shape of one row; it begins with -1 if rows differ in length
     kind: str  # such as "number", "string" or "image"
     pad: bool
-    unit: int  # of times, in nanoseconds
+    unit: int  # for a column of times, the nanoseconds in its unit
     fields: dict[str, str]  # the types of the numbers in objects, by flat name
 
 
@@ -54,11 +58,16 @@ class WorkerEnded(RuntimeError):
 
 
 _ERRORS = {"missing": FileNotFoundError, "value": ValueError, "data": OSError, "closed": Ended, "worker": WorkerEnded}
+# The user's timeout applies to requests with one of these fields.
 _TIMED = ("Rows", "Origins", "Resolve", "Waiting", "Describe", "Bookmarks")
 
 
 class _EncodedRequest:
-    """A request as JSON, in which a number and a length stand for each numpy array. Go asks for the values: see its feed.Array."""
+    """A request, encoded as JSON.
+
+    A numpy array may be large, so the JSON has only its number and its length. Go then asks for the values, and
+    send_array sends them in binary. Go's side is feed.Array.
+    """
 
     def __init__(self, request: RequestFields) -> None:
         self._arrays: list[Array] = []
@@ -83,7 +92,7 @@ class Caller(ABC):
 
     @abstractmethod
     def exchange(self, request: RequestFields, warn: Warn | None = None) -> bytearray:
-        """Return the result of a call, or raise its error. If warn is set, it gets the warnings in place of the user."""
+        """Return the result of a call, or raise its error. If warn is set, Go's warnings are passed to it instead of being shown."""
 
     def call(self, request: RequestFields) -> Any:
         """Return the result of a call that is answered in JSON."""
@@ -99,16 +108,17 @@ class Caller(ABC):
         allowed: bytes = b"",
         unchecked: bool = False,
     ) -> bytearray:
-        """Return the rows of a step, for rows.decode. If warnings is a list, it gets them in place of the user.
+        """Return the encoded rows of a step, which rows.decode reads.
 
-        The images of the columns in files may come as rows.Undecoded. allowed is the set of rows that may replace lost ones.
-        With unchecked, Go may send JPEG files without decoding or checking them: see rows.unchecked.
+        If warnings is a list, Go's warnings are appended to it instead of being shown. files names the columns whose
+        images Go may send as rows.Undecoded. allowed is the set of rows that may replace the rows of a lost file. With
+        unchecked, Go may send JPEG files without decoding or checking them: see rows.unchecked.
         """
         request = {"Rows": {"Epoch": epoch, "Index": index, "Samples": samples}, "Files": list(files), "Photos": unchecked, "Allowed": b64encode(allowed).decode()}
         return self.exchange(request, None if warnings is None else warnings.append)
 
     def replacements(self, epoch: int, row: int, allowed: bytes, warnings: list[str]) -> Iterator[int]:
-        """Yield the rows that may replace a bad one, the best first. allowed is the set of the user's sampler."""
+        """Yield the rows that may replace a bad row, best first. allowed is the set of rows that the user's sampler draws from."""
         for attempt in itertools.count():
             request = {"Replacement": {"Epoch": epoch, "Sample": row, "Try": attempt}, "Allowed": b64encode(allowed).decode()}
             other = json.loads(self.exchange(request, warnings.append))
@@ -121,7 +131,7 @@ class Caller(ABC):
         return bytes(self.exchange({"Origins": samples}, warnings.append))
 
     def resolve(self, samples: Sequence[int]) -> tuple[list[int], list[int] | None]:
-        """Return the rows of some samples, which may be buckets, and their sources."""
+        """Return the row numbers of some samples, and the source of each. A sample that is a bucket gives several rows."""
         step = self.call({"Resolve": {"Samples": samples}})
         return step["Samples"] or [], step["Sources"]
 
@@ -146,10 +156,10 @@ class Calls(Caller):
         return self._pid == os.getpid() and self.socket.fileno() >= 0
 
     def limit(self, timeout: float, timed_out: Callable[[str], Exception], all_calls: bool = False) -> None:
-        """Make the calls in _TIMED fail after so many seconds, or all calls with all_calls.
+        """Set a timeout, in seconds, for the calls in _TIMED. With all_calls, it applies to every call.
 
-        Other calls fail only if Go reports that opening the data is stuck. timed_out gets the cause, if Go has named one,
-        and returns the error.
+        The other calls time out only if Go reports that opening the data is stuck. timed_out makes the exception. Its
+        argument is the cause that Go has named, or "".
         """
         self._timeout, self._timed_out = timeout, timed_out
         self._limits_all = all_calls
@@ -165,13 +175,16 @@ class Calls(Caller):
         return data
 
     def put(self, block: Array, warnings: list[str]) -> int:
-        """Send a block of write that refers to the rows of this socket's last call, and return its number."""
+        """Give Go an encoded block of a write to hold, and return the block's number there.
+
+        The block may refer to the rows that this socket has fetched last, so Go can copy their values.
+        """
         message = _EncodedRequest({"Put": len(block)})
         message.text += block.data
         return int(self._exchange(message, warnings.append, False))
 
     def send(self, pieces: Sequence[bytes | memoryview]) -> None:
-        """Send some pieces of bytes on a socket for jobs."""
+        """Send several buffers in order, without joining them first. jobs.py sends its results this way."""
         with self._closing_on_error():
             sent = self.socket.sendmsg(pieces[:_MOST_PIECES]) if sum(map(len, pieces)) <= MOST_BYTES else 0
             for piece in pieces:
@@ -189,7 +202,7 @@ class Calls(Caller):
         try:
             yield
         except BaseException as error:
-            self.socket.close()  # the rest of the answer would be taken for the next one
+            self.socket.close()  # otherwise the next call would read the rest of this answer
             if has_hung_up(error):
                 raise Ended("the shardfeed process that reads the data has ended: the machine may be out of memory") from None
             raise
@@ -217,7 +230,7 @@ class Calls(Caller):
                 if timeout:
                     self._wait_for(max(end - time.monotonic(), 0.001))
         except socket.timeout:
-            if not timeout:  # a signal handler has raised it
+            if not timeout:  # we have set none, so the user's signal handler has raised this
                 raise
             raise self._timed_out("") from None
 
@@ -235,7 +248,10 @@ def timeout_fields(timeout: float) -> dict[str, int]:
 
 
 def awaited(calls: Calls, pid: int, **fields: object) -> str:
-    """Ask a process what it is waiting for, for the message of a timeout, or return "". calls is a new socket, which is then closed."""
+    """Ask the Go process what it is waiting for, so that a timeout error can name it. Return "" if the process has ended.
+
+    calls must be a new socket, since the call that timed out has left its own unusable. This function closes it.
+    """
     calls.limit(5, lambda _: TimeoutError())
     with calls.socket:
         try:
@@ -270,7 +286,7 @@ def is_of_reader(error: BaseException) -> bool:
 
 
 def warn_once(message: str, warned: set[str]) -> None:
-    """Give a warning of the Go process, unless it is among those that were given."""
+    """Show a warning of the Go process, unless it is in warned already, and add it there."""
     if message not in warned:
         warn(message)
         warned.add(message)

@@ -1,4 +1,8 @@
-"""Name the rows that the Go process holds for write, and fetch their image files."""
+"""Refer to rows that stay in the Go process during a write, and fetch their image files on demand.
+
+Go keeps the rows that it has read, so that it can copy the values that a transform doesn't change. Python therefore
+needs only a handle to each block of rows. It needs an image's file only if the transform uses that image.
+"""
 
 from __future__ import annotations
 
@@ -11,12 +15,16 @@ from typing import Any
 
 from . import originals
 
-_ROW_BITS = 36  # of a sample. The number of the file is above them.
-_SAMPLE_BITS = 64  # of a FileRow. The number of the path is above them.
+_ROW_BITS = 36  # the low bits of a sample are the row in its file; the higher bits are the file's number
+_SAMPLE_BITS = 64  # the low bits of a FileRow are the sample; the higher bits are the path's number
 
 
 class FileRow(int):
-    """The number of a row in uncounted files, which seeds the generators. It doesn't depend on the parts of the write."""
+    """Identifies a row in files whose rows weren't counted, such as JSON lines.
+
+    Such a row has no known position in the whole data. So this number combines its path, its file, and its row in that
+    file. It seeds the random generators for the row, and is the same however the write is divided into parts.
+    """
 
     file: str
 
@@ -34,7 +42,11 @@ class FileRow(int):
 
 
 class HeldRows(Sequence[FileRow]):
-    """The samples of a step whose rows Go holds under a number. names is the order of their keys, if their path has another."""
+    """A handle to a block of rows that stays in the Go process.
+
+    number identifies the block there. If this input's columns are in another order than the output's, names has the
+    output's order. Otherwise it is None.
+    """
 
     def __init__(self, number: int, rows: range, file: str, names: list[str] | None) -> None:
         self.number, self.rows, self.file, self.names = number, rows, file, names
@@ -59,9 +71,10 @@ class HeldRows(Sequence[FileRow]):
 
 
 class HeldFiles:
-    """The image files that a payload has left out. Go has them until the socket asks for other rows.
+    """The image files of one block of rows, which Go sends only on demand.
 
-    The first use of an image fetches all. So does keep, if an image outlives its step.
+    The first use of any image fetches the files of the whole block. Go drops them when the same socket asks for the
+    next rows. So if an image outlives its step, keep must fetch them before that.
     """
 
     def __init__(self, fetch: Callable[[], bytearray]) -> None:
@@ -70,13 +83,13 @@ class HeldFiles:
         self._lock = threading.Lock()
 
     def image(self, span: tuple[int, int], *others: Any) -> Any:
-        """Return the image whose file has this range of bytes."""
+        """Return an unopened image. span is the start and end of its file among the bytes that fetch returns."""
         _unfetched.add(self)
         return originals.image_of(lambda: bytes(memoryview(self._fetched())[span[0] : span[1]]), *others)
 
     def _fetched(self) -> bytearray:
         with self._lock:
-            fetch, self._fetch = self._fetch, None  # a later call might get the files of other rows
+            fetch, self._fetch = self._fetch, None  # try only once: a later call might get the files of other rows
             if fetch is not None:
                 _unfetched.discard(self)
                 self._files = fetch()
@@ -85,9 +98,9 @@ class HeldFiles:
             return self._files
 
     def keep(self) -> None:
-        """Fetch the files now, if there are any."""
+        """Fetch the files now if an image still needs them."""
         if self in _unfetched:
-            with suppress(OSError):  # a use of an image raises an error then
+            with suppress(OSError):  # the error matters only if an image is used, and _fetched raises one then
                 self._fetched()
 
 
@@ -95,6 +108,7 @@ _unfetched: weakref.WeakSet[HeldFiles] = weakref.WeakSet()
 
 
 def _keep_all() -> None:
+    """Fetch all outstanding files before a fork, since the child can't fetch them."""
     for files in list(_unfetched):
         files.keep()
 

@@ -23,13 +23,14 @@ XMP_TEXT = "XML:com.adobe.xmp"  # in PNG files
 _ALIASES = {RAW_EXIF: "exif", XMP_TEXT: "xmp"}
 _BINARY = ("exif", "xmp", "icc_profile", "comment", "photoshop")  # the entries of metadata that need not be text
 _NO_TAGS = EXIF_PREFIX + b"MM\0*\0\0\0\x08" + bytes(6)
-_DIRECTORIES = (0x8769, 0x8825)  # the tags that hold those of the camera, and of GPS
+_DIRECTORIES = (0x8769, 0x8825)  # the EXIF tags that point to the camera's tags and to the GPS tags
 _XMP_ORIENTATION = re.compile(rb'tiff:Orientation="[0-9]"|<tiff:Orientation>[0-9]</tiff:Orientation>')
+# Pillow's modes for each color space that an ICC profile can name in its header.
 _SPACES = {b"RGB ": ("RGB", "RGBA", "P", "PA"), b"GRAY": ("1", "L", "LA", "I", "I;16", "I;16B", "F"), b"CMYK": ("CMYK",), b"Lab ": ("LAB",)}
 
 
 class OwnText(str):
-    """An entry of ours in an info. It is no metadata."""
+    """Text that shardfeed has put into an image's info. It doesn't count as metadata, so it is never written to a file."""
 
 
 def as_bytes(value: str | bytes) -> bytes:
@@ -37,7 +38,7 @@ def as_bytes(value: str | bytes) -> bytes:
 
 
 def without(info: Info, name: str) -> Info:
-    """Return an info without some metadata, under whichever key it is."""
+    """Return a copy of an info without one kind of metadata. The name "exif" also removes its alias in PNG files."""
     return {key: value for key, value in info.items() if _ALIASES.get(key, key) != name}
 
 
@@ -46,6 +47,7 @@ def _entries(info: Info) -> Info:
 
 
 def _canonical(entries: Info) -> Info:
+    """Return the entries with PNG's text forms of EXIF and XMP moved to the keys exif and xmp."""
     result = {key: value for key, value in entries.items() if key not in _ALIASES}
     if XMP_TEXT in entries:
         result.setdefault("xmp", entries[XMP_TEXT])
@@ -62,7 +64,7 @@ def metadata(info: Info) -> Info:
 
 
 def changes(before: Info, after: Info) -> Info:
-    """Return the entries of metadata that differ, with their later values. One that was removed is None."""
+    """Return the metadata that differs between two infos, with its new values. A removed entry has the value None."""
     then, now = _entries(before), _entries(after)
     changed = {key: now.get(key) for key in {**then, **now} if then.get(key) != now.get(key)}
     if after.get("exif") == b"" and "exif" not in before:  # see with_edits
@@ -71,7 +73,7 @@ def changes(before: Info, after: Info) -> Info:
 
 
 def _parsed(info: Info) -> Exif | None:
-    """Return what getexif would for an image with this info, or None if Pillow can't parse that."""
+    """Parse the EXIF data of an info as Image.getexif does. Return None if Pillow can't parse it."""
     image = pillow().Image.Image()
     image.info = {key: value for key, value in info.items() if value}
     try:
@@ -83,7 +85,7 @@ def _parsed(info: Info) -> Exif | None:
 
 
 def exif_in(info: Info) -> Exif:
-    """Return the tags in an info. Broken EXIF data has none."""
+    """Return the EXIF tags of an info. The result is empty if the EXIF data is broken."""
     exif: Exif = _parsed(info) or pillow().Image.Exif()
     return exif
 
@@ -122,6 +124,7 @@ def oriented(entries: Info, orientation: int) -> Info:
 
 
 def _exif_with(data: Any, orientation: int) -> bytes:
+    """Return EXIF data with this orientation. The other tags are kept if Pillow can read and write them."""
     if data and not isinstance(data, bytes):
         data = data.tobytes() if hasattr(data, "tobytes") else as_bytes(data)  # save also takes an Exif
     exif = _parsed({"exif": data})
@@ -152,7 +155,10 @@ def upright(info: Info, orientation: int) -> Info:
 
 
 def as_given(image: Image, orientation: int, mode: str) -> Info:
-    """Return the info of an opened file for a transform, which gets the image turned, and in this mode."""
+    """Return the info that a transform sees, once an opened image is turned by orientation and converted to mode.
+
+    The color profile is dropped if it doesn't fit that mode, as after a conversion from CMYK to RGB.
+    """
     info = dict(upright(image.info, orientation))
     if not profile_fits(info.get("icc_profile"), mode, if_unknown=mode == image.mode or image.mode in _SPACES[b"RGB "]):
         del info["icc_profile"]
@@ -168,7 +174,11 @@ def profile_fits(profile: bytes | None, mode: str, if_unknown: bool = True) -> b
 
 
 def with_edits(image: Any) -> Info:
-    """Return a copy of an image's info, with what the program has changed in the result of getexif."""
+    """Return a copy of an image's info that includes the program's edits to image.getexif().
+
+    Pillow keeps those edits in a separate object, and doesn't update info["exif"]. Without this step, a GPS tag that a
+    transform has deleted would still be stored.
+    """
     info: Info = dict(image.info)
     exif = getattr(image, "_exif", None)
     if exif is None:
@@ -176,7 +186,8 @@ def with_edits(image: Any) -> Info:
     if hasattr(image, "tag_v2"):  # a TIFF file's tags aren't in its info
         return info if set(image.tag_v2) <= {*exif, ORIENTATION} else {**info, "exif": b""}
     before = _parsed(info)
-    if before is None or before._loaded_exif != exif._loaded_exif:  # the info has changed since, and decides
+    # If the program has replaced info["exif"] after it called getexif, the info wins.
+    if before is None or before._loaded_exif != exif._loaded_exif:
         return info
     tags = _tags(exif, before)
     if repr(tags) == repr(_tags(before, before)):  # a rational may be NaN

@@ -9,21 +9,21 @@ from typing import Any, NamedTuple
 
 from .calls import Calls
 
-LOOP = -1  # the number of a worker that is the loop itself
+LOOP = -1  # the worker number of the training loop's process, if that runs the transform itself
 
 _SIZE = struct.Struct("=q")
 
 
 class Job(NamedTuple):
-    """Some rows for a transform."""
+    """Some rows that Go asks a worker to transform."""
 
-    transform: int  # its index
-    packed: bool
+    transform: int  # the index of the transform to run
+    packed: bool  # whether Go will pack the results
     per_token: list[str] | None  # the columns with a value for each token that pack takes, if they are known
-    keep: list[str]  # the option of pack
+    keep: list[str]  # the option keep of pack
     tokens: str  # the column that pack was given, or ""
-    seeds: list[int]  # of each row
-    payload: memoryview | bytearray  # for rows.decode
+    seeds: list[int]  # the random seed of each row
+    payload: memoryview | bytearray  # the encoded rows, which rows.decode reads
     is_trial: bool = False  # whether the result only shows Go the columns
     origins: bool = False  # whether a wrong __input__ is an error
     optional: Sequence[str] = ()  # the token columns that a document may lack
@@ -36,11 +36,15 @@ class Column(NamedTuple):
     type: str
     offsets: Any  # an array of int32
     values: Any  # an array, or bytes
-    shape: tuple[int, ...] = ()  # of an item
+    shape: tuple[int, ...] = ()  # the shape of one item of a row
 
 
 def encode(description: Mapping[str, object], columns: Sequence[Column]) -> list[bytes | memoryview]:
-    """Return the pieces of a result. description has the fields of Go's jobs.Result, without Columns."""
+    """Encode the result of a job as buffers for send. description has the fields of Go's jobs.Result, without Columns.
+
+    The first part is JSON, and each column adds its offsets and its values. Each part follows its size, and is padded
+    to a multiple of 8 bytes.
+    """
     fields = [{"name": column.name, "type": column.type, "shape": column.shape} for column in columns]
     text = json.dumps({**description, "Columns": fields})
     pieces: list[bytes | memoryview] = []
@@ -51,7 +55,7 @@ def encode(description: Mapping[str, object], columns: Sequence[Column]) -> list
 
 
 def send(calls: Calls, result: Sequence[bytes | memoryview]) -> None:
-    """Ask for a job. Send the result of the last one, if there is one."""
+    """Send the result of the last job, which also asks for the next job. Before the first job, result is empty."""
     size = sum(map(len, result))
     calls.send([_SIZE.pack(size), *result])
 

@@ -15,11 +15,11 @@ from .._forks import starting_child
 from .calls import Calls
 
 _SHORT_FRAME, _LONG_FRAME = 1 << 10, 1 << 15  # bytes
-_ARRIVAL = 2000  # milliseconds to wait until the process has a new socket
+_ARRIVAL = 2000  # milliseconds to wait for the Go process to receive a new socket
 
 
 def program() -> str:
-    """Return the path of the Go program, which holds in any folder."""
+    """Return the absolute path of the Go program, so that it can be started in any working directory."""
     return os.path.abspath(_command.path())
 
 
@@ -49,7 +49,7 @@ def launch(folder: str, *flags: str, environment: dict[str, str] | None = None) 
                     cwd=usable_folder(folder),
                     env=environment,
                     pass_fds=[theirs.fileno()],
-                    start_new_session=True,  # Ctrl-C is for Python
+                    start_new_session=True,  # so that Ctrl-C interrupts only Python
                 )
         except BaseException:
             ours.close()
@@ -61,17 +61,17 @@ def most_numbers(to: socket.socket) -> int:
     """Return how many numbers a message may have, so that its frame is written whole. The package comment of Go's feed says why."""
     size = _SHORT_FRAME
     if _system.is_linux():
-        size = min(_LONG_FRAME, to.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) // 2 - 64)  # of its largest packet
+        size = min(_LONG_FRAME, to.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) // 2 - 64)  # the socket's largest packet
     return size // 8 - 1
 
 
 def send(to: socket.socket, numbers: Sequence[int], descriptors: Sequence[int] = ()) -> None:
-    """Send a message to the process. Forks, finalizers and signal handlers can do that, too."""
+    """Send a short message to the Go process. This is safe in forks, finalizers and signal handlers."""
     _frames.send(to, array.array("q", numbers).tobytes(), descriptors)
 
 
 def connect(to: socket.socket, warned: set[str], *message: int) -> Calls:
-    """Send a new socket for calls with a message, and return our end. Forks can do that, too."""
+    """Open a new socket for calls: pass one end to the Go process with a message, and return the other. This is safe in forks."""
     ours, theirs = _frames.socket_pair()
     with theirs, suppress(OSError):  # the first call reports that the process has ended
         send(to, message, [theirs.fileno()])
@@ -83,7 +83,7 @@ def connect(to: socket.socket, warned: set[str], *message: int) -> Calls:
 
 
 def died(process: subprocess.Popen[bytes], advice: str) -> RuntimeError:
-    """Wait for a process that has closed its socket, and return the error for its end."""
+    """Wait for a process that has closed its socket, and return an error that says how it ended."""
     status = process.wait()
     how = f"was killed by signal {-status}" if status < 0 else f"ended with status {status}"
     return RuntimeError(
@@ -93,7 +93,10 @@ def died(process: subprocess.Popen[bytes], advice: str) -> RuntimeError:
 
 
 def kill(process: subprocess.Popen[bytes]) -> None:
-    """Kill a process, and wait for its end. If it waits for a hung mount, it can't end before that answers, so subprocess reaps it later."""
+    """Kill a process, and wait up to two seconds for it to end.
+
+    A process that is blocked on a hung mount can't end until the mount answers. The module subprocess reaps it later.
+    """
     process.kill()
     with suppress(subprocess.TimeoutExpired):
         process.wait(2)

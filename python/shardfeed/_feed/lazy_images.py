@@ -23,12 +23,15 @@ MakeImage = Callable[[Any, str, tuple[int, int]], Any]  # takes bytes, a mode an
 
 @dataclass(eq=False)
 class Content:
-    """The file or the pixels of a lazy image. Copies of the image share it, and each gets a core of its own."""
+    """The encoded file behind a lazy image, and its pixels once they are decoded.
+
+    Copies of the image share one Content, so the file is decoded once. Each copy gets its own pixel buffer.
+    """
 
     encoded: Any  # an image file, and how to crop it
     mode: str
     size: tuple[int, int]
-    decode: Callable[[list[Content]], None]  # sets their pixels
+    decode: Callable[[list[Content]], None]  # decodes several Contents, and sets the pixels of each
     pixels: Any = None
 
     def image(self) -> Any:
@@ -38,7 +41,7 @@ class Content:
         return ordinary(self.pixels, self.mode, self.size)
 
     def get(self) -> object:
-        """Return a new core."""
+        """Return a new core, which is Pillow's pixel buffer. _lazy_pixels calls this when the pixels are first used."""
         return self.image().im
 
 

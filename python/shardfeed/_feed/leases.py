@@ -1,4 +1,8 @@
-"""Know when a buffer in shared memory is free: once neither this process nor a fork of it can see a batch there."""
+"""Track which buffers in shared memory are still in use, so that none is overwritten too early.
+
+A lease is a weak reference to a buffer. It ends when this process has dropped the buffer, and all forks that inherited
+the buffer have ended. Each such fork holds one end of a pipe, and the parent sees that pipe close.
+"""
 
 from __future__ import annotations
 
@@ -29,8 +33,8 @@ class _Fork:
     """A child process, and the leases that it has inherited."""
 
     def __init__(self, inherited: set[int]) -> None:
-        self.inherited = inherited  # their ids
-        self.waiting: list[_Lease] = []  # those that last only because of the child
+        self.inherited = inherited  # the ids of the inherited leases
+        self.waiting: list[_Lease] = []  # the leases whose buffers the parent has dropped, but the child may still read
         self.pipe: Connection | None = None  # it hangs up when the child and its own forks have ended
 
 
@@ -39,25 +43,25 @@ class Leases:
 
     def __init__(self) -> None:
         self._leases: dict[int, _Lease] = {}  # by their ids
-        self._dead: deque[_Lease] = deque()  # whose buffers are gone in this process
+        self._dead: deque[_Lease] = deque()  # the leases whose buffers this process has dropped
         self._forks: list[_Fork] = []
         self._ending = threading.Lock()
         _all.add(self)
 
     def add(self, buffer: object, label: Any) -> int:
-        """Begin a lease, which lasts while anything refers to the buffer. Return the number of leases that last."""
+        """Begin a lease, which lasts while anything refers to the buffer. Return the number of active leases."""
         lease = _Lease(buffer, self._dead.append)
         lease.label = label
         self._leases[id(lease)] = lease
         return len(self._leases) - len(self._dead)
 
     def labels(self) -> list[Any]:
-        """Return the labels that ended hasn't returned yet."""
+        """Return the labels of all leases that the method ended hasn't reported yet."""
         return [lease.label for lease in list(self._leases.values())]
 
     def ended(self) -> list[Any]:
         """Return the labels of the leases that have ended since the last call."""
-        if self._ending.locked():  # a finalizer or signal handler may have interrupted that call
+        if self._ending.locked():  # a finalizer or signal handler may have interrupted this method, so waiting could deadlock
             return []
         with self._ending:
             if self._forks:
@@ -74,6 +78,7 @@ class Leases:
             return labels
 
     def _forget_ended_forks(self) -> None:
+        """Remove the forks that have ended, and queue their waiting leases to be checked again."""
         forks = {fork.pipe.fileno(): fork for fork in self._forks if fork.pipe is not None}
         poll = select.poll()
         for descriptor in forks:
@@ -87,7 +92,8 @@ class Leases:
         if not self._ending.locked():
             with self._ending:
                 self._forget_ended_forks()  # or a program that only forks would run out of descriptors
-        buffers = {key: lease() for key, lease in list(self._leases.items())}  # none may die before the fork is listed
+        # These strong references keep the buffers alive until the fork is in the list.
+        buffers = {key: lease() for key, lease in list(self._leases.items())}
         fork = _Fork({key for key, buffer in buffers.items() if buffer is not None})
         if not fork.inherited:
             return None
@@ -110,7 +116,7 @@ _lifelines: list[Connection | None] = []  # the ends of pipes that stay open unt
 
 
 def _before_fork() -> None:
-    # The leases come first: if no descriptor is left for the pipe, they last forever.
+    # Extend the leases before making the pipe. If that fails for lack of descriptors, they last forever, which is safe.
     forks = [fork for leases in list(_all) if (fork := leases._add_fork())]
     if forks:
         watched, _fork.lifeline = multiprocessing.Pipe(duplex=False)
@@ -124,7 +130,7 @@ def _in_parent() -> None:
 
 def _in_child() -> None:
     _lifelines.append(getattr(_fork, "lifeline", None))
-    _all.clear()  # their memory stays the parent's
+    _all.clear()  # only the parent may free the inherited buffers
 
 
 if hasattr(os, "register_at_fork"):  # Windows has none

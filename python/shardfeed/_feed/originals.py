@@ -28,33 +28,37 @@ if TYPE_CHECKING:
     from PIL.Image import Image
     from PIL.ImageFile import ImageFile
 
-KEY = "shardfeed"  # in the info
-OPENED_FORMATS = ("JPEG", "MPO", "PNG", "WEBP", "GIF")  # of files that the program has opened, and that write keeps
+KEY = "shardfeed"  # the key of our _Entry in an image's info
+# If the program itself has opened a file of one of these formats, write can store that file.
+OPENED_FORMATS = ("JPEG", "MPO", "PNG", "WEBP", "GIF")
 
 _LINK = "_shardfeed_file"  # the attribute with an image's _Link
 _INHERITED = "_shardfeed_info"  # the attribute with the info that an image without a file had when write first copied it
-_ALL = "*"  # among the names of removed metadata
+_ALL = "*"  # in a set of removed metadata, this stands for all of it
 _GO_PIXELS = 1 << 20  # maxPixels in Go's package rows
 _JPEG = ("JPEG", "MPO")
 _TRANSPOSITIONS = {2: "FLIP_LEFT_RIGHT", 3: "ROTATE_180", 4: "FLIP_TOP_BOTTOM", 5: "TRANSPOSE", 6: "ROTATE_270", 7: "TRANSVERSE", 8: "ROTATE_90"}
-_SIDEWAYS = (5, 6, 7, 8)  # orientations
+_SIDEWAYS = (5, 6, 7, 8)  # the EXIF orientations that swap width and height
 
 
 class Turning(Enum):
-    """Which orientation of a file is applied to its image."""
+    """Says whether an image is rotated upright, and which metadata decides that."""
 
     NEVER = 0  # as by Image.open
     AS_PILLOW = 1  # as by ImageOps.exif_transpose, which also looks at XMP
-    AS_ROWS = 2  # as in the rows of a Dataset: for a small photo, only that in plain EXIF data
+    AS_ROWS = 2  # as in a Dataset's rows, in which Go decodes small photos and reads only plain EXIF data
 
 
 class Header(NamedTuple):
-    """What is known of an image before it is decoded. All but the format is as the program gets it."""
+    """The facts about an image that are known without decoding it.
+
+    mode, size and info describe the image that the program gets, after it is turned upright and converted.
+    """
 
     format: str | None
     mode: str
     size: tuple[int, int]
-    orientation: int  # that is applied
+    orientation: int  # the EXIF orientation that is applied; 1 changes nothing
     info: Info
     is_as_opened: bool  # whether the program gets the object that Image.open returns
 
@@ -97,7 +101,10 @@ def _converted(image: Image, orientation: int, mode: str, info: Info) -> Image:
 
 
 class Original:
-    """An image file. It is also the promise of its lazy images, as _lazy_pixels explains."""
+    """The file that an image was read from, and the way to decode it.
+
+    It also supplies the pixels of its lazy images when they are first used. _lazy_pixels calls that role a promise.
+    """
 
     def __init__(self, file: bytes | Callable[[], bytes], where: str, rgb: bool, turning: Turning = Turning.AS_ROWS) -> None:
         """file may be a function, which is called when the bytes are first needed. rgb says whether the image is converted to RGB."""
@@ -106,7 +113,7 @@ class Original:
         self._rgb = rgb
         self.turning = turning
         self._header: Header | None = None
-        self._decoded: Image | None = None  # no code of the user's gets it
+        self._decoded: Image | None = None  # never given to the user's code, which might change it
 
     def __reduce__(self) -> tuple[object, ...]:
         return Original, (self.file, self._where, self._rgb, self.turning)
@@ -127,7 +134,7 @@ class Original:
         return image
 
     def header(self) -> Header:
-        """Read the file's header, or all of it if its metadata may come later."""
+        """Return the file's Header. This decodes the whole file only if metadata may follow the pixels."""
         if self._header is not None:
             return self._header
         image = opened(self.file, self._where)
@@ -159,7 +166,7 @@ class Original:
             image = opened(self.file, self._where)
             if not self._has_whole_header(image):
                 _loaded(image, self._where)
-            if header.format != "TIFF":  # whose tags aren't in its info
+            if header.format != "TIFF":  # a TIFF file's tags aren't in its info, so they must stay here
                 image._exif = None
         elif _lazy_pixels.knows_version() and header.mode not in ("P", "PA"):
             image = pillow().Image.Image()._new(self)
@@ -186,11 +193,15 @@ class Original:
         return self._decoded
 
     def get(self) -> object:
-        """Return a new core."""
+        """Return a new core, which is Pillow's pixel buffer. _lazy_pixels calls this when the pixels are first used."""
         return self.decoded().copy().im
 
     def has_pixels_of(self, image: Image, is_its_file: bool = False) -> bool:
-        """Report whether an image looks as the file's does. is_its_file says that the program has opened it from this file."""
+        """Report whether an image still has the pixels of this file.
+
+        An image of this file that was never decoded can't have changed, so it needs no comparison. is_its_file says
+        that the program itself has opened the image from this file.
+        """
         header = self.header()
         if (image.mode, image.size, image.info.get("transparency")) != (header.mode, header.size, header.info.get("transparency")):
             return False
@@ -198,11 +209,11 @@ class Original:
             return True
         try:
             return are_equal(image, self.decoded())
-        except OSError:  # the program has got its pixels in another way
+        except OSError:  # the file can't be decoded, so the image's pixels come from elsewhere
             return False
 
     def changes_in(self, image: Image) -> Info:
-        """Return the entries of metadata in which an image differs from the file. One that it has lost is None."""
+        """Return the metadata in which an image differs from the file. An entry that the image has lost has the value None."""
         return image_info.changes(self.header().info, info_of(image))
 
 
@@ -215,7 +226,11 @@ class _Link(NamedTuple):
 
 
 class _BareInfo(dict[Any, Any]):
-    """The info of a bare image. It notes the metadata that the program takes to be gone, which must not come back with the file."""
+    """The info of a bare image: one that Go has decoded, and that therefore shows none of its file's metadata.
+
+    A program may call info.pop("exif", None), or see that there is no "exif", and conclude that the image is clean.
+    This dict records such calls, so that write strips that metadata when it stores the original file.
+    """
 
     removed: frozenset[str] = frozenset()
 
@@ -246,10 +261,10 @@ class _Entry(image_info.OwnText):
 
 
 class ReleasedEntry(image_info.OwnText):
-    """The entry of an image in an unfinished write of a release: see _writing/released/images.py."""
+    """Replaces _Entry when an unfinished write of v0.2.0 or v0.3.0 is resumed: see _writing/released/images.py."""
 
     def untouched(self, image: Image) -> Any:
-        """Stand in for the function untouched."""
+        """Do the work of this module's function untouched, by the rules of those releases."""
         raise NotImplementedError
 
 
@@ -352,7 +367,11 @@ def prepare(value: object) -> None:
 
 
 def memory_of(image: Image) -> tuple[Info | None, dict[str, Any]]:
-    """Return what a copy of an image needs, so that write stores the same file for it: its info if the EXIF data was edited, and attributes."""
+    """Return the state that a copy of an image needs, so that write stores the same file for the copy.
+
+    The first result is the image's info if its EXIF data was edited, or else None. The second has the attributes that
+    link the image to its file. with_memory applies both to the copy.
+    """
     if isinstance(image.info.get(KEY), ReleasedEntry):
         return None, {}
     info = image_info.with_edits(image)
@@ -385,7 +404,7 @@ def inherited_by(image: Image) -> Info:
 
 
 def _removed(image: Image, link: _Link) -> frozenset[str]:
-    """Return _Link.removed as it is now."""
+    """Return the names of the metadata that the program believes a bare image to lack: see _BareInfo."""
     if not link.is_bare:
         return frozenset()
     removed = link.removed | (image.info.removed if type(image.info) is _BareInfo else {_ALL})
@@ -393,7 +412,7 @@ def _removed(image: Image, link: _Link) -> frozenset[str]:
 
 
 def info_of(image: Image) -> Info:
-    """Return an image's info as the program has left it, with the metadata of its file that it had no way to see."""
+    """Return an image's info with the program's edits. For a bare image, add the file's metadata that wasn't removed."""
     info = image_info.with_edits(image)
     link = vars(image).get(_LINK)
     if link is None or not link.is_bare:
@@ -410,7 +429,7 @@ def is_image(value: object) -> bool:
 
 
 def is_image_type(kind: type) -> bool:
-    """Is is_image for the values of a source. It asks an unopened image for nothing."""
+    """Report whether a type is a Pillow image. Unlike is_image, this reads no attribute of an unopened image."""
     return kind is not dict and issubclass(kind, getattr(sys.modules.get("PIL.Image"), "Image", ()))
 
 
@@ -437,7 +456,10 @@ def _is_undecoded(image: Image) -> bool:
 
 
 def untouched(image: Image) -> Any:
-    """Return an object whose method image gives an equal image, if that takes no decoding. Otherwise return None."""
+    """Return the Original of an image that was neither decoded nor edited, or else None.
+
+    Original.image then makes an equal image, so the caller can copy it without decoding it.
+    """
     original = unopened(image)
     if original is not None:
         return original
@@ -470,10 +492,10 @@ def _as_in_rows(file: bytes) -> Header:
 def reads_back(file: bytes, header: Header) -> bool:
     """Report whether a Dataset gives the image of a stored file this mode, size and orientation."""
     try:
-        found = _as_in_rows(file)
+        stored = _as_in_rows(file)
     except OSError:
         return False
-    return (found.mode, found.size, found.orientation) == (header.mode, header.size, header.orientation)
+    return (stored.mode, stored.size, stored.orientation) == (header.mode, header.size, header.orientation)
 
 
 def read_again(image: Any) -> bytes | None:

@@ -1,4 +1,9 @@
-"""Decode the rows that the Go program sends: see cmd/shardfeed/internal/feed/rows."""
+"""Decode the rows that the Go process sends. Go's side is cmd/shardfeed/internal/feed/rows.
+
+A payload is one answer with the rows of a step. It has attachments, such as image files, then a pickle for each row,
+and then the offsets of the pickles. The pickles have only plain values. Anything else, such as an image or a date, is a
+persistent id, which names one of the functions in _OBJECTS.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +36,7 @@ class Undecoded(NamedTuple):
 
     file: memoryview
     rgb: bool  # whether it is converted to RGB, or keeps its own mode
-    has_info: bool  # whether the decoded image would have the file's metadata, which it has if Pillow decodes it
+    has_info: bool  # whether the decoded image should have the file's metadata, as it does if Pillow decodes it
 
 
 def decode(payload: bytearray, streams: bool = False, make_image: lazy_images.MakeImage = lazy_images.encoded_image) -> Sequence[dict[str, Any]]:
@@ -45,9 +50,9 @@ def decode(payload: bytearray, streams: bool = False, make_image: lazy_images.Ma
 
 
 def in_pieces(payload: bytearray, size: int) -> Iterator[tuple[Sequence[dict[str, Any]], int]]:
-    """Yield for each row of a payload a sequence that has the row, and its index there.
+    """Split a payload into pieces that can be pickled for workers. For each row, yield its piece and its index there.
 
-    The sequences can be pickled for a worker. Each has at most size rows, unless the payload has images.
+    A piece has at most size rows. A payload with images can't be split, so it stays one piece.
     """
     whole = _Rows(payload, _Unpickler)
     for first in range(0, len(whole), size):
@@ -81,7 +86,11 @@ def all_good(payload: _Payload, make_image: lazy_images.MakeImage = lazy_images.
 
 
 def held(payload: bytearray, image: Callable[..., Any]) -> Sequence[dict[str, Any]]:
-    """Return the rows of a write's payload, as a list if all are good. image is HeldFiles.image."""
+    """Return the rows of a write's payload. image is HeldFiles.image, which makes the images whose files Go still holds.
+
+    If all rows are good, the result is a list. Otherwise it is a lazy sequence, in which only the bad rows raise
+    errors.
+    """
     rows = _HeldRows(payload, _HeldUnpickler)
     rows.held_image = image
     load = rows.loader(0)
@@ -92,20 +101,20 @@ def held(payload: bytearray, image: Callable[..., Any]) -> Sequence[dict[str, An
 
 
 def undecoded(payload: bytearray, column: str) -> list[Undecoded | None]:
-    """Return the undecoded image that each row has in a column, or None. It makes no other image, and raises no error of a row."""
+    """Return each row's value in a column if it is an Undecoded, or else None. This decodes no image, and ignores bad rows."""
     values = [row and row[column] for row in _Rows(payload, _Skimmer)]
     return [value if isinstance(value, Undecoded) else None for value in values]
 
 
 def unchecked(payload: bytearray) -> dict[tuple[int, int], tuple[memoryview, str, tuple[int, int]]]:
     """Return the bytes, mode and size of each image file that Go has neither decoded nor checked, by its start and end in the payload."""
-    found = {}
+    files = {}
 
     def note(span: tuple[int, int], mode: str, size: tuple[int, int]) -> None:
-        found[span] = memoryview(payload)[span[0] : span[1]], mode, size
+        files[span] = memoryview(payload)[span[0] : span[1]], mode, size
 
     list(_Rows(payload, _Skimmer, note))
-    return found
+    return files
 
 
 class _Rows(Sequence[dict[str, Any]]):
@@ -182,12 +191,12 @@ class _StreamUnpickler(pickle.Unpickler):
     make_image: lazy_images.MakeImage
 
     def find_class(self, module: str, name: str) -> Any:
-        found = super().find_class(module, name)
-        return self.make_image if found is lazy_images.encoded_image else found
+        loaded = super().find_class(module, name)
+        return self.make_image if loaded is lazy_images.encoded_image else loaded
 
 
 class _Unpickler(pickle.Unpickler):
-    """Reads plain data, and the objects of this module. It imports nothing."""
+    """Reads plain values, and the objects in _OBJECTS. It refuses all classes, so a row can't make Python import anything."""
 
     payload: memoryview
     make_image: lazy_images.MakeImage
@@ -259,7 +268,11 @@ def _timestamp(count: int, nanoseconds: int, zone: str = "") -> datetime:
 
 
 def _struct(*fields: tuple[Any, ...]) -> Any:
-    """Put flat columns together. Each field has its path, with "" for a list, and then its value."""
+    """Build a nested value from flat columns.
+
+    Each field is a path followed by a value, and "" in a path stands for a list. For example, the field ("turns", "",
+    "role", ["user", "bot"]) gives {"turns": [{"role": "user"}, {"role": "bot"}]}.
+    """
     whole = None
     for *path, value in fields:
         whole = _with(whole, path, value)
@@ -267,6 +280,7 @@ def _struct(*fields: tuple[Any, ...]) -> Any:
 
 
 def _with(whole: Any, path: list[str], value: Any) -> Any:
+    """Put a value at a path in a nested value, and return the nested value. whole is None at first."""
     if not path:
         return value.item() if isinstance(value, numpy.generic) else value
     if path[0]:
@@ -294,7 +308,7 @@ def _file(
     pil = lazy_images.pillow()
     image = originals.decoded(data, where, rgb)
     if size != (0, 0):
-        # Interpolation would invent class numbers.
+        # An image with one channel may be a mask, in which interpolation would invent class numbers.
         resample = pil.Image.NEAREST if len(image.getbands()) == 1 or image.mode == "PA" else pil.Image.BILINEAR
         resample = getattr(pil.Image, interpolation.upper()) if interpolation else resample
         if shorter:
@@ -310,7 +324,7 @@ def _file(
 
 
 def add_object(kind: str, make: Callable[..., Any]) -> None:
-    """Name the function that makes the objects of a kind which only one part of this package asks Go for."""
+    """Register the function that makes one more kind of object, so that this module needn't import it."""
     _OBJECTS[kind] = make
 
 

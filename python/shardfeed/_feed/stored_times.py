@@ -1,7 +1,8 @@
-"""Remember how the times in a write's rows were stored.
+"""Remember the unit and exact value of each time in the rows of a write.
 
-Python's times count microseconds. A transform may move one into a dict or out of one, where it is no copy of a whole column's value.
-It is then recognized by its identity, and keeps its unit and its nanoseconds.
+Python's times count microseconds, but a file may count seconds or nanoseconds. If a transform passes a whole column on,
+Go copies it and nothing is lost. If it moves a time into or out of a dict, as in {"meta": {"at": row["at"]}}, Python
+has to encode it. The encoder then looks the object up here by its id, and stores the original count and unit.
 """
 
 from __future__ import annotations
@@ -14,7 +15,8 @@ from dataclasses import dataclass, field
 
 @dataclass
 class _Noted:
-    times: dict[int, tuple[object, int, int]] = field(default_factory=dict)  # by id; it keeps the times alive
+    # Maps an id to the time, its count and its unit. Holding the time keeps its id from being reused.
+    times: dict[int, tuple[object, int, int]] = field(default_factory=dict)
     finds: int = 0
 
 
@@ -32,7 +34,7 @@ def remembering() -> Iterator[None]:
 
 
 def note(time: object, count: int, unit: int) -> None:
-    """Note a time that was made of a count, whose unit has so many nanoseconds."""
+    """Record that a time was stored as count units. unit is in nanoseconds. Microseconds need no record."""
     noted = _noted.get()
     if noted is not None and unit != 1000:
         noted.times[id(time)] = time, count, unit

@@ -18,7 +18,7 @@ _SOCKET, _OPEN, _CLOSE = 3, 5, 6  # the messages to the process
 
 
 class _SharedProcess:
-    """A process with tables. It ends with the last of them."""
+    """A Go process that serves the tables of several Datasets. It is killed when the last table closes."""
 
     def __init__(self, folder: str, setting: tuple[object, ...]) -> None:
         self._setting = setting
@@ -28,7 +28,7 @@ class _SharedProcess:
         self.process, self.socket = launch(folder, f"--tables-of={self.pid}")
 
     def borrow(self) -> Calls:
-        """Return a socket for one call."""
+        """Return an idle socket, or a new one. The caller appends it to idle after its call."""
         with suppress(IndexError):
             while not (calls := self.idle.pop()).usable():
                 calls.socket.close()  # it was interrupted, or belongs to the parent process
@@ -55,7 +55,11 @@ class _SharedProcess:
 
 
 class Table(Caller):
-    """Data that is open for its rows. Threads and forks may share it. Its calls raise Ended if it has to be opened again."""
+    """One Dataset's open data in the shared process.
+
+    Threads and forks may share a Table. Its calls raise Ended if the table was closed or the process has died. The
+    caller then has to open a new one.
+    """
 
     def __init__(self, request: RequestFields, folder: str, warned: set[str], timeout: float = 0) -> None:
         self._warned = warned
@@ -99,16 +103,21 @@ class Table(Caller):
             self._shared.remove(self._number)
 
 
-_shared_processes: dict[tuple[object, ...], _SharedProcess] = {}  # of this process, by their settings
+_shared_processes: dict[tuple[object, ...], _SharedProcess] = {}  # the ones that this process has started, by their settings
 _numbers = itertools.count(1)
 _joining = threading.RLock()
 
 
 def _join(folder: str, number: int) -> tuple[_SharedProcess, bool]:
-    """Add a table to a process, and report whether that process is new. Datasets share one only if their folder and environment are the same."""
+    """Add a table to a shared process. Return that process, and whether it had to be started.
+
+    A process keeps the working directory and the environment that it started with. So Datasets share one only if both
+    are the same.
+    """
     directory = None
     with suppress(OSError):  # then no relative path works there
-        directory = os.stat(usable_folder(folder) or ".")[1:3]  # inode and device: it may have been made anew
+        # The inode and the device tell the folder from a deleted one of the same name.
+        directory = os.stat(usable_folder(folder) or ".")[1:3]
     setting = program(), folder, directory, frozenset(os.environ.items())
     with _joining:
         shared = _shared_processes.get(setting)

@@ -1,4 +1,7 @@
-"""Restore the arrays that write has stored with many shapes. Go has no such column, so it sends them as tagged JSON."""
+"""Restore a column of arrays whose shapes differ between rows.
+
+Go's batches have no column type for those, so Go sends each row as tagged JSON: see _writing/tagged.py.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,10 @@ ARRAYS_TAG = b'{"$$arrays":'  # see Go's value.Meaning.AsArrays
 
 
 def with_arrays(texts: list[bytes], convert: Callable[[Array], Any]) -> Any:
-    """Parse a column of JSON, with arrays in place of their tags. As with images, rows of one shape become one array."""
+    """Parse a column of tagged JSON, and pass each array in it through convert.
+
+    If every row is one array, and all have the same shape and type, return them stacked. Otherwise return a list.
+    """
     arrays: list[Array] = []
 
     def restore(members: dict[str, Any]) -> object:

@@ -1,11 +1,11 @@
 """The function write, which stores any Python data as shards.
 
-Python runs the transform, and encodes the values that it has made. A value that it has passed on is copied from the source
+Python runs the transform, and encodes the values that it has made. A value that it leaves unchanged is copied from the source
 instead, as Arrow data. A Go process chooses the types, writes the shards, stores the progress, and joins the parts: see
 cmd/shardfeed/internal/writing.
 
-The way of a row
-----------------
+How a row is written
+--------------------
 
 write (write.py) checks the destination (target.py), and wraps the data in Rows (rows.py), which can produce any range of
 the source's rows. There is a Source (source.py) for each kind of data: files, arrays, tables, lists, map-style Datasets and
@@ -26,7 +26,7 @@ Where the source's values are depends on the source:
   a transform, those rows are the whole block.
 - Python's own objects have no other source, so all their values are encoded.
 
-An unfinished write of v0.2.0 or v0.3.0 goes on with the encoder and the column types of that release (package released).
+An unfinished write of v0.2.0 or v0.3.0 continues with the encoder and the column types of that release (package released).
 
 Each row is seeded by its number in the source. So the stored rows don't depend on the number of workers or parts, or
 on a resume, unless the transform remembers earlier rows. The workers watch its variables (_workers/stateful.py), and
@@ -41,11 +41,11 @@ A write keeps its progress only with part, resume, an executor, a transform, or 
 A write is a job of one or more parts, and each part has a range of the source's rows. With 1,000 rows,
 rows_per_shard=100 and part=(1, 4), that range is from 200 up to 500, since parts get whole shards if they can. Suppose
 that the process is killed after Go has stored the results of 128 of those rows. With resume=True, Go reports that
-count, and job.run goes on at row 328.
+count, and job.run continues at row 328.
 
 In an object store, two attempts at a part may run at once: Go's package upload decides which one stores each shard. If
 their shards differ, the loser gets Overtaken. _Attempt.finish (job.py) then starts again as a resume, even without
-resume=True, and goes on after the winner's shards. It can't do so in a temporary write, which raises the error. Nor can
+resume=True, and continues after the winner's shards. It can't do so in a temporary write, which raises the error. Nor can
 it read an iterable without a length again: that raises too, unless the same job is finished by then.
 
 Rows of two different sources or transforms must never end up in one output. Rows.identify computes what protects it:
@@ -56,7 +56,7 @@ Rows of two different sources or transforms must never end up in one output. Row
   stay the same, as after a fix for one bad row. So a difference only makes write compare more probes.
 - A probe (probes.py) is the hash of a stored block. A resume computes some of those blocks again, and raises
   ValueError if one differs. If they are equal but a fingerprint has changed, it may warn that other rows could differ.
-  Before it goes on with a transform, it computes the first block twice. If those differ, probes prove nothing, and it warns.
+  Before it continues with a transform, it computes the first block twice. If those differ, probes prove nothing, and it warns.
 
 These hashes are stored with unfinished writes, so they must not change between releases.
 

@@ -20,13 +20,14 @@ from .values import BAD_VALUE
 
 BLOCK_BYTES = 8 << 20
 
-_UNSUPPORTED = re.compile(r"decimal(32|64)\(")  # by Go, in the name of a type
+_UNSUPPORTED = re.compile(r"decimal(32|64)\(")  # matches the names of the Arrow types that Go can't read
 
 
 class ArrowSource:
-    """A datasets.Dataset, or a pyarrow.Table.
+    """Sends ranges of a datasets.Dataset or a pyarrow.Table to Go, as Arrow streams.
 
-    gives_dicts says that a transform sees the files of images as dicts, and not decoded. They then stay dicts.
+    gives_dicts says that the transform sees each image as a dict of bytes and path, instead of a decoded image. The
+    output then has such dicts as well.
     """
 
     def __init__(self, data: Any, gives_dicts: bool = False) -> None:
@@ -36,18 +37,20 @@ class ArrowSource:
         else:
             self._data = formatted(data).with_format("arrow")
             self._schema, stored = self._data.features.arrow_schema, self._data.data
-        self.names = [field.name for field in self._schema if not _UNSUPPORTED.search(str(field.type))]  # that can be copied
+        # These are the columns that Go can copy.
+        self.names = [field.name for field in self._schema if not _UNSUPPORTED.search(str(field.type))]
         self.types = {field.name: str(field.type) for field in self._schema}
         self._metadata = _metadata(self._schema, gives_dicts)
-        most = 256 if "path: string" in str(self._schema.types) else 1 << 16  # the size of files isn't known yet
-        self.step = max(1, min(most, BLOCK_BYTES * stored.num_rows // max(1, stored.nbytes)))  # rows of a block
+        # Rows may name files whose sizes aren't known yet, so blocks of such rows stay small.
+        most = 256 if "path: string" in str(self._schema.types) else 1 << 16
+        self.step = max(1, min(most, BLOCK_BYTES * stored.num_rows // max(1, stored.nbytes)))  # the rows in a block
 
     def schema(self) -> bytes:
-        """Return a stream without rows."""
+        """Return the schema, encoded as an Arrow stream without rows."""
         return _stream(self._schema.with_metadata(self._metadata), ())
 
     def blocks(self, span: range, before: int = 0) -> Iterator[Block]:
-        """Yield some rows as they are. Errors count so many rows before them."""
+        """Yield a range of rows as blocks, unchanged. before is added to the row numbers in error messages."""
         for first in span[:: self.step]:
             rows = range(first, min(first + self.step, span.stop))
             yield encode({"rows": len(rows)}, source=self.message(rows, None, before))
@@ -68,7 +71,9 @@ class ArrowSource:
         table = self._data[rows.start : rows.stop]
         if names is None:
             return table
-        table = table.select(names)  # Python has seen the columns of our own shards as they are stored
+        # The transform has seen these columns as plain Arrow data, so the marks that shardfeed's shards put on them are
+        # dropped.
+        table = table.select(names)
         return pyarrow.table(table.columns, schema=pyarrow.schema(map(_without_meaning, table.schema)))
 
     def _with_files(self, name: str, column: Any, first: int) -> Any:
@@ -137,7 +142,7 @@ def _stream(schema: Any, tables: Sequence[Any]) -> bytes:
 
 
 def _metadata(schema: Any, gives_dicts: bool) -> dict[str, str]:
-    """Return the metadata that Go reads. A file without a feature of datasets is an image."""
+    """Return the schema metadata that Go reads. A struct of bytes and path counts as an image, unless a feature says otherwise."""
     stored = schema.metadata or {}
     features = json.loads(stored.get(b"huggingface", b"{}")).get("info", {}).get("features") or {}
     for field in schema:
@@ -157,7 +162,7 @@ def _without_meaning(field: Any) -> Any:
 
 
 def _without_encoding(column: Any) -> Any:
-    """Return a column whose slices don't bring the values of all other rows along."""
+    """Return a column without dictionary encoding or views. A slice of those would carry the values of all other rows."""
     if types.is_dictionary(column.type):
         return pyarrow.chunked_array([_without_encoding(chunk.dictionary).take(chunk.indices) for chunk in column.chunks])
     plain = _without_views(column.type)
@@ -165,7 +170,7 @@ def _without_encoding(column: Any) -> Any:
 
 
 def _without_views(kind: Any) -> Any:
-    """Return a type without the views in which polars has its text, also within lists and structs."""
+    """Return a type with large strings and binaries in place of the view types of Polars, also within lists and structs."""
     if types.is_struct(kind):
         return pyarrow.struct([field.with_type(_without_views(field.type)) for field in kind])
     if types.is_list(kind) or types.is_large_list(kind) or types.is_fixed_size_list(kind):
@@ -190,6 +195,7 @@ def _lacks_files(array: Any) -> bool:
 
 
 def _read_files(name: str, column: Any, first: int) -> Any:
+    """Return a column of files with the missing bytes read from their paths. first is its first row's number, for errors."""
     files = column.to_pylist()
     for row, file in enumerate(files, first):
         if file and file["bytes"] is None and file["path"] is not None:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 def classes_of(schema: pyarrow.Schema) -> dict[str, str]:
-    """Return numpy's name for the type of each column that has the numbers of classes."""
+    """Return the integer type of each ClassLabel column, as in {"label": "int64"}."""
     features = json.loads((schema.metadata or {}).get(b"huggingface", "{}")).get("info", {}).get("features") or {}
     labels = [name for name, feature in features.items() if isinstance(feature, dict) and feature.get("_type") == "ClassLabel"]
     return {field.name: str(field.type) for field in schema if field.name in labels and "int" in str(field.type)}
@@ -30,14 +30,18 @@ def converts_images(data: datasets.Dataset) -> bool:
 
 
 def decodes_sounds(feature: object) -> bool:
-    """Report whether rows have samples in place of the files of some sounds, as before version 4 of datasets."""
+    """Report whether a feature has audio that datasets decodes into arrays, as it does before version 4."""
     import datasets  # type: ignore[import-untyped, import-not-found, unused-ignore]
 
     return not hasattr(datasets, "List") and any(isinstance(leaf, datasets.Audio) and leaf.decode for leaf in leaves(feature))
 
 
 class DatasetRows:
-    """Gives the rows of a datasets.Dataset, whose images remember their files."""
+    """Reads the rows of a datasets.Dataset so that their images remember their files.
+
+    It turns image decoding off in a copy of the Dataset, and makes the images itself. write can then store the original
+    file of an unchanged image, instead of encoding it again.
+    """
 
     def __init__(self, data: datasets.Dataset) -> None:
         self._features = {name: feature for name, feature in data.features.items() if has_images(feature)}
@@ -85,13 +89,14 @@ def _undecoded(feature: Any) -> Any:
 
 
 def leaves(feature: object) -> list[Any]:
-    """Return the features in a feature that have no others in them."""
-    found: list[Any] = []
-    _with_leaves(feature, found.append)
-    return found
+    """Return the innermost features of a nested feature, such as the Image in a list of images."""
+    innermost: list[Any] = []
+    _with_leaves(feature, innermost.append)
+    return innermost
 
 
 def _with_leaves(feature: Any, replace: Callable[[Any], Any]) -> Any:
+    """Return a copy of a nested feature with replace(leaf) in place of each innermost feature."""
     if isinstance(feature, Mapping):
         return {name: _with_leaves(field, replace) for name, field in feature.items()}
     if isinstance(feature, list):

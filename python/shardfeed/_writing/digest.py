@@ -27,24 +27,24 @@ from .fingerprint import spread
 if TYPE_CHECKING:
     import pyarrow
 
-# These bound the time to a few seconds. What lies beyond is sampled or left out.
+# These limits keep hashing to a few seconds. Data beyond them is only sampled, or left out.
 _MAX_VALUES = 500_000  # a container of numbers or text counts as one
 _MAX_BYTES = 1 << 30
 
 _PLAIN = frozenset({int, float, complex, bool, str, bytes, type(None)})
-# The methods that run without being named.
+# Python or torch calls these methods implicitly, so they count even if the user's code never names them.
 _IMPLICIT = {"__call__", "__getitem__", "__getitems__", "__getattr__", "__iter__", "__next__", "__len__", "__init__", "forward"}
-# Objects of these modules are no settings, and differ between runs of one program.
+# Objects of these modules, such as locks and loggers, differ between runs of one program, so they aren't hashed.
 _VOLATILE = re.compile(
     r"_?(logging|thread|threading|multiprocessing|concurrent|queue|asyncio|random|socket|ssl|subprocess|io|os|tempfile|weakref|tqdm|numpy\.random)(\.|$)"
 )
 
 
 class DataDigest:
-    """A hash of numbers, text, arrays, tables and their containers. Equal data has the same in every process."""
+    """A hash of numbers, text, arrays, tables and their containers. Equal data has the same hash in every process."""
 
     def __init__(self, root: object) -> None:
-        self.objects: list[object] = []  # that it has met, and doesn't look into
+        self.objects: list[object] = []  # the values of other types, which the caller can pass to CodeDigest
         self._sum = sha256()
         self._values_left = _MAX_VALUES
         self._bytes_left = _MAX_BYTES
@@ -57,7 +57,7 @@ class DataDigest:
     def _walk(self, values: Iterable[object]) -> None:
         queue = deque(values)
         while queue:  # breadth first, so that one large value doesn't hide the others
-            with suppress(Exception):  # such as a sparse tensor: its type has to do
+            with suppress(Exception):  # skip the contents of a value that can't be read, such as a sparse tensor
                 inner = list(islice(self._visit(queue.popleft()), self._values_left))
                 self._values_left -= len(inner)
                 queue += inner
@@ -65,10 +65,10 @@ class DataDigest:
     def _add(self, *values: object) -> None:
         text = ascii(values).encode()
         self._sum.update(text)
-        self._bytes_left -= 8 * len(text)  # making text is slow
+        self._bytes_left -= 8 * len(text)  # formatting is slow, so each byte counts eight times
 
     def _visit(self, value: Any) -> Iterable[object]:
-        """Hash what a value has itself, and return the values in it."""
+        """Hash a value without its children, and return the children for _walk to visit."""
         kind = type(value)
         if isinstance(value, (str, bytes, bytearray)):
             self._add(kind.__name__, len(value))
@@ -103,7 +103,7 @@ class DataDigest:
         return ()
 
     def _dict(self, mapping: dict[object, object]) -> Iterable[object]:
-        # A vocabulary may have another order in each process.
+        # Sort the keys, since a dict such as a vocabulary may have another order in each process.
         keys = sorted(mapping, key=ascii) if _PLAIN.issuperset(map(type, mapping)) else list(mapping)
         return chain(self._sequence(keys), self._sequence([mapping[key] for key in keys]))
 
@@ -117,7 +117,7 @@ class DataDigest:
         elif hasattr(value, "to_numpy"):
             value = value.to_numpy()
         elif not isinstance(value, (numpy.ndarray, numpy.generic)):
-            return ()  # it may be far away, or have to be computed
+            return ()  # other arrays may be remote or lazy, and so expensive to read
         if value.dtype.kind in "OT":
             return [value.ravel().tolist()]
         self._add_bytes(value)
@@ -150,17 +150,20 @@ class DataDigest:
 
 
 class CodeDigest(DataDigest):
-    """Hashes of the user's functions, and of all values that they can reach.
+    """Hashes the user's functions, and all values that they can reach.
 
-    Either may change while the rows stay the same, so a change is only a reason to compare rows.
-    Of a module, a class or a Namespace, those attributes count whose names occur in the user's code.
+    The property code covers only the functions, and hash covers the values as well. Either may change while the rows
+    stay the same, so a change is only a reason to compare rows.
+
+    An attribute of a module, a class or a Namespace counts only if its name occurs in the user's code. If a transform
+    reads args.size, then args.size is hashed, but args.part, which differs between processes, is not.
     """
 
     def __init__(self, root: object) -> None:
         self._functions: set[bytes] = set()
         self._seen: dict[int, object] = {}
         self._names = set(_IMPLICIT)
-        self._namespaces: list[tuple[Mapping[str, object], set[str]]] = []  # and the names that were hashed
+        self._namespaces: list[tuple[Mapping[str, object], set[str]]] = []  # each with the names that were hashed so far
         super().__init__(root)
         while attributes := self._new_attributes():
             self._walk(attributes)
@@ -171,6 +174,7 @@ class CodeDigest(DataDigest):
         return sha256(b"".join(sorted(self._functions))).hexdigest()[:16]
 
     def _new_attributes(self) -> list[object]:
+        """Return the attributes that the code seen so far names, and that aren't hashed yet. They may lead to more code."""
         attributes: list[object] = []
         for namespace, hashed in self._namespaces:
             names = sorted(self._names.intersection(namespace) - hashed)
@@ -184,7 +188,7 @@ class CodeDigest(DataDigest):
         self._seen[id(value)] = value
         if isinstance(value, (ModuleType, type)):
             return self._namespace(value)
-        if type(value) in (Namespace, SimpleNamespace):  # a program's arguments also have the number of its part
+        if type(value) in (Namespace, SimpleNamespace):  # parsed arguments: see the class's docstring
             self._namespaces.append((vars(value), set()))
             return ()
         if isinstance(value, FunctionType):
@@ -212,7 +216,8 @@ class CodeDigest(DataDigest):
         instructions = code.co_code + DataDigest([code.co_names, constants]).hash.encode()
         self._functions.add(sha256(instructions).digest())
         self._sum.update(instructions)
-        self._names.update(code.co_names, (text for text in constants if isinstance(text, str)))  # text is for getattr
+        # A string constant counts as a name, since it may be passed to getattr.
+        self._names.update(code.co_names, (text for text in constants if isinstance(text, str)))
         inner = [self._code(constant, variables) for constant in code.co_consts if isinstance(constant, CodeType)]
         loaded = {step.argval for step in dis.get_instructions(code) if step.opname in ("LOAD_GLOBAL", "LOAD_NAME")}
         return [*(variables.get(name) for name in sorted(loaded)), *chain.from_iterable(inner)]
@@ -225,6 +230,7 @@ class CodeDigest(DataDigest):
         return [value.__name__.replace("__mp_main__", "__main__")]
 
     def _instance(self, value: Any) -> list[object]:
+        """Return the values that stand for an object in the hash: usually its class and its attributes."""
         kind = type(value)
         module = kind.__module__
         if (_VOLATILE.match(module) and origin_of(sys.modules.get(module)) != "user") or kind.__name__ == "Generator":

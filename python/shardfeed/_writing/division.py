@@ -1,4 +1,8 @@
-"""List uncounted files, and divide them among tasks by their sizes."""
+"""List uncounted files, and divide them among the tasks of an executor.
+
+Files are uncounted if their number of rows is unknown until they are read, as with JSON lines. They can't be divided by
+rows without that extra pass, so each task gets whole files, with about the same total size.
+"""
 
 from __future__ import annotations
 
@@ -19,11 +23,11 @@ from .scanning import Columns, FileGroup, FileShare, advising, open_files, open_
 
 
 class _Input(NamedTuple):
-    """The least that a task can be given: one file, or all files of a path that can't be divided."""
+    """The smallest unit of work: one file, or all files of a path that can't be divided."""
 
-    path: int
-    file: int | None
-    size: int
+    path: int  # an index into the Division's paths
+    file: int | None  # the file's number within that path, or None for all its files
+    size: int  # in bytes
     name: str
 
 
@@ -39,7 +43,7 @@ def files_of_stream(stream: Stream) -> Files:
 
 
 def divide(data: Any, transform: object, seed: int | None, is_released: bool) -> Division | None:
-    """Return the Division of data that has uncounted files, or else None. A list must have paths."""
+    """Return a Division if the data has uncounted files, or else None. data is a Stream, a Dataset, a path or a list of paths."""
     if isinstance(data, Stream):
         paths: list[Files] | None = [files_of_stream(data)]
     elif is_plain(data):
@@ -56,7 +60,7 @@ def divide(data: Any, transform: object, seed: int | None, is_released: bool) ->
 
 
 def _concatenated(files: Files) -> list[Files] | None:
-    """Return copies of the paths whose rows follow each other, or None if the data has another operation."""
+    """Flatten nested concats into copies of their paths, in order. Return None if the data has any other operation."""
     if not isinstance(files, Operation):
         return [files.changed()]
     parts = [_concatenated(part) for part in files._of]
@@ -71,7 +75,11 @@ def _listed(files: Files) -> dict[str, Any]:
 
 
 class Division:
-    """Uncounted files, and how they are divided among tasks. counted is the user's Dataset, if that has counted them anyway."""
+    """Uncounted files, and how they are divided among tasks.
+
+    If the user has passed a Dataset, it has read all rows already, and counted is that Dataset. Its length and column
+    types then apply. Otherwise counted is None, and the first rows of the first path decide the columns.
+    """
 
     def __init__(self, paths: list[Files], listings: list[dict[str, Any]], counted: Dataset | None, transform: object, request: dict[str, Any]) -> None:
         self.length = None if counted is None else len(counted)
@@ -81,8 +89,8 @@ class Division:
         self.options = [dict(files.options) for files in paths]
         self._request = request
         self._paths = paths if counted is None else [_with_types(files, counted) for files in paths]
-        self._known: dict[int, str] = {}
-        self._declared: dict[int, str | None] = {}
+        self._known: dict[int, str] = {}  # by path: see FileGroup.known
+        self._declared: dict[int, str | None] = {}  # by path: see FileGroup.declared
         self._inputs: list[_Input] = []
         columns = None if counted is None else Columns.of(counted._table, "all rows", True)
         for number, listing in enumerate(listings):
@@ -94,7 +102,10 @@ class Division:
             raise ValueError(f"transform names column {name!r}, and the rows have {columns.names}")
 
     def _add(self, number: int, listing: dict[str, Any], columns: Columns | None) -> Columns:
-        """Add the inputs of a path, and return the columns of all rows. The task of a single file reads its first rows itself."""
+        """Add the inputs of a path. Return the columns that all rows must have, which this path decides if columns is None.
+
+        A later path that goes to a single task isn't opened here, since that task checks its columns itself.
+        """
         files = self._paths[number]
         is_divided = listing["Uncounted"] and listing["Files"] > 1
         if columns is None or number == 0 or is_divided:
@@ -117,7 +128,7 @@ class Division:
         return len(self._inputs)
 
     def spans(self, parts: int) -> list[range]:
-        """Return the inputs of each part: at least one, and about equally many bytes."""
+        """Return a range of inputs for each part. Each part gets at least one input, and about the same number of bytes."""
         ends = list(accumulate(each.size + 1 for each in self._inputs))
         middles = [end - each.size // 2 for end, each in zip(ends, self._inputs)]
         starts = [0]
@@ -127,7 +138,7 @@ class Division:
         return list(map(range, starts, [*starts[1:], len(ends)]))
 
     def share(self, span: range) -> FileShare:
-        """Return the rows of some inputs."""
+        """Return the files that a task reads for a range of inputs."""
         groups = []
         for number, inputs in groupby(self._inputs[span.start : span.stop], lambda each: each.path):
             numbers = [each.file for each in inputs if each.file is not None]
@@ -145,7 +156,11 @@ class Division:
 
 
 def _with_types(files: Files, counted: Dataset) -> Files:
-    """Return files with the types of a Dataset that their first rows can't show: categories, and float64, which nulls alone also give."""
+    """Return files with explicit types for the columns that their first rows could get wrong.
+
+    The types come from the Dataset, which has seen all rows. They are the full lists of categories, and float64, which
+    is also the type of a column that has only nulls.
+    """
     types = dict(files.options.get("types", {}))
     types.update({column: counted.categories[column] for column in types if column in counted.categories})
     types.update({column: kind for column, kind in Columns.of(counted._table, "", True).types().items() if kind == "float64"})

@@ -25,10 +25,11 @@ from .rows import Rows
 from .sources import lists_paths
 from .tasks import TOKEN, Check, Outcome, Settings, Task, process
 
-# By default, there are _USUAL_TASKS. Small data has fewer, and large data has more.
+# A write has _USUAL_TASKS by default, or fewer if the data is small. It has more, up to _MOST_TASKS, if each task would
+# otherwise exceed _TASK_BYTES or _TASK_ROWS.
 _USUAL_TASKS, _MOST_TASKS = 64, 4096
 _TASK_BYTES, _TASK_ROWS = 256 << 20, 250_000
-_MOST_CHECKS = 128  # stored parts whose rows are computed again after a change
+_MOST_CHECKS = 128  # after a change, at most this many stored parts are checked
 
 _WORKERS_DIFFER = "the workers differ in your code, its settings, or what it remembers"
 
@@ -48,7 +49,7 @@ def write(
     with closing(Rows(data if division is None else division, names, transform, 0, seed, True, image_format=image_format, job_version=job_version)) as rows:
         if rows.is_sequential and division is None:
             raise _indivisible(data)
-        if rows.is_table_copy:  # sending it would take longer than writing it
+        if rows.is_table_copy:  # sending the table to workers would take longer than writing it here
             return job.run(path, rows, rows_per_shard, None, resume)
         rows.identify()
     with closing(target.StatusWatcher(path)) as watch:
@@ -101,7 +102,7 @@ class _Driver:
         self._length = rows.length if division is None else division.length
         self._checked: dict[int, object] = {}  # the probe of each changed part that _check has seen
         self._checkers: set[str] = set()  # the hashes of the code of the workers that _check has used
-        self._memory = rows.memory  # as all tasks and checks have found it
+        self._memory = rows.memory  # collects whether any task has seen the transform remember rows
         self._next_look = 0.0  # when _show may ask for the status again
 
     def try_out(self, earlier: target.Status, data: object) -> None:
@@ -166,8 +167,8 @@ class _Driver:
             outcomes = list(self._runner.outcomes(checks, lambda: None))
         except ValueError as error:
             raise ValueError(f"{_WORKERS_DIFFER}: start new workers, and give all the same modules and files. {error}") from error
-        found = "Some rows were compared, and are equal" if any(outcome.checker for outcome in outcomes) else "Their rows couldn't be compared"
-        warn(f"{_WORKERS_DIFFER}. {found}. If the rows may depend on the worker, remove {self._settings.path}, and write it again with equal workers")
+        verdict = "Some rows were compared, and are equal" if any(outcome.checker for outcome in outcomes) else "Their rows couldn't be compared"
+        warn(f"{_WORKERS_DIFFER}. {verdict}. If the rows may depend on the worker, remove {self._settings.path}, and write it again with equal workers")
 
     def _checks(self, numbers: list[int], parts: dict[int, target.PartStatus]) -> list[Check]:
         checks = [self._task(Check, number) for number in numbers]
@@ -185,12 +186,12 @@ class _Driver:
         return kind(settings, number, self._division.share(span), range(NO_END), name)
 
     def _changed(self, parts: dict[int, target.PartStatus]) -> dict[int, target.PartStatus]:
-        """Return the parts that other code or settings have written, and that weren't checked."""
+        """Return the parts that were written with other code or settings than the present ones, and that aren't checked yet."""
         changed = {number: part for number, part in parts.items() if ProbeRecord(part.probe).changes(self._rows)}
         return {number: part for number, part in changed.items() if self._checked.get(number) != part.probe}
 
     def _check(self, parts: dict[int, target.PartStatus]) -> None:
-        """Let workers compute some stored rows again."""
+        """Have workers compute some stored rows of these parts again. Raise if they differ, and warn if doubts remain."""
         numbers = sorted(parts)
         checks = self._checks([numbers[k] for k in spread(len(numbers), _MOST_CHECKS)], parts)
         doubts: set[str] = set()
@@ -204,12 +205,12 @@ class _Driver:
             warn_of(doubts, f"the rows in {self._settings.path}", self._memory)
 
     def _check_changed(self, changed: dict[int, target.PartStatus]) -> None:
-        """Check the result of _changed, and remember that."""
+        """Check the parts that _changed has returned, and record them so that it doesn't return them again."""
         self._check(changed)
         self._checked.update({number: part.probe for number, part in changed.items()})
 
     def _count_skipped(self, total: Outcome, outcome: Outcome) -> None:
-        """Apply skip_bad to all tasks together."""
+        """Add a task's skipped rows to the total. skip_bad limits the whole write, so raise OSError if the total exceeds it."""
         total.undecodable += outcome.undecodable
         total.failed += outcome.failed
         limits = 0 if self._division is None else self._division.may_skip, self._rows.skip_bad
@@ -218,11 +219,13 @@ class _Driver:
                 raise OSError(f"more than {limit} rows can't be read (skip_bad): the warnings name them")
 
     def _show(self, progress: job.ProgressLine) -> None:
+        """Update the progress line from the stored status of the job."""
         began = time.monotonic()
         if began < self._next_look or not progress.is_due(began):
             return
         parts = self._watch.status().progress.values()
-        self._next_look = began + max(1, 10 * (time.monotonic() - began))  # a store may take long to list
+        # Listing an object store can be slow, so spend at most a tenth of the time on it.
+        self._next_look = began + max(1, 10 * (time.monotonic() - began))
         used = sum(part.used for part in parts)
         prefix = f"{sum(part.done for part in parts)} / {self._settings.parts} tasks, "
         if target.is_url(self._settings.path):  # the count moves by whole shards

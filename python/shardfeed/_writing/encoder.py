@@ -1,4 +1,4 @@
-"""Encode what a transform has made of some rows, for Go's package writing."""
+"""Encode the results of a transform as blocks, for Go's package writing."""
 
 from __future__ import annotations
 
@@ -22,11 +22,14 @@ if TYPE_CHECKING:
 
 Put = Callable[[bytes], int]  # gives a block to the process that holds its source, and returns its number there
 
-_ARRAY_BYTES = 4 << 20  # of a block that is made of arrays
+_ARRAY_BYTES = 4 << 20  # the size that of_arrays aims at for a block
 
 
 class Encoder:
-    """The collator of write."""
+    """Turns a list of rows into a Block. It is the collate function of write's Loader, so it runs in the workers.
+
+    names has the column names for rows that are tuples. drops says that a row that is None is left out.
+    """
 
     _keeps = "source"  # see Go's rows.Keep
 
@@ -38,7 +41,11 @@ class Encoder:
         self.arrow: ArrowSource | None = None  # the source, if Python has it as Arrow data
 
     def __call__(self, rows: list[Any], put: Put | None = None, continued: Sequence[int] = ()) -> Block | RowError:
-        """Return the rows as a Block. continued has the index of each row whose successor has the same row of the source."""
+        """Return the rows as a Block, or a RowError for a row that can't be stored.
+
+        A transform may make several rows from one source row. continued lists each row that is followed by another from
+        the same source row: if the first source row gave three rows, it begins with 0 and 1.
+        """
         given = rows
         dropped = [k for k, row in enumerate(rows) if row is None] if self._drops else []
         if dropped:
@@ -56,7 +63,10 @@ class Encoder:
         return self._block(header, columns, notes, put)
 
     def of_calls(self, results: list[MarkedColumns | None], put: Put | None) -> Block | None:
-        """Return the results of a batched transform as a Block, or None if their keys differ or a value is bad."""
+        """Encode the results of a batched transform column by column, without making rows of them.
+
+        Return None if the results have different keys, or a value is bad. The caller then encodes them row by row.
+        """
         calls = [result for result in results if result is not None]
         if self._names or len({tuple(call.columns) for call in calls}) != 1:
             return None
@@ -91,7 +101,10 @@ class Encoder:
         return column_of(name, values, partial(self.image_format.file_of, name, notes=notes), key in self.mixed, copied)
 
     def _source_of(self, columns: list[Column]) -> bytes:
-        """Return the rows of the Arrow data that some columns refer to, and count the references from the first of these."""
+        """Return the message with the Arrow rows that the columns copy from, and make the columns' references relative to it.
+
+        If they refer to rows 640 to 703 of the source, only those are sent, and the references become 0 to 63.
+        """
         assert self.arrow is not None
         copies = [(column, number, piece) for column in columns for number, piece in enumerate(column.pieces) if piece.rows]
         if not copies:
@@ -101,11 +114,11 @@ class Encoder:
         for column, number, _ in copies:
             assert column.cells is not None
             column.cells[column.cells[:, 0] == number, 1] -= first
-        names = list({str(piece.about["source"]): None for _, _, piece in copies})
+        names = list({str(piece.description["source"]): None for _, _, piece in copies})
         return self.arrow.message(range(first, last + 1), names)
 
     def of_arrays(self, data: Mapping[Any, Any], span: range, before: int) -> Iterator[Block]:
-        """Yield some rows of a dict of arrays or lists. Errors count so many rows before them."""
+        """Yield a range of rows from a dict of arrays or lists, as blocks. before is added to the row numbers in error messages."""
         step = BLOCK
         in_arrow = () if self.arrow is None else self.arrow.names
         if all(hasattr(values, "dtype") or key in in_arrow for key, values in data.items()):
@@ -125,7 +138,9 @@ class Encoder:
             return Column(str(key), [Piece({"source": key})])
         part = values[rows.start : rows.stop]
         if hasattr(part, "dtype") and 0 not in part.shape:
-            with suppress(*BAD_VALUE):  # as for objects or text; if the rows fail too, their error names the column
+            # This fails for arrays of objects or text. Those are encoded value by value below, with errors that name
+            # the column.
+            with suppress(*BAD_VALUE):
                 return Column(str(key), [of_array(numbers(part), array=True)])
         return self._column(key, list(part), notes)
 

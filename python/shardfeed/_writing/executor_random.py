@@ -1,4 +1,8 @@
-"""Keep an executor's own threads from drawing from the global generators while a task has seeded them for a row."""
+"""Keep an executor's own threads away from the global random generator.
+
+write seeds that generator for each row, so that a transform's random numbers are reproducible. If a thread of Dask drew
+a number in between, the transform would get other numbers. So Dask's modules get a private copy of random.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,7 @@ def reserve() -> AbstractContextManager[object]:
 
 
 def _redirect(variables: dict[str, Any]) -> None:
-    """Replace the module random, and the functions that were imported from it."""
+    """In a module's global variables, replace random and the functions imported from it with the private copy."""
     for name, value in variables.copy().items():
         if value is random:
             variables[name] = _other_random()

@@ -15,11 +15,11 @@ from .._options.warning import warn
 from . import Executor, Future
 from .tasks import Outcome, Task, run
 
-_PAUSE = 0.02  # seconds between two looks at the tasks, at least
+_PAUSE = 0.02  # the shortest wait between two polls of the tasks, in seconds
 
 
 class TaskLost(Exception):
-    """The executor has no result for a task. Its own exception is the cause."""
+    """The executor has failed to return a task's result. __cause__ is the executor's exception."""
 
     def __init__(self, task: Task) -> None:
         super().__init__(task.name)
@@ -37,7 +37,11 @@ class TaskRunner:
         self._warned: set[str] = set()
 
     def outcomes(self, tasks: Iterable[Task], meanwhile: Callable[[], None]) -> Generator[Outcome, None, None]:
-        """Yield the outcomes as they come, or raise the first exception of a task, or TaskLost. Closing it cancels the others."""
+        """Submit the tasks, and yield their outcomes as they finish. meanwhile is called between polls.
+
+        Raise the first exception of a task, or TaskLost if the executor fails. That cancels the remaining tasks, and so
+        does closing the generator.
+        """
         pending: dict[Task, Any] = {}
         try:
             for task in tasks:
@@ -57,12 +61,13 @@ class TaskRunner:
                     yield self._outcome(task, pending.pop(task))
                     meanwhile()
         except TaskLost as lost:
-            if isinstance(lost.__cause__, BrokenExecutor):  # it is failing the others, and may hang if one is cancelled
+            # A broken executor fails the other tasks itself, and may hang if one is cancelled.
+            if isinstance(lost.__cause__, BrokenExecutor):
                 pending.clear()
             raise
         finally:
             for future in reversed(pending.values()):  # the last ones first, or the executor would start them as the first ones are cancelled
-                with suppress(Exception):  # it has no such method, or has ended
+                with suppress(Exception):  # the future may have no cancel method, or the executor may have shut down
                     future.cancel()
 
     def _outcome(self, task: Task, future: Future) -> Outcome:
@@ -112,7 +117,7 @@ def unsendable(lost: TaskLost, data: object) -> Exception:
 
 
 def _code_of(transform: object, data: object) -> list[str]:
-    """Name the user's code that a task has."""
+    """Return the names of the user's functions and classes that are pickled with a task, for an error message."""
     functions = transform.values() if isinstance(transform, Mapping) else getattr(transform, "functions", [transform])
     names = [f"the transform {_name_of(function)}" for function in functions if function is not None]
     if type(data).__module__.partition(".")[0] not in ("builtins", "shardfeed", "numpy", "pathlib"):
@@ -127,7 +132,7 @@ def _name_of(function: object) -> str:
 
 
 def _summary(lost: TaskLost) -> str:
-    """Return the start of the executor's message, or the exception of a worker that it quotes. The whole is in the traceback."""
+    """Summarize the executor's error in one line: the last exception that it quotes from a worker, or else its first line."""
     first, _, rest = str(lost.__cause__).strip().partition("\n")
     quoted = re.findall(r"^[\w.]+Error: .*", rest, re.MULTILINE)
     text = quoted[-1] if quoted else first

@@ -1,9 +1,8 @@
-"""The sources of write that Go reads."""
+"""The sources of write that are files. The Go process reads them, and sources.py has all other kinds."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Sequence
-from typing import TYPE_CHECKING
 
 from .._batches.step import Step
 from .._data.dataset import Dataset
@@ -16,15 +15,9 @@ from .iterable import SequentialRows
 from .scanning import FileShare
 from .source import Source, SourceOptions
 
-if TYPE_CHECKING:
-
-    pass
-
-
-
 
 class CountedFiles(Source):
-    """A shardfeed.Dataset. Call learn first."""
+    """The Source for a shardfeed.Dataset, whose number of rows is known. Call learn before any other method."""
 
     is_files = True
 
@@ -32,7 +25,7 @@ class CountedFiles(Source):
         super().__init__(data, data, len(data))
 
     def learn(self, stepper: Stepper) -> None:
-        """Take what the Loader has found out about the files."""
+        """Take the columns and the reading options from the Loader, once that has opened the files."""
         if stepper.table["buckets"]:
             raise ValueError("write stores rows, and this Dataset has buckets of rows: write it before bucket")
         self._stepper = stepper
@@ -49,7 +42,11 @@ class CountedFiles(Source):
 
 
 class UncountedFiles(Source):
-    """Files that are read from first row to last: all of a division, or the share of a task, which has no division."""
+    """The Source for files whose number of rows is unknown, and which are therefore read from first row to last.
+
+    In the process that calls write, share has all files of division. In an executor's task, it has only that task's
+    files, and division is None.
+    """
 
     is_files = True
 
@@ -97,10 +94,10 @@ class UncountedFiles(Source):
 
 
 class _HeldRows:
-    """The data of a Loader whose steps have HeldRows as their samples."""
+    """A placeholder Dataset for the Loader. It is never indexed, since each step has a HeldRows, whose rows workers fetch from Go."""
 
     _is_held = True
-    _makes_new_rows = True  # without the user's code, so they need no seeds and no copies
+    _makes_new_rows = True  # no user code makes these rows, so they need no seeding and no copying
 
     def __len__(self) -> int:
         return 1

@@ -13,8 +13,8 @@ from hashlib import blake2b
 from itertools import islice
 from typing import Any
 
-_SAMPLE = 4096  # items of a long list or array
-_BUDGET = 200_000  # values
+_SAMPLE = 4096  # about this many items of a long list or array are hashed
+_BUDGET = 200_000  # the most values to visit in all
 
 
 def of_data(value: object) -> str:
@@ -23,18 +23,20 @@ def of_data(value: object) -> str:
 
 
 def spread(length: int, most: int = _SAMPLE) -> list[int]:
-    """Return evenly spaced indices, with the first and the last."""
+    """Return up to most evenly spaced indices, including the first and the last: spread(10, 4) is [0, 3, 6, 9]."""
     return list(range(length)) if length <= most else [k * (length - 1) // (most - 1) for k in range(most)]
 
 
 class _Walk:
+    """Computes one hash by visiting a value and the values nested in it."""
+
     def __init__(self) -> None:
         self._sum = blake2b(digest_size=8)
 
     def hash(self, root: object) -> str:
         queue = [root]
         for value in queue:  # breadth first, so that one large value doesn't hide the others
-            with suppress(Exception):  # such as a tensor that numpy can't hold: its type has to do
+            with suppress(Exception):  # skip the contents of a value that can't be read, such as a tensor that numpy can't hold
                 queue += islice(self._visit(value), _BUDGET - len(queue))
         return self._sum.hexdigest()
 
@@ -42,7 +44,7 @@ class _Walk:
         self._sum.update(ascii(values).encode())
 
     def _visit(self, value: Any) -> Iterable[object]:
-        """Hash what a value has itself, and return the values in it."""
+        """Hash a value without its children, and return the children to visit."""
         kind = getattr(value, "copy_of", type(value)) if type(value).__module__ == "PIL.Image" else type(value)  # see copy_row
         self._add(kind.__qualname__)
         if isinstance(value, (str, bytes)):

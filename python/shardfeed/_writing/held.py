@@ -16,11 +16,14 @@ from .._feed.held import HeldRows
 from .program import EXCEPTIONS, Conversation
 from .scanning import FileGroup, FileShare, advising, open_like
 
-_MOST_WAITING = 2  # blocks that are sent, and that Go hasn't begun to write
+_MOST_WAITING = 2  # send_held waits while Go has more blocks than this that it hasn't begun to write
 
 
 class FeedProgram(Conversation):
-    """Is a Program for a write, in the process that has the rows."""
+    """The Conversation for a write whose source is files.
+
+    Program starts a new process. This class instead uses the one that reads the files, which holds the rows to copy.
+    """
 
     def __init__(self, calls: Calls, path: str, rows_per_shard: int) -> None:
         super().__init__()
@@ -32,7 +35,7 @@ class FeedProgram(Conversation):
             raise
         self.input, self.answers = self._socket.makefile("wb"), self._socket.makefile("rb")
         self._waiting = 0
-        self._ended: dict[str, str] | None = None
+        self._ended: dict[str, str] | None = None  # Go's last line, which has its error if the write failed
 
     def send_held(self, number: int) -> None:
         self.input.write(b'{"held": %d}\n' % number)
@@ -48,7 +51,7 @@ class FeedProgram(Conversation):
         return answer
 
     def _read(self) -> Any:
-        """Return the next line, or None after the last."""
+        """Return Go's next line of JSON, or None after the last. A line with "taken" acknowledges one block."""
         if self._ended is not None:
             return None
         try:
@@ -77,7 +80,7 @@ class FeedProgram(Conversation):
 
 
 class _Scan:
-    """Some files that the process has opened. The next _Scan replaces them."""
+    """A group of files that is open in the Go process. Opening the next _Scan closes it, so close has nothing to do."""
 
     def __init__(self, calls: Calls, files: Files, request: RequestFields) -> None:
         self._calls = calls
@@ -95,17 +98,21 @@ class _Scan:
 
 
 class HeldScan:
-    """Reads ranges of the rows of uncounted files, which stay in the Go process. To go back, it starts again."""
+    """Reads ranges of rows from uncounted files. The rows stay in the Go process, and Python gets handles to them.
+
+    The files can only be read forward. If a range begins before the current position, the scan restarts at the first
+    file.
+    """
 
     def __init__(self, share: FileShare) -> None:
         self._share = share
-        self._groups: Iterator[FileGroup] = iter(())  # after the current one
+        self._groups: Iterator[FileGroup] = iter(())  # the groups that follow the current one
         self._current: tuple[FileGroup, _Scan] | None = None
         self._next: int | None = None  # the number of the next row; None before the first read
-        self._bad_before = 0  # the rows that earlier groups have left out
+        self._bad_before = 0  # how many bad rows were skipped in earlier groups
 
     def read(self, span: range, calls: Calls, size: Callable[[], int]) -> Generator[HeldRows, None, None]:
-        """Yield blocks of up to size() rows, which begin anew with each file."""
+        """Yield the rows of a range in blocks of up to size() rows. No block spans two files."""
         if self._next is None or span.start < self._next:
             self._groups = iter(self._share.groups)
             self._current = None
@@ -129,7 +136,7 @@ class HeldScan:
             raise ValueError(f"the source has {self._next} rows, and should have at least {span.start}: use the same source as before")
 
     def _open(self, calls: Calls) -> bool:
-        """Open the next group unless one is open, and report whether there is any."""
+        """Open the next group of files, unless one is open. Return False if no group is left."""
         if self._current is None and (group := next(self._groups, None)) is not None:
             request = self._share.request_of(group)
             with advising():

@@ -11,11 +11,12 @@ from .._feed import originals
 from .._feed.image_info import EXIF_PREFIX, RAW_EXIF, XMP_TEXT, Info, as_bytes, png_chunks
 
 _JPEG, _PNG = b"\xff\xd8", b"\x89PNG"
-_MARKER = re.compile(rb"\xff[^\x00\x01\xd0-\xd8\xff]")  # of JPEG: the end of the image, or a segment with a length
+# Matches a JPEG marker that ends the image, or that begins a segment with a length.
+_MARKER = re.compile(rb"\xff[^\x00\x01\xd0-\xd8\xff]")
 _END = b"\xff\xd9"
 _RARE_FRAMES = b"\xc3\xc5\xc6\xc7\xc9\xca\xcb\xcd\xce\xcf"  # lossless, hierarchical and arithmetic coding, which Go doesn't decode
-_SEGMENT_BYTES = 65533
-_PROFILE_BYTES = _SEGMENT_BYTES - 14
+_SEGMENT_BYTES = 65533  # the most data that a JPEG segment holds
+_PROFILE_BYTES = _SEGMENT_BYTES - 14  # each segment of a color profile begins with its name, its number and the count
 # The marker of each kind of metadata, and how its segments begin.
 _SEGMENTS = {
     "exif": (b"\xff\xe1", EXIF_PREFIX),
@@ -33,7 +34,7 @@ _WEBP_ALPHA = 0x10
 
 
 def is_readable(file: bytes) -> bool:
-    """Report whether a file is whole and of a kind that a Dataset reads, as far as that shows without decoding it."""
+    """Report whether a Dataset can read an image file. This checks the file's structure, and doesn't decode it."""
     if file.startswith(_JPEG):
         markers = [segment[:2] for segment in _segments(file)]
         return _END in markers and not any(marker[1] in _RARE_FRAMES for marker in markers)
@@ -44,8 +45,8 @@ def is_readable(file: bytes) -> bool:
 
 
 def with_metadata(file: bytes, changes: Info) -> bytes | None:
-    """Return a file with other entries of metadata, or None if its format can't hold them. An entry that is None is removed."""
-    if changes.get("photoshop"):  # Pillow gives it parsed
+    """Return a copy of a file with changed metadata, or None if its format can't hold that. A value of None removes its entry."""
+    if changes.get("photoshop"):  # Pillow has parsed this entry, so a changed one can only be removed
         changes = {**changes, "photoshop": None}
     entries = {key: as_bytes(value.tobytes() if hasattr(value, "tobytes") else value or b"") for key, value in changes.items()}
     if "exif" in entries:
@@ -59,17 +60,21 @@ def with_metadata(file: bytes, changes: Info) -> bytes | None:
 
 def _segments(file: bytes) -> Iterator[bytes]:
     """Yield the segments of a JPEG file's first image, each with the encoded pixels that follow it."""
-    found = _MARKER.search(file, 2)
-    while found is not None and found[0] != _END:
-        start = found.start()
-        found = _MARKER.search(file, start + 2 + int.from_bytes(file[start + 2 : start + 4], "big"))
-        yield file[start : None if found is None else found.start()]
-    if found is not None:
+    marker = _MARKER.search(file, 2)
+    while marker is not None and marker[0] != _END:
+        start = marker.start()
+        marker = _MARKER.search(file, start + 2 + int.from_bytes(file[start + 2 : start + 4], "big"))
+        yield file[start : None if marker is None else marker.start()]
+    if marker is not None:
         yield _END
 
 
 def _jpeg_with(file: bytes, entries: dict[str, bytes]) -> bytes | None:
-    """Further images, such as previews, are left out, since they have the old metadata. So is text, for which JPEG has no place."""
+    """Return a JPEG file with these entries replaced, or None if one is too large.
+
+    Embedded images, such as previews, are dropped, since they have the old metadata. Text entries other than the
+    comment are ignored, since JPEG has no place for them.
+    """
     names = {*entries, "more images", *(["more xmp"] if "xmp" in entries else [])}
     replaced = [_SEGMENTS[name] for name in names if name in _SEGMENTS]
     kept = [old for old in _segments(file) if not any(old.startswith(marker) and old.startswith(prefix, 4) for marker, prefix in replaced)]
@@ -91,6 +96,7 @@ def _jpeg_with(file: bytes, entries: dict[str, bytes]) -> bytes | None:
 
 
 def _png_with(file: bytes, entries: dict[str, bytes]) -> bytes:
+    """Return a PNG file with these entries replaced. The new chunks directly follow the header chunk."""
     kept = []
     for kind, start, end in png_chunks(file):
         name = _PNG_KEYS.get(kind)
@@ -116,6 +122,7 @@ def _png_chunk(name: str, data: bytes) -> bytes:
 
 
 def _webp_with(file: bytes, entries: dict[str, bytes]) -> bytes | None:
+    """Return a WebP file with these entries replaced, or None if there is a comment, which WebP can't hold."""
     if entries.get("comment"):
         return None
     chunks = []
@@ -124,6 +131,7 @@ def _webp_with(file: bytes, entries: dict[str, bytes]) -> bytes | None:
         size = int.from_bytes(file[start + 4 : start + 8], "little")
         chunks.append((file[start : start + 4], file[start + 8 : start + 8 + size]))
         start += 8 + size + size % 2
+    # Metadata needs the extended header, VP8X, which has a flag for each kind. A simple file gets a new one.
     if chunks[0][0] == b"VP8X":
         header = bytearray(chunks.pop(0)[1])
     else:

@@ -14,7 +14,11 @@ from . import arrow_rows
 
 
 def map_style(data: Any) -> Any:
-    """Return a Dataset with the same rows. It is another one for torchvision's DatasetFolder, also within torch's Subset and ConcatDataset."""
+    """Return a map-style Dataset with the same rows, whose images remember their files if possible.
+
+    torchvision's DatasetFolder is copied and gets a wrapped loader, also inside torch's Subset and ConcatDataset. Any
+    other Dataset is returned as it is.
+    """
     changes: dict[str, Any] = {}
     if _is_instance(data, "torchvision.datasets", "DatasetFolder") and "loader" in vars(data):
         changes["loader"] = partial(_loaded, data.loader)
@@ -29,7 +33,7 @@ def map_style(data: Any) -> Any:
 
 
 def iterable(data: Any) -> Any:
-    """Return an iterable with the same rows. It is another one for a stream of datasets that decodes images."""
+    """Return a datasets.IterableDataset as one whose images remember their files. Return any other iterable as it is."""
     return _of_stream(data) if is_stream_of_datasets(data) else data
 
 
@@ -51,7 +55,7 @@ def _of_stream(part: Any) -> Any:
 
 
 def _with(value: Any, changes: dict[str, Any]) -> Any:
-    """Return a copy of an object with other attributes, or the object if there are none."""
+    """Return a shallow copy of an object with some attributes replaced, or the object itself if changes is empty."""
     if not changes:
         return value
     other = object.__new__(type(value))  # with copy.copy, a stream would share its attributes
@@ -64,7 +68,7 @@ def _is_instance(value: object, module: str, name: str) -> bool:
 
 
 def _loaded(loader: Callable[[Any], Any], path: Any) -> object:
-    """Call a loader. An image that it has only opened knows its file already."""
+    """Call a DatasetFolder's loader, and link its image to the file. An image straight from Image.open needs no link."""
     image = loader(path)
     if not originals.is_image(image) or image.format is not None or not os.path.isfile(path):
         return image

@@ -1,8 +1,10 @@
 """Choose the file that is stored for a Pillow image.
 
-It is the file that the image was read from, if a Dataset reads the same pixels in that. If only the metadata or the orientation
-differ, the file gets others, and keeps its encoded pixels. Any other image is encoded. It keeps its color profile and comment. As
-with Pillow's save, it loses the EXIF and XMP data that it has inherited: those describe, and may show, the photo before the change.
+If the pixels are unchanged, the image's original file is stored, so no quality is lost. If only the metadata or the
+orientation differs, the file gets new metadata and keeps its encoded pixels.
+
+Any other image is encoded again. It keeps its color profile and its comment. As with Pillow's save, it loses the EXIF
+and XMP data that it has inherited, since those describe the photo before the change, and may have a thumbnail of it.
 """
 
 from __future__ import annotations
@@ -24,12 +26,12 @@ if TYPE_CHECKING:
     from PIL.Image import Image
 
 _DEFAULT_QUALITY = 90
-_LOSSY_MODES = {"jpeg": ("L", "RGB"), "webp": ("RGB", "RGBA")}  # that each format holds
+_LOSSY_MODES = {"jpeg": ("L", "RGB"), "webp": ("RGB", "RGBA")}  # the modes that each lossy format can hold
 _PNG_MODES = ("1", "L", "LA", "P", "RGB", "RGBA", "I;16")
 _TIFF_MODES = ("CMYK", "F", "I", "I;16B", "LAB", "PA")
-_KEPT_FORMATS = ("JPEG", "MPO", "PNG", "WEBP")  # of opened files that travel in place of their pixels
+_KEPT_FORMATS = ("JPEG", "MPO", "PNG", "WEBP")  # for_pickle sends files of these formats instead of their pixels
 _SCALARS = frozenset({int, float, bool, str, bytes, type(None)})
-_FEW_VALUES = 64  # a gray image with no more is no photo
+_FEW_VALUES = 64  # a gray image with at most this many different values is taken to be a mask
 _WHERE = "the image's file"
 
 
@@ -41,7 +43,7 @@ class Codec(NamedTuple):
 
 
 class ImageNotes(NamedTuple):
-    """What the process that calls write must know of a block, to warn of image_format."""
+    """A block's column names and its warnings about image_format. Workers collect them, and the process that calls write warns."""
 
     columns: set[str]
     warnings: set[str]
@@ -55,7 +57,7 @@ class ImageFormat(NamedTuple):
 
     @classmethod
     def of(cls, name: object, quality: object) -> ImageFormat:
-        """Check the options of write."""
+        """Check the options image_format and image_quality, and combine them. Each is one value, or a dict by column."""
         names = _by_column("image_format", name)
         qualities = _by_column("image_quality", quality)
         codecs = {}
@@ -68,7 +70,7 @@ class ImageFormat(NamedTuple):
         return cls(codecs[None], {column: codec for column, codec in codecs.items() if column is not None})
 
     def plan(self) -> dict[str, str]:
-        """Return what a resume compares."""
+        """Return the entries for the write's plan, so that a resume with another format or quality is refused."""
         plan = {"image_format": self.default.name, "image_quality": str(self.default.quality)} if self.default.quality else {}
         for column, codec in sorted(self.columns.items()):
             if codec != self.default:
@@ -76,7 +78,7 @@ class ImageFormat(NamedTuple):
         return plan
 
     def warnings_for(self, columns: Collection[str]) -> list[str]:
-        """Return a warning for each column of the options that isn't among these."""
+        """Return a warning for each column that the options name, but that isn't among the written columns."""
         unknown = [name for name in self.columns if name not in columns]
         return [f"image_format or image_quality names the column {name!r}, which the rows don't have: correct the name" for name in unknown]
 
@@ -119,7 +121,7 @@ def _codec(name: object, quality: object) -> Codec:
 
 
 def _original_of(image: Image) -> Original | None:
-    """Return the file that an image remembers, or that the program has opened it from, if that is still there and an image."""
+    """Return the file that an image remembers, or that the program has opened it from. Return None if it is gone or unreadable."""
     original = originals.original_of(image)
     if original is None and image.format in originals.OPENED_FORMATS and (file := originals.read_again(image)):
         original = Original(file, _WHERE, False, Turning.NEVER)
@@ -130,7 +132,7 @@ def _original_of(image: Image) -> Original | None:
 
 
 def _kept_file(image: Image, original: Original) -> bytes | None:
-    """Return an image's own file with the image's metadata, or None if no such file reads back as the image."""
+    """Return the original file, updated with the image's metadata. Return None if a Dataset would read another image from it."""
     if not original.has_pixels_of(image, is_its_file=originals.original_of(image) is None) or not image_files.is_readable(original.file):
         return None
     header = original.header()
@@ -145,7 +147,7 @@ def _kept_file(image: Image, original: Original) -> bytes | None:
 
 
 def _new_file(image: Image, codec: Codec, original: Original | None) -> bytes:
-    """Encode an image with its metadata. If a format can't hold that, the next one is tried."""
+    """Encode an image with its metadata. If the codec's format can't hold the metadata, try PNG, and then TIFF."""
     info = originals.info_of(image)
     inherited = originals.inherited_by(image) if original is None else original.header().info
     changed = image_info.changes(inherited, info)
@@ -156,7 +158,7 @@ def _new_file(image: Image, codec: Codec, original: Original | None) -> bytes:
         entries.update(image_info.oriented(entries, 1))
     profile = entries.pop("icc_profile", None) or b""
     if codec.name == "webp" and image.mode in _LOSSY_MODES["webp"]:
-        entries.pop("comment", None)  # the format has none
+        entries.pop("comment", None)  # WebP has no comments
     for attempt in codec, Codec():
         file = encoded(image, attempt, profile)
         if entries:
@@ -171,7 +173,7 @@ def _new_file(image: Image, codec: Codec, original: Original | None) -> bytes:
 
 def _tiff_file(image: Image, profile: bytes, entries: Info) -> bytes:
     """Encode an image whose mode or metadata PNG can't hold."""
-    if "transparency" in image.info:  # which only PNG holds
+    if "transparency" in image.info:  # only PNG holds that, so the metadata is dropped instead
         return encoded(image, Codec(), b"")
     tags = image_info.exif_in({"exif": entries.get("exif")})
     for key, tag in ("xmp", 700), ("comment", 270):
@@ -183,8 +185,8 @@ def _tiff_file(image: Image, profile: bytes, entries: Info) -> bytes:
 
 
 def encoded(image: Image, codec: Codec, profile: bytes | None = None) -> bytes:
-    """Encode an image, without loss if the format can't hold its mode. A profile replaces the image's own."""
-    if image.mode == "I" and _fits_16_bits(image):  # batches can have PNG files, and no TIFF files
+    """Encode an image with a codec, or as PNG or TIFF if the codec can't hold its mode. profile replaces its color profile."""
+    if image.mode == "I" and _fits_16_bits(image):  # store it as PNG, since batches can't decode TIFF
         image = pillow().Image.frombytes("I;16", image.size, image.tobytes("raw", "I;16B"), "raw", "I;16B")
     options = {} if profile is None else {"icc_profile": profile, "xmp": b""}  # Pillow 11.0 would copy the XMP data
     file = io.BytesIO()
@@ -217,9 +219,10 @@ def opened_file(image: Image) -> bytes | None:
 
 
 def for_pickle(value: Any) -> Any:
-    """Return a value whose pickle gives this one, with the files of the images in its dicts, lists and tuples.
+    """Wrap the images in a value so that they keep their files when the value is pickled.
 
-    Pillow would pickle only the pixels, and another process would have to encode the image again.
+    Pillow would pickle only the pixels, and the other process would have to encode the image again. This function looks
+    into dicts, lists and tuples.
     """
     kind = type(value)
     if kind in _SCALARS or "PIL.Image" not in sys.modules:
@@ -237,7 +240,7 @@ def for_pickle(value: Any) -> Any:
 
 
 class _Pickled:
-    """Is unpickled as the result of a call."""
+    """An object that becomes function(*arguments) when it is unpickled."""
 
     def __init__(self, function: object, *arguments: object) -> None:
         self._call = function, arguments

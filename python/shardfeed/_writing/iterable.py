@@ -16,18 +16,22 @@ NO_END = sys.maxsize  # the end of a range that goes to the last row
 
 
 class SequentialRows:
-    """Reads an iterable in this process. To go back by more than a block, it starts the iterable again."""
+    """Reads ranges of rows from an iterable, in this process.
+
+    It keeps the last block, because a probe may read past the row at which the write resumes. A range that begins even
+    earlier restarts the iterable.
+    """
 
     def __init__(self, data: Iterable[object], length: int | None) -> None:
         self._data = data
         self._length = length
         self._rows: Iterator[object] = self._read()
-        self._next = 0
-        self._last: list[Any] = []  # the rows before it, since a probe may read beyond the position
+        self._next = 0  # the number of the row that _rows yields next
+        self._last: list[Any] = []  # the last block, which ends just before that row
 
     @cached_property
     def head(self) -> list[Any]:
-        """The first rows. It can't be asked for after a call of read."""
+        """The first block of rows, which read still yields afterwards. Use this property before the first call of read."""
         head = list(islice(self._rows, BLOCK))
         self._rows = chain(head, self._rows)
         return head
@@ -35,7 +39,7 @@ class SequentialRows:
     def read(self, span: range) -> Generator[tuple[range, list[Any]], None, None]:
         """Yield some rows at a time, with their numbers."""
         first = span.start
-        if first < self._next - len(self._last):  # only for parts, whose data is no iterator
+        if first < self._next - len(self._last):  # only a write in parts goes back this far, and its data can be iterated again
             self._rows, self._next = self._read(), 0
         elif first < self._next:
             self._rows, self._next = chain(self._last[first - self._next :], self._rows), first
@@ -53,7 +57,11 @@ class SequentialRows:
         self._rows = iter(())
 
     def _read(self) -> Iterator[object]:
-        """Yield copies of the rows. A StopIteration that escapes from the user's code looks like the end, so look for signs of one."""
+        """Yield a copy of each row.
+
+        A StopIteration that escapes from the user's code looks like the end of the data, and would lose rows silently.
+        So this raises if the iterator continues after its end, and warns if it gave fewer rows than its len().
+        """
         rows = iter(self._data)
         count = 0
         for row in rows:

@@ -18,14 +18,14 @@ from .program import BLOCK, Conversation, Overtaken, Program
 from .rows import Rows
 from .target import StatusWatcher, is_url
 
-_PROBE_SECONDS = 0.5  # for which the probes of large blocks may wait
+_PROBE_SECONDS = 0.5  # with large blocks, new probes are sent to Go at most this often
 
 
 def run(path: str, rows: Rows, rows_per_shard: int, part: object, resume: bool, *, span: range | None = None, driven: bool = False) -> int:
-    """Write a part to a path that target.check has returned, and return its number of rows.
+    """Write one part, and return its number of rows. path is a result of target.check.
 
-    span replaces the part's share of the rows. A driven part belongs to the job of target.begin.
-    It shows no progress, and leaves the other parts and the join to the driver.
+    span, if given, is the range of source rows to write, instead of the range that follows from part. driven says that
+    this is an executor's task. It then shows no progress, and leaves it to driver.py to check and join the parts.
     """
     with closing(rows):
         number, parts = _checked(part)
@@ -46,7 +46,7 @@ def describe(rows: Rows, rows_per_shard: int, parts: int, resume: bool) -> dict[
 
 
 class _Attempt:
-    """This process's try at a part. In a store, others may run at the same time."""
+    """This process's attempt to write a part. In an object store, other attempts at the same part may run at the same time."""
 
     def __init__(self, path: str, rows: Rows, rows_per_shard: int, span: range, resume: bool, driven: bool) -> None:
         self._path, self._rows, self._rows_per_shard, self._span = path, rows, rows_per_shard, span
@@ -55,7 +55,7 @@ class _Attempt:
         self._begun = False  # whether rows were sent
 
     def finish(self, job: dict[str, Any] | None) -> int:
-        """Complete the part. If another attempt stores other shards first, go on after those."""
+        """Complete the part, and return its number of rows. If another attempt stores different shards first, resume after those."""
         while True:
             try:
                 return self._run(job)
@@ -73,10 +73,12 @@ class _Attempt:
                 kept = isinstance(error, OSError) and "the written files are kept" in str(error)  # Go's atomicdir.ErrKept
                 if self._begun and job is not None and not self._resume and not kept and not is_url(self._path):
                     with suppress(OSError, ValueError), Program(self._path, self._rows_per_shard) as program:
-                        program.line({"job": job})  # a job that starts again and gets no rows leaves nothing
+                        # Remove the failed part's files, by starting its job again and sending no rows.
+                        program.line({"job": job})
                 raise
 
     def _run(self, job: dict[str, Any] | None) -> int:
+        """Make one attempt: check the stored rows, send the remaining ones, and return the part's number of rows."""
         arrow = None
         if self._rows.is_released and self._rows.arrow is not None and self._expected:
             from .released.arrow import Stream as ArrowSender  # imports pyarrow
@@ -114,7 +116,7 @@ class _Attempt:
         rows.is_partial = rows.is_partial or stored.used > 0
         with closing(rows.blocks(self._span[stored.used :])) as blocks:
             for number, block in enumerate(blocks):
-                if number > 0 and rows.workers > 1:  # one worker transforms a whole block
+                if number > 0 and rows.workers > 1:  # from the second block on, no single worker sees all rows
                     rows.is_partial = True
                 if rows.memory.finding.is_certain and rows.is_partial and not self._driven:
                     warn_of_memory(rows.memory)
@@ -125,6 +127,7 @@ class _Attempt:
 
 
 def _checked(part: object) -> tuple[int, int]:
+    """Check the option part, and return the part's number and the number of parts."""
     if part is None:
         return 0, 1
     if not isinstance(part, (tuple, list)) or len(part) != 2:
@@ -134,7 +137,7 @@ def _checked(part: object) -> tuple[int, int]:
 
 
 def _span(number: int, parts: int, rows: Rows, rows_per_shard: int) -> range:
-    """Return the rows of a part. The last part has no end, since an iterable's len may be an estimate."""
+    """Return the range of source rows that a part writes. The last part has no end, since an iterable's len may be an estimate."""
     length = rows.length
     if length == 0 and (parts > 1 or not rows.is_sequential):
         raise ValueError("the data has no rows: there is nothing to write")
@@ -143,48 +146,51 @@ def _span(number: int, parts: int, rows: Rows, rows_per_shard: int) -> range:
             raise ValueError("part needs data with a len(), to divide its rows: give a Dataset or a list")
         return range(NO_END)
     multiple = rows_per_shard if rows_per_shard and length > rows_per_shard * (parts - 1) else 1  # whole shards, if each part gets one
-    if rows.is_batched:  # each call gets the same rows, however many parts there are
+    if rows.is_batched:  # a batched transform must get the same lists of rows, however many parts there are
         multiple = BLOCK
     first, end = (-(-length // multiple) * k // parts * multiple for k in (number, number + 1))
     return range(first, end if number + 1 < parts else NO_END)
 
 
 class _StoredPart:
-    """The rows of this part that the Go program has stored. It sends more, and checks the stored ones against this process's."""
+    """Tracks how much of this part Go has stored, checks those rows at a resume, and sends further blocks."""
 
     def __init__(self, source: Rows, program: Conversation) -> None:
         self._source, self._program = source, program
         self.rows = 0
-        self.used = 0  # the rows of the source that gave them
+        self.used = 0  # how many source rows gave the stored rows
         self.done = False
-        self.give_up = ""  # a file that tells an exception from a kill
-        self._record: ProbeRecord | None = None  # if progress is kept
+        self.give_up = ""  # a file to create after an exception, so that Go can tell that from a kill
+        self._record: ProbeRecord | None = None  # None if the write keeps no progress
         self._has_new_probes = False
         self._probes_due = 0.0
         self._warned = False
 
     def check(self, first: int) -> None:
-        """Learn how far earlier runs have come, and check this part and another."""
+        """Read the progress of earlier runs, and check that this process gives the rows that they stored.
+
+        Go sends the probes of this part, and of another part if there is one. first is this part's first source row.
+        """
         status = self._program.expect()
         self.rows = status["rows"]
         self.used = status["used"]
         self.done = status["done"]
         self.give_up = status.get("give_up", "")
-        own, *others = map(ProbeRecord, status["probes"])
+        record, *others = map(ProbeRecord, status["probes"])
         if not self.done:
-            own.truncate(first + self.used)
-        doubts = check_own(self._source, own, range(first, first + self.used), status)
+            record.truncate(first + self.used)
+        doubts = check_own(self._source, record, range(first, first + self.used), status)
         kept = f"the {self.rows} rows" if doubts else "the other parts"
         doubts |= check_other_parts(self._source, others, status["dir"])
         if doubts:
             self._warned = True
             warn_of(doubts, f"{kept} in {status['dir']}", self._source.memory)
-        own.continue_with(self._source)
-        self._record = own
+        record.continue_with(self._source)
+        self._record = record
         self._program.line({})
 
     def add(self, first: int, block: Block) -> None:
-        """Send the block that the source has given from row first on."""
+        """Send a block to Go, and record it as a probe if one is due. first is the block's first source row."""
         if self._record is not None and self._record.add(first, block, bool(block.rows and not self.rows), self._source):
             self._has_new_probes = True
             if block.used <= BLOCK or perf_counter() > self._probes_due or not self.rows:  # large blocks come quickly
@@ -205,7 +211,7 @@ class _StoredPart:
             self._program.line({"probe": self._record.stored()})
 
     def check_before_join(self) -> None:
-        """Check all other parts if this one is the last. Otherwise the program ends without asking."""
+        """If this part is the last to finish, check all other parts before Go joins them. Otherwise Go ends without asking."""
         status = None if self._record is None else self._program.answer()
         if status is None:
             return
@@ -216,7 +222,7 @@ class _StoredPart:
 
 
 class ProgressLine:
-    """A line with the number of rows. If standard error is no terminal, it gets one now and then."""
+    """Shows progress on standard error. A terminal gets one line that is updated, and a log a new line every 10 to 300 seconds."""
 
     def __init__(self, total: int | None, before: int, is_hidden: bool = False) -> None:
         self.total, self.before, self.is_hidden = total, before, is_hidden

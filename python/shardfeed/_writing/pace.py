@@ -1,7 +1,7 @@
 """Choose how many rows of files a worker gets at once.
 
-Each block costs the calling process some time, so quick rows come in large blocks. The stored rows don't depend on that.
-A block is lost as a whole if the write fails in it, so it stays a small part of the work.
+Each block costs the calling process some time, so rows that are quick to transform should be in large blocks. But a
+failure loses the whole block, so a block must stay a small share of the work. The stored rows don't depend on the size.
 """
 
 from __future__ import annotations
@@ -12,21 +12,21 @@ from time import perf_counter
 from .program import BLOCK
 
 MOST_ROWS = 16 * BLOCK  # as in Go's feed/writescan.go
-_SECONDS = 0.06  # that a worker should need for a large block
-_LEAST_BLOCKS = 16  # so many blocks of a size must fit into the rows that are done
-_RECENT = 16  # blocks, from which the speed is taken
+_SECONDS = 0.06  # the time that a worker should spend on a block
+_LEAST_BLOCKS = 16  # a block has at most 1/16 of the rows that are done
+_RECENT = 16  # the speed is measured over this many blocks
 
 
 class Pace:
-    """Watches the blocks that have arrived."""
+    """Measures how fast blocks arrive, and sets the size of the next one."""
 
     def __init__(self) -> None:
-        self.rows = BLOCK  # for the next step: a multiple of BLOCK
+        self.rows = BLOCK  # the size of the next block, a multiple of BLOCK
         self._done = 0
         self._recent: deque[tuple[float, int]] = deque(maxlen=_RECENT)  # times, and the rows that were done then
 
     def note(self, rows: int, workers: int) -> None:
-        """Count the rows of a block. Dropped ones mustn't count, since they don't tell how large the next results will be."""
+        """Record a finished block. rows must not include dropped rows, which say nothing about the size of later results."""
         self._done += rows
         now = perf_counter()
         self._recent.append((now, self._done))

@@ -1,6 +1,10 @@
-"""Divide the values of a key into pieces: those that are copies of one column of the source, or that Python has made with one type.
+"""Divide the values that one key has in a block into pieces, each of a single type.
 
-This module chooses no type for the key. Go joins the types of the pieces: see its package coltype.
+A piece either refers to values in one column of the source, which Go copies, or has values that Python has made. For
+example, [1, "a", None, 2] becomes the pieces [1, 2] and ["a"]. The column's cells then give each row's piece and its
+index there: (0, 0), (1, 0), (-1, -1) and (0, 1).
+
+This module chooses no type for the key. Go merges the types of the pieces: see its package coltype.
 """
 
 from __future__ import annotations
@@ -24,16 +28,16 @@ from . import tagged
 from .values import BAD_VALUE, RowError, first_item, item_types, numbers, offsets, stack
 
 _NESTED = (Mapping, Decimal, date, time, timedelta)  # the values that go to Go as tagged JSON
-_COPIED = object()  # stands for the type of the values that MarkedValues.rows names
+_COPIED = object()  # used as the type of a value that is an unchanged copy from the source
 _column_of, _row_of = attrgetter("column"), attrgetter("row")
 
 
 class Piece(NamedTuple):
-    """Some values of a key."""
+    """The values of a key that have the same type, or that are copied from the same column of the source."""
 
-    about: dict[str, object]  # the fields of Go's writing.sentPiece
+    description: dict[str, object]  # the fields of Go's writing.sentPiece
     arrays: Sequence[Array | bytes] = ()  # its data
-    rows: Sequence[int] | None = None  # in the source, of each value that is a copy
+    rows: Sequence[int] | None = None  # for copied values, the source row of each
 
 
 class Column(NamedTuple):
@@ -41,7 +45,7 @@ class Column(NamedTuple):
 
     name: str
     pieces: list[Piece]
-    cells: Array | None = None  # for each row, its piece or -1, and its row there; None if one piece has all rows in order
+    cells: Array | None = None  # see the module's docstring; None if one piece has all rows in order
 
 
 _Group = tuple[Piece, Sequence[int]]  # a piece, and the index that each of its values has among the given ones
@@ -50,8 +54,9 @@ _Group = tuple[Piece, Sequence[int]]  # a piece, and the index that each of its 
 def column_of(name: str, values: Sequence[Any], image_file: Callable[[Any], bytes], is_mixed: bool, copied: Sequence[int | None]) -> Column:
     """Return the column for the values of a key, or raise RowError.
 
-    is_mixed says that the source has any types in this key. The items of a list then keep theirs. copied is empty, or has
-    MarkedValues.rows.
+    image_file returns the file to store for an image. is_mixed says that this key has values of any type in the source,
+    so a list such as [1, 2.5] must keep the type of each item. copied is empty, or is MarkedValues.rows: for each
+    value, the source row that it is an unchanged copy of, or None.
     """
     groups: list[_Group] = []
     if copied and None not in copied:
@@ -65,16 +70,18 @@ def column_of(name: str, values: Sequence[Any], image_file: Callable[[Any], byte
             if kind is _COPIED:
                 groups.append((Piece({"source": name}, rows=[row for row in copied if row is not None]), rows))
                 continue
-            own = values if len(rows) == len(values) else [values[row] for row in rows]
+            same_type = values if len(rows) == len(values) else [values[row] for row in rows]
             try:
-                found = list(_Divider(image_file, is_mixed).groups(kind, own))
+                divided = list(_Divider(image_file, is_mixed).groups(kind, same_type))
             except RowError as error:
                 raise RowError(rows[error.row], error.problem) from None
-            groups += [(piece, rows if len(indices) == len(rows) else [rows[i] for i in indices]) for piece, indices in found]
+            groups += [(piece, rows if len(indices) == len(rows) else [rows[i] for i in indices]) for piece, indices in divided]
     except RowError as error:
         raise RowError(error.row, f"column {name!r}: {error.problem}") from None
-    if len(groups) == 1 and len(groups[0][1]) == len(values) and groups[0][0].rows is None:
-        return Column(name, [groups[0][0]])
+    if len(groups) == 1:
+        piece, rows = groups[0]
+        if len(rows) == len(values) and piece.rows is None:  # it has all values in order, so no cells are needed
+            return Column(name, [piece])
     cells = numpy.full((len(values), 2), -1, numpy.int32)
     for number, (piece, rows) in enumerate(groups):
         at: Any = slice(None) if len(rows) == len(values) else numpy.array(rows)
@@ -83,13 +90,13 @@ def column_of(name: str, values: Sequence[Any], image_file: Callable[[Any], byte
     return Column(name, [piece for piece, _ in groups], cells)
 
 
-def of_array(array: Array, /, **about: object) -> Piece:
+def of_array(array: Array, /, **description: object) -> Piece:
     """Return a piece with a value for each index of an array's first dimension."""
-    return Piece({**_numbers_about(array.dtype), "shape": array.shape[1:], "rows": len(array), **about}, [array])
+    return Piece({**_describe_dtype(array.dtype), "shape": array.shape[1:], "rows": len(array), **description}, [array])
 
 
 def _indices(keys: Sequence[Any]) -> Mapping[Any, Sequence[int]]:
-    """Return the indices of each different key, in the order of their first ones."""
+    """Group indices by their key, in order of first appearance: ["a", "b", "a"] gives {"a": [0, 2], "b": [1]}."""
     distinct = dict.fromkeys(keys)
     if len(distinct) == 1:
         return {keys[0]: range(len(keys))}
@@ -100,32 +107,32 @@ def _indices(keys: Sequence[Any]) -> Mapping[Any, Sequence[int]]:
 
 
 @functools.cache
-def _numbers_about(dtype: numpy.dtype[Any]) -> dict[str, object]:
+def _describe_dtype(dtype: numpy.dtype[Any]) -> dict[str, object]:
     return {"kind": "bool", "type": "uint8"} if dtype.kind == "b" else {"kind": "number", "type": dtype.name}
 
 
 def _of_bytes(kind: str, items: Sequence[bytes]) -> _Group:
-    about = {"kind": kind, "type": "uint8", "shape": (-1,), "rows": len(items)}
-    return Piece(about, [offsets(list(map(len, items))), b"".join(items)]), range(len(items))
+    description = {"kind": kind, "type": "uint8", "shape": (-1,), "rows": len(items)}
+    return Piece(description, [offsets(list(map(len, items))), b"".join(items)]), range(len(items))
 
 
 def _each(convert: Callable[[Any], Any], values: Sequence[Any]) -> list[Any]:
     """Convert each value, or raise RowError."""
     converted: list[Any] = []
     try:
-        converted += map(convert, values)  # after an error, it has those before the bad one
+        converted += map(convert, values)  # after an error, the list's length is the index of the bad value
     except BAD_VALUE as error:
         raise RowError(len(converted), str(error)) from None
     return converted
 
 
 class _Numbers(NamedTuple):
-    """What some arrays must have in common to be in one piece."""
+    """The properties that arrays must share to be in one piece."""
 
     dtype: numpy.dtype[Any]
     inner: tuple[int, ...] | None  # the shape after the first dimension; None for a single number
-    is_list: bool
-    is_typed: bool
+    is_list: bool  # whether the value was a Python list
+    is_typed: bool  # whether the value had a dtype, as Python's own numbers don't
 
 
 class _Divider(NamedTuple):
@@ -138,8 +145,8 @@ class _Divider(NamedTuple):
         """Yield the pieces, each with the indices of its values. None is in no piece."""
         if kind is Copy:
             for column, indices in _indices(list(map(_column_of, values))).items():
-                own = values if len(indices) == len(values) else [values[i] for i in indices]
-                yield Piece({"source": column}, rows=list(map(_row_of, own))), indices
+                copies = values if len(indices) == len(values) else [values[i] for i in indices]
+                yield Piece({"source": column}, rows=list(map(_row_of, copies))), indices
         elif issubclass(kind, str):
             yield _of_bytes("string", _each(str.encode, values))
         elif issubclass(kind, Code):
@@ -159,43 +166,46 @@ class _Divider(NamedTuple):
             yield from self._lists(values)
         elif is_image(values[0]):
             yield _of_bytes("image", _each(self.image_file, values))
-        elif (equal := stack(values)) is not None:
-            yield of_array(equal, array=True), range(len(values))
+        elif (stacked := stack(values)) is not None:
+            yield of_array(stacked, array=True), range(len(values))
         elif kind is not type(None):
             arrays = _each(numbers, values)
             yield from _of_arrays(arrays, [_Numbers(a.dtype, a.shape[1:] if a.ndim else None, False, True) for a in arrays], range(len(values)))
 
     def _codes(self, codes: Sequence[Code]) -> Iterator[_Group]:
-        """Yield the numbers of classes, with the type that they were stored with or converted to."""
+        """Yield pieces for class labels. Each keeps the integer type that it was stored with or converted to."""
         for (column, stored), indices in _indices([(code.column, code.stored) for code in codes]).items():
             is_typed = isinstance(codes[0], ConvertedCode) or stored != "int64"
             yield of_array(numpy.array([codes[i] for i in indices], stored), array=is_typed, classes_of=column), indices
 
     def _tagged(self, values: Sequence[Any], indices: Sequence[int]) -> Iterator[_Group]:
-        own = [values[i] for i in indices]
-        finds = stored_times.finds()
+        """Yield one piece with the values at these indices as tagged JSON."""
+        selected = [values[i] for i in indices]
+        finds_before = stored_times.finds()
         with tagged.images_by(self.image_file):
             try:
-                texts = tagged.dumps_each(tagged.each_to_plain(own))
-            except BAD_VALUE:  # this finds the row
+                texts = tagged.dumps_each(tagged.each_to_plain(selected))
+            except BAD_VALUE:  # encode the values one by one, to find the bad row
                 try:
-                    texts = _each(lambda value: tagged.dumps(tagged.to_plain(value)), own)
+                    texts = _each(lambda value: tagged.dumps(tagged.to_plain(value)), selected)
                 except RowError as error:
                     raise RowError(indices[error.row], error.problem) from None
         piece, _ = _of_bytes("tagged", texts)
-        piece.about["stored_times"] = stored_times.finds() > finds
+        piece.description["stored_times"] = stored_times.finds() > finds_before
         yield piece, indices
 
     def _lists(self, values: Sequence[Any]) -> Iterator[_Group]:
-        found = _each(self._array_of_list, values)
-        if others := [i for i, each in enumerate(found) if each is None]:
+        """Yield pieces for lists and tuples: arrays if they hold only numbers, and otherwise tagged JSON."""
+        converted = _each(self._array_of_list, values)
+        if others := [i for i, result in enumerate(converted) if result is None]:
             yield from self._tagged(values, others)
-        indices = [i for i, each in enumerate(found) if each is not None]
+        indices = [i for i, result in enumerate(converted) if result is not None]
         if indices:
-            yield from _of_arrays([found[i][0] for i in indices], [found[i][1] for i in indices], indices)
+            arrays, keys = zip(*(converted[i] for i in indices))
+            yield from _of_arrays(arrays, keys, indices)
 
     def _array_of_list(self, value: Sequence[Any]) -> tuple[Array, _Numbers] | None:
-        """Return a list as an array, or None if no array would give it back. A list of arrays is one array."""
+        """Convert a list to an array, or return None if it wouldn't read back the same. A list of arrays is stacked."""
         first = first_item(value)
         if getattr(first, "ndim", 0):
             if _differ_only_in_lengths(value):
@@ -219,13 +229,13 @@ def _differ_only_in_lengths(items: Sequence[Any]) -> bool:
 
 
 def _of_arrays(arrays: Sequence[Array], keys: Sequence[Hashable], indices: Sequence[int]) -> Iterator[_Group]:
-    """Yield a piece for the arrays with each _Numbers."""
+    """Group arrays by their keys, which are _Numbers, and yield a piece for each group."""
     for key, members in _indices(keys).items():
-        own = [arrays[i] for i in members]
-        about = {"list": key.is_list, "array": key.is_typed}
+        alike = [arrays[i] for i in members]
+        description = {"list": key.is_list, "array": key.is_typed}
         if key.inner is None:
-            piece = of_array(numpy.stack(own), **about)
+            piece = of_array(numpy.stack(alike), **description)
         else:
-            about = {**_numbers_about(key.dtype), "shape": (-1, *key.inner), "rows": len(own), **about}
-            piece = Piece(about, [offsets(list(map(len, own))), numpy.concatenate(own)])
+            description = {**_describe_dtype(key.dtype), "shape": (-1, *key.inner), "rows": len(alike), **description}
+            piece = Piece(description, [offsets(list(map(len, alike))), numpy.concatenate(alike)])
         yield piece, [indices[i] for i in members]

@@ -1,4 +1,10 @@
-"""Compute some stored rows again, to check that the transform and the source still give them."""
+"""Compute some stored rows again, to check that the transform and the source still give them.
+
+A probe is the hash of one stored block. A different hash is an error, since the output would mix two versions of the
+data. Equal hashes prove nothing about the rows between the probes. So the checks return doubts, which warn_of turns
+into a warning. A doubt is the name of a changed fingerprint ("code", "settings" or "files"), or "state" if the
+transform gives other rows each time.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +17,7 @@ from .fingerprint import spread
 from .program import BLOCK
 from .rows import Rows, TransformMemory
 
-_MOST = 128  # probes of a part
+_MOST = 128  # the most probes that a part keeps
 
 _MEMORY_ADVICE = (
     " Each worker, task, part and resumed call has its own memory, so a filter for duplicates lets some through, a counter repeats "
@@ -42,7 +48,8 @@ class ProbeRecord:
         self.main = Probe(stored["first"], stored["rows"], stored["hash"]) if stored else None
         self.others = [Probe(*probe) for probe in stored.get("others", ())]
         self.gap: int = stored.get("gap", 0)
-        self.workers: list[str] = stored.get("workers", [])  # of an executor, that have stored rows: see Rows.hash_code
+        # The code hashes of the executor's workers that have stored rows: see Rows.hash_code.
+        self.workers: list[str] = stored.get("workers", [])
         # The first block of each attempt is a probe, so that its rows are never stored under the record of another.
         self._next_probe = 0
 
@@ -52,13 +59,17 @@ class ProbeRecord:
         return {**stored, "workers": self.workers} if self.workers else stored
 
     def truncate(self, end: int) -> None:
-        """Forget the probes from a row on. They were sent ahead of rows that were lost."""
+        """Forget the probes from source row end on. Go gets a probe before its block, so a kill can leave probes without rows."""
         self.others = [probe for probe in self.others if probe.first < end]
         if self.main is not None and self.main.first >= end:
             self.main = None
 
     def add(self, first: int, block: Block, is_main: bool, rows: Rows) -> bool:
-        """Take a block as a probe if one is due, and report whether it was."""
+        """Record a block as a probe if one is due, and report whether it was recorded.
+
+        At first every block is a probe. Whenever there are more than _MOST, every second one is dropped and the gap
+        doubles, so the probes stay evenly spread over a part of any length.
+        """
         due = first >= self._next_probe
         if not (due or is_main):
             return False
@@ -82,7 +93,11 @@ class ProbeRecord:
         return end >= span.stop
 
     def continue_with(self, rows: Rows) -> None:
-        """Note the code that computes the next rows. If it has changed, its worker has checked the stored rows, and replaces the earlier workers."""
+        """Record the fingerprints and the worker that will compute the next rows.
+
+        If the code has changed, this worker has just checked the stored rows, so it replaces the earlier workers in the
+        list.
+        """
         if not self.others or self.changes(rows):
             self.workers = []
         if rows.worker and rows.worker not in self.workers:
@@ -105,18 +120,18 @@ def check_own(rows: Rows, record: ProbeRecord, stored: range, status: dict[str, 
     others = record.others if changes else []
     if rows.is_sequential and not changes and not status["done"]:
         others = record.others[-1:]  # it shows whether the iterable has gained or lost rows
-    goes_on = rows.has_transform and not status["done"]
-    is_proven = _compare(rows, record.main, others, bool(changes), status["dir"], "before", goes_on)
-    if not is_proven and (goes_on or rows.memory.finding.variable):
+    will_transform = rows.has_transform and not status["done"]
+    is_proven = _compare(rows, record.main, others, bool(changes), status["dir"], "before", will_transform)
+    if not is_proven and (will_transform or rows.memory.finding.variable):
         return {"state"}
-    if goes_on and not record.fingerprints:
+    if will_transform and not record.fingerprints:
         return {"code"}
     complete = bool(record.others) and not record.gap and record.covers(stored)
     return changes - {"settings"} if complete else changes
 
 
 def check_other_parts(rows: Rows, records: Sequence[ProbeRecord], folder: str) -> set[str]:
-    """Check that this process gives the rows that other parts have stored. Return what check_own does."""
+    """Check that this process gives the rows that other parts have stored. Return the doubts that remain."""
     changed = [record for record in records if record.changes(rows)]
     most = max(2, _MOST // max(1, len(changed)))
     doubts: set[str] = set()
@@ -132,10 +147,10 @@ def check_other_parts(rows: Rows, records: Sequence[ProbeRecord], folder: str) -
 
 
 def is_repeatable(rows: Rows, probe: Probe) -> bool:
-    """Report whether the rows of a probe give the same values twice. Code that remembers rows, as to drop duplicates, gives others or none."""
+    """Report whether computing a probe twice gives the same rows. A filter for duplicates, for example, doesn't."""
     try:
         blocks = _computed(rows, probe, 2)
-    except Exception:  # it may refuse a row that it has seen
+    except Exception:  # the transform may refuse a row that it has seen before
         return False
     return len({block.hash for block in blocks}) == 1 and blocks[0].rows > 0
 
@@ -146,7 +161,8 @@ def _compare(rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, fo
     Return False if the transform gives other rows at each call, so that the probes prove nothing. With twice, it tests
     for that even if the first call gives the stored rows.
     """
-    is_filled = bool(rows.memory.finding.variable)  # by an earlier task of this process, or by an earlier check
+    # An earlier task or check in this process may have filled the transform's memory already.
+    has_memory = bool(rows.memory.finding.variable)
     try:
         blocks = _computed(rows, main, 2 if twice else 1)
     except Exception:
@@ -154,13 +170,13 @@ def _compare(rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, fo
             raise
         return True  # nothing suggests a change, and the input of finished rows may have been removed
     equal = bool(blocks) and blocks[0].hash == main.hash
-    if not equal and not twice and (is_filled or not changed):
+    if not equal and not twice and (has_memory or not changed):
         blocks = _computed(rows, main, 2)
     varies = len({block.hash for block in blocks}) > 1
     if varies and (equal or not changed):
         return False
-    # What a transform remembers excuses other rows only if it shows in them. A count for statistics doesn't.
-    if not equal and is_filled and (varies or not any(block.rows for block in blocks)):
+    # The transform's memory explains a mismatch only if it affects the rows. A counter for statistics doesn't.
+    if not equal and has_memory and (varies or not any(block.rows for block in blocks)):
         return False
     different = main
     if equal:
@@ -180,7 +196,7 @@ def _compare(rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, fo
 
 
 def warn_of_memory(memory: TransformMemory) -> None:
-    """Warn, once, if the transform remembers rows. Call it only if the transform doesn't see all."""
+    """Warn, once, if the transform remembers rows. Call this only if the rows are divided among workers, parts or calls."""
     if memory.finding.variable and not memory.has_warned:
         memory.has_warned = True
         warn(memory.finding.warning("the transform") + _MEMORY_ADVICE)
@@ -208,7 +224,7 @@ class _Computed(NamedTuple):
 
 
 def _computed(rows: Rows, probe: Probe, times: int) -> list[_Computed]:
-    """Compute a probe so many times in one process, whose transform has then seen the rows before."""
+    """Compute a probe several times in one process, so that a transform that remembers rows sees them again."""
     return [_Computed(block.rows, rows.digest(block, drop=True)) for block in rows.blocks_again([probe.span] * times, in_one_process=True)]
 
 

@@ -29,13 +29,16 @@ EXCEPTIONS: dict[str, type[Exception]] = {kind.__name__: kind for kind in (Overt
 
 
 class Conversation(ABC):
-    """The lines and blocks that go to Go's writing.Write, and its answers. Leaving a with block ends it, and raises Go's error."""
+    """The exchange with Go's writing.Write: Python sends lines of JSON and blocks, and Go answers with lines of JSON.
+
+    Use it in a with block. Leaving the block ends the exchange, and raises Go's error if there is one.
+    """
 
     input: IO[bytes]
     answers: IO[bytes]
 
     def __init__(self) -> None:
-        self._told = False  # whether the user knows that Go waits
+        self._told = False  # whether the message that Go is waiting was printed
 
     def line(self, value: object) -> None:
         """Send a line of JSON."""
@@ -61,7 +64,7 @@ class Conversation(ABC):
         return json.loads(self.answers.readline() or "null")
 
     def expect(self) -> Any:
-        """Return the next answer. Only call it in a with block, which says why Go has ended instead."""
+        """Return the next answer. If Go has ended, raise BrokenPipeError, which the with block replaces with Go's own error."""
         answer = self.answer()
         if answer is None:
             raise BrokenPipeError
@@ -75,16 +78,17 @@ class Conversation(ABC):
 
 
 class Program(Conversation):
-    """The Go program that writes the shards. The function writing.Write describes its input.
+    """A Go process that writes the shards. The comment of Go's writing.Write describes its input.
 
-    If its input ends early, it removes what it has written, unless it keeps progress.
+    If the input ends early, the process removes its files, unless the write keeps its progress.
 
-    If the store was reached from this machine before, even the first request waits out an outage. Otherwise it soon fails, since the address may be wrong.
+    was_reached says that this machine has reached the object store before. Even the first request then waits for an
+    outage to end. Otherwise it fails soon, since the address may be wrong.
     """
 
     def __init__(self, path: str, rows_per_shard: int = 0, action: str = "write", was_reached: bool = False) -> None:
         super().__init__()
-        warnings = _copy_of_stderr() if "://" in path else ()  # for outages of the store
+        warnings = _copy_of_stderr() if "://" in path else ()  # Go warns of the store's outages there
         flags = [f"--action={action}", f"--rows={rows_per_shard}", f"--reached={was_reached}", *(f"--warnings={copy}" for copy in warnings)]
         try:
             with starting_child:
@@ -112,7 +116,7 @@ class Program(Conversation):
         try:
             self.input.close()
         except BrokenPipeError:
-            pass  # the program says why
+            pass  # the process has ended, and its error is read below
         try:
             message = self.errors.read().decode(errors="replace").strip()
         except KeyboardInterrupt:  # the program may have all its input, and would finish the folder
@@ -133,7 +137,7 @@ class Program(Conversation):
 
 
 def _copy_of_stderr() -> tuple[int, ...]:
-    """Return a new descriptor of standard error for a child, or none if there can't be one."""
+    """Return a tuple with a duplicate of standard error's descriptor for a child process, or () if that is impossible."""
     if is_unix() and sys.__stderr__ is not None:
         import fcntl
 
@@ -144,7 +148,7 @@ def _copy_of_stderr() -> tuple[int, ...]:
 
 @after_fork
 def _after_fork() -> None:
-    """Let go of the programs' input. While a fork holds it open, they can't see that it has ended."""
+    """Drop the fork's copy of each program's input pipe. While a fork holds it open, the program never sees the input end."""
     for program in _running:
         if not program.input.closed:
             with open(os.devnull, "wb") as null:

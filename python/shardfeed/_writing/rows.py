@@ -44,7 +44,7 @@ _SEED_WARNING = (
 
 
 class Identity(NamedTuple):
-    """What Rows.identify sets. A task has only some of the data, so it takes that of its driver."""
+    """The hashes and options that Rows.identify computes. A task has only some of the data, so it gets them from its driver."""
 
     plan: dict[str, str]
     checks: dict[str, str]
@@ -53,11 +53,11 @@ class Identity(NamedTuple):
 
 @dataclass
 class TransformMemory:
-    """What is known of the transform. The tasks of a write that run in one process share it."""
+    """Records whether the transform remembers rows, and which warnings were shown. A write's tasks in one process share it."""
 
-    finding: Finding = Finding()  # whether it remembers rows
-    has_warned: bool = False  # of that
-    image_warnings: set[str] = field(default_factory=set)  # those that were given
+    finding: Finding = Finding()  # the variable in which it remembers rows, if one was found
+    has_warned: bool = False  # whether the user was warned of that finding
+    image_warnings: set[str] = field(default_factory=set)  # the warnings about images that were shown
 
 
 class Rows:
@@ -67,7 +67,7 @@ class Rows:
     keeps its progress.
     """
 
-    task_lock: AbstractContextManager[object] = nullcontext()  # is held while the user's code may run in this process
+    task_lock: AbstractContextManager[object] = nullcontext()  # held while the user's code may run in this process
     is_partial = False  # whether other processes or calls transform some of the rows
 
     def __init__(
@@ -76,12 +76,13 @@ class Rows:
     ) -> None:
         self._names, self._transform, self._workers, self._seed = names, transform, workers, seed
         self._has_identity = identity is not None
-        self.worker = ""  # in a task: see hash_code
+        self.worker = ""  # in an executor's task, the worker's result of hash_code
         self.memory = TransformMemory()
-        self._columns: set[str] = set()  # of the blocks so far
+        self._columns: set[str] = set()  # the column names in the blocks so far
         if identity is not None:
             self.plan, self.checks, self.fingerprints = identity
-        self.is_batched = isinstance(transform, WriteTransforms) and transform.batched  # then a part must begin where a block does
+        # With a batched transform, each part must begin at a block boundary.
+        self.is_batched = isinstance(transform, WriteTransforms) and transform.batched
         options = SourceOptions(names, transform, seed, keep, self.is_batched, job_version)
         self.job_version = job_version
         self.is_released = options.is_released
@@ -98,7 +99,7 @@ class Rows:
         self.is_table_copy = source.arrow is not None and source.in_memory  # Arrow data in memory, which Go copies
         self.has_transform = transform is not None
         self._encoder.image_format = image_format
-        self.job_fields: dict[str, object] = {}  # of Go's writing.Job
+        self.job_fields: dict[str, object] = {}  # further fields for Go's writing.Job
         if self.is_released:
             self.job_fields = self._encoder.keep_types(source.stored, source.classes, transform)
         else:
@@ -122,13 +123,17 @@ class Rows:
         return None if copied is None else b64encode(copied.schema()).decode()
 
     def digest(self, block: Block, drop: bool = False) -> str:
-        """Return the hash of a block for a probe. drop says that the block won't be written."""
+        """Return the hash of a block for a probe. drop says that the block won't be written, so Go can free it."""
         if block.held:
             return str(self._stepper.calls().call({"Digest": {"Block": block.held, "Drop": drop}}))
         return blake2b(block.data[block.unhashed :].data, digest_size=8).hexdigest()
 
     def _prefer_this_process(self) -> None:
-        """Start no workers by default, unless the data looks made for those of torch."""
+        """Default to no workers for data that may hold an open file, which forks would share.
+
+        A map-style Dataset in a program that uses torch is probably made for workers, so it still gets them. So does a
+        write that keeps its progress.
+        """
         if self._workers is None and not self.keeps_progress and (isinstance(self._source.data, Iterable) or "torch" not in sys.modules):
             self._workers = 0
 
@@ -166,7 +171,7 @@ class Rows:
         return program.code + program.hash
 
     def identity(self) -> Identity:
-        """Return what identify has set."""
+        """Return the results of identify, to pass them to tasks."""
         return Identity(self.plan, self.checks, self.fingerprints)
 
     def excerpt(self, span: range) -> Excerpt:
@@ -174,7 +179,7 @@ class Rows:
         return self._source.excerpt(span)
 
     def skipped(self) -> tuple[int, int]:
-        """Return how many rows skip_bad has left out: of uncounted files while they were decoded, and later."""
+        """Return two counts of rows that skip_bad has left out: while Go decoded uncounted files, and afterwards in the Loader."""
         return self._source.undecodable(), self._stepper.skipped if "_loader" in vars(self) else 0
 
     @cached_property
@@ -204,7 +209,7 @@ class Rows:
             self._columns.update(self._source.copied.names)
 
     def blocks_again(self, spans: Sequence[range], in_one_process: bool = False) -> Generator[Block, None, None]:
-        """Yield a block for each of some ranges, which were those of blocks before."""
+        """Compute stored blocks again, for probes. Each span is the range of source rows that gave one block."""
         return self._blocks(spans, in_one_process, lambda: BLOCK if self.is_released else MOST_ROWS)
 
     def _warn_of_images(self, messages: Iterable[str]) -> None:
@@ -213,7 +218,7 @@ class Rows:
             warn(message)
 
     def _blocks(self, spans: Sequence[range], in_one_process: bool, size: Callable[[], int]) -> Generator[Block, None, None]:
-        """Yield the rows of some ranges. size returns the most rows of files for the next block."""
+        """Yield the rows of some ranges as blocks. If the source is files, size() limits the rows of the next block."""
         source = self._source
         if source.iterable is None:
             spans = [range(self.length or 0)[span.start : span.stop] for span in spans]
@@ -239,7 +244,7 @@ class Rows:
                 yield block
 
     def _encoded(self, spans: Sequence[range], in_one_process: bool, size: Callable[[], int]) -> _Encoded:
-        """Yield the numbers of some rows at a time, with what the encoder makes of them."""
+        """For each block, yield the numbers of its source rows, and the Block or a RowError."""
         source = self._source
         read = source.read(spans) if self._transform is None else None
         if read is not None:
@@ -286,7 +291,7 @@ def _encoder_class(is_released: bool) -> Any:
 
 
 def _warn_of_paths(first: Sequence[object]) -> None:
-    """Warn if the first rows are only the names of files, whose rows the user may have meant."""
+    """Warn if the first rows are paths of existing files. The user probably meant to write the contents of those files."""
     if first and all(isinstance(row, str) and os.path.exists(row) for row in first):
         warn(
             f"write stores names such as {str(first[0])!r}, not what these files have: for their rows, give it "

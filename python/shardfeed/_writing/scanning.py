@@ -1,4 +1,8 @@
-"""Open uncounted files, whose rows a write reads once. Go's side is cmd/shardfeed/internal/feed/scan.go."""
+"""Open files whose rows weren't counted, and check that they all have the same columns.
+
+A write reads such files only once, so their first rows decide the columns. Go's side is
+cmd/shardfeed/internal/feed/scan.go.
+"""
 
 from __future__ import annotations
 
@@ -37,8 +41,8 @@ class Columns(NamedTuple):
     names: list[str]  # the keys of a row
     stored: list[ColumnInfo]
     classes: dict[str, list[str]]
-    origin: str  # for errors
-    are_counted: bool  # whether all rows have decided them, and not just the first
+    origin: str  # names the rows that have decided the columns, for error messages
+    are_counted: bool  # whether all rows have decided the columns, or only the first ones
 
     @classmethod
     def of(cls, table: dict[str, Any], origin: str, are_counted: bool) -> Columns:
@@ -51,7 +55,7 @@ class Columns(NamedTuple):
 
 
 def _type_of(column: ColumnInfo, classes: list[str] | None) -> str:
-    """Return a name for the option types, or a description if it has none."""
+    """Return a column's type as the option types spells it, or a description if that option has no name for it."""
     kind = "json" if column["kind"] == "value" else str(column["kind"])  # each value has its own type
     if classes:
         return f"the classes {classes}"
@@ -64,10 +68,10 @@ class FileGroup(NamedTuple):
     """Some files of one path."""
 
     files: Files
-    number: int  # of the path
-    known: str | None  # what the driver has learned from the first rows, or None to read all files of the path
-    numbers: list[int] | None  # of the files, if known is set
-    declared: str | None  # likewise: see Go's feed.Table
+    number: int  # the path's index among the paths of the write
+    known: str | None  # Go's findings from the path's first rows, passed on by the driver; None to read all its files
+    numbers: list[int] | None  # the numbers of the files to read, if known is set
+    declared: str | None  # also passed on by the driver: see Go's feed.Table
 
 
 @dataclass
@@ -92,7 +96,11 @@ def open_files(files: Files, request: RequestFields) -> Table:
 
 
 def open_like(files: Files, request: RequestFields, wanted: Columns, open_files: Callable[[Files, RequestFields], _Feed]) -> tuple[Files, _Feed]:
-    """Open files, and check that their first rows have the wanted columns. Also return the files with any types that this had to declare."""
+    """Open files, and raise ValueError unless their first rows have the wanted columns.
+
+    First rows can mislead: a column of floats may begin with integers. So if the wanted types come from all rows, the
+    files are opened again with those types declared. Return the files with their final options, and the open feed.
+    """
     feed = open_files(files, request)
     differing = _differing(feed, wanted)
     if differing and wanted.are_counted:
@@ -105,23 +113,23 @@ def open_like(files: Files, request: RequestFields, wanted: Columns, open_files:
     if not differing:
         return files, feed
     feed.close()
-    name, (found, expected) = next(iter(differing.items()))
+    name, (actual, expected) = next(iter(differing.items()))
     raise ValueError(
-        f"column {name!r} is {found} in the first rows of {files.shown_path()}, and {expected} in {wanted.origin}: "
+        f"column {name!r} is {actual} in the first rows of {files.shown_path()}, and {expected} in {wanted.origin}: "
         "name the columns that you need in columns, or give this one a type in types"
     )
 
 
 def _differing(feed: _Opened, wanted: Columns) -> dict[str, tuple[str, str]]:
-    """Return both types of each column that has two."""
-    found, expected = Columns.of(feed.table, "", False).types(), wanted.types()
-    pairs = {name: (found.get(name, "missing"), expected.get(name, "missing")) for name in {**expected, **found}}
+    """Return the actual and the expected type of each column in which they differ."""
+    actual, expected = Columns.of(feed.table, "", False).types(), wanted.types()
+    pairs = {name: (actual.get(name, "missing"), expected.get(name, "missing")) for name in {**expected, **actual}}
     return {name: pair for name, pair in pairs.items() if pair[0] != pair[1]}
 
 
 @contextmanager
 def advising() -> Iterator[None]:
-    """Add to an error about the options columns or types that they go to a Stream, since write doesn't take them."""
+    """Extend an error that recommends the option columns or types. write has no such options, so the user needs a Stream."""
     try:
         yield
     except (ValueError, OSError) as error:

@@ -10,17 +10,20 @@ import numpy
 
 
 def plain(columns: Mapping[Any, Any]) -> dict[Any, Any]:
-    """Return the same columns as arrays of numpy, lists, or Arrow arrays. A missing value is None in lists."""
+    """Convert each Series to a numpy array, an Arrow array or a list, for encoding. In a list, a missing value is None."""
     return {name: _plain(values) for name, values in columns.items()}
 
 
 def by_row(columns: Mapping[Any, Any]) -> dict[Any, Any]:
-    """Return the same columns for a transform. A Series of pandas gives its own scalars, and None for a missing value."""
+    """Return the columns in a form that can be indexed by row, for a transform.
+
+    A Series of pandas keeps its own scalar types, such as Timestamp, and gives None for a missing value.
+    """
     return {name: _Scalars(values) if _is_typed_series(values) else _plain(values) for name, values in columns.items()}
 
 
 class _Scalars:
-    """The values of a Series by position."""
+    """Indexes a Series by position instead of by label, and gives None for a missing value."""
 
     def __init__(self, values: Any) -> None:
         self._values = values.array
@@ -31,7 +34,7 @@ class _Scalars:
 
 
 def _is_typed_series(values: Any) -> bool:
-    """Report whether values are a Series or an Index of pandas, of another type than numpy's numbers or objects."""
+    """Report whether values is a pandas Series or Index with a special type, such as times, categories or nullable integers."""
     is_pandas = type(values).__module__.startswith("pandas") and hasattr(values, "array")
     return is_pandas and not (isinstance(values.dtype, numpy.dtype) and values.dtype.kind in "iufO")
 

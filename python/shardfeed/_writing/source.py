@@ -1,4 +1,4 @@
-"""What write needs of any kind of data."""
+"""The base class Source, through which write reads every kind of data. sources.py and file_sources.py have the subclasses."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class SourceOptions(NamedTuple):
 
 
 class Excerpt(NamedTuple):
-    """The rows of a source from some row on, as data of the same kind. An executor's task gets only these."""
+    """The slice of the data that is sent to an executor's task. first is the number of its first row in the whole data."""
 
     data: Any
     first: int
@@ -50,34 +50,38 @@ class Excerpt(NamedTuple):
 
 
 class Source:
-    """The data of a write. indexed is what a Loader reads it through."""
+    """The data of a write.
 
-    is_files = False  # whether Go reads it
-    in_memory = False  # whether it holds its rows
+    data is the user's object, and indexed is a map-style Dataset through which a Loader reads it. length is None if the
+    number of rows is unknown. Subclasses set the attributes below, from which Rows chooses how to read them.
+    """
+
+    is_files = False  # whether the data is files, which Go reads
+    in_memory = False  # whether all rows are in this process's memory
     has_code = False  # whether the user's code may compute its rows
     may_hold_file = False  # whether it may have an open file, which workers would share
-    changes_images = False  # see Tracking
-    first = 0  # the rows before an excerpt
+    changes_images = False  # whether rows may have other images than the source stores
+    first = 0  # for an Excerpt, the number of its first row in the whole data
     skip_bad = 0  # how often the transform may fail
-    iterable: Any = None  # reads the rows if that can only be done in sequence
-    copied: ArrowSource | None = None  # has the values that Go can copy, unless Go reads them itself
-    arrow: Any = None  # the data, if Go can copy all of it, so that it needn't become rows
-    arrays: dict[Any, Any] | None = None  # the columns, if they needn't become rows
+    iterable: Any = None  # the reader for data that can only be read in order, or None
+    copied: ArrowSource | None = None  # the Arrow data in Python from which Go can copy unchanged values
+    arrow: Any = None  # the data, if Go can copy all of it without Python making rows
+    arrays: dict[Any, Any] | None = None  # the columns, if they can be encoded in slices without making rows
 
     def __init__(self, data: Any, indexed: Any, length: int | None) -> None:
         self.data, self.indexed, self.length = data, indexed, length
-        self.options: dict[str, str] = {}  # of files, for the plan
+        self.options: dict[str, str] = {}  # the reading options of files, for the plan
         self.stored: list[ColumnInfo] = []  # the columns of files
-        self.classes: dict[str, list[str]] = {}  # of files
+        self.classes: dict[str, list[str]] = {}  # the class names of each column that has some
 
     def begin_at(self, first: int) -> None:
-        """Number the rows from first on."""
+        """Number the rows from first on, so that the rows of an Excerpt keep their numbers and seeds."""
         self.first = first
         self.length = first + (self.length or 0)
         self.indexed = Indexed(partial(_row_after, self.indexed, first), self.length)
 
     def tracking(self) -> Tracking:
-        """Return what the workers need to find the values that a transform passes on."""
+        """Return the facts that workers need to recognize the values that a transform leaves unchanged."""
         types = {column["name"]: column["type"] for column in self.stored if column["kind"] == "number" and not column.get("shape")}
         classes = {name: types[name] for name in self.classes if name in types}
         if self.copied is not None:
@@ -86,7 +90,7 @@ class Source:
         return Tracking(classes, _small({**types, **booleans}), None, self.changes_images)
 
     def sample(self) -> object:
-        """Return what identifies the data in the plan."""
+        """Return a value whose hash identifies the data in the plan."""
         return self.data
 
     def stamp(self) -> str | None:
@@ -94,7 +98,7 @@ class Source:
         return None
 
     def head(self) -> Sequence[object]:
-        """Return the first rows, if they may be the names of files."""
+        """Return the first rows, so that Rows can warn if they are file names. Return () if they can't be."""
         return ()
 
     def excerpt(self, span: range) -> Excerpt:
@@ -117,7 +121,7 @@ class Source:
         return stepper.steps(span, size if self.is_files else lambda: BLOCK)
 
     def numbers(self, step: Step) -> Sequence[int]:
-        """Return the rows of a step as errors name them."""
+        """Return the numbers that error messages use for the rows of a step."""
         return step.positions[: len(step.samples)]
 
     def undecodable(self) -> int:
@@ -131,7 +135,7 @@ class Source:
 
 
 def _small(types: Mapping[str, str]) -> set[str]:
-    """Return Tracking.small for columns with these types."""
+    """Return the names of the columns of booleans, and of integers that fit int64, for Tracking.small."""
     return {name for name, kind in types.items() if re.fullmatch(r"bool|int(8|16|32|64)|uint(8|16|32)", kind)}
 
 
@@ -160,7 +164,11 @@ def _row_after(data: Any, first: int, row: int) -> object:
 
 
 class Indexed:
-    """A map-style Dataset. A transform may change its rows, and the source stays the same. is_fresh says that each is made anew."""
+    """A map-style Dataset that calls get for each row.
+
+    It copies the row, so that a transform can't change the user's data. is_fresh says that get makes a new row each
+    time, which needs no copy.
+    """
 
     def __init__(self, get: Callable[[Any], object], length: int, is_fresh: bool = False) -> None:
         self._get, self._length, self._is_fresh = get, length, is_fresh

@@ -45,7 +45,7 @@ def source_of(data: object, options: SourceOptions) -> Source:
 
 
 def lists_paths(data: object, transform: object, names: Sequence[str] | None) -> bool:
-    """Report whether the data stands for the rows of several files. With a transform or names, its items are the rows."""
+    """Report whether the data is a list of files to read. With a transform or names, the paths themselves are the rows."""
     return transform is None and not names and isinstance(data, (list, tuple)) and bool(data) and _are_data_paths(data)
 
 
@@ -59,14 +59,17 @@ def urls_of(data: Any, transform: object, names: Sequence[str] | None) -> list[s
 
 
 def _are_data_paths(items: Sequence[object]) -> bool:
-    """Report whether a list names tables. Other text is rows, even if it has the names of photos."""
+    """Report whether the items are paths of data files, such as "a.csv". Other strings, such as "cat.jpg", are rows."""
     if not all(isinstance(item, os.PathLike) or (isinstance(item, str) and _TABLE_FILE.fullmatch(item)) for item in items):
         return False
     return any(not isinstance(item, str) or "://" in item or os.path.exists(item) or glob.glob(item) for item in items)
 
 
 def _unwrapped(data: Any, options: SourceOptions) -> Any:
-    """Return paths as a Dataset, uncounted files of a Stream as a Division, and other kinds of columns as a dict or tuple."""
+    """Convert the data to one of the forms that _of_kind knows.
+
+    Paths become a Dataset, a Stream of uncounted files a Division, a TensorDataset a tuple, and a Mapping a dict.
+    """
     if isinstance(data, (str, bytes, os.PathLike)):
         return Dataset(data)
     if isinstance(data, Stream):
@@ -81,6 +84,7 @@ def _unwrapped(data: Any, options: SourceOptions) -> Any:
 
 
 def _of_kind(data: Any, options: SourceOptions) -> Source:
+    """Choose the Source for the data. Data may pass several of these tests, so the more specific ones come first."""
     if is_plain(data):
         return CountedFiles(data)
     if isinstance(data, Division):
@@ -130,7 +134,8 @@ class Arrays(Source):
         if not options.is_released:
             by_row, columns = series.by_row(columns), series.plain(columns)
         self.indexed = Indexed(partial(_row_of_arrays, by_row, type(data) if isinstance(data, (dict, tuple)) else None), length)
-        if options.transform is None and not (options.names and len(options.names) != len(columns)):  # or a row shows the mistake
+        # With a wrong number of names, the data is read row by row, so that the first row reports the mistake.
+        if options.transform is None and not (options.names and len(options.names) != len(columns)):
             names = options.names or (columns if options.is_released else map(str, columns))
             self.arrays = columns = dict(zip(names, columns.values()))
         in_arrow = {name: values for name, values in columns.items() if series.is_arrow_array(values) and isinstance(name, str)}
@@ -149,11 +154,13 @@ class Arrays(Source):
 class _ArrowRows(Source):
     """Arrow data whose rows Python reads."""
 
-    def _has_classes(self, types: dict[str, str]) -> None:
+    def _set_class_columns(self, types: dict[str, str]) -> None:
+        """Record the columns that have class labels. types has the integer type of each."""
         self.stored = [{"name": name, "kind": "number", "type": stored} for name, stored in types.items()]
         self.classes = dict.fromkeys(types, [])  # Go finds their names in the schema
 
     def _read_as_released(self, rows: Any) -> None:
+        """Read the rows as v0.2.0 and v0.3.0 did, to resume one of their writes."""
         self.indexed = Indexed(rows, self.length or 0)
         self.stored, self.classes = rows.stored, rows.classes
 
@@ -177,7 +184,7 @@ class ArrowTable(_ArrowRows):
             self._read_as_released(of_table(table, get))
         else:
             self.copied = arrow.ArrowSource(table, options.transform is not None)
-            self._has_classes(arrow_rows.classes_of(table.schema))
+            self._set_class_columns(arrow_rows.classes_of(table.schema))
 
     def sample(self) -> object:
         from .arrow import row_of
@@ -212,7 +219,7 @@ class HuggingFace(_ArrowRows):
             rows = arrow_rows.DatasetRows(formatted(data).with_format(None))
             self.indexed = Indexed(partial(_tracked_row, rows), len(data), is_fresh=True)
             self.copied.names = [name for name in self.copied.names if not arrow_rows.decodes_sounds(data.features[name])]
-            self._has_classes(arrow_rows.classes_of(data.features.arrow_schema))
+            self._set_class_columns(arrow_rows.classes_of(data.features.arrow_schema))
 
     def sample(self) -> object:
         return self.data._fingerprint
@@ -278,7 +285,7 @@ class HuggingFaceStream(Iterated, _ArrowRows):
         super().__init__(image_sources.iterable(data), data, None)
         self.copied = self._rows = StreamRows(data.features)
         self.indexed = Indexed(partial(_tracked_sent_row, self._rows.track), 1, is_fresh=True)
-        self._has_classes(arrow_rows.classes_of(data.features.arrow_schema))
+        self._set_class_columns(arrow_rows.classes_of(data.features.arrow_schema))
 
     def read(self, spans: Sequence[range]) -> Blocks:
         for numbers, rows in super().read(spans):
@@ -286,7 +293,11 @@ class HuggingFaceStream(Iterated, _ArrowRows):
 
 
 def _has_features(data: Any, options: SourceOptions) -> bool:
-    """Report whether the data is a HuggingFaceStream. Formatted values, such as tensors, have their own types."""
+    """Report whether the data is a datasets.IterableDataset whose features give the types of its values.
+
+    They don't if it has a format such as "torch". Jobs of older versions ignored the features, and must resume that
+    way.
+    """
     if options.job_version <= UNTYPED_STREAMS_VERSION or not image_sources.is_stream_of_datasets(data):
         return False
     return bool(data.features) and getattr(data._formatting, "format_type", None) is None
@@ -309,7 +320,7 @@ def _computes_rows(data: object) -> bool:
 
 
 def _has_getitem(data: object) -> bool:
-    """Report whether the data has a __getitem__, other than that of torch's base class, which only fails."""
+    """Report whether the data implements __getitem__. The one in torch's base class doesn't count, since it only raises."""
     base = getattr(sys.modules.get("torch.utils.data"), "Dataset", None)
     method = getattr(type(data), "__getitem__", None)
     return method is not None and method is not getattr(base, "__getitem__", None)
@@ -328,16 +339,17 @@ def _row_of_batch(data: Any, row: int) -> object:
 def _row_of_arrays(columns: Mapping[Any, Any], kind: type | None, row: int) -> object:
     """Return a row of the columns of a dict or a tuple, or else the value of the only column."""
 
-    def of(values: Any) -> object:
+    def value_in(values: Any) -> object:
         value = getattr(values, "iloc", values)[row]
         return value.as_py() if series.is_arrow_array(values) else value
 
     if kind is not None and issubclass(kind, dict):
-        return {name: of(values) for name, values in columns.items()}
-    return of(columns[0]) if kind is None else tuple(map(of, columns.values()))
+        return {name: value_in(values) for name, values in columns.items()}
+    return value_in(columns[0]) if kind is None else tuple(map(value_in, columns.values()))
 
 
 def _tracked_row(get: Callable[[int], Any], number: int) -> object:
+    """Return a row that knows its number in the source, so that Go can copy its unchanged values."""
     row = get(number)
     return source_row(row, number) if type(row) is dict else row
 
@@ -347,7 +359,11 @@ def _tracked_sent_row(track: Callable[[int, Any], object], sent: _SentRow) -> ob
 
 
 class _SentRow:
-    """A row of an iterable. It goes to a worker in place of its index, and prints as that."""
+    """Carries a row of an iterable to a worker.
+
+    Workers can't index an iterable, so the Loader sends them this object as the index. It prints as the row's number,
+    for error messages.
+    """
 
     def __init__(self, number: int, row: object) -> None:
         self.number, self._row = number, row

@@ -37,9 +37,10 @@ class StreamRows(ArrowSource):
         self._rows: dict[int, dict[str, Any]] = {}  # by number
 
     def track(self, number: int, row: dict[str, Any]) -> object:
-        """Keep a row in place of the oldest, and return a copy for the transform.
+        """Remember a row, and return a copy of it for the transform. Only the last BLOCK rows are kept.
 
-        After map, a row may not fit the features. Arrow would then cut 1.5 to 1, or drop a field. So its values count as made by Python.
+        After IterableDataset.map, a row may no longer fit the features. Arrow would then truncate 1.5 to 1, or drop a
+        field. So Go copies nothing from such a row, and Python encodes its values.
         """
         fits = all(_fit([row.get(name)], self._schema.field(name).type) for name in self.names)
         self._rows.pop(number, None)
@@ -60,18 +61,20 @@ class StreamRows(ArrowSource):
                 values = [map_leaves(value, feature, _encoded) for value in values]
             with suppress(pyarrow.ArrowException):
                 return pyarrow.array(values, self._schema.field(name).type)
-            return pyarrow.array(TypedSequence(values, type=feature))  # it knows the types of datasets, but refuses large uint64
+            # TypedSequence knows the special types of datasets. It is only the fallback, since it refuses large uint64
+            # values.
+            return pyarrow.array(TypedSequence(values, type=feature))
 
 
 def _fit(values: list[Any], kind: Any) -> bool:
-    """Report whether an Arrow type holds some values, apart from the rounding of floats."""
+    """Report whether an Arrow type can hold these values without changing them, apart from rounding floats."""
     types = set(map(type, values))
     if type(None) in types:
         return _fit([value for value in values if value is not None], kind)
     if not values or getattr(kind, "extension_name", "") == "arrow.json":
         return True
     kind = getattr(kind, "storage_type", kind)
-    if pyarrow.types.is_struct(kind) and dict in types:  # or else they are decoded files
+    if pyarrow.types.is_struct(kind) and dict in types:  # a struct whose values aren't dicts is a decoded file
         has_keys = types == {dict} and all(value.keys() == {field.name for field in kind} for value in values)
         return has_keys and all(_fit([value[field.name] for value in values], field.type) for field in kind)
     if hasattr(kind, "value_field"):
@@ -100,6 +103,7 @@ def _is_decoded(feature: object) -> bool:
 
 
 def _encoded(value: Any, feature: Any) -> Any:
+    """Convert a value that datasets has decoded back to the form that Arrow stores."""
     if not _is_decoded(feature):
         return value
     if type(feature).__name__ == "Json":  # its own encoder rounds floats to 10 digits

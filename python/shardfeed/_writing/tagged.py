@@ -1,4 +1,8 @@
-"""Write any value of a row as tagged JSON, which Go's package value describes and reads."""
+"""Encode any value of a row as tagged JSON, which Go's package value describes and reads.
+
+A tag is an object with one key that begins with $$. It stands for a value that JSON lacks: Decimal("1.50") becomes
+{"$$decimal": ["1.50"]}, and the tuple (1, 2) becomes {"$$tuple": [1, 2]}.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,7 @@ _file_of: ContextVar[Callable[[Any], bytes]] = ContextVar("file_of")
 
 @contextmanager
 def images_by(file_of: Callable[[Any], bytes]) -> Iterator[None]:
-    """Make image_file use this function."""
+    """Within the with block, use file_of to choose the file that is stored for an image."""
     token = _file_of.set(file_of)
     try:
         yield
@@ -49,8 +53,12 @@ def dumps(plain: object) -> bytes:
 
 
 def dumps_each(plains: Sequence[object]) -> list[bytes]:
-    """Return the text for each result of to_plain. One call of the encoder takes much less time than one for each."""
-    border = tag("border")  # no result has this tag, and quotes in text are escaped
+    """Return the JSON for each result of to_plain.
+
+    One call of the encoder is much faster than one per value. So this encodes a single list with a marker between the
+    values, and splits the text at the markers.
+    """
+    border = tag("border")  # this can't occur in a value: to_plain never makes it, and quotes in strings are escaped
     items: list[object] = [border] * (2 * len(plains) - 1)
     items[::2] = plains
     return dumps(items)[1:-1].split(b",%s," % dumps(border)) if plains else []
@@ -61,7 +69,7 @@ def tag(name: str, *body: object) -> dict[str, object]:
 
 
 def is_object(value: Mapping[Any, Any]) -> bool:
-    """Report whether a dict is an object in tagged JSON: its keys are text, and look like no tag."""
+    """Report whether a dict can be a plain JSON object: all its keys are strings, and none begins with $$."""
     try:
         return _PREFIX not in "".join(value) or not any(key.startswith(_PREFIX) for key in value)
     except TypeError:
@@ -69,7 +77,7 @@ def is_object(value: Mapping[Any, Any]) -> bool:
 
 
 def to_plain(value: Any) -> object:
-    """Return a value with tags in place of what JSON lacks. Raise TypeError if there is none for it."""
+    """Replace everything in a value that JSON lacks with tags. Raise TypeError for a type that has no tag."""
     if type(value) in AS_THEY_ARE:
         return value
     if isinstance(value, (list, tuple)):
@@ -118,7 +126,7 @@ def _time(value: date | time | timedelta) -> dict[str, object]:
     if value != value:  # noqa: PLR0124
         raise TypeError("it has pandas' NaT: use None")
     count, unit = stored_times.find(value) or (count_of(value), 1000)
-    nanoseconds = getattr(value, "nanosecond", 0) or getattr(value, "nanoseconds", 0)  # of pandas
+    nanoseconds = getattr(value, "nanosecond", 0) or getattr(value, "nanoseconds", 0)  # only the times of pandas have these
     if nanoseconds:
         count, unit = count * 1000 + nanoseconds, 1
     if isinstance(value, datetime):

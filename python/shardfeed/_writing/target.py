@@ -10,17 +10,18 @@ from typing import Any, NamedTuple
 from .._data.stream import Stream
 from .program import Program
 
-# The versions of jobs, as in Go. An unfinished job goes on with its own, since a resume compares hashes of its blocks.
-RELEASED_VERSION = 1  # the package released encodes the rows
-UNTYPED_STREAMS_VERSION = 2  # the values of a stream of datasets count as made by Python
+# The versions of a job, as in Go. An unfinished job is resumed with the version that began it, since a resume compares
+# the hashes of encoded blocks.
+RELEASED_VERSION = 1  # begun by v0.2.0 or v0.3.0; the subpackage released encodes its rows
+UNTYPED_STREAMS_VERSION = 2  # ignores the features of a datasets.IterableDataset
 VERSION = 3
 
 
 class PartStatus(NamedTuple):
-    """How far a part has come. In a store it moves by whole shards."""
+    """The progress of a part. In an object store, it advances only when a whole shard is uploaded."""
 
     rows: int
-    used: int  # rows of the source
+    used: int  # how many source rows gave the stored rows
     done: bool
     probe: dict[str, Any] | None = None  # for probes.ProbeRecord
 
@@ -31,7 +32,7 @@ class Status(NamedTuple):
     finished: bool
     parts: int  # 0 if there is no job
     plan: dict[str, str]
-    progress: dict[int, PartStatus]  # of the parts that have begun
+    progress: dict[int, PartStatus]  # by part number, for the parts that have begun
 
 
 def is_url(path: str) -> bool:
@@ -47,7 +48,10 @@ class Target(NamedTuple):
 
 
 def check(path: str, again: bool, sources: list[str]) -> Target:
-    """Check that a path can be written, is vacant, and lies in no source. With again, an earlier job goes on, or is finished."""
+    """Check that a path can be written, has no other data, and isn't inside one of the sources.
+
+    With again, the path may have an earlier job, finished or not. The result then has that job's version.
+    """
     with Program(path, action="check-again" if again else "check") as program:
         program.line(sources)
         version = program.expect()["version"] if again else VERSION
@@ -55,14 +59,15 @@ def check(path: str, again: bool, sources: list[str]) -> Target:
 
 
 def check_source(data: object) -> None:
-    """For an output that has files, raise an error that names the source if that has none. The user has probably swapped the two.
+    """Raise an error if the source has no files. This is called after the output has turned out to exist.
 
-    It is a FileExistsError too, since programs catch that to skip a write whose source they have deleted since.
+    Together, those suggest that the user has swapped the two arguments. The error is still a FileExistsError, since
+    programs catch that to skip a finished write, whose source they may have deleted.
     """
     if not isinstance(data, (str, bytes, os.PathLike)):
         return
     try:
-        Stream(data)  # it only lists the files, and a Dataset may read them all
+        Stream(data)  # a Stream only lists the files, while a Dataset might read them all
     except FileNotFoundError as error:
         raise FileExistsError(f"{error}. The output exists already: write takes the output first, as in write(output, source)") from None
     except (OSError, ValueError):
@@ -70,7 +75,10 @@ def check_source(data: object) -> None:
 
 
 def begin(path: str, job: Mapping[str, object]) -> None:
-    """Store the result of job.describe for driven parts. With Resume, an earlier job must be the same. Otherwise it is discarded."""
+    """Store a job, as job.describe returns it, before an executor's tasks start.
+
+    If its field Resume is set, an earlier job at the path must match it. Otherwise an earlier job is discarded.
+    """
     with Program(path, action="begin", was_reached=True) as program:
         program.line(job)
         program.answer()
@@ -83,13 +91,13 @@ def discard(path: str) -> None:
 
 
 def join(path: str) -> int:
-    """Complete a job whose driven parts are done, and return its number of rows. It compares no probes."""
+    """Join the parts that an executor's tasks have written, and return the number of rows. The caller must have checked the probes."""
     with Program(path, action="join", was_reached=True) as program:
         return sum(part.rows for part in _status(program.expect()).progress.values())
 
 
 class StatusWatcher:
-    """A process that tells the status of a job, and reads only what has changed."""
+    """A Go process that reports the status of a job. It stays running, so that each request reads only the changes."""
 
     def __init__(self, path: str, was_reached: bool = True) -> None:
         self._stack = ExitStack()
@@ -97,6 +105,7 @@ class StatusWatcher:
 
     def status(self, probes: bool = False) -> Status:
         """Return the status. After an exception the StatusWatcher is closed."""
+        # An exception leaves the Program's context, which raises Go's error. After a success, pop_all keeps it open.
         with self._stack as running:
             self._program.line({"probes": probes})
             answer = self._program.expect()

@@ -1,4 +1,4 @@
-"""What runs in the workers of an executor."""
+"""The code that runs in an executor's workers: a Task writes one part, and a Check verifies stored rows. driver.py submits both."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ from .program import Overtaken
 from .rows import Identity, Rows, TransformMemory
 from .target import PartStatus, StatusWatcher
 
-TOKEN = "executor"  # in the plan. Tasks of an earlier write have another.
+TOKEN = "executor"  # the plan's key for a random token, which tells this write's tasks from those of an earlier write
 
-_MOST_WARNINGS = 100  # of a task
+_MOST_WARNINGS = 100  # the most warnings that a task returns to the driver
 
-_code_hashes: dict[str, str] = {}  # of this process, by the token of a write
-_memories: dict[str, TransformMemory] = {}  # likewise
+_code_hashes: dict[str, str] = {}  # the hash of the user's code in this process, by the token of a write
+_memories: dict[str, TransformMemory] = {}  # also by token
 
 
 class Settings(NamedTuple):
@@ -45,7 +45,7 @@ class Settings(NamedTuple):
     workers: int
     seed: int | None
     identity: Identity
-    driver: tuple[str, int]  # see process
+    driver: tuple[str, int]  # the result of process() in the driver
     version: str
     image_format: ImageFormat
     job_version: int
@@ -58,24 +58,24 @@ class Outcome:
         self.failure: Failure | None = None
         self.warnings: dict[tuple[str, type[Warning]], None] = {}
         self.doubts: set[str] = set()  # see probes.check_own
-        self.finding = Finding()  # whether the transform remembers rows, if it doesn't see all
+        self.finding = Finding()  # whether the transform remembers rows; set only if it saw just some of them
         self.checker = ""  # the hash of the worker's code, if it has compared stored rows
-        self.undecodable = 0  # rows that skip_bad has left out
-        self.failed = 0  # rows that it has left out because the transform has failed
+        self.undecodable = 0  # how many rows skip_bad has left out because they couldn't be decoded
+        self.failed = 0  # how many it has left out because the transform failed
 
 
 class Task:
-    """Writes a part. It is no tuple or dataclass, since Dask looks into those."""
+    """Writes one part. This is a plain class, since Dask would take a tuple or a dataclass apart."""
 
     def __init__(self, settings: Settings, number: int, data: object, span: range, name: str) -> None:
         self.settings, self.number, self.data, self.span, self.name = settings, number, data, span, name
-        self.attempt = uuid.uuid4().hex  # or an executor might answer with the result of an earlier call
+        self.attempt = uuid.uuid4().hex  # makes the task unique, so that an executor can't return a cached result
 
     def do(self, outcome: Outcome) -> None:
         settings = self.settings
         while True:
             rows = self._rows()
-            with suppress(Overtaken):  # by a task of an earlier driver
+            with suppress(Overtaken):  # a task of an earlier driver has stored rows first, so resume after them
                 job.run(settings.path, rows, settings.rows_per_shard, (self.number, settings.parts), True, span=self.span, driven=True)
                 outcome.undecodable, outcome.failed = rows.skipped()
                 if rows.is_partial:
@@ -90,7 +90,7 @@ class Task:
         rows.task_lock = executor_random.reserve()
         token = settings.identity.plan.get(TOKEN, "")
         with rows.task_lock:
-            if token not in _code_hashes:  # before the code runs, and fills its caches
+            if token not in _code_hashes:  # hash the code only once, before it runs and fills its caches
                 _code_hashes[token] = rows.hash_code()
         rows.worker = _code_hashes[token]
         rows.memory = _memories.setdefault(token, TransformMemory())
@@ -119,7 +119,8 @@ class Check(Task):
             if self.is_comparison:
                 if not _can_compare(source, record):
                     return
-                record.fingerprints = {**record.fingerprints, "workers": "differ"}  # as a change, it makes all probes count
+                # With a changed fingerprint, check_own compares all probes instead of one.
+                record.fingerprints = {**record.fingerprints, "workers": "differ"}
             outcome.doubts = check_own(source, record, rows, {"done": self.stored.done, "dir": path})
             outcome.checker, outcome.finding = source.worker, source.memory.finding
 
@@ -128,17 +129,17 @@ def _can_compare(source: Rows, record: ProbeRecord) -> bool:
     """Report whether a mismatch would prove that this worker differs from one that has stored the rows."""
     if record.main is None or record.workers == [source.worker]:
         return False
-    has_changed = source.hash_code() != source.worker  # it has filled a cache, or remembers rows
+    has_changed = source.hash_code() != source.worker  # the user's code has filled a cache, or remembers rows
     return not has_changed or is_repeatable(source, record.main)
 
 
 def process() -> tuple[str, int]:
-    """Identify this process."""
+    """Return a value that identifies this process among the processes of all machines."""
     return _IMPORT, os.getpid()
 
 
 def run(task: Task) -> Outcome:
-    """The function that the executor runs."""
+    """Run a task, and return its outcome with any exception and warnings. This is the function that the executor gets."""
     outcome = Outcome()
     where = f"{task.name}, on {socket.gethostname()}"
     with nullcontext() if process() == task.settings.driver else _warnings.kept_in(outcome):
@@ -146,7 +147,7 @@ def run(task: Task) -> Outcome:
             _check_worker(task.settings)
             with claiming_generators():  # each row has its seed, also in a thread of the executor
                 task.do(outcome)
-        except SystemExit as error:  # it would end the driver without a word
+        except SystemExit as error:  # raised again in the driver, it would end the program silently
             if "submitit" in sys.modules and is_from_signal(error):  # the job is requeued, and must leave no result
                 raise
             outcome.failure = Failure(RuntimeError(f"your code has called exit({error.code!r})"), where)
@@ -156,7 +157,7 @@ def run(task: Task) -> Outcome:
 
 
 def _checkpoint(task: Task) -> object:
-    """Return the call that submitit requeues at a job's time limit. The task goes on after its stored rows."""
+    """Return the call that submitit requeues at a job's time limit. The task then resumes after its stored rows."""
     return sys.modules["submitit"].helpers.DelayedSubmission(run, task)
 
 
@@ -171,7 +172,11 @@ def _check_worker(settings: Settings) -> None:
 
 
 class _Warnings:
-    """Keeps the warnings of each thread that runs a task. catch_warnings alone works for one thread at a time."""
+    """Collects each task's warnings in its Outcome, so that the driver can show them.
+
+    Tasks may run in several threads, and catch_warnings isn't thread-safe. So the first task enters it for all, and the
+    last one leaves it.
+    """
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -200,7 +205,7 @@ class _Warnings:
         outcome = self._outcomes.get(threading.get_ident())
         if outcome is None or len(outcome.warnings) >= _MOST_WARNINGS:
             self._show(message, category, *location, **more)
-        else:  # the driver may be unable to import other classes
+        else:  # send the built-in base class, since the driver may be unable to import the warning's own
             outcome.warnings[str(message), next(kind for kind in category.__mro__ if kind.__module__ == "builtins")] = None
 
 

@@ -1,4 +1,4 @@
-"""Join the transforms of a write, and encode their results, which may be several rows for one."""
+"""Chain the transforms of a write, and encode their results. A transform may return no row, one row or several."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ from .values import RowError
 
 
 def joined(data: object, transform: object, batched: bool, names: Sequence[str] | None) -> object:
-    """Join the transform of a Stream and that of write. If neither is a function, return transform: None, or a dict by column."""
+    """Return one transform that runs a Stream's transform, if the data has one, and then write's.
+
+    If neither is a function, return transform unchanged. It is then None, or a dict of functions by column.
+    """
     if not isinstance(batched, bool):
         raise TypeError(f"batched is {batched!r}: use True or False")
     if batched and not callable(transform):
@@ -38,7 +41,7 @@ def joined(data: object, transform: object, batched: bool, names: Sequence[str] 
 
 
 def users_code(transform: object) -> object:
-    """Return what the user has given for a result of joined."""
+    """Return the user's own functions from a result of joined, so that they can be hashed without our wrapper."""
     if not isinstance(transform, WriteTransforms):
         return transform
     return transform.functions[0] if len(transform.functions) == 1 else transform.functions
@@ -47,17 +50,18 @@ def users_code(transform: object) -> object:
 class _Encoded(NamedTuple):
     """The results of WriteTransforms for some rows of the source."""
 
-    block: Block | RowError | None  # None if they are only None and empty lists, which other results have to explain
-    lists_are_values: bool | None  # None if they don't tell
-    results: list[Any]  # if there is no block
-    are_booleans: bool = False
+    block: Block | RowError | None  # None if the results are only None and empty lists, whose meaning isn't known yet
+    lists_are_values: bool | None  # whether an empty list is a value; None if these results don't show it
+    results: list[Any]  # the results to encode later, if block is None
+    are_booleans: bool = False  # whether the transform has returned True or False instead of a row
 
 
 class ResultEncoder:
-    """The collator for the results of WriteTransforms. It gives their rows to an Encoder.
+    """The collate function for the results of WriteTransforms. It flattens them into rows for an Encoder.
 
-    A transform that returns the tokens of its only column, as a list, means a row without tokens by an empty list.
-    One that returns a list of rows means no rows. So its other results decide.
+    An empty list is ambiguous. If the transform otherwise returns tokens, such as [5, 7], then [] is a row without
+    tokens. If it otherwise returns rows, such as [{"x": 1}], then [] means no rows. A worker whose block has only empty
+    lists can't tell, so it leaves that block to the method finished, which sees the other blocks.
     """
 
     _lists_are_values: bool | None = None  # as the blocks have shown so far
@@ -66,42 +70,48 @@ class ResultEncoder:
     def __init__(self, encoder: Any, batched: bool, is_named: bool) -> None:
         self._encoder = encoder
         self.batched = batched  # then a RowError has the first row of a call, and its problem names the item of the result
-        self.is_named = is_named  # whether names has the only column
+        self.is_named = is_named  # whether the user has set names
 
     def __getattr__(self, name: str) -> Any:
-        """Return what the Loader asks a collator for."""
+        """Forward the attributes that the Loader reads from a collate function to the Encoder."""
         if name not in ("_keeps", "_known", "tracking"):
             raise AttributeError(name)
         return getattr(self._encoder, name)
 
     def __call__(self, results: list[Any], put: Put | None = None) -> Any:
-        made = next((result for result in results if result is not None and not _is_empty(result)), None)
-        if made is None and any(map(_is_empty, results)):
+        example = next((result for result in results if result is not None and not _is_empty(result)), None)
+        if example is None and any(map(_is_empty, results)):
             return _Encoded(None, None, results)
-        are_values = None if made is None else _is_one_list(made)
-        return _Encoded(self._block(results, bool(are_values), put), are_values, [], is_boolean(made))
+        are_values = None if example is None else _is_one_list(example)
+        return _Encoded(self._block(results, bool(are_values), put), are_values, [], is_boolean(example))
 
     def finished(self, steps: Iterable[tuple[Sequence[int], _Encoded]]) -> Generator[tuple[Sequence[int], Any], None, None]:
-        """Yield a Block or RowError for each result of the collator, in this process."""
+        """Yield a Block or RowError for each step, in order. This runs in the process that calls write.
+
+        Steps with only empty lists wait here until another step shows what an empty list means.
+        """
         waiting: list[tuple[Sequence[int], _Encoded]] = []
-        for step in steps:
-            if step[1].are_booleans and not self.is_named and not self._has_warned:
+        for numbers, encoded in steps:
+            if encoded.are_booleans and not self.is_named and not self._has_warned:
                 self._has_warned = True
                 warn(BOOLEANS_WARNING)
-            waiting.append(step)
-            if step[1].lists_are_values is not None:
-                self._lists_are_values = step[1].lists_are_values
-            if self._lists_are_values is not None or waiting[0][1].block is not None:
-                yield from self._explained(waiting)
+            waiting.append((numbers, encoded))
+            if encoded.lists_are_values is not None:
+                self._lists_are_values = encoded.lists_are_values
+            _, oldest = waiting[0]
+            if self._lists_are_values is not None or oldest.block is not None:
+                yield from self._encode_waiting(waiting)
                 waiting = []
-        yield from self._explained(waiting)
+        yield from self._encode_waiting(waiting)
 
-    def _explained(self, steps: list[tuple[Sequence[int], _Encoded]]) -> Generator[tuple[Sequence[int], Any], None, None]:
+    def _encode_waiting(self, steps: list[tuple[Sequence[int], _Encoded]]) -> Generator[tuple[Sequence[int], Any], None, None]:
+        """Yield the blocks of some steps, encoding any that are missing. Without other evidence, [] is a value if names is set."""
         are_values = self.is_named if self._lists_are_values is None else self._lists_are_values
         for numbers, encoded in steps:
             yield numbers, self._block(encoded.results, are_values) if encoded.block is None else encoded.block
 
     def _block(self, results: list[Any], lists_are_values: bool, put: Put | None = None) -> Any:
+        """Flatten the results into rows, and return their Block, or a RowError with the index of the bad result."""
         kinds = set(map(type, results)) - {type(None)}
         if kinds == {MarkedColumns} and (whole := self._encoder.of_calls(results, put)) is not None:
             return whole
@@ -109,18 +119,18 @@ class ResultEncoder:
             return self._encoder(results, put)
         results = [result.as_rows() if type(result) is MarkedColumns else result for result in results]
         rows: list[Any] = []  # with None for a row of the source that has given none
-        inputs: list[int] = []  # the index of the result that has each
-        continued: list[int] = []  # see Go's writing.sourceRows
+        inputs: list[int] = []  # for each row, the index of the result that it comes from
+        continued: list[int] = []  # see Encoder.__call__
         count = 0
         for k, result in enumerate(results):
-            made = result if type(result) is list else [result]
-            if not made:
-                made = [([],) if lists_are_values else None]
-            rows += made
-            inputs += [k] * len(made)
-            if made[0] is not None:
-                continued += range(count, count + len(made) - 1)
-                count += len(made)
+            result_rows = result if type(result) is list else [result]
+            if not result_rows:
+                result_rows = [([],) if lists_are_values else None]
+            rows += result_rows
+            inputs += [k] * len(result_rows)
+            if result_rows[0] is not None:
+                continued += range(count, count + len(result_rows) - 1)
+                count += len(result_rows)
         block = self._encoder(rows, put, continued)
         if not isinstance(block, RowError):
             return block

@@ -17,7 +17,11 @@ _EXACT = 2**53  # float64 holds all integers up to here
 
 
 class RowError(ValueError):
-    """A row that can't be stored. Workers return it, so that write can count the rows before it."""
+    """The error for a row that can't be stored.
+
+    row is an index within the block. Workers return this error instead of raising it, so that the calling process can
+    report the row's number in the whole source.
+    """
 
     def __init__(self, row: int, problem: str) -> None:
         super().__init__(row, problem)
@@ -25,7 +29,10 @@ class RowError(ValueError):
 
 
 def named(number: int, row: Any, names: Sequence[str] | None) -> Mapping[Any, Any]:
-    """Return the values of a row by their keys. names are for the items of tuples."""
+    """Return a row as a mapping from column names to values. number is its index, for a RowError.
+
+    The items of a tuple are named by names, or by the fields of a named tuple, or else "0", "1" and so on.
+    """
     if type(row) is dict or isinstance(row, Mapping):
         if names:
             raise RowError(number, "names are for tuples, and this row is a dict, which names its columns itself")
@@ -47,12 +54,12 @@ def named(number: int, row: Any, names: Sequence[str] | None) -> Mapping[Any, An
 def is_arrow(data: Any) -> bool:
     """Report whether the data exports Arrow, as that of pyarrow, datasets and polars does."""
     if type(data).__module__ == "datasets.arrow_dataset":
-        return not data._format_kwargs  # such as a transform, which only rows have seen
+        return not data._format_kwargs  # a transform from with_transform applies to rows, and isn't in the Arrow data
     return hasattr(data, "__arrow_c_stream__") and not hasattr(type(data), "dtype")  # a Series is an array
 
 
 def offsets(lengths: Any) -> Array:
-    """Return the offset of each row, and the end of the last."""
+    """Return the start of each row and the end of the last: the lengths [2, 3] give [0, 2, 5]."""
     result = numpy.zeros(len(lengths) + 1, numpy.int32)
     result[1:] = numpy.cumsum(lengths, dtype=numpy.int64)
     return result
@@ -68,13 +75,13 @@ def first_item(value: Any) -> Any:
 
 
 def item_types(values: Sequence[Any]) -> set[type]:
-    """Return the types of what lists have, at the depth at which that isn't only lists."""
+    """Return the types at the first depth of nested lists that has more than lists: [[1], [2.5]] gives {int, float}."""
     types = set(map(type, values))
     return item_types([item for value in values for item in value]) if types == {list} else types
 
 
 def stack(values: Sequence[Any]) -> Array | None:
-    """Return tensors or arrays of numbers as one array, or None if they differ."""
+    """Stack tensors or arrays of numbers into one array. Return None for other values, or if their types or shapes differ."""
     first = values[0]
     torch: Any = sys.modules.get("torch")
     if not isinstance(first, numpy.ndarray) and not (torch and isinstance(first, torch.Tensor)):
@@ -122,8 +129,9 @@ def numbers(value: Any) -> Array:
         what = f"an array of {array.dtype}" if isinstance(value, numpy.ndarray) else f"a {type(value).__name__}"
         advice = "convert it to numbers, text, bytes, a list, a dict or a PIL image. If its parts are columns, return a tuple or a dict"
         raise TypeError(f"it is {what}: {advice}")
-    is_chosen = array.dtype.kind == "f" and array.ndim > 0 and not hasattr(value, "dtype")  # the type, by numpy
-    if is_chosen and not {float}.issuperset(map(type, value)) and may_be_rounded(array):
+    # numpy converts a list such as [2**60 + 1, 0.5] to floats, which would silently round the integer.
+    is_inferred_float = array.dtype.kind == "f" and array.ndim > 0 and not hasattr(value, "dtype")
+    if is_inferred_float and not {float}.issuperset(map(type, value)) and may_be_rounded(array):
         check_exact(value)
     return array.astype(array.dtype.newbyteorder("="), copy=False)
 

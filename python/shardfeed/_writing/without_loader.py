@@ -1,4 +1,4 @@
-"""Read a map-style Dataset without a Loader, which Windows lacks. The rows get the same seeds."""
+"""Read a map-style Dataset on Windows, which has no Loader. Each row gets the seed that a Loader would give it."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ Encoder = Callable[[list[Any]], Union[Block, RowError]]
 
 
 def blocks(data: Any, spans: Sequence[range], encoder: Encoder, workers: int | None, seed: int) -> Iterator[tuple[range, Block | RowError]]:
-    """Return the numbers of some rows at a time, with what the encoder makes of them. Workers need torch."""
+    """Return an iterator over each block's range of source rows, and its Block or RowError.
+
+    If the program has imported torch, the workers of its DataLoader do the work. Otherwise this process does.
+    """
     reader = _Blocks(data, spans, encoder, seed)
     if workers == 0 or "torch" not in sys.modules:
         return (reader[number] for number in range(len(reader)))
@@ -28,7 +31,10 @@ def blocks(data: Any, spans: Sequence[range], encoder: Encoder, workers: int | N
 
 
 def _ending_workers(blocks: Any) -> Iterator[tuple[range, Block | RowError]]:
-    """End the workers at an error. If the garbage collector ends them, PyTorch waits five seconds for each."""
+    """Yield from a DataLoader's iterator, and stop its workers even after an error.
+
+    If that were left to the garbage collector, PyTorch would wait five seconds for each worker.
+    """
     try:
         yield from blocks
     finally:
@@ -61,7 +67,7 @@ class _Blocks:
                 seed(position)
                 try:
                     rows.append(copy_row(self._data[position]))
-                except StopIteration as error:  # it would end the loop
+                except StopIteration as error:  # the caller's loop would take it for the end of the data
                     raise RuntimeError(f"the Dataset has raised StopIteration in row {position}") from error
                 except Exception as error:
                     raise Failure(error, f"row {position}").explained() from None

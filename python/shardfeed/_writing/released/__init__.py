@@ -1,6 +1,6 @@
-"""What only an unfinished write of a release needs: one whose job has version 1.
+"""Resume a write that v0.2.0 or v0.3.0 has left unfinished. Its job has version 1, and new writes never use this package.
 
-Such a write goes on in its old column types. Python encodes each value, also if the transform hasn't changed it: times,
+Such a write keeps its old column types. Python encodes each value, also if the transform hasn't changed it: times,
 decimals and dicts become flat columns with an exact one beside them (columns.py), and column_types.py restores the
 source's types as far as it can. Arrow data without a transform goes to Go in a format of its own (arrow.py).
 

@@ -1,4 +1,4 @@
-"""Read the rows of a pyarrow.Table or a datasets.Dataset as Go reads those of files: with their types, and the files of images."""
+"""Read the rows of a pyarrow.Table or a datasets.Dataset. As in rows of files, values remember their types, and images their files."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ if TYPE_CHECKING:
 
 
 class ArrowRows:
-    """Gives a row for its number. stored and classes describe the columns, as for files."""
+    """A callable that returns the row with a given number. stored and classes describe the columns, as in Source."""
 
     def __init__(self, get: Callable[[int], dict[str, Any]], schema: Iterable[pyarrow.Field], classes: dict[str, list[str]], images: dict[str, datasets.Image]) -> None:
         self.classes = classes
         self.stored: list[ColumnInfo] = []
         self._get = get
         self._images = images  # the features of the columns in which get leaves images undecoded
-        self._lists: dict[str, str] = {}  # the types of their numbers
+        self._lists: dict[str, str] = {}  # for each column of lists of a NARROW type, that type
         for field in schema:
             item, name = _item_of(field.type)
             if types.is_integer(item) or types.is_floating(item):
@@ -55,7 +55,7 @@ def _image_in(file: bytes, where: str) -> Any:
 
 
 def _item_of(kind: pyarrow.DataType) -> tuple[pyarrow.DataType, str]:
-    """Return a type without the lists around it, and numpy's name for it if it is one of numbers."""
+    """Return the item type inside any nested lists, and its name. A narrow float has numpy's name, such as float32."""
     while types.is_list(kind) or types.is_large_list(kind) or types.is_fixed_size_list(kind):
         kind = kind.value_type
     return kind, {"halffloat": "float16", "float": "float32"}.get(str(kind), str(kind))

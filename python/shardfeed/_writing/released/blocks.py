@@ -22,10 +22,11 @@ from .columns import Column, FromRows, from_arrays
 
 @functools.cache
 def _name(dtype: numpy.dtype[numpy.generic]) -> str:
-    return str(dtype.name)  # which numpy computes slowly
+    return str(dtype.name)  # cached, since numpy computes this name slowly
 
 
 def _traits(column: Column) -> dict[str, object]:
+    """Return the facts about a column that go into a block's first line. Those that are false or empty are left out."""
     nulls = column.null is not None
     none = column.null is not None and bool(column.null.all())
     traits: dict[str, object] = {"key": column.key, "holds": column.holds, "bool": column.is_bool, "mixed": column.mixed, "nulls": nulls, "none": none}
@@ -48,16 +49,16 @@ def encode(columns: list[Column], dropped: Sequence[int] = (), classes_of: Mappi
 
 
 class Encoder:
-    """The collator of write."""
+    """Turns a list of rows into a Block, exactly as v0.2.0 and v0.3.0 did. It takes the place of encoder.Encoder."""
 
     _keeps = "all"  # see Go's rows.Keep
 
     def __init__(self, names: Sequence[str] | None, drops: bool) -> None:
         self._convert, self._drops = FromRows(names), drops
-        self.types: dict[str, str] = {}  # of columns whose numbers were stored with another type than Python's
+        self.types: dict[str, str] = {}  # the source's types of the columns that Python would widen, such as int8
         self.field_types: dict[str, str] = {}  # the same for the fields of objects
-        self.units: dict[str, int] = {}  # of the source's times, in nanoseconds
-        self._known = Known()  # for the transform
+        self.units: dict[str, int] = {}  # the unit of each column of times in the source, in nanoseconds
+        self._known = Known()  # the types and classes that the transform's inputs remember
         self.image_format = LOSSLESS
 
     def keep_types(self, stored: list[ColumnInfo], categories: dict[str, list[str]], transform: object) -> dict[str, object]:
@@ -71,7 +72,7 @@ class Encoder:
         return {"Classes": column_types.untouched(classes, transform), "SourceClasses": classes}
 
     def of_arrays(self, data: Mapping[Any, Any], span: range, before: int) -> Iterator[Block]:
-        """Yield some rows of a dict of arrays or lists. Errors count so many rows before them."""
+        """Yield a range of rows from a dict of arrays or lists, as blocks. before is added to the row numbers in error messages."""
         blocks = from_arrays(data, BLOCK, span.start, span.stop, before)
         while True:
             with tagged.images_by(functools.partial(images.file_of, self.image_format)):
@@ -85,20 +86,21 @@ class Encoder:
         block = self._encoded(rows)
         if isinstance(block, RowError) or not continued:
             return block
-        start = b'{"continued": %s, ' % json.dumps(continued).encode()  # in place of the brace that opens its line
+        # Add the field to the block's first line of JSON, by replacing its opening brace.
+        start = b'{"continued": %s, ' % json.dumps(continued).encode()
         data = numpy.concatenate([numpy.frombuffer(start, numpy.uint8), block.data[1:]])
         return Block(block.rows, block.used - len(continued), data)
 
     def _encoded(self, rows: list[Any]) -> Block | RowError:
         dropped = [k for k, row in enumerate(rows) if row is None] if self._drops else []
         kept = [k for k, row in enumerate(rows) if row is not None] if dropped else range(len(rows))
-        rows, stays = column_types.taken_from([rows[k] for k in kept] if dropped else rows, self._convert.names, self.types)
+        rows, source_types = column_types.taken_from([rows[k] for k in kept] if dropped else rows, self._convert.names, self.types)
         with tagged.images_by(functools.partial(images.file_of, self.image_format)):
             columns = self._convert(rows)
         if isinstance(columns, RowError):
             return RowError(kept[columns.row], columns.problem)
         if kept and not columns:
             return RowError(kept[0], "it has no columns: a transform returns None to drop a row")
-        columns = [c._replace(data=stays.typed(c.name, c.data)) if c.name in stays.types and c.feature is None else c for c in columns]
+        columns = [c._replace(data=source_types.typed(c.name, c.data)) if c.name in source_types.types and c.feature is None else c for c in columns]
         columns = [column_types.in_source_type(column_types.in_source_unit(column, self.units), self.field_types) for column in columns]
-        return encode(columns, dropped, stays.classes_of)
+        return encode(columns, dropped, source_types.classes_of)

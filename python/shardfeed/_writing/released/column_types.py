@@ -25,7 +25,7 @@ _DAY = 86400 * 10**9
 
 
 def known_of(stored: Sequence[ColumnInfo], classes: Collection[str]) -> Known:
-    """Return what is known about some columns, which are described as in Go's feed.Table."""
+    """Return the narrow types of the source's columns, and the names of the columns that have classes."""
     types = {column["name"]: column["type"] for column in stored if column["kind"] == "number" and column["type"] in NARROW}
     return Known(types, list(classes))
 
@@ -34,10 +34,10 @@ class Kept(NamedTuple):
     """The stored types and class names that the values of some rows still have, by column."""
 
     types: dict[str, str]
-    classes_of: dict[str, str]  # the column of the source that has the names
+    classes_of: dict[str, str]  # for each column, the source column that has its class names
 
     def typed(self, name: str, numbers: Array) -> Array:
-        """Return the numbers of a column with their stored type, if that holds them."""
+        """Convert a column's numbers back to their type in the source, unless that would change a value."""
         return _narrowed(numbers, self.types[name]) if name in self.types else numbers
 
 
@@ -50,7 +50,7 @@ def _narrowed(numbers: Array, stored: str) -> Array:
 
 
 def in_source_unit(column: Column, units: Mapping[str, int]) -> Column:
-    """Return a top-level column of times in the unit of the source's column of its name, if that holds them all."""
+    """Convert a top-level column of times to the unit of the source column with the same name, unless that would change a value."""
     unit = units.get(column.name)
     if not unit or not column.unit or column.key or unit == column.unit:
         return column
@@ -71,7 +71,10 @@ def field_types(stored: Sequence[ColumnInfo], transform: Any) -> dict[str, str]:
 
 
 def in_source_type(column: Column, types: Mapping[str, str]) -> Column:
-    """Return a field of objects with the type of the source's field of its name, if that holds all its numbers. Floats stay floats."""
+    """Convert a field of objects to the type of the source field with the same name, unless that would change a value.
+
+    Floats are never converted to integers, or integers to floats.
+    """
     stored = types.get(column.name)
     if not stored or not column.key or column.feature or column.unit or stored.startswith("float") != (column.data.dtype.kind == "f"):
         return column
@@ -84,9 +87,10 @@ def untouched(columns: Mapping[str, _Fact], transform: Any) -> dict[str, _Fact]:
 
 
 def taken_from(rows: list[Any], names: Sequence[str] | None, types: dict[str, str]) -> tuple[list[Any], Kept]:
-    """Return rows with plain values in place of those of _batches.stored, and what those knew.
+    """Unwrap the values that remember their stored type, such as StoredInt. Return the plain rows, and the remembered types.
 
-    names are for the items of tuples. types has the types of the columns that no transform gets.
+    A column keeps a type or class names only if all its values agree. names has the column names for rows that are
+    tuples. types has the types of the columns that no transform gets.
     """
     kept = Kept(dict(types), {})
     values = chain.from_iterable(row.values() if type(row) is dict else row if type(row) is tuple else () for row in rows)

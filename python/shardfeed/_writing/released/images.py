@@ -1,7 +1,7 @@
-"""Give a transform the images that the release gave it, and choose the files that the release stored.
+"""Handle images exactly as v0.2.0 and v0.3.0 did, so that a resumed write of theirs stores the same bytes.
 
-Go gives the size of a small photo, whose info is then empty. An image's file travels in its info, and is stored again if
-the pixels are equal and no metadata was removed.
+An image refers to its file through an entry in its info. That file is stored again if the pixels are unchanged and no
+metadata was removed. For a small photo, Go sends the size, and the info has no metadata.
 """
 
 from __future__ import annotations
@@ -18,8 +18,9 @@ if TYPE_CHECKING:
     from PIL.Image import Image
 
 _UNKNOWN_SIZE = (0, 0)
-_TURNS_SIDEWAYS = (5, 6, 7, 8)  # orientations
-_ORIENTING_CHUNKS = (b"eXIf", b"Raw profile type exif", b"tiff:Orientation", b"tEXtexif")  # of PNG
+_TURNS_SIDEWAYS = (5, 6, 7, 8)  # the EXIF orientations that swap width and height
+# A PNG file can have an orientation only if it contains one of these.
+_ORIENTING_CHUNKS = (b"eXIf", b"Raw profile type exif", b"tiff:Orientation", b"tEXtexif")
 
 
 def _decoded(file: bytes | memoryview, where: str, rgb: bool) -> Image:
@@ -35,18 +36,18 @@ def _decoded(file: bytes | memoryview, where: str, rgb: bool) -> Image:
 
 
 class Original:
-    """An image file. It is also the promise of its lazy images, as _lazy_pixels explains."""
+    """The file that an image was read from. It supplies the pixels of its lazy images: see _lazy_pixels."""
 
     mode = "RGB"  # of a lazy image
 
     def __init__(self, file: bytes, where: str, rgb: bool, size: tuple[int, int] = _UNKNOWN_SIZE) -> None:
-        """rgb says whether the image is converted to RGB. If Go knows its size, it is, and its info is empty."""
+        """rgb says whether the image is converted to RGB. If Go has sent a size, the image is always RGB, and has no metadata."""
         self.file = file
         self.size = size
         self._where = where
         self._rgb = rgb
         self._has_info = size == _UNKNOWN_SIZE
-        self._decoded: Image | None = None  # no code of the user's gets it
+        self._decoded: Image | None = None  # never given to the user's code, which might change it
 
     def __getstate__(self) -> dict[str, object]:
         return {**vars(self), "_decoded": None}
@@ -76,7 +77,7 @@ class Original:
         return self._decoded
 
     def get(self) -> object:
-        """Return a new core."""
+        """Return a new core, which is Pillow's pixel buffer."""
         return self.decoded().copy().im
 
     def _from_header(self) -> Image:
@@ -94,7 +95,8 @@ class Original:
         self.size = image.size[::-1] if orientation in _TURNS_SIDEWAYS else image.size
         pixel = pillow().Image.new("L", (1, 1))
         pixel.info = image.info
-        return self._lazy(pillow().ImageOps.exif_transpose(pixel).info)  # which has lost the orientation
+        # Turning a one-pixel stand-in removes the orientation from the info, without decoding the photo.
+        return self._lazy(pillow().ImageOps.exif_transpose(pixel).info)
 
     def _lazy(self, info: dict[Any, Any]) -> Image:
         empty = pillow().Image.Image()
@@ -111,8 +113,8 @@ class _Entry(originals.ReleasedEntry):
     """The entry in an image's info that refers to its Original."""
 
     original: Original
-    metadata: list[object]  # as it was read
-    tags: int  # of its EXIF data, if that was parsed
+    metadata: list[object]  # the result of _metadata when the image was read
+    tags: int  # the number of its EXIF tags, if they were parsed
 
     def untouched(self, image: Image) -> Original | None:
         return _undecoded_original(image)
@@ -132,6 +134,7 @@ def image_of(file: bytes | memoryview, where: str, rgb: bool, size: tuple[int, i
 
 
 def _original_of(image: object) -> Original | None:
+    """Return the file that an image remembers, or None if it has none or the program has stripped some metadata."""
     info = getattr(image, "info", None)
     if not isinstance(info, dict):
         return None

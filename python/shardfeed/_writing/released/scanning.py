@@ -18,10 +18,10 @@ from ..scanning import FileShare, advising, open_files, open_like
 
 
 class SentRow(FileRow):
-    """A row that has yet to be decoded. It goes to a worker in place of its index."""
+    """A row's number, with the row still encoded. The Loader sends it to a worker as an index, and the worker decodes it."""
 
-    names: list[str] | None  # the order of its keys, if its path has another
-    rows: Sequence[dict[str, object]]  # has it at the index
+    names: list[str] | None  # the output's order of the columns, if this input has another
+    rows: Sequence[dict[str, object]]  # the row is rows[index]
     index: int
 
     def unpack(self) -> dict[str, object]:
@@ -32,7 +32,7 @@ class SentRow(FileRow):
 class SentRows:
     """The map-style Dataset for a Loader whose indices are SentRows. It only decodes them."""
 
-    _makes_new_rows = True  # without the user's code, so they need no seeds and no copies
+    _makes_new_rows = True  # no user code makes these rows, so they need no seeding and no copying
 
     def __len__(self) -> int:
         return 1
@@ -42,7 +42,7 @@ class SentRows:
 
 
 def within_files(blocks: Iterable[list[SentRow]]) -> Iterator[list[SentRow]]:
-    """Yield the same rows in blocks that begin anew with each file, and so don't depend on the files of a task."""
+    """Regroup rows so that no block spans two files. A batched transform then gets the same lists however the files are divided."""
     for _, rows in groupby(chain.from_iterable(blocks), attrgetter("file_number")):
         while block := list(islice(rows, BLOCK)):
             yield block

@@ -24,7 +24,7 @@ def is_list(kind: pa.DataType) -> bool:
 
 
 def values_decide(kind: pa.DataType, within: bool = False) -> bool:
-    """Report whether the values of a column decide its stored type. within says that it is in a list."""
+    """Report whether a column's stored type depends on its values. within says that kind is the type of a list's items."""
     kind = getattr(kind, "storage_type", kind)
     if types.is_dictionary(kind):
         return values_decide(kind.value_type, within)
@@ -36,7 +36,7 @@ def values_decide(kind: pa.DataType, within: bool = False) -> bool:
 
 
 def deciding_rows(blocks: Iterable[pa.Table]) -> list[int]:
-    """Return the numbers of the deciding rows in some tables, which follow each other."""
+    """Return the numbers of the rows with extreme lengths or values. blocks has consecutive slices of one table."""
     best: dict[tuple[object, ...], tuple[int, int]] = {}
     first = 0
     for block in blocks:
@@ -52,7 +52,10 @@ def deciding_rows(blocks: Iterable[pa.Table]) -> list[int]:
 
 
 def _candidates(array: pa.Array, rows: Array, path: tuple[int, ...], within: bool) -> Iterator[tuple[tuple[object, ...], int, int]]:
-    """Yield what a row may decide, its score, and its number. rows has the row of each item of the array."""
+    """Yield (key, score, row) for each row that may decide a type. For each key, the row with the highest score decides.
+
+    A key is a field's path with "least", "most" or "rounded". rows has the row number of each item of the array.
+    """
     if not values_decide(array.type, within):
         return
     if isinstance(array, pa.ExtensionArray):

@@ -11,7 +11,7 @@ from ..values import check_exact, may_be_rounded
 
 
 def wider(one: numpy.dtype[Any], other: numpy.dtype[Any]) -> numpy.dtype[Any] | None:
-    """Return the type for values of two types, or None if there is none."""
+    """Return the common type for two types of numbers. Return None for uint64 with any other integer type."""
     if one == other:
         return one
     if "f" in (one.kind, other.kind):
