@@ -38,9 +38,9 @@ type Batch struct {
 	// Sources is set if a pipeline mixes or concatenates data sets. It has the
 	// number of the data set for each sample.
 	Sources []int
-	// Origins is set if a pipeline has Config.Origins. For each sample, it says where its documents
-	// are stored, in their order in the row. A row that isn't packed has one document. A document
-	// that packing has split is in each row that has a piece of it.
+	// Origins is set if a pipeline has Config.Origins. For each sample, it lists the origin of each
+	// document, in the row's order. A row that isn't packed has one document. A document that packing has
+	// split is in each row that has a piece of it.
 	Origins [][]Origin
 	// Nulls has an element for each row of the columns that had nulls in this batch. A table or
 	// pipeline sets it if shards.Options.Nulls is set, except for packed rows. See [Batch.Null].

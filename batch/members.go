@@ -123,7 +123,7 @@ func parsesText(t reflect.Type) bool {
 	return reflect.PointerTo(t).Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
 }
 
-// hasEncoding reports whether t is stored as text or JSON, whatever its kind is. A time.Duration is, because
+// hasEncoding reports whether t is stored as text or JSON, regardless of its reflect.Kind. A time.Duration is, because
 // a batch doesn't know in which unit the integers of a file count.
 func hasEncoding(t reflect.Type) bool {
 	return parsesText(t) || t == reflect.TypeFor[time.Duration]() || reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]())

@@ -1,6 +1,6 @@
 package batch
 
-// Origin says where a document is stored.
+// Origin locates a document in the stored data.
 type Origin struct {
 	// Source is the number of the data set in a mixture or concatenation, as in Batch.Sources, or 0
 	// if there is none. SourceName is its name, if the mixture has names.

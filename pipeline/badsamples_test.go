@@ -304,7 +304,7 @@ func TestLostShardDoesNotThrashTheCache(t *testing.T) {
 }
 
 func TestLostShardOfGroups(t *testing.T) {
-	l := newLossy(t, shardRows, 4, 2) // no id is that of the padding
+	l := newLossy(t, shardRows, 4, 2) // no id equals the padding value
 	cfg := skipping(shardRows, pipeline.Config{BatchSize: 1, Order: "sequential"})
 	packing := pipeline.Packing{Length: 8}
 	before := passOf(t, filesAt(l.dir).Pack(packing), cfg, 0, 0)

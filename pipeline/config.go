@@ -85,7 +85,7 @@ type Config struct {
 	// To detect a change, each rank also reads and transforms a window of up to 8 lanes of other ranks.
 	// So set the option only if you need it.
 	AllowChanges bool
-	// Origins gives each batch its batch.Batch.Origins: where the documents of each row are stored.
+	// Origins gives each batch its batch.Batch.Origins, which locate each row's documents in the files.
 	//
 	// Origins cost an extra read if a file, or a small file beside it, has had bad rows. The cache doesn't
 	// record which rows those were, so each process reads the file again for its first origin.

@@ -81,7 +81,7 @@ func (d Dataset) Weighted(weights []float64, length int) Dataset {
 }
 
 // Concat returns the samples of several data sets, in the order given. They need the same columns.
-// The Sources of a batch say where each row is from.
+// The Sources of a batch give the data set of each row.
 func Concat(sets ...Dataset) Dataset { return compose(sets, view.Copied, view.Concat) }
 
 // Mix draws length samples in each epoch from several data sets, by weight, as sampler.Mixture
@@ -128,8 +128,8 @@ type Packing struct {
 	Strategy string
 	// Pad is the token that fills the end of a row.
 	Pad int
-	// LossMask names a column with a number for each token, such as completion_mask. The labels of
-	// the tokens for which it is 0 become -100.
+	// LossMask names a column with a number for each token, such as completion_mask. If a token's number is
+	// 0, its label becomes -100.
 	LossMask string
 	// Flatten is for models that take a batch as one sequence. Batches get the column seq_idx
 	// (int32), which numbers their documents from 0. Python gives all columns one row.

@@ -50,7 +50,7 @@ func (p *Pipeline) Version() string { return p.set.Version() }
 // before Select, Pack and the other operations. The pipeline closes it.
 func (p *Pipeline) Table() *shards.Table { return p.firstTable() }
 
-// Origins returns where the documents of some samples are stored, with or without Config.Origins:
+// Origins locates the documents of some samples in the files, with or without Config.Origins:
 // see batch.Batch.Origins. The samples are those of a batch. For a stream, those of an earlier batch
 // may have to be read and transformed again.
 func (p *Pipeline) Origins(ctx context.Context, samples []int) ([][]batch.Origin, error) {

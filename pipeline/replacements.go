@@ -96,7 +96,7 @@ func (a *allowedRows) sampled(has func(int) bool, after func(int) iter.Seq[int])
 	return &view.Allowed{Has: has, After: func(sample int) iter.Seq[int] { return filterSamples(after(sample), exists) }}
 }
 
-// filterSamples yields the samples for which keep is true.
+// filterSamples yields the samples that satisfy keep.
 func filterSamples(samples iter.Seq[int], keep func(int) bool) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		for sample := range samples {

@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/sampler"
 )
 
-// failingAt returns cfg with a transform for which the row with an id is bad.
+// failingAt returns cfg with a transform that rejects the row with this id.
 func failingAt(id int, cfg pipeline.Config) pipeline.Config {
 	cfg.SkipBad++
 	cfg.Transform = func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {

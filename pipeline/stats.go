@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 )
 
-// Stats says where the time of a Pipeline has gone.
+// Stats reports how a Pipeline has spent its time.
 type Stats struct {
 	// Stats describes the loops over Epoch and Epochs. Its WaitShare is the share of their time
 	// that they waited for data, including the files that Open fetched and decoded.

@@ -27,8 +27,9 @@ type Cursor struct {
 	Global int    `json:"global"` // size of the global batch
 	Epoch  int    `json:"epoch"`
 	Step   int    `json:"step"`
-	// Bookmarks say where the lanes of one rank are in the files of a pipeline.Stream, and what it
-	// has consumed. They are the only field that differs between ranks: see pipeline.JoinCursors.
+	// Bookmarks record the positions of one rank's lanes in the files of a pipeline.Stream, and the rows
+	// that the rank has consumed. They are the only field that differs between ranks: see
+	// pipeline.JoinCursors.
 	Bookmarks string `json:"bookmarks,omitempty"`
 }
 

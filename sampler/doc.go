@@ -40,5 +40,5 @@
 //
 // A [Mixture] draws from several data sets by weight, and each of those goes through the epochs of
 // its own order at its own pace. If the weights or the sources change during a run, the run has a
-// new [Stage], and [Staged] computes where each source stands by going through the earlier ones.
+// new [Stage], and [Staged] computes each source's position by replaying the earlier stages.
 package sampler

@@ -18,8 +18,8 @@ const LaneRows = math.MaxInt>>23 + 1
 // pipeline.Stream.
 //
 // Each slot mixes the sources by itself, and never ends. A step takes about equally many rows from
-// each slot, and a rank gets neighbouring slots, so it keeps its lanes. An epoch goes on where the one
-// before it has ended.
+// each slot, and a rank gets neighbouring slots, so it keeps its lanes. Each epoch continues from the
+// end of the previous one.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 type Endless struct {

@@ -5,8 +5,8 @@ import "slices"
 // numbering says which samples of one source the slots of an [Endless] order get.
 //
 // A source is divided among the slots that the run had when the source began or restarted. If a stage
-// splits those slots, the parts of a slot go on where it was, and take its samples in turn. So a split
-// neither repeats nor loses a sample of any source, whatever its order is.
+// splits those slots, the parts of a slot continue from its position, and take its samples in turn. So a split
+// neither repeats nor loses a sample of any source, in any order.
 type numbering struct {
 	sample  func(slot, k int) int // returns sample k of a present slot
 	earlier []int                 // the rows that each present slot has had before the last mixing

@@ -134,7 +134,7 @@ func ExamplePacked() {
 		}
 		tokens := b.Column("tokens")
 		for row, end := range b.Groups[1:] {
-			texts := tokens.Offsets[b.Groups[row] : end+1] // where each text starts, and the end of the last
+			texts := tokens.Offsets[b.Groups[row] : end+1] // the start of each text, and the end of the last
 			fmt.Println(batch.View[int32](tokens)[texts[0]:texts[len(texts)-1]])
 		}
 	}
@@ -191,7 +191,7 @@ func ExampleDistributed_Resume_otherRanks() {
 	// rank 2 [14 17]
 }
 
-// The weights of two sources change at position 60. Each goes on where it was.
+// The weights of two sources change at position 60. Each continues with its next unread sample.
 func ExampleStaged_weights() {
 	sources := func(a, b int) []sampler.Source {
 		return []sampler.Source{

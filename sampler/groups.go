@@ -94,7 +94,7 @@ type groups struct {
 	samples []int // before an epoch shuffles them
 	classes []int // end of each class in samples
 	indices []int // the indices in samples that belong to the groups, or nil if they are in order
-	first   []int // where each group begins in indices, and then the end
+	first   []int // the start of each group in indices, followed by the end of the last
 
 	tokens  int     // the limit of a group
 	lengths []int32 // of each sample
@@ -166,7 +166,7 @@ func (o *groups) pack(lengths []int) {
 	}
 	for row := range next {
 		o.first[row+1] += o.first[row]
-		next[row] = o.first[row] // where its next sample goes
+		next[row] = o.first[row] // the index for the row's next sample
 	}
 	o.indices = make([]int, len(rowOf))
 	for index, row := range rowOf {

@@ -299,7 +299,7 @@ type pendingSample struct {
 	end         int // of the round
 	item        int
 	from, due   int     // it comes at position from or later, and before due
-	aim         float64 // where it should come
+	aim         float64 // its ideal position
 }
 
 func (t *pendingSample) allowedPositions(item int) (from, due int) {

@@ -46,7 +46,7 @@ func TestMixtureIsExact(t *testing.T) {
 	}
 }
 
-// Each data set goes on where the last epoch ended, and is read to the end
+// Each data set keeps its position between epochs, and is read to the end
 // before it starts again. Sets of the same size have different orders.
 func TestMixtureGoesOn(t *testing.T) {
 	datasets := []sampler.Dataset{

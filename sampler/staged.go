@@ -33,7 +33,7 @@ type Source struct {
 }
 
 // Staged returns a [Mixture] whose weights, length or sources have changed during a run. In each
-// stage, a source goes on where it was: it finishes the epoch of its own order that it has begun,
+// stage, a source continues from its position: it finishes the epoch of its own order that it has begun,
 // and then reads the rows that were appended meanwhile, before any row comes again.
 //
 // The result has the length and the sample numbers of the last stage. Before that stage begins, it
@@ -167,7 +167,7 @@ func pastMixture(s Stage) (*mixture, error) {
 	return o, o.divide()
 }
 
-// endAt ends the stage where the next one says.
+// endAt ends the stage at the epoch and position at which next begins.
 func (s *stage) endAt(next Stage) error {
 	s.end = next.Epoch*s.n + next.Position
 	if next.Epoch < 0 || next.Epoch >= maxTime/s.n || next.Position < 0 || next.Position > s.n || s.end < s.start {

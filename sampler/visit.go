@@ -7,7 +7,7 @@ import (
 	"sort"
 )
 
-// Visit says where an epoch has a sample: in row Row of the batch that rank Rank
+// Visit is one occurrence of a sample in an epoch: row Row of the batch that rank Rank
 // reads in step Step. All three count from 0.
 type Visit struct {
 	Step int `json:"step"`
@@ -72,7 +72,7 @@ func (d Distributed) Visits(epoch, sample int) (visits []Visit) {
 	return visits
 }
 
-// slotVisits returns the visit of a position in a slotted order, and those where it is padding.
+// slotVisits returns the visit of a position in a slotted order, and its repeats as padding.
 func (d Distributed) slotVisits(pos int) (visits []Visit) {
 	var again []Visit
 	for d.Rank = range d.world() {

@@ -83,7 +83,7 @@ func heldOutWords() []string {
 	return slices.DeleteFunc(words, func(word string) bool { return splitname.Keywords[word] == "train" })
 }
 
-// trainingPaths returns where the training split may be, if one of the last two names in path has
+// trainingPaths returns the possible paths of the training split, if one of the last two names in path has
 // the word for another split. sure is true if that word is all of a name, but for its extension.
 func trainingPaths(path string) (paths []string, sure bool) {
 	names := strings.Split(strings.TrimSuffix(filepath.ToSlash(path), "/"), "/")

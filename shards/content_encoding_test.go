@@ -129,7 +129,7 @@ func TestContentEncoding(t *testing.T) {
 	}
 }
 
-// The name of a file often has its encoding, too.
+// A file's name often repeats its content encoding.
 func TestEncodingInName(t *testing.T) {
 	text := strings.Repeat("{\"x\":1}\n", 100)
 	dir := putFiles(t, t.TempDir(), map[string]string{"a.jsonl.gz": text, "b.jsonl.gz": text})

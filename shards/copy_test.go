@@ -137,7 +137,7 @@ func TestFollowOnce(t *testing.T) {
 	}
 }
 
-// Join continues what was interrupted, and puts the shards in order.
+// Join completes an interrupted join, and puts the shards in order.
 func TestJoin(t *testing.T) {
 	from := open(t, "testdata/huggingface/images", shards.Options{})
 	rows := make([]int, from.Len())

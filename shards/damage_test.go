@@ -137,7 +137,7 @@ func TestChecksAreLazyAndShared(t *testing.T) {
 	expect("at a cold start", stepOf(300))
 	expect("at a warm start", stepOf(300))
 	reboot(t)
-	opts.CacheSize = 1 // what is cached needs no room
+	opts.CacheSize = 1 // data that is already cached needs no more room
 	expect("after a reboot", batch.Step{Samples: []int{150}}, "00001")
 	if err := open(t, data, opts).Follow(func(int, int) iter.Seq[batch.Step] { return slices.Values([]batch.Step{stepOf(300)}) }); err != nil {
 		t.Error(err)

@@ -110,7 +110,7 @@ func DeclaredInFiles(path string, opts Options) []coltype.Type {
 	return types
 }
 
-// guess returns the type of a key, for which batches have the flat columns with these indices.
+// guess returns the type of a key. own has the indices of the key's columns in flat.
 func guess(key string, flat []Column, own []int, units map[string]time.Duration) coltype.Type {
 	root := coltype.Type{Base: coltype.Base{Name: key}}
 	if len(own) == 0 {

@@ -58,7 +58,7 @@ type IndexOptions struct {
 //
 //   - A file that was remote: its ETag or generation, or else Last-Modified. So a copy needs its own index.
 //   - A local file: its modification time, and if that differs, its checksum.
-//   - A file that was uploaded later: its checksum, or that of its last 4 KiB until all of it is fetched.
+//   - A file that was uploaded later: its checksum, or the checksum of its last 4 KiB until all of it is fetched.
 func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error) {
 	if err := disk.CheckTarget(file); err != nil {
 		return false, fmt.Errorf("shards: %w", err)

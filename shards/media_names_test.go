@@ -26,7 +26,7 @@ func TestAdviceForLeRobot(t *testing.T) {
 	}
 	checkWarning(t, pattern, shards.Options{}, 2, "")
 
-	// Newer folders have Parquet files in meta/, too.
+	// Newer folders also have Parquet files in meta/.
 	delete(files, "meta/episodes.jsonl")
 	files["meta/tasks.parquet"] = parquetOf(t, struct{ Task string }{"push"})
 	dir = putFiles(t, t.TempDir(), files)

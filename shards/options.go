@@ -32,7 +32,7 @@ type Options struct {
 	// Integers of one type keep it. Otherwise, a matrix has numbers of type float32.
 	Matrices map[string][]string
 	// Fill has a value for the nulls of a column, by its name. Without it, nulls are
-	// an error. Null rows of text, bytes and lists become empty, whatever the value is.
+	// an error. Null rows of text, bytes and lists ignore the value and become empty.
 	//
 	// The name "*" stands for all other columns. If one of them has nulls, and its type doesn't
 	// hold the value, it becomes float64.
@@ -82,7 +82,7 @@ type Options struct {
 
 	// Split chooses a split, such as "train". "train+test" joins two, and "all" joins all.
 	// Without it, a directory with several splits is a *SplitError. "*" reads every file,
-	// whatever splits, data set cards and table logs say. See docs/formats/files.md.
+	// ignoring splits, data set cards and table logs. See docs/formats/files.md.
 	Split string
 	// Config chooses a subset among the configs of the data set card, README.md.
 	Config string
@@ -113,7 +113,7 @@ type Options struct {
 	// Later epochs then spare a file server. By default they are read in place, and must not change until Close.
 	CopyFiles bool
 	// KeepDownloads is for a table with Whole, if one without it may follow. Remote files whose JSON
-	// has objects or nulls then stay in the cache until that table has decoded them, too.
+	// has objects or nulls then stay in the cache until that table has also decoded them.
 	KeepDownloads bool
 	// Tokens is the number of tokens in a row, for files that only have tokens. 0 means
 	// 1024.
@@ -121,8 +121,8 @@ type Options struct {
 	// TokenType is the type of the tokens in files that don't say it. 0 means uint16 for
 	// nanoGPT's train.bin and val.bin, and an error for others.
 	TokenType batch.Type
-	// Documents ends rows of tokens where documents end. Then rows have up to Tokens tokens.
-	// Megatron's index says where documents end. In other files, they end with the token
+	// Documents ends rows of tokens at document boundaries. Then rows have up to Tokens tokens.
+	// Megatron's index lists those boundaries. In other files, documents end with the token
 	// EndOfText, which is 50256 for GPT-2.
 	Documents bool
 	EndOfText int
@@ -174,7 +174,7 @@ type Progress struct {
 	Source      string
 	Done, Parts int // parts, such as files, that are decoded, and all
 	Rows        int // that were decoded
-	// Waiting says for which process or store this one waits, if it does.
+	// Waiting names the process or store that this process is waiting for, if any.
 	Waiting string
 	// Bytes were read from the files in the time Elapsed, of about TotalBytes, which is 0 if it is
 	// unknown. They start again each time that the data is read, and with each wait.

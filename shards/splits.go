@@ -9,7 +9,7 @@ import (
 type SplitError struct {
 	Path string
 	// Splits has the path to open for each split: "train", "test", "validation" and others.
-	// Options.Split takes these names, too.
+	// Options.Split accepts the same names.
 	Splits map[string]string
 }
 

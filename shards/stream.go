@@ -170,7 +170,7 @@ func (s *Stream) Need(column string) { s.inner.Need(column) }
 // Path returns the full name of a file for messages, without secrets.
 func (s *Stream) Path(name string) string { return s.inner.FullName(name) }
 
-// WindowLimit says where a window ends: at the first row that reaches a limit. 0 is no limit.
+// WindowLimit limits the size of a window, which ends at the first row that reaches a limit. 0 is no limit.
 type WindowLimit struct {
 	Rows int
 	// Bytes counts the values of the columns that are read, before Options.MaxLength.
@@ -241,7 +241,7 @@ type Window struct {
 	*Table
 	// Size is the number of bytes that WindowLimit counts.
 	Size int64
-	// Spans says where the rows come from, in their order.
+	// Spans lists the ranges that the rows were read from, in order.
 	Spans []Span
 	// Gaps says that a lost file or the rest of a damaged one was skipped since the window before.
 	Gaps bool

@@ -118,7 +118,7 @@ func (t *Table) OldRows() string {
 }
 
 // Follow tells the table in which order its rows will be read, so that it decodes and
-// keeps what is needed next. epoch returns the steps of an epoch without the first skip,
+// keeps the rows that are needed next. epoch returns the steps of an epoch without the first skip,
 // like the method Epoch of a batch.Plan. If there are no steps after the first epoch, the
 // table removes what it has decoded as soon as no step needs it.
 //
@@ -146,7 +146,7 @@ func (t *Table) Columns() []Column { return t.columns }
 // a matrix. The caller must not change them.
 func (t *Table) Categories() map[string][]string { return t.categories }
 
-// Paths says where the columns lay that are fields of structs in Arrow or Parquet. A path has the
+// Paths returns the path of each column that was a field of a struct in Arrow or Parquet. A path has the
 // names down to the field, and "" for each list between them: {"messages", "", "role"}.
 func (t *Table) Paths() map[string][]string { return t.rows.Paths() }
 

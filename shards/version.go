@@ -14,7 +14,7 @@ import (
 
 // Version returns a hash of the files' absolute names, sizes and versions, and of the options
 // that decide the rows. It is the same in all processes of a machine, so it is a key for caching
-// what was computed from the rows. It may change when the rows don't.
+// results computed from the rows. It may change when the rows don't.
 func (t *Table) Version() string { return t.version }
 
 // Snapshot records which files the path had, in 8 bytes a file, or more for a stream: see Options.Snapshot. Its format

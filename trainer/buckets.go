@@ -238,7 +238,7 @@ func (r *reduction) bucketError(b *bucket, err error) error {
 	return fmt.Errorf("trainer: averaging the gradients of %s: %w", joinNames(names), err)
 }
 
-// deviceClock is a Group that times its all-reduces on a device, as that of package nccl does.
+// deviceClock is a Group that times its all-reduces on a device, as the Group of package nccl does.
 type deviceClock interface {
 	DeviceTimes(v Floats) (started, ended time.Time)
 }

@@ -95,7 +95,7 @@ func TestComparedRatesAreTheUsedOnes(t *testing.T) {
 	}
 }
 
-// A value that changes on one rank is found by the next digest, whatever changes it.
+// The next digest detects any change to a value on one rank.
 func TestDigestFindsDrift(t *testing.T) {
 	for _, c := range []struct{ before, found int }{{0, 0}, {1, 1}, {2, 2}, {3, 4}, {33, 64}, {129, 256}, {257, 384}} {
 		for _, role := range []trainer.Role{trainer.Trained, trainer.Frozen} {

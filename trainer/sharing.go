@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// Ranks that are goroutines share whatever was made before they started. If that is a
+// Ranks that are goroutines share every value made before they started. If they share a
 // model or an optimizer, they overwrite each other's numbers.
 //
 // So a rank registers its parameters and its optimizer for as long as it is in New. New

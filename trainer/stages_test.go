@@ -53,7 +53,7 @@ func (l *tracker) Forward(p *nn.Pass, x nn.Matrix) (nn.Matrix, error) {
 	return x, nil
 }
 
-// The mistakes that a random program can make, and the words by which an error names each.
+// The mistakes that a random program can make, and the words that the error for each must contain.
 const (
 	noMistake       = ""
 	ownSchedule     = "has the learning rate"

@@ -39,7 +39,7 @@ type step struct {
 	needs   []string // steps that have ended before this one starts, and must have passed
 	inputs  filter   // the files that it may read; nil means that it always runs
 
-	// If optional is set, a failure only adds this text to the list of what was skipped, except in CI.
+	// If optional is set, a failure only adds this text to the list of skipped checks, except in CI.
 	optional string
 	// runner runs the command in place of (*job).execute.
 	runner func(*job) error
@@ -68,7 +68,7 @@ type failure struct {
 
 // notes say what a step has left out. A record keeps them, so that a rerun lists the same.
 type notes struct {
-	Skipped map[string]string // the reason, by what was skipped
+	Skipped map[string]string // maps each skipped check to the reason
 	Ran     []string          // Go's tests; a test that one step skips may run in another
 }
 

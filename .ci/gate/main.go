@@ -1,5 +1,5 @@
 // Gate is the program behind .ci/run. It runs all steps, also after a failure, keeps their
-// logs, and ends with lists of what was skipped and what has failed.
+// logs, and ends with lists of the skipped and the failed checks.
 //
 // A step that passes leaves a record, which is named by a hash of its command, the machine, and
 // the files that it may read. Unless CI is set, a step that has a record doesn't run again.
@@ -96,7 +96,7 @@ func setVariables(ci bool, cache string) error {
 	os.Setenv("PATH", fmt.Sprintf("%s:%s/bin", os.Getenv("PATH"), cache))
 	// Without byte code, each import of torch takes 4 seconds.
 	os.Unsetenv("PYTHONDONTWRITEBYTECODE")
-	// These would test another package or command than that of this clone, or leave tests out.
+	// These variables could replace this clone's package or command, or leave tests out.
 	os.Unsetenv("PYTHONPATH")
 	os.Unsetenv("SHARDFEED_COMMAND")
 	os.Unsetenv("PYTEST_ADDOPTS")

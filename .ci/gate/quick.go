@@ -13,7 +13,7 @@ var (
 	coreTests    = []string{"test_loader.py", "test_dataloader.py", "test_stream.py", "test_write.py", "test_packages.py"}
 )
 
-// quick runs the lint, the short tests of the core, and the tests of what has changed. They need no emulator.
+// quick runs the lint, the short tests of the core, and the tests of the changed code. They need no emulator.
 func (p *plan) quick() {
 	os.Unsetenv("CI") // so that the tests of missing emulators and models are skipped
 	p.skip("most tests", "they need .ci/run without --quick")

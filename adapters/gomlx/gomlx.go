@@ -51,7 +51,7 @@ type Dataset struct {
 	//   - the binary cross-entropies, MeanAbsoluteError, and the Huber and adaptive power losses:
 	//     all axes, so 2 for a label of the shape [n, 1].
 	MaskAxes int
-	// Endless makes Iter continue into the next epoch. Each call of Iter starts where the last one stopped.
+	// Endless makes Iter continue into the next epoch. Each call of Iter continues the previous call.
 	// Set it for Loop.RunSteps, but not for Loop.RunEpochs or Trainer.Eval, which wouldn't end.
 	Endless bool
 	// Next is the epoch of the next call of Iter, and Skip the number of its batches that are

@@ -62,7 +62,7 @@ func clusterExample(t *testing.T, name string, replace ...string) string {
 // Under each launcher, train needs no options of its own. If a rank is killed, the
 // others end and name it. The resumed run has the losses of shardfeed launch.
 //
-// The test isn't parallel: mpirun creates files in /dev/shm, where others look for leaks.
+// The test isn't parallel: mpirun creates files in /dev/shm, and other tests would report them as leaks.
 func TestLaunchers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes long, above all with the race detector")

@@ -127,7 +127,7 @@ func publicFolders(t *testing.T, context build.Context) (folders []string) {
 		if d.Name()[0] == '.' || d.Name() == "testdata" {
 			return fs.SkipDir
 		}
-		// Reading the commands, too, keeps go test from caching TestCommand after they change.
+		// The commands are also read, so that go test reruns TestCommand after they change.
 		if p, err := context.ImportDir(root+name, 0); err == nil && !p.IsCommand() && !strings.Contains("/"+name+"/", "/internal/") {
 			folders = append(folders, name)
 		}

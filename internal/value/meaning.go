@@ -25,19 +25,19 @@ type Meaning struct {
 	Varies   bool `json:"varies,omitempty"`    // its lists have one length only by chance
 	Photo    bool `json:"photo,omitempty"`     // its images are those of a class folder
 	Tensor   bool `json:"tensor,omitempty"`    // rows have its lists as tensors
-	Optional bool `json:"optional,omitempty"`  // rows lack this field of a struct where it is null
+	Optional bool `json:"optional,omitempty"`  // if this field of a struct is null, rows omit it
 	AsJSON   bool `json:"as_json,omitempty"`   // batches have it as one column of tagged JSON
 	AsArrays bool `json:"as_arrays,omitempty"` // that JSON is {"$$arrays": value}, whose tensors Python restores
 	AsBytes  bool `json:"as_bytes,omitempty"`  // batches have only the bytes of this struct of bytes and a path
-	AsCount  bool `json:"as_count,omitempty"`  // JSON in batches has its durations as numbers, as that of Parquet does
+	AsCount  bool `json:"as_count,omitempty"`  // JSON in batches has its durations as numbers, like JSON made from Parquet
 	Hidden   bool `json:"hidden,omitempty"`    // batches don't have it
 
 	// Unit is set if its integers count times. It is for batches: rows have the exact column.
 	Unit time.Duration `json:"unit,omitempty"`
 
 	// Key is set in an exact column, which batches don't have. It has the values of this key as
-	// tagged JSON, and stands in rows for the Columns that batches have instead. Where it is
-	// empty, the value is that of the column with the key's name, or else null.
+	// tagged JSON, and stands in rows for the Columns that batches have instead. If a row of it is empty,
+	// the value comes from the column with the key's name, or else is null.
 	Key     string   `json:"key,omitempty"`
 	Columns []string `json:"columns,omitempty"`
 	Exact   bool     `json:"exact,omitempty"`

@@ -15,7 +15,7 @@ import (
 
 // Tagged JSON is how shards store any value. It is JSON in which an object such as
 // {"$$decimal":["1.50"]} stands for a value that JSON lacks: its key names the tag, and its list
-// has the body. Python's _writing/tagged.py writes it, too.
+// has the body. Python's _writing/tagged.py writes the same format.
 
 const tagPrefix = "$$"
 

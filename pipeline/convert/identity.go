@@ -98,7 +98,7 @@ func parseIdentity(text []byte, dir string) (id identity, err error) {
 	return id, nil
 }
 
-// check returns an error unless a plan that is stored in dir is that of the same conversion.
+// check returns an error unless the plan stored in dir belongs to the same conversion.
 func (id identity) check(stored []byte, dir string) error {
 	first, err := parseIdentity(stored, dir)
 	if err != nil {

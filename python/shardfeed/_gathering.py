@@ -47,7 +47,7 @@ def gather(value: _T, group: Any = None, timeout: float = 0) -> dict[int, _T]:
         missing = _call_the_roll(store, number, dist.get_rank(), ranks, timeout)
         if missing:
             raise RuntimeError(_describe(missing, len(ranks), timeout))
-        # Ranks that have just loaded a state each hold that of all ranks. Such equal values aren't sent.
+        # Just after loading a state, every rank holds all ranks' states. Such equal values aren't sent.
         is_shared = len(set(_all_gather(_digest(value), group))) == 1
         return dict(zip(ranks, [value] * len(ranks) if is_shared else _all_gather(value, group)))
     finally:

@@ -37,7 +37,7 @@ _MOVED = {
 def keep_names() -> None:
     """Make the stored names importable."""
     sys.modules.update(_MOVED)
-    # torch.load(weights_only=True) compares a stored name with that of each class that the user has allowed.
+    # torch.load(weights_only=True) compares a stored name with the name of each class that the user has allowed.
     # So the classes that users can name go on using their stored names.
     names = {module.__name__: name for name, module in _MOVED.items()}
     for public in batch.Batch, dataset.Dataset, images.Images, loader.Loader, stats.Stats:

@@ -299,7 +299,7 @@ class Run:
             ranks = case.ranks if case.resume == "on the same ranks" else case.ranks % 4 + 1
             steps += self.steps(self.loaders(path, ranks, options, state))
         assert sorted(itertools.chain(*steps)) == list(range(len(self.rows)))
-        if case.order in ("sequential", "shuffled", "torch"):  # the others depend on where the shards end
+        if case.order in ("sequential", "shuffled", "torch"):  # the others depend on the shard boundaries
             samples = range(len(self.rows))
             alone = shardfeed.Loader(samples, GLOBAL_BATCH, order=case.order, seed=self.order_seed, collate_fn=sorted, num_workers=0)
             assert steps == list(alone)

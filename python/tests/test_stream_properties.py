@@ -49,7 +49,7 @@ class Scale(NamedTuple):
     shapes: list[tuple[int, ...]]
     steps: int  # of a period, at most
     ids: int  # between the first documents of two sources
-    unrepaired: int  # where the first file ends until it is repaired, as an index of its lines
+    unrepaired: int  # the line index at which the first file is cut off until its repair
     rounds: int  # how often all documents come after the last change
 
 
@@ -182,7 +182,7 @@ class History:
         self.seen = set()  # all tokens of the run, also those that it has skipped
         self.may_return = set()  # see cut
         self.slots = self.global_batch()  # which take the rows of a lane in turn
-        self.turns = 0  # by which one slot may be ahead of another in a source
+        self.turns = 0  # how many turns one slot may be ahead of another in a source
         self.stage = None, None  # the global batch and the weights
         self.events = [f"length {self.length} {self.strategy}"]
         for name, source in self.sources.items():

@@ -213,7 +213,7 @@ tokenizer = Tokenizer(models.WordLevel({f"w{n}": n for n in range(50)}, "w0"))
 vocabulary = tokenizer.get_vocab()
 STOP = {"a", "b", "c", "d"}
 PATTERN = re.compile("w")
-end = time.time()  # only its name is that of Config.end
+end = time.time()  # unrelated to Config.end, despite the name
 
 class Config:
     end = 7

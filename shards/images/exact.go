@@ -7,7 +7,7 @@ import (
 )
 
 // decodeResized decodes a file and resizes the upright image, with the bits of Pillow or PyTorch. It
-// decodes only what is needed. r.Part must lie inside the image, and r.Window inside r.Size.
+// decodes only the region that the result needs. r.Part must lie inside the image, and r.Window inside r.Size.
 func (c *codec) decodeResized(dst *pixels.Image, s source, r pixels.Resizing) error {
 	used := s.turn.storedPart(sourcesOf(r), s.size)
 	_, read, _, err := c.pixels(s, used, 1, false)

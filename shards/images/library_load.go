@@ -23,7 +23,7 @@ type library struct {
 	needs         string // a file that some versions need on Linux, or ""
 }
 
-// functions says where to store the address of each function.
+// functions maps each function's name to the variable that receives its address.
 type functions map[string]*uintptr
 
 // load finds the functions of the library, and returns the path of its file. The file of the system
@@ -39,7 +39,7 @@ func (l library) load(wanted functions) (path string, err error) {
 	var first error // about the library of the system
 	for _, name := range names {
 		if l.needs != "" && filepath.IsAbs(name) {
-			// The dynamic linker doesn't look beside the library, but uses what is loaded already.
+			// The dynamic linker doesn't look beside the library, but reuses a dependency that is already loaded.
 			// If the file is needed and missing, loading the library says so.
 			_, _ = purego.Dlopen(filepath.Join(filepath.Dir(name), l.needs), purego.RTLD_NOW|purego.RTLD_LOCAL)
 		}

@@ -17,7 +17,7 @@ type target struct {
 	// part has whole pixels.
 	box           image.Rectangle
 	interpolation Interpolation
-	turn          orientation // by which the result will be turned
+	turn          orientation // the orientation to apply to the result
 	flip          bool        // left to right
 
 	mode      Mode

@@ -32,10 +32,9 @@ func Library() (string, error) {
 	return t.name, nil
 }
 
-// reduction returns the factor by which a JPEG image may be reduced while it is
-// decoded: 1, 2, 4 or 8. That saves time, but is less accurate than Pillow's scaling. If 10
-// pixels are left for each pixel of the result, values differ by up to 2 of 255. With 5
-// it would be up to 8 in sharp images.
+// reduction returns the downscaling factor to use while decoding a JPEG image: 1, 2, 4 or 8. That saves
+// time, but is less accurate than Pillow's scaling. If 10 pixels are left for each pixel of the result,
+// values differ by up to 2 of 255. With 5 it would be up to 8 in sharp images.
 func (s source) reduction(part image.Rectangle, to target) int {
 	if s.format != jpegFormat || to.scaled.X > 0 || to.interpolation == Bicubic || to.interpolation == Nearest {
 		return 1

@@ -6,7 +6,7 @@ import (
 	"image"
 )
 
-// An orientation is that of EXIF. A camera that was held upright has 1. 5 and more swap
+// An orientation is a value of the EXIF orientation tag. 1 means upright, and 5 to 8 swap
 // width and height.
 type orientation int
 
@@ -17,7 +17,7 @@ func (o orientation) size(p image.Point) image.Point {
 	return p
 }
 
-// stored returns where pixel p of the upright image lies in the file. The image in the
+// stored maps pixel p of the upright image to its coordinates in the file. The image in the
 // file has the given size.
 func (o orientation) stored(p, size image.Point) image.Point {
 	p = o.size(p)

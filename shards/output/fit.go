@@ -11,7 +11,7 @@ import (
 
 // Keys is the part of a segment's note that Fit reads.
 type Keys struct {
-	// Keys has the types for which the segment's fields were chosen.
+	// Keys has the types that the segment's fields were derived from.
 	Keys []coltype.Type `json:"keys,omitempty"`
 }
 
@@ -19,7 +19,7 @@ type Keys struct {
 type Clash struct{ error }
 
 // Fit gives the segments of all parts the same fields, before they are joined. It rewrites those that have
-// narrower ones. tensors is the argument of coltype.Fields, and rowsPerShard that of typed.Config.
+// narrower ones. tensors is passed to coltype.Fields, and rowsPerShard to typed.Config.
 func Fit(ctx context.Context, a Attempt, parts []Part, tensors bool, rowsPerShard int) error {
 	var all []coltype.Type
 	each := func(use func(part, segment int, keys []coltype.Type) error) error {

@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// folderAttempt writes its segments where they stay until the join.
+// folderAttempt writes its segments in place, and doesn't move them before the join.
 type folderAttempt struct {
 	*folder
 	ctx      context.Context

@@ -7,7 +7,7 @@
 // small tables, the segments. A segment counts once it is recorded, together with a note of the caller,
 // such as how many rows of the source are used up. A last record says that the part is done. The
 // attempt that finds all parts done joins their segments in order, and removes the records. Only then
-// do readers see the output. It has a receipt: a hidden file by which a late attempt tells its own
+// do readers see the output. It has a receipt: a hidden file that lets a late attempt tell its own
 // finished job from another's.
 //
 // For example, part 0 of 2 records three segments and is done, and part 1 is killed during its second
@@ -21,10 +21,10 @@
 // same.
 //
 // An object store has neither locks nor renames, so two attempts at a part both run. store.go passes
-// their work to package [upload], whose comment explains who wins and what is cleaned. Each segment is
-// one shard of upload.Attempt.Add, and its note goes into that shard's record. The receipt is a hidden
-// file of upload.Attempt.Join. An attempt that loses a segment to one with other rows gets
-// upload.ErrOvertaken. [Job.Run] returns that error, unless the job is finished by then and
+// their work to package [upload], whose comment explains which attempt wins and which objects are
+// removed. Each segment is one shard of upload.Attempt.Add, and its note goes into that shard's record.
+// The receipt is a hidden file of upload.Attempt.Join. An attempt that loses a segment to one with other
+// rows gets upload.ErrOvertaken. [Job.Run] returns that error, unless the job is finished by then and
 // Writer.Accept accepts its receipt.
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.

@@ -34,7 +34,7 @@ type Cell struct{ Piece, Row int32 }
 // Piece has some values with one origin.
 type Piece struct {
 	batch.Column
-	// Kind is that of a shards.Column, or "photo" for the images of a class folder.
+	// Kind is a value of shards.Column.Kind, or "photo" for the images of a class folder.
 	Kind string
 	// Null says which rows are null, and NullValues which numbers in lists are. Both may be nil.
 	Null, NullValues []bool
@@ -42,7 +42,7 @@ type Piece struct {
 	IsList, IsTensor bool
 	// Origin.Declared may be nil.
 	Origin coltype.Origin
-	// Feature, unless it is "", is that of single numbers that Python has made, such as their class names.
+	// Feature, unless it is "", describes single numbers that Python has made, such as their class names.
 	Feature string
 }
 
@@ -216,7 +216,7 @@ func (r Rows) RowBytes(row int) (n int) {
 	return n
 }
 
-// Types returns the types of the rows from first up to end. The error is that of coltype.Widen.
+// Types returns the types of the rows from first up to end. Any error comes from coltype.Widen.
 func (r Rows) Types(first, end int) ([]coltype.Type, error) {
 	types := make([]coltype.Type, len(r.Columns))
 	for i := range r.Columns {

@@ -77,7 +77,7 @@ func (w *Writer) Suspend() error {
 	return errors.Join(err, w.Abort())
 }
 
-// Restore returns what was saved for the table in dir, or nil if nothing intact was. Call it before Create,
+// Restore returns a table's saved state, or nil if there is no intact one. Call it before Create,
 // which removes the files of earlier Writers.
 func Restore(table string) (*Saved, error) {
 	s, err := take(filepath.Dir(table))
@@ -128,7 +128,7 @@ func take(dir string) (*Saved, error) {
 	return s, nil
 }
 
-// Forget removes what was saved for a table.
+// Forget removes a table's saved state.
 func Forget(table string) error {
 	dir := filepath.Dir(table)
 	return errors.Join(os.RemoveAll(filepath.Join(dir, savedName)), os.RemoveAll(filepath.Join(dir, savedName+".next")), os.RemoveAll(filepath.Join(dir, keptName)))

@@ -61,7 +61,7 @@ func TestPipelineMistakes(t *testing.T) {
 	}
 }
 
-// A run takes the lanes of its checkpoint, where another number of ranks would choose others.
+// A run takes the lanes of its checkpoint, even if the new number of ranks would choose others.
 func TestResumeKeepsLanes(t *testing.T) {
 	data := stored(t, samples)
 	run := func(ranks, updates int, dir string) []float64 {

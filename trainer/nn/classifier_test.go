@@ -232,7 +232,7 @@ func TestCrossEntropy(t *testing.T) {
 }
 
 // If a batch is divided into unequal parts with the scale n/N, the gradients
-// add up to that of the whole batch.
+// add up to the whole batch's gradient.
 func TestSharesSumUp(t *testing.T) {
 	const rows = 23
 	e := examples(rows, 20, 4)

@@ -71,7 +71,7 @@ func (p *Pass) lend(lending bool) (before bool) {
 	return before
 }
 
-// release frees the shared buffer of m, unless it is also that of a needed matrix.
+// release frees the shared buffer of m, unless a needed matrix uses the same buffer.
 func (p *Pass) release(m Matrix, needed ...Matrix) {
 	if !p.predicting() {
 		return

@@ -6,7 +6,7 @@ import (
 )
 
 // prediction is a forward pass in which the layers have shared their outputs.
-// It has what is needed to run it again.
+// It keeps enough to repeat the pass.
 type prediction struct {
 	model *passes
 	pass  Pass

@@ -25,7 +25,7 @@ type passing struct{ error }
 
 func (p passing) Unwrap() error { return p.error }
 
-// MarkPassing returns an error with the same text, for which IsPassing is true.
+// MarkPassing wraps err so that IsPassing reports true. The text stays the same.
 func MarkPassing(err error) error { return passing{err} }
 
 // IsPassing reports whether an error comes from the machine, the network or a cancellation. It then

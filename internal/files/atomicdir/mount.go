@@ -12,7 +12,7 @@ import (
 	"syscall"
 )
 
-// ErrKept marks the error of Rename if the file system can't move the files. They stay where they are.
+// ErrKept marks the error of Rename if the file system can't move the files. The files are left in place.
 var ErrKept = errors.New("the written files are kept")
 
 // rename is os.Rename. Tests replace it.

@@ -37,7 +37,7 @@ type memory struct {
 	listedUntil time.Time
 
 	spare      int64 // the bytes that may be reserved without counting the cache
-	limit      int64 // for which spare holds
+	limit      int64 // the cache limit that spare was computed with
 	spareUntil time.Time
 }
 

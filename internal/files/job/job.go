@@ -1,5 +1,5 @@
 // Package job runs work that several processes share, as with --part i/n. They need no
-// coordinator: each does its share and leaves the result where readers don't look, and the one that
+// coordinator: each does its share and keeps the result hidden from readers, and the one that
 // finds all shares done makes the output. [Run] has the order of these steps. Package output fills
 // them in for tables, and explains them with an example. Package cache does so for an index.
 package job

@@ -23,7 +23,7 @@ const Table = `part-\d{5,}\.arrow|index\.json|\.lengths`
 type Layout struct{ paths func() *regexp.Regexp }
 
 // Match returns the layout whose relative paths match a regular expression. The
-// paths of subdirectories end in a slash, and must match, too.
+// paths of subdirectories end in a slash, and must also match.
 func Match(expr string) Layout {
 	return Layout{lazy.Regexp(`^(?:` + expr + `)$`)}
 }

@@ -2,7 +2,7 @@
 //
 // Of all choices that fit, [Limit.Replace] takes the one that replaces the most samples, and then the one
 // whose candidates come first. This order doesn't depend on which samples are known to be bad. So once a
-// choice can be read, it is the one that full knowledge would give, whatever other steps have found before.
+// choice can be read, it is the one that full knowledge would give, no matter which bad samples earlier steps have found.
 package grouplimit
 
 import (

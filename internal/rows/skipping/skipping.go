@@ -44,7 +44,7 @@ func (from From) After(sample int) iter.Seq[int] {
 // Bits is a set of samples. Sample i is bit i%8 of byte i/8.
 type Bits []byte
 
-// Add adds a sample, for which there must be room.
+// Add adds a sample to the set. b must be long enough to hold its bit.
 func (b Bits) Add(sample int) { b[sample/8] |= 1 << (sample % 8) }
 
 // Has reports whether the set has a sample.

@@ -11,7 +11,7 @@ import (
 	events "golang.org/x/exp/trace"
 )
 
-// Regions traces run, and returns where its regions begin and end, in order, as "+name" and "-name".
+// Regions traces run, and returns the start and end events of its regions, in order, as "+name" and "-name".
 // It fails the test if the regions of a goroutine don't nest.
 func Regions(t testing.TB, run func()) (edges []string) {
 	t.Helper()

@@ -12,7 +12,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// Origin says where a value comes from.
+// Origin describes the source of a value.
 type Origin struct {
 	// Facts are true of the value and of all values in it: Made or FromJSON, or none for a copy.
 	Facts Facts

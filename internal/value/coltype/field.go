@@ -177,7 +177,7 @@ type rules struct {
 	isRounded bool
 }
 
-// place says where in a key a type is.
+// place is the position of a type within a key's nested type.
 type place struct {
 	isKey     bool
 	isPlain   bool   // whether the key has plain numbers

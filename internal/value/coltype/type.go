@@ -1,11 +1,11 @@
-// Package coltype has the rules by which write and convert choose the types of their columns.
+// Package coltype has the rules that write and convert use to choose the types of their columns.
 //
 // Rows have no schema that can be trusted in advance: a transform may return anything, and JSON has
 // none. So the values decide. A [Type] is a tree that sums up the values of a column so far. [Type.Add]
 // takes one more value, in the encoding of package value. [Merge] joins two types, and the order in which
 // values come doesn't change the result, except for the order of fields. A type only ever widens: from
 // int32 to int64 to float64, from lists of one length to lists of any, and at last to tagged JSON, which
-// holds everything. [Widen] is Merge for a key of the rows, where some mixtures are errors instead.
+// holds everything. [Widen] is Merge for a key of the rows: it rejects some mixtures instead of merging them.
 //
 // A value has its own type of numbers and its own unit, so a copied one keeps them. What it can't tell,
 // such as the type of a null or the precision of a decimal, comes from the type that its source

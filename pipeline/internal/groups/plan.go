@@ -319,7 +319,7 @@ func (p *Plan) Group(ctx context.Context, group int) ([]Piece, error) {
 	return w.absolute(g.pieces[first:g.ends[k]]), nil
 }
 
-// absolute converts pieces from the numbering of the window to that of all documents.
+// absolute converts pieces from document numbers within the window to global ones.
 func (w *window) absolute(pieces []piece) []Piece {
 	all := make([]Piece, len(pieces))
 	for k, x := range pieces {

@@ -70,7 +70,7 @@ func Items(c *batch.Column, nulls []batch.Null, row int) (values []byte, n int) 
 	return items.Data, items.Rows
 }
 
-// LengthVote compares the length of a list with that of its row's tokens. It returns 1 if they are equal,
+// LengthVote compares the length of a list with the number of tokens in its row. It returns 1 if they are equal,
 // -1 if they differ, and 0 if both are empty.
 func LengthVote(length, tokens int) int {
 	if length != tokens {

@@ -6,9 +6,9 @@
 // This package only picks the number. The lanes of a pipeline.Stream are chosen by package streamstate.
 //
 // [Choose] starts each source with one lane. It then keeps raising the source that has the largest
-// share of the samples per lane. Where it can, it takes only numbers that are divisors or multiples of
+// share of the samples per lane. If possible, it takes only numbers that are divisors or multiples of
 // the number of ranks, so that ranks share lanes evenly. A source wants its share of the global
-// batch in lanes, where a batch of over 1,024 counts as 1,024. It wants at least a lane for each rank.
+// batch in lanes, with the batch capped at 1,024. It wants at least a lane for each rank.
 // It gets fewer if the first batch would need more than a quarter of the data, or one rank more than
 // [RankBytes]. The cost assumes the worst case: that the lanes begin with the largest units. Lanes
 // that add no cost are always allowed.

@@ -110,7 +110,7 @@ func (c *comparison) mixture() error {
 		if err := c.keep(i, id); err != nil {
 			return err
 		}
-		// A nested mixture keeps its saved lanes: its sources may be in mid-epoch, where lanes can't change.
+		// A nested mixture keeps its saved lanes: its sources may be in mid-epoch, and lanes can't change then.
 		if c.sources[i].Sources() != nil {
 			stage.Components[i].Lanes = c.saved.latestComponent(id).Lanes
 		}
@@ -209,7 +209,7 @@ func (s Stage) mix() Mix {
 	return m
 }
 
-// savedBatch returns the global batch for which the streaming orders of the saved run were made. It
+// savedBatch returns the global batch size that the saved run's streaming orders were built for. It
 // returns 0 if the run reads no source in a streaming order.
 func (c *comparison) savedBatch() int {
 	for _, component := range c.saved.last().Components {

@@ -55,7 +55,7 @@
 //
 // Build hands all stages to sampler.Staged. That computes how many samples each stage has drawn
 // from each source, which takes only the stage's weights and extent, and not the files of sources
-// that were removed. Each source then goes on in its own order where it was. So no row of a source
+// that were removed. Each source then resumes its own order at that count. So no row of a source
 // repeats until all of its rows have come. The exception is a new global batch in a streaming order:
 // that moves the lanes, and Continue warns that some rows may repeat early.
 //

@@ -64,7 +64,7 @@
 //   - In runstate, a position before the last stage reads what a new run would. Here it is an
 //     error.
 //   - For counted rows, an epoch has ended once only rows are left that DropLast or the tail drop
-//     (positionOf in pipeline/resume.go). Here the next epoch goes on where this one ends, so
+//     (positionOf in pipeline/resume.go). Here the next epoch continues with the next unread row, so
 //     DropLast shortens the stage's epochs instead, and State.position only compares the step with
 //     that length.
 package streamstate

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Count is what was delivered of one source.
+// Count holds the totals delivered from one source.
 type Count struct {
 	All                   int  // the rows that the order has given to all ranks, in steps that weren't skipped
 	Rows, Tokens, Padding int  // this rank's share

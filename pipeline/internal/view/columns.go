@@ -42,7 +42,7 @@ func hasTokens(c shards.Column) bool {
 }
 
 // matchColumns appends the tables' columns to r.Columns, and sets table.columns. It fails if the tables
-// differ. It leaves out the columns for which skip is true.
+// differ. It leaves out a column if skip returns true.
 func (r *Reader) matchColumns(skip func(t *table, name string) bool) error {
 	tables := r.typedTables()
 	head := tables[0]

@@ -3,7 +3,7 @@
 //
 // # The tree
 //
-// A [Set] is a view: it numbers some samples from 0, and knows where each one is. Sets form a tree,
+// A [Set] is a view: it numbers some samples from 0, and maps each number to stored data. Sets form a tree,
 // which mirrors the operations of a pipeline.Dataset. There are four kinds of node:
 //
 //   - A leaf has a table (table.go): counted files, a stream, or the program's own data (own.go).

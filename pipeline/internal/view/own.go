@@ -141,7 +141,7 @@ func (s *ownSource) nameRows(rows ...int) string {
 
 // read returns a batch with exactly the samples of the step, and the same columns as all others.
 func (s *ownSource) read(ctx context.Context, step batch.Step) (b *batch.Batch, err error) {
-	defer func() { // it may run on a goroutine of ours, where the program can't recover
+	defer func() { // it may run on a goroutine of ours, so the program couldn't recover from a panic
 		if p := recover(); p != nil {
 			b, err = nil, fmt.Errorf("pipeline: %s: Data.Read panicked: %v\n%s", s.nameRows(step.Samples...), p, debug.Stack())
 		}

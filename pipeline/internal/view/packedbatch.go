@@ -64,7 +64,7 @@ func (r *Reader) describePacked(ctx context.Context) error {
 		t.columns = []int{0, max(0, given), -1} // the tokens come first
 		t.findLossMasks()
 	}
-	// Single rows have no offsets. Their positions show where documents begin, unless they are kept ones.
+	// Single rows have no offsets. Their positions mark the start of each document, unless they are a kept column.
 	numbers := r.set.packing.Flatten && !r.whole || r.whole && slices.Contains(r.keptColumns(), positionIDs)
 	skip := func(t *table, name string) bool {
 		return name == t.tokens || name == labels || r.isOnlyForLabels(t, name) || (numbers || r.set.packing.Flatten) && name == sequenceIndex || slices.Contains(t.keep, name)
@@ -280,7 +280,7 @@ func (g *gather) valuesOf(c *cells, s segment) ([]byte, error) {
 	return values[s.offset*c.item:][:s.length*c.item], nil
 }
 
-// markDocuments writes where each segment starts: in the positions, the labels and the columns
+// markDocuments marks the start of each segment in the positions, the labels and the columns
 // for attention.
 func (r *Reader) markDocuments(b *batch.Batch, segments []segment) {
 	column := func(i int) batch.Column { return b.Layout.At(b.Slab, i) }

@@ -17,7 +17,7 @@ type paddingCheck struct {
 	run int // how many equal tokens raise a suspicion
 
 	mu    sync.Mutex
-	tried []string // the tokens for which a mask was read
+	tried []string // the tokens whose mask has been read already
 }
 
 const maxPaddingTokens = 8

@@ -146,7 +146,7 @@ func (s *Set) markSources(source int) bool {
 	return s.children != nil || s.child != nil && s.child.markSources(source)
 }
 
-// collect returns the topmost sets for which keep is true, from left to right. It includes s itself.
+// collect returns the topmost sets that satisfy keep, from left to right. It includes s itself.
 func (s *Set) collect(keep func(*Set) bool) (sets []*Set) {
 	if keep(s) {
 		return []*Set{s}

@@ -48,7 +48,7 @@ func (s *Set) Split(fraction float64, seed uint64, classes []int, rest bool) (*S
 	return some, nil
 }
 
-// pickChosen returns the n samples for which chosen equals side, and their digest.
+// pickChosen returns the n samples whose entry in chosen equals side, and their digest.
 func pickChosen[T int | int32](s *Set, chosen []bool, side bool, n int) (*Set, string) {
 	rows := make([]T, 0, n)
 	for sample := range chosen {

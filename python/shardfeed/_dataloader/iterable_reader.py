@@ -264,7 +264,7 @@ class IterableReader:
         self._replay(mark, task)
         if self._is_at(mark) or mark.drew or not _has_first_state(mark):
             return None
-        self._replay(_at_first_state(mark), task)  # the iteration didn't begin where a new Dataset does
+        self._replay(_at_first_state(mark), task)  # the iteration didn't begin at a new Dataset's initial state
         return ResumeProblem.UNCHECKED
 
     def _rewind(self, mark: Mark, task: ReadTask, opening: str) -> ResumeProblem | None:

@@ -70,7 +70,7 @@ class Position:
         self._at_end = False  # whether the last of them has ended an iteration
         self._outer: tuple[Callable[[], object], Record, int] | None = None  # the previous iteration, for _forget_peek
         self._resumed: tuple[Record, int] | None = None  # an iteration that resumed in mid-epoch, and at which batch
-        self._roots: dict[int, int] = {}  # maps this process's seed to that of the run that it resumes
+        self._roots: dict[int, int] = {}  # maps this process's seed to the resumed run's seed
         self._first_states: dict[int, int] = {}  # fingerprints of the samplers' generators when first seen, by their numbers
 
     def begin(self, record: Record, iterator: object) -> None:

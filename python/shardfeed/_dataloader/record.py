@@ -68,7 +68,7 @@ class SamplerStates(NamedTuple):
     """The samplers' own states, as sampler_states.take returns them, at the moments of a Record's snapshots."""
 
     start: list[str | None]
-    origin: int  # a checksum of those before the run's first iteration, by which a new process is recognized
+    origin: int  # a checksum of those before the run's first iteration; it identifies a new process
     first: list[str | None] | None = None  # None if they equal start
     now: int | None = None  # only a checksum
     is_loaded: bool = False  # whether start is torchdata's, from within an epoch, so that each replay must load it

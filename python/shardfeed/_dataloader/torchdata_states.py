@@ -156,7 +156,7 @@ class TorchdataState:
             raise _refusal(f"has a sampler's state that shardfeed can't store ({error})", _WITHOUT_STATE) from None
         epoch = samplers.epoch()
         sampler.load_state_dict(typed_json.loads(text))
-        # A state may have no position, or be that of the next epoch already. Both give more batches than are left.
+        # A state may have no position, or may already point into the next epoch. Both give more batches than are left.
         most = min(record.length or _MOST_COUNTED, _MOST_COUNTED) + 1
         before = samplers.snapshot()
         rest = sum(1 for _ in islice(samplers.outer, most))

@@ -17,7 +17,7 @@ from .memo import recall
 from .pieces import Shape
 
 _LARGEST = 3  # size of a miniature. So an operand with a value for each channel fits it.
-_GAP = 4  # by which a stride grows at a gap. That leaves room for the stride of a dimension of size 1.
+_GAP = 4  # a stride grows this much at a gap. That leaves room for the stride of a dimension of size 1.
 _MOST_VALUES = 1 << 16  # in the memory of a miniature
 _MOST_OUTCOMES = 1024
 _TYPES = (torch.uint8, torch.int16, torch.int32, torch.int64, torch.float16, torch.bfloat16, torch.float32, torch.float64)

@@ -20,7 +20,7 @@ _SHORTEST = 0.02  # seconds of a round
 _LONG_ENOUGH = 0.25  # seconds, after which a round ends with any number of rows
 _RATIOS = 5  # that are remembered
 _LEAST_GAIN = 0.97  # the ratio below which recording wins. Go's process also works a little between batches.
-_NOISE = 0.25  # by which a single ratio may be off
+_NOISE = 0.25  # the measurement error to expect in a single ratio
 _ALLOWED_LOSS = 0.02  # by trials, as a share of the time
 _LONGEST_WAIT = 128  # rounds
 

@@ -21,7 +21,7 @@ from .._options.warning import warn
 from .position import Position, has_streams
 from .reader import Reader
 
-_READ_AHEAD = 2  # batches by which the count of a loop with a prefetcher may be behind the state
+_READ_AHEAD = 2  # a loop with a prefetcher may count this many batches fewer than the state
 
 
 def record(position: Position, reader: Reader, count: Count | None, accumulation: int) -> dict[str, Any]:

@@ -485,7 +485,7 @@ def _resume_own(then: State, now: State, ranks_may_follow: bool) -> tuple[int, i
     for name in "order", "seed":
         if then[name] != now[name]:
             raise ValueError(f"the state is from another run: its {name} is {then[name]!r}, and now it is {now[name]!r}")
-    # A state without a note is from an earlier release, whose world_size was that of the whole device mesh.
+    # A state without a note is from an earlier release, whose world_size counted the whole device mesh.
     before_meshes = note == SamplerNote() and then["world_size"] == group_size()
     if then["batch"] and then["world_size"] != now["world_size"] and not before_meshes and not ranks_may_follow:
         raise ValueError(

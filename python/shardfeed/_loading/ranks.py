@@ -34,7 +34,7 @@ class Ranks:
     """The arguments rank and world_size. If one is None, each call of find looks it up."""
 
     of_strategy: tuple[int, int] | None = None  # the data-parallel rank and size, as Lightning has told them
-    _process: tuple[int, int] | None = None  # the global rank and size for which a mesh has given the arguments
+    _process: tuple[int, int] | None = None  # the global rank and size at the time that a mesh gave the arguments
     _has_warned = False  # of a mesh
 
     def __init__(self, rank: int | None, world_size: int | None, mesh: object = None) -> None:

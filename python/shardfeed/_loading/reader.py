@@ -131,7 +131,7 @@ class Reader:
         if self._bookmarks is not None and self._is_new and (known := self._bookmarks.for_new_process(epoch, skip)):
             settings = {"global": self.global_batch(), "order": self.table["order"], "seed": self.request["Seed"], "tail": self.request["Tail"]}
             settings["epoch"], settings["step"] = self._bookmarks.limit(epoch, skip)
-            with suppress(ValueError):  # bookmarks only save work, and an iteration may begin where no run can resume
+            with suppress(ValueError):  # bookmarks only save work, and an iteration may begin at a position that can't be resumed
                 feed.calls().call({"Resume": {**settings, "bookmarks": known}})
         self._is_new = False
         feed.calls().call({"Seek": {"Epoch": epoch, "Index": skip}})

@@ -69,7 +69,7 @@ class MarkedValues(NamedTuple):
     """The values of a key in the result of a call."""
 
     rows: list[int | None]  # the row of the source whose value of this key each is, or None
-    values: Sequence[Sample]  # where there is no such row, as in a marked row
+    values: Sequence[Sample]  # used if the entry in rows is None; in the same form as in a marked row
 
 
 @dataclass

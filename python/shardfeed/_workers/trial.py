@@ -191,7 +191,7 @@ def _replace_descriptors(kept: set[int]) -> None:
     for descriptor in set(map(int, os.listdir("/proc/self/fd"))) - kept - {null}:
         try:
             mode = os.fstat(descriptor).st_mode
-        except OSError:  # it was that of the listing
+        except OSError:  # this was the directory listing's own descriptor, which is closed now
             continue
         if descriptor <= 2 or fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE == os.O_WRONLY:
             os.dup2(null, descriptor)

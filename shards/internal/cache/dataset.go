@@ -84,8 +84,8 @@ type metadata struct {
 	Warnings []string `json:"warnings,omitempty"`
 	// Categories has the names that Retype has found, by column.
 	Categories map[string][]string `json:"categories,omitempty"`
-	// Counted says that rows had to be counted. Programs read such data in any order whatever the
-	// budget is, so a small cache gets a warning instead of an error.
+	// Counted says that rows had to be counted. Programs read such data in any order even if it exceeds the
+	// budget, so a small cache gets a warning instead of an error.
 	Counted bool `json:"counted,omitempty"`
 	// Flat says that whole values change nothing, so the entry serves all variants with its OptionsKey.
 	Flat bool `json:"flat,omitempty"`
@@ -102,7 +102,7 @@ type metadata struct {
 type division struct {
 	Groups format.Groups `json:"groups"`
 	Chunks []chunkInfo   `json:"parts"`
-	Shards []int         `json:"shards"` // the rows of each; they needn't end where chunks end
+	Shards []int         `json:"shards"` // the rows of each; shard and chunk boundaries may differ
 	Units  []int         `json:"units"`  // see shards.Table.Units
 	Bytes  int64         `json:"bytes"`  // of all columns, decoded
 	Layout *layout       `json:"layout,omitempty"`
@@ -129,7 +129,7 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 		return nil, err
 	}
 	listed, where := in.files, cachedir.Absolute(in.where())
-	if in.index != nil { // it gets no rows from the entries of other directories, whatever it claims
+	if in.index != nil { // an index never gets cached rows of other directories, even if it claims them
 		listed, where = []source.File{in.index.File}, "index "+cachedir.Absolute(dirOf(in.index.File.Name))
 	}
 	var local []string

@@ -14,8 +14,8 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// openInPlace maps flat token files where they are, since decoding would only copy them. The entry of the cache then
-// has no rows, and only says where the shards end. openInPlace returns nil if the data has to be decoded.
+// openInPlace memory-maps flat token files directly, since decoding would only copy them. The entry of the cache then
+// has no rows, and only records the shard boundaries. openInPlace returns nil if the data has to be decoded.
 func (d *dataset) openInPlace(ctx context.Context, opts Options, types []format.Column) (*mapped.Table, error) {
 	isTokens := d.format.Takes&format.TakesTokens != 0 && len(types) == 1 && types[0].Name == format.TokenColumn && !types[0].Ragged()
 	if !isTokens || d.remote() || opts.CopyFiles || opts.Retype.Any() || opts.Read.Checksums || !d.isAsIndexed(ctx) {

@@ -15,7 +15,7 @@ const joinedBytes = 16 << 20 // of a joined part, at most
 // the cache may have no room for more. Tests change it.
 var JoinedParts = int64(1000)
 
-// joinSmall joins small parts that follow each other. That also decides where shards end, so the
+// joinSmall joins small parts that follow each other. That also decides the shard boundaries, so the
 // rule must not change. earlier, unless it is nil, returns the length of a range to keep, or 0.
 func joinSmall(parts []listedPart, earlier func(first int) int) (joined []partRange) {
 	if earlier == nil {

@@ -36,7 +36,7 @@ func bytesOf(parts []listedPart) (n int64) {
 	return n
 }
 
-// FileIdentities returns a function that describes a file, whatever the working directory is.
+// FileIdentities returns a function that describes a file independently of the working directory.
 func FileIdentities() func(source.File) string {
 	dir, _ := os.Getwd() // without one, no relative name could be listed
 	return func(f source.File) string {
@@ -130,7 +130,7 @@ type footerRecord struct {
 }
 
 type footerPart struct {
-	Name           string // behind that of the file
+	Name           string // the suffix that follows the file's name
 	Rows           int
 	Bytes, Skipped int64
 	Input          int64

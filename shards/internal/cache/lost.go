@@ -95,7 +95,7 @@ func (d *dataset) confirmLost(ctx context.Context, missing source.File, number i
 }
 
 // locate returns the group and the number of a file that a chunk needs. The group is -1 if it is
-// unknown which other chunks need the file. The number is then that of some other file.
+// unknown which other chunks need the file. The number then belongs to some other file.
 func (d *dataset) locate(ctx context.Context, chunk chunkInfo, f source.File) (group, number int) {
 	if d.meta.Groups.All {
 		return -1, 0

@@ -11,7 +11,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// Share says which files a process of package indexing reads, and where it notes what they have.
+// Share says which files a process of package indexing reads, and how it records their contents.
 type Share struct {
 	Part, Parts int
 	Log         *scanlog.Log

@@ -45,7 +45,7 @@ func Categories(r mapped.Reader) map[string][]string {
 	return nil
 }
 
-// MayLackKeys reports whether the rows may have keys of JSON for which a reader has no column. A key that is
+// MayLackKeys reports whether the rows may have JSON keys that have no column in r. A key that is
 // always null has none, since it could have any type.
 func MayLackKeys(r mapped.Reader) bool {
 	d := datasetOf(r)

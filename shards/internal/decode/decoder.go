@@ -157,7 +157,7 @@ func (d *Decoder) write(columns []format.Column) (err error) {
 			return errWider
 		}
 	}
-	if d.rowsPerShard > 0 { // or else the other columns tell where shards end
+	if d.rowsPerShard > 0 { // otherwise the shard boundaries depend on all columns
 		types = d.Wanted.Of(types)
 	}
 	if d.w == nil {

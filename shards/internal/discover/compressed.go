@@ -8,9 +8,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// compressionExts has the extensions by which warnings know a compressed file. It has more than
+// compressionExts has the extensions that warnings use to recognize a compressed file. It has more than
 // format.Compressions, which decides the format of a name: a file is decompressed by its first bytes,
-// whatever its name is, and we can't decompress all of these.
+// regardless of its name, and we can't decompress all of these.
 var compressionExts = slices.Concat(format.Compressions[1:], strings.Fields(".gzip .zstd .zlib .zz .deflate .bz2 .xz .lz4"))
 
 // uncompressed is format.Uncompressed for all of compressionExts, also in capitals.

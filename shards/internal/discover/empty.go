@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// ErrEmpty is the problem of a file for which IsEmptied is true.
+// ErrEmpty is the error for a file that IsEmptied detects.
 var ErrEmpty = errors.New("it has 0 bytes, which no file of its kind has: copy it again, or remove it if it should have no rows")
 
 // neverEmpty has the extensions of files that have a header or a footer, even without rows.

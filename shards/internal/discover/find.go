@@ -27,7 +27,7 @@ type Options struct {
 	Unread        func(file string) // must not be nil
 	Indexing      bool              // whether an index is being made, which trusts the lists of wids
 	Reading       bool              // whether a table is being opened, which can do without SkipBad rows of lost shards
-	Verifying     bool              // whether the caller reports the files for which IsEmptied is true
+	Verifying     bool              // whether the caller reports the files that IsEmptied detects
 	SkipBad       int
 	Streaming     bool   // whether a stream is being opened, which shuffles the files, and counts a lost one as one row
 	Snapshot      []byte // of an earlier search, or nil
@@ -47,7 +47,7 @@ type Found struct {
 	OldRows []string
 	// Snapshot lets a later search find the same files.
 	Snapshot []byte
-	// Index is set if the path names an index. Then only Snapshot is set, too.
+	// Index is set if the path names an index. The only other field that is set then is Snapshot.
 	Index *index.Index
 	// Counts has the rows of each file, if a list beside them tells. They have the same columns.
 	Counts []int

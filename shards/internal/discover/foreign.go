@@ -139,7 +139,7 @@ func (f foreignFiles) refusal(path string) error {
 }
 
 // checkForeign refuses a directory if all its rows would come from foreign files. It only warns if
-// there are other rows, too, or if the user has asked for such files: with a pattern, with EveryFile,
+// there are also rows from other files, or if the user has asked for such files: with a pattern, with EveryFile,
 // or as tokens.
 func (s *search) checkForeign(ctx context.Context, f *format.Format, read []source.File) error {
 	if s.namesOnlyFiles() || f.Folder || f.Listed {

@@ -70,7 +70,7 @@ func histogramsBeside(ctx context.Context, shard source.File) (map[sized]histogr
 	damaged := &ipcfile.Error{File: name, Batch: -1, Err: fmt.Errorf("%w: copy the file again, or remove it", histogram.ErrDamaged)}
 	if errors.Is(err, histogram.ErrDamaged) {
 		return nil, damaged
-	} else if err != nil { // the rows have the lengths, too, and may be in the cache
+	} else if err != nil { // the lengths can still be taken from the rows, which may be cached
 		if !errors.Is(err, fs.ErrNotExist) && ctx.Err() == nil {
 			format.Warn(ctx, fmt.Sprintf("stored lengths aren't used: %v", err))
 		}

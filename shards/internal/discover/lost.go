@@ -57,7 +57,7 @@ func (s *search) keepLost(d *Found) error {
 	return nil
 }
 
-// positionOf returns where a name belongs among n others. Those of its directory are sorted.
+// positionOf returns the index at which to insert a name among n others. The names in its directory are sorted.
 func positionOf(name string, n int, other func(i int) string) (position int) {
 	dir := filepath.Dir(name)
 	for i := range n {

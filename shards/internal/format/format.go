@@ -37,7 +37,7 @@ type Format struct {
 
 	// The next fields choose the files.
 
-	// Sidecars are the names of files that describe the others. They are passed to Open, too.
+	// Sidecars are the names of files that describe the others. Open gets them with the data files.
 	Sidecars []string
 
 	// MayBeMetadata reports whether some files may only describe other data in their directory.

@@ -29,7 +29,7 @@ type Options struct {
 	// TokenType is the type of the tokens in files that don't say it. 0 means uint16 for
 	// nanoGPT's train.bin and val.bin, and an error for others.
 	TokenType batch.Type `json:"token_type,omitempty"`
-	// Documents ends rows of tokens where documents end. Rows are shorter then. If no index
+	// Documents ends rows of tokens at document boundaries. Rows are shorter then. If no index
 	// has the lengths of the documents, they end with the token EndOfText.
 	Documents bool `json:"documents,omitempty"`
 	EndOfText int  `json:"end_of_text,omitempty"`
@@ -39,7 +39,7 @@ type Options struct {
 	Types map[string]string `json:"types,omitempty"`
 	// CSV has settings for CSV files, by the names of pandas.read_csv.
 	CSV map[string]string `json:"csv,omitempty"`
-	// Field and Orient say where the rows of JSON files are.
+	// Field and Orient say which member of a JSON file holds the rows, and in which layout.
 	Field  string `json:"field,omitempty"`
 	Orient string `json:"orient,omitempty"`
 	// Refs allows references to values in files of this machine: see Ref.

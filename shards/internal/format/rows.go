@@ -190,7 +190,7 @@ func (r *Rows) Err(err error) error {
 	return &RowError{r.file, r.row + r.rows, err}
 }
 
-// ErrAt is Err for a file of text. It adds the line, too.
+// ErrAt is like Err, but also adds the line number in a text file.
 func (r *Rows) ErrAt(line int, err error) error {
 	if e, ok := errors.AsType[*RowError](err); ok {
 		err = e.Err

@@ -53,8 +53,8 @@ type Mode struct {
 	// Exact says that a streamed value is an error if it could give its column another type in a table.
 	Exact bool
 
-	// StaysJSON, unless it is nil, reports whether a member of a JSON object is a column of JSON, whatever
-	// its values are. Streams use it in place of a Plan.
+	// StaysJSON, unless it is nil, reports whether a member of a JSON object is a column of JSON,
+	// regardless of its values. Streams use it in place of a Plan.
 	StaysJSON func(column string) bool
 }
 

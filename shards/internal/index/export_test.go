@@ -7,7 +7,7 @@ import (
 	"hash/crc32"
 )
 
-// Forge returns an index file with right checksums, whatever its JSON and its lengths are. lengths
+// Forge returns an index file with correct checksums, even if its JSON or lengths are invalid. lengths
 // is empty, or lacks only the checksum at its end.
 func Forge(text, lengths []byte) []byte {
 	content := seal(text)

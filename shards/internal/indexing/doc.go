@@ -6,6 +6,7 @@
 // beside the index or in an object store (job_remote.go). The last one scans all files with the notes of
 // all, so it reads only what these lack. A killed process goes on from its notes in the same way.
 //
-// The index gets the result of that scan, and that of a second one if whole values differ from flat
-// columns. It also gets the checksums of local files (indexer.go), and the lengths of lists (lengths.go).
+// The index gets the result of that scan. If whole values differ from flat columns, it gets a second
+// scan's result as well. It also gets the checksums of local files (indexer.go), and the lengths of
+// lists (lengths.go).
 package indexing

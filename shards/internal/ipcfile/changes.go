@@ -14,8 +14,8 @@ import (
 
 var errRewritten = errors.New("the file was cut short or replaced after it was opened, or was touched: open the data again, and write new files under another name and rename them")
 
-// Recheck looks whether the file at path is still what was mapped. If it was rewritten, Intact is false from then on. If its
-// storage fails, Intact is false until a later Recheck passes.
+// Recheck checks whether the file at path has changed since it was mapped. If it was rewritten, Intact
+// is false from then on. If its storage fails, Intact is false until a later Recheck passes.
 //
 // A mapping shows what is written to its file, so a rewrite in place would mix old rows with new ones. A file that was
 // deleted or replaced keeps its old rows. A mounted bucket may serve the new file in its place, though.

@@ -185,7 +185,7 @@ type NullError struct {
 	Misfit  error    // why a value that the user has given isn't used
 }
 
-// Error says where the null is and what to do.
+// Error gives the null's location and says how to handle it.
 func (e *NullError) Error() string {
 	where := ""
 	if e.Row >= 0 {

@@ -68,7 +68,7 @@ type File struct {
 	unknown error
 }
 
-// batchLocation says where a record batch is in the file: its offset, and the sizes of its metadata and
+// batchLocation locates a record batch in the file: its offset, and the sizes of its metadata and
 // of the body that follows. Arrow's footer calls this a Block.
 type batchLocation struct{ offset, meta, body int }
 
@@ -264,7 +264,7 @@ const (
 	usualHeader = 512
 )
 
-// parseStream reads the metadata of all messages. Each tells where the next begins, so they come in turn.
+// parseStream reads the metadata of all messages. Each gives the offset of the next, so they must be read in order.
 func (s *File) parseStream(load loader) error {
 	for at := 0; ; {
 		rest := s.Data[at:]

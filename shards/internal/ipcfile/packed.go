@@ -32,7 +32,7 @@ type packed struct {
 	Offset int        `json:"offset"` // in a row, in bytes
 }
 
-// Packing says where small columns lie in packed rows.
+// Packing describes the layout of small columns in packed rows.
 type Packing struct {
 	Size int // of a row; 0 if no column is packed
 

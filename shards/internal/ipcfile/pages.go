@@ -31,7 +31,7 @@ func (s *File) Announce(pages *inflight.Pages, part []byte) {
 // AnnounceRows announces what is read of the rows from first up to end besides their values: offsets, nulls and
 // nested arrays. The record batch has all rows.
 //
-// Where the items of nested rows lie is unknown until their offsets are read. So it takes the rows to be about
+// The items of nested rows can't be located until their offsets are read. So it assumes that rows are about
 // equally long, and adds a margin. A wrong guess only costs a page fault.
 func (s *File) AnnounceRows(pages *inflight.Pages, v *Values, first, end, all int) {
 	s.Announce(pages, v.Offsets(first, end))

@@ -11,7 +11,7 @@ import (
 // pathsKey has Paths in the metadata of our schemas, whose columns are flat.
 const pathsKey = "shardfeed:paths"
 
-// Paths says where the columns lie that are fields of structs. A path has the names from the
+// Paths maps each column that is a field of a struct to its path. A path has the names from the
 // top-level column down to the field, and "" for each list between them.
 type Paths map[string][]string
 

@@ -26,7 +26,7 @@ type Column struct {
 	Field batch.Field
 	Kind  Kind
 	Unit  time.Duration // of times, or 0
-	// Recorded says that Unit is that of our own shards, which earlier releases didn't store.
+	// Recorded says that Unit comes from one of our own shards. Earlier releases didn't store it.
 	Recorded bool
 	// Fill is the value that replaces nulls. Without it, nulls are an error. Null
 	// rows of ragged columns become empty.
@@ -34,7 +34,7 @@ type Column struct {
 	// FillsOnlyRows makes a null within a list an error in spite of Fill.
 	FillsOnlyRows bool
 	// Strict makes Values check the length of each list in a tensor, not only
-	// that of all of them.
+	// their total length.
 	Strict bool
 
 	levels []level
@@ -147,7 +147,7 @@ func (s *schema) add(t table, p partialColumn) error {
 	switch {
 	case len(p.levels) == 0:
 		p.name = string(name)
-	case !inList: // the items of a list have a name, too, which says nothing
+	case !inList: // the items of a list also have a name, but it is meaningless
 		p.name += "." + string(name)
 	default:
 		name = nil

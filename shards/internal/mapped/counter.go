@@ -2,7 +2,7 @@ package mapped
 
 import "github.com/shardfeed/shardfeed/internal/files/atomicdir"
 
-// Counter returns a Writer that stores nothing: Rows tells where its shards would end. Call neither
+// Counter returns a Writer that stores nothing: Rows gives the sizes that its shards would have. Call neither
 // Close nor Abort.
 func Counter(cfg WriterConfig) *Writer { return &Writer{Config: cfg, temp: new(atomicdir.Dir)} }
 

@@ -4,7 +4,7 @@
 //
 // # Reading
 //
-// [Open] maps the files, and has package ipcfile find where the values of each column lie in each
+// [Open] maps the files, and has package ipcfile locate each column's values in each
 // record batch. It copies no rows. [Table.Read] (read.go) then finds the record batch of each sample,
 // computes the layout of the batch, allocates one slab, and copies the values from the mapping into it.
 // That is the only copy of a row.
@@ -41,5 +41,5 @@
 // # Writing
 //
 // A [Writer] fills a temporary directory with shards and their index.json, and renames it in Close. It
-// decides where shards end. Saved positions depend on that, so its rules must not change.
+// decides the shard boundaries. Saved positions depend on those, so its rules must not change.
 package mapped

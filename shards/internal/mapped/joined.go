@@ -158,7 +158,7 @@ func (j *Joined) ReadNulls(ctx context.Context, step batch.Step) (*batch.Batch, 
 	return b, interleave(j.inRest, nulls, restNulls), nil
 }
 
-// explain replaces an error of decoding by that of the mapped columns, if they fail too. That one
+// explain replaces a decoding error with the mapped columns' error, if they also fail. Their error
 // names the row of a file that was cut short.
 func (j *Joined) explain(ctx context.Context, step batch.Step, err error) error {
 	b, other := j.Table.Read(ctx, step)

@@ -43,7 +43,7 @@ func (t *Table) AllowCopy(ctx context.Context, entry cachedir.Rows) {
 }
 
 // allowHugePages prepares to move shards into huge pages, if they mostly have packed rows. They are
-// written in such pages, but come back from the disk in small ones, where a row takes twice as long.
+// written in such pages, but come back from the disk in small ones, which doubles the time to read a row.
 func (t *Table) allowHugePages() {
 	size := t.ShardBytes()
 	if size < 8*hugePage || int64(t.rows)*int64(t.packedSize()) < size/2 {

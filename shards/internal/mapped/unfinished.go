@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// Unfinished says where the rows of a Writer's current shard are.
+// Unfinished describes the rows of the shard that a Writer hasn't completed yet.
 type Unfinished struct {
 	// File has the record batches that are complete. It is "" if there are none. The Writer goes on
 	// appending to it, so Size and CRC describe its start.
@@ -31,7 +31,7 @@ func (w *Writer) Finished(use func(file string, rows int) error) error {
 }
 
 // Unfinished returns the rows of the current shard, so that another Writer can take them over. It syncs
-// nothing, and doesn't change where record batches end.
+// nothing, and doesn't change the boundaries of record batches.
 func (w *Writer) Unfinished() (u Unfinished, err error) {
 	if w.err != nil {
 		return u, w.err

@@ -109,7 +109,7 @@ type BadImage struct {
 	Err    error
 }
 
-// Find calls decode for each row, on all cores, and adds those for which it fails. first is
+// Find calls decode for each row, on all cores, and adds the rows that fail. first is
 // the number of the first row in the file.
 func (b *BadImages) Find(column string, first, rows int, decode func(row int) error) {
 	errs := make([]error, rows)

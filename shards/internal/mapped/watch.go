@@ -14,7 +14,7 @@ import (
 type watch struct {
 	began    time.Time
 	interval time.Duration
-	dir      string // where relative names start, since the process may change its directory
+	dir      string // the base for relative names, since the process may change its directory
 
 	mu   sync.Mutex
 	last atomic.Int64 // the time from began to the last look

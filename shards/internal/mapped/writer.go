@@ -34,7 +34,7 @@ type WriterConfig struct {
 	Index     []string // see Reader.Index
 	Paths     ipcfile.Paths
 	Typed     *ipcfile.Typed
-	// Stores chooses the columns to store, unless it is nil. Shards end where they would with all.
+	// Stores chooses the columns to store, unless it is nil. It doesn't affect the shard boundaries.
 	Stores func(column string) bool
 	// Finish is called with the complete files before their directory is renamed, unless it is nil.
 	Finish func(dir string, shards []manifest.Shard) error
@@ -162,7 +162,7 @@ func (w *Writer) slice(columns []batch.Column, null []ipcfile.Null, first, end i
 	return some, someNull
 }
 
-// write writes a block. It decides where shards end, so saved positions depend on its rules.
+// write writes a block. It decides the shard boundaries, so saved positions depend on its rules.
 func (w *Writer) write(columns []batch.Column, null []ipcfile.Null) error {
 	withValues := slices.ContainsFunc(null, func(n ipcfile.Null) bool { return n.Values != nil })
 	all := sizeOf(columns)

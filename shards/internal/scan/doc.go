@@ -33,7 +33,7 @@
 //	window 2   b2 c0 c1      spans: {File 1, Row 2, Rows 1} {File 2, Row 0, Rows 2}
 //
 // The boundaries of windows depend only on the rows and the limit. They must not depend on the
-// sizes of blocks, on earlier scans, or on where the scan began, and so measure (rows.go) counts
+// sizes of blocks, on earlier scans, or on the scan's starting point, and so measure (rows.go) counts
 // bytes row by row. That is what lets a run resume: a scan that begins at the first span of a
 // window gives that window and all later ones again. In the example, a scan of b and c that skips 2
 // rows gives window 2. It still decodes the skipped rows, except for whole parts whose rows the

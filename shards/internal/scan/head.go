@@ -123,7 +123,7 @@ func irregular(types []format.Column) (names []string) {
 }
 
 // keepJSON sets Mode.StaysJSON for some columns, unless their members are named. Members that aren't read
-// stay JSON, too, so that their types don't matter.
+// also stay JSON, so that their types don't matter.
 func (s *Stream) keepJSON(columns map[string]bool) {
 	if s.Index != nil { // it has a plan
 		return

@@ -147,7 +147,7 @@ func checkError(t *testing.T, err error, parts ...string) {
 	}
 }
 
-// valuesOf returns the values of a column as text, whatever their types are.
+// valuesOf returns the values of a column of any type as text.
 func valuesOf(t *testing.T, s *shards.Stream, whole bool, column string, rows int) (values []string) {
 	t.Helper()
 	scanner := s.Scan(t.Context(), streamtest.Names(s), 0, shards.WindowLimit{Rows: rows})

@@ -25,7 +25,7 @@ type block struct {
 func (b block) rows() int { return b.columns[0].Rows }
 
 // stop wraps an error that isn't the unit's fault, such as one from the callback of readUnit. It
-// ends the scan, whatever Options.SkipBad says.
+// ends the scan, even if Options.SkipBad is set.
 type stop struct{ error }
 
 func (s stop) Unwrap() error { return s.error }

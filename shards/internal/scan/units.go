@@ -23,7 +23,7 @@ type Unit struct {
 	parts []format.Part // nil unless all files were opened together
 }
 
-// listedFile is a file without what is needed to read it.
+// listedFile describes a file, but has no means to read it.
 type listedFile struct {
 	name, path string
 	size       int64

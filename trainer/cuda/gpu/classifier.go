@@ -23,7 +23,7 @@ import (
 type Classifier struct {
 	// Net is the layers, in order. The last one's outputs are the scores of the
 	// classes. Only layers of package nn run on a GPU. The program may change Net
-	// between calls, as that of an nn.Classifier.
+	// between calls, as it may with an nn.Classifier.
 	Net []nn.Layer
 	// Image is the name of the column for the first layer: uint8, which is
 	// divided by 255, or float32. Other integers and float64 are slower, since the

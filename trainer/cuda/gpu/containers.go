@@ -62,7 +62,7 @@ func (s *sequential) forward(n *network, x matrix) matrix {
 	return x
 }
 
-// backward adds the gradients of the layers, too. Its result is valid only if
+// backward also accumulates the layers' gradients. Its result is valid only if
 // the pass goes on; see network.finished.
 func (s *sequential) backward(n *network, dy matrix) matrix {
 	defer n.enter(n.running)

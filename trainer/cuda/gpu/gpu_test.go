@@ -259,7 +259,7 @@ func near(t *testing.T, what string, got, want []float32, tolerance float64) {
 		norm += float64(w) * float64(w)
 	}
 	// The gradient of a bias before batch norm is 0 but for rounding, which depends on the
-	// BLAS. So there is an absolute tolerance, too.
+	// BLAS. So the test also allows an absolute error.
 	if !(math.Sqrt(diff) <= tolerance*math.Sqrt(norm)+4e-6*math.Sqrt(float64(len(want)))) {
 		t.Errorf("%s: they differ by %.2g, of %.2g", what, math.Sqrt(diff), math.Sqrt(norm))
 	}

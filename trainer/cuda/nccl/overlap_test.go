@@ -35,7 +35,7 @@ func (m *slowModel) Step(_ context.Context, each time.Duration, _ float64, ready
 	return 0, nil
 }
 
-// The time of the backward pass on the GPU doesn't count as that of all-reduces.
+// The time of the backward pass on the GPU doesn't count as all-reduce time.
 func TestOverlapOnDeviceClock(t *testing.T) {
 	needGPU(t)
 	const each = 400 * time.Millisecond

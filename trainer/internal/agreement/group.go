@@ -56,7 +56,7 @@ type Call struct {
 	Ctx  context.Context
 	Data []byte // of an all-gather
 	// Perform performs the call. It runs when all ranks have made the call, one at a
-	// time. number is 1 for the first call after that of Join. An error ends the
+	// time. number is 1 for the first call after the one that Join makes. An error ends the
 	// group on this rank.
 	Perform func(number uint64) error
 
@@ -305,7 +305,7 @@ func (g *Group) await(c *Call, number uint64) (all [][]byte, err error) {
 	return nil, err
 }
 
-// lostHub returns the error of a call for which the hub has ended.
+// lostHub returns the error for a call that failed because the hub has ended.
 func (g *Group) lostHub(c *Call, number uint64) error {
 	return g.Reason(fmt.Errorf("%s: %v (call %d): rank 0 has left", g.name, c.Op, number))
 }

@@ -8,7 +8,7 @@ package builtin
 // Optimizer is an SGD or an AdamW, as one DDP sees it. Its state belongs to the DDP that last
 // called Take, or to none if the program has restored it since.
 type Optimizer interface {
-	// Take makes the state this DDP's. It drops that of another DDP, which may be for other
+	// Take makes the state this DDP's. It drops another DDP's state, which may be for other
 	// parameters. It fails if that DDP took it from this one, since the two then alternate.
 	Take() error
 	// Taken reports whether the state belongs to another DDP.

@@ -16,7 +16,7 @@ import (
 )
 
 // bench/mpi.sh runs this program. It prints the median time of an all-reduce
-// beside that of MPI_Allreduce, which it calls in turn.
+// beside the median of MPI_Allreduce, calling the two alternately.
 func init() {
 	programs["bench"] = func(ctx context.Context, w rendezvous.World) map[string]error {
 		if err := onGroup(ctx, w, "bench", bench); err != nil {

@@ -48,7 +48,7 @@ type Group struct {
 	closeOnce sync.Once
 }
 
-// location says where a rank is: its machine, and its number among the ranks there.
+// location is the placement of a rank: its machine, and its number among the ranks there.
 type location struct{ machine, number int }
 
 // Join joins the group of the ranks that w describes. It returns when all ranks

@@ -177,7 +177,7 @@ var programs = map[string]func(ctx context.Context, w rendezvous.World) map[stri
 	},
 }
 
-// sums adds up values for which the order matters. All ranks must get the same
+// sums adds up values whose sum depends on the order of addition. All ranks must get the same
 // bits.
 func sums(ctx context.Context, g *mpi.Group) error {
 	const n = 5 << 20 // more than MPI gets in one piece

@@ -32,7 +32,7 @@ type World struct {
 	// Addr is host:port of rank 0. If Size is 1, it is not needed. Nor is it if
 	// File, Agent or Job is set: then rank 0 chooses a port.
 	Addr string
-	// File is a path that all ranks can see, where rank 0 writes its address.
+	// File is a path that all ranks can see. Rank 0 writes its address there.
 	File string
 	// Agent is host:port of a TCPStore of PyTorch, such as torchrun's, where
 	// rank 0 stores its address under Job. Its host is the machine of rank 0.

@@ -135,7 +135,7 @@ func (w World) report(what string, rank int) { wire.Report(w.ReportFD, fmt.Sprin
 // found.
 func (s *Store) World() World { return s.world }
 
-// Handover returns a World for which Join returns s instead of connecting again.
+// Handover returns a World that makes Join return s instead of connecting again.
 // Ranks can so exchange values before they choose a kind of group. Only one group
 // may join with that World, and it closes s.
 func (s *Store) Handover() World {

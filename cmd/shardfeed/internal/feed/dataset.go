@@ -35,8 +35,8 @@ func (r Request) hasSources() bool {
 // of pixels, which cost a collection nothing.
 const keptGarbage = 25
 
-// dataset returns the data that a request describes. packing is that of an enclosing pack
-// operation, or zero.
+// dataset returns the data that a request describes. packing has the settings of the enclosing pack
+// operation, or is zero if there is none.
 func (s *server) dataset(r Request, packing pipeline.Packing) (d pipeline.Dataset, err error) {
 	op := r.Operation
 	if op == nil {

@@ -1,4 +1,4 @@
-// Package feed is Go's side of the protocol by which Python gets its data. Python's side is
+// Package feed is Go's side of the protocol that delivers data to Python. Python's side is
 // python/shardfeed/_feed. Both are released together, so the protocol may change with any release.
 // If a field has a JSON tag, search Python for that name, which may differ from the field's.
 //

@@ -78,7 +78,7 @@ func contactSheet(ctx context.Context, table *shards.Table) ([]byte, error) {
 	return file.Bytes(), err
 }
 
-// pixelLayout says where the values of an image are in its bytes.
+// pixelLayout describes how an image's pixel values are arranged in memory.
 type pixelLayout struct {
 	width, height int
 	// Distances to the next pixel, the pixel below, and the next color. The last is 0 for gray.

@@ -24,7 +24,7 @@ type Finding struct {
 	Version string   `json:"version"`
 	Devices []string `json:"devices,omitempty"`
 	Ranks   int      `json:"ranks,omitempty"` // how many of the Devices can train together
-	Log     string   `json:"-"`               // what was printed to standard error
+	Log     string   `json:"-"`               // the output on standard error
 }
 
 // answer is the output of the other process.

@@ -88,7 +88,7 @@ func Check(ctx context.Context, out string, again bool) error {
 	return err
 }
 
-// Version returns the version of the job for out, or that of new jobs if there is none.
+// Version returns the version of the job for out. If there is no job, it returns the version that new jobs get.
 func Version(ctx context.Context, out string) (int, error) {
 	o, err := overviewOf(ctx, out, Job{}.outputJob(out, caller{}).Target())
 	return cmp.Or(o.Version, typedVersion), err

@@ -225,7 +225,7 @@ func (t *openTable) suspend() {
 	}
 }
 
-// restore sets the part to where earlier attempts have left it.
+// restore loads the progress that earlier attempts have made on the part.
 func (p *part) restore(ctx context.Context, recorded output.Part) (err error) {
 	p.state, p.work.kept, err = stateOf(p.newState(), recorded)
 	p.work.tables = p.state.Tables

@@ -22,7 +22,7 @@ const (
 //	16  the value of the last, minus all bits read as a number
 //
 // Of the last value, only the sign has to be in the index. If the length is 0, the code is longer
-// than the index. The last field then says where the entries for the rest of longBits begin, or is 0
+// than the index. The last field then is the start of the entries for the rest of longBits, or is 0
 // if there is no such code.
 type entry uint64
 

@@ -15,7 +15,7 @@ import (
 
 // Choose is Find with the Fallbacks. It also adds the captions and the metadata of a folder of
 // images, audio or video. With Options.TokenType, files of no known format are tokens. So are
-// .npy files without a header, for which opening asks for that option.
+// .npy files without a header; opening one fails unless that option is set.
 func Choose(ctx context.Context, files []source.File, opts format.Options) (*format.Format, []source.File, error) {
 	f, read, err := choose(ctx, files, opts)
 	if err != nil && !errors.Is(err, ErrUnknown) {

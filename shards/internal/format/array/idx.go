@@ -18,7 +18,7 @@ import (
 //
 // A file starts with two zero bytes, a byte for the type of the values, and a byte for
 // the number of dimensions. The dimensions follow as big-endian uint32, and then the
-// values, which are big-endian, too.
+// values, which are also big-endian.
 var IDX = &format.Format{
 	Name:       "idx",
 	Version:    Version,

@@ -183,7 +183,7 @@ func (f *tokenFile) rows(set *format.Set) ([]format.Part, error) {
 	return parts, err
 }
 
-// findType finds the type of the tokens, and where they begin.
+// findType finds the type of the tokens, and the offset of the first one.
 func (f *tokenFile) findType(ctx context.Context, head []byte, typ batch.Type) (err error) {
 	if len(head) >= 1024 {
 		switch binary.LittleEndian.Uint64(head) {

@@ -13,7 +13,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// documents returns a part whose rows end where documents end. Longer documents have
+// documents returns a part whose rows end at document boundaries. Longer documents have
 // several rows.
 func (f *tokenFile) documents(ctx context.Context, mark marker) ([]format.Part, error) {
 	p := format.Part{Name: f.Name, Rows: -1, Bytes: int64(f.count * f.typ.Size()), Columns: []format.Column{format.NumberColumn(format.TokenColumn, f.typ, -1)}}

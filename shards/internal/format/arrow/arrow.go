@@ -1,7 +1,7 @@
 // Package arrow reads Arrow files and streams, and Feather. Those without compression, and with
 // types that a table has, are memory-mapped by package mapped instead.
 //
-// [File] turns Arrow arrays into columns. Package parquet uses it, too.
+// [File] turns Arrow arrays into columns. Package parquet also uses that type.
 //
 // Sometimes only the values tell which type holds a column. Data of up to 256 MiB is then read once more to
 // find out:

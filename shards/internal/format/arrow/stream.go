@@ -17,7 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// findMessages returns where the messages begin and end. In a file, a magic is before them
+// findMessages returns the byte range of the messages. A file has magic bytes before them
 // and a footer after them. Polars writes the first message, the schema, without its length:
 // then schema has it as others write it, and the messages begin after it.
 func findMessages(r io.ReaderAt, size int64) (schema []byte, begin, end int64, err error) {

@@ -108,7 +108,7 @@ func fixed(a arrow.Array, width int) []byte {
 	return d.Buffers()[1].Bytes()[d.Offset()*width : (d.Offset()+d.Len())*width]
 }
 
-// readBytes sets the values of a ragged column. offset returns where a row begins.
+// readBytes sets the values of a ragged column. offset returns the start of row i in data.
 func readBytes(c format.Column, data []byte, offset func(i int) int64) (format.Column, error) {
 	if len(data) > format.MaxBlockBytes {
 		return c, fmt.Errorf("column %q: some rows have %d bytes, more than %d", c.Name, len(data), format.MaxBlockBytes)

@@ -231,7 +231,7 @@ func findMatrix(head fileHead) (columns, at int) {
 }
 
 // spacing reports whether a space follows each separator, in the header or in rows with numbers,
-// and whether one precedes each, too.
+// and whether one also precedes each separator.
 func spacing(head []byte, separator byte) (after, before bool) {
 	spaced := func(text []byte) bool {
 		n := bytes.Count(text, []byte{separator, ' '})

@@ -70,7 +70,7 @@ func (t *table) regularRows(p *text.Passage, size int) {
 	}
 }
 
-// mayBeEmpty is true of each row for which isEmpty is.
+// mayBeEmpty is a quick test before isEmpty. If it returns false, the row isn't empty.
 func (t *table) mayBeEmpty(row []byte) bool {
 	for _, c := range row {
 		if c > '"' && c != t.separator {

@@ -31,7 +31,7 @@ type folder struct {
 type sample struct {
 	files   []source.File // that are copied
 	inPlace int64         // the size of the others
-	// main is the file that errors name. Only its size decides where parts end, so that captions
+	// main is the file that errors name. Only its size decides the part boundaries, so that captions
 	// and masks don't change the shards.
 	main *source.File
 	// set sets the columns from the contents of the files.

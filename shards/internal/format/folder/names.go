@@ -11,7 +11,7 @@ import (
 )
 
 // fileName returns the path of a sample from its class on, or from its folder if it has no class.
-// It doesn't depend on where the folder is.
+// It stays the same if the folder is moved.
 func fileName(f source.File, class string) string {
 	name := f.Below()
 	if class != "" && !strings.Contains(name, "/") { // the user has named the directories of the classes

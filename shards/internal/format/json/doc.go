@@ -3,7 +3,7 @@
 //
 // # Finding the rows
 //
-// If a file is one object, detect.go decides where its rows are. If the object has one list of objects,
+// If a file is one object, detect.go decides which part of it holds the rows. If the object has one list of objects,
 // that list has them. If it also has other data, the list needs a usual name, such as data, rows or
 // records. In a data set of several files, each file might be a row, so the list needs both such a name and
 // no other data beside it. The layouts "columns" and "index" of pandas are recognized by keys that are

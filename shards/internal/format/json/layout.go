@@ -14,7 +14,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format/text"
 )
 
-// fileLayout says where the rows of a JSON file are.
+// fileLayout describes how a JSON file arranges its rows.
 type fileLayout struct {
 	field, orient string
 	lines         bool     // whether the name of the file promises JSON lines

@@ -16,7 +16,7 @@ type strays struct {
 	first          strayWord
 }
 
-// strayWord is a text in JSON, with its quotes, and where it was found.
+// strayWord is a JSON string, including its quotes, and its location.
 type strayWord struct {
 	text, file string
 	row, line  int // line is 0 if the JSON is only a part of its file

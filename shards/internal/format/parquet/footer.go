@@ -47,7 +47,7 @@ func footerLength(tail []byte) int64 {
 	return 8 + min(format.MaxBlockBytes, int64(binary.LittleEndian.Uint32(tail[len(tail)-8:])))
 }
 
-// span returns where the pages of a column are in a row group.
+// span returns the byte range of a column's pages in a row group.
 func (f *file) span(group, leaf int) source.Span {
 	meta := &f.meta.RowGroups[group].Columns[leaf].MetaData
 	begin := cmp.Or(meta.DictionaryPageOffset, meta.DataPageOffset)

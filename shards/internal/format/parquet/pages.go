@@ -24,7 +24,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
-// pages reads the pages of a column in a row group. parquet-go could read them, too, but
+// pages reads the pages of a column in a row group. parquet-go could also read them, but
 // would allocate what a page claims to need, and a few bytes can claim 8 GB.
 type pages struct {
 	*leaf
@@ -33,8 +33,8 @@ type pages struct {
 	left  int64 // the number of values on pages that were not read yet
 	most  int64 // the size of all pages: no page can have more
 
-	// The dictionary of texts is as in the file: each text follows its length. offsets says
-	// where each begins.
+	// The dictionary of texts is as in the file: each text follows its length. offsets has the start of
+	// each text.
 	dictionary valueBuffer
 	page       page
 

@@ -25,7 +25,7 @@ func (p *Passage) Record(i int) []byte {
 	return p.Text[begin:p.Ends[i]:p.Ends[i]]
 }
 
-// passageBytes is the size at which a passage is full. Shards end where passages do, so it
+// passageBytes is the size at which a passage is full. Shards end at passage boundaries, so this size
 // must not change.
 const passageBytes = format.BlockBytes / 2
 

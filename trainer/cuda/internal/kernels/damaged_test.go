@@ -20,7 +20,7 @@ func TestWrongInstructionIsNoticed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The first addition is in gemm, where it adds the product to c.
+	// The first addition is the one in gemm that adds the product to c.
 	damaged := filepath.Join(t.TempDir(), "damaged.ptx")
 	if err := os.WriteFile(damaged, bytes.Replace(ptx, []byte("add.f32"), []byte("sub.f32"), 1), 0o666); err != nil {
 		t.Fatal(err)

@@ -30,7 +30,7 @@ const (
 type Result struct {
 	Name   string
 	Shared bool               // all ranks take part in the check
-	Found  string             // what was checked, and how fast it was
+	Found  string             // describes the check and the measured speed
 	Speeds map[string]float64 // the figures of Found, for scripts
 	Err    error
 }

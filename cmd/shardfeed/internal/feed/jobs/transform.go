@@ -24,7 +24,7 @@ type Exception struct {
 	Pickle []byte
 }
 
-// Error says where the exception was raised, and why.
+// Error returns the exception's location and its cause.
 func (e *Exception) Error() string { return e.Where + ": " + e.Why }
 
 // Transform is the transform of one stream.

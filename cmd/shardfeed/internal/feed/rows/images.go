@@ -198,7 +198,7 @@ func (e *encoder) file(file []byte, column string, rgb bool) (err error) {
 	return nil
 }
 
-// frame returns the image size for which a file's crop is computed, if the file shares no random crop with others.
+// frame returns the image size to use for computing a file's crop, if the file shares no random crop with others.
 // That is normally the file's own size. It is the size of the row's photo if both have the same aspect ratio, so
 // that a mask of another resolution stays aligned. It is also the photo's if only Pillow can read the file.
 func (e *encoder) frame(file []byte) (image.Point, error) {

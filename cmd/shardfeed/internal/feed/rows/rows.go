@@ -17,7 +17,7 @@
 //	attachments   the bytes of images; their objects name them by start and end offset
 //	pickles       one for each row
 //	samples       n numbers: the samples of the step, or the replacements of lost ones
-//	offsets       n+1 numbers: where each pickle begins, and where the last ends
+//	offsets       n+1 numbers: the start of each pickle, and the end of the last
 //	n
 //
 // Numbers are int64 in the machine's byte order, and offsets count from the start of the payload. Python reads it

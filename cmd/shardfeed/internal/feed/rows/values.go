@@ -8,7 +8,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
-// valuePath says where in a row a value is.
+// valuePath locates a nested value within a row.
 type valuePath struct {
 	name  string // of the column
 	depth int

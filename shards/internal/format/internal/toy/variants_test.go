@@ -102,7 +102,7 @@ func values(t *testing.T, path, cache string) (n []int64, version string) {
 	return n, table.Version()
 }
 
-// If files are opened together, a change in any of them changes the rows, whatever the parts are called.
+// If files are opened together, a change in any of them changes the rows, regardless of the parts' names.
 func TestChangedFile(t *testing.T) {
 	defer func(f format.Format) { *toy.Format = f }(*toy.Format)
 	toy.Format.Open = withoutEachFile(toy.Format.Open)

@@ -15,8 +15,8 @@ const groupTime = time.Second // for a killed process group to disappear
 // OwnGroup makes a process the leader of a new group.
 func OwnGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 
-// AwaitEnd waits until a process has ended, and reaps it. Its pid may become
-// that of another group before the caller kills the rest of the group.
+// AwaitEnd waits until a process has ended, and reaps it. Another process group may reuse its pid before
+// the caller kills the rest of the group.
 func AwaitEnd(cmd *exec.Cmd) { cmd.Wait() }
 
 // AwaitGroup waits until a process group that was killed has ended.

@@ -17,7 +17,7 @@ const MaxBytes = min(16<<30, math.MaxInt/64)
 type Arena interface {
 	// Alloc returns n values that are zero, aligned to 64 bytes.
 	Alloc(n int) ([]float32, error)
-	// Offset returns where v begins, in bytes. ok is false if v is not memory
+	// Offset returns the offset of v in the arena, in bytes. ok is false if v is not memory
 	// that Alloc returned.
 	Offset(v []float32) (offset uint64, ok bool)
 	// At returns the n values at an offset that the owner got from Offset.

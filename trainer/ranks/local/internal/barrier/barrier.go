@@ -208,7 +208,7 @@ func (b Barrier) Abort(rank int, round uint64, r Reason) bool {
 func (b Barrier) Breaker() int { return int(b.state.Load()&breaker) - 1 }
 
 // Aborted returns the ranks that had not arrived when the Breaker called Abort,
-// the operation for which it waited, and its reason. If the barrier was not
+// the operation that it was waiting for, and its reason. If the barrier was not
 // broken by Abort, missing is nil.
 func (b Barrier) Aborted() (missing []int, op collective.Op, r Reason) {
 	s := b.state.Load()

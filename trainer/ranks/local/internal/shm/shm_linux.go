@@ -29,7 +29,7 @@ type Memory struct {
 	ticket  ticket
 }
 
-// ticket tells another process where the memory is.
+// ticket tells another process how to open the shared memory.
 type ticket struct {
 	PID   int    // of the process that created it
 	FD    int    // in that process

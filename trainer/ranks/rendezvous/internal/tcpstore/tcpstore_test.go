@@ -35,7 +35,7 @@ func TestStore(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
-	// On a busy machine the deadline can end the dial, whose timer may fire before that of ctx.
+	// On a busy machine the deadline can end the dial, whose timer may fire before the context's timer.
 	if value, err := Get(ctx, addr, "missing"); !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("a missing value: %q, %v", value, err)
 	}

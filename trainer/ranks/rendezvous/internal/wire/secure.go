@@ -37,7 +37,7 @@ const (
 // Prove adds rank 0's proofs to its answer.
 func (s Secrets) Prove(l *Link, answer Message) Message { return s.prove(l, zero, answer) }
 
-// Check reports for which secrets the hello of a rank contains a valid proof.
+// Check reports whether a rank's hello has a valid proof of each of the two secrets.
 func (s Secrets) Check(l *Link, hello Message) (run, token bool) { return s.check(l, member, hello) }
 
 func (s Secrets) prove(l *Link, role string, m Message) Message {
