@@ -231,7 +231,7 @@ func (p *plan) lintGo() {
 	p.run(step{name: "tidy", command: "go mod tidy -diff", inputs: compiled})
 	p.runBuilt(step{name: "staticcheck", command: ".ci/staticcheck ./... ./.ci/gate", inputs: compiled})
 	// The tag changes only this package.
-	p.runBuilt(step{name: "nocloud", command: "go build -tags nocloud ./shards/internal/source", inputs: compiled})
+	p.runBuilt(step{name: "nocloud", command: "go build -tags nocloud ./shards/internal/source/...", inputs: compiled})
 	p.runBuilt(uncachedGoTest("other-systems", p.onLoopback+"go test ./internal/lint -run OtherSystems -systems darwin,windows", compiled))
 	// It has no record, since the database grows.
 	p.runBuilt(step{name: "vulnerabilities", command: ".ci/vulnerabilities"})
@@ -267,7 +267,7 @@ var (
 	// The tests of shards and pipeline run all of these on several goroutines, except the benchmarks.
 	racedWithAll = regexp.MustCompile(`^\./(bench|sampler|shards/images|shards/internal/(format/arrow|ipcfile))(/|$)`)
 	// The tests of these packages have deadlines on the real clock, which the race detector makes tight.
-	hasDeadlines = regexp.MustCompile(`/(bench|cmd/shardfeed|shards/internal/source|trainer/ranks/.*)$`)
+	hasDeadlines = regexp.MustCompile(`/(bench|cmd/shardfeed|shards/internal/source(/.*)?|trainer/ranks/.*)$`)
 )
 
 // concurrentPackages returns the packages for the race detector, without and with tight deadlines.
@@ -275,7 +275,8 @@ var (
 func (p *plan) concurrentPackages(all bool) (relaxed, timed []string) {
 	for _, pkg := range p.packages {
 		name := folder(pkg.ImportPath)
-		concurrent := name == "./cmd/shardfeed" || slices.ContainsFunc(pkg.Imports, func(imported string) bool {
+		isStore := strings.HasPrefix(name, "./shards/internal/source/") // its tests reach the goroutines of package source
+		concurrent := name == "./cmd/shardfeed" || isStore || slices.ContainsFunc(pkg.Imports, func(imported string) bool {
 			return slices.Contains(strings.Split(imported, "/"), "sync")
 		})
 		switch {

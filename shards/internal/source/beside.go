@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+	"github.com/shardfeed/shardfeed/shards/internal/source/web"
 )
 
 // BesideAll is Beside for the names that the file list has. Like List, it stores remote results,
@@ -23,7 +25,7 @@ func BesideAll(ctx context.Context, list File, names []string) ([]File, error) {
 	}
 	before := loadListing(stored, []string{list.Name})
 	if before != nil {
-		ctx = withFallback(ctx)
+		ctx = remote.WithFallback(ctx)
 	}
 	files := make([]File, len(names))
 	missing := make([]error, len(names))
@@ -41,13 +43,13 @@ func BesideAll(ctx context.Context, list File, names []string) ([]File, error) {
 		storeListing(stored, [][]File{files})
 		return files, nil
 	}
-	if before == nil || len(before[0]) != len(names) || !unreachable(err) {
+	if before == nil || len(before[0]) != len(names) || !remote.Unreachable(err) {
 		return nil, err
 	}
 	unsigned, _, _ := strings.Cut(list.address, "?")
 	dir, _ := path.Split(unsigned)
 	for i, f := range before[0] {
-		if f.listing = list.listing; isWeb(f.Name) {
+		if f.listing = list.listing; web.IsURL(f.Name) {
 			f.address = dir + names[i] + list.address[len(unsigned):]
 		}
 		files[i] = f

@@ -1,6 +1,6 @@
 //go:build !nocloud
 
-package source
+package source_test
 
 import (
 	"encoding/base64"
@@ -12,6 +12,9 @@ import (
 	"testing/synctest"
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
+	"github.com/shardfeed/shardfeed/shards/internal/source/web"
 )
 
 // A sound file has a wrong stored checksum.
@@ -35,7 +38,7 @@ func TestStaleChecksums(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				const want = "content"
 				var downloads atomic.Int64
-				serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				sourcetest.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 					downloads.Add(1)
 					for name, values := range c.header {
 						w.Header()[name] = values
@@ -44,19 +47,19 @@ func TestStaleChecksums(t *testing.T) {
 				}))
 				testserver.UseAzure(t, "http://store.test")
 				t.Setenv("STORAGE_EMULATOR_HOST", "store.test")
-				f := File{Name: c.url, Size: int64(len(want))}
-				if isWeb(c.url) {
-					f.address = c.url
+				f := source.File{Name: c.url, Size: int64(len(want))}
+				if web.IsURL(c.url) {
+					f.SetAddress(c.url)
 				}
-				_, err := streamed(t.Context(), f)
+				_, err := sourcetest.Streamed(t.Context(), f)
 				if downloads.Load() != c.downloads || (err == nil) != (c.property == "") {
 					t.Errorf("after %d downloads: %v", downloads.Load(), err)
 				}
 				if c.property != "" {
-					wantError(t, err, c.url, "the stored property "+c.property, "SHARDFEED_IGNORE_CHECKSUMS="+c.property)
+					sourcetest.WantError(t, err, c.url, "the stored property "+c.property, "SHARDFEED_IGNORE_CHECKSUMS="+c.property)
 				}
 				t.Setenv("SHARDFEED_IGNORE_CHECKSUMS", "other, "+strings.ToLower(c.property))
-				read(t, f, []byte(want))
+				sourcetest.Read(t, f, []byte(want))
 			})
 		})
 	}
@@ -65,12 +68,12 @@ func TestStaleChecksums(t *testing.T) {
 // Downloads that differ from each other are damaged on their way.
 func TestChangingDamageIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, want := newStore(t), content("x", 100)
+		s, want := sourcetest.NewStore(t), sourcetest.Content("x", 100)
 		s.Put("x", want)
-		f := list(t, "http://store.test/bkt/x")
+		f := sourcetest.List(t, "http://store.test/bkt/x")
 		s.SetFault(testserver.First(5, func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 			return testserver.Damage(i)(i, w, r)
 		}))
-		read(t, f, want)
+		sourcetest.Read(t, f, want)
 	})
 }

@@ -4,12 +4,14 @@ import (
 	"hash/crc32"
 	"math/rand/v2"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
 func TestChecksumOfRangesInAnyOrder(t *testing.T) {
 	content, random := make([]byte, 20_000), rand.New(rand.NewPCG(1, 2))
 	rand.NewChaCha8([32]byte{}).Read(content)
-	v := &Inventory{Base: "/data/", Sums: []uint32{crc32.Checksum(content, castagnoli)}, Tails: []uint32{crc32.Checksum(content[len(content)-tailBytes:], castagnoli)}}
+	v := &Inventory{Base: "/data/", Sums: []uint32{crc32.Checksum(content, remote.Castagnoli)}, Tails: []uint32{crc32.Checksum(content[len(content)-tailBytes:], remote.Castagnoli)}}
 	for _, flip := range []byte{0, 1} {
 		content[7000] ^= flip
 		f := File{Name: "s3://bucket/a", Size: int64(len(content)), indexed: &indexEntry{Located: &Located{Inventory: v}}}

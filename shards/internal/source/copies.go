@@ -12,6 +12,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	storage "github.com/shardfeed/shardfeed/internal/files/disk"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
 // These limit the copies that no reader has open, in all data sets of the process. Each may keep one
@@ -32,10 +33,10 @@ type copies struct {
 
 // fileCopy is the temporary copy of a file, which may not be downloaded yet.
 type fileCopy struct {
-	key   fileKey
-	users int
-	mutex          // for file
-	file  *os.File // nil before the download
+	key          fileKey
+	users        int
+	remote.Mutex          // for file
+	file         *os.File // nil before the download
 }
 
 // acquire returns the copy of a file. Call release with it.
@@ -115,22 +116,22 @@ func (c *fileCopy) download(ctx context.Context, resp *http.Response) error {
 		return err
 	}
 	os.Remove(file.Name()) // it stays until it is closed
-	to, sum := io.Writer(file), checksumOf(resp.Header)
+	to, sum := io.Writer(file), remote.ChecksumOf(resp.Header)
 	if unsized(resp) { // a checksum may cover the stored bytes
 		sum = nil
 	}
 	if sum != nil {
 		to = io.MultiWriter(to, sum)
 	}
-	n, err := io.Copy(to, io.LimitReader(watched(ctx, resp.Body), c.key.size+1))
+	n, err := io.Copy(to, io.LimitReader(remote.Watched(ctx, resp.Body), c.key.size+1))
 	if _, local := err.(*os.PathError); local {
-		err = fmt.Errorf("%w, and its temporary copy failed: set TMPDIR to a disk with room: %w", errNoRanges, err)
+		err = fmt.Errorf("%w, and its temporary copy failed: set TMPDIR to a disk with room: %w", remote.ErrNoRanges, err)
 	} else if err != nil {
-		err = brokeOff(n, c.key.size, err)
+		err = remote.BrokeOff(n, c.key.size, err)
 	} else if n != c.key.size {
-		err = fmt.Errorf("%w, or its download was truncated: the server doesn't send the %d bytes that it had", errChanged, c.key.size)
+		err = fmt.Errorf("%w, or its download was truncated: the server doesn't send the %d bytes that it had", remote.ErrChanged, c.key.size)
 	} else if sum != nil {
-		err = sum.check()
+		err = sum.Check()
 	}
 	if err != nil {
 		file.Close()

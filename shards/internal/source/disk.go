@@ -12,6 +12,8 @@ import (
 	"sync"
 
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/glob"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
 // disk is the file system of this machine.
@@ -19,16 +21,16 @@ type disk struct{}
 
 func (disk) find(ctx context.Context, _ *listing, name string) ([]File, error) {
 	info, err := inflight.Of(ctx).Stat(ctx, name)
-	var p pattern
+	var p glob.Pattern
 	switch {
 	case err == nil && info.Mode().IsRegular():
 		return []File{describe(name, info)}, nil
 	case err == nil && info.IsDir():
-		p.base = filepath.ToSlash(filepath.Clean(name)) + "/"
+		p.Base = filepath.ToSlash(filepath.Clean(name)) + "/"
 	case err == nil:
 		return nil, fmt.Errorf("%s is neither a file nor a directory", name)
-	case errors.Is(err, fs.ErrNotExist) && isPattern(name):
-		if p, err = parsePattern(filepath.ToSlash(name)); err != nil {
+	case errors.Is(err, fs.ErrNotExist) && glob.IsPattern(name):
+		if p, err = glob.Parse(filepath.ToSlash(name)); err != nil {
 			return nil, err
 		}
 	default:
@@ -36,7 +38,7 @@ func (disk) find(ctx context.Context, _ *listing, name string) ([]File, error) {
 	}
 	files, err := walk(ctx, p)
 	if err == nil && len(files) == 0 {
-		err = none(name)
+		err = remote.NoFiles(name)
 	}
 	return files, err
 }
@@ -109,7 +111,7 @@ func (f *diskFile) ReadAt(b []byte, off int64) (n int, err error) {
 
 func (f *diskFile) read(b []byte, off int64) (int, error) {
 	n, err := f.File.ReadAt(b, off)
-	counterOf(f.ctx).add(int64(n))
+	remote.CounterOf(f.ctx).Add(int64(n))
 	if err != nil && err != io.EOF {
 		return n, failure(f.ctx, err)
 	}

@@ -6,5 +6,5 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stopReadAhead makes the system read only what is asked for.
+// stopReadAhead makes the system read only the requested bytes.
 func stopReadAhead(f *os.File) { _ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_RANDOM) }

@@ -2,6 +2,8 @@
 
 package source
 
-import "os"
+import (
+	"os"
+)
 
 func stopReadAhead(*os.File) {}

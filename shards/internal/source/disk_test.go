@@ -1,15 +1,18 @@
-package source
+package source_test
 
 import (
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
 func TestDisk(t *testing.T) {
 	root := t.TempDir() + "/"
-	testBackend(t, root, true, func(name string, content []byte) {
+	sourcetest.TestBackend(t, root, true, func(name string, content []byte) {
 		file := filepath.Join(root, name)
 		if err := os.MkdirAll(filepath.Dir(file), 0o777); err != nil {
 			t.Fatal(err)
@@ -38,7 +41,7 @@ func TestDiskLinks(t *testing.T) {
 		"{0}*.jpg": {"{0}*.jpg", "{0}*.jpg"},
 		"*.jpg":    {"{0}*.jpg", "{0}*.jpg"},
 	} {
-		files, err := List(t.Context(), path)
+		files, err := source.List(t.Context(), path)
 		var got, below []string
 		for _, f := range files {
 			got, below = append(got, f.Name), append(below, f.Below())
@@ -50,10 +53,10 @@ func TestDiskLinks(t *testing.T) {
 	if err := os.Symlink("gone", "data/dangling"); err != nil {
 		t.Fatal(err)
 	}
-	if files, err := List(t.Context(), "data"); err == nil || !strings.Contains(err.Error(), "data/dangling") {
+	if files, err := source.List(t.Context(), "data"); err == nil || !strings.Contains(err.Error(), "data/dangling") {
 		t.Errorf("a dangling link: %v, %v", files, err)
 	}
-	if _, err := List(t.Context(), "/dev/null"); err == nil {
+	if _, err := source.List(t.Context(), "/dev/null"); err == nil {
 		t.Error("no error for a device")
 	}
 }

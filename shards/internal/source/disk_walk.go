@@ -12,11 +12,12 @@ import (
 	"sync"
 
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/glob"
 )
 
 // walker lists the files that a pattern selects on this machine. It follows symbolic links.
 type walker struct {
-	pattern
+	glob.Pattern
 	busy     chan struct{} // has an item for each additional goroutine
 	requests *inflight.Limiter
 }
@@ -27,7 +28,7 @@ const (
 )
 
 // walk lists the files that p selects, sorted by name.
-func walk(ctx context.Context, p pattern) ([]File, error) {
+func walk(ctx context.Context, p glob.Pattern) ([]File, error) {
 	runs, err := walker{p, make(chan struct{}, walkers), inflight.Of(ctx)}.dir(ctx, "", nil)
 	return slices.Concat(runs...), err
 }
@@ -65,7 +66,7 @@ func (w walker) each(n int, list func(i int) ([][]File, error)) ([][]File, error
 
 // dir lists the directory that lies at rel below w.base. above are the directories on the way there.
 func (w walker) dir(ctx context.Context, rel string, above []fs.FileInfo) ([][]File, error) {
-	info, err := w.requests.Stat(ctx, cmp.Or(w.base+rel, "."))
+	info, err := w.requests.Stat(ctx, cmp.Or(w.Base+rel, "."))
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +101,7 @@ func mergeRuns(files, below [][]File) (runs [][]File) {
 func (w walker) regular(ctx context.Context, rel string) (runs [][]File, others []string, err error) {
 	var dir *os.File
 	var names []string
-	path := cmp.Or(w.base+rel, ".")
+	path := cmp.Or(w.Base+rel, ".")
 	err = w.requests.Do(ctx, path, 0, func() error {
 		if dir, err = os.Open(path); err == nil {
 			names, err = dir.Readdirnames(0)
@@ -112,9 +113,9 @@ func (w walker) regular(ctx context.Context, rel string) (runs [][]File, others 
 		return nil, nil, err
 	}
 	slices.Sort(names)
-	prefix, root := strings.TrimSuffix(filepath.Join(w.base, rel, "x"), "x"), filepath.Clean(w.root(rel+"x"))
-	whole := w.elems == nil || w.selects(strings.TrimSuffix(rel, "/")) // then all files have that root
-	isSelected := func(name string) bool { return whole && name[0] != '.' && name[0] != '_' || w.selects(rel+name) }
+	prefix, root := strings.TrimSuffix(filepath.Join(w.Base, rel, "x"), "x"), filepath.Clean(w.Root(rel+"x"))
+	whole := w.Elems == nil || w.Selects(strings.TrimSuffix(rel, "/")) // then all files have that root
+	isSelected := func(name string) bool { return whole && name[0] != '.' && name[0] != '_' || w.Selects(rel+name) }
 	chunks := slices.Collect(slices.Chunk(names, walkedOnce))
 	left := make([][]string, len(chunks))
 	runs, err = w.each(len(chunks), func(i int) ([][]File, error) {
@@ -135,7 +136,7 @@ func (w walker) regular(ctx context.Context, rel string) (runs [][]File, others 
 			})
 		})
 		for k, name := range names {
-			if files[k].Tag == "" && (isSelected(name) || w.reaches(rel+name) || w.hides(rel+name+"/")) {
+			if files[k].Tag == "" && (isSelected(name) || w.Reaches(rel+name) || w.Hides(rel+name+"/")) {
 				left[i] = append(left[i], rel+name)
 			}
 		}
@@ -146,15 +147,15 @@ func (w walker) regular(ctx context.Context, rel string) (runs [][]File, others 
 
 // entry lists an entry of any kind.
 func (w walker) entry(ctx context.Context, rel string, above []fs.FileInfo) ([][]File, error) {
-	file, below := w.selects(rel), w.reaches(rel)
+	file, below := w.Selects(rel), w.Reaches(rel)
 	if !below { // it is hidden
-		runs, err := walker{pattern{base: w.base + rel + "/"}, w.busy, w.requests}.dir(ctx, "", above)
+		runs, err := walker{glob.Pattern{Base: w.Base + rel + "/"}, w.busy, w.requests}.dir(ctx, "", above)
 		if err != nil { // they aren't data, and may be unreadable
 			return nil, nil
 		}
 		return [][]File{hiddenIf(true, slices.Concat(runs...)...)}, nil
 	}
-	name := filepath.Join(w.base, rel)
+	name := filepath.Join(w.Base, rel)
 	switch info, err := w.requests.Stat(ctx, name); {
 	case err != nil:
 		if _, gone := os.Lstat(name); !errors.Is(gone, fs.ErrNotExist) { // else it was removed a moment ago
@@ -168,7 +169,7 @@ func (w walker) entry(ctx context.Context, rel string, above []fs.FileInfo) ([][
 		return runs, err
 	case info.Mode().IsRegular() && file:
 		f := describe(name, info)
-		f.Root = filepath.Clean(w.root(rel))
+		f.Root = filepath.Clean(w.Root(rel))
 		return [][]File{{f}}, nil
 	}
 	return nil, nil

@@ -1,6 +1,6 @@
 // Package source lists and reads files on a disk, in an object store, on the Hugging Face Hub or on a
 // web server. It also writes objects. It knows nothing of formats, and the packages above it needn't
-// know where a file is.
+// know a file's kind of storage.
 //
 // # Files
 //
@@ -10,16 +10,19 @@
 // mixes two versions.
 //
 // Each kind of storage is a backend, chosen by the URL's scheme (schemes.go): disk.go, web.go, hub.go
-// and store.go. The last has what S3, Google Cloud Storage and Azure share, and s3.go, gcs.go and
-// azure.go have their single requests. The files of an index need no listing: see [Inventory] and
-// [Located].
+// and store.go. The last serves all object stores. The files of an index need no listing: see
+// [Inventory] and [Located].
+//
+// The protocols are in the packages s3, gcs, azure, hub and web. They don't import this package, but
+// internal/remote, which retries requests and waits out outages. A new object store implements
+// remote.Store, gets a line in linked.go and in scheme.All, and passes the suite in sourcetest.
 //
 // [Create], [Get], [Objects] and [Remove] work on objects by their exact names (objects.go). Create
 // succeeds only if the name is free, which package upload builds on.
 //
 // # Listings
 //
-// A listing is whole, or it is an error. paging.go refuses pages that go in a circle, an answer that is no
+// A listing is whole, or it is an error. remote.Paging refuses pages that go in a circle, an answer that is no
 // listing or is truncated, and 2,000 pages in a row without a new entry. Remote listings are stored in the
 // cache, outside its budget. If the server is down, List soon returns the stored one, so data that is
 // already decoded opens offline (offline.go).
@@ -38,20 +41,11 @@
 //
 // All data sets of a process share their connections, and send at most 1,024 requests at once, or an eighth
 // of the limit on open files. A response is used only if its size and tag are those of the listing. If the
-// server has a checksum of a file that is read whole, checksum.go compares it.
+// server has a checksum of a file that is read whole, the download is compared with it.
 //
 // The process keeps up to 128 MiB of what it has downloaded to open data sets, so that decoding needn't
 // fetch it again (range_cache.go). If a server ignores Range, whole files stay in the temp directory while
 // the data set is open (copies.go). Objects with Content-Encoding: gzip are decompressed (encoding.go).
-//
-// # Failures
-//
-// Requests go through try (retry.go). After a failure, classify (failures.go) says whether it is
-// permanent, a rate limit, an outage or something else, and a backoff chooses the wait. An outage is
-// waited out for 5 minutes, but only if the address is known to be right. For example, if a bucket has
-// answered the listing and then refuses connections, the waits double from 0.1 to 10 seconds until it
-// is back. If the first listing is refused, the address may be mistyped, and try gives up after 4
-// tries, within a second.
 //
 // # The context
 //

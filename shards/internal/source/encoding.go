@@ -7,6 +7,8 @@ import (
 	"io"
 	"net/http"
 	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
 // Some stores decompress an object with Content-Encoding: gzip unless the client accepts gzip.
@@ -23,18 +25,6 @@ func (f File) acceptingGzip() File {
 	return f
 }
 
-// acceptedEncoding returns the header Accept-Encoding for a request.
-func (f File) acceptedEncoding() string {
-	if f.acceptsGzip {
-		return "gzip"
-	}
-	return "identity"
-}
-
-func isGzipped(resp *http.Response) bool {
-	return strings.Contains(strings.ToLower(resp.Header.Get("Content-Encoding")), "gzip")
-}
-
 // sizeOf returns the size of the whole file in a response, or -1 if it is unknown.
 func sizeOf(resp *http.Response) int64 {
 	if resp.StatusCode == http.StatusPartialContent {
@@ -45,15 +35,15 @@ func sizeOf(resp *http.Response) int64 {
 		}
 		return size
 	}
-	if resp.ContentLength == 0 && isGzipped(resp) { // no gzip file is empty
+	if resp.ContentLength == 0 && remote.IsGzipped(resp) { // no gzip file is empty
 		return -1
 	}
 	return resp.ContentLength
 }
 
 // stat returns f with its size and tag. ask sends a request whose answer has them.
-func stat(ctx context.Context, s server, f File, ask func(context.Context, File) (*http.Response, error)) (File, error) {
-	err := try(ctx, f.Name, fewTries, func(ctx context.Context) error {
+func stat(ctx context.Context, s remote.Server, f File, ask func(context.Context, File) (*http.Response, error)) (File, error) {
+	err := remote.Try(ctx, f.Name, remote.FewTries, func(ctx context.Context) error {
 		resp, err := ask(ctx, f)
 		if err != nil {
 			return err
@@ -66,7 +56,7 @@ func stat(ctx context.Context, s server, f File, ask func(context.Context, File)
 			}
 			resp.Body.Close()
 		}
-		f.Size, f.Tag = sizeOf(resp), tagOf(resp.Header)
+		f.Size, f.Tag = sizeOf(resp), remote.TagOf(resp.Header)
 		return nil
 	})
 	if err != nil {
@@ -79,21 +69,21 @@ func stat(ctx context.Context, s server, f File, ask func(context.Context, File)
 }
 
 // measure downloads f to find its size and tag.
-func measure(ctx context.Context, s server, f File) (File, error) {
-	err := try(ctx, f.Name, fewTries, func(ctx context.Context) error {
-		resp, err := s.request(ctx, http.MethodGet, f, 0, 0)
+func measure(ctx context.Context, s remote.Server, f File) (File, error) {
+	err := remote.Try(ctx, f.Name, remote.FewTries, func(ctx context.Context) error {
+		resp, err := s.Request(ctx, http.MethodGet, f.forRequest(), 0, 0)
 		if err != nil {
 			return err
 		}
 		defer resp.Body.Close()
-		f.Tag = tagOf(resp.Header)
+		f.Tag = remote.TagOf(resp.Header)
 		f.Size = resp.ContentLength
 		if f.Size >= 0 {
 			return nil
 		}
-		f.Size, err = io.Copy(io.Discard, watched(ctx, resp.Body))
+		f.Size, err = io.Copy(io.Discard, remote.Watched(ctx, resp.Body))
 		if err != nil {
-			return fmt.Errorf("%w after %d bytes: %v", errBroken, f.Size, err)
+			return fmt.Errorf("%w after %d bytes: %v", remote.ErrBroken, f.Size, err)
 		}
 		return nil
 	})
@@ -109,8 +99,8 @@ func Measure(ctx context.Context, f File) (File, error) {
 	if err != nil {
 		return f, err
 	}
-	sent, err := settingsOf(ctx).measured.get(ctx, fmt.Sprint(f.key()), nil, func() (*File, error) {
-		sent, err := measure(ctx, p.(server), f)
+	sent, err := settingsOf(ctx).measured.Get(ctx, fmt.Sprint(f.key()), nil, func() (*File, error) {
+		sent, err := measure(ctx, p.(remote.Server), f)
 		return &sent, err
 	})
 	if err != nil {
@@ -121,16 +111,16 @@ func Measure(ctx context.Context, f File) (File, error) {
 	return f, nil
 }
 
-// request is server.request, and asks for the stored bytes if the server has decompressed them.
+// request is remote.Server.Request, and asks for the stored bytes if the server has decompressed them.
 func (r *remoteFile) request(ctx context.Context, method string, off, end int64) (*http.Response, error) {
 	if r.gzipped.Load() {
-		return r.server.request(ctx, method, r.file.acceptingGzip(), off, end)
+		return r.server.Request(ctx, method, r.file.acceptingGzip().forRequest(), off, end)
 	}
-	plain, err := r.server.request(ctx, method, r.file, off, end)
+	plain, err := r.server.Request(ctx, method, r.file.forRequest(), off, end)
 	if err != nil || sizeOf(plain) == r.file.Size {
 		return plain, err
 	}
-	stored, err := r.server.request(ctx, method, r.file.acceptingGzip(), off, end)
+	stored, err := r.server.Request(ctx, method, r.file.acceptingGzip().forRequest(), off, end)
 	if err != nil {
 		plain.Body.Close()
 		return nil, err
@@ -151,7 +141,7 @@ func unsized(resp *http.Response) bool {
 
 // fillUnsized downloads an unsized response to whole. Only its end shows whether it is the file.
 func (f File) fillUnsized(ctx context.Context, resp *http.Response, whole *fileCopy) error {
-	tag := tagOf(resp.Header)
+	tag := remote.TagOf(resp.Header)
 	if strings.TrimPrefix(tag, `W/"`) == f.Tag { // decompressing makes a tag weak
 		tag = f.Tag
 	}
@@ -160,10 +150,10 @@ func (f File) fillUnsized(ctx context.Context, resp *http.Response, whole *fileC
 		return err
 	}
 	if whole == nil {
-		return errNoRanges
+		return remote.ErrNoRanges
 	}
 	err = whole.download(ctx, resp)
-	if errors.Is(err, errChanged) && f.Tag != "" && !f.uploaded() {
+	if errors.Is(err, remote.ErrChanged) && f.Tag != "" && !f.uploaded() {
 		return fmt.Errorf("%w: %w", err, ErrDecoded)
 	}
 	return err

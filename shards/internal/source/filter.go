@@ -1,6 +1,8 @@
 package source
 
-import "slices"
+import (
+	"slices"
+)
 
 // Filter returns the files that keep accepts, or nil. It calls keep for each file, in order. The
 // result may share the memory of files: copying a long listing takes longer than testing it.

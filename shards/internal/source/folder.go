@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
 // Folder reads listed files of this machine by their numbers. It keeps none of them open.
 type Folder struct {
 	files []File
-	dir   string // where relative names start, with a separator at the end
+	dir   string // the base of relative names, with a separator at the end
 }
 
 // NewFolder returns a Folder, which keeps the slice. The process may change its working
@@ -34,7 +36,7 @@ func (d *Folder) Read(number int, content []byte) error {
 		f.Name = d.dir + f.Name
 	}
 	err := readStart(f, content)
-	if f.indexed != nil && errors.Is(err, errChanged) { // the checksum in its index decides
+	if f.indexed != nil && errors.Is(err, remote.ErrChanged) { // the checksum in its index decides
 		if f, err = Current(context.Background(), f); err == nil {
 			err = readStart(f, content)
 		}

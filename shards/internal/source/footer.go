@@ -3,11 +3,13 @@ package source
 import (
 	"context"
 	"sync/atomic"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
 // footers knows the size of the footers in a data set, so that one request can fetch the next.
 type footers struct {
-	first mutex // is held while no size is known
+	first remote.Mutex // is held while no size is known
 	usual atomic.Int64
 }
 
@@ -20,16 +22,16 @@ func Footer(ctx context.Context, f File, length func(tail []byte) int64) ([]byte
 	}
 	defer r.Close()
 	known, size, read := &settingsOf(ctx).footers, f.Size, r.(*remoteFile).readFull
-	if err := known.first.lock(ctx); err != nil {
+	if err := known.first.Lock(ctx); err != nil {
 		return nil, err
 	}
 	usual := known.usual.Load()
 	guess := max(usual+usual/4, min(size/256, 2*usual+8<<10))
 	if usual == 0 {
-		defer known.first.unlock()
+		defer known.first.Unlock()
 		guess = min(max(size/64, 4<<10), 64<<10)
 	} else {
-		known.first.unlock()
+		known.first.Unlock()
 	}
 	tail := make([]byte, min(size, max(guess, 1<<10)))
 	if err := read(tail, size-int64(len(tail))); err != nil {

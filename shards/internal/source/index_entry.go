@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
 // A file that was copied or uploaded has another tag than its index knows. Its checksums then tell
@@ -16,8 +17,6 @@ import (
 
 // tailBytes is how much of the end of a file has a checksum of its own. Indexes depend on it.
 const tailBytes = 4096
-
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // indexEntry ties a file to its entry in an index, and computes the checksum of the bytes that were downloaded.
 type indexEntry struct {
@@ -39,7 +38,7 @@ func (f File) uploaded() bool {
 }
 
 func (p *indexEntry) differs(why string) error {
-	return fmt.Errorf("%w in the index %s: %s: restore the file, or run shardfeed index again", errChanged, p.index.Name, why)
+	return fmt.Errorf("%w in the index %s: %s: restore the file, or run shardfeed index again", remote.ErrChanged, p.index.Name, why)
 }
 
 // checkIndexed compares what a server says about a file with the index.
@@ -66,7 +65,7 @@ func sumFrom(ctx context.Context, open func(context.Context, File) (Reader, erro
 		return 0, failure(ctx, err)
 	}
 	defer r.Close()
-	sum := crc32.New(castagnoli)
+	sum := crc32.New(remote.Castagnoli)
 	_, err = io.CopyBuffer(sum, localSection(r, Span{off, f.Size}), make([]byte, min(f.Size-off+1, 256<<10)))
 	return sum.Sum32(), err
 }
@@ -118,12 +117,12 @@ func (f File) saw(b []byte, off int64) error {
 			left = append(left, gap)
 			continue
 		}
-		p.sum ^= shifted(crc32.Checksum(b[from-off:to-off], castagnoli), f.Size-to)
+		p.sum ^= shifted(crc32.Checksum(b[from-off:to-off], remote.Castagnoli), f.Size-to)
 		left = append(left, [2]int64{gap[0], from}, [2]int64{to, gap[1]})
 	}
 	p.unseen = slices.DeleteFunc(left, func(gap [2]int64) bool { return gap[0] == gap[1] })
 	if tail := max(0, f.Size-tailBytes); off <= tail && end == f.Size {
-		p.tail, p.wrong = true, p.wrong || crc32.Checksum(b[tail-off:], castagnoli) != p.Tails[p.number]
+		p.tail, p.wrong = true, p.wrong || crc32.Checksum(b[tail-off:], remote.Castagnoli) != p.Tails[p.number]
 	}
 	if p.wrong || len(p.unseen) == 0 && p.sum != p.Sums[p.number] {
 		return p.differs("it has another checksum")

@@ -9,6 +9,10 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source/hub"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/glob"
+	"github.com/shardfeed/shardfeed/shards/internal/source/web"
 )
 
 // Inventory lists the files of an index. It is a stored format. Each list has an element for each file.
@@ -22,7 +26,7 @@ type Inventory struct {
 	// Depths says how many elements of a name are below the directory that the user named. It is 0 if
 	// the user named the file.
 	Depths []int `json:"depths"`
-	// For local files, Sums has the CRC-32C of all bytes, and Tails that of the last 4,096.
+	// For local files, Sums has the CRC-32C of all bytes, and Tails the CRC-32C of the last 4,096.
 	Sums  []uint32 `json:"crc32c,omitempty"`
 	Tails []uint32 `json:"tail_crc32c,omitempty"`
 	// Beside says how many of the last files were found beside others, such as Megatron's .idx files.
@@ -50,7 +54,7 @@ func NewInventory(files []File, dir string) (v Inventory, err error) {
 			return v, fmt.Errorf("%s and %s are in different stores: make an index for each", files[0].Name, f.Name)
 		case !utf8.ValidString(name):
 			return v, fmt.Errorf("the name %q isn't UTF-8: rename the file", name)
-		case len(selectors(f.address)) > 0 && (path.Ext(name) == "" || strings.Contains(name, "?") || i > 0 && f.Name == files[i-1].Name):
+		case len(web.Selectors(f.address)) > 0 && (path.Ext(name) == "" || strings.Contains(name, "?") || i > 0 && f.Name == files[i-1].Name):
 			return v, fmt.Errorf("%s: an index stores no query of a URL: download the files, and index the copies", name)
 		case f.Root != f.Name:
 			depth = strings.Count(filepath.ToSlash(f.Below()), "/") + 1
@@ -66,7 +70,7 @@ func NewInventory(files []File, dir string) (v Inventory, err error) {
 	}
 	for i, name := range v.Names {
 		v.Names[i] = strings.TrimPrefix(name, v.Base)
-		if slices.ContainsFunc(strings.Split(v.Names[i], "/"), isUncleanElement) {
+		if slices.ContainsFunc(strings.Split(v.Names[i], "/"), glob.IsUncleanElement) {
 			return v, fmt.Errorf("%s: an index can't list a name with //, /./ or /../ below %s: rename the file, or make an index for each folder", name, v.Base)
 		}
 	}
@@ -91,8 +95,8 @@ func above(name string, n int) string {
 func storeOf(name string) string {
 	if !IsRemote(name) {
 		return ""
-	} else if _, file, err := parseHub(name); err == nil {
-		return strings.TrimSuffix(name, file)
+	} else if root, ok := hub.Root(name); ok {
+		return root
 	}
 	scheme, rest, _ := strings.Cut(name, "://")
 	host, _, _ := strings.Cut(rest, "/")
@@ -117,8 +121,8 @@ func (v *Inventory) Check() error {
 }
 
 func (v *Inventory) checkNames() error {
-	if !strings.HasSuffix(v.Base, "/") || !strings.HasPrefix(v.Base, storeOf(v.Base)) || strings.Contains(v.Base, "/../") || isWeb(v.Base) && webName(v.Base) != v.Base {
-		return fmt.Errorf("%q is not a directory", webName(v.Base))
+	if !strings.HasSuffix(v.Base, "/") || !strings.HasPrefix(v.Base, storeOf(v.Base)) || strings.Contains(v.Base, "/../") || web.IsURL(v.Base) && web.Name(v.Base) != v.Base {
+		return fmt.Errorf("%q is not a directory", web.Name(v.Base))
 	}
 	for i, name := range v.Names {
 		if !fs.ValidPath(name) || !filepath.IsLocal(name) || v.Depths[i] < 0 || v.Depths[i] > strings.Count(name, "/")+1 {

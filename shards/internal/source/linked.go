@@ -2,9 +2,15 @@
 
 package source
 
+import (
+	"github.com/shardfeed/shardfeed/shards/internal/source/azure"
+	"github.com/shardfeed/shardfeed/shards/internal/source/gcs"
+	"github.com/shardfeed/shardfeed/shards/internal/source/s3"
+)
+
 // linkStores fills linked.
 func linkStores() {
-	linked["az"] = newAzure
-	linked["gs"] = newGCS
-	linked["s3"] = newS3
+	linked["az"] = azure.New
+	linked["gs"] = gcs.New
+	linked["s3"] = s3.New
 }

@@ -12,6 +12,9 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+	"github.com/shardfeed/shardfeed/shards/internal/source/web"
 )
 
 // Located finds the files of an index, which may have been moved or uploaded with them. Those of a
@@ -19,8 +22,8 @@ import (
 type Located struct {
 	*Inventory
 	index      File
-	candidates []dataDir // where the files may be, the most likely first
-	chosen     memo[dataDir]
+	candidates []dataDir // the directories that may have the files, the most likely first
+	chosen     remote.Memo[dataDir]
 	byName     func() map[string]int
 	same       sync.Map // by number, the new tags of local files whose content is unchanged
 }
@@ -55,7 +58,7 @@ func Locate(v *Inventory, index File) (_ *Located, err error) {
 	return l, nil
 }
 
-// directories returns where the files may be.
+// directories returns the directories that may have the files.
 func (l *Located) directories() (dirs []string) {
 	store, here := storeOf(l.index.Name), above(filepath.ToSlash(l.index.Name), 1)+"/"
 	if IsRemote(l.Base) && (store == "" || store == storeOf(l.Base)) {
@@ -66,7 +69,7 @@ func (l *Located) directories() (dirs []string) {
 		steps = append(steps, path.Base(l.Base))
 	}
 	for _, step := range steps {
-		if isWeb(store) {
+		if web.IsURL(store) {
 			step = escaped(step)
 		}
 		dir := path.Join(here, step)
@@ -93,7 +96,7 @@ func (l *Located) Dir() string { return l.candidates[0].dir }
 // Files returns some files by their numbers. Reading one fails if it differs from the index: see
 // also Confirm.
 func (l *Located) Files(ctx context.Context, numbers []int) ([]File, error) {
-	h, err := l.chosen.get(ctx, "", nil, func() (*dataDir, error) { return l.probe(ctx, numbers[0]) })
+	h, err := l.chosen.Get(ctx, "", nil, func() (*dataDir, error) { return l.probe(ctx, numbers[0]) })
 	if err != nil {
 		return nil, failure(ctx, err)
 	}
@@ -128,7 +131,7 @@ type notInAnyDir struct{ error }
 
 // unlocated returns the error for an index none of whose files was found. cause is the error for file i.
 func (l *Located) unlocated(i int, cause error) error {
-	if rejected(cause) && !errors.Is(cause, fs.ErrNotExist) {
+	if remote.Rejected(cause) && !errors.Is(cause, fs.ErrNotExist) {
 		return fmt.Errorf("the store refuses the files of the index %s: %v", l.index.Name, cause)
 	}
 	advice := "keep the index beside its files, or make it again"
@@ -139,14 +142,14 @@ func (l *Located) unlocated(i int, cause error) error {
 		l.index.Name, l.Base, l.Names[i], cause, errNoneFound, advice)
 }
 
-// dirOfFile returns the first candidate that has file i, and prefers one where it has the right size.
+// dirOfFile returns the first candidate that has file i, and prefers one whose copy has the right size.
 func (l *Located) dirOfFile(ctx context.Context, i int) (other *dataDir, err error) {
 	var first error
 	for k := range l.candidates {
 		f := l.file(&l.candidates[k], i)
 		var found File
-		if f.indexed = nil; isWeb(f.Name) {
-			found, err = only(network.web.find(ctx, nil, f.address))
+		if f.indexed = nil; web.IsURL(f.Name) {
+			found, err = only(Backends.web.find(ctx, nil, f.address))
 		} else {
 			found, err = Beside(ctx, f, path.Base(f.Name))
 		}
@@ -155,7 +158,7 @@ func (l *Located) dirOfFile(ctx context.Context, i int) (other *dataDir, err err
 			return &l.candidates[k], nil
 		case err == nil:
 			other = cmp.Or(other, &l.candidates[k])
-		case IsRemote(f.Name) && !errors.Is(err, fs.ErrNotExist) && !rejected(err):
+		case IsRemote(f.Name) && !errors.Is(err, fs.ErrNotExist) && !remote.Rejected(err):
 			return nil, err
 		}
 		first = cmp.Or(first, err)
@@ -168,14 +171,14 @@ func (l *Located) dirOfFile(ctx context.Context, i int) (other *dataDir, err err
 
 func (l *Located) file(h *dataDir, i int) File {
 	name, inURL := l.Names[i], l.Names[i]
-	if !isWeb(l.Base) {
+	if !web.IsURL(l.Base) {
 		inURL = escaped(name)
-	} else if plain, err := url.PathUnescape(name); err == nil && fs.ValidPath(plain) && !isWeb(h.dir) {
+	} else if plain, err := url.PathUnescape(name); err == nil && fs.ValidPath(plain) && !web.IsURL(h.dir) {
 		name = plain
 	}
 	f := File{Name: h.dir + name, Size: l.Sizes[i], Tag: l.Versions[i], commit: cmp.Or(l.index.commit, l.Commit), listing: l.index.listing}
 	f.Root, f.indexed = above(f.Name, l.Depths[i]), &indexEntry{Located: l, number: i, at: h}
-	if isWeb(h.dir) {
+	if web.IsURL(h.dir) {
 		f.address = h.dir + inURL + h.query
 		if u, err := url.Parse(l.index.address); err == nil && u.User != nil {
 			f.address = strings.Replace(f.address, "://", "://"+u.User.String()+"@", 1)
@@ -189,7 +192,7 @@ func (p *indexEntry) beside(name string) (File, error) {
 	name = path.Join(path.Dir(p.Names[p.number]), name)
 	i, ok := p.byName()[name]
 	if !ok {
-		return File{}, none(p.at.dir + name)
+		return File{}, remote.NoFiles(p.at.dir + name)
 	}
 	return p.file(p.at, i), nil
 }

@@ -11,6 +11,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/glob"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+	"github.com/shardfeed/shardfeed/shards/internal/source/web"
 )
 
 // A file is lost if its store says that it doesn't exist, and still has another file of the data
@@ -27,7 +31,7 @@ func (e notFound) Unwrap() error { return e.error }
 // named returns an error of a request with the name of the file.
 func (f File) named(err error) error {
 	err = fmt.Errorf("%s: %w", f.Name, err)
-	if r, ok := errors.AsType[*refusal](err); ok && errors.Is(r, fs.ErrNotExist) {
+	if r, ok := errors.AsType[*remote.Refusal](err); ok && errors.Is(r, fs.ErrNotExist) {
 		return notFound{err, f}
 	}
 	return err
@@ -111,17 +115,17 @@ func exists(ctx context.Context, f File) error {
 	if err != nil {
 		return err
 	}
-	err = try(ctx, f.Name, tries, func(ctx context.Context) error {
-		resp, err := p.(server).request(ctx, http.MethodHead, f, 0, 0)
-		if rejected(err) && !errors.Is(err, fs.ErrNotExist) { // some servers allow no HEAD
-			resp, err = p.(server).request(ctx, http.MethodGet, f, 0, 1)
+	err = remote.Try(ctx, f.Name, remote.Tries, func(ctx context.Context) error {
+		resp, err := p.(remote.Server).Request(ctx, http.MethodHead, f.forRequest(), 0, 0)
+		if remote.Rejected(err) && !errors.Is(err, fs.ErrNotExist) { // some servers allow no HEAD
+			resp, err = p.(remote.Server).Request(ctx, http.MethodGet, f.forRequest(), 0, 1)
 		}
 		if err == nil {
 			resp.Body.Close()
 		}
-		return doubted(err)
+		return remote.Doubted(err)
 	})
-	if errors.Is(err, errChanged) {
+	if errors.Is(err, remote.ErrChanged) {
 		return nil
 	}
 	return err
@@ -160,13 +164,13 @@ func WithLost(ctx context.Context, lost func(name string, err error)) context.Co
 
 // namesOneFile reports whether a name is neither a pattern nor, by its look, a directory.
 func namesOneFile(name string) bool {
-	return isWeb(name) || !isPattern(name) && path.Ext(name) != ""
+	return web.IsURL(name) || !glob.IsPattern(name) && path.Ext(name) != ""
 }
 
 // listedName returns File.Name for a path or URL.
 func listedName(name string) string {
-	if isWeb(name) {
-		return webName(name)
+	if web.IsURL(name) {
+		return web.Name(name)
 	}
 	return name
 }

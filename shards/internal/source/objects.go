@@ -13,19 +13,13 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
 // The functions of this file work on the objects of a store by their exact names, without patterns
 // or stored listings. They wait out an outage once the bucket has answered a request with the same
 // context of With.
-
-// errTaken means that the condition of a write doesn't hold.
-var errTaken = errors.New("another object has this name")
-
-// maxGet is the size of the largest object that Get reads, in bytes.
-const maxGet = 1 << 30
 
 // storeAt returns the store of a URL, and its bucket and key.
 func storeAt(url string) (s *objectStore, bucket, key string, err error) {
@@ -58,32 +52,18 @@ func Objects(ctx context.Context, prefix string) ([]File, error) {
 		return nil, err
 	}
 	var files []File
-	err = s.pages(ctx, prefix, bucket, key, "", func(p page) error {
-		for _, o := range p.objects {
-			name := s.url(bucket, o.key)
-			files = append(files, File{Name: name, Size: o.size, Tag: o.tag, Root: name})
+	err = s.pages(ctx, prefix, bucket, key, "", func(p remote.Page) error {
+		for _, o := range p.Objects {
+			name := s.url(bucket, o.Key)
+			files = append(files, File{Name: name, Size: o.Size, Tag: o.Tag, Root: name})
 		}
 		return nil
 	})
 	if err != nil {
-		return nil, notMissing(err)
+		return nil, remote.NotMissing(err)
 	}
 	slices.SortFunc(files, func(a, b File) int { return cmp.Compare(a.Name, b.Name) })
 	return files, nil
-}
-
-// notMissing returns an error that doesn't wrap fs.ErrNotExist, so it can't mean a missing object.
-func notMissing(err error) error {
-	if errors.Is(err, fs.ErrNotExist) {
-		return fault.MarkUnreadable(errors.New(err.Error()))
-	}
-	return err
-}
-
-// isMissing reports whether an error says that the bucket exists, and the object doesn't.
-func isMissing(err error) bool {
-	r, refused := errors.AsType[*refusal](err)
-	return errors.Is(err, fs.ErrNotExist) && !(refused && r.noBucket)
 }
 
 // Get returns the content of a small object. If there is none, the error wraps fs.ErrNotExist.
@@ -94,31 +74,31 @@ func Get(ctx context.Context, url string) ([]byte, File, error) {
 	}
 	f := File{Name: url, Root: url}
 	var content bytes.Buffer
-	err = try(ctx, url, fewTries, func(ctx context.Context) error {
-		resp, err := s.request(ctx, http.MethodGet, f, 0, 0)
+	err = remote.Try(ctx, url, remote.FewTries, func(ctx context.Context) error {
+		resp, err := s.Request(ctx, http.MethodGet, f.forRequest(), 0, 0)
 		if err != nil {
 			return err
 		}
 		defer resp.Body.Close()
 		content.Reset()
-		f.Tag = tagOf(resp.Header)
-		f.Size, err = content.ReadFrom(io.LimitReader(watched(ctx, resp.Body), maxGet+1))
+		f.Tag = remote.TagOf(resp.Header)
+		f.Size, err = content.ReadFrom(io.LimitReader(remote.Watched(ctx, resp.Body), remote.MaxGet+1))
 		if err != nil {
-			return brokeOff(f.Size, resp.ContentLength, err)
+			return remote.BrokeOff(f.Size, resp.ContentLength, err)
 		}
-		if sum := checksumOf(resp.Header); sum != nil && !unsized(resp) && f.Size <= maxGet {
+		if sum := remote.ChecksumOf(resp.Header); sum != nil && !unsized(resp) && f.Size <= remote.MaxGet {
 			sum.Write(content.Bytes())
-			return sum.check()
+			return sum.Check()
 		}
 		return nil
 	})
 	switch {
-	case isMissing(err):
+	case remote.IsMissing(err):
 		return nil, File{}, fmt.Errorf("%s: %w", url, err)
 	case err != nil:
-		return nil, File{}, s.missingIfUnlisted(ctx, url, notMissing(fmt.Errorf("%s: %w", url, err)))
-	case f.Size > maxGet:
-		return nil, File{}, fmt.Errorf("%s has more than %d bytes: check the URL", url, maxGet)
+		return nil, File{}, s.missingIfUnlisted(ctx, url, remote.NotMissing(fmt.Errorf("%s: %w", url, err)))
+	case f.Size > remote.MaxGet:
+		return nil, File{}, fmt.Errorf("%s has more than %d bytes: check the URL", url, remote.MaxGet)
 	}
 	return content.Bytes(), f, nil
 }
@@ -126,7 +106,7 @@ func Get(ctx context.Context, url string) ([]byte, File, error) {
 // Create stores a new object. If the name is taken, the error wraps fs.ErrExist.
 func Create(ctx context.Context, url string, content *io.SectionReader) error {
 	err := write(ctx, url, content, nil)
-	if errors.Is(err, errTaken) {
+	if errors.Is(err, remote.ErrTaken) {
 		return fmt.Errorf("%s: %w", url, fs.ErrExist)
 	}
 	return err
@@ -134,8 +114,9 @@ func Create(ctx context.Context, url string, content *io.SectionReader) error {
 
 // Replace overwrites an object while it is still f. If it isn't, the error wraps fs.ErrExist.
 func Replace(ctx context.Context, f File, content *io.SectionReader) error {
-	err := write(ctx, f.Name, content, &f)
-	if errors.Is(err, errTaken) {
+	over := f.forRequest()
+	err := write(ctx, f.Name, content, &over)
+	if errors.Is(err, remote.ErrTaken) {
 		return replacedError(f.Name)
 	}
 	return err
@@ -150,10 +131,7 @@ func (e replacedError) Error() string {
 
 func (replacedError) Is(target error) bool { return target == fs.ErrExist }
 
-// repeatedKey is the key of an *atomic.Bool that try sets when it repeats a request.
-type repeatedKey struct{}
-
-func write(ctx context.Context, url string, content *io.SectionReader, over *File) error {
+func write(ctx context.Context, url string, content *io.SectionReader, over *remote.File) error {
 	s, bucket, key, err := objectAt(url)
 	if err != nil {
 		return err
@@ -163,8 +141,8 @@ func write(ctx context.Context, url string, content *io.SectionReader, over *Fil
 		defer Release(ctx)
 	}
 	var repeated atomic.Bool
-	err = s.put(context.WithValue(ctx, repeatedKey{}, &repeated), bucket, key, content, over)
-	if repeated.Load() && (errors.Is(err, errTaken) || isMissing(err)) {
+	err = s.Put(context.WithValue(ctx, remote.RepeatedKey{}, &repeated), bucket, key, content, over)
+	if repeated.Load() && (errors.Is(err, remote.ErrTaken) || remote.IsMissing(err)) {
 		// A try whose answer was lost may have stored the object, and ended its upload in parts.
 		same, unknown := s.holds(ctx, url, content)
 		if same || unknown != nil {
@@ -172,7 +150,7 @@ func write(ctx context.Context, url string, content *io.SectionReader, over *Fil
 		}
 	}
 	if err != nil {
-		return notMissing(fmt.Errorf("can't write %s: %w", url, err))
+		return remote.NotMissing(fmt.Errorf("can't write %s: %w", url, err))
 	}
 	return nil
 }
@@ -191,13 +169,13 @@ func (s *objectStore) holds(ctx context.Context, url string, content *io.Section
 	}
 	defer r.Close()
 	stored := sha256.New()
-	if _, err := io.Copy(stored, r); errors.Is(err, errChanged) || isMissing(err) {
+	if _, err := io.Copy(stored, r); errors.Is(err, remote.ErrChanged) || remote.IsMissing(err) {
 		return false, nil
 	} else if err != nil {
 		return false, err
 	}
-	want, err := hashOf(sha256.New(), content)
-	return err == nil && encodeSum(stored) == want, err
+	want, err := remote.HashOf(sha256.New(), content)
+	return err == nil && remote.EncodeSum(stored) == want, err
 }
 
 // Remove deletes an object. It is no error if there is none.
@@ -206,9 +184,9 @@ func Remove(ctx context.Context, url string) error {
 	if err != nil {
 		return err
 	}
-	err = try(ctx, url, fewTries, func(ctx context.Context) error { return s.remove(ctx, bucket, key) })
-	if err != nil && !isMissing(err) {
-		return notMissing(fmt.Errorf("can't remove %s: %w", url, err))
+	err = remote.Try(ctx, url, remote.FewTries, func(ctx context.Context) error { return s.Remove(ctx, bucket, key) })
+	if err != nil && !remote.IsMissing(err) {
+		return remote.NotMissing(fmt.Errorf("can't remove %s: %w", url, err))
 	}
 	return nil
 }

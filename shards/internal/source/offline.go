@@ -15,6 +15,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+	"github.com/shardfeed/shardfeed/shards/internal/source/web"
 )
 
 // listingsDir is the folder of the cache that has what opening decoded data needs from a
@@ -39,20 +41,20 @@ func (l *listing) findOrRecall(ctx context.Context, path string, names []string)
 	file := storedAt(ctx, digest(key...)+".list")
 	info, missing := os.Stat(file)
 	if missing == nil {
-		ctx = withFallback(ctx)
+		ctx = remote.WithFallback(ctx)
 	}
 	found, err := l.findAll(ctx, names)
 	if err == nil && !slices.ContainsFunc(found, func(files []File) bool { return files == nil }) { // see WithLost
 		storeListing(file, found)
 	}
-	if missing != nil || !unreachable(err) {
+	if missing != nil || !remote.Unreachable(err) {
 		return found, err
 	}
 	if found = loadListing(file, names); found == nil {
 		return nil, err
 	}
-	if !errors.Is(err, errOffline) {
-		warnf(ctx, "using the cached listing of %s from %s: %v", redact.Path(path), info.ModTime().Format(time.DateTime), err)
+	if !errors.Is(err, remote.ErrOffline) {
+		remote.Warnf(ctx, "using the cached listing of %s from %s: %v", redact.Path(path), info.ModTime().Format(time.DateTime), err)
 	}
 	return found, nil
 }
@@ -82,7 +84,7 @@ func loadListing(file string, names []string) [][]File {
 	for i, files := range stored {
 		for _, s := range files {
 			s.File.Root, s.commit, s.unclean = s.Root, s.Commit, s.Unclean
-			if isWeb(names[i]) {
+			if web.IsURL(names[i]) {
 				s.address = names[i]
 			}
 			found[i] = append(found[i], s.File)
@@ -117,7 +119,7 @@ func storedAt(ctx context.Context, name string) string {
 }
 
 // save replaces a file with a line that has a checksum, and the content. It ignores errors:
-// the server has the content, too, and a full cache may be read-only.
+// the server also has the content, and a full cache may be read-only.
 func save(file string, content []byte) {
 	if file == "" {
 		return

@@ -1,10 +1,9 @@
-package source
+package source_test
 
 import (
 	"bytes"
 	"context"
 	"errors"
-	"io"
 	"net"
 	"net/http"
 	"slices"
@@ -17,19 +16,22 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/hubtest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
 // outage starts the server of a URL, with the file. While down is set, it has a fault, or else new
 // connections fail with an error.
 func outage(t *testing.T, url string, file []byte, f testserver.Fault, dialing error) (down *atomic.Bool) {
-	bucket, hub := newBucket(), &hubtest.Hub{CDN: "http://store.test:81"}
+	bucket, hub := sourcetest.NewBucket(), &hubtest.Hub{CDN: "http://store.test:81"}
 	bucket.Put("x.tar", file)
 	hub.Put("x.tar", file)
 	down, h := new(atomic.Bool), http.Handler(bucket)
 	if strings.HasPrefix(url, "hf:") {
 		h = hub
 	}
-	s, dial := serve(t, h)
+	s, dial := sourcetest.Serve(t, h)
 	s.SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 		w.Header().Set("Connection", "close")
 		if down.Load() && f != nil {
@@ -37,7 +39,7 @@ func outage(t *testing.T, url string, file []byte, f testserver.Fault, dialing e
 		}
 		return w
 	})
-	connect(t, "http://store.test", func(ctx context.Context, network, address string) (net.Conn, error) {
+	sourcetest.Connect(t, "http://store.test", func(ctx context.Context, network, address string) (net.Conn, error) {
 		if down.Load() && dialing != nil {
 			return nil, dialing
 		}
@@ -47,16 +49,7 @@ func outage(t *testing.T, url string, file []byte, f testserver.Fault, dialing e
 	return down
 }
 
-func streamed(ctx context.Context, f File) ([]byte, error) {
-	r, err := OpenSequential(ctx, f)
-	if err != nil {
-		return nil, err
-	}
-	defer r.Close()
-	return io.ReadAll(r)
-}
-
-var stores = []string{"http://store.test/bkt/x.tar", "s3://bkt/x.tar", set + "/x.tar"}
+var stores = []string{"http://store.test/bkt/x.tar", "s3://bkt/x.tar", sourcetest.HubSet + "/x.tar"}
 
 func TestOutage(t *testing.T) {
 	const lasts = 130 * time.Second
@@ -77,19 +70,19 @@ func TestOutage(t *testing.T) {
 	} {
 		for _, url := range stores {
 			synctest.Test(t, func(t *testing.T) {
-				want := content("x", 5000)
+				want := sourcetest.Content("x", 5000)
 				down := outage(t, url, want, c.fault, c.dialing)
-				ctx, said := warned(t)
-				files, err := List(ctx, url)
+				ctx, said := sourcetest.Warned(t)
+				files, err := source.List(ctx, url)
 				if err != nil {
 					t.Fatal(err)
 				}
 				down.Store(true)
 				start := time.Now()
 				time.AfterFunc(lasts, func() { down.Store(false) })
-				got, err := streamed(ctx, files[0])
+				got, err := sourcetest.Streamed(ctx, files[0])
 				took, lines := time.Since(start), strings.Count(said.String(), "\n")
-				if err != nil || !bytes.Equal(got, want) || took < lasts || took > lasts+deadline+maxWait || lines < 2 || lines > 14 {
+				if err != nil || !bytes.Equal(got, want) || took < lasts || took > lasts+remote.Deadline+remote.MaxWait || lines < 2 || lines > 14 {
 					t.Errorf("%s, %s: %v after %v, with the warnings %q", url, name, err, took, said)
 				}
 			})
@@ -101,26 +94,26 @@ func TestWrongAddress(t *testing.T) {
 	for _, url := range stores {
 		synctest.Test(t, func(t *testing.T) {
 			outage(t, url, nil, nil, syscall.ECONNREFUSED).Store(true)
-			ctx, _ := warned(t)
+			ctx, _ := sourcetest.Warned(t)
 			start := time.Now()
-			if _, err := List(ctx, url); err == nil || time.Since(start) > 2*time.Second {
+			if _, err := source.List(ctx, url); err == nil || time.Since(start) > 2*time.Second {
 				t.Errorf("%s: %v after %v", url, err, time.Since(start))
 			}
 		})
 	}
 }
 
-// A server without ranges can't go on where it broke off.
+// A server without ranges can't resume a broken download.
 func TestResetWithoutRanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, want := newStore(t), content("x", 100_000)
+		s, want := sourcetest.NewStore(t), sourcetest.Content("x", 100_000)
 		s.Put("x", want)
-		f := list(t, "http://store.test/bkt/x")
+		f := sourcetest.List(t, "http://store.test/bkt/x")
 		s.SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 			r.Header.Del("Range")
 			return testserver.First(4, testserver.Cut(50_000))(i, w, r)
 		})
-		if got, err := streamed(t.Context(), f); err != nil || !bytes.Equal(got, want) {
+		if got, err := sourcetest.Streamed(t.Context(), f); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("%d bytes, %v", len(got), err)
 		}
 	})
@@ -128,20 +121,20 @@ func TestResetWithoutRanges(t *testing.T) {
 
 func TestChangedBeforeUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStore(t)
+		s := sourcetest.NewStore(t)
 		for _, ranges := range []bool{true, false} {
 			if !ranges {
 				s.SetFault(testserver.NoRanges())
 			}
 			for _, size := range []int{10, 49_990, 50_000, 60_000} {
-				s.Put("x", content("old", 50_000))
-				f := list(t, "http://store.test/bkt/x")
-				s.Put("x", content("new", size))
+				s.Put("x", sourcetest.Content("old", 50_000))
+				f := sourcetest.List(t, "http://store.test/bkt/x")
+				s.Put("x", sourcetest.Content("new", size))
 				start := time.Now()
-				tail, tailErr := Footer(t.Context(), f, func([]byte) int64 { return 0 })
-				all, allErr := streamed(t.Context(), f)
+				tail, tailErr := source.Footer(t.Context(), f, func([]byte) int64 { return 0 })
+				all, allErr := sourcetest.Streamed(t.Context(), f)
 				for _, err := range []error{tailErr, allErr} {
-					if len(tail)+len(all) > 0 || !errors.Is(err, errChanged) || !strings.HasPrefix(err.Error(), f.Name) || time.Since(start) > 0 {
+					if len(tail)+len(all) > 0 || !errors.Is(err, remote.ErrChanged) || !strings.HasPrefix(err.Error(), f.Name) || time.Since(start) > 0 {
 						t.Errorf("now %d bytes, ranges %v: %v after %v", size, ranges, err, time.Since(start))
 					}
 				}
@@ -162,21 +155,21 @@ func TestTimeout(t *testing.T) {
 			for _, timeout := range []time.Duration{2 * time.Second, 20 * time.Minute, time.Hour} {
 				for _, whileListing := range []bool{true, false} {
 					synctest.Test(t, func(t *testing.T) {
-						down := outage(t, url, content("x", 5000), fault, nil)
-						ctx, _ := warned(t)
-						ctx = WithTimeout(ctx, timeout)
+						down := outage(t, url, sourcetest.Content("x", 5000), fault, nil)
+						ctx, _ := sourcetest.Warned(t)
+						ctx = source.WithTimeout(ctx, timeout)
 						start := time.Now()
 						defer time.AfterFunc(lasts, func() { down.Store(false) }).Stop()
 						down.Store(whileListing)
-						files, err := List(ctx, url)
+						files, err := source.List(ctx, url)
 						if err == nil {
 							down.Store(!whileListing)
-							_, err = streamed(ctx, files[0])
+							_, err = sourcetest.Streamed(ctx, files[0])
 						}
 						took := time.Since(start)
 						ok := err == nil && took >= lasts
 						if timeout < lasts {
-							ok = err != nil && strings.Contains(err.Error(), "Options.Timeout") && took >= timeout-time.Minute && took <= timeout+min(timeout, deadline)
+							ok = err != nil && strings.Contains(err.Error(), "Options.Timeout") && took >= timeout-time.Minute && took <= timeout+min(timeout, remote.Deadline)
 						}
 						if !ok {
 							t.Errorf("%s, %s, timeout %v, while listing %v: %v after %v", url, name, timeout, whileListing, err, took)
@@ -192,15 +185,15 @@ func TestStrayRefusal(t *testing.T) {
 	for _, url := range stores[:2] {
 		for _, status := range []int{400, 401, 403} {
 			synctest.Test(t, func(t *testing.T) {
-				s, want := newStore(t), content("x", 5000)
+				s, want := sourcetest.NewStore(t), sourcetest.Content("x", 5000)
 				s.Put("x.tar", want)
-				f := list(t, url)
+				f := sourcetest.List(t, url)
 				s.SetFault(testserver.First(2, testserver.Status(status, "Stray")))
-				if got, err := streamed(t.Context(), f); err != nil || !bytes.Equal(got, want) {
+				if got, err := sourcetest.Streamed(t.Context(), f); err != nil || !bytes.Equal(got, want) {
 					t.Errorf("%s, %d twice: %v", url, status, err)
 				}
 				s.SetFault(testserver.Status(status, "Lasting"))
-				if _, err := streamed(t.Context(), f); err == nil || len(s.Requests("")) != fewTries {
+				if _, err := sourcetest.Streamed(t.Context(), f); err == nil || len(s.Requests("")) != remote.FewTries {
 					t.Errorf("%s, always %d: %v after %d requests", url, status, err, len(s.Requests("")))
 				}
 			})
@@ -210,12 +203,12 @@ func TestStrayRefusal(t *testing.T) {
 
 func TestOutageIsReportedAsAWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStore(t)
-		s.Put("x", content("x", 5000))
-		f := list(t, "http://store.test/bkt/x")
+		s := sourcetest.NewStore(t)
+		s.Put("x", sourcetest.Content("x", 5000))
+		f := sourcetest.List(t, "http://store.test/bkt/x")
 		s.SetFault(testserver.First(1, testserver.Status(503, "")))
 		var reports []string
-		_, err := streamed(OnWait(t.Context(), func(why string) { reports = append(reports, why) }), f)
+		_, err := sourcetest.Streamed(source.OnWait(t.Context(), func(why string) { reports = append(reports, why) }), f)
 		want := []string{"http://store.test/bkt/x (the server answers 503 Service Unavailable)", ""}
 		if err != nil || !slices.Equal(reports, want) {
 			t.Errorf("%v, with the reports %q", err, reports)

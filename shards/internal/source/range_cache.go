@@ -76,7 +76,7 @@ type piece struct {
 
 func (p *piece) end() int64 { return p.off + int64(len(p.data)) }
 
-// memory counts the bookkeeping, too.
+// memory includes the bookkeeping.
 func (p *piece) memory() int { return len(p.data) + 256 }
 
 // within returns the pieces that overlap a span, and the index of the first.

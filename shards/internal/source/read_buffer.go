@@ -1,11 +1,15 @@
 package source
 
-import "context"
+import (
+	"context"
 
-// Reads of less than smallRead bytes fetch more than they need.
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+)
+
+// Reads of less than SmallRead bytes fetch more than they need.
 const (
 	minBuffer = 2 << 10
-	smallRead = 256 << 10
+	SmallRead = 256 << 10
 	maxBuffer = 1 << 20
 )
 
@@ -13,17 +17,17 @@ const (
 // small pieces, and each request takes long. The range doubles while the reads follow each other
 // closely.
 type readBuffer struct {
-	mutex
+	remote.Mutex
 	off  int64
 	data []byte
 }
 
 // read fills b with the bytes at off. size is the size of the file.
 func (k *readBuffer) read(ctx context.Context, b []byte, off, size int64, fetch func(b []byte, off int64) error) error {
-	if err := k.lock(ctx); err != nil {
+	if err := k.Lock(ctx); err != nil {
 		return err
 	}
-	defer k.unlock()
+	defer k.Unlock()
 	for len(b) > 0 {
 		if end := k.off + int64(len(k.data)); off < k.off || off >= end {
 			begin, n := off, minBuffer

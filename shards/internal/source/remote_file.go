@@ -13,6 +13,8 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/waiting/timing"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+	"github.com/shardfeed/shardfeed/shards/internal/source/web"
 )
 
 // remoteFile reads a file from a server.
@@ -21,16 +23,16 @@ type remoteFile struct {
 	close    func()
 	settings *settings
 	purpose  purpose
-	server   server
+	server   remote.Server
 	file     File
-	host     *host
+	host     *remote.Host
 	latency  *latency
 	buffer   readBuffer
 	stored   *os.File    // has all bytes, or is nil: see WithStored
 	gzipped  atomic.Bool // whether requests must accept gzip
 }
 
-func openRemote(ctx context.Context, s server, f File, p *latency) *remoteFile {
+func openRemote(ctx context.Context, s remote.Server, f File, p *latency) *remoteFile {
 	alone := ctx.Value(settingsKey{}) == nil
 	if alone {
 		ctx = With(ctx, "", nil)
@@ -38,7 +40,7 @@ func openRemote(ctx context.Context, s server, f File, p *latency) *remoteFile {
 	ctx, cancel := context.WithCancel(ctx)
 	all := settingsOf(ctx)
 	pinned := all.copies.acquire(f.key())
-	r := &remoteFile{ctx: ctx, settings: all, purpose: purposeOf(ctx), server: s, file: f, host: all.host(f.Name), latency: p}
+	r := &remoteFile{ctx: ctx, settings: all, purpose: purposeOf(ctx), server: s, file: f, host: remote.HostOf(ctx, f.Name), latency: p}
 	r.stored = openStored(ctx, f)
 	r.close = sync.OnceFunc(func() {
 		cancel()
@@ -73,7 +75,7 @@ func (r *remoteFile) ReadAt(b []byte, off int64) (n int, err error) {
 		return 0, io.EOF
 	}
 	n = int(min(int64(len(b)), r.file.Size-off))
-	if n < smallRead && int64(n) < r.file.Size {
+	if n < SmallRead && int64(n) < r.file.Size {
 		err = r.buffer.read(r.ctx, b[:n], off, r.file.Size, r.readFull)
 	} else {
 		err = r.readFull(b[:n], off)
@@ -107,13 +109,13 @@ func (r *remoteFile) readFull(b []byte, off int64) error {
 	keep := mayKeep(r.ctx) && (r.purpose == peeking || r.purpose == scanning && r.file.Size < maxCachedBytes)
 	var requests []Span
 	for _, s := range kept.read(key, b, off, r.purpose == using) {
-		for at := s.Begin; at < s.End; at += rangeSize {
-			requests = append(requests, Span{Begin: at, End: min(at+rangeSize, s.End)})
+		for at := s.Begin; at < s.End; at += RangeSize {
+			requests = append(requests, Span{Begin: at, End: min(at+RangeSize, s.End)})
 		}
 	}
 	var err error
 	if len(requests) > 0 {
-		err = parallel.For(r.ctx, len(requests), rangesAtOnce, func(ctx context.Context, i int) error {
+		err = parallel.For(r.ctx, len(requests), remote.RangesAtOnce, func(ctx context.Context, i int) error {
 			s := requests[i]
 			bytes := b[s.Begin-off : s.End-off]
 			err := r.fetch(ctx, bytes, s.Begin)
@@ -141,18 +143,18 @@ func (r *remoteFile) fetch(ctx context.Context, b []byte, off int64) error {
 	c := r.settings.copies.acquire(r.file.key())
 	defer r.settings.copies.release(c)
 	for refused := false; ; refused = true {
-		if err := c.lock(ctx); err != nil {
+		if err := c.Lock(ctx); err != nil {
 			return err
 		}
-		if refused || c.file != nil || isWeb(r.file.Name) && !r.host.ranges.Load() && int64(len(b)) < r.file.Size {
+		if refused || c.file != nil || web.IsURL(r.file.Name) && !r.host.Ranges.Load() && int64(len(b)) < r.file.Size {
 			break
 		}
-		c.unlock()
-		if err := r.hedged(ctx, b, off); !errors.Is(err, errNoRanges) {
+		c.Unlock()
+		if err := r.hedged(ctx, b, off); !errors.Is(err, remote.ErrNoRanges) {
 			return err
 		}
 	}
-	defer c.unlock()
+	defer c.Unlock()
 	if c.file == nil {
 		if err := r.fill(ctx, b, off, c); c.file == nil {
 			return err
@@ -171,7 +173,7 @@ func (r *remoteFile) hedged(ctx context.Context, b []byte, off int64) error {
 	fill := func(b []byte) (done chan error, cancel context.CancelFunc) {
 		ctx, cancel := context.WithCancel(ctx)
 		done = make(chan error, 1)
-		go func() { done <- r.fill(Counting(ctx, &arrived), b, off, nil) }()
+		go func() { done <- r.fill(remote.Counting(ctx, &arrived), b, off, nil) }()
 		return done, cancel
 	}
 	first, cancel := fill(b)
@@ -214,8 +216,8 @@ func (r *remoteFile) hedged(ctx context.Context, b []byte, off int64) error {
 // ignores the range, it downloads the file to whole instead, unless that is nil.
 func (r *remoteFile) fill(ctx context.Context, b []byte, off int64, whole *fileCopy) error {
 	done, most := 0, 0
-	var sum *checksum
-	return try(ctx, r.file.Name, tries, func(ctx context.Context) error {
+	var sum *remote.Checksum
+	return remote.Try(ctx, r.file.Name, remote.Tries, func(ctx context.Context) error {
 		from := off + int64(done)
 		end := off + int64(len(b))
 		if from == 0 && end == r.file.Size {
@@ -223,19 +225,19 @@ func (r *remoteFile) fill(ctx context.Context, b []byte, off int64, whole *fileC
 		}
 		resp, err := r.request(ctx, http.MethodGet, from, end)
 		if err != nil {
-			return doubted(err)
+			return remote.Doubted(err)
 		}
 		defer resp.Body.Close()
 		if unsized(resp) {
 			return r.file.fillUnsized(ctx, resp, whole)
 		}
 		if end == 0 {
-			sum = checksumOf(resp.Header)
+			sum = remote.ChecksumOf(resp.Header)
 		} else {
-			r.host.ranges.Store(resp.StatusCode == http.StatusPartialContent)
+			r.host.Ranges.Store(resp.StatusCode == http.StatusPartialContent)
 		}
 		err = r.file.check(resp, from, off+int64(len(b)))
-		if errors.Is(err, errNoRanges) && whole != nil {
+		if errors.Is(err, remote.ErrNoRanges) && whole != nil {
 			if err = r.file.check(resp, 0, r.file.Size); err == nil {
 				return whole.download(ctx, resp)
 			}
@@ -243,17 +245,17 @@ func (r *remoteFile) fill(ctx context.Context, b []byte, off int64, whole *fileC
 		if err != nil {
 			return err
 		}
-		n, err := io.ReadFull(watched(ctx, resp.Body), b[done:])
+		n, err := io.ReadFull(remote.Watched(ctx, resp.Body), b[done:])
 		if done += n; err != nil {
-			if err = brokeOff(int64(done), int64(len(b)), err); done >= most+leastProgress {
-				most, err = done, partialProgress{err}
+			if err = remote.BrokeOff(int64(done), int64(len(b)), err); done >= most+remote.LeastProgress {
+				most, err = done, remote.PartialProgress(err)
 			}
 			return err
 		}
 		if sum != nil {
 			sum.Reset()
 			sum.Write(b)
-			if err := sum.check(); err != nil {
+			if err := sum.Check(); err != nil {
 				done = 0
 				return err
 			}

@@ -1,4 +1,4 @@
-package source
+package source_test
 
 import (
 	"bytes"
@@ -7,69 +7,18 @@ import (
 	"io/fs"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
-
-func TestS3(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		testBackend(t, "s3://bkt/", true, newStore(t).Put)
-		network.uploadPart = 1000
-		testWrites(t, "s3://bkt/")
-		testUncleanKeys(t, "s3://bkt/", "/b.bin", "sub//b.bin", "./b.bin", "sub/../b.bin", "b.bin/")
-		testRace(t, "s3://bkt/whole", 10)
-		testRace(t, "s3://bkt/parts", 2500)
-	})
-}
-
-func TestWeb(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		testBackend(t, "http://store.test/bkt/", false, newStore(t).Put)
-	})
-}
-
-// Some servers send whole files only, such as that of Python.
-func TestWebWithoutRanges(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newStore(t)
-		s.SetFault(testserver.NoRanges())
-		testBackend(t, "http://store.test/bkt/", false, s.Put)
-	})
-}
-
-// URLs that are signed for GET refuse HEAD, and errors don't repeat the signature.
-func TestWebWithoutHead(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		bucket, want := bucketOf(large)
-		s, _ := serve(t, bucket)
-		s.SetFault(unless(403, "", func(r *http.Request) bool {
-			return r.Method != http.MethodHead && r.URL.RawQuery == "signature=secret"
-		}))
-		read(t, list(t, "http://store.test/bkt/x?signature=secret"), want)
-		_, err := List(t.Context(), "http://me:secret@store.test/bkt/x?signature=secrets")
-		if !errors.Is(err, fs.ErrPermission) || !strings.HasPrefix(err.Error(), "http://store.test/bkt/x: ") || strings.Contains(err.Error(), "secret") {
-			t.Error(err)
-		}
-	})
-}
-
-const large = 2*rangeSize + 1000 // bytes, of three parts
-
-// bucketOf returns a bucket whose object x has a size, and the object. Tests share both, because
-// the checksums of a large object take longer than reading it.
-func bucketOf(size int) (*testserver.Bucket, []byte) {
-	if sharedContents[size] == nil {
-		sharedBuckets[size], sharedContents[size] = newBucket(), content("x", size)
-		sharedBuckets[size].Put("x", sharedContents[size])
-	}
-	return sharedBuckets[size], sharedContents[size]
-}
-
-var sharedBuckets, sharedContents = map[int]*testserver.Bucket{}, map[int][]byte{}
 
 // What a fault spoils is read again.
 func TestRecovers(t *testing.T) {
@@ -83,22 +32,22 @@ func TestRecovers(t *testing.T) {
 		"too many": {testserver.First(2, testserver.Status(429, "")), time.Second},
 		"cut":      {testserver.First(5, testserver.Cut(700)), 10 * time.Second},
 		"cut soon": {testserver.First(2, testserver.Cut(0)), time.Second},
-		"hanging":  {testserver.First(1, testserver.Hang()), deadline + time.Second},
-		"stalling": {testserver.First(2, testserver.Stall(300)), 2*deadline + time.Second},
+		"hanging":  {testserver.First(1, testserver.Hang()), remote.Deadline + time.Second},
+		"stalling": {testserver.First(2, testserver.Stall(300)), 2*remote.Deadline + time.Second},
 	} {
-		for _, size := range []int{1000, large} {
+		for _, size := range []int{1000, sourcetest.LargeSize} {
 			for _, root := range []string{"s3://bkt/", "http://store.test/bkt/"} {
-				if size == large && (root[0] == 'h' || testing.Short()) {
+				if size == sourcetest.LargeSize && (root[0] == 'h' || testing.Short()) {
 					continue // the code is the same for both, and slow with the race detector
 				}
 				t.Run(name, func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
-						bucket, want := bucketOf(size)
-						s, _ := serve(t, bucket)
-						f := list(t, root+"x")
+						bucket, want := sourcetest.BucketOf(size)
+						s, _ := sourcetest.Serve(t, bucket)
+						f := sourcetest.List(t, root+"x")
 						s.SetFault(c.fault)
 						start := time.Now()
-						read(t, f, want)
+						sourcetest.Read(t, f, want)
 						if took := time.Since(start); took > c.atMost {
 							t.Errorf("%s of %d bytes: %v, more than %v: %v", root, size, took, c.atMost, s.Requests(""))
 						}
@@ -109,16 +58,6 @@ func TestRecovers(t *testing.T) {
 	}
 }
 
-// list returns the only file that a path stands for.
-func list(t *testing.T, path string) File {
-	t.Helper()
-	files, err := List(t.Context(), path)
-	if err != nil || len(files) != 1 {
-		t.Fatalf("%s: %d files, %v", path, len(files), err)
-	}
-	return files[0]
-}
-
 // What can't be read is an error that names the file and says what to do.
 func TestRefuses(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -127,31 +66,31 @@ func TestRefuses(t *testing.T) {
 		says   string
 		atMost time.Duration
 	}{
-		"error":   {testserver.Status(500, "InternalError"), nil, "500 Internal Server Error", defaultTimeout + maxWait},
+		"error":   {testserver.Status(500, "InternalError"), nil, "500 Internal Server Error", remote.DefaultTimeout + remote.MaxWait},
 		"denied":  {testserver.Status(403, "AccessDenied"), fs.ErrPermission, "", time.Second},
 		"gone":    {testserver.Status(404, "NoSuchKey"), fs.ErrNotExist, "", 0},
-		"cut":     {testserver.Cut(0), errBroken, "broke off after", defaultTimeout + maxWait},
+		"cut":     {testserver.Cut(0), remote.ErrBroken, "broke off after", remote.DefaultTimeout + remote.MaxWait},
 		"damaged": {testserver.Damage(50), nil, "damaged on its way", 2 * time.Minute},
-		"hanging": {testserver.Hang(), nil, "no answer in time", defaultTimeout + time.Minute},
+		"hanging": {testserver.Hang(), nil, "no answer in time", remote.DefaultTimeout + time.Minute},
 		"too long": {func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 			w.Header().Set("Content-Range", "bytes 5-9/2000")
 			w.WriteHeader(http.StatusPartialContent)
 			return nil
 		}, nil, "instead of the bytes from", 2 * time.Minute},
 	} {
-		for _, size := range []int{1000, large} {
+		for _, size := range []int{1000, sourcetest.LargeSize} {
 			for _, root := range []string{"s3://bkt/", "http://store.test/bkt/"} {
-				if size == large && (root[0] == 'h' || testing.Short()) {
+				if size == sourcetest.LargeSize && (root[0] == 'h' || testing.Short()) {
 					continue // the code is the same for both, and slow with the race detector
 				}
 				t.Run(name, func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
-						bucket, _ := bucketOf(size)
-						s, _ := serve(t, bucket)
-						f := list(t, root+"x")
+						bucket, _ := sourcetest.BucketOf(size)
+						s, _ := sourcetest.Serve(t, bucket)
+						f := sourcetest.List(t, root+"x")
 						s.SetFault(c.fault)
 						start := time.Now()
-						r, err := OpenSequential(t.Context(), f)
+						r, err := source.OpenSequential(t.Context(), f)
 						if err == nil {
 							_, err = io.Copy(io.Discard, r)
 							r.Close()
@@ -174,26 +113,26 @@ func TestRefuses(t *testing.T) {
 
 func TestDamagedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, want := newStore(t), content("x", 1000)
+		s, want := sourcetest.NewStore(t), sourcetest.Content("x", 1000)
 		s.Put("x", want)
-		f := list(t, "s3://bkt/x")
+		f := sourcetest.List(t, "s3://bkt/x")
 		s.SetFault(testserver.First(2, testserver.Damage(50)))
-		read(t, f, want)
+		sourcetest.Read(t, f, want)
 	})
 }
 
 // A request that takes much longer than others is sent a second time.
 func TestHedge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, want := newStore(t), content("x", 12*smallRead)
+		s, want := sourcetest.NewStore(t), sourcetest.Content("x", 12*source.SmallRead)
 		s.Put("x", want)
-		f := list(t, "s3://bkt/x")
-		r, err := Open(t.Context(), f)
+		f := sourcetest.List(t, "s3://bkt/x")
+		r, err := source.Open(t.Context(), f)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer r.Close()
-		b := make([]byte, smallRead)
+		b := make([]byte, source.SmallRead)
 		for i := range int64(10) {
 			if _, err := r.ReadAt(b, i); err != nil {
 				t.Fatal(err)
@@ -201,7 +140,7 @@ func TestHedge(t *testing.T) {
 		}
 		s.SetFault(testserver.First(1, testserver.Hang()))
 		start := time.Now()
-		if _, err := r.ReadAt(b, 300); err != nil || !bytes.Equal(b, want[300:300+smallRead]) {
+		if _, err := r.ReadAt(b, 300); err != nil || !bytes.Equal(b, want[300:300+source.SmallRead]) {
 			t.Errorf("a wrong answer, or %v", err)
 		}
 		if took := time.Since(start); took > time.Second || len(s.Requests("")) != 2 {
@@ -217,11 +156,11 @@ func TestHedge(t *testing.T) {
 // Small reads take few requests if they follow each other, and few bytes if they don't.
 func TestSmallReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, want := newStore(t), content("x", 4<<20)
+		s, want := sourcetest.NewStore(t), sourcetest.Content("x", 4<<20)
 		s.Put("x", want)
-		for step, most := range map[int]int64{1000: 4 << 20, 1 << 19: 8 * minBuffer} {
+		for step, most := range map[int]int64{1000: 4 << 20, 1 << 19: 8 * source.MinBuffer} {
 			var fetched atomic.Int64
-			r, err := Open(Counting(t.Context(), &fetched), list(t, "s3://bkt/x"))
+			r, err := source.Open(source.Counting(t.Context(), &fetched), sourcetest.List(t, "s3://bkt/x"))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -241,16 +180,16 @@ func TestSmallReads(t *testing.T) {
 
 func TestCloseEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // which fails if a goroutine remains
-		bucket, _ := bucketOf(large)
-		s, _ := serve(t, bucket)
-		f := list(t, "s3://bkt/x")
+		bucket, _ := sourcetest.BucketOf(sourcetest.LargeSize)
+		s, _ := sourcetest.Serve(t, bucket)
+		f := sourcetest.List(t, "s3://bkt/x")
 		s.SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 			if i > 1 {
 				<-r.Context().Done()
 			}
 			return w
 		})
-		r, err := OpenSequential(t.Context(), f)
+		r, err := source.OpenSequential(t.Context(), f)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -297,13 +236,13 @@ func TestConfiguration(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := newStore(t)
+				s := sourcetest.NewStore(t)
 				for k, v := range c.env {
 					t.Setenv(k, v)
 				}
 				s.SetFault(c.fault)
 				start := time.Now()
-				files, err := List(t.Context(), c.path)
+				files, err := source.List(t.Context(), c.path)
 				if err == nil || !strings.Contains(err.Error(), c.says) || c.is != nil && !errors.Is(err, c.is) {
 					t.Errorf("%v, %v", files, err)
 				}
@@ -315,46 +254,38 @@ func TestConfiguration(t *testing.T) {
 	}
 }
 
-// Without credentials, public buckets can be read, and it doesn't take long to
-// find out that this isn't a machine in EC2.
-func TestAnonymous(t *testing.T) {
+func TestDataSetsShareTheLimitOfRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStore(t)
-		t.Setenv("AWS_ACCESS_KEY_ID", "")
-		t.Setenv("AWS_EC2_METADATA_DISABLED", "false")
-		s.Put("x", content("x", 10))
-		s.SetFault(testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
-			if r.Header.Get("Authorization") != "" {
-				t.Error("a signature without credentials")
-			}
-		}))
-		start := time.Now()
-		read(t, list(t, "s3://bkt/x"), content("x", 10))
-		if took := time.Since(start); took == 0 || took > 2*time.Second {
-			t.Errorf("%v", took)
+		const limit, sets = 4, 20
+		s := sourcetest.NewStore(t)
+		s.Put("x", sourcetest.Content("x", 100))
+		remote.Network.Requests = make(chan struct{}, limit)
+		proceed := make(chan struct{})
+		s.SetFault(testserver.Hook(func(http.ResponseWriter, *http.Request) { <-proceed }))
+		var all sync.WaitGroup
+		for range sets {
+			all.Go(func() {
+				if _, err := source.List(source.With(t.Context(), "", nil), "http://store.test/bkt/x"); err != nil {
+					t.Error(err)
+				}
+			})
 		}
-	})
-}
-
-// A bucket in another region is found there.
-func TestRegion(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newStore(t)
-		s.Put("x", content("x", 10))
-		s.SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
-			if strings.Contains(r.Header.Get("Authorization"), "/eu-north-1/") {
-				return w
+		synctest.Wait()
+		atOnce := len(s.Requests(""))
+		all.Go(func() {
+			other, _ := inflight.With(t.Context())
+			if _, err := source.List(source.With(other, "", nil), "http://store.test/bkt/x"); err != nil {
+				t.Error(err)
 			}
-			w.Header().Set("X-Amz-Bucket-Region", "eu-north-1")
-			return testserver.Status(http.StatusMovedPermanently, "PermanentRedirect")(i, w, r)
 		})
-		read(t, list(t, "s3://bkt/x"), content("x", 10))
-		if n := len(s.Requests("")); n != 4 {
-			t.Errorf("%d requests: %v", n, s.Requests(""))
+		synctest.Wait()
+		if len(s.Requests("")) != atOnce+1 {
+			t.Error("the request of another pipeline waits for the stalled ones")
 		}
-		s.SetFault(testserver.Status(http.StatusMovedPermanently, "PermanentRedirect"))
-		if _, err := List(t.Context(), "s3://bkt/x"); err == nil || !strings.Contains(err.Error(), "set AWS_REGION") {
-			t.Error(err)
+		close(proceed)
+		all.Wait()
+		if total := len(s.Requests("")); atOnce != limit+remote.ReservedRequests || total != sets+1 {
+			t.Errorf("%d requests at once, and %d in all", atOnce, total)
 		}
 	})
 }

@@ -8,19 +8,49 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/internal/remote/scheme"
+	"github.com/shardfeed/shardfeed/shards/internal/source/hub"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+	"github.com/shardfeed/shardfeed/shards/internal/source/web"
 )
+
+// Backends has the remote backends, with their credentials. Tests replace it.
+var Backends = NewBackends(remote.Network.Client)
+
+type backends struct {
+	stores func() map[string]*objectStore // by scheme
+	hub    *hubBackend
+	web    *webBackend
+}
+
+// NewBackends returns a value for Backends that sends its requests with client.
+func NewBackends(client *http.Client) backends {
+	stores := sync.OnceValue(func() map[string]*objectStore { // linked is filled after Backends is set
+		all := map[string]*objectStore{}
+		for _, s := range scheme.All {
+			if newStore := linked[s.Name]; newStore != nil {
+				all[s.Name] = &objectStore{Store: newStore(client), scheme: s}
+			}
+		}
+		return all
+	})
+	return backends{
+		stores: stores,
+		hub:    &hubBackend{Hub: hub.Hub{Client: client}},
+		web:    &webBackend{Server: web.Server{Client: client}},
+	}
+}
 
 var (
 	// linked has the constructors of the object stores in this build, by scheme.
-	linked   = map[string]func(*http.Client) store{}
+	linked   = map[string]func(*http.Client) remote.Store{}
 	linkOnce sync.Once
 )
 
-// objectStores returns the object stores, by scheme. If init filled linked, programs that open no
+// ObjectStores returns the object stores, by scheme. If init filled linked, programs that open no
 // files would include the clouds' libraries too.
-func objectStores() map[string]*objectStore {
+func ObjectStores() map[string]*objectStore {
 	linkOnce.Do(linkStores)
-	return network.stores()
+	return Backends.stores()
 }
 
 // schemeOf returns the scheme of a URL.
@@ -54,7 +84,7 @@ func CheckURL(url string) error {
 	switch shown := redact.Path(url); {
 	case s.NamesAccount(shown):
 		return fmt.Errorf("%s: %s", shown, s.Advice(shown))
-	case shown == url || isWeb(url):
+	case shown == url || web.IsURL(url):
 		return nil
 	default:
 		return fmt.Errorf("%s: only http:// and https:// URLs can have a password or a query: set %s", shown, s.Credentials)
@@ -70,12 +100,12 @@ func backendOf(path string) (backend, error) {
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("%s: %w", redact.Path(path), err)
-	case isWeb(path):
-		return network.web, nil
+	case web.IsURL(path):
+		return Backends.web, nil
 	case s.Name == "hf":
-		return network.hub, nil
+		return Backends.hub, nil
 	}
-	if b := objectStores()[s.Name]; b != nil {
+	if b := ObjectStores()[s.Name]; b != nil {
 		return b, nil
 	}
 	return nil, fmt.Errorf("%s: this program has no object stores: build it without the tag nocloud", redact.Path(path))
@@ -83,23 +113,15 @@ func backendOf(path string) (backend, error) {
 
 // identity returns a text that is the same for all URLs of the same files.
 func identity(name string) string {
-	if isWeb(name) {
-		return fmt.Sprint(webName(name), selectors(name))
+	if web.IsURL(name) {
+		return fmt.Sprint(web.Name(name), web.Selectors(name))
 	}
 	b, _ := backendOf(name)
 	switch b := b.(type) {
-	case *hub:
-		return fmt.Sprintln(strings.TrimSuffix(name, "/"), redact.Path(endpoint()))
+	case *hubBackend:
+		return fmt.Sprintln(strings.TrimSuffix(name, "/"), redact.Path(hub.Endpoint()))
 	case *objectStore:
-		return fmt.Sprintln(name, b.identity())
+		return fmt.Sprintln(name, b.Identity())
 	}
 	return name
-}
-
-// checkAddress returns the error for a URL whose host doesn't exist, with what to check.
-func checkAddress(url string, err error) error {
-	if s, _ := schemeOf(url); s.Endpoint != "" {
-		return fmt.Errorf("%w: check the URL, and %s", err, s.Endpoint)
-	}
-	return fmt.Errorf("%w: check the URL", err)
 }

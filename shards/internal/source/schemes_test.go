@@ -1,10 +1,13 @@
-package source
+package source_test
 
 import (
 	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
 func TestNoCloudLinksNoCloudLibraries(t *testing.T) {
@@ -22,22 +25,22 @@ func TestNoCloudLinksNoCloudLibraries(t *testing.T) {
 }
 
 func TestNoCloudRefusesStores(t *testing.T) {
-	newStore(t).Put("x", []byte("x"))
-	network.stores = func() map[string]*objectStore { return nil }
+	sourcetest.NewStore(t).Put("x", []byte("x"))
+	source.UnlinkStores()
 	for _, url := range []string{"s3://bkt/x", "gs://bkt/x", "az://bkt/x"} {
-		_, listed := List(t.Context(), url)
-		for _, err := range []error{listed, CheckURL(url), Create(t.Context(), url, sectionOf(nil))} {
+		_, listed := source.List(t.Context(), url)
+		for _, err := range []error{listed, source.CheckURL(url), source.Create(t.Context(), url, sourcetest.SectionOf(nil))} {
 			if err == nil || !strings.Contains(err.Error(), url) || !strings.Contains(err.Error(), "without the tag nocloud") {
 				t.Errorf("%s: %v", url, err)
 			}
 		}
 	}
-	list(t, "http://store.test/bkt/x")
+	sourcetest.List(t, "http://store.test/bkt/x")
 }
 
 // Listings that a released version has stored are still found.
 func TestIdentity(t *testing.T) {
-	newStore(t)
+	sourcetest.NewStore(t)
 	t.Setenv("AWS_PROFILE", "mine")
 	t.Setenv("HF_ENDPOINT", "http://store.test")
 	for url, want := range map[string]string{
@@ -45,7 +48,7 @@ func TestIdentity(t *testing.T) {
 		"hf://datasets/a/b/":             "hf://datasets/a/b http://store.test\n",
 		"http://store.test/x?id=1&sig=2": "http://store.test/x[id=1]",
 	} {
-		if got := identity(url); got != want {
+		if got := source.Identity(url); got != want {
 			t.Errorf("%s: %q, want %q", url, got, want)
 		}
 	}
@@ -53,7 +56,7 @@ func TestIdentity(t *testing.T) {
 
 // A mirror of a web site has such names.
 func TestListedNameWithAQuery(t *testing.T) {
-	s := newStore(t)
+	s := sourcetest.NewStore(t)
 	s.Put("site/page?token=1", []byte("x"))
-	read(t, list(t, "s3://bkt/site/"), []byte("x"))
+	sourcetest.Read(t, sourcetest.List(t, "s3://bkt/site/"), []byte("x"))
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/shardfeed/shardfeed/internal/waiting/timing"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
 // firstPeek is the size of the first request of a reader that is peeking.
@@ -25,7 +26,7 @@ type sequentialReader struct {
 
 	whole bool // whether it reads all of the file
 	// sum is the file's checksum. It is nil if there is none, or if it comes with the only request.
-	sum    *checksum
+	sum    *remote.Checksum
 	sumErr error
 	asking sync.WaitGroup // for sum
 }
@@ -80,18 +81,18 @@ func (r *remoteFile) firstRangeSize() int64 {
 	if isStreaming(r.ctx) {
 		return streamedFirstRange
 	}
-	return rangeSize
+	return RangeSize
 }
 
 // ask sends requests until enough are under way.
 func (s *sequentialReader) ask() {
 	for len(s.spans) > 0 {
-		next, size, ahead := &s.spans[0], int64(rangeSize), rangesAtOnce
-		if s.file.purpose == peeking && s.asked < 2*rangeSize {
-			size, ahead = min(max(firstPeek, 7*s.asked), rangeSize/4), 1
+		next, size, ahead := &s.spans[0], int64(RangeSize), remote.RangesAtOnce
+		if s.file.purpose == peeking && s.asked < 2*RangeSize {
+			size, ahead = min(max(firstPeek, 7*s.asked), RangeSize/4), 1
 		} else if isStreaming(s.file.ctx) {
 			size, ahead = min(max(streamedFirstRange, s.asked), streamedRange), streamedAhead
-			if next.size() < smallRead {
+			if next.size() < SmallRead {
 				ahead = smallParallel
 			}
 		} else if next.size() < maxBuffer {
@@ -143,7 +144,7 @@ func (s *sequentialReader) next() error {
 	sum, err := s.sum, s.sumErr
 	if sum != nil && err == nil {
 		if sum.Write(s.rest); len(s.pending)+len(s.spans) == 0 {
-			err = sum.check()
+			err = sum.Check()
 		}
 	}
 	if err != nil {
@@ -166,8 +167,8 @@ func (s *sequentialReader) Close() error {
 
 // checksum asks the server for the checksum of the whole file. It returns nil if
 // there is none.
-func (r *remoteFile) checksum() (sum *checksum, err error) {
-	err = try(r.ctx, r.file.Name, tries, func(ctx context.Context) error {
+func (r *remoteFile) checksum() (sum *remote.Checksum, err error) {
+	err = remote.Try(r.ctx, r.file.Name, remote.Tries, func(ctx context.Context) error {
 		resp, err := r.request(ctx, http.MethodHead, 0, 0)
 		if err != nil {
 			return err
@@ -176,10 +177,10 @@ func (r *remoteFile) checksum() (sum *checksum, err error) {
 		if sizeOf(resp) < 0 { // a checksum may cover the stored bytes
 			return nil
 		}
-		sum = checksumOf(resp.Header)
+		sum = remote.ChecksumOf(resp.Header)
 		return r.file.check(resp, 0, r.file.Size)
 	})
-	if rejected(err) && !errors.Is(err, errChanged) {
+	if remote.Rejected(err) && !errors.Is(err, remote.ErrChanged) {
 		return nil, nil // some servers allow no HEAD
 	}
 	return sum, err

@@ -2,24 +2,20 @@ package source
 
 import (
 	"context"
-	"fmt"
-	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
 // settings are what the caller provides for remote files, and what the files of a data set share.
 type settings struct {
 	cache string
-	warn  func(string)
 
 	ranges   rangeCache
 	copies   copies
 	footers  footers
-	measured memo[File] // see Measure
-	hosts    sync.Map   // of *host, by name
-
-	mu    sync.Mutex
-	quiet time.Time // the end of the wait that was reported last
+	measured remote.Memo[File] // see Measure
 }
 
 type settingsKey struct{}
@@ -28,12 +24,12 @@ type settingsKey struct{}
 // files below the directory cache, unless it is "". They call warn with messages for the
 // user, unless it is nil. Call Release after the last read.
 func With(ctx context.Context, cache string, warn func(string)) context.Context {
-	return context.WithValue(ctx, settingsKey{}, &settings{cache: cache, warn: warn})
+	return context.WithValue(remote.With(ctx, warn), settingsKey{}, &settings{cache: cache})
 }
 
 // WithSettingsOf returns ctx with the settings of another context of With, and what that has learned.
 func WithSettingsOf(ctx, other context.Context) context.Context {
-	return context.WithValue(ctx, settingsKey{}, settingsOf(other))
+	return context.WithValue(remote.WithSettingsOf(ctx, other), settingsKey{}, settingsOf(other))
 }
 
 // Release frees the memory and the temporary files that reads with a context of With have left.
@@ -50,19 +46,23 @@ func settingsOf(ctx context.Context) *settings {
 	return &settings{}
 }
 
-func warnf(ctx context.Context, format string, args ...any) {
-	if s := settingsOf(ctx); s.warn != nil {
-		s.warn(fmt.Sprintf(format, args...))
-	}
+// WithTimeout returns a context in which requests wait out an outage for the given time. 0 means
+// 5 minutes.
+func WithTimeout(ctx context.Context, timeout time.Duration) context.Context {
+	return remote.WithTimeout(ctx, timeout)
 }
 
-// warnWait reports the wait that a server asks for, once for all requests that wait together.
-func warnWait(ctx context.Context, r *refusal) {
-	s := settingsOf(ctx)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if now := time.Now(); !now.Before(s.quiet) {
-		s.quiet = now.Add(max(r.after, maxWait))
-		warnf(ctx, "waiting %v for a rate limit: %v", r.after.Round(time.Second), r)
-	}
+// AssumeReachable lets requests with a context of With wait out an outage of the host of url, as if
+// that had answered before.
+func AssumeReachable(ctx context.Context, url string) { remote.AssumeReachable(ctx, url) }
+
+// Counting returns a context whose downloads and reads of local files add their sizes to bytes.
+func Counting(ctx context.Context, bytes *atomic.Int64) context.Context {
+	return remote.Counting(ctx, bytes)
 }
+
+// OnWait returns a context whose work tells f why it waits, and "" when it continues.
+func OnWait(ctx context.Context, f func(why string)) context.Context { return remote.OnWait(ctx, f) }
+
+// ReportWait calls the function of OnWait, if there is one.
+func ReportWait(ctx context.Context, why string) { remote.ReportWait(ctx, why) }

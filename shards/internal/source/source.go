@@ -15,6 +15,8 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/shards/internal/source/hub"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
 // File is a file that List has found.
@@ -132,9 +134,8 @@ func ListAll(ctx context.Context, path string) ([]File, error) {
 
 // listing is what the files of one call of List share.
 type listing struct {
-	commits memo[repository] // of the Hub, by data set and revision
-	dirs    memo[[]entry]    // of the Hub, by URL
-	web     []File           // the files on web servers
+	hub hub.Listing
+	web []File // the files on web servers
 }
 
 // findAll returns the files of each name.
@@ -151,7 +152,7 @@ func (l *listing) findAll(ctx context.Context, names []string) ([][]File, error)
 			found[i], err = p.find(ctx, l, name)
 		}
 		if err == nil && !slices.ContainsFunc(found[i], func(f File) bool { return !f.Hidden }) {
-			err = none(name)
+			err = remote.NoFiles(name)
 			if why := describeUnclean(found[i]); why != "" {
 				err = fmt.Errorf("%w: %s", err, why)
 			}
@@ -235,17 +236,32 @@ func OpenSequential(ctx context.Context, f File) (io.ReadCloser, error) {
 	if r, ok := r.(*remoteFile); ok {
 		return newSequentialReader(r, extend(nil, Span{0, f.Size})...), nil
 	}
-	return skipCounter{localSection(r, Span{0, f.Size}), r, counterOf(ctx)}, nil
+	return skipCounter{localSection(r, Span{0, f.Size}), r, remote.CounterOf(ctx)}, nil
 }
-
-var errChanged = errors.New("changed since it was listed")
 
 // changed returns the error for a file whose content is no longer what List saw.
 func changed(name string) error {
-	return fmt.Errorf("%s %w: start again to read what it is now", name, errChanged)
+	return fmt.Errorf("%s %w: start again to read what it is now", name, remote.ErrChanged)
 }
 
-// none returns the error for a path that stands for no files.
-func none(path string) error {
-	return fmt.Errorf("%s: no files: %w", path, fs.ErrNotExist)
+// skipCounter also counts the bytes of a local file that its reader skips.
+type skipCounter struct {
+	io.ReadSeeker
+	io.Closer
+	counter *remote.Counter
+}
+
+func (s skipCounter) Seek(offset int64, whence int) (int64, error) {
+	if whence == io.SeekCurrent {
+		s.counter.Add(offset)
+	}
+	return s.ReadSeeker.Seek(offset, whence)
+}
+
+// hiddenIf marks files as hidden.
+func hiddenIf(hidden bool, files ...File) []File {
+	for i := range files {
+		files[i].Hidden = files[i].Hidden || hidden
+	}
+	return files
 }

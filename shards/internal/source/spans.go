@@ -6,6 +6,8 @@ import (
 	"io"
 	"slices"
 	"time"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
 // Span is the bytes of a file from Begin to before End.
@@ -25,7 +27,7 @@ func (s Span) in(size int64) Span {
 const maxGap = 1 << 10
 
 // maxSection is the size of the largest span that Sections fetches at once.
-const maxSection = rangesAtOnce * rangeSize
+const maxSection = remote.RangesAtOnce * RangeSize
 
 // Concat returns a reader of some spans of a file, one after the other. If r is a remote file from
 // Open, it fetches only these, and reads ahead. Closing it doesn't close r.
@@ -109,7 +111,7 @@ func (r *remoteFile) sections(spans []Span) ([]io.Reader, func()) {
 // awaitCore lets about as many readers of a pipeline decode as there are cores. Many more download, and each that
 // decodes needs a multiple of its bytes in memory. The wait is limited, since the others may be stuck.
 func awaitCore(ctx context.Context) (leave func()) {
-	cores := network.cores.Of(ctx)
+	cores := remote.Network.Cores.Of(ctx)
 	select {
 	case cores <- struct{}{}:
 		return func() { <-cores }

@@ -1,4 +1,4 @@
-package source
+package source_test
 
 import (
 	"net/http"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/testsupport/hubtest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
+	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
 )
 
 // The conformance suite passes over TLS with servers that prefer HTTP/2.
@@ -23,25 +24,25 @@ func TestTLS(t *testing.T) {
 		if err != nil || resp.ProtoMajor != 2 {
 			t.Fatalf("the server doesn't speak HTTP/2: %v", err)
 		}
-		connect(t, server.URL, nil)
+		sourcetest.Connect(t, server.URL, nil)
 		return server.URL
 	}
 	t.Run("https", func(t *testing.T) {
-		s := newBucket()
-		testBackend(t, start(t, s)+"/bkt/", false, s.Put)
+		s := sourcetest.NewBucket()
+		sourcetest.TestBackend(t, start(t, s)+"/bkt/", false, s.Put)
 	})
 	for name, bundle := range map[string]string{"s3": "", "s3 with AWS_CA_BUNDLE": certificate} {
 		t.Run(name, func(t *testing.T) {
-			s := newBucket()
+			s := sourcetest.NewBucket()
 			t.Setenv("AWS_CA_BUNDLE", bundle)
 			start(t, s)
-			testBackend(t, "s3://bkt/", true, s.Put)
+			sourcetest.TestBackend(t, "s3://bkt/", true, s.Put)
 		})
 	}
 	t.Run("hf", func(t *testing.T) {
 		s := new(hubtest.Hub)
 		s.CDN = start(t, s)
 		hubtest.Use(t, start(t, s))
-		testBackend(t, set+"/", true, s.Put)
+		sourcetest.TestBackend(t, sourcetest.HubSet+"/", true, s.Put)
 	})
 }

@@ -5,34 +5,15 @@ import (
 	"fmt"
 	"path"
 	"slices"
-	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/glob"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
 // A key is unclean if no file system could have it: it has //, /./ or /../, or ends in a slash. Stores
 // keep such keys as they are, so data/a and data//a are two objects, and often two copies of the same
 // rows. Formats, indexes and saved positions all take names for paths. So a listing leaves out unclean
 // keys unless the path spells them out, as it does with hidden files, but it warns of them.
-
-func isUncleanElement(name string) bool { return name == "" || name == "." || name == ".." }
-
-// misses reports whether p would select the key rel below p.base if it were clean.
-func (p pattern) misses(rel string) bool {
-	names := strings.Split(rel, "/")
-	if !slices.ContainsFunc(names, isUncleanElement) {
-		return false
-	}
-	names = slices.DeleteFunc(names, isUncleanElement)
-	if len(names) == 0 {
-		return p.elems == nil
-	}
-	return p.selects(strings.Join(names, "/")) || p.selects(path.Clean("/" + rel)[1:])
-}
-
-// mayHaveRows reports whether an object is neither empty nor the marker of a folder, in which some
-// programs write one byte.
-func (o object) mayHaveRows() bool {
-	return o.size > 1 || o.size == 1 && !strings.HasSuffix(o.key, "/")
-}
 
 func isUnclean(f File) bool { return f.unclean }
 
@@ -48,7 +29,7 @@ func describeUnclean(files []File) string {
 	if len(unclean) > 1 {
 		text = fmt.Sprintf("%d objects are left out, such as %s, since their names have //, /./ or /../, or end in a slash: rename them", len(unclean), name)
 	}
-	if dir, base := path.Split(name); !isUncleanElement(base) {
+	if dir, base := path.Split(name); !glob.IsUncleanElement(base) {
 		text += ", or spell out the folder, as in " + dir
 	}
 	return text
@@ -69,7 +50,7 @@ func withoutUnclean(ctx context.Context, shown string, files []File) []File {
 		return len(listedExts) == 0 || listedExts[path.Ext(f.Name)] || !IsAuxiliary(path.Base(f.Name))
 	}
 	if text := describeUnclean(Filter(files, mayBeData)); text != "" {
-		warnf(ctx, "%s: %s", shown, text)
+		remote.Warnf(ctx, "%s: %s", shown, text)
 	}
 	return slices.DeleteFunc(files, isUnclean)
 }

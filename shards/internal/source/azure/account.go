@@ -1,0 +1,177 @@
+//go:build !nocloud
+
+package azure
+
+import (
+	"cmp"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
+)
+
+const (
+	azureConnectionVariable = "AZURE_STORAGE_CONNECTION_STRING"
+	azureSuffix             = "core.windows.net"
+
+	// UseDevelopmentStorage=true stands for these values, which Microsoft publishes for its emulator.
+	azureDevelopment = "AccountName=devstoreaccount1;BlobEndpoint=http://127.0.0.1:10000/devstoreaccount1;" +
+		"AccountKey=Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw=="
+)
+
+// The name and the endpoint appear in messages. These patterns keep a misplaced secret out of them.
+var (
+	azureName     = lazy.Regexp(`^[a-z0-9]{3,24}$`)
+	azureEndpoint = lazy.Regexp(`^https?://([\w.-]+|\[[0-9a-fA-F:]+\])(:\d{1,5})?(/[\w.-]+)*$`)
+)
+
+// azureAccount is a storage account, with at most one kind of credentials.
+type azureAccount struct {
+	name     string // may be "" if there is no key
+	endpoint string // has no final slash
+	key      []byte
+	sas      url.Values
+	tokens   bool   // whether to ask the chain of credentials
+	origin   string // the variable that has the key or the SAS token, or should have one
+}
+
+// azureSettings is an account as the user has written it.
+type azureSettings struct {
+	name, endpoint, protocol, suffix, key, sas string
+}
+
+// azureAccountFromEnv reads the variables of the az command, adlfs and object_store. Its errors
+// name variables, and never quote their values.
+func azureAccountFromEnv() (*azureAccount, error) {
+	if _, text := firstVariable(azureConnectionVariable); text != "" {
+		account, err := parseAzureConnection(text)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w: copy it again, and put it in quotes in a shell", azureConnectionVariable, err)
+		}
+		return account, nil
+	}
+	nameVariable, name := firstVariable("AZURE_STORAGE_ACCOUNT", "AZURE_STORAGE_ACCOUNT_NAME")
+	endpointVariable, endpoint := firstVariable("AZURE_STORAGE_SERVICE_ENDPOINT", "AZURE_STORAGE_ENDPOINT")
+	keyVariable, key := firstVariable("AZURE_STORAGE_KEY", "AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_ACCESS_KEY")
+	sasVariable, sas := firstVariable("AZURE_STORAGE_SAS_TOKEN", "AZURE_STORAGE_SAS_KEY")
+	if name == "" && (endpoint == "" || key != "") {
+		return nil, errors.New("az:// needs a storage account: set AZURE_STORAGE_ACCOUNT or " + azureConnectionVariable)
+	}
+	account, err := azureSettings{name: name, endpoint: endpoint, key: key, sas: sas}.account()
+	if err != nil {
+		used := strings.Fields(strings.Join([]string{nameVariable, endpointVariable, keyVariable, sasVariable}, " "))
+		return nil, fmt.Errorf("%w: check %s", err, strings.Join(used, " and "))
+	}
+	account.origin = cmp.Or(keyVariable, sasVariable)
+	account.tokens = account.key == nil && account.sas == nil
+	return account, nil
+}
+
+// firstVariable returns the first of the environment variables that has a value.
+func firstVariable(names ...string) (name, value string) {
+	for _, name := range names {
+		if value := strings.TrimSpace(os.Getenv(name)); value != "" {
+			return name, value
+		}
+	}
+	return "", ""
+}
+
+// parseAzureConnection parses a connection string, such as AccountName=a;AccountKey=b.
+func parseAzureConnection(text string) (*azureAccount, error) {
+	var s azureSettings
+	if err := s.parse(text); err != nil {
+		return nil, err
+	}
+	account, err := s.account()
+	if err != nil {
+		return nil, err
+	}
+	account.origin = azureConnectionVariable
+	return account, nil
+}
+
+func (s *azureSettings) parse(text string) error {
+	for i, field := range strings.Split(text, ";") {
+		name, value, isPair := strings.Cut(field, "=")
+		name = strings.ToLower(strings.TrimSpace(name))
+		value = strings.TrimSpace(value)
+		switch {
+		case name == "" && !isPair:
+		case value == "":
+			return fmt.Errorf("field %d isn't of the form Name=value", i+1)
+		case name == "accountname":
+			s.name = value
+		case name == "accountkey":
+			s.key = value
+		case name == "sharedaccesssignature":
+			s.sas = value
+		case name == "blobendpoint":
+			s.endpoint = value
+		case name == "defaultendpointsprotocol":
+			s.protocol = strings.ToLower(value)
+		case name == "endpointsuffix":
+			s.suffix = value
+		case name == "usedevelopmentstorage" && strings.EqualFold(value, "true"):
+			var emulator azureSettings
+			if err := emulator.parse(azureDevelopment); err != nil {
+				return err
+			}
+			s.name = cmp.Or(s.name, emulator.name)
+			s.endpoint = cmp.Or(s.endpoint, emulator.endpoint)
+			s.key = cmp.Or(s.key, emulator.key)
+		case strings.HasSuffix(name, "endpoint"): // of queues, tables, files or a replica
+		default:
+			return fmt.Errorf("field %d is none of AccountName, AccountKey, SharedAccessSignature, BlobEndpoint, "+
+				"DefaultEndpointsProtocol, EndpointSuffix and UseDevelopmentStorage=true", i+1)
+		}
+	}
+	return nil
+}
+
+// account checks the settings. A key takes precedence over a SAS token.
+func (s azureSettings) account() (*azureAccount, error) {
+	if s.name == "" && (s.endpoint == "" || s.key != "") {
+		return nil, errors.New("the account's name is missing")
+	}
+	if s.name != "" && !azureName().MatchString(s.name) {
+		return nil, errors.New("the account's name must be 3 to 24 lowercase letters and digits")
+	}
+	usual := cmp.Or(s.protocol, "https") + "://" + s.name + ".blob." + cmp.Or(s.suffix, azureSuffix)
+	endpoint, query, _ := strings.Cut(cmp.Or(s.endpoint, usual), "?") // the portal offers a URL with a SAS token
+	a := &azureAccount{name: s.name, endpoint: strings.TrimRight(endpoint, "/")}
+	if _, err := url.Parse(a.endpoint); err != nil || !azureEndpoint().MatchString(a.endpoint) {
+		return nil, errors.New("the endpoint isn't a URL like https://account.blob." + azureSuffix)
+	}
+	var err error
+	if s.key != "" {
+		a.key, err = base64.StdEncoding.DecodeString(s.key)
+		if err != nil {
+			return nil, errors.New("the account key isn't base64")
+		}
+	} else if sas := cmp.Or(s.sas, query); sas != "" {
+		a.sas, err = url.ParseQuery(strings.TrimPrefix(sas, "?"))
+		if err != nil || a.sas.Get("sig") == "" {
+			return nil, errors.New("the SAS token isn't a query with a signature, like sv=...&sig=...&sp=rl")
+		}
+		a.sas.Set("sig", strings.ReplaceAll(a.sas.Get("sig"), " ", "+")) // base64 that wasn't escaped
+	}
+	return a, nil
+}
+
+// url returns the address of a blob, or of the container if key is "". It includes the SAS token.
+func (a *azureAccount) url(container, key string, query url.Values) string {
+	path := container
+	if key != "" {
+		path += "/" + key
+	}
+	address := a.endpoint + "/" + strings.ReplaceAll(url.QueryEscape(path), "%2F", "/")
+	if parameters := strings.Trim(query.Encode()+"&"+a.sas.Encode(), "&"); parameters != "" {
+		address += "?" + parameters
+	}
+	return strings.ReplaceAll(address, "+", "%20") // only spaces have become +
+}

@@ -1,0 +1,98 @@
+//go:build !nocloud
+
+package azure
+
+import (
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+)
+
+// c2VjcmV0 is the base64 of "secret". An error is given by its start.
+var azureConnections = map[string]string{
+	"DefaultEndpointsProtocol=https;AccountName=abc;AccountKey=c2VjcmV0;EndpointSuffix=core.windows.net": "abc secret https://abc.blob.core.windows.net/c/k",
+	" accountname = abc ;;ACCOUNTKEY=c2VjcmV0; EndpointSuffix=core.chinacloudapi.cn;\n":                  "abc secret https://abc.blob.core.chinacloudapi.cn/c/k",
+	"BlobEndpoint=https://host/;QueueEndpoint=https://q/;SharedAccessSignature=?sp=r&sig=a+b%2B%3D":      "  https://host/c/k?sig=a%2Bb%2B%3D&sp=r",
+	"BlobEndpoint=http://[::1]:80/abc?sig=a":                                                             "  http://[::1]:80/abc/c/k?sig=a",
+	"UseDevelopmentStorage=true;AccountKey=c2VjcmV0":                                                     "devstoreaccount1 secret http://127.0.0.1:10000/devstoreaccount1/c/k",
+	"AccountName=abc": "abc  https://abc.blob.core.windows.net/c/k",
+
+	"c2VjcmV0":                                               "field 1 isn't",
+	"c2VjcmV0==":                                             "field 1 is none",
+	"AccountName=abc;AcountKey=c2VjcmV0":                     "field 2 is none",
+	"AccountName=abc;AccountKey=":                            "field 2 isn't",
+	"DefaultEndpointsProtocol=https":                         "the account's name is missing",
+	"BlobEndpoint=https://host;AccountKey=c2VjcmV0":          "the account's name is missing",
+	"AccountName=abc,AccountKey=c2VjcmV0":                    "the account's name must",
+	"AccountName=abc;AccountKey=c2VjcmV0!":                   "the account key isn't",
+	"AccountName=abc;SharedAccessSignature=c2VjcmV0":         "the SAS token isn't",
+	"AccountName=abc;SharedAccessSignature=sig=c2VjcmV0%":    "the SAS token isn't",
+	"BlobEndpoint=https://host/AccountKey=c2VjcmV0":          "the endpoint isn't",
+	"BlobEndpoint=https://me:c2VjcmV0@host":                  "the endpoint isn't",
+	"AccountName=abc;EndpointSuffix=net AccountKey=c2VjcmV0": "the endpoint isn't",
+}
+
+func TestAzureConnectionStrings(t *testing.T) {
+	for text, want := range azureConnections {
+		t.Setenv("AZURE_STORAGE_CONNECTION_STRING", text)
+		a, err := azureAccountFromEnv()
+		if err != nil {
+			if !strings.HasPrefix(err.Error(), "AZURE_STORAGE_CONNECTION_STRING: "+want) || strings.Contains(strings.ToLower(err.Error()), "c2vjcmv0") {
+				t.Errorf("%q: %v, want %s", text, err, want)
+			}
+		} else if got := fmt.Sprintf("%s %s %s", a.name, a.key, a.url("c", "k", nil)); got != want || a.tokens {
+			t.Errorf("%q: %q, want %q", text, got, want)
+		}
+	}
+}
+
+func TestAzureVariables(t *testing.T) {
+	s := New(remote.Network.Client)
+	t.Setenv("AZURE_STORAGE_ACCOUNT_NAME", "abc")
+	if a, err := azureAccountFromEnv(); err != nil || !a.tokens || s.Identity() != "https://abc.blob.core.windows.net" {
+		t.Errorf("%+v: %v", a, err)
+	}
+	t.Setenv("AZURE_STORAGE_ACCESS_KEY", "no key")
+	_, err := azureAccountFromEnv()
+	const want = "the account key isn't base64: check AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCESS_KEY"
+	if err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("the error lacks %q: %v", want, err)
+	}
+}
+
+// No connection string gets its text into an error, or keeps a name from arriving as it is.
+func FuzzAzureConnectionString(f *testing.F) {
+	for text := range azureConnections {
+		f.Add(text, "a b+%2F#?é/")
+	}
+	f.Fuzz(func(t *testing.T, text, key string) {
+		const secret = "U2VjcmV0IQ=="
+		if _, err := parseAzureConnection(text + secret); err != nil && strings.Contains(strings.ToLower(err.Error()), strings.ToLower(secret[:8])) {
+			t.Errorf("the error quotes the text: %v", err)
+		}
+		a, err := parseAzureConnection(text)
+		if err != nil || key == "" {
+			return
+		}
+		u, err := url.Parse(a.url("c", key, url.Values{"prefix": {key}}))
+		if err != nil || !strings.HasSuffix(u.Path, "/c/"+key) || u.Query().Get("prefix") != key || u.Query().Get("sig") != a.sas.Get("sig") {
+			t.Errorf("%q is at %v: %v", key, u, err)
+		}
+	})
+}
+
+// A token that expires during a write is refused in its last second.
+func TestAzureTokenThatHasJustExpired(t *testing.T) {
+	now := time.Now().UTC().Truncate(time.Second)
+	account := azureAccount{sas: url.Values{"se": {now.Format(time.RFC3339)}}}
+	header := http.Header{"Date": {now.Format(http.TimeFormat)}}
+	advice := account.adviceRefused(&remote.Refusal{Status: http.StatusForbidden}, azureCall{method: http.MethodPut}, header)
+	if !strings.Contains(advice, "the SAS token expired") {
+		t.Errorf("the advice is %q", advice)
+	}
+}

@@ -1,0 +1,158 @@
+//go:build !nocloud
+
+// Package azure is the [remote.Store] of az:// URLs. It uses the REST API of Azure Blob Storage, with
+// an account key, a shared access signature or a token.
+package azure
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+)
+
+// azureVersion is the version of the API. Since 2021-02-12, listings can have any name.
+const azureVersion = "2021-12-02"
+
+// azureContainer also matches the special containers, such as $web.
+var azureContainer = lazy.Regexp(`^\$?[a-z0-9][a-z0-9-]{1,62}$`)
+
+// azureStore is Azure Blob Storage. It takes the account from the environment for each request.
+type azureStore struct {
+	client  *http.Client
+	tokens  azureTokens
+	private sync.Map // has the URLs of the containers that need a token to be read
+}
+
+// New returns a store that uses the connections of client.
+func New(client *http.Client) remote.Store {
+	direct := *client // Azure doesn't redirect, and no other server may get the credentials
+	direct.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	return &azureStore{client: &direct}
+}
+
+func (s *azureStore) Identity() string {
+	account, err := azureAccountFromEnv()
+	if err != nil {
+		return ""
+	}
+	return account.endpoint
+}
+
+// azureCall is a request without its account and credentials.
+type azureCall struct {
+	method         string
+	container, key string // key is "" for the container itself
+	query          url.Values
+	header         http.Header
+	body           *io.SectionReader // or nil
+}
+
+func (c azureCall) reads() bool { return c.method == http.MethodGet || c.method == http.MethodHead }
+
+func (s *azureStore) Request(ctx context.Context, method string, f remote.File, off, end int64) (*http.Response, error) {
+	container, key := remote.SplitURL(f.Name)
+	resp, err := s.call(ctx, azureCall{method: method, container: container, key: key, header: remote.HeaderFor(f, off, end)})
+	if err != nil {
+		return nil, err
+	}
+	if isAzureFolder(resp.Header.Get("X-Ms-Meta-Hdi_isfolder"), resp.ContentLength) {
+		resp.Body.Close()
+		return nil, &remote.Refusal{Status: http.StatusNotFound, Text: "it is a directory"}
+	}
+	return resp, nil
+}
+
+// isAzureFolder reports whether a blob with this value of the metadata hdi_isfolder stands for a
+// directory, as in an account with a hierarchical namespace.
+func isAzureFolder(isFolder string, size int64) bool {
+	return size == 0 && strings.EqualFold(isFolder, "true")
+}
+
+func (s *azureStore) Remove(ctx context.Context, container, key string) error {
+	resp, err := s.call(ctx, azureCall{method: http.MethodDelete, container: container, key: key})
+	if err != nil {
+		return err
+	}
+	return resp.Body.Close()
+}
+
+// call is one try of a request. The caller closes the body of the response.
+func (s *azureStore) call(ctx context.Context, c azureCall) (*http.Response, error) {
+	account, err := azureAccountFromEnv()
+	if err != nil {
+		return nil, azureUnsent(err.Error())
+	}
+	if !azureContainer().MatchString(c.container) {
+		return nil, azureUnsent("the name of a container has 3 to 63 lowercase letters, digits and hyphens: " +
+			"write az://container/path, and put the account in AZURE_STORAGE_ACCOUNT")
+	}
+	if !account.tokens || !strings.HasPrefix(account.endpoint, "https://") {
+		return s.send(ctx, account, c, "")
+	}
+
+	// Reads try without a token first. A public container then doesn't wait for the chain of
+	// credentials, and works for an identity of another tenant, whose token it would refuse.
+	container := account.endpoint + "/" + c.container
+	if _, private := s.private.Load(container); !private && c.reads() {
+		resp, err := s.send(ctx, account, c, "")
+		if r, refused := errors.AsType[*remote.Refusal](err); !refused || r.Status != http.StatusUnauthorized && !r.NoBucket {
+			return resp, err
+		}
+	}
+	resp, err := s.sendWithToken(ctx, account, c)
+	if c.reads() && (err == nil || remote.IsMissing(err)) {
+		s.private.Store(container, true)
+	}
+	return resp, err
+}
+
+func (s *azureStore) sendWithToken(ctx context.Context, account *azureAccount, c azureCall) (*http.Response, error) {
+	token, err := s.tokens.get(ctx, "")
+	if missing, ok := errors.AsType[*azureTokenError](err); ok {
+		return nil, missing.explain(account, c)
+	} else if err != nil {
+		return nil, err
+	}
+	resp, err := s.send(ctx, account, c, token)
+	if r, refused := errors.AsType[*remote.Refusal](err); refused && r.Status == http.StatusUnauthorized {
+		next, err := s.tokens.get(ctx, token)
+		r.Renew = err == nil && next != token
+	}
+	return resp, err
+}
+
+// send sends a request with the token, or with the account's credentials if token is "".
+func (s *azureStore) send(ctx context.Context, account *azureAccount, c azureCall, token string) (*http.Response, error) {
+	body := cmp.Or(c.body, io.NewSectionReader(nil, 0, 0))
+	req, err := remote.NewUpload(ctx, c.method, account.url(c.container, c.key, c.query), body)
+	if err != nil {
+		return nil, err
+	}
+	maps.Copy(req.Header, c.header)
+	req.Header.Set("X-Ms-Version", azureVersion)
+	req.Header.Set("X-Ms-Date", time.Now().UTC().Format(http.TimeFormat))
+	if token != "" {
+		req.Header.Set("Authorization", "Bearer "+token)
+	} else if account.key != nil {
+		account.sign(req)
+	}
+	resp, err := remote.Exchange(s.client, req, func(r *remote.Refusal, h http.Header, body []byte) {
+		r.Code = azureCode(h, body)
+		account.explain(r, c, token != "", h)
+	})
+	if errors.Is(err, remote.ErrNoHost) {
+		return nil, fmt.Errorf("no such storage account, or no network: %w", err)
+	}
+	return resp, err
+}

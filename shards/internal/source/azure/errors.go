@@ -1,0 +1,133 @@
+//go:build !nocloud
+
+package azure
+
+import (
+	"encoding/xml"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+)
+
+const (
+	azureClockSkew   = 15 * time.Minute // the most that Azure accepts with an account key
+	azureCredentials = "run az login, or set AZURE_STORAGE_KEY, AZURE_STORAGE_SAS_TOKEN or " + azureConnectionVariable
+)
+
+var azureCodePattern = lazy.Regexp(`^[A-Z][A-Za-z0-9]{2,63}$`)
+
+// azureCode returns Azure's name for an error, or "". Nothing else of the answer may appear in a
+// message, since it can quote the signature.
+func azureCode(h http.Header, body []byte) string {
+	answer := struct{ Code string }{h.Get("X-Ms-Error-Code")}
+	if answer.Code == "" {
+		xml.Unmarshal(body, &answer) // a proxy may send any body
+	}
+	return azureCodePattern().FindString(answer.Code)
+}
+
+// azureUnsent returns the error for a request that can't be sent, in this try or a later one.
+func azureUnsent(why string) error { return &remote.Refusal{Status: http.StatusBadRequest, Text: why} }
+
+// explain adds to a refusal what it means, and what to do. h is the header of the answer.
+func (a *azureAccount) explain(r *remote.Refusal, c azureCall, withToken bool, h http.Header) {
+	if r.Code != "" {
+		r.Text += ": " + r.Code
+	}
+	anonymous := !withToken && a.key == nil && a.sas == nil
+	denied := r.Status == http.StatusUnauthorized || r.Status == http.StatusForbidden
+	hidden := r.Code == "PublicAccessNotPermitted" || r.Status == http.StatusNotFound && r.Code != "BlobNotFound"
+	switch {
+	case r.Code == "ContainerNotFound":
+		r.NoBucket = true
+		r.Text = fmt.Sprintf("no such container: %s at %s: check both names, or create it", c.container, a.endpoint)
+	case r.Code == "AccountIsDisabled":
+		r.Text = "the storage account is disabled: check its subscription: " + r.Text
+	case anonymous && (denied || hidden):
+		r.Status = http.StatusUnauthorized // a 404 doesn't say that the blob is missing
+		r.Text = fmt.Sprintf("access denied: there are no credentials for %s: %s: %s", a.endpoint, a.adviceAnonymous(), r.Text)
+	case r.Status == http.StatusNotFound && (r.Code == "ResourceNotFound" || c.key == ""):
+		r.NoBucket = true
+		r.Text = fmt.Sprintf("no such account or container: check %s/%s: %s", a.endpoint, c.container, r.Text)
+	case r.Code == "BlobArchived", r.Code == "BlobBeingRehydrated":
+		r.Text = "the blob is in the archive tier: move it to another with az storage blob set-tier, which takes hours: " + r.Text
+	case r.Code == "InsufficientAccountPermissions" && !c.reads(), r.Code == "BlobImmutableDueToPolicy", r.Code == "BlobImmutableDueToLegalHold":
+		r.Text = remote.AdviceReadOnly + r.Text
+	case r.Status == http.StatusInsufficientStorage:
+		r.Text = remote.AdviceFull + r.Text
+	case r.Code == "Md5Mismatch":
+		r.Again = true
+		r.Text = "damaged on its way: " + r.Text
+	case r.Status/100 == 3:
+		r.Text = "credentials aren't sent across a redirect: check the endpoint " + a.endpoint + ": " + r.Text
+	case denied:
+		r.Text = a.adviceRefused(r, c, h) + r.Text
+	}
+}
+
+// adviceAnonymous says how to add credentials.
+func (a *azureAccount) adviceAnonymous() string {
+	if a.origin == azureConnectionVariable {
+		return "add AccountKey or SharedAccessSignature to " + a.origin
+	}
+	return "set AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN, or use an https:// endpoint, which tokens need"
+}
+
+// azureDateLag is how far the header Date may be behind: it has whole seconds, and servers reuse it.
+const azureDateLag = 2 * time.Second
+
+// adviceRefused says why credentials may have been refused. It ends in a colon and a space.
+func (a *azureAccount) adviceRefused(r *remote.Refusal, c azureCall, h http.Header) string {
+	verb, letters, role := "read", "r and l", "Reader"
+	if c.method == http.MethodPut {
+		verb, letters, role = "write", "r, l, c, w and d", "Contributor"
+	} else if c.method == http.MethodDelete {
+		verb, letters, role = "delete", "r, l, c, w and d", "Contributor"
+	}
+	serverTime, err := http.ParseTime(h.Get("Date"))
+	if err != nil {
+		serverTime = time.Now()
+	}
+	expiry, expires := azureExpiry(a.sas.Get("se"))
+	unproven := r.Status == http.StatusUnauthorized || r.Code == "AuthenticationFailed"
+	const firewall = ", and that the account's firewall admits this machine: "
+	switch {
+	case r.Code == "KeyBasedAuthenticationNotPermitted":
+		return "access denied: the account takes no keys: unset " + a.origin + ", set AZURE_STORAGE_ACCOUNT, and run az login: "
+	case a.key != nil && time.Since(serverTime).Abs() > azureClockSkew:
+		return fmt.Sprintf("access denied: this machine's clock is wrong by %v: set it: ", time.Since(serverTime).Abs().Round(time.Minute))
+	case a.key != nil:
+		return "access denied: check that " + a.origin + " has a current key of the account " + a.name + firewall
+	case expires && expiry.Before(serverTime.Add(azureDateLag)):
+		return "the SAS token expired at " + expiry.Format(time.RFC3339) + ": put a new one in " + a.origin + ": "
+	case a.sas != nil && unproven:
+		return "access denied: the SAS token in " + a.origin + " isn't valid for this account and container, or not yet: make a new one: "
+	case a.sas != nil:
+		return remote.AdviceDenied(verb) + "check that the SAS token in " + a.origin + " is valid and has the permissions " + letters + firewall
+	case unproven:
+		return "access denied: the token has expired, or is for another tenant: run az login, with --tenant for the account's: "
+	}
+	return remote.AdviceDenied(verb) + "check that the identity has the role Storage Blob Data " + role + firewall
+}
+
+// azureExpiry parses the end of a SAS token.
+func azureExpiry(text string) (time.Time, bool) {
+	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04Z07:00", time.DateOnly} {
+		if t, err := time.Parse(layout, text); err == nil {
+			return t, true
+		}
+	}
+	return time.Time{}, false
+}
+
+// explain returns the error for a request that needs the token.
+func (e *azureTokenError) explain(a *azureAccount, c azureCall) error {
+	if e.expired { // the login server may be down, so later tries may succeed
+		return fmt.Errorf("the credentials can't be renewed: %s: %s", azureCredentials, e.why)
+	}
+	text := fmt.Sprintf("access denied: there are no credentials for %s/%s: check both names, and %s: %s", a.endpoint, c.container, azureCredentials, e.why)
+	return &remote.Refusal{Status: http.StatusUnauthorized, Text: text, Renew: e.again}
+}

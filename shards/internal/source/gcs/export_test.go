@@ -1,0 +1,7 @@
+//go:build !nocloud
+
+package gcs
+
+const MetadataTimeout = metadataTimeout
+
+var MetadataToken = metadataToken

@@ -1,0 +1,254 @@
+//go:build !nocloud
+
+// Package gcs is the [remote.Store] of gs:// URLs. It uses the JSON API of Google Cloud Storage, with
+// the credentials of a file or of the metadata server.
+package gcs
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"net/url"
+	"os"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+	"github.com/shardfeed/shardfeed/shards/internal/source/web"
+)
+
+// gcs is Google Cloud Storage, through its JSON API. The tag of an object is its generation, since
+// listings and downloads may have different ETags.
+type gcs struct {
+	client *http.Client
+	tokens googleTokens
+}
+
+// New returns a store that sends its requests with client.
+func New(client *http.Client) remote.Store {
+	return &gcs{client: client, tokens: googleTokens{client: client}}
+}
+
+// Endpoint is the real service. Tests replace it.
+var Endpoint = "https://storage.googleapis.com"
+
+// googleEmulator returns the URL of the server that replaces Google's, or "". It gets no credentials.
+func googleEmulator() string {
+	host := strings.TrimSuffix(strings.TrimRight(os.Getenv("STORAGE_EMULATOR_HOST"), "/"), "/storage/v1")
+	if host != "" && !strings.Contains(host, "://") {
+		return "http://" + host
+	}
+	return host
+}
+
+func (*gcs) Identity() string { return redact.Path(googleEmulator()) }
+
+// gcsURL returns the URL of a bucket's objects in an API, or of one of them if key isn't "".
+func gcsURL(api, bucket, key string, query url.Values) string {
+	escape := func(s string) string { return strings.ReplaceAll(url.QueryEscape(s), "+", "%20") }
+	address := cmp.Or(googleEmulator(), Endpoint) + api + "/b/" + escape(bucket) + "/o"
+	if key != "" {
+		address += "/" + escape(key)
+	}
+	if project := os.Getenv("GOOGLE_CLOUD_QUOTA_PROJECT"); project != "" {
+		query.Set("userProject", project)
+	}
+	return address + "?" + query.Encode()
+}
+
+// gcsCall is a request to the JSON API.
+type gcsCall struct {
+	method, api string // api is a path; "" means that for reading
+	bucket, key string // without a key, the request is for the bucket's objects
+	query       url.Values
+	header      http.Header
+	body        string
+}
+
+func (g *gcs) call(ctx context.Context, c gcsCall) (*http.Response, error) {
+	address := gcsURL(cmp.Or(c.api, "/storage/v1"), c.bucket, c.key, c.query)
+	req, err := http.NewRequestWithContext(ctx, c.method, address, strings.NewReader(c.body))
+	if err != nil || req.URL.Host == "" || !web.IsURL(address) {
+		return nil, &remote.Refusal{Text: "STORAGE_EMULATOR_HOST is malformed: write host:port or http://host:port"}
+	}
+	if c.header != nil {
+		req.Header = c.header
+	}
+	var login *googleLogin
+	if googleEmulator() == "" {
+		if login, err = g.tokens.get(ctx); err != nil {
+			return nil, err
+		}
+	}
+	token := login.accessToken()
+	if token != "" {
+		req.Header.Set("Authorization", "Bearer "+token)
+	}
+	return remote.Exchange(g.client, req, func(r *remote.Refusal, _ http.Header, body []byte) {
+		message := explainGCS(r, c.method, body, token)
+		switch {
+		case r.Status == http.StatusNotFound && (c.key == "" || strings.Contains(message, "bucket does not exist")):
+			r.NoBucket = true
+			r.Text = "no such bucket: " + c.bucket + ": check its name, and STORAGE_EMULATOR_HOST if it is set"
+		case login == nil:
+		case token == "" && errors.Is(r, fs.ErrPermission):
+			r.Renew = g.tokens.renew(login)
+			r.Text = "access denied: there are no credentials: " + adviceGoogleLogin + ": " + login.whyNone()
+		case r.Status == http.StatusUnauthorized:
+			r.Renew = g.tokens.renew(login)
+			r.Text = "the credentials may have expired: " + adviceGoogleLogin + ": " + r.Text
+		}
+	})
+}
+
+// explainGCS completes a refusal from the body of the answer, and returns the server's message.
+func explainGCS(r *remote.Refusal, method string, body []byte, secret string) string {
+	var answer struct {
+		Error struct {
+			Message string
+			Errors  []struct{ Reason string }
+		}
+	}
+	if json.Unmarshal(body, &answer) != nil && !strings.Contains(string(body), "<") { // errors of downloads are plain text
+		answer.Error.Message = string(body)
+	}
+	if len(answer.Error.Errors) > 0 {
+		r.Code = answer.Error.Errors[0].Reason
+	}
+	message := fmt.Sprintf("%.500s", strings.Join(strings.Fields(remote.WithoutSecrets(answer.Error.Message, secret)), " "))
+	if message != "" && message != http.StatusText(r.Status) {
+		r.Text += ": " + message
+	}
+	verb := cmp.Or(map[string]string{http.MethodGet: "read", http.MethodDelete: "delete"}[method], "write")
+	switch {
+	case strings.Contains(strings.ToLower(message), "requester pays"):
+		r.Text = "set GOOGLE_CLOUD_QUOTA_PROJECT to the project that pays for the requests: " + r.Text
+	case r.Status == http.StatusInsufficientStorage, r.Code == "quotaExceeded" && verb == "write":
+		r.Text = remote.AdviceFull + r.Text
+	case r.Code == "rateLimitExceeded", r.Code == "userRateLimitExceeded":
+		r.Again = true
+	case r.Status == http.StatusForbidden:
+		r.Text = remote.AdviceDenied(verb) + r.Text
+	}
+	return message
+}
+
+// gcsObject is the metadata of an object.
+type gcsObject struct {
+	Name       string `json:"name"`
+	Size       int64  `json:"size,string"`
+	Generation string `json:"generation"`
+	CRC32C     string `json:"crc32c"`
+}
+
+// readJSON reads and closes the body of an answer.
+func readJSON(ctx context.Context, resp *http.Response, into any) error {
+	body, err := remote.ReadAnswer(ctx, resp)
+	if err != nil {
+		return err
+	}
+	if err := json.Unmarshal(body, into); err != nil {
+		return fmt.Errorf("the answer isn't one of Google Cloud Storage: %v", err)
+	}
+	return nil
+}
+
+func (g *gcs) Request(ctx context.Context, method string, f remote.File, off, end int64) (*http.Response, error) {
+	bucket, key := remote.SplitURL(f.Name)
+	if method == http.MethodHead {
+		return g.head(ctx, bucket, key)
+	}
+	query := url.Values{"alt": {"media"}}
+	resp, err := g.call(ctx, gcsCall{method: http.MethodGet, bucket: bucket, key: key, query: query, header: remote.HeaderFor(f, off, end)})
+	if err != nil {
+		return nil, err
+	}
+	h := resp.Header
+	h.Set("ETag", h.Get("X-Goog-Generation"))
+	if h.Get("X-Goog-Stored-Content-Encoding") == "gzip" && !remote.IsGzipped(resp) {
+		return resp, nil // the checksum covers the stored bytes
+	}
+	for sum := range strings.SplitSeq(strings.Join(h.Values("X-Goog-Hash"), ","), ",") {
+		if crc, ok := strings.CutPrefix(strings.TrimSpace(sum), "crc32c="); ok {
+			h.Set(remote.HeaderCRC32C, crc)
+		}
+	}
+	return resp, nil
+}
+
+// head makes the answer to HEAD, which the JSON API lacks, from an object's metadata.
+func (g *gcs) head(ctx context.Context, bucket, key string) (*http.Response, error) {
+	query := url.Values{"fields": {"size,generation,crc32c"}}
+	resp, err := g.call(ctx, gcsCall{method: http.MethodGet, bucket: bucket, key: key, query: query})
+	if err != nil {
+		return nil, err
+	}
+	var o gcsObject
+	if err := readJSON(ctx, resp, &o); err != nil {
+		return nil, err
+	}
+	if o == (gcsObject{}) { // it would pass for an empty file
+		return nil, errors.New("the answer isn't one of Google Cloud Storage: it describes no object")
+	}
+	header := http.Header{"Etag": {o.Generation}, remote.HeaderCRC32C: {o.CRC32C}}
+	return &http.Response{StatusCode: http.StatusOK, Header: header, ContentLength: o.Size, Body: http.NoBody}, nil
+}
+
+func (g *gcs) Page(ctx context.Context, bucket, prefix, delimiter, token string) (remote.Page, error) {
+	query := url.Values{"prefix": {prefix}, "fields": {"items(name,size,generation),prefixes,nextPageToken"}}
+	if delimiter != "" {
+		query.Set("delimiter", delimiter)
+	}
+	if token != "" {
+		query.Set("pageToken", token)
+	}
+	resp, err := g.call(ctx, gcsCall{method: http.MethodGet, bucket: bucket, query: query})
+	if err != nil {
+		return remote.Page{}, err
+	}
+	body, err := remote.ReadAnswer(ctx, resp)
+	if err != nil {
+		return remote.Page{}, err
+	}
+	return parseGCSListing(body)
+}
+
+func parseGCSListing(body []byte) (remote.Page, error) {
+	var answer struct {
+		Kind  string
+		Items []struct {
+			gcsObject
+			Size *int64 `json:"size,string"`
+		}
+		Prefixes      []string
+		NextPageToken string
+	}
+	var members map[string]json.RawMessage
+	malformed := json.Unmarshal(body, &answer) != nil || json.Unmarshal(body, &members) != nil || members == nil
+	has := func(name string) bool { return members[name] != nil }
+	// Google leaves out empty members, so {} is a listing without objects.
+	known := len(members) == 0 || answer.Kind == "storage#objects" || has("items") || has("prefixes") || has("nextPageToken")
+	if malformed || !known || has("error") {
+		return remote.Page{}, remote.NoListing("STORAGE_EMULATOR_HOST")
+	}
+	found := remote.Page{Dirs: answer.Prefixes, Next: answer.NextPageToken}
+	for _, o := range answer.Items {
+		if o.Name == "" || o.Size == nil || *o.Size < 0 {
+			return remote.Page{}, remote.NoListing("STORAGE_EMULATOR_HOST")
+		}
+		found.Objects = append(found.Objects, remote.Object{Key: o.Name, Size: *o.Size, Tag: o.Generation})
+	}
+	return found, nil
+}
+
+func (g *gcs) Remove(ctx context.Context, bucket, key string) error {
+	resp, err := g.call(ctx, gcsCall{method: http.MethodDelete, bucket: bucket, key: key, query: url.Values{}})
+	if err != nil {
+		return err
+	}
+	return resp.Body.Close()
+}

@@ -1,0 +1,83 @@
+//go:build !nocloud
+
+package gcs
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"golang.org/x/oauth2"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+)
+
+// Google's library looks for the metadata server once in the life of a process, and then never asks
+// it if that look has missed. On a new node of Kubernetes, the server starts some seconds after the
+// pods. So this file asks for the token directly, each time.
+
+const (
+	metadataAddress = "169.254.169.254"
+	metadataTimeout = 8 * time.Second // for one attempt, with its retries
+	metadataPause   = 500 * time.Millisecond
+)
+
+// Metadata asks the metadata server for a token. Tests replace it.
+var Metadata = func() (*oauth2.Token, error) {
+	dialer := &net.Dialer{Timeout: 2 * time.Second}
+	return metadataToken(&http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}) // without a proxy
+}
+
+// metadataToken gets a token of the machine's service account. If the machine should have a metadata
+// server, it waits for that to start.
+func metadataToken(transport http.RoundTripper) (*oauth2.Token, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), metadataTimeout)
+	defer cancel()
+	host := os.Getenv("GCE_METADATA_HOST")
+	expected := host != "" || strings.Contains(remote.TextOf("/sys/class/dmi/id/product_name"), "Google")
+	for {
+		token, err := askMetadata(ctx, transport, cmp.Or(host, metadataAddress))
+		if err == nil {
+			return token, nil
+		}
+		if expected && remote.Unreachable(err) {
+			select {
+			case <-time.After(metadataPause):
+				continue
+			case <-ctx.Done():
+			}
+		}
+		return nil, fmt.Errorf("no token from Google's metadata server: %v", err)
+	}
+}
+
+// askMetadata is one request for a token. Its errors don't quote the answer.
+func askMetadata(ctx context.Context, transport http.RoundTripper, host string) (*oauth2.Token, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+host+"/computeMetadata/v1/instance/service-accounts/default/token", nil)
+	if err != nil {
+		return nil, errors.New("GCE_METADATA_HOST is malformed: write host:port")
+	}
+	req.Header.Set("Metadata-Flavor", "Google")
+	resp, err := transport.RoundTrip(req)
+	if err != nil {
+		return nil, remote.Unanswered(err)
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return nil, &remote.Refusal{Status: resp.StatusCode, Text: remote.Answered(resp.StatusCode)}
+	}
+	var token oauth2.Token
+	if json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&token) != nil || token.AccessToken == "" || token.ExpiresIn <= 0 {
+		return nil, errors.New("its answer isn't a token")
+	}
+	token.Expiry = time.Now().Add(time.Duration(token.ExpiresIn) * time.Second)
+	return &token, nil
+}

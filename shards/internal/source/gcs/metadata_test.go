@@ -1,0 +1,66 @@
+//go:build !nocloud
+
+package gcs_test
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/oauth2"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+	"github.com/shardfeed/shardfeed/shards/internal/source/gcs"
+	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
+)
+
+// The metadata server is in memory, and its transport can connect to nothing else.
+func TestGCSMetadataServerStartsLate(t *testing.T) {
+	for name, c := range map[string]struct {
+		after  time.Duration // when it takes connections
+		status int
+		body   string
+		says   string
+	}{
+		"at once":            {0, 200, `{"access_token":"hush","expires_in":3600}`, ""},
+		"soon":               {3 * time.Second, 200, `{"access_token":"hush","expires_in":3600}`, ""},
+		"after a whole miss": {gcs.MetadataTimeout + 3*time.Second, 200, `{"access_token":"hush","expires_in":3600}`, ""},
+		"never":              {time.Hour, 0, "", "no token from Google's metadata server: no answer"},
+		"no account":         {0, 404, "hush", "404 Not Found"},
+		"another server":     {0, 200, "hush", "isn't a token"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				t.Setenv("GCE_METADATA_HOST", "store.test:81")
+				start := time.Now()
+				_, dial := sourcetest.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					if r.URL.Path != "/computeMetadata/v1/instance/service-accounts/default/token" || r.Header.Get("Metadata-Flavor") != "Google" {
+						t.Errorf("%s with %v", r.URL, r.Header)
+					}
+					w.WriteHeader(c.status)
+					fmt.Fprint(w, c.body)
+				}))
+				transport := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+					if time.Since(start) < c.after {
+						return nil, syscall.ECONNREFUSED
+					}
+					return dial(ctx, network, address)
+				}}
+				serveGoogle(t, private(func() string { return "hush" }), func() (*oauth2.Token, error) { return gcs.MetadataToken(transport) })
+				_, err := source.List(t.Context(), "gs://bkt/")
+				if text := fmt.Sprint(err); (err == nil) != (c.says == "") || !strings.Contains(text, c.says) || strings.Contains(text, "hush") {
+					t.Error(err)
+				}
+				if took := time.Since(start); took > min(c.after, 2*gcs.MetadataTimeout)+2*time.Second {
+					t.Errorf("it took %v", took)
+				}
+			})
+		})
+	}
+}

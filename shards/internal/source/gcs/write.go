@@ -1,0 +1,143 @@
+//go:build !nocloud
+
+package gcs
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+)
+
+// gcsUpload is a resumable upload. Its chunks go one after another, and all but the last have a
+// multiple of 256 KiB.
+type gcsUpload struct {
+	client  *http.Client
+	content *io.SectionReader
+	crc32c  string
+	session string // a URL that lets anybody write the object, so no message may have it
+
+	kept int64 // the bytes that the server has
+	done bool
+}
+
+func (g *gcs) Put(ctx context.Context, bucket, key string, content *io.SectionReader, over *remote.File) error {
+	sum, err := remote.HashOf(crc32.New(remote.Castagnoli), content)
+	if err != nil {
+		return err
+	}
+	generation := "0" // of an object that doesn't exist
+	if over != nil {
+		generation = over.Tag
+	}
+	name := "gs://" + bucket + "/" + key
+	for round := 1; ; round++ {
+		u := &gcsUpload{client: g.client, content: content, crc32c: sum}
+		err := remote.Try(ctx, name, remote.FewTries, func(ctx context.Context) (err error) {
+			u.session, err = g.begin(ctx, bucket, key, generation, u)
+			return err
+		})
+		for err == nil && !u.done {
+			err = remote.Try(ctx, name, remote.FewTries, u.sendChunk)
+		}
+		if err != nil && u.session != "" {
+			u.cancel(ctx)
+		}
+		r, refused := errors.AsType[*remote.Refusal](err)
+		if refused && r.Status == http.StatusPreconditionFailed {
+			return remote.ErrTaken
+		}
+		// The server ends a session that has expired, or whose bytes don't have the checksum.
+		ended := refused && u.session != "" && (r.Status == http.StatusBadRequest || errors.Is(r, fs.ErrNotExist))
+		if !ended || round == remote.FewTries {
+			return err
+		}
+	}
+}
+
+// begin returns the URL of a new session.
+func (g *gcs) begin(ctx context.Context, bucket, key, generation string, u *gcsUpload) (string, error) {
+	metadata, err := json.Marshal(map[string]string{"name": key, "crc32c": u.crc32c, "contentType": "application/octet-stream"})
+	if err != nil {
+		return "", err
+	}
+	resp, err := g.call(ctx, gcsCall{
+		method: http.MethodPost,
+		api:    "/upload/storage/v1",
+		bucket: bucket,
+		query:  url.Values{"uploadType": {"resumable"}, "name": {key}, "ifGenerationMatch": {generation}},
+		header: http.Header{"Content-Type": {"application/json"}, "X-Upload-Content-Length": {fmt.Sprint(u.content.Size())}},
+		body:   string(metadata),
+	})
+	if err != nil {
+		return "", err
+	}
+	resp.Body.Close()
+	session, err := resp.Location()
+	if err != nil {
+		return "", errors.New("the server doesn't begin an upload: check STORAGE_EMULATOR_HOST")
+	}
+	return session.String(), nil
+}
+
+// sendChunk sends the next chunk. It may be repeated: the server skips the bytes that it has.
+func (u *gcsUpload) sendChunk(ctx context.Context) error {
+	size := u.content.Size()
+	end := min(u.kept+remote.Network.UploadPart, size)
+	req, err := remote.NewUpload(ctx, http.MethodPut, u.session, io.NewSectionReader(u.content, u.kept, end-u.kept))
+	if err != nil {
+		return err
+	}
+	req.Header.Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", u.kept, end-1, size))
+	if end == u.kept {
+		req.Header.Set("Content-Range", fmt.Sprintf("bytes */%d", size))
+	}
+	var kept int64 // it may be less than was sent
+	resp, err := remote.Exchange(u.client, req, func(r *remote.Refusal, h http.Header, body []byte) {
+		explainGCS(r, http.MethodPut, body, req.URL.Query().Get("upload_id"))
+		if r.Status == http.StatusPermanentRedirect { // which means "go on" here
+			r.Again = true
+			if last, ok := strings.CutPrefix(h.Get("Range"), "bytes=0-"); ok {
+				fmt.Sscan(last, &kept)
+				kept++
+			}
+		}
+	})
+	if u.kept < kept && kept <= size {
+		u.kept = kept
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	var stored gcsObject
+	if err := readJSON(ctx, resp, &stored); err != nil {
+		return err
+	}
+	if stored.Size != size || stored.CRC32C != u.crc32c && stored.CRC32C != "" || stored.Generation == "" {
+		return &remote.Refusal{Text: fmt.Sprintf("the server has stored %d bytes with the CRC-32C %q, not %d with %q: remove the object", stored.Size, stored.CRC32C, size, u.crc32c)}
+	}
+	u.done = true
+	return nil
+}
+
+// cancel ends the session. If that fails, it expires after a week, and its bytes cost nothing.
+func (u *gcsUpload) cancel(ctx context.Context) {
+	ctx, cancel := remote.CleaningUp(ctx)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodDelete, u.session, nil)
+	if err != nil {
+		return
+	}
+	if resp, err := u.client.Do(req); err == nil {
+		resp.Body.Close()
+	}
+}

@@ -1,0 +1,207 @@
+package hub_test
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/hubtest"
+	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+	"github.com/shardfeed/shardfeed/shards/internal/source/hub"
+	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
+)
+
+// newHub starts a Hub in memory. A mirror lacks the endpoints that match a pattern.
+func newHub(t *testing.T, lacks ...string) *hubtest.Hub {
+	s := &hubtest.Hub{CDN: "http://store.test:81"}
+	server, _ := sourcetest.Serve(t, s)
+	if len(lacks) > 0 {
+		lacking := func(r *http.Request) bool { return regexp.MustCompile(lacks[0]).MatchString(r.URL.Path) }
+		server.SetFault(testserver.If(lacking, testserver.Status(404, "")))
+	}
+	hubtest.Use(t, "http://store.test/")
+	return s
+}
+
+func TestHub(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { sourcetest.TestBackend(t, sourcetest.HubSet+"/", true, newHub(t).Put) })
+	synctest.Test(t, func(t *testing.T) {
+		sourcetest.TestBackend(t, sourcetest.HubSet+"@refs/convert/parquet/", true, newHub(t).Put)
+	})
+}
+
+func TestHubMirrors(t *testing.T) {
+	for _, lacks := range []string{"/revision/|/set$", "/tree/"} {
+		synctest.Test(t, func(t *testing.T) { sourcetest.TestBackend(t, sourcetest.HubSet+"/", true, newHub(t, lacks).Put) })
+	}
+}
+
+func TestHubErrors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newHub(t)
+		s.Put("a.csv", []byte("a\n1\n"))
+		for name, want := range map[string]string{
+			"hf://datasets/user/other/":       "hf://datasets/user/other/: the server answers 404 Not Found: Repository not found",
+			"hf://datasets/user/set@v2/a.csv": "Invalid rev id: v2",
+			"hf://datasets/user":              "write hf://datasets/USER/NAME",
+			"hf://user/model/a.csv":           "write hf://datasets/USER/NAME",
+		} {
+			if _, err := source.List(t.Context(), name); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("%s: %v, want %s", name, err, want)
+			}
+		}
+		t.Setenv("HF_TOKEN", "")
+		t.Setenv("HF_HOME", t.TempDir())
+		if _, err := source.List(t.Context(), "hf://datasets/user/set"); !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "set HF_TOKEN") {
+			t.Errorf("without a token: %v", err)
+		}
+		if err := os.WriteFile(os.Getenv("HF_HOME")+"/token", []byte(hubtest.Token+"\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if files, err := source.List(t.Context(), "hf://datasets/user/set"); err != nil || len(files) != 1 || files[0].Name != "hf://datasets/user/set/a.csv" {
+			t.Errorf("with a token that hf auth login has stored: %v, %v", files, err)
+		}
+	})
+}
+
+func TestHubRevisions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		newHub(t).Put("en/partial-train/0.parquet", sourcetest.Content("x", 100))
+		for revision, warnings := range map[string]int{"~parquet": 1, "refs/convert/parquet": 1, "refs%2Fconvert%2Fparquet": 1, "refs/pr/1": 0, "main": 0} {
+			for _, path := range []string{"", "/en/*/*.parquet"} {
+				ctx, said := sourcetest.Warned(t)
+				files, err := source.List(ctx, sourcetest.HubSet+"@"+revision+path)
+				if err != nil || strings.Count(said.String(), "en/partial-train/ is partial") != warnings {
+					t.Fatalf("%s%s: %v, %s", revision, path, err, said)
+				}
+				sourcetest.Read(t, files[0], sourcetest.Content("x", 100))
+			}
+		}
+	})
+}
+
+func TestHubPinsCommit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newHub(t)
+		s.Put("a.bin", sourcetest.Content("old", 100))
+		s.Put("a.idx", sourcetest.Content("old", 10))
+		f := sourcetest.List(t, sourcetest.HubSet+"/a.bin")
+		s.Put("a.bin", sourcetest.Content("new", 100))
+		s.Put("a.idx", sourcetest.Content("new", 10))
+		sourcetest.Read(t, f, sourcetest.Content("old", 100))
+		index, err := source.Beside(t.Context(), f, "a.idx")
+		if err != nil {
+			t.Fatal(err)
+		}
+		sourcetest.Read(t, index, sourcetest.Content("old", 10))
+		sourcetest.Read(t, sourcetest.List(t, sourcetest.HubSet+"/a.bin"), sourcetest.Content("new", 100))
+	})
+}
+
+// A file is resolved once, and again when its signature has expired.
+func TestHubResolves(t *testing.T) {
+	for size, want := range map[int]int{10: 1, source.RangeSize + 1: 2} {
+		synctest.Test(t, func(t *testing.T) {
+			s, data := newHub(t), sourcetest.Content("x", size)
+			s.Put("x", data)
+			sourcetest.Read(t, sourcetest.List(t, sourcetest.HubSet), data)
+			s.Expire()
+			sourcetest.Read(t, sourcetest.List(t, sourcetest.HubSet), data)
+			if log := fmt.Sprint(s.Requests()); strings.Count(log, "resolve") != want {
+				t.Errorf("%d bytes: %s, want %d resolves", size, log, want)
+			}
+		})
+	}
+}
+
+// A file that the Hub serves itself arrives, even if no answer is complete.
+func TestHubBreaksOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := new(hubtest.Hub)
+		server, _ := sourcetest.Serve(t, s)
+		server.SetFault(testserver.If(func(r *http.Request) bool { return strings.Contains(r.URL.Path, "/resolve/") }, testserver.Cut(15)))
+		hubtest.Use(t, "http://store.test")
+		s.Put("x", sourcetest.Content("x", 40))
+		sourcetest.Read(t, sourcetest.List(t, sourcetest.HubSet), sourcetest.Content("x", 40))
+	})
+}
+
+func TestHubRateLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, data := newHub(t), sourcetest.Content("x", source.RangeSize+1)
+		s.Limit = 5 * time.Minute
+		s.Put("x", data)
+		ctx, said := sourcetest.Warned(t)
+		start := time.Now()
+		files, err := source.List(ctx, sourcetest.HubSet)
+		if err != nil || strings.Count(said.String(), "waiting 5m0s") != 1 {
+			t.Fatal(err, said)
+		}
+		sourcetest.Read(t, files[0], data)
+		if took, log := time.Since(start), s.Requests(); took > 2*s.Limit+5*time.Second || len(log) != 5 {
+			t.Errorf("%v, %v: want one refusal for the listing and one for the file", took, log)
+		}
+	})
+	synctest.Test(t, func(t *testing.T) {
+		newHub(t).Limit = 1000 * time.Hour
+		if _, err := source.List(t.Context(), sourcetest.HubSet); err == nil || !strings.Contains(err.Error(), "429") {
+			t.Errorf("a limit without an end: %v", err)
+		}
+	})
+}
+
+func TestHubToken(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("needs a shell")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		newHub(t).Put("x", nil)
+		t.Setenv("HF_TOKEN", " "+hubtest.Token+"\r\n")
+		sourcetest.List(t, sourcetest.HubSet)
+
+		home := os.Getenv("HF_HOME")
+		write := func(name, text string) {
+			if err := os.WriteFile(filepath.Join(home, name), []byte(text), 0o700); err != nil {
+				t.Fatal(err)
+			}
+		}
+		t.Setenv("HF_TOKEN", "")
+		t.Setenv("PATH", home)
+		write("token", "hf_old")
+		write("stored_tokens", "[browser]\nhf_token = hf_old\nrefresh_token = r\nexpires_at = 1\n")
+		ctx, said := sourcetest.Warned(t)
+		if _, err := source.List(ctx, sourcetest.HubSet); !errors.Is(err, fs.ErrPermission) || strings.Count(said.String(), "hf auth login") != 1 {
+			t.Errorf("an expired token without hf: %v, %s", err, said)
+		}
+		write("hf", "#!/bin/sh\necho "+hubtest.Token+` >"$HF_HOME/token"`)
+		time.Sleep(time.Hour)
+		sourcetest.List(t, sourcetest.HubSet)
+	})
+}
+
+func TestHubMirrorWithManyFiles(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sourcetest.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if strings.Contains(r.URL.Path, "/tree/") {
+				w.WriteHeader(http.StatusNotFound)
+				return
+			}
+			fmt.Fprintf(w, `{"siblings":[%s{"rfilename":"d/a","size":1}]}`, strings.Repeat(`{"rfilename":"b"},`, hub.MaxSiblings))
+		}))
+		hubtest.Use(t, "http://store.test")
+		ctx, said := sourcetest.Warned(t)
+		if _, err := source.List(ctx, sourcetest.HubSet+"@"+strings.Repeat("0", 40)+"/d/"); err != nil || !strings.Contains(said.String(), "may be incomplete") {
+			t.Errorf("%v, and the warnings %q", err, said)
+		}
+	})
+}

@@ -1,0 +1,283 @@
+package hub
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/base/lazy"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/glob"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+)
+
+// File is a file that a listing has found. Its fields mean the same as in package source.
+type File struct {
+	Name, Root  string
+	Size        int64
+	Tag, Commit string
+	Hidden      bool
+}
+
+// Listing keeps the Hub's answers, so that all files of a path are at the same commit. The zero value is empty.
+type Listing struct {
+	commits remote.Memo[repository] // by data set and revision
+	dirs    remote.Memo[[]entry]    // by URL
+}
+
+// snapshot lists the files of a data set at one commit.
+type snapshot struct {
+	*Hub
+	repository        // with the commit as its revision, if the server names it
+	set        string // the URL of the data set as the user wrote it, with a slash
+	listing    *Listing
+}
+
+// Find returns the files that a URL without braces stands for. If there are none, the error wraps fs.ErrNotExist.
+func (h *Hub) Find(ctx context.Context, l *Listing, name string) ([]File, error) {
+	r, path, err := parseURL(name)
+	if err != nil {
+		return nil, err
+	}
+	pinned, err := l.commits.Get(ctx, r.id+"@"+r.revision, nil, func() (*repository, error) { return h.pin(ctx, r) })
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	set := strings.TrimSuffix(strings.TrimSuffix(name, path), "/") + "/"
+	files, err := snapshot{h, *pinned, set, l}.files(ctx, path)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	} else if len(files) == 0 {
+		return nil, remote.NoFiles(name)
+	}
+	return files, nil
+}
+
+// Beside returns the file with a name in the directory of f, and at the same commit.
+func (h *Hub) Beside(ctx context.Context, l *Listing, f remote.File, name string) (File, error) {
+	r, file, err := parseURL(f.Name)
+	if err != nil {
+		return File{}, err
+	}
+	r.revision = f.Commit
+	s := snapshot{h, r, strings.TrimSuffix(f.Name, file), l}
+	file = path.Join(path.Dir(file), name)
+	e, err := s.stat(ctx, file)
+	if err != nil {
+		return File{}, fmt.Errorf("%s: %w", s.set+file, err)
+	} else if e.Type != "file" {
+		return File{}, remote.NoFiles(s.set + file)
+	}
+	return s.describe(e, file), nil
+}
+
+var commitHash = lazy.Regexp(`^[0-9a-f]{40}$`)
+
+// pin replaces a branch or tag by its commit, so that a push doesn't change what is read. The
+// revision stays if the server doesn't say: listing the files then shows if it exists.
+func (h *Hub) pin(ctx context.Context, r repository) (*repository, error) {
+	if commitHash().MatchString(r.revision) {
+		return &r, nil
+	}
+	var info struct{ SHA string }
+	if err := h.info(ctx, r, "?expand=sha", &info); err != nil && !remote.Rejected(err) {
+		return nil, err
+	}
+	r.revision = cmp.Or(info.SHA, r.revision)
+	return &r, nil
+}
+
+// info decodes the description of a data set.
+func (h *Hub) info(ctx context.Context, r repository, query string, into any) error {
+	_, err := h.ask(ctx, r.api("revision", "")+query, into)
+	if lacking(err) && r.revision == "main" {
+		_, err = h.ask(ctx, Endpoint()+"/api/datasets/"+r.id+query, into)
+	}
+	return err
+}
+
+// lacking reports whether a mirror may not have an endpoint. The Hub's own errors have a code.
+func lacking(err error) bool {
+	r, ok := errors.AsType[*remote.Refusal](err)
+	return ok && r.Code == "" && slices.Contains([]int{http.StatusNotFound, http.StatusMethodNotAllowed, http.StatusNotImplemented}, r.Status)
+}
+
+// files returns the files that a file, a directory or a pattern stands for.
+func (s snapshot) files(ctx context.Context, path string) ([]File, error) {
+	p := glob.Pattern{Base: path}
+	if path != "" && (!strings.HasSuffix(path, "/") || glob.IsPattern(path)) {
+		switch e, err := s.stat(ctx, strings.TrimSuffix(path, "/")); {
+		case e.Type == "file":
+			return []File{s.describe(e, e.Path)}, nil
+		case e.Type != "":
+			p.Base = e.Path + "/"
+		case glob.IsPattern(path) && (err == nil || remote.Rejected(err)):
+			if p, err = glob.Parse(path); err != nil {
+				return nil, err
+			}
+		default:
+			return nil, err
+		}
+	}
+	return s.list(ctx, p)
+}
+
+// stat returns the entry of a path, or the zero entry. It lists the directory, so that many
+// names cost few requests.
+func (s snapshot) stat(ctx context.Context, name string) (entry, error) {
+	dir, _ := path.Split(name)
+	all, err := s.children(ctx, dir)
+	if i, ok := slices.BinarySearchFunc(all, entry{Path: name}, byPath); ok {
+		return all[i], nil
+	}
+	return entry{}, err
+}
+
+// list lists the files that p selects.
+func (s snapshot) list(ctx context.Context, p glob.Pattern) (files []File, err error) {
+	var all []entry
+	if len(p.Elems) == 1 {
+		all, err = s.children(ctx, p.Base)
+	} else {
+		all, err = s.tree(ctx, p.Base, true)
+	}
+	for _, e := range all {
+		rel, inside := strings.CutPrefix(e.Path, p.Base)
+		if inside && e.Type == "file" && (p.Selects(rel) || p.Hides(rel)) {
+			f := s.describe(e, p.Root(rel))
+			f.Hidden = p.Hides(rel)
+			files = append(files, f)
+		} else if inside && e.Type == "directory" && len(p.Elems) == 1 && (p.Reaches(rel) || p.Hides(rel+"/")) {
+			below, err := s.list(ctx, glob.Pattern{Base: e.Path + "/"})
+			if err != nil {
+				return nil, err
+			}
+			hidden := p.Hides(rel + "/")
+			for _, f := range below {
+				f.Hidden = f.Hidden || hidden
+				files = append(files, f)
+			}
+		}
+	}
+	return files, err
+}
+
+// children returns the entries of a directory, sorted by path. It asks the server once.
+func (s snapshot) children(ctx context.Context, dir string) ([]entry, error) {
+	all, err := s.listing.dirs.Get(ctx, s.api("tree", dir), nil, func() (*[]entry, error) {
+		all, err := s.tree(ctx, dir, false)
+		slices.SortFunc(all, byPath)
+		return &all, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return *all, nil
+}
+
+// tree returns the entries in a directory, which is "" or ends in a slash.
+func (s snapshot) tree(ctx context.Context, dir string, recursive bool) (all []entry, err error) {
+	next := s.api("tree", strings.TrimSuffix(dir, "/"))
+	if recursive {
+		next += "?recursive=true"
+	}
+	progress := remote.NewPaging()
+	for first := true; next != ""; first = false {
+		var page []listedEntry
+		next, err = s.ask(ctx, next, &page)
+		switch {
+		case first && lacking(err):
+			return s.siblings(ctx, dir, recursive, err)
+		case first && err != nil:
+			return nil, err
+		case err != nil:
+			return nil, remote.NotMissing(fmt.Errorf("a later page of the listing: %w", err))
+		case page == nil || slices.ContainsFunc(page, listedEntry.malformed):
+			return nil, fault.MarkUnreadable(remote.NoListing("HF_ENDPOINT"))
+		}
+		for _, e := range page {
+			if e.Size != nil {
+				e.entry.Size = *e.Size
+			}
+			if progress.Add(e.Path, e.Type != "file") {
+				all = append(all, e.entry)
+			}
+		}
+		if err := progress.Turn(next); err != nil {
+			return nil, fault.MarkUnreadable(err)
+		}
+	}
+	return all, nil
+}
+
+// listedEntry is an entry in an answer. It tells a missing size from 0.
+type listedEntry struct {
+	entry
+	Size *int64 `json:"size"`
+}
+
+func (e listedEntry) malformed() bool {
+	return e.Path == "" || e.Type == "" || e.Type == "file" && e.Size == nil
+}
+
+// maxSiblings is the number of files from which the Hub's own client doubts that a description has all.
+const maxSiblings = 50_000
+
+// siblings is tree for a mirror that only lists files in the description of a data set. If it
+// doesn't do that either, siblings returns noTree.
+func (s snapshot) siblings(ctx context.Context, dir string, recursive bool, noTree error) (all []entry, err error) {
+	var info struct {
+		Siblings []struct {
+			RFilename, BlobID string
+			Size              *int64
+			LFS               struct{ SHA256 string }
+		}
+	}
+	if err := s.info(ctx, s.repository, "?blobs=true", &info); errors.Is(err, fs.ErrNotExist) {
+		return nil, noTree
+	} else if err != nil {
+		return nil, err
+	}
+	if len(info.Siblings) >= maxSiblings {
+		remote.Warnf(ctx, "the listing of %s may be incomplete, since the mirror has no pages for so many files: check the number of rows, or set HF_ENDPOINT to another server", s.set)
+	}
+	for _, f := range info.Siblings {
+		rel, inside := strings.CutPrefix(f.RFilename, dir)
+		switch first, _, deeper := strings.Cut(rel, "/"); {
+		case !inside:
+		case f.Size == nil:
+			return nil, noTree
+		case deeper && !recursive:
+			all = append(all, entry{Type: "directory", Path: dir + first})
+		default:
+			all = append(all, entry{Type: "file", Path: f.RFilename, Size: *f.Size, ID: cmp.Or(f.LFS.SHA256, f.BlobID)})
+		}
+	}
+	slices.SortFunc(all, byPath)
+	return slices.Compact(all), nil
+}
+
+// entry is a file or a directory as the Hub describes it.
+type entry struct {
+	Type string `json:"type"`
+	Path string `json:"path"`
+	Size int64  `json:"size"`
+	ID   string `json:"oid"`
+	LFS  struct {
+		ID string `json:"oid"` // the SHA-256 of a large file
+	} `json:"lfs"`
+}
+
+func byPath(a, b entry) int { return cmp.Compare(a.Path, b.Path) }
+
+// describe returns the file of an entry. root is the path of File.Root in the data set.
+func (s snapshot) describe(e entry, root string) File {
+	tag := cmp.Or(e.LFS.ID, e.ID, "@"+s.revision)
+	return File{Name: s.set + e.Path, Size: e.Size, Tag: tag, Root: strings.TrimSuffix(s.set+root, "/"), Commit: s.revision}
+}

@@ -1,0 +1,184 @@
+package hub
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/base64"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+)
+
+const (
+	maxInline = 10 << 20  // bytes; the Hub serves files up to this size itself
+	maxLinks  = 128 << 20 // bytes of all links
+)
+
+// link is the result of resolving a file. The Hub limits the number of resolves, but not the
+// requests to its CDN.
+type link struct {
+	address string // a signed URL of the CDN, or one of a mirror that serves large files itself
+	content []byte // of a small file, if address is ""
+}
+
+// links are the links that this process has resolved last.
+type links struct {
+	remote.Memo[link]
+
+	mu    sync.Mutex
+	order []string       // the oldest key first
+	sizes map[string]int // by key
+	bytes int
+}
+
+// count counts the memory of a new link, and evicts the oldest ones.
+func (s *links) count(key string, l *link) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.sizes == nil {
+		s.sizes = map[string]int{}
+	}
+	if s.sizes[key] == 0 {
+		s.order = append(s.order, key)
+	}
+	size := len(key) + len(l.address) + len(l.content)
+	s.bytes += size - s.sizes[key]
+	for s.sizes[key] = size; s.bytes > maxLinks; s.order = s.order[1:] {
+		s.Forget(s.order[0])
+		s.bytes -= s.sizes[s.order[0]]
+		delete(s.sizes, s.order[0])
+	}
+}
+
+// Request implements [remote.Server].
+func (h *Hub) Request(ctx context.Context, method string, f remote.File, off, end int64) (*http.Response, error) {
+	if method == http.MethodHead { // the listing has all that the answer would have
+		return &http.Response{StatusCode: http.StatusOK, Header: listedHeader(f), ContentLength: f.Size, Body: http.NoBody}, nil
+	}
+	l, err := h.link(ctx, f, nil)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := h.read(ctx, l, f, off, end)
+	if remote.Rejected(err) { // the signature may have expired
+		if l, err = h.link(ctx, f, l); err == nil {
+			resp, err = h.read(ctx, l, f, off, end)
+		}
+	}
+	return resp, err
+}
+
+// link returns the link of a file. It resolves the file if there is none, or only the stale one.
+func (h *Hub) link(ctx context.Context, f remote.File, stale *link) (*link, error) {
+	r, path, err := parseURL(f.Name)
+	if err != nil {
+		return nil, err
+	}
+	r.revision = f.Commit
+	key := r.file(path) + " " + f.Tag
+	return h.links.Get(ctx, key, stale, func() (*link, error) {
+		l, err := h.resolve(ctx, f, r.file(path))
+		if err == nil {
+			h.links.count(key, l)
+		}
+		return l, err
+	})
+}
+
+// resolve follows redirects until they leave the Hub. It asks without a range, since the
+// signature would be valid for that range only.
+func (h *Hub) resolve(ctx context.Context, f remote.File, address string) (*link, error) {
+	client := *h.Client
+	var last *link
+	client.CheckRedirect = func(req *http.Request, via []*http.Request) error {
+		if err := sameObject(f, req.Response.Header.Get("X-Linked-Etag")); err != nil {
+			return err
+		}
+		if !isHub(req.URL) {
+			last = &link{address: req.URL.String()}
+			return http.ErrUseLastResponse
+		}
+		return remote.Redirect(req, via)
+	}
+	resp, err := h.get(ctx, &client, address, remote.HeaderFor(f, 0, 0))
+	if last != nil { // err is about the status of the redirect
+		return last, nil
+	} else if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	if err := sameObject(f, hubTag(resp)); err != nil {
+		return nil, err
+	}
+	ranges := &link{address: resp.Request.URL.String()}
+	if f.Size > maxInline {
+		return ranges, nil
+	}
+	content, err := io.ReadAll(io.LimitReader(resp.Body, f.Size+1))
+	if err != nil {
+		return ranges, nil // range requests can resume after a slow connection breaks off
+	} else if int64(len(content)) != f.Size {
+		return nil, fmt.Errorf("%w: it had %d bytes", remote.ErrChanged, f.Size)
+	}
+	if sum := remote.ChecksumOf(listedHeader(f)); sum != nil {
+		sum.Write(content)
+		err = sum.Check()
+	}
+	return &link{content: content}, err
+}
+
+// read is Request for a file that has been resolved.
+func (h *Hub) read(ctx context.Context, l *link, f remote.File, off, end int64) (*http.Response, error) {
+	header := listedHeader(f)
+	if l.address == "" {
+		end = cmp.Or(end, f.Size)
+		header.Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", off, end-1, f.Size))
+		return &http.Response{StatusCode: http.StatusPartialContent, Header: header, Body: io.NopCloser(bytes.NewReader(l.content[off:end]))}, nil
+	}
+	resp, err := h.get(ctx, h.Client, l.address, remote.HeaderFor(f, off, end))
+	if err != nil {
+		return nil, err
+	}
+	if err := sameObject(f, hubTag(resp)); err != nil {
+		resp.Body.Close()
+		return nil, err
+	}
+	header.Set("Content-Range", resp.Header.Get("Content-Range"))
+	if resp.Header = header; resp.ContentLength < 0 {
+		resp.ContentLength = f.Size
+	}
+	return resp, nil
+}
+
+// hubTag returns the hash of the file in a response, or "". A CDN has tags of its own, and may
+// share a host with a mirror.
+func hubTag(resp *http.Response) string {
+	if u := resp.Request.URL; !isHub(u) || !strings.Contains(u.Path, "/resolve") {
+		return ""
+	}
+	return cmp.Or(resp.Header.Get("X-Linked-Etag"), resp.Header.Get("ETag"))
+}
+
+// sameObject returns an error if an ETag is the same kind of hash as the file's, and differs.
+// That happens after a push to a mirror that doesn't name commits.
+func sameObject(f remote.File, tag string) error {
+	if tag = strings.Trim(strings.TrimPrefix(tag, "W/"), `"`); len(tag) == len(f.Tag) && tag != f.Tag {
+		return fmt.Errorf("%w: it had the tag %q, and has %q", remote.ErrChanged, f.Tag, tag)
+	}
+	return nil
+}
+
+// listedHeader returns the tag and the checksum of a file as the header of a response.
+func listedHeader(f remote.File) http.Header {
+	h := http.Header{"Etag": {f.Tag}}
+	if sum, err := hex.DecodeString(f.Tag); err == nil && len(sum) == 32 {
+		h.Set("X-Amz-Checksum-Sha256", base64.StdEncoding.EncodeToString(sum))
+	}
+	return h
+}

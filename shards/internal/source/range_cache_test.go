@@ -1,0 +1,20 @@
+package source
+
+import (
+	"testing"
+)
+
+func TestDataSetsShareTheirMemory(t *testing.T) {
+	var caches [3]rangeCache
+	piece, kept := make([]byte, RangeSize), 0
+	for i := range caches {
+		defer caches[i].clear()
+		for off := int64(0); off < maxCachedBytes/2; off += RangeSize {
+			caches[i].add(fileKey{}, piece, off, false)
+		}
+		kept += caches[i].bytes
+	}
+	if kept > maxCachedBytes || kept < maxCachedBytes/2 {
+		t.Errorf("they keep %d bytes", kept)
+	}
+}

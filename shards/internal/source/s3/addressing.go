@@ -1,0 +1,80 @@
+//go:build !nocloud
+
+package s3
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/aws/aws-sdk-go-v2/config"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+)
+
+const adviceVirtualHost = "if the store needs the bucket in its host name, run aws configure set s3.addressing_style virtual"
+
+// usePathStyle reports whether a request has the bucket in its path, and not in the host name. The
+// AWS tools take that from the profile's addressing_style, which the SDK for Go doesn't read.
+func usePathStyle(ctx context.Context, ownEndpoint bool) bool {
+	profile := cmp.Or(os.Getenv("AWS_PROFILE"), os.Getenv("AWS_DEFAULT_PROFILE"), "default")
+	configFile := cmp.Or(os.Getenv("AWS_CONFIG_FILE"), config.DefaultSharedConfigFilename())
+	credentialsFile := cmp.Or(os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), config.DefaultSharedCredentialsFilename())
+	sections := []string{"profile " + profile}
+	if profile == "default" {
+		sections = append(sections, profile)
+	}
+	style := cmp.Or(addressingStyle(remote.TextOf(credentialsFile), profile), addressingStyle(remote.TextOf(configFile), sections...))
+	switch style {
+	case "path":
+		return true
+	case "virtual":
+		return false
+	case "", "auto":
+	default:
+		remote.Warnf(ctx, "the AWS profile %s has an unknown addressing_style, which is ignored: write virtual, path or auto", profile)
+	}
+	return ownEndpoint
+}
+
+// addressingStyle returns the value of this setting in some sections of an AWS file, or "":
+//
+//	[profile name]
+//	s3 =
+//	    addressing_style = virtual
+func addressingStyle(text string, sections ...string) (style string) {
+	const outside = -1
+	inSection := false
+	s3Indent := outside // the indentation of "s3 =", while its settings follow
+	for line := range strings.Lines(strings.TrimPrefix(text, "\ufeff")) {
+		line = line[:strings.IndexAny(line+"#", "#;")]
+		indent := len(line) - len(strings.TrimLeft(line, " \t"))
+		line = strings.TrimSpace(line)
+		name, value, _ := strings.Cut(line, "=")
+		name = strings.ToLower(strings.TrimSpace(name))
+		switch {
+		case line == "":
+		case line[0] == '[':
+			words := strings.Fields(strings.NewReplacer(`"`, "", "'", "").Replace(strings.Trim(line, "[]")))
+			inSection = slices.Contains(sections, strings.Join(words, " "))
+			s3Indent = outside
+		case s3Indent != outside && indent > s3Indent:
+			if name == "addressing_style" {
+				style = strings.ToLower(strings.TrimSpace(value))
+			}
+		case inSection && name == "s3":
+			s3Indent = indent
+		default:
+			s3Indent = outside
+		}
+	}
+	return style
+}
+
+// refusesPathStyle reports whether the code of an error may mean that a store takes no bucket in the
+// path. The answer to HEAD has only a status, which the SDK calls BadRequest.
+func refusesPathStyle(code string) bool {
+	return strings.Contains(code, "PathStyle") || code == "SecondLevelDomainForbidden" || code == "BadRequest"
+}

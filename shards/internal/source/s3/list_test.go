@@ -1,0 +1,103 @@
+//go:build !nocloud
+
+package s3_test
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"testing"
+	"testing/synctest"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
+)
+
+// withoutTokens serves a bucket whose pages have no token. It goes on after the key in a parameter,
+// and replaces the token with element, in which $1 is the last key.
+func withoutTokens(b *testserver.Bucket, parameter, element string) http.HandlerFunc {
+	token := regexp.MustCompile(`<NextContinuationToken>(.*)</NextContinuationToken>`)
+	return func(w http.ResponseWriter, r *http.Request) {
+		query := r.URL.Query()
+		if !query.Has("prefix") {
+			b.ServeHTTP(w, r)
+			return
+		}
+		query.Set("list-type", "2")
+		query.Set("continuation-token", query.Get(parameter))
+		r.URL.RawQuery = query.Encode()
+		answer := httptest.NewRecorder()
+		b.ServeHTTP(answer, r)
+		w.WriteHeader(answer.Code)
+		w.Write(token.ReplaceAll(answer.Body.Bytes(), []byte(element)))
+	}
+}
+
+func TestS3ListingsWithoutTokens(t *testing.T) {
+	for name, c := range map[string]struct {
+		parameter, element string
+		fault              testserver.Fault
+	}{
+		"the first version":   {"marker", "", nil},
+		"with NextMarker":     {"marker", "<NextMarker>$1</NextMarker>", nil},
+		"only start-after":    {"start-after", "", nil},
+		"refused start-after": {"marker", "", sourcetest.Unless(501, "NotImplemented", func(r *http.Request) bool { return !r.URL.Query().Has("start-after") })},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := sourcetest.NewBucket()
+				s, _ := sourcetest.Serve(t, withoutTokens(b, c.parameter, c.element))
+				s.SetFault(c.fault)
+				sourcetest.TestBackend(t, "s3://bkt/", true, b.Put)
+				remote.Network.UploadPart = 1000
+				sourcetest.TestWrites(t, "s3://bkt/")
+			})
+		})
+	}
+}
+
+func TestS3OddListings(t *testing.T) {
+	const truncated, whole = "<IsTruncated>true</IsTruncated>", "<IsTruncated>false</IsTruncated>"
+	objects := func(keys ...string) string {
+		return sourcetest.Joined("<Contents><Key>%s</Key><Size>1</Size></Contents>", keys, "")
+	}
+	type answers = map[string]string // by the parameter that a request has; "" is for all others
+	for name, c := range map[string]struct {
+		answers answers
+		want    string // "": the listing is incomplete
+	}{
+		"no way on":          {answers{"": truncated + objects("d/a", "d/b")}, ""},
+		"empty":              {answers{"": truncated}, ""},
+		"empty later":        {answers{"": truncated + objects("d/a"), "start-after=d/a": truncated}, ""},
+		"not sorted":         {answers{"": truncated + objects("d/c", "d/a"), "start-after=d/c": whole}, ""},
+		"another prefix":     {answers{"": whole + objects("d%2Fa")}, ""},
+		"only a token":       {answers{"": "<NextContinuationToken>x:y</NextContinuationToken>" + objects("d/a"), "continuation-token=x:y": objects("d/b")}, "a b"},
+		"only a full page":   {answers{"": "<MaxKeys>1</MaxKeys>" + objects("d/a"), "start-after=d/a": objects("d/b")}, "a b"},
+		"plain keys":         {answers{"": whole + objects("d/a+%41")}, "a+%41"},
+		"encoded keys":       {answers{"": whole + "<EncodingType>url</EncodingType>" + objects("d%2Fa%2B+b")}, "a+ b"},
+		"a control code":     {answers{"": whole + objects("d/&#x1;"), "encoding-type=url": whole + "<EncodingType>url</EncodingType>" + objects("d/%01")}, "\x01"},
+		"always a delimiter": {answers{"": whole + objects("d/a") + "<CommonPrefixes><Prefix>d/e</Prefix></CommonPrefixes>", "prefix=d/e/": whole + objects("d/e/b")}, "a e/b"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				sourcetest.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					answer := c.answers[""]
+					for name, values := range r.URL.Query() {
+						if other, ok := c.answers[name+"="+values[0]]; ok {
+							answer = other
+						}
+					}
+					fmt.Fprintf(w, "<ListBucketResult>%s</ListBucketResult>", answer)
+				}))
+				files, err := source.Objects(t.Context(), "s3://bkt/d/")
+				if got := sourcetest.NamesBelow("s3://bkt/d/", files); got != c.want || errors.Is(err, remote.ErrIncomplete) != (c.want == "") {
+					t.Errorf("%q, want %q: %v", got, c.want, err)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,210 @@
+//go:build !nocloud
+
+package s3_test
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
+)
+
+func TestS3Servers(t *testing.T) {
+	for name, f := range map[string]testserver.Fault{
+		"Google rewrites Accept-Encoding": sourcetest.Unless(403, "SignatureDoesNotMatch", func(r *http.Request) bool {
+			return !strings.Contains(r.Header.Get("Authorization"), "accept-encoding") && r.Header.Get("Accept-Encoding") == "identity"
+		}),
+		"a policy for a prefix": sourcetest.Unless(403, "AccessDenied", func(r *http.Request) bool {
+			return r.URL.Path == "/bkt/train/x" || strings.HasPrefix(r.FormValue("prefix"), "train/")
+		}),
+		"a slow listing": testserver.First(10, sourcetest.Unless(503, "SlowDown", func(r *http.Request) bool { return r.Method == http.MethodHead })),
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := sourcetest.NewStore(t)
+				s.Put("train/x", sourcetest.Content("x", 10))
+				s.SetFault(f)
+				sourcetest.Read(t, sourcetest.List(t, "s3://bkt/train"), sourcetest.Content("x", 10))
+				if _, err := source.Beside(t.Context(), sourcetest.List(t, "s3://bkt/train/*"), "y"); !errors.Is(err, fs.ErrNotExist) {
+					t.Errorf("a missing file: %v", err)
+				}
+			})
+		})
+	}
+}
+
+func TestRequesterPays(t *testing.T) {
+	for _, payer := range []string{"", "requester"} {
+		synctest.Test(t, func(t *testing.T) {
+			s := sourcetest.NewStore(t)
+			t.Setenv("AWS_REQUEST_PAYER", payer)
+			s.Put("x", sourcetest.Content("x", 10))
+			s.SetFault(sourcetest.Unless(403, "AccessDenied", func(r *http.Request) bool {
+				return r.Header.Get("X-Amz-Request-Payer") == "requester" && strings.Contains(r.Header.Get("Authorization"), "request-payer")
+			}))
+			if payer != "" {
+				sourcetest.Read(t, sourcetest.List(t, "s3://bkt/"), sourcetest.Content("x", 10))
+			} else if _, err := source.List(t.Context(), "s3://bkt/"); err == nil || !strings.Contains(err.Error(), "set AWS_REQUEST_PAYER") {
+				t.Errorf("without consent: %v", err)
+			}
+		})
+	}
+}
+
+// awsFile writes a file of the AWS configuration, which replaces the keys in the environment.
+func awsFile(t *testing.T, variable, text string) {
+	name := filepath.Join(t.TempDir(), "file")
+	if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv(variable, name)
+	t.Setenv("AWS_ACCESS_KEY_ID", "")
+}
+
+// Another program replaces the credentials in a file before they expire.
+func TestExpiredToken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := sourcetest.NewStore(t)
+		s.Put("x", sourcetest.Content("x", 10))
+		rotate := func(token string) {
+			awsFile(t, "AWS_SHARED_CREDENTIALS_FILE", "[default]\naws_access_key_id=k\naws_secret_access_key=s\naws_session_token="+token)
+			s.SetFault(sourcetest.Unless(400, "ExpiredToken", func(r *http.Request) bool { return r.Header.Get("X-Amz-Security-Token") == token }))
+		}
+		rotate("one")
+		f := sourcetest.List(t, "s3://bkt/x")
+		rotate("two")
+		sourcetest.Read(t, f, sourcetest.Content("x", 10))
+		rotate("message") // which the server's error has
+		sourcetest.List(t, "s3://bkt/x")
+		s.SetFault(testserver.Status(400, "ExpiredToken"))
+		if _, err := source.List(t.Context(), "s3://bkt/"); err == nil || !strings.Contains(err.Error(), "renew them") || strings.Contains(err.Error(), "message") {
+			t.Errorf("nobody renews them: %v", err)
+		}
+	})
+}
+
+// A role's credentials arrive at the second attempt, and are renewed before they expire.
+func TestRole(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := sourcetest.NewStore(t)
+		s.Put("x", sourcetest.Content("x", 10))
+		awsFile(t, "AWS_WEB_IDENTITY_TOKEN_FILE", "identity")
+		t.Setenv("AWS_ROLE_ARN", "arn:aws:iam::123456789012:role/reader")
+		t.Setenv("AWS_ENDPOINT_URL_STS", "http://store.test")
+		var fetches atomic.Int64
+		s.SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
+			switch {
+			case r.Header.Get("Authorization") != "":
+				return w
+			case r.Method != http.MethodPost || fetches.Add(1) == 1:
+				return testserver.Status(403, "AccessDenied")(i, w, r)
+			}
+			fmt.Fprintf(w, `<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials>
+				<AccessKeyId>k</AccessKeyId><SecretAccessKey>s</SecretAccessKey><SessionToken>t</SessionToken><Expiration>%s</Expiration>
+				</Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>`, time.Now().Add(time.Hour).UTC().Format(time.RFC3339))
+			return nil
+		})
+		f := sourcetest.List(t, "s3://bkt/x")
+		time.Sleep(59 * time.Minute)
+		if sourcetest.Read(t, f, sourcetest.Content("x", 10)); fetches.Load() != 3 {
+			t.Errorf("%d fetches, want 3", fetches.Load())
+		}
+	})
+}
+
+// The SDK's error quotes the output of a credential_process.
+func TestCredentialProcess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sourcetest.NewStore(t).SetFault(testserver.Status(403, "AccessDenied"))
+		awsFile(t, "AWS_CONFIG_FILE", "[default]\ncredential_process = echo hush\n")
+		if _, err := source.List(t.Context(), "s3://bkt/"); err == nil || !strings.Contains(err.Error(), "credential_process") || strings.Contains(err.Error(), "hush") {
+			t.Error(err)
+		}
+	})
+}
+
+func TestChecksumsOnlyWhenRequired(t *testing.T) {
+	for setting, want := range map[string]string{"": "ENABLED", "when_supported": "ENABLED", "when_required": ""} {
+		synctest.Test(t, func(t *testing.T) {
+			s := sourcetest.NewStore(t)
+			t.Setenv("AWS_RESPONSE_CHECKSUM_VALIDATION", setting)
+			s.Put("x", sourcetest.Content("x", 100))
+			var modes []string
+			s.SetFault(testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
+				modes = append(modes, r.Method+" "+r.Header.Get("X-Amz-Checksum-Mode"))
+			}))
+			_, err := sourcetest.Streamed(t.Context(), sourcetest.List(t, "s3://bkt/x"))
+			if err != nil || !slices.Equal(modes, []string{"HEAD " + want, "GET " + want}) {
+				t.Errorf("%q: %v, with the modes %q", setting, err, modes)
+			}
+		})
+	}
+}
+
+func TestS3(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sourcetest.TestBackend(t, "s3://bkt/", true, sourcetest.NewStore(t).Put)
+		remote.Network.UploadPart = 1000
+		sourcetest.TestWrites(t, "s3://bkt/")
+		sourcetest.TestUncleanKeys(t, "s3://bkt/", "/b.bin", "sub//b.bin", "./b.bin", "sub/../b.bin", "b.bin/")
+		sourcetest.TestRace(t, "s3://bkt/whole", 10)
+		sourcetest.TestRace(t, "s3://bkt/parts", 2500)
+	})
+}
+
+// Without credentials, public buckets can be read, and it doesn't take long to
+// find out that this isn't a machine in EC2.
+func TestAnonymous(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := sourcetest.NewStore(t)
+		t.Setenv("AWS_ACCESS_KEY_ID", "")
+		t.Setenv("AWS_EC2_METADATA_DISABLED", "false")
+		s.Put("x", sourcetest.Content("x", 10))
+		s.SetFault(testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
+			if r.Header.Get("Authorization") != "" {
+				t.Error("a signature without credentials")
+			}
+		}))
+		start := time.Now()
+		sourcetest.Read(t, sourcetest.List(t, "s3://bkt/x"), sourcetest.Content("x", 10))
+		if took := time.Since(start); took == 0 || took > 2*time.Second {
+			t.Errorf("%v", took)
+		}
+	})
+}
+
+// A bucket in another region is found there.
+func TestRegion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := sourcetest.NewStore(t)
+		s.Put("x", sourcetest.Content("x", 10))
+		s.SetFault(func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
+			if strings.Contains(r.Header.Get("Authorization"), "/eu-north-1/") {
+				return w
+			}
+			w.Header().Set("X-Amz-Bucket-Region", "eu-north-1")
+			return testserver.Status(http.StatusMovedPermanently, "PermanentRedirect")(i, w, r)
+		})
+		sourcetest.Read(t, sourcetest.List(t, "s3://bkt/x"), sourcetest.Content("x", 10))
+		if n := len(s.Requests("")); n != 4 {
+			t.Errorf("%d requests: %v", n, s.Requests(""))
+		}
+		s.SetFault(testserver.Status(http.StatusMovedPermanently, "PermanentRedirect"))
+		if _, err := source.List(t.Context(), "s3://bkt/x"); err == nil || !strings.Contains(err.Error(), "set AWS_REGION") {
+			t.Error(err)
+		}
+	})
+}

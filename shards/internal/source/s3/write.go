@@ -1,0 +1,206 @@
+//go:build !nocloud
+
+package s3
+
+import (
+	"context"
+	"crypto/md5"
+	"errors"
+	"io"
+	"io/fs"
+	"net/http"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+
+	"github.com/shardfeed/shardfeed/internal/base/parallel"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+)
+
+const maxS3Parts = 10_000
+
+// s3Write is one call of put. Its checksum is Content-MD5, which all stores that speak S3 know.
+type s3Write struct {
+	*s3Store
+	bucket, key string
+	over        *remote.File
+
+	ifMatch, ifNoneMatch *string
+}
+
+func (s *s3Store) Put(ctx context.Context, bucket, key string, content *io.SectionReader, over *remote.File) error {
+	w := &s3Write{s3Store: s, bucket: bucket, key: key, over: over}
+	parts := remote.PartsOf(content, maxS3Parts)
+	for round := 1; ; round++ {
+		if err := w.look(ctx); err != nil {
+			return err
+		}
+		var err error
+		if len(parts) == 1 {
+			err = w.putWhole(ctx, content)
+		} else {
+			err = w.putParts(ctx, parts)
+		}
+		// After a conflict with another write, S3 wants a new upload.
+		if r, ok := errors.AsType[*remote.Refusal](err); !ok || r.Code != codeConflict || round == remote.FewTries {
+			return err
+		}
+	}
+}
+
+func (w *s3Write) url() string { return "s3://" + w.bucket + "/" + w.key }
+
+// look tests the condition of the write, since some stores ignore it, and sets its headers.
+func (w *s3Write) look(ctx context.Context) error {
+	var header http.Header
+	err := remote.Try(ctx, w.url(), remote.FewTries, func(ctx context.Context) error {
+		resp, err := w.Request(ctx, http.MethodHead, remote.File{Name: w.url()}, 0, 0)
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		header = resp.Header
+		return resp.Body.Close()
+	})
+	// Without the right to list, HEAD is denied for a missing object. If something else is wrong, the
+	// answer to the write says more.
+	denied := remote.Rejected(err)
+	switch {
+	case err != nil && !denied:
+		return err
+	case w.over == nil && header != nil:
+		return remote.ErrTaken
+	case w.over == nil:
+		w.ifNoneMatch = aws.String("*")
+	case !denied && (header == nil || remote.TagOf(header) != w.over.Tag):
+		return remote.ErrTaken
+	case denied || header.Get("ETag") != "":
+		w.ifMatch = aws.String(`"` + w.over.Tag + `"`)
+	}
+	return nil
+}
+
+type s3Request = func(ctx context.Context, c *s3.Client, region func(*s3.Options)) error
+
+// send makes a request, with retries.
+func (w *s3Write) send(ctx context.Context, do s3Request) error {
+	return remote.Try(ctx, w.url(), remote.FewTries, func(ctx context.Context) error {
+		return w.call(ctx, "write", w.bucket, func(c *s3.Client, region func(*s3.Options)) error {
+			return do(ctx, c, region)
+		})
+	})
+}
+
+// commit sends the request that makes the object appear. If the store doesn't implement conditions,
+// it looks once more, and sends the request without them.
+func (w *s3Write) commit(ctx context.Context, do s3Request) error {
+	err := w.send(ctx, do)
+	r, refused := errors.AsType[*remote.Refusal](err)
+	switch {
+	case !refused:
+		return err
+	case r.Status == http.StatusPreconditionFailed, r.Code == "PreconditionFailed", r.Code == "NoSuchKey" && w.over != nil:
+		return remote.ErrTaken
+	case r.Status == http.StatusNotImplemented, r.Code == "NotImplemented":
+		if err := w.look(ctx); err != nil {
+			return err
+		}
+		w.ifMatch, w.ifNoneMatch = nil, nil
+		return w.send(ctx, do)
+	}
+	return err
+}
+
+func (w *s3Write) putWhole(ctx context.Context, content *io.SectionReader) error {
+	sum, err := remote.HashOf(md5.New(), content)
+	if err != nil {
+		return err
+	}
+	return w.commit(ctx, func(ctx context.Context, c *s3.Client, region func(*s3.Options)) error {
+		_, err := c.PutObject(ctx, &s3.PutObjectInput{
+			Bucket: &w.bucket, Key: &w.key, IfMatch: w.ifMatch, IfNoneMatch: w.ifNoneMatch,
+			Body: remote.Sending(ctx, content), ContentLength: aws.Int64(content.Size()), ContentMD5: &sum,
+		}, region)
+		return err
+	})
+}
+
+func (w *s3Write) putParts(ctx context.Context, parts []*io.SectionReader) (err error) {
+	var id *string
+	err = w.send(ctx, func(ctx context.Context, c *s3.Client, region func(*s3.Options)) error {
+		out, err := c.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{Bucket: &w.bucket, Key: &w.key}, region)
+		if err == nil {
+			id = out.UploadId
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err != nil {
+			w.abort(ctx, id)
+		}
+	}()
+	sent := make([]types.CompletedPart, len(parts))
+	err = parallel.For(ctx, len(parts), remote.PartsAtOnce, func(ctx context.Context, i int) (err error) {
+		sent[i], err = w.putPart(ctx, id, int32(i+1), parts[i])
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return w.commit(ctx, func(ctx context.Context, c *s3.Client, region func(*s3.Options)) error {
+		remote.Allow(ctx, min(time.Duration(len(parts))*time.Second, remote.MaxRequestedWait)) // some stores copy all parts now
+		out, err := c.CompleteMultipartUpload(ctx, &s3.CompleteMultipartUploadInput{
+			Bucket: &w.bucket, Key: &w.key, IfMatch: w.ifMatch, IfNoneMatch: w.ifNoneMatch,
+			UploadId: id, MultipartUpload: &types.CompletedMultipartUpload{Parts: sent},
+		}, region)
+		if err == nil && out.ETag == nil && out.Key == nil { // the status is sent before the result is known
+			return remote.ErrBroken
+		}
+		return err
+	})
+}
+
+func (w *s3Write) putPart(ctx context.Context, id *string, number int32, part *io.SectionReader) (types.CompletedPart, error) {
+	sent := types.CompletedPart{PartNumber: &number}
+	sum, err := remote.HashOf(md5.New(), part)
+	if err != nil {
+		return sent, err
+	}
+	err = w.send(ctx, func(ctx context.Context, c *s3.Client, region func(*s3.Options)) error {
+		out, err := c.UploadPart(ctx, &s3.UploadPartInput{
+			Bucket: &w.bucket, Key: &w.key, UploadId: id, PartNumber: &number,
+			Body: remote.Sending(ctx, part), ContentLength: aws.Int64(part.Size()), ContentMD5: &sum,
+		}, region)
+		if err == nil {
+			sent.ETag = out.ETag
+		}
+		return err
+	})
+	return sent, err
+}
+
+// abort removes the parts of an upload, which cost money and appear in no listing.
+func (w *s3Write) abort(ctx context.Context, id *string) {
+	ctx, cancel := remote.CleaningUp(ctx)
+	defer cancel()
+	err := w.send(ctx, func(ctx context.Context, c *s3.Client, region func(*s3.Options)) error {
+		_, err := c.AbortMultipartUpload(ctx, &s3.AbortMultipartUploadInput{Bucket: &w.bucket, Key: &w.key, UploadId: id}, region)
+		return err
+	})
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		remote.Warnf(ctx, "%s: the parts of a failed upload stay in the bucket until you or a lifecycle rule abort it: %v", w.url(), err)
+	}
+}
+
+func (s *s3Store) Remove(ctx context.Context, bucket, key string) error {
+	return s.call(ctx, "delete", bucket, func(c *s3.Client, region func(*s3.Options)) error {
+		_, err := c.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &bucket, Key: &key}, region)
+		return err
+	})
+}

@@ -1,0 +1,219 @@
+//go:build !nocloud
+
+package s3_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+	"github.com/shardfeed/shardfeed/shards/internal/source/s3"
+	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
+)
+
+// commits reports whether a request makes an object appear.
+func commits(r *http.Request) bool {
+	inParts := r.URL.Query().Has("uploadId")
+	return r.Method == http.MethodPut && !inParts || r.Method == http.MethodPost && inParts
+}
+
+func isPut(r *http.Request) bool { return r.Method == http.MethodPut }
+
+// onceIf applies a fault to the first request that matches.
+func onceIf(match func(*http.Request) bool, f testserver.Fault) testserver.Fault {
+	var used atomic.Bool
+	return testserver.If(func(r *http.Request) bool { return match(r) && !used.Swap(true) }, f)
+}
+
+// forWholeAndParts runs a test with content that takes one request, and with some that takes several.
+func forWholeAndParts(t *testing.T, name string, test func(t *testing.T, s sourcetest.Store, want []byte)) {
+	for _, size := range []int{100, 2500} {
+		t.Run(fmt.Sprint(name, " ", size), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := sourcetest.NewStore(t)
+				remote.Network.UploadPart = 1000
+				test(t, s, sourcetest.Content("x", size))
+				if s.Uploads() > 0 {
+					t.Error("an upload is left")
+				}
+			})
+		})
+	}
+}
+
+func TestS3WriteRecovers(t *testing.T) {
+	for name, c := range map[string]struct {
+		match func(*http.Request) bool
+		fault testserver.Fault
+	}{
+		"a lost answer":    {commits, testserver.LoseAnswer()},
+		"a conflict":       {commits, testserver.Status(409, "ConditionalRequestConflict")},
+		"a hanging part":   {isPut, testserver.Hang()},
+		"a hanging commit": {commits, testserver.Hang()},
+		"damage":           {isPut, testserver.Hook(func(_ http.ResponseWriter, r *http.Request) { sourcetest.DamageRequest(r) })},
+		"an error with status 200": {
+			func(r *http.Request) bool { return commits(r) && !isPut(r) }, testserver.Status(200, "InternalError"),
+		},
+		"an empty answer with status 200": {
+			func(r *http.Request) bool { return commits(r) && !isPut(r) },
+			func(int, http.ResponseWriter, *http.Request) http.ResponseWriter { return nil },
+		},
+	} {
+		forWholeAndParts(t, name, func(t *testing.T, s sourcetest.Store, want []byte) {
+			s.SetFault(onceIf(c.match, c.fault))
+			err := source.Create(t.Context(), "s3://bkt/x", sourcetest.SectionOf(want))
+			if got, _ := s.Get("x"); err != nil || !bytes.Equal(got, want) {
+				t.Errorf("%d bytes are stored: %v", len(got), err)
+			}
+		})
+	}
+}
+
+// Another writer comes between the look at the name and the write, and the first answer is lost.
+func TestS3WriteLoses(t *testing.T) {
+	forWholeAndParts(t, "", func(t *testing.T, s sourcetest.Store, mine []byte) {
+		theirs := sourcetest.Content("theirs", len(mine))
+		s.SetFault(onceIf(commits, func(i int, w http.ResponseWriter, r *http.Request) http.ResponseWriter {
+			s.Put("x", theirs)
+			return testserver.LoseAnswer()(i, w, r)
+		}))
+		err := source.Create(t.Context(), "s3://bkt/x", sourcetest.SectionOf(mine))
+		if got, _ := s.Get("x"); !errors.Is(err, fs.ErrExist) || !bytes.Equal(got, theirs) {
+			t.Error(err)
+		}
+	})
+}
+
+func TestS3WithoutConditions(t *testing.T) {
+	for name, fault := range map[string]testserver.Fault{
+		"ignored": testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
+			r.Header.Del("If-Match")
+			r.Header.Del("If-None-Match")
+		}),
+		"not implemented": sourcetest.Unless(501, "NotImplemented", func(r *http.Request) bool {
+			return r.Header.Get("If-Match")+r.Header.Get("If-None-Match") == ""
+		}),
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				sourcetest.NewStore(t).SetFault(fault)
+				remote.Network.UploadPart = 1000
+				sourcetest.TestWrites(t, "s3://bkt/")
+			})
+		})
+	}
+}
+
+// Under a policy for a prefix, S3 answers 403 for a missing object.
+func TestS3WritesUnderAPolicy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := sourcetest.NewStore(t)
+		s.SetFault(sourcetest.Unless(403, "AccessDenied", func(r *http.Request) bool {
+			key, inBucket := strings.CutPrefix(r.URL.Path, "/bkt/")
+			_, exists := s.Get(key)
+			return exists || !inBucket || key == "" || r.Method != http.MethodGet && r.Method != http.MethodHead
+		}))
+		remote.Network.UploadPart = 1000
+		sourcetest.TestWrites(t, "s3://bkt/")
+	})
+}
+
+func TestS3RefusesWrites(t *testing.T) {
+	for says, prepare := range map[string]func(*testing.T, sourcetest.Store){
+		"these credentials may not write it": func(_ *testing.T, s sourcetest.Store) { s.SetReadOnly(true) },
+		"the store is full":                  func(_ *testing.T, s sourcetest.Store) { s.SetCapacity(99) },
+		"its quota is used up": func(_ *testing.T, s sourcetest.Store) {
+			s.SetFault(testserver.If(isPut, testserver.Status(403, "QuotaExceeded")))
+		},
+		"the store is read-only":           func(_ *testing.T, s sourcetest.Store) { s.SetFault(testserver.Status(405, "MethodNotAllowed")) },
+		"the credentials may have expired": func(_ *testing.T, s sourcetest.Store) { s.SetFault(testserver.Status(400, "ExpiredToken")) },
+		"there are no credentials": func(t *testing.T, s sourcetest.Store) {
+			t.Setenv("AWS_ACCESS_KEY_ID", "")
+			s.SetFault(testserver.Status(403, "AccessDenied"))
+		},
+	} {
+		forWholeAndParts(t, says, func(t *testing.T, s sourcetest.Store, content []byte) {
+			prepare(t, s)
+			start := time.Now()
+			err := source.Create(t.Context(), "s3://bkt/x", sourcetest.SectionOf(content))
+			if err == nil || !strings.HasPrefix(err.Error(), "can't write s3://bkt/x: ") || !strings.Contains(err.Error(), says) || len(s.Keys()) > 0 {
+				t.Error(err)
+			}
+			if took := time.Since(start); took > 3*time.Second {
+				t.Error(took)
+			}
+		})
+	}
+}
+
+func TestS3ErrorBreaksOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sourcetest.NewStore(t).SetFault(testserver.First(1, testserver.Cut(10)))
+		sourcetest.TestMissingBucket(t, "s3://bkt/")
+	})
+}
+
+func TestS3WriteIsCanceled(t *testing.T) {
+	forWholeAndParts(t, "", func(t *testing.T, s sourcetest.Store, content []byte) {
+		s.SetFault(testserver.If(isPut, testserver.Hang()))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if err := source.Create(ctx, "s3://bkt/x", sourcetest.SectionOf(content)); !errors.Is(err, context.DeadlineExceeded) {
+			t.Error(err)
+		}
+	})
+}
+
+func TestContentIsShorterThanItsSize(t *testing.T) {
+	forWholeAndParts(t, "", func(t *testing.T, s sourcetest.Store, content []byte) {
+		short := io.NewSectionReader(bytes.NewReader(content), 0, int64(len(content))+1)
+		if err := source.Create(t.Context(), "s3://bkt/x", short); !errors.Is(err, io.ErrUnexpectedEOF) || len(s.Keys()) > 0 {
+			t.Error(err)
+		}
+	})
+}
+
+// An upload may take any time while its bytes move.
+func TestSlowUpload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := sourcetest.NewStore(t)
+		s.SetFault(testserver.If(isPut, testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
+			var body bytes.Buffer
+			for err := error(nil); err == nil; _, err = io.CopyN(&body, r.Body, 4*remote.LeastProgress) {
+				time.Sleep(remote.Deadline / 4)
+			}
+			r.Body = io.NopCloser(&body)
+		})))
+		if err := source.Create(t.Context(), "s3://bkt/x", sourcetest.SectionOf(sourcetest.Content("x", 1<<20))); err != nil || len(s.Requests("")) != 2 {
+			t.Error(err, s.Requests(""))
+		}
+	})
+}
+
+func TestPartsOf(t *testing.T) {
+	unit := remote.Network.UploadPart
+	for _, size := range []int64{0, 1, unit, unit + 1, unit * s3.MaxS3Parts, unit*s3.MaxS3Parts + 1, 5 << 40} {
+		parts, end := remote.PartsOf(io.NewSectionReader(nil, 0, size), s3.MaxS3Parts), int64(0)
+		for i, p := range parts {
+			if _, off, n := p.Outer(); off != end || i < len(parts)-1 && (n != parts[0].Size() || n%unit != 0) {
+				t.Fatalf("%d bytes: part %d has %d at %d", size, i, n, off)
+			}
+			end += p.Size()
+		}
+		if end != size || len(parts) > s3.MaxS3Parts || size <= unit && len(parts) != 1 {
+			t.Errorf("%d bytes: %d in %d parts", size, end, len(parts))
+		}
+	}
+}

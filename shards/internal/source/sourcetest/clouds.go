@@ -1,0 +1,35 @@
+//go:build !nocloud
+
+package sourcetest
+
+import (
+	"os"
+	"strings"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
+	"golang.org/x/oauth2"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source/azure"
+	"github.com/shardfeed/shardfeed/shards/internal/source/gcs"
+)
+
+// No test that imports this package can reach the user's account, or the real chain of credentials with its
+// metadata and login servers.
+func init() {
+	azure.Chain = func() (azcore.TokenCredential, error) { panic("the test must call useChain") }
+	for _, variable := range os.Environ() {
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "AZURE_STORAGE_") {
+			os.Unsetenv(name)
+		}
+	}
+}
+
+// No test can reach Google, the metadata server or the user's credentials.
+func init() {
+	gcs.Endpoint = ""
+	gcs.Metadata = func() (*oauth2.Token, error) { panic("a test asks the metadata server") }
+	os.Setenv("CLOUDSDK_CONFIG", os.DevNull)
+	for _, name := range []string{"GOOGLE_APPLICATION_CREDENTIALS", "GOOGLE_CLOUD_QUOTA_PROJECT", "STORAGE_EMULATOR_HOST"} {
+		os.Unsetenv(name)
+	}
+}

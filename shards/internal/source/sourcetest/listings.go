@@ -1,0 +1,66 @@
+package sourcetest
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// NamesBelow returns the names of files without root, with spaces between them.
+func NamesBelow(root string, files []source.File) string {
+	var names []string
+	for _, f := range files {
+		names = append(names, strings.TrimPrefix(f.Name, root))
+	}
+	return strings.Join(names, " ")
+}
+
+// TestUncleanKeys is the conformance suite for keys that no file system could have. Each of the keys
+// lies below a folder of its own, beside a.bin.
+func TestUncleanKeys(t *testing.T, root string, keys ...string) {
+	for i, key := range keys {
+		dir := fmt.Sprintf("%sunclean%d/", root, i)
+		put := Putter(t, dir)
+		put("a.bin", Content("a", 10))
+		put(key, Content("b", 10))
+		paths := []string{"", "**/*.bin", "*"}
+		if !strings.Contains(key, "sub/") {
+			paths = append(paths, "*.bin")
+		}
+		for _, p := range paths {
+			ctx, said := Warned(t)
+			files, err := source.ListAll(ctx, dir+p)
+			if err != nil || NamesBelow(dir, files) != "a.bin" || strings.Count(said.String(), dir+key+" is left out") != 1 {
+				t.Errorf("%s beside %s: %v, %v, and the warnings %q", p, key, files, err, said)
+			}
+		}
+		ctx, said := Warned(t)
+		if _, err := source.List(ctx, dir+"a*"); err != nil || said.Len() > 0 {
+			t.Errorf("a pattern that %s doesn't match: %v, and the warnings %q", key, err, said)
+		}
+		if files, err := source.Objects(ctx, dir); err != nil || len(files) != 2 {
+			t.Errorf("an upload beside %s sees %v: %v", key, files, err)
+		}
+		if folder, name := path.Split(key); name != "" { // follow the warning's advice
+			files, err := source.List(ctx, dir+"{,"+folder+"}")
+			at := slices.IndexFunc(files, func(f source.File) bool { return f.Name == dir+key })
+			if err != nil || len(files) != 2 || at < 0 || said.Len() > 0 {
+				t.Fatalf("%s spelled out: %v, %v, and the warnings %q", key, files, err, said)
+			}
+			Read(t, files[at], Content("b", 10))
+		}
+	}
+}
+
+// Joined formats each key, and joins the results.
+func Joined(format string, keys []string, separator string) string {
+	var entries []string
+	for _, key := range keys {
+		entries = append(entries, fmt.Sprintf(format, key))
+	}
+	return strings.Join(entries, separator)
+}

@@ -1,0 +1,95 @@
+package sourcetest
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+)
+
+// Store is a server with the bucket bkt, by S3 and HTTP. It is in memory, connections
+// included, so that tests can use testing/synctest.
+type Store struct {
+	*testserver.Server
+	*testserver.Bucket
+}
+
+// NewBucket returns the empty bucket bkt, whose listings have two entries in a page.
+func NewBucket() *testserver.Bucket { return &testserver.Bucket{Name: "bkt", PageSize: 2} }
+
+// NewStore starts a store, to which package source connects until the test ends.
+func NewStore(t *testing.T) Store {
+	b := NewBucket()
+	s, _ := Serve(t, b)
+	return Store{s, b}
+}
+
+type dialer = func(ctx context.Context, network, address string) (net.Conn, error)
+
+// Serve starts http://store.test in memory, and connects package source to it until the test ends.
+func Serve(t *testing.T, h http.Handler) (*testserver.Server, dialer) {
+	ctx, cancel := context.WithCancel(context.Background())
+	l := pipes{make(chan net.Conn), ctx, cancel}
+	s := testserver.StartOn(t, l, h)
+	Connect(t, "http://store.test", l.dial)
+	return s, l.dial
+}
+
+// Connect lets package source use a server of S3 until the test ends.
+func Connect(t *testing.T, endpoint string, dial dialer) {
+	network, backends := remote.Network, source.Backends
+	remote.Network = remote.NewNetwork(dial)
+	source.Backends = source.NewBackends(remote.Network.Client)
+	t.Cleanup(func() { remote.Network, source.Backends = network, backends })
+	testserver.UseS3(t, endpoint)
+	t.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", "http://"+silent) // never the real service, even if the SDK ignores dial
+}
+
+const silent = "127.0.0.1:9" // an address that never answers in pipes
+
+// pipes is a network without the system's.
+type pipes struct {
+	conns chan net.Conn
+	open  context.Context
+	close context.CancelFunc
+}
+
+func (p pipes) Accept() (net.Conn, error) {
+	select {
+	case c := <-p.conns:
+		return c, nil
+	case <-p.open.Done():
+		return nil, net.ErrClosed
+	}
+}
+
+func (p pipes) Close() error {
+	p.close()
+	return nil
+}
+
+func (p pipes) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)} }
+
+func (p pipes) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	if address == silent {
+		<-p.open.Done()
+		return nil, net.ErrClosed
+	}
+	if !strings.HasPrefix(address, "store.test") {
+		return nil, &net.DNSError{Err: "no such host", Name: address, IsNotFound: true}
+	}
+	client, server := net.Pipe()
+	select {
+	case p.conns <- server:
+		return client, nil
+	case <-p.open.Done():
+		return nil, net.ErrClosed
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}

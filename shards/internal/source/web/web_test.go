@@ -1,0 +1,45 @@
+package web_test
+
+import (
+	"errors"
+	"io/fs"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+	"github.com/shardfeed/shardfeed/shards/internal/source/sourcetest"
+)
+
+func TestWeb(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sourcetest.TestBackend(t, "http://store.test/bkt/", false, sourcetest.NewStore(t).Put)
+	})
+}
+
+// Some servers send whole files only, such as Python's.
+func TestWebWithoutRanges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := sourcetest.NewStore(t)
+		s.SetFault(testserver.NoRanges())
+		sourcetest.TestBackend(t, "http://store.test/bkt/", false, s.Put)
+	})
+}
+
+// URLs that are signed for GET refuse HEAD, and errors don't repeat the signature.
+func TestWebWithoutHead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		bucket, want := sourcetest.BucketOf(sourcetest.LargeSize)
+		s, _ := sourcetest.Serve(t, bucket)
+		s.SetFault(sourcetest.Unless(403, "", func(r *http.Request) bool {
+			return r.Method != http.MethodHead && r.URL.RawQuery == "signature=secret"
+		}))
+		sourcetest.Read(t, sourcetest.List(t, "http://store.test/bkt/x?signature=secret"), want)
+		_, err := source.List(t.Context(), "http://me:secret@store.test/bkt/x?signature=secrets")
+		if !errors.Is(err, fs.ErrPermission) || !strings.HasPrefix(err.Error(), "http://store.test/bkt/x: ") || strings.Contains(err.Error(), "secret") {
+			t.Error(err)
+		}
+	})
+}
