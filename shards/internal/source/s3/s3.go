@@ -109,7 +109,7 @@ func (s *s3Store) explain(ctx context.Context, c *connection, err error, verb, b
 		r.Text = remote.AdviceReadOnly + r.Text
 	case code == "InvalidObjectState": // it is in an archive, which the message says
 	case status == http.StatusMovedPermanently || code == "AuthorizationHeaderMalformed":
-		r.Text = "wrong region: set AWS_REGION to that of the bucket " + bucket + ": " + r.Text
+		r.Text = "wrong region: set AWS_REGION to the region of the bucket " + bucket + ": " + r.Text
 	case errors.Is(r, fs.ErrPermission) && c.nobody != nil:
 		r.Renew = s.renew(c)
 		r.Text = fmt.Sprintf("access denied: there are no credentials: set AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY: %v", c.nobody)
