@@ -36,10 +36,8 @@ def run_readmes():
     for page in "README.md", "python/README.md":
         names = {}
         for program in re.findall("```python\n(.*?)```", (ROOT / page).read_text(encoding="utf-8"), re.S):
-            if HAS_TORCH:
+            if HAS_TORCH or "DataLoader" not in program:
                 exec(program, names)
-            elif "DataLoader" not in program:
-                exec(re.sub(r"(batch_size=\d+)\)", r'\1, as_="numpy")', program), names)
         assert names["state"]["batch"] > 0
 
 

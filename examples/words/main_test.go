@@ -1,0 +1,10 @@
+package main
+
+func Example() {
+	main()
+	// Output:
+	// epoch 0 step 0 [ant fox]
+	// epoch 0 step 1 [eel bee]
+	// epoch 1 step 0 [hen fox]
+	// epoch 1 step 1 [gnu cat]
+}
