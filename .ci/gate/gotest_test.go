@@ -79,3 +79,15 @@ func TestQuickPackages(t *testing.T) {
 		t.Errorf("with the race detector: %v, want %v", raced, want)
 	}
 }
+
+func TestQuickPackagesOfStores(t *testing.T) {
+	const source = "shards/internal/source"
+	packages := []goPackage{{ImportPath: module + "/" + source}, {ImportPath: module + "/" + source + "/s3"}, {ImportPath: module + "/trainer"}}
+	want := []string{"./" + source, "./" + source + "/s3"}
+	for _, file := range []string{"/objects.go", "/internal/remote/retry.go", "/s3/list.go"} {
+		plain, raced := quickPackages(packages, []string{source + file})
+		if !slices.Equal(plain, want) || !slices.Equal(raced, want) {
+			t.Errorf("%s: %v, and %v with the race detector, want %v", file, plain, raced, want)
+		}
+	}
+}

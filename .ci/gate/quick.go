@@ -60,8 +60,8 @@ func changedFiles() ([]string, error) {
 func quickPackages(packages []goPackage, changed []string) (plain, raced []string) {
 	for _, p := range packages {
 		name := folder(p.ImportPath)
-		isBelow := func(file string) bool { return strings.HasPrefix(file, path.Clean(name)+"/") }
-		isOwn := func(file string) bool { return path.Ext(file) == ".go" && path.Dir(file) == path.Clean(name) }
+		isBelow := func(file string) bool { return strings.HasPrefix(file, testedAs(name)+"/") }
+		isOwn := func(file string) bool { return path.Ext(file) == ".go" && testedAs(path.Dir(file)) == testedAs(name) }
 		if slices.Contains(corePackages, name) || slices.ContainsFunc(changed, isBelow) {
 			plain = append(plain, name)
 		}
@@ -70,6 +70,17 @@ func quickPackages(packages []goPackage, changed []string) (plain, raced []strin
 		}
 	}
 	return plain, raced
+}
+
+// testedAs returns the folder that a folder counts as for quickPackages. Package source and those below it
+// count as one, because much of their shared code is tested only by the tests of the stores.
+func testedAs(dir string) string {
+	const source = "shards/internal/source"
+	dir = path.Clean(dir)
+	if strings.HasPrefix(dir, source+"/") {
+		return source
+	}
+	return dir
 }
 
 // quickTests returns the test files of Python's core and of the changed files.

@@ -230,7 +230,7 @@ func (p *plan) runBuilt(s step) {
 func (p *plan) lintGo() {
 	p.run(step{name: "tidy", command: "go mod tidy -diff", inputs: compiled})
 	p.runBuilt(step{name: "staticcheck", command: ".ci/staticcheck ./... ./.ci/gate", inputs: compiled})
-	// The tag changes only this package.
+	// The tag changes only these packages.
 	p.runBuilt(step{name: "nocloud", command: "go build -tags nocloud ./shards/internal/source/...", inputs: compiled})
 	p.runBuilt(uncachedGoTest("other-systems", p.onLoopback+"go test ./internal/lint -run OtherSystems -systems darwin,windows", compiled))
 	// It has no record, since the database grows.
