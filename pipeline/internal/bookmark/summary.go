@@ -22,6 +22,9 @@ func HasRecords(marks []Bookmark, lanes int) bool {
 // the current one last. passed has the number of rows that each current lane has delivered.
 func Summarize(marks []Bookmark, lanes, passed []int) Summary {
 	st := Start{Marks: marks, Deals: len(lanes) - 1}
+	// A deal is one division of the files among lanes, and an index in lanes. Just after the number of lanes
+	// has changed, the bookmarks are still from an earlier deal. passed doesn't describe those lanes, so their
+	// delivered rows come from the bookmarks.
 	deal := st.Deal(st.Deals)
 	var sum Losses
 	var passes []int
@@ -32,13 +35,13 @@ func Summarize(marks []Bookmark, lanes, passed []int) Summary {
 		} else if len(laneMarks) > 0 {
 			rows = laneMarks[0].Passed
 		}
-		pass := -1
+		pass := -1 // stays unknown if the lane's bookmarks are missing
 		for _, mark := range laneMarks {
 			if mark.Before <= rows { // a section that begins with the next row counts, as after a jump
 				pass = max(pass, mark.Pass)
 			}
 		}
-		if rows == 0 && deal == 0 {
+		if rows == 0 && deal == 0 { // a lane that was never read needs no bookmark
 			pass = 0
 		}
 		passes = append(passes, pass)

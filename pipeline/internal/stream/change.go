@@ -139,8 +139,9 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 	}
 	differs := func(lane int) bool { return differences[lane] != nil }
 	firstDiff := slices.IndexFunc(differences, func(d *otherRowsError) bool { return d != nil })
-	// coverageErr is set if the bookmarks don't locate every lane. A new change needs more of them than a
-	// resume after an earlier change, in which no lane differs (firstDiff < 0).
+	// coverageErr is set if the cursor lacks bookmarks that this resume needs. A new change needs the current
+	// window of every lane (CanChange). If no lane differs (firstDiff < 0) but the stream has changed earlier,
+	// any bookmark of each lane is enough (CanGoOn).
 	coverageErr := st.CanChange()
 	switch {
 	case firstDiff < 0 && !st.Changed:
@@ -158,15 +159,17 @@ func (s *Stream) findChanges(ctx context.Context, o *order, c *check) error {
 	}
 	estimateJump := s.estimating(ctx, o, marks)
 
-	// Bookmarks that aren't exact may lack a section of which some rows were delivered. That section
-	// can't be compared, so without records its lane jumps if a probed lane differs. All ranks probe the same
-	// lanes, so they decide alike.
+	// Unless Coverage.Exact is set, a lane may have delivered rows beyond its last bookmark, and those can't be
+	// compared. If an earlier release saved such a lane, it is assumed to have changed if any probed lane has.
+	// All ranks probe the same lanes, so they decide alike.
 	jumpUnknown := !st.Coverage.Exact && slices.ContainsFunc(probed, differs)
 	jumps := make([]*jump, o.Lanes)
 	isUnrecorded := false
 	group, reading := errgroup.WithContext(ctx)
 	for number := st.FirstLane; number < st.EndLane; number++ {
 		laneMarks := marks[number]
+		// isRecent says that the lane was saved by a release that stores records. For a lane without
+		// bookmarks, the other lanes tell.
 		isRecent := len(laneMarks) > 0 && laneMarks[len(laneMarks)-1].IsRecent || len(laneMarks) == 0 && slices.ContainsFunc(st.Marks, func(b bookmark.Bookmark) bool { return b.IsRecent })
 		switch {
 		case len(laneMarks) == 0 && coverageErr != nil && st.Reached[number] > 0:

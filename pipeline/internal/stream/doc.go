@@ -24,7 +24,7 @@
 // bookmarked as one. Without packing, it is the result of one TransformBatch. With packing, it is the packed
 // rows of a whole window, or of several windows if one gives too few, or of a part of one if its
 // documents keep large columns (fullrows.go). A packed row consists of pieces, each a document or a
-// part of one.
+// part of one. A kept column, such as a document's images, accompanies the packed tokens: see Packing.Keep.
 //
 // Nothing carries over from one section to the next. So row r of a lane depends only on the files,
 // the [Config], the [Packing] and the [Order], and never on the rank, the timing or an earlier
@@ -116,14 +116,17 @@
 // The lane then jumps. It gets a backlog ([bookmark.Backlog]): a list of stretches of files, which it reads
 // before it continues with its own passes. Here the only stretch is the current window, restricted to the
 // rows that the record selects. The row numbers continue without a gap, but skip the holes, which are the
-// rows that some slots have taken ahead of others. If the example resumes after step 2 with a transform
-// that gives capitals, lane 1 has the backlog a1 a2 a3, and step 3 is B0 B1 | A1 A2. A jump depends only
-// on the bookmarks, so ranks that share a lane agree on it. It is stored as a bookmark without rows, and
-// cursors have the backlog until the lane is through it. Its sections have records like any others, so a
-// second change needs nothing more.
+// rows that some slots have taken ahead of others. If rows 0 to 5 and 7 were delivered, 7 is a hole, and
+// the new rows are numbered 6, 8, 9 and so on.
+//
+// If the example resumes after step 2 with a transform that gives capitals, lane 1 has the backlog a1 a2
+// a3, and step 3 is B0 B1 | A1 A2. A jump depends only on the bookmarks, so ranks that share a lane
+// agree on it. It is stored as a bookmark without rows, and cursors have the backlog until the lane is
+// through it. Its sections have records like any others, so a second change needs nothing more.
 //
 // If the number of lanes changes, all lanes jump, with backlogs that divide the rest of the current
-// pass (redeal.go). Bookmarks of earlier releases have no records (unrecorded.go).
+// pass (redeal.go). Lanes may then read the same file, and each takes a share of its rows
+// ([bookmark.Share]). Bookmarks of earlier releases have no records (unrecorded.go).
 //
 // After a jump, a replay from row 0 would give other rows than the run has had. So the cursor marks
 // the stream as changed, and each later resume needs a bookmark for every lane ([bookmark.Start.CanGoOn]). If it

@@ -15,6 +15,7 @@ import (
 )
 
 // task is a section that is being made. A task whose done is nil marks the end of a stretch.
+// A stretch is one entry of the backlog. After the backlog, each pass counts as one stretch.
 type task struct {
 	done    chan struct{} // is closed when section or err is set
 	section *laneSection
@@ -122,7 +123,7 @@ func (p *producer) endPass(gaps bool) error {
 		return nil
 	}
 	p.unfilled = nil
-	sec.claims = 0
+	sec.claims = 0 // fill has already released its reservation
 	p.packRows(sec, p.stream.group(sec), true)
 	return p.addSection(sec, gaps)
 }
@@ -182,7 +183,9 @@ func (p *producer) readPasses(ctx context.Context, start bookmark.Bookmark) erro
 	for empty := 0; empty <= p.order.Lanes+1; {
 		current := p.order.stretchAt(p.backlog, p.order.Lanes, p.number, from)
 		windows, err := p.readStretch(ctx, current, from)
-		if (start.IsJump() || from != start.Position) && errors.Is(err, fault.ErrShortened) { // the file was replaced
+		// If a replaced file now ends before from.Row, continue with the next file. The error stays if a
+		// bookmarked section begins there, because that section can't be made again.
+		if (start.IsJump() || from != start.Position) && errors.Is(err, fault.ErrShortened) {
 			windows, err = p.readStretch(ctx, current, bookmark.Position{Stretch: from.Stretch, Pass: from.Pass, File: from.File + 1})
 		}
 		if err != nil {
@@ -239,6 +242,8 @@ func (p *producer) readStretch(ctx context.Context, current bookmark.Stretch, fr
 		if current.Windows != nil {
 			w.pick(current, files)
 		}
+		// Only the bookmarked window begins at an offset. The offset is capped, so that a window that has shrunk
+		// still gives a section to compare with the bookmark.
 		if w.start.File == from.File && w.start.Row == from.Row {
 			w.start.Offset = max(0, min(from.Offset, w.picked.Size()-1))
 		}

@@ -17,7 +17,10 @@ import (
 
 // window is a run of stored rows that are held in one table and shuffled together. It has a span for each
 // of its files. A row has three numbers: its row in its file, its row in the table, and its position in
-// the shuffled order.
+// the shuffled order. That position is a plain index, unlike a [bookmark.Position].
+//
+// The lane's share is normally all rows. It is smaller only after the number of lanes has changed, while
+// several lanes divide one file: see redeal.go.
 type window struct {
 	*shards.Window
 	order *order
@@ -145,8 +148,9 @@ func (w *window) locate(row int) (span, inFile int) {
 	return span, w.Spans[span].Row + w.Spans[span].Rows - (w.ends[span] - row)
 }
 
-// counterOf returns the state of SplitMix64 for a row of a span's file. Consecutive rows spread very evenly
-// over its range, so a share has close to its fraction of any run of rows.
+// counterOf returns the state of the random generator SplitMix64 for a row of a span's file. It has two
+// uses: scramble turns it into the row's seed, and its top 32 bits assign the row to a share. The states of
+// consecutive rows spread very evenly, so a share of one half gets close to half of any run of rows.
 func (w *window) counterOf(span, inFile int) uint64 {
 	return w.seeds[span] + uint64(inFile)*0x9e3779b97f4a7c15
 }

@@ -2,7 +2,14 @@
 
 A payload is one answer with the rows of a step. It has attachments, such as image files, then a pickle for each row,
 and then the offsets of the pickles. The pickles have only plain values. Anything else, such as an image or a date, is a
-persistent id, which names one of the functions in _OBJECTS.
+persistent id: a tuple of a kind and its arguments. Most kinds name a function in _OBJECTS.
+
+An image that is still encoded may have one of these kinds:
+
+- "photo": Go has checked the file, so decoding it later will succeed. make_image gets its bytes.
+- "unchecked": a JPEG file that may turn out to be damaged. make_image gets its start and end in the payload.
+- "undecoded": the row gets an Undecoded in place of an image.
+- "held": in a write, Go keeps the file, and the payload only refers to it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The sources of write that are files. The Go process reads them, and sources.py has all other kinds."""
+"""The sources of write that are files. The Go process reads them, and sources.py has all other kinds.
+
+The base class in source.py explains the attributes and methods that these classes override.
+"""
 
 from __future__ import annotations
 
@@ -55,7 +58,7 @@ class UncountedFiles(Source):
         self._division = division
         self._is_batched = options.is_batched
         self.iterable = HeldScan(share)
-        if options.is_released:
+        if options.is_released:  # this resumes a write of v0.2.0 or v0.3.0, whose rows pass through the calling process
             from .released import scanning
 
             self.indexed = scanning.SentRows()
@@ -79,6 +82,7 @@ class UncountedFiles(Source):
             for number, held in enumerate(self.iterable.read(span, stepper.calls(), size)):
                 yield Step(0, number, held, 0, False, held.rows)
             return
+        # The rest is only for resuming a write of v0.2.0 or v0.3.0.
         from .released.scanning import within_files
 
         blocks = (rows for _, rows in self.iterable.read(span))

@@ -67,7 +67,10 @@ class Original:
         return image
 
     def _is_converted(self) -> bool:
-        """Report whether a shard with the file would give another mode. Rows have each JPEG file as RGB."""
+        """Report whether the conversion to RGB would be lost if the file were stored unchanged, as for a gray PNG file.
+
+        That can't happen to a JPEG file, since those are always read as RGB.
+        """
         return self._rgb and not self.file.startswith(b"\xff\xd8") and originals.opened(self.file, self._where).mode != "RGB"
 
     def decoded(self) -> Image:
@@ -81,6 +84,7 @@ class Original:
         return self.decoded().copy().im
 
     def _from_header(self) -> Image:
+        """Return the upright image with its metadata. Put off decoding if the header is enough to describe the result."""
         image = originals.opened(self.file, self._where)
         if image.format in ("JPEG", "MPO", "WEBP"):
             orientation = image.getexif().get(ORIENTATION, 1)
@@ -152,6 +156,8 @@ def _undecoded_original(image: Any) -> Original | None:
     original = _original_of(image)
     if original is None:
         return None
+    # An image lacks pixels in two cases: it is our lazy image, whose promise supplies them on first use, or Pillow has
+    # only opened its file. In the second case, seek, draft or an edit of the palette may still have changed it.
     is_promised = _lazy_pixels.promise_of(image) is original
     if is_promised:
         return original
