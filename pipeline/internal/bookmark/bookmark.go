@@ -153,6 +153,7 @@ func (b Bookmark) End() int { return b.Before + b.Rows }
 // gains or loses a collator, and that changes no row.
 func (b Bookmark) Agrees(other Bookmark) bool {
 	kind, otherKind := b.Hash%RowKinds, other.Hash%RowKinds
+	// StoredRows and StoredWholeRows are the two highest kinds, so only that pair passes this test.
 	if kind != otherKind && min(kind, otherKind) == StoredRows {
 		other.Hash = b.Hash
 	}

@@ -60,6 +60,7 @@ func (c *coder) bits(value uint64, n int) uint64 {
 		free := 8 - c.at%8
 		taken := min(n, free)
 		n -= taken
+		// Copy the highest unwritten bits of the value into the highest free bits of the byte.
 		c.data[c.at/8] |= byte(value>>n&(1<<taken-1)) << (free - taken)
 		c.at += taken
 	}

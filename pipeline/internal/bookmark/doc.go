@@ -9,6 +9,11 @@
 // pieces and packed. A section is a run of the lane's rows that are made together. A row is delivered
 // once a step of training has had it, and pending until then.
 //
+// A cursor is the saved position of a run, and a rank is one of its training processes. A slot is a
+// fixed part of the global batch, and the slots of a lane take its rows in turn. A deal is one division
+// of the files among the lanes. A run begins with deal 0, and each change of the number of lanes begins
+// the next.
+//
 // # What a cursor stores
 //
 // A [Bookmark] ties a section to the files. For example, it says "rows 5 to 8 of lane 1 were made from

@@ -45,6 +45,7 @@ const keptPieces = 1 << 14
 func (all List) From(row int) List {
 	i, _ := all.Search(row)
 	pieces := 0
+	// Bookmark i-1 is the newest one before the row, and always keeps its Contents.
 	for k := i - 2; k >= 0 && all[k].Contents != nil; k-- {
 		if pieces += all[k].Contents.Pieces(); pieces > keptPieces {
 			all[k].Contents = nil

@@ -81,6 +81,7 @@ func (r *Record) Forms() []*Record {
 	least := onlyWhole
 	least.Windows, least.Documents = nil, 0
 	least.Omitted.LeftOut += r.Documents
+	// If no stored row was partly delivered, the last three versions are the same.
 	if onlyWhole.Omitted == r.Omitted {
 		return []*Record{least.Sealed(), r, r, r}
 	}

@@ -83,6 +83,7 @@ func (st Start) Deal(now int) int {
 //   - A jump removes all bookmarks before it, since they describe rows from before the change.
 //   - The longest backlog wins, and is attached to the lane's first bookmark.
 func (st Start) ByLane(lanes int) []List {
+	// Samples only serves as a number above every deal.
 	deal := st.Deal(Samples)
 	marks := slices.DeleteFunc(slices.Clone(st.Marks), func(m Bookmark) bool { return m.Deal != deal || m.Lane >= lanes })
 	all := make([]List, lanes)
@@ -146,6 +147,9 @@ func (st Start) RewindToBookmarks() Start {
 			continue
 		}
 		last := marks[len(marks)-1]
+		// Steps were skipped if the cursor puts the lane beyond the Passed that its bookmark stores. Until is
+		// zero in a bookmark of v0.2.0, which stores no Passed, and in a jump. A recent jump can show a skip,
+		// but only a section's bookmark rewinds the lane.
 		st.Skipped = st.Skipped || (last.IsRecent || last.Until != FileRow{}) && last.Passed < st.Passed[lane]
 		if last.Until != (FileRow{}) && last.Passed < st.Passed[lane] {
 			st.Passed[lane] = last.Passed

@@ -16,6 +16,8 @@ import (
 // After a change, the lane transforms the unit again, in a separate call. Documents may now be missing,
 // added or different, so it looks for B and C by their fingerprints. It leaves out a document that it
 // can't identify, rather than risk repeating one.
+//
+// A transform names its inputs if it says which stored row gave each document.
 type Unit struct {
 	Positions    Runs     // the positions of its stored rows in their shuffled window
 	Fingerprints []uint32 // a hash of each of its documents, in order
@@ -136,6 +138,8 @@ func embed(some, among []uint32) []int {
 		places[i] = next + skipped
 		next = places[i] + 1
 	}
+	// The loop above has put each element at its earliest index. The next one finds the latest. An index is
+	// certain only if the two agree.
 	latest := len(among) - 1
 	for i, f := range slices.Backward(some) {
 		for among[latest] != f {

@@ -40,6 +40,8 @@ func (s *Stream) Bookmarks(lane int, at bookmark.Progress, hasBegun bool) (all [
 	defer l.mu.Unlock()
 	changed := o.changed.Load()
 	marks := l.marks.Current(at.Passed, at.Reached(), changed)
+	// After a change, a resume needs a bookmark for every lane. So a lane that is still at row 0 then gets
+	// one even without hasBegun.
 	if len(marks) == 0 && (at.Passed == 0 && changed || at.Reached() == 0 && hasBegun) {
 		return []bookmark.Forms{bookmark.Only(l.startMark())}
 	}

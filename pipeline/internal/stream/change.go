@@ -35,6 +35,8 @@ type check struct {
 func (s *Stream) Resume(st bookmark.Start) {
 	o := s.order.Load()
 	isRedealt := st.IsRedealt()
+	// The lanes need a check if changes are allowed and there is an earlier change or a bookmark to compare.
+	// They always need one if the number of lanes (isRedealt) or the packed length is new.
 	mayDiffer := st.AllowChanges && (st.Changed || len(st.Marks) > 0) || isRedealt || slices.ContainsFunc(st.Marks, s.hasOtherLength)
 	o.complete.Store(!st.Coverage.Stale && !st.LacksNeededRank())
 	// After a change, the sections in memory and the cursor may number the rows differently. The lanes must

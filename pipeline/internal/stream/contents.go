@@ -27,6 +27,8 @@ type pieceSource struct {
 	window int32 // an index in laneSection.windows
 	// Usually, a stored row gives exactly one piece, and position is the row's position in the shuffled
 	// window. Otherwise position is negative, and the piece is described by contents.parts[^position].
+	//
+	// The operator ^ flips all bits, so -1 stands for part 0, and -2 for part 1.
 	position int32
 }
 

@@ -116,7 +116,7 @@ func hashOf(seed uint64, key ...any) uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// Evenness returns the bytes of the smallest group, in percent of the mean. About that share of all
+// Evenness returns the bytes of the smallest group, in percent of the mean. About that fraction of all
 // rows has been read when the first lane begins its second pass.
 func Evenness(files []shards.StreamFile, lanes int) int { return evenness(descending(files), lanes) }
 
@@ -147,6 +147,8 @@ const evenEnough = 85
 // give less than half as many lanes.
 func ChooseLanes(files []shards.StreamFile, slots, limit int) int {
 	sizes := descending(files)
+	// most is the largest evenly dealt number of lanes that doesn't divide slots. Once it is found, the loop
+	// tries only divisors, down to half of it.
 	most := 0
 	for lanes := min(len(files), slots, limit); 2*lanes >= most && lanes > 0; lanes-- {
 		divides := slots%lanes == 0

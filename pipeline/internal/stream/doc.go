@@ -8,10 +8,18 @@
 // the number of lanes. The files are decoded by shards.Scanner. Package bookmark defines the stored
 // position of a lane, and this package has the running lanes.
 //
+// A stored row is a row of a file. The transform is the user's function, which turns stored rows into
+// documents. It names its inputs if it says which stored row gave each document
+// ([TransformBatch.SetInputs]). A foreign transform runs in another process, such as a Python worker. A
+// cursor is the saved position of a run. A row is delivered once a step of training has had it, and
+// pending until then.
+//
 // # Lanes, passes, windows and sections
 //
 // The function deal (deal.go) divides the files into one group for each lane, with about equal
-// bytes. A pass is one reading of a group, with its files in a random order. In pass p, lane l
+// bytes. Such a division is called a deal, as in a card game.
+//
+// A pass is one reading of a group, with its files in a random order. In pass p, lane l
 // reads group (l+p) mod lanes. The groups rotate because equal bytes need not give equal rows,
 // while all lanes are read equally fast: a lane that kept a small group would repeat it more often
 // than the others. Each lane counts its own passes, and they have no connection to epochs.

@@ -34,6 +34,7 @@ func (s *Stream) isComplete(o *order, sec *laneSection, rows int) bool {
 	if s.keepsColumns() && s.holdsEnough(sec, rows) {
 		return true
 	}
+	// The last window still has rows that no section has taken, so this one can grow.
 	if len(sec.windows[len(sec.windows)-1].later) > 0 {
 		return false
 	}
@@ -89,6 +90,7 @@ func (sec *laneSection) extend(next *laneSection) {
 	sec.size += next.size
 	sec.tokens += next.tokens
 	sec.until = next.until
+	// Hash the two 32-bit hashes together, and keep the kind of rows in the lowest two bits.
 	both := binary.LittleEndian.AppendUint64(nil, uint64(sec.hash)<<32|uint64(next.hash))
 	sec.hash = int(crc32.Checksum(both, castagnoli))/bookmark.RowKinds*bookmark.RowKinds + sec.hash%bookmark.RowKinds
 }

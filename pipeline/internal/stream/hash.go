@@ -27,6 +27,7 @@ func (s *Stream) hash(results []*result) int {
 		}
 		for _, c := range s.hashedColumns(r) {
 			h.Write(batch.Values("", c.Offsets).Data)
+			// The types from Float16 on are the floats.
 			if c.Type < batch.Float16 {
 				h.Write(c.Data)
 			}
@@ -40,8 +41,11 @@ func (s *Stream) hash(results []*result) int {
 func (s *Stream) hashedColumns(r *result) []batch.Column {
 	switch {
 	case s.Opaque():
+		// Column 0 has the encoded rows, which only the transform's process can decode.
+		// Column 1 has a digest of each row, which is the same in every process.
 		return r.columns[1:]
 	case s.packing != nil:
+		// The columns from AddOptional are excluded too, so that older bookmarks stay valid: see optional.go.
 		return r.columns[:s.tokenColumns()-s.added]
 	}
 	return r.columns

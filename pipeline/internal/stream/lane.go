@@ -31,6 +31,9 @@ type lane struct {
 // production is one uninterrupted reading of a lane, from a bookmark on. It holds the sections
 // around the rows that are being read. A producer adds them until it fails or the lane stops it.
 // The lane's mutex guards the fields.
+//
+// A pending section is one that is still being made. That is unrelated to a record's pending rows, which
+// are made but not delivered.
 type production struct {
 	cancel context.CancelFunc
 	wake   chan struct{} // tells the producer that another section may be needed
@@ -91,6 +94,8 @@ func (l *lane) restart(row int) *production {
 		prod.err = errRetired
 		return prod
 	}
+	// The row lies before all bookmarks. Only a replay from row 0 could reach it, and after a change that
+	// would give different rows.
 	if !known && len(l.marks) > 0 && l.order.changed.Load() && l.marks[0].Before > 0 {
 		prod.err = fault.Optionf("pipeline: %s has changed in this run, so it can't go back before the saved position: load an earlier one, with the transform and the files of that time", l.stream.name)
 		return prod
@@ -207,6 +212,8 @@ func (l *lane) leave(row int) {
 // evict drops the sections that no reader needs any more.
 func (l *lane) evict() {
 	prod := l.production
+	// Several steps are read at once, so a reader may still ask for a row up to slack rows below the highest
+	// request.
 	slack := l.order.pace.Load().Slack
 	oldest := prod.wanted - slack
 	for _, row := range l.waiting {
@@ -284,6 +291,8 @@ func (l *lane) add(prod *production, sec *laneSection, afterGap bool) error {
 		return context.Canceled
 	}
 	known, isKnown := l.marks.At(sec.before)
+	// Compare only with a bookmark of this same section. A jump has no rows to compare. An empty section
+	// begins at the same row of the lane as the next one, so its position in the files must match too.
 	isKnown = isKnown && !known.IsJump() && known.Before == sec.before && (sec.rows() > 0 || known.Position == sec.Position)
 	if isKnown && !known.Agrees(mark) {
 		if !afterGap || known.Record != nil && l.order.check.Load() != nil {

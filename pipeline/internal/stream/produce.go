@@ -161,6 +161,8 @@ const manyDropped = 1_000_000
 // and warns after manyDropped stored rows.
 func (p *producer) watch(empty *emptySections, sec *laneSection) error {
 	s := p.stream
+	// A section of the backlog (Stretch > 0) never counts as empty, since it may have only rows that the
+	// filter drops.
 	if sec.Stretch > 0 || len(sec.pieces) > 0 && (s.packing == nil || sec.tokens > 0) {
 		*empty = emptySections{since: sec.Pass}
 		return nil
@@ -197,6 +199,8 @@ func (p *producer) readPasses(ctx context.Context, start bookmark.Bookmark) erro
 			empty = 0
 		}
 		if from.Stretch > 0 {
+			// Go to the next stretch. from.Stretch counts down: with 3 stretches, it is 3 at index 0 and 1 at index
+			// 2.
 			from = p.backlog.Start(len(p.backlog.Stretches) - from.Stretch + 1)
 		} else {
 			from = bookmark.Position{Pass: from.Pass + 1}
@@ -282,6 +286,7 @@ func (p *producer) startTasks(ctx context.Context, w *window) error {
 	size := p.stream.sectionRows(w)
 	rows := w.picked.Size()
 	hasPieces := len(w.partial) > 0
+	// A window without picked rows still needs one section if it has partly delivered units to finish.
 	for offset := w.start.Offset; offset < rows || offset == 0 && hasPieces; offset += size {
 		if err := p.claim(ctx); err != nil {
 			return err

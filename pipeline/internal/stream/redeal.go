@@ -58,6 +58,7 @@ func (o *order) redeal(old []jump, lane int) jump {
 	for number := first / o.Lanes; number*o.Lanes < end; number++ {
 		f := fraction{first: max(0, first-number*o.Lanes), end: min(o.Lanes, end-number*o.Lanes), of: o.Lanes}
 		j.skipped = j.skipped || old[number].skipped
+		// Only the new lane that takes the start of an old lane inherits its losses, so they are counted once.
 		if f.first == 0 {
 			j.losses = j.losses.Plus(old[number].losses)
 			j.omitted = j.omitted.Plus(old[number].omitted)
@@ -113,6 +114,7 @@ func (o *order) partOf(s bookmark.Stretch, f fraction) (parts []bookmark.Stretch
 			continue
 		}
 		part := shareOfFile(bookmark.FileRow{File: i}, inFile)
+		// The zero Share means all rows of a file. Consecutive whole files are merged into one stretch.
 		if last := len(parts) - 1; last >= 0 && parts[last].Share == (bookmark.Share{}) && part.Share == (bookmark.Share{}) {
 			parts[last].EndFile = part.EndFile
 		} else {

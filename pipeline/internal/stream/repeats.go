@@ -155,6 +155,9 @@ func (s *Stream) CompareBookmarks() {
 		}
 		// The first and the last file of the bookmark's window bound the bytes that the lane has read.
 		passed := int64(mark.Pass) * starts[len(starts)-1]
+		// They give a lower and an upper bound for the lane's rows per byte, which are recorded as two groups.
+		// Only the upper bound is marked complete, so the warning needs one lane's upper bound to be far below
+		// another's lower bound.
 		atLeast := groupYield{stored: passed + starts[mark.Until.File+1], least: mark.End()}
 		atMost := groupYield{stored: passed + starts[mark.File], least: mark.Before, complete: true}
 		if all.record(2*l.number, atLeast) || atMost.stored > 0 && all.record(2*l.number+1, atMost) {

@@ -100,6 +100,9 @@ func (sec *laneSection) piecesOf(row int) []piece {
 // that isn't packed yet. A window's first section also finishes the units that were partly delivered
 // before a change. Each of those gets its own call of the transform, so that its documents can be
 // identified.
+//
+// The picked rows are all rows of the window, unless a backlog selects only some. first and end count
+// among the picked rows, in shuffled order.
 func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*laneSection, error) {
 	taken := w.picked.Slice(first, end)
 	batches := slices.Collect(slices.Chunk(w.rowsAt(taken), s.transformBatchRows(w)))
@@ -134,6 +137,7 @@ func (s *Stream) makeSection(ctx context.Context, w *window, first, end int) (*l
 	sec.shuffle = w.shuffle
 	sec.lacking = w.Len() - sec.inputs
 	err = s.measure(sec)
+	// Adding a multiple of RowKinds preserves the lowest two bits, which hold the kind of rows.
 	sec.hash = (sec.hash + bookmark.RowKinds*sec.tooLong) % (1 << 32) // so that a change of Packing.Drop shows
 	return sec, err
 }

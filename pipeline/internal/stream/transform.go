@@ -244,6 +244,7 @@ func (s *Stream) fits(got, want batch.Field) bool {
 	if s.packing == nil {
 		return got.Equal(want)
 	}
+	// The types below Uint64 are those whose values all fit into an Int64.
 	widens := want.Type == batch.Int64 && got.Type < batch.Uint64
 	return (got.Type == want.Type || widens) && len(got.Shape) > 0 && slices.Equal(got.Shape[1:], want.Shape[1:])
 }

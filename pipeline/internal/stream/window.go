@@ -174,6 +174,8 @@ func (s *Stream) transformBatchRows(w *window) int {
 		most = 4
 	}
 	fit := (256 << 10) * int64(len(w.positions)) / max(1, w.Size)
+	// fit is the number of average rows in 256 KiB. The shift rounds it down to a power of two: 100 becomes
+	// 64.
 	return min(most, 1<<(bits.Len64(uint64(max(1, fit)))-1))
 }
 
