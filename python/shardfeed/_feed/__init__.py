@@ -27,4 +27,9 @@ row may stay encoded until something needs their pixels (lazy_images.py). For wr
 
 Tables. A Dataset needs calls but no batches, and a program may have hundreds of Datasets. So they share one process,
 in which each has a Table (tables.py). The process ends with its last table.
+
+Some words recur. A step is the work for one batch, and its samples are the numbers that select its rows. A payload is
+Go's answer with the encoded rows of a step. A bad row is one that can't be read, such as a row with a damaged image. An
+image's info is Pillow's dict of metadata, Image.info. In a write, rows are "held" if Go keeps them in its memory to
+copy their values later (held.py).
 """

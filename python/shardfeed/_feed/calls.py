@@ -2,6 +2,9 @@
 
 A request is JSON. An answer is a kind and a size, both int64, followed by that many bytes. Go may send several answers
 to one request, such as warnings. The last one is always a result or a failure.
+
+_WANTS_ARRAY asks for the values of an array in the request. _STUCK says that opening the data has timed out. _ARRIVED
+says that Go has received this socket, and calls skip it.
 """
 
 from __future__ import annotations
@@ -74,6 +77,7 @@ class _EncodedRequest:
         self.text = json.dumps(request, default=self._refer).encode()
 
     def _refer(self, value: object) -> dict[str, int]:
+        """Keep an array for send_array, and return the object that stands for it in the JSON."""
         if not isinstance(value, numpy.ndarray):
             raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")
         self._arrays.append(value)
@@ -137,7 +141,10 @@ class Caller(ABC):
 
 
 class Calls(Caller):
-    """A socket for calls. Threads may share it, and processes may not."""
+    """A socket for calls. Threads may share it, and processes may not.
+
+    warned has the warnings that were shown already, so that each appears once.
+    """
 
     def __init__(self, end: socket.socket, warned: set[str]) -> None:
         self._warned = warned
@@ -168,6 +175,7 @@ class Calls(Caller):
         return self._exchange(_EncodedRequest(request), warn, self._limits_all or not request.keys().isdisjoint(_TIMED))
 
     def _exchange(self, message: _EncodedRequest, warn: Warn | None, may_wait: bool) -> bytearray:
+        """Make one call. may_wait says that it may wait for data, so the timeout applies, and meanwhile runs during the wait."""
         with self._lock, self._closing_on_error():
             kind, data = self._converse(message, warn or partial(warn_once, warned=self._warned), may_wait)
         if kind == _FAILURE:
@@ -199,6 +207,7 @@ class Calls(Caller):
 
     @contextmanager
     def _closing_on_error(self) -> Iterator[None]:
+        """Close the socket after any exception. If Go has closed its end, raise Ended instead of that exception."""
         try:
             yield
         except BaseException as error:
@@ -235,6 +244,7 @@ class Calls(Caller):
             raise self._timed_out("") from None
 
     def _wait_for(self, seconds: float | None) -> None:
+        """Set the timeout of the socket's next operations, or remove it with None. This method itself doesn't wait."""
         if seconds != self.socket.gettimeout():  # a change costs a system call
             self.socket.settimeout(seconds)
 

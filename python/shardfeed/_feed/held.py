@@ -30,6 +30,7 @@ class FileRow(int):
 
     @staticmethod
     def number(path: int, sample: int) -> int:
+        """Return the value of a FileRow. path is an index into the write's paths, each of which may have many files."""
         return path << _SAMPLE_BITS | sample
 
     @property
@@ -53,6 +54,7 @@ class HeldRows(Sequence[FileRow]):
 
     @classmethod
     def of(cls, number: int, path: int, sample: int, count: int, file: str, names: list[str] | None) -> HeldRows:
+        """Return the handle to a block of count consecutive rows. path and sample identify the first, as in FileRow.number."""
         first = FileRow.number(path, sample)
         return cls(number, range(first, first + count), file, names)
 
@@ -88,6 +90,7 @@ class HeldFiles:
         return originals.image_of(lambda: bytes(memoryview(self._fetched())[span[0] : span[1]]), *others)
 
     def _fetched(self) -> bytearray:
+        """Return the bytes of all the block's files. Only the first call asks Go for them."""
         with self._lock:
             fetch, self._fetch = self._fetch, None  # try only once: a later call might get the files of other rows
             if fetch is not None:

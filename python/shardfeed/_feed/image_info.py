@@ -1,4 +1,8 @@
-"""Read and change the metadata in the info of a Pillow image: EXIF, XMP, the color profile, comments and other text."""
+"""Read and change the metadata in the info of a Pillow image: EXIF, XMP, the color profile, comments and other text.
+
+An orientation is EXIF's number, from 1 to 8, for how to turn or flip the stored pixels so that the image is upright.
+For example, 1 changes nothing, and 3 turns them by 180 degrees.
+"""
 
 from __future__ import annotations
 
@@ -43,6 +47,7 @@ def without(info: Info, name: str) -> Info:
 
 
 def _entries(info: Info) -> Info:
+    """Return the metadata of an info under its original keys. Empty values and settings such as dpi are left out."""
     return {key: value for key, value in info.items() if value and (key in _BINARY or (isinstance(value, str) and not isinstance(value, OwnText)))}
 
 
@@ -166,7 +171,10 @@ def as_given(image: Image, orientation: int, mode: str) -> Info:
 
 
 def profile_fits(profile: bytes | None, mode: str, if_unknown: bool = True) -> bool:
-    """Report whether an ICC profile, if there is one, describes the colors of a mode."""
+    """Report whether an ICC profile, if there is one, describes the colors of a mode.
+
+    if_unknown is the result for a profile whose color space isn't in _SPACES.
+    """
     if not profile:
         return True
     modes = _SPACES.get(bytes(profile[16:20]))

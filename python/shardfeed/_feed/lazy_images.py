@@ -6,6 +6,8 @@ the row keeps that small form while it waits in Go. The worker that makes its ba
 memory, where the loop finds the pixels and makes ordinary images. So Pillow converts an untouched image only once.
 
 A lazy image keeps its bytes alive, so it stays valid for any time.
+
+A promise is the object that a lazy image has in place of pixels. Its method get supplies them at their first use.
 """
 
 from __future__ import annotations
@@ -67,7 +69,10 @@ def encoded_image(data: object, mode: str, size: tuple[int, int]) -> NoReturn:
 
 
 def lazy(content: Content) -> Any:
-    """Return an image that becomes an ordinary one when it is used."""
+    """Return an image that becomes an ordinary one when it is used.
+
+    This relies on Pillow's internals, so with an unknown version of Pillow, the image is decoded now.
+    """
     empty = pillow().Image.Image()
     if not _lazy_pixels.knows_version():
         return content.image()

@@ -125,10 +125,12 @@ def _before_fork() -> None:
 
 
 def _in_parent() -> None:
+    """Drop the parent's write end of the pipe, the lifeline, so that the pipe closes when the child ends."""
     _fork.lifeline = None
 
 
 def _in_child() -> None:
+    """Keep the write end of the pipe open while this child lives, so that the parent doesn't reuse the buffers."""
     _lifelines.append(getattr(_fork, "lifeline", None))
     _all.clear()  # only the parent may free the inherited buffers
 

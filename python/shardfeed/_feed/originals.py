@@ -7,6 +7,10 @@ image, and one on its size decodes nothing.
 An image has its Original in an attribute, which programs don't see. In a write, it also has it in its info, which Pillow copies
 to each image that it derives from another. Either way the file is only a candidate: the pixels are compared, unless the image
 has never had any.
+
+An image is "bare" if it comes from a Dataset's row with an empty info, because Go has decoded it and sent no metadata.
+An image is "untouched" if it was neither decoded nor edited. An "unchanged" one may have been decoded, but still equals
+its file.
 """
 
 from __future__ import annotations
@@ -86,6 +90,7 @@ def opened(file: bytes | memoryview, where: str) -> ImageFile:
 
 
 def _loaded(image: Image, where: str) -> Image:
+    """Decode an opened image, and return it. Any failure becomes an OSError that begins with where, the file's name."""
     try:
         image.load()
     except Exception as error:  # Pillow's decoders raise many types
@@ -94,6 +99,7 @@ def _loaded(image: Image, where: str) -> Image:
 
 
 def _converted(image: Image, orientation: int, mode: str, info: Info) -> Image:
+    """Return an image turned upright, with this info and mode. This may change the given image."""
     if orientation != 1:
         image = image.transpose(pillow().Image.Transpose[_TRANSPOSITIONS[orientation]])
     image.info = info
@@ -156,6 +162,7 @@ class Original:
         return self._header
 
     def _has_whole_header(self, image: Image) -> bool:
+        """Report whether Image.open is known to have found all metadata, so that the file needn't be decoded for that."""
         return image.format in (*_JPEG, "WEBP") or (image.format == "PNG" and not image_info.has_late_metadata(self.file))
 
     def opened(self) -> Image:
@@ -291,6 +298,7 @@ class _Unopened:
 
 @functools.cache
 def _unopened_class() -> type:
+    """Return a subclass of Pillow's Image with the methods of _Unopened. It is made on demand, since Pillow is optional."""
     return type("Image", (pillow().Image.Image,), {name: member for name, member in vars(_Unopened).items() if callable(member)})
 
 
@@ -349,7 +357,10 @@ def linked(image: Image, original: Original) -> Image:
 
 
 def prepare(value: object) -> None:
-    """Prepare the images in a row of Python's for a transform: they show their files' metadata, and keep their files if they are loaded."""
+    """Prepare the images in a row of Python's for a transform: they show their files' metadata, and keep their files if they are loaded.
+
+    A list that begins and ends with a number is taken to have no images, so long lists of tokens aren't searched.
+    """
     if isinstance(value, (list, tuple)) and value and isinstance(value[0], (int, float)) and isinstance(value[-1], (int, float)):
         return
     if isinstance(value, (dict, list, tuple)):
@@ -434,6 +445,7 @@ def is_image_type(kind: type) -> bool:
 
 
 def _linked_original(image: Image) -> Original | None:
+    """Return the file of this very image. Unlike original_of, return None for a derived image, such as a crop."""
     link: _Link | None = vars(image).get(_LINK)
     return None if link is None else link.original
 
@@ -448,7 +460,11 @@ def original_of(image: Image) -> Original | None:
 
 
 def _is_undecoded(image: Image) -> bool:
-    """Report whether an image has never had pixels, and would get those of its file's first frame."""
+    """Report whether an image has never had pixels, and would get those of its file's first frame.
+
+    Two cases don't count, since the image can change without being decoded: Image.draft has set the decoder to another
+    size or mode, or the image has a palette (mode P), which the program may have edited.
+    """
     if type(_lazy_pixels.promise_of(image)) is Original:
         return True
     is_drafted = bool(getattr(image, "decoderconfig", ()))
@@ -486,6 +502,7 @@ def unchanged(value: Any) -> Original | None:
 
 
 def _as_in_rows(file: bytes) -> Header:
+    """Return the Header that a Dataset would give a stored file. It converts only JPEG files, which begin with FF D8, to RGB."""
     return Original(file, "the image's file", file.startswith(b"\xff\xd8")).header()
 
 

@@ -148,6 +148,7 @@ class _Rows(Sequence[dict[str, Any]]):
         return self._reader(k, k + 1).load()
 
     def _reader(self, first: int, end: int) -> _Unpickler:
+        """Return an unpickler for the rows from first up to end. If end is -1, it reads through the last row."""
         reader = self._unpickler(io.BytesIO(self._payload[self._offsets[first] : self._offsets[end]]))
         reader.payload = self._payload
         reader.make_image = self._make_image
@@ -247,6 +248,7 @@ class _Skimmer(_Unpickler):
 
 
 def _error(message: str, lacks_library: bool = False) -> NoReturn:
+    """Raise the error that Go has sent in place of a value. lacks_library says that a missing library caused it, and not the data."""
     if lacks_library:
         raise error_of({"kind": "data", "error": message})  # an error of the reader, which is no bad row
     raise OSError(message)
@@ -260,12 +262,14 @@ def _tensor(dtype: str, data: bytes, *shape: int) -> Any:
 
 
 def _duration(count: int, nanoseconds: int) -> timedelta:
+    """Return a duration of count units. nanoseconds is the length of one unit, so _duration(5, 10**9) is five seconds."""
     if count * nanoseconds % 1000:
         warn("rows truncate nanoseconds to microseconds, as Python's times do: batches without a transform keep them")
     return timedelta(microseconds=count * nanoseconds // 1000)
 
 
 def _timestamp(count: int, nanoseconds: int, zone: str = "") -> datetime:
+    """Return the time count units after the start of 1970. zone is a name, an offset such as "+01:00", or "" for a naive time."""
     moment = _EPOCH + _duration(count, nanoseconds)
     if not zone:
         return moment.replace(tzinfo=None)

@@ -50,6 +50,10 @@ def find(time: object) -> tuple[int, int] | None:
 
 
 def finds() -> int:
-    """Return how often find has found a time in this step."""
+    """Return how often find has found a time in this step.
+
+    The encoder compares this count before and after it encodes a column, and tells Go if some times have their source's
+    unit.
+    """
     noted = _noted.get()
     return 0 if noted is None else noted.finds

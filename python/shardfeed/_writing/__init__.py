@@ -68,6 +68,15 @@ writes nothing. It then submits a Task (tasks.py) for each unfinished part, thro
 join the parts. A task calls the same job.run, always as a resume, so the executor may run it twice. Counted data is
 divided by rows. Files without a row count, such as JSON lines, are divided by file (division.py), and each task reads
 its own from first row to last (scanning.py).
+
+Names in the code
+-----------------
+
+A span is a range, usually of source rows. "used" counts source rows, and "rows" counts
+stored ones: if a transform drops 4 of 64 rows, used is 64 and rows is 60. A block is "held" if it is in the Go process,
+and Python has only its number. is_released says that the write resumes one of v0.2.0 or v0.3.0. is_plain(data) reports
+whether data is a shardfeed.Dataset whose rows no subclass changes. A feature is a column's type in Hugging Face's
+library datasets.
 """
 
 from __future__ import annotations

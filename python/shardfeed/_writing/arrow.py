@@ -154,10 +154,12 @@ def _metadata(schema: Any, gives_dicts: bool) -> dict[str, str]:
 
 
 def _undecoded(feature: dict[str, Any]) -> dict[str, Any]:
+    """Mark an Image feature so that its values stay dicts of bytes and path. Return any other feature as it is."""
     return {**feature, "decode": False} if feature.get("_type") == "Image" else feature
 
 
 def _without_meaning(field: Any) -> Any:
+    """Return a field without the metadata in which shards record what its values stand for, such as JSON stored as text."""
     return field.with_metadata({key: value for key, value in (field.metadata or {}).items() if key != b"shardfeed:kind"})
 
 
@@ -180,11 +182,15 @@ def _without_views(kind: Any) -> Any:
 
 
 def _is_file(kind: Any) -> bool:
+    """Report whether an Arrow type is the struct of bytes and path in which datasets stores an image or another file."""
     return bool(types.is_struct(kind)) and {field.name for field in kind} == {"bytes", "path"}
 
 
 def _lacks_files(array: Any) -> bool:
-    """Report whether an array has a file without bytes, perhaps in its lists or structs."""
+    """Report whether an array has a file without bytes, perhaps in its lists or structs.
+
+    A struct with path before bytes also counts, so that the caller rebuilds it with its fields in the usual order.
+    """
     if _is_file(array.type):
         fields = dict(zip((field.name for field in array.type), array.flatten()))
         return bool(fields["bytes"].null_count > array.null_count or [field.name for field in array.type] != ["bytes", "path"])

@@ -91,6 +91,10 @@ class DataDigest:
         return ()
 
     def _sequence(self, values: Sequence[object]) -> Iterable[object]:
+        """Hash a sequence of plain values at once, or return its items to visit.
+
+        If few bytes of the limit are left, only 64 items count.
+        """
         self._add(len(values))
         if self._bytes_left < 16 * len(values):
             values = [values[k] for k in spread(len(values), 64)]
@@ -183,6 +187,7 @@ class CodeDigest(DataDigest):
         return attributes
 
     def _object(self, value: object) -> Iterable[object]:
+        """Return the values that an object's behavior depends on, such as a function's closure. Each object is visited only once."""
         if id(value) in self._seen:
             return ()
         self._seen[id(value)] = value
@@ -223,6 +228,11 @@ class CodeDigest(DataDigest):
         return [*(variables.get(name) for name in sorted(loaded)), *chain.from_iterable(inner)]
 
     def _namespace(self, value: ModuleType | type) -> list[object]:
+        """Keep the attributes of a module or class for _new_attributes, and return its name.
+
+        A spawned process calls its main module __mp_main__, so that name is replaced to give all processes the same
+        hash.
+        """
         if isinstance(value, type):
             self._namespaces += [(vars(base), set()) for base in value.__mro__ if origin_of(sys.modules.get(base.__module__)) != "standard"]
         elif origin_of(value) != "standard":  # sys.argv and os.environ differ between runs

@@ -70,6 +70,7 @@ def _concatenated(files: Files) -> list[Files] | None:
 
 
 def _listed(files: Files) -> dict[str, Any]:
+    """Have Go list the files of a path. The result has their number, their total size, and whether they are uncounted."""
     with closing(open_files(files, {"Scan": {"OnlyList": True}})) as feed:
         return dict(feed.table["listing"])
 

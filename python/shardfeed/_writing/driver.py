@@ -1,4 +1,9 @@
-"""Write with an executor: divide the data into parts, submit a task for each, and join them."""
+"""Write with an executor: divide the data into parts, submit a task for each, and join them.
+
+The driver is the process that calls write. A doubt is a possible change of the rows that probes can't rule out, so it
+gives only a warning. A finding says whether the transform remembers earlier rows, and max combines the findings of
+several tasks.
+"""
 
 from __future__ import annotations
 
@@ -177,6 +182,7 @@ class _Driver:
         return checks
 
     def _task(self, kind: type[_Task], number: int) -> _Task:
+        """Return the Task or Check for a part, with its rows or, if the data is divided by file, its files."""
         settings = self._settings
         if self._division is None:
             span = job._span(number, settings.parts, self._rows, settings.rows_per_shard)

@@ -31,7 +31,7 @@ class Encoder:
     names has the column names for rows that are tuples. drops says that a row that is None is left out.
     """
 
-    _keeps = "source"  # see Go's rows.Keep
+    _keeps = "source"  # asks Go to hold the rows, and to give each image its file: see Go's rows.Keep
 
     def __init__(self, names: Sequence[str] | None, drops: bool) -> None:
         self._names, self._drops = names, drops
@@ -91,6 +91,7 @@ class Encoder:
         return self._block({"rows": count, "dropped": dropped, "continued": continued, "tuples": False}, columns, notes, put)
 
     def _block(self, header: dict[str, Any], columns: list[Column], notes: ImageNotes, put: Put | None) -> Block:
+        """Encode columns as a Block. With put, the bytes go to Go now, and the Block has only their number there."""
         source = b"" if self.arrow is None else self._source_of(columns)
         used = header["rows"] + len(header["dropped"]) - len(header["continued"])
         block = encode(header, columns, source)._replace(used=used, images=notes)

@@ -111,4 +111,5 @@ class _HeldRows:
 
 
 def _changes_images(files: Files) -> bool:
+    """Report whether the data or any of its parts has options for images, so that a row's image may differ from its file."""
     return any("Images" in config_of(each.options) for each in (files, *files.leaves()))

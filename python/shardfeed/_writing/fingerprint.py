@@ -63,6 +63,7 @@ class _Walk:
         return ()
 
     def _array(self, value: Any) -> Iterable[object]:
+        """Hash an array's type, shape and evenly spaced items. Return those items to visit if they are objects (O) or strings (T)."""
         self._add(str(value.dtype), tuple(value.shape))
         if hasattr(value, "detach"):
             value = value.detach().numpy()

@@ -112,6 +112,7 @@ class _Attempt:
                 raise
 
     def _send_blocks(self, stored: _StoredPart, progress: ProgressLine) -> None:
+        """Send the rows that aren't stored yet. Warn if the transform remembers earlier rows, but no single process sees them all."""
         rows = self._rows
         rows.is_partial = rows.is_partial or stored.used > 0
         with closing(rows.blocks(self._span[stored.used :])) as blocks:

@@ -112,6 +112,7 @@ def _describe_dtype(dtype: numpy.dtype[Any]) -> dict[str, object]:
 
 
 def _of_bytes(kind: str, items: Sequence[bytes]) -> _Group:
+    """Return one piece with all these byte strings. kind tells Go what they are, such as "string" or "image"."""
     description = {"kind": kind, "type": "uint8", "shape": (-1,), "rows": len(items)}
     return Piece(description, [offsets(list(map(len, items))), b"".join(items)]), range(len(items))
 

@@ -113,6 +113,9 @@ def check_own(rows: Rows, record: ProbeRecord, stored: range, status: dict[str, 
     """Check the stored rows of this part. Return the names of the changes that the probes can't prove harmless.
 
     Changed code may give the same rows, so a fix for one bad row is no reason to start over.
+
+    stored is the range of source rows that the part has finished. status has "done", which says whether the part is
+    complete, and "dir", its folder for messages.
     """
     if record.main is None:
         return set()
@@ -160,6 +163,8 @@ def _compare(rows: Rows, main: Probe, others: Sequence[Probe], changed: bool, fo
 
     Return False if the transform gives other rows at each call, so that the probes prove nothing. With twice, it tests
     for that even if the first call gives the stored rows.
+
+    changed says that a fingerprint differs. folder and when only go into the error message.
     """
     # An earlier task or check in this process may have filled the transform's memory already.
     has_memory = bool(rows.memory.finding.variable)

@@ -257,6 +257,10 @@ class Rows:
                 yield from self._collator.finished(steps) if isinstance(self._collator, ResultEncoder) else steps
 
     def _from_loader(self, spans: Sequence[range], in_one_process: bool, size: Callable[[], int]) -> _Encoded:
+        """Do the work of _encoded with a Loader.
+
+        With in_one_process, a single process transforms all the rows, as a repeated probe needs.
+        """
         stepper = self._stepper
         seed_warning = _SEED_WARNING if self._seed is None and not self.keeps_progress else ""
         with closing(self._steps(spans, size)) as steps, closing(stepper.run(steps, in_one_process, seed_warning)) as blocks:

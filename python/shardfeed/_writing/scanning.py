@@ -71,7 +71,7 @@ class FileGroup(NamedTuple):
     number: int  # the path's index among the paths of the write
     known: str | None  # Go's findings from the path's first rows, passed on by the driver; None to read all its files
     numbers: list[int] | None  # the numbers of the files to read, if known is set
-    declared: str | None  # also passed on by the driver: see Go's feed.Table
+    declared: str | None  # the column types that the source declares, encoded by Go and passed on by the driver
 
 
 @dataclass

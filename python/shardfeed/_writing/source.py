@@ -144,11 +144,13 @@ def is_array(data: object) -> bool:
 
 
 def has_columns(data: object) -> bool:
+    """Report whether the data is given by column: a dict, one array, or a tuple of arrays such as (images, labels)."""
     is_tuple_of_arrays = isinstance(data, tuple) and bool(data) and all(map(is_array, data))
     return isinstance(data, dict) or is_array(data) or is_tuple_of_arrays
 
 
 def _slice(values: Any, span: range) -> Any:
+    """Return some rows of a column, list or table, in a form whose pickle leaves out the other rows."""
     if type(values).__module__.startswith("pyarrow"):
         from .arrow import taken
 

@@ -304,6 +304,7 @@ def _has_features(data: Any, options: SourceOptions) -> bool:
 
 
 def _refuse_names(options: SourceOptions) -> None:
+    """Refuse the option names for data that names its own columns. With a transform it is allowed, since that may return tuples."""
     if options.names and options.transform is None:
         raise ValueError("names are for rows that are tuples: this data names its columns itself")
 
@@ -331,6 +332,7 @@ def _is_of_datasets(data: object) -> bool:
 
 
 def _row_of_batch(data: Any, row: int) -> object:
+    """Return one row of a Dataset that has only __getitems__, by asking for a batch of one."""
     for item in data.__getitems__([row]):
         return item
     raise IndexError("__getitems__ has returned no row: its code may have raised StopIteration")

@@ -123,6 +123,7 @@ def count_of(value: date | time | timedelta) -> int:
 
 
 def _time(value: date | time | timedelta) -> dict[str, object]:
+    """Return the tag for a time, with a count and the nanoseconds in its unit: timedelta(seconds=2) has 2000000 and 1000."""
     if value != value:  # noqa: PLR0124
         raise TypeError("it has pandas' NaT: use None")
     count, unit = stored_times.find(value) or (count_of(value), 1000)
@@ -144,6 +145,7 @@ def _zone(moment: datetime) -> str:
 
 
 def _array(value: Any) -> object:
+    """Return the tag for an array of numbers, or plain values for a scalar or an array of objects or text. Otherwise raise TypeError."""
     if hasattr(value, "dtype"):
         value = to_numpy(value)
     if isinstance(value, (numpy.ndarray, numpy.generic)) and getattr(value, "_mask", None) is None:

@@ -83,6 +83,7 @@ class Task:
                 return
 
     def _rows(self) -> Rows:
+        """Return new Rows for this task. All tasks of a write in this process share one lock, code hash and TransformMemory."""
         settings = self.settings
         rows = Rows(
             self.data, settings.names, settings.transform, settings.workers, settings.seed, True, settings.identity, settings.image_format, settings.job_version
