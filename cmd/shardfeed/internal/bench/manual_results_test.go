@@ -1,0 +1,121 @@
+package bench
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/bench"
+)
+
+// manualResults is docs/reference/results.json. It has the format of --results, without the messages
+// of failed systems, since those may name paths. The Go measures are stored as further recipes.
+type manualResults struct {
+	Hardware string          `json:"hardware"`
+	Recipes  []*recipeResult `json:"recipes"`
+}
+
+type recipeResult struct {
+	Name     string         `json:"name"`
+	Rows     []figureResult `json:"rows"`
+	Searches map[string]struct {
+		Version string `json:"version,omitempty"`
+		Setting string `json:"setting,omitempty"`
+	} `json:"searches,omitempty"`
+}
+
+type figureResult struct {
+	Figure  string         `json:"figure"`
+	Unit    string         `json:"unit"`
+	Systems []systemResult `json:"systems"`
+}
+
+// systemResult has a value for each round. Its ratios say how many times as good shardfeed was.
+type systemResult struct {
+	Name   string    `json:"name"`
+	Values []float64 `json:"values"`
+	Ratios []float64 `json:"ratios,omitempty"`
+}
+
+// figure returns a figure of a recipe. It has no systems unless shardfeed was measured.
+func (m *manualResults) figure(recipe, figure string) figureResult {
+	for _, r := range m.Recipes {
+		for _, row := range r.Rows {
+			if r.Name == recipe && row.Figure == figure && row.Systems[0].Name == "shardfeed" {
+				return row
+			}
+		}
+	}
+	return figureResult{}
+}
+
+func (f figureResult) values(system string) []float64 {
+	for _, s := range f.Systems {
+		if s.Name == system {
+			return s.Values
+		}
+	}
+	return nil
+}
+
+// addRound adds one run of a Go measure.
+func (m *manualResults) addRound(r bench.Result) {
+	peer, _, _ := strings.Cut(r.Against, " ") // A version and a setting may follow.
+	name := r.Measure + ", " + r.Workload + ", " + peer
+	if m.figure(name, "").Systems == nil {
+		row := figureResult{Unit: r.Unit, Systems: []systemResult{{Name: "shardfeed"}, {Name: peer}}}
+		m.Recipes = append(m.Recipes, &recipeResult{Name: name, Rows: []figureResult{row}})
+	}
+	systems := m.figure(name, "").Systems
+	systems[0].Values = append(systems[0].Values, r.Value)
+	systems[1].Values = append(systems[1].Values, r.AgainstValue)
+	systems[1].Ratios = append(systems[1].Ratios, r.Ratio)
+}
+
+// gatherResults joins the three files of a measurement, which bench/README.md describes.
+func gatherResults(t *testing.T, dir string) []byte {
+	var m manualResults
+	noError(t, json.Unmarshal([]byte(readText(t, dir, "recipes.json")), &m))
+	for r, err := range bench.Read(strings.NewReader(readText(t, dir, "go.jsonl"))) {
+		noError(t, err)
+		m.addRound(r)
+	}
+	line := regexp.MustCompile(`BenchmarkStructs/([a-z]+).*\s(\S+) rows/s\s+(\S+) speedup`)
+	for _, match := range line.FindAllStringSubmatch(readText(t, dir, "structs.txt"), -1) {
+		speed, err := strconv.ParseFloat(match[2], 64)
+		noError(t, err)
+		ratio, err := strconv.ParseFloat(match[3], 64)
+		noError(t, err)
+		m.addRound(bench.Result{
+			Measure: "structs", Workload: match[1], Value: speed, Unit: "rows/s",
+			Against: "parquet-go", AgainstValue: speed / ratio, Ratio: ratio,
+		})
+	}
+	text, err := json.MarshalIndent(m, "", " ")
+	noError(t, err)
+	return append(text, '\n')
+}
+
+func medianOf(values []float64) float64 {
+	sorted := slices.Sorted(slices.Values(values))
+	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
+}
+
+func readText(t *testing.T, dir, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(dir, name))
+	noError(t, err)
+	return string(text)
+}
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

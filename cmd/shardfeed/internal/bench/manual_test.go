@@ -1,0 +1,312 @@
+package bench
+
+import (
+	"cmp"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
+)
+
+var (
+	update   = flag.Bool("update", false, "rewrite the tables and charts of docs/reference/performance.md from results.json")
+	measured = flag.String("from", "", "with -update: first replace results.json by the measurement in this directory, and draw PNG files there")
+)
+
+const referenceDir = "../../../../docs/reference"
+
+// TestPerformancePage checks that the page's tables and charts show the figures of results.json.
+func TestPerformancePage(t *testing.T) {
+	expect := func(name string, want []byte) {
+		if *update {
+			noError(t, os.WriteFile(filepath.Join(referenceDir, name), want, 0o666))
+		} else if readText(t, referenceDir, name) != string(want) {
+			t.Errorf("docs/reference/%s disagrees with the results: run this test with -update", name)
+		}
+	}
+	if *measured != "" {
+		expect("results.json", gatherResults(t, *measured))
+	}
+	var m manualResults
+	noError(t, json.Unmarshal([]byte(readText(t, referenceDir, "results.json")), &m))
+
+	page := readText(t, referenceDir, "performance.md")
+	for name, text := range map[string]string{
+		"hardware":   "All tables and charts are from one idle virtual machine with " + m.Hardware + ".\n",
+		"waits":      m.waitTable(t),
+		"pace":       m.paceTable(t),
+		"dataloader": m.ratioTable(t, dataLoaderRows),
+		"loader":     m.ratioTable(t, loaderRows),
+		"go":         m.ratioTable(t, goRows),
+	} {
+		begin, end := "<!-- results: "+name+" -->\n\n", "\n<!-- end of results -->"
+		before, rest, _ := strings.Cut(page, begin)
+		_, after, ok := strings.Cut(rest, end)
+		if !ok {
+			t.Fatalf("performance.md has no section from %q to %q", begin, end)
+		}
+		page = before + begin + text + end + after
+	}
+	expect("performance.md", []byte(page))
+
+	for name, draw := range map[string]func(*testing.T) ([]byte, []byte, error){"waits": m.waitChart, "recipes": m.speedChart} {
+		png, svg, err := draw(t)
+		noError(t, err)
+		expect(name+".svg", svg)
+		if *measured != "" {
+			noError(t, os.WriteFile(filepath.Join(*measured, name+".png"), png, 0o666))
+		}
+	}
+}
+
+// ratioRow is a row of a table of ratios. If peer is empty, it compares with the fastest other loader.
+type ratioRow struct{ recipe, figure, peer, work string }
+
+var dataLoaderRows = []ratioRow{
+	{"imagefolder", "", "DataLoader", "JPEG photos, random resized crop and flip"},
+	{"shape-timm", "CPU time", "", "timm's augmentation"},
+	{"shape-own", "CPU time", "", "a Dataset that calls `Image.open`"},
+	{"shape-processor", "CPU time", "", "an image processor of transformers"},
+	{"shape-decode", "CPU time", "", "a Dataset that calls `decode_image`"},
+	{"shape-opencv", "CPU time", "", "OpenCV and albumentations"},
+	{"shape-small-views", "CPU time", "", "small images, blurred as tensors"},
+	{"epoch-start", "CPU time", "", "starting 4 workers"},
+	{"tensors", "", "DataLoader", "a TensorDataset"},
+	{"tensors", "", "TurboLoader", "the same"},
+	{"dl-large", "", "", "samples of 3×224×224 floats"},
+	{"dl-small", "", "", "samples of 784 floats, without workers"},
+	{"dl-text", "", "", "a tokenizer as the collator"},
+}
+
+var loaderRows = []ratioRow{
+	{"train", "", "", "JPEG photos, random resized crop and flip"},
+	{"s3", "first epoch", "", "the same from S3, first epoch"},
+	{"files", "first batch", "", "the first batch from 200,000 image files"},
+	{"pack", "", "", "mixing and packing tokenized documents"},
+	{"columns", "", "", "shuffled rows of 40 columns"},
+	{"csv", "", "", "decoding CSV"},
+	{"text", "", "", "filtering, tokenizing and packing text"},
+	{"text-free", "", "", "streaming text with a tokenizer that costs nothing"},
+	{"pack-images", "", "PyTorch with workers", "packing chats with images; PyTorch pads them"},
+	{"pack-images", "", "PyTorch without workers", "the same"},
+	{"write-photos", "", "", "filtering Parquet files of photos"},
+	{"write-text", "", "", "filtering and splitting JSON lines"},
+}
+
+var goRows = []ratioRow{
+	{recipe: "load/loader, mnist, memcpy", work: "shuffled MNIST rows"},
+	{recipe: "load/loader, tokens, memcpy", work: "shuffled rows of 8 KiB"},
+	{recipe: "load/loader, ragged, memcpy", work: "shuffled rows of 64 B to 8 KiB"},
+	{recipe: "structs, numbers, parquet-go", work: "cached Parquet rows as shuffled structs of numbers"},
+	{recipe: "structs, text, parquet-go", work: "the same with strings and lists"},
+	{recipe: "allreduce, 2 processes, 64 MiB, openmpi", work: "an all-reduce of 64 MiB between two processes"},
+	{recipe: "allreduce, 2 processes, 64 MiB, gloo", work: "the same"},
+	{recipe: "allreduce, 2 processes, 1 KiB, openmpi", work: "an all-reduce of 1 KiB"},
+}
+
+// systemNames replaces the names that a reader of the manual wouldn't understand.
+var systemNames = map[string]string{
+	"DataLoader":              "PyTorch",
+	"ImageFolder":             "PyTorch",
+	"DALI":                    "DALI on the CPU",
+	"Streaming":               "MosaicML Streaming",
+	"datasets":                "Hugging Face datasets",
+	"datasets on tables":      "Hugging Face datasets",
+	"datasets on all cores":   "Hugging Face datasets",
+	"datasets in one process": "Hugging Face datasets",
+	"datasets on rows":        "Hugging Face datasets",
+	"prepacked datasets":      "Hugging Face, prepacked",
+	"memcpy":                  "`memcpy` on one core",
+	"parquet-go":              "parquet-go, unshuffled",
+	"openmpi":                 "Open MPI",
+	"gloo":                    "PyTorch's gloo",
+}
+
+func shownName(system string) string { return cmp.Or(systemNames[system], system) }
+
+// others returns the other loaders, with the fastest first. Variants of shardfeed aren't among them.
+func (f figureResult) others() []systemResult {
+	systems := slices.DeleteFunc(slices.Clone(f.Systems), func(s systemResult) bool {
+		return s.Ratios == nil || strings.HasPrefix(s.Name, "shardfeed") || s.Name == "the tokenizer alone"
+	})
+	slices.SortStableFunc(systems, func(a, b systemResult) int { return cmp.Compare(medianOf(a.Ratios), medianOf(b.Ratios)) })
+	return systems
+}
+
+// twoDigits formats a value as 0.84, 2.0 or 19.
+func twoDigits(v float64) string {
+	switch {
+	case v < 0.995:
+		return fmt.Sprintf("%.2f", v)
+	case v < 9.95:
+		return fmt.Sprintf("%.1f", v)
+	}
+	return fmt.Sprintf("%.0f", v)
+}
+
+// cell formats the median of a system, or returns "" if it wasn't measured.
+func (f figureResult) cell(system string) string {
+	values := f.values(system)
+	switch {
+	case values == nil:
+		return ""
+	case strings.HasSuffix(f.Unit, "/s"):
+		return chart.Number(medianOf(values)) + " " + f.Unit
+	case f.Figure == "CPU time":
+		return twoDigits(1000*medianOf(values)) + " ms CPU"
+	case medianOf(values) < 9.95:
+		return fmt.Sprintf("%.1f %s", medianOf(values), f.Unit)
+	}
+	return fmt.Sprintf("%.0f %s", medianOf(values), f.Unit)
+}
+
+func tableRow(cells ...string) string { return "| " + strings.Join(cells, " | ") + " |\n" }
+
+func tableHead(cells ...string) string {
+	return tableRow(cells...) + strings.Repeat("|---", len(cells)) + "|\n"
+}
+
+func (m *manualResults) ratioTable(t *testing.T, rows []ratioRow) string {
+	table := tableHead("work", "shardfeed", "compared with", "ratio (range)")
+	for _, row := range rows {
+		f := m.figure(row.recipe, row.figure)
+		others := f.others()
+		i := slices.IndexFunc(others, func(s systemResult) bool { return row.peer == "" || s.Name == row.peer })
+		if i < 0 {
+			t.Log("left out:", row.recipe, row.peer)
+			continue
+		}
+		if !strings.Contains(row.recipe, ",") { // --recipes doesn't take the names of Go measures.
+			row.work = "`" + row.recipe + "`: " + row.work
+		}
+		ratios := others[i].Ratios
+		ratio := fmt.Sprintf("%s (%s–%s)", twoDigits(medianOf(ratios)), twoDigits(slices.Min(ratios)), twoDigits(slices.Max(ratios)))
+		table += tableRow(row.work, f.cell("shardfeed"), shownName(others[i].Name), ratio)
+	}
+	return table
+}
+
+var waitSystems = []string{"shardfeed", "DataLoader", "Grain"}
+
+// waitRows are the rows of the table of waits. Those with a group are in the chart too.
+var waitRows = []struct{ recipe, data, group string }{
+	{"wait-imagefolder", "`ImageFolder` through `DataLoader`", "Image files"},
+	{"wait-listing", "13,000 photos through `Loader`", ""},
+	{"wait-arrow", "0.5 GB of Arrow files", "Arrow files"},
+	{"wait-shards", "the same after `shardfeed convert`", ""},
+	{"wait-tokens", "1 GiB of tokens", "Token files"},
+	{"wait-parquet", "Parquet, with an empty cache", "Parquet files"},
+	{"wait-parquet-local", "the same on a local disk", ""},
+}
+
+func (m *manualResults) waitTable(t *testing.T) string {
+	table := tableHead("data", "shardfeed", "PyTorch", "Grain")
+	for _, row := range waitRows {
+		wait, first := m.figure(row.recipe, "wait"), m.figure(row.recipe, "first batch")
+		if wait.Systems == nil {
+			t.Log("left out:", row.recipe)
+			continue
+		}
+		cells := []string{row.data}
+		for _, system := range waitSystems {
+			cells = append(cells, strings.TrimPrefix(wait.cell(system)+"; "+first.cell(system), "; "))
+		}
+		table += tableRow(cells...)
+	}
+	return table
+}
+
+func (m *manualResults) paceTable(t *testing.T) string {
+	table := tableHead("data", "feature", "with it", "without", "PyTorch")
+	for _, row := range []struct{ recipe, data, feature, with, without string }{
+		{"wait-go-8", "1 % slow samples in Go, 8 ranks", "automatic prefetch", "shardfeed", "shardfeed with Prefetch 32"},
+		{"wait-slow-samples", "1 % slow samples in Python", "`num_workers=\"auto\"`", `shardfeed DataLoader with "auto"`, "shardfeed DataLoader with 4 workers"},
+		{"wait-opening", "a Dataset that opens files on the mount", "`num_workers=\"auto\"`", "shardfeed", "shardfeed with 4 workers"},
+		{"wait-epochs", "epochs of 24 steps", "`overlap_epochs`", "shardfeed", "shardfeed without overlap_epochs"},
+	} {
+		wait := m.figure(row.recipe, "wait")
+		if wait.Systems == nil {
+			t.Log("left out:", row.recipe)
+			continue
+		}
+		table += tableRow(row.data, row.feature, wait.cell(row.with), wait.cell(row.without), wait.cell("DataLoader"))
+	}
+	return table
+}
+
+func (f figureResult) bar(system string) chart.Bar {
+	bar := chart.Bar{Name: shownName(system), Value: medianOf(f.values(system)), Color: limits}
+	if system == "shardfeed" {
+		bar.Color = ours
+	}
+	return bar
+}
+
+func (m *manualResults) waitChart(t *testing.T) (png, svg []byte, err error) {
+	var bars []chart.Bar
+	for _, row := range waitRows {
+		wait := m.figure(row.recipe, "wait")
+		if row.group == "" || wait.Systems == nil {
+			continue
+		}
+		bars = append(bars, chart.Bar{})
+		for _, system := range wait.Systems {
+			bar := wait.bar(system.Name)
+			bar.Label = wait.cell(system.Name)
+			if system.Name == "shardfeed" {
+				bar.Group = row.group
+			}
+			if row.recipe == "wait-parquet" { // The others decode all files before the steps that are timed.
+				bar.Label += " (first batch after " + m.figure(row.recipe, "first batch").cell(system.Name) + ")"
+			}
+			bars = append(bars, bar)
+		}
+	}
+	if bars == nil {
+		t.Fatal("results.json has no recipe of the chart of waits")
+	}
+	panel := chart.Panel{Bars: bars[1:], X: chart.Axis{Label: "The share of the loop's time in the 32 steps after the first batch. Shorter is better."}}
+	return chart.Draw([]chart.Panel{panel}, 1, 660, 30+18*float64(len(bars)),
+		"How long a training loop waits for data on slow storage",
+		"Steps of 50 ms, on a simulated network mount with 5 ms for each request. PyTorch has 4 workers, and Grain its defaults.",
+		"Measured with "+m.Hardware+".")
+}
+
+func (m *manualResults) speedChart(t *testing.T) (png, svg []byte, err error) {
+	var panels []chart.Panel
+	height := 0.0
+	for _, row := range []struct{ recipe, title string }{
+		{"imagefolder", "JPEG photos, random crop and flip"},
+		{"columns", "Shuffled rows of 40 columns"},
+		{"pack", "Mixing and packing tokenized documents"},
+		{"text-free", "Streaming text, without a tokenizer's cost"},
+		{"pack-images", "Chats with images, without a processor's cost"},
+		{"write-text", "Filtering and writing text"},
+	} {
+		f := m.figure(row.recipe, "")
+		if f.Systems == nil {
+			continue
+		}
+		panel := chart.Panel{Title: row.title, X: chart.Axis{Label: f.Unit}, Bars: []chart.Bar{f.bar("shardfeed")}}
+		for _, system := range f.others() {
+			// A library that was measured in several ways is shown with its fastest.
+			bar := f.bar(system.Name)
+			if !slices.ContainsFunc(panel.Bars, func(b chart.Bar) bool { return b.Name == bar.Name }) {
+				panel.Bars = append(panel.Bars, bar)
+			}
+		}
+		panels = append(panels, panel)
+		height = max(height, panel.Height())
+	}
+	if panels == nil {
+		t.Fatal("results.json has no recipe of the chart of speeds")
+	}
+	return chart.Draw(panels, 2, 400, height, "The speed of shardfeed and other loaders in Python",
+		"Longer is better. Measured with "+m.Hardware+".")
+}
