@@ -56,12 +56,17 @@ def web_text(job: Job, folder: Path) -> None:
                 print(json.dumps(row), file=file)
 
 
+def link_copies(files: Sequence[Path], folder: Path, copies: int, link: Callable[[Path, Path], None]) -> None:
+    """Make a folder with several links to each file."""
+    folder.mkdir()
+    for copy in range(copies):
+        for file in files:
+            link(file, folder / f"{copy}-{file.name}")
+
+
 def link_source(job: Job, files: Path) -> None:
     """Fill the folder that the timed systems read with COPIES hard links to each file."""
-    (job.scratch / "source").mkdir()
-    for copy in range(COPIES):
-        for file in files.iterdir():
-            os.link(file, job.scratch / "source" / f"{copy}-{file.name}")
+    link_copies(list(files.iterdir()), job.scratch / "source", COPIES, os.link)
 
 
 def prepare_text(job: Job) -> None:
@@ -165,10 +170,7 @@ def peak_memory(source: Path, copies: int, transform: Callable[[Row], Any], job:
     import shardfeed
 
     folder = Path(tempfile.mkdtemp(dir=job.scratch))
-    (folder / "in").mkdir()
-    for copy in range(copies):
-        for file in sorted(source.iterdir())[:MEMORY_FILES]:
-            (folder / "in" / f"{copy}-{file.name}").symlink_to(file)
+    link_copies(sorted(source.iterdir())[:MEMORY_FILES], folder / "in", copies, os.symlink)
     samples, done = [memory()], threading.Event()
 
     def watch() -> None:

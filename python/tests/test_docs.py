@@ -1,7 +1,6 @@
 """The Python programs in the documentation run, and the reference is complete."""
 
 import inspect
-import json
 import re
 from pathlib import Path
 
@@ -31,8 +30,6 @@ def test_docs(page, table, tmp_path, monkeypatch):
     for n in range(8):
         Path(f"photos/{n % 2}").mkdir(parents=True, exist_ok=True)
         pytest.importorskip("PIL.Image").new("RGB", (30 + n, 20)).save(f"photos/{n % 2}/{n}.jpg")
-    Path("chats.jsonl").write_text("\n".join(json.dumps({"messages": n * [{"role": "user", "content": "hi"}]}) for n in range(1, 10)))
-    shardfeed.write("tokens", [{"input_ids": torch.arange(n)} for n in range(1, 21)])
     names = {
         "dataset": [(torch.zeros(2, 2), n) for n in range(10)],
         "model": lambda image, label: image.sum() + label.sum(),
@@ -44,12 +41,7 @@ def test_docs(page, table, tmp_path, monkeypatch):
 
 
 def test_datasets_page(tmp_path, monkeypatch):
-    pandas = pytest.importorskip("pandas")
     monkeypatch.chdir(tmp_path)
-    Path("raw").mkdir()
-    rows = {"text": ["a" * n for n in range(1, 101)], "score": [0, 1] * 50, "label": [0] * 80 + [1] * 20, "seconds": [2.5] * 100}
-    pandas.DataFrame(rows).to_parquet("raw/a.parquet", row_group_size=25)
-    shardfeed.write("web", [{"input_ids": [1] * n} for n in range(1, 21)])
     names = {}
     run("docs/guides/datasets.md", names)
     assert names["attention_mask"].sum() == 210 and len(names["balanced"]) == 45

@@ -184,9 +184,9 @@ def _load(adapter: Any, state: object, other_ranks: bool) -> None:
         set_torch_state(torch.default_generator, loaded.now.states.torch)
     if not loaded.over:
         _offered[adapter] = state
-        position.loaded = None
+        position.drop_loaded()
     elif other_ranks and loaded.length is not None and loaded.length != len(adapter):
-        position.loaded = None  # the program counts other batches now, so what it skips isn't the saved iteration
+        position.drop_loaded()  # the program counts other batches now, so what it skips isn't the saved iteration
 
 
 @around
@@ -226,7 +226,7 @@ def _try_state(adapter: Any, state: object, skipped: int) -> None:
     position = adapter.base_dataloader._position()
     loaded = position.loaded
     if _skips_the_saved_rows(adapter, loaded, skipped):
-        position.loaded = None
+        position.drop_loaded()
         return
     if loaded.epoch is None and next_epoch(loaded) is not None:  # load_state_dict sets only an epoch that the sampler shows
         adapter.set_epoch(next_epoch(loaded))
@@ -235,5 +235,5 @@ def _try_state(adapter: Any, state: object, skipped: int) -> None:
     try:
         iter(adapter.base_dataloader)  # the state stays loaded until a batch is taken
     except ValueError as error:
-        position.loaded = None
+        position.drop_loaded()
         warn(f"shardfeed can't restore the order of this epoch ({error}). The rest of it may repeat some rows and leave out others.")
