@@ -10,8 +10,8 @@ import (
 // codeBlock matches a fenced block: the comment above it, its language and its text.
 var codeBlock = regexp.MustCompile("(?sm)^(?:<!-- ([^\n]*) -->\n)?```(\\w*)\n(.*?)^```\\s*")
 
-// A text block is a diagram, or output that a test compares. This one compares the output of Go with that of an Example
-// beside the source, and python/tests/test_doc_outputs.py runs Python and the shell.
+// Each text block must be a diagram or tested output. Output of Go code must match an Example in the source's folder.
+// python/tests/test_doc_outputs.py checks the output of Python and the shell.
 func TestOutputInDocs(t *testing.T) {
 	files := readFiles(t, ".go", ".py")
 	needsOutput := regexp.MustCompile(`^docs/(start|guides|concepts)/`)

@@ -118,7 +118,7 @@ func TestRole(t *testing.T) {
 			return nil
 		})
 		f := sourcetest.List(t, "s3://bkt/x")
-		time.Sleep(59 * time.Minute)
+		time.Sleep(59 * time.Minute) // on the fake clock of synctest
 		if sourcetest.Read(t, f, sourcetest.Content("x", 10)); fetches.Load() != 3 {
 			t.Errorf("%d fetches, want 3", fetches.Load())
 		}

@@ -192,7 +192,7 @@ func TestSlowUpload(t *testing.T) {
 		s.SetFault(testserver.If(isPut, testserver.Hook(func(_ http.ResponseWriter, r *http.Request) {
 			var body bytes.Buffer
 			for err := error(nil); err == nil; _, err = io.CopyN(&body, r.Body, 4*remote.LeastProgress) {
-				time.Sleep(remote.Deadline / 4)
+				time.Sleep(remote.Deadline / 4) // on the fake clock of synctest
 			}
 			r.Body = io.NopCloser(&body)
 		})))
