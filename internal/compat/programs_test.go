@@ -1,0 +1,44 @@
+package compat
+
+import (
+	"io/fs"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+var mainPackage = regexp.MustCompile(`(?m)^package main$`)
+
+// programs returns what a user can start in a clone: the folders of Go's main packages, and the scripts that begin with #!.
+func programs(t *testing.T) (all []string) {
+	check(t, fs.WalkDir(os.DirFS(root), ".", func(name string, entry fs.DirEntry, err error) error {
+		switch base := path.Base(name); {
+		case err != nil || name == ".":
+			return err
+		case entry.IsDir() && (base[0] == '.' || base == "testdata" || base == "internal"):
+			return fs.SkipDir
+		case !entry.Type().IsRegular() || strings.HasSuffix(name, "_test.go"):
+		case path.Ext(name) == ".go" && mainPackage.MatchString(readText(t, root+name)):
+			all = append(all, path.Dir(name))
+		case slices.Contains([]string{"", ".sh", ".py"}, path.Ext(name)) && strings.HasPrefix(readText(t, root+name), "#!"):
+			all = append(all, name)
+		}
+		return nil
+	}))
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+func TestPrograms(t *testing.T) {
+	got := programs(t)
+	since(t, first, func(t *testing.T, r release) {
+		for _, want := range r.lines(t, "programs.txt", got) {
+			if !slices.Contains(got, want) {
+				t.Errorf("a released program was removed: %s", want)
+			}
+		}
+	})
+}
