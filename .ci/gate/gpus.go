@@ -8,7 +8,7 @@ const (
 )
 
 // testGPUs runs the same tests with both bindings, on a simulated driver.
-func (p *plan) testGPUs(all bool) {
+func (p *plan) testGPUs() {
 	if !succeeds("test $(uname) = Linux && command -v gcc && command -v g++") {
 		p.skip("the tests of GPUs", "the simulated driver needs Linux, gcc and g++")
 		return
@@ -29,7 +29,7 @@ func (p *plan) testGPUs(all bool) {
 	}
 
 	tagged := " -tags cuda " + taggedPackages
-	if all {
+	if p.all {
 		tagged += " ./cmd/shardfeed" // only a test has the tag, and its imports take minutes to analyze
 	}
 	prefix := p.inMemory + "nice -n 5 " + withCgo

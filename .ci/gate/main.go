@@ -3,9 +3,9 @@
 //
 // A step that passes leaves a record, which is named by a hash of its command, the machine, and
 // the files that it may read. Unless CI is set, a step that has a record doesn't run again.
-// Python's tests have a record for each file. Go's tests use Go's own cache for each package.
+// Python's tests have a record for each folder. Go's tests use Go's own cache for each package.
 //
-// The steps are in steps.go, newcomer.go, platforms.go and quick.go.
+// parts.go divides the steps into parts, and quick.go has those of --quick.
 package main
 
 import (
@@ -25,8 +25,9 @@ import (
 func main() {
 	log.SetFlags(0)
 	option := strings.Join(os.Args[1:], " ")
-	if !slices.Contains([]string{"", "--quick", "--all"}, option) {
-		log.Print("usage: .ci/run [--quick | --all]")
+	chosen, err := chooseParts(option)
+	if err != nil {
+		log.Print(err)
 		os.Exit(2)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
@@ -44,6 +45,7 @@ func main() {
 	p := &plan{
 		gate:   g,
 		cache:  cache,
+		all:    option == "--all",
 		python: cmp.Or(os.Getenv("SHARDFEED_PYTHON"), filepath.Join(cache, "python/bin/python")),
 	}
 	if err := setVariables(g.ci, cache); err != nil {
@@ -55,7 +57,7 @@ func main() {
 	if option == "--quick" {
 		p.quick()
 	} else {
-		p.full(option == "--all")
+		p.runParts(chosen)
 	}
 	if !g.finish() {
 		os.Exit(1)

@@ -15,7 +15,7 @@ const reaches98 = ` | awk '{ print } /^test accuracy/ { accuracy = $3 + 0 } END 
 var usesLibraries = regexp.MustCompile(`^\./(shards/images(/augment)?|pipeline/internal/imaging|trainer/nn(/.*)?|cmd/shardfeed/internal/(doctor|probe))$`)
 
 // testREADME runs the README's commands as a newcomer, with temporary files on the disk. Then it
-// tests what a newcomer can't, with all that this machine has.
+// tests what a newcomer can't, with all that this machine has. That includes the long tests, which the first run skips.
 func (p *plan) testREADME() {
 	prefix := p.onLoopback + p.asNewcomer
 	emptyCache := `cache=$(mktemp -d); trap 'rm -rf "$cache"' EXIT; `
@@ -63,7 +63,7 @@ func (g *gate) skippedTests(step string, except []string) (packages, tests []str
 }
 
 // ofImages has the tests of Python that depend most on the decoders of images.
-var ofImages = regexp.MustCompile(`^python/tests/(test_(images\w*|loader_native|untouched_photos|write_images|write_untouched)|deferred/test_(decoders|will_load))\.py$`)
+const ofImages = "{images/test_{images*,loader_native,untouched_photos},write/test_write_{images,untouched},deferred/test_{decoders,will_load}}.py"
 
 // testWithoutLibraries runs Python's tests of images with the built-in decoders.
 func (p *plan) testWithoutLibraries() {
@@ -74,5 +74,5 @@ func (p *plan) testWithoutLibraries() {
 	const program = `"$PWD/.ci/logs/shardfeed"`
 	installed := `"$(` + quote(p.python) + ` -c 'from shardfeed import _command; print(_command.path())')"`
 	p.run(step{name: "copy-command", command: "cp " + installed + " " + program, needs: []string{"install-shardfeed"}})
-	p.testPython("python-without-libraries", "SHARDFEED_COMMAND="+program+" .ci/without-libraries ", p.matching(ofImages), "copy-command")
+	p.testPython("python-without-libraries", "SHARDFEED_COMMAND="+program+" .ci/without-libraries ", ofImages, allButGoTests, "copy-command")
 }

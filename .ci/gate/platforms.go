@@ -1,29 +1,15 @@
 package main
 
-import (
-	"regexp"
-	"slices"
-)
-
 // These steps stand in for machines that the gate doesn't run on: Macs, and those with arm64 processors.
 
-var (
-	// The Loader's main tests. test_portable.py chooses the portable path itself.
-	ofLoader = regexp.MustCompile(`^python/tests/test_(close|dataset|loader|loader_datasets|samplers|stream|workers)\.py$`)
-	// The tests of what released versions have stored.
-	ofBaselines = regexp.MustCompile(`^python/tests/test_compat(_\w+)?\.py$`)
-)
-
-// matching returns the test files of Python that match a pattern.
-func (p *plan) matching(pattern *regexp.Regexp) []string {
-	return slices.DeleteFunc(slices.Clone(p.sources.tests()), func(file string) bool { return !pattern.MatchString(file) })
-}
+// ofLoader has the Loader's main tests. test_portable.py chooses the portable path itself.
+const ofLoader = "{test_loader{,_datasets},loader/test_{close,dataset,samplers,workers},stream/test_stream}.py"
 
 // testPortable runs tests on the path that macOS takes. conftest.py then hides what macOS lacks.
-func (p *plan) testPortable(all bool) {
-	p.testPython("python-portable", "SHARDFEED_PORTABLE=1 ", p.matching(ofLoader), "install-shardfeed")
-	if all {
-		p.testPython("portable-baselines", "SHARDFEED_PORTABLE=1 SHARDFEED_TEST_START=spawn ", p.matching(ofBaselines), "install-shardfeed")
+func (p *plan) testPortable() {
+	p.testPython("python-portable", "SHARDFEED_PORTABLE=1 ", ofLoader, allButGoTests, "install-shardfeed")
+	if p.all {
+		p.testPython("portable-baselines", "SHARDFEED_PORTABLE=1 SHARDFEED_TEST_START=spawn ", "compat/test_*.py", allButGoTests, "install-shardfeed")
 	}
 }
 

@@ -9,79 +9,42 @@ import (
 	"strings"
 )
 
-// pytestStep returns a step that runs those test files of Python that aren't green, all in one process.
-func pytestStep(name, command string, files []string, sources pythonSources) step {
+// pytestStep returns a step that runs the test files that match a pattern of the shell, all in one process.
+// Each file must appear in pytest's report, since a test that ends the process may leave the status 0.
+func pytestStep(name, command, pattern string, inputs filter) step {
 	runner := func(j *job) error {
-		j.machine = j.gate.machine()
-		var stale []string
-		records := map[string]record{}
-		for _, file := range files {
-			records[file] = j.record(file, sources.inputs(file))
-			if kept, ok := records[file].load(); ok {
-				j.notes.add(kept)
-				continue
-			}
-			records[file].remove()
-			stale = append(stale, file)
-		}
-		if green := len(files) - len(stale); green > 0 {
-			fmt.Fprintf(j.log, "skipped %d of %d files, since they were green with the same inputs\n", green, len(files))
-		}
-		if len(stale) == 0 {
-			return nil
-		}
-
-		junit := strings.TrimSuffix(j.log.Name(), ".log") + ".xml"
-		os.Remove(junit)
-		arguments := " --continue-on-collection-errors --rootdir=. --junit-xml=" + quote(junit)
-		for _, file := range stale {
-			arguments += " " + quote(file)
-		}
-		err := j.execute(command+arguments, j.log)
-		status := 0
-		if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-			status = exit.ExitCode()
-		} else if err != nil {
+		files, err := output("bash", "-c", "LC_ALL=C ls "+pattern)
+		if err != nil {
 			return err
 		}
-		if status != 0 && status != testsFailed && status != noTests {
-			return err // pytest didn't run to its end
+		junit := strings.TrimSuffix(j.log.Name(), ".log") + ".xml"
+		os.Remove(junit)
+		err = j.execute(j.command+" --continue-on-collection-errors --rootdir=. --junit-xml="+quote(junit), j.log)
+		if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == noTests {
+			err = nil
 		}
 		cases, readErr := readJUnit(junit)
 		if readErr != nil {
 			return errors.Join(err, readErr)
 		}
-
 		var red []string
-		green := map[string]notes{}
-		for _, file := range stale {
+		for file := range strings.FieldsSeq(files) {
 			n, ok := summarize(cases, file)
 			j.notes.add(n)
-			if ok {
-				green[file] = n
-			} else {
+			if !ok {
 				red = append(red, file)
 			}
-		}
-		if status == testsFailed && len(red) == 0 {
-			return err // no file is known to be at fault, so none is known to be green
-		}
-		for file, n := range green {
-			records[file].save(n)
 		}
 		if len(red) > 0 {
 			return fmt.Errorf("tests failed or are missing in %s", strings.Join(red, ", "))
 		}
-		return nil
+		return err
 	}
-	return step{name: name, command: command, verbose: true, runner: runner}
+	return step{name: name, command: command + " " + pattern, inputs: inputs, verbose: true, runner: runner}
 }
 
-// Exit statuses of pytest.
-const (
-	testsFailed = 1
-	noTests     = 5 // as when all files are skipped for a missing library
-)
+// noTests is the exit status of pytest if all files are skipped, as for a missing library.
+const noTests = 5
 
 // A testCase is a test in pytest's report, or a file that was skipped or couldn't be imported.
 type testCase struct {

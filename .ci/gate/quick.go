@@ -10,7 +10,7 @@ import (
 // These always run with --quick.
 var (
 	corePackages = []string{"./internal/lint", "./batch", "./loader", "./sampler", "./pipeline"}
-	coreTests    = []string{"test_loader.py", "test_dataloader.py", "test_stream.py", "test_write.py", "test_packages.py"}
+	coreTests    = []string{"test_loader.py", "test_write.py", "dataloader/test_dataloader.py", "stream/test_stream.py", "package/test_packages.py"}
 )
 
 // quick runs the lint, the short tests of the core, and the tests of the changed code. They need no emulator.
@@ -30,7 +30,7 @@ func (p *plan) quick() {
 		func() {
 			// The tests import the package from this tree, so nothing is installed.
 			variables := `PYTHONPATH="$PWD/python" SHARDFEED_COMMAND="$PWD/.ci/logs/shardfeed" `
-			p.testPython("quick-python", variables, quickTests(p.sources, changed), "build")
+			p.testPython("quick-python", variables, "{"+strings.Join(quickTests(changed), ",")+"}", allButGoTests, "build")
 		},
 		func() {
 			p.lintPython()
@@ -83,13 +83,13 @@ func testedAs(dir string) string {
 	return dir
 }
 
-// quickTests returns the test files of Python's core and of the changed files.
-func quickTests(sources pythonSources, changed []string) (tests []string) {
-	for _, name := range coreTests {
-		tests = append(tests, pythonTests+name)
-	}
+// quickTests returns the test files of Python's core, and the changed ones, as paths in python/tests.
+func quickTests(changed []string) []string {
+	tests := slices.Clone(coreTests)
 	for _, file := range changed {
-		tests = append(tests, sources.testsOf(file)...)
+		if _, err := os.Stat(file); err == nil && isPythonTest(file) {
+			tests = append(tests, strings.TrimPrefix(file, pythonTests))
+		}
 	}
 	slices.Sort(tests)
 	return slices.Compact(tests)

@@ -14,6 +14,7 @@ type plan struct {
 	*gate
 	cache  string // the folder of what the gate installs
 	python string
+	all    bool // whether to add the steps of --all
 
 	// survey sets these, after the installation.
 	onLoopback string // a prefix for a command that other machines can't reach, and that can't reach them
@@ -21,7 +22,6 @@ type plan struct {
 	asNewcomer string // a prefix for a command that gets neither root nor anything that the gate installs
 	hasPython  bool
 	packages   []goPackage
-	sources    pythonSources
 }
 
 func everything(string) bool { return true }
@@ -45,67 +45,11 @@ func together(functions ...func()) {
 // asInWheel sets Go's flags as a wheel's build does by default. With them, the cache also serves a wheel that a test builds in a new folder.
 const asInWheel = `GOFLAGS="-trimpath $GOFLAGS" CGO_ENABLED=0 `
 
-// full runs the gate. With all, it adds the steps of --all.
-func (p *plan) full(all bool) {
-	p.install(all)
-	p.survey()
-	if !all {
-		p.skip("other versions of Python's libraries, Python on arm64, the baselines on the portable path, trials of the benchmarks, "+
-			"and the race detector for the tests of benchmarks, samplers, images and Arrow files", "they need --all")
-	}
-	p.build()
-	if p.hasPython {
-		p.run(step{
-			name:    "install-shardfeed",
-			command: asInWheel + quote(p.python) + " -m pip install -q --force-reinstall --no-deps --no-build-isolation ./python",
-		})
-	}
-	forking, others := p.pythonFiles(all)
-	relaxed, timed := p.concurrentPackages(all)
-
-	// Python's tests take the longest, so they start first.
-	p.beside(
-		func() {
-			p.testPython("python", "", others, "install-shardfeed")
-		},
-		func() {
-			p.testPython("python-forking", "", forking, "install-shardfeed")
-			p.testPortable(all)
-			p.testWithoutLibraries()
-			p.lintPython()
-			p.vetDarwin()
-			p.testArm64()
-		},
-		func() {
-			p.lintGo()
-			p.testGo()
-			p.testGPUs(all)
-			p.testRaces("race", "nice -n 5 ", relaxed) // these have no tight deadlines
-		},
-	)
-
-	// The remaining tests start ranks that wait for each other with deadlines, so they need the cores for themselves.
-	p.testRaces("race-timed", "", timed)
-	p.testMPI()
-	if all {
-		p.run(step{
-			name:    "benchmarks",
-			command: p.onLoopback + "go test -run '^$' -bench . -benchtime 1x ./bench ./trainer/ranks/local",
-			needs:   []string{"build"},
-			inputs:  goInputs("./bench ./trainer/ranks/local"),
-		})
-		p.run(step{name: "old-stack", command: ".ci/stack old", needs: []string{"build"}, inputs: allButGoTests, verbose: true})
-		p.testArm64Stack()
-		// It has no record, since a library may have a new release.
-		p.run(step{name: "new-stack", command: ".ci/stack new", needs: []string{"build"}, verbose: true})
-	}
-}
-
 // install gets what the tests need, since they have no network.
-func (p *plan) install(all bool) {
+func (p *plan) install() {
 	if p.ci && succeeds("command -v apt-get") {
 		command := ".ci/install.sh system"
-		if all {
+		if p.all {
 			command += " all"
 		}
 		p.run(step{name: "install-system", command: command})
@@ -171,9 +115,6 @@ func (p *plan) survey() {
 	if p.packages, err = listPackages(); err != nil {
 		p.fail(failure{step: "the list of Go's packages", why: err.Error()})
 	}
-	if p.sources, err = readPythonSources(os.DirFS(".")); err != nil {
-		p.fail(failure{step: "the list of Python's tests", why: err.Error()})
-	}
 }
 
 // beside runs series of steps at the same time, if Python's tests can have their own /dev/shm. Go's tests look for leaks there.
@@ -185,34 +126,6 @@ func (p *plan) beside(series ...func()) {
 	for _, steps := range series {
 		steps()
 	}
-}
-
-// These tests fork often. That takes a third less time in a process without the libraries that the others import.
-var forksOften = regexp.MustCompile(`^python/tests/test_(close|loader_bad|machines|memory|metamorphic|operations|samplers|stream|timeout|` +
-	`workers|workers_bad|dataloader_(differential|iterable|resume|seeds)|stream_(bad|files|workers)|write_(executor|resume|stores|transform))\.py$`)
-
-func (p *plan) pythonFiles(all bool) (forking, others []string) {
-	for _, file := range p.sources.tests() {
-		if forksOften.MatchString(file) {
-			forking = append(forking, file)
-		} else if all || !strings.Contains(file, "/test_bench_") {
-			others = append(others, file)
-		}
-	}
-	return forking, others
-}
-
-// testPython runs test files. The prefix has more variables, and may end with a wrapper.
-func (p *plan) testPython(name, prefix string, files []string, needs string) {
-	if !p.hasPython {
-		return
-	}
-	// The command runs with its default heap. By default, PyTorch's idle threads spin, and take the core of Go's tests.
-	command := p.onLoopback + p.inMemory + "env -u GOGC OMP_WAIT_POLICY=passive " + asInWheel + prefix +
-		quote(p.python) + " -m pytest -q -rfE --durations 10 -p no:cacheprovider"
-	s := pytestStep(name, command, files, p.sources)
-	s.needs = []string{needs}
-	p.run(s)
 }
 
 func (p *plan) lintPython() {
@@ -259,7 +172,7 @@ func (p *plan) testMount() {
 
 func (p *plan) testGate() {
 	p.run(uncachedGoTest("gate", p.onLoopback+"go test ./.ci/gate", func(file string) bool {
-		return strings.HasPrefix(file, ".ci/") || strings.HasPrefix(file, "python/")
+		return strings.HasPrefix(file, ".ci/") || strings.HasPrefix(file, ".github/") || strings.HasPrefix(file, "python/")
 	}))
 }
 
@@ -272,7 +185,7 @@ var (
 
 // concurrentPackages returns the packages for the race detector, without and with tight deadlines.
 // Packages that don't import sync start no goroutines. The command's tests reach those of all others.
-func (p *plan) concurrentPackages(all bool) (relaxed, timed []string) {
+func (p *plan) concurrentPackages() (relaxed, timed []string) {
 	for _, pkg := range p.packages {
 		name := folder(pkg.ImportPath)
 		isStore := strings.HasPrefix(name, "./shards/internal/source/") // its tests reach the goroutines of package source
@@ -280,7 +193,7 @@ func (p *plan) concurrentPackages(all bool) (relaxed, timed []string) {
 			return slices.Contains(strings.Split(imported, "/"), "sync")
 		})
 		switch {
-		case !concurrent || !all && racedWithAll.MatchString(name):
+		case !concurrent || !p.all && racedWithAll.MatchString(name):
 		case hasDeadlines.MatchString(name):
 			timed = append(timed, name)
 		default:

@@ -7,11 +7,17 @@ permissions:
   contents: read
 jobs:
   gate:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [python, frameworks, go, lint, platforms, race]
     runs-on: ubuntu-latest
-    timeout-minutes: 90 # the gate takes up to 60 with empty caches
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/gate
+        with:
+          option: ${{ matrix.part }}
   machines:
     strategy:
       fail-fast: false
@@ -34,5 +40,5 @@ jobs:
         run: sudo apt-get update && sudo apt-get install -y libturbojpeg libdeflate0 libwebp7
       - run: go test -short ./sampler ./batch ./loader ./pipeline ./shards/images/... ./cmd/shardfeed/internal/feed/...
       - run: pip install -c python/tests/requirements.txt ./python cloudpickle pillow pyarrow pytest safetensors torch torchvision
-      - run: python -m pytest -q test_{portable,dataset,loader,samplers,stream,native_differential}.py test_compat*.py deferred/test_differential.py
+      - run: python -m pytest -q test_loader.py package/test_portable.py loader/test_{dataset,samplers}.py stream/test_stream.py images/test_native_differential.py compat deferred/test_differential.py
         working-directory: python/tests

@@ -11,7 +11,7 @@ import (
 var codeBlock = regexp.MustCompile("(?sm)^(?:<!-- ([^\n]*) -->\n)?```(\\w*)\n(.*?)^```\\s*")
 
 // Each text block must be a diagram or tested output. Output of Go code must match an Example in the source's folder.
-// python/tests/test_doc_outputs.py checks the output of Python and the shell.
+// python/tests/manual/test_doc_outputs.py checks the output of Python and the shell.
 func TestOutputInDocs(t *testing.T) {
 	files := readFiles(t, ".go", ".py")
 	needsOutput := regexp.MustCompile(`^docs/(start|guides|concepts)/`)
@@ -36,7 +36,7 @@ func TestOutputInDocs(t *testing.T) {
 					compared = strings.Contains(text, before[0]+block[0]) && (comment == "" || comment == "numbers vary")
 				}
 				if !compared {
-					t.Errorf("%s: no test has this output <- see python/tests/test_doc_outputs.py:\n%s", page, shown)
+					t.Errorf("%s: no test has this output <- see python/tests/manual/test_doc_outputs.py:\n%s", page, shown)
 				}
 			}
 			before = block

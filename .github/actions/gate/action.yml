@@ -2,7 +2,7 @@ name: Gate
 description: Runs .ci/run, and keeps what it installs for later runs.
 inputs:
   option:
-    description: An option of .ci/run, such as --all.
+    description: An argument of .ci/run, such as --all or the name of a part.
     default: ""
 runs:
   using: composite
@@ -23,7 +23,7 @@ runs:
         path: |
           ~/.cache/shardfeed
           ~/.cache/huggingface/hub
-        key: gate${{ inputs.option }}-${{ runner.os }}-${{ steps.python.outputs.version }}-${{ hashFiles('python/tests/requirements.txt', '.ci/install.sh', '.ci/azurite/package-lock.json', '.ci/*stack*') }}
+        key: gate${{ inputs.option == '--all' && '--all' || '' }}-${{ runner.os }}-${{ steps.python.outputs.version }}-${{ hashFiles('python/tests/requirements.txt', '.ci/install.sh', '.ci/azurite/package-lock.json', '.ci/*stack*') }}
         restore-keys: gate-${{ runner.os }}-${{ steps.python.outputs.version }}-
     # The gate's ordinary user has only the rights of the owner of root's files: see .ci/as-newcomer.
     - shell: bash
@@ -43,6 +43,6 @@ runs:
     - if: failure()
       uses: actions/upload-artifact@v4
       with:
-        name: logs-${{ github.job }}
+        name: logs-${{ github.job }}-${{ inputs.option }}
         path: .ci/logs/*.log
         include-hidden-files: true

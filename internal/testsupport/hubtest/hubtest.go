@@ -1,7 +1,7 @@
 // Package hubtest is a stand-in for the Hugging Face Hub, with the private data set user/set.
 //
 // It has commits, listings in pages, a rate limit, and a CDN with signed URLs.
-// python/tests/test_hub.py shows that the Hub's own client understands it.
+// python/tests/frameworks/test_hub.py shows that the Hub's own client understands it.
 package hubtest
 
 import (

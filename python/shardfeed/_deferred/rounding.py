@@ -5,7 +5,7 @@ Linux, which are fused on arm64 and not on x86-64. Another build may deviate, or
 there is no warning: Pillow then runs those operations, and Go all others. Both deferred images and plans ask here.
 
 Most arguments give the same pixels however they are rounded. Those below put many values exactly on a boundary, so that a single
-product which is fused differently shows. tests/test_other_processor.py holds that, with Go and Pillow on different processors.
+product which is fused differently shows. tests/images/test_other_processor.py holds that, with Go and Pillow on different processors.
 """
 
 from __future__ import annotations

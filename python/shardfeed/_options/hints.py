@@ -1,6 +1,6 @@
 """The types of the options, for editors and type checkers. Nothing imports this module at run time.
 
-tests/test_typing.py compares the names here with those that the run time accepts.
+tests/package/test_typing.py compares the names here with those that the run time accepts.
 """
 
 from __future__ import annotations

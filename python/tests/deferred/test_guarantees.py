@@ -24,7 +24,7 @@ pytest.importorskip("torchvision")
 from chain_files import encode, picture  # noqa: E402
 from chains import add_axis, always_recording, failure, in_thread, outline, overwrite, pixels, read_memory, repickle, scripted  # noqa: E402, F401
 from PIL import Image, ImageDraw, ImageFilter, ImageOps  # noqa: E402
-from test_dataloader_native import engines, no_warnings  # noqa: E402, F401
+from image_folders import engines, no_warnings  # noqa: E402, F401
 from torch.utils import data  # noqa: E402
 from torch.utils.dlpack import to_dlpack  # noqa: E402
 from torchvision import datasets, transforms, tv_tensors  # noqa: E402

@@ -11,7 +11,7 @@ torchvision = pytest.importorskip("torchvision")
 import PIL  # noqa: E402
 from chains import always_recording  # noqa: E402, F401
 from PIL import Image  # noqa: E402
-from test_dataloader_small import build  # noqa: E402
+from image_folders import build  # noqa: E402
 from test_guarantees import ROWS, SIZE, Rows, exact, file_of, tensor  # noqa: E402
 from torchvision import datasets, transforms  # noqa: E402
 from torchvision.transforms import functional, v2  # noqa: E402

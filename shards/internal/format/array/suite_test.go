@@ -2,10 +2,12 @@ package array_test
 
 import (
 	"compress/gzip"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/array"
 	"github.com/shardfeed/shardfeed/shards/internal/format/formattest"
@@ -75,4 +77,25 @@ func TestTokenFiles(t *testing.T) {
 		"marker last":             {Files: llmc, Options: format.Options{Documents: true, EndOfText: 9, Marker: "last"}, Want: "tokens=1 9|2 9|3"},
 		"a marker too large":      {Files: llmc, Options: format.Options{Documents: true, EndOfText: 1<<16 + 9}, Said: "can't be 65545"},
 	})
+}
+
+// A file that is read in place gives its bytes as they are, so 9 in the other byte order would read as 2304.
+func TestTokensInEitherByteOrder(t *testing.T) {
+	for descr, data := range map[string]string{"'<u2'": "\x09\x00\x01\x00", "'>u2'": "\x00\x09\x00\x01"} {
+		dir := t.TempDir()
+		parttest.Write(t, dir, "0.npy", parttest.NPY(descr, "(2,)", data))
+		table, err := shards.Open(dir, shards.Options{Tokens: 2, Cache: t.TempDir()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer table.Close()
+		b, err := table.Read(t.Context(), batch.Step{Samples: []int{0}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := batch.View[uint16](b.Column("tokens")); !slices.Equal(got, []uint16{9, 1}) {
+			t.Errorf("%s: the tokens are %v, want [9 1]", descr, got)
+		}
+		b.Release()
+	}
 }

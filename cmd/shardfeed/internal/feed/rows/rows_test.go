@@ -22,7 +22,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards"
 )
 
-// python/tests/test_rows.py compares the values with those of datasets.
+// python/tests/dataset/test_rows.py compares the values with those of datasets.
 
 func must(t *testing.T, err error) {
 	t.Helper()

@@ -1,0 +1,153 @@
+"""The machinery of `shardfeed bench --recipes`, without the peers."""
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+
+import numpy as np
+import pytest
+
+psutil = pytest.importorskip("psutil")
+sys.path.append(str(Path(__file__).parents[3] / "bench"))
+
+from recipes import contest, drop_in, meter, photos, report, runner, store, tables, tokens, unchanged  # noqa: E402
+from recipes.images import natively  # noqa: E402
+from recipes.recipe import Figure, Job, Recipe, System, ours  # noqa: E402
+
+
+@pytest.fixture
+def job(tmp_path):
+    return Job(tmp_path, tmp_path, 0, True)
+
+
+def speeds(*values):
+    return lambda job, factor=1: ({"": Figure(factor * value, "rows/s", 0.002, 0.25)} for value in values)
+
+
+def test_settings_pairs_and_failures(job):
+    systems = [
+        ours(speeds(10, 40, 30)),
+        System("peer", "numpy", speeds(1, 1, 1, 10, 10, 50), [{"factor": 1}, {"factor": 2}]),
+        System("absent", "no such package", speeds()),
+        System("dying", "numpy", lambda job: os._exit(1)),
+    ]
+    recipe = Recipe("train", "title", systems)
+    result = contest.measure(recipe, job, 3, {})
+    text = report.markdown([result])
+    assert "| peer (factor=2) | 20 rows/s | 0.5 × (0.3 to 2) | 2 ms | 25.0 % |" in text  # the ratio of the medians is 1.5
+    assert "| `train` | shardfeed | 1.01 |" in text
+    assert "lacks absent: not installed" in text and "lacks dying: its process has died" in text
+    assert contest.measure(recipe, job, 1, result)["rows"][0]["systems"][1]["values"] == [2]  # no turn went to a search
+
+
+def test_a_slow_turn_does_not_choose_the_setting(job):
+    def run(job, kind):
+        return speeds(*{"steady": (5, 5, 5, 5), "disturbed": (1, 9, 1, 9)}[kind])(job)
+
+    recipe = Recipe("train", "title", [System("peer", "numpy", run, [{"kind": "steady"}, {"kind": "disturbed"}])])
+    assert contest.measure(recipe, job, 1, {})["searches"]["peer"]["setting"] == "kind=disturbed"
+
+
+def test_a_hanging_system_is_ended(job, monkeypatch):
+    monkeypatch.setattr(runner, "PATIENCE", 0.01)
+    hanging = runner.Runner(lambda job: signal.pause(), job, {}, spawn=False)
+    hanging.start()
+    pid = hanging.process.pid
+    with pytest.raises(runner.Failure, match="no answer"):
+        hanging.turn()
+    assert not psutil.pid_exists(pid)
+
+
+def test_cpu_time_includes_children():
+    watch = meter.Meter()
+    work = "import sys, time\nwhile time.process_time() < 0.2: pass\nprint(flush=True)\nsys.stdin.read()"
+    with subprocess.Popen([sys.executable, "-c", work], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
+        child.stdout.readline()
+        assert watch.rate(1, "rows").cpu > 0.15
+    assert watch.rate(1, "rows").cpu > 0.15
+
+
+def test_clean_keeps_other_files(job):
+    @store.kept
+    def data(job, folder):
+        (folder / "ours").write_text("12345")
+
+    (data(job) / "theirs").write_text("mine")
+    assert store.clean(job.root) == 5
+    assert [file.name for file in job.root.glob("*/*")] == ["theirs"]
+    assert (data(job) / "ours").exists()
+
+
+def test_other_work_on_photos_is_rejected():
+    rng, labels = np.random.default_rng(0), np.arange(64) % 8
+    images = np.array([photos.photo(rng, label).resize((224, 224), box=(62, 0, 437, 375)) for label in range(8)])[labels]
+    photos.check_center([(images, labels)])
+    with pytest.raises(ValueError, match="central square"):
+        photos.check_center([(images[:, :, ::-1].copy(), labels)])
+    with pytest.raises(ValueError, match="labels"):
+        photos.check_center([(images, labels[::-1])])
+    normalized = ((images[:8] / 255 - photos.MEAN) / photos.STD).transpose(0, 3, 1, 2).astype("float32", order="C")[labels]
+    with pytest.raises(ValueError, match="crops cover 0.7"):
+        photos.check_training([(normalized, labels)])
+    with pytest.raises(ValueError, match="center of the resized photo"):
+        photos.check_evaluation([(normalized, labels)])
+    with pytest.raises(ValueError, match="0% of the images have an erased box"):
+        photos.check_augmented([(normalized, labels)])
+
+
+@pytest.mark.parametrize("python_samples, reason", [(8, ""), (0, "Lambda")])
+def test_work_in_python_is_rejected(python_samples, reason):
+    stats = {"native": {"samples": 8, "python_samples": python_samples, "reason": reason}}
+    with pytest.raises(ValueError, match="natively"):
+        natively(SimpleNamespace(stats=lambda: stats), list, [])
+
+
+def test_other_work_on_rows_is_rejected():
+    with pytest.raises(ValueError, match="samples are wrong"):
+        unchanged.check_table([(np.zeros((64, 784), "float32"), np.arange(64)[::-1])])
+    with pytest.raises(ValueError, match="not shuffled"):
+        tables.check({}, [tables.values(np.arange(4096))])
+    positions = np.tile(np.arange(4096) % 1024, (8, 1))
+    ids = (positions + 7) * (np.arange(4096) < 3072)
+    assert tokens.check([tokens.finish(ids, positions)], 1) == 0.25
+    with pytest.raises(ValueError, match="first source has 100%"):
+        tokens.check([tokens.finish(ids, positions)], 0.7)
+    with pytest.raises(ValueError, match="labels"):
+        tokens.check([{**tokens.finish(ids, positions), "labels": ids}], 1)
+
+
+@pytest.mark.parametrize("recipe", drop_in.RECIPES, ids=lambda recipe: recipe.name)
+def test_both_dataloaders_do_the_work_of_a_recipe(job, recipe):
+    pytest.importorskip("torch")
+    pytest.importorskip("transformers.models.bert.tokenization_bert")  # once, for all forked processes
+    result = contest.measure(recipe, job, 1, {})
+    assert result["missing"] == {}
+    assert [system["name"] for system in result["rows"][0]["systems"]] == ["shardfeed", "DataLoader"]
+
+
+def test_other_work_on_texts_is_rejected():
+    ids = np.tile(np.arange(2, 42), (64, 1))
+    drop_in.check_tokens([{"input_ids": ids, "attention_mask": np.ones_like(ids)}])
+    with pytest.raises(ValueError, match="tokens are wrong"):
+        drop_in.check_tokens([{"input_ids": ids[:, ::-1], "attention_mask": np.ones_like(ids)}])
+    with pytest.raises(ValueError, match="texts are missing"):
+        drop_in.check_tokens([{"input_ids": ids[1:], "attention_mask": np.ones_like(ids[1:])}])
+
+
+def test_bench_py_needs_only_the_installed_package_and_datasets(tmp_path):
+    pytest.importorskip("datasets")
+    pytest.importorskip("torch")
+    root = Path(__file__).parents[3]
+    (tmp_path / "python" / "shardfeed").mkdir(parents=True)
+    (tmp_path / "python" / "shardfeed" / "__init__.py").write_text("raise ImportError('these are the sources')")
+    shutil.copytree(root / "bench" / "recipes", tmp_path / "bench" / "recipes")
+    small = (root / "python" / "bench.py").read_text().replace("seconds=0.5, tiny=False), rounds=3", "seconds=0, tiny=True), rounds=1")
+    (tmp_path / "python" / "bench.py").write_text("import sys; sys.modules['psutil'] = None\n" + small)
+    lines = subprocess.check_output([sys.executable, tmp_path / "python" / "bench.py"], encoding="utf-8").splitlines()
+    assert [line.split(":")[0] for line in lines] == ["1,024 tokens in Parquet", "40 columns in Parquet", "28×28 images", "1,024 tokens"]
+    assert all(re.search(r"\d times as (fast|long as from Arrow)$", line) for line in lines)

@@ -1,0 +1,84 @@
+"""The recipes for raw text, without the peers."""
+
+import itertools
+import os
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+pytest.importorskip("psutil")
+pytest.importorskip("pyarrow")
+sys.path.append(str(Path(__file__).parents[3] / "bench"))
+
+from recipes import contest, packed_images, remote_streams, streams, texts, tokens  # noqa: E402
+from recipes.recipe import Job  # noqa: E402
+
+FREE = texts.Free()
+
+
+@pytest.fixture(scope="module")
+def job(tmp_path_factory):
+    root = tmp_path_factory.mktemp("recipes")
+    return Job(root, root, 0, True)
+
+
+@pytest.fixture(scope="module")
+def rows(job):
+    return [row for file in texts.files(job)[:2] for row in texts.read(file).to_pylist()]
+
+
+def good(rows):
+    return [row["text"] for row in reversed(rows) if row["score"] >= texts.MIN_SCORE]
+
+
+def batch_of(documents, encode=FREE.encode):
+    return tokens.finish(*(array[: tokens.BATCH] for array in streams.concatenate(encode, documents).values()))
+
+
+def test_other_work_is_rejected(rows, monkeypatch):
+    packing = texts.check(FREE, [batch_of(good(rows))])
+    assert packing.tokens == tokens.BATCH * tokens.LENGTH
+    assert 0.02 < packing.split < 0.1
+    for why, documents in {
+        "not filtered": [row["text"] for row in reversed(rows)],
+        "not shuffled": good(rows)[::-1],
+        "come twice": good(rows)[:50] * 4,
+        "damaged": [text.replace(" the ", " eht ") for text in good(rows)],
+    }.items():
+        with pytest.raises(ValueError, match=why):
+            texts.check(FREE, [batch_of(documents)])
+    monkeypatch.setattr(texts, "MANY", tokens.BATCH)
+    short = [streams.concatenate(FREE.encode, [text]) for text in good(rows)[: tokens.BATCH]]
+    monkeypatch.setattr(texts, "check_layout", lambda batch: batch["input_ids"])
+    with pytest.raises(ValueError, match="long documents are dropped"):
+        texts.check(FREE, short)
+
+
+def test_lost_tokens_are_rejected(job, monkeypatch, tmp_path):
+    def wasteful(job, tokenize):
+        for files in itertools.cycle(np.split(np.array(texts.files(job)), 16)):
+            yield batch_of([text for file in files for text in good(texts.read(file).to_pylist())], tokenize)
+
+    monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path))
+    monkeypatch.setattr(streams, "MOST_AHEAD", 100_000)
+    with pytest.raises(ValueError, match="the tokenizer made"):
+        next(streams.speed(wasteful, FREE, job))
+
+
+@pytest.mark.parametrize(
+    "recipe", [streams.RECIPES[1], *remote_streams.RECIPES, *packed_images.RECIPES], ids=lambda recipe: recipe.name
+)
+def test_shardfeed_does_the_work_of_a_recipe(job, recipe, tmp_path):
+    pytest.importorskip("torch")
+    alone = replace(recipe, systems=recipe.systems[:1], spawn=False)
+    result = contest.measure(alone, replace(job, scratch=tmp_path), 1, {})
+    if "not installed" in result["missing"].get("shardfeed", "") and not os.environ.get("CI"):
+        pytest.skip(result["missing"]["shardfeed"])
+    assert result["missing"] == {}
+    figures = {row["figure"]: row["systems"][0]["median"] for row in result["rows"]}
+    limits = {"text-free": ("padding", 5), "text-s3": ("fetched for each lane", 64), "text-long": ("state, late", 16)}
+    name, most = {**limits, "pack-images": ("padding", 15)}[recipe.name]
+    assert 0 < figures[name] < most

@@ -1,0 +1,111 @@
+"""The recipes of `shardfeed bench --recipes=waits`, without Grain."""
+
+import dataclasses
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+pytest.importorskip("psutil")
+pytest.importorskip("datasets")
+pytest.importorskip("torchvision")
+sys.path.append(str(Path(__file__).parents[3] / "bench"))
+
+from recipes import contest, meter, mount, pace, runner, wait_data, waits  # noqa: E402
+from recipes.recipe import Job  # noqa: E402
+
+
+@pytest.fixture
+def job(tmp_path):
+    return Job(tmp_path, tmp_path, 0, True)
+
+
+@pytest.fixture
+def may_mount():
+    if not os.access("/dev/fuse", os.W_OK) or subprocess.run(["unshare", "--mount", "true"]).returncode:
+        pytest.skip("a mount needs root and /dev/fuse")
+
+
+@pytest.mark.parametrize("recipe", waits.RECIPES, ids=lambda recipe: recipe.name)
+def test_systems_do_the_work(job, may_mount, recipe):
+    result = contest.measure(dataclasses.replace(recipe, systems=recipe.systems[:2]), job, 1, {})
+    assert result["missing"] == {}
+    assert result["rows"]
+
+
+def test_the_wait_leaves_out_the_first_batch(job, monkeypatch):
+    spent = []
+    clock = SimpleNamespace(perf_counter=lambda: sum(spent), sleep=spent.append)
+    monkeypatch.setattr(waits, "time", clock)
+    monkeypatch.setattr(meter, "time", clock)
+    turn = waits.train(lambda folder: map(spent.append, [7, 2, 0]), lambda batch: spent.append(1), 2, 3, job, job.root, lambda: 5e6)
+    assert {name: figure.value for name, figure in turn.items()} == {"wait": 25, "first batch": 7, "read before it": 5}
+
+
+def test_the_wait_leaves_out_the_warm_seconds(job, monkeypatch):
+    spent = []
+    clock = SimpleNamespace(perf_counter=lambda: sum(spent), sleep=spent.append)
+    for module in waits, meter, pace:
+        monkeypatch.setattr(module, "time", clock)
+    monkeypatch.setattr(pace, "shuffled", lambda kind, costs: map(spent.append, costs))
+    work = pace.loop(lambda folder: [70, 4, 4, 4, 2, 0], pace.OURS, steps=2, warm=10, pause=3, check=lambda batch: None)
+    assert work(dataclasses.replace(job, tiny=False), job.root)["wait"].value == 25
+
+
+@pytest.mark.parametrize("name", ["wait-epochs", "wait-computing"])
+def test_a_loader_sets_its_pace(job, name):
+    (recipe,) = (recipe for recipe in pace.RECIPES if recipe.name == name)
+    result = contest.measure(dataclasses.replace(recipe, systems=recipe.systems[:1]), job, 1, {})
+    assert result["missing"] == {}
+    assert result["rows"]
+
+
+@pytest.mark.parametrize(("cuda", "reason"), [(None, "needs a PyTorch for CUDA 13"), ("13.0", "can't build the stand-in")])
+def test_a_missing_stand_in_is_reported(job, monkeypatch, cuda, reason):
+    monkeypatch.setattr("torch.accelerator", SimpleNamespace(is_available=lambda: False), raising=False)
+    monkeypatch.setattr("torch.version.cuda", cuda)
+    monkeypatch.setenv("PATH", str(job.root))
+    with pytest.raises(runner.Failure, match=reason):
+        pace.pinned(pace.OURS, job, job.root)
+
+
+def test_other_numbers_are_rejected():
+    rows = wait_data.Numbers(lambda number: None)
+    numbers, squares = zip(*(rows[index] for index in range(64)))
+    wait_data.check_numbers((numbers[::2], squares[::2]))
+    with pytest.raises(ValueError, match="not shuffled"):
+        wait_data.check_numbers((numbers[:32], squares[:32]))
+    with pytest.raises(ValueError, match="rows are wrong"):
+        wait_data.check_numbers((numbers[::2], squares[1::2]))
+
+
+def test_a_refused_mount_is_reported(job, monkeypatch):
+    libc = SimpleNamespace(unshare=lambda flags: -1)
+    monkeypatch.setattr(mount, "ctypes", SimpleNamespace(CDLL=lambda *args, **options: libc, get_errno=lambda: 1))
+    recipe = waits.scenario("name", "title", lambda job, folder: None, {"shardfeed": waits.index})
+    assert "can't mount" in contest.measure(recipe, job, 1, {})["missing"]["shardfeed"]
+
+
+def test_nothing_stays_mounted_after_a_kill(job, may_mount):
+    def run(job):
+        with mount.mounted(job, job.root) as (view, _):
+            assert os.path.ismount(view)
+            os.killpg(os.getpid(), signal.SIGKILL)  # this process and the server
+
+    mount.build(job)
+    with pytest.raises(runner.Failure, match="died"):
+        runner.Runner(run, job, {}, spawn=False).turn()
+    assert str(job.scratch) not in Path("/proc/self/mounts").read_text()
+
+
+def test_other_work_is_rejected():
+    rows = wait_data.token_rows(128, 8, "int32")
+    wait_data.check_rows({"input_ids": rows[::2]})
+    with pytest.raises(ValueError, match="not shuffled"):
+        wait_data.check_rows({"input_ids": rows[:64]})
+    with pytest.raises(ValueError, match="rows are wrong"):
+        wait_data.check_rows({"input_ids": rows[::2, 1:]})

@@ -1,0 +1,197 @@
+"""Programs and states made for the released versions keep working.
+
+The tests use public interfaces only. The releases wrote the fixtures: see
+internal/compat/testdata/record. If a test fails, change the code, not the fixtures.
+"""
+
+import hashlib
+import inspect
+import itertools
+import json
+import operator
+import pathlib
+import sys
+import tempfile
+
+import pytest
+from compat_data import DATA
+
+import shardfeed
+
+FIXTURES = pathlib.Path(__file__).parents[3] / "internal/compat/testdata"
+RELEASES = {"082d2ce": FIXTURES, **{commit: FIXTURES / commit for commit in ("462510b", "332288a", "39bebf54", "0c057455")}}
+# The releases that have recorded the states of each order, and the shard boundaries.
+WITH_ORDERS = ["082d2ce", "332288a", "39bebf54", "0c057455"]
+ORDERS = {
+    "default": {},
+    "sequential": {"shuffle": False},
+    "shuffled": {"order": "shuffled", "seed": 2**63 + 5},
+    "torch": {"order": "torch", "seed": 3},
+    "interleaved": {"order": "interleaved", "seed": 3},
+}
+
+
+def since(oldest):
+    """Return a release and all later ones."""
+    return list(RELEASES)[list(RELEASES).index(oldest) :]
+
+
+def released(name, release):
+    return [json.loads(line) for line in (RELEASES[release] / f"python-{name}.jsonl").read_text().splitlines()]
+
+
+def released_case(kind, release, name):
+    (case,) = (case for case in released(kind, release) if case["name"] == name)
+    return case
+
+
+def distinct(cases):
+    """Return each case once, since releases often record the same."""
+    return [case for i, case in enumerate(cases) if case not in cases[:i]]
+
+
+def released_cases(kind, oldest, name):
+    """Return the different records of a case, by a release and all later ones."""
+    return distinct([released_case(kind, release, name) for release in since(oldest)])
+
+
+def record(name, release, cases):
+    (RELEASES[release] / f"python-{name}.jsonl").write_text("".join(json.dumps(case) + "\n" for case in cases))
+
+
+def stored(options, release):
+    """Return a Loader of the shards that a release wrote."""
+    return shardfeed.Loader(RELEASES[release] / "shards", as_="numpy", columns=["image"], **options)
+
+
+def two_passes(loader, state):
+    """Return the epoch, index, padding and rows of the batches that follow a state."""
+    loader.load_state_dict(state)
+    return [[[b.epoch, b.index, b.padded, b["image"][:, 0, 0].tolist()] for b in loader] for _ in range(2)]
+
+
+@pytest.mark.parametrize("order", ORDERS)
+def test_state(order):
+    cases = [case for release in WITH_ORDERS for case in released("orders", release) if case["order"] == order]
+    assert cases
+    for case in distinct(cases):
+        loader = stored(case["options"], "082d2ce")  # the shards of all releases have the same rows
+        assert two_passes(loader, case["state"]) == case["passes"], case["options"]
+
+
+def interleaved(data):
+    return shardfeed.Loader(data, 8, order="interleaved", seed=3, rank=1, world_size=2, as_="numpy")
+
+
+def rest_of_epoch(loader, state):
+    """Summarize the rows that follow a state, by the numbers that the data has in them."""
+    loader.load_state_dict(state)
+    rows = []
+    for batch in loader:
+        if "image" in batch:
+            rows += [int.from_bytes(image.tobytes(), "little") for image in batch["image"]]
+        else:
+            rows += batch["id" if "id" in batch else "cls"].tolist()
+    return {"count": len(rows), "first": rows[:16], "sha256": hashlib.sha256(json.dumps(rows).encode()).hexdigest()}
+
+
+@pytest.mark.parametrize("name", DATA)
+def test_shard_boundaries(name, monkeypatch):
+    """The interleaved order depends on shard boundaries, so they are a stored format."""
+    cases = [case for release in WITH_ORDERS for case in released("boundaries", release) if case["data"] == name]
+    assert len(cases) == len(WITH_ORDERS)
+    # pytest would keep the large files of tmp_path.
+    with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryDirectory() as cache:
+        monkeypatch.setenv("SHARDFEED_CACHE", cache)
+        data = DATA[name](pathlib.Path(folder))
+        assert rest_of_epoch(interleaved(data), cases[0]["state"]) == cases[0]["rows"], "with an empty cache"
+        for case in distinct(cases):
+            assert rest_of_epoch(interleaved(data), case["state"]) == case["rows"], "with a filled cache"
+
+
+def parameters(function):
+    """Return the kind, position and default of each parameter. Keyword-only ones have no position."""
+    return {
+        p.name: [p.kind.name, None if p.kind is p.KEYWORD_ONLY else i, None if p.default is p.empty else repr(p.default)]
+        for i, p in enumerate(inspect.signature(function).parameters.values())
+    }
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_signatures(release):
+    if release in since("332288a"):
+        pytest.importorskip("torch")  # for DataLoader
+    for case in released("signatures", release):
+        now = parameters(operator.attrgetter(case["name"])(shardfeed))
+        for parameter in [*now.values(), *case["parameters"].values()]:
+            if parameter[0] == "VAR_KEYWORD":  # it moves if a keyword is added, which no caller sees
+                parameter[1] = None
+        assert {name: now.pop(name, None) for name in case["parameters"]} == case["parameters"], case["name"]
+        required = [name for name, (kind, _, default) in now.items() if default is None and not kind.startswith("VAR_")]
+        assert not required, f"the new parameters of {case['name']} need defaults"
+
+
+def public_names(release):
+    loader = stored({}, release)
+    owners = {"Loader": dir(loader), "Batch": dir(next(iter(loader))), "shardfeed": shardfeed.__all__}
+    if release != "082d2ce":
+        owners |= {"Dataset": dir(loader.dataset), "Images": dir(shardfeed.Images()), "stats": list(loader.stats())}
+    if release in since("332288a"):
+        inherited = dir(pytest.importorskip("torch.utils.data").DataLoader)
+        owners["DataLoader"] = [name for name in dir(shardfeed.DataLoader) if name not in inherited]
+        owners["Stream"] = dir(shardfeed.Stream)
+    return [f"{owner}.{name}" for owner, names in owners.items() for name in names if not name.startswith("_")]
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_names(release):
+    assert set(released("names", release)) <= set(public_names(release))
+
+
+def record_states(release):
+    shapes = [{"batch_size": 6}, {"batch_size": 6, "drop_last": True}]
+    for rank in range(2):
+        ends = [{}, {"tail": "drop"}, {"tail": "uneven"}, {"drop_last": True}]
+        shapes += [{"batch_size": 3, "rank": rank, "world_size": 2, **end} for end in ends]
+    for order, shape in itertools.product(ORDERS, shapes):
+        options = {**ORDERS[order], **shape}
+        loader = stored(options, release)
+        loader.set_epoch(1)
+        during = [loader.state_dict() for _ in loader]
+        states = [during[1]]
+        if "tail" not in shape and shape.get("rank") != 0:
+            states += [during[-1], loader.state_dict()]  # at the last batch, and after the loop
+        for state in states:
+            yield {"order": order, "options": options, "state": state, "passes": two_passes(stored(options, release), state)}
+
+
+def record_boundaries():
+    for name, make in DATA.items():
+        with tempfile.TemporaryDirectory() as folder:
+            data = make(pathlib.Path(folder))
+            loader = interleaved(data)
+            loader.set_epoch(1)
+            next(iter(loader))
+            state = loader.state_dict()
+            yield {"data": name, "state": state, "rows": rest_of_epoch(interleaved(data), state)}
+
+
+def record_signatures(release):
+    names = ["Loader.__iter__", "Loader.__len__"]
+    for owner in shardfeed.__all__:
+        if owner not in ("Batch", "Stats"):  # a dict has no signature
+            names.append(owner)
+        methods = inspect.getmembers(getattr(shardfeed, owner), inspect.isfunction)
+        names += [f"{owner}.{name}" for name, _ in methods if not name.startswith("_") or name == "__getitems__"]
+    if release in since("332288a"):  # the constructor is PyTorch's
+        names += [f"DataLoader.{name}" for name in ("state_dict", "load_state_dict", "stats", "close")]
+    return [{"name": name, "parameters": parameters(operator.attrgetter(name)(shardfeed))} for name in names]
+
+
+if __name__ == "__main__":
+    release = sys.argv[1]
+    record("signatures", release, record_signatures(release))
+    record("names", release, public_names(release))
+    if release in WITH_ORDERS:
+        record("orders", release, record_states(release))
+        record("boundaries", release, record_boundaries())

@@ -1,0 +1,192 @@
+"""An iteration repeats little of the work of starting, and still notices what the program has changed."""
+
+import gc
+import io
+import os
+import sys
+import types
+from pathlib import Path
+
+import pytest
+
+torch = pytest.importorskip("torch")
+pytest.importorskip("torchvision")
+
+from PIL import Image, ImageOps  # noqa: E402
+from torchvision.transforms import functional  # noqa: E402
+
+from shardfeed import DataLoader  # noqa: E402
+from shardfeed._deferred import check  # noqa: E402
+from shardfeed._feed import launch  # noqa: E402
+from shardfeed._imaging import engine, stock  # noqa: E402
+from shardfeed._imaging.report import SharedVerdicts, Verdict  # noqa: E402
+
+pytestmark = pytest.mark.filterwarnings("ignore:This DataLoader will create")
+
+
+class Photos:
+    def __init__(self, first=lambda: None):
+        self.first = first
+        file = io.BytesIO()
+        Image.radial_gradient("L").crop((0, 0, 200, 150)).convert("RGB").save(file, "JPEG")
+        self.file = file.getvalue()
+
+    def __len__(self):
+        return 6
+
+    def __getitem__(self, row):
+        self.first()
+        return functional.to_tensor(ImageOps.mirror(Image.open(io.BytesIO(self.file)).convert("RGB").resize((90 + row, 90)).crop((0, 0, 80, 80))))
+
+
+def same_as_torch(loader, **options):
+    wanted = list(torch.utils.data.DataLoader(loader.dataset, 2, **options))
+    torch.testing.assert_close(list(loader), wanted, rtol=0, atol=0)
+    return loader.stats()["native"]
+
+
+def unchanged(image, *rest):
+    return image
+
+
+class Proxy:
+    """Equals the function that it replaces, as the wrappers of wrapt do."""
+
+    __call__ = staticmethod(unchanged)
+
+    def __eq__(self, other):
+        return True
+
+
+PATCHES = {
+    "function": lambda: setattr(ImageOps, "mirror", unchanged),
+    "method": lambda: setattr(Image.Image, "transpose", unchanged),
+    "code": lambda: setattr(ImageOps.mirror, "__code__", unchanged.__code__),
+    "proxy": lambda: setattr(ImageOps, "mirror", Proxy()),
+    "added method": lambda: setattr(sys.modules["PIL.JpegImagePlugin"].JpegImageFile, "transpose", unchanged),
+}
+
+
+@pytest.mark.parametrize("place", ["worker_init_fn", "Dataset"])
+@pytest.mark.parametrize("patch", PATCHES)
+def test_a_worker_notices_its_own_patch(patch, place):
+    options = {"num_workers": 1, "worker_init_fn": (lambda _: PATCHES[patch]()) if place == "worker_init_fn" else None}
+    native = same_as_torch(DataLoader(Photos(PATCHES[patch]) if place == "Dataset" else Photos(), 2, **options), **options)
+    assert native["samples"] == 0 and "is patched" in native["reason"]
+
+
+def test_a_worker_notices_its_own_patch_in_a_later_iteration():
+    loader = DataLoader(Photos(), 2, num_workers=1)
+    before = same_as_torch(loader)["samples"]
+    loader.worker_init_fn = lambda _: PATCHES["method"]()
+    native = same_as_torch(loader, num_workers=1, worker_init_fn=loader.worker_init_fn)
+    assert native["samples"] == before > 0 and "is patched" in native["reason"]
+
+
+@pytest.mark.parametrize("limit", [None, 7])
+def test_a_worker_has_the_programs_limit_of_tracebacks(monkeypatch, limit):
+    if limit is not None:
+        monkeypatch.setattr(sys, "tracebacklimit", limit, raising=False)
+    loader = DataLoader([0], num_workers=1, collate_fn=lambda _: vars(sys).get("tracebacklimit", "unset"))
+    assert list(loader) == [limit or "unset"]
+
+
+def test_only_changed_and_new_modules_are_searched_again(monkeypatch):
+    searched, search = [], stock._search
+    stock.changed()
+    monkeypatch.setattr(stock, "_search", lambda module, with_classes: searched.append(module.__name__) or search(module, with_classes))
+    assert stock.changed() == "" and searched == []
+    monkeypatch.setattr(ImageOps, "note", "harmless", raising=False)
+    assert stock.changed() == "" and searched == ["PIL.ImageOps"]
+    added = types.ModuleType("torchvision.transforms.added")
+    added.resize = unchanged
+    monkeypatch.delitem(sys.modules, "PIL.ImageOps")  # so that their number stays
+    monkeypatch.setitem(sys.modules, added.__name__, added)
+    monkeypatch.setattr(stock.originals, "rebound", lambda *args, **options: [])
+    assert stock.changed() == "torchvision.transforms.added.resize is patched"
+
+
+def test_workers_compare_with_pillow_once(tmp_path, monkeypatch):
+    def difference(runner, differing):
+        with open(tmp_path / "log", "a") as log:
+            log.write("x")
+        return "resize"
+
+    monkeypatch.setattr(check, "difference", difference)
+    with pytest.warns(UserWarning, match="differ from theirs.*resize"):
+        assert same_as_torch(DataLoader(Photos(), 2, num_workers=3))["samples"] == 0
+    assert (tmp_path / "log").read_text() == "x"
+
+
+def test_a_worker_that_dies_in_a_comparison_leaves_it_to_the_next():
+    with SharedVerdicts.for_forks() as shared:
+        if (pid := os.fork()) == 0:
+            shared.verdict("first", lambda: Verdict("differs", True, False))
+            shared.verdict("second", lambda: os._exit(0))
+            os._exit(1)
+        assert os.waitpid(pid, 0)[1] == 0
+        assert shared.verdict("first", pytest.fail) == Verdict("differs", True, False)
+        assert shared.verdict("second", lambda: Verdict("mine")) == Verdict("mine")
+
+
+@pytest.fixture
+def launches(monkeypatch):
+    """Return the Go processes that readers in this process start."""
+    processes = []
+
+    def noting(*args, **options):
+        process, messages = launch.launch(*args, **options)
+        processes.append(process)
+        return process, messages
+
+    gc.collect()
+    engine._idle.clear()
+    monkeypatch.setattr(engine, "launch", noting)
+    return processes
+
+
+@pytest.mark.parametrize("closes", [True, False])
+def test_without_workers_one_go_process_serves_all_iterations(launches, left, closes):
+    loaders = [DataLoader(Photos(), 2), DataLoader(Photos(), 2)]
+    kept = next(iter(loaders[0]))
+    assert [same_as_torch(loader)["python_samples"] for loader in 2 * loaders] == [0, 0, 0, 0]
+    assert kept.equal(next(iter(loaders[1])))
+    assert len(launches) == 1 and launches[0].poll() is None
+    if closes:
+        loaders[1].close()
+    else:
+        loaders.clear()
+    assert launches[0].poll() is not None and not left()
+
+
+def test_iterations_at_the_same_time_have_their_own_go_processes(launches):
+    loader = DataLoader(Photos(), 2)
+    list(loader)
+    assert [first.equal(second) for first, second in zip(loader, loader)] == [True] * 3
+    assert sorted(process.poll() is None for process in launches) == [False, True]
+
+
+def test_an_idle_go_process_that_was_killed_is_replaced(launches):
+    loader = DataLoader(Photos(), 2)
+    list(loader)
+    launches[0].kill()
+    launches[0].wait()
+    assert same_as_torch(loader)["python_samples"] == 0 and len(launches) == 2
+
+
+def test_a_go_process_starts_with_one_core(monkeypatch, capfd):
+    monkeypatch.setenv("GOMAXPROCS", "96")
+    monkeypatch.setenv("GODEBUG", "schedtrace=100000")  # Go's runtime prints its settings when it starts
+    reader = engine.Engine(None, {"LocalRanks": 8, "RanksOnCores": 8, "Readers": 4})
+    reader.supported([])
+    reader.close()
+    assert "gomaxprocs=1 " in capfd.readouterr().err
+
+
+def test_the_benchmark_of_starts_runs(tmp_path, monkeypatch):
+    pytest.importorskip("psutil")
+    monkeypatch.syspath_prepend(Path(__file__).parents[3] / "bench")
+    from recipes import contest, recipe, report, starts
+
+    result = contest.measure(starts.RECIPES[0], recipe.Job(tmp_path, tmp_path, 0, True), 1, {})
+    assert result["missing"] == {} and "| `epoch-start`: " in report.markdown([result])

@@ -1,0 +1,353 @@
+"""Tests of loaders that another thread than the main one reads, and of forks beside such a thread."""
+
+import functools
+import itertools
+import multiprocessing
+import pkgutil
+import random
+import subprocess
+import sys
+import threading
+import warnings
+from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
+
+import numpy
+import pytest
+
+torch = pytest.importorskip("torch")
+
+from noisy import Noisy, Stream, draws, generators, lists, noise_of, rows_of, seed_all, set_generators  # noqa: E402
+from torch.utils.data import DistributedSampler, TensorDataset  # noqa: E402
+
+import shardfeed  # noqa: E402
+from shardfeed import DataLoader, Loader  # noqa: E402
+from shardfeed._feed import launch  # noqa: E402
+from shardfeed._states import get_states  # noqa: E402
+
+pytestmark = pytest.mark.filterwarnings("error::UserWarning", "ignore:This DataLoader will create")
+
+
+def in_thread(function):
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(function).result()
+
+
+class Interleaving:
+    """Lets the main thread draw, as its training loop would, whenever the reading thread calls pause."""
+
+    def __init__(self):
+        self.drawn = []
+        self._turn = threading.Barrier(2, timeout=60)
+        self._is_over = False
+
+    def pause(self):
+        if threading.current_thread() is not threading.main_thread():
+            self._turn.wait()
+            self._turn.wait()
+
+    def run(self, read):
+        def reading():
+            try:
+                return read()
+            finally:
+                self._is_over = True
+                self._turn.wait()
+
+        with ThreadPoolExecutor(1) as thread:
+            result = thread.submit(reading)
+            while self._turn.wait() is not None and not self._is_over:
+                self.drawn += draws()
+                self._turn.wait()
+            self.drawn += draws()
+            return result.result()
+
+    def has_repeats(self, *others):
+        numbers = [*self.drawn, *others]
+        assert len(self.drawn) > 3
+        return len(set(numbers)) < len(numbers)
+
+
+class Pausing(Noisy):
+    def __init__(self, loop):
+        super().__init__(8)
+        self.loop = loop
+
+    def __getitem__(self, row):
+        self.loop.pause()
+        return super().__getitem__(row)
+
+
+@pytest.mark.parametrize("kind", [DataLoader, functools.partial(Loader, num_workers=0)], ids=["DataLoader", "Loader"])
+def test_the_loop_keeps_its_draws(kind):
+    seed_all(5)
+    loop = Interleaving()
+    loader = kind(Pausing(loop), 2)
+    with pytest.warns(UserWarning, match="thread.*won't repeat") as caught:
+        batches = loop.run(lambda: lists(loader) + lists(loader))
+    assert len(caught) == 1
+    assert not loop.has_repeats(*noise_of(batches))
+    assert torch.initial_seed() == 5
+
+
+def test_the_loop_keeps_its_draws_beside_a_stream(tmp_path):
+    (tmp_path / "rows.jsonl").write_text('{"n": 1}\n' * 40)
+    loop = Interleaving()
+    pauses = []
+
+    def transform(row):
+        if pauses:
+            loop.pause()
+        return {"noise": random.random()}
+
+    with Loader(shardfeed.Stream(tmp_path / "rows.jsonl", transform, window=8), 4, num_workers=0) as loader:
+        pauses.append(True)
+        with pytest.warns(UserWarning, match="thread.*won't repeat") as caught:
+            warnings.filterwarnings("ignore", ".*remembers earlier rows")  # the transform counts its pauses
+            loop.run(lambda: list(itertools.islice(loader, 12)))
+    assert len(caught) == 1
+    assert not loop.has_repeats()
+
+
+def test_a_thread_draws_as_in_pytorch():
+    def run(kind):
+        seed_all(1)
+        loader = kind(Noisy(), 4, shuffle=True)
+        return lists(loader) + lists(loader), draws()
+
+    with pytest.warns(UserWarning, match="thread"):
+        assert in_thread(lambda: run(DataLoader)) == run(torch.utils.data.DataLoader)
+
+
+@pytest.mark.parametrize("data, workers", [(Noisy(), 1), (range(8), 0), (TensorDataset(torch.arange(8)), 0)])
+def test_no_warning_if_nothing_is_lost(data, workers):
+    def run():
+        seed_all(1)
+        return repr(list(DataLoader(data, 4, shuffle=True, num_workers=workers)))
+
+    assert in_thread(run) == run()
+
+
+def test_sample_seed_belongs_to_its_thread():
+    class Seeds(Noisy):
+        def __getitem__(self, row):
+            before = shardfeed.sample_seed()
+            if row == 0 and self.length == 4:  # another loader is read meanwhile
+                assert in_thread(lambda: read(6)) == others
+                assert in_thread(shardfeed.sample_seed) == before  # as a Dataset's own threads need
+            return before - shardfeed.sample_seed() or before
+
+    def read(rows):
+        return lists(DataLoader(Seeds(rows), 1, generator=torch.Generator().manual_seed(rows)))
+
+    others = read(6)
+    assert len({seed for (seed,) in read(4) + others}) == 10
+
+
+def test_states_are_only_read_in_a_thread():
+    for normals in 0, 1, 1:
+        numpy.random.standard_normal(normals)
+        with mock.patch("shardfeed._states._take_left_normal", side_effect=AssertionError):
+            states = in_thread(get_states)
+        assert states == get_states()
+
+
+class Shuffled:
+    """A sampler that lets the loop draw while it shuffles."""
+
+    def __init__(self, permutation, loop=None):
+        self.permutation, self.loop = permutation, loop
+
+    def __len__(self):
+        return 22
+
+    def __iter__(self):
+        for row in self.permutation(22).tolist():
+            if self.loop:
+                self.loop.pause()
+            yield row
+
+
+def saved_run(sampler):
+    seed_all(2)
+    loader = DataLoader(range(22), 4, sampler=sampler)
+    batches = iter(loader)
+    lists(batches, 2)
+    return loader.state_dict(), generators(), lists(batches) + lists(loader)
+
+
+@pytest.mark.parametrize("restores", [False, True])
+def test_resume_in_a_thread_leaves_the_generators_to_the_loop(restores):
+    state, saved, want = saved_run(Shuffled(torch.randperm))
+    seed_all(2)
+    if restores:
+        set_generators(saved)
+    loop = Interleaving()
+    loader = DataLoader(range(22), 4, sampler=Shuffled(torch.randperm, loop))
+    loader.load_state_dict(state)
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", "a thread other than the main one reads")
+        assert loop.run(lambda: lists(loader)) == want[:4]
+    assert not loop.has_repeats()
+
+
+def test_resume_in_a_thread_does_not_repeat_the_first_shuffle():
+    state, _, want = saved_run(Shuffled(torch.randperm))
+
+    def resumed():
+        seed_all(2)
+        loader = DataLoader(range(22), 4, sampler=Shuffled(torch.randperm))
+        loader.load_state_dict(state)
+        return lists(loader) + lists(loader)
+
+    assert in_thread(resumed) == want
+
+
+def test_resume_in_a_thread_borrows_numpy_only_if_the_sampler_needs_it():
+    state, saved, want = saved_run(Shuffled(numpy.random.permutation))
+    set_generators(saved)
+    loader = DataLoader(range(22), 4, sampler=Shuffled(numpy.random.permutation))
+    loader.load_state_dict(state)
+    with pytest.warns(UserWarning, match="generator of its own"):
+        assert in_thread(lambda: lists(loader) + lists(loader)) == want
+
+
+def test_resume_in_a_thread_borrows_numpy_for_the_state_of_another_rank(monkeypatch):
+    settings = "shardfeed._dataloader.position._get_distributed_settings"
+    monkeypatch.setattr(settings, lambda: (2, 0))
+    state, saved, want = saved_run(Shuffled(numpy.random.permutation))
+    monkeypatch.setattr(settings, lambda: (2, 1))
+    seed_all(2)
+    loader = DataLoader(range(22), 4, sampler=Shuffled(numpy.random.permutation))
+    set_generators(saved)
+    loader.load_state_dict(state)
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", ".*generator of its own")
+        assert in_thread(lambda: lists(loader) + lists(loader)) == want
+
+
+def test_resume_of_a_random_stream_in_a_thread():
+    seed_all(2)
+    loader = DataLoader(Stream(), 2)
+    batches = iter(loader)
+    lists(batches, 2)
+    state, saved, want = loader.state_dict(), generators(), lists(batches)
+    set_generators(saved)
+    loader = DataLoader(Stream(), 2)
+    loader.load_state_dict(state)
+    with pytest.warns(UserWarning, match="Give the IterableDataset a generator of its own"):
+        assert in_thread(lambda: lists(loader)) == want
+
+
+def test_a_subclass_with_a_length_leaves_the_generators_to_the_loop():
+    loop = Interleaving()
+
+    class Sized(DataLoader):
+        def __len__(self):
+            loop.pause()
+            loop.pause()
+            return 6
+
+    loader = Sized(Noisy(), 4, sampler=DistributedSampler(range(22), 1, 0), num_workers=1)
+    assert sorted(rows_of(loop.run(lambda: lists(iter(loader))))) == list(range(22))
+    assert not loop.has_repeats()
+
+
+def test_write_seeds_its_rows_in_a_thread(tmp_path):
+    def written(name, workers=0):
+        shardfeed.write(tmp_path / name, [{"n": 1}] * 5, transform=lambda row: {"noise": random.random()}, num_workers=workers)
+        return [row["noise"] for row in shardfeed.Dataset(tmp_path / name)]
+
+    with pytest.warns(UserWarning, match="write seeds the global") as caught:
+        rows = in_thread(lambda: written("thread"))
+    assert len(caught) == 1
+    assert rows == written("main") == in_thread(lambda: written("worker", workers=1))
+
+
+@pytest.fixture
+def photos(tmp_path):
+    torchvision = pytest.importorskip("torchvision")
+    from image_folders import training, write_folder
+
+    return torchvision.datasets.ImageFolder(write_folder(tmp_path), training())
+
+
+def test_native_transforms_keep_their_seeds_in_a_thread(photos):
+    def run():
+        seed_all(3)
+        loader = DataLoader(photos, 4)
+        images = torch.cat([images for images, _ in loader])
+        assert loader.stats()["native"]["samples"] == len(photos)
+        return images.numpy().tobytes(), draws()
+
+    assert in_thread(run) == run()
+
+
+def test_the_comparison_with_python_ignores_other_threads(photos, monkeypatch):
+    from shardfeed._native import check
+
+    drawn, skip_draws = [], check.skip_draws
+    monkeypatch.setattr(check, "skip_draws", lambda words: (drawn.extend(in_thread(draws)), skip_draws(words)))
+    loader = DataLoader(photos, 4)
+    with ThreadPoolExecutor(1) as other:
+        other.submit(int)  # the thread exists before the comparison, as a program's does
+        list(loader)
+    assert loader.stats()["native"]["samples"] == len(photos)
+    assert len(set(drawn)) == len(drawn) > 3
+
+
+def test_a_fork_can_read_while_a_thread_copies_a_batch(photos):
+    inside, forked = threading.Event(), threading.Event()
+
+    def wait_in_clone(frame, event, function):
+        if event == "c_call" and frame.f_code.co_name == "stacked" and function.__name__ == "clone":
+            inside.set()
+            forked.wait(60)
+
+    def read():
+        sys.setprofile(wait_in_clone)
+        return len(list(DataLoader(photos, 4)))
+
+    with ThreadPoolExecutor(1) as thread, warnings.catch_warnings():
+        warnings.filterwarnings("ignore", "a thread other than the main one reads")
+        reading = thread.submit(read)
+        assert inside.wait(60)
+        try:
+            assert len(list(DataLoader(photos, 4, num_workers=1, timeout=30))) == 3
+        finally:
+            forked.set()
+        assert reading.result() == 3
+
+
+def test_no_class_has_the_lock_of_cached_property():
+    modules = [module.name for module in pkgutil.walk_packages(shardfeed.__path__, "shardfeed.") if module.name in sys.modules]
+    classes = [value for name in modules for value in vars(sys.modules[name]).values() if isinstance(value, type)]
+    ours = [kind for kind in classes if kind.__module__.startswith("shardfeed")]
+    assert len(ours) > 50
+    assert not [(kind, name) for kind in ours for name, value in vars(kind).items() if isinstance(value, functools.cached_property)]
+
+
+def test_a_fork_waits_until_a_child_has_started():
+    events, popen = [], subprocess.Popen
+
+    def fork():
+        process = multiprocessing.get_context("fork").Process(target=int)
+        process.start()
+        events.append("forked")
+        process.join()
+
+    def start(*arguments, **options):
+        forking.start()
+        forking.join(0.3)  # which must time out
+        events.append("started")
+        return popen(*arguments, **options)
+
+    launch.program()
+    forking = threading.Thread(target=fork)
+    with mock.patch.object(subprocess, "Popen", start):
+        process, messages = launch.launch("/")
+    forking.join()
+    messages.close()
+    process.kill()
+    process.wait()
+    assert events == ["started", "forked"]

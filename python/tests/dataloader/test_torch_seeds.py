@@ -1,0 +1,418 @@
+"""With SHARDFEED_SEEDS=pytorch, a program gets PyTorch's random numbers. With the default, it is told if that changes its meaning.
+
+A seed chooses a program with several loaders. To try more seeds:
+
+    SHARDFEED_DATALOADERS=2000 python -m pytest python/tests/dataloader/test_torch_seeds.py
+"""
+
+import itertools
+import os
+import random
+import warnings
+from functools import partial
+
+import numpy
+import pytest
+
+torch = pytest.importorskip("torch")
+
+from noisy import Noisy, Stream, draws, generators, lists, noise_of, rows_of, seed_all, set_generators  # noqa: E402
+from test_dataloader_differential import describe  # noqa: E402
+from torch.utils import data  # noqa: E402
+
+import shardfeed  # noqa: E402
+from shardfeed import DataLoader  # noqa: E402
+from shardfeed._dataloader import seed_warnings  # noqa: E402
+
+PROGRAMS = int(os.environ.get("SHARDFEED_DATALOADERS", "30"))
+DRAWS = {
+    "random": lambda: random.gauss(0, 1) + random.randrange(5),
+    "numpy": lambda: numpy.random.standard_normal() + numpy.random.beta(1, 2),
+    "torch": lambda: torch.randn(()).item() + torch.randint(9, ()).item(),
+}
+
+pytestmark = pytest.mark.filterwarnings("error::UserWarning", "ignore:This DataLoader will create")
+
+
+@pytest.fixture(autouse=True)
+def new_program(monkeypatch):
+    """Forget the passes of earlier tests."""
+    monkeypatch.setattr(seed_warnings, "_seen", [])
+
+
+@pytest.fixture
+def torch_seeds(monkeypatch):
+    monkeypatch.setenv("SHARDFEED_SEEDS", "pytorch")
+    monkeypatch.setattr(data._utils, "MP_STATUS_CHECK_INTERVAL", 0.05)
+
+
+@pytest.fixture(scope="module")
+def photos(tmp_path_factory):
+    pytest.importorskip("torchvision")
+    from image_folders import write_folder
+
+    return write_folder(tmp_path_factory.mktemp("photos"), suffix="jpg")
+
+
+class Drawing(data.Dataset):
+    """Each row draws another number of times from some global generators, and from one of its own."""
+
+    def __init__(self, length, names):
+        self.length, self.names = length, names
+        self.own = numpy.random.default_rng(0)
+
+    def __len__(self):
+        return self.length
+
+    def __getitem__(self, row):
+        return int(row), sum(DRAWS[name]() for name in self.names for _ in range(1 + row % 3)) + self.own.random()
+
+
+class DrawingTogether(Drawing):
+    def __getitems__(self, rows):
+        return [self[row] for row in reversed(rows)]
+
+
+def image_folder(photos):
+    from torchvision import datasets, transforms
+
+    steps = [transforms.RandomResizedCrop(16), transforms.RandAugment(), transforms.GaussianBlur(3), transforms.ToTensor()]
+    return datasets.ImageFolder(photos, transforms.Compose([*steps, transforms.RandomErasing(value="random")]), lambda target: draws()[target])
+
+
+def mixing(samples):
+    return data.default_collate(samples), draws()
+
+
+def from_torchs_seed(worker):
+    numpy.random.seed(torch.initial_seed() % 2**32)
+    data.get_worker_info().dataset.own = numpy.random.default_rng(data.get_worker_info().seed)
+
+
+def fixed(worker):
+    numpy.random.seed(12 + worker)
+
+
+def choose_loader(rng, photos, kind):
+    names = rng.sample(list(DRAWS), rng.randint(1, 3))
+    length = rng.choice([5, 12, 17])
+    dataset = rng.choice([
+        lambda: Drawing(length, names),
+        lambda: DrawingTogether(length, names),
+        lambda: data.Subset(Drawing(length, names) + Drawing(4, ["numpy"]), range(1, length + 3)),
+        lambda: data.TensorDataset(torch.arange(length)),
+        lambda: image_folder(photos),
+        lambda: Stream(length),
+    ])()
+    is_stream = isinstance(dataset, data.IterableDataset)
+    workers = rng.choice([0, 0, 1, 2, 3])
+    options = {
+        "batch_size": rng.choice([None, 1, 3, 4]),
+        "num_workers": workers,
+        "prefetch_factor": rng.choice([None, 1, 3]) if workers else None,
+        "persistent_workers": workers > 0 and rng.random() < 0.5,
+        "worker_init_fn": rng.choice([None, from_torchs_seed, fixed]),
+        "generator": rng.choice([None, None, torch.Generator().manual_seed(7)]),
+    }
+    if options["batch_size"] and rng.random() < 0.3:
+        options["collate_fn"] = mixing
+    if not is_stream:
+        options.update(rng.choice([{}, {"shuffle": True}, {"sampler": data.DistributedSampler(dataset, 2, rng.randrange(2))}]))
+    return kind(dataset, **options)
+
+
+def run_program(seed, photos, kind):
+    """Return all that a program sees. It reads its loaders in turn or together, and may leave a pass early, or seed again."""
+    rng = random.Random(seed)
+    seed_all(seed)
+    loaders = [choose_loader(rng, photos, kind) for _ in range(rng.randint(1, 3))]
+    seen = []
+    for epoch in range(3):
+        groups = [loaders] if rng.random() < 0.3 else [[loader] for loader in loaders]
+        for group in groups:
+            for loader in group:
+                getattr(loader.sampler, "set_epoch", int)(epoch)
+            if rng.random() < 0.2:
+                seed_all(1)
+            # At a break, timing decides how far PyTorch's persistent workers have read a stream.
+            streams = [loader for loader in group if isinstance(loader.dataset, Stream) and loader.persistent_workers]
+            steps = itertools.zip_longest(*group) if streams else itertools.islice(zip(*group), rng.choice([None, None, 2]))
+            for batches in steps:
+                seen.append((describe(batches), draws()))
+                if kind is DataLoader and len(seen) % 5 == 0:
+                    group[0].state_dict()
+    return [*seen, repr(generators()), [loader.generator and loader.generator.get_state().tolist() for loader in loaders]]
+
+
+@pytest.mark.parametrize("seed", range(PROGRAMS))
+def test_a_program_gets_the_numbers_of_pytorch(seed, photos, torch_seeds):
+    assert run_program(seed, photos, DataLoader) == run_program(seed, photos, data.DataLoader)
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+def test_an_image_folder_gets_the_pixels_of_pytorch(workers, photos, torch_seeds):
+    def run(kind):
+        seed_all(0)
+        loader = kind(image_folder(photos), 4, shuffle=True, num_workers=workers)
+        return loader, [(describe(batch), draws()) for _ in range(2) for batch in loader]
+
+    loader, got = run(DataLoader)
+    assert got == run(data.DataLoader)[1]
+    assert loader.stats()["native"]["samples"] > 0
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+@pytest.mark.parametrize("is_stream", [False, True])
+def test_albumentations_keeps_its_generators(workers, is_stream, torch_seeds):
+    library = pytest.importorskip("albumentations")
+
+    class Turned(Noisy):
+        def __init__(self):
+            super().__init__()
+            self.turn = library.Compose([library.HorizontalFlip(), library.RandomRotate90()], seed=3)
+
+        def __getitem__(self, row):
+            return self.turn(image=numpy.arange(4, dtype="uint8").reshape(2, 2, 1))["image"].copy()
+
+    class Flowing(Turned, data.IterableDataset):
+        def __iter__(self):
+            return map(self.__getitem__, range(22))
+
+    def run(kind):
+        loader = kind(Flowing() if is_stream else Turned(), 4, num_workers=workers)
+        return lists(iter(loader)) + lists(iter(loader))
+
+    assert run(DataLoader) == run(data.DataLoader)
+
+
+def test_sample_seed_is_the_same_with_both_seeds(monkeypatch):
+    class Seeds(Noisy):
+        def __getitem__(self, row):
+            return shardfeed.sample_seed()
+
+    def run(seeds):
+        monkeypatch.setenv("SHARDFEED_SEEDS", seeds)
+        seed_all(0)
+        return lists(DataLoader(Seeds(), 4))
+
+    assert run("pytorch") == run("shardfeed") == run("")
+    with pytest.raises(RuntimeError, match="no sample"):
+        shardfeed.sample_seed()
+    with pytest.raises(ValueError, match="SHARDFEED_SEEDS is 'torch': set it to pytorch"):
+        run("torch")
+
+
+@pytest.mark.parametrize("given", [2, 6])
+@pytest.mark.parametrize("options", [{}, {"num_workers": 2}, {"num_workers": 2, "persistent_workers": True}])
+def test_a_state_resumes_the_rows_and_repeats_no_augmentation(options, given, torch_seeds):
+    seed_all(0)
+    loader = DataLoader(Noisy(), 4, shuffle=True, **options)
+    batches = iter(loader)
+    before = lists(batches, given)
+    state, saved = loader.state_dict(), generators()
+    want = lists(batches) + lists(loader)
+
+    seed_all(0)
+    loader = DataLoader(Noisy(), 4, shuffle=True, **options)
+    set_generators(saved)
+    loader.load_state_dict(state)
+    got = lists(loader) + (lists(loader) if given < 6 else [])
+    assert rows_of(got) == rows_of(want)
+    assert set(noise_of(before)).isdisjoint(noise_of(got))
+    if not options:
+        assert got == want
+
+
+# The default seeds.
+
+
+def warnings_of(program):
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        program()
+    return [str(each.message) for each in caught if "This DataLoader will create" not in str(each.message)]
+
+
+def sharded(dataset, **options):
+    return DataLoader(dataset, 4, sampler=data.DistributedSampler(dataset, 2, 0), **options)
+
+
+def epochs(*loaders):
+    for epoch in range(3):
+        for loader in loaders:
+            getattr(loader.sampler, "set_epoch", int)(epoch)
+        list(zip(*loaders))
+
+
+def views_in_turn(dataset, **options):
+    loaders = sharded(dataset(), **options), sharded(dataset(), **options)
+    for loader in loaders * 2:
+        list(loader)
+
+
+def views_with_one_seed(dataset, **options):
+    # With workers, PyTorch gives equal views too.
+    epochs(*(DataLoader(dataset(), 4, shuffle=True, generator=torch.Generator().manual_seed(1)) for _ in range(2)))
+
+
+def new_sampler_for_each_epoch(dataset, **options):
+    rows = dataset()
+    for _ in range(2):
+        list(sharded(data.Subset(rows, range(12)), **options))
+
+
+def seeded_before_each_pass(dataset, **options):
+    loader = sharded(dataset(), **options)
+    for _ in range(3):
+        seed_all(4)
+        list(loader)
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+@pytest.mark.parametrize("name", [*DRAWS, "photos"])
+@pytest.mark.parametrize(
+    "program, words",
+    [
+        (lambda dataset, **options: epochs(sharded(dataset(), **options), sharded(dataset(), **options)), "two views"),
+        (views_in_turn, "two views"),
+        (views_with_one_seed, "two views"),
+        (new_sampler_for_each_epoch, "two views"),
+        (seeded_before_each_pass, "fixed noise"),
+    ],
+)
+def test_warns_once_if_the_default_changes_the_meaning(program, words, name, workers, photos):
+    class Rows(Noisy):
+        def __getitem__(self, row):
+            return DRAWS[name]()
+
+    dataset = Rows
+    if name == "photos":
+        from image_folders import training
+        from torchvision.datasets import ImageFolder
+
+        dataset = partial(ImageFolder, photos, training())
+    seed_all(100)
+    said = warnings_of(lambda: program(dataset, num_workers=workers))
+    assert len(said) == 1
+    assert words in said[0] and "SHARDFEED_SEEDS=pytorch" in said[0]
+
+
+def test_warns_if_each_pass_makes_its_image_folder(photos):
+    def predict():
+        list(sharded(image_folder(photos)))
+
+    assert warnings_of(predict) == []
+    [said] = warnings_of(predict)
+    assert "two views" in said
+
+
+def test_warns_of_an_evaluation_that_seeds_its_workers():
+    loader = DataLoader(Noisy(), 4, num_workers=2, worker_init_fn=fixed)
+    list(loader)
+    with pytest.warns(UserWarning, match="fixed noise.*SHARDFEED_SEEDS=pytorch"):
+        list(loader)
+    list(loader)
+
+
+@pytest.mark.parametrize("first_noisy_row", [0, 9])
+def test_warns_if_each_evaluation_makes_its_dataset_and_loader(first_noisy_row):
+    class Masked(Noisy):
+        def __getitem__(self, row):
+            return numpy.random.rand() if row >= first_noisy_row else 0.0
+
+    def evaluate():
+        list(DataLoader(Masked(), 4, num_workers=1, worker_init_fn=fixed))
+
+    assert warnings_of(evaluate) == []
+    [said] = warnings_of(evaluate)
+    assert "fixed noise" in said
+
+
+class SeedsItself(Noisy):
+    def __getitem__(self, row):
+        seed_all(row)
+        return super().__getitem__(row)
+
+
+class DrawsInVain(Noisy):
+    def __getitem__(self, row):
+        return super().__getitem__(row)[0]
+
+
+def evaluations(dataset, **options):
+    loader = DataLoader(dataset, 4, **options)
+    for _ in range(3):
+        list(loader)
+
+
+def run_again(workers):
+    dataset = Noisy()
+    for count in workers, workers, 1 - workers:
+        torch.manual_seed(8)
+        random.random()
+        list(sharded(dataset, num_workers=count))
+
+
+def restart(workers):
+    whole, rest = sharded(Noisy(), num_workers=workers), sharded(Noisy(), num_workers=workers)
+    epochs(whole)
+    rest.sampler.set_epoch(2)
+    list(rest)
+
+
+def peek(workers):
+    loader = sharded(Noisy(), num_workers=workers)
+    next(iter(loader))
+    epochs(loader)
+    epochs(loader)
+
+
+def fixed_by_generator(workers):
+    loader = DataLoader(Noisy(), 4, num_workers=workers, generator=torch.Generator())
+    for _ in range(2):
+        loader.generator.manual_seed(3)
+        list(loader)
+
+
+CORRECT = {
+    "training and validation": lambda workers: epochs(sharded(Noisy(), num_workers=workers), sharded(Noisy(14), num_workers=workers)),
+    "views with two seeds": lambda workers: epochs(
+        *(sharded(Noisy(), num_workers=workers, generator=torch.Generator().manual_seed(seed)) for seed in range(2))
+    ),
+    "two loaders without noise": lambda workers: epochs(sharded(range(22), num_workers=workers), sharded(range(22), num_workers=workers)),
+    "a Dataset that seeds itself": lambda workers: epochs(*(sharded(SeedsItself(), num_workers=workers) for _ in range(2))),
+    "evaluation with new noise": lambda workers: evaluations(Noisy(), num_workers=workers, worker_init_fn=from_torchs_seed),
+    "evaluation with a sampler": lambda workers: evaluations(Noisy(), num_workers=workers, sampler=data.DistributedSampler(Noisy(), 2, 0)),
+    "evaluation whose draws change nothing": lambda workers: evaluations(DrawsInVain(), num_workers=workers, worker_init_fn=fixed),
+    "persistent workers": lambda workers: evaluations(Noisy(), num_workers=1, persistent_workers=True, worker_init_fn=fixed),
+    "shuffled with fixed workers": lambda workers: evaluations(Noisy(), num_workers=workers, shuffle=True, worker_init_fn=fixed),
+    "a batch without values": lambda workers: evaluations(Noisy(), collate_fn=lambda _: torch.empty(2, device="meta")),
+    "a run again": run_again,
+    "a restart": restart,
+    "a peek": peek,
+    "fixed by the generator": fixed_by_generator,
+}
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+@pytest.mark.parametrize("name", CORRECT)
+def test_no_warning_for_a_correct_program(name, workers):
+    seed_all(100)
+    assert warnings_of(lambda: CORRECT[name](workers)) == []
+
+
+@pytest.mark.parametrize("numpy_seeds, warned", [((0, 1), 1), ((0, 0), 0)])
+def test_ranks_that_differ_only_in_numpy(numpy_seeds, warned, tmp_path, monkeypatch):
+    def run(rank):
+        torch.distributed.init_process_group("gloo", init_method=f"file://{tmp_path}/store", rank=rank, world_size=2)
+        seed_all(31)
+        numpy.random.seed(numpy_seeds[rank])
+        said = warnings_of(lambda: evaluations(Noisy()))
+        (tmp_path / f"said-{rank}").write_text("\n".join(said))
+        torch.distributed.barrier()
+
+    monkeypatch.setenv("GLOO_SOCKET_IFNAME", "lo")
+    torch.multiprocessing.start_processes(run, nprocs=2, start_method="fork")
+    said = [line for file in tmp_path.glob("said-*") for line in file.read_text().splitlines()]
+    assert len(said) == warned
+    assert all("rank 0" in line and "rank 1" in line and "SHARDFEED_SEEDS=pytorch" in line for line in said)

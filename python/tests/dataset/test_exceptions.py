@@ -1,0 +1,94 @@
+"""Opening data raises the documented type, and leaves the user's text as it is."""
+
+import gzip
+import http.server
+import re
+import shutil
+import threading
+from pathlib import Path
+
+import pytest
+
+from shardfeed import Dataset, Loader
+
+FILES = Path(__file__).parents[3] / "internal/compat/testdata/462510b"
+
+
+def raised(path, **options):
+    """Return the exception of a Loader, which must have the type that a Dataset raises."""
+    errors = []
+    for make in Dataset, lambda *given, **more: Loader(*given, as_="numpy", **more):
+        with pytest.raises((OSError, ValueError)) as error:
+            make(path, **options)
+        errors.append(error.value)
+    assert type(errors[0]) is type(errors[1])
+    return errors[1]
+
+
+@pytest.mark.parametrize("name", ["a.parquet", "*.nope", "{a,b}.csv", "**/*.csv", ""])
+def test_missing_files(tmp_path, name):
+    assert type(raised(tmp_path / name)) is FileNotFoundError
+
+
+@pytest.mark.parametrize("status, kind", [(404, FileNotFoundError), (403, OSError), (500, OSError)])
+def test_refusal_of_a_server(status, kind):
+    class Refuse(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_error(status)
+
+        do_HEAD = do_GET
+
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Refuse) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        error = raised(f"http://127.0.0.1:{server.server_port}/a.parquet")
+        server.shutdown()
+    assert type(error) is kind and str(status) in str(error)
+
+
+@pytest.mark.parametrize(
+    "name",
+    ["data/table.parquet", "data/table.arrow", "data/arrays.npz", "data/flat.npy", "data/webdataset/train-1.tar.gz", "indexes/text.index"],
+)
+def test_truncated_file(tmp_path, name):
+    content = (FILES / name).read_bytes()
+    file = tmp_path / (FILES / name).name
+    file.write_bytes(content[: len(content) * 3 // 4])
+    assert type(raised(file)) is OSError
+
+
+@pytest.mark.parametrize("name, line", [("a.jsonl.gz", '{"a": %d}\n'), ("a.csv.gz", "x%d,1\n")])
+def test_truncated_text(tmp_path, name, line):
+    (tmp_path / name).write_bytes(gzip.compress("".join(line % i for i in range(50_000)).encode())[:-1000])
+    assert type(raised(tmp_path / name)) is OSError
+
+
+@pytest.mark.parametrize("name", ["part-00001.arrow", "index.json"])
+def test_damaged_shards(tmp_path, name):
+    folder = shutil.copytree(FILES / "shards", tmp_path / "shards")
+    (folder / name).write_bytes((folder / name).read_bytes()[:300])
+    assert type(raised(folder)) is OSError
+
+
+@pytest.mark.parametrize(
+    "name, options",
+    [
+        ("table.parquet", {"columns": ["nope"]}),
+        ("table.arrow", {"columns": ["nope"]}),
+        ("people", {"csv": {"nope": 1}}),
+        ("people", {"types": {"city": "int64"}}),
+        ("nested.json", {"field": "nope"}),
+        ("marked", {}),
+        ("bad.jsonl", {}),
+        ("{a", {}),
+    ],
+)
+def test_options_that_do_not_fit(name, options):
+    assert type(raised(FILES / "data" / name, **options)) is ValueError
+
+
+@pytest.mark.parametrize("name", ["Images.Train/a.csv", "Options.Fill", "my Config.Seed data", "Options.SkipBad.csv"])
+def test_a_name_like_an_option(tmp_path, monkeypatch, name):
+    monkeypatch.chdir(tmp_path)
+    assert name in str(raised(name))
+    (tmp_path / "a.csv").write_text("x\n1\n")
+    assert re.search(f'no column "{re.escape(name)}"', str(raised("a.csv", columns=[name])))

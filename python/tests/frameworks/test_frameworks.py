@@ -1,0 +1,105 @@
+"""The real frameworks train, evaluate and resume on several ranks.
+
+Each framework has one program in frameworks/programs/ with all its checks.
+"""
+
+import pickle
+from functools import partial
+
+import numpy
+import pytest
+
+import shardfeed
+from shardfeed import Batch, Loader
+
+
+@pytest.fixture
+def run(launch, tmp_path):
+    """Return a function that runs a program beside data/, whose images show their labels."""
+    for name, rows in ("train", 1000), ("test", 151), ("1", 1), ("7", 7), ("11", 11), ("12", 12):
+        label = numpy.arange(rows) % 10
+        image = numpy.zeros((rows, 28, 28), "uint8")
+        image[numpy.arange(rows), label] = 255
+        image[:, 27, 27] = numpy.arange(rows) % 256
+        shardfeed.write(tmp_path / "data" / name, {"image": image, "label": label})
+    return partial(launch, tmp_path)
+
+
+def test_spawn(run):
+    run("on_spawn.py", "torch", fresh=True)
+
+
+def test_lightning(run):
+    assert "`max_epochs=3` reached" in run("on_lightning.py", "torch", "lightning")
+
+
+def test_accelerate(run):
+    printed = run("on_accelerate.py", "torch", "accelerate")
+    assert "151 of 151 right" in printed and printed.count(" of 151 right") == 3
+    for epoch in 0, 1, 2:
+        for steps in 6, 3, 2:  # 16, 8 and 6 batches, 3 a step
+            assert f"epoch {epoch}: {steps} steps" in printed
+
+
+def test_trainer(run):
+    assert "'eval_rows': 151" in run("on_trainer.py", "torch", "accelerate", "transformers")
+
+
+def test_changes(launch, tmp_path):
+    launch(tmp_path, "on_changes.py", "torch", "accelerate", "transformers", "lightning")
+
+
+def test_allow_changes_is_a_bool():
+    with pytest.raises(TypeError, match="allow_changes is 'no': use True or False"):
+        Loader(range(4), allow_changes="no")
+
+
+def test_jax(run):
+    assert "epoch 2: loss 0." in run("on_jax.py", "jax", fresh=True)
+
+
+@pytest.mark.filterwarnings("error::UserWarning")
+@pytest.mark.parametrize("kind, large", [("int64", 2**40 + 5), ("int64", -(2**31) - 1), ("uint64", 2**32)])
+def test_jax_warns_of_truncation(tmp_path, kind, large):
+    jax = pytest.importorskip("jax")
+    shardfeed.write(tmp_path / "data", {"id": numpy.array([2**31 - 1, large], kind)})
+    loader = pickle.loads(pickle.dumps(Loader(tmp_path / "data", shuffle=False, as_="jax")))
+    batches = iter(loader)
+    assert next(batches)["id"].item() == 2**31 - 1
+    with pytest.warns(UserWarning, match="column 'id'.*jax_enable_x64"):
+        next(batches)
+    with jax.enable_x64():
+        assert [batch["id"].item() for batch in loader] == [2**31 - 1, large]
+
+
+def test_device_moves_lists(tmp_path):
+    torch = pytest.importorskip("torch")
+    image = pytest.importorskip("PIL.Image")
+    shardfeed.write(tmp_path / "data", [{"image": image.new("RGB", (n, 2)), "text": "a"} for n in (2, 3)])
+    loader = Loader(tmp_path / "data", 2, device="meta")
+    (batch,) = loader
+    assert [tensor.is_meta for tensor in batch["image"]] == [True, True]
+    assert batch["text"] == ["a", "a"]
+    assert next(iter(pickle.loads(pickle.dumps(loader))))["image"][0].is_meta
+    assert Batch(targets=[{"boxes": (torch.ones(4),)}]).to("meta")["targets"][0]["boxes"][0].is_meta
+
+
+@pytest.mark.parametrize(
+    "program, libraries",
+    [("ddp", []), ("accelerate", ["accelerate"]), ("trainer", ["accelerate", "transformers"]), ("lightning", ["lightning"])],
+    ids=["ddp", "accelerate", "trainer", "lightning"],
+)
+def test_dataloader(launch, tmp_path, program, libraries):
+    launch(tmp_path, f"dataloader_{program}.py", "torch", *libraries)
+
+
+def test_dataloader_on_other_ranks(launch, tmp_path):
+    launch(tmp_path, "dataloader_ranks.py", "torch", "accelerate", "transformers", "lightning")
+
+
+def test_switch_from_torchdata(launch, tmp_path):
+    launch(tmp_path, "dataloader_torchdata.py", "torch", "torchdata", "accelerate", "lightning")
+
+
+def test_launcher(launch, tmp_path):
+    launch(tmp_path, "on_launcher.py", "torch", "accelerate", fresh=True, options=["-m", "shardfeed"])

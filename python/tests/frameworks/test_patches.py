@@ -1,0 +1,116 @@
+"""Tests of the table of patches, and of the versions that we support. frameworks/programs/on_patches.py tries the real libraries."""
+
+import ast
+import inspect
+import re
+import sys
+from pathlib import Path
+from types import ModuleType
+
+import pytest
+
+import shardfeed
+from shardfeed._frameworks import installing, patches, versions
+from shardfeed._frameworks.versions import Patch
+from shardfeed._options.oldest import OLDEST
+
+PACKAGE = Path(shardfeed.__file__).parent
+REPOSITORY = Path(__file__).parents[3]
+
+
+def test_each_patch_is_listed_and_checked(launch, tmp_path):
+    launch(tmp_path, "on_patches.py", "torch", "accelerate", "transformers", "lightning")
+
+
+def test_only_the_table_is_applied():
+    """A function can be replaced by our two helpers, by setattr, or by assigning to it."""
+    wrapping, setting = set(), set()
+    for file in PACKAGE.rglob("*.py"):
+        for node in ast.walk(ast.parse(file.read_text(encoding="utf-8"))):
+            if isinstance(node, ast.ImportFrom) and {alias.name for alias in node.names} & {"wrap", "wrap_in_place", "wrapping"}:
+                wrapping.add(file.name)
+            if isinstance(node, ast.Name) and node.id == "setattr" and file.parent.name in ("_frameworks", "_launcher"):
+                setting.add(file.name)
+    assert (wrapping, setting) == ({"installing.py"}, {"wrapping.py"})
+
+
+def test_each_feature_is_used_and_says_what_is_lost():
+    features = [value for value in vars(patches).values() if isinstance(value, patches.Feature)]
+    assert all(feature in patches.FOR_LOADER + patches.FOR_DATALOADER for feature in features)
+    assert len({feature.loss for feature in features}) == len(features)
+    assert all(patch.why for feature in features for patch in feature.patches)
+
+
+def test_wrappers_pass_on_new_optional_arguments():
+    for feature in patches.FOR_LOADER + patches.FOR_DATALOADER:
+        for patch in feature.patches:
+            if patch.wrapper is not None and patch.name not in ("__iter__", "__getattr__"):  # Python calls those
+                inspect.signature(patch.wrapper(None)).bind(*patch.parameters.split(), "new", newer=1)
+
+
+def test_albumentations_fits():
+    pytest.importorskip("albumentations")
+    (feature,) = (each for each in patches.FOR_DATALOADER if "albumentations" in each.packages)
+    assert [versions.mismatch("albumentations", patch) for patch in feature.patches] == [""]
+
+
+def doubling(original):
+    return lambda *args, **kwargs: 2 * original(*args, **kwargs)
+
+
+@pytest.fixture
+def loop(monkeypatch):
+    """Return a class of the module library.loops, in version 1.5."""
+
+    class Loop:
+        def __init__(self):
+            self._count = 1
+
+        def step(self, batch):
+            return batch
+
+        def reset(self):
+            return 1
+
+    for name in "library", "library.loops":
+        monkeypatch.setitem(sys.modules, name, ModuleType(name))
+    sys.modules["library"].__version__ = "1.5.0rc1"
+    sys.modules["library.loops"].Loop = Loop
+    monkeypatch.setattr(installing, "_applied", {})
+    monkeypatch.setattr(versions, "_warned", set())
+    return Loop
+
+
+def apply(**more):
+    step = Patch("loops:Loop", "step", "self batch", doubling, "")
+    reset = Patch("loops:Loop", "reset", "self", doubling, "", **more)
+    installing.apply(patches.Feature(("library",), "It is lost", [step, reset]), "library")
+
+
+def test_a_missing_attribute_stops_the_whole_feature(loop):
+    with pytest.warns(UserWarning, match=r"doesn't fit library 1.5.0rc1: Loop._counter is missing\. It is lost"):
+        apply(needs={"loops:Loop": "_count _counter"})
+    assert (loop().step(1), loop().reset()) == (1, 1)
+
+
+@pytest.mark.filterwarnings("error")
+def test_an_older_version_needs_no_patch(loop):
+    apply(needs={"loops:Loop": "_counter"}, since=(1, 6))
+    assert (loop().step(1), loop().reset()) == (2, 1)
+
+
+@pytest.mark.filterwarnings("error")
+def test_a_function_that_another_library_replaces_is_patched_again(loop):
+    apply(needs={"loops:Loop": "_count"}, since=(1, 5))
+    loop.step = lambda self, *args, **kwargs: 10
+    apply()
+    assert (loop().step(1), loop().reset()) == (20, 2)
+
+
+def test_the_oldest_versions_are_documented_and_tested():
+    manual = (REPOSITORY / "docs/start/install.md").read_text(encoding="utf-8")
+    pins = (REPOSITORY / ".ci/old-stack.txt").read_text(encoding="utf-8")
+    for library, (major, minor) in OLDEST.items():
+        name = "pillow" if library == "PIL" else library
+        assert f"\n{name}=={major}.{minor}." in pins
+        assert re.search(rf"^\| (py)?{name} \| {major}\.{minor} \|", manual, re.IGNORECASE | re.MULTILINE), name

@@ -1,0 +1,270 @@
+"""What public training programs need from a Loader: the sampler's epoch, an earlier state, and torch's distributed checkpoint."""
+
+import itertools
+import json
+import pickle
+from types import SimpleNamespace
+
+import numpy
+import pytest
+
+from shardfeed import Loader, write
+from warned import warns_once
+
+torch = pytest.importorskip("torch")
+data_utils = torch.utils.data
+
+
+def noisy(row):
+    """Return a row's number with a random fraction, which stands for augmentation."""
+    return row + torch.rand(()).item() / 2
+
+
+def make(size=4, **options):
+    return Loader(range(12), size, transform=noisy, collate_fn=list, num_workers=0, **options)
+
+
+class Wrapped:
+    """Holds a batch sampler, as that of Accelerate does."""
+
+    def __init__(self, batch_sampler):
+        self.batch_sampler = batch_sampler
+
+    def __iter__(self):
+        return iter(self.batch_sampler)
+
+
+class LateEpoch(list):
+    """Has the attribute epoch only after set_epoch."""
+
+    def set_epoch(self, epoch):
+        self.epoch = numpy.int64(epoch)
+
+
+def with_sampler(kind="shuffled"):
+    """Return a Loader with three batches, and the sampler that programs tell the epoch."""
+    sampler = LateEpoch(range(12)) if kind == "late" else data_utils.DistributedSampler(range(12), 1, 0, shuffle=kind != "sequential")
+    if kind == "nested":
+        return make(1, batch_sampler=Wrapped(data_utils.BatchSampler(sampler, 4, False))), sampler
+    return make(sampler=sampler), sampler
+
+
+def train(loader, sampler, epochs):
+    """Return the batches of some epochs, and for each state the index of its epoch and the number of batches before it."""
+    batches, states = [], []
+    for i, epoch in enumerate(epochs):
+        sampler.set_epoch(epoch)
+        for batch in loader:
+            batches.append(batch)
+            states.append((i, len(batches), loader.state_dict()))
+        states.append((i + 1, len(batches), states[-1][2]))  # the program counts the epoch as done
+        states.append((i + 1, len(batches), loader.state_dict()))
+    return batches, states
+
+
+@pytest.mark.parametrize("kind", ["shuffled", "sequential", "nested", "late"])
+def test_restart_that_tells_only_the_sampler(kind):
+    whole, _ = train(*with_sampler(kind), range(3))
+    assert train(*with_sampler(kind), [2])[0] == whole[6:]
+    loader, _ = with_sampler(kind)
+    loader.set_epoch(2)
+    assert list(loader) == whole[6:]
+
+
+def test_each_pass_differs_without_set_epoch():
+    loader, _ = with_sampler("sequential")
+    passes = [list(loader) for _ in range(3)]
+    assert passes[0] == list(loader.epoch(0))
+    assert len(set(numpy.ravel(passes))) == 36
+    assert loader.state_dict()["epoch"] == 3
+
+
+@pytest.mark.parametrize("kind", ["sequential", "nested"])
+def test_extra_passes_have_their_own_seeds(kind):
+    def run(epochs):
+        loader, sampler = with_sampler(kind)
+        batches, states = [next(iter(loader))], []
+        for epoch in epochs:
+            sampler.set_epoch(epoch)
+            for _ in range(2):
+                for batch in loader:
+                    batches.append(batch)
+                    states.append((epoch, len(batches), loader.state_dict()))
+        return batches, states
+
+    whole, states = run(range(3))
+    assert len(set(numpy.ravel(whole))) == 19 * 4
+    assert run([1, 2])[0][1:] == whole[7:]
+    for epoch, done, state in states[::3]:  # after the first batch of each pass
+        loader, sampler = with_sampler(kind)
+        loader.load_state_dict(state)
+        sampler.set_epoch(epoch)
+        assert list(loader) == whole[done : done + 2], state
+
+
+def test_extra_pass_over_files(table):
+    sampler = torch.utils.data.DistributedSampler(range(100), 1, 0)
+    loader = Loader(table(100), 50, sampler=sampler)
+    first, second = list(loader), list(loader)
+    assert [batch.epoch for batch in first + second] == [0, 0, 1, 1]
+    assert [row for batch in second for row in batch.samples.tolist()] == list(sampler)
+
+
+def test_extra_pass_over_files_has_its_own_crops(tmp_path):
+    image = pytest.importorskip("PIL.Image").fromarray(numpy.arange(256, dtype="uint8").reshape(16, 16))
+    write(tmp_path / "images", [{"image": image}] * 8, num_workers=0)
+
+    def start():
+        sampler = data_utils.DistributedSampler(range(8), 1, 0, shuffle=False)
+        return Loader(tmp_path / "images", 8, sampler=sampler, image_size=8, image_crop="random")
+
+    def crops(loader):
+        return [batch["image"].tolist() for batch in loader]
+
+    loader, plain = start(), start()
+    first, extra = crops(loader), crops(loader)
+    loader.sampler.set_epoch(1)
+    plain.sampler.set_epoch(1)
+    second = crops(loader)
+    assert second == crops(plain)
+    assert extra != first and extra != second
+
+
+def test_released_state_keeps_its_seeds_in_extra_passes():
+    loader, sampler = with_sampler("sequential")
+    loader.load_state_dict({"epoch": 0, "batch": 1, "order": "sampler", "seed": 0, "rank": 0, "world_size": 1})
+    got = [*loader, *loader]
+    sampler.set_epoch(1)
+    assert [*got, *loader] == [*loader.epoch(0, 1), *loader.epoch(1), *loader.epoch(2)]
+
+
+@pytest.mark.parametrize("kind", ["sequential", "nested"])
+@pytest.mark.parametrize("epochs", [(0, 1), (1, 2), (100, 7000)])
+def test_resume_with_any_numbers_of_epochs(kind, epochs):
+    whole, states = train(*with_sampler(kind), epochs)
+    loader, sampler = with_sampler(kind)
+    for first, done, state in states:
+        loader.load_state_dict(json.loads(json.dumps(state)))
+        rest = []
+        for epoch in epochs[first:]:
+            sampler.set_epoch(epoch)
+            rest += loader
+        assert rest == whole[done:], state
+
+
+def test_resume_of_a_sampler_that_was_told_once():
+    loader, sampler = with_sampler("sequential")
+    sampler.set_epoch(5)
+    list(loader)
+    resumed, sampler = with_sampler("sequential")
+    resumed.load_state_dict(loader.state_dict())
+    sampler.set_epoch(5)
+    second = list(resumed)
+    assert second == list(pickle.loads(pickle.dumps(loader))) == list(loader)
+    assert second not in (list(loader.epoch(5)), list(loader.epoch(6)))
+
+
+@pytest.mark.parametrize("batch", [0, 1, 3])
+def test_released_state_goes_on_counting_passes(batch):
+    """Release 462510b was in its epoch 1 when the sampler had the epoch 2."""
+    loader, sampler = with_sampler("sequential")
+    loader.load_state_dict({"epoch": 1, "batch": batch, "order": "sampler", "seed": 0, "rank": 0, "world_size": 1})
+    got = []
+    for epoch in 2, 3:
+        sampler.set_epoch(epoch)
+        got += loader
+        loader.load_state_dict(loader.state_dict())
+    assert got == [*loader.epoch(1, batch), *loader.epoch(2)]
+
+
+def test_state_behind_the_prefetcher_of_timm():
+    prefetcher = pytest.importorskip("timm.data.loader").PrefetchLoader
+    loader = Loader([(torch.zeros(3, 1, 1), i) for i in range(4)], 1, shuffle=False, num_workers=0)
+    assert loader.state_dict(back=1) == loader.state_dict()
+    plain = [loader.state_dict() for _ in loader]
+    loader.set_epoch(0)
+    assert [loader.state_dict(back=1) for _ in prefetcher(loader, device=torch.device("cpu"))] == plain
+
+
+@pytest.mark.parametrize("own", [False, True])
+def test_state_behind_a_prefetcher_that_runs_on(own):
+    loader, resumed = (with_sampler()[0] if own else make() for _ in range(2))
+    batches = itertools.chain.from_iterable(itertools.repeat(loader))
+    whole, states = zip(*[(next(batches), loader.state_dict(back=1)) for _ in range(7)])
+    for ahead, state in zip(whole, states):
+        resumed.load_state_dict(state)
+        assert next(iter(resumed)) == ahead
+
+
+def test_state_too_far_back(table):
+    loader = Loader(table(100), 1)
+    batches = iter(loader)
+    states = [loader.state_dict() for _ in itertools.islice(batches, 20)]
+    assert [loader.state_dict(back=back) for back in range(17)] == states[:-18:-1]
+    with pytest.raises(ValueError, match="back is 17, and the Loader can go back 16"):
+        loader.state_dict(back=17)
+    with pytest.raises(ValueError, match="back"):
+        loader.state_dict(back=-1)
+    loader.load_state_dict(states[3])
+    assert loader.state_dict(back=1) == states[3]
+    next(iter(loader))
+    assert loader.state_dict(back=1) == states[3]
+    with pytest.raises(ValueError, match="can go back 1 "):
+        loader.state_dict(back=2)
+
+
+@pytest.mark.filterwarnings("ignore:torch.distributed is")
+def test_distributed_checkpoint_checks_the_replay(tmp_path):
+    checkpoint = pytest.importorskip("torch.distributed.checkpoint")
+    first, same, other = (make(sampler=data_utils.RandomSampler(range(12), generator=torch.Generator().manual_seed(n))) for n in (1, 1, 2))
+    batches = iter(first)
+    next(batches)
+    checkpoint.save({"loader": first}, checkpoint_id=tmp_path)
+    for loader in same, other:
+        checkpoint.load({"loader": loader}, checkpoint_id=tmp_path)
+    assert list(same) == list(batches)
+    with pytest.raises(ValueError, match="batches differ"):
+        list(other)
+
+
+def test_state_that_the_program_has_moved_back():
+    """Before back=, a program behind a prefetcher had to do this."""
+    loader, _ = with_sampler()
+    first, second = itertools.islice(loader, 2)
+    state = loader.state_dict()
+    del state["indices"]
+    loader.load_state_dict({**state, "batch": 1})
+    assert next(iter(loader)) == second
+
+
+def test_skip_first_batches_after_the_last_batch():
+    skip = pytest.importorskip("accelerate").skip_first_batches
+    for loader in make(), make(sampler=range(12)):
+        *_, state = (loader.state_dict() for _ in loader)
+        following = list(loader)
+        for batches, want in (0, following), (1, following[1:]), (3, []):
+            loader.load_state_dict(state)
+            assert list(skip(loader, batches)) == want
+        loader.load_state_dict(state)
+        loader.set_epoch(0)
+        assert list(skip(loader, 0)) == []
+
+
+def test_batch_size_for_the_deepspeed_of_lightning():
+    strategy = pytest.importorskip("lightning.pytorch.strategies").DeepSpeedStrategy
+    source = SimpleNamespace(is_defined=lambda: True, dataloader=lambda: make(3))
+    module = SimpleNamespace(trainer=SimpleNamespace(fit_loop=SimpleNamespace(_data_source=source)))
+    assert strategy._auto_select_batch_size(SimpleNamespace(lightning_module=module)) == 3
+    assert make(3).batch_sampler is None
+
+
+def test_order_without_shuffle(table):
+    with warns_once('order="torch" has no effect with shuffle=False'):
+        assert sum((batch.samples.tolist() for batch in Loader(table(100), 50, shuffle=False, order="torch")), []) == list(range(100))
+    with warns_once():
+        Loader(table(100), shuffle=False)
+        Loader(table(100), order="torch")
+
+
+def test_frameworks_on_two_ranks(launch, tmp_path):
+    launch(tmp_path, "on_ports.py", "torch", "accelerate", "transformers", "lightning")

@@ -1,0 +1,21 @@
+"""The example of a vision-language model works, and its guide shows its code and its output."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[3]
+GUIDE = (ROOT / "docs/guides/vision-language.md").read_text(encoding="utf-8")
+
+
+def test_guide_has_the_code_of_the_example():
+    example = (ROOT / "examples/python/vision_language.py").read_text(encoding="utf-8")
+    assert [program in example for program in re.findall("```python\n(.*?)```", GUIDE, re.S)] == [True] * 4
+
+
+def test_example_and_gradients(launch, tmp_path):
+    pytest.importorskip("transformers", "5")
+    printed = launch(tmp_path, "on_vision_language.py", "torch", "PIL")
+    (output,) = re.findall("```text\n(.*?)```", GUIDE, re.S)
+    assert re.search(".*".join(map(re.escape, output.splitlines())), printed, re.S)

@@ -1,0 +1,34 @@
+"""Run the tests in gpu/ in a process that has the stand-in for the CUDA runtime."""
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from gpu import standin
+
+torch = pytest.importorskip("torch")
+
+
+@pytest.fixture(scope="module")
+def variables(tmp_path_factory):
+    """Return the environment of a process with the stand-in."""
+    if not os.environ.get("CI") and not (shutil.which("g++") and (torch.version.cuda or "").startswith("13.")):
+        pytest.skip("the stand-in needs g++, and a PyTorch for CUDA 13")
+    variables = dict(os.environ, LD_PRELOAD=str(standin.build(tmp_path_factory.mktemp("standin"))))
+    variables.pop("CUDA_VISIBLE_DEVICES", None)
+    return variables
+
+
+def test_cuda_starts_with_the_first_iteration(variables, tmp_path):
+    command = [sys.executable, "-m", "gpu.before_iterating", tmp_path]
+    assert subprocess.run(command, env=variables, cwd=Path(__file__).parents[1], timeout=600).returncode == 0
+
+
+def test_on_the_stand_in(variables, tmp_path):
+    files = sorted(Path(standin.__file__).parent.glob("check_*.py"))
+    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", f"--basetemp={tmp_path / 'checks'}", *files]
+    assert subprocess.run(command, env=variables, timeout=600).returncode == 0

@@ -1,0 +1,194 @@
+"""Tests of DataLoader with torchvision's Datasets in memory. The oracle is torchvision, run in Python."""
+
+import json
+import warnings
+from concurrent.futures import ThreadPoolExecutor
+
+import numpy
+import pytest
+
+torch = pytest.importorskip("torch")
+pytest.importorskip("torchvision")
+
+from native_cases import Recipes  # noqa: E402
+from image_folders import ROWS_IN_MEMORY as ROWS  # noqa: E402
+from image_folders import build, exact, in_python, make, no_warnings, same_as_python  # noqa: E402, F401
+from torch.utils.data import ConcatDataset, Subset, random_split  # noqa: E402
+from torchvision import datasets  # noqa: E402
+from torchvision import transforms as v1  # noqa: E402
+from torchvision.transforms import v2  # noqa: E402
+
+from shardfeed import DataLoader  # noqa: E402
+
+
+
+def augment(*rest):
+    return v1.Compose([v1.RandomCrop(16, 4), v1.RandomHorizontalFlip(), v1.ToTensor(), v1.Normalize([0.4], [0.3]), *rest])
+
+
+def with_draw(value):
+    return value, torch.rand(()).item()
+
+
+@pytest.mark.parametrize("name", "MNIST FashionMNIST KMNIST EMNIST QMNIST CIFAR10 CIFAR100 SVHN STL10 USPS".split())
+def test_each_dataset_is_native(name):
+    stats = same_as_python(build(name, augment()))
+    assert (stats["samples"], stats["python_samples"], stats["reason"]) == (ROWS, 0, "")
+    assert stats["transforms"] == ["RandomCrop", "RandomHorizontalFlip", "ToTensor", "Normalize"]
+
+
+@pytest.mark.parametrize("options", [{"num_workers": 1}, {"collate_fn": with_draw}, {"batch_size": None}])
+def test_subsets_and_concatenations(options):
+    halves = random_split(build("CIFAR10", augment(), lambda target: -target), [6, 6])
+    data = ConcatDataset([halves[0], Subset(build("SVHN", augment()), [-1, 3, 3]), halves[1]])
+    assert same_as_python(data, **options)["samples"] == ROWS + 3
+
+
+def test_a_concatenation_in_which_only_one_part_draws():
+    plain = v1.Compose([v1.CenterCrop(16), v1.ToTensor()])
+    data = ConcatDataset([build("CIFAR10", augment()), build("SVHN", plain)])
+    assert same_as_python(data, batch_size=ROWS + 1)["samples"] == 2 * ROWS
+
+
+def test_unlabeled_and_v2():
+    data = build("STL10", v2.Compose([v2.ToImage(), v2.RandomHorizontalFlip(), v2.ToDtype(torch.float32, scale=True)]), str)
+    data.labels = None
+    assert same_as_python(data)["samples"] == ROWS
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_pytorch_seeds(workers, monkeypatch):
+    monkeypatch.setenv("SHARDFEED_SEEDS", "pytorch")
+    data, results = build("MNIST", augment(v1.RandomErasing(0.9, (0.01, 0.1), value="random"))), []
+    for kind in torch.utils.data.DataLoader, DataLoader:
+        torch.manual_seed(3)
+        loader = kind(data, 4, shuffle=True, num_workers=workers)
+        results.append([(exact(batch), torch.randn(()).item()) for _ in range(3) for batch in loader])
+    assert results[0] == results[1]
+    stats = loader.stats()["native"]
+    assert stats["samples"] and stats["python_samples"]  # Go refuses some tiny boxes of noise
+
+
+def test_python_that_draws_between_samples():
+    for data in build("CIFAR10", augment(), with_draw), build("CIFAR10", augment(lambda image: image + torch.rand(()))):
+        assert "between the samples" in same_as_python(data)["reason"]
+    assert same_as_python(build("CIFAR10", augment(lambda image: image + numpy.random.rand())))["samples"] == ROWS
+
+
+def test_another_thread_draws_in_python():
+    warnings.filterwarnings("ignore", "a thread other than the main one")
+    loader = DataLoader(build("MNIST", augment()), 4)
+    with ThreadPoolExecutor(1) as pool:
+        assert len(pool.submit(list, loader).result()) == 3
+    stats = loader.stats()["native"]
+    assert "other threads" in stats["reason"]
+    assert "RandomCrop" not in stats["transforms"]
+
+
+def test_what_stays_in_python(monkeypatch):
+    assert "GaussianBlur" in same_as_python(build("CIFAR10", v1.Compose([v1.GaussianBlur(3), v1.ToTensor()])))["reason"]
+    with pytest.raises(IndexError):
+        list(DataLoader(build("CIFAR10", augment()), sampler=[ROWS]))
+    monkeypatch.setattr(datasets.CIFAR10, "__getitem__", lambda self, row: row)
+    assert "CIFAR10.__getitem__ is patched" in same_as_python(build("CIFAR10", augment()))["reason"]
+
+
+def invert_in_place(data):
+    data.data[:] = 255 - data.data
+
+
+def replace_data(data):
+    data.data = data.data[:, 1:, 1:]
+
+
+def relabel_in_place(data):
+    for row in range(ROWS):
+        data.targets[row] += 100
+
+
+def replace_targets(data):
+    data.targets = [int(target) + 100 for target in data.targets]
+
+
+def replace_transforms(data):
+    data.transform, data.target_transform = v1.ToTensor(), float
+
+
+@pytest.mark.parametrize("name", ["MNIST", "CIFAR10"])
+@pytest.mark.parametrize("change", [invert_in_place, replace_data, relabel_in_place, replace_targets, replace_transforms])
+def test_the_loop_changes_the_dataset_between_batches(name, change):
+    def run(change):
+        loader, batches = make(build(name, augment())), []
+        for batch in loader:
+            batches.append(batch)
+            change(loader.dataset)
+        return exact(batches), loader.stats()["native"]["samples"]
+
+    batches, native = run(change)
+    assert (batches, 0) == in_python(lambda: run(change))
+    assert native == ROWS
+    assert batches[1] != run(id)[0][1]
+
+
+@pytest.mark.parametrize("name", ["MNIST", "CIFAR10"])
+def test_a_subclass_that_keeps_the_way_to_read_is_native(name):
+    stats = same_as_python(build(name, augment(), members={"__len__": lambda self: 8, "classes": ["cat", "dog"]}))
+    assert (stats["samples"], stats["reason"]) == (8, "")
+
+
+@pytest.mark.parametrize(
+    "members, reason",
+    [
+        ({"__getitem__": lambda self, row: (*datasets.CIFAR10.__getitem__(self, row), row)}, "own way"),
+        ({"__getitems__": lambda self, rows: [self[row] for row in reversed(rows)]}, "own way"),
+        ({"targets": property(lambda self: torch.randperm(ROWS).tolist(), lambda self, value: None)}, "defines targets"),
+    ],
+)
+def test_a_subclass_with_its_own_way_to_read_runs_in_python(members, reason):
+    stats = same_as_python(build("CIFAR10", augment(), members=members))
+    assert reason in stats["reason"]
+    assert not stats["transforms"]
+
+
+@pytest.mark.parametrize("options", [{}, {"num_workers": 1}, {"collate_fn": list}])
+def test_qmnist_with_whole_targets(options):
+    data = build("QMNIST", augment())
+    data.compat = False
+    assert same_as_python(data, **options)["samples"] == ROWS
+    _, targets = next(iter(DataLoader(data, 4)))
+    assert torch.equal(targets, torch.arange(32).view(4, 8))
+
+
+@pytest.mark.parametrize("workers_before, workers_after", [(0, 0), (1, 0), (0, 1)])
+@pytest.mark.parametrize("was_native", [True, False])
+def test_resuming_in_mid_epoch(workers_before, workers_after, was_native):
+    data = build("CIFAR10", augment())
+
+    def two_epochs(loader):
+        return [batch for _ in range(2) for batch in loader]
+
+    def begin():
+        with make(data, num_workers=workers_before) as loader:
+            return next(iter(loader)), json.dumps(loader.state_dict())
+
+    first, state = begin() if was_native else in_python(begin)
+    resumed = make(data, num_workers=workers_after)
+    resumed.load_state_dict(json.loads(state))
+    assert exact([first, *two_epochs(resumed)]) == in_python(lambda: exact(two_epochs(make(data))))
+    assert resumed.stats()["native"]["samples"] == 2 * ROWS - 4
+
+
+@pytest.mark.parametrize("seed", range(24))
+def test_random_recipes(seed):
+    data = build(["CIFAR10", "MNIST"][seed % 2], v1.Compose(Recipes(seed).recipe()))
+    warnings.filterwarnings("ignore", "The default value of the antialias")  # of old versions
+    torch.manual_seed(seed)
+    try:
+        same_as_python(data, collate_fn=values_and_draw)
+    except (RuntimeError, TypeError, ValueError) as error:
+        with pytest.raises(type(error)):
+            list(torch.utils.data.DataLoader(data, 4, collate_fn=len))
+
+
+def values_and_draw(samples):
+    return with_draw([(type(image), numpy.asarray(image).tobytes(), target) for image, target in samples])

@@ -1,0 +1,302 @@
+"""shardfeed.Images against torchvision and Pillow."""
+
+import io
+import json
+import warnings
+from pathlib import Path
+
+import numpy
+import pytest
+
+import shardfeed
+from shardfeed import Dataset, Images, Loader
+
+torch = pytest.importorskip("torch")
+T = pytest.importorskip("torchvision.transforms")
+pyarrow = pytest.importorskip("pyarrow")
+parquet = pytest.importorskip("pyarrow.parquet")
+Image = pytest.importorskip("PIL.Image")
+ImageOps = pytest.importorskip("PIL.ImageOps")
+
+GOOD = Path(__file__).parents[3] / "shards/images/testdata/good"
+NORM = dict(mean=(0.485, 0.456, 0.406), std=(0.229, 0.224, 0.225))
+LABELS = Images(mode="labels")
+
+
+def encoded(image, kind="PNG", turn=1):
+    file, exif = io.BytesIO(), Image.Exif()
+    exif[0x112] = turn
+    image.save(file, kind, exif=exif)
+    return file.getvalue()
+
+
+def opened(file):
+    return ImageOps.exif_transpose(Image.open(io.BytesIO(file)))
+
+
+def noise(*shape, dtype="uint8"):
+    return Image.fromarray(numpy.random.default_rng(shape).integers(0, numpy.iinfo(dtype).max, shape, dtype))
+
+
+def table(folder, **columns):
+    files = {name: [{"bytes": file, "path": ""} for file in column] for name, column in columns.items() if isinstance(column[0], bytes)}
+    info = json.dumps({"info": {"features": {name: {"_type": "Image"} for name in files}}})
+    parquet.write_table(pyarrow.table({**columns, **files}, metadata={"huggingface": info}), folder / "data.parquet")
+    return folder / "data.parquet"
+
+
+def first(path, images, as_="numpy", **options):
+    return next(iter(Loader(path, 100, shuffle=False, images=images, as_=as_, num_workers=0, **options)))
+
+
+def off(got, want):
+    assert numpy.shape(got) == numpy.shape(want)
+    return abs(numpy.asarray(got, float) - numpy.asarray(want, float))
+
+
+@pytest.mark.parametrize("interpolation", ["bilinear", "bicubic", "nearest"])
+def test_evaluation(tmp_path, interpolation):
+    sizes = [(64, 90), (91, 48), (20, 23), (32, 47)]
+    files = [encoded(noise(*size, 3), turn=turn) for size in sizes for turn in range(1, 9)] + [encoded(noise(700, 810, 3), "JPEG")]
+    path, images = table(tmp_path, image=files), Images((28, 25), resize=32, interpolation=interpolation)
+    recipe = T.Compose([T.Resize(32, T.InterpolationMode(interpolation)), T.CenterCrop((28, 25))])
+    for options in {}, dict(transform={"image": numpy.array}):
+        for got, file in zip(first(path, images, **options)["image"], files):
+            assert off(got, recipe(opened(file))).mean() < 0.4
+
+
+@pytest.mark.parametrize("layout, size", [("chw", 43), ("hwc", None)])
+def test_normalized(tmp_path, layout, size):
+    types, files = ["float32", "float16", "bfloat16"], [encoded(noise(50, n, 3), "JPEG") for n in (61, 70)]
+    path = table(tmp_path, id=[0, 1], **dict.fromkeys(["plain", *types], files))
+    images = {name: Images(size, flip=True, layout=layout, dtype=getattr(torch, name), **NORM) for name in types}
+    shorthand = dict(image_size=size, image_flip=True)
+    for options in {}, dict(transform={"id": abs, "plain": numpy.array}):
+        batch = first(path, images, "torch", **shorthand, **options)
+        for k in range(2):
+            want = T.Normalize(**NORM)(T.ToTensor()(batch["plain"][k].numpy()))
+            for name in types:
+                torch.testing.assert_close(batch[name][k], (want if layout == "chw" else want.permute(1, 2, 0)).to(getattr(torch, name)))
+
+
+@pytest.mark.parametrize("mode, pillows", [("gray", "L"), ("rgba", "RGBA")])
+def test_modes(tmp_path, mode, pillows):
+    names = [name for name in sorted(GOOD.iterdir()) if "16" not in name.name]
+    files = [name.read_bytes() for name in names]
+    batch = first(table(tmp_path, a=files, b=files), {"a": Images(mode=mode), "b": Images((9, 40), crop="whole", mode=mode)})
+    for k, name in enumerate(names):
+        want = opened(files[k]).convert(pillows)
+        assert off(batch["a"][k].squeeze(), want).max() <= (3 if name.suffix == ".jpeg" else 0), name
+        wide = want.convert(pillows.replace("A", "a")).resize((40, want.height), Image.BILINEAR)  # Pillow may begin with either side
+        assert off(batch["b"][k].squeeze(), wide.resize((40, 9), Image.BILINEAR).convert(pillows)).mean() < 0.4, name
+
+
+def test_16_bits(tmp_path):
+    files = [encoded(noise(30, 41, dtype="uint16"), turn=turn) for turn in (1, 6)]
+    images = {"a": Images(mode="gray", dtype="uint16"), "b": Images(16, resize=20, dtype="float32", layout="chw"), "c": Images(mode="labels")}
+    batch = first(table(tmp_path, a=files, b=files, c=files), images)
+    for k, want in enumerate(map(opened, files)):
+        assert off(batch["a"][k][..., 0], want).max() == 0
+        assert off(batch["c"][k], T.CenterCrop(16)(T.Resize(20, T.InterpolationMode.NEAREST)(want.convert("I")))).max() == 0
+        assert off(batch["b"][k][2] * 65535, T.CenterCrop(16)(T.Resize(20)(want.convert("F")))).max() < 1.1
+
+
+@pytest.mark.parametrize("geometry", [dict(size=(9, 14), crop="random", scale=(0.3, 0.6), ratio=(1, 2)), dict(size=10, resize=13), {}])
+@pytest.mark.parametrize("width", [24, 31])
+def test_masks_follow_their_photo(tmp_path, geometry, width):
+    """The photo shows its classes, so nearest interpolation must give its mask."""
+    random = numpy.random.default_rng(0)
+    masks = [random.choice([0, 7, 20], (18, n)).astype("uint8") for n in (24, width) * 3]
+    palettes = [Image.fromarray(mask).convert("P") for mask in masks]
+    for each in palettes:
+        each.putpalette(random.bytes(768))
+    columns = dict(palette=[*map(encoded, palettes)], gray=[encoded(Image.fromarray(m)) for m in masks], lists=[m.tolist() for m in masks])
+    if width == 24:
+        columns["tensor"] = pyarrow.array(columns["lists"], pyarrow.list_(pyarrow.list_(pyarrow.uint8(), 24), 18))
+    path = table(tmp_path, **columns, bits=[encoded(Image.fromarray(m > 0)) for m in masks], photo=pyarrow.array(columns["gray"]))
+    images = {"photo": Images(**geometry, flip=True, interpolation="nearest", mode="rgb"), **dict.fromkeys([*columns, "bits"], LABELS)}
+    for options in {}, dict(transform={"photo": numpy.array}):
+        with warnings.catch_warnings():
+            warnings.simplefilter("error", UserWarning)
+            batch = first(path, images, **options)
+        for k, photo in enumerate(batch["photo"]):
+            assert off(batch["bits"][k], photo[..., 0] > 0).max() == 0
+            for name in columns:
+                assert batch[name][k].dtype == ("uint8" if name == "tensor" else "int64")
+                assert off(batch[name][k], photo[..., 0]).max() == 0, name
+
+
+def test_dataset(tmp_path):
+    path = table(tmp_path, id=[5], image=[encoded(noise(8, 9, 3))], mask=[encoded(noise(8, 9))])
+    data = Dataset(path, images={"image": Images(4, layout="chw", dtype="float32", **NORM), "mask": LABELS})
+    batch = first(data, None)
+    assert off(data[0]["image"], batch["image"][0]).max() == off(data.column("mask"), batch["mask"]).max() == 0
+    assert data.column("id").tolist() == [5]
+
+
+@pytest.mark.parametrize("transform", [None, dict])
+def test_mask_of_another_size(tmp_path, transform):
+    path = table(tmp_path, image=[encoded(noise(8, 9, 3))] * 2, mask=[encoded(noise(8, 9)), encoded(noise(9, 8))])
+    with pytest.raises(OSError, match='column "mask".* 8×9 pixels.* "image" has 9×8') as raised:
+        first(path, {"mask": LABELS}, image_size=4, transform=transform)
+    raised.match("(sample|row) 1")
+
+
+@pytest.mark.parametrize(
+    "images, options, message",
+    [
+        (dict(dtype="float32", mean=(1, 2)), {}, " mean has 2 values"),
+        (dict(dtype="float32", std=(1, 0, 1)), {}, " std is"),
+        (NORM, {}, "set dtype to float32"),
+        (dict(dtype="float32", **NORM), dict(transform=dict), "before the transform"),
+        (dict(mean=float("nan")), {}, "mean is nan"),
+        (dict(layout="nchw"), {}, "layout is"),
+        (dict(dtype="float64"), {}, "dtype is"),
+        (dict(flip=0.3), {}, "flip is"),
+        ({}, dict(image_size=3), "both set"),
+    ],
+)
+def test_bad_options(tmp_path, images, options, message):
+    with pytest.raises(ValueError, match=message):
+        Loader(table(tmp_path, image=[encoded(noise(2, 2))]), images=Images(4, **images), **options)
+
+
+def ramp(width, height, kind="PNG"):
+    """Return the file of an image whose red is x and whose green is y, as shares of the sides."""
+    rows, columns = numpy.indices((height, width)) + 0.5
+    file = io.BytesIO()
+    colors = numpy.stack([columns / width, rows / height, numpy.zeros_like(rows)], -1)
+    Image.fromarray((256 * colors).astype("uint8")).save(file, kind, quality=100, subsampling=0)
+    return file.getvalue()
+
+
+def media(folder, *rows):
+    """Write a media folder. Bytes in the rows become files."""
+    written = []
+
+    def store(file):
+        ending = Image.open(io.BytesIO(file)).format.lower()
+        written.append(f"{len(written)}.{ending}")
+        (folder / written[-1]).write_bytes(file)
+        return written[-1]
+
+    (folder / "metadata.jsonl").write_text("".join(json.dumps(row, default=store) + "\n" for row in rows))
+    return folder
+
+
+def warned(path, images, **options):
+    """Return the first batch and the warnings."""
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        batch = first(path, images, **options)
+    return batch, [str(each.message) for each in caught if each.category is UserWarning]
+
+
+TRAINING = Images(16, crop="random", flip=True)
+ROWS = dict(collate_rows=lambda rows: {name: [row[name] for row in rows] for name in rows[0]})
+BATCHES_AND_ROWS = pytest.mark.parametrize("options", [{}, ROWS], ids=["batches", "rows"])
+
+
+@BATCHES_AND_ROWS
+@pytest.mark.parametrize("large, small", [("PNG", "PNG"), ("JPEG", "JPEG"), ("JPEG", "PNG"), ("PNG", "JPEG")])
+def test_two_resolutions(tmp_path, large, small, options):
+    mask = encoded(opened(ramp(64, 48)).getchannel("R"))
+    path = table(tmp_path, small=[ramp(64, 48, small)] * 100, large=[ramp(256, 192, large)] * 100, mask=[mask] * 100)
+    batch, said = warned(path, {"small": TRAINING, "large": TRAINING, "mask": LABELS}, **options)
+    assert said == []
+    assert off(batch["small"], batch["large"]).max() <= 5
+    assert off(batch["mask"], numpy.asarray(batch["large"])[..., 0]).max() <= 5
+    leader = "small" if options and (large, small) == ("PNG", "JPEG") else "large"
+    assert off(batch[leader], first(path, TRAINING, columns=[leader], **options)[leader]).max() == 0
+
+
+@BATCHES_AND_ROWS
+def test_two_resolutions_with_an_array(tmp_path, options):
+    mask = numpy.asarray(opened(ramp(64, 48)))[..., 0]
+    shardfeed.write(tmp_path / "a", [{"small": opened(ramp(64, 48)), "large": opened(ramp(256, 192)), "mask": mask}] * 100)
+    batch, said = warned(tmp_path / "a", {"small": TRAINING, "large": TRAINING, "mask": LABELS}, **options)
+    assert said == [] and off(batch["mask"], numpy.asarray(batch["large"])[..., 0]).max() <= 5
+
+
+def test_tokens_beside_photos(tmp_path):
+    row = {"image": opened(ramp(64, 48)), "input_ids": numpy.ones((5, 77), "int64"), "words": numpy.ones((1, 77), "int64")}
+    shardfeed.write(tmp_path / "a", [row] * 4)
+    assert warned(tmp_path / "a", TRAINING)[1] == []
+
+
+def test_two_resolutions_in_a_list(tmp_path):
+    path = media(tmp_path, *[{"file_names": [ramp(64, 48, "JPEG"), ramp(256, 192, "JPEG")]}] * 60)
+    for small, large in first(path, TRAINING, **ROWS)["images"]:
+        assert off(small, large).max() <= 5
+
+
+@BATCHES_AND_ROWS
+@pytest.mark.parametrize(
+    "size, depth, message",
+    [
+        ((32, 24), dict(), 'column "depth" doesn\'t follow the crop and flip of column "image"'),
+        ((32, 24), dict(crop="random"), 'column "depth" doesn\'t follow'),
+        ((20, 20), dict(crop="random", flip=True), 'column "depth" has an image of 20×20 pixels beside one of 32×24'),
+        ((16, 12), dict(crop="random", flip=True), None),
+    ],
+)
+def test_depth_follows_or_warns(tmp_path, size, depth, message, options):
+    values = numpy.asarray(opened(ramp(*size)))[..., 0].astype("uint16") * 200
+    path = media(tmp_path, *[{"file_name": ramp(32, 24), "depth_file_name": encoded(Image.fromarray(values))}] * 20)
+    batch, said = warned(path, {"image": TRAINING, "depth": Images(16, mode="gray", dtype="uint16", **depth)}, **options)
+    if message:
+        assert len(said) == 1 and message in said[0]
+    else:
+        assert said == []
+        assert off(numpy.asarray(batch["depth"])[..., 0] / 200, numpy.asarray(batch["image"])[..., 0]).mean() < 1.5
+
+
+@pytest.mark.parametrize("options", [{}, dict(transform={"image": numpy.array}), ROWS], ids=["batches", "transform", "rows"])
+@pytest.mark.parametrize(
+    "fields, name",
+    [
+        ({"objects": {"bbox": [[1, 2, 3, 4]], "category": [7]}}, "objects.bbox"),
+        ({"objects": [{"name": "cat", "bbox": [1.5, 2, 3, 4]}]}, "objects.bbox"),
+        ({"objects": [{"name": "cat", "xmin": 1, "ymin": 2}]}, "objects.xmin"),
+        ({"people": [{"face": {"keypoints": [[1, 2]]}}]}, "people.face.keypoints"),
+        ({"shapes": [{"label": "cat", "points": [[1, 2], [3, 4]]}]}, "shapes.points"),
+        ({"truth": json.dumps({"words": [{"polygon": [1, 2, 3, 4]}]})}, "truth.words.polygon"),
+        ({"bbox": "1 2 3 4"}, "bbox"),
+        ({"xml": "<annotation><object><bndbox></bndbox></object></annotation>"}, "xml"),
+        ({"chat": [{"role": "user", "content": "What is in the box?"}], "meta": {"boxes_seen": 3, "tags": [1, 2]}}, None),
+        ({"tokens": {"attention_mask": [1, 1]}, "mask_source": "001.png"}, None),
+    ],
+)
+def test_coordinates_warn(tmp_path, fields, name, options):
+    path = media(tmp_path, *[{"file_name": ramp(8, 6), **fields}] * 2)
+    if not options:  # a batch has the lists of a struct as columns
+        structs = {key: value for key, value in fields.items() if isinstance(value, dict)}
+        options = dict(pad={f"{key}.{field}": 0 for key in structs for field, value in structs[key].items() if isinstance(value, list)})
+    said = warned(path, TRAINING, **options)[1]
+    assert [f'"{name}" looks like masks or coordinates' in message for message in said] == [True] * bool(name)
+    assert warned(path, None, **options)[1] == []
+
+
+def test_boxes_after_rows_without_any(tmp_path):
+    objects = [[]] * 5 + [[{"name": "cat", "bbox": [1, 2, 3, 4]}]]
+    path = media(tmp_path, *({"file_name": ramp(8, 6), "objects": each} for each in objects))
+    with pytest.warns(UserWarning, match="objects.bbox"):
+        Dataset(path, images=TRAINING)[5]
+
+
+@pytest.mark.parametrize("options", [{}, ROWS, dict(copy_files=True)], ids=["batches", "rows", "copies"])
+@pytest.mark.parametrize("dtype", ["float32", "int32"])
+def test_tiff_of_32_bits(tmp_path, dtype, options):
+    depth = (numpy.arange(48).reshape(6, 8) * 7000.25).astype(dtype)
+    files = [encoded(noise(6, 8, dtype="uint16")), encoded(Image.fromarray(depth), "TIFF")]
+    path = media(tmp_path, *({"file_name": ramp(8, 6), "depth_file_name": file} for file in files))
+    file = r"the row of \S*2.png" if "copy_files" in options else "3.tiff"
+    with pytest.raises(OSError, match=file + ': column "depth".* floats.* in a transform'):
+        first(path, {"depth": Images(mode="gray", dtype="float32")}, **options)
+    assert off(Dataset(path)[1]["depth"], depth).max() == 0
+
+
+def test_mean_of_255(tmp_path):
+    path = table(tmp_path, image=[ramp(8, 6)])
+    with pytest.warns(UserWarning, match=r"mean is \[124 116 104\] and std is \[58 57 57\].* divide both by 255"):
+        first(path, Images(dtype="float32", mean=(124, 116, 104), std=(58, 57, 57)))

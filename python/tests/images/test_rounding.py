@@ -1,0 +1,160 @@
+"""An operation in which a library rounds differently than Go runs in that library. All others stay native, and nothing warns."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+pytest.importorskip("torchvision")
+
+from PIL import Image, ImageEnhance, ImageFilter, ImageOps  # noqa: E402
+from image_folders import ROWS, no_warnings, same_as_python, write_folder  # noqa: E402, F401
+from torchvision import transforms as v1  # noqa: E402
+from torchvision.datasets import ImageFolder  # noqa: E402
+
+from shardfeed._deferred import rounding, specs  # noqa: E402
+from shardfeed._imaging import NativeRunner, stock  # noqa: E402
+
+SIZE = 150, 140  # of the photos
+# A call for each name that is compared.
+CALLS = {
+    "affine": lambda image: image.rotate(20, Image.BICUBIC),
+    "nearest affine": lambda image: image.rotate(20),
+    "resize": lambda image: image.resize((120, 110)),
+    "nearest resize": lambda image: image.resize((130, 100), Image.NEAREST),
+    "brightness": lambda image: ImageEnhance.Brightness(image).enhance(1.1),
+    "color": lambda image: ImageEnhance.Color(image).enhance(1.7),
+    "contrast": lambda image: ImageEnhance.Contrast(image).enhance(1.1),
+    "sharpness": lambda image: ImageEnhance.Sharpness(image).enhance(1.7),
+    "gaussian_blur": lambda image: image.filter(ImageFilter.GaussianBlur(1.3)),
+    "hue": lambda image: v1.functional.adjust_hue(image, 0.2),
+    "gray": lambda image: image.convert("L"),
+    "autocontrast": ImageOps.autocontrast,
+    "equalize": ImageOps.equalize,
+}
+
+
+class EachCall:
+    """Row k has the result of each call for a photo."""
+
+    def __init__(self, root):
+        self.paths = sorted(root.glob("*/*"))
+
+    def __len__(self):
+        return 4
+
+    def __getitem__(self, row):
+        return [v1.functional.pil_to_tensor(call(Image.open(self.paths[row]).convert("RGB"))) for call in CALLS.values()]
+
+
+@pytest.fixture(scope="module")
+def root(tmp_path_factory):
+    return write_folder(tmp_path_factory.mktemp("photos"), size=lambda number: SIZE, suffix="jpg")
+
+
+@pytest.fixture
+def computed(monkeypatch):
+    """Return a set that gets the name of each operation that Go computes for deferred images."""
+    names, compute = set(), NativeRunner.compute
+
+    def note(self, fields, buffers):
+        for source in fields["Sources"]:
+            if (source["Width"], source["Height"]) == SIZE:  # the self-check has other pictures
+                steps = [step for result in source["Results"] for step in result["Steps"]]
+                names.update(rounding.name_of(specs.ImageOperation(step["Op"], step.get("Args", ()))) for step in steps)
+                names.update([rounding.DECODING] if source["Depth"] == 0 else [])
+        return compute(self, fields, buffers)
+
+    monkeypatch.setattr(NativeRunner, "compute", note)
+    monkeypatch.setattr("shardfeed._deferred.cost._MOST_LOSS", 1 << 60)
+    return names
+
+
+def change_one_bit(monkeypatch, name):
+    """Let the comparison see another last bit in one pixel of Pillow's results for an operation."""
+
+    def replay(source, chains):
+        for chain, image in zip(chains, specs.replay(source, chains)):
+            if name == (rounding.name_of(chain[0]) if chain else rounding.DECODING):
+                pixels = bytearray(image.tobytes())
+                pixels[-1] ^= 1
+                image = Image.frombytes(image.mode, image.size, bytes(pixels))
+            yield image
+
+    monkeypatch.setattr(rounding, "replay", replay)
+
+
+def test_go_computes_all_operations_of_the_wheels(root, computed):
+    same_as_python(EachCall(root))
+    assert computed == {*CALLS, rounding.DECODING}
+
+
+@pytest.mark.parametrize("name", CALLS)
+def test_deferred_images_leave_only_one_operation_to_pillow(root, computed, monkeypatch, name):
+    change_one_bit(monkeypatch, name)
+    assert same_as_python(EachCall(root))["refused"] == rounding.reason(name)
+    assert computed == {*CALLS, rounding.DECODING} - {name}
+
+
+def test_go_resizes_what_pillow_has_to_decode(root, computed, monkeypatch):
+    change_one_bit(monkeypatch, rounding.DECODING)
+    stats = same_as_python(ImageFolder(root, v1.Compose([v1.Resize((100, 100)), v1.ToTensor()])))
+    assert (stats["transforms"], computed) == ([], {"resize"})
+
+
+@pytest.mark.parametrize("name, count", [("resize", 1), ("contrast", 2), ("hue", 2), ("nearest affine", 3), ("sharpness", 3), ("affine", 5)])
+def test_a_plan_ends_before_the_operation(root, monkeypatch, name, count):
+    change_one_bit(monkeypatch, name)
+    steps = [v1.CenterCrop(120), v1.Resize(50), v1.RandomApply([v1.ColorJitter(contrast=0.4, hue=0.1)]), v1.RandAugment(), v1.ToTensor()]
+    stats = same_as_python(ImageFolder(root, v1.Compose(steps)))
+    assert (stats["samples"], stats["transforms"]) == (ROWS, [type(step).__name__ for step in steps[:count]])
+    assert (rounding.reason(name) in stats["reason"]) == (count < len(steps))
+
+
+@pytest.mark.parametrize("name", ["brightness", "contrast", "color", "hue"])
+@pytest.mark.parametrize("jitter", ["brightness", "contrast", "saturation", "hue"])
+def test_each_part_of_a_jitter_has_its_own_comparison(root, monkeypatch, jitter, name):
+    change_one_bit(monkeypatch, name)
+    stats = same_as_python(ImageFolder(root, v1.Compose([v1.CenterCrop(40), v1.ColorJitter(**{jitter: 0.3}), v1.ToTensor()])))
+    assert ("ColorJitter" in stats["transforms"]) == (name != jitter.replace("saturation", "color"))
+
+
+class Pasted(EachCall):
+    """Pasting a color photo on a gray canvas converts it."""
+
+    def __getitem__(self, row):
+        canvas = Image.new("L", (160, 160))
+        canvas.paste(Image.open(self.paths[row]).convert("RGB"), (3, 4))
+        return v1.functional.pil_to_tensor(canvas)
+
+
+@pytest.mark.parametrize("name", ["gray", "hue"])
+def test_a_paste_leaves_its_conversion_to_pillow(root, computed, monkeypatch, name):
+    change_one_bit(monkeypatch, name)
+    same_as_python(Pasted(root))
+    assert ("gray" in computed) == (name != "gray")
+
+
+def test_a_plan_with_another_last_bit_runs_in_python(root, monkeypatch):
+    normalize = v1.functional.normalize
+    monkeypatch.setattr(v1.functional, "normalize", lambda *args: normalize(*args) * (1 + 2**-23))
+    monkeypatch.setattr(stock, "changed", lambda: "")  # as if a release had this code
+    stats = same_as_python(ImageFolder(root, v1.Compose([v1.ToTensor(), v1.Normalize(0.4, 0.3)])))
+    assert stats["transforms"] == []
+
+
+UNFUSED_TORCH = """
+import sys, warnings
+from test_rounding import *
+warnings.simplefilter("error", UserWarning)
+for last in v1.ColorJitter(0.4), v1.RandomResizedCrop(40), v1.RandAugment():
+    stats = same_as_python(ImageFolder(sys.argv[1], v1.Compose([v1.Resize(50), last, v1.ToTensor()])))
+    assert stats["transforms"] == ["Resize"] and "PyTorch rounds" in stats["reason"], stats
+"""
+
+
+@pytest.mark.skipif(os.uname().machine != "x86_64", reason="PyTorch's plain kernels are unfused only on x86-64")
+def test_pytorch_draws_if_it_rounds_differently(root):
+    environment = {**os.environ, "ATEN_CPU_CAPABILITY": "default", "PYTHONPATH": os.pathsep.join(sys.path)}
+    subprocess.run([sys.executable, "-c", UNFUSED_TORCH, root], env=environment, check=True)

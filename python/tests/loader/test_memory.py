@@ -1,0 +1,237 @@
+"""Memory stays flat in a loop that keeps labels, forks, or stops early."""
+
+import gc
+import itertools
+import mmap
+import multiprocessing
+import os
+from contextlib import contextmanager
+from pathlib import Path
+
+import numpy
+import pytest
+
+import shardfeed
+from shardfeed import Loader
+from shardfeed._workers.shared_memory import OwnMemory
+from test_loader_bad import left
+
+pytest.importorskip("torch")
+
+ROWS, BATCH = 128, 4
+IMAGES = BATCH << 16  # the bytes of a batch's images
+FLAT = 16  # a bound for the batches in shared memory, well below the 96 of three epochs
+
+
+def row(number):
+    return {
+        "image": numpy.full((256, 256), number, "uint8"),
+        "mask": numpy.full((128, 256), number, "uint8"),
+        "scores": numpy.full(1500, number, "float32"),
+        "boxes": numpy.full((1 + number % 3, 4), number, "float32"),
+        "label": number,
+        "name": str(number),
+    }
+
+
+class Rows:
+    def __len__(self):
+        return ROWS
+
+    def __getitem__(self, number):
+        return {name: value for name, value in row(number).items() if name != "boxes"}
+
+
+@pytest.fixture(scope="module")
+def files(tmp_path_factory):
+    path = tmp_path_factory.mktemp("memory") / "data"
+    shardfeed.write(path, map(row, range(ROWS)))
+    return path
+
+
+def load(data, **options):
+    if not isinstance(data, Rows):
+        options = {"pad": {"boxes": None}, **options}
+    return Loader(data, BATCH, **{"as_": "numpy", "num_workers": 1, "prefetch_factor": 2, **options})
+
+
+def shared_files():
+    """Return the bytes of each file of shared memory that this process has open, by inode."""
+    sizes = {}
+    for link in Path("/proc/self/fd").iterdir():
+        if link.exists() and "memfd:shardfeed" in os.readlink(link):
+            sizes[link.stat().st_ino] = 512 * link.stat().st_blocks
+    return sizes
+
+
+@pytest.fixture
+def shared():
+    """Return a function that counts the shared memory of the test, in batches of images."""
+    gc.collect()
+    before = shared_files()
+    return lambda: sum(size for inode, size in shared_files().items() if inode not in before) / IMAGES
+
+
+def stack(rows):
+    return {name: numpy.stack([row[name] for row in rows]) for name in ("image", "scores", "label")}
+
+
+LOADERS = {
+    "numpy": load,
+    "torch": lambda files: load(files, as_="torch", pad={"boxes": -1}),
+    "mix": lambda files: load(shardfeed.mix([files, files], [1, 1], ROWS)),
+    "transform": lambda files: load(files, transform=dict),
+    "collate_rows": lambda files: load(files, pad=None, collate_rows=stack, persistent_workers=False),
+    "map-style": lambda files: load(Rows(), as_="torch"),
+    "DataLoader": lambda files: shardfeed.DataLoader(Rows(), BATCH, num_workers=1),
+}
+
+
+@pytest.mark.parametrize("kind", LOADERS)
+def test_labels_keep_no_images(files, shared, kind):
+    loader, kept = LOADERS[kind](files), []
+    for _ in range(3):
+        for batch in loader:
+            kept.append({name: value for name, value in batch.items() if name not in ("image", "mask")})
+            kept[-1]["sources"] = getattr(batch, "sources", None)
+        assert shared() < FLAT
+    del loader, batch
+    gc.collect()
+    assert shared() == 0
+    assert len(kept) == 96
+    assert all(labels["scores"][:, -1].tolist() == labels["label"].tolist() for labels in kept)
+
+
+@pytest.mark.parametrize("options", [{}, {"transform": dict, "persistent_workers": False}])
+def test_masks_keep_a_few_images(files, shared, options):
+    loader = load(files, **options)
+    kept = [(batch["mask"], batch["label"]) for _ in range(3) for batch in loader]
+    own = sum(mask.nbytes for mask, _ in kept) / IMAGES if options else 0  # the masks of workers stay in shared memory
+    assert shared() - own < 1.5 * FLAT
+    del loader
+    assert shared() - own < 8
+    assert all((mask.T == label).all() for mask, label in kept)
+
+
+def test_large_columns_are_not_copied(files):
+    for batch in load(files):
+        assert not batch["image"].flags.owndata and not batch["mask"].flags.owndata and batch["scores"].flags.owndata
+    for batch in load(files, columns=["scores", "label"], pad=None):  # a narrow table
+        assert not batch["label"].flags.owndata
+
+
+@pytest.mark.parametrize("options", [{}, {"transform": dict}])
+def test_a_kept_batch_keeps_no_others(files, shared, options):
+    [batch] = itertools.islice(load(files, prefetch_factor=8, **options), 9, 10)
+    assert 1 <= shared() < 2
+    assert is_right(batch)
+
+
+def is_right(batch):
+    return bool((batch["image"].T == batch["label"]).all())
+
+
+@contextmanager
+def child(check):
+    """Fork a process that calls check when the block ends. The result must be true."""
+    read, write = os.pipe()
+    pid = os.fork()
+    if pid == 0:
+        try:
+            os.read(read, 1)
+            os._exit(0 if check() else 1)
+        finally:
+            os._exit(2)
+    try:
+        yield
+    finally:
+        os.write(write, b"1")
+        os.close(read)
+        os.close(write)
+        assert os.waitpid(pid, 0)[1] == 0
+
+
+@pytest.mark.parametrize("options", [{}, {"transform": dict}])
+def test_forks_leave_nothing(files, shared, options):
+    """Each child lives until the next has started, as one that saves a checkpoint may."""
+    before = left()
+    loader, children, held = load(files, **options), [], []
+    for batch in loader:
+        held[:] = [batch]
+        children.append(child(lambda: is_right(held[0])))
+        children[-1].__enter__()
+        if len(children) > 1:
+            children.pop(0).__exit__(None, None, None)
+    children.pop().__exit__(None, None, None)
+    assert shared() < FLAT
+    assert left()[1] < before[1] + 20
+    held.clear()
+    del loader, batch
+    assert left() == before
+
+
+@pytest.mark.parametrize("options", [{}, {"transform": dict}])
+def test_a_fork_keeps_its_batch_after_the_loader(files, options):
+    batches = iter(load(files, **options))
+    held = [next(batches)]
+    with child(lambda: is_right(held[0])):
+        held.clear()
+        assert sum(1 for _ in batches) == 31
+        del batches
+
+
+@pytest.mark.parametrize("options", [{}, {"transform": dict}])
+def test_workers_keep_the_batch_that_they_inherit(files, options):
+    batches = iter(load(files, **options))
+    held = [next(batches)]
+    other = Loader([0], collate_fn=lambda _: is_right(held[0]), num_workers=1, multiprocessing_context="fork")
+    assert list(other) == [True]
+    held.clear()
+    assert sum(1 for _ in batches) == 31
+    assert list(other) == [True]
+
+
+def test_validation_with_new_workers(files, shared):
+    validation = load(Rows(), sampler=[0], persistent_workers=False)
+    loader = load(files, columns=["image"], pad=None)
+    for _ in itertools.islice(loader, 24):
+        assert sum(1 for _ in validation) == 1
+    assert shared() < FLAT
+
+
+def test_short_passes(files, shared):
+    loader = load(files, columns=["image"], pad=None, prefetch_factor=8)
+    for _ in range(100):
+        next(iter(loader))
+    assert shared() < 3 * FLAT  # passes that have ended may still read ahead
+
+
+def test_gvisor(monkeypatch):
+    """It has no MADV_REMOVE. A worker calls that for a block that only the short last batch has used."""
+    refused = multiprocessing.Value("i", 0)
+
+    class Map(mmap.mmap):
+        def madvise(self, *arguments):
+            refused.value += 1
+            raise OSError(38, "Function not implemented")
+
+    monkeypatch.setattr(mmap, "mmap", Map)
+    loader = Loader([numpy.ones(4096, "float32")] * 203, 8, as_="numpy", num_workers=1, multiprocessing_context="fork")
+    assert [sum(batch.sum() for batch in loader) for _ in range(3)] == [203 * 4096] * 3
+    in_worker = refused.value
+    del loader
+    assert 0 < in_worker < refused.value
+
+
+def test_freeing_a_segment_leaves_the_other_memory_files_alone():
+    """Two batches of 20 MiB fill a worker's first file, so the third has the first one's offset in the next file."""
+    outbox = OwnMemory()
+    batches = [outbox.allocate(20 << 20) for _ in range(3)]
+    assert [(place.file, place.offset) for place in map(outbox.locate, batches[::2])] == [(0, 0), (1, 0)]
+    for number in range(3):
+        batches[number][:] = number + 1
+    outbox.end_batch()
+    del batches[0]
+    outbox.trim()
+    assert [(batch.min(), batch.max()) for batch in batches] == [(2, 2), (3, 3)]
+    assert not outbox.allocate(20 << 20).any()  # the first has given its pages back

@@ -1,0 +1,194 @@
+"""timeout covers opening and reading, and its error names what the Loader waits for."""
+
+import os
+import pickle
+import signal
+import subprocess
+import threading
+from functools import partial
+
+import pytest
+
+from shardfeed import Dataset, Loader, concat, mix
+from shardfeed._feed.calls import Calls
+from test_loader_bad import left
+from file_server import Files, Server
+
+pyarrow = pytest.importorskip("pyarrow")
+parquet = pytest.importorskip("pyarrow.parquet")
+pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # of the outages
+
+
+class Faulty(Files):
+    """Calls the server's function fault first, which may answer in its place."""
+
+    def do_HEAD(self):
+        return b"" if self.server.fault(self) else super().do_HEAD()
+
+
+@pytest.fixture
+def store(tmp_path, monkeypatch):
+    monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
+    for number in range(2):
+        parquet.write_table(pyarrow.table({"x": [number] * 8}), tmp_path / f"{number}.parquet")
+    with Server(("127.0.0.1", 0), Faulty) as server:
+        server.folder = tmp_path
+        server.fault = lambda request: False
+        server.url = f"http://127.0.0.1:{server.server_port}/ranges"
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        yield server
+        server.shutdown()
+
+
+@pytest.fixture
+def index(store, command, tmp_path):
+    subprocess.run([command, "index", store.url + "/{0..1}.parquet", "--out", tmp_path / "a.index"], check=True, capture_output=True)
+    return tmp_path / "a.index"
+
+
+def outage(request):
+    request.send_error(503)
+    return True
+
+
+def times_out(load, *texts):
+    """Check the error of a loop. A slow machine needs a longer timeout to get to the wait."""
+    for timeout in 1.5, 6, 24:
+        with pytest.raises(RuntimeError, match=f"timed out after {timeout} s") as caught:
+            list(load(as_="numpy", timeout=timeout))
+        if all(text in str(caught.value) for text in texts):
+            return
+    pytest.fail(f"{caught.value} lacks one of {texts}")
+
+
+def test_opening(store):
+    before = left()[0]
+    store.fault = outage
+    times_out(partial(Loader, store.url + "/0.parquet"), "opened the data", "0.parquet", "503")
+    assert left()[0] == before
+
+
+@pytest.mark.parametrize("options", [{}, {"transform": dict, "num_workers": 1}, {"transform": dict, "num_workers": 0}])
+def test_reading(store, index, options):
+    def load(**more):
+        store.fault = lambda request: False
+        loader = Loader(index, **options, **more)
+        store.fault = outage
+        return loader
+
+    times_out(load, "read files", ".parquet", "503")
+
+
+@pytest.mark.parametrize("make", [Dataset, lambda url, timeout: mix({"a": url, "b": url}, [1, 1], timeout=timeout)])
+def test_opening_a_dataset(store, make):
+    store.fault = outage
+    with pytest.raises(RuntimeError, match="the Dataset timed out after 0.2 s while it opened the data, waiting for .*0.parquet"):
+        make(store.url + "/0.parquet", timeout=0.2)
+    store.fault = lambda request: False
+    assert make(store.url + "/0.parquet", timeout=60)[0] == {"x": 0}
+
+
+def test_reading_a_dataset(store, index):
+    def load(as_, timeout):
+        store.fault = lambda request: False
+        data = Dataset(index, timeout=timeout).select([0])
+        store.fault = outage
+        return data[0]
+
+    times_out(load, "the Dataset", "read files", ".parquet", "503")
+
+
+def test_a_timeout_is_inherited(store, tmp_path, monkeypatch):
+    path = tmp_path / "0.parquet"
+    data = Dataset(path, timeout=400)
+    requests, call = [], Calls.call
+    monkeypatch.setattr(Calls, "call", lambda calls, request: requests.append(request) or call(calls, request))
+    for make, seconds in [
+        (lambda: Dataset(data, columns=["x"]), 400),
+        (lambda: Dataset(data, timeout=350), 350),
+        (lambda: data.split(0.5)[0].column("x"), 400),
+        (lambda: pickle.loads(pickle.dumps(data))[0], 400),
+        (lambda: mix([path, data], [1, 1]), 400),
+        (lambda: concat([path, data], timeout=350), 350),
+        (lambda: Loader(data, as_="numpy"), 400),
+        (lambda: Loader(data, as_="numpy", timeout=350), 350),
+    ]:
+        requests.clear()
+        make()
+        assert {(request["OpenTimeout"], request["Timeout"]) for request in requests if "Lost" not in request} == {(seconds * 10**9,) * 2}
+    with pytest.raises(ValueError, match="timeout is -1"):
+        Dataset(path, timeout=-1)
+
+
+def test_a_stopped_process_is_named(store, index):
+    asked = threading.Semaphore(0)
+
+    def stop(request):
+        if request.command == "GET":
+            os.kill(pid, signal.SIGSTOP)
+            asked.release()
+
+    first = Loader(index, 16, as_="numpy", shuffle=False)
+    pid = first._feed.process.pid
+    store.fault = stop
+    first._feed.start(0, 0, 1)
+    assert asked.acquire(timeout=60)
+    times_out(partial(Loader, index, 16, shuffle=False), f"{pid}", "stopped")
+
+
+@pytest.mark.parametrize("timeout, seconds", [(0, None), (60, 300), (3600, 3600)])
+def test_go_outlasts_an_outage_of_the_timeout(monkeypatch, timeout, seconds):
+    """Go's own tests show that it waits so long."""
+    requests, call = [], Calls.call
+    monkeypatch.setattr(Calls, "call", lambda calls, request: requests.append(request) or call(calls, request))
+    Loader([0], as_="numpy", timeout=timeout)
+    assert requests[0].get("Timeout") == (seconds and seconds * 10**9)
+
+
+def test_opening_names_a_store_that_never_answers(store):
+    over = threading.Event()
+    store.fault = lambda request: over.wait(60)
+    try:
+        times_out(partial(Loader, store.url + "/0.parquet"), "opened the data", "0.parquet")
+    finally:
+        over.set()
+
+
+def test_a_stored_listing_ends_the_wait_for_a_store(store):
+    Loader(store.url + "/0.parquet", as_="numpy")
+    store.fault = outage
+    assert len(Loader(store.url + "/0.parquet", 1, as_="numpy", timeout=0.001)) == 8
+
+
+def test_work_is_no_wait(store, tmp_path):
+    """No machine opens or resumes within this timeout."""
+    data = Dataset(tmp_path / "0.parquet").split(0.5)[0]
+    state = Loader(data, 1, as_="numpy").state_dict()
+    loader = Loader(data, 1, as_="numpy", timeout=1e-6)
+    loader.load_state_dict(state)
+    assert len(loader) == 4
+
+
+@pytest.mark.parametrize("status, text", [(403, "the store refuses the files"), (404, "no other file of the data was found either")])
+def test_an_uploaded_index_names_the_likely_url_of_its_files(store, command, tmp_path, status, text):
+    (tmp_path / "data").mkdir()
+    for name in "0.parquet", "1.parquet":
+        (tmp_path / name).rename(tmp_path / "data" / name)
+    subprocess.run([command, "index", tmp_path / "data", "--out", tmp_path / "data.index"], check=True, capture_output=True)
+    store.fault = lambda request: ".parquet" in request.path and (request.send_error(status) or True)
+    with pytest.raises(OSError, match=text) as caught:
+        Dataset(store.url + "/data.index")[0]
+    assert f"{store.url}/data/0.parquet" in str(caught.value)
+    assert ("beside its files" in str(caught.value)) == (status == 404)
+
+
+def test_close_returns_if_the_process_outlives_its_kill(tmp_path, monkeypatch):
+    """A process that waits for a hung mount does that."""
+    (tmp_path / "a.csv").write_text("x\n1\n")
+    loader, survivors = Loader(tmp_path / "a.csv", as_="numpy"), []
+    with monkeypatch.context() as patch:
+        patch.setattr("subprocess.Popen.kill", lambda process: survivors.append(process))
+        loader.close()
+    assert survivors[0].returncode is None
+    survivors[0].kill()
+    survivors[0].wait()

@@ -1,0 +1,377 @@
+"""What spoils training warns once, when it happens, and correct programs get no warning."""
+
+import argparse
+import functools
+import multiprocessing
+import random
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from shardfeed import Dataset, Loader, concat, mix, sample_seed, write
+from warned import warns_once
+
+
+def parquet(path, **columns):
+    pq.write_table(pa.table(columns), path)
+    return Dataset(path)
+
+
+def epochs(data, **options):
+    loader = Loader(data, 2, as_="numpy", **options)
+    return [batch for _ in range(2) for batch in loader]
+
+
+DOCUMENTS = [list(range(100 * i + 1, 100 * i + 5 + i * 5 % 17)) for i in range(40)]
+PROMPT = [[int(token % 100 > 3) for token in document] for document in DOCUMENTS]
+
+
+def counted(batches):
+    """Return the tokens that count for the loss."""
+    return {int(label) for batch in batches for label in batch["labels"].ravel() if label != -100}
+
+
+@pytest.mark.parametrize("name", ["completion_mask", "assistant_masks", "loss_mask"])
+def test_a_mask_that_the_labels_lack(tmp_path, name):
+    data = parquet(tmp_path / "a.parquet", input_ids=DOCUMENTS, **{name: PROMPT})
+    with warns_once(f'set loss_mask to "{name}"'):
+        assert 2 in counted(epochs(mix([data, data], [1, 1]).pack(32)))
+
+
+@pytest.mark.parametrize("kind", [pa.int8(), pa.bool_(), pa.uint8(), pa.float32()])
+@pytest.mark.parametrize("length, strategy", [(32, "best_fit"), (7, "best_fit"), (7, "concat")])
+def test_loss_mask(tmp_path, kind, length, strategy):
+    data = parquet(tmp_path / "a.parquet", input_ids=DOCUMENTS, answer=pa.array(PROMPT).cast(pa.list_(kind)))
+    with warns_once(*["splits a document"] * (length == 7)):
+        plain = epochs(data.pack(length, strategy=strategy))
+        masked = data.pack(length, strategy=strategy, loss_mask="answer")
+        for options in {}, {"transform": dict, "num_workers": 0}:
+            for got, whole in zip(epochs(masked, **options), plain, strict=True):
+                assert np.array_equal(got["labels"], np.where(whole["input_ids"] % 100 > 3, whole["labels"], -100))
+                assert np.array_equal(got["input_ids"], whole["input_ids"]) and np.array_equal(got["answer"], whole["answer"])
+
+
+def test_loss_mask_of_one_source(tmp_path):
+    chat = parquet(tmp_path / "chat.parquet", input_ids=DOCUMENTS[:20], completion_mask=PROMPT[:20])
+    web = parquet(tmp_path / "web.parquet", input_ids=DOCUMENTS[20:])
+    with warns_once():
+        batches = epochs(concat([web.pack(32), chat.pack(32, loss_mask="completion_mask")]))
+    tokens = {token for document in DOCUMENTS for token in document[1:]}
+    assert counted(batches) == {token for token in tokens if token > 2000 or token % 100 > 3}
+    assert "completion_mask" not in batches[0]
+
+
+def test_wrong_loss_mask(tmp_path):
+    data = parquet(tmp_path / "a.parquet", input_ids=DOCUMENTS, n=range(40), short=PROMPT[:39] + [[1]])
+    for name in "nope", "n", "input_ids":
+        with pytest.raises(ValueError, match=f"loss_mask names.*{name}"):
+            data.pack(32, loss_mask=name)
+    with pytest.raises(OSError, match='row 39.*"short" has 1 values'):
+        epochs(data.pack(32, loss_mask="short"))
+
+
+def test_masks_that_change_nothing(tmp_path):
+    ones = [[1] * len(document) for document in DOCUMENTS]
+    labels = [[token if token % 100 > 3 else -100 for token in document] for document in DOCUMENTS]
+    repeated = [[7, 7, 7, *document[3:]] for document in DOCUMENTS]
+    with warns_once():
+        epochs(parquet(tmp_path / "a.parquet", input_ids=DOCUMENTS, labels=labels, completion_mask=PROMPT).pack(32))
+        epochs(parquet(tmp_path / "b.parquet", input_ids=repeated, loss_mask=ones, attention_mask=ones, special_tokens_mask=PROMPT).pack(32))
+        inverse = [[1 - x for x in row] for row in PROMPT]
+        epochs(parquet(tmp_path / "c.parquet", input_ids=DOCUMENTS, labels=labels, question_mask=inverse).pack(32))
+        epochs(parquet(tmp_path / "d.parquet", input_ids=DOCUMENTS, prompt_mask=inverse, image_mask=inverse).pack(32))
+
+
+@pytest.mark.parametrize("left", [False, True])
+@pytest.mark.parametrize("stored", [False, True])
+def test_padded_rows(tmp_path, left, stored):
+    def padded(values):  # only the last rows
+        return [row if i < 38 else [0] * 3 * left + row + [0] * 3 * (not left) for i, row in enumerate(values)]
+
+    data = parquet(tmp_path / "a.parquet", input_ids=padded(DOCUMENTS), attention_mask=padded([[1] * len(row) for row in DOCUMENTS]))
+    if stored:
+        write(tmp_path / "shards", data)
+        data = Dataset(tmp_path / "shards")
+    with warns_once("are padded", "without padding"):
+        assert 0 in counted(epochs(data.pack(32)))
+    with warns_once():
+        epochs(Dataset(tmp_path / "a.parquet").select(range(38)).pack(32))
+        batches = epochs(data.pack(32, loss_mask="attention_mask"))
+    assert 0 not in counted(batches) and "attention_mask" not in batches[0]
+
+
+def test_a_rounded_weight(tmp_path):
+    data = parquet(tmp_path / "a.parquet", n=range(10))
+    with warns_once("weight of source 1", "rounded from 1e-06 to 1.53e-05"):
+        epochs(mix([data, data], [1 - 1e-6, 1e-6]))
+    with warns_once():
+        epochs(mix([data, data, data, data], [1 / 3, 0.123456, 0, 0.001]))
+        epochs(mix([data, mix([data, data], [999, 1])], [999, 1]))
+
+
+def test_classes_that_a_split_lacks(tmp_path):
+    data = parquet(tmp_path / "a.parquet", label=np.repeat(range(40), 5))
+    with warns_once("second part", "20 of the 40 classes", "class of row 0"):
+        train, test = data.split(0.9, stratify="label")
+        assert test.column("label").tolist() == list(range(20, 40))
+        epochs(train), epochs(test)
+    with warns_once("first part"):
+        data.split(0.1, stratify="label")
+    with warns_once():
+        data.split(0.8, stratify="label"), data.split(0.9)
+
+
+def torch_generator():
+    return pytest.importorskip("torch").Generator()
+
+
+def draw(generator):
+    if hasattr(generator, "initial_seed"):
+        return pytest.importorskip("torch").rand((), generator=generator).item()
+    return generator.random()
+
+
+def reseed(generator, seed):
+    if isinstance(generator, np.random.Generator):
+        generator.bit_generator.state = np.random.PCG64(seed).state
+    else:
+        getattr(generator, "manual_seed", getattr(generator, "seed", None))(seed)
+
+
+GENERATORS = [np.random.default_rng, np.random.RandomState, random.Random, torch_generator]
+SHARED = np.random.default_rng(0)
+
+
+class Noise:
+    def __init__(self, generator, seeded=False):
+        self.parts, self.seeded = {"noise": [generator]}, seeded
+
+    def __len__(self):
+        return 16
+
+    def __getitem__(self, i):
+        if self.seeded:
+            reseed(self.parts["noise"][0], i)
+        return draw(self.parts["noise"][0])
+
+
+@pytest.mark.parametrize("make", GENERATORS)
+@pytest.mark.parametrize("workers", [0, 2])
+def test_a_generator_of_the_dataset(make, workers):
+    with warns_once("generator of its own", "sample_seed"):
+        epochs(Noise(make()), collate_fn=list, num_workers=workers)
+    with warns_once():
+        epochs(Noise(make(), seeded=True), collate_fn=list, num_workers=workers)
+
+
+def test_a_generator_of_a_function():
+    own = np.random.RandomState(0)
+    for transform in (
+        lambda _: SHARED.random(),
+        lambda _: own.normal(size=200_000)[0],
+        functools.partial(lambda generator, i: generator.random() if i % 2 else 0, random.Random()),
+    ):
+        with warns_once("generator of its own"):
+            list(Loader(range(16), 8, transform=transform, collate_rows=list, num_workers=0, as_="numpy"))
+
+
+class Lazy:
+    generator = None
+
+    def seed(self, seed):
+        self.generator = np.random.default_rng(seed)
+
+    def __call__(self, i):
+        if self.generator is None:
+            self.seed(0)
+        return self.generator.random()
+
+
+def test_a_generator_that_is_made_or_used_late():
+    for transform in Lazy(), lambda i: i == 9 and SHARED.random():
+        with warns_once("generator of its own"):
+            list(Loader(range(16), 4, shuffle=False, transform=transform, collate_rows=list, num_workers=1, as_="numpy"))
+    with warns_once():
+        lazy = Lazy()
+        epochs(range(16), transform=lazy, collate_rows=list, num_workers=2, worker_init_fn=lazy.seed)
+        epochs(range(16), transform=lambda i: lazy.seed(sample_seed()) or lazy(i), collate_rows=list, num_workers=2)
+
+
+def test_generators_that_do_no_harm():
+    data = Noise(np.random.default_rng())
+    with warns_once():
+        epochs(data, collate_fn=list, num_workers=2, worker_init_fn=lambda worker: reseed(data.parts["noise"][0], worker))
+
+        def transform(i):
+            return random.random() + np.random.random() + np.random.default_rng(sample_seed()).random() + bool(SHARED)
+
+        for _ in Loader(range(16), 2, transform=transform, collate_rows=list, num_workers=0, as_="numpy"):
+            SHARED.random()  # only the loop draws from it
+
+
+class Frames:
+    def __init__(self, shared=False):
+        self.epoch = multiprocessing.Value("i", 0) if shared else 0
+
+    def set_epoch(self, epoch):
+        if isinstance(self.epoch, int):
+            self.epoch = epoch
+        else:
+            self.epoch.value = epoch
+
+    def __len__(self):
+        return 4
+
+    def __getitem__(self, i):
+        return getattr(self.epoch, "value", self.epoch)
+
+
+def epochs_seen(frames, wrap=lambda data: data, calls=True, **options):
+    loader = Loader(wrap(frames), 4, collate_fn=max, as_="numpy", **{"num_workers": 1, **options})
+    return [frames.set_epoch(epoch * calls) or max(loader) for epoch in range(3)]
+
+
+def test_set_epoch_of_the_dataset():
+    subset = functools.partial(pytest.importorskip("torch.utils.data").Subset, indices=range(4))
+    for wrap in lambda data: data, subset:
+        with warns_once("Frames.set_epoch", "persistent_workers=False"):
+            epochs_seen(Frames(), wrap)
+    with warns_once():
+        assert epochs_seen(Frames(), persistent_workers=False) == [0, 1, 2]
+        assert epochs_seen(Frames(), num_workers=0) == [0, 1, 2]
+        assert epochs_seen(Frames(shared=True)) == [0, 1, 2]
+        assert epochs_seen(Frames(), calls=False) == [0, 0, 0]
+
+
+def test_set_epoch_that_changes_a_transform_or_the_class():
+    class OfChild(Frames):
+        def __init__(self):
+            self.epoch = Frames()
+
+        def set_epoch(self, epoch):
+            self.epoch.value = epoch
+
+    class OfClass(Frames):
+        epoch = 0
+
+        def __init__(self):
+            pass
+
+        def set_epoch(self, epoch):
+            OfClass.epoch = epoch
+
+    for kind in OfChild, OfClass:
+        with warns_once("persistent_workers=False"):
+            epochs_seen(kind())
+
+
+@pytest.mark.parametrize("collect", [list, iter, set, np.array])
+def test_names_of_files_as_rows(tmp_path, collect):
+    (tmp_path / "a.txt").write_text("one\ntwo\n")
+    paths = [str(tmp_path / "a.txt")]
+    with warns_once("write stores names", "shardfeed.concat"):
+        assert write(tmp_path / "names", collect(paths)) == 1
+    with warns_once():
+        assert write(tmp_path / "rows", concat(list(collect(paths)))) == 2
+        assert write(tmp_path / "meant", collect(paths), names=["path"]) == 1
+
+
+def test_tables_and_masked_arrays_as_rows(tmp_path):
+    frame = pytest.importorskip("pandas").DataFrame({"a": range(10)})
+    with pytest.raises(ValueError, match="row 0.*DataFrame, which has many rows"):
+        write(tmp_path / "out", iter([frame, frame]))
+    masked = np.ma.array([[1.0, 2], [-9999, 3]], mask=[[0, 0], [1, 0]])
+    for data in {"a": masked}, {"a": masked[:, 0]}, [{"a": row} for row in masked]:
+        with pytest.raises(ValueError, match="row 1.*masked values"):
+            write(tmp_path / "out", data)
+
+
+def test_the_home_directory(tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (tmp_path / "work").mkdir()
+    monkeypatch.chdir(tmp_path / "work")
+    write("~/out", {"a": np.arange(3)})
+    assert len(Dataset(tmp_path / "out")) == len(Dataset("~/out")) == 3 and not list((tmp_path / "work").iterdir())
+
+
+@pytest.mark.filterwarnings("ignore:the transform remembers")
+@pytest.mark.parametrize("workers", [0, 2])
+def test_resuming_a_transform_that_remembers_rows(tmp_path, workers):
+    def run():
+        seen = set()
+
+        def first_of_its_kind(row):
+            if row["n"] == 300 and not (tmp_path / "mended").exists():
+                raise OSError("the disk went away")
+            return None if row["n"] % 350 in seen else seen.add(row["n"] % 350) or row
+
+        write(tmp_path / "out", [{"n": n} for n in range(400)], transform=first_of_its_kind, resume=True, num_workers=workers)
+
+    with pytest.raises(OSError, match="went away"):
+        run()
+    (tmp_path / "mended").touch()
+    with warns_once("remembers earlier rows", "start again"):
+        run()
+
+
+class Synthetic:
+    def __len__(self):
+        return 100
+
+    def __getitem__(self, i):
+        return {"x": np.random.random()}
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+def test_two_writes_of_a_random_dataset(tmp_path, workers):
+    def values(name, **options):
+        write(tmp_path / name, Synthetic(), num_workers=workers, **options)
+        return set(Dataset(tmp_path / name).column("x"))
+
+    with warns_once("its own seed"):
+        default = values("a")
+    with warns_once():
+        assert values("b", seed=0) == default
+        assert values("c", seed=1).isdisjoint(default) and values("d", seed=1, resume=True) == set(Dataset(tmp_path / "c").column("x"))
+        write(tmp_path / "e", Frames(), num_workers=workers)
+    for other in None, 2:
+        with pytest.raises(ValueError, match="seed"):
+            values("d", seed=other, resume=True)
+
+
+def test_write_follows_an_own_iter(tmp_path):
+    class Even(Synthetic):
+        def __iter__(self):
+            return ({"x": i} for i in range(0, 200, 2))
+
+    write(tmp_path / "a", Even())
+    assert Dataset(tmp_path / "a").column("x").tolist() == list(range(0, 200, 2))
+
+
+def test_parts_whose_arguments_have_their_number(tmp_path):
+    def run(name, part, scale):
+        args = argparse.Namespace(part=part, scale=scale)
+        write(tmp_path / name, range(20_000), transform=lambda n: n * args.scale if n == 5000 else n, part=(part, 2), num_workers=0)
+
+    with warns_once():
+        run("a", 0, 2), run("a", 1, 2), run("b", 0, 2)
+    with pytest.raises(ValueError, match="has changed"):
+        run("b", 1, 3)
+
+
+def test_a_sampler_or_a_seed_that_only_looks_like_a_trap():
+    class Trainer:
+        sampler = pytest.importorskip("torch.utils.data").DistributedSampler(range(8), 1, 0)
+
+        def collate(self, rows):
+            return rows
+
+    trainer = Trainer()
+    with warns_once():
+        loader = Loader(range(8), 2, sampler=trainer.sampler, collate_fn=trainer.collate, num_workers=1, as_="numpy")
+        for epoch in range(2):
+            trainer.sampler.set_epoch(epoch)
+            list(loader)
+        epochs(Noise(np.random.RandomState(0), seeded=True), collate_fn=list, shuffle=False, num_workers=0)

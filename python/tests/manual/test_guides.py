@@ -1,0 +1,303 @@
+"""The guides run as they are printed.
+
+A Python block that begins with "# NAME.py" is that file, and an sh block has commands. To save the
+time of importing PyTorch, each rank is a fork of the test, with the variables that torchrun sets.
+"""
+
+import contextlib
+import gzip
+import io
+import json
+import math
+import multiprocessing
+import os
+import re
+import runpy
+import shlex
+import signal
+import socket
+import subprocess
+import sys
+import tarfile
+import zlib
+from collections import defaultdict
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+import shardfeed
+from pages import is_shown
+
+ROOT = Path(__file__).parents[3]
+sys.path.append(str(ROOT / "bench"))
+
+
+class Guide:
+    """A page whose programs are in the current directory."""
+
+    def __init__(self, page, command):
+        self.command = command
+        self.text = (ROOT / "docs" / "guides" / page).read_text(encoding="utf-8")
+        for name, program in re.findall(r"```python\n# (\w+\.py)\n(.*?)```", self.text, re.S):
+            Path(name).write_text(program)
+        self.lines = "".join(self.blocks("sh")).splitlines()
+
+    def blocks(self, language):
+        return re.findall(f"```{language}\n(.*?)```", self.text, re.S)
+
+    def check_output(self, printed, numbers_vary=False):
+        """Compare the text block that is marked as compared by this file."""
+        (shown,) = re.findall(r"test_guides\.py -->\n```text\n(.*?)```", self.text, re.S)
+        assert is_shown(printed, shown, numbers_vary), printed
+
+    def shell(self, line):
+        """Run a line that starts the command, and return what it prints."""
+        program, *arguments = shlex.split(line)
+        assert program == "shardfeed"
+        return subprocess.run([self.command, *arguments], check=True, stdout=subprocess.PIPE, encoding="utf-8").stdout
+
+    def python(self, line, kill_after=None):
+        """Run a line that starts python or torchrun. All ranks are killed after kill_after batches.
+
+        Return what rank 0 prints, and the rows of each Loader's steps: {(loader, epoch, index): rows}.
+        """
+        options = dict(re.findall(r"--([\w-]+)=(\S+)", line))
+        local = int(options.get("nproc-per-node", 1))
+        world = local * int(options.get("nnodes", 1))
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            port = free.getsockname()[1]
+        ranks = []
+        for rank in range(world):
+            env = {}
+            if line.startswith("torchrun"):
+                env.update(RANK=rank, WORLD_SIZE=world, LOCAL_WORLD_SIZE=local, MASTER_ADDR="127.0.0.1", MASTER_PORT=port)
+                env.update(GLOO_SOCKET_IFNAME="lo", SHARDFEED_CACHE=Path(f"cache-{rank // local}").absolute())
+            ranks.append(multiprocessing.get_context("fork").Process(target=run_rank, args=(line.split()[-1], rank, env, kill_after)))
+            ranks[-1].start()
+        try:
+            for process in ranks:
+                process.join(300)
+        finally:
+            for process in ranks:
+                process.kill()
+        statuses = [process.exitcode for process in ranks]
+        if kill_after:
+            assert -signal.SIGKILL in statuses  # the others may have failed without that rank
+        else:
+            assert statuses == [0] * world
+        steps = defaultdict(list)
+        for rank in range(world):
+            for record in Path(f"rank-{rank}.jsonl").read_text().splitlines():
+                step, rows = json.loads(record)
+                steps[tuple(step)] += map(tuple, rows)
+        return Path("rank-0.txt").read_text(), {step: sorted(rows) for step, rows in steps.items()}
+
+
+def run_rank(script, rank, env, kill_after):
+    """Run a script, and log the number and a checksum of each row that its loops get."""
+    os.environ.update({name: str(value) for name, value in env.items()})
+    if "torch" in sys.modules:
+        sys.modules["torch"].set_num_threads(1)  # a fork has no thread pool
+        sys.modules["torch"].manual_seed(0)  # or the first weights would depend on earlier tests
+    log = open(f"rank-{rank}.jsonl", "w", buffering=1)
+    loaders = []
+    delivered = 0
+
+    class Logged(shardfeed.Loader):
+        def __iter__(self):
+            nonlocal delivered
+            if self not in loaders:
+                loaders.append(self)
+            for batch in super().__iter__():
+                if delivered == kill_after:
+                    os.kill(os.getpid(), signal.SIGKILL)
+                delivered += 1
+                print(json.dumps([(loaders.index(self), batch.epoch, batch.index), rows_of(batch)]), file=log)
+                yield batch
+
+    shardfeed.Loader = Logged
+    with open(f"rank-{rank}.txt", "w", buffering=1) as output, contextlib.redirect_stdout(output):
+        runpy.run_path(script, run_name="__main__")
+
+
+def rows_of(batch):
+    column = next(np.asarray(batch[name]) for name in ("jpg", "input_ids", "price", "id") if name in batch)
+    samples = batch.samples.tolist()[: len(batch.samples) - batch.padded]
+    return [(sample, zlib.crc32(row.tobytes())) for sample, row in zip(samples, column)]
+
+
+def samples_of(steps, loader=0, epoch=0):
+    return sorted(sample for step, rows in steps.items() if step[:2] == (loader, epoch) for sample, _ in rows)
+
+
+def size_of(folder):
+    return sum(file.stat().st_size for file in Path(folder).rglob("*") if file.is_file())
+
+
+@pytest.fixture
+def guide(command, tmp_path, monkeypatch):
+    """Return a function that opens a page in an empty directory."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("SHARDFEED_CACHE", str(tmp_path / "cache"))
+    return lambda page: Guide(page, command)
+
+
+@pytest.fixture
+def torch():
+    pytest.importorskip("torch._dynamo")  # or each rank's optimizer would import it
+    return pytest.importorskip("torch")
+
+
+def write_archives(folder, archives, rows):
+    image = pytest.importorskip("PIL.Image")
+    random = np.random.default_rng(0)
+    folder.mkdir(parents=True)
+    for number in range(archives):
+        with tarfile.open(folder / f"{number:03}.tar", "w") as archive:
+            for key in range(number * rows, (number + 1) * rows):
+                photo = io.BytesIO()
+                image.fromarray(random.integers(256, size=(48, 64, 3), dtype="uint8")).save(photo, "JPEG", quality=100)
+                for extension, content in ("jpg", photo.getvalue()), ("cls", b"%d" % (key % 10)):
+                    member = tarfile.TarInfo(f"{key}.{extension}")
+                    member.size = len(content)
+                    archive.addfile(member, io.BytesIO(content))
+
+
+def test_object_storage(guide, torch, tmp_path):
+    from recipes import s3
+
+    page = guide("object-storage.md")
+    index, train = page.lines
+    write_archives(tmp_path / "s3/photos/train", archives=48, rows=11)  # 11 steps
+    with contextlib.ExitStack() as stack:
+        try:
+            stack.enter_context(s3.serve(tmp_path / "s3"))
+        except s3.Failure as error:
+            (pytest.fail if os.environ.get("CI") else pytest.skip)(str(error))
+        page.shell(index)
+        before = s3.sent.value
+        printed, whole = page.python(train)
+        page.check_output(printed, numbers_vary=True)
+        assert s3.sent.value - before < 1.2 * size_of("s3/photos")  # both machines, in both epochs
+        assert samples_of(whole, epoch=0) == samples_of(whole, epoch=1) == list(range(528))
+        expected = torch.load("checkpoint.pt")["model"]
+        os.remove("checkpoint.pt")
+
+        _, killed = page.python(train, kill_after=12)
+        _, resumed = page.python(train)
+    assert min(resumed) == (0, 0, 10)
+    assert {**killed, **resumed} == whole
+    torch.testing.assert_close(torch.load("checkpoint.pt")["model"], expected, rtol=0, atol=0)
+
+
+def test_from_pytorch(guide, torch):
+    page = guide("../start/pytorch.md")
+    first, second = page.lines
+    whole, _ = page.python(first)
+    assert whole.startswith("step 300: loss")
+    resumed, _ = page.python(second)
+    assert resumed == "resuming after step 280\n" + whole
+
+
+def test_containers(guide, torch):
+    page = guide("containers.md")
+    page.check_output("".join(page.python(line)[0] for line in page.lines))
+
+
+def test_frameworks(guide, torch):
+    pytest.importorskip("accelerate")
+    page = guide("frameworks.md")
+    printed, _ = page.python("python resume.py")
+    page.check_output(printed)
+
+
+def test_streams(guide, torch):
+    page = guide("streams.md")
+    corpus, train, train_on_three = page.lines
+    page.python(corpus)
+    whole, whole_steps = page.python(train)
+    assert [line.split()[0] for line in whole.splitlines()] == [str(step) for step in range(25)]
+
+    resumed, resumed_steps = page.python(train_on_three)
+    page.check_output(resumed)
+    assert resumed.splitlines() == whole.splitlines()[20:]
+    for step in range(20, 25):
+        assert len(resumed_steps[0, 0, step]) == 12
+        assert resumed_steps[0, 0, step] == whole_steps[0, 0, step]
+
+
+def test_pretraining(guide, torch):
+    tokenizers = pytest.importorskip("tokenizers")
+    pytest.importorskip("transformers.models.llama.modeling_llama")  # once, for all ranks
+    page = guide("pretraining.md")
+    prepare, train, train_on_three = page.lines
+    words = ["<|endoftext|>", "web", "code", *map(str, range(100))]
+    tokenizer = tokenizers.Tokenizer(tokenizers.models.WordLevel({word: i for i, word in enumerate(words)}))
+    tokenizer.pre_tokenizer = tokenizers.pre_tokenizers.Whitespace()
+    tokenizer.save("tokenizer.json")
+    texts = {name: [f"{name} {i // 100} {i % 100} " * (1 + i % 20) for i in range(900)] for name in ("web", "code")}
+    for name in texts:
+        Path("raw", name).mkdir(parents=True)
+        Path("raw", name, "0.jsonl.gz").write_bytes(gzip.compress("\n".join(json.dumps({"text": text}) for text in texts[name]).encode()))
+
+    page.python(prepare)
+    for name in texts:
+        stored = [[words[token] for token in ids] for ids in shardfeed.Dataset(f"tokens/{name}").column("input_ids")]
+        assert stored == [[*text.split(), "<|endoftext|>"] for text in texts[name] if len(text) >= 20]
+
+    printed, whole = page.python("torchrun train.py")
+    page.check_output(printed, numbers_vary=True)
+    rows = samples_of(whole)
+    assert len(set(rows)) == len(rows) == 20 * 12
+    web_rows = len(shardfeed.Dataset("tokens/web").pack(128))
+    assert sum(row < web_rows for row in rows) == pytest.approx(0.7 * len(rows), abs=3)
+    expected = torch.load("checkpoint.pt")["model"]
+    os.remove("checkpoint.pt")
+
+    _, killed = page.python(train, kill_after=12)
+    _, resumed = page.python(train_on_three)
+    assert min(resumed) == (0, 0, 10)
+    assert {**killed, **resumed} == whole
+    torch.testing.assert_close(torch.load("checkpoint.pt")["model"], expected, rtol=0, atol=0.005)  # ranks weigh tokens differently
+
+
+def test_tables(guide, torch):
+    page = guide("tables.md")
+    inspect, train = page.lines
+    random = np.random.default_rng(0)
+    lines = ["price,rooms,area,age,city"]
+    for i in range(5000):
+        rooms, area, age = random.integers(1, 5), random.random(), random.random() * (i % 7 > 0)
+        lines.append(f"{rooms + area - age + i % 3},{rooms},{area},{age or ''},{['Bern', 'Oslo', 'Rome'][i % 3]}")
+    Path("houses.csv").write_text("\n".join(lines))
+
+    assert "Bern" in page.shell(inspect)
+    printed, steps = page.python(train)
+    assert float(re.fullmatch(r"RMSE (\S+) on 500 houses\n", printed)[1]) < 0.2  # the prices vary by 1.4
+    assert samples_of(steps, epoch=9) == list(range(4500))
+    prices = [price for step, rows in steps.items() if step[1] == 0 for _, price in rows]
+    assert len(set(prices)) == len(prices) == 5000  # each house is in one split
+
+
+def test_sizing(guide, monkeypatch):
+    page = guide("sizing.md")
+    convert, index, report, export, rehearse, cache = page.lines
+    Path("raw").mkdir()
+    np.savez("raw/a.npz", id=np.arange(128_000), filler=np.zeros((128_000, 100), "uint8"))
+    page.shell(convert)
+    page.shell(index)
+    printed = page.shell(report)
+    for line in page.blocks("text")[0].splitlines():
+        assert line in printed
+
+    for assignment in export.split()[1:]:
+        monkeypatch.setenv(*assignment.split("="))
+    printed, steps = page.python(rehearse)
+    assert printed.startswith("first batch after")
+    rows = samples_of(steps)
+    assert len(set(rows)) == len(rows) == 128_000 // 8
+    assert len({row // 1000 for row in rows}) == 128 // 8
+    assert len({row // 1000 for row, _ in steps[0, 0, 0]}) == 64 // 8  # the download before the first step
+    assert math.isclose(size_of("rehearsal"), size_of("shards") / 8, rel_tol=0.25)
+    assert "train.index" in page.shell(cache)

@@ -1,0 +1,149 @@
+"""Tests of python -m shardfeed that need no torch. frameworks/programs/on_launcher.py has the others."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import textwrap
+from pathlib import Path
+
+import pytest
+
+import shardfeed
+
+LAUNCHER = ["-m", "shardfeed"]
+PACKAGE = Path(shardfeed.__file__).parent
+STARTUP = str(PACKAGE / "_launcher" / "startup")
+DESCRIBE = """
+import json, os, signal, sys
+print(json.dumps({
+    "argv": sys.argv, "first": sys.path[0], "name": __name__, "module": __spec__ and __spec__.name,
+    "flags": repr(sys.flags), "unbuffered": sys.stdout.write_through, "options": [sys.warnoptions, sys._xoptions],
+    "heavy": [name for name in sys.modules if name.split(".")[0] in ("torch", "numpy", "shardfeed")],
+    "variables": {name: value for name, value in os.environ.items() if name != "PYTHONPATH"},
+    "signals": [str(signal.getsignal(number)) for number in range(1, 32)], "files": os.listdir("/proc/self/fd"),
+    "input": sys.stdin.read(),
+}))
+sys.exit(7)
+"""
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PYTHONPATH", str(PACKAGE.parent))
+    monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
+
+
+def write(name, text):
+    Path(name).parent.mkdir(parents=True, exist_ok=True)
+    Path(name).write_text(textwrap.dedent(text), encoding="utf-8")
+
+
+def python(*arguments, input="", **options):
+    return subprocess.run([sys.executable, *arguments], input=input, capture_output=True, text=True, timeout=120, **options)
+
+
+def add_to_path(monkeypatch, folder):
+    monkeypatch.setenv("PYTHONPATH", str(Path(folder).absolute()), prepend=os.pathsep)
+
+
+@pytest.mark.parametrize(
+    "options, program",
+    [
+        ([], ["a folder/train.py", "--help", "", "-m", "a b", b"\xff", "--local-rank=3", "--"]),
+        (["-uOB", "-W", "error", "-X", "faulthandler", "-X", "mine=1"], ["-m", "a folder.train", "-h"]),
+        ([], ["-c", DESCRIBE, "x"]),
+        ([], ["-", "x"]),
+    ],
+    ids=["script", "module", "code", "stdin"],
+)
+def test_program_runs_as_without_the_launcher(options, program):
+    write("a folder/train.py", DESCRIBE)
+    plain = python(*options, *program, input=DESCRIBE)
+    launched = python(*options, *LAUNCHER, *program, input=DESCRIBE)
+    assert (launched.returncode, launched.stderr) == (7, "")
+    assert json.loads(launched.stdout) == json.loads(plain.stdout)
+
+
+@pytest.mark.parametrize("rank", ["--local-rank=1", "--local_rank=1"])
+@pytest.mark.parametrize("program", [["train.py"], ["-m", "train"]])
+def test_rank_of_old_launchers_goes_to_the_program(rank, program):
+    write("train.py", "import sys; print(*sys.argv[1:])")
+    assert python(*LAUNCHER, rank, *program, "--lr").stdout == f"{rank} --lr\n"
+
+
+def test_signals_reach_the_program():
+    write("train.py", "import os, sys; print(os.getpid(), flush=True); sys.stdin.read()")
+    with subprocess.Popen([sys.executable, *LAUNCHER, "train.py"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        assert int(process.stdout.readline()) == process.pid
+        process.terminate()
+        assert process.wait() == -signal.SIGTERM
+
+
+@pytest.mark.parametrize(
+    "arguments, message",
+    [
+        (LAUNCHER, "name a script or a module"),
+        ([*LAUNCHER, "-m"], "-m needs an argument"),
+        ([*LAUNCHER, "-u", "train.py"], "unknown option '-u'"),
+        ([*LAUNCHER, "convert"], "can't find the script 'convert'"),
+        (["-E", *LAUNCHER, "-c", "pass"], "-E, -I and -S turn python -m shardfeed off"),
+    ],
+)
+def test_errors(arguments, message):
+    done = python(*arguments, cwd=PACKAGE.parent)
+    assert (done.returncode, done.stdout) == (2, "")
+    assert message in done.stderr and "usage:" in done.stderr
+
+
+def test_help():
+    done = python(*LAUNCHER, "--help")
+    assert done.returncode == 0 and done.stdout.startswith("usage: python -m shardfeed [OPTION ...] SCRIPT")
+
+
+def test_nested_launchers_run_an_existing_sitecustomize_once(monkeypatch):
+    write("theirs/sitecustomize.py", "import sys; sys.runs = getattr(sys, 'runs', 0) + 1; mine = True")
+    add_to_path(monkeypatch, "theirs")
+    program = f"import sys, sitecustomize; print(sys.runs, sitecustomize.mine, sys.path.count({STARTUP!r}))"
+    done = python(*LAUNCHER, *LAUNCHER, "-c", program)
+    assert (done.stdout, done.stderr) == ("1 True 1\n", "")
+
+
+def test_error_in_an_existing_sitecustomize_is_shown(monkeypatch):
+    write("theirs/sitecustomize.py", "import missing_module")
+    add_to_path(monkeypatch, "theirs")
+    done = python(*LAUNCHER, "-c", "print('ran')")
+    assert done.stdout == "ran\n"
+    assert done.stderr == 2 * python("-c", "pass").stderr != ""  # once in the launcher, once in the program
+
+
+def test_package_in_the_current_folder_is_found_by_the_script(tmp_path, monkeypatch):
+    monkeypatch.delenv("PYTHONPATH")
+    write("train.py", "import importlib.util; print(importlib.util.find_spec('shardfeed').origin)")
+    assert python(*LAUNCHER, tmp_path / "train.py", cwd=PACKAGE.parent).stdout.strip() == shardfeed.__file__
+
+
+def test_child_without_shardfeed_keeps_its_iterator():
+    """The child has a stand-in for torch, since a Python without shardfeed has no packages here."""
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", "other"], check=True)
+    write("torch/utils/data/dataloader.py", "class DataLoader:\n    def _get_iterator(self): return 'stock'")
+    write("child.py", "from torch.utils.data.dataloader import DataLoader as D; print(D()._get_iterator(), D()._get_iterator())")
+    program = f"import os, subprocess; os.environ['PYTHONPATH'] = {STARTUP!r}; subprocess.run(['other/bin/python', 'child.py'], check=True)"
+    done = python(*LAUNCHER, "-c", program)
+    assert (done.returncode, done.stdout) == (0, "stock stock\n")
+    assert done.stderr.count("keeps PyTorch's iterator: No module named 'shardfeed'") == 1
+
+
+@pytest.mark.parametrize("options", [["--seeds=pytorch"], ["--seeds", "pytorch"], ["--local-rank=1", "--seeds=pytorch"]])
+def test_seeds_reach_the_program_and_its_own_option_stays(options):
+    write("train.py", "import os, sys; print(os.environ['SHARDFEED_SEEDS'], *sys.argv[1:])")
+    done = python(*LAUNCHER, *options, "train.py", "--seeds=3")
+    assert done.stdout.split() == ["pytorch", *(option for option in options if "rank" in option), "--seeds=3"]
+
+
+@pytest.mark.parametrize("options", [["--seeds=torch", "-c", "pass"], ["--seeds"]])
+def test_unknown_seeds(options):
+    done = python(*LAUNCHER, *options)
+    assert done.returncode == 2 and "use pytorch or shardfeed" in done.stderr

@@ -1,0 +1,308 @@
+"""The portable path, which macOS takes, with spawned processes. On Linux, SHARDFEED_PORTABLE=1 chooses it."""
+
+import errno
+import json
+import os
+import random
+import re
+import resource
+import select
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import threading
+from contextlib import suppress
+from pathlib import Path
+
+import numpy
+import pytest
+
+import shardfeed
+from shardfeed import _frames
+from shardfeed._feed.launch import most_numbers
+from stream_data import load, write_files
+
+SUPPORT = Path(__file__).parents[1] / "support"
+PROGRAMS = [sys.executable, str(Path(__file__).with_name("portable_programs.py"))]
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory):
+    path = tmp_path_factory.mktemp("files")
+    write_files(path)
+    return str(path)
+
+
+def variables(tmp_path, portable="1"):
+    for name in "temporary", "cache":
+        (tmp_path / portable / name).mkdir(parents=True)
+    return dict(
+        os.environ,
+        SHARDFEED_PORTABLE=portable,
+        TMPDIR=str(tmp_path / portable / "temporary"),
+        SHARDFEED_CACHE=str(tmp_path / portable / "cache"),
+        PYTHONPATH=os.pathsep.join(filter(None, [str(SUPPORT), os.environ.get("PYTHONPATH")])),
+    )
+
+
+def run(environment, *arguments):
+    done = subprocess.run([*PROGRAMS, *arguments], env=environment, capture_output=True, text=True, timeout=300)
+    assert done.returncode == 0 and "Traceback" not in done.stderr, done.stderr
+    return json.loads(done.stdout)
+
+
+def test_both_paths_give_the_same_batches(folder, tmp_path):
+    portable = variables(tmp_path)
+    got, want = run(portable, "everything", folder), run(variables(tmp_path, "0"), "everything", folder)
+    assert got.pop("how") == "spawn"
+    del want["how"]
+    assert got == want
+    assert [len(got[name]) for name in ("packed", "resumed", "files", "own", "written")] == [20, 10, 60, 5, 300]
+    assert os.listdir(portable["TMPDIR"]) == []
+
+
+def test_native_images_in_a_spawned_worker(tmp_path):
+    pytest.importorskip("torchvision")
+    from PIL import Image
+
+    (tmp_path / "photos" / "cat").mkdir(parents=True)
+    for number in range(12):
+        pixels = numpy.random.default_rng(number).integers(0, 256, (90, 120, 3), "uint8")
+        Image.fromarray(pixels).save(tmp_path / "photos" / "cat" / f"{number}.jpg")
+    assert run(variables(tmp_path), "photos", tmp_path / "photos") == {"equal": True, "native": 12, "how": "spawn"}
+
+
+@pytest.mark.parametrize("how", ["loop", "worker", "lambda"])
+def test_a_spawned_process_finds_the_columns(folder, tmp_path, how):
+    pytest.importorskip("cloudpickle")
+    got = run(variables(tmp_path), "remembered", folder, how)
+    assert sorted(got["firsts"]) == list(range(31, 53))  # the first window
+    assert "remembers" in got["warnings"] and "first rows twice" not in got["warnings"]
+
+
+def test_a_transform_that_cannot_be_spawned_and_remembers_rows_gets_a_warning(folder, tmp_path):
+    assert "gets the first rows twice" in run(variables(tmp_path), "remembered", folder, "lock")["warnings"]
+
+
+def test_a_script_without_a_guard_runs_once_and_loses_no_row(folder, tmp_path):
+    pytest.importorskip("cloudpickle")
+    (tmp_path / "script.py").write_text(
+        "import sys, shardfeed\n"
+        "open(sys.argv[2], 'a').write('once')\n"
+        "seen = set()\n"
+        "def unseen(row):\n"
+        "    return None if row['id'] in seen else seen.add(row['id']) or {'input_ids': [row['id']] * 4}\n"
+        "data = shardfeed.Stream(sys.argv[1], unseen, window=22).pack(4)\n"
+        "print(sorted(next(iter(shardfeed.Loader(data, 22, shuffle=False, num_workers=0, as_='numpy')))['input_ids'][:, 0].tolist()))\n"
+    )
+    command = [sys.executable, tmp_path / "script.py", f"{folder}/part-1.jsonl.gz", tmp_path / "runs"]
+    assert json.loads(subprocess.check_output(command, env=variables(tmp_path))) == list(range(31, 53))
+    assert (tmp_path / "runs").read_text() == "once"
+
+
+def test_workers_of_a_script_without_a_guard_are_refused_before_they_start(tmp_path):
+    (tmp_path / "script.py").write_text("import shardfeed\nprint('once')\nlist(shardfeed.Loader(range(8), 2, num_workers=2, as_='numpy'))\n")
+    done = subprocess.run([sys.executable, tmp_path / "script.py"], env=variables(tmp_path), capture_output=True, text=True)
+    assert done.stdout == "once\n" and 'need a loop that starts under if __name__ == "__main__"' in done.stderr
+
+
+def test_closing_removes_a_file_that_go_had_no_time_to(folder, monkeypatch):
+    monkeypatch.setenv("SHARDFEED_PORTABLE", "1")
+    with load(folder, columns=["id"]) as loader:
+        left = Path(loader._feed.temporary)
+        left.touch()
+        with pytest.raises(OSError, match=left.name):  # so Go uses this name
+            next(iter(loader))
+    assert not left.exists()
+
+
+SET_UP_LATER = """
+import json, logging, multiprocessing, sys, shardfeed, settings
+open(sys.argv[2], "a").write("once")
+WEIGHT = 1
+def transform(row):
+    row = {"input_ids": [7] * 4, "weight": [WEIGHT] * 4, **settings.labels()}
+    return {**row, "extra": [1] * 4} if logging.root.level == 5 else row
+if __name__ == "__main__":
+    WEIGHT, settings.MASKS = 0.5, True
+    logging.root.setLevel(int(sys.argv[3]))
+    batch = next(iter(shardfeed.Loader(shardfeed.Stream(sys.argv[1], transform).pack(4), 1, num_workers=0, as_="numpy")))
+    multiprocessing.set_start_method("spawn")
+    print(json.dumps([batch["weight"].tolist(), batch["labels"].tolist()]))
+"""
+
+
+def test_the_search_sees_the_variables_that_the_program_has_set(folder, tmp_path):
+    pytest.importorskip("cloudpickle")
+    (tmp_path / "script.py").write_text(SET_UP_LATER)
+    (tmp_path / "settings.py").write_text("MASKS = False\ndef labels(): return {'labels': [-100, -100, 3, 3]} if MASKS else {}\n")
+    command, environment = [sys.executable, tmp_path / "script.py", folder, tmp_path / "runs"], variables(tmp_path)
+    assert json.loads(subprocess.check_output([*command, "30"], env=environment)) == [[[0.5] * 4], [[-100, -100, 3, 3]]]
+    assert (tmp_path / "runs").read_text() == "once"
+    done = subprocess.run([*command, "5"], env=environment, capture_output=True, text=True)  # a library's setting doesn't travel
+    assert done.returncode == 1 and "have the keys ['extra', 'input_ids', 'labels', 'weight'], but had ['input_ids'" in done.stderr
+
+
+@pytest.mark.parametrize("how", ["files", "workers"])
+def test_a_full_disk_is_an_error_that_names_tmpdir(folder, tmp_path, how):
+    small = ["unshare", "--map-root-user", "--mount", "sh", "-ec", 'mount -t tmpfs -o size=1m tmpfs "$TMPDIR"; exec "$@"', "sh"]
+    environment = variables(tmp_path)
+    if not shutil.which("unshare") or subprocess.run([*small, "true"], env=environment).returncode:
+        pytest.skip("a small disk needs a mount namespace")
+    done = subprocess.run([*small, *PROGRAMS, "large_batches", how], env=environment, capture_output=True, text=True, timeout=300)
+    assert done.returncode == 1 and re.search("OSError: .*o space left on device.*set TMPDIR to another folder", done.stderr), done.stderr
+
+
+def test_empty_documents_come_first_in_a_search_without_a_process(folder, monkeypatch):
+    monkeypatch.setattr("shardfeed._workers.trial.Trial.call", lambda *_: None)
+    data = shardfeed.Stream(f"{folder}/part-0.jsonl.gz", lambda row: {"input_ids": [row["id"]] * 4 * (row["id"] > 2)}).pack(4)
+    with load(data, 28, shuffle=False) as loader:
+        assert sorted(next(iter(loader))["input_ids"][:, 0].tolist()) == list(range(3, 31))
+
+
+def descendants(root):
+    table = subprocess.run(["ps", "-A", "-o", "pid=", "-o", "ppid="], capture_output=True, text=True, check=True).stdout
+    pairs = [tuple(map(int, line.split())) for line in table.splitlines()]
+    found = [root]
+    for parent in found:
+        found += [pid for pid, its_parent in pairs if its_parent == parent]
+    return found[1:]
+
+
+def await_exit(pid):
+    """Report whether a process that isn't our child ends within a minute."""
+    try:
+        if hasattr(select, "kqueue"):
+            return bool(select.kqueue().control([select.kevent(pid, select.KQ_FILTER_PROC, fflags=select.KQ_NOTE_EXIT)], 1, 60))
+        with open(os.pidfd_open(pid)) as process:
+            return bool(select.select([process], [], [], 60)[0])
+    except ProcessLookupError:
+        return True
+
+
+@pytest.mark.parametrize("how", ["worker", "trial"])
+def test_a_kill_leaves_no_process_and_no_file(folder, tmp_path, how):
+    environment = dict(variables(tmp_path), READY=str(tmp_path / "ready"))
+    os.mkfifo(tmp_path / "ready")
+    with open(tmp_path / "ready", "r+b", 0) as ready, subprocess.Popen([*PROGRAMS, "hanging", folder, how], env=environment) as loop:
+        try:
+            assert select.select([ready], [], [], 120)[0]
+            family = descendants(loop.pid)
+            assert len(family) >= 5  # two of Go's, the one that hangs, its shell, and its child
+            for pid in family:
+                if b"/bin/sh" in subprocess.check_output(["ps", "-o", "args=", str(pid)]):
+                    os.kill(pid, signal.SIGTERM)  # as a scheduler does, before it kills
+        finally:
+            loop.kill()
+        assert [pid for pid in family if not await_exit(pid)] == []  # although nobody has asked for the loop's status
+    assert os.listdir(environment["TMPDIR"]) == []
+
+
+def test_more_files_than_the_soft_limit(folder, tmp_path):
+    assert run(variables(tmp_path), "many_loaders", folder) == [list(range(6))] * 30
+
+
+@pytest.mark.parametrize("portable", "01")
+def test_long_messages_and_those_of_forks_and_threads_do_not_interleave(tmp_path, monkeypatch, portable):
+    """The socket is full in both directions: each batch has a long message, and each step has many."""
+    monkeypatch.setenv("SHARDFEED_PORTABLE", portable)
+    monkeypatch.setattr(_frames, "widen", lambda end, _: end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2048))
+    numpy.savez(tmp_path / "wide.npz", **{f"c{number}": numpy.arange(500, dtype="int16") for number in range(1200)})
+    steps = numpy.random.default_rng(0).integers(0, 500, (30, 3000)).tolist()
+    with shardfeed.Loader(str(tmp_path / "wide.npz"), batch_sampler=steps, as_="numpy") as loader:
+        batches = iter(loader)
+        got = [next(batches)["c7"].tolist()]
+        feed = loader._reader.feed
+        stop, stopped = socket.socketpair()
+        answers = []
+
+        def call_until_stopped():
+            while not answers or not select.select([stopped], [], [], 0)[0]:
+                calls = feed.connect()
+                with calls.socket:
+                    answers.append(calls.call({"Warnings": True}))
+
+        if (pid := os.fork()) == 0:
+            try:
+                call_until_stopped()
+                os._exit(0)
+            finally:
+                os._exit(1)
+        thread = threading.Thread(target=call_until_stopped)
+        thread.start()
+        with stop, stopped:
+            try:
+                got += [batch["c1199"].tolist() for batch in batches]
+            finally:
+                stop.send(b"x")
+                thread.join()
+                status = os.waitpid(pid, 0)[1]
+    assert got == steps
+    assert status == 0 and set(answers) == {None}
+
+
+@pytest.mark.parametrize("portable", "01")
+@pytest.mark.parametrize("buffer", [2048, 10_000, 50_000, 200_000])
+def test_the_longest_frame_is_written_whole_or_not_at_all(monkeypatch, portable, buffer):
+    monkeypatch.setenv("SHARDFEED_PORTABLE", portable)
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        with suppress(OSError):  # like_macos refuses
+            ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, buffer)
+        ours.setblocking(False)
+        frame = _frames.frame_of(bytes(8 * most_numbers(ours)))
+        with pytest.raises(BlockingIOError):
+            while True:
+                assert ours.send(frame) == len(frame)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_frames_arrive_in_any_pieces(seed):
+    rng = random.Random(seed)
+    messages = [rng.randbytes(rng.choice([0, 1, 8, 9, 40, 300])) for _ in range(50)]
+    data = b"".join(map(_frames.frame_of, messages))
+    ours, theirs = _frames.socket_pair()
+    receiver, got = _frames.Receiver(ours, 1000), []
+    with ours, theirs:
+        while data:
+            size = rng.choice([1, 3, 8, 17, 500])
+            theirs.sendall(data[:size])
+            data = data[size:]
+            assert messages[len(got)].startswith(receiver.peek(8)[: len(messages[len(got)])])
+            receiver.read()
+            got += receiver.messages
+            receiver.messages.clear()
+        theirs.close()
+        with pytest.raises(EOFError):
+            receiver.read()
+    assert got == messages
+
+
+def test_a_lost_descriptor_is_an_error():
+    ours, theirs = _frames.socket_pair()
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with ours, theirs:
+        _frames.send(theirs, b"memory", [0])
+        resource.setrlimit(resource.RLIMIT_NOFILE, (3, limits[1]))
+        try:
+            with pytest.raises(OSError) as caught:
+                _frames.Receiver(ours, 100).read()
+        finally:
+            resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+    assert caught.value.errno in (errno.EMFILE, errno.EMSGSIZE)  # macOS gives either
+
+
+def test_on_windows_the_error_names_wsl(folder, tmp_path, monkeypatch):
+    shardfeed.write(tmp_path / "first", folder)  # which imports what it needs, as on this system
+    monkeypatch.setattr(sys, "platform", "win32")
+    for use in (
+        lambda: load(folder),
+        lambda: len(shardfeed.Dataset(folder)),
+        lambda: next(iter(shardfeed.Stream(folder))),
+        lambda: shardfeed.write(tmp_path / "out", folder),
+    ):
+        with pytest.raises(NotImplementedError, match="need Linux or macOS: on Windows, install shardfeed in WSL"):
+            use()
+    assert not (tmp_path / "out").exists()

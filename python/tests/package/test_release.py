@@ -1,0 +1,87 @@
+"""The release command refuses a clone that it can't release. It checks its own results."""
+
+import os
+import shutil
+import struct
+import subprocess
+import sys
+import zipfile
+from contextlib import nullcontext
+from pathlib import Path
+
+import pytest
+
+import shardfeed
+
+ROOT = Path(__file__).parents[3]
+GIT = "git -c user.name=test -c user.email=test@example.com -c commit.gpgsign=false"
+TAG = f"v{shardfeed.__version__}"
+
+
+@pytest.mark.parametrize(
+    "change, message",
+    [
+        ("echo >>CHANGELOG.md", "has changes"),
+        ("touch new.go", "has changes"),
+        (f"echo '## Unreleased\n## {TAG}' >CHANGELOG.md && {GIT} commit -qam next", f"must be {TAG}"),
+        ("git tag v99.0.0", "has the tag v99.0.0"),
+        (f"git tag {TAG} && {GIT} commit -q --allow-empty -m next", "belongs to another commit"),
+        ("mkdir dist && touch dist/mine", "dist isn't empty"),
+        (f"git tag {TAG}", "micromamba create"),  # which is its first work
+    ],
+    ids=["changed", "untracked", "changelog", "other tag", "tag elsewhere", "dist", "failed step"],
+)
+def test_refusals(change, message, tmp_path):
+    clone, programs = tmp_path / "clone", tmp_path / "bin"
+    shutil.copytree(ROOT / "release", clone / "release")
+    (clone / "python" / "shardfeed").mkdir(parents=True)
+    for name in ".gitignore", "python/pyproject.toml", "python/shardfeed/_version.py":
+        shutil.copy(ROOT / name, clone / name)
+    (clone / "CHANGELOG.md").write_text(f"## {TAG}\n")
+    subprocess.run(f"git init -q && git add . && {GIT} commit -qm first && {change}", shell=True, cwd=clone, check=True)
+    programs.mkdir()
+    for name in "go", "micromamba":
+        (programs / name).symlink_to(shutil.which("false"))
+
+    before = list(clone.glob("dist/*"))
+    env = {**os.environ, "PATH": f"{programs}:{os.environ['PATH']}"}
+    done = subprocess.run([sys.executable, "-m", "release"], cwd=clone, env=env, capture_output=True, text=True)
+    assert done.returncode == 1 and message in done.stderr
+    assert list(clone.glob("dist/*")) == before
+
+
+def mach_o(cpu=0x100000C, macos=(11, 0), needs=("/usr/lib/libSystem.B.dylib",), rpath="@loader_path/", signed=True):
+    """Return the header and the load commands of a library for macOS."""
+
+    def with_path(kind, fields, path):
+        text = path.encode().ljust(64, b"\0")
+        return struct.pack("<3I", kind, 12 + fields + len(text), 12 + fields) + bytes(fields) + text
+
+    commands = [struct.pack("<6I", 0x32, 24, 1, macos[0] << 16 | macos[1] << 8, 0, 0), with_path(0x8000001C, 0, rpath)]
+    commands += [with_path(0xC, 12, library) for library in needs]
+    commands += [struct.pack("<4I", 0x1D, 16, 0, 0)] * signed
+    return struct.pack("<8I", 0xFEEDFACF, cpu, 0, 6, len(commands), sum(map(len, commands)), 0, 0) + b"".join(commands)
+
+
+@pytest.mark.parametrize(
+    "binary, problem",
+    [
+        (mach_o(needs=["@rpath/other.dylib"], macos=(12, 0)), None),
+        (mach_o(cpu=0x1000007), "another CPU"),
+        (mach_o(macos=(12, 3)), "needs macOS 12.3"),
+        (mach_o(needs=["/opt/homebrew/lib/libz.dylib"]), "needs /opt/homebrew"),
+        (mach_o(needs=["@rpath/other.dylib"], rpath="/build/lib"), "needs @rpath/other"),
+        (mach_o(signed=False), "no signature"),
+        (b"\x7fELF" + bytes(60), "no binary for macOS"),
+    ],
+    ids=["fits", "cpu", "version", "library", "rpath", "signature", "linux"],
+)
+def test_the_binaries_of_a_wheel_for_macos(binary, problem, tmp_path, monkeypatch):
+    monkeypatch.syspath_prepend(ROOT)
+    from release import checks, libraries, tools
+
+    with zipfile.ZipFile(tmp_path / "a.whl", "w") as wheel:
+        wheel.writestr("shardfeed/bin/library.dylib", binary)
+        wheel.writestr("shardfeed/bin/other.dylib", mach_o())
+    with pytest.raises(tools.Failure, match=problem) if problem else nullcontext():
+        checks.tag(None, tmp_path, tmp_path / "a.whl", libraries.MACOS_ARM64)

@@ -1,0 +1,201 @@
+"""The state of a Loader that reads a Stream."""
+
+import json
+import pickle
+
+import pytest
+
+from shardfeed import Loader, Stream, mix
+from stream_data import FEW_LANES, flat, load, on_ranks, take, together, tokenize, write_files
+
+WINDOW = 8
+
+
+@pytest.fixture(scope="module")
+def folders(tmp_path_factory):
+    """Return folders by name. A row's id divided by 1000 is the number of its folder."""
+    root = tmp_path_factory.mktemp("streams")
+    for number, name in enumerate("abc"):
+        write_files(root / name, 1000 * number)
+    return {name: root / name for name in "abc"}
+
+
+@pytest.fixture(scope="module")
+def stream(folders):
+    return Stream(folders["a"], dict, window=WINDOW)
+
+
+def resumed(loaders, state):
+    for loader in loaders:
+        loader.load_state_dict(json.loads(json.dumps(state)))
+    return loaders
+
+
+@pytest.mark.parametrize("length", [None, 42])
+@FEW_LANES
+def test_a_run_goes_on_with_any_ranks(folders, length):
+    data = mix({name: Stream(folders[name], tokenize, window=WINDOW).pack(16) for name in "ab"}, [0.7, 0.3], length)
+    want = take(load(data), 34, "input_ids")
+    loaders = on_ranks(data, 2)
+    seen = together(loaders, 14, "input_ids")
+    for world, kept in (3, slice(None)), (1, 0):
+        loaders = resumed(on_ranks(data, world), [loader.state_dict() for loader in loaders][kept])
+        seen += together(loaders, 10, "input_ids")
+    assert seen == want
+
+
+@pytest.mark.filterwarnings("ignore:.*has to replay")
+def test_bookmarks_save_the_replay(folders):
+    calls = []
+
+    def noted(row):
+        calls.append(row["id"])
+        return row
+
+    stream = Stream(folders["a"], noted, lanes=2, window=WINDOW)
+    loaders = on_ranks(stream, 2)
+    together(loaders, 100)
+    states = [loader.state_dict() for loader in loaders]
+    want = together(loaders, 1)
+    counts = []
+    for state in states, states[0]:
+        (loader,) = resumed([load(stream)], state)
+        calls.clear()
+        assert take(loader, 1) == want
+        counts.append(len(calls))
+    assert counts[0] < 200 and counts[1] >= 300  # a lane has given 300 rows, and the Loader reads ahead
+
+
+def test_only_the_state_of_a_stream_has_bookmarks(folders, stream):
+    plain, loader = load(folders["a"]), load(stream)
+    assert set(plain.state_dict()) == {"epoch", "batch", "global_batch", "order", "seed", "tail"}
+    assert set(loader.state_dict()) == {*plain.state_dict(), "bookmarks"}
+    take(loader, 20)
+    state = loader.state_dict()
+    assert (state["epoch"], state["batch"]) == (0, 20) and state["bookmarks"]
+    assert len(json.dumps(state)) < 2000
+    for size in 6, 12:
+        assert resumed([load(stream, size)], state)[0].state_dict() == state
+
+
+def test_back_and_pickles_have_bookmarks(stream):
+    want = take(load(stream), 40)
+    loader = load(stream)
+    take(loader, 20)
+    earlier = loader.state_dict()
+    take(loader, 16)
+    assert loader.state_dict(back=16) == earlier
+    copy = pickle.loads(pickle.dumps(loader))
+    assert copy.state_dict() == loader.state_dict()
+    assert take(copy, 4) == take(loader, 4) == want[36:]
+    loader.load_state_dict(earlier)
+    loader.set_epoch(3)
+    assert take(pickle.loads(pickle.dumps(loader)), 2) == take(loader, 2) == want[20:22]
+
+
+def test_a_pickle_from_before_the_ranks_chooses_its_lanes_anew(folders, monkeypatch):
+    data = mix([Stream(folders[name]) for name in "ab"], [1, 1])
+    pickled = pickle.dumps(load(data, 1))
+    monkeypatch.setenv("RANK", "1")
+    monkeypatch.setenv("WORLD_SIZE", "2")
+    copy, new = pickle.loads(pickled), load(data, 1)
+    assert take(copy, 8) == take(new, 8)
+    assert copy.state_dict() == new.state_dict()
+
+
+def test_the_end_of_an_epoch_has_bookmarks(folders):
+    stream = Stream(folders["a"], dict, 120, window=WINDOW)
+    loader = load(stream)
+    for _ in loader:
+        last = loader.state_dict()
+    after = loader.state_dict()
+    assert (last["epoch"], last["batch"], after["epoch"], after["batch"]) == (0, 20, 1, 0)
+    assert last["bookmarks"] == after["bookmarks"] != ""
+    copy = pickle.loads(pickle.dumps(loader))
+    assert copy.state_dict() == after
+    want = take(loader, 3)
+    for other in copy, *resumed([load(stream)], last), *resumed([load(stream)], after):
+        assert take(other, 3) == want
+
+
+def test_a_changed_position_needs_no_other_bookmarks(stream):
+    loader = load(stream)
+    want = take(loader, 20)
+    state = loader.state_dict()
+    want += take(loader, 20)
+    for batch in 3, 37:
+        for changed in {**state, "batch": batch}, {"epoch": 0, "batch": batch}:
+            assert take(resumed([loader], changed)[0], 3) == want[batch : batch + 3]
+
+
+def test_the_global_batch_may_grow(stream):
+    loader = load(stream)
+    take(loader, 4)
+    (larger,) = resumed([load(stream, 12)], loader.state_dict())
+    assert sorted(flat(take(larger, 3))) == sorted(flat(take(loader, 6)))
+    assert larger.state_dict()["batch"] == 5
+
+
+@FEW_LANES
+def test_allow_changes_goes_on_in_each_source(folders):
+    def mixture(weights, length):
+        return mix({name: Stream(folders[name], dict, lanes=6, window=WINDOW) for name in weights}, weights, length)
+
+    state, seen = None, []
+    legs = ({"a": 3, "b": 1}, None), ({"a": 1, "b": 3}, None), ({"c": 1, "a": 1}, None), ({"b": 1, "c": 1}, 24), ({"b": 1, "c": 1}, 60)
+    for weights, length in legs:
+        data = mixture(weights, length)
+        loaders = on_ranks(data, 2 if state is None else 1, allow_changes=True)
+        if state:
+            with pytest.raises(ValueError, match="allow_changes"):
+                load(data).load_state_dict(state)
+            resumed(loaders, state)
+        ids = flat(together(loaders, 6))
+        assert {"abc"[number // 1000] for number in ids} == set(weights)
+        seen += ids
+        state = [loader.state_dict() for loader in loaders]
+    assert len(set(seen)) == len(seen)
+
+
+def test_lists_of_states_for_other_data(folders):
+    for options in {}, {"sampler": range(50)}:
+        loaders = on_ranks(folders["a"], 2, **options)
+        passes = list(map(iter, loaders))
+        together(passes, 3)
+        states = tuple(loader.state_dict() for loader in loaders)
+        want = together(passes, 3)
+        for loader in loaders:
+            loader.load_state_dict(states)
+        assert tuple(loader.state_dict() for loader in loaders) == states
+        assert together(loaders, 3) == want
+
+
+def test_bad_lists_are_refused(folders, stream):
+    for data in stream, folders["a"]:
+        loader = load(data)
+        take(loader, 3)
+        state = loader.state_dict()
+        for name, value in ("batch", 4), ("epoch", 1), ("seed", 1), ("order", "other"), ("global_batch", 12):
+            with pytest.raises(ValueError, match=f"state 1 of the list has {name}=.*after the same step"):
+                loader.load_state_dict([state, {**state, name: value}])
+        with pytest.raises(ValueError, match="empty list"):
+            loader.load_state_dict([])
+        with pytest.raises(TypeError, match="the state is a NoneType"):
+            loader.load_state_dict([state, None])
+        assert loader.state_dict() == state
+
+
+def test_states_of_other_runs_are_refused(folders, stream):
+    loader = load(stream)
+    take(loader, 3)
+    state = loader.state_dict()
+    for other in load(stream, seed=1), load(Stream(folders["a"], dict, window=9)), load(folders["a"]):
+        with pytest.raises(ValueError, match="state"):
+            other.load_state_dict(state)
+            take(other, 1)
+    with pytest.raises(ValueError, match="state"):
+        loader.load_state_dict(Loader(folders["a"], 6, as_="numpy").state_dict())
+    with pytest.raises(TypeError, match="bookmarks"):
+        loader.load_state_dict({**state, "bookmarks": [1]})
+    with pytest.raises(ValueError, match="bookmark"):
+        loader.load_state_dict({**state, "bookmarks": "nonsense"})

@@ -1,0 +1,83 @@
+"""Run the programs in frameworks/programs/."""
+
+import importlib.util
+import json
+import os
+import select
+import signal
+import subprocess
+import sys
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+PROGRAMS = Path(__file__).parents[1] / "frameworks" / "programs"
+LOOPBACK = Path(__file__).parent / "loopback"
+TIMEOUT = 300
+
+
+def on_loopback(variables):
+    """Return the variables with which the ranks of a Python program, and torchrun, listen on loopback only."""
+    path = filter(None, [str(LOOPBACK), variables.get("PYTHONPATH")])
+    return {"PYTHONPATH": os.pathsep.join(path), "GLOO_SOCKET_IFNAME": "lo", "PET_LOCAL_ADDR": "127.0.0.1"}
+
+
+def environment(variables=None):
+    """Return the variables of a program. By default, they are those of this process, with the Hub offline."""
+    variables = variables or dict(os.environ, HF_HUB_OFFLINE="1")
+    path = [str(PROGRAMS.parents[3] / "examples" / "python"), variables.get("PYTHONPATH", "")]
+    variables = dict(variables, PYTHONPATH=os.pathsep.join(path), OMP_NUM_THREADS="1", CUDA_VISIBLE_DEVICES="")
+    return dict(variables, JAX_PLATFORMS="cpu", **on_loopback(variables))
+
+
+class Launcher:
+    """Starts programs as forks of frameworks/programs/server.py, so that they needn't import the frameworks again."""
+
+    def __init__(self):
+        self._server = None
+
+    def __call__(self, folder, program, *libraries, fresh=False, variables=None, options=()):
+        """Run a program in a folder, and return what it prints. A fresh one gets a new interpreter with these options."""
+        for name in libraries:
+            if importlib.util.find_spec(name) is None:
+                pytest.importorskip(name)
+        start = partial(self._start, options) if fresh else self._fork
+        pid, wait = start(str(PROGRAMS / program), folder, environment(variables))
+        try:
+            status = wait()
+        except BaseException:
+            self.close()  # the next program would get this one's status
+            raise
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(pid, signal.SIGKILL)  # ranks that wait for one that has failed
+            printed = (folder / "log").read_text(encoding="utf-8")
+            print(printed)
+        assert status == 0
+        assert "rank 0 passed" in printed and "rank 1 passed" in printed
+        return printed
+
+    def _start(self, options, program, folder, variables):
+        command = [sys.executable, *options, program]
+        with (folder / "log").open("w") as log:
+            process = subprocess.Popen(command, cwd=folder, env=variables, stdout=log, stderr=log, start_new_session=True)
+        return process.pid, lambda: process.wait(TIMEOUT)
+
+    def _fork(self, program, folder, variables):
+        if self._server is None:
+            command = [sys.executable, PROGRAMS / "server.py"]
+            self._server = subprocess.Popen(command, env=environment(), stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
+        self._server.stdin.write(json.dumps([program, str(folder), variables]).encode() + b"\n")
+        return self._answer(), self._answer
+
+    def _answer(self):
+        assert select.select([self._server.stdout], [], [], TIMEOUT)[0], f"no answer within {TIMEOUT} s"
+        return int(self._server.stdout.readline())
+
+    def close(self):
+        if self._server is not None:
+            self._server.kill()
+            self._server.communicate()
+            self._server = None

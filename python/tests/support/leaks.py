@@ -1,0 +1,30 @@
+"""Find what a loader has left behind in this process."""
+
+import gc
+import os
+import threading
+from pathlib import Path
+
+import pytest
+
+
+def resources():
+    """Return this process's children, descriptors, shared memory and threads."""
+    found = {f"thread {thread.ident}" for thread in threading.enumerate()}
+    for task in Path("/proc/self/task").iterdir():
+        try:
+            found |= {f"child {pid}" for pid in (task / "children").read_text().split()}
+        except (FileNotFoundError, ProcessLookupError):  # the thread has ended
+            pass
+    found |= {os.readlink(link) for link in Path("/proc/self/fd").iterdir() if link.exists()}
+    return found | {line for line in Path("/proc/self/maps").read_text().splitlines() if line.endswith("(deleted)")}
+
+
+@pytest.fixture
+def left():
+    """Return a function that lists the resources that are new. The garbage collector doesn't help."""
+    gc.collect()
+    before = resources()
+    gc.disable()
+    yield lambda: resources() - before
+    gc.enable()

@@ -1,0 +1,79 @@
+"""Run the examples of the manual, and compare their output.
+
+A worked example is a block of python or sh that a text block follows at once. The examples of a page run in their order,
+in one empty folder and with the same variables, and must print that text. Two comments may stand above the text block:
+
+    <!-- numbers vary -->         numbers aren't compared, as for times
+    <!-- compared by FILE -->     that test compares it, since it needs ranks or a server
+
+A line with only "..." stands for any lines. internal/lint compares the output of Go's examples.
+"""
+
+import contextlib
+import io
+import os
+import re
+import subprocess
+from collections import namedtuple
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[3]
+EXAMPLE = re.compile(r"^```(python|sh)\n((?:(?!```).*\n)*)```\n(?:\s*(<!-- numbers vary -->\n)?```text\n((?:(?!```).*\n)*)```)?", re.M)
+Example = namedtuple("Example", "language code numbers_vary shown")
+
+# test_docs.py runs all Python blocks of these pages, with the data that they need. manual/test_doc_outputs.py has the other pages.
+OF_TEST_DOCS = [
+    "README.md",
+    "python/README.md",
+    "docs/guides/datasets.md",
+    "docs/guides/images.md",
+    "docs/guides/torchvision.md",
+    "docs/guides/transforms.md",
+    "docs/start/pytorch.md",
+]
+
+
+def examples_of(page):
+    return [Example(*match.groups()) for match in EXAMPLE.finditer((ROOT / page).read_text(encoding="utf-8"))]
+
+
+def is_shown(printed, shown, numbers_vary):
+    def lines(text):
+        if numbers_vary:  # and with them, their units and the widths of columns
+            text = re.sub(r" +", " ", re.sub(r"\d[\d.,]*(e-\d+)?( ?([nµm]?s|[kKMGT]?i?B)\b)?", "0", text))
+        return [line.rstrip() + "\n" for line in text.rstrip().splitlines()]
+
+    pattern = "".join(r"(?:.*\n)*" if line.strip() == "..." else re.escape(line) for line in lines(shown))
+    return re.fullmatch(pattern, "".join(lines(printed))) is not None
+
+
+def run_examples(examples, names):
+    """Run examples with these variables. One without output isn't the main program, so it starts no ranks."""
+    from shardfeed import _command  # pytest loads this file before conftest.py, which may have to prepare that import
+
+    for language, code, numbers_vary, shown in examples:
+        if language == "sh":
+            variables = dict(os.environ, PATH=os.path.dirname(_command.path()) + os.pathsep + os.environ["PATH"])
+            printed = subprocess.run(["sh", "-ec", code], env=variables, stdout=subprocess.PIPE, encoding="utf-8", check=True).stdout
+        else:
+            names["__name__"] = "builtins" if shown is None else "__main__"
+            with contextlib.redirect_stdout(io.StringIO()) as output:
+                exec(code, names)
+            printed = output.getvalue()
+        assert shown is None or is_shown(printed, shown, numbers_vary), f"{code}\nprints:\n{printed}"
+
+
+def run_page(page, names):
+    assert page in OF_TEST_DOCS
+    examples = [example for example in examples_of(page) if example.language == "python" or example.shown is not None]
+    assert examples
+    run_examples(examples, names)
+
+
+@pytest.fixture(autouse=True)
+def outputs_in_test_docs(request):
+    """Let test_docs.py compare the output of the examples that it runs, so that none has to run twice."""
+    if request.module.__name__ == "test_docs":
+        request.module.run = run_page
