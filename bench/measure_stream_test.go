@@ -14,6 +14,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/bench"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/pipeline"
 )
 
@@ -63,6 +64,7 @@ func checkAllSettings(t *testing.T, r bench.Report, perWorker float64) {
 var forStreams = pipeline.Config{BatchSize: 32, Workers: 2}
 
 func TestMeasureSlowStream(t *testing.T) {
+	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {
 		data := slowStream(t, 16, time.Millisecond)
 		checkAllSettings(t, mustMeasure(t, data.Open, forStreams, bench.Options{}), 1000)
@@ -113,6 +115,7 @@ func TestMeasureStreamWithSteps(t *testing.T) {
 
 // The first batch waits for a whole window of each lane.
 func TestMeasureNamesTheTimeThatAStreamNeeds(t *testing.T) {
+	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {
 		data := slowStream(t, 2, 4*time.Millisecond).Pack(pipeline.Packing{Length: 128})
 		r := mustMeasure(t, data.Open, forStreams, bench.Options{})

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/bench/workload"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/trainer/ranks/launch"
 )
 
@@ -33,6 +34,7 @@ func shrink() { orderLen, vectorSizes = 1000, vectorSizes[:4] }
 // TestEverything runs each measure on each workload, with few samples. Run also
 // verifies every byte of each workload.
 func TestEverything(t *testing.T) {
+	long.Test(t)
 	if testing.Short() {
 		t.Skip("it takes half a minute")
 	}
@@ -148,6 +150,7 @@ func TestCancel(t *testing.T) {
 
 // bench/growth relies on the order and the units of these results.
 func TestGrowth(t *testing.T) {
+	long.Test(t)
 	keys := &growthCases[2]
 	defer func(small, large tableSize) { keys.small, keys.large = small, large }(keys.small, keys.large)
 	keys.small, keys.large = tableSize{100, 5, 100, 1}, tableSize{100, 5, 100, 2}

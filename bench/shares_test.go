@@ -3,11 +3,13 @@ package bench
 import (
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	pipe "github.com/shardfeed/shardfeed/pipeline"
 )
 
 // TestShares holds the targets of the measure shares on less data.
 func TestShares(t *testing.T) {
+	long.Test(t)
 	machines := []int{7, 32}
 	if testing.Short() {
 		machines = machines[1:]

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
 // tinySoak runs the measure soak with one kill, and with a part of its script replaced.
@@ -36,6 +38,7 @@ func tinySoak(t *testing.T, validateEvery int, part, replacement string) ([]Resu
 const resumeLine = `loader.load_state_dict(checkpoint["loader"])`
 
 func TestSoak(t *testing.T) {
+	long.Test(t)
 	results, err := tinySoak(t, 4, "", "")
 	if err != nil || len(results) != 6 {
 		t.Fatal(results, err)
@@ -48,6 +51,7 @@ func TestSoak(t *testing.T) {
 }
 
 func TestSoakFindsLeaks(t *testing.T) {
+	long.Test(t)
 	const leaks = resumeLine + `
         shared = __import__("mmap").mmap(-1, 150_000_000)
         np.frombuffer(shared, np.uint8)[::4096] = 1
@@ -60,6 +64,7 @@ func TestSoakFindsLeaks(t *testing.T) {
 }
 
 func TestSoakFindsWrongRows(t *testing.T) {
+	long.Test(t)
 	for _, c := range []struct{ part, replacement, want string }{
 		{resumeLine, `step = 5`, "rank 1: step 5 has other samples than in an unbroken run"},
 		{"np.frombuffer(data, np.uint8)", "np.frombuffer(data[:50] + bytes(50), np.uint8)", "has ended (exit status 1)"},

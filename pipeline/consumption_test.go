@@ -12,7 +12,7 @@ import (
 
 // Runs are resumed on other shapes, skip steps and leave epochs early.
 func TestConsumedIsWhatWasDelivered(t *testing.T) {
-	for seed := range streamCases(12) {
+	for seed := range streamCases(t, 12) {
 		random := rand.New(rand.NewPCG(seed, 6))
 		d := randomStream(t, random)
 		cfg := pipeline.Config{Seed: seed, GlobalBatch: 12, Tail: anyOf(random, sampler.Pad, sampler.Drop, sampler.Uneven)}

@@ -6,10 +6,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
 // A program with only its own data links no format and no object store. They would add about 18 MB.
 func TestOwnDataLinksNoFormatsOrStores(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("it builds a program, in which the race detector sees nothing")

@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
@@ -144,7 +145,7 @@ var stageRuns = flag.Int("stage-runs", 16, "the number of random runs in TestRan
 // comes twice before all of its source have come, and a resume on other ranks gives the same steps.
 func TestRandomStages(t *testing.T) {
 	orders := []string{"shuffled", "interleaved", "streaming:auto", "streaming", "torch", "streaming:auto", "sequential", "streaming:3"}
-	runs := *stageRuns
+	runs := long.Pick(t, *stageRuns, len(orders))
 	if testing.Short() {
 		runs = len(orders)
 	}

@@ -17,7 +17,7 @@ import (
 func TestStreamGoesOnAtAnyBatch(t *testing.T) {
 	web := newCorpus(t, 1, 400, 400, 400, 400).stream(pipeline.Streaming{Window: 1}, once)
 	books := countedDocuments(t, 20_001, 1500)
-	for seed := range streamCases(12) {
+	for seed := range streamCases(t, 12) {
 		random := rand.New(rand.NewPCG(seed, 4))
 		cfg := pipeline.Config{Seed: seed, GlobalBatch: 4, Prefetch: 1, Tail: anyOf(random, sampler.Pad, sampler.Uneven), DropLast: seed%3 == 0}
 		cfg.Order = anyOf(random, "shuffled", "shuffled", "sequential")
@@ -131,7 +131,7 @@ func TestStreamAfterARamp(t *testing.T) {
 // With accumulation, the last step of the epoch in which the batch changes fits into its batches.
 func TestStreamAccumulatesAtAnyBatch(t *testing.T) {
 	corpus := newCorpus(t, 1, 40, 40, 40, 40)
-	for seed := range streamCases(80) {
+	for seed := range streamCases(t, 80) {
 		random := rand.New(rand.NewPCG(seed, 5))
 		d := corpus.stream(pipeline.Streaming{Length: 30 + random.IntN(60)}, once)
 		at := resumed(t, d, pipeline.Config{}, 4, sampler.Cursor{}, 1+random.IntN(6))

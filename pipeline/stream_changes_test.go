@@ -15,7 +15,7 @@ import (
 // Weights, sources, the length, the ranks and the global batch change at random. Each source keeps
 // its place, so no row comes twice and none is lost.
 func TestStreamChanges(t *testing.T) {
-	for seed := range streamCases(4) {
+	for seed := range streamCases(t, 4) {
 		random := rand.New(rand.NewPCG(seed, 3))
 		all := []pipeline.Source{
 			{Name: "web", Data: newCorpus(t, 1, 150, 150, 150, 150).stream(pipeline.Streaming{Window: 1}, once)},

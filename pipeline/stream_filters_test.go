@@ -180,7 +180,7 @@ func withoutRecords(c sampler.Cursor) sampler.Cursor {
 
 // A run changes its filter and its length several times, on other ranks, within its first pass.
 func TestStreamGoesOnAfterChanges(t *testing.T) {
-	for seed := range streamCases(16) {
+	for seed := range streamCases(t, 16) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 3))
 			const files, rows = 12, 400

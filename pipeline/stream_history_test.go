@@ -274,7 +274,7 @@ func (h *history) checkLosses(s *historySource, consumed pipeline.Consumption) {
 // Whatever changes, no token comes twice in a pass. All come, unless the tokenizer has changed after a part of
 // their stored row, or of their call if the transform doesn't name its inputs. Those documents are counted.
 func TestChangesRepeatNothingAndCountTheirLosses(t *testing.T) {
-	for seed := range streamCases(16) {
+	for seed := range streamCases(t, 16) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			h := newHistory(t, seed)
 			h.period()

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
@@ -154,7 +155,7 @@ func TestCursorsStayBelow64KB(t *testing.T) {
 	for _, s.namesInputs = range []bool{true, false} {
 		h := &history{t: t, sources: []*historySource{s}, cfg: pipeline.Config{GlobalBatch: 64}, seen: map[documentKey][]int{}}
 		var w *world
-		for _, h.packing.Length = range []int{1024, 256} {
+		for _, h.packing.Length = range long.Pick(t, []int{1024, 256}, []int{256}) {
 			w = h.resumed(1, true)
 			var steps [][][]int
 			steps, h.at = w.run(5)

@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/stagetest"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/pipeline"
@@ -24,10 +25,12 @@ import (
 )
 
 // streamCases returns the number of random cases, which SHARDFEED_CASES may raise.
-func streamCases(usual int) uint64 {
+func streamCases(t *testing.T, usual int) uint64 {
 	n, _ := strconv.Atoi(os.Getenv("SHARDFEED_CASES"))
 	if testing.Short() {
 		usual /= 4
+	} else {
+		usual = long.Pick(t, usual, max(2, usual/6))
 	}
 	return uint64(max(n, usual))
 }
@@ -81,7 +84,7 @@ func countedDocuments(t *testing.T, first, n int) pipeline.Dataset {
 
 // A run that is resumed again and again, on other ranks and workers, has the rows of an unbroken one.
 func TestStreamResumesOnAnyRanks(t *testing.T) {
-	for seed := range streamCases(16) {
+	for seed := range streamCases(t, 16) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 1))
 			d := randomStream(t, random)
@@ -120,7 +123,7 @@ func TestStreamResumesOnAnyRanks(t *testing.T) {
 }
 
 func TestStreamRepeatsNoRowEarly(t *testing.T) {
-	for seed := range streamCases(16) {
+	for seed := range streamCases(t, 16) {
 		random := rand.New(rand.NewPCG(seed, 2))
 		lanes := 1 + random.IntN(6)
 		counts := make([]int, 4*lanes+random.IntN(lanes+1))

@@ -10,12 +10,14 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
 // A block of a wide table has several passages of text, and a shard ends inside such a block. The
 // numbers of rows are those of the release 462510b.
 func TestShardsOfAWideTableEndWhereTheyDid(t *testing.T) {
+	long.Test(t)
 	if testing.Short() {
 		t.Skip("it decodes 128 MiB")
 	}

@@ -70,7 +70,7 @@ func (p *plan) install() {
 			}
 		},
 		func() {
-			p.run(step{name: "modules", command: "for module in . adapters/gomlx examples/stream examples/sqlite bench/slowfs; do go -C $module list -deps -test ./...; done"})
+			p.run(step{name: "modules", command: "go mod download; for module in . adapters/gomlx examples/stream examples/sqlite bench/slowfs; do go -C $module list -deps -test ./...; done"})
 		},
 	)
 }

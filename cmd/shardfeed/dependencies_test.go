@@ -6,10 +6,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
 // The command includes the benchmarks, which could easily bring test helpers into the user's binary.
 func TestNoTestCodeInTheCommand(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	forbidden := []string{"testing", "net/http/httptest", "github.com/shardfeed/shardfeed/internal/testsupport/testserver"}
 	for _, build := range []struct{ tags, cgo string }{{"", "0"}, {"cuda,mpi", "1"}} {

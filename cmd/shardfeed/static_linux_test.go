@@ -7,11 +7,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
 // With the tag static the command is a static binary, which needs no C
 // library.
 func TestStatic(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("it builds a program, in which the race detector sees nothing")
@@ -39,6 +42,7 @@ func TestStatic(t *testing.T) {
 
 // The tag noopenblas is the released name of the tag static.
 func TestNoOpenBLASIsStatic(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	files := func(tag string) string {
 		out, err := exec.Command("go", "list", "-deps", "-tags", tag, "-f", "{{.ImportPath}} {{.GoFiles}}", ".").Output()

@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
 // If a rank or the launcher is killed, all processes of the run end within 5
@@ -27,7 +29,7 @@ func TestTrainKilled(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for k, victim := range []string{"rank 0", "rank 1", "rank 2", "launcher", "launcher"} {
+	for k, victim := range long.Pick(t, []string{"rank 0", "rank 1", "rank 2", "launcher", "launcher"}, []string{"rank 0", "launcher"}) {
 		dir := t.TempDir()
 		args := small(data, "--epochs", "100000", "--nproc", "3", "--checkpoint", dir, "--checkpoint-every", "3")
 		cmd := exec.Command("shardfeed", args...)

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
 // If a run is stopped and resumed, even twice, it has exactly the same losses.
@@ -18,7 +20,8 @@ func TestTrainResumes(t *testing.T) {
 	t.Parallel()
 	data := smallData(t)
 	want := mustTrain(t, data)
-	for _, stops := range [][]int{{0}, {1}, {5}, {perEpoch - 1}, {perEpoch}, {perEpoch + 1}, {3, 7}, {perEpoch, perEpoch, 20}, {epochs * perEpoch}} {
+	allStops := [][]int{{0}, {1}, {5}, {perEpoch - 1}, {perEpoch}, {perEpoch + 1}, {3, 7}, {perEpoch, perEpoch, 20}, {epochs * perEpoch}}
+	for _, stops := range long.Pick(t, allStops, [][]int{{5}, {perEpoch}}) {
 		dir := t.TempDir()
 		losses, accuracy := map[[2]int]float64{}, map[int]float64{}
 		collect := func(r trained) {

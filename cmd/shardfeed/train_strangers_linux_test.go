@@ -12,12 +12,15 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
 // Foreign connections to the port of rank 0 don't disturb a run: neither 2,000
 // silent ones, although the run may only open 1,024 files, nor messages recorded
 // from another run.
 func TestStrangers(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("it takes long, above all with the race detector")

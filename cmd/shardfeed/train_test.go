@@ -13,6 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/train/testimages"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/shards"
 )
 
@@ -178,7 +179,7 @@ func TestTrainOnAnyWorld(t *testing.T) {
 	data := smallData(t)
 	var want trained
 	var wantSteps map[[2]int][]int
-	for _, order := range []string{"keyed", "torch", "lanes"} {
+	for _, order := range long.Pick(t, []string{"keyed", "torch", "lanes"}, []string{"keyed"}) {
 		for world := 1; world <= 4; world++ {
 			logs := t.TempDir()
 			got := mustTrain(t, data, "--order", order, "--nproc", fmt.Sprint(world), "--samples-log", logs)

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/trainer"
 	"github.com/shardfeed/shardfeed/trainer/checkpoint"
 	"github.com/shardfeed/shardfeed/trainer/nn"
@@ -62,6 +63,7 @@ func writeWeights(t *testing.T, dir string) (weights []trainer.Tensor) {
 }
 
 func TestFinetune(t *testing.T) {
+	long.Test(t)
 	t.Chdir(t.TempDir())
 	t.Setenv("SHARDFEED_CACHE", t.TempDir())
 	writePhotos(t, "photos/train", 99) // the last batch would give one rank a single row

@@ -20,6 +20,8 @@ import (
 
 	"golang.org/x/exp/apidiff"
 	"golang.org/x/tools/go/gcexportdata"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
 const (
@@ -29,6 +31,7 @@ const (
 
 // The exported API has no incompatible change since any release, with and without build tags.
 func TestAPI(t *testing.T) {
+	long.Test(t)
 	standard := newImporter(nil)
 	since(t, first, func(t *testing.T, r release) {
 		for name, tags := range map[string][]string{"default": nil, "tagged": {"cuda", "mpi"}} {

@@ -8,11 +8,14 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
 // Users have copied examples/chain. Built with today's packages, each released copy must go on from
 // its checkpoints.
 func TestReleasedChain(t *testing.T) {
+	long.Test(t)
 	if testing.Short() {
 		t.Skip("it builds programs")
 	}

@@ -8,9 +8,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
 func TestCommand(t *testing.T) {
+	long.Test(t)
 	if testing.Short() {
 		t.Skip("it builds the command")
 	}

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
 var record = flag.String("record", "", "write the fixtures of this release; only for testdata/record")
@@ -29,9 +31,13 @@ var (
 )
 
 // since runs a test for the oldest release that has a feature and for each later one, or only
-// for the one that is recorded.
+// for the one that is recorded. The releases between the oldest and the newest are long tests.
 func since(t *testing.T, oldest release, test func(*testing.T, release)) {
-	for _, r := range releases[slices.Index(releases, oldest):] {
+	all := releases[slices.Index(releases, oldest):]
+	if *record == "" && len(all) > 2 {
+		all = long.Pick(t, all, []release{oldest, all[len(all)-1]})
+	}
+	for _, r := range all {
 		if *record == "" || r.recording() {
 			t.Run(r.commit, func(t *testing.T) { test(t, r) })
 		}

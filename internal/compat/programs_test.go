@@ -34,11 +34,14 @@ func programs(t *testing.T) (all []string) {
 
 func TestPrograms(t *testing.T) {
 	got := programs(t)
-	since(t, first, func(t *testing.T, r release) {
+	for _, r := range releases {
+		if *record != "" && !r.recording() {
+			continue
+		}
 		for _, want := range r.lines(t, "programs.txt", got) {
 			if !slices.Contains(got, want) {
-				t.Errorf("a released program was removed: %s", want)
+				t.Errorf("a program of %s was removed: %s", r.commit, want)
 			}
 		}
-	})
+	}
 }

@@ -98,8 +98,14 @@ func (s source) program() bool {
 
 var fset = token.NewFileSet()
 
+// parsed has the result of sources, which the tests share.
+var parsed []source
+
 func sources(t *testing.T) (all []source) {
 	t.Helper()
+	if parsed != nil {
+		return slices.Clone(parsed)
+	}
 	root := filepath.Join("..", "..")
 	err := filepath.WalkDir(root, func(name string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -134,6 +140,7 @@ func sources(t *testing.T) (all []source) {
 	if len(all) < 10 {
 		t.Fatalf("only %d Go files found: the test looks in the wrong place", len(all))
 	}
+	parsed = slices.Clone(all)
 	return all
 }
 

@@ -18,6 +18,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/shards"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
 	"github.com/shardfeed/shardfeed/shards/upload"
@@ -157,7 +158,7 @@ func TestRandomAttempts(t *testing.T) {
 			return nil
 		}))
 	}
-	for seed := range *seeds {
+	for seed := range long.Pick(t, *seeds, 1+*seeds/4) {
 		random := rand.New(rand.NewPCG(uint64(seed), 0))
 		s.clear()
 		s.PageSize = []int{3, 1000, 1000}[random.IntN(3)]

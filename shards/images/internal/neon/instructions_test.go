@@ -7,11 +7,14 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
 // Each macro encodes the instruction in its comment. The test assembles the macros, and reads them
 // back with Go's disassembler, which knows all of NEON. It runs on any processor.
 func TestEncodings(t *testing.T) {
+	long.Test(t)
 	header, err := os.ReadFile("instructions.h")
 	if err != nil {
 		t.Fatal(err)
