@@ -119,6 +119,7 @@ func TestMeasureAddsWorkersWhileTheyHelp(t *testing.T) {
 }
 
 func TestMeasureSaysThatMoreWorkersDontFit(t *testing.T) {
+	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := mustMeasure(t, costly(huge, always(time.Second)), pipeline.Config{Workers: 1100, Prefetch: 1100}, bench.Options{})
 		if r.Best.Workers != 1100 || !strings.Contains(r.Note, "they would read more than 4,096 batches") {

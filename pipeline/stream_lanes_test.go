@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
-	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
@@ -151,11 +150,12 @@ func TestMissingCursorsGoOnNearby(t *testing.T) {
 // The records of 64 lanes with 1,500 documents each fit into a cursor, unless their inputs are unknown. It then
 // leaves out some, and a change counts their documents.
 func TestCursorsStayBelow64KB(t *testing.T) {
+	long.Test(t)
 	s := &historySource{corpus: newCorpus(t, 1, slices.Repeat([]int{1500}, 64)...), copies: 1, blocked: 1 << 30, weight: 1}
 	for _, s.namesInputs = range []bool{true, false} {
 		h := &history{t: t, sources: []*historySource{s}, cfg: pipeline.Config{GlobalBatch: 64}, seen: map[documentKey][]int{}}
 		var w *world
-		for _, h.packing.Length = range long.Pick(t, []int{1024, 256}, []int{256}) {
+		for _, h.packing.Length = range []int{1024, 256} {
 			w = h.resumed(1, true)
 			var steps [][][]int
 			steps, h.at = w.run(5)

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 	"github.com/shardfeed/shardfeed/internal/testsupport/testserver"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -104,7 +105,8 @@ func TestContentEncoding(t *testing.T) {
 		"captions": writeMedia(t, map[string]string{"1.wav": "", "1.txt": "one", "2.wav": "", "2.txt": "two"}),
 		"tokens":   putFiles(t, t.TempDir(), map[string]string{"train.bin": strings.Repeat("\x01\x10\x02\x20", 1024)}),
 	}
-	for _, name := range []string{"csv", "jsonl", "npy", "idx", "images", "described/jsonl", "webdataset", "tfrecord", "mds/plain"} {
+	formats := []string{"csv", "jsonl", "npy", "idx", "images", "described/jsonl", "webdataset", "tfrecord", "mds/plain"}
+	for _, name := range long.Pick(t, formats, formats[:1]) {
 		dirs[name] = testdata + name
 	}
 	opts := shards.Options{Nulls: true}

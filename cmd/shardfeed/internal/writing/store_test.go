@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
 )
 
 // A second attempt runs when the first has got its status. It ends early, or finishes its part.
@@ -23,7 +24,7 @@ func testDoubledAttempt(t *testing.T) {
 		}
 		return b
 	}
-	for _, parts := range []int{1, 2} {
+	for _, parts := range long.Pick(t, []int{1, 2}, []int{2}) {
 		for _, bytes := range []int{bytesOf(30), 0} {
 			for _, differs := range []bool{false, true} {
 				p, job := newStore(t), Job{Parts: parts, Resume: true, rowsPerShard: 5}
