@@ -139,7 +139,7 @@ func (c tally) add(step []int, folders []*folder) (early int) {
 	return early
 }
 
-var stageRuns = flag.Int("stage-runs", 16, "the number of random runs in TestRandomStages")
+var stageRuns = flag.Int("stage-runs", 16, "the number of random runs in TestRandomStages, with SHARDFEED_TEST_LONG=1")
 
 // Random runs change their weights, lengths and sources, and get new files between epochs. No row
 // comes twice before all of its source have come, and a resume on other ranks gives the same steps.

@@ -29,9 +29,8 @@ func streamCases(t *testing.T, usual int) uint64 {
 	n, _ := strconv.Atoi(os.Getenv("SHARDFEED_CASES"))
 	if testing.Short() {
 		usual /= 4
-	} else {
-		usual = long.Pick(t, usual, max(2, usual/6))
 	}
+	usual = long.Pick(t, usual, min(usual, max(2, usual/6)))
 	return uint64(max(n, usual))
 }
 

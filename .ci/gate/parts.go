@@ -100,6 +100,26 @@ func (p *plan) runParts(chosen []part) {
 		}
 		p.printf("the part %s took %.0f s", each.name, took[i].Seconds())
 	}
+	if len(chosen) == len(parts) {
+		for _, what := range p.leftOut() {
+			p.fail(failure{step: what, why: "no part has run it"})
+		}
+	}
+}
+
+// leftOut returns the long tests and the folders of Python's tests that haven't run.
+func (p *plan) leftOut() (all []string) {
+	for test, why := range p.notes.Skipped {
+		if strings.Contains(why, "SHARDFEED_TEST_LONG") && !slices.Contains(p.notes.Ran, test) {
+			all = append(all, test)
+		}
+	}
+	for _, folder := range pythonFolders() {
+		if _, ran := p.notesOf[stepOfFolder(folder)]; !ran && p.hasPython && folder != "bench" {
+			all = append(all, stepOfFolder(folder))
+		}
+	}
+	return all
 }
 
 // testStacks runs Python's tests with other versions of the libraries.

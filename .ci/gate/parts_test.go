@@ -28,3 +28,17 @@ func TestEveryPartRunsHereAndInTheWorkflow(t *testing.T) {
 		t.Errorf("ci.yml lacks %q: %v", want, err)
 	}
 }
+
+func TestTheGateNoticesWhatNoPartHasRun(t *testing.T) {
+	p := &plan{gate: &gate{notesOf: map[string]notes{}}, hasPython: true}
+	p.notes.skip("TestLong", "it needs SHARDFEED_TEST_LONG=1")
+	p.notes.skip("TestGPU", "no driver")
+	if got := strings.Join(p.leftOut(), " "); got != "TestLong python-top" {
+		t.Errorf("left out: %q", got)
+	}
+	p.notes.Ran = []string{"TestLong"}
+	p.notesOf["python-top"] = notes{}
+	if got := p.leftOut(); got != nil {
+		t.Errorf("left out: %q", got)
+	}
+}

@@ -12,7 +12,7 @@ import (
 
 const pythonTests = "python/tests/"
 
-// frameworkFolders has the tests that import Lightning, transformers or torchvision, or run whole programs.
+// frameworkFolders has the folders in which most tests import Lightning, transformers or torchvision, or run whole programs.
 var frameworkFolders = []string{"frameworks", "images", "deferred", "gpu", "manual", "bench", "."}
 
 // pythonFolders returns the folders in python/tests that have tests. "." stands for the files directly in it.
@@ -50,12 +50,13 @@ func pythonInputs(folder string) filter {
 	}
 }
 
+func stepOfFolder(folder string) string { return "python-" + strings.Replace(folder, ".", "top", 1) }
+
 // testFolders runs the tests in frameworkFolders, or those in all other folders.
 func (p *plan) testFolders(ofFrameworks bool) {
 	for _, folder := range pythonFolders() {
 		if slices.Contains(frameworkFolders, folder) == ofFrameworks && (p.all || folder != "bench") {
-			name := strings.TrimSuffix("python-"+folder, "-.")
-			p.testPython(name, "", path.Join(folder, "test_*.py"), pythonInputs(folder), "install-shardfeed")
+			p.testPython(stepOfFolder(folder), "", path.Join(folder, "test_*.py"), pythonInputs(folder), "install-shardfeed")
 		}
 	}
 }

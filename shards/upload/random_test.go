@@ -24,7 +24,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/upload"
 )
 
-var seeds = flag.Int("seeds", 25, "number of runs of TestRandomAttempts")
+var seeds = flag.Int("seeds", 25, "number of runs of TestRandomAttempts, with SHARDFEED_TEST_LONG=1")
 
 // Whichever request is the last of a Writer, readers get all rows or none, and the next Writer succeeds
 // unless the table is finished.

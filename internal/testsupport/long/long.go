@@ -21,9 +21,9 @@ func Test(t testing.TB) {
 
 // Pick returns all if the long tests are enabled. Otherwise it returns some, and reports the rest as a skipped subtest.
 func Pick[T any](t *testing.T, all, some T) T {
+	t.Run("long", func(t *testing.T) { Test(t) })
 	if enabled() {
 		return all
 	}
-	t.Run("long", func(t *testing.T) { Test(t) })
 	return some
 }

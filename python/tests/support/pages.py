@@ -69,11 +69,16 @@ def run_page(page, names):
     assert page in OF_TEST_DOCS
     examples = [example for example in examples_of(page) if example.language == "python" or example.shown is not None]
     assert examples
-    run_examples(examples, names)
+    supplied = dict(names)
+    for example in examples:
+        # A worked example must do without the variables that the test supplies.
+        hidden = {name: names.pop(name) for name, value in supplied.items() if example.shown is not None and names[name] is value}
+        run_examples([example], names)
+        names.update({**hidden, **names})
 
 
 @pytest.fixture(autouse=True)
 def outputs_in_test_docs(request):
     """Let test_docs.py compare the output of the examples that it runs, so that none has to run twice."""
-    if request.module.__name__ == "test_docs":
+    if request.path.name == "test_docs.py":
         request.module.run = run_page
