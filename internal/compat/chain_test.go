@@ -29,7 +29,7 @@ func TestReleasedChain(t *testing.T) {
 		if r.recording() {
 			dir := t.TempDir()
 			runIn(t, dir, program, "-stop", "3") // v0.3.0 has no flags, and trains two epochs
-			check(t, os.CopyFS(r.path("chain/saved"), os.DirFS(filepath.Join(dir, "chain-checkpoints"))))
+			check(t, os.CopyFS(r.path("chain/saved"), os.DirFS(filepath.Join(dir, chainFolder(r)))))
 		}
 		resumeChain(t, program, r)
 		if r == fifth && !r.recording() {
@@ -38,10 +38,18 @@ func TestReleasedChain(t *testing.T) {
 	})
 }
 
+// chainFolder returns the folder in which a release's program saves.
+func chainFolder(r release) string {
+	if r == fourth || r == fifth {
+		return "chain-checkpoints"
+	}
+	return "chain-run"
+}
+
 // resumeChain starts a program with the checkpoint of a release. It must print what the release did.
 func resumeChain(t *testing.T, program string, r release) {
 	dir := t.TempDir()
-	check(t, os.CopyFS(filepath.Join(dir, "chain-checkpoints"), os.DirFS(r.path("chain/saved"))))
+	check(t, os.CopyFS(filepath.Join(dir, chainFolder(r)), os.DirFS(r.path("chain/saved"))))
 	out := strings.TrimSpace(runIn(t, dir, program))
 	released := strings.Join(r.lines(t, "chain/resumed.txt", []string{out}), "\n")
 	got, want := strings.Fields(out), strings.Fields(released)

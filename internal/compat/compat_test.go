@@ -26,8 +26,9 @@ var (
 	third  = release{"332288a", "testdata/332288a"}
 	fourth = release{"39bebf54", "testdata/39bebf54"}
 	fifth  = release{"0c057455", "testdata/0c057455"}
+	sixth  = release{"71d2427d", "testdata/71d2427d"}
 
-	releases = []release{first, second, third, fourth, fifth}
+	releases = []release{first, second, third, fourth, fifth, sixth}
 )
 
 // since runs a test for the oldest release that has a feature and for each later one, or only

@@ -19,9 +19,9 @@ from compat_data import DATA
 import shardfeed
 
 FIXTURES = pathlib.Path(__file__).parents[3] / "internal/compat/testdata"
-RELEASES = {"082d2ce": FIXTURES, **{commit: FIXTURES / commit for commit in ("462510b", "332288a", "39bebf54", "0c057455")}}
+RELEASES = {"082d2ce": FIXTURES, **{commit: FIXTURES / commit for commit in ("462510b", "332288a", "39bebf54", "0c057455", "71d2427d")}}
 # The releases that have recorded the states of each order, and the shard boundaries.
-WITH_ORDERS = ["082d2ce", "332288a", "39bebf54", "0c057455"]
+WITH_ORDERS = ["082d2ce", "332288a", "39bebf54", "0c057455", "71d2427d"]
 ORDERS = {
     "default": {},
     "sequential": {"shuffle": False},
