@@ -53,6 +53,8 @@ func (l library) load(wanted functions) (path string, err error) {
 
 // find loads a file and looks up the functions. It returns the path of the file.
 func (f functions) find(name string) (path string, err error) {
+	runtime.LockOSThread() // each thread has its own dlerror
+	defer runtime.UnlockOSThread()
 	lib, err := purego.Dlopen(name, purego.RTLD_NOW|purego.RTLD_LOCAL)
 	if err != nil {
 		return "", err

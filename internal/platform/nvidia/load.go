@@ -2,12 +2,18 @@
 
 package nvidia
 
-import "github.com/ebitengine/purego"
+import (
+	"runtime"
+
+	"github.com/ebitengine/purego"
+)
 
 // Supported reports whether this build can load libraries.
 const Supported = true
 
 func dlopen(path string) (uintptr, error) {
+	runtime.LockOSThread() // each thread has its own dlerror
+	defer runtime.UnlockOSThread()
 	return purego.Dlopen(path, purego.RTLD_NOW|purego.RTLD_LOCAL)
 }
 

@@ -22,6 +22,8 @@ var openBLAS = sync.OnceValues(func() (*Engine, error) {
 	if runtime.GOOS == "darwin" {
 		names = []string{"libopenblas.dylib", "/opt/homebrew/opt/openblas/lib/libopenblas.dylib", "/usr/local/opt/openblas/lib/libopenblas.dylib"}
 	}
+	runtime.LockOSThread() // each thread has its own dlerror
+	defer runtime.UnlockOSThread()
 	var lib uintptr
 	var err error
 	for _, name := range names {
