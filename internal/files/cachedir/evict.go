@@ -73,8 +73,16 @@ func (l *ledger) countEntry(e Entry) (bytes int64) {
 	key := l.key(e.Dir)
 	growing := map[string]bool{}
 	swept := map[string]bool{}
+	lastDir, unsettled := "", false
 	for _, name := range e.files {
 		dir := filepath.Dir(name)
+		if dir != lastDir {
+			lastDir = dir
+			unsettled = l.locked(l.paidKey(dir))
+		}
+		if unsettled { // Settle will add its size
+			growing[name] = true
+		}
 		target, _, temporary := strings.Cut(filepath.Base(dir), ".tmp-")
 		if temporary {
 			if l.claimed(filepath.Join(filepath.Dir(dir), strings.TrimPrefix(target, "."))) {

@@ -106,3 +106,20 @@ func TestEvictedEntryIsLeftAlone(t *testing.T) {
 	_, err := os.Stat(users)
 	must(t, err)
 }
+
+func TestAChunkThatIsCountedBeforeItIsSettledCountsOnce(t *testing.T) {
+	root := t.TempDir()
+	entry := filepath.Join(root, fmt.Sprintf("csv-%016x", 0))
+	a := openAccount(t, root, 0, 3*partBytes/2)
+	settle, ok := a.Try(filepath.Join(entry, "00000", "shards"), partBytes)
+	if !ok {
+		t.Fatal("an empty cache has no room")
+	}
+	dir := addPart(t, entry, 0, 0)
+	a.Recount()
+	a.Reserve(nil, Idle)
+	settle()
+	if ChunkSize(dir) == 0 || a.ledger.Used > 3*partBytes/2 {
+		t.Errorf("the chunk has %d bytes, and the cache counts %d", ChunkSize(dir), a.ledger.Used)
+	}
+}
