@@ -58,6 +58,9 @@ func (s Stats) Bottleneck() (stage, advice string) {
 	return stage, fmt.Sprintf("%s: %s. Batches need their time mostly for %s.", text, s.cure(cause, stage), stage)
 }
 
+// manyRows is the number of rows in flight from which more workers get no more from a mount.
+const manyRows = 32
+
 // cure names the options that remove a cause.
 func (s Stats) cure(cause pace.Cause, stage string) string {
 	needed := int(min(pace.MostWorkers, float64(max(1, s.Pace.Workers))/(1-s.Pace.Wait))) // workers
@@ -72,6 +75,8 @@ func (s Stats) cure(cause pace.Cause, stage string) string {
 		return fmt.Sprintf("set Config.Prefetch to %d, if the memory allows it", min(maxPrefetch, 4*max(s.Pace.Prefetch, 2*s.Pace.Workers)))
 	case cause == pace.Waiting && s.streams:
 		return "raise Config.Workers and Streaming.Lanes"
+	case cause == pace.Waiting && stage == "gather" && s.Pace.Workers*s.Samples >= manyRows*max(1, s.Steps):
+		return "the rows are requested in parallel already, so the mount or disk is the limit: copy the data to a faster one"
 	case cause == pace.Waiting && s.Pace.Room < needed:
 		return fmt.Sprintf("set Config.AutoWorkers, and set Config.Prefetch to %d, if the memory allows it", 2*needed)
 	case cause == pace.Waiting && s.auto:

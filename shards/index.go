@@ -106,13 +106,18 @@ func WriteIndex(path, file string, opts IndexOptions) (complete bool, err error)
 	if slices.ContainsFunc(found.Files, func(f source.File) bool { return f.Tag == "" }) {
 		o.Warn(job.Path + ": the server sends no ETag or Last-Modified, so a changed file of the same size may go unnoticed: for checksums, index a local copy, and upload that index")
 	}
+	defer o.copyFromBucket(path, found, forIndex)()
 	r := o.retyping()
 	useTrainingCodes(r.Categories, path, o)
 	job.Format = found.Format
 	job.Files = found.Files
 	job.Options = retypedOptions(found, o, r)
 	if found.Shards != nil {
-		if err := describeShards(o.Context, &job, found); err != nil {
+		t, err := describeShards(o.Context, &job, found)
+		if t != nil {
+			defer t.Close()
+		}
+		if err != nil {
 			return false, err
 		}
 	}
@@ -144,19 +149,19 @@ func prepareUpload(url string, o Options) (dir string, err error) {
 func bucketOf(url string) string { return strings.Join(strings.SplitAfter(url, "/")[:3], "") }
 
 // describeShards gives local Arrow files the order and the boundaries that they have when they
-// are mapped.
-func describeShards(ctx context.Context, job *indexing.Job, found *discover.Found) error {
+// are mapped. It returns their table, or nil, also with an error. s3fs keeps what it has fetched until that is closed.
+func describeShards(ctx context.Context, job *indexing.Job, found *discover.Found) (*mapped.Table, error) {
 	job.Format = arrow.Format
 	if err := errors.Join(found.Indexes.Missing(found.Shards)...); err != nil {
-		return err
+		return nil, err
 	}
 	t, err := mapped.Open(ctx, mapped.Files{Names: found.Shards, Indexes: found.Indexes, Partial: true}, mapped.Options{Selection: schema.Selection{Nulls: true}})
 	if errors.Is(err, ipcfile.ErrEncoding) || errors.Is(err, ErrUnsupported) {
-		return nil
+		return nil, nil
 	} else if err != nil {
-		return err
+		return nil, err
 	} else if job.Options.Retype.Any() { // then Open decodes them, too
-		return t.Close()
+		return t, nil
 	}
 	job.Files, job.Shards = filesNamed(found, found.Shards), t.Rows()
 	if found.Counts != nil {
@@ -164,12 +169,12 @@ func describeShards(ctx context.Context, job *indexing.Job, found *discover.Foun
 	}
 	for i, name := range found.Shards {
 		if job.Files[i].Name == "" {
-			return errors.Join(fmt.Errorf("shards: %s is hidden, so it can't be indexed: rename it", name), t.Close())
+			return t, fmt.Errorf("shards: %s is hidden, so it can't be indexed: rename it", name)
 		}
 		if found.Counts != nil {
 			sum, _ := strconv.ParseUint(found.Indexes.ByDir[filepath.Dir(name)].Find(name).CRC32C, 16, 32) // it was checked
 			job.Sums = append(job.Sums, uint32(sum))
 		}
 	}
-	return t.Close()
+	return t, nil
 }

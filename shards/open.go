@@ -31,7 +31,8 @@ import (
 // If shards of convert or of Python's write have columns that batches can't take in place, such as decimals
 // and lists of text, only those are decoded, and only if they are read.
 //
-// Local, uncompressed token files are mapped in place too, unless Options.Documents or CopyFiles is set.
+// Local, uncompressed token files are mapped in place too, unless Options.Documents or CopyFiles is set. On an rclone
+// mount, token, Arrow and tar files are copied to the cache as they are needed, if all fit.
 //
 // Other data is decoded into shards once, in Options.Cache, on all cores. Later calls and
 // other processes use these. If the numbers of rows are known before, as in Parquet files,
@@ -51,8 +52,14 @@ func Open(path string, opts Options) (*Table, error) {
 	pinned := cachedir.Pin(path)
 	var rows mapped.Reader
 	found, err := find(path, &opts)
-	unpin := func() { pinned(); source.Release(opts.Context) }
+	releaseCopies := func() {}
+	unpin := func() {
+		pinned()
+		releaseCopies()
+		source.Release(opts.Context)
+	}
 	if err == nil {
+		releaseCopies = opts.copyFromBucket(path, found, forTable)
 		rows, err = openTyped(path, found, opts)
 	}
 	if err != nil {
@@ -117,6 +124,9 @@ func findFor(path string, opts *Options, use purpose) (*discover.Found, error) {
 		if err := opts.connect(); err != nil {
 			return nil, err
 		}
+	} else {
+		root, _ := cachedir.Root(opts.Cache) // files that are read in place need none
+		opts.Context = source.With(opts.Context, root, opts.Warn)
 	}
 	finding := opts.finding()
 	finding.Indexing = use == forIndex

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
@@ -51,6 +52,9 @@ func Verify(path string, decode func(image []byte) error, report func(Problem)) 
 // with Options.Warn. It reads all splits and configs, unless the options choose.
 func VerifyWith(path string, opts Options, decode func(image []byte) error, report func(Problem)) (sum Verified, err error) {
 	opts = opts.withDefaults()
+	if opts.Context, err = inflight.With(opts.Context); err != nil {
+		return sum, err
+	}
 	ctx, warnings := format.Collect(source.With(opts.Context, "", opts.Warn))
 	defer source.Release(ctx)
 	finding := opts.finding()

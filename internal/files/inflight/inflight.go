@@ -7,11 +7,13 @@
 //
 // Each pipeline has one [Limiter], which travels in its context. A request goes through [Limiter.Do], which takes a
 // slot and measures how long the answer takes. A loop over files goes through [Limiter.For]. It starts with the
-// goroutines that suit a warm disk, and adds more if recent requests were slow. The type of the file system
-// plays no part. Only requests hold slots, and loops don't. So loops may be nested, even with a single slot.
+// goroutines that suit a warm disk, and adds more if recent requests were slow.
+// Only requests hold slots, and loops don't. So loops may be nested, even with a single slot.
 //
 // A memory-mapped file makes its requests by page faults, one at a time. [Pages] announces the parts that will be
 // read, with a slot for each, so that they arrive side by side.
+//
+// Timing tells how many requests to send. The kind of mount, from [Limiter.Mount], tells how to send them.
 //
 // Object stores have limits of their own, in package source. [Local] gives each pipeline its own copy of any other limit.
 package inflight
@@ -53,7 +55,9 @@ const (
 type Limiter struct {
 	slots    chan struct{} // has an item for each request in flight
 	borrowed chan struct{} // has an item for each goroutine that loops have added
+	queued   chan struct{} // has an item for each block in the queue of a FUSE mount
 	score    atomic.Int32
+	mounts   sync.Map // the disk.Mount of each device
 	locals   sync.Map // the value of each Local
 }
 
@@ -72,7 +76,7 @@ func New(processes int) (*Limiter, error) {
 
 func newLimiter(bound int) *Limiter {
 	goroutines := min(bound, disk.MaxOpen()/8) // each may have a file open, and a process may have several pipelines
-	return &Limiter{slots: make(chan struct{}, bound), borrowed: make(chan struct{}, goroutines)}
+	return &Limiter{slots: make(chan struct{}, bound), borrowed: make(chan struct{}, goroutines), queued: make(chan struct{}, fuseQueue)}
 }
 
 type limiterKey struct{}
@@ -127,6 +131,17 @@ func (l *Limiter) Stat(ctx context.Context, file string) (info os.FileInfo, err 
 		return err
 	})
 	return info, err
+}
+
+// Mount returns the kind of file system that has a file. The answer lasts only as long as the pipeline, since the system
+// gives the number of an unmounted device to the next one.
+func (l *Limiter) Mount(info os.FileInfo) disk.Mount {
+	device := disk.Device(info)
+	mount, known := l.mounts.Load(device)
+	if !known {
+		mount, _ = l.mounts.LoadOrStore(device, disk.Mounts()[device])
+	}
+	return mount.(disk.Mount)
 }
 
 // waitFor begins a wait that a timeout can name, in case the mount hangs.

@@ -77,7 +77,7 @@ func TestTheWaitForASlotEndsWithItsContext(t *testing.T) {
 		defer cancel()
 		file := make([]byte, 10)
 		pages := Pages{Limiter: l, Cold: true}
-		pages.Add("file", file, file)
+		pages.Add(&Mapped{Name: "file", Data: file}, file)
 		for _, err := range []error{pages.Load(ctx), new(storage).request(ctx, l, 0)} {
 			if err != context.DeadlineExceeded {
 				t.Errorf("the error is %v", err)
@@ -100,16 +100,16 @@ func TestEachNeededBlockIsAnnouncedOnce(t *testing.T) {
 	const block = 32 << 10
 	random := rand.New(rand.NewPCG(1, 2))
 	memory := make([]byte, 4<<20)
-	files := map[string][]byte{"a": memory[:2<<20], "b": memory[2<<20 : 4<<20-100]}
+	files := map[string]*Mapped{"a": {Name: "a", Data: memory[:2<<20]}, "b": {Name: "b", Data: memory[2<<20 : 4<<20-100]}}
 	for range 200 {
 		pages := Pages{Limiter: newLimiter(3), Cold: true, Block: block}
 		want, got := map[string]int{}, map[string]int{}
 		for range random.IntN(20) {
 			name := string("ab"[random.IntN(2)])
-			file := files[name]
+			file := files[name].Data
 			begin := random.IntN(len(file))
 			end := min(len(file), begin+1+random.IntN(1<<random.IntN(20)))
-			pages.Add(name, file, file[begin:end])
+			pages.Add(files[name], file[begin:end])
 			for i := begin / block; i*block < end; i++ {
 				want[fmt.Sprint(name, i)] = 1
 			}
@@ -119,7 +119,7 @@ func TestEachNeededBlockIsAnnouncedOnce(t *testing.T) {
 				t.Fatalf("a request has %d bytes", len(p.bytes()))
 			}
 			for i := p.begin / block; i*block < p.end; i++ {
-				got[fmt.Sprint(p.name, i)]++
+				got[fmt.Sprint(p.file.Name, i)]++
 			}
 		}
 		if !maps.Equal(got, want) {

@@ -3,6 +3,7 @@
 package mmap
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"os"
@@ -69,6 +70,16 @@ func (m *File) Bytes() []byte {
 
 // Version describes the file at the time when it was mapped.
 func (m *File) Version() disk.Version { return m.version }
+
+// Remap maps f in place of the file, at the same address, so readers may go on meanwhile. f must have the same
+// content. If Remap fails, reading the bytes is a fault.
+func (m *File) Remap(f *os.File) error {
+	b := m.Bytes()
+	if err := mapAt(b, f); err != nil {
+		return errors.Join(err, vacate(b)) // or another mapping could take the address
+	}
+	return nil
+}
 
 // Close unmaps the file. Its bytes must not be used afterwards. Close may be
 // called twice, and on a nil File.

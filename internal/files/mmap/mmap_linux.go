@@ -65,7 +65,19 @@ func adviseHuge(b []byte) {
 	}
 }
 
-// populate implements Populate. It returns false before Linux 5.14, which lacks the call.
+// populate implements Populate. It lets the kernel read a word of each page: rt_sigprocmask copies its argument before
+// it refuses an unknown operation. That is an ordinary page fault on every kernel. MADV_POPULATE_READ would need
+// Linux 5.14, and in 6.1 it counts no major fault, so callers couldn't tell that it has waited for storage.
 func populate(b []byte) bool {
-	return !portable.Chosen() && advise(b, unix.MADV_POPULATE_READ) != unix.EINVAL
+	if portable.Chosen() {
+		return false
+	}
+	const unknownOperation, signalSetBytes = ^uintptr(0), 8
+	size := uintptr(os.Getpagesize())
+	for page := Address(b) &^ (size - 1); len(b) > 0 && page < Address(b)+uintptr(len(b)); page += size {
+		if _, _, errno := unix.Syscall6(unix.SYS_RT_SIGPROCMASK, unknownOperation, page, 0, signalSetBytes, 0, 0); errno == unix.EFAULT {
+			break
+		}
+	}
+	return true
 }

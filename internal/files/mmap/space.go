@@ -106,7 +106,8 @@ func (m *File) Load() error {
 	if err != nil {
 		return err
 	}
-	if !os.SameFile(info, m.info) || info.Size() != m.info.Size() {
+	isSame := os.SameFile(info, m.info) || info.ModTime().Equal(m.info.ModTime()) && disk.Shared(m.name) // a remount gives it another inode
+	if !isSame || info.Size() != m.info.Size() {
 		return ErrChanged
 	}
 	if len(m.bytes) > 0 {

@@ -126,6 +126,7 @@ class Times:
         if go is not None:
             wait += go["opening"]
             report.start += go["opening"]
+            report.batch_rows = go.get("batch_rows", 0)
             if not self.runs_code:  # Go's workers make the batches
                 report = replace(report, **{name: go[name] for name in ("workers", "prefetch", "blocked", "shortfall", "fetch", "computing")})
             if setup.streams and sum(stages.values()) > self.user + self.collated:  # all wait for the lanes

@@ -11,6 +11,7 @@ GAPS = "each epoch begins with an empty queue"
 SLOW_SAMPLES = "slow samples hold up the queue while workers idle"
 WAITING = "loading mostly waits, as for storage"
 COMPUTING = "loading is busy computing"
+_MANY_ROWS = 32  # in flight, from which more workers get no more from a mount
 
 
 @dataclass
@@ -26,6 +27,7 @@ class Report:
     shortfall: float = 0
     fetch: float = 0
     computing: float = 0
+    batch_rows: int = 0  # the rows that a worker requests at once, if Go reads them from files
     lacks_memory: bool = False  # for more workers
 
     def is_in_loop(self) -> bool:
@@ -79,6 +81,8 @@ def cure(cause: str, stage: str, report: Report, setup: Setup) -> str:
         return f"the queue is deep, but each loop begins with an empty one: {setup.for_gaps}, or make the slowest samples faster"
     if cause == SLOW_SAMPLES:
         return f"set prefetch_factor={4 * max(2, math.ceil(report.prefetch / report.workers))}, if the memory allows it"
+    if cause == WAITING and stage == "gather" and not setup.streams and report.workers * report.batch_rows >= _MANY_ROWS:
+        return "the rows are requested in parallel already, so the mount or disk is the limit: copy the data to a faster one"
     if cause == WAITING:
         return _for_waiting(report, setup)
     more = f"set num_workers={int(setup.cores)}" if report.workers < int(setup.cores) else "use more cores, and as many num_workers"

@@ -160,7 +160,11 @@ func newDataset(ctx context.Context, in input, opts Options, plan *format.Plan) 
 	if !d.skipsBeforeCounting() {
 		shared.SkipBad = 0
 	}
-	d.optionsKey = scanlog.Key(fmt.Sprint(cachedir.Version), identityOf(in.format.Name, shared, ipcfile.Whole{}, plan, where), string(planned))
+	companions, err := in.companions(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("shards: %w", err)
+	}
+	d.optionsKey = scanlog.Key(fmt.Sprint(cachedir.Version), identityOf(in.format.Name, shared, ipcfile.Whole{}, plan, where), string(planned)+companions)
 	d.variantKey = scanlog.Key(d.optionsKey, variant) + versionSuffix(in.format)
 	d.dir = d.entry(d.wanted, d.skips())
 	absolute := cachedir.Absolute(in.path)

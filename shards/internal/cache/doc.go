@@ -30,7 +30,7 @@
 //
 // # Reading
 //
-// Flat token files of this machine are mapped in place (inplace.go).
+// Flat token files of this machine are mapped in place (inplace.go). bucket.go has the exceptions for bucket mounts.
 //
 // Other local data of up to [Small] bytes is decoded at once. Remote or indexed data is usually decoded on
 // demand however small it is, since a rank may need only its share (dataset.eager). If all chunks are

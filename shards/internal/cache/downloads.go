@@ -2,8 +2,11 @@ package cache
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"io/fs"
 	"os"
@@ -12,22 +15,19 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/files/atomicdir"
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
-	"github.com/shardfeed/shardfeed/shards/internal/scanlog"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
 // downloads keeps remote files as they are, in an entry of their own. JSON with objects or nulls is
 // decoded once for whole values and once for flat columns, and the second decoding reads these files.
+// The copies of a bucket mount's files are downloads too: see bucket.go.
 // They only save time, so they may be evicted, and most errors are ignored.
 type downloads struct {
-	dir     string
-	claim   func() error
-	files   []source.File
-	numbers func() map[string]int // of the files, by name and version
+	dir   string
+	claim func() error
 
 	account func() (*cachedir.Account, error)
-	opened  bool     // whether account was called
-	started sync.Map // a func() error for each number, which downloads the file once
+	opened  bool // whether account was called
 }
 
 const downloadName = "download"
@@ -37,66 +37,69 @@ func newDownloads(in input, opts Options) *downloads {
 	if !in.remote() || !in.format.OnlyJSONNests || !in.hasJSON {
 		return nil
 	}
-	root, rootErr := cachedir.Root(opts.Dir)
-	listing, _, err := Digest(in.files)
-	if rootErr != nil || err != nil { // newDataset reports it
+	k := downloadsOf(in.path, in.files, opts)
+	if k == nil {
 		return nil
 	}
-	k := &downloads{dir: filepath.Join(root, "downloads-"+scanlog.Key(in.where(), listing)[:16]), files: in.files}
-	_, missing := os.Stat(k.dir)
-	if missing != nil && !opts.KeepDownloads {
-		return nil
-	}
-	k.claim = func() error { return cachedir.Record(k.dir, in.path, listing, nil) }
-	k.numbers = sync.OnceValue(func() map[string]int {
-		numbers := make(map[string]int, len(k.files))
-		for i, f := range k.files {
-			numbers[versionedName(f)] = i
-		}
-		return numbers
-	})
-	k.account = sync.OnceValues(func() (*cachedir.Account, error) {
-		k.opened = true
-		return cachedir.OpenAccount(k.dir, opts.Size)
-	})
-	if missing == nil {
+	if _, err := os.Stat(k.dir); err == nil {
 		_, _ = k.account() // so that the scan doesn't evict what it is about to read
+	} else if !opts.KeepDownloads {
+		return nil
 	}
 	return k
 }
 
-func versionedName(f source.File) string { return fmt.Sprint(f.Name, " ", f.Size, " ", f.Version()) }
-
-func (k *downloads) fileDir(i int) string { return filepath.Join(k.dir, fmt.Sprintf("%05d/shards", i)) }
-
-// serve returns a context in which the kept files are read in place of the remote ones.
-func (k *downloads) serve(ctx context.Context) context.Context {
-	return source.WithStored(ctx, func(f source.File) *os.File {
-		i, ok := k.numbers()[versionedName(f)]
-		if !ok || cachedir.Check(ctx, k.fileDir(i)) != nil {
-			return nil
-		}
-		file, _ := os.Open(filepath.Join(k.fileDir(i), downloadName)) // it may just have been evicted
-		return file
+// downloadsOf returns the entry for a listing, or nil if there is no cache.
+func downloadsOf(path string, files []source.File, opts Options) *downloads {
+	root, rootErr := cachedir.Root(opts.Dir)
+	listing, local, err := Digest(files)
+	if rootErr != nil || err != nil { // newDataset reports it
+		return nil
+	}
+	k := &downloads{dir: filepath.Join(root, "downloads-"+listing[:16])}
+	k.claim = func() error { return cachedir.Record(k.dir, cachedir.Absolute(path), listing, local) }
+	k.account = sync.OnceValues(func() (*cachedir.Account, error) {
+		k.opened = true
+		return cachedir.OpenAccount(k.dir, opts.Size)
 	})
+	return k
 }
 
-// keep downloads file i, if the cache has room. It returns only the errors of the server.
-func (k *downloads) keep(ctx context.Context, i int) error {
-	once, _ := k.started.LoadOrStore(i, sync.OnceValue(func() error {
-		dir := k.fileDir(i)
-		account, err := k.account()
-		if err != nil || cachedir.Exists(dir) || k.claim() != nil || cachedir.RemoveChunk(dir) != nil {
+// numberOf returns the number of a file's chunk, which is a hash of its name and version.
+func numberOf(f source.File) string {
+	sum := sha256.Sum256(fmt.Append(nil, cachedir.Absolute(f.Name), " ", f.Size, " ", f.Version()))
+	return fmt.Sprintf("%020d", binary.BigEndian.Uint64(sum[:]))
+}
+
+func (k *downloads) fileDir(f source.File) string { return filepath.Join(k.dir, numberOf(f), "shards") }
+
+// open implements source.Stored.
+func (k *downloads) open(ctx context.Context, f source.File) *os.File {
+	if cachedir.Check(ctx, k.fileDir(f)) != nil {
+		return nil
+	}
+	file, _ := os.Open(filepath.Join(k.fileDir(f), downloadName)) // it may just have been evicted
+	return file
+}
+
+// keep downloads a file, once for all processes, if the cache has room. It returns only the errors of the server.
+func (k *downloads) keep(ctx context.Context, f source.File) error {
+	dir := k.fileDir(f)
+	account, err := k.account()
+	if err != nil {
+		return nil
+	}
+	lock := cachedir.Lock{Dir: filepath.Join(k.dir, "lock-"+numberOf(f)), CreateParent: k.claim}
+	_ = cachedir.Ensure(ctx, lock, func() error { return cachedir.Check(ctx, dir) }, func(error) error {
+		if cachedir.RemoveChunk(dir) != nil {
 			return nil
 		}
-		settle, ok := account.Try(dir, k.files[i].Size)
-		if !ok {
-			return nil
+		if settle, ok := account.Try(dir, f.Size); ok {
+			defer settle()
+			err = download(ctx, f, dir)
 		}
-		defer settle()
-		return download(ctx, k.files[i], dir)
-	}))
-	err := once.(func() error)()
+		return nil
+	})
 	if _, local := errors.AsType[*fs.PathError](err); local || errors.Is(err, source.ErrDecoded) || errors.Is(err, context.Canceled) {
 		return nil // decoding asks the server itself
 	}
@@ -123,8 +126,10 @@ func download(ctx context.Context, f source.File, dir string) error {
 	if err != nil {
 		return nil
 	}
-	_, err = io.Copy(to, from)
-	if to.Close() == nil && err == nil && cachedir.Seal(temp.Name, nil) == nil {
+	sum := crc32.New(crc32.MakeTable(crc32.Castagnoli))
+	_, err = io.CopyBuffer(io.MultiWriter(to, sum), from, make([]byte, 256<<10))
+	known := map[string]string{downloadName: fmt.Sprintf("%08x", sum.Sum32())}
+	if to.Close() == nil && err == nil && cachedir.Seal(temp.Name, known) == nil {
 		_ = temp.Rename(dir) // another process may have been faster
 	}
 	return err

@@ -112,13 +112,20 @@ func (d *dataset) divide() {
 	shards := d.view.Shards
 	stored := decode.Estimator(format.Restore(d.view.Columns), d.wanted)
 	d.meta.Chunks = make([]chunkInfo, 0, len(m.Rows))
+	joinsParts := d.joinsParts(len(m.Rows), d.meta.Bytes)
 	left := 0 // the rows to the end of the shard
 	for r := (partRange{}); r.first < len(m.Rows); r.first = r.end {
 		for ; left <= 0 && len(shards) > 0; shards = shards[1:] {
 			left += shards[0]
 		}
 		rows, bytes := m.Rows[r.first], m.Bytes[r.first]
-		for r.end++; r.end < len(m.Rows) && rows < left && bytes+m.Bytes[r.end] <= tinyChunk && !d.format.Refs; r.end++ {
+		fits := func(i int) bool {
+			if joinsParts && m.Groups[i] == m.Groups[r.first] {
+				return bytes+m.Bytes[i] <= bucketChunk
+			}
+			return rows < left && bytes+m.Bytes[i] <= tinyChunk && !d.format.Refs
+		}
+		for r.end++; r.end < len(m.Rows) && fits(r.end); r.end++ {
 			rows, bytes = rows+m.Rows[r.end], bytes+m.Bytes[r.end]
 		}
 		p := newChunk(d.nameOf(m.Groups[r.first]), r)

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"syscall"
 
+	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/manifest"
@@ -16,9 +17,12 @@ import (
 
 // openInPlace memory-maps flat token files directly, since decoding would only copy them. The entry of the cache then
 // has no rows, and only records the shard boundaries. openInPlace returns nil if the data has to be decoded.
-func (d *dataset) openInPlace(ctx context.Context, opts Options, types []format.Column) (*mapped.Table, error) {
+func (d *dataset) openInPlace(ctx context.Context, account *cachedir.Account, opts Options, types []format.Column) (*mapped.Table, error) {
 	isTokens := d.format.Takes&format.TakesTokens != 0 && len(types) == 1 && types[0].Name == format.TokenColumn && !types[0].Ragged()
 	if !isTokens || d.remote() || opts.CopyFiles || opts.Retype.Any() || opts.Read.Checksums || !d.isAsIndexed(ctx) {
+		return nil, nil
+	}
+	if source.MountOf(ctx, d.nameOf(0)).Copy && hasRoom(account, d.bytes()) && cachedir.CheckWritable(d.root) == nil {
 		return nil, nil
 	}
 	parts, err := d.partsBetween(ctx, d.meta.Chunks[0].First, d.meta.Chunks[len(d.meta.Chunks)-1].Last)

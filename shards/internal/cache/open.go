@@ -55,7 +55,7 @@ func Open(ctx context.Context, path string, f *format.Format, files []source.Fil
 	opts.Format = opts.Chosen(f)
 	in := listedInput(path, f, files)
 	if opts.downloads = newDownloads(in, opts); opts.downloads != nil {
-		ctx = opts.downloads.serve(ctx)
+		ctx = source.WithStored(ctx, opts.downloads.open)
 	}
 	a := planner{in, opts}.open(ctx)
 	a.keep()

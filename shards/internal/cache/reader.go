@@ -26,7 +26,7 @@ func (d *dataset) reader(ctx context.Context, opts Options, types []format.Colum
 			account.Close()
 		}
 	}()
-	inPlace, err := d.openInPlace(ctx, opts, types)
+	inPlace, err := d.openInPlace(ctx, account, opts, types)
 	if err != nil {
 		return nil, err
 	}

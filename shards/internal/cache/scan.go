@@ -91,7 +91,11 @@ func (s *scan) run(ctx context.Context) (err error) {
 		}
 	}
 	shards := joinSmall(s.parts, nil)
-	err = s.count(ctx, joinSmall(s.parts, s.joinedBefore))
+	joined := s.joinedBefore
+	if !counted && s.joinsParts(len(s.parts), bytesOf(s.parts)) {
+		joined = s.joinedInFile
+	}
+	err = s.count(ctx, joinSmall(s.parts, joined))
 	if err == nil && !s.setShards(shards) {
 		if err = s.count(ctx, shards); err == nil {
 			s.setShards(shards)

@@ -5,13 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path"
 	"path/filepath"
 	"slices"
 	"strings"
 
-	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/all"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
@@ -94,7 +92,7 @@ func (d *Found) shardsIn(ctx context.Context, files []source.File, complete bool
 	case source.IsRemote(root):
 		return nil, nil
 	case root == files[0].Name:
-		is, err := isArrow(ctx, root)
+		is, err := isArrow(ctx, files[0])
 		if !is || err != nil {
 			return nil, err
 		}
@@ -122,27 +120,18 @@ func (d *Found) shardsIn(ctx context.Context, files []source.File, complete bool
 }
 
 // isArrow reports whether a file of this machine is an Arrow file, which can be damaged.
-func isArrow(ctx context.Context, name string) (is bool, err error) {
-	if strings.HasSuffix(name, ".arrow") {
+func isArrow(ctx context.Context, f source.File) (bool, error) {
+	if strings.HasSuffix(f.Name, ".arrow") {
 		return true, nil
 	}
-	err = inflight.Of(ctx).Do(ctx, name, 0, func() error {
-		is, err = beginsAsArrow(name)
-		return err
-	})
-	return is, err
-}
-
-func beginsAsArrow(name string) (bool, error) {
-	f, err := os.Open(name)
-	if err != nil {
+	head := make([]byte, 6)
+	r, err := source.Open(source.Peeking(ctx), f)
+	if err == nil {
+		defer r.Close()
+		_, err = r.ReadAt(head, 0)
+	}
+	if err != nil && err != io.EOF && !errors.Is(err, source.ErrPointer) { // the search for the format explains a pointer
 		return false, fmt.Errorf("shards: %w", err)
 	}
-	defer f.Close()
-	head := make([]byte, 6)
-	n, err := io.ReadFull(f, head)
-	if err == io.EOF || err == io.ErrUnexpectedEOF {
-		err = nil
-	}
-	return ipcfile.Is(head[:n]), err
+	return ipcfile.Is(head), nil
 }

@@ -66,6 +66,8 @@ type Format struct {
 
 	// Beside says that Open looks for more files with [File.Beside].
 	Beside bool
+	// Companion returns the name of the file that describes another, if it exists. It may be nil.
+	Companion func(name string) string
 
 	// Native says that the files are Arrow files, which may have the manifest and the lengths of a
 	// shards.Writer beside them.

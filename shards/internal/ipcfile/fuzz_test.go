@@ -49,7 +49,7 @@ func TestDamagedCopies(t *testing.T) {
 func checkFile(t *testing.T, content []byte) {
 	before := bytes.Clone(content)
 	file := &File{Data: content}
-	if Guard(func() error { return file.parse(file.loader(t.Context())) }) == nil {
+	if Guard(func() error { return file.parse(file.loader(t.Context()), func(int) {}) }) == nil {
 		for _, field := range file.fields {
 			if field.err == nil {
 				checkColumn(t, file, field.name, nil)

@@ -739,7 +739,7 @@ func TestFixedSizeListsBelowAnOffset(t *testing.T) {
 // tryAll reads a file from memory.
 func tryAll(content []byte, names ...string) error {
 	f := &File{Data: content}
-	if err := Guard(func() error { return f.parse(f.loader(context.Background())) }); err != nil {
+	if err := Guard(func() error { return f.parse(f.loader(context.Background()), func(int) {}) }); err != nil {
 		return err
 	}
 	columns, err := f.Columns(names)

@@ -22,9 +22,14 @@ func (s *File) loader(ctx context.Context) loader {
 
 // Announce adds a part of the file or of its original to the pages that will be read.
 func (s *File) Announce(pages *inflight.Pages, part []byte) {
-	pages.Add(s.Name, s.Data, part)
-	if s.from != nil {
-		pages.Add(s.from.Name, s.original.Bytes(), part)
+	pages.Add(&s.file.Mapped, part)
+	pages.Add(&s.original.Mapped, part)
+}
+
+// AnnounceEnd announces the bytes that Intact reads, if opening may not have read them.
+func (s *File) AnnounceEnd(pages *inflight.Pages) {
+	if s.file.Mount.Remote {
+		s.Announce(pages, s.Data[len(s.Data)-len(s.end):])
 	}
 }
 

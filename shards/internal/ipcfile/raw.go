@@ -3,6 +3,7 @@ package ipcfile
 import (
 	"bytes"
 	"context"
+	"slices"
 	"strconv"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -30,7 +31,7 @@ func OpenRaw(ctx context.Context, raw Raw, space *mmap.Space) (*File, error) {
 	}
 	return s.opened(func() error {
 		if mapped := s.Version(); mapped.Size != raw.File.Size || strconv.FormatInt(mapped.Modified, 10) != raw.File.Tag {
-			return errRewritten
+			return s.errRewritten()
 		}
 		s.Data = empty.Bytes()
 		if err := s.parseFile(); err != nil {
@@ -39,9 +40,21 @@ func OpenRaw(ctx context.Context, raw Raw, space *mmap.Space) (*File, error) {
 		s.Data = s.file.Bytes()
 		s.raw = &raw
 		s.batches = make([]batchLocation, 1)
-		end := s.Data[max(0, len(s.Data)-32):]
-		err := s.loader(ctx)(end)
+		end, err := s.lastBytes(ctx)
 		s.end = string(end)
 		return err
 	})
+}
+
+// lastBytes returns the end of the file, for Intact.
+func (s *File) lastBytes(ctx context.Context) ([]byte, error) {
+	read := func() ([]byte, error) {
+		end := s.Data[max(0, len(s.Data)-32):]
+		err := s.loader(ctx)(end)
+		return slices.Clone(end), err
+	}
+	if !s.file.Mount.Remote {
+		return read()
+	}
+	return source.Remember(ctx, "end", s.Name, s.Version(), read)
 }

@@ -130,7 +130,7 @@ func (s *File) record(b batchLocation) (r record, err error) {
 	if s.raw != nil {
 		return record{file: s, rows: int64(s.raw.Rows), body: s.Data[s.raw.Offset:][:s.raw.Rows*s.raw.Field.RowBytes()]}, nil
 	}
-	meta, err := metadata(s.Data[b.offset : b.offset+b.meta])
+	meta, err := metadata(b.Header)
 	if err != nil {
 		return r, err
 	}
@@ -138,10 +138,10 @@ func (s *File) record(b batchLocation) (r record, err error) {
 	if h := m.byte(6); h != headerRecordBatch || !m.has(8) {
 		return r, fmt.Errorf("malformed: a message of kind %d, expected a record batch", h)
 	}
-	if n := m.int64(10); n != int64(b.body) {
-		return r, fmt.Errorf("malformed: a body of %d bytes, but %d in the footer", n, b.body)
+	if n := m.int64(10); n != int64(b.Body) {
+		return r, fmt.Errorf("malformed: a body of %d bytes, but %d in the footer", n, b.Body)
 	}
-	r.file, r.body = s, s.Data[b.offset+b.meta:b.offset+b.meta+b.body]
+	r.file, r.body = s, s.Data[b.Offset+len(b.Header):][:b.Body]
 	header := m.table(8)
 	if compression := header.has(10); compression {
 		return r, fmt.Errorf("%w: its buffers are compressed: write them uncompressed", ErrEncoding)

@@ -6,6 +6,7 @@ import (
 	"math"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
@@ -29,7 +30,7 @@ func (c *Column) setRefs(kind Kind) {
 func (c Column) Refs() bool { return c.refs }
 
 // SetOriginal maps the file that references refer to. Call it before Values.
-func (s *File) SetOriginal(from source.File) error {
+func (s *File) SetOriginal(requests *inflight.Limiter, from source.File) error {
 	if from.Name == "" {
 		return s.Err(errors.New("it has references to another file, which only the cache knows: open the data that was decoded"))
 	}
@@ -37,9 +38,7 @@ func (s *File) SetOriginal(from source.File) error {
 	if err := s.CheckOriginal(); err != nil {
 		return err
 	}
-	var err error
-	s.original, err = mapRegular(from.Name, nil)
-	return err
+	return s.original.open(requests, from.Name, nil)
 }
 
 // SetFolder is SetOriginal for references to the files of a folder, which have size bytes.

@@ -1,6 +1,7 @@
 package mapped
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"time"
@@ -32,7 +33,8 @@ func (r *reader) announce(ctx context.Context, samples []int) error {
 	if cold == 0 {
 		return nil
 	}
-	pages := &inflight.Pages{Limiter: r.requests, Cold: cold > probing}
+	pages := &inflight.Pages{Limiter: r.requests, Cold: cold > probing, Scattered: scattered(samples)}
+	began := time.Now()
 	if cold != alwaysCold {
 		pages.Block = block
 	}
@@ -43,6 +45,9 @@ func (r *reader) announce(ctx context.Context, samples []int) error {
 	err := r.load(ctx, pages, tried)
 	if err == nil && pages.Cold && len(tried) < len(samples) {
 		err = r.load(ctx, pages, samples)
+	}
+	if r.onBucket != "" && pages.Cold {
+		r.waitedForBucket(r.onBucket, began)
 	}
 	if cold == probing && pages.Cold {
 		r.hasWaited.Store(true)
@@ -65,6 +70,12 @@ func (r *reader) load(ctx context.Context, pages *inflight.Pages, samples []int)
 				r.announceRagged(pages, &n)
 			} else {
 				r.announceFixed(pages, &n)
+			}
+			if !pages.Full() {
+				continue
+			}
+			if err := pages.Load(ctx); err != nil {
+				return err
 			}
 		}
 		if err := pages.Load(ctx); err != nil {
@@ -93,6 +104,9 @@ func (t *Table) coldFor(batches int64) {
 // announceFixed adds all of a run that is found without reading the file.
 func (r *reader) announceFixed(pages *inflight.Pages, n *run) {
 	file, end := n.record.file, n.row+n.rows
+	r.onBucket = cmp.Or(r.onBucket, file.OnBucket())
+	file.Expect(pages.Scattered)
+	file.AnnounceEnd(pages)
 	for _, i := range r.alone {
 		values := &n.record.values[i]
 		file.AnnounceRows(pages, values, n.row, end, n.record.end-n.record.first)
@@ -124,6 +138,8 @@ func (t *Table) announceOffsets(ctx context.Context, column, first, end int) err
 	pages := &inflight.Pages{Limiter: t.requests}
 	for first < end && t.space == nil {
 		r := &t.records[t.recordOf(first)]
+		r.file.UseCopy(ctx, t.copies)
+		r.file.AnnounceEnd(pages)
 		r.file.Announce(pages, r.values[column].Offsets(first-r.first, min(end, r.end)-r.first))
 		first = r.end
 	}

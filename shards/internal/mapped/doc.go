@@ -23,6 +23,7 @@
 // names the file and the row. A file that is rewritten in place gives that error too (watch.go).
 //
 // Rows that aren't in memory are announced to the system first, so that they arrive side by side (announce.go).
+// Files on a bucket mount may be copied first (bucket.go). If a mount reconnects, its files are mapped again (ipcfile.Retry).
 //
 // # Many files
 //

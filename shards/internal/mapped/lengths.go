@@ -26,13 +26,16 @@ func (t *Table) Lengths(column string) ([]int, error) {
 
 // ReadLengths implements Reader.
 func (t *Table) ReadLengths(ctx context.Context, column, first int, lengths []int) error {
+	read := func(alone bool) error {
+		return ipcfile.Retry(ctx, t.requests, func() error { return t.readLengths(ctx, column, first, lengths, alone) })
+	}
 	t.mu.RLock()
-	err := t.readLengths(ctx, column, first, lengths, false)
+	err := read(false)
 	t.mu.RUnlock()
 	if errors.Is(err, mmap.ErrFull) {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		err = t.readLengths(ctx, column, first, lengths, true)
+		err = read(true)
 	}
 	return err
 }
@@ -82,7 +85,7 @@ func (r *record) lengths(column, row int, lengths []int) error {
 		lengths[i] = end - begin
 	}
 	if !r.file.Intact() {
-		return mmap.ErrChanged
+		return r.file.WhyUnreadable(0)
 	}
 	return nil
 }

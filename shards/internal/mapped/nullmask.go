@@ -62,6 +62,7 @@ func (t *Table) checkComplete(step batch.Step, subtables *Subtables) error {
 func (t *Table) nullIn(column, row int) (null batch.Null, err error) {
 	members := t.members[column]
 	err = t.inRecord(row, func(r *record, row int) {
+		null = batch.Null{}
 		for _, k := range members {
 			v, f := &r.values[k], t.columns[k].Field
 			whole := v.Null(row, f.Values())

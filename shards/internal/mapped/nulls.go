@@ -36,7 +36,7 @@ func (t *Table) null(column, row int, values []bool) (null, within bool, err err
 	return null, within, err
 }
 
-// inRecord calls read with the record that has a row, and the number of the row there.
+// inRecord calls read with the record that has a row, and the number of the row there. After a reconnect, it calls it again.
 func (t *Table) inRecord(row int, read func(r *record, row int)) error {
 	if t.space == nil {
 		t.mu.RLock()
@@ -56,8 +56,14 @@ func (t *Table) inRecord(row int, read func(r *record, row int)) error {
 	if err != nil {
 		return r.file.Err(err)
 	}
-	return ipcfile.Guard(func() error { // the file may be truncated
-		read(r, row-r.first)
+	return ipcfile.Retry(context.Background(), t.requests, func() error {
+		err := ipcfile.Guard(func() error { // the file may be truncated
+			read(r, row-r.first)
+			return nil
+		})
+		if err != nil {
+			return r.file.Err(err)
+		}
 		return nil
 	})
 }

@@ -77,13 +77,13 @@ func (f Files) open(ctx context.Context, i int, space *mmap.Space) (*ipcfile.Fil
 
 // Open opens Arrow files. The table outlives ctx, and keeps its inflight.Limiter.
 func Open(ctx context.Context, files Files, opts Options) (t *Table, err error) {
-	t = &Table{opts: opts, requests: inflight.Of(ctx)}
+	t = &Table{opts: opts, requests: inflight.Of(ctx), copies: source.CopiesOf(ctx)}
 	ctx = context.WithoutCancel(ctx)
 	if files.Originals == nil && files.content == nil { // nobody rewrites the files of the cache
 		inflight.TakeFaults() // earlier faults say nothing about these files
 		t.watch = newWatch(len(files.Names))
 	} else {
-		ctx = context.Background() // and its requests say nothing about the data's storage
+		ctx = inflight.Of(context.Background()).In(context.Background()) // and its requests say nothing about the data's storage
 	}
 	if err := t.addAll(ctx, files); err != nil {
 		closed := t.Close()
@@ -145,7 +145,11 @@ const openedAtOnce = 256
 func (t *Table) addRange(ctx context.Context, files Files, first, end int) (err error) {
 	all := make([]*ipcfile.File, end-first)
 	errs := make([]error, end-first)
-	_ = t.requests.For(ctx, len(all), 1, func(ctx context.Context, i int) error { // ctx never ends
+	atOnce := 1
+	if t.copies != nil { // opening may copy a file
+		atOnce = source.CopiedAtOnce
+	}
+	_ = t.requests.For(ctx, len(all), atOnce, func(ctx context.Context, i int) error { // ctx never ends
 		all[i], errs[i] = files.open(ctx, first+i, t.space)
 		return nil
 	})
@@ -207,7 +211,7 @@ func (t *Table) add(file *ipcfile.File, files Files) error {
 	if files.Folder != nil {
 		file.SetFolder(files.Folder, files.Originals[filepath.Dir(name)].Size)
 	} else if slices.ContainsFunc(columns, ipcfile.Column.Refs) {
-		if err := file.SetOriginal(files.Originals[filepath.Dir(name)]); err != nil {
+		if err := file.SetOriginal(t.requests, files.Originals[filepath.Dir(name)]); err != nil {
 			return err
 		}
 	}

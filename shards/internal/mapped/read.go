@@ -70,6 +70,15 @@ func (t *Table) readAlone(ctx context.Context, step batch.Step, subtables *Subta
 
 // read reads a batch. The caller holds t.mu.
 func (t *Table) read(ctx context.Context, step batch.Step, subtables *Subtables, rest *batch.Batch) (b *batch.Batch, err error) {
+	err = ipcfile.Retry(ctx, t.requests, func() error {
+		b, err = t.readOnce(ctx, step, subtables, rest)
+		return err
+	})
+	return b, err
+}
+
+// readOnce is read, but fails if a mount has reconnected.
+func (t *Table) readOnce(ctx context.Context, step batch.Step, subtables *Subtables, rest *batch.Batch) (b *batch.Batch, err error) {
 	if t.closed {
 		return nil, ErrClosed
 	}
@@ -103,6 +112,9 @@ func (t *Table) read(ctx context.Context, step batch.Step, subtables *Subtables,
 	}()
 	began := time.Now()
 	if err := t.recheck(ctx, began); err != nil {
+		return nil, err
+	}
+	if err := r.useCopies(ctx, step.Samples); err != nil {
 		return nil, err
 	}
 	if err := r.announce(ctx, step.Samples); err != nil {
@@ -159,7 +171,8 @@ type reader struct {
 	faultedAt   uintptr    // the address of a page fault, for errors
 	subtables   *Subtables // nil if the table has the rows itself
 
-	reads []fileRead // that copyRun leaves to readFiles
+	onBucket string     // a file that announce has found on a bucket mount
+	reads    []fileRead // that copyRun leaves to readFiles
 
 	// The plan of the table, or of its row-wise copy.
 	alone  []int

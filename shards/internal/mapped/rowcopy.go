@@ -16,6 +16,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
+	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
@@ -194,8 +195,9 @@ func (c *rowCopy) pack(dst []byte, first, end int) {
 			size := field.RowBytes()
 			data := v.Stored(row, row+n, size)
 			if t.cold.Load() > 0 { // a page fault would keep a core from the readers
-				mmap.WillNeed(data)
-				mmap.Populate(data)
+				pages := inflight.Pages{Limiter: t.requests, Cold: true}
+				r.file.Announce(&pages, data)
+				_ = pages.Load(context.Background()) // which never ends
 			}
 			if v.Converted != nil {
 				converted[k] = slices.Grow(converted[k], n*size)

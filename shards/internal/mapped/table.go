@@ -10,6 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/schema"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
 	"github.com/shardfeed/shardfeed/shards/internal/strips"
 )
 
@@ -55,6 +56,8 @@ type Table struct {
 	watch     *watch      // nil unless the files are the user's
 	hasWaited atomic.Bool // whether some rows were missing from memory
 	requests  *inflight.Limiter
+	copies    source.Stored // nil unless the files are copied from a bucket mount
+	bucket    bucketWait
 
 	last atomic.Pointer[batch.Layout] // of the last batch: most have the same
 

@@ -60,7 +60,10 @@ func (f *diskFile) fetchAll(sections []io.Reader) bool {
 }
 
 func (a *diskAhead) Read(b []byte) (n int, err error) {
-	if len(a.rest) == 0 && a.inARow+int64(len(b)) >= longRead && a.file.requests.Slow() {
+	if a.inARow == 0 && a.file.remembered() == headBytes { // a buffered reader asks for more than it needs
+		b = b[:min(len(b), headBytes)]
+	}
+	if len(a.rest) == 0 && a.inARow+int64(len(b)) >= longRead && a.file.requests.Slow() && !a.file.mount.Bucket {
 		if err := a.fill(min(max(4*a.inARow, aheadRequest), a.most)); err != nil {
 			return 0, err
 		}
@@ -79,14 +82,19 @@ func (a *diskAhead) Read(b []byte) (n int, err error) {
 
 // fill reads up to most bytes ahead.
 func (a *diskAhead) fill(most int64) error {
-	a.file.noReadAhead.Do(func() { stopReadAhead(a.file.File) }) // the system's requests would escape the bound
-	at, _ := a.SectionReader.Seek(0, io.SeekCurrent)             // only a negative position fails
+	at, _ := a.SectionReader.Seek(0, io.SeekCurrent) // only a negative position fails
 	size := int(min(most, max(0, a.Size()-at)))
 	if size == 0 {
 		return nil
 	}
 	a.buffer = newBuffer(int64(size))
-	pieces := slices.Collect(slices.Chunk(*a.buffer, aheadRequest))
+	pieces := [][]byte{*a.buffer}
+	if !a.file.mount.Bucket {
+		pieces = slices.Collect(slices.Chunk(*a.buffer, aheadRequest))
+		if h, err := a.file.handleAt(at, nil); err == nil { // or else reading reports it
+			h.noReadAhead.Do(func() { stopReadAhead(h.File) }) // the system's requests would escape the bound
+		}
+	}
 	err := a.file.requests.For(a.file.ctx, len(pieces), 1, func(_ context.Context, i int) error {
 		_, err := a.ReadAt(pieces[i], at+int64(i*aheadRequest))
 		return err

@@ -47,6 +47,13 @@
 // fetch it again (range_cache.go). If a server ignores Range, whole files stay in the temp directory while
 // the data set is open (copies.go). Objects with Content-Encoding: gzip are decompressed (encoding.go).
 //
+// # Mounts
+//
+// A file on a network mount is read by diskFile (disk_file.go), as one on a disk is. If the storage is slow, long reads are
+// split into parallel requests (disk_ahead.go). On a bucket mount that would fetch the file many times, so there reads
+// ascend instead (disk_bucket.go). The first bytes of a mounted file are stored beside the listings, and a later start
+// doesn't read them again (remember.go).
+//
 // # The context
 //
 // Formats stand between the user's options and this package, so settings travel in the context. [With]

@@ -27,7 +27,7 @@ func (f File) acceptingGzip() File {
 
 // sizeOf returns the size of the whole file in a response, or -1 if it is unknown.
 func sizeOf(resp *http.Response) int64 {
-	if resp.StatusCode == http.StatusPartialContent {
+	if isRange(resp) {
 		var first, last, size int64
 		_, err := fmt.Sscanf(resp.Header.Get("Content-Range"), "bytes %d-%d/%d", &first, &last, &size)
 		if err != nil {
@@ -136,7 +136,7 @@ func (r *remoteFile) request(ctx context.Context, method string, off, end int64)
 
 // unsized reports whether a response has a whole file, and doesn't say how long that is.
 func unsized(resp *http.Response) bool {
-	return resp.StatusCode == http.StatusOK && resp.ContentLength < 0
+	return !isRange(resp) && resp.ContentLength < 0
 }
 
 // fillUnsized downloads an unsized response to whole. Only its end shows whether it is the file.

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
 )
 
@@ -36,6 +37,9 @@ func (d *Folder) Read(number int, content []byte) error {
 		f.Name = d.dir + f.Name
 	}
 	err := readStart(f, content)
+	if fault.IsPassing(err) { // its mount may just have reconnected
+		err = readStart(f, content)
+	}
 	if f.indexed != nil && errors.Is(err, remote.ErrChanged) { // the checksum in its index decides
 		if f, err = Current(context.Background(), f); err == nil {
 			err = readStart(f, content)

@@ -13,7 +13,7 @@ type footers struct {
 	usual atomic.Int64
 }
 
-// Footer returns the end of a remote file, with all of its footer. length returns the size of the
+// Footer returns the end of a remote or mounted file, with all of its footer. length returns the size of the
 // footer from the file's last bytes, which are at least 1 KiB or all.
 func Footer(ctx context.Context, f File, length func(tail []byte) int64) ([]byte, error) {
 	r, err := Open(ctx, f)
@@ -21,7 +21,14 @@ func Footer(ctx context.Context, f File, length func(tail []byte) int64) ([]byte
 		return nil, err
 	}
 	defer r.Close()
-	known, size, read := &settingsOf(ctx).footers, f.Size, r.(*remoteFile).readFull
+	known, size := &settingsOf(ctx).footers, f.Size
+	read := func(b []byte, off int64) error {
+		if file, ok := r.(*remoteFile); ok {
+			return file.readFull(b, off)
+		}
+		_, err := r.ReadAt(b, off)
+		return err
+	}
 	if err := known.first.Lock(ctx); err != nil {
 		return nil, err
 	}

@@ -93,23 +93,6 @@ func loadListing(file string, names []string) [][]File {
 	return found
 }
 
-// Head returns the first bytes of a file, which read reads. It stores those of a remote file,
-// and doesn't call read again until the file changes.
-func Head(ctx context.Context, f File, read func() ([]byte, error)) ([]byte, error) {
-	if !IsRemote(f.Name) || f.uploaded() { // whose tag is unknown
-		return read()
-	}
-	file := storedAt(ctx, digest(f.Name, fmt.Sprint(f.Size), f.Version(), fmt.Sprint(cachedir.Version))+".head") // another version may decompress other files
-	if head, ok := load(file); ok {
-		return head, nil
-	}
-	head, err := read()
-	if err == nil {
-		save(file, head)
-	}
-	return head, err
-}
-
 // storedAt returns the path of a stored file, or "" if there is no cache.
 func storedAt(ctx context.Context, name string) string {
 	if cache := settingsOf(ctx).cache; cache != "" {
@@ -118,22 +101,22 @@ func storedAt(ctx context.Context, name string) string {
 	return ""
 }
 
-// save replaces a file with a line that has a checksum, and the content. It ignores errors:
-// the server also has the content, and a full cache may be read-only.
-func save(file string, content []byte) {
+// save replaces a file with a line that has a checksum, and the content, and reports whether it could. A failure is
+// no error: the server also has the content, and a full cache may be read-only.
+func save(file string, content []byte) bool {
 	if file == "" {
-		return
+		return false
 	}
 	if old, ok := load(file); ok && bytes.Equal(old, content) { // as on all ranks but the first
 		_ = os.Chtimes(file, time.Time{}, time.Now())
-		return
+		return true
 	}
 	dir := filepath.Dir(file)
 	if cachedir.Create(filepath.Dir(dir)) != nil || os.MkdirAll(dir, 0o777) != nil {
-		return
+		return false
 	}
 	text := fmt.Appendf(nil, "%s\n%s", sumOf(content), content)
-	_ = atomicdir.WriteFile(file, text, atomicdir.FileOptions{Perm: 0o600, Volatile: true})
+	return atomicdir.WriteFile(file, text, atomicdir.FileOptions{Perm: 0o600, Volatile: true}) == nil
 }
 
 // load returns what save has written, unless it is missing or damaged.

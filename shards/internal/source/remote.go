@@ -13,10 +13,18 @@ const (
 	smallParallel = 16 // the same for small requests
 )
 
+// isRange reports whether a response has a range of a file. Some servers, such as rclone's, send one with the status 200.
+// Its length must then confirm that it isn't the whole file.
+func isRange(resp *http.Response) bool {
+	var first, last, size int64
+	_, err := fmt.Sscanf(resp.Header.Get("Content-Range"), "bytes %d-%d/%d", &first, &last, &size)
+	return resp.StatusCode == http.StatusPartialContent || err == nil && resp.ContentLength == last-first+1 && resp.ContentLength < size
+}
+
 // check returns an error if a response isn't the bytes of f from off to end.
 func (f File) check(resp *http.Response, off, end int64) error {
 	size := resp.ContentLength
-	if resp.StatusCode == http.StatusPartialContent {
+	if isRange(resp) {
 		var first, last int64
 		if _, err := fmt.Sscanf(resp.Header.Get("Content-Range"), "bytes %d-%d/%d", &first, &last, &size); err != nil || first != off || last != min(end, size)-1 {
 			return fmt.Errorf("the server sent %q instead of the bytes from %d to %d", resp.Header.Get("Content-Range"), off, end-1)

@@ -234,7 +234,7 @@ func (r *remoteFile) fill(ctx context.Context, b []byte, off int64, whole *fileC
 		if end == 0 {
 			sum = remote.ChecksumOf(resp.Header)
 		} else {
-			r.host.Ranges.Store(resp.StatusCode == http.StatusPartialContent)
+			r.host.Ranges.Store(isRange(resp))
 		}
 		err = r.file.check(resp, from, off+int64(len(b)))
 		if errors.Is(err, remote.ErrNoRanges) && whole != nil {

@@ -289,3 +289,19 @@ func TestDataSetsShareTheLimitOfRequests(t *testing.T) {
 		}
 	})
 }
+
+// alwaysOK sends a range with the status 200, as rclone's S3 server does.
+type alwaysOK struct{ http.ResponseWriter }
+
+func (w alwaysOK) WriteHeader(int) { w.ResponseWriter.WriteHeader(http.StatusOK) }
+
+func TestRangeWithStatus200(t *testing.T) {
+	for _, root := range []string{"s3://bkt/", "http://store.test/bkt/"} {
+		synctest.Test(t, func(t *testing.T) {
+			bucket, want := sourcetest.BucketOf(source.SmallRead + 7)
+			s, _ := sourcetest.Serve(t, bucket)
+			s.SetFault(func(_ int, w http.ResponseWriter, _ *http.Request) http.ResponseWriter { return alwaysOK{w} })
+			sourcetest.Read(t, sourcetest.List(t, root+"x"), want)
+		})
+	}
+}

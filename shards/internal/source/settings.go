@@ -2,6 +2,7 @@ package source
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -15,12 +16,14 @@ type settings struct {
 	ranges   rangeCache
 	copies   copies
 	footers  footers
+	idle     idleHandles
+	unsaved  sync.Map          // what Remember couldn't store, by its key
 	measured remote.Memo[File] // see Measure
 }
 
 type settingsKey struct{}
 
-// With returns a context for the functions of this package. They store listings of remote
+// With returns a context for the functions of this package. They store listings and heads of remote and mounted
 // files below the directory cache, unless it is "". They call warn with messages for the
 // user, unless it is nil. Call Release after the last read.
 func With(ctx context.Context, cache string, warn func(string)) context.Context {
@@ -37,6 +40,8 @@ func Release(ctx context.Context) {
 	s := settingsOf(ctx)
 	s.ranges.clear()
 	s.copies.clear()
+	s.idle.trim(0)
+	s.unsaved.Clear()
 }
 
 func settingsOf(ctx context.Context) *settings {

@@ -52,6 +52,9 @@ func Sections(r io.ReaderAt, spans []Span) (readers []io.Reader, release func())
 	if remote, ok := r.(*remoteFile); ok {
 		return remote.reopen().sections(slices.Clone(spans))
 	}
+	if file, ok := r.(*diskFile); ok && file.mount.Bucket {
+		return file.sectionsInOrder(spans)
+	}
 	for _, s := range spans {
 		readers = append(readers, localSection(r, s))
 	}

@@ -191,6 +191,7 @@ func (s *server) stats() ([]byte, error) {
 		all = s.rows.Stats()
 	}
 	pace := s.loader.Pace()
+	loop := s.loader.Stats()
 	transforms, computing := s.jobs.Time()
 	if transforms > all.Download+all.Decode {
 		pace.Computing = float64(computing) / float64(transforms)
@@ -198,7 +199,7 @@ func (s *server) stats() ([]byte, error) {
 	return json.Marshal(map[string]any{
 		"download": all.Download.Seconds(), "decode": all.Decode.Seconds(), "gather": all.Gather.Seconds(), "user_code": transforms.Seconds(),
 		"opening": all.Wait.Seconds(), "for_images": all.ImageAdvice(),
-		"workers": pace.Workers, "prefetch": pace.Prefetch + s.table.MaxAhead,
+		"workers": pace.Workers, "prefetch": pace.Prefetch + s.table.MaxAhead, "batch_rows": loop.Samples / max(1, loop.Steps),
 		"blocked": pace.Wait, "shortfall": pace.Shortfall, "fetch": pace.Fetch.Seconds(), "computing": pace.Computing,
 	})
 }

@@ -15,9 +15,10 @@ import (
 const magic = "PAR1"
 
 // readFooter reads the footer of a Parquet file. plain is true if the file is known not to be
-// compressed. A remote file tells that by its end, which saves the request for its start.
+// compressed. A file that is downloaded tells that by its end, which saves the request for its start.
 func readFooter(ctx context.Context, in *format.File) (footer *file, plain bool, err error) {
-	if source.IsRemote(in.Name) && format.Uncompressed(in.Name) == in.Name {
+	isDownloaded := source.IsRemote(in.Name) || source.MountOf(ctx, in.Name).Bucket
+	if isDownloaded && format.Uncompressed(in.Name) == in.Name {
 		tail, err := source.Footer(ctx, in.File, footerLength)
 		if err != nil && !errors.Is(err, source.ErrDecoded) { // Open reads such a file
 			return nil, false, err

@@ -1,0 +1,30 @@
+package inflight
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/files/mmap"
+)
+
+func TestCellsShareTheirPages(t *testing.T) {
+	const size = 64 * pageSize
+	data, err := mmap.Anonymous(size)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer mmap.Free(data)
+	file := &Mapped{Data: data}
+	pages := Pages{Limiter: Of(t.Context()), Cold: true}
+	for range 2 {
+		for cell := range slices.Chunk(data, 8) {
+			pages.Add(file, cell)
+		}
+		if want := []part{{file, 0, maxPart}, {file, maxPart, size}}; len(pages.parts) != 64 || !slices.Equal(merged(pages.parts, pageSize), want) {
+			t.Fatalf("the cells of 64 pages take %d parts, or don't cover the file", len(pages.parts))
+		}
+		if err := pages.Load(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+}

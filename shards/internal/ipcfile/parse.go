@@ -1,0 +1,152 @@
+package ipcfile
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+
+	flatbuffers "github.com/google/flatbuffers/go"
+)
+
+// Is reports whether a file or stream begins with head.
+func Is(head []byte) bool {
+	return bytes.HasPrefix(head, []byte(magic)) || bytes.HasPrefix(head, []byte(marker))
+}
+
+// parse finds the columns and record batches of a file or stream. Before it reads at more places, it
+// calls willRead with their number.
+func (s *File) parse(load loader, willRead func(places int)) error {
+	willRead(2)
+	if err := load(s.Data[:min(1, len(s.Data))], s.Data[max(0, len(s.Data)-usualFooter):]); err != nil {
+		return err
+	}
+	if bytes.HasPrefix(s.Data, []byte(marker)) {
+		s.end = endOfStream
+		willRead(math.MaxInt) // nothing says how many messages it has
+		return s.parseStream(load)
+	}
+	s.end = magic
+	if err := s.parseFile(); err != nil {
+		return err
+	}
+	willRead(len(s.batches))
+	headers := make([][]byte, len(s.batches))
+	for i, b := range s.batches {
+		headers[i] = b.Header
+	}
+	return load(headers...)
+}
+
+// These sizes say how much is loaded before the true size is known.
+const (
+	usualFooter = 16 << 10
+	usualHeader = 512
+)
+
+// parseStream reads the metadata of all messages. Each gives the offset of the next, so they must be read in order.
+func (s *File) parseStream(load loader) error {
+	for at := 0; ; {
+		rest := s.Data[at:]
+		if err := load(rest[:min(len(rest), usualHeader)]); err != nil {
+			return err
+		}
+		switch {
+		case string(rest) == endOfStream && at > 0:
+			return nil
+		case len(rest) < len(endOfStream):
+			return fmt.Errorf("truncated: the stream has %d bytes and does not end with its end marker: copy or write it again", len(s.Data))
+		case string(rest[:len(endOfStream)]) == endOfStream:
+			return fmt.Errorf("malformed: %d bytes follow the end of the stream", len(rest)-len(endOfStream))
+		case string(rest[:len(marker)]) != marker:
+			return fmt.Errorf("malformed: no message at byte %d: copy or write it again", at)
+		}
+		meta, err := metadata(rest)
+		if err != nil {
+			return fmt.Errorf("at byte %d: %w", at, err)
+		}
+		m := rootOf(meta)
+		kind, length, body := m.byte(6), len(endOfStream)+len(meta), m.int64(10)
+		if body < 0 || body > int64(len(rest)-length) {
+			return fmt.Errorf("truncated: a message at byte %d has %d bytes of data, and the stream %d: copy or write it again", at, body, len(s.Data))
+		}
+		switch {
+		case at == 0 && kind != headerSchema:
+			return fmt.Errorf("malformed: the stream begins with a message of kind %d, expected a schema", kind)
+		case at == 0:
+			if err := s.setSchema(meta, schemaOfMessage); err != nil {
+				return err
+			}
+		case kind == headerRecordBatch:
+			s.batches = append(s.batches, batchLocation{at, rest[:length], int(body)})
+		case kind != headerDictionary:
+			return fmt.Errorf("malformed: a message of kind %d at byte %d: copy or write it again", kind, at)
+		}
+		at += length + int(body)
+	}
+}
+
+// parseFile reads the footer. A file ends with the footer, its length and the magic.
+func (s *File) parseFile() error {
+	const tail = 4 + len(magic)
+	n := len(s.Data)
+	switch begin := min(n, len(magic)); {
+	case n == 0:
+		return errors.New("the file is empty: copy or write it again")
+	case string(s.Data[:begin]) != magic[:begin]:
+		return errors.New("not an Arrow IPC file: it begins neither with ARROW1 nor as a stream does")
+	case n < len(magic)+2+tail || string(s.Data[n-len(magic):]) != magic:
+		return fmt.Errorf("truncated: it has %d bytes and does not end with a footer and ARROW1: copy or write it again", n)
+	}
+	length := int(int32(binary.LittleEndian.Uint32(s.Data[n-tail:])))
+	if length < 4 || length > n-tail-len(magic)-2 {
+		return fmt.Errorf("malformed: a footer of %d bytes in a file of %d", length, n)
+	}
+	end := n - tail - length
+	footer := rootOf(s.Data[end : n-tail])
+	if !footer.has(schemaOfFooter) {
+		return errors.New("malformed footer: it has no schema")
+	}
+	if err := s.setSchema(s.Data[end:n-tail], schemaOfFooter); err != nil {
+		return err
+	}
+	return s.readBlocks(footer, int64(end))
+}
+
+// The fields of a message and of a footer that have the schema.
+const (
+	schemaOfMessage = 8
+	schemaOfFooter  = 6
+)
+
+// setSchema reads the schema in a field of a message or a footer.
+func (s *File) setSchema(stored []byte, field flatbuffers.VOffsetT) error {
+	s.stored = stored
+	schema := rootOf(stored).table(field)
+	if err := checkOrder(schema); err != nil {
+		return err
+	}
+	return s.readSchema(schema)
+}
+
+// readBlocks finds the record batches. They must not overlap, so a small file
+// can't claim to have many.
+func (s *File) readBlocks(footer table, end int64) error {
+	// A block has an offset, the length of the metadata, 4 bytes of padding, and
+	// the length of the body.
+	blocks := footer.vector(10, 24)
+	s.batches = make([]batchLocation, 0, len(blocks)/24)
+	left := end
+	for i := 0; len(blocks) > 0; i, blocks = i+1, blocks[24:] {
+		offset, meta, body := int64(binary.LittleEndian.Uint64(blocks)), int64(int32(binary.LittleEndian.Uint32(blocks[8:]))), int64(binary.LittleEndian.Uint64(blocks[16:]))
+		if offset < 8 || meta < 8 || body < 0 || offset > end || meta > end-offset || body > end-offset-meta {
+			return fmt.Errorf("malformed footer: record batch %d at byte %d, with %d bytes of metadata and %d of data, in a file of %d bytes", i, offset, meta, body, len(s.Data))
+		}
+		if left -= meta + body; left < 0 {
+			return fmt.Errorf("malformed footer: record batches 0 to %d overlap", i)
+		}
+		s.batches = append(s.batches, batchLocation{int(offset), s.Data[offset:][:meta], int(body)})
+	}
+	return nil
+}

@@ -1,0 +1,176 @@
+package source
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"os"
+	"sync"
+
+	storage "github.com/shardfeed/shardfeed/internal/files/disk"
+	"github.com/shardfeed/shardfeed/internal/files/inflight"
+	"github.com/shardfeed/shardfeed/shards/internal/source/internal/remote"
+)
+
+const (
+	headBytes  = 4096 // the start of a mounted file, which is remembered
+	magicBytes = 4    // what formats read to tell whether a file is compressed
+)
+
+// diskFile reads a file of this machine. On a mount, it opens the file only when a read needs that: the remembered head
+// may be enough, and on a bucket the best handle depends on the offset.
+type diskFile struct {
+	ctx      context.Context
+	requests *inflight.Limiter
+	was      File
+	version  storage.Version
+	mount    storage.Mount
+
+	mu     sync.Mutex
+	handle *handle // nil until the file is open
+	closed bool
+}
+
+// handle is an open file.
+type handle struct {
+	*os.File
+	isCopy      bool // whether it is in the cache: see WithCopies
+	noReadAhead sync.Once
+	download    // only on a bucket mount
+}
+
+func (disk) open(ctx context.Context, f File) (Reader, error) {
+	r := &diskFile{ctx: ctx, requests: inflight.Of(ctx), was: f}
+	err := r.requests.Do(ctx, f.Name, 0, func() error {
+		info, err := os.Stat(f.Name) // opening a pipe could block forever
+		if err != nil {
+			return err
+		}
+		r.version = storage.VersionOf(info)
+		r.mount = r.requests.Mount(info)
+		if err := f.changed(info); err != nil || r.mount.Remote {
+			return err
+		}
+		return r.open()
+	})
+	if err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+func (f *diskFile) open() error {
+	file, err := os.Open(f.was.Name)
+	if err != nil {
+		return err
+	}
+	if err := checkOpened(file, f.was); err != nil {
+		return errors.Join(err, file.Close())
+	}
+	if f.mount.Copy { // the mount reads ahead itself, and the requests of the kernel would overtake each other
+		stopReadAhead(file)
+	}
+	f.handle = &handle{File: file}
+	return nil
+}
+
+// handleAt returns the handle for a read at an offset. failed is nil, or a handle that must be replaced.
+func (f *diskFile) handleAt(off int64, failed *handle) (*handle, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch {
+	case f.closed:
+		return nil, os.ErrClosed
+	case f.handle != nil && f.handle != failed:
+		return f.handle, nil
+	case failed != nil:
+		failed.Close()
+		f.handle = nil
+	case f.mount.Bucket:
+		if f.handle = f.reuse(off); f.handle != nil {
+			return f.handle, nil
+		}
+	}
+	err := f.requests.Do(f.ctx, f.was.Name, 0, f.open)
+	return f.handle, err
+}
+
+func (f *diskFile) Close() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	h := f.handle
+	f.handle = nil
+	f.closed = true
+	if h == nil || f.mount.Bucket && f.keep(h) {
+		return nil
+	}
+	return h.Close()
+}
+
+// remembered returns how many bytes at the start of the file come from its remembered head. Rows never do.
+func (f *diskFile) remembered() int64 {
+	switch {
+	case !f.mount.Remote:
+		return 0
+	case purposeOf(f.ctx) == peeking:
+		return headBytes
+	}
+	return min(magicBytes, f.was.Size-1)
+}
+
+func (f *diskFile) ReadAt(b []byte, off int64) (int, error) {
+	if f.ctx.Err() != nil {
+		return 0, context.Cause(f.ctx)
+	}
+	if len(b) == 0 || off+int64(len(b)) > f.remembered() {
+		return f.fetch(b, off)
+	}
+	head, err := Remember(f.ctx, "raw head", f.was.Name, f.version, func() ([]byte, error) {
+		head := make([]byte, min(headBytes, f.was.Size))
+		_, err := f.fetch(head, 0)
+		return head, err
+	})
+	if err != nil {
+		return 0, err
+	}
+	return bytes.NewReader(head).ReadAt(b, off)
+}
+
+// fetch reads from the file system. A handle dies if its mount reconnects, so there it tries a second one.
+func (f *diskFile) fetch(b []byte, off int64) (n int, err error) {
+	var h *handle
+	for range 2 {
+		if h, err = f.handleAt(off, h); err == nil {
+			err = f.requests.Do(f.ctx, f.was.Name, len(b), func() error {
+				n, err = f.read(h, b, off)
+				return err
+			})
+		}
+		if err == nil || err == io.EOF || !f.mount.Remote || errors.Is(err, remote.ErrChanged) {
+			break
+		}
+	}
+	return n, failure(f.ctx, err)
+}
+
+func (f *diskFile) read(h *handle, b []byte, off int64) (int, error) {
+	readAt := h.ReadAt
+	if f.mount.Bucket && !h.isCopy {
+		readAt = h.readInTurn
+	}
+	n, err := readAt(b, off)
+	remote.CounterOf(f.ctx).Add(int64(n))
+	if err != nil && err != io.EOF || h.isCopy {
+		return n, err
+	}
+	// What was read is right if the file hasn't changed by now.
+	info, statErr := h.Stat()
+	if statErr == nil {
+		statErr = f.was.changed(info)
+	}
+	if statErr != nil {
+		return 0, statErr
+	}
+	return n, err
+}
