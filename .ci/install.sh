@@ -18,6 +18,9 @@ install_system_packages() {
 	command -v slurmctld >/dev/null || add slurmctld slurmd slurm-client || skip "the tests of Slurm" "$why"
 	{ command -v qemu-aarch64 && test -d /usr/aarch64-linux-gnu/lib; } >/dev/null || add qemu-user libc6-arm64-cross || skip "the package qemu-user" "$why"
 	command -v aarch64-linux-gnu-gcc >/dev/null || [ "${1:-}" != all ] || add gcc-aarch64-linux-gnu libc6-dev-arm64-cross || skip "the compiler for arm64" "$why"
+	{ command -v sshfs && test -x /usr/lib/openssh/sftp-server; } >/dev/null || add sshfs openssh-sftp-server || skip "the tests on sshfs" "$why"
+	command -v rclone >/dev/null || add rclone fuse3 || skip "the tests on rclone" "$why"
+	command -v s3fs >/dev/null || [ "${1:-}" != all ] || add s3fs || skip "the tests on s3fs" "$why"
 	command -v ip >/dev/null || add iproute2 || skip "the package iproute2" "$why"
 }
 

@@ -14,8 +14,7 @@ const reaches98 = ` | awk '{ print } /^test accuracy/ { accuracy = $3 + 0 } END 
 // usesLibraries has the packages that load an optional library, and those whose results depend most on one.
 var usesLibraries = regexp.MustCompile(`^\./(shards/images(/augment)?|pipeline/internal/imaging|trainer/nn(/.*)?|cmd/shardfeed/internal/(doctor|probe))$`)
 
-// testREADME runs the README's commands as a newcomer, with temporary files on the disk. Then it
-// tests what a newcomer can't, with all that this machine has. That includes the long tests, which the first run skips.
+// testREADME runs the README's commands as a newcomer, with temporary files on the disk.
 func (p *plan) testREADME() {
 	prefix := p.onLoopback + p.asNewcomer
 	emptyCache := `cache=$(mktemp -d); trap 'rm -rf "$cache"' EXIT; `
@@ -26,10 +25,13 @@ func (p *plan) testREADME() {
 		verbose: true,
 	})
 	p.runBuilt(cachedGoTest("go", prefix+"go test", "./...", p.packages))
+}
+
+// testSkipped tests what a newcomer can't, with all that this machine has. That includes the long tests, which testREADME skips.
+func (p *plan) testSkipped() {
 	if p.asNewcomer == "" {
 		return
 	}
-
 	again := p.onLoopback + p.inMemory + "go test -vet=off"
 	var whole []string
 	for _, pkg := range p.packages {

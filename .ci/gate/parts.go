@@ -12,6 +12,8 @@ import (
 type part struct {
 	name string
 	lane int // parts in different lanes run at the same time
+	// first runs before the lanes begin, if it is set: it starts so many threads that it would starve them.
+	first func(*plan)
 	// steps runs in that lane. alone runs after all lanes have ended, if it is set: its tests
 	// start ranks that wait for each other with deadlines, so they need the cores for themselves.
 	steps, alone func(*plan)
@@ -28,7 +30,7 @@ var parts = []part{
 		p.testFolders(true)
 		p.testWithoutLibraries()
 	}},
-	{name: "go", lane: 2, alone: (*plan).tryBenchmarks, steps: (*plan).testGo},
+	{name: "go", lane: 2, first: (*plan).testREADME, alone: (*plan).tryBenchmarks, steps: (*plan).testGo},
 	{name: "lint", lane: 1, steps: func(p *plan) {
 		p.lintGo()
 		p.lintPython()
@@ -82,6 +84,11 @@ func (p *plan) runParts(chosen []part) {
 		started := time.Now()
 		steps(p)
 		took[i] += time.Since(started)
+	}
+	for i, each := range chosen {
+		if each.first != nil {
+			timed(i, each.first)
+		}
 	}
 	var series []func()
 	for lane := range lanes {

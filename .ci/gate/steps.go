@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"regexp"
 	"runtime"
@@ -150,9 +151,9 @@ func (p *plan) lintGo() {
 	p.runBuilt(step{name: "vulnerabilities", command: ".ci/vulnerabilities"})
 }
 
-// testGo runs the README's commands, and the tests of the other modules and of the gate.
+// testGo runs the tests that the README's command skips, and those of the other modules and of the gate.
 func (p *plan) testGo() {
-	p.testREADME()
+	p.testSkipped()
 	p.runBuilt(uncachedGoTest("gomlx", p.onLoopback+"go -C adapters/gomlx test ./...", goInputs("./adapters/gomlx/...")))
 	p.runBuilt(uncachedGoTest("stream-example", p.onLoopback+"go -C examples/stream test ./...", goInputs("./examples/stream/...")))
 	p.runBuilt(uncachedGoTest("sqlite-example", p.onLoopback+"go -C examples/sqlite test ./...", goInputs("./examples/sqlite/...")))
@@ -160,14 +161,15 @@ func (p *plan) testGo() {
 	p.testGate()
 }
 
-// testMount tests the readers on a slow FUSE mount.
+// testMount tests the readers on a slow FUSE mount, and on sshfs and rclone. With --all, it adds s3fs.
 func (p *plan) testMount() {
 	if runtime.GOOS != "linux" {
 		p.skip("the tests on a mount", "they need Linux")
 		return
 	}
 	p.runBuilt(step{name: "mount-staticcheck", command: "cd bench/slowfs && ../../.ci/staticcheck ./...", inputs: compiled})
-	p.runBuilt(uncachedGoTest("mount", p.onLoopback+"go -C bench/slowfs test ./...", goInputs("./bench/slowfs/...")))
+	command := fmt.Sprintf("%sgo -C bench/slowfs test ./... -s3fs=%t", p.onLoopback, p.all)
+	p.runBuilt(uncachedGoTest("mount", command, goInputs("./bench/slowfs/...")))
 }
 
 func (p *plan) testGate() {

@@ -3,11 +3,16 @@
 // Slowfs mounts a read-only view of a folder that answers as late as a network
 // file system, and counts the requests.
 //
-//	slowfs [-latency 5ms] [-limit 16] [-readahead BYTES] FOLDER MOUNTPOINT
+//	slowfs [-latency 5ms] [-limit 16] [-readahead BYTES] [-queue 12] FOLDER MOUNTPOINT
+//	slowfs [-latency 5ms] -client sshfs|rclone|s3fs FOLDER MOUNTPOINT
+//
+// The first form simulates the file system. The second starts a real client with
+// its defaults, and a real server, and delays the link between them.
 //
 // It prints a line when the mount is ready. Then it answers each line of its
 // input with the counts since the last one, as JSON. That line is {}, or names a
 // byte that can't be read from now on: {"File": "a.jpg", "Offset": 9, "Errno": 5}.
+// For a real client, it may instead be {"Reconnect": true} or {"Remount": true}.
 //
 // It unmounts at the end of its input. Start it in a private mount namespace,
 // so that nothing stays mounted after a kill either.
@@ -34,23 +39,31 @@ func main() {
 	latency := flag.Duration("latency", 5*time.Millisecond, "the time for each request")
 	limit := flag.Uint("limit", 0, "how many requests are served at once; 0 means all")
 	readAhead := flag.Int("readahead", 0, "the most bytes that the kernel reads ahead; 0 means its default")
+	queue := flag.Int("queue", 4096, "how many reads ahead the kernel sends at once; most FUSE programs leave it at 12")
+	client := flag.String("client", "", "a real client to use: sshfs, rclone or s3fs")
 	flag.Parse()
 	if flag.NArg() != 2 {
-		log.Fatal("usage: slowfs [-latency 5ms] [-limit 16] [-readahead BYTES] FOLDER MOUNTPOINT")
+		log.Fatal("usage: slowfs [FLAGS] FOLDER MOUNTPOINT; -help lists the flags")
 	}
 	s := &storage{folder: flag.Arg(0), latency: *latency, slots: make(chan struct{}, *limit)}
-	if err := run(s, flag.Arg(1), *readAhead); err != nil {
+	var err error
+	if *client == "" {
+		err = simulate(s, flag.Arg(1), *readAhead, *queue)
+	} else {
+		err = runClient(s, flag.Arg(1), *client)
+	}
+	if err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(s *storage, mountpoint string, readAhead int) error {
+func simulate(s *storage, mountpoint string, readAhead, queue int) error {
 	s.RawFileSystem = fs.NewNodeFS(&node{storage: s}, &fs.Options{})
 	server, err := fuse.NewServer(s, mountpoint, &fuse.MountOptions{
 		Name:                     "slowfs",
 		DirectMountStrict:        true,
 		DirectMountFlags:         syscall.MS_RDONLY | syscall.MS_NOSUID | syscall.MS_NODEV,
-		MaxBackground:            4096, // by default, the kernel sends only 12 reads ahead
+		MaxBackground:            queue,
 		DisableReadDirPlus:       true, // so each file needs a stat of its own
 		MaxReadAhead:             readAhead,
 		DisableXAttrs:            true,
@@ -64,6 +77,14 @@ func run(s *storage, mountpoint string, readAhead int) error {
 	if err := server.WaitMount(); err != nil {
 		return err
 	}
+	return s.answer(func(f failure) error {
+		s.failures.Store(f.File, f)
+		return nil
+	})
+}
+
+// answer calls cause with each line of the input, and prints the counts.
+func (s *storage) answer(cause func(failure) error) error {
 	input := json.NewDecoder(os.Stdin)
 	output := json.NewEncoder(os.Stdout)
 	for {
@@ -76,13 +97,17 @@ func run(s *storage, mountpoint string, readAhead int) error {
 		} else if err != nil {
 			return err
 		}
-		s.failures.Store(f.File, f)
+		if err := cause(f); err != nil {
+			return err
+		}
 	}
 }
 
-// A failure is the error for all reads that include one byte of a file.
+// A failure is the error for all reads that include one byte of a file, or the end of a real client's connections.
 type failure struct {
 	File   string // relative to the folder
 	Offset int64
 	Errno  syscall.Errno
+
+	Reconnect, Remount bool
 }

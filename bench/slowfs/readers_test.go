@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/pipeline/convert"
 	"github.com/shardfeed/shardfeed/shards"
@@ -21,10 +22,13 @@ import (
 
 // A job is one use of a data set.
 type job struct {
-	path    string
-	config  pipeline.Config
-	batches int    // the most to read; 0 means an epoch
-	opened  func() // is called between opening and reading
+	path     string
+	config   pipeline.Config
+	onDemand bool   // whether no batch is read ahead
+	batches  int    // the most to read; 0 means an epoch
+	indexed  func() // is called after an index is written; it may be nil
+	first    func() // is called after the first batch; it may be nil
+	opened   func() // is called between opening and reading
 }
 
 func (d dataset) job(t *testing.T, dir string) job {
@@ -45,7 +49,11 @@ func (j job) read(t *testing.T, data pipeline.Dataset) (sums []uint32, err error
 	}
 	defer p.Close()
 	j.opened()
-	for b, err := range p.Epoch(t.Context(), 0, 0) {
+	epoch := p.Epoch
+	if j.onDemand {
+		epoch = loader.New(p.Plan(), p.Read, loader.Config{Prefetch: -1}).Epoch
+	}
+	for b, err := range epoch(t.Context(), 0, 0) {
 		if err != nil {
 			return sums, err
 		}
@@ -56,6 +64,9 @@ func (j job) read(t *testing.T, data pipeline.Dataset) (sums []uint32, err error
 		}
 		if sums = append(sums, sum.Sum32()); len(sums) == j.batches {
 			break
+		}
+		if len(sums) == 1 && j.first != nil {
+			j.first()
 		}
 	}
 	return sums, nil
@@ -74,6 +85,9 @@ func (j job) index(t *testing.T) ([]uint32, error) {
 	file := filepath.Join(t.TempDir(), "data.index")
 	if _, err := shards.WriteIndex(j.path, file, shards.IndexOptions{Options: j.config.Options}); err != nil {
 		return nil, err
+	}
+	if j.indexed != nil {
+		j.indexed()
 	}
 	j.path = file
 	return j.table(t)

@@ -1,0 +1,273 @@
+//go:build linux
+
+package main
+
+import (
+	"archive/tar"
+	"bytes"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/apache/arrow/go/v15/arrow"
+	"github.com/apache/arrow/go/v15/arrow/array"
+	"github.com/apache/arrow/go/v15/arrow/ipc"
+	"github.com/apache/arrow/go/v15/arrow/memory"
+	"github.com/parquet-go/parquet-go"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// These tests use real clients. Their oracles are the same files on a local disk, and counts of requests and bytes.
+
+var withS3FS = flag.Bool("s3fs", false, "also test on s3fs")
+
+func mountWith(t *testing.T, client, folder string) view {
+	t.Helper()
+	if client == "s3fs" && !*withS3FS {
+		t.Skip("it needs -s3fs, which .ci/run --all sets")
+	}
+	if os.Getenv("CI") != "" {
+		_, err := exec.LookPath(client)
+		must(t, err)
+	}
+	return mount(t, folder, time.Millisecond, "-client", client)
+}
+
+// A large data set has three files that are longer than a bucket mount reads ahead.
+const (
+	largeRows  = 3 << 10
+	largeRow   = 8 << 10
+	largeBytes = 3 * largeRows * largeRow
+)
+
+func large(suffix string, encode func(t *testing.T, to io.Writer, rows [][]byte)) dataset {
+	return dataset{name: suffix, pattern: "*." + suffix, late: "1." + suffix, write: func(t *testing.T, dir string) {
+		for i := range 3 {
+			var file bytes.Buffer
+			encode(t, &file, slices.Collect(slices.Chunk(noise(i, largeRows*largeRow), largeRow)))
+			writeFile(t, fmt.Sprintf("%s/%d.%s", dir, i, suffix), file.Bytes())
+		}
+	}}
+}
+
+var (
+	largeTokens = func() dataset {
+		d := large("bin", func(_ *testing.T, to io.Writer, rows [][]byte) { to.Write(slices.Concat(rows...)) })
+		d.options = tokens.options
+		return d
+	}()
+	largeArrow = large("arrow", func(t *testing.T, to io.Writer, rows [][]byte) {
+		schema := arrow.NewSchema([]arrow.Field{{Name: "x", Type: arrow.BinaryTypes.Binary}}, nil)
+		builder := array.NewRecordBuilder(memory.DefaultAllocator, schema)
+		w := ipc.NewWriter(to, ipc.WithSchema(schema))
+		for some := range slices.Chunk(rows, 100) {
+			builder.Field(0).(*array.BinaryBuilder).AppendValues(some, nil)
+			must(t, w.Write(builder.NewRecord()))
+		}
+		must(t, w.Close())
+	})
+	largeTar = large("tar", func(t *testing.T, to io.Writer, rows [][]byte) {
+		w := tar.NewWriter(to)
+		for i, row := range rows {
+			must(t, w.WriteHeader(&tar.Header{Name: fmt.Sprint(i, ".bin"), Size: largeRow}))
+			w.Write(row)
+		}
+		must(t, w.Close())
+	})
+	largeParquet = large("parquet", func(t *testing.T, to io.Writer, rows [][]byte) {
+		type halves struct{ A, B []byte }
+		var all []halves
+		for _, row := range rows {
+			all = append(all, halves{row[:largeRow/2], row[largeRow/2:]})
+		}
+		must(t, parquet.Write(to, all, parquet.MaxRowsPerRowGroup(largeRows/8)))
+	})
+	largeShards = dataset{name: "shards", late: "part-00000.arrow", write: func(t *testing.T, dir string) {
+		w, err := shards.Create(dir, shards.WriterConfig{RowsPerShard: 3 * largeRows, RowsPerBatch: 3 * largeRows})
+		must(t, err)
+		must(t, w.Write(batch.Values("x", noise(0, largeBytes), largeRow)))
+		must(t, w.Close())
+	}}
+	mappedData = []dataset{largeTokens, largeArrow, largeTar, largeShards}
+)
+
+// eachOf runs a subtest for each data set, with its folder.
+func eachOf(t *testing.T, all []dataset, test func(t *testing.T, d dataset, folder string)) {
+	for _, d := range all {
+		t.Run(d.name, func(t *testing.T) { test(t, d, d.create(t)) })
+	}
+}
+
+// sameAsLocal does a job on a mount, and compares its batches with those from the folder.
+func sameAsLocal(t *testing.T, read reader, j job, v view, folder string) {
+	t.Helper()
+	got, err := read(j, t)
+	must(t, err)
+	j.path = strings.Replace(j.path, v.dir, folder, 1)
+	j.first = nil
+	j.opened = func() {}
+	want, err := read(j, t)
+	must(t, err)
+	if len(got) == 0 || !slices.Equal(got, want) {
+		t.Errorf("the batches have the checksums %x, and %x on the local disk", got, want)
+	}
+}
+
+func TestABucketMountFetchesAFileAboutOnce(t *testing.T) {
+	eachOf(t, append(mappedData, largeParquet), func(t *testing.T, d dataset, folder string) {
+		for _, client := range []string{"rclone", "s3fs"} {
+			for _, u := range []use{{name: "table", read: job.table}, {name: "stream", read: job.stream}, {name: "index", read: job.index}, {name: "convert", read: job.convert}} {
+				t.Run(client+"-"+u.name, func(t *testing.T) {
+					v := mountWith(t, client, folder)
+					j := d.job(t, v.dir)
+					j.batches = 40
+					if u.name != "stream" {
+						j.config.Order = "interleaved" // which depends on the shards
+					}
+					var moved []int
+					if u.name == "index" { // making the index is one use, and reading it another
+						j.indexed = func() { moved = append(moved, v.counts(t).Bytes) }
+					}
+					sameAsLocal(t, u.read, j, v, folder)
+					times := float64(slices.Max(append(moved, v.counts(t).Bytes))) / largeBytes
+					t.Logf("fetched %.2f times", times)
+					if times >= 2 {
+						t.Errorf("the data was fetched %.1f times", times)
+					}
+				})
+			}
+		}
+	})
+}
+
+func TestDataThatExceedsTheCacheIsReadInPlace(t *testing.T) {
+	eachOf(t, []dataset{largeTokens, largeShards}, func(t *testing.T, d dataset, folder string) {
+		v := mountWith(t, "rclone", folder)
+		j := d.job(t, v.dir)
+		j.config.BatchSize = 2
+		j.config.CacheSize = largeBytes / 2
+		sameAsLocal(t, job.table, j, v, folder)
+		if copies, _ := filepath.Glob(j.config.Cache + "/*/*/shards"); copies != nil {
+			t.Errorf("the cache has %v", copies)
+		}
+	})
+}
+
+func TestALaterStartReadsNoContent(t *testing.T) {
+	eachOf(t, append(mappedData, largeParquet), func(t *testing.T, d dataset, folder string) {
+		v := mountWith(t, "sshfs", folder)
+		j := d.job(t, v.dir)
+		_, err := j.table(t)
+		must(t, err)
+		v.send(t, failure{Remount: true})
+		v.counts(t)
+		j.opened = func() {
+			if c := v.counts(t); c.Reads.Total > 0 && (d.name != "shards" || c.Bytes > 4096) { // index.json is read
+				t.Errorf("opening made %d reads", c.Reads.Total)
+			}
+		}
+		sameAsLocal(t, job.table, j, v, folder)
+	})
+}
+
+func TestALaterStartSeesAChangedFile(t *testing.T) {
+	folder := filepath.Join(t.TempDir(), "data")
+	writeFile(t, folder+"/a.bin", noise(0, 1<<20))
+	v := mountWith(t, "sshfs", folder)
+	j := dataset{pattern: "a.bin"}.job(t, v.dir)
+	for i, want := range []batch.Type{batch.Uint16, batch.Int32} {
+		index := append([]byte("MMIDIDX\x00\x00\x01"), make([]byte, 24)...)
+		index[17] = []byte{8, 4}[i]
+		writeFile(t, folder+"/a.idx", index)
+		must(t, os.Chtimes(folder+"/a.idx", time.Time{}, time.Unix(1e9+int64(i), 0)))
+		v.send(t, failure{Remount: true})
+		p, err := pipeline.Open(t.Context(), j.path, j.config)
+		must(t, err)
+		if got := p.Columns()[0].Type; got != want {
+			t.Errorf("the tokens have the type %v, and %v by their index", got, want)
+		}
+		must(t, p.Close())
+	}
+}
+
+func TestARunSurvivesItsMount(t *testing.T) {
+	eachOf(t, append(mappedData, photos), func(t *testing.T, d dataset, folder string) {
+		for name, event := range map[string]failure{"reconnect": {Reconnect: true}, "remount": {Remount: true}} {
+			t.Run(name, func(t *testing.T) {
+				v := mountWith(t, "sshfs", folder)
+				j := d.job(t, v.dir)
+				j.onDemand = true // so that no read meets the missing mount
+				j.first = func() { v.send(t, event) }
+				sameAsLocal(t, job.table, j, v, folder)
+			})
+		}
+	})
+}
+
+func TestAStreamSurvivesAReconnect(t *testing.T) {
+	folder := largeTokens.create(t)
+	v := mountWith(t, "sshfs", folder)
+	j := largeTokens.job(t, v.dir)
+	j.batches = 0
+	j.first = func() { v.send(t, failure{Reconnect: true}) }
+	sameAsLocal(t, job.stream, j, v, folder)
+}
+
+func TestAFileThatChangesDuringARemountIsAnError(t *testing.T) {
+	eachOf(t, mappedData, func(t *testing.T, d dataset, folder string) {
+		v := mountWith(t, "sshfs", folder)
+		j := d.job(t, v.dir)
+		j.onDemand = true
+		j.first = func() {
+			must(t, os.Chtimes(filepath.Join(folder, d.late), time.Time{}, time.Unix(1e9, 0)))
+			v.send(t, failure{Remount: true})
+		}
+		if _, err := j.table(t); err == nil || !strings.Contains(err.Error(), d.late) || strings.Contains(err.Error(), "rename") {
+			t.Errorf("got %v, want an error that names %s, and advises no renaming", err, d.late)
+		}
+	})
+}
+
+// sparseTokens is so large that few rows of a short run are neighbours.
+var sparseTokens = dataset{pattern: "*.bin", options: tokens.options, write: func(t *testing.T, dir string) {
+	writeFile(t, dir+"/0.bin", noise(0, 4096))
+	must(t, os.Truncate(dir+"/0.bin", 1<<30))
+}}
+
+// readsOfRows returns the reads for 8 batches of 64 rows.
+func readsOfRows(t *testing.T, v view, order string) requests {
+	j := sparseTokens.job(t, v.dir)
+	j.batches = 8
+	j.config.Order = order
+	j.onDemand = true
+	j.opened = func() { v.counts(t) }
+	_, err := j.table(t)
+	must(t, err)
+	return v.counts(t).Reads
+}
+
+func TestARowCostsOneRequestOnSSHFS(t *testing.T) {
+	if got := readsOfRows(t, mountWith(t, "sshfs", sparseTokens.create(t)), "shuffled").Total; got > 512*11/10 {
+		t.Errorf("512 rows took %d reads", got)
+	}
+}
+
+func TestTheDefaultQueueOfFUSE(t *testing.T) {
+	v := mount(t, sparseTokens.create(t), 50*time.Millisecond, "-queue=12")
+	if got := readsOfRows(t, v, "sequential").Total; got > 32 {
+		t.Errorf("a MiB in order took %d reads", got)
+	}
+	if got := readsOfRows(t, v, "shuffled").MostInFlight; got < 2*12 {
+		t.Errorf("shuffled rows had at most %d reads in flight", got)
+	}
+}
