@@ -8,9 +8,9 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/source"
 )
 
-// copyFromBucket prepares the context to read files from copies, if a bucket mount would otherwise fetch them many times.
+// useBucketCopies prepares the context to read files from copies, if a bucket mount would otherwise fetch them many times.
 // That is so for files that a table maps, and for those of a new index, which reads them once more for their checksums.
-func (o *Options) copyFromBucket(path string, found *discover.Found, use purpose) (release func()) {
+func (o *Options) useBucketCopies(path string, found *discover.Found, use purpose) (release func()) {
 	listed, kind, first := found.Files, found.Format, ""
 	if x := found.Index; x != nil && x.Listed() > 0 {
 		listed = []source.File{x.File}

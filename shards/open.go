@@ -59,7 +59,7 @@ func Open(path string, opts Options) (*Table, error) {
 		source.Release(opts.Context)
 	}
 	if err == nil {
-		releaseCopies = opts.copyFromBucket(path, found, forTable)
+		releaseCopies = opts.useBucketCopies(path, found, forTable)
 		rows, err = openTyped(path, found, opts)
 	}
 	if err != nil {

@@ -66,7 +66,7 @@ func newStream(path string, opts Options, use purpose, cfg scan.Config) (_ *Stre
 	found, err := findFor(path, &opts, use)
 	s := &Stream{next: (*Scanner).next, release: func() { source.Release(opts.Context) }}
 	if err == nil {
-		opts.copyFromBucket(path, found, forStream) // which holds nothing for a stream
+		opts.useBucketCopies(path, found, forStream) // which holds nothing for a stream
 		s.inner, err = openStream(redact.Path(path), found, opts, cfg)
 	}
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/apache/arrow/go/v15/arrow"
 	"github.com/apache/arrow/go/v15/arrow/array"
@@ -51,6 +52,10 @@ var (
 func (d dataset) create(t *testing.T) string {
 	dir := filepath.Join(t.TempDir(), "data")
 	d.write(t, dir)
+	files, _ := filepath.Glob(dir + "/*")
+	for _, file := range files { // opening waits for new files: see disk.Version.Unsettled
+		must(t, os.Chtimes(file, time.Time{}, time.Now().Add(-time.Hour)))
+	}
 	return dir
 }
 

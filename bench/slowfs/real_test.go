@@ -271,3 +271,52 @@ func TestTheDefaultQueueOfFUSE(t *testing.T) {
 		t.Errorf("shuffled rows had at most %d reads in flight", got)
 	}
 }
+
+// arrowStream returns the numbers from 0 on, in record batches of some sizes.
+func arrowStream(t *testing.T, sizes ...int) []byte {
+	var file bytes.Buffer
+	schema := arrow.NewSchema([]arrow.Field{{Name: "x", Type: arrow.PrimitiveTypes.Int64}}, nil)
+	builder := array.NewRecordBuilder(memory.DefaultAllocator, schema)
+	w := ipc.NewWriter(&file, ipc.WithSchema(schema))
+	var number int64
+	for _, size := range sizes {
+		for range size {
+			builder.Field(0).(*array.Int64Builder).Append(number)
+			number++
+		}
+		must(t, w.Write(builder.NewRecord()))
+	}
+	must(t, w.Close())
+	return file.Bytes()
+}
+
+func TestArrowFilesOfOneSizeAndTime(t *testing.T) {
+	folder := filepath.Join(t.TempDir(), "data")
+	write := func(name string, sizes ...int) {
+		writeFile(t, folder+name, arrowStream(t, sizes...))
+		must(t, os.Chtimes(folder+name, time.Time{}, time.Unix(1e9, 0)))
+	}
+	write("/a.arrow", 64, 128)
+	write("/b.arrow", 128, 64)
+	v := mountWith(t, "sshfs", folder)
+	j := dataset{pattern: "*.arrow"}.job(t, v.dir)
+	sameAsLocal(t, job.table, j, v, folder)
+	sameAsLocal(t, job.table, j, v, folder)
+	write("/a.arrow", 128, 64)
+	v.send(t, failure{Remount: true})
+	if _, err := j.table(t); err == nil || !strings.Contains(err.Error(), "a.arrow") || !strings.Contains(err.Error(), "touch it") {
+		t.Errorf("a file that was replaced with its old time gives %v", err)
+	}
+}
+
+// sshfs shows only whole seconds.
+func TestAFileThatIsWrittenAgainRightAfterAStart(t *testing.T) {
+	folder := t.TempDir()
+	v := mountWith(t, "sshfs", folder)
+	j := dataset{pattern: "a.arrow"}.job(t, v.dir)
+	for _, first := range []int{64, 128, 64} {
+		writeFile(t, folder+"/a.arrow", arrowStream(t, first, 192-first))
+		v.send(t, failure{Remount: true})
+		sameAsLocal(t, job.table, j, v, folder)
+	}
+}

@@ -21,7 +21,7 @@ const bucketChunk = 4 * source.BucketAhead
 
 // hasRoom reports whether some bytes fit into the cache, with a margin for estimates and for other data.
 func hasRoom(account *cachedir.Account, bytes int64) bool {
-	bytes += bytes / 16
+	bytes += bytes / 64
 	return bytes <= account.Budget(bytes).Bytes
 }
 

@@ -19,7 +19,8 @@ const rewritten = "the file was cut short or replaced after it was opened, or wa
 
 var (
 	errRewrittenOnDisk  = errors.New(rewritten + "write new files under another name and rename them")
-	errRewrittenOnMount = errors.New(rewritten + "leave it alone: files on a mount must stay until the run ends")
+	errRewrittenOnMount = errors.New(rewritten + "leave it alone: files on a mount must stay until the run ends. " +
+		"If it was replaced before the run, with its old size and time, touch it")
 )
 
 // errRewritten returns the error for a file that has changed. A server may drop a replaced file although it is open.

@@ -51,7 +51,7 @@ type File struct {
 	end       string                // the last bytes of the file
 	raw       *Raw                  // nil for Arrow files
 	stale     atomic.Pointer[error] // see Recheck
-	stored    []byte                // the footer or the message that has the schema
+	rawSchema []byte                // the footer or the message that has the schema
 	features  features
 	fields    []field
 	index     []string // see Index
@@ -163,6 +163,9 @@ func (e *Error) Unwrap() error { return e.Err }
 // file is truncated, the rest of its last page reads as zeros, without a fault.
 // It also reports what Recheck has found.
 func (s *File) Intact() bool {
+	if remembered, mapped := s.lastHeader(); string(remembered) != string(mapped) {
+		return false
+	}
 	return s.stale.Load() == nil && string(s.Data[len(s.Data)-len(s.end):]) == s.end
 }
 

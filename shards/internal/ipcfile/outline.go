@@ -11,7 +11,7 @@ import (
 // in a stream one after the other. So the cache remembers it.
 type outline struct {
 	IsStream bool
-	Schema   []byte // see File.stored
+	Schema   []byte // see File.rawSchema
 	Batches  []batchLocation
 }
 
@@ -29,7 +29,7 @@ func (s *File) parseOrRecall(ctx context.Context) error {
 		if err := s.parse(s.loader(ctx), willRead); err != nil {
 			return nil, err
 		}
-		return json.Marshal(outline{s.end == endOfStream, s.stored, s.batches})
+		return json.Marshal(outline{s.end == endOfStream, s.rawSchema, s.batches})
 	})
 	if err != nil {
 		return err
@@ -39,7 +39,7 @@ func (s *File) parseOrRecall(ctx context.Context) error {
 		return err
 	}
 	s.batches = o.Batches // also after parse, since FUSE drops a file's pages when another rank opens it
-	if s.stored != nil {
+	if s.rawSchema != nil {
 		return nil
 	}
 	if o.IsStream {
@@ -48,4 +48,15 @@ func (s *File) parseOrRecall(ctx context.Context) error {
 	}
 	s.end = magic
 	return s.setSchema(o.Schema, schemaOfFooter)
+}
+
+// lastHeader returns the start of the last header in the outline, and the bytes at its place in the file. They differ if
+// the file was replaced by one of another layout, with the same size and times. Without an outline, both are nil.
+func (s *File) lastHeader() (remembered, mapped []byte) {
+	if !s.file.Mount.Remote || len(s.batches) == 0 {
+		return nil, nil
+	}
+	last := s.batches[len(s.batches)-1]
+	size := min(len(last.Header), usualHeader)
+	return last.Header[:size], s.Data[last.Offset:][:size]
 }

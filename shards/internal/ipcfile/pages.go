@@ -30,6 +30,8 @@ func (s *File) Announce(pages *inflight.Pages, part []byte) {
 func (s *File) AnnounceEnd(pages *inflight.Pages) {
 	if s.file.Mount.Remote {
 		s.Announce(pages, s.Data[len(s.Data)-len(s.end):])
+		_, header := s.lastHeader()
+		s.Announce(pages, header)
 	}
 }
 

@@ -122,7 +122,7 @@ const (
 
 // setSchema reads the schema in a field of a message or a footer.
 func (s *File) setSchema(stored []byte, field flatbuffers.VOffsetT) error {
-	s.stored = stored
+	s.rawSchema = stored
 	schema := rootOf(stored).table(field)
 	if err := checkOrder(schema); err != nil {
 		return err

@@ -67,6 +67,6 @@ func (w *bucketWait) add(began, ended time.Time) (warn bool) {
 func (t *Table) waitedForBucket(file string, began time.Time) {
 	if t.bucket.add(began, time.Now()) && t.opts.Warn != nil {
 		t.opts.Warn([]string{file + ` is read in place from a bucket mount, which fetches far more than each row, and loading waits for it: ` +
-			`open the bucket's URL instead, such as s3://BUCKET/PATH, with Config.Order="streaming:auto"`})
+			`open the bucket's URL instead, such as s3://BUCKET/PATH, with Config.Order="streaming:auto". On rclone, a cache that holds all files helps too`})
 	}
 }

@@ -100,15 +100,10 @@ func (c *rowCopy) checkShards() error {
 	return nil
 }
 
-// unsettled returns for how long a new shard could still be written without getting another
-// timestamp. Some file systems store only seconds.
+// unsettled returns the longest disk.Version.Unsettled of the shards.
 func (c *rowCopy) unsettled() (wait time.Duration) {
 	for _, s := range c.table.shards {
-		modified, tick := time.Unix(0, s.Version().Modified), 10*time.Millisecond
-		if modified.Nanosecond() == 0 {
-			tick = 2 * time.Second
-		}
-		wait = max(wait, tick-time.Since(modified).Abs())
+		wait = max(wait, s.Version().Unsettled())
 	}
 	return wait
 }

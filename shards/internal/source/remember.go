@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
 	storage "github.com/shardfeed/shardfeed/internal/files/disk"
@@ -31,7 +32,15 @@ func Head(ctx context.Context, f File, read func() ([]byte, error)) ([]byte, err
 // what tells them from its other bytes. They must depend on nothing but this file, so that each start can apply its
 // options and look for companions anew.
 func Remember(ctx context.Context, what, name string, v storage.Version, read func() ([]byte, error)) ([]byte, error) {
-	return recall(ctx, read, what, cachedir.Absolute(name), fmt.Sprint(v.Size, v.Modified, v.Changed)) // a remount changes the inode
+	settled := func() ([]byte, error) {
+		select {
+		case <-time.After(v.Unsettled()): // or the next start couldn't tell a rewritten file from this one
+			return read()
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
+	return recall(ctx, settled, what, cachedir.Absolute(name), fmt.Sprint(v.Size, v.Modified, v.Changed)) // a remount changes the inode
 }
 
 // recall returns the bytes that the cache has under a key, or else stores the result of read. If the cache isn't
