@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING as _TYPE_CHECKING
 
-from . import _pickles
+from . import _frameworks, _pickles
 from ._all_ranks import AllRanks
 from ._batches.batch import Batch
 from ._consumed import consumed
@@ -18,6 +18,7 @@ from ._writing.write import write
 __all__ = ["AllRanks", "Batch", "Dataset", "Images", "Loader", "Stats", "Stream", "concat", "consumed", "mix", "sample_seed", "write"]
 
 _pickles.keep_names()
+_frameworks.hook_checkpoints()
 
 # These are subclasses of PyTorch's DataLoader, so only their first use imports torch, and they aren't in __all__.
 if _TYPE_CHECKING:

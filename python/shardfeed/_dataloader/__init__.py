@@ -38,6 +38,7 @@ batches that the sampler has yielded (drawn), a checksum of their indices, and h
 Resuming a map-style Dataset
 
 load_state_dict only sets the sampler's epoch and the loader's and samplers' own generators to now, and keeps the record.
+(Samplers with states are the exception, at an epoch's end: see finish_loaded.)
 The next iter(loader) replays it, in MapIteration.resume. The replay reads no samples. It restores start, calls
 iter(sampler), restores first, and takes drawn batches of indices. Those that the loop hadn't got become the first tasks.
 Then it gives the program its global generators back.
@@ -48,7 +49,8 @@ and submits 2 and 3. Batch 4 comes from the same iterator of the sampler, as in 
 
 resume_checks.py then compares the checksum, the number of batches in the epoch, and a checksum of the Dataset's length and
 parts with the saved ones, and a difference raises ValueError. Before that error, the samplers get
-their own saved states, and the replay runs again (sampler_states.py). On the same number of ranks, another rank's indices
+their own saved states, and the replay runs again (sampler_states.py). If the loop had changed them, they get their
+latest states afterwards (sampler_trial.py). On the same number of ranks, another rank's indices
 aren't compared, and its state is refused if the sampler's generators have other seeds. On another number, each rank computes
 the saved rank's indices, which needs one of the samplers in shares.py. If nothing is left of the saved iteration, or the
 program has set a later epoch, the next epoch begins instead, on any number of ranks (history.py).

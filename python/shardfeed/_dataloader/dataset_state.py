@@ -1,10 +1,10 @@
-"""Use the state_dict and load_state_dict of an IterableDataset."""
+"""Use the state_dict and load_state_dict of an IterableDataset and of its iterator."""
 
 from __future__ import annotations
 
 import sys
 from contextlib import suppress
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import torch
 
@@ -26,31 +26,70 @@ class _LoadedDataset(NamedTuple):
     progress: object  # the object in which it counts its rows. Each iteration makes a new one.
 
 
+class WithIterator(NamedTuple):
+    """The state of a Dataset whose iterator has one. Each list has one state or none. These names are stored."""
+
+    dataset: list[object]
+    iterator: list[object]
+
+
+def has_state(owner: object) -> bool:
+    """Report whether an object has state_dict and load_state_dict."""
+    return all(callable(getattr(owner, name, None)) for name in ("state_dict", "load_state_dict"))
+
+
 class DatasetState:
     """Takes and loads the states of a Dataset, as text."""
 
     def __init__(self, dataset: UserDataset) -> None:
         self._dataset = dataset
         self._loaded: list[_LoadedDataset] = []
-        has_methods = all(callable(getattr(dataset, name, None)) for name in ("state_dict", "load_state_dict"))
-        # A Module's state_dict holds weights, not a position. Hugging Face's datasets don't save their shuffle buffers.
-        loses_rows = isinstance(dataset, torch.nn.Module) or (_is_huggingface(dataset) and _has_shuffle_buffer(dataset._ex_iterable))
-        self.is_usable = has_methods and not loses_rows
+        self._iterator: Any = None  # of the running iteration, if it has a state of its own
+        self._has_own = has_state(dataset) and not isinstance(dataset, torch.nn.Module)  # a Module's state_dict holds weights
+        self.loss = ""  # why a state isn't used, for a warning at the first save
+        if self._has_own and _is_huggingface(dataset) and _has_shuffle_buffer(dataset._ex_iterable):
+            self.loss = "the state_dict of a stream of datasets lacks its shuffle buffer"
+
+    @property
+    def is_usable(self) -> bool:
+        """Whether there is a state to take."""
+        return (self._has_own or self._iterator is not None) and not self.loss
 
     def take(self) -> str | None:
-        """Return the state, or None if it can't be had or stored. A replay then gives the same rows."""
+        """Return the state. If it can't be had or stored, note why, and return None."""
         try:
-            return typed_json.dumps(self._dataset.state_dict())
-        except Exception:
-            self.is_usable = False
+            return self._text()
+        except Exception as error:
+            self.loss = f"the state_dict of {type(self._dataset).__name__} can't be saved ({error!r})"
             return None
 
-    def take_opening(self) -> str | None:
-        """Return the state before iter(dataset), or None. Some Datasets have none yet, and those of Hugging Face need none."""
-        if self.is_usable and not _is_huggingface(self._dataset):
-            with suppress(Exception):
-                return typed_json.dumps(self._dataset.state_dict())
+    def take_unread(self) -> str | None:
+        """Return the state before iter(dataset), or None, since some Datasets have none yet. take reports a lasting error."""
+        self._iterator = None
+        with suppress(Exception):
+            return self._text()
         return None
+
+    def take_opening(self) -> str | None:
+        """Return take_unread, or None for a Dataset that has no state or needs none, as those of Hugging Face."""
+        return self.take_unread() if self._has_own and not self.loss and not _is_huggingface(self._dataset) else None
+
+    def _text(self) -> str:
+        own = [self._dataset.state_dict()] if self._has_own else []
+        if own and self._iterator is None:
+            return typed_json.dumps(own[0])
+        return typed_json.dumps(WithIterator(own, [] if self._iterator is None else [self._iterator.state_dict()]), [WithIterator])
+
+    def begin(self, iterator: Any, state: str | None) -> None:
+        """Note the result of iter(dataset), and give it its part of the state that load got, if there is one."""
+        self._iterator = iterator if iterator is not self._dataset and has_state(iterator) else None
+        if state is None:
+            return
+        parts = _parts(state)
+        if iterator is self._dataset and self.take_unread() != state:  # its __iter__ has made a new position
+            parts = parts._replace(iterator=parts.dataset)
+        for part in parts.iterator:
+            iterator.load_state_dict(part)
 
     def first(self) -> str | None:
         """Return the opening state that the Dataset had when any loader first called this method, or None."""
@@ -78,7 +117,12 @@ class DatasetState:
         for dataset in filter(_is_huggingface, reachable([self._dataset]) if "datasets" in sys.modules else ()):
             start = None if dataset is self._dataset else getattr(dataset, "_starting_state_dict", None)
             self._loaded.append(_LoadedDataset(dataset, start, getattr(dataset, "_state_dict", None)))
-        self._dataset.load_state_dict(typed_json.loads(state))
+        for part in _parts(state).dataset:
+            try:
+                self._dataset.load_state_dict(part)
+            except Exception:
+                if not hasattr(type(self._dataset), "__next__"):  # else it may need its __iter__ first, and begin loads it again
+                    raise
 
     def forget_used(self) -> None:
         """After a batch, reset the Hugging Face datasets that have begun from their loaded states. A wrapper may begin others later."""
@@ -95,6 +139,11 @@ class DatasetState:
         for loaded in self._loaded:
             loaded.dataset._starting_state_dict = loaded.start
         self._loaded = []
+
+
+def _parts(state: str) -> WithIterator:
+    value = typed_json.loads(state, [WithIterator])
+    return value if isinstance(value, WithIterator) else WithIterator([value], [])
 
 
 def _is_huggingface(dataset: UserDataset) -> bool:

@@ -25,12 +25,14 @@ class History:
         self._openings: tuple[int, ...] = ()  # as in Record
         self._must_not_repeat: tuple[int, ...] = ()
         self._at_load: int | None = None  # the checksum of the samplers' states after load_state_dict
+        self._has_finished = False  # whether load_state_dict has brought the samplers to the end of the saved iteration
         self._has_iterated = False
         self._since_load = 0  # iterations
 
     def load(self, saved: Record, samplers: SamplerStack, rank: int) -> None:
         """Take the history of a loaded state."""
         self._at_load = sampler_states.checksum_in(samplers, saved)
+        self._has_finished = False
         self._must_not_repeat = ()
         self._since_load = 0
         if saved.rank != rank:
@@ -60,25 +62,39 @@ class History:
         self._since_load += 1
         record.openings = self._openings = (*self._openings, opening)[:_OPENINGS]
 
+    def may_finish(self, saved: Record, samplers: SamplerStack) -> bool:
+        """Report whether the samplers lack their saved states at the load, and have no hidden epoch that the program may have set."""
+        states = saved.sampler_states
+        assert states is not None
+        return self._at_load != states.now and (self._at_load == states.origin or saved.epoch is not None or not self._may_be_set(samplers))
+
+    def note_replay(self, saved: Record, samplers: SamplerStack, has_finished: bool) -> None:
+        """Note that load_state_dict has replayed the saved iteration."""
+        self._at_load = sampler_states.checksum_in(samplers, saved)
+        self._has_finished = has_finished
+
+    def _may_be_set(self, samplers: SamplerStack) -> bool:
+        return samplers.epoch_sampler is not None and not self._has_iterated
+
     def needs_replay(self, saved: Record, record: Record, samplers: SamplerStack) -> bool:
         """Report whether a saved iteration must be replayed, for its remaining batches or to bring the sampler to its end."""
         states = saved.sampler_states
-        if not saved.over or states is None or not any(states.start):
+        if not saved.over or states is None or not saved.has_sampler_states:
             return not saved.ended
         present = sampler_states.checksum_in(samplers, saved)
-        if present == states.now:
-            return not saved.ended
-        if present != self._at_load:  # the program has set the sampler since
+        if present == states.now:  # the program may have loaded it too, with a position that only a replay uses up
+            return not saved.ended or (bool(saved.latest_states) and record.is_own(saved) and states.now != states.origin)
+        is_set = present != self._at_load  # by the program, since the load
+        if self._has_finished or (is_set and (self._at_load == states.now or not saved.latest_states)):
             return False
         if not record.is_own(saved):
-            if saved.epoch is None and not saved.drew:
+            if is_set or (saved.epoch is None and not saved.drew):
                 warn(f"the state is from rank {saved.rank} of {saved.world_size}, so this rank's sampler may repeat earlier epochs: {CURE}")
-            return not saved.ended
-        if saved.epoch is not None:  # the sampler shows its epoch, so the one that the program has set outlasts the replay
-            return True
+                return not is_set and not saved.ended
+            return not saved.ended or bool(saved.latest_states)  # the replay shows whether a state is lost
         moves_by_itself = states.now != sampler_states.checksum(states.start)
-        may_have_been_set = samplers.epoch_sampler is not None and not self._has_iterated
-        if present == states.origin or (moves_by_itself and not may_have_been_set):
+        # If the sampler shows its epoch, the one that the program has set outlasts the replay.
+        if not is_set and (saved.epoch is not None or present == states.origin or (moves_by_itself and not self._may_be_set(samplers))):
             return True
         warn(
             "the sampler's state is neither the saved one nor that of a new run, so it is kept, and the next epochs may differ from "

@@ -162,11 +162,12 @@ class IterableReader:
         self._iterate()
         self._drew = self._samplers.snapshot().has_drawn_since(self._bookmark.opening)
 
-    def _iterate(self) -> None:
+    def _iterate(self, state: str | None = None) -> None:
         spec = self._spec
         self._ended = False
         self._newest = None
         self._fetcher = fetch._IterableDatasetFetcher(spec.dataset, spec.batched, self._recorder.collator(spec.collate_fn), spec.drop_last)
+        self._state.begin(self._fetcher.dataset_iter, state)
 
     def _read(self, task: ReadTask) -> tuple[Collated, Failure | None]:
         """Return the next batch, or the error in its place. Raise StopIteration at the end."""
@@ -208,7 +209,7 @@ class IterableReader:
     def _mark(self) -> Mark:
         new = None if self._bookmark is self._sent else self._bookmark
         self._sent = self._bookmark
-        return Mark(self._reads, self._checksum, new, self._ended, self._drew)
+        return Mark(self._reads, self._checksum, new, self._ended, self._drew, self._state.loss)
 
     def _take_own_state(self, has_failed: bool) -> None:
         """Take the Dataset's state after a batch, for the next bookmark, unless the state is large and the last one is recent."""
@@ -240,7 +241,7 @@ class IterableReader:
         if _state_after_opening(mark.bookmark) is None:
             self._start(task)
             return self._resume_from_opening(mark, task.read, mark.bookmark.state or first)
-        self._unread = first or self._state.take()
+        self._unread = first or self._state.take_unread()
         self._replay(mark, task.read)
         if self._is_at(mark) or self._unread is None:
             return None
@@ -338,7 +339,7 @@ class IterableReader:
         if bookmark.at_end:
             self._ended = True
             return
-        self._iterate()
+        self._iterate(state)
         if bookmark.reading is not None:
             self._restore(bookmark.reading)
         with suppress(StopIteration):  # the loop sees that the mark differs

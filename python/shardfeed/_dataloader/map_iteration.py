@@ -8,19 +8,22 @@ from __future__ import annotations
 import itertools
 from collections import deque
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from dataclasses import replace
 
 from torch.utils.data import DataLoader, Subset
 
 from .._hints import Index
+from .._options.warning import warn
 from .._states import get_states, set_states
 from .._threads import owns_generators, settable_torch_generator
 from .._workers.copying import copy_row
 from .._workers.seeds import borrowing_generators, keeping_seeds
-from . import resume_checks, sampler_states, shares
+from . import resume_checks, sampler_states, sampler_trial, shares, typed_json
 from .fetching import Fetcher
 from .fingerprint import extend, fingerprint, of_dataset
 from .map_reader import BatchTask
-from .position import Position, count_repeat
+from .position import Position, count_repeat, most_back, rank_and_world_size
 from .reader_spec import Result
 from .record import Progress, Record, SamplerStates, Share
 from .sampler_stack import SamplerStack, Snapshot, TorchLoader
@@ -37,6 +40,7 @@ class MapIteration:
         self._shard = _shard(loader, samplers, record.rank)
         self._indices: Iterator[Index] = iter(())
         self._pending: deque[BatchTask] = deque()  # tasks that a replay has drawn, and the loop hasn't got yet
+        self._given: deque[int] = deque()  # the batches in record.ahead that the loop has got
         self._epoch: int | None = None  # of the sampler at the last batch
         record.progress = Progress(given=samplers.skip)
         # A subclass with a length of its own may make many epochs of one endless sampler.
@@ -58,7 +62,7 @@ class MapIteration:
         has_generators = self._position.has_generators_of(saved, samplers)
         try:
             share = shares.saved_share(saved, self.record)
-            problem = self._replay_and_check(saved, share, has_generators)
+            problem = self._replay_and_check(saved, share, has_generators, resume_checks.is_later(saved, of_program.epoch))
             samplers.set_own_states(saved.now.own if has_generators else of_program.own)
             # Other ranks may have a step more or less in the epoch's tail, and the loop must still end the saved epoch once.
             has_more = not problem and not saved.left and self._has_more()
@@ -100,44 +104,96 @@ class MapIteration:
         else:
             given += 1
         self.record.progress = Progress(given, early, worker + 1)
+        if self.record.ahead:
+            self._given.append(task.number)
+            if len(self._given) > most_back(self.record):
+                self.record.ahead.pop(self._given.popleft(), None)
         return True
 
-    def _replay_and_check(self, saved: Record, share: Share | None, has_generators: bool) -> str:
+    def _replay_and_check(self, saved: Record, share: Share | None, has_generators: bool, has_moved_on: bool) -> str:
         """Replay a saved iteration, and say why it differs, or return "". share is the saved rank's, if the ranks have changed."""
         samplers, record = self._samplers, self.record
-        replay = self._replay if owns_generators() else self._replay_in_thread
         record.openings = saved.openings if saved.rank == record.rank else ()
         if share is not None:
             with settable_torch_generator(), keeping_seeds():
                 order = shares.Order(samplers, saved, record.world_size)
-            drew = replay(saved)
-            return resume_checks.of_other_ranks(saved, share, record, order, drew and not has_generators)
-        drew = replay(saved)
+            resized = None if self._position.is_in_framework else shares.in_new_steps(saved, record)
+            drew = self._replay(resized or saved)
+            return resume_checks.of_other_ranks(saved, share, record, order, drew and not has_generators, resized is not None)
+        drew = self._replay(saved)
         problem = resume_checks.of_sampler(saved, record, drew and not has_generators)
-        if problem and saved.has_sampler_states and record.is_own(saved) and saved.data == record.data:
-            replay(saved, saved.sampler_states)
-            problem = resume_checks.of_sampler(saved, record, False)
+        if saved.has_sampler_states and record.is_own(saved) and saved.data == record.data:
+            was_changed = sampler_states.differ(samplers, saved)
+            if problem:
+                self._replay_from_states(saved)
+                problem = resume_checks.of_sampler(saved, record, False)
+            # Other rows from the first batch on, with the saved state, mean another seed or sampler.
+            may_be_feedback = saved.share == record.share and (was_changed or saved.opening == record.opening)
+            if saved.latest_states and (may_be_feedback if problem else sampler_states.differ(samplers, saved)):
+                return self._go_on_from_latest(saved, problem, saved.left or has_moved_on)
+        if (not problem or (saved.over and not record.is_own(saved))) and sampler_states.differ(samplers, saved):
+            resume_checks.warn_of_lost_states(saved, record)
         return problem
 
-    def _replay_in_thread(self, saved: Record, states: SamplerStates | None = None) -> bool:
-        """Replay outside the main thread, which may set only a private generator of torch.
+    def _replay_from_states(self, saved: Record) -> None:
+        """Replay with the samplers' states from before the saved iteration."""
+        self._replay(saved, saved.sampler_states)
+        if saved.opening not in (None, self.record.opening):  # they may have had a position in the epoch before, which is now used up
+            self._replay(saved)
+
+    def _go_on_from_latest(self, saved: Record, problem: str, leaves: bool) -> str:
+        """Give the samplers their latest states, as sampler_trial.py explains. Return the replay's problem if that doesn't help."""
+        record = self.record
+        trial = sampler_trial.Trial(self._samplers, saved, self._indices)
+        self._replay_from_states(saved)
+        is_exact = (saved.drawn, saved.checksum) == (record.drawn, record.checksum)
+        if not is_exact:
+            wanted = [number for number in range(record.given, saved.drawn) if number not in record.progress.early]
+            is_unchecked = saved.opening != record.opening and not saved.over
+            if not saved.ahead.keys() >= set(wanted) or (is_unchecked and not trial.has_position):
+                return problem or resume_checks.of_sampler(saved, record, False)
+            if is_unchecked:
+                warn(sampler_trial.UNCHECKED)
+            self._take_saved_draws(saved, wanted)
+        self._indices = trial.go_on(self._indices, is_exact, leaves)
+        record.length = saved.length
+        return ""
+
+    def _take_saved_draws(self, saved: Record, wanted: list[int]) -> None:
+        """Replace what a replay has drawn by what the saved iteration had. wanted are the batches that the loop hasn't got."""
+        record = self.record
+        record.key = saved.key
+        self._pending.clear()
+        for number in wanted:
+            record.drawn = number
+            self._pending.append(self._task(typed_json.loads(saved.ahead[number])))
+        record.drawn = saved.drawn
+        record.checksum = saved.checksum
+        record.opening = saved.opening
+        record.exhausted = saved.exhausted
+        record.sampler_states = saved.sampler_states
+
+    def _replay(self, saved: Record, states: SamplerStates | None = None) -> bool:
+        """Call _replay_once. Outside the main thread, that may set only a private generator of torch.
 
         If that gives other indices, the sampler may use another global generator. Then borrow those, and replay again.
         """
+        if owns_generators():
+            return self._replay_once(saved, states)
         record, before = self.record, get_states()
-        drew = self._replay(saved, states)
+        drew = self._replay_once(saved, states)
         if (record.drawn, record.checksum) == (saved.drawn, saved.checksum):
             return drew
         if record.rank != saved.rank and get_states()._replace(torch=None) == before._replace(torch=None):
             return drew  # another rank's checksum proves nothing, but only the private generator has moved
         first_checksum = record.checksum
         with borrowing_generators("sampler"):
-            drew = self._replay(saved, states)
+            drew = self._replay_once(saved, states)
             if record.checksum != first_checksum:  # the first attempt has drawn the sampler's numbers from the program's generators
                 set_states(before)
         return drew
 
-    def _replay(self, saved: Record, states: SamplerStates | None = None) -> bool:
+    def _replay_once(self, saved: Record, states: SamplerStates | None = None) -> bool:
         """Draw what the saved iteration had drawn, from the generators that it had. Report whether the sampler uses any.
 
         The samplers get the states, if they are given.
@@ -146,6 +202,7 @@ class MapIteration:
         self._indices = iter(())  # an earlier replay's generator may change its sampler when it is closed
         self._pending.clear()
         record.drawn = record.checksum = 0
+        record.opening = None
         record.progress = saved.progress._replace(given=max(saved.given, samplers.skip))
         root = self._position.root(samplers)  # now, since the replay may set the generators to another rank's
         with settable_torch_generator(), keeping_seeds():
@@ -238,6 +295,11 @@ class MapIteration:
         root, epoch, repeat = record.key
         later, number = divmod(record.drawn, self._per_epoch) if self._per_epoch else (0, record.drawn)
         task = BatchTask(record.drawn, indices, fingerprint(indices), f"{root} {epoch + later} {repeat} {self._shard} {number}")
+        if task.number == 0:
+            record.opening = task.checksum
+        if record.sampler_states is not None and task.number >= record.given:
+            with suppress(TypeError):  # a resume that needs such indices raises the replay's error
+                record.ahead[task.number] = typed_json.dumps(indices)
         record.drawn += 1
         record.checksum = extend(record.checksum, task.checksum)
         return task
@@ -252,6 +314,22 @@ class MapIteration:
     def _epoch_for_seeds(self, first_indices: Index) -> int:
         """Return the sampler's epoch. If it has no attribute for that, return the checksum of its first batch."""
         return fingerprint(first_indices) if self.record.epoch is None else self.record.epoch
+
+
+def finish_loaded(loader: TorchLoader, samplers: SamplerStack, position: Position) -> None:
+    """If a newly loaded state is from an epoch's end, bring samplers with states there at once.
+
+    The program may change them before its next iteration, and that must apply to what they have learned.
+    """
+    saved = position.loaded
+    if saved is None or not saved.over or not saved.latest_states:
+        return
+    rank, world_size = rank_and_world_size()
+    record = replace(saved, rank=rank, world_size=world_size, share=shares.share_of(samplers, world_size)[0], epochs={}, ahead={})
+    if record.is_own(saved) and position.history.may_finish(saved, samplers):
+        with keeping_seeds():
+            has_more = MapIteration(loader, samplers, position, record, []).resume(saved, may_be_empty=False)
+        position.history.note_replay(saved, samplers, has_finished=not has_more)
 
 
 def _lazily(sampler: Iterable[Index]) -> Iterator[Index]:

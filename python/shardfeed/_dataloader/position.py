@@ -11,6 +11,7 @@ from typing import Any
 import torch
 from torch.utils.data.dataloader import _get_distributed_settings
 
+from .._frameworks import resumes
 from .._loading.lifetime import Lifetime
 from .._loading.stats import Times
 from .._options.warning import warn
@@ -38,6 +39,11 @@ def rank_and_world_size() -> tuple[int, int]:
     return rank, world_size
 
 
+def most_back(record: Record) -> int:
+    """Return how many calls of next a state may have to undo. Accelerate may read two batches ahead for each rank."""
+    return _MOST_BACK + 2 * record.world_size
+
+
 def count_repeat(samplers: SamplerStack, epoch: int) -> int:
     """Note that an iteration has this epoch, and return how many in a row had it before. That is REPEAT in the seeds."""
     last, repeats = _repeats.get(samplers.epoch_sampler) or (None, 0)
@@ -53,8 +59,9 @@ class Position:
     """
 
     def __init__(self) -> None:
-        self.loaded: Record | None = None  # from load_state_dict, until the loop gets its first batch
-        self.of_torchdata: TorchdataState | None = None  # from load_state_dict, until the next iteration makes loaded from it
+        # From load_state_dict, until the loop gets its first batch. The next iteration turns torchdata's state into a Record.
+        self.pending: Record | TorchdataState | None = None
+        self.is_in_framework = False  # whether a framework counts the steps
         self.current: Record | None = None  # of the iteration that began, or gave a batch, last
         self.iterator: Callable[[], object] = lambda: None  # a weak reference to the iterator of that iteration
         self.ahead = 0  # calls of next that a framework has made before the loop needs their batches
@@ -67,11 +74,17 @@ class Position:
         self.shuffling = Shuffling()
         self.history = History()
         self._before: deque[tuple[Record, Progress]] = deque()  # the progress before each of the last calls of next
+        self._has_told_loss = False
         self._at_end = False  # whether the last of them has ended an iteration
         self._outer: tuple[Callable[[], object], Record, int] | None = None  # the previous iteration, for _forget_peek
         self._resumed: tuple[Record, int] | None = None  # an iteration that resumed in mid-epoch, and at which batch
         self._roots: dict[int, int] = {}  # maps this process's seed to the resumed run's seed
         self._first_states: dict[int, int] = {}  # fingerprints of the samplers' generators when first seen, by their numbers
+
+    @property
+    def loaded(self) -> Record | None:
+        """The pending state, if it is a Record by now."""
+        return self.pending if isinstance(self.pending, Record) else None
 
     def begin(self, record: Record, iterator: object) -> None:
         """Note a new iteration."""
@@ -82,7 +95,8 @@ class Position:
         self.current = record
         self.iterator = weakref.ref(iterator)
         self.ahead = 0
-        self._before = deque(self._before, _MOST_BACK + 2 * record.world_size)  # Accelerate may read two batches ahead for each rank
+        self._before = deque(self._before, most_back(record))
+        resumes.note_start(self.times, record.epoch)
 
     def leave(self, samplers: SamplerStack, iterator: object) -> None:
         """Save the generators in the current record, before an iterator begins the next iteration.
@@ -106,7 +120,7 @@ class Position:
         """Drop the loaded state, since the loop now takes the first batch of the iteration that began there."""
         if self.loaded is not None and record.given:
             self._resumed = record, record.given
-        self.loaded = None
+        self.pending = None
 
     def count(self, iterator: object, record: Record, before: Progress, at_end: bool = False) -> None:
         """Note a call of next. before is the progress that it started from, and at_end says that it has found no batch."""
@@ -120,8 +134,8 @@ class Position:
     def state(self, samplers: SamplerStack, back: int) -> dict[str, Any]:
         """Return the state_dict, as it was back calls of next ago. The calls that a framework has made ahead are undone too."""
         self._forget_peek()
-        if self.of_torchdata is not None:
-            return self.of_torchdata.state
+        if isinstance(self.pending, TorchdataState):
+            return self.pending.state
         if self.loaded is not None or self.current is None:
             return to_state(self.loaded)
         record, progress = self.current, self.current.progress
@@ -130,24 +144,38 @@ class Position:
             if back > len(self._before):
                 raise ValueError(f"back is too large: the loader remembers only its last {len(self._before)} batches")
             record, progress = self._before[-back]
-        if record.data is None and not record.iterable:
-            record.length = samplers.length(record.start)
-            record.data = of_dataset(samplers.dataset)
-        if record is self.current:
-            sampler_states.note_now(samplers, record)
+        _measure(record, samplers)
+        if record is self.current and (loss := sampler_states.note_now(samplers, record)) and record.drawn:
+            self._tell_loss(f"{loss}, so a resume only replays the sampler, and loses what the loop has changed in it")
+        for mark in progress.marks:
+            if mark is not None and mark.loss:
+                self._tell_loss(f"{mark.loss}, so a resume reads the epoch's earlier batches again")
+        ahead = {number: indices for number, indices in record.ahead.items() if number >= progress.given}
         now = self._snapshot(samplers) if record is self.current or record.now is None else record.now
-        return to_state(replace(record, progress=progress, now=now, origins=self.shuffling.origins))
+        return to_state(replace(record, progress=progress, now=now, ahead=ahead, origins=self.shuffling.origins))
+
+    def measure(self, loader: TorchLoader) -> None:
+        """Take the length of the current iteration from a loader, before one that shares this position is asked for a state."""
+        if self.current is not None:
+            _measure(self.current, SamplerStack.of(loader))
+
+    def _tell_loss(self, loss: str) -> None:
+        if not self._has_told_loss:
+            self._has_told_loss = True
+            warn(f"{loss}. A state may hold numbers, text, bytes, paths, arrays, CPU tensors and Python's containers")
 
     def load(self, state: Mapping[str, Any], samplers: SamplerStack) -> None:
         """Set the sampler's epoch and generators as a state has them. The program may change them again before the next iteration."""
-        self.of_torchdata = TorchdataState(state, samplers) if is_of_torchdata(state) else None
-        saved = None if self.of_torchdata else from_state(state, rank_and_world_size()[0])
+        self.pending = TorchdataState(state, samplers) if is_of_torchdata(state) else from_state(state, rank_and_world_size()[0])
+        resumes.positioned.add(self.times)
+        if state.get("_iterator_finished"):
+            self.end_loaded()
+        saved = self.loaded
         if saved is None and self._has_moved_a_dataset(samplers):
             warn(
                 "the state is from before the loader's first iteration, and doesn't say where the IterableDataset was then, so it goes on "
                 "where it is now: load the state into a loader with a new Dataset, or save it after iter(loader)"
             )
-        self.loaded = saved
         self.current = None
         self.ahead = 0
         self._before.clear()
@@ -168,19 +196,16 @@ class Position:
 
     def has_loaded(self) -> bool:
         """Report whether a loaded state, ours or torchdata's, is waiting for its first batch."""
-        return self.loaded is not None or self.of_torchdata is not None
+        return self.pending is not None
 
     def drop_loaded(self) -> None:
         """Forget a loaded state."""
-        self.loaded = None
-        self.of_torchdata = None
+        self.pending = None
 
     def end_loaded(self) -> None:
         """Make the next iteration a new epoch, since the loop that saved the loaded state had left its iteration after a batch."""
-        if self.loaded is not None and self.loaded.given:
-            self.loaded = replace(self.loaded, left=True)
-        if self.of_torchdata is not None and self.of_torchdata.given:
-            self.of_torchdata.finished = True
+        if self.pending is not None and self.pending.given:
+            self.pending.left = True
 
     def root(self, samplers: SamplerStack) -> int:
         """Return ROOT of the seeds: the program's seed, or that of the saved run after this rank has loaded its own state."""
@@ -222,6 +247,13 @@ class Position:
     def _snapshot(self, samplers: SamplerStack) -> Snapshot:
         with self.shuffling.drawing(self.shuffling.unrestored_generators()):
             return samplers.snapshot()
+
+
+def _measure(record: Record, samplers: SamplerStack) -> None:
+    """Give a record of a map-style Dataset the epoch's length and the Dataset's checksum, unless it has them."""
+    if record.data is None and not record.iterable:
+        record.length = samplers.length(record.start)
+        record.data = of_dataset(samplers.dataset)
 
 
 def _epoch_after(saved: Record, epoch: int | None) -> int | None:

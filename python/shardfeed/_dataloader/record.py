@@ -40,6 +40,7 @@ class Mark(NamedTuple):
     bookmark: Bookmark | None  # the latest. A reader sends None if it has made no new one.
     ended: bool = False
     drew: bool = False  # whether the first batch drew from a generator
+    loss: str = ""  # DatasetState.loss
 
 
 class Progress(NamedTuple):
@@ -70,8 +71,9 @@ class SamplerStates(NamedTuple):
     start: list[str | None]
     origin: int  # a checksum of those before the run's first iteration; it identifies a new process
     first: list[str | None] | None = None  # None if they equal start
-    now: int | None = None  # only a checksum
+    now: int | None = None  # a checksum of latest
     is_loaded: bool = False  # whether start is torchdata's, from within an epoch, so that each replay must load it
+    latest: list[str | None] | None = None  # at the moment of the snapshot now. A state of v0.5.0 lacks them.
 
 
 @dataclass
@@ -107,6 +109,8 @@ class Record:
     share: Share | None = None
     in_order: bool = True  # whether the loader gives its batches in the sampler's order
     sampler_states: SamplerStates | None = None  # None if no sampler has a state_dict
+    opening: int | None = None  # a checksum of the first batch
+    ahead: dict[int, str] = field(default_factory=dict)  # with sampler_states, the indices of the latest batches as typed JSON, by number
     openings: tuple[int, ...] = ()  # a checksum of the first batch of each of the run's first iterations, up to this one
 
     # For an IterableDataset with a state_dict: each worker's last mark in the previous iteration.
@@ -130,7 +134,13 @@ class Record:
     @property
     def has_sampler_states(self) -> bool:
         """Whether the state of a sampler could be stored."""
-        return self.sampler_states is not None and any(self.sampler_states.start)
+        return self.sampler_states is not None and any(self.sampler_states.start + self.latest_states)
+
+    @property
+    def latest_states(self) -> list[str | None]:
+        """The samplers' states when the record was saved, or [] if it has none."""
+        latest = None if self.sampler_states is None else self.sampler_states.latest
+        return latest if latest and any(latest) else []
 
     def is_own(self, saved: Record) -> bool:
         """Report whether a saved record is that of the same rank, among as many ranks."""

@@ -25,10 +25,18 @@ def check_kind(saved: Record, iterable: bool) -> None:
         raise ValueError(f"the state is from a loader of {kinds[saved.iterable]}, and this one has {kinds[iterable]}: load its own state")
 
 
+def _epochs(saved: Record) -> list[int]:
+    return [each.epoch for each in (saved.start, saved.first, saved.now) if each is not None and each.epoch is not None]
+
+
+def is_later(saved: Record, epoch: int | None) -> bool:
+    """Report whether an epoch comes after that of a state."""
+    return epoch is not None and epoch > max(_epochs(saved), default=epoch)
+
+
 def has_moved_on(saved: Record, epoch: int | None) -> bool:
     """Report whether the program has set a later epoch than the state's. Refuse an earlier one."""
-    snapshots = saved.start, saved.first, saved.now
-    epochs = [each.epoch for each in snapshots if each is not None and each.epoch is not None]
+    epochs = _epochs(saved)
     if epoch is None or not epochs:
         return False
     if epoch < min(epochs):
@@ -58,6 +66,12 @@ def warn_of_sampler(saved: Record, replayed: Record) -> None:
     """Warn if a sampler has given other indices for a finished epoch, though nothing else has changed."""
     if (saved.rank, saved.world_size, saved.length, saved.data) == (replayed.rank, replayed.world_size, replayed.length, replayed.data):
         warn(f"the sampler doesn't give the saved epoch again, so its next epochs may repeat earlier ones: {CURE}")
+
+
+def warn_of_lost_states(saved: Record, replayed: Record) -> None:
+    """Warn that a replay has left the samplers with other states than the saved ones, which this rank can't load."""
+    cure = "a state of shardfeed v0.5.0 doesn't hold it" if replayed.is_own(saved) else f"{_OWN_STATE}, or use AllRanks, and keep the number of ranks"
+    warn(f"the sampler's state_dict differs from that of rank {saved.rank} at the checkpoint, so what the loop had changed in it is lost: {cure}")
 
 
 def of_sampler(saved: Record, replayed: Record, with_other_generators: bool) -> str:
@@ -101,14 +115,14 @@ def _of_other_states(saved: Record, replayed: Record) -> str:
     return ""
 
 
-def of_other_ranks(saved: Record, then: Share, replayed: Record, order: Order, with_other_generators: bool) -> str:
+def of_other_ranks(saved: Record, then: Share, replayed: Record, order: Order, with_other_generators: bool, is_resized: bool) -> str:
     """Say why an iteration that had the share then can't go on with the present ranks, or return "". See shares.py."""
     now = replayed.share
     assert now is not None
     if (saved.drawn, saved.checksum, saved.length, saved.data) == (replayed.drawn, replayed.checksum, replayed.length, replayed.data) and now.ranks == 1:
         return ""  # each rank reads all rows
     ranks = f"the state was saved on {then.ranks} ranks, and now there are {now.ranks}"
-    if then.global_batch != now.global_batch or now.global_batch % then.ranks:
+    if not is_resized and (then.global_batch != now.global_batch or now.global_batch % then.ranks):
         size = "" if saved.share is None else f" of {then.global_batch}"
         return f"{ranks}, with {now.global_batch} rows in a step: choose batch_size to keep the global batch size{size}, or resume at the end of an epoch"
     in_order = replayed.in_order if saved.share is None else saved.in_order
@@ -120,6 +134,11 @@ def of_other_ranks(saved: Record, then: Share, replayed: Record, order: Order, w
         return _other_seeds(saved, replayed)
     if not order.gives(then, saved) or not order.gives(now, replayed):
         return f"{ranks}, whose sampler has another order: keep the sampler, its seed and the global batch size, or resume at the end of an epoch"
+    if is_resized:
+        warn(
+            f"{ranks}, with {now.global_batch} rows in a step instead of {then.global_batch}. An epoch now has {replayed.length} steps "
+            f"instead of {saved.length}, and this one goes on after {replayed.given}: adjust the accumulation, and all that counts steps"
+        )
     return ""
 
 

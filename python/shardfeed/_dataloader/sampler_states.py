@@ -1,20 +1,22 @@
-"""Use the state_dict and load_state_dict of samplers, where a replay alone gives other rows.
+"""Use the state_dict and load_state_dict of samplers, where a replay alone gives other rows or another state.
 
 A sampler may hide what decides its order, such as a count of its iterations. So a Record has the samplers' states from
 before its iteration. They are loaded only after a replay has failed, because many hold a position too: before its second
 epoch, the state of torchdata's sampler says that all rows have been yielded, and loading it would give an empty epoch.
+
+The loop may also change a sampler, as when it reports scores to a curriculum. No replay repeats that, so a Record has
+the latest states too. sampler_trial.py explains how an iteration goes on from those.
 
 A rank never loads another rank's states, since they may hold that rank's rows.
 """
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Any
 from zlib import crc32
 
 from . import typed_json
-from .dataset_state import DatasetState
+from .dataset_state import DatasetState, has_state
 from .record import Record
 from .sampler_stack import SamplerStack
 
@@ -24,12 +26,16 @@ def take(samplers: SamplerStack) -> list[str | None]:
     return [DatasetState(sampler).take_opening() for sampler in stateful(samplers)]
 
 
-def load(samplers: SamplerStack, states: list[str | None], always: bool = False) -> None:
-    """Load the states that differ from the present ones, or all with always. A sampler may refuse its state, so the caller checks the rows."""
+def load(samplers: SamplerStack, states: list[str | None], always: bool = False) -> str:
+    """Load the states that differ from the present ones, or all with always. Say why a sampler has refused its state, or return ""."""
+    refusal = ""
     for sampler, state in zip(stateful(samplers), states):
         if state is not None and (always or state != DatasetState(sampler).take_opening()):
-            with suppress(Exception):
+            try:
                 sampler.load_state_dict(typed_json.loads(state))
+            except Exception as error:
+                refusal = f"load_state_dict of {type(sampler).__name__} has raised {error!r}"
+    return refusal
 
 
 def checksum(states: list[str | None]) -> int:
@@ -37,10 +43,14 @@ def checksum(states: list[str | None]) -> int:
     return crc32(repr(states).encode())
 
 
-def note_now(samplers: SamplerStack, record: Record) -> None:
-    """Put the checksum of the present states into a record."""
-    if record.sampler_states is not None:
-        record.sampler_states = record.sampler_states._replace(now=checksum(take(samplers)))
+def note_now(samplers: SamplerStack, record: Record) -> str:
+    """Put the present states into a record. Say why one can't be stored, or return ""."""
+    if record.sampler_states is None:
+        return ""
+    owners = [DatasetState(sampler) for sampler in stateful(samplers)]
+    latest = [owner.take() if owner.is_usable else None for owner in owners]
+    record.sampler_states = record.sampler_states._replace(now=checksum(latest), latest=latest)
+    return next((owner.loss for owner in owners if owner.loss), "")
 
 
 def checksum_in(samplers: SamplerStack, saved: Record) -> int | None:
@@ -52,8 +62,14 @@ def checksum_in(samplers: SamplerStack, saved: Record) -> int | None:
         return checksum(take(samplers))
 
 
+def differ(samplers: SamplerStack, saved: Record) -> bool:
+    """Report whether the samplers have other states than when a record was saved."""
+    states = saved.sampler_states
+    return states is not None and saved.has_sampler_states and states.now not in (None, checksum_in(samplers, saved))
+
+
 def stateful(samplers: SamplerStack) -> list[Any]:
     """Return the samplers that have state_dict and load_state_dict."""
     if samplers.outer is samplers.dataset:  # an IterableDataset has its own way: see iterable_reader.py
         return []
-    return [member for member in samplers.members if all(callable(getattr(type(member), name, None)) for name in ("state_dict", "load_state_dict"))]
+    return [member for member in samplers.members if has_state(type(member))]

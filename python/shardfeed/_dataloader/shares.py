@@ -8,7 +8,8 @@ step 0 has the first six rows of that order, however many ranks there are:
     3 ranks    ad  be  cf  | gj  hk  il
 
 So each new rank only has to leave out as many batches as the saved rank had got. To prove that the order is still the saved
-one, it deals the order as the saved rank did, and compares the checksum.
+one, it deals the order as the saved rank did, and compares the checksum. With another global batch, a DistributedSampler can
+go on too, if the rows so far fill whole steps: one step of 6 rows is two steps of 3.
 
 Only known implementations of __iter__ count. A subclass that gives each rank one block of the order has other rows in each step.
 """
@@ -17,6 +18,7 @@ from __future__ import annotations
 
 import copy
 from contextlib import suppress
+from dataclasses import replace
 from importlib import import_module
 from itertools import chain, islice
 from typing import Any
@@ -24,7 +26,7 @@ from typing import Any
 from torch.utils.data import BatchSampler, DistributedSampler
 
 from .fingerprint import extend, fingerprint
-from .record import Record, Share
+from .record import Progress, Record, Share
 from .sampler_stack import SamplerStack
 
 # The implementations of __iter__, as the package and the class that define them.
@@ -74,6 +76,15 @@ def saved_share(saved: Record, record: Record) -> Share | None:
     return None if (saved.world_size, then.ranks) == (record.world_size, now.ranks) else then
 
 
+def in_new_steps(saved: Record, record: Record) -> Record | None:
+    """Return a saved iteration of a DistributedSampler as it would be with this record's other global batch, or None if it can't be."""
+    then, now = saved.share, record.share
+    if then is None or now is None or saved.over or then.global_batch == now.global_batch or not then.kind == now.kind == "rows":
+        return None
+    steps, rest = divmod(saved.given * then.global_batch, now.global_batch)
+    return None if rest else replace(saved, progress=Progress(steps), drawn=steps, exhausted=False, epochs={})
+
+
 class Order:
     """The order of a saved iteration, as far as it had drawn. Making it sets the samplers' epoch and generators to the saved ones."""
 
@@ -92,7 +103,7 @@ class Order:
         batching.drop_last = False
         batches = iter(batching)
         samplers.restore(saved.first or saved.start)
-        self._rows = list(islice(chain.from_iterable(batches), (saved.drawn + 1) * share.global_batch))
+        self._rows = list(islice(chain.from_iterable(batches), (saved.drawn + 1) * max(share.global_batch, (saved.share or share).global_batch)))
 
     def gives(self, share: Share, record: Record) -> bool:
         """Report whether a share of the order has the batches that a record has drawn, and its length."""

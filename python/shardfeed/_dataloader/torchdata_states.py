@@ -54,7 +54,7 @@ class TorchdataState:
             readers = list(state["_snapshot"]["_worker_snapshots"].values()) if "_snapshot" in state else [state]
             self._at_snapshot = int(main["_sampler_iter_yielded"])
             self.given = self._at_snapshot + (state["_steps_since_snapshot"] if "_snapshot" in state else 0)
-            self.finished = bool(state["_iterator_finished"])
+            self.left = bool(state["_iterator_finished"])  # as in Record
             self._base_seed = main.get("_base_seed")  # only with workers
             self._of_sampler = main["_index_sampler_state"]
             self._of_iterator = main["_sampler_iter_state"]
@@ -85,7 +85,7 @@ class TorchdataState:
         record.length = samplers.length(record.start)
         record.data = of_dataset(samplers.dataset)
         record.base_seed = torch.initial_seed() >> 1 if self._base_seed is None else self._base_seed
-        if not self.finished:
+        if not self.left:
             self._check_counts(record, samplers)
         with settable_torch_generator(), keeping_seeds():
             if self._of_iterator is not None:
@@ -93,11 +93,11 @@ class TorchdataState:
                 self._draw(record, samplers, self.given, 0)
             elif self._of_sampler is not None and type(sampler).state_dict.__qualname__ != "StatefulDistributedSampler.state_dict":
                 self._load_sampler(record, samplers, sampler)
-            elif not self.finished:
+            elif not self.left:
                 self._draw_twice(record, samplers, sampler)
             elif samplers.epoch_sampler is None and not isinstance(sampler, (SequentialSampler, list, range)):
                 warn(f"torchdata's state has no order for {type(sampler).__name__}, so earlier shuffles may repeat: restore its generator, or seed it anew")
-        record.left = self.finished
+        record.left = self.left
         record.now = samplers.snapshot()
 
     def _sampler(self, samplers: SamplerStack) -> Any:
@@ -132,7 +132,7 @@ class TorchdataState:
         record.first = samplers.snapshot()
         record.progress = Progress(given)
         record.drawn = record.checksum = 0
-        for indices in islice(batches, given + ahead + self.finished):
+        for indices in islice(batches, given + ahead + self.left):
             record.drawn += 1
             record.checksum = extend(record.checksum, fingerprint(indices))
 
@@ -160,15 +160,15 @@ class TorchdataState:
         most = min(record.length or _MOST_COUNTED, _MOST_COUNTED) + 1
         before = samplers.snapshot()
         rest = sum(1 for _ in islice(samplers.outer, most))
-        length = self.given if self.finished else record.length
+        length = self.given if self.left else record.length
         starts_again = length is not None and self._at_snapshot > 0 and length - self._at_snapshot < rest < most
         if starts_again and self.given != length:
             raise _refusal(f"doesn't say where {type(sampler).__name__} was within its epoch", _AT_THE_END)
-        self.finished = self.finished or starts_again
-        if not self.finished or rest != self.given - self._at_snapshot:  # else the count has brought the sampler to the epoch's end
+        self.left = self.left or starts_again
+        if not self.left or rest != self.given - self._at_snapshot:  # else the count has brought the sampler to the epoch's end
             samplers.restore(before)
             sampler.load_state_dict(typed_json.loads(text))
-        if not self.finished:
+        if not self.left:
             assert record.sampler_states is not None
             start = [text if each is sampler else None for each in sampler_states.stateful(samplers)]
             record.sampler_states = record.sampler_states._replace(start=start, is_loaded=True)

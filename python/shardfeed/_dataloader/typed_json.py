@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import base64
 import json
-from collections import OrderedDict, deque
+from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Sequence
 from dataclasses import is_dataclass
+from pathlib import Path, PurePath
 from typing import Any
 
 import numpy
@@ -14,7 +15,9 @@ import torch
 
 _SCALARS = frozenset({type(None), bool, int, float, str})
 _COLLECTIONS = {kind.__name__: kind for kind in (tuple, set, frozenset)}
-_MAPPINGS = {kind.__name__: kind for kind in (dict, OrderedDict)}
+_MAPPINGS = {kind.__name__: kind for kind in (dict, OrderedDict, Counter)}
+_PATHS = {type(path).__name__: type(path) for path in (Path(), PurePath())}
+_FACTORIES = {repr(kind): kind for kind in (None, bool, int, float, str, list, dict, set, deque, Counter)}  # of a defaultdict
 
 
 def dumps(value: object, classes: Sequence[type] = ()) -> str:
@@ -41,6 +44,10 @@ def _encode(value: Any, classes: Sequence[type]) -> Any:
         content = list(value)
     elif kind in _MAPPINGS.values():
         content = [list(value), list(value.values())]
+    elif kind is defaultdict and value.default_factory in _FACTORIES.values():
+        content = [repr(value.default_factory), dict(value)]
+    elif kind in _PATHS.values():
+        content = str(value)
     elif kind in classes:
         fields = vars(value) if is_dataclass(value) else value._asdict()
         content = [list(fields), list(fields.values())]
@@ -64,7 +71,11 @@ def _decode(tagged: dict[str, Any], classes: dict[str, type]) -> Any:
     if name in _COLLECTIONS:
         return _COLLECTIONS[name](content)
     if name in _MAPPINGS:
-        return _MAPPINGS[name](zip(*content))
+        return _MAPPINGS[name](dict(zip(*content)))
+    if name == "defaultdict":
+        return defaultdict(_FACTORIES[content[0]], content[1])
+    if name in _PATHS:
+        return _PATHS[name](content)
     if name == "bytes":
         return base64.b64decode(content)
     if name == "deque":

@@ -13,7 +13,8 @@ list of patches that work only together, with a sentence about what is lost with
 
 installing.py applies the table. A Loader calls install whenever it is used, which applies FOR_LOADER to the frameworks
 that are imported by then. The first use of DataLoader calls hook_dataloaders, which applies FOR_DATALOADER now, or
-right after a framework's import (_importing.py). wrapping.py replaces a function, once for each wrapper.
+right after a framework's import (_importing.py). The import of shardfeed does the same for AT_IMPORT.
+wrapping.py replaces a function, once for each wrapper.
 
 The version check
 -----------------
@@ -38,12 +39,14 @@ The wrappers
 
 accelerate_checkpoints.py and trainer_checkpoints.py keep the states of both loaders in the frameworks' checkpoints.
 lightning_gathering.py adds the states of the other ranks to those of Lightning and Fabric.
+lightning_cycles.py numbers a Loader's epochs. resumes.py,
 schedule.py and trainer.py only warn of mistakes. jax.py converts batches, and patches nothing. The wrappers get a
 Loader as Any and call its private methods, because _loading imports this package and can't be imported here.
 """
 
+from . import resumes
 from .accelerate import ActiveIteration, Rest
-from .installing import hook_dataloaders, install
+from .installing import hook_checkpoints, hook_dataloaders, install
 from .jax import to_jax
 
-__all__ = ["ActiveIteration", "Rest", "hook_dataloaders", "install", "to_jax"]
+__all__ = ["ActiveIteration", "Rest", "hook_checkpoints", "hook_dataloaders", "install", "resumes", "to_jax"]

@@ -19,6 +19,7 @@ from weakref import WeakKeyDictionary, ref
 from .._importing import ACCELERATE
 from .._options.warning import warn
 from .._states import set_torch_state
+from . import resumes
 from .accelerate_dataloader import is_a, is_hooked, is_running, prefer_own_state
 from .epochs import next_epoch
 from .wrapping import Function, around
@@ -144,6 +145,8 @@ def loading(
     original: Function, input_dir: str, models: object, optimizers: object, schedulers: object, dataloaders: list[Any], process_index: int, *args: object, **kwargs: object
 ) -> object:
     result = original(input_dir, models, optimizers, schedulers, dataloaders, process_index, *args, **kwargs)
+    if optimizers:
+        resumes.expect(resumes.IN_ACCELERATE)
     _warn_of_torchdata(input_dir, process_index, dataloaders)
     other_ranks = load_states(input_dir, process_index, dataloaders)
     loaders = _kept_with(dataloaders)
@@ -184,6 +187,8 @@ def _load(adapter: Any, state: object, other_ranks: bool) -> None:
         set_torch_state(torch.default_generator, loaded.now.states.torch)
     if not loaded.over:
         _offered[adapter] = state
+        if loaded.given:
+            resumes.positioned.discard(position.times)
         position.drop_loaded()
     elif other_ranks and loaded.length is not None and loaded.length != len(adapter):
         position.drop_loaded()  # the program counts other batches now, so what it skips isn't the saved iteration
@@ -191,6 +196,8 @@ def _load(adapter: Any, state: object, other_ranks: bool) -> None:
 
 @around
 def skipping(original: Function, dataloader: Any, num_batches: int = 0, *args: object, **kwargs: object) -> object:
+    if num_batches:  # load_state may have come before our import
+        resumes.expect(resumes.IN_ACCELERATE)
     if is_a(dataloader, "DataLoaderShard") and is_hooked(dataloader):
         state = _offered.pop(dataloader, None)
         position = dataloader.base_dataloader._position()
@@ -231,7 +238,7 @@ def _try_state(adapter: Any, state: object, skipped: int) -> None:
     if loaded.epoch is None and next_epoch(loaded) is not None:  # load_state_dict sets only an epoch that the sampler shows
         adapter.set_epoch(next_epoch(loaded))
     if skipped < loaded.given:
-        position.loaded = replace(loaded, progress=loaded.progress._replace(given=skipped, early=frozenset()))
+        position.pending = replace(loaded, progress=loaded.progress._replace(given=skipped, early=frozenset()))
     try:
         iter(adapter.base_dataloader)  # the state stays loaded until a batch is taken
     except ValueError as error:

@@ -84,7 +84,7 @@ def _keep_iterator(source: Any, built: Any) -> bool:
         return False
     if dataloader_class(new) is None:  # under python -m shardfeed, it has our iterator already
         new.__class__ = ours
-    new._position(shared=old._position())
+    new._position(shared=old._position()).is_in_framework = True
     return True
 
 
@@ -174,8 +174,8 @@ def _iterate(adapter: Any, original: Function) -> Iterator[object]:
     try:
         for number, batch in enumerate(original(adapter)):
             position.ahead = _calls_ahead(adapter)
-            if number == 0:  # the first state notes the epoch's length, which the loader before prepare would get wrong
-                adapter.state_dict()
+            if number == 0:  # the loader before prepare would get the epoch's length wrong
+                position.measure(adapter.base_dataloader)
                 note_epoch(position.current, vars(adapter).get("iteration"))
             yield batch
     finally:

@@ -6,7 +6,7 @@ from functools import partial
 
 from .._importing import after_import, is_imported
 from .._options.oldest import is_before
-from .patches import FOR_DATALOADER, FOR_LOADER, Feature
+from .patches import AT_IMPORT, FOR_DATALOADER, FOR_LOADER, Feature
 from .versions import find, mismatch, warn_of_version
 from .wrapping import wrap, wrap_in_place
 
@@ -24,7 +24,16 @@ def install() -> None:
 
 def hook_dataloaders() -> None:
     """Make the frameworks keep the iterator and the state of a DataLoader, whenever they are imported."""
-    for feature in FOR_DATALOADER:
+    _hook(FOR_DATALOADER)
+
+
+def hook_checkpoints() -> None:
+    """Notice the checkpoints that the frameworks load, whenever they are imported."""
+    _hook(AT_IMPORT)
+
+
+def _hook(features: list[Feature]) -> None:
+    for feature in features:
         for package in feature.packages:
             after_import(feature.module or package, partial(_apply_to_module, feature, package))
 

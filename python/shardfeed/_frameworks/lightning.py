@@ -1,4 +1,4 @@
-"""Let Lightning set the epoch of a Loader, turn off its shuffling, and resume it from any checkpoint."""
+"""Let Lightning turn off the shuffling of a Loader, and resume it from any checkpoint."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from .._options.warning import warn
-from .lightning_dataloader import is_ours, lags_by_a_batch
+from .lightning_cycles import first_epoch, note_loaders, warn_of_old_cycles
+from .lightning_dataloader import batches_ahead, is_ours, lags_by_a_batch
 from .lightning_gathering import joined, needs_gathering, of_ranks
 from .wrapping import Function, around, is_loader
 
@@ -20,13 +21,6 @@ def overfitting(original: Function, dataloader: Any, *args: object, **kwargs: ob
 
 
 @around
-def setting_epoch(original: Function, dataloader: Any, epoch: int, *args: object, **kwargs: object) -> None:
-    original(dataloader, epoch, *args, **kwargs)
-    if is_loader(dataloader) and not dataloader._endless:
-        dataloader._position.set_epoch(epoch)
-
-
-@around
 def without_prefetch(original: Function, fetcher: Any) -> object:
     if any(is_loader(loader) and loader._endless for loader in fetcher.combined_loader.flattened):
         fetcher.prefetch_batches = 0
@@ -36,8 +30,11 @@ def without_prefetch(original: Function, fetcher: Any) -> object:
 @around
 def loading_between_epochs(original: Function, loop: Any, *args: object, **kwargs: object) -> None:
     original(loop, *args, **kwargs)
+    if loop._combined_loader is None:
+        return
+    note_loaders(loop)
     states = loop._combined_loader_states_to_load  # empty if Lightning has loaded them
-    if not states or loop._combined_loader is None or _used.get(loop) is states:
+    if not states or _used.get(loop) is states:
         return
     _used[loop] = states
     stateful = [loader for loader in loop._combined_loader.flattened if _has_state(loader)]
@@ -67,6 +64,8 @@ def saving_all_ranks(original: Function, loop: Any, *args: object, **kwargs: obj
     states = checkpoint.get("combined_loader")
     if states:
         for index, loader in enumerate(filter(_has_state, loop._combined_loader.flattened)):
+            if is_loader(loader) and len(loop._combined_loader.flattened) > 1 and not loop.epoch_loop.batch_progress.is_last_batch and loop._data_fetcher:
+                states[index] = loader._state_before(batches_ahead(loop)) or states[index]
             if needs_gathering(loader):
                 states[index] = joined(loader, states[index], of_ranks(loop.trainer, states[index]))
     return checkpoint
@@ -87,7 +86,7 @@ def _begin_epoch(loop: Any, loader: Any, states: list[dict[str, Any]]) -> None:
 
     An endless Stream goes on where it was.
     """
-    start = {} if loader._endless else {"epoch": loop.epoch_progress.current.processed, "batch": 0}
+    start = {} if loader._endless else {"epoch": first_epoch(loop, loader, states[0]), "batch": 0}
     try:
         loader.load_state_dict([{**state, **start} for state in states])
     except ValueError as error:
@@ -96,6 +95,7 @@ def _begin_epoch(loop: Any, loader: Any, states: list[dict[str, Any]]) -> None:
         if loader._reader.table["sources"] or loader._reader.table["streams"]:  # only these keep a position between epochs
             raise
         warn(f"the Loader begins the next epoch without the state in the checkpoint: {error}")
+    warn_of_old_cycles(loop, loader, states[0]["epoch"])
     _warn_of_the_rest(loop, loader, states[0])
 
 

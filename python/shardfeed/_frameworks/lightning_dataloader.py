@@ -10,15 +10,17 @@ DataLoader draws from it. So the hooks make up for those that only one of an unb
 
 from __future__ import annotations
 
+import inspect
 import math
 import sys
 import warnings
 from dataclasses import dataclass
 from typing import Any
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 from .._options.oldest import is_before
 from .._options.warning import warn
+from . import resumes
 from .lightning_gathering import of_ranks
 from .wrapping import Function, around, dataloader_class
 
@@ -39,6 +41,7 @@ class _Checkpoint:
 
 
 _pending: WeakKeyDictionary[object, _Checkpoint] = WeakKeyDictionary()  # by fit loop, until its first batch
+_seen: WeakSet[object] = WeakSet()  # the fit loops whose checkpoint the hooks have read
 
 
 @around
@@ -121,11 +124,11 @@ def saving(original: Function, self: Any, *args: object, **kwargs: object) -> ob
         return state if pending.ours is None else {**state, _KEY: pending.ours}
     loaders = list(filter(is_ours, _loaders(self)))
     if loaders:
-        state[_KEY] = _collect(self.trainer, loaders, _batches_ahead(self))
+        state[_KEY] = _collect(self.trainer, loaders, batches_ahead(self))
     return state
 
 
-def _batches_ahead(fit_loop: Any) -> int:
+def batches_ahead(fit_loop: Any) -> int:
     """Return the calls of next that Lightning has made after the last batch that it has trained on."""
     progress = fit_loop.epoch_loop.batch_progress.current
     fetcher = fit_loop._data_fetcher  # None after fit
@@ -206,8 +209,37 @@ def _sees_due_validation(fit_loop: Any) -> bool:
 @around
 def loading(original: Function, self: Any, state_dict: dict[str, Any], *args: object, **kwargs: object) -> None:
     original(self, state_dict, *args, **kwargs)
-    epoch = self.epoch_progress.current.started - 1
-    _pending[self] = _Checkpoint(state_dict.get(_KEY), state_dict.get("combined_loader", []), epoch)
+    _note_checkpoint(self, state_dict)
+
+
+def _note_checkpoint(loop: Any, state: dict[str, Any]) -> None:
+    _seen.add(loop)
+    _pending[loop] = _Checkpoint(state.get(_KEY), state.get("combined_loader", []), loop.epoch_progress.current.started - 1)
+
+
+@around
+def catching_up(original: Function, self: Any, *args: object, **kwargs: object) -> None:
+    ours = list(filter(dataloader_class, _loaders(self)))
+    for loader in ours:
+        loader._position().is_in_framework = True
+    if ours and self.trainer.ckpt_path is not None and self not in _seen and not self.trainer._checkpoint_connector._loaded_checkpoint:
+        _seen.add(self)
+        _read_again(self)
+    original(self, *args, **kwargs)
+
+
+def _read_again(loop: Any) -> None:
+    """Read the checkpoint that Lightning has loaded and dropped before shardfeed was imported."""
+    trainer = loop.trainer
+    try:
+        load = trainer.strategy.checkpoint_io.load_checkpoint
+        # Lightning doesn't keep the program's weights_only. It has unpickled this very file, so that runs no other code.
+        options = {"weights_only": False} if "weights_only" in inspect.signature(load).parameters else {}
+        checkpoint = load(trainer.ckpt_path, **options)
+        if checkpoint["global_step"] == trainer.global_step:
+            _note_checkpoint(loop, checkpoint["loops"]["fit_loop"]["state_dict"])
+    except Exception as error:
+        warn(f"shardfeed was imported after the checkpoint was loaded, and can't read it again ({error!r}): import it before fit")
 
 
 @around
@@ -356,6 +388,8 @@ def _take_checkpoint(epoch_loop: Any, fetcher: Any) -> _Checkpoint | None:
     has_ours = any(map(is_ours, loaders))
     if not has_ours and not any(isinstance(loader, dataloader_class(loader) or ()) for loader in loaders):
         return None
+    if checkpoint.is_loaded or epoch_loop.batch_progress.current.ready:  # these hooks restore them, or say why not
+        resumes.positioned.update(loader._position().times for loader in filter(is_ours, loaders))
     if fit_loop._combined_loader_states_to_load:  # Lightning has chosen not to load them
         checkpoint.loads_others = False
     epoch = epoch_loop.trainer.current_epoch

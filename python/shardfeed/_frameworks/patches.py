@@ -16,8 +16,10 @@ from . import (
     accelerate_dataloader,
     fabric,
     lightning,
+    lightning_cycles,
     lightning_dataloader,
     lightning_gathering,
+    resumes,
     strategies,
     trainer_checkpoints,
 )
@@ -208,10 +210,11 @@ _LIGHTNING_RESUMES_LOADER = Feature(LIGHTNING, "A run that resumes from a checkp
         needs={_FETCHER: "combined_loader prefetch_batches"},
     ),
     Patch(
-        "loops.fit_loop", "_set_sampler_epoch", "dataloader epoch", lightning.setting_epoch,
+        "loops.fit_loop", "_set_sampler_epoch", "dataloader epoch", lightning_cycles.setting_training_epoch,
         "It tells only the user's sampler. A state from the end of an epoch would then give an empty iteration.",
+        needs={_FIT_LOOP: "max_batches restarting", _COMBINED: "_mode"},
     ),
-    Patch("loops.evaluation_loop", "_set_sampler_epoch", "dataloader epoch", lightning.setting_epoch, "The same, for validation."),
+    Patch("loops.evaluation_loop", "_set_sampler_epoch", "dataloader epoch", lightning_cycles.setting_epoch, "The same, for validation."),
 ])
 
 _LIGHTNING_GATHERS = Feature(LIGHTNING, "A checkpoint has only rank 0's state of a Loader", [
@@ -267,6 +270,11 @@ _LIGHTNING_RESUMES_DATALOADER = Feature(LIGHTNING, lightning_dataloader.LOSS, [
         needs={_FIT_LOOP: "epoch_progress"},
     ),
     Patch(
+        _FIT_LOOP, "_load_combined_loader_states", "self", lightning_dataloader.catching_up,
+        "It is the first call after train_dataloader, which may have imported us.",
+        needs={"trainer.trainer:Trainer": "ckpt_path _checkpoint_connector", "trainer.connectors.checkpoint_connector:_CheckpointConnector": "_loaded_checkpoint"},
+    ),
+    Patch(
         _FIT_LOOP, "reset", "self", lightning_dataloader.starting_next_epoch, "After an epoch's last batch, it treats the next epoch as started.",
         needs={_FIT_LOOP: "reset_restart_stage restarted_mid_epoch"}, since=(2, 5),
     ),
@@ -300,12 +308,33 @@ _FABRIC_RESUMES = Feature(FABRIC, fabric.LOSS, [
     ),
 ])
 
+# The check of resumes.py
+
+_UNCHECKED = "A resume under %s that lacks the loader's position may give no warning"
+
+_ACCELERATE_CHECKS = Feature((ACCELERATE,), _UNCHECKED % "Accelerate or Trainer", [
+    Patch(_ACCELERATOR, "backward", "self loss", resumes.checking, "It shows that the last batch was for training."),
+])
+
+_LIGHTNING_CHECKS = Feature(LIGHTNING, _UNCHECKED % "Lightning", [
+    Patch(_EPOCH_LOOP, "advance", "self data_fetcher", resumes.advancing_in_lightning, "It takes a batch.", needs=_PROGRESS),
+])
+
+_FABRIC_CHECKS = Feature(FABRIC, _UNCHECKED % "Fabric", [
+    Patch("fabric:Fabric", "load", "self path state", resumes.loading_in_fabric, "With an optimizer in the state, it resumes a run."),
+    Patch("fabric:Fabric", "backward", "self tensor", resumes.checking, "It shows that the last batch was for training."),
+])
+
+_CHECKS = [_ACCELERATE_CHECKS, _LIGHTNING_CHECKS, _FABRIC_CHECKS]
+
+# These must see a checkpoint that is loaded before the program makes its first loader.
+AT_IMPORT = [_ACCELERATE_SAVES, _LIGHTNING_RESUMES_DATALOADER, *_CHECKS]
 FOR_LOADER = [
     _ACCELERATE_PREPARES, _ACCELERATE_SKIPS, _ACCELERATE_GATHERS, _ACCELERATE_SCHEDULES, _ACCELERATE_SAVES, _TRAINER_SAVES,
     _LIGHTNING_RESUMES_LOADER, _LIGHTNING_GATHERS, _FABRIC_GATHERS, _LIGHTNING_OVERFITS, _LIGHTNING_SHARDS, _LIGHTNING_SIZES,
-    _PROCESSOR_STEPS, _PROCESSOR_BACKENDS,
+    _PROCESSOR_STEPS, _PROCESSOR_BACKENDS, *_CHECKS,
 ]
 FOR_DATALOADER = [
     _ITERATOR, _AUGMENTERS, _ACCELERATE_ADAPTS, _ACCELERATE_SAVES, _TRAINER_SAVES, _LIGHTNING_RESUMES_DATALOADER, _FABRIC_RESUMES,
-    _PROCESSOR_STEPS, _PROCESSOR_BACKENDS,
+    _PROCESSOR_STEPS, _PROCESSOR_BACKENDS, *_CHECKS,
 ]

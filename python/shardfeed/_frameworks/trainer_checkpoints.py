@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from . import resumes
 from .accelerate_checkpoints import load_states, offer_states, save_states
 from .wrapping import Function, around, is_loader
 
@@ -46,10 +47,12 @@ def loading(original: Function, self: Any, checkpoint: str | None, *args: object
 
 
 @around
-def beginning(original: Function, self: Any, args: Any, *others: object, **kwargs: object) -> object:
+def beginning(original: Function, self: Any, args: Any, state: Any, *others: object, **kwargs: object) -> object:
     checkpoint = _resumed.pop(self, None)
     for loader in _loaders(self):
         loader._compare_accumulation(args.gradient_accumulation_steps, "Trainer's gradient_accumulation_steps")
     if checkpoint is not None:
         offer_states(checkpoint, args.process_index, _loaders(self), args.gradient_accumulation_steps)
-    return original(self, args, *others, **kwargs)
+    if state.global_step and not args.ignore_data_skip:
+        resumes.expect(resumes.IN_TRAINER, between_epochs=float(state.epoch or 0).is_integer())
+    return original(self, args, state, *others, **kwargs)

@@ -107,9 +107,9 @@ class Count:
         counted = self.epoch * length + min(self.skip, length)
         if self._holds(saved, position, reader):
             epoch, batch = divmod(max(0, counted + saved["shift"]), length) if saved["shift"] else (self.epoch, self.skip)
-            if has_streams(reader) and (state["epoch"] - epoch) * length + state["batch"] - batch > _READ_AHEAD:
+            if (state["epoch"] - epoch) * length + state["batch"] - batch > _READ_AHEAD:
                 warn(
-                    f"the program goes on after {batch} batches of epoch {epoch}, but its Stream was saved after {state['batch']} of epoch "
+                    f"the program goes on after {batch} batches of epoch {epoch}, but its Loader was saved after {state['batch']} of epoch "
                     f"{state['epoch']}, so rows come again: give skip_first_batches the number of batches, not of optimizer steps"
                 )
             self._load_state({**state, "epoch": epoch, "batch": batch}, position, reader)

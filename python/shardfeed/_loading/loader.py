@@ -451,6 +451,9 @@ class Loader:
             position.follow(sampler_epoch)
             epoch, skip, digest = position.start(reader)
             self._advise_on_start(epoch, skip)
+        if skip or position.is_loaded():
+            _frameworks.resumes.positioned.add(self._times)
+        _frameworks.resumes.note_start(self._times, epoch)
         steps = None
         if self._own is not None:
             epoch, skip, steps = self._own.resume(epoch, skip, digest, reader.table["rows"] if reader.source.skip_bad else 0)
@@ -639,6 +642,12 @@ class Loader:
     def _needs_gathering(self) -> bool:
         """Whether a framework's checkpoint should get the states of all ranks. A subclass with its own state_dict decides itself."""
         return self._differs_by_rank and type(self).state_dict is Loader.state_dict
+
+    def _state_before(self, batches: int) -> Optional[Dict[str, Any]]:
+        """Return the state without the batches that a framework has read ahead, or None if there are none, or a subclass decides."""
+        if not batches or type(self).state_dict is not Loader.state_dict:
+            return None
+        return self.state_dict(min(batches, len(self._position._history)))
 
     def _of_all_ranks(self, gathered: Mapping[int, Mapping[str, Any]]) -> Dict[str, Any]:
         """Return one state for those of some processes, by global rank. Raise ValueError if they differ, or are too few."""

@@ -112,7 +112,7 @@ class Blocks(DistributedSampler):
     [
         ({}, dict(seed=4), "another order"),
         ({}, dict(rows=95), "Dataset differs"),
-        ({}, dict(size=18), "global batch size of 12"),
+        ({}, dict(size=24), "global batch size of 12"),
         (dict(kind=Blocks), dict(kind=Blocks), "its own __iter__"),
         (dict(kind=Blocks), {}, "its own __iter__"),
     ],
@@ -212,8 +212,10 @@ def test_epoch_that_is_set_before_loading_is_kept():
 
 
 @pytest.mark.parametrize("index", [3, 6, 7])
+@pytest.mark.filterwarnings("ignore:the state_dict of Unstorable")
 def test_state_that_cannot_be_stored_is_never_silent(index):
-    _, states = train(Unstorable())
+    with pytest.warns(UserWarning, match="the state_dict of Unstorable can't be saved"):
+        _, states = train(Unstorable())
     with pytest.raises(ValueError, match="plain values"):
         train(Unstorable(), 0, False, *states[4])
     with pytest.warns(UserWarning, match="may repeat earlier"):

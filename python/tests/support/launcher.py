@@ -38,7 +38,7 @@ class Launcher:
     def __init__(self):
         self._server = None
 
-    def __call__(self, folder, program, *libraries, fresh=False, variables=None, options=()):
+    def __call__(self, folder, program, *libraries, fresh=False, variables=None, options=(), ranks=2):
         """Run a program in a folder, and return what it prints. A fresh one gets a new interpreter with these options."""
         for name in libraries:
             if importlib.util.find_spec(name) is None:
@@ -56,7 +56,7 @@ class Launcher:
             printed = (folder / "log").read_text(encoding="utf-8")
             print(printed)
         assert status == 0
-        assert "rank 0 passed" in printed and "rank 1 passed" in printed
+        assert all(f"rank {rank} passed" in printed for rank in range(ranks))
         return printed
 
     def _start(self, options, program, folder, variables):

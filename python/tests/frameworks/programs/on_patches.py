@@ -15,6 +15,7 @@ import torch
 import shardfeed
 from common import fork
 from shardfeed._frameworks import hook_dataloaders, installing, patches, versions
+from shardfeed._frameworks.wrapping import has_wrapper
 from shardfeed._options.oldest import OLDEST, is_before
 
 LIBRARIES = "torch", "accelerate", "lightning", "transformers"
@@ -53,7 +54,9 @@ def changes_only_what_the_table_has(use, features):
     use()
     changed = {now[0] for place, now in functions().items() if place in before and now != before[place]}
     listed = {getattr(versions.find(package, patch.owner), patch.name) for package, _, patch in entries(features) if patch.wrapper}
-    assert changed == listed, changed ^ listed
+    at_import = {getattr(versions.find(package, patch.owner), patch.name) for package, _, patch in entries(patches.AT_IMPORT) if patch.wrapper}
+    assert changed | at_import == listed | at_import, changed ^ listed
+    assert all(has_wrapper(getattr(versions.find(package, patch.owner), patch.name), patch.wrapper) for package, _, patch in entries(features) if patch.wrapper)
 
 
 @contextmanager

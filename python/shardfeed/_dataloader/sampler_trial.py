@@ -1,0 +1,102 @@
+"""Go on from the latest states of samplers that the loop had changed.
+
+Once those states are loaded, there are two iterators to go on with: the one that the replay has left, and a new one.
+Which is right depends on what the states hold, so a Trial draws the rest of the epoch from both, and compares them.
+
+  - If the states have no position, as with only a weight for each row, the new iterator gives a whole epoch. The replayed
+    one is right, as long as the replay gave the saved rows. Otherwise nothing can check it, and the user is warned.
+  - If they have a position, both give as many batches. The new iterator is then used, as torchdata does. That also
+    serves a sampler that adapts to each batch, whose replay gives other rows.
+  - If they have a position but no order, the new iterator sorts or shuffles by the latest scores, and not by those of the
+    epoch's start. The replay gave the saved rows, so its iterator is right.
+
+Many samplers keep a loaded position until their next iter. In the last case, such a sampler would begin its next epoch in
+the middle. So a new iterator runs along, only to use that position up.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import islice
+
+from .._hints import Index
+from .._options.warning import warn
+from .._workers.copying import copy_row
+from . import sampler_states
+from .fingerprint import fingerprint
+from .record import Record
+from .sampler_stack import SamplerStack
+
+_ENDLESS = 1 << 24  # batches. An endless sampler may claim any length.
+_BEYOND = 1000  # batches to draw beyond the length, or without one
+
+UNCHECKED = (
+    "the sampler goes on from its own state, but a replay can't confirm its next rows, so rows may be repeated or left out: "
+    "keep its seed, and let its state_dict save all that decides its next rows, also its position in the epoch"
+)
+
+
+def load_latest(samplers: SamplerStack, saved: Record) -> None:
+    """Give the samplers the epoch and the states that they had when a record was saved."""
+    assert saved.now is not None
+    samplers.set_epoch(saved.now.epoch)
+    if refusal := sampler_states.load(samplers, saved.latest_states, always=True):
+        raise ValueError(f"{refusal}: let it take what its state_dict returns")
+
+
+class Trial:
+    """Finds out what the latest states of a record hold. That uses up the replayed iterator, and moves the samplers."""
+
+    def __init__(self, samplers: SamplerStack, saved: Record, replayed: Iterator[Index]) -> None:
+        self._samplers, self._saved = samplers, saved
+        length = saved.length or 0
+        self._most = _BEYOND + (length if length < _ENDLESS else 0)
+        with samplers.undoing_draws():
+            self._load()
+            self._loads_at_once = sampler_states.take(samplers) == saved.latest_states
+            self._rest = self._draw(replayed)
+            ending = sampler_states.take(samplers)
+            following = len(self._draw(samplers.outer))
+            self._load()
+            new = self._draw(samplers.outer)
+            self._ends_twice = not new and ending != sampler_states.take(samplers)
+        self._agree = list(map(fingerprint, new)) == list(map(fingerprint, self._rest))
+        self._keeps_position = following == len(new) < self._most
+        self.has_position = saved.drawn > 0 and len(new) in (len(self._rest), length - saved.drawn)
+
+    def go_on(self, replayed: Iterator[Index], is_exact: bool, leaves: bool) -> Iterator[Index]:
+        """Load the states after another replay, and return the iterator for the rest of the epoch.
+
+        is_exact says that the replay gave the saved rows, and leaves that the loop doesn't want the rest.
+        """
+        samplers, saved = self._samplers, self._saved
+        load_latest(samplers, saved)
+        if not self.has_position:
+            if not is_exact and self._rest and not leaves:
+                warn(UNCHECKED)
+            return replayed
+        lacks_order = is_exact and self._loads_at_once and not self._agree
+        if lacks_order and not self._keeps_position:
+            return replayed
+        if self._ends_twice and is_exact:
+            warn(UNCHECKED)
+        with samplers.undoing_draws():
+            new = iter(samplers.outer)
+            if saved.exhausted or (leaves and self._keeps_position):  # a generator takes its position only in its first next
+                next(new, None)
+        return self._rest_beside(new) if lacks_order else new
+
+    def _load(self) -> None:
+        assert self._saved.now is not None
+        load_latest(self._samplers, self._saved)
+        self._samplers.restore(self._saved.now)
+
+    def _draw(self, batches: Iterable[Index]) -> list[Index]:
+        return [copy_row(indices) for indices in islice(batches, self._most)]
+
+    def _rest_beside(self, new: Iterator[Index]) -> Iterator[Index]:
+        for indices in self._rest:
+            with self._samplers.undoing_draws():
+                next(new, None)
+            yield indices
+        next(new, None)

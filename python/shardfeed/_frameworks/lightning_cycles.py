@@ -1,0 +1,88 @@
+"""Number the epochs of a training Loader under Lightning.
+
+With several training loaders, Lightning starts a short one again until the longest has ended. Each such cycle is an epoch of
+the Loader. If it takes 3 cycles, Lightning's epoch 0 has the Loader's epochs 0 to 2, and epoch 1 has 3 to 5. Beside a
+loader without a length, the number of cycles isn't known, so the Loader counts on by itself.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Any
+from weakref import WeakKeyDictionary, ref
+
+from .._options.warning import warn
+from .wrapping import Function, around, is_loader
+
+_loops: WeakKeyDictionary[object, ref[Any]] = WeakKeyDictionary()  # the fit loop of each training Loader
+
+
+def note_loaders(loop: Any) -> None:
+    """Note the training Loaders of a fit loop."""
+    for loader in filter(is_loader, loop._combined_loader.flattened):
+        _loops[loader] = ref(loop)
+
+
+def _cycles(loop: Any, loader: Any) -> float:
+    """Return how often Lightning begins a Loader in one epoch, or infinity if that is unknown."""
+    combined = loop._combined_loader
+    if combined._mode != "max_size_cycle" or len(combined.flattened) == 1:
+        return 1
+    try:
+        return int(max(1, math.ceil(max(combined.limits) / max(1, len(loader)))))
+    except (TypeError, OverflowError):  # this loader or another has no length
+        return math.inf
+
+
+def first_epoch(loop: Any, loader: Any, state: dict[str, Any]) -> int:
+    """Return the epoch with which a Loader begins Lightning's current one. state is from the end of the one before."""
+    epoch: int = loop.epoch_progress.current.processed
+    cycles = _cycles(loop, loader)
+    if loader._sampler_epoch() is not None:  # the user's sampler gets Lightning's epoch, as with PyTorch's loader
+        return epoch
+    if cycles == math.inf:
+        return int(max(epoch, state["epoch"] + (state["batch"] > 0)))
+    return epoch * int(cycles)
+
+
+@around
+def setting_epoch(original: Function, dataloader: Any, epoch: int, *args: object, **kwargs: object) -> None:
+    original(dataloader, epoch, *args, **kwargs)
+    if is_loader(dataloader) and not dataloader._endless:
+        dataloader._position.set_epoch(epoch)
+
+
+@around
+def setting_training_epoch(original: Function, dataloader: Any, epoch: int, *args: object, **kwargs: object) -> None:
+    loop = _loops[dataloader]() if is_loader(dataloader) and dataloader in _loops else None
+    if loop is None or dataloader._endless:
+        setting_epoch(original)(dataloader, epoch, *args, **kwargs)
+        return
+    position, progress = dataloader._position, loop.epoch_loop.batch_progress
+    trained = progress.current.processed
+    goes_on = loop.restarting and position.is_loaded() and 0 < trained < loop.max_batches and not progress.is_last_batch
+    if _cycles(loop, dataloader) > 1:
+        saved_epoch, saved_batch = position.epoch_and_batch()
+        first = first_epoch(loop, dataloader, {"epoch": saved_epoch, "batch": saved_batch})
+        warn_of_old_cycles(loop, dataloader, saved_epoch)
+        if goes_on:
+            if dataloader._own is not None:
+                original(dataloader, epoch, *args, **kwargs)
+            return
+        epoch = first
+    setting_epoch(original)(dataloader, epoch, *args, **kwargs)
+    if goes_on and loop._combined_loader._mode == "max_size" and not position.epoch_and_batch()[1]:
+        position.move_to(epoch, len(dataloader), dataloader._reader)  # it had ended, and gives nothing more in this epoch
+
+
+def warn_of_old_cycles(loop: Any, loader: Any, saved_epoch: int) -> None:
+    """Warn if a loaded state has had fewer cycles than the run's batches take. v0.5.0 went back to Lightning's epoch each time."""
+    cycles = _cycles(loop, loader)
+    if not loader._position.is_loaded() or cycles in (1, math.inf) or loader._sampler_epoch() is not None:
+        return
+    epochs, batch = divmod(loop.epoch_loop.batch_progress.total.processed - 1, max(loop._combined_loader.limits))
+    if saved_epoch < epochs * cycles + batch // len(loader):
+        warn(
+            "the checkpoint counts the cycles of the shorter Loader in another way, as shardfeed v0.5.0 did. A begun epoch keeps its "
+            "rows, and the later ones get other shuffles than in the saved run"
+        )

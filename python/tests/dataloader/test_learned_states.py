@@ -1,0 +1,292 @@
+"""Tests of samplers that the loop changes, and of the states of IterableDatasets. The oracle is an unbroken run."""
+
+import collections
+import copy
+import dataclasses
+import itertools
+import json
+import random
+import warnings
+from pathlib import Path
+from unittest import mock
+
+import pytest
+
+torch = pytest.importorskip("torch")
+
+from torch.utils.data import DistributedSampler, IterableDataset  # noqa: E402
+from warned import warns_once  # noqa: E402
+
+from shardfeed import DataLoader, StatefulDataLoader  # noqa: E402
+from shardfeed._dataloader.record import from_state, to_state  # noqa: E402
+
+pytestmark = pytest.mark.filterwarnings("error::UserWarning:test_.*")
+
+ROWS, STEPS, EPOCHS = 13, 7, 4
+
+
+def take(batches, count=None):
+    return [batch.tolist() for batch in itertools.islice(batches, count)]
+
+
+class Weights:
+    """Has an order for each epoch, and no position in its state."""
+
+    def __init__(self):
+        self.state = {"score": 0, "at": 0}
+
+    def __len__(self):
+        return ROWS
+
+    def report(self, rows):
+        self.state["score"] += 1 + sum(rows)
+
+    def order(self):
+        return random.Random(self.state["score"]).sample(range(99), ROWS)
+
+    def __iter__(self):
+        return iter(self.order())
+
+    def state_dict(self):
+        return copy.deepcopy(self.state)
+
+    def load_state_dict(self, state):
+        self.state = copy.deepcopy(state)
+
+
+class Global(Weights):
+    def order(self):
+        return ((torch.randperm(ROWS) + self.state["score"]) % 99).tolist()
+
+
+class Adapting(Weights):
+    """Chooses each row by the latest score."""
+
+    def __iter__(self):
+        while self.state["at"] < ROWS:
+            self.state["at"] += 1
+            yield self.order()[self.state["at"] - 1]
+        self.state["at"] = 0
+
+
+class WithoutOrder(Weights):
+    def __iter__(self):
+        for row in self.order()[self.state["at"] :]:
+            self.state["at"] += 1
+            yield row
+        self.state["at"] = 0
+
+
+class Waiting(Weights):
+    """Keeps a loaded position for its next iteration, as torchdata's samplers do."""
+
+    first = 0
+
+    def load_state_dict(self, state):
+        super().load_state_dict(state)
+        self.first = state["at"]
+
+    def __iter__(self):
+        self.state["at"], self.first = self.first, 0
+        for row in self.rows()[self.state["at"] :]:
+            self.state["at"] += 1
+            yield row
+
+    def rows(self):
+        return self.order()
+
+
+class WithOrder(Waiting):
+    def rows(self):
+        if not self.state["at"]:
+            self.state["order"] = self.order()
+        return self.state["order"]
+
+
+class WithoutPosition(Weights):
+    def __iter__(self):
+        return (self.order()[at] for at in range(ROWS))
+
+
+def train(kind, saved=None, workers=0, back=0, loads_too=False, loader_class=DataLoader, steps=STEPS):
+    """Return each step's rows with the sampler's score, and each checkpoint."""
+    torch.manual_seed(0)
+    sampler = kind()
+    loader = loader_class(range(99), 2, sampler=sampler, num_workers=workers)
+    done, seen, checkpoints = 0, [], []
+    if saved:
+        done, state, of_sampler = saved
+        loader.load_state_dict(json.loads(state))
+        if loads_too:
+            sampler.load_state_dict(of_sampler)
+    for _ in range(done // steps, EPOCHS):
+        if done % steps == 0 and not loads_too:
+            sampler.report([1000])
+        batches = iter(loader)
+        ahead = take(batches, back)
+        while ahead := ahead + take(batches, 1):
+            rows = ahead.pop(0)
+            sampler.report(rows)
+            seen.append((rows, sampler.state["score"]))
+            done += 1
+            leaves = steps < STEPS and done % steps == 0
+            state = {**loader.state_dict(back), "_iterator_finished": leaves}
+            checkpoints.append((done, json.dumps(state), sampler.state_dict()))
+            if leaves:
+                break
+    return seen, checkpoints
+
+
+WAYS = [{}, dict(workers=2), dict(workers="auto"), dict(back=1), dict(loads_too=True), dict(loader_class=StatefulDataLoader), dict(steps=3)]
+
+
+@pytest.mark.parametrize("rows", [13, 14])
+@pytest.mark.parametrize("way", WAYS, ids=lambda way: "".join(way))
+@pytest.mark.parametrize("kind", [Weights, Global, Adapting, WithoutOrder, Waiting, WithOrder])
+def test_a_sampler_keeps_what_it_has_learned(kind, way, rows, monkeypatch):
+    monkeypatch.setitem(globals(), "ROWS", rows)
+    monkeypatch.setitem(globals(), "EPOCHS", 2 if "steps" in way else 3)
+    right, checkpoints = train(kind, **way)
+    for saved in [checkpoints[8 if rows == 13 else 13]] if "workers" in way else checkpoints[:-1]:
+        got, later = train(kind, saved, **way)
+        assert got == right[saved[0] :], saved[0]
+        assert "workers" in way or train(kind, later[0], **way)[0] == got[1:], saved[0]
+
+
+def test_rows_that_no_replay_confirms_get_a_warning():
+    right, checkpoints = train(WithoutPosition)
+    with warns_once("can't confirm"):
+        assert train(WithoutPosition, checkpoints[9])[0] == right[10:]
+    assert train(WithoutPosition, checkpoints[13])[0] == right[14:]
+
+
+def test_another_seed_is_not_taken_for_feedback():
+    stateful = pytest.importorskip("torchdata.stateful_dataloader.sampler").StatefulDistributedSampler
+    first, second = (DataLoader(range(99), 2, sampler=stateful(range(99), 1, 0, seed=seed)) for seed in (0, 1))
+    take(first, 3)
+    second.load_state_dict(first.state_dict())
+    with pytest.raises(ValueError, match="differ"):
+        iter(second)
+
+
+def test_a_released_state_warns_of_what_it_lacks():
+    right, checkpoints = train(Weights)
+    record = from_state(json.loads(checkpoints[2][1]))
+    record.sampler_states = record.sampler_states._replace(latest=None)
+    with warns_once("is lost", "v0.5.0"):
+        got, _ = train(Weights, (3, json.dumps(to_state(record)), None))
+    assert [rows for rows, _ in got[:4]] == [rows for rows, _ in right[3:7]]
+
+
+@pytest.mark.parametrize("step", [2, 6])
+def test_another_rank_is_warned_and_loads_nothing(step):
+    with mock.patch("shardfeed._dataloader.position._get_distributed_settings", return_value=(2, 0)) as settings:
+        _, checkpoints = train(Weights)
+        settings.return_value = 2, 1
+        with mock.patch.object(Weights, "load_state_dict") as load, pytest.warns(UserWarning, match="own state"):
+            train(Weights, checkpoints[step])
+    load.assert_not_called()
+
+
+def test_a_sampler_that_refuses_its_state():
+    _, checkpoints = train(Weights, loads_too=True)
+    with mock.patch.object(Weights, "load_state_dict", side_effect=KeyError("old")), pytest.raises(ValueError, match="KeyError"):
+        train(Weights, checkpoints[2])
+
+
+class Cursor:
+    def __init__(self, extra=None):
+        self.state = {"at": 0, "extra": extra}
+
+    def __next__(self):
+        reads.append(None)
+        self.state["at"] += 1
+        return self.state["at"]
+
+    def state_dict(self):
+        return dict(self.state)
+
+    def load_state_dict(self, state):
+        self.state.update(state)
+
+
+class InDataset(Cursor, IterableDataset):
+    def __iter__(self):
+        return iter(self.__next__, None)
+
+
+class InIterator(IterableDataset):
+    def __iter__(self):
+        return Cursor()
+
+
+class InBoth(InIterator, Cursor):
+    pass
+
+
+class OwnIterator(Cursor, IterableDataset):
+    def __init__(self):
+        pass
+
+    def __iter__(self):
+        Cursor.__init__(self)
+        return self
+
+
+reads = []
+
+
+def reads_of_resume(first, second, workers=0):
+    first, second = (DataLoader(dataset, 5, num_workers=workers) for dataset in (first, second))
+    batches = iter(first)
+    take(batches, 21)
+    first.state_dict()
+    second.load_state_dict(json.loads(json.dumps(first.state_dict())))
+    right = take(batches, 3)
+    reads.clear()
+    assert take(second, 3) == right
+    return len(reads)
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+@pytest.mark.parametrize("kind", [InIterator, InBoth, OwnIterator])
+def test_a_state_in_the_iterator(kind, workers):
+    assert reads_of_resume(kind(), kind(), workers) == (0 if workers else 20)
+
+
+@pytest.mark.parametrize("extra", [collections.defaultdict(list, web=[3]), collections.Counter(web=3), Path("a/é")])
+def test_values_in_a_state(extra):
+    second = InDataset()
+    assert reads_of_resume(InDataset(extra), second) == 20
+    assert repr(second.state["extra"]) == repr(extra)
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+def test_the_first_save_names_a_value_that_it_cannot_store(workers):
+    extra = dataclasses.make_dataclass("Place", [])()
+    with warnings.catch_warnings():
+        warnings.simplefilter("error")
+        take(DataLoader(InDataset(extra)), 3)
+    with warns_once("InDataset", "Place", "again"):
+        reads_of_resume(InDataset(extra), InDataset(extra), workers)
+
+
+@pytest.mark.parametrize("before, after, steps", [(4, 2, 3), (2, 4, 4), (3, 2, 2), (4, 1, 1), (1, 2, 6)])
+def test_other_ranks_with_another_global_batch(before, after, steps):
+    def loader_of(rank, ranks):
+        return DataLoader(range(61), 2, sampler=DistributedSampler(range(61), ranks, rank))
+
+    first = loader_of(before - 1, before)
+    take(first, steps)
+    for rank in range(after):
+        loader = loader_of(rank, after)
+        loader.load_state_dict(first.state_dict())
+        with warns_once(f"now has {len(loader)} steps instead of {len(first)}"):
+            got = take(loader, 2)
+        again = loader_of(rank, after)
+        again.load_state_dict(loader.state_dict())
+        assert got + take(again) == take(loader_of(rank, after))[steps * before // after :]
+    uneven = loader_of(0, 5)
+    uneven.load_state_dict(first.state_dict())
+    with pytest.raises(ValueError, match="global batch size"):
+        iter(uneven)

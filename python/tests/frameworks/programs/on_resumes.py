@@ -1,0 +1,229 @@
+"""Each framework resumes each class, whenever the program imports shardfeed and wherever it makes the loader.
+
+This process never imports shardfeed. Each run is a fork, whose rows equal those of an unbroken run, or which warns.
+"""
+
+import importlib
+import itertools
+import logging
+import multiprocessing
+import os
+import sys
+import warnings
+
+import accelerate
+import datasets
+import hydra.utils
+import lightning
+import tokenizers
+import torch
+import transformers
+from trl import SFTConfig, SFTTrainer
+
+STEPS, STOP = 4, 6  # in an epoch, and before the checkpoint
+ROWS = [{"input_ids": torch.tensor([row, 1]), "labels": torch.tensor([row, 1])} for row in range(2 * STEPS)]
+CLASSES = "DataLoader", "StatefulDataLoader", "Loader"
+IMPORTS = "from", "plain", "hydra"
+GPT2 = transformers.GPT2LMHeadModel
+seen = []
+
+
+def note(batch):
+    seen.append(batch["input_ids"][:, 0].tolist())
+
+
+class Wrapper:
+    def __init__(self, loader):
+        self.loader = loader
+
+    def __iter__(self):
+        yield from self.loader
+
+    def __len__(self):
+        return len(self.loader)
+
+
+def in_lightning(make, place, resumes):
+    class Model(lightning.LightningModule):
+        def setup(self, stage):
+            self.weight = torch.nn.Parameter(torch.ones(1))
+            self.loader = make() if place == "setup" else None
+
+        def train_dataloader(self):
+            if place == "was PyTorch's" and not resumes:
+                return torch.utils.data.DataLoader(ROWS, 2, shuffle=True)
+            return Wrapper(make()) if place == "wrapped" else self.loader or make()
+
+        def training_step(self, batch):
+            note(batch)
+            return self.weight.sum()
+
+        def configure_optimizers(self):
+            return torch.optim.SGD(self.parameters(), 1 / self.trainer.estimated_stepping_batches if place == "schedule" else 1)
+
+    saver = lightning.pytorch.callbacks.ModelCheckpoint(".", "{step}", every_n_train_steps=STOP, save_top_k=-1)
+    trainer = lightning.Trainer(max_epochs=3, callbacks=[saver], logger=False, enable_progress_bar=False, enable_model_summary=False)
+    trainer.fit(Model(), make() if place == "fit" else None, ckpt_path=f"step={STOP}.ckpt" if resumes else None)
+
+
+def in_trainer(make, place, resumes, base=transformers.Trainer, config=transformers.TrainingArguments, **options):
+    class Own(base):
+        def get_train_dataloader(self):
+            return self.accelerator.prepare(make()) if place == "prepared" else make()
+
+        def compute_loss(self, model, inputs, *args, **kwargs):
+            note(inputs)
+            return next(model.parameters()).sum()
+
+    model = GPT2(transformers.GPT2Config(vocab_size=8, n_positions=4, n_embd=2, n_layer=1, n_head=1))
+    arguments = config(".", num_train_epochs=3, save_steps=STOP, use_cpu=True, bf16=False, report_to=[], disable_tqdm=True)
+    Own(model, arguments, **options).train(f"checkpoint-{STOP}" if resumes else None)
+
+
+def tokenizer():
+    words = tokenizers.Tokenizer(tokenizers.models.WordLevel({str(row): row for row in range(8)}, "0"))
+    words.pre_tokenizer = tokenizers.pre_tokenizers.Whitespace()
+    return transformers.PreTrainedTokenizerFast(tokenizer_object=words, eos_token="0", pad_token="0")
+
+
+def in_trl(*arguments):
+    in_trainer(*arguments, SFTTrainer, SFTConfig, train_dataset=datasets.Dataset.from_dict({"input_ids": [[0]]}), processing_class=tokenizer())
+
+
+def in_manual(make, place, resumes):
+    """Run the example of frameworks.md."""
+    with open(os.path.join(os.path.dirname(__file__), "../../../../docs/guides/frameworks.md"), encoding="utf-8") as page:
+        (code,) = [block.partition("```")[0] for block in page.read().split("```py\n") if "(SFTTrainer)" in block]
+    os.makedirs("data/train", exist_ok=True)
+    if not resumes:
+        with open("data/train/a.jsonl", "w") as file:
+            file.writelines(f'{{"text": "{row} 1 2"}}\n' for row in range(8))
+    model = GPT2(transformers.GPT2Config(vocab_size=8, n_positions=4, n_embd=2, n_layer=1, n_head=1))
+    model.transformer.wte.register_forward_pre_hook(lambda _, given: note({"input_ids": given[0]}))
+    arguments = SFTConfig(".", per_device_train_batch_size=2, save_steps=STOP, use_cpu=True, bf16=False, report_to=[], disable_tqdm=True)
+    names = dict(globals(), model=model, args=arguments, tokenizer=tokenizer(), Loader=importlib.import_module("shardfeed").Loader)
+    exec(code, names)
+    names["trainer"].train(f"checkpoint-{STOP}" if resumes else None)
+
+
+def own_loop(epochs, step, backward, save):
+    for batch in itertools.chain.from_iterable(epochs):
+        note(batch)
+        backward(torch.ones((), requires_grad=True))
+        step += 1
+        if step == STOP:
+            save()
+
+
+def in_accelerate(make, place, resumes):
+    accelerator = accelerate.Accelerator()
+    model = torch.nn.Linear(1, 1)
+    accelerator.prepare(model, *[] if resumes and place == "weights" else [torch.optim.SGD(model.parameters(), 1)])
+    if resumes and place == "after load":
+        accelerator.load_state("saved")
+    loader = accelerator.prepare(make())
+    if place == "registered":
+        accelerator.register_for_checkpointing(loader)
+    if resumes and place != "after load":
+        accelerator.load_state("saved")
+
+    def epochs():
+        for epoch in range(resumes, 3):
+            if place in ("skipping", "after load"):
+                loader.set_epoch(epoch)
+            skips = resumes and epoch == 1 and place in ("skipping", "after load")
+            yield accelerator.skip_first_batches(loader, STOP - STEPS) if skips else loader
+
+    own_loop(epochs(), STOP * resumes, accelerator.backward, lambda: accelerator.save_state("saved"))
+
+
+def in_fabric(make, place, resumes):
+    fabric = lightning.Fabric(accelerator="cpu")
+    model, loader = torch.nn.Linear(1, 1), make()
+    if isinstance(loader, torch.utils.data.DataLoader):
+        loader = fabric.setup_dataloaders(loader)
+    state = {"model": model}
+    if place != "weights":
+        state["optimizer"] = fabric.setup_optimizers(torch.optim.SGD(model.parameters(), 1))
+    if place == "in state":
+        state["loader"] = loader
+    if resumes:
+        fabric.load("saved", state)
+    own_loop([loader] * (3 - resumes), STOP * resumes, fabric.backward, lambda: fabric.save("saved", state))
+
+
+# The framework, the place of the loader, and what a DataLoader and a Loader do at the resume.
+TABLE = [
+    (in_lightning, "fit", "exact", "exact"),
+    (in_lightning, "setup", "exact", "exact"),
+    (in_lightning, "train_dataloader", "exact", "exact"),
+    (in_lightning, "schedule", "exact", "exact"),
+    (in_lightning, "wrapped", "warns", "warns"),
+    (in_lightning, "was PyTorch's", "warns", "warns"),
+    (in_trainer, "prepared", "exact", "exact"),
+    (in_trainer, "unprepared", "warns", "exact"),
+    (in_trl, "prepared", "exact", "exact"),
+    (in_trl, "unprepared", "warns", "exact"),
+    (in_accelerate, "registered", "exact", "exact"),
+    (in_accelerate, "skipping", "exact", "exact"),
+    (in_accelerate, "only prepared", "warns", "warns"),
+    (in_accelerate, "after load", "warns", "exact"),
+    (in_accelerate, "weights", "silent", "silent"),
+    (in_fabric, "in state", "exact", "exact"),
+    (in_fabric, "left out", "warns", "warns"),
+    (in_fabric, "weights", "silent", "silent"),
+]
+
+
+def run(framework, place, name, moment, resumes):
+    def make():
+        options = dict(batch_size=2, shuffle=True, num_workers=0)
+        if moment == "hydra":
+            return hydra.utils.instantiate({"_target_": f"shardfeed.{name}", **options}, _partial_=True)(ROWS)
+        return getattr(shardfeed, name)(ROWS, **options)
+
+    assert "shardfeed" not in sys.modules
+    folder = f"{framework.__name__} {place} {name}"
+    os.makedirs(folder, exist_ok=True)
+    os.chdir(folder)
+    if moment != "hydra":
+        import shardfeed
+    if moment == "from":
+        getattr(shardfeed, name)
+    torch.manual_seed(1)
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        framework(make, place, resumes)
+    return seen, [str(each.message) for each in caught if "rows" in str(each.message) or "shardfeed " in str(each.message)]
+
+
+def in_fork(*arguments):
+    fork = multiprocessing.get_context("fork")
+    ours, theirs = fork.Pipe()
+    process = fork.Process(target=lambda: theirs.send(run(*arguments)))
+    process.start()
+    theirs.close()
+    result = ours.recv()
+    process.join()
+    return result
+
+
+def check(framework, place, name, outcome, moments):
+    right, said = in_fork(framework, place, name, moments[0], False)
+    assert len(right) == 3 * STEPS and not said, (framework, place, name, said)
+    for moment in moments:
+        got, said = in_fork(framework, place, name, moment, True)
+        if len(said) != (outcome == "warns") or (outcome == "exact" and got != right[STOP:]):
+            failures.append((framework.__name__, place, name, moment, got, right[STOP:], said))
+
+
+logging.disable(logging.WARNING)
+failures = []
+for number, (framework, place, of_dataloader, of_loader) in enumerate(TABLE):
+    for turn, name in enumerate(CLASSES, number):
+        # Each place meets each class and each import. All pairs matter only if the checkpoint is loaded before the loader is made.
+        moments = IMPORTS if place in ("train_dataloader", "after load") else [IMPORTS[turn % 3]]
+        check(framework, place, name, of_loader if name == "Loader" else of_dataloader, moments)
+check(in_manual, "", "Loader", "exact", ["plain"])
+assert not failures, "\n".join(map(str, failures))
+print("rank 0 passed")

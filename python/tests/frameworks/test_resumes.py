@@ -1,0 +1,81 @@
+"""A framework's resume is exact, or warns. The oracle is an unbroken run."""
+
+import random
+import warnings
+
+import pytest
+
+from shardfeed import Loader
+
+torch = pytest.importorskip("torch")
+lightning = pytest.importorskip("lightning")
+
+
+def test_each_framework_class_import_and_place(launch, tmp_path):
+    launch(tmp_path, "on_resumes.py", "accelerate", "transformers", "hydra", "trl", ranks=1)
+
+
+class Unsized(torch.utils.data.IterableDataset):
+    def __iter__(self):
+        return iter(range(7))
+
+
+def loader_of(rows):
+    return Loader(range(rows), 2, transform=lambda row: row + random.random(), num_workers=0)
+
+
+def fit(folder, checkpoint=None, mode="max_size_cycle", long=lambda: loader_of(14), every=1):
+    """Return the batches of a long and a short loader, and the warnings about rows."""
+    seen = []
+
+    class Model(lightning.LightningModule):
+        def training_step(self, batch):
+            seen.append([None if part is None else part.tolist() for part in batch])
+
+        def configure_optimizers(self):
+            return torch.optim.SGD([torch.ones(1, requires_grad=True)], 1)
+
+    saver = lightning.pytorch.callbacks.ModelCheckpoint(folder, "{step}", every_n_train_steps=every, save_top_k=-1)
+    trainer = lightning.Trainer(max_epochs=3, callbacks=[saver], logger=False, enable_progress_bar=False, enable_model_summary=False)
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        combined = lightning.pytorch.utilities.CombinedLoader([long(), loader_of(6)], mode)
+        trainer.fit(Model(), combined, ckpt_path=checkpoint and folder / f"step={checkpoint}.ckpt")
+    return seen, [str(each.message) for each in caught if "rows" in str(each.message)]
+
+
+def epochs_of(rows, epochs):
+    loader = loader_of(rows)
+    return [batch.tolist() for epoch in epochs for batch in loader.epoch(epoch)]
+
+
+def test_each_cycle_is_an_epoch_of_the_short_loader(tmp_path):
+    want = [batch for first in (0, 3, 6) for batch in epochs_of(6, range(first, first + 3))[:7]]
+    long, short = zip(*fit(tmp_path)[0])
+    assert (list(long), list(short)) == (epochs_of(14, range(3)), want)
+
+
+@pytest.mark.parametrize("options, steps", [({}, (2, 3, 7, 11, 13, 14)), (dict(every=None), (7, 14)), (dict(mode="max_size"), (2, 3, 5, 12))])
+def test_two_loaders_resume(tmp_path, options, steps):
+    right, _ = fit(tmp_path, **options)
+    for step in steps:
+        assert fit(tmp_path, step, **options) == (right[step:], []), step
+
+
+def test_cycles_beside_a_loader_without_a_length(tmp_path):
+    from shardfeed import DataLoader
+
+    right, _ = fit(tmp_path, long=lambda: DataLoader(Unsized()))
+    assert len({str(short) for _, short in right}) == 21
+    for step in 2, 3, 7, 11:
+        assert fit(tmp_path, step, long=lambda: DataLoader(Unsized())) == (right[step:], []), step
+
+
+def test_a_released_checkpoint_keeps_its_epoch_and_warns(tmp_path):
+    fit(tmp_path)
+    checkpoint = torch.load(tmp_path / "step=11.ckpt")
+    checkpoint["loops"]["fit_loop"]["state_dict"]["combined_loader"][1]["epoch"] = 2  # the second cycle of epoch 1
+    torch.save(checkpoint, tmp_path / "step=11.ckpt")
+    got, said = fit(tmp_path, 11)
+    assert [short for _, short in got[:3]] == epochs_of(6, [2, 3])[1:4]
+    assert len(said) == 1 and "v0.5.0" in said[0]
