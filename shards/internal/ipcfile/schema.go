@@ -123,7 +123,7 @@ func (f *File) readSchema(t table) error {
 func (f *File) ForgetSchema() {
 	f.fields, f.tops, f.paths, f.index, f.meanings, f.units = nil, nil, nil, nil, nil, nil
 	f.oneLength = nil
-	f.stored = nil
+	f.rawSchema = nil
 }
 
 // partialColumn is a column whose outer types have been read.
