@@ -28,7 +28,8 @@ func (l *Limiter) passQueue(ctx context.Context, parts []part, block int) error 
 			mmap.WillNeed(p.bytes())
 		} else if trySend(l.queued) {
 			defer func() { <-l.queued }()
-			mmap.WillNeed(merged([]part{p}, block)[0].bytes())
+			p = merged([]part{p}, block)[0] // the slot is held until all of it has come
+			mmap.WillNeed(p.bytes())
 		}
 		mmap.Populate(p.bytes())
 		return nil
