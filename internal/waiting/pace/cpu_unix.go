@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"syscall"
 	"time"
 )
@@ -19,8 +20,12 @@ func CPUTime() time.Duration {
 
 // contention returns how many seconds this process has needed a core for each that it got. Without it,
 // workers that share their cores with other ranks would seem to sleep. Only Linux tells, so elsewhere it is 1.
+// It is 0 in a sandbox that hides it, such as gVisor.
 func contention() float64 {
 	files, _ := filepath.Glob("/proc/self/task/*/schedstat")
+	if files == nil && runtime.GOOS == "linux" {
+		return 0
+	}
 	ran, queued := 1.0, 0.0
 	for _, file := range files {
 		var running, waiting float64

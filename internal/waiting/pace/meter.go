@@ -149,6 +149,7 @@ func (p *Pacer) Report() Report {
 	r.Wait = recent.share(recent.wait)
 	r.Shortfall = min(1, recent.share(recent.shortfall))
 	r.Fetch = recent.needOfStep() * time.Duration(r.Workers)
-	r.Computing = min(1, slowdown*recent.usedCores()/float64(min(r.Workers, runtime.GOMAXPROCS(0))))
+	r.hidesDemand = slowdown == 0
+	r.Computing = min(1, max(1, slowdown)*recent.usedCores()/float64(min(r.Workers, runtime.GOMAXPROCS(0))))
 	return r
 }

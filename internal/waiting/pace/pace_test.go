@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"os"
 	"runtime"
+	"slices"
 	"testing"
 	"time"
 )
@@ -39,5 +40,48 @@ func TestWorkersThatComputeStopAtTheCores(t *testing.T) {
 	}
 	if cause, text := Diagnose(p.Report()); p.Workers() != cores || cause != Computing {
 		t.Errorf("%d workers on %d cores: %s", p.Workers(), cores, text)
+	}
+}
+
+// Python's test_pace_rule.py replays the same file. A batch takes Took seconds, and Each for every worker. The loop
+// works for 50 ms, waits at least Source, and has 4 cores and room for 32 workers.
+func TestTraces(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
+	text, err := os.ReadFile("testdata/traces.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var traces []struct {
+		Name   string
+		Phases []struct {
+			Steps              int
+			Took, Each, Source float64
+			Computes           bool
+		}
+		Workers []int
+	}
+	if err := json.Unmarshal(text, &traces); err != nil || len(traces) == 0 {
+		t.Fatal(len(traces), err)
+	}
+	for _, trace := range traces {
+		p := New(Settings{Workers: 2, Depth: 32, Auto: true})
+		var got []int
+		for _, phase := range trace.Phases {
+			for range phase.Steps {
+				workers := float64(p.Workers())
+				took := phase.Took + phase.Each*workers
+				wait := time.Duration(1e9 * max(phase.Source, took/workers-0.05))
+				watch := times{watched: wait}
+				if phase.Computes {
+					watch.cpu = wait * time.Duration(workers)
+				}
+				p.meter.newer.add(watch)
+				p.Record(Step{First: got == nil, Work: 50 * time.Millisecond, Wait: wait, Took: time.Duration(1e9 * took)})
+				got = append(got, p.Workers())
+			}
+		}
+		if got = slices.Compact(got); !slices.Equal(got, trace.Workers) {
+			t.Errorf("%s: the workers are %v, want %v", trace.Name, got, trace.Workers)
+		}
 	}
 }

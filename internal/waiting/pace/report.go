@@ -20,6 +20,8 @@ type Report struct {
 	Shortfall float64       // the share that it would have waited with the deepest queue, since the workers are too slow
 	Fetch     time.Duration // the mean time for a batch
 	Computing float64       // the share of the workers' time that they needed a core
+
+	hidesDemand bool // whether Computing lacks the time in which workers queue for a core
 }
 
 // Cause says why a loop waits.
@@ -45,6 +47,8 @@ func Diagnose(r Report) (Cause, string) {
 		cause = Gaps
 	case r.Shortfall < r.Wait/2 && r.Fetch > time.Millisecond: // with quicker batches, the wait is the time to hand them over
 		cause = SlowSamples
+	case r.Computing < 0.5 && r.hidesDemand:
+		return Waiting, text + ", because of an unknown cause, since this system doesn't tell whether workers wait for storage or for a core"
 	case r.Computing < 0.5:
 		cause = Waiting
 	}
