@@ -3,6 +3,7 @@ package view
 import (
 	"fmt"
 	"slices"
+	"sort"
 
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -33,6 +34,19 @@ func pickRows[T int | int32](s *Set, rows []T) *Set {
 	some.sizes = s.sizes.picked(func(end int) int {
 		n, _ := slices.BinarySearch(rows, T(end))
 		return n
+	})
+	return some
+}
+
+// omitRows returns the samples of a fixed set without some, which are ascending.
+func omitRows[T int | int32](s *Set, rows []T) *Set {
+	some := &Set{child: s, n: s.Len() - len(rows), traits: s.traits}
+	some.pick = func(i int) int {
+		return i + sort.Search(len(rows), func(k int) bool { return int(rows[k])-k > i }) // rows[k]-k samples stay before rows[k]
+	}
+	some.sizes = s.sizes.picked(func(end int) int {
+		n, _ := slices.BinarySearch(rows, T(end))
+		return end - n
 	})
 	return some
 }

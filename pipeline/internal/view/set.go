@@ -2,10 +2,12 @@ package view
 
 import (
 	"crypto/sha256"
+	"encoding/binary"
 	"fmt"
+	"iter"
+	"math"
 	"slices"
 
-	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/pipeline/internal/groups"
 	"github.com/shardfeed/shardfeed/sampler"
 )
@@ -185,13 +187,18 @@ func starts(counts []int) []int {
 }
 
 // digest returns a hash of numbers.
-func digest[T int | int32 | float64](numbers []T) string {
-	hash, buffer := sha256.New(), make([]float64, 512)
-	for some := range slices.Chunk(numbers, len(buffer)) {
-		for i, x := range some {
-			buffer[i] = float64(x)
+func digest[T int | int32 | float64](numbers []T) string { return digestOf(slices.Values(numbers)) }
+
+// digestOf is digest for numbers that aren't stored.
+func digestOf[T int | int32 | float64](numbers iter.Seq[T]) string {
+	hash, buffer := sha256.New(), make([]byte, 0, 4096)
+	for x := range numbers {
+		buffer = binary.NativeEndian.AppendUint64(buffer, math.Float64bits(float64(x)))
+		if len(buffer) == cap(buffer) {
+			hash.Write(buffer)
+			buffer = buffer[:0]
 		}
-		hash.Write(batch.Values("", buffer[:len(some)]).Data)
 	}
+	hash.Write(buffer)
 	return fmt.Sprintf("%.8x", hash.Sum(nil))
 }

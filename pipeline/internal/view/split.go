@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"math/bits"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/sampler"
@@ -23,40 +24,78 @@ func (s *Set) Split(fraction float64, seed uint64, classes []int, rest bool) (*S
 	case classes != nil && len(classes) != n:
 		return nil, s.errorf("the split is stratified by %d values, and there are %d %s: give one for each", len(classes), n, s.sampleKind())
 	}
-	chosen, quota, left := make([]bool, n), quotas(classes, want), want
-	for sample := range (sampler.Distributed{Order: sampler.Shuffled(n), Seed: seed}).Epoch(math.MaxInt32, 0) { // unlike any epoch of training
-		if classes != nil {
-			if quota[classes[sample]]--; quota[classes[sample]] < 0 {
-				continue
-			}
-		}
-		if chosen[sample], left = true, left-1; left == 0 {
-			break
-		}
-	}
-	if rest {
-		want = n - want
-	}
-	s.warnOfLostClasses(classes, chosen, rest)
-	pickSide := pickChosen[int]
+	split := splitRows[int]
 	if n <= math.MaxInt32 { // to save memory
-		pickSide = pickChosen[int32]
+		split = splitRows[int32]
 	}
-	some, hash := pickSide(s.fixedFor("split"), chosen, !rest, want)
+	shuffle := sampler.Shuffled(n).Epoch(seed, math.MaxInt32) // unlike any epoch of training
+	some, hash := split(s, shuffle, want, classes, rest)
 	s.warnOfDownloads(some)
-	some.traits = some.withFact("a selection of %d by a split with seed %d (%s)", want, seed, hash)
+	some.traits = some.withFact("a selection of %d by a split with seed %d (%s)", some.n, seed, hash)
 	return some, nil
 }
 
-// pickChosen returns the n samples whose entry in chosen equals side, and their digest.
-func pickChosen[T int | int32](s *Set, chosen []bool, side bool, n int) (*Set, string) {
-	rows := make([]T, 0, n)
+// splitRows returns one side of a split, and the digest of its samples. Without classes, the first side has the
+// first want samples of a shuffle. Only the smaller side is then computed and stored, and the larger is what that leaves.
+func splitRows[T int | int32](s *Set, shuffle func(int) int, want int, classes []int, rest bool) (*Set, string) {
+	var rows []T
+	n := s.Len()
+	switch {
+	case classes != nil:
+		rows = stratified[T](s, shuffle, want, classes, rest)
+	case want <= n/2:
+		rows = ascending[T](shuffle, 0, want, n)
+	default:
+		rows = ascending[T](shuffle, want, n, n)
+	}
+	if classes != nil || rest == (want > n/2) {
+		return pickRows(s.fixedFor("split"), rows), digest(rows)
+	}
+	others := func(yield func(int) bool) {
+		for sample, left := 0, rows; sample < n; sample++ {
+			if len(left) > 0 && int(left[0]) == sample {
+				left = left[1:]
+			} else if !yield(sample) {
+				return
+			}
+		}
+	}
+	return omitRows(s.fixedFor("split"), rows), digestOf(others)
+}
+
+// ascending returns the samples at the positions from begin up to end in a shuffle of n, sorted.
+func ascending[T int | int32](shuffle func(int) int, begin, end, n int) []T {
+	words := make([]uint64, n/64+1)
+	for position := begin; position < end; position++ {
+		sample := shuffle(position)
+		words[sample/64] |= 1 << (sample % 64)
+	}
+	rows := make([]T, 0, end-begin)
+	for i, word := range words {
+		for ; word != 0; word &= word - 1 {
+			rows = append(rows, T(64*i+bits.TrailingZeros64(word)))
+		}
+	}
+	return rows
+}
+
+// stratified returns one side of a split whose first side takes each class's quota from the start of a shuffle.
+func stratified[T int | int32](s *Set, shuffle func(int) int, want int, classes []int, rest bool) (rows []T) {
+	chosen, quota := make([]bool, len(classes)), quotas(classes, want)
+	for position := 0; want > 0; position++ {
+		if sample := shuffle(position); quota[classes[sample]] > 0 {
+			quota[classes[sample]]--
+			chosen[sample] = true
+			want--
+		}
+	}
+	s.warnOfLostClasses(classes, chosen, rest)
 	for sample := range chosen {
-		if chosen[sample] == side {
+		if chosen[sample] != rest {
 			rows = append(rows, T(sample))
 		}
 	}
-	return pickRows(s, rows), digest(rows)
+	return rows
 }
 
 func (s *Set) checkFraction(fraction float64) error {
