@@ -408,6 +408,10 @@ static int join(comm_t *c) {
 		if (c->aborted) return INTERNAL;
 		usleep(200);
 	}
+	if (setting("SIM_NCCL_OLD_DRIVER", 0)) {
+		say(c->rank, "Cuda failure 'CUDA driver version is insufficient for CUDA runtime version'");
+		return SYSTEM;
+	}
 	const char *multi = getenv("NCCL_MULTI_RANK_GPU_ENABLE");
 	if (multi && !strcmp(multi, "1")) return OK;
 	for (int i = 0; i < c->size; i++)

@@ -4,6 +4,7 @@ package nvidia
 
 import (
 	"fmt"
+	"os"
 	"strings"
 	"sync"
 )
@@ -70,4 +71,17 @@ func (l *Library) Text(name string, arg uintptr) string {
 	var text func(uintptr) string
 	l.Bind(&text, name)
 	return text(arg)
+}
+
+// File returns the file that has a function, or Path if the system doesn't tell. Path may be a name that the linker has searched for.
+func (l *Library) File(function string) string {
+	mappings, _ := os.ReadFile("/proc/self/maps")
+	for line := range strings.Lines(string(mappings)) {
+		var begin, end uintptr
+		_, _ = fmt.Sscanf(line, "%x-%x", &begin, &end) // after an error, the range is empty
+		if at := strings.Index(line, "/"); at >= 0 && begin <= l.Address(function) && l.Address(function) < end {
+			return strings.TrimSpace(line[at:])
+		}
+	}
+	return l.Path
 }

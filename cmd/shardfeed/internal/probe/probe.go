@@ -96,7 +96,9 @@ func Answer(w io.Writer, name string) error {
 		log.SetFlags(0) // the report quotes the warnings
 		a.Version, err = runKernel()
 	case "nccl":
-		a.Version, err = nccl.Version()
+		if a.Version, err = nccl.Version(); err == nil {
+			a.Version += ", " + nccl.Library()
+		}
 	case "cublas":
 		a.Version, err = cublasVersion()
 	default:
