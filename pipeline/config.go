@@ -5,14 +5,12 @@ import (
 	"context"
 	"log/slog"
 	"math"
-	"os"
-	"runtime"
-	"strconv"
 	"strings"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/base/once"
+	"github.com/shardfeed/shardfeed/internal/platform/cores"
 	"github.com/shardfeed/shardfeed/pipeline/internal/runstate"
 	"github.com/shardfeed/shardfeed/sampler"
 	"github.com/shardfeed/shardfeed/shards"
@@ -48,8 +46,8 @@ type Config struct {
 	Accumulation int
 	// Rank is the rank of this process, from 0 to World-1. A World of 0 means 1.
 	Rank, World int
-	// LocalRanks is the number of ranks that share this machine's cache. 0 means $LOCAL_WORLD_SIZE,
-	// or 1. It affects only warnings.
+	// LocalRanks is the number of ranks that share this machine. 0 means $LOCAL_WORLD_SIZE,
+	// or 1. They divide its cores, for decoding and for the default of Workers. It changes no batch.
 	LocalRanks int
 
 	// Order names the sampler: "shuffled" (the default), "interleaved" for data that is larger
@@ -109,7 +107,7 @@ type Config struct {
 	// is copied to the memory of Options.Alloc, unless batch.New has made it there.
 	Transform func(ctx context.Context, b *batch.Batch) (*batch.Batch, error)
 
-	// Workers is the number of batches that are read at once. 0 means GOMAXPROCS.
+	// Workers is the number of batches that are read at once. 0 means this rank's share of GOMAXPROCS.
 	Workers int
 	// Prefetch is the number of batches that are read ahead of the loop. 0 means two for each
 	// worker, or up to 32 small ones. Beyond 4 batches, images get at most 1 GiB.
@@ -129,7 +127,7 @@ const maxPrefetch = 4096
 
 // prepare sets defaults, and checks the options that don't concern the plan.
 func (c *Config) prepare() error {
-	c.Workers = cmp.Or(c.Workers, runtime.GOMAXPROCS(0))
+	c.Workers = cmp.Or(c.Workers, cores.OfRank(c.localRanks()))
 	if c.Warn == nil {
 		c.Warn = func(message string) { slog.Warn(message) }
 	}
@@ -185,8 +183,7 @@ func (c Config) orderName() string {
 
 // localRanks returns the number of ranks on this machine, as far as it is known.
 func (c Config) localRanks() int {
-	n, _ := strconv.Atoi(os.Getenv("LOCAL_WORLD_SIZE"))
-	return max(1, min(cmp.Or(c.LocalRanks, n), c.World))
+	return max(1, min(cmp.Or(c.LocalRanks, cores.LocalRanks()), c.World))
 }
 
 // onceEach returns a function that passes each message to warn once. Several

@@ -10,6 +10,7 @@ import (
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
+	"github.com/shardfeed/shardfeed/internal/platform/cores"
 	"github.com/shardfeed/shardfeed/internal/waiting/timing"
 	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/pipeline/internal/imaging"
@@ -59,7 +60,7 @@ func (d Dataset) Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 	if ctx, err = inflight.With(ctx); err != nil { // all sources share one bound
 		return nil, err
 	}
-	ctx, p.cancel = context.WithCancel(ctx)
+	ctx, p.cancel = context.WithCancel(cores.With(ctx, cores.OfRank(cfg.localRanks())))
 	tableAlloc := &switchableAllocator{p.cfg.Alloc}
 	opts := p.cfg.Options
 	opts.Context = timing.With(ctx, &p.batches.times.below)

@@ -2,9 +2,9 @@ package pipeline
 
 import (
 	"fmt"
-	"runtime"
 	"time"
 
+	"github.com/shardfeed/shardfeed/internal/platform/cores"
 	"github.com/shardfeed/shardfeed/internal/waiting/pace"
 	"github.com/shardfeed/shardfeed/internal/waiting/timing"
 	"github.com/shardfeed/shardfeed/loader"
@@ -28,6 +28,7 @@ type Stats struct {
 	Pace loader.Pace
 
 	streams, auto bool // what the pipeline has, which decides the advice
+	localRanks    int
 }
 
 // Bottleneck returns the stage that the loop waits for, and a sentence that names the measured cause
@@ -85,8 +86,8 @@ func (s Stats) cure(cause pace.Cause, stage string) string {
 		return "set Config.AutoWorkers"
 	}
 	more := "use more cores, and as many Config.Workers"
-	if s.Pace.Workers < runtime.GOMAXPROCS(0) {
-		more = fmt.Sprintf("raise Config.Workers to %d", runtime.GOMAXPROCS(0))
+	if share := cores.OfRank(s.localRanks); s.Pace.Workers < share {
+		more = fmt.Sprintf("raise Config.Workers to %d", share)
 	}
 	switch {
 	case stage == "user code":
@@ -105,6 +106,7 @@ func (p *Pipeline) Stats() Stats {
 	s.Pace = p.loader.Pace()
 	s.Pace.Start += p.batches.times.below.Sum(timing.Opening)
 	s.Wait += s.Pace.Stalled
+	s.localRanks = p.cfg.localRanks()
 	s.auto = p.cfg.AutoWorkers
 	return s
 }

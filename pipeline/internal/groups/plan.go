@@ -4,13 +4,13 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"runtime"
 	"sort"
 	"sync"
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
 	"github.com/shardfeed/shardfeed/internal/files/cachedir"
+	"github.com/shardfeed/shardfeed/internal/platform/cores"
 	"github.com/shardfeed/shardfeed/internal/rows/runs"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -171,7 +171,7 @@ func (p *Plan) count(ctx context.Context) (err error) {
 	}
 	p.Counts = Counts{Groups: make([]int, len(p.windows)), Tokens: make([]int, len(p.windows))}
 	var done, documents, tooLong atomic.Int64
-	err = parallel.For(ctx, len(p.windows), min(8, 2*runtime.GOMAXPROCS(0)), func(ctx context.Context, i int) (err error) {
+	err = parallel.For(ctx, len(p.windows), min(8, 2*cores.Of(ctx)), func(ctx context.Context, i int) (err error) {
 		w, dropped := p.windows[i], 0
 		if stored != nil && len(w.shards) == len(w.starts) {
 			p.Groups[i], p.Tokens[i], dropped, err = p.countStored(w, stored)

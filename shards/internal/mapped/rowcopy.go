@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"os"
-	"runtime"
 	"slices"
 	"time"
 
@@ -18,6 +17,7 @@ import (
 	"github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
 	"github.com/shardfeed/shardfeed/internal/files/mmap"
+	"github.com/shardfeed/shardfeed/internal/platform/cores"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
@@ -153,7 +153,7 @@ func (c *rowCopy) write(ctx context.Context, f *os.File) error {
 // cores, each with its own buffer.
 func (c *rowCopy) sealOf(ctx context.Context, get func(begin, end int, buffer *[]byte) ([]byte, error)) ([]byte, error) {
 	sums := make([]uint32, (c.size+hugePage-1)/hugePage)
-	workers := max(1, runtime.GOMAXPROCS(0)/4)
+	workers := max(1, cores.Of(ctx)/4)
 	err := parallel.For(ctx, workers, workers, func(ctx context.Context, w int) error {
 		return ipcfile.Guard(func() error {
 			var buffer []byte

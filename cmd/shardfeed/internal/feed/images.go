@@ -14,6 +14,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/encoding/rawimage"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
+	"github.com/shardfeed/shardfeed/internal/platform/cores"
 	"github.com/shardfeed/shardfeed/internal/waiting/pace"
 	"github.com/shardfeed/shardfeed/shards/images"
 	"github.com/shardfeed/shardfeed/shards/images/augment"
@@ -150,9 +151,7 @@ func (s Share) take() error {
 
 // cores returns a reader's share of the cores, rounded up. cpus is as in Request.cores.
 func (s Share) cores(cpus int) int {
-	r := Request{RanksOnCores: s.RanksOnCores}
-	r.LocalRanks = s.LocalRanks
-	return 1 + (r.cores(cpus)-1)/max(1, s.Readers)
+	return 1 + (cores.Share(s.LocalRanks, s.RanksOnCores, cpus)-1)/max(1, s.Readers)
 }
 
 // bytesOf returns the bytes in a range. If its memory is new, the shareMessage is waiting on the message

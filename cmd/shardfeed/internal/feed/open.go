@@ -14,6 +14,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/feed/rows"
+	"github.com/shardfeed/shardfeed/internal/platform/cores"
 	"github.com/shardfeed/shardfeed/internal/waiting/stall"
 	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/pipeline"
@@ -75,6 +76,11 @@ func exitWith(parent int, last ...func()) {
 // Request.OpenTimeout.
 func (s *server) open(ctx context.Context, c caller) error {
 	r, t := s.request, &s.table
+	share := r.cores(runtime.NumCPU())
+	if r.LocalRanks == 0 { // a Dataset knows no ranks
+		share = cores.OfRank(cores.LocalRanks())
+	}
+	ctx = cores.With(ctx, share)
 	if r.OpenTimeout != 0 {
 		var stop func()
 		ctx, stop = stall.Watch(ctx, r.OpenTimeout, func(cause string) { c.send(stuckAnswer, []byte(truncated(cause))) })
@@ -204,14 +210,7 @@ func (r Request) config() (cfg pipeline.Config, err error) {
 }
 
 // cores returns this rank's share of the cores. cpus is the number of CPUs that the process may run on.
-func (r Request) cores(cpus int) int {
-	usable, ranks := runtime.GOMAXPROCS(0), r.RanksOnCores
-	// All ranks of a container share its CPU quota, even if each is bound to its own cores.
-	if quota := usable < cpus && os.Getenv("GOMAXPROCS") == ""; quota || ranks < 1 {
-		ranks = float64(max(1, r.LocalRanks))
-	}
-	return max(1, int(float64(usable)/ranks+1e-6))
-}
+func (r Request) cores(cpus int) int { return cores.Share(r.LocalRanks, r.RanksOnCores, cpus) }
 
 // numbers parses Request.Fill or Request.Pad. It leaves out nil values.
 func numbers(texts map[string]*string) (values map[string]float64, err error) {

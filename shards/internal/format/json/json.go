@@ -235,7 +235,7 @@ func (f *file) rows(ctx context.Context, passages func(context.Context) (*text.P
 		}
 	}
 	all := names{columns: map[string]format.Column{}, objects: map[string]bool{}}
-	idle := make(chan *Objects, text.Workers) // a passage of wide rows is too short to learn their names
+	idle := make(chan *Objects, text.Workers(ctx)) // a passage of wide rows is too short to learn their names
 	reader := text.Parallel{File: f.Name, Next: passages, Columns: keysInFirstRow}
 	reader.Decode = func(ctx context.Context, p *text.Passage, rows *format.Rows) error {
 		var o *Objects

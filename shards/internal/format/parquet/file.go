@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"runtime"
 	"strings"
 
 	"github.com/apache/arrow/go/v15/arrow"
@@ -98,12 +97,12 @@ func (f *file) choose(chosen ipcfile.Choice) (fields []*node, leaves []int) {
 
 // read returns the columns of a row group, about 1 MiB at a time. They are valid until the
 // second next ones, or until release is called. Those that aren't chosen are null.
-func (f *file) read(in io.ReaderAt, group int, chosen ipcfile.Choice) (blocks iter.Seq2[[]arrow.Array, error], release func()) {
+func (f *file) read(in io.ReaderAt, group int, chosen ipcfile.Choice, allCores int) (blocks iter.Seq2[[]arrow.Array, error], release func()) {
 	fields, leaves := f.choose(chosen)
 	pages, done := f.pagesOf(in, group, leaves) // this may wait, so memory is taken after it
 	cores := 1
-	if all := runtime.GOMAXPROCS(0); len(f.meta.RowGroups) < all { // others may be idle
-		cores = min(all, len(leaves))
+	if len(f.meta.RowGroups) < allCores { // others may be idle
+		cores = min(allCores, len(leaves))
 	}
 	columns := make([]*columnReader, len(leaves))
 	bodies := make([]*[]byte, cores)

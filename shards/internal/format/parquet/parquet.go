@@ -9,6 +9,7 @@ import (
 
 	"github.com/apache/arrow/go/v15/arrow"
 
+	"github.com/shardfeed/shardfeed/internal/platform/cores"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	arrowfile "github.com/shardfeed/shardfeed/shards/internal/format/arrow"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
@@ -57,7 +58,7 @@ func open(ctx context.Context, in *format.File, set *format.Set) ([]format.Part,
 		for i := range part {
 			row += footer.rows(i)
 		}
-		blocks, release := footer.read(r, part, chosen)
+		blocks, release := footer.read(r, part, chosen, cores.Of(ctx))
 		defer release()
 		for arrays, err := range ahead(blocks) {
 			if err != nil {

@@ -4,22 +4,22 @@ import (
 	"cmp"
 	"context"
 	"io"
-	"runtime"
 	"sync"
 
 	"golang.org/x/sync/semaphore"
 
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
+	"github.com/shardfeed/shardfeed/internal/platform/cores"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// Workers is how many passages a Parallel reads at a time, at most.
-var Workers = 2 * runtime.GOMAXPROCS(0)
+// Workers returns how many passages a Parallel reads at a time, at most.
+func Workers(ctx context.Context) int { return 2 * cores.Of(ctx) }
 
 // inMemory limits the text in memory, for all files of a pipeline. A block counts as its passages, but
 // as at most half the limit, so that two can always be decoded at a time.
-var inMemory = inflight.NewLocal(func() *semaphore.Weighted { return semaphore.NewWeighted(int64(Workers)) })
+var inMemory = inflight.NewLocal(func(ctx context.Context) *semaphore.Weighted { return semaphore.NewWeighted(int64(Workers(ctx))) })
 
 // oldRows has rows whose memory can be used again.
 var oldRows = sync.Pool{New: func() any { return format.NewRows("", nil) }}
@@ -65,7 +65,7 @@ func (r Parallel) Read(ctx context.Context, write func([]format.Column) error) e
 		return r.readSerially(ctx, write)
 	}
 	memory := inMemory.Of(ctx)
-	tasks := make(chan *task, Workers)
+	tasks := make(chan *task, Workers(ctx))
 	ctx, cancel := context.WithCancel(ctx)
 	defer func() {
 		cancel()
@@ -125,7 +125,7 @@ func (r Parallel) start(ctx context.Context, memory *semaphore.Weighted, tasks c
 		}
 		tasks <- t
 		passages, readErr := r.nextBlock(ctx)
-		weight = max(1, min(len(passages), Workers/2))
+		weight = max(1, min(len(passages), Workers(ctx)/2))
 		go func() {
 			defer close(t.done)
 			var err error

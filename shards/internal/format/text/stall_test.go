@@ -24,7 +24,7 @@ func TestStalledFilesHoldOnlyTheirPipeline(t *testing.T) {
 			return nil, io.EOF
 		}}
 		stalled, _ := inflight.With(t.Context())
-		for range Workers {
+		for range Workers(t.Context()) {
 			go stalling.Read(stalled, nil)
 		}
 		synctest.Wait()

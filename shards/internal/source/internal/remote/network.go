@@ -4,11 +4,11 @@ import (
 	"context"
 	"net"
 	"net/http"
-	"runtime"
 	"time"
 
 	storage "github.com/shardfeed/shardfeed/internal/files/disk"
 	"github.com/shardfeed/shardfeed/internal/files/inflight"
+	"github.com/shardfeed/shardfeed/internal/platform/cores"
 )
 
 // RangesAtOnce is how many requests one reader sends at once.
@@ -55,7 +55,7 @@ func NewNetwork(dial func(ctx context.Context, network, address string) (net.Con
 		Client:     &http.Client{Transport: t, CheckRedirect: Redirect},
 		UploadPart: 16 << 20,
 		Requests:   make(chan struct{}, maxRequests()),
-		reserved:   inflight.NewLocal(func() chan struct{} { return make(chan struct{}, ReservedRequests) }),
-		Cores:      inflight.NewLocal(func() chan struct{} { return make(chan struct{}, runtime.GOMAXPROCS(0)+1) }),
+		reserved:   inflight.NewLocal(func(context.Context) chan struct{} { return make(chan struct{}, ReservedRequests) }),
+		Cores:      inflight.NewLocal(func(ctx context.Context) chan struct{} { return make(chan struct{}, cores.Of(ctx)+1) }),
 	}
 }

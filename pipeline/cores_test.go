@@ -1,0 +1,33 @@
+package pipeline_test
+
+import (
+	"os"
+	"path/filepath"
+	"runtime"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/internal/platform/cores"
+	"github.com/shardfeed/shardfeed/pipeline"
+)
+
+func TestRanksDivideTheCores(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(32))
+	t.Setenv("GOMAXPROCS", "32")
+	t.Setenv("LOCAL_WORLD_SIZE", "8")
+	file := filepath.Join(t.TempDir(), "a.csv")
+	if err := os.WriteFile(file, []byte("x\n1\n"), 0o666); err != nil {
+		t.Fatal(err)
+	}
+	for given, want := range map[int]int{0: 4, 20: 20} {
+		cfg := pipeline.Config{BatchSize: 1, World: 16, Workers: given}
+		cfg.Cache = t.TempDir()
+		p, err := pipeline.Open(t.Context(), file, cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer p.Close()
+		if got := p.Prefetch().Workers; got != want || cores.Of(t.Context()) != 32 {
+			t.Errorf("Workers %d gives %d, want %d; GOMAXPROCS is %d", given, got, want, runtime.GOMAXPROCS(0))
+		}
+	}
+}
