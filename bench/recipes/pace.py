@@ -10,6 +10,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -100,6 +101,30 @@ def idle_memory(kind: str, job: Job, folder: Path, *_: object) -> Turn:
     return {"": Figure((psutil.virtual_memory().shared - before) / 1e6, "MB")}
 
 
+def annotations(kind: str, workers: int | str, job: Job, *_: object) -> Turn:
+    """Measure the most memory of workers that read a list of dicts, with a budget of 200 MiB for "auto"."""
+    os.environ["SHARDFEED_WORKER_BYTES"] = str(200 << 20)
+    notes = [{"file": f"{row}.jpg", "box": [row + 0.5, row + 1.5]} for row in range(job.size(160_000, 1600))]
+
+    def read(number: int) -> None:
+        require(len(notes[number]["file"]) + notes[number]["box"][0] > 0, "an annotation is wrong")
+        time.sleep(0.002)
+
+    batches = warmed(job, shuffled(kind, data.Numbers(read, len(notes) // data.NUMBER_BATCH), workers=workers), 10, lambda batch: time.sleep(0.015))
+    waits, sizes = [], []
+    for _stretch in range(job.size(10, 1)):
+        waits.append(wait_share(next(batches), batches, data.check_numbers, job.size(60, 2), 0.015).value)
+        children = psutil.Process().children(recursive=True)
+        sizes.append(sum(map(own_bytes, children)))
+    return {"wait": Figure(sum(waits) / len(waits), "%"), "workers' memory": Figure(max(sizes) / 1e6, "MB")}
+
+
+def own_bytes(process: psutil.Process) -> int:
+    with suppress(psutil.Error):  # it has just been replaced
+        return int(process.memory_full_info().uss)
+    return 0
+
+
 def pinned_speed(kind: str, job: Job) -> Figure:
     import torch
 
@@ -159,6 +184,7 @@ COMPUTING: dict[str, Work] = {
     "shardfeed with the best fixed count": partial(best_speed, OURS, FIXED_COUNTS, 1),
     "DataLoader": partial(best_speed, TORCH, FIXED_COUNTS, 1),
 }
+ANNOTATIONS: dict[str, Work] = {"shardfeed": partial(annotations, OURS, "auto"), "DataLoader": partial(annotations, TORCH, 6)}
 local = partial(scenario, mounted=False)
 RECIPES = [
     local("go-1", "slow samples in Go, 1 rank", build_go, go_loops(1)),
@@ -168,6 +194,7 @@ RECIPES = [
     scenario("opening", '"auto" for a Dataset that opens files', partial(data.write_photos, 13_000), OPENING),
     local("epochs", "short epochs, with overlap_epochs", no_files, SHORT_EPOCHS),
     local("computing", '"auto" for a Dataset that computes', no_files, COMPUTING),
+    local("annotations", '"auto" for a list of annotations', no_files, ANNOTATIONS),
     local("idle-memory", "shared memory of 16 idle workers", partial(data.write_photos, 2048), both(idle_memory)),
     local("pinned", "a pinned TensorDataset", no_files, both(pinned)),
 ]

@@ -45,22 +45,24 @@ class DatasetState:
         self._dataset = dataset
         self._loaded: list[_LoadedDataset] = []
         self._iterator: Any = None  # of the running iteration, if it has a state of its own
-        self._has_own = has_state(dataset) and not isinstance(dataset, torch.nn.Module)  # a Module's state_dict holds weights
-        self.loss = ""  # why a state isn't used, for a warning at the first save
+        has_weights = isinstance(dataset, torch.nn.Module) and isinstance(dataset, torch.utils.data.Dataset)  # and no position
+        self._has_own = has_state(dataset) and not has_weights
+        self._refusal: Exception | None = None  # of the last load, if the Dataset may need its __iter__ first
+        self.problem = ""  # why a state isn't used, for a warning at the first save
         if self._has_own and _is_huggingface(dataset) and _has_shuffle_buffer(dataset._ex_iterable):
-            self.loss = "the state_dict of a stream of datasets lacks its shuffle buffer"
+            self.problem = "the state_dict of a stream of datasets lacks its shuffle buffer"
 
     @property
     def is_usable(self) -> bool:
         """Whether there is a state to take."""
-        return (self._has_own or self._iterator is not None) and not self.loss
+        return (self._has_own or self._iterator is not None) and not self.problem
 
     def take(self) -> str | None:
         """Return the state. If it can't be had or stored, note why, and return None."""
         try:
             return self._text()
         except Exception as error:
-            self.loss = f"the state_dict of {type(self._dataset).__name__} can't be saved ({error!r})"
+            self.problem = f"the state_dict of {type(self._dataset).__name__} can't be saved ({error!r}; use numbers, text, arrays and containers)"
             return None
 
     def take_unread(self) -> str | None:
@@ -72,7 +74,7 @@ class DatasetState:
 
     def take_opening(self) -> str | None:
         """Return take_unread, or None for a Dataset that has no state or needs none, as those of Hugging Face."""
-        return self.take_unread() if self._has_own and not self.loss and not _is_huggingface(self._dataset) else None
+        return self.take_unread() if self._has_own and not self.problem and not _is_huggingface(self._dataset) else None
 
     def _text(self) -> str:
         own = [self._dataset.state_dict()] if self._has_own else []
@@ -80,14 +82,22 @@ class DatasetState:
             return typed_json.dumps(own[0])
         return typed_json.dumps(WithIterator(own, [] if self._iterator is None else [self._iterator.state_dict()]), [WithIterator])
 
-    def begin(self, iterator: Any, state: str | None) -> None:
-        """Note the result of iter(dataset), and give it its part of the state that load got, if there is one."""
+    def begin(self, iterator: Any, state: str | None, again: bool) -> None:
+        """Note the result of iter(dataset), and give it its part of the state that load got, if there is one.
+
+        With again, a Dataset that is its own iterator gets the state a second time, since its __iter__ may make a new position.
+        """
         self._iterator = iterator if iterator is not self._dataset and has_state(iterator) else None
+        refusal, self._refusal = self._refusal, None
         if state is None:
             return
+        if refusal is not None and iterator is not self._dataset:
+            raise refusal
         parts = _parts(state)
-        if iterator is self._dataset and self.take_unread() != state:  # its __iter__ has made a new position
-            parts = parts._replace(iterator=parts.dataset)
+        # If __iter__ counts epochs, the iterator's state would hide from the check that it has counted one twice.
+        has_counted = parts.iterator and parts.dataset and typed_json.dumps([self._dataset.state_dict()]) != typed_json.dumps(parts.dataset)
+        if again or has_counted or refusal is not None:
+            self._dataset.load_state_dict(*parts.dataset)
         for part in parts.iterator:
             iterator.load_state_dict(part)
 
@@ -120,9 +130,10 @@ class DatasetState:
         for part in _parts(state).dataset:
             try:
                 self._dataset.load_state_dict(part)
-            except Exception:
-                if not hasattr(type(self._dataset), "__next__"):  # else it may need its __iter__ first, and begin loads it again
+            except Exception as error:
+                if not hasattr(type(self._dataset), "__next__"):
                     raise
+                self._refusal = error
 
     def forget_used(self) -> None:
         """After a batch, reset the Hugging Face datasets that have begun from their loaded states. A wrapper may begin others later."""

@@ -11,7 +11,6 @@ from collections.abc import Collection, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import nullcontext
 from dataclasses import replace
-from functools import partial
 from typing import Any, Protocol, Union
 
 from torch._utils import ExceptionWrapper
@@ -125,11 +124,17 @@ class WorkerFetcher:
         self._worker = 0  # that made the last result
         self._waiting: dict[int, tuple[Task, int]] = {}  # tasks and their workers, by ticket
         self._arrived: dict[int, Result] = {}
-        self._spec, self._context = spec, loader.multiprocessing_context or multiprocessing
-        self._pool = _start(self._context, spec, Pool(loader.timeout, pacer)) if is_unix() else TorchPool(loader, spec, pacer)
-        self.processes = self._pool.processes()
+        context = loader.multiprocessing_context or multiprocessing
+        self._pool = _start(context, spec, Pool(loader.timeout, pacer)) if is_unix() else TorchPool(loader, spec, pacer)
+        self._processes = self._pool.processes()
         self._pinning = pin_thread() if pins else None
         self.close = weakref.finalize(self, _stop, self._pool, self._pinning)
+
+    @property
+    def processes(self) -> list[Any]:
+        """The workers that are running. After their end, it has those that were seen last."""
+        self._processes = self._pool.processes() or self._processes
+        return self._processes
 
     def call_each(self, tasks: Sequence[Task]) -> list[Result]:
         """Give each worker a task, and wait for all."""
@@ -162,6 +167,8 @@ class WorkerFetcher:
             counts = self._iteration.note(task, turn, result)
             self._submit()
             if counts:
+                if self._iteration.record.iterable:
+                    self._pacer.latest.ended += self._count - sum(map(self._iteration.is_live, range(self._count)))
                 return result
         self._pool.return_loans()
         return None
@@ -196,14 +203,13 @@ class WorkerFetcher:
         """End the workers without waiting for long tasks, and free their results."""
         self._pool.abort()
         self.close()
-        self.processes = []
+        self._processes = []
         self._arrived.clear()
 
     def _follow_pacer(self) -> None:
         pool = self._pool
         assert isinstance(pool, Pool)
-        pool.grow(partial(pool.start, self._context, self._spec, self._settings.most_workers()))
-        self.processes = pool.processes() or self.processes
+        pool.grow()
         self._pass_on()
 
     def _pass_on(self) -> None:
@@ -280,8 +286,7 @@ def _start(context: Any, spec: ReaderSpec, pool: Pool) -> Pool:
     try:
         with SharedVerdicts.for_forks() if context.get_start_method() == "fork" else nullcontext() as shared:
             spec = replace(spec, native=spec.native._replace(shared=shared))
-            for _ in range(pool.pacer.workers):
-                pool.start(context, spec, pool.pacer.settings.most_workers())
+            pool.start(context, spec, pool.pacer.workers)
     except BaseException:
         pool.abort()
         raise

@@ -56,8 +56,13 @@ def of_dataset(dataset: UserDataset) -> int:
         return extend(of_dataset(dataset.dataset), fingerprint(dataset.indices))
     if isinstance(dataset, ConcatDataset):
         return fingerprint([of_dataset(part) for part in dataset.datasets])
-    with suppress(Exception):  # it needs no length
-        return len(dataset) & 0xFFFFFFFF
+    return rows_in(dataset) & 0xFFFFFFFF
+
+
+def rows_in(dataset: UserDataset) -> int:
+    """Return the length of a map-style Dataset, or 0 if it has none."""
+    with suppress(Exception):
+        return len(dataset)
     return 0
 
 

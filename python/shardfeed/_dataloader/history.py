@@ -25,14 +25,14 @@ class History:
         self._openings: tuple[int, ...] = ()  # as in Record
         self._must_not_repeat: tuple[int, ...] = ()
         self._at_load: int | None = None  # the checksum of the samplers' states after load_state_dict
-        self._has_finished = False  # whether load_state_dict has brought the samplers to the end of the saved iteration
+        self._finished: sampler_states.Attributes | None = None  # if load_state_dict has brought the samplers to the end of the saved iteration
         self._has_iterated = False
         self._since_load = 0  # iterations
 
     def load(self, saved: Record, samplers: SamplerStack, rank: int) -> None:
         """Take the history of a loaded state."""
         self._at_load = sampler_states.checksum_in(samplers, saved)
-        self._has_finished = False
+        self._finished = None
         self._must_not_repeat = ()
         self._since_load = 0
         if saved.rank != rank:
@@ -71,7 +71,11 @@ class History:
     def note_replay(self, saved: Record, samplers: SamplerStack, has_finished: bool) -> None:
         """Note that load_state_dict has replayed the saved iteration."""
         self._at_load = sampler_states.checksum_in(samplers, saved)
-        self._has_finished = has_finished
+        self._finished = sampler_states.Attributes(samplers) if has_finished else None
+
+    def allow_repeats(self) -> None:
+        """Note that the samplers' states decide their order, so an epoch may rightly begin like an earlier one."""
+        self._must_not_repeat = ()
 
     def _may_be_set(self, samplers: SamplerStack) -> bool:
         return samplers.epoch_sampler is not None and not self._has_iterated
@@ -82,10 +86,12 @@ class History:
         if not saved.over or states is None or not saved.has_sampler_states:
             return not saved.ended
         present = sampler_states.checksum_in(samplers, saved)
+        if present == self._at_load and self._finished is not None and self._finished.are_untouched():
+            return False
         if present == states.now:  # the program may have loaded it too, with a position that only a replay uses up
             return not saved.ended or (bool(saved.latest_states) and record.is_own(saved) and states.now != states.origin)
         is_set = present != self._at_load  # by the program, since the load
-        if self._has_finished or (is_set and (self._at_load == states.now or not saved.latest_states)):
+        if self._finished is not None or (is_set and (self._at_load == states.now or not saved.latest_states)):
             return False
         if not record.is_own(saved):
             if is_set or (saved.epoch is None and not saved.drew):

@@ -162,12 +162,12 @@ class IterableReader:
         self._iterate()
         self._drew = self._samplers.snapshot().has_drawn_since(self._bookmark.opening)
 
-    def _iterate(self, state: str | None = None) -> None:
+    def _iterate(self, state: str | None = None, again: bool = False) -> None:
         spec = self._spec
         self._ended = False
         self._newest = None
         self._fetcher = fetch._IterableDatasetFetcher(spec.dataset, spec.batched, self._recorder.collator(spec.collate_fn), spec.drop_last)
-        self._state.begin(self._fetcher.dataset_iter, state)
+        self._state.begin(self._fetcher.dataset_iter, state, again)
 
     def _read(self, task: ReadTask) -> tuple[Collated, Failure | None]:
         """Return the next batch, or the error in its place. Raise StopIteration at the end."""
@@ -209,7 +209,7 @@ class IterableReader:
     def _mark(self) -> Mark:
         new = None if self._bookmark is self._sent else self._bookmark
         self._sent = self._bookmark
-        return Mark(self._reads, self._checksum, new, self._ended, self._drew, self._state.loss)
+        return Mark(self._reads, self._checksum, new, self._ended, self._drew, self._state.problem)
 
     def _take_own_state(self, has_failed: bool) -> None:
         """Take the Dataset's state after a batch, for the next bookmark, unless the state is large and the last one is recent."""
@@ -326,7 +326,16 @@ class IterableReader:
         return (self._reads, self._checksum) == (mark.reads, mark.checksum)
 
     def _replay(self, mark: Mark, task: ReadTask) -> None:
-        """Go to a mark's bookmark, and read on to the mark."""
+        """Go to a mark's bookmark, and read on to the mark. A Dataset that is its own iterator may want its state after iter."""
+        assert mark.bookmark is not None
+        self._replay_once(mark, task, again=False)
+        if self._is_at(mark) or _state_after_opening(mark.bookmark) is None or self._fetcher.dataset_iter is not self._spec.dataset:
+            return
+        self._replay_once(mark, task, again=True)
+        if not self._is_at(mark):
+            self._replay_once(mark, task, again=False)
+
+    def _replay_once(self, mark: Mark, task: ReadTask, again: bool) -> None:
         bookmark = self._bookmark = mark.bookmark
         assert bookmark is not None
         self._reads, self._checksum, self._drew = bookmark.reads, bookmark.checksum, mark.drew
@@ -339,7 +348,7 @@ class IterableReader:
         if bookmark.at_end:
             self._ended = True
             return
-        self._iterate(state)
+        self._iterate(state, again)
         if bookmark.reading is not None:
             self._restore(bookmark.reading)
         with suppress(StopIteration):  # the loop sees that the mark differs

@@ -8,10 +8,10 @@ from __future__ import annotations
 import itertools
 from collections import deque
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
 from dataclasses import replace
+from time import perf_counter
 
-from torch.utils.data import DataLoader, Subset
+from torch.utils.data import DataLoader, Sampler, Subset
 
 from .._hints import Index
 from .._options.warning import warn
@@ -19,9 +19,10 @@ from .._states import get_states, set_states
 from .._threads import owns_generators, settable_torch_generator
 from .._workers.copying import copy_row
 from .._workers.seeds import borrowing_generators, keeping_seeds
-from . import resume_checks, sampler_states, sampler_trial, shares, typed_json
+from . import resume_checks, sampler_states, sampler_trial, shares
+from .compact_orders import LARGE, compact_orders
 from .fetching import Fetcher
-from .fingerprint import extend, fingerprint, of_dataset
+from .fingerprint import extend, fingerprint, of_dataset, rows_in
 from .map_reader import BatchTask
 from .position import Position, count_repeat, most_back, rank_and_world_size
 from .reader_spec import Result
@@ -29,6 +30,7 @@ from .record import Progress, Record, SamplerStates, Share
 from .sampler_stack import SamplerStack, Snapshot, TorchLoader
 
 _END = object()
+_ROWS = "dataset", "data_source", "indices", "weights"  # the attributes from which PyTorch's samplers draw
 
 
 class MapIteration:
@@ -40,7 +42,9 @@ class MapIteration:
         self._shard = _shard(loader, samplers, record.rank)
         self._indices: Iterator[Index] = iter(())
         self._pending: deque[BatchTask] = deque()  # tasks that a replay has drawn, and the loop hasn't got yet
-        self._given: deque[int] = deque()  # the batches in record.ahead that the loop has got
+        self._is_large = any(rows_in(vars(member).get(name)) >= LARGE for member in samplers.members if isinstance(member, Sampler) for name in _ROWS)
+        self._attributes: sampler_states.Attributes  # from before the first replay
+        self._given: deque[int] = deque()  # the batches in record.recent that the loop has got
         self._epoch: int | None = None  # of the sampler at the last batch
         record.progress = Progress(given=samplers.skip)
         # A subclass with a length of its own may make many epochs of one endless sampler.
@@ -51,6 +55,7 @@ class MapIteration:
         self._indices = _lazily(self._samplers.outer) if self._samplers.skip else indices
         fetcher.begin(self)
 
+    @compact_orders()
     def resume(self, saved: Record, may_be_empty: bool) -> bool:
         """Replay a saved iteration, and raise ValueError if it differs. Report False if the next epoch must begin instead.
 
@@ -104,13 +109,13 @@ class MapIteration:
         else:
             given += 1
         self.record.progress = Progress(given, early, worker + 1)
-        if self.record.ahead:
+        if self.record.recent:
             self._given.append(task.number)
             if len(self._given) > most_back(self.record):
-                self.record.ahead.pop(self._given.popleft(), None)
+                self.record.recent.pop(self._given.popleft(), None)
         return True
 
-    def _replay_and_check(self, saved: Record, share: Share | None, has_generators: bool, has_moved_on: bool) -> str:
+    def _replay_and_check(self, saved: Record, share: Share | None, has_generators: bool, is_left_behind: bool) -> str:
         """Replay a saved iteration, and say why it differs, or return "". share is the saved rank's, if the ranks have changed."""
         samplers, record = self._samplers, self.record
         record.openings = saved.openings if saved.rank == record.rank else ()
@@ -120,37 +125,46 @@ class MapIteration:
             resized = None if self._position.is_in_framework else shares.in_new_steps(saved, record)
             drew = self._replay(resized or saved)
             return resume_checks.of_other_ranks(saved, share, record, order, drew and not has_generators, resized is not None)
+        self._attributes = sampler_states.Attributes(samplers)
         drew = self._replay(saved)
         problem = resume_checks.of_sampler(saved, record, drew and not has_generators)
         if saved.has_sampler_states and record.is_own(saved) and saved.data == record.data:
             was_changed = sampler_states.differ(samplers, saved)
-            if problem:
+            if problem or sampler_states.may_agree_by_chance(saved, record, was_changed):
                 self._replay_from_states(saved)
                 problem = resume_checks.of_sampler(saved, record, False)
             # Other rows from the first batch on, with the saved state, mean another seed or sampler.
-            may_be_feedback = saved.share == record.share and (was_changed or saved.opening == record.opening)
+            is_next_epoch = saved.over and samplers.epoch_sampler is not None  # which the program may have set already
+            may_be_feedback = saved.share == record.share and (was_changed or is_next_epoch or saved.first_checksum == record.first_checksum)
             if saved.latest_states and (may_be_feedback if problem else sampler_states.differ(samplers, saved)):
-                return self._go_on_from_latest(saved, problem, saved.left or has_moved_on)
+                return self._go_on_from_latest(saved, problem, saved.left or is_left_behind)
         if (not problem or (saved.over and not record.is_own(saved))) and sampler_states.differ(samplers, saved):
             resume_checks.warn_of_lost_states(saved, record)
         return problem
 
     def _replay_from_states(self, saved: Record) -> None:
         """Replay with the samplers' states from before the saved iteration."""
+        self._indices = iter(())
+        if saved.latest_states:  # a count that the states lack must not include replays
+            self._attributes.restore()
         self._replay(saved, saved.sampler_states)
-        if saved.opening not in (None, self.record.opening):  # they may have had a position in the epoch before, which is now used up
+        if saved.first_checksum not in (None, self.record.first_checksum):  # they may have had a position in the epoch before, which is now used up
             self._replay(saved)
 
     def _go_on_from_latest(self, saved: Record, problem: str, leaves: bool) -> str:
         """Give the samplers their latest states, as sampler_trial.py explains. Return the replay's problem if that doesn't help."""
-        record = self.record
-        trial = sampler_trial.Trial(self._samplers, saved, self._indices)
+        samplers, record = self._samplers, self.record
+        trial = sampler_trial.Trial(samplers, saved, self._indices)
         self._replay_from_states(saved)
         is_exact = (saved.drawn, saved.checksum) == (record.drawn, record.checksum)
+        if samplers.epoch_sampler is None and saved.first_checksum == record.first_checksum:
+            self._position.history.allow_repeats()
+        elif samplers.epoch_sampler is None and saved.over:
+            resume_checks.warn_of_sampler(saved, record)
         if not is_exact:
             wanted = [number for number in range(record.given, saved.drawn) if number not in record.progress.early]
-            is_unchecked = saved.opening != record.opening and not saved.over
-            if not saved.ahead.keys() >= set(wanted) or (is_unchecked and not trial.has_position):
+            is_unchecked = saved.first_checksum != record.first_checksum and not saved.over
+            if not saved.recent.keys() >= set(wanted) or (is_unchecked and not trial.has_position):
                 return problem or resume_checks.of_sampler(saved, record, False)
             if is_unchecked:
                 warn(sampler_trial.UNCHECKED)
@@ -166,10 +180,10 @@ class MapIteration:
         self._pending.clear()
         for number in wanted:
             record.drawn = number
-            self._pending.append(self._task(typed_json.loads(saved.ahead[number])))
+            self._pending.append(self._task(saved.recent[number]))
         record.drawn = saved.drawn
         record.checksum = saved.checksum
-        record.opening = saved.opening
+        record.first_checksum = saved.first_checksum
         record.exhausted = saved.exhausted
         record.sampler_states = saved.sampler_states
 
@@ -202,7 +216,7 @@ class MapIteration:
         self._indices = iter(())  # an earlier replay's generator may change its sampler when it is closed
         self._pending.clear()
         record.drawn = record.checksum = 0
-        record.opening = None
+        record.first_checksum = None
         record.progress = saved.progress._replace(given=max(saved.given, samplers.skip))
         root = self._position.root(samplers)  # now, since the replay may set the generators to another rank's
         with settable_torch_generator(), keeping_seeds():
@@ -282,7 +296,13 @@ class MapIteration:
         epoch = self._samplers.epoch()
         if epoch is not None and epoch != self._epoch:
             self.record.epochs[self.record.drawn] = self._epoch = epoch
-        indices = next(self._indices, _END)
+        began = perf_counter()
+        if self._is_large:  # otherwise the context would slow small batches down
+            with compact_orders():
+                indices = next(self._indices, _END)
+        else:
+            indices = next(self._indices, _END)
+        self._position.times.pacer.latest.sampling += perf_counter() - began
         self.record.exhausted = indices is _END
         if self.record.drawn == 0 and self.record.first is not None:
             self.record.drew = self._samplers.snapshot().has_drawn_since(self.record.first)
@@ -296,10 +316,9 @@ class MapIteration:
         later, number = divmod(record.drawn, self._per_epoch) if self._per_epoch else (0, record.drawn)
         task = BatchTask(record.drawn, indices, fingerprint(indices), f"{root} {epoch + later} {repeat} {self._shard} {number}")
         if task.number == 0:
-            record.opening = task.checksum
+            record.first_checksum = task.checksum
         if record.sampler_states is not None and task.number >= record.given:
-            with suppress(TypeError):  # a resume that needs such indices raises the replay's error
-                record.ahead[task.number] = typed_json.dumps(indices)
+            record.recent[task.number] = list(indices) if type(indices) is list else copy_row(indices)
         record.drawn += 1
         record.checksum = extend(record.checksum, task.checksum)
         return task
@@ -325,7 +344,7 @@ def finish_loaded(loader: TorchLoader, samplers: SamplerStack, position: Positio
     if saved is None or not saved.over or not saved.latest_states:
         return
     rank, world_size = rank_and_world_size()
-    record = replace(saved, rank=rank, world_size=world_size, share=shares.share_of(samplers, world_size)[0], epochs={}, ahead={})
+    record = replace(saved, rank=rank, world_size=world_size, share=shares.share_of(samplers, world_size)[0], epochs={}, recent={})
     if record.is_own(saved) and position.history.may_finish(saved, samplers):
         with keeping_seeds():
             has_more = MapIteration(loader, samplers, position, record, []).resume(saved, may_be_empty=False)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 
 from torch.utils.data import IterableDataset
@@ -52,6 +53,8 @@ def settings_of(loader: TorchLoader, warns: bool) -> Settings:
     choice = os.environ.get("SHARDFEED_WORKERS", "")
     if choice not in ("", "auto"):
         raise ValueError(f"SHARDFEED_WORKERS is {choice!r}: set it to auto, or leave it out")
+    if choice and not workers:
+        _warn_of_no_workers()
     if not workers or not (choice or isinstance(workers, AutoWorkers)):
         return fixed
     if obstacle := _obstacle(loader):
@@ -60,6 +63,11 @@ def settings_of(loader: TorchLoader, warns: bool) -> Settings:
         return fixed
     grows = workers.grows if isinstance(workers, AutoWorkers) else fixed.factor == 2  # PyTorch has filled in its default
     return fixed._replace(auto=True, grows=grows, cores=_cores(), local_ranks=local_ranks(), has_sampler=True)
+
+
+@functools.cache
+def _warn_of_no_workers() -> None:
+    warn("--workers=auto leaves a DataLoader with num_workers=0 alone: give it a worker, as with Trainer's dataloader_num_workers=1")
 
 
 def setup_of(loader: TorchLoader, settings: Settings) -> Setup:

@@ -16,7 +16,7 @@ from .._loading.lifetime import Lifetime
 from .._loading.stats import Times
 from .._options.warning import warn
 from .._workers.seeds import ThreadWarning
-from . import sampler_states
+from . import sampler_states, typed_json
 from .dataset_state import DatasetState
 from .fingerprint import fingerprint, of_dataset
 from .history import History
@@ -74,7 +74,7 @@ class Position:
         self.shuffling = Shuffling()
         self.history = History()
         self._before: deque[tuple[Record, Progress]] = deque()  # the progress before each of the last calls of next
-        self._has_told_loss = False
+        self._has_told_problem = False
         self._at_end = False  # whether the last of them has ended an iteration
         self._outer: tuple[Callable[[], object], Record, int] | None = None  # the previous iteration, for _forget_peek
         self._resumed: tuple[Record, int] | None = None  # an iteration that resumed in mid-epoch, and at which batch
@@ -145,24 +145,25 @@ class Position:
                 raise ValueError(f"back is too large: the loader remembers only its last {len(self._before)} batches")
             record, progress = self._before[-back]
         _measure(record, samplers)
-        if record is self.current and (loss := sampler_states.note_now(samplers, record)) and record.drawn:
-            self._tell_loss(f"{loss}, so a resume only replays the sampler, and loses what the loop has changed in it")
+        if record is self.current and (problem := sampler_states.note_now(samplers, record)) and record.drawn:
+            self._tell_problem(f"{problem}, so a resume only replays the sampler, and loses what the loop has changed in it")
         for mark in progress.marks:
-            if mark is not None and mark.loss:
-                self._tell_loss(f"{mark.loss}, so a resume reads the epoch's earlier batches again")
-        ahead = {number: indices for number, indices in record.ahead.items() if number >= progress.given}
+            if mark is not None and mark.problem:
+                self._tell_problem(f"{mark.problem}, so a resume reads the epoch's earlier batches again")
+        # A resume that needs indices which can't be stored raises the replay's error.
+        ahead = {number: indices for number, indices in record.recent.items() if number >= progress.given and typed_json.can_store(indices)}
         now = self._snapshot(samplers) if record is self.current or record.now is None else record.now
-        return to_state(replace(record, progress=progress, now=now, ahead=ahead, origins=self.shuffling.origins))
+        return to_state(replace(record, progress=progress, now=now, recent=ahead, origins=self.shuffling.origins))
 
     def measure(self, loader: TorchLoader) -> None:
         """Take the length of the current iteration from a loader, before one that shares this position is asked for a state."""
         if self.current is not None:
             _measure(self.current, SamplerStack.of(loader))
 
-    def _tell_loss(self, loss: str) -> None:
-        if not self._has_told_loss:
-            self._has_told_loss = True
-            warn(f"{loss}. A state may hold numbers, text, bytes, paths, arrays, CPU tensors and Python's containers")
+    def _tell_problem(self, problem: str) -> None:
+        if not self._has_told_problem:
+            self._has_told_problem = True
+            warn(problem)
 
     def load(self, state: Mapping[str, Any], samplers: SamplerStack) -> None:
         """Set the sampler's epoch and generators as a state has them. The program may change them again before the next iteration."""

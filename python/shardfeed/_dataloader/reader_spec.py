@@ -70,10 +70,10 @@ class ReaderSpec:
 
     def start(self, context: WorkerContext) -> Reader:
         """Prepare a worker as PyTorch does, and return its reader."""
-        seed = self.base_seed + context.number
+        seed = self.base_seed + context.serial
         random.seed(seed)
         _seed_all_devices(seed)
-        numpy.random.seed(worker._generate_state(self.base_seed, context.number))  # type: ignore[no-untyped-call]
+        numpy.random.seed(worker._generate_state(self.base_seed, context.serial))  # type: ignore[no-untyped-call]
         registered = collate.default_collate_fn_map[torch.Tensor]  # the program may have its own
         stack = stacking(context) if registered is collate.collate_tensor_fn else registered
         generators = GeneratorWatch([self.dataset, self.collate_fn], in_loop=False) if self.watches else None

@@ -40,7 +40,7 @@ class Mark(NamedTuple):
     bookmark: Bookmark | None  # the latest. A reader sends None if it has made no new one.
     ended: bool = False
     drew: bool = False  # whether the first batch drew from a generator
-    loss: str = ""  # DatasetState.loss
+    problem: str = ""  # DatasetState.problem
 
 
 class Progress(NamedTuple):
@@ -109,8 +109,8 @@ class Record:
     share: Share | None = None
     in_order: bool = True  # whether the loader gives its batches in the sampler's order
     sampler_states: SamplerStates | None = None  # None if no sampler has a state_dict
-    opening: int | None = None  # a checksum of the first batch
-    ahead: dict[int, str] = field(default_factory=dict)  # with sampler_states, the indices of the latest batches as typed JSON, by number
+    first_checksum: int | None = None  # a checksum of the first batch
+    recent: dict[int, Any] = field(default_factory=dict)  # with sampler_states, the indices of the latest batches, by number
     openings: tuple[int, ...] = ()  # a checksum of the first batch of each of the run's first iterations, up to this one
 
     # For an IterableDataset with a state_dict: each worker's last mark in the previous iteration.

@@ -65,7 +65,7 @@ def warn_of_next_epoch(saved: Record, record: Record, samplers: SamplerStack, ha
 def warn_of_sampler(saved: Record, replayed: Record) -> None:
     """Warn if a sampler has given other indices for a finished epoch, though nothing else has changed."""
     if (saved.rank, saved.world_size, saved.length, saved.data) == (replayed.rank, replayed.world_size, replayed.length, replayed.data):
-        warn(f"the sampler doesn't give the saved epoch again, so its next epochs may repeat earlier ones: {CURE}")
+        warn(f"the sampler doesn't give the saved epoch again, so its next epochs may repeat earlier ones: {CURE}{_of_release(saved)}")
 
 
 def warn_of_lost_states(saved: Record, replayed: Record) -> None:
@@ -96,8 +96,13 @@ def of_sampler(saved: Record, replayed: Record, with_other_generators: bool) -> 
     return (
         f"the sampler's first {saved.drawn} batches differ from those before the state was saved: keep the data, the batch size, the "
         f"ranks and the sampler's seed, set its epoch before iterating, let it draw from a generator that the loop doesn't use, "
-        f"and {_OWN_STATE}. If it counts its epochs, it needs state_dict and load_state_dict, with plain values"
+        f"and {_OWN_STATE}. If it counts its epochs, it needs state_dict and load_state_dict, with plain values{_of_release(saved)}"
     )
+
+
+def _of_release(saved: Record) -> str:
+    is_old = saved.has_sampler_states and saved.sampler_states is not None and saved.sampler_states.latest is None
+    return ". This state is from shardfeed v0.5.0, which didn't save what the loop changes in a sampler" if is_old else ""
 
 
 def _of_other_states(saved: Record, replayed: Record) -> str:

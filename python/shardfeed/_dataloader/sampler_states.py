@@ -50,7 +50,7 @@ def note_now(samplers: SamplerStack, record: Record) -> str:
     owners = [DatasetState(sampler) for sampler in stateful(samplers)]
     latest = [owner.take() if owner.is_usable else None for owner in owners]
     record.sampler_states = record.sampler_states._replace(now=checksum(latest), latest=latest)
-    return next((owner.loss for owner in owners if owner.loss), "")
+    return next((owner.problem for owner in owners if owner.problem), "")
 
 
 def checksum_in(samplers: SamplerStack, saved: Record) -> int | None:
@@ -66,6 +66,31 @@ def differ(samplers: SamplerStack, saved: Record) -> bool:
     """Report whether the samplers have other states than when a record was saved."""
     states = saved.sampler_states
     return states is not None and saved.has_sampler_states and states.now not in (None, checksum_in(samplers, saved))
+
+
+def may_agree_by_chance(saved: Record, replayed: Record, was_changed: bool) -> bool:
+    """Report whether a replay began with other scores than the saved iteration. Its first batches may be right all the same."""
+    then, now = saved.sampler_states, replayed.sampler_states
+    if then is None or now is None or not saved.latest_states or then.start == now.start:
+        return False
+    return was_changed or checksum(now.start) != then.origin
+
+
+class Attributes:
+    """A shallow copy of the samplers' attributes. They may have more than the states, such as a count of iterations."""
+
+    def __init__(self, samplers: SamplerStack) -> None:
+        self._pairs = [(vars(each), dict(vars(each))) for each in stateful(samplers) if hasattr(each, "__dict__")]
+
+    def restore(self) -> None:
+        """Set the attributes back."""
+        for present, copy in self._pairs:
+            present.clear()
+            present.update(copy)
+
+    def are_untouched(self) -> bool:
+        """Report whether no attribute has got another value."""
+        return all(list(map(id, present.values())) == list(map(id, copy.values())) for present, copy in self._pairs)
 
 
 def stateful(samplers: SamplerStack) -> list[Any]:

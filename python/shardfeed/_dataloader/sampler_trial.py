@@ -59,7 +59,7 @@ class Trial:
             following = len(self._draw(samplers.outer))
             self._load()
             new = self._draw(samplers.outer)
-            self._ends_twice = not new and ending != sampler_states.take(samplers)
+            self._end_alike = ending == sampler_states.take(samplers)
         self._agree = list(map(fingerprint, new)) == list(map(fingerprint, self._rest))
         self._keeps_position = following == len(new) < self._most
         self.has_position = saved.drawn > 0 and len(new) in (len(self._rest), length - saved.drawn)
@@ -75,10 +75,11 @@ class Trial:
             if not is_exact and self._rest and not leaves:
                 warn(UNCHECKED)
             return replayed
-        lacks_order = is_exact and self._loads_at_once and not self._agree
-        if lacks_order and not self._keeps_position:
+        is_doubtful = self._loads_at_once and not (self._agree and self._end_alike)  # the new iterator
+        if is_doubtful and is_exact and not self._keeps_position:
             return replayed
-        if self._ends_twice and is_exact:
+        lacks_order = is_doubtful and is_exact and not self._agree
+        if is_doubtful and not (lacks_order and self._end_alike):
             warn(UNCHECKED)
         with samplers.undoing_draws():
             new = iter(samplers.outer)

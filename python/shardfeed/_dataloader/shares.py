@@ -17,6 +17,7 @@ Only known implementations of __iter__ count. A subclass that gives each rank on
 from __future__ import annotations
 
 import copy
+from array import array
 from contextlib import suppress
 from dataclasses import replace
 from importlib import import_module
@@ -32,6 +33,7 @@ from .sampler_stack import SamplerStack
 # The implementations of __iter__, as the package and the class that define them.
 BATCHING = {"torch.BatchSampler", "torchdata.BatchSampler", "shardfeed.EagerBatchSampler"}
 _DEALING_BATCHES = {"torch.BatchSampler", "accelerate.BatchSamplerShard"}
+_NUMBERING = {"torch.DistributedSampler", "torchdata.StatefulDistributedSampler", "torch.RandomSampler", "accelerate.SeedableRandomSampler"}
 _DEALING_ROWS = {
     "torch.DistributedSampler",
     "torchdata.StatefulDistributedSampler",
@@ -103,7 +105,9 @@ class Order:
         batching.drop_last = False
         batches = iter(batching)
         samplers.restore(saved.first or saved.start)
-        self._rows = list(islice(chain.from_iterable(batches), (saved.drawn + 1) * max(share.global_batch, (saved.share or share).global_batch)))
+        rows = islice(chain.from_iterable(batches), (saved.drawn + 1) * max(share.global_batch, (saved.share or share).global_batch))
+        has_numbers = iterates_as(sampler, _NUMBERING) and (self._size or 0) < 2**31
+        self._rows = array("i", rows) if has_numbers else list(rows)
 
     def gives(self, share: Share, record: Record) -> bool:
         """Report whether a share of the order has the batches that a record has drawn, and its length."""

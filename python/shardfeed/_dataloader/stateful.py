@@ -14,6 +14,7 @@ import torch
 from torch.utils.data import BatchSampler, IterableDataset, Sampler
 
 from .._options.warning import warn
+from .compact_orders import randperm
 from .dataset_state import DatasetState
 from .loader import DataLoader
 
@@ -33,7 +34,7 @@ class EagerRandomSampler(Sampler[int]):
         self.generator = generator
 
     def __iter__(self) -> Iterator[int]:
-        return iter(torch.randperm(len(self), generator=self.generator).tolist())
+        return iter(randperm(len(self), generator=self.generator).tolist())
 
     def __len__(self) -> int:
         return len(self.data_source)

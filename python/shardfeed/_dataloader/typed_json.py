@@ -25,6 +25,15 @@ def dumps(value: object, classes: Sequence[type] = ()) -> str:
     return json.dumps(_encode(value, classes), separators=(",", ":"))
 
 
+def can_store(value: object) -> bool:
+    """Report whether dumps takes a value."""
+    try:
+        _encode(value, ())
+    except TypeError:
+        return False
+    return True
+
+
 def loads(text: str, classes: Sequence[type] = ()) -> Any:
     """Return the value that dumps was given."""
     by_name = {kind.__name__: kind for kind in classes}

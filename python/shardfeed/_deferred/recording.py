@@ -87,9 +87,9 @@ class Recording:
         self._has_collator_forced = False
         self._waiting = 0  # bytes of sources
 
-    def accepts_call(self) -> bool:
+    def accepts_call(self, is_for_images: bool) -> bool:
         """Note the call of a diverted function, and report whether its handler should run."""
-        self.was_called = True
+        self.was_called |= is_for_images
         return not self.obstacle
 
     def permit(self) -> bool:

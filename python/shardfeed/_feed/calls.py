@@ -147,7 +147,7 @@ class Calls(Caller):
     """
 
     def __init__(self, end: socket.socket, warned: set[str]) -> None:
-        self._warned = warned
+        self.warned = warned
         end.settimeout(None)  # the program may have set a default
         self.socket, self._pid, self._lock = end, os.getpid(), threading.Lock()
         self._timeout = 0.0
@@ -156,7 +156,7 @@ class Calls(Caller):
         self.meanwhile: Callable[[socket.socket], bool] | None = None  # see Feed.meanwhile
 
     def __reduce__(self) -> tuple[object, ...]:
-        return Calls, (self.socket, self._warned)
+        return Calls, (self.socket, self.warned)
 
     def usable(self) -> bool:
         """Report whether this process has made the socket, and no call was interrupted."""
@@ -177,7 +177,7 @@ class Calls(Caller):
     def _exchange(self, message: _EncodedRequest, warn: Warn | None, may_wait: bool) -> bytearray:
         """Make one call. may_wait says that it may wait for data, so the timeout applies, and meanwhile runs during the wait."""
         with self._lock, self._closing_on_error():
-            kind, data = self._converse(message, warn or partial(warn_once, warned=self._warned), may_wait)
+            kind, data = self._converse(message, warn or partial(warn_once, warned=self.warned), may_wait)
         if kind == _FAILURE:
             raise error_of(json.loads(data))
         return data

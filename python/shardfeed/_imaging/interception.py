@@ -100,9 +100,11 @@ def recording_into(recording: object) -> Iterator[None]:
 
 
 def _dispatcher(original: Callable[..., object], handler: Handler) -> Callable[..., object]:
+    is_for_images = original.__name__ != "convert_to_tensors"  # transformers calls that for sounds too
+
     def dispatch(*args: object, **kwargs: object) -> object:
         recording = thread.recording
-        if recording is not None and recording.accepts_call():
+        if recording is not None and recording.accepts_call(is_for_images):
             try:
                 result = handler(recording, *args, **kwargs)
             except TypeError as error:

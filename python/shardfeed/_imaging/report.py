@@ -156,8 +156,10 @@ class Tally:
 
 
 def describe(summary: dict[str, Any]) -> str:
-    """Return some sentences about a summary."""
+    """Return some sentences about a summary, or "" if there were no images and nothing ran natively."""
     native, python = summary["samples"], summary["python_samples"]
+    if not (native or summary["transforms"] or summary["refused"]) and summary["reason"] in ("", NO_CALLS):
+        return ""
     if summary["transforms"]:
         text = f"{', '.join(summary['transforms'])} ran natively for {native} samples."
     else:

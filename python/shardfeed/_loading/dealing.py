@@ -20,9 +20,9 @@ class Dealer:
     moves no position. The next iteration plans its steps as usual, and takes over a result only if it is for an equal step.
     """
 
-    def __init__(self, pool: Pool, start_worker: Callable[[], None], cause: Callable[[], str]) -> None:
+    def __init__(self, pool: Pool, cause: Callable[[], str]) -> None:
         self.pool = pool
-        self._start_worker, self._cause = start_worker, cause
+        self._cause = cause
         self._early: deque[tuple[int, Step]] = deque()  # the tickets and steps of that guess
 
     def results(self, steps: Iterator[Step], following: Iterator[Step] | None, distance: int) -> Generator[tuple[Step, Any], None, None]:
@@ -34,7 +34,7 @@ class Dealer:
         drawn: deque[Step] = deque()
 
         def fill() -> None:
-            self.pool.grow(self._start_worker)
+            self.pool.grow()
             depth = self.pool.pacer.depth()
             drawn.extend(islice(steps, max(0, (distance or depth) - len(waiting) - len(drawn))))
             while drawn and len(waiting) < depth:
@@ -61,7 +61,7 @@ class Dealer:
 
     def again(self, step: Step) -> Any:
         """Return the result of one step, in the middle of an iteration."""
-        [(_, result)] = Dealer(self.pool, self._start_worker, self._cause).results(iter([step]), None, 0)
+        [(_, result)] = Dealer(self.pool, self._cause).results(iter([step]), None, 0)
         return result
 
     def discard(self, unless: int | None = None) -> None:

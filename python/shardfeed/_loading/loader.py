@@ -406,7 +406,7 @@ class Loader:
         batches, next_is_ready = self._batches_of_pass(epoch, skip, steps, seed_epoch, reads_ahead=not named)
         finish = self._batch_finisher()
         checked = self._checked
-        shows_stats = are_shown() and reader.place.rank == 0
+        shows_stats = are_shown()
         name = f"Loader of {type(reader.source.dataset).__name__}"
         with active, closing(batches), position.running(claim, reader):
             for step, batch in batches if self._mover is None else self._mover(batches, next_is_ready):
@@ -420,7 +420,7 @@ class Loader:
                 self._note_step(step, active, claim)
                 given = times.give(asked, is_first=given is None)
                 if shows_stats and times.batches == 1:
-                    times.show_first(self, name, partial(status.stats_of, reader, self._runner, times))
+                    times.show_first(self, name, reader.place.rank, partial(status.stats_of, reader, self._runner, times))
                 yield batch
                 del batch  # so that its memory is used again
                 asked = times.ask(given)
@@ -479,6 +479,8 @@ class Loader:
     ) -> Tuple[Generator[Tuple[Step, Any], None, None], Callable[[], bool]]:
         """Return the batches from Go or from the user's code, and a function that reports whether the next one is ready."""
         reader = self._reader
+        if steps is not None:
+            steps = self._times.sampled(steps)
         if steps is not None and seed_epoch != epoch:  # workers and Go seed from a step's epoch
             steps = (step._replace(epoch=seed_epoch) for step in steps)
         lookahead = Lookahead(steps, (self._runner or reader).has_batch)

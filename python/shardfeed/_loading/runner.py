@@ -31,7 +31,7 @@ from .._workers.seeds import like_a_worker
 from .._workers.stateful import Finding
 from .dealing import Dealer
 from .reader import Reader, explained
-from .starting import Workers, start_worker
+from .starting import Workers
 from .stats import Times
 
 Results = Generator[tuple[Step, Result], None, None]
@@ -180,7 +180,7 @@ class Runner:
         pool = self._settings().start(spec, pacer.workers, connect, new_pool)
         if pool is None:
             return None
-        return Dealer(pool, partial(start_worker, pool, spec, pacer.workers, connect, pool.workers[0].method), feed.waiting)
+        return Dealer(pool, feed.waiting)
 
     def _settings(self) -> Workers:
         return Workers(self._workers, self._method, self._init, self._persistent)

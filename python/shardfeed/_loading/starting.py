@@ -7,14 +7,11 @@ import pickle
 from collections.abc import Callable
 from typing import NamedTuple
 
-from .._feed.calls import Calls
 from .._options.warning import warn
 from .._system import default_start_method, is_linux, spawn_by_default
 from .._workers import main_module
 from .._workers.context import WorkerSpec
-from .._workers.pool import Pool
-
-Connect = Callable[[int], "Calls | None"]  # returns the socket of the worker with a number
+from .._workers.pool import Connect, Pool
 
 
 class Workers(NamedTuple):
@@ -50,17 +47,9 @@ class Workers(NamedTuple):
         return None
 
 
-def start_worker(pool: Pool, spec: WorkerSpec, count: int, connect: Connect, method: str) -> None:
-    """Add a worker to a pool that begins with count."""
-    spec = spec if method == "fork" else main_module.checked(spec)
-    most = max(count, pool.pacer.settings.most_workers())
-    pool.start(multiprocessing.get_context(method), spec, most, connect(len(pool.workers)))
-
-
 def _start(spec: WorkerSpec, count: int, connect: Connect, method: str, pool: Pool) -> Pool:
     try:
-        for _ in range(count):
-            start_worker(pool, spec, count, connect, method)
+        pool.start(multiprocessing.get_context(method), spec if method == "fork" else main_module.checked(spec), count, connect)
     except BaseException as error:
         pool.close()
         if isinstance(error, (pickle.PicklingError, AttributeError, TypeError)):

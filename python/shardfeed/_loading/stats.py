@@ -7,22 +7,26 @@ import os
 import sys
 import time
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from time import perf_counter
-from typing import Any
+from typing import Any, TypeVar
 
 from .._hints import Json
 from .._imaging import Tally, describe
 from .._pace.advice import Report, Setup, cure, diagnose
 from .._pace.meter import Sums
 from .._pace.pacer import Pacer
-from .._pace.usage import Stopwatch
+from .._pace.usage import Stopwatch, tells_demand
 from .._system import is_linux
 
 _STAGES = "download", "decode", "gather", "user_code"
 _STALL = 0.1  # seconds after which a wait counts before it ends
+_FEW_BATCHES = 3  # that show no cause
+_FIRST_REPORT = 60  # seconds
+
+_T = TypeVar("_T")
 
 
 class Stats(dict[str, Any]):
@@ -32,8 +36,10 @@ class Stats(dict[str, Any]):
 
     batches: How many the loops got.
     wait_share: The share of the loops' time that they waited for a batch, from 0 to 1.
+    recent_wait_share: The same for about the last half of the run, or its last minute, without the starts of epochs.
     download, decode, gather, user_code: Seconds that batches spent in each stage, summed over the workers.
     workers, prefetch: The current number of workers, and of batches that they read ahead.
+    replacements: How many workers "auto" has replaced, since they had outgrown their memory.
     bottleneck: "download", "decode", "gather" or "user code". It is "none" if the loop has lately waited less than 5 % of its time.
     advice: A sentence that names the measured cause of the wait, and what would help.
     native: None, or if the program has code that may run natively, a dict with
@@ -47,7 +53,8 @@ class Stats(dict[str, Any]):
         stages = ", ".join(f"{name.replace('_', ' ')} {self[name]:.2f} s" for name in _STAGES)
         native = f"\n{describe(self['native'])}" if self.get("native") else ""
         pace = f"; workers {self['workers']}, prefetch {self['prefetch']}" if self.get("workers") else ""
-        return f"{self['advice']}\n{self['batches']} batches: {stages}{pace}{native}"
+        pace += f", replacements {self['replacements']}" if self.get("replacements") else ""
+        return f"{self['advice']}\n{self['batches']} batches: {stages}{pace}{native}".rstrip()
 
 
 def are_shown() -> bool:
@@ -72,6 +79,8 @@ class Times:
         self._asked: float | None = None  # since when the loop has been waiting
         self.at_close: Stats | None = None  # of a Loader, whose Go process no longer answers then
         self._shown = 0  # the batches at the last report
+        self._shown_rank = 0
+        self._after_a_minute: weakref.ref[Callable[[str], None]] | None = None
 
     def __getstate__(self) -> dict[str, object]:
         return {"batches": 0}  # a checkpoint must name no further class, which its owner would have to allow
@@ -85,6 +94,14 @@ class Times:
         result = function(batch)
         self.collated += perf_counter() - began
         return result
+
+    def sampled(self, steps: Iterator[_T]) -> Iterator[_T]:
+        """Yield the steps of the user's sampler, and measure their time."""
+        began = perf_counter()
+        for step in steps:
+            self.pacer.latest.sampling += perf_counter() - began
+            yield step
+            began = perf_counter()
 
     def begin_iteration(self) -> float:
         """Note that the loop asks for a new iteration, and return the time."""
@@ -106,6 +123,10 @@ class Times:
         self.wait += now - asked
         self.batches += 1
         self.pacer.add_step(now - asked, is_first)
+        if self._after_a_minute is not None and self.wait + self.work >= _FIRST_REPORT:
+            report, self._after_a_minute = self._after_a_minute(), None
+            if report is not None:
+                report("its first minute")
         return now
 
     def give_nothing(self, is_recent: bool = True) -> None:
@@ -145,6 +166,7 @@ class Times:
             advice += ": " + cure(cause, stage, report, replace(setup, for_images=self._for_images(stage, go)))
             advice += f". Batches need their time mostly for {stage}"
         totals = {"batches": self.batches, "wait_share": wait / (wait + self.work or 1), "workers": report.workers, "prefetch": report.prefetch}
+        totals.update(recent_wait_share=report.wait, replacements=self.pacer.memory.replacements)
         return Stats(totals, **stages, bottleneck=stage if cause else "none", advice=f"{advice}.", native=native)
 
     def _stall(self) -> Sums:
@@ -164,10 +186,16 @@ class Times:
         recent = meter.recent() + pacer.latest + stall
         report = Report(pacer.workers, pacer.depth(), start.wait, (meter.gaps + meter.others + pacer.latest).share(meter.gaps.wait))
         recent.shortfall += meter.shortfall(pacer.latest)
-        if not recent.wait:  # each iteration has had one batch
-            recent += meter.gaps if meter.gaps.steps else start
-            recent.shortfall = recent.wait
+        firsts = meter.gaps if meter.gaps.steps else start
+        if not recent.wait and (not self.runs_code or firsts.need * max(1, pacer.workers) > firsts.wait / 2):
+            recent += firsts  # each iteration has had one batch, which took longer than starting the workers
+            recent.shortfall = recent.blocked = recent.wait
             report.gaps = 0
+        report.is_short = self.batches < _FEW_BATCHES and not stall.wait
+        report.sampling = recent.share(recent.sampling) + report.gaps * meter.gaps.sampling / (meter.gaps.wait or 1)
+        report.ended = round(recent.ended / max(1, recent.steps))
+        report.has_bursts = self.runs_code and recent.has_bursts(pacer.workers)
+        report.hides_demand = not tells_demand()
         report.wait = recent.share(recent.wait)
         report.blocked = recent.share(recent.blocked)
         report.shortfall = min(1, recent.share(recent.shortfall))
@@ -195,20 +223,26 @@ class Times:
         return "store plain JPEG files, which Go doesn't leave to Python" if native["refused"] else ""
 
     def show(self, loader: str, after: str, stats: Callable[[], Stats]) -> None:
-        """Print the statistics, unless those of all batches so far have been printed."""
+        """Print the statistics, unless those of all batches so far have been printed. Ranks other than 0 print only if they wait."""
         if self._shown != self.batches:
             self._shown = self.batches
-            show(loader, after, stats())
+            report = stats()
+            if self._shown_rank == 0:
+                show(loader, after, report)
+            elif report["bottleneck"] != "none":
+                show(f"{loader} on rank {self._shown_rank}", after, report)
 
-    def show_first(self, owner: object, loader: str, stats: Callable[[], Stats]) -> None:
-        """Report on the first batch. Call show when owner is collected or this process ends, since a run may never end an iteration."""
-        if native := self.native.summary():
+    def show_first(self, owner: object, loader: str, rank: int, stats: Callable[[], Stats]) -> None:
+        """Report on the first batch. A run may never end an iteration, so also call show after a minute, and at the end of owner or the process."""
+        self._shown_rank = rank
+        if rank == 0 and (native := self.native.summary()) and describe(native):
             show(loader, "its first batch", describe(native))
         pid = os.getpid()
 
-        def at_exit() -> None:
+        def report(after: str) -> None:
             with suppress(RuntimeError, OSError):  # the Go process has died
                 if os.getpid() == pid:
-                    self.show(loader, "its last batch", stats)
+                    self.show(loader, after, stats)
 
-        multiprocessing.util.Finalize(None, weakref.finalize(owner, at_exit), exitpriority=0)  # a forked rank runs only these
+        self._after_a_minute = weakref.ref(report)  # stats may refer to the workers, which must end with owner
+        multiprocessing.util.Finalize(None, weakref.finalize(owner, report, "its last batch"), exitpriority=0)  # a forked rank runs only these

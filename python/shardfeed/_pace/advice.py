@@ -11,6 +11,10 @@ GAPS = "each epoch begins with an empty queue"
 SLOW_SAMPLES = "slow samples hold up the queue while workers idle"
 WAITING = "loading mostly waits, as for storage"
 COMPUTING = "loading is busy computing"
+UNKNOWN = "of an unknown cause, since this system doesn't tell whether workers wait for storage or for a core"
+BURSTS = "the loop takes more batches at once than the queue holds, as for gradient accumulation"
+SAMPLER = "the sampler is slow"
+NO_DATA = "some workers have no data"
 _MANY_ROWS = 32  # in flight, from which more workers get no more from a mount
 
 
@@ -29,6 +33,11 @@ class Report:
     computing: float = 0
     batch_rows: int = 0  # the rows that a worker requests at once, if Go reads them from files
     lacks_memory: bool = False  # for more workers
+    sampling: float = 0  # the part of wait that was for the user's sampler
+    ended: int = 0  # workers whose copy of an IterableDataset had ended
+    has_bursts: bool = False  # see Sums
+    hides_demand: bool = False  # whether computing lacks the time in which workers queue for a core
+    is_short: bool = False  # whether there are too few batches to tell a cause
 
     def is_in_loop(self) -> bool:
         """Report whether most of the wait is work in the loop's own process, although there are workers."""
@@ -56,14 +65,22 @@ def diagnose(report: Report) -> tuple[str, str]:
     )
     if report.wait + report.gaps < 0.05:
         return "", f"{text}: loading is not the bottleneck"
-    if report.workers and report.gaps > report.wait and min(report.shortfall, report.wait) < report.gaps / 2:
+    if report.is_short:
+        return "", f"{text}: there are too few batches to tell why"
+    if report.sampling > (report.wait + report.gaps) / 2:
+        cause = SAMPLER
+    elif report.workers and report.gaps > report.wait and min(report.shortfall, report.wait) < report.gaps / 2:
         cause = GAPS
     elif report.is_in_loop():
         cause = COMPUTING
+    elif report.ended and report.ended >= report.workers / 4:
+        cause = NO_DATA
     elif report.workers and report.shortfall < report.wait / 2 and report.fetch > 0.001:
-        cause = SLOW_SAMPLES
+        cause = BURSTS if report.has_bursts else SLOW_SAMPLES
+    elif report.computing < 0.5:
+        cause = UNKNOWN if report.hides_demand else WAITING
     else:
-        cause = WAITING if report.computing < 0.5 else COMPUTING
+        cause = COMPUTING
     return cause, f"{text}, because {cause}"
 
 
@@ -71,6 +88,10 @@ def cure(cause: str, stage: str, report: Report, setup: Setup) -> str:
     """Name the options that remove a cause."""
     if cause == GAPS:
         return setup.for_gaps
+    if cause == SAMPLER:
+        return "it runs in the loop's own process, where no worker can help, so do its work once for each epoch, or in the Dataset"
+    if cause == NO_DATA:
+        return f"only {report.workers - report.ended} of {report.workers} workers read, so give the data at least one shard for each"
     if stage == "download" and not setup.streams:
         return 'raise SHARDFEED_CACHE_SIZE until the data fits, and make sure that order is "streaming:auto"'
     if report.is_in_loop() and setup.collates_in_loop:
@@ -79,11 +100,11 @@ def cure(cause: str, stage: str, report: Report, setup: Setup) -> str:
         return "taking a batch over is work for the loop's own process, so use larger batches, with few arrays in place of many objects"
     if cause == SLOW_SAMPLES and report.prefetch >= MOST_AHEAD * report.workers:
         return f"the queue is deep, but each loop begins with an empty one: {setup.for_gaps}, or make the slowest samples faster"
-    if cause == SLOW_SAMPLES:
+    if cause in (SLOW_SAMPLES, BURSTS):
         return f"set prefetch_factor={4 * max(2, math.ceil(report.prefetch / report.workers))}, if the memory allows it"
     if cause == WAITING and stage == "gather" and not setup.streams and report.workers * report.batch_rows >= _MANY_ROWS:
         return "the rows are requested in parallel already, so the mount or disk is the limit: copy the data to a faster one"
-    if cause == WAITING:
+    if cause in (WAITING, UNKNOWN):
         return _for_waiting(report, setup)
     more = f"set num_workers={int(setup.cores)}" if report.workers < int(setup.cores) else "use more cores, and as many num_workers"
     less = {"user code": "store the result of the steps that aren't random", "decode": "run shardfeed convert once"}

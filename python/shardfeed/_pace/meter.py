@@ -19,6 +19,10 @@ class Sums:
     computing: float = 0  # the part of need that needed a core
     running: float = 0  # the part of that which had one
     shortfall: float = 0  # how long the loop would have waited with the deepest queue
+    sampling: float = 0  # the part of wait in which the user's sampler ran
+    ended: int = 0  # the workers whose copy of an IterableDataset had ended, summed over the steps
+    work_squares: float = 0  # sums of squares, which tell how much the steps vary
+    need_squares: float = 0
 
     def __add__(self, other: Sums) -> Sums:
         return Sums(**{name: value + getattr(other, name) for name, value in vars(self).items()})
@@ -34,6 +38,11 @@ class Sums:
     def need_of_step(self) -> float:
         """Return the mean need."""
         return self.need / max(1, self.steps)
+
+    def has_bursts(self, workers: int) -> bool:
+        """Report whether the loop's steps vary more than the times of the batches."""
+        steps = max(1, self.steps)
+        return self.work_squares - self.work**2 / steps > max(1e-6, workers**2 * (self.need_squares - self.need**2 / steps))
 
     def has_idled(self) -> bool:
         """Report whether the time that the workers had to spare would have covered half of the wait for them."""

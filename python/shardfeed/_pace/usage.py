@@ -19,7 +19,8 @@ import numpy
 from .._hints import Array
 from .._system import is_linux
 
-_SPACING = 200  # a Stopwatch spends at most one part in so many on looking at the CPU time
+_SPACING = 200  # looking at the CPU time or the memory takes about one part in so many of the time
+_LEAST_BYTES = 8 << 20  # that a worker copies as it starts
 
 
 class Cost(NamedTuple):
@@ -85,23 +86,52 @@ def _demand(pid: int) -> tuple[float, float]:
     return sum(part[0] for part in parts), sum(part[1] for part in parts)
 
 
-def own_bytes(pid: int) -> int:
-    """Return the memory that a worker shares with no other process. If the system doesn't tell, return the peak of this process."""
+def tells_demand() -> bool:
+    """Report whether Linux says how long processes queue for a core. gVisor doesn't."""
+    return not is_linux() or bool(_text(f"/proc/{os.getpid()}/task/{os.getpid()}/schedstat"))
+
+
+class MemoryWatch:
+    """Measures the memory that a new worker shares with no other process. If the system doesn't tell, it takes the rise of its peak.
+
+    Linux walks all pages for that figure. Page faults are free to count, so they predict when it is time to look again.
+    """
+
+    def __init__(self, is_fork: bool) -> None:
+        self._inherited = _peak_and_faults()[0] if is_fork else 0
+        self._bytes = self._faults = 0  # at the last look
+        self._of_fault = self._next_look = 0.0
+
+    def own_bytes(self, limit: int) -> int:
+        """Return the latest figure. It is a new one if it may be above a limit."""
+        peak, faults = _peak_and_faults()
+        began = perf_counter()
+        if began < self._next_look and not 0 < limit < self._bytes + self._of_fault * (faults - self._faults):
+            return self._bytes
+        size = 1024 * _field("/proc/self/smaps_rollup", "Private_Dirty") or max(_LEAST_BYTES, peak - self._inherited)
+        self._of_fault = max(0, size - self._bytes) / max(1, faults - self._faults)
+        self._bytes = size
+        self._faults = faults
+        self._next_look = began + _SPACING * (perf_counter() - began)
+        return size
+
+
+def _peak_and_faults() -> tuple[int, int]:
     import resource
 
-    private = _field(f"/proc/{pid}/smaps_rollup", "Private_Dirty")
-    return 1024 * private or resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
+    usage = resource.getrusage(resource.RUSAGE_SELF)
+    return usage.ru_maxrss * (1 if sys.platform == "darwin" else 1024), usage.ru_minflt
 
 
 def free_bytes() -> int:
     """Return the memory that this process may still take, within the limits of its container or job."""
     free = 1024 * _field("/proc/meminfo", "MemAvailable") or os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2
     for folder in _groups("memory"):
-        newer = _text(f"{folder}/memory.max")
-        limit = newer or _text(f"{folder}/memory.limit_in_bytes")
-        if limit.strip().isdigit():
-            kinds = ("anon", "shmem") if newer else ("total_rss", "total_shmem")  # the page cache gives way
-            free = min(free, int(limit) - sum(_field(f"{folder}/memory.stat", kind) for kind in kinds))
+        for name in "max", "high", "limit_in_bytes":
+            limit = _text(f"{folder}/memory.{name}")
+            if limit.strip().isdigit():
+                kinds = ("total_rss", "total_shmem") if name == "limit_in_bytes" else ("anon", "shmem")  # the page cache gives way
+                free = min(free, int(limit) - sum(_field(f"{folder}/memory.stat", kind) for kind in kinds))
     return max(0, free)
 
 

@@ -19,7 +19,8 @@ The life of a task
 Pool.start makes a process that runs process.main, and a socket to it (channel.py). The spec seeds the generators, and
 prepare_worker makes the process look like a worker of PyTorch and calls worker_init_fn. Pool.submit sends a pickled task to
 a chosen worker, and returns a ticket. With num_workers="auto", it goes to a queue that all workers share (queues.py), and
-Pool.grow adds workers. A worker does its tasks in order, and answers each with the ticket, the result, and its cost (see _pace).
+Pool.grow adds workers (template.py), which are replaced if they outgrow their memory (_pace/budget.py).
+A worker does its tasks in order, and answers each with the ticket, the result, and its cost (see _pace).
 Pool.wait receives the answers, and Pool.take returns one. The pool has no thread, so it works only while the loop calls it.
 
 For example, a Loader has 2 workers and prefetch_factor=2. Its Dealer submits steps 0 and 2 to worker 0, and 1 and 3 to worker 1.

@@ -64,7 +64,7 @@ class BatchSpec:
         if self.drops:
             expect_many_rows()
         generators = GeneratorWatch(code_of(self.source), in_loop=False)
-        seed = seed_loader_worker(self.seed, self.epoch, self.rank, context.number)
+        seed = seed_loader_worker(self.seed, self.epoch, self.rank, context.serial)
         prepare_worker(context, seed, self.source.dataset, self.init, generators, needs_torch=self.tensors)
         return BatchBuilder(self, context, generators).build
 

@@ -128,3 +128,18 @@ def _has_advanced(generator: RandomGenerator, before: RandomGenerator) -> bool:
             return bool(now == then)
     following = _output(generator, 16)
     return any(following in _output(before, size) for size in (_NEAR >> 8, _NEAR))  # the first is faster, and mostly enough
+
+
+@contextmanager
+def seeding_anew(code: list[object], seed: int) -> Iterator[None]:
+    """After this context, give other seeds to the generators that were made or seeded in it, as far as some code can reach them."""
+    before = [(each, _copy(each)) for each in filter(is_own, reachable(code))]
+    yield
+    unchanged = {id(each) for each, _ in _unchanged(before)}
+    generators: list[Any] = [each for each in reachable(code) if is_own(each) and id(each) not in unchanged]
+    for number, generator in enumerate(generators):
+        new = random.Random(f"{seed} {number}").getrandbits(32)
+        if isinstance(generator, numpy.random.Generator):
+            generator.bit_generator.state = type(generator.bit_generator)(new).state
+        else:
+            getattr(generator, "manual_seed", generator.seed)(new)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import signal
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -17,7 +18,8 @@ _OF_SCHEDULERS = [getattr(signal, name) for name in ("SIGTERM", "SIGHUP", "SIGUS
 def held_back(method: str) -> Iterator[None]:
     """Block the signals in this thread while it starts a worker by a method. The worker inherits that, until it calls leave_to_loop."""
     if method == "forkserver":  # the server would pass the mask on to the program's other processes
-        yield
+        with _deferring_interrupt():
+            yield
         return
     if method == "spawn":
         from multiprocessing import resource_tracker
@@ -25,9 +27,27 @@ def held_back(method: str) -> Iterator[None]:
         resource_tracker.ensure_running()  # its start unblocks SIGTERM
     before = signal.pthread_sigmask(signal.SIG_BLOCK, _OF_SCHEDULERS)
     try:
-        yield
+        with _deferring_interrupt():
+            yield
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
+
+
+@contextmanager
+def _deferring_interrupt() -> Iterator[None]:
+    """Handle Ctrl-C after this context. Python ignores a KeyboardInterrupt that is raised in a hook of fork."""
+    handler = signal.getsignal(signal.SIGINT)
+    if not callable(handler) or threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    frames = []
+    signal.signal(signal.SIGINT, lambda _, frame: frames.append(frame))
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGINT, handler)
+        if frames:
+            handler(signal.SIGINT, frames.pop())
 
 
 def leave_to_loop() -> None:

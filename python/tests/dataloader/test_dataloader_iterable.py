@@ -573,6 +573,6 @@ def test_values_of_a_state_keep_their_types():
         "arrays": [numpy.arange(6, dtype=">i2").reshape(2, 3).T, numpy.zeros((0, 2)), numpy.array(["ab"]), torch.tensor([1.5]), torch.tensor(2)],
     }
     assert repr(typed_json.loads(typed_json.dumps(state))) == repr(state)
-    for value in object(), numpy.array([None]), collections.Counter():
+    for value in object(), numpy.array([None]), collections.defaultdict(lambda: 0):
         with pytest.raises(TypeError, match="can't be stored"):
             typed_json.dumps([value])

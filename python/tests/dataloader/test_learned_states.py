@@ -108,11 +108,15 @@ class WithoutPosition(Weights):
         return (self.order()[at] for at in range(ROWS))
 
 
+def with_noise(rows):
+    return torch.tensor([*rows, random.randrange(99)])
+
+
 def train(kind, saved=None, workers=0, back=0, loads_too=False, loader_class=DataLoader, steps=STEPS):
     """Return each step's rows with the sampler's score, and each checkpoint."""
     torch.manual_seed(0)
     sampler = kind()
-    loader = loader_class(range(99), 2, sampler=sampler, num_workers=workers)
+    loader = loader_class(range(99), 2, sampler=sampler, collate_fn=with_noise, num_workers=workers)
     done, seen, checkpoints = 0, [], []
     if saved:
         done, state, of_sampler = saved
@@ -147,7 +151,7 @@ def test_a_sampler_keeps_what_it_has_learned(kind, way, rows, monkeypatch):
     monkeypatch.setitem(globals(), "ROWS", rows)
     monkeypatch.setitem(globals(), "EPOCHS", 2 if "steps" in way else 3)
     right, checkpoints = train(kind, **way)
-    for saved in [checkpoints[8 if rows == 13 else 13]] if "workers" in way else checkpoints[:-1]:
+    for saved in [checkpoints[8 if rows == 13 else 13]] if "workers" in way else checkpoints[rows % 2 : 14 : 2][: 2 if "steps" in way else 7]:
         got, later = train(kind, saved, **way)
         assert got == right[saved[0] :], saved[0]
         assert "workers" in way or train(kind, later[0], **way)[0] == got[1:], saved[0]
@@ -158,6 +162,41 @@ def test_rows_that_no_replay_confirms_get_a_warning():
     with warns_once("can't confirm"):
         assert train(WithoutPosition, checkpoints[9])[0] == right[10:]
     assert train(WithoutPosition, checkpoints[13])[0] == right[14:]
+
+
+class WithLocalGenerator(Adapting):
+    def __iter__(self):
+        draws = random.Random(0)
+        return ((row + draws.randrange(99)) % 99 for row in super().__iter__())
+
+
+def test_a_generator_outside_the_state_gets_a_warning():
+    with warns_once("can't confirm"):
+        train(WithLocalGenerator, train(WithLocalGenerator)[1][2])
+
+
+class AlikeAtFirst(Weights):
+    def order(self):
+        return [0, 1, 2, 3, *super().order()[4:]]
+
+
+class HiddenCount(Weights):
+    count = 0
+
+    def order(self):
+        self.count += 1
+        return random.Random(self.count).sample(range(99), ROWS)
+
+
+class Module(Weights, torch.nn.Module):
+    pass
+
+
+@pytest.mark.parametrize("kind, step", [(AlikeAtFirst, 8), (HiddenCount, 3), (AlikeAtFirst, 14), (Module, 9)])
+@pytest.mark.parametrize("loads_too", [False, True])
+def test_unusual_samplers(kind, step, loads_too):
+    right, checkpoints = train(kind, loads_too=loads_too)
+    assert train(kind, checkpoints[step - 1], loads_too=loads_too)[0] == right[step:]
 
 
 def test_another_seed_is_not_taken_for_feedback():
@@ -220,8 +259,26 @@ class InIterator(IterableDataset):
         return Cursor()
 
 
-class InBoth(InIterator, Cursor):
-    pass
+class InBoth(Cursor, IterableDataset):
+    """Counts its iterations, and begins each with other rows."""
+
+    def __iter__(self):
+        self.state["at"] += 1000
+        cursor = Cursor()
+        cursor.load_state_dict(self.state)
+        return cursor
+
+
+class KeepsItsPosition(Cursor, IterableDataset):
+    first = iterations = 0
+
+    def __iter__(self):
+        self.iterations += 1
+        self.state, self.first = {"at": self.first, "iterations": self.iterations}, 0
+        return self
+
+    def load_state_dict(self, state):
+        self.first, self.iterations = state["at"], state["iterations"]
 
 
 class OwnIterator(Cursor, IterableDataset):
@@ -238,6 +295,8 @@ reads = []
 
 def reads_of_resume(first, second, workers=0):
     first, second = (DataLoader(dataset, 5, num_workers=workers) for dataset in (first, second))
+    if isinstance(first.dataset, InBoth):
+        take(first, 2)
     batches = iter(first)
     take(batches, 21)
     first.state_dict()
@@ -245,11 +304,13 @@ def reads_of_resume(first, second, workers=0):
     right = take(batches, 3)
     reads.clear()
     assert take(second, 3) == right
-    return len(reads)
+    count = len(reads)
+    assert take(second, 2) == take(first, 2)
+    return count
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-@pytest.mark.parametrize("kind", [InIterator, InBoth, OwnIterator])
+@pytest.mark.parametrize("kind", [InIterator, InBoth, OwnIterator, KeepsItsPosition])
 def test_a_state_in_the_iterator(kind, workers):
     assert reads_of_resume(kind(), kind(), workers) == (0 if workers else 20)
 

@@ -12,6 +12,7 @@ import subprocess
 import sys
 import threading
 import time
+from itertools import count as counter
 from itertools import islice
 
 import numpy
@@ -21,6 +22,7 @@ import torch
 from shardfeed import DataLoader, Loader, Stream
 from shardfeed._dataloader.pacing import setup_of
 from shardfeed._pace.pacer import Pacer, Settings
+from shardfeed._pace.usage import MemoryWatch
 from shardfeed._workers.pool import Pool
 
 FORK = multiprocessing.get_context("fork")
@@ -52,6 +54,15 @@ def steer(monkeypatch, workers, depth):
 def steer_at_random(monkeypatch, seed):
     draws = random.Random(seed)
     steer(monkeypatch, lambda: int(draws.expovariate(1)) + 1, lambda: draws.randrange(40))
+    outgrow(monkeypatch, lambda ticks: random.Random(f"{seed} {torch.utils.data.get_worker_info().seed} {ticks}").random() < 0.05)
+
+
+def outgrow(monkeypatch, when):
+    """Let a worker exceed any share if when(its batches) is true. Its replacement costs nothing."""
+    batches = counter(1)
+    monkeypatch.setattr(MemoryWatch, "own_bytes", lambda *_: 2**50 if when(next(batches)) else 1)
+    monkeypatch.setattr(Pacer, "note_outgrown", lambda *_: None)
+    monkeypatch.setattr(Pacer, "fit_workers", lambda *_: None)
 
 
 def values(batches):
@@ -149,19 +160,23 @@ def test_auto_adds_workers_and_remembers_them(kind, monkeypatch):
 
 @BOTH
 def test_auto_stops_at_the_memory_and_at_the_system(kind, monkeypatch):
-    def refuse(*_):
-        raise OSError("no more processes")
+    def refuse(fork=os.fork, loop=os.getpid()):  # noqa: B008
+        if os.getpid() != loop:
+            raise OSError("no more processes")
+        return fork()
 
     steer(monkeypatch, lambda: 6, lambda: 0)
     monkeypatch.setenv("SHARDFEED_WORKER_BYTES", "1000")
     loader = kind(range(9), num_workers="auto")
-    assert len(list(loader)) == 9 and loader.stats()["workers"] == 2
+    with pytest.warns(UserWarning, match="one worker alone"):
+        assert len(list(loader)) == 9 and loader.stats()["workers"] == 1
     monkeypatch.delenv("SHARDFEED_WORKER_BYTES")
-    batches = iter(kind(range(9), shuffle=False, num_workers="auto"))
-    next(batches)
     monkeypatch.setattr(os, "fork", refuse)
-    with pytest.warns(UserWarning, match="stays at 2 workers.*no more processes"):
-        assert values(batches) == [[row] for row in range(1, 9)]
+    batches = iter(kind(range(10**7), shuffle=False, num_workers="auto"))
+    rows = counter()
+    with pytest.warns(UserWarning, match="stays at 2 workers.*no more processes") as caught:
+        eventually(lambda: next(batches) == next(rows) and any("stays" in str(each.message) for each in caught))
+    assert values(islice(batches, 9)) == [[next(rows)] for _ in range(9)]
 
 
 @BOTH
@@ -247,7 +262,8 @@ def test_the_launcher_and_the_report_at_exit():
     assert done.stdout.split() == ["0", "32", "1"]
     assert done.stderr.count("after its last batch:\nThe loop waited") == 4
     assert "leaves a DataLoader at num_workers=1" in done.stderr and "Own keeps its own iterator" in done.stderr
-    assert "Pillow" not in done.stderr and "Traceback" not in done.stderr
+    assert done.stderr.count("with num_workers=0 alone") == 1
+    assert "natively" not in done.stderr and "Pillow" not in done.stderr and "Traceback" not in done.stderr
 
 
 @pytest.fixture
