@@ -101,10 +101,10 @@ def idle_memory(kind: str, job: Job, folder: Path, *_: object) -> Turn:
     return {"": Figure((psutil.virtual_memory().shared - before) / 1e6, "MB")}
 
 
-def annotations(kind: str, workers: int | str, job: Job, *_: object) -> Turn:
+def annotated(kind: str, workers: int | str, job: Job, *_: object) -> Turn:
     """Measure the most memory of workers that read a list of dicts, with a budget of 200 MiB for "auto"."""
     os.environ["SHARDFEED_WORKER_BYTES"] = str(200 << 20)
-    notes = [{"file": f"{row}.jpg", "box": [row + 0.5, row + 1.5]} for row in range(job.size(160_000, 1600))]
+    notes: list[dict[str, Any]] = [{"file": f"{row}.jpg", "box": [row + 0.5, row + 1.5]} for row in range(job.size(160_000, 1600))]
 
     def read(number: int) -> None:
         require(len(notes[number]["file"]) + notes[number]["box"][0] > 0, "an annotation is wrong")
@@ -184,7 +184,7 @@ COMPUTING: dict[str, Work] = {
     "shardfeed with the best fixed count": partial(best_speed, OURS, FIXED_COUNTS, 1),
     "DataLoader": partial(best_speed, TORCH, FIXED_COUNTS, 1),
 }
-ANNOTATIONS: dict[str, Work] = {"shardfeed": partial(annotations, OURS, "auto"), "DataLoader": partial(annotations, TORCH, 6)}
+ANNOTATIONS: dict[str, Work] = {"shardfeed": partial(annotated, OURS, "auto"), "DataLoader": partial(annotated, TORCH, 6)}
 local = partial(scenario, mounted=False)
 RECIPES = [
     local("go-1", "slow samples in Go, 1 rank", build_go, go_loops(1)),

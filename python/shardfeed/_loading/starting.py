@@ -49,7 +49,7 @@ class Workers(NamedTuple):
 
 def _start(spec: WorkerSpec, count: int, connect: Connect, method: str, pool: Pool) -> Pool:
     try:
-        pool.start(multiprocessing.get_context(method), spec if method == "fork" else main_module.checked(spec), count, connect)
+        pool.start(multiprocessing.get_context(method), spec, count, connect)
     except BaseException as error:
         pool.close()
         if isinstance(error, (pickle.PicklingError, AttributeError, TypeError)):

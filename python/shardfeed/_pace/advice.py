@@ -115,7 +115,7 @@ def _for_waiting(report: Report, setup: Setup) -> str:
     if setup.streams:
         return "raise num_workers and the Stream's lanes"
     if report.lacks_memory:
-        return f"the memory allows no more than {report.workers} workers, so raise SHARDFEED_WORKER_BYTES if you can"
+        return f"the memory allows no more workers than {report.workers}, so raise SHARDFEED_WORKER_BYTES if you can"
     if setup.auto:
         return f"the loader adds workers by itself, so if they stay at {report.workers}, use faster storage or a higher num_workers"
     return setup.for_waiting

@@ -9,7 +9,7 @@ import os
 import signal
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 
 _OF_SCHEDULERS = [getattr(signal, name) for name in ("SIGTERM", "SIGHUP", "SIGUSR1", "SIGUSR2") if hasattr(signal, name)]
 
@@ -18,8 +18,7 @@ _OF_SCHEDULERS = [getattr(signal, name) for name in ("SIGTERM", "SIGHUP", "SIGUS
 def held_back(method: str) -> Iterator[None]:
     """Block the signals in this thread while it starts a worker by a method. The worker inherits that, until it calls leave_to_loop."""
     if method == "forkserver":  # the server would pass the mask on to the program's other processes
-        with _deferring_interrupt():
-            yield
+        yield
         return
     if method == "spawn":
         from multiprocessing import resource_tracker
@@ -27,7 +26,7 @@ def held_back(method: str) -> Iterator[None]:
         resource_tracker.ensure_running()  # its start unblocks SIGTERM
     before = signal.pthread_sigmask(signal.SIG_BLOCK, _OF_SCHEDULERS)
     try:
-        with _deferring_interrupt():
+        with _deferring_interrupt() if method == "fork" else nullcontext():  # a spawn may block
             yield
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)

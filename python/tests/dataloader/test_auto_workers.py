@@ -1,5 +1,6 @@
 """The workers of "auto" all begin from one moment, and are replaced if they outgrow their memory."""
 
+import multiprocessing
 import os
 import random
 import signal
@@ -12,11 +13,13 @@ import numpy
 import psutil
 import pytest
 import torch
-from changing import Changing
+from changing import Changing, Reopening
 from test_pace import BOTH, FORK, Rows, eventually, outgrow, steer, values
 
 from shardfeed import DataLoader, Loader
 from shardfeed._pace import budget
+from shardfeed._pace.pacer import Pacer, Settings
+from shardfeed._workers import pool
 
 
 def is_running(process):
@@ -136,3 +139,54 @@ def test_ctrl_c_in_a_hook_of_fork_is_not_lost():
     loop.start()
     loop.join()
     assert loop.exitcode == 0
+
+
+@pytest.mark.parametrize("method", ["spawn", "forkserver"])
+def test_later_workers_unpickle_once_and_share_memory(method, monkeypatch):
+    steer(monkeypatch, lambda: 4, lambda: 0)
+    data, reads, seen = Reopening(multiprocessing.get_context(method).Value("q")), [], set()
+    with Loader(data, shuffle=False, as_="numpy", num_workers="auto", multiprocessing_context=method, collate_fn=list) as loader:
+        for ((copies, pid, read),) in islice(loader, 10**6):
+            assert copies == 1
+            reads.append(read)
+            seen.add(pid)
+            if len(seen) == 4:
+                break
+    assert len(seen) == 4 and len(set(reads)) == len(reads)
+
+
+def test_a_replaced_worker_loses_nothing_of_a_queue(monkeypatch):
+    queue = FORK.Queue()
+    steer(monkeypatch, lambda: 2, lambda: 0)
+    outgrow(monkeypatch, lambda batches: True)
+    monkeypatch.setattr(pool, "_IDLE_SECONDS", 0.01)
+    with DataLoader(Rows(8, lambda row: queue.put((row, bytes(1 << 20))) or row), num_workers="auto", persistent_workers=True) as loader:
+        list(loader)
+        assert sorted(queue.get(timeout=60)[0] for _ in range(8)) == list(range(8))
+
+
+def test_the_last_worker_stays_if_no_other_can_start(monkeypatch):
+    def refuse(fork=os.fork, loop=os.getpid()):  # noqa: B008
+        if os.getpid() != loop:
+            raise OSError("no more processes")
+        return fork()
+
+    outgrow(monkeypatch, lambda batches: True)
+    monkeypatch.setattr(os, "fork", refuse)
+    with pytest.warns(UserWarning, match="replaces none.*no more processes"):
+        assert values(DataLoader(range(30), num_workers="auto")) == [[row] for row in range(30)]
+
+
+def test_a_replacement_keeps_the_generators_that_init_leaves_alone(monkeypatch):
+    fixed = random.Random(7)
+    outgrow(monkeypatch, lambda batches: True)
+    loader = DataLoader(Rows(8, lambda row: hash(fixed.getstate())), num_workers="auto", worker_init_fn=abs)
+    assert values(loader) == [[hash(fixed.getstate())]] * 8
+
+
+def test_fewer_workers_than_at_the_start_give_a_warning():
+    pacer = Pacer()
+    pacer.begin(Settings(8, auto=True))
+    pacer.memory.bytes = 60 << 20
+    with pytest.warns(UserWarning, match="from 8 to 2, since a worker grows to 25 MiB, and all share 60 MiB"):
+        pacer.note_outgrown(budget.Life(batches=1, size=25 << 20))

@@ -1,4 +1,4 @@
-"""A Dataset that spawned workers can import without PyTorch."""
+"""Datasets that spawned workers can import without PyTorch."""
 
 import os
 
@@ -11,3 +11,23 @@ class Changing:
 
     def __getitem__(self, row):
         return self.value, os.getpid()
+
+
+class Reopening:
+    """It can be unpickled once, and shares a counter with the loop."""
+
+    def __init__(self, reads):
+        self.reads = reads
+        self.copies = 0
+
+    def __setstate__(self, state):
+        vars(self).update(state, file=open(os.devnull))  # noqa: SIM115
+        self.copies += 1
+
+    def __len__(self):
+        return 10**7
+
+    def __getitem__(self, row):
+        with self.reads.get_lock():
+            self.reads.value += 1
+            return self.copies, os.getpid(), self.reads.value
