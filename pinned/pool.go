@@ -25,6 +25,9 @@ type Pool struct {
 	slabs  map[*byte]*slab // all slabs, by their first byte
 	free   map[int][]*slab // free slabs, by size
 	stats  PoolStats
+
+	allocating int       // the bytes of the slabs that the device is allocating
+	allocated  sync.Cond // signals the end of an allocation
 }
 
 // PoolConfig configures a Pool. The zero PoolConfig suits most programs.
@@ -40,7 +43,7 @@ type PoolConfig struct {
 // PoolStats describes the memory of a Pool.
 type PoolStats struct {
 	Slabs, InUse          int // number of slabs, and of those in use
-	SlabBytes, InUseBytes int // their sizes; a slab is up to a quarter larger than requested
+	SlabBytes, InUseBytes int // their sizes; a new slab is up to a quarter larger than requested
 }
 
 // slab is a piece of host memory.
@@ -56,7 +59,9 @@ const poison = 0xDB
 // NewPool returns an empty pool. The caller closes it after the last Put and
 // before closing the device.
 func NewPool(dev Device, cfg PoolConfig) *Pool {
-	return &Pool{dev: dev, cfg: cfg, slabs: map[*byte]*slab{}, free: map[int][]*slab{}}
+	p := &Pool{dev: dev, cfg: cfg, slabs: map[*byte]*slab{}, free: map[int][]*slab{}}
+	p.allocated.L = &p.mu
+	return p
 }
 
 // Unlimited reports whether a is this pool, and has no limit: see batch.Batch.Unlimited.
@@ -65,7 +70,8 @@ func (p *Pool) Unlimited(a batch.Allocator) bool { return a == batch.Allocator(p
 // Get returns a slab of n bytes, aligned to batch.Align and not zeroed. The
 // caller returns it with Put. Get never blocks: it takes a free slab or
 // allocates one. If that fails, it uses a larger free slab, or else frees smaller
-// ones to make room.
+// ones to make room. Without a limit, it prefers a free slab of up to twice the size
+// to a new one. Other calls don't wait for an allocation.
 func (p *Pool) Get(n int) ([]byte, error) {
 	if n < 0 || n > math.MaxInt/2 {
 		return nil, fmt.Errorf("pinned: can't allocate a slab of %d bytes", n)
@@ -77,10 +83,16 @@ func (p *Pool) Get(n int) ([]byte, error) {
 		return nil, errors.New("pinned: the pool is closed")
 	}
 	s := p.take(size)
+	if s == nil && p.cfg.Limit == 0 && p.larger(size)/2 <= size {
+		s = p.take(p.larger(size))
+	}
 	if s == nil {
 		var err error
 		if s, err = p.grow(size); err != nil {
 			s = p.take(p.larger(size))
+		}
+		if s == nil { // one may have come back meanwhile
+			s = p.take(size)
 		}
 		for s == nil && p.makeRoom(size) {
 			s, err = p.grow(size)
@@ -138,6 +150,9 @@ func (p *Pool) Close() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed = true
+	for p.allocating > 0 {
+		p.allocated.Wait()
+	}
 	var errs []error
 	for size, slabs := range p.free {
 		p.free[size] = slices.DeleteFunc(slabs, func(s *slab) bool {
@@ -177,7 +192,7 @@ func (p *Pool) larger(size int) (least int) {
 // makeRoom frees the smallest free slab for one of this size, and reports whether it has. It frees
 // none if the slabs in use leave too little of the limit.
 func (p *Pool) makeRoom(size int) bool {
-	if p.cfg.Limit > 0 && size > p.cfg.Limit-p.stats.InUseBytes {
+	if p.cfg.Limit > 0 && size > p.cfg.Limit-p.stats.InUseBytes-p.allocating {
 		return false
 	}
 	s := p.take(p.larger(0))
@@ -205,11 +220,11 @@ func (p *Pool) release(s *slab) error {
 
 // grow allocates a slab.
 func (p *Pool) grow(size int) (*slab, error) {
-	if p.cfg.Limit > 0 && size > p.cfg.Limit-p.stats.SlabBytes {
+	if p.cfg.Limit > 0 && size > p.cfg.Limit-p.stats.SlabBytes-p.allocating {
 		return nil, fmt.Errorf("pinned: a slab of %d bytes exceeds the pool's limit of %d bytes: it has %d slabs with %d bytes, %d of them in use: raise the limit, or prefetch and retain fewer batches",
-			size, p.cfg.Limit, p.stats.Slabs, p.stats.SlabBytes, p.stats.InUse)
+			size, p.cfg.Limit, p.stats.Slabs, p.stats.SlabBytes+p.allocating, p.stats.InUse)
 	}
-	mem, err := p.dev.AllocHost(size)
+	mem, err := p.allocate(size)
 	if err != nil {
 		return nil, fmt.Errorf("pinned: allocate a slab of %d bytes: %w", size, err)
 	}
@@ -218,6 +233,18 @@ func (p *Pool) grow(size int) (*slab, error) {
 	p.stats.Slabs++
 	p.stats.SlabBytes += size
 	return s, nil
+}
+
+// allocate calls the device without p.mu, which the loop needs for Put. Meanwhile, the bytes count towards the limit.
+func (p *Pool) allocate(size int) ([]byte, error) {
+	p.allocating += size
+	p.mu.Unlock()
+	defer func() {
+		p.mu.Lock()
+		p.allocating -= size
+		p.allocated.Broadcast()
+	}()
+	return p.dev.AllocHost(size)
 }
 
 // sizeClass returns the size of the slab for n bytes. Few sizes exist, so that
