@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shardfeed/shardfeed/internal/base/parallel"
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
 // Allocator provides the memory of batches, in slabs. pinned.Pool is one. Get
@@ -48,9 +49,13 @@ type Batch struct {
 	// Kinds says what columns hold, as shards.Column.Kind does, since a "string", "json" and a "bool" all have the
 	// type Uint8. Tables, pipelines and [FromStructs] set it. Batches share the map, so the caller must not change it.
 	Kinds map[string]string
+	// Traits is what else [Scan] needs to know, such as the units of times. It is opaque. A program that makes a batch
+	// of another's unchanged columns copies it along with Kinds.
+	Traits traits.Traits
 
 	alloc Allocator
 	refs  atomic.Int32
+	moved atomic.Bool // whether Move has released it
 }
 
 // New returns a batch for the step with a slab from alloc, to be filled by the
@@ -162,6 +167,9 @@ func (b *Batch) Column(name string) Column {
 // to. If alloc is nil, any memory will do. The result is b if that is such a batch. Otherwise
 // Move copies b and releases it, even if it fails.
 //
+// The prepare function of loader.Map may move its item, although the loops release that too. If the item's source
+// needs it again, call Retain first.
+//
 // A pipeline calls it for the batches of the program's own code.
 func (b *Batch) Move(alloc Allocator) (*Batch, error) {
 	refs := b.refs.Load()
@@ -171,6 +179,7 @@ func (b *Batch) Move(alloc Allocator) (*Batch, error) {
 	if refs == 1 && (alloc == nil || sameAllocator(alloc, b.alloc)) {
 		return b, nil
 	}
+	b.moved.Store(true)
 	defer b.Release()
 	if alloc == nil {
 		alloc = b.alloc
@@ -184,6 +193,7 @@ func (b *Batch) Move(alloc Allocator) (*Batch, error) {
 	moved.Origins = b.Origins
 	moved.Nulls = b.Nulls
 	moved.Kinds = b.Kinds
+	moved.Traits = b.Traits
 	return moved, nil
 }
 
@@ -206,6 +216,7 @@ func (b *Batch) Release() {
 		slab := b.Slab
 		b.Slab = nil // a later use panics instead of reading another batch
 		b.alloc.Put(slab)
+	case n == -1 && b.moved.Load(): // by the loop that had lent it
 	case n < 0:
 		panic("batch: Release after the last Release")
 	}

@@ -2,15 +2,10 @@ package batch
 
 import (
 	"cmp"
-	"encoding"
-	"encoding/json"
 	"fmt"
 	"reflect"
 	"slices"
-	"strings"
 	"sync"
-	"time"
-	"unsafe"
 )
 
 // member is a struct of the program, or one of its fields. Scan and FromStructs walk the same tree of
@@ -21,25 +16,46 @@ type member struct {
 	path    string   // in Go, as in Review.Author.Name
 	column  string   // as in author.name; "" for the row itself and for an embedded struct
 	members []member // the fields of a struct, also behind a pointer or in a slice
+
+	name       string // of the field
+	tag        reflect.StructTag
+	omitsEmpty bool // whether its writer makes a null of the zero value
+	isQuoted   bool // whether it has the option string of encoding/json
+	scale      int  // how many digits of the integer follow the point, if its tag says decimal
+	inJSON     bool // whether the tree is for JSON objects, where only the tag json leaves a field out
 }
 
-// trees has the member for each reflect.Type of rows.
-var trees sync.Map
+// tree is the member for a whole row, or for a whole JSON object.
+type tree struct {
+	member
+	columns map[string]bool
+	keys    []keyField
+	finders sync.Pool // that earlier batches have used
+}
 
-// treeOf returns the member for rows of the type t.
-func treeOf(t reflect.Type) (member, error) {
-	if tree, ok := trees.Load(t); ok {
-		return tree.(member), nil
+// These have the *tree for each reflect.Type.
+var rowTrees, objectTrees sync.Map
+
+// treeOf returns the tree for structs of the type t.
+func treeOf(t reflect.Type, inJSON bool) (*tree, error) {
+	trees := &rowTrees
+	if inJSON {
+		trees = &objectTrees
+	}
+	if known, ok := trees.Load(t); ok {
+		return known.(*tree), nil
 	}
 	if t.Kind() != reflect.Struct {
-		return member{}, fmt.Errorf("batch: rows of type %v aren't structs", t)
+		return nil, fmt.Errorf("batch: rows of type %v aren't structs", t)
 	}
-	tree := member{typ: t, path: cmp.Or(t.Name(), "struct")}
-	if err := tree.addFields(t, "", nil, []reflect.Type{t}); err != nil {
-		return member{}, err
+	root := &tree{member: member{typ: t, path: cmp.Or(t.Name(), "struct"), inJSON: inJSON}, columns: map[string]bool{}}
+	if err := root.addFields(t, "", nil, []reflect.Type{t}); err != nil {
+		return nil, err
 	}
-	trees.Store(t, tree)
-	return tree, nil
+	root.addColumns(root.columns)
+	root.keys = root.keyFields(nil, false)
+	trees.Store(t, root)
+	return root, nil
 }
 
 // addFields adds the fields of the struct t, whose columns begin with prefix. hidden has the columns that
@@ -48,23 +64,27 @@ func (m *member) addFields(t reflect.Type, prefix string, hidden []string, enclo
 	taken := slices.Clone(hidden)
 	for f := range t.Fields() {
 		tag := cmp.Or(f.Tag.Get("json"), f.Tag.Get("parquet"), f.Tag.Get("csv"))
+		if m.inJSON {
+			tag = f.Tag.Get("json")
+		}
 		embedded := f.Anonymous && hasFields(indirect(f.Type)) && !slices.Contains(enclosing, indirect(f.Type))
 		if tag == "-" || !f.IsExported() && !embedded {
 			continue
 		}
-		field := member{typ: f.Type, index: f.Index[0], path: m.path + "." + f.Name}
+		field := member{typ: f.Type, index: f.Index[0], path: m.path + "." + f.Name, name: f.Name, tag: f.Tag, inJSON: m.inJSON}
+		field.readOptions()
 		if !f.IsExported() && f.Type.Kind() == reflect.Pointer {
 			return fmt.Errorf("batch: field %s is a pointer that can't be set: export its type, or embed the struct itself", field.path)
 		}
-		if name := nameIn(f, "json"); name != "" || !embedded {
-			field.column = prefix + cmp.Or(name, nameIn(f, "parquet"), nameIn(f, "csv"), f.Name)
+		if name := nameIn(f.Tag, "json"); name != "" || !embedded {
+			field.column = prefix + cmp.Or(name, nameIn(f.Tag, "parquet"), nameIn(f.Tag, "csv"), f.Name)
 			taken = append(taken, field.column)
 		}
 		if !slices.Contains(hidden, field.column) {
 			m.members = append(m.members, field)
 		}
 	}
-	if len(m.members) == 0 && (m.column != "" || len(enclosing) == 1) {
+	if len(m.members) == 0 && (m.column != "" && !isScanner(t) || len(enclosing) == 1) {
 		return fmt.Errorf("batch: %s has no exported fields", m.path)
 	}
 	for i := range m.members {
@@ -73,7 +93,7 @@ func (m *member) addFields(t reflect.Type, prefix string, hidden []string, enclo
 		if inner.Kind() == reflect.Slice && !hasEncoding(inner) {
 			inner = inner.Elem()
 		}
-		if !hasFields(inner) || slices.Contains(enclosing, inner) {
+		if !hasFields(inner) || slices.Contains(enclosing, inner) || m.inJSON && field.column != "" {
 			continue
 		}
 		var err error
@@ -91,86 +111,15 @@ func (m *member) addFields(t reflect.Type, prefix string, hidden []string, enclo
 	return nil
 }
 
-// hasColumn reports whether the member, or one within it, has a column of exactly this name.
-func (m member) hasColumn(name string) bool {
-	return m.column == name || slices.ContainsFunc(m.members, func(field member) bool { return field.hasColumn(name) })
-}
-
-// nameIn returns the name that one tag gives a field, or "".
-func nameIn(f reflect.StructField, tag string) string {
-	name, _, _ := strings.Cut(f.Tag.Get(tag), ",")
-	return name
+// addColumns adds the columns of the member, and of those within it, to a set.
+func (m *member) addColumns(to map[string]bool) {
+	to[m.column] = true
+	for _, field := range m.members {
+		field.addColumns(to)
+	}
 }
 
 // fail returns the error for a value of the member in one sample.
-func (m member) fail(sample int, err error) error {
+func (m *member) fail(sample int, err error) error {
 	return &SampleError{sample, fmt.Errorf("batch: field %s: %w", m.path, err)}
 }
-
-// indirect returns the type that t points to, or t if it is no pointer.
-func indirect(t reflect.Type) reflect.Type {
-	if t.Kind() == reflect.Pointer {
-		return t.Elem()
-	}
-	return t
-}
-
-// hasFields reports whether t is a struct whose fields have their own columns.
-func hasFields(t reflect.Type) bool { return t.Kind() == reflect.Struct && !hasEncoding(t) }
-
-// parsesText reports whether t reads itself from text, as time.Time does.
-func parsesText(t reflect.Type) bool {
-	return reflect.PointerTo(t).Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
-}
-
-// hasEncoding reports whether t is stored as text or JSON, regardless of its reflect.Kind. A time.Duration is, because
-// a batch doesn't know in which unit the integers of a file count.
-func hasEncoding(t reflect.Type) bool {
-	return parsesText(t) || t == reflect.TypeFor[time.Duration]() || reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]())
-}
-
-// numberTypes has the Type that stores a kind of Go values, or 0.
-var numberTypes = [reflect.UnsafePointer + 1]Type{
-	reflect.Int8: Int8, reflect.Int16: Int16, reflect.Int32: Int32, reflect.Int64: Int64, reflect.Int: Int64,
-	reflect.Uint8: Uint8, reflect.Uint16: Uint16, reflect.Uint32: Uint32, reflect.Uint64: Uint64, reflect.Uint: Uint64,
-	reflect.Float32: Float32, reflect.Float64: Float64, reflect.Bool: Uint8,
-}
-
-// tensorOf returns the kind of numbers or booleans in t, and the lengths of the arrays around them, with -1 for
-// a slice. For any other type, the kind is reflect.Invalid.
-func tensorOf(t reflect.Type) (kind reflect.Kind, shape []int) {
-	const most = 32 // dimensions of a shard's column; it also ends a recursive type
-	for ; !hasEncoding(indirect(t)) && len(shape) <= most; t = t.Elem() {
-		switch {
-		case t.Kind() == reflect.Pointer && shape == nil: // a column has no place for a second null
-			return reflect.Invalid, nil
-		case t.Kind() == reflect.Pointer && t.Elem().Kind() == reflect.Uint8 && slices.Equal(shape, []int{-1}): // nor have bytes for any
-			return reflect.Invalid, nil
-		case numberTypes[indirect(t).Kind()] != 0:
-			return indirect(t).Kind(), shape
-		case t.Kind() == reflect.Slice:
-			shape = append(shape, -1)
-		case t.Kind() == reflect.Array && t.Len() > 0:
-			shape = append(shape, t.Len())
-		default:
-			return reflect.Invalid, nil
-		}
-	}
-	return reflect.Invalid, nil
-}
-
-// memoryOf returns the bytes of an addressable number, or of a slice or array of numbers, if they are
-// laid out as in a column of the type t. Otherwise it returns nil.
-func memoryOf(v reflect.Value, t Type) []byte {
-	n := 1
-	if isList(v) && v.Len() > 0 {
-		n = v.Len()
-		v = v.Index(0)
-	}
-	if numberTypes[v.Kind()] != t || v.Kind() == reflect.Bool || int(v.Type().Size()) != t.Size() {
-		return nil
-	}
-	return unsafe.Slice((*byte)(unsafe.Pointer(v.UnsafeAddr())), n*t.Size())
-}
-
-func isList(v reflect.Value) bool { return v.Kind() == reflect.Slice || v.Kind() == reflect.Array }

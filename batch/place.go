@@ -11,10 +11,23 @@ import (
 //
 // Padding must be last. If it is among the other rows, all rows count, and Place returns false.
 //
+// If [FromStructs] has made up the samples, the rows count as those of the step, in their order. If their number
+// differs, the padding is lost, and Place returns false too.
+//
 // Pipelines and trainer/loop call it for the batches of the program's own code.
 func (b *Batch) Place(step Step) (ok bool) {
 	b.Epoch = step.Epoch
 	b.Index = step.Index
+	for row, sample := range b.Samples { // the program may have set them since
+		b.Traits.Unnumbered = b.Traits.Unnumbered && sample == row
+	}
+	if b.Traits.Unnumbered {
+		if len(b.Samples) != len(step.Samples) {
+			return step.Padded == 0 || b.Padded != 0
+		}
+		b.Samples = step.Samples
+		b.Traits.Unnumbered = false
+	}
 	if slices.Equal(b.Samples, step.Samples) {
 		b.Padded = max(b.Padded, step.Padded)
 		if b.Groups == nil {

@@ -1,157 +1,110 @@
 package batch
 
 import (
-	"encoding"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
 	"slices"
-	"strings"
 	"unsafe"
 )
 
 // Scan returns the rows of a batch as structs. They are copies, so they stay valid after the loop's
-// body. There is one for each of b.Samples, and rows[:b.Rows()] leaves out the padding.
+// body. There is one for each of b.Samples, and rows[:b.Rows()] leaves out the padding. The struct with which
+// encoding/json, parquet-go or gocsv wrote a file also reads it.
 //
-// Fields find their columns as in encoding/json: by the name in the tag json, or else in the tag parquet or csv, or
-// else by their own name, in any case of letters.
-// Unexported fields and those with `json:"-"` are left alone, and the fields
-// of an embedded struct count as T's own. Options such as omitempty have no effect. Columns without a
-// field are ignored. A field may be:
+// A field finds its column by the name in one of the tags json, parquet and csv, or else by its own name. The tag
+// of the file's format comes first, and the case of letters may differ. The fields of an embedded struct count as T's
+// own. Unexported fields are left alone, and so are those with `json:"-"`, in any format. Columns without a field are
+// ignored. A field may be:
 //
-//   - a number or a bool. The value must fit exactly, except that a float64 is rounded to a float32.
-//   - a string, or an encoding.TextUnmarshaler, for text. A []byte gets the bytes of the text, even if that is base64.
+//   - a number or a bool. The value must fit exactly, except that a float64 is rounded to a float32. An integer with
+//     a tag such as `parquet:"price,decimal(2:18)"` gets the digits of a decimal, up to 15 of them.
+//   - a string, a []byte or an encoding.TextUnmarshaler, for text.
+//   - a time.Time or a time.Duration. Times without a zone are in UTC. Plain integers of JSON, Parquet and CSV
+//     files are nanoseconds for a Duration.
 //   - a slice or an array, for a list or a tensor. [][]uint8, [28][28]uint8 and a flat []uint8 all take
 //     an image. A list without items gives an empty slice, not nil.
-//   - a struct or a slice of structs, for columns such as "author.name".
-//   - anything else that encoding/json reads, for a column that batches have as JSON, such as a list of texts.
-//     There, bytes are base64, so they need a []byte, and a map of Parquet is a slice of struct{Key; Value}.
-//   - a pointer to one of these, which is nil for a null. Open files that have nulls with
-//     shards.Options.Nulls. Filled values then count as null too. A struct is null if all its columns are.
+//   - a struct, a slice of structs or a map, also for columns such as "author.name".
+//   - a sql.Scanner, which gets the values that it can't take in one of these ways.
+//   - anything else that encoding/json reads. A number in an interface is a json.Number.
+//   - a pointer to one of these.
 //
-// The dates, times and durations of files are integers: read them as int64, and ask shards.Table.TimeUnits.
+// A missing column, or one of the wrong kind, is an error that names the field. So is a value that doesn't
+// fit, which gives a *[SampleError].
 //
-// A missing column, or one of the wrong kind, is an error that names the field. So are a value that doesn't
-// fit and a null without a pointer, which give a *[SampleError].
+// # Nulls
+//
+// Open files that have nulls with shards.Options.Nulls. A null makes a pointer or an interface nil, even if it was
+// filled. A slice, a map, a field with omitempty or omitzero, and a string from CSV get the value of Options.Fill or
+// FillText, or else stay zero. A struct that is a sql.Scanner scans nil. For other fields, a null is an error.
+//
+// A struct is null if all its columns are. A column without values suits any type. A key of JSON that never has
+// a value gets no column, and counts as null, except in a stream or with Options.Columns. So a wrong name goes unnoticed
+// there if its field has omitempty, or takes a null within an inner struct.
+//
+// # What differs from the written struct
+//
+//   - A []byte gets the bytes of a text column, even if encoding/json has made them base64.
+//   - The keys of JSON objects become columns. So a map loses its nil values, an empty map or a pointer to a struct
+//     without values may become nil, and in a map of maps or interfaces, a dot in a key begins an inner map.
+//   - A Parquet file may not tell a nil slice or map from an empty one.
+//   - CSV leaves out a row whose cells are all empty, unless Options.CSV has "skip_blank_lines": "false".
 func Scan[T any](b *Batch) ([]T, error) {
-	tree, err := treeOf(reflect.TypeFor[T]())
+	rows, err := scanRows(b, reflect.TypeFor[[]T]())
 	if err != nil {
 		return nil, err
+	}
+	return rows.Interface().([]T), nil
+}
+
+// scanRows is Scan for the type of a slice.
+func scanRows(b *Batch, t reflect.Type) (rows reflect.Value, err error) {
+	tree, err := treeOf(t.Elem(), false)
+	if err != nil {
+		return rows, err
 	}
 	if b == nil || b.Slab == nil && b.Layout.Size() > 0 {
-		return nil, errors.New("batch: Scan got a batch that is nil, released, or in device memory: scan it in the loop's body, before it goes to a device")
+		return rows, errors.New("batch: Scan got a batch that is nil, released, or in device memory: scan it in the loop's body, before it goes to a device")
 	}
-	s, err := newScanner(b, tree, tree)
+	f, err := tree.finderFor(b)
 	if err != nil {
-		return nil, err
+		return rows, err
 	}
-	rows := make([]T, b.Layout.Rows())
-	all := reflect.ValueOf(rows)
-	for row := range rows {
-		if err := s.scan(all.Index(row), row); err != nil {
-			return nil, err
+	defer tree.finders.Put(f)
+	for _, s := range f.leaves {
+		if err := s.bind(b); err != nil {
+			return rows, err
+		}
+	}
+	rows = reflect.MakeSlice(t, b.Layout.Rows(), b.Layout.Rows())
+	for row := range rows.Len() {
+		if err := f.root.scan(rows.Index(row), row); err != nil {
+			return rows, err
 		}
 	}
 	return rows, nil
 }
 
-// scanner reads a member from one batch. It has either a column, or a scanner for each field.
+// scanner reads a member from one batch. It has either a column, or a scanner for each field or key.
 type scanner struct {
 	member
-	samples []int
+	finder  *finder
 	fields  []*scanner
+	mapType reflect.Type // if the fields are the keys of a map
+	key     string       // if this is one of those
 
-	values Column
-	nulls  []Null
-	parse  func(to reflect.Value, text []byte) error // nil for numbers
-	size   int                                       // in bytes, if the member is a number that can be copied without a check
-}
-
-// newScanner returns the scanner for m, which is a member of tree.
-func newScanner(b *Batch, tree, m member) (*scanner, error) {
-	s := &scanner{member: m, samples: b.Samples}
-	matches := b.Layout.matching(m.column)
-	// As in encoding/json, a column that one field names exactly doesn't fill another.
-	matches = slices.DeleteFunc(matches, func(column string) bool { return column != m.column && tree.hasColumn(column) })
-	if len(matches) == 1 {
-		s.values = b.Column(matches[0])
-		s.nulls = b.Nulls[matches[0]]
-		return s, s.chooseParser(b.Kinds[matches[0]])
-	}
-	if len(matches) > 1 {
-		return nil, fmt.Errorf("batch: field %s matches the columns %q: name one in its tag json", m.path, matches)
-	}
-	if len(m.members) == 0 {
-		return nil, fmt.Errorf("batch: field %s has no column %q: name one of %v in its tag json, or leave it out with `json:\"-\"`", m.path, m.column, b.Layout.fields)
-	}
-	for _, field := range m.members {
-		if indirect(m.typ).Kind() == reflect.Slice { // a list of structs is stored as a list for each field
-			field.typ = reflect.SliceOf(field.typ)
-		}
-		inner, err := newScanner(b, tree, field)
-		if err != nil {
-			return nil, err
-		}
-		s.fields = append(s.fields, inner)
-	}
-	if t := indirect(m.typ); t.Kind() == reflect.Slice && t.Elem().Kind() != reflect.Struct {
-		return nil, fmt.Errorf("batch: field %s is within a list of structs: make it a plain struct, or leave it out", m.path)
-	}
-	return s, nil
-}
-
-// matching returns the column with exactly this name, or else those that differ from it in the case of letters.
-func (l Layout) matching(name string) (columns []string) {
-	for _, f := range l.fields {
-		if f.Name == name {
-			return []string{name}
-		}
-		if strings.EqualFold(f.Name, name) {
-			columns = append(columns, f.Name)
-		}
-	}
-	return columns
-}
-
-// chooseParser sets s.parse or s.size, or fails if the column can't suit the member. holds is from Batch.Kinds.
-// Bytes become wider numbers only if they are known to be numbers, because the text "12" would give 49 and 50.
-func (s *scanner) chooseParser(holds string) error {
-	t := indirect(s.typ)
-	kind, shape := tensorOf(t)
-	dimensions := len(s.values.Shape)
-	isBytes := s.values.Type == Uint8 && dimensions == 1 && s.values.Ragged() && holds != "number" && holds != "bool"
-	isScalar := kind != reflect.Invalid && len(shape) == 0
-	fitsShape := kind != reflect.Invalid && len(shape) <= dimensions && isScalar == (dimensions == 0)
-	switch {
-	case isBytes && holds == "json":
-		s.parse = parseJSON
-	case fitsShape && isScalar && s.nulls == nil:
-		s.size = len(memoryOf(reflect.New(s.typ).Elem(), s.values.Type))
-	case fitsShape && (!isBytes || numberTypes[kind] == Uint8):
-	case !isBytes || isScalar:
-		return fmt.Errorf("batch: field %s of type %v can't hold the column %v: use a type that suits it, such as a string for text, or int64 for the times of a file", s.path, s.typ, s.values.Field)
-	case parsesText(t):
-		s.parse = func(to reflect.Value, text []byte) error {
-			return to.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText(text)
-		}
-	case t.Kind() == reflect.String && !hasEncoding(t):
-		s.parse = func(to reflect.Value, text []byte) error {
-			to.SetString(string(text))
-			return nil
-		}
-	case holds == "string" && (t.Kind() == reflect.Interface || hasEncoding(t)): // the text "12" must not become a number
-		s.parse = func(to reflect.Value, text []byte) error {
-			quoted, _ := json.Marshal(string(text))
-			return parseJSON(to, quoted)
-		}
-	default:
-		s.parse = parseJSON
-	}
-	return nil
+	columnScanner
 }
 
 var errNull = errors.New("a value is null: use a pointer for it")
+
+// failIn returns the error for a row, or nil if err is.
+func (s *scanner) failIn(row int, err error) error {
+	if err == nil {
+		return nil
+	}
+	return s.fail(s.finder.batch.Samples[row], err)
+}
 
 func (s *scanner) isNull(row int) bool {
 	if s.fields == nil {
@@ -160,25 +113,36 @@ func (s *scanner) isNull(row int) bool {
 	return !slices.ContainsFunc(s.fields, func(field *scanner) bool { return !field.isNull(row) })
 }
 
+// isAbsent reports whether a row is null, and wasn't filled.
+func (s *scanner) isAbsent(row int) bool {
+	if s.fields == nil {
+		return s.isNull(row) && !s.hasFill(row)
+	}
+	return !slices.ContainsFunc(s.fields, func(field *scanner) bool { return !field.isAbsent(row) })
+}
+
 // scan sets to, which is zero, to the member's value in a row.
 func (s *scanner) scan(to reflect.Value, row int) error {
-	if s.size > 0 {
+	if s.size > 0 && s.nulls == nil {
 		copy(unsafe.Slice((*byte)(unsafe.Pointer(to.UnsafeAddr())), s.size), s.values.Data[row*s.size:])
 		return nil
 	}
-	if to.Kind() == reflect.Pointer {
-		if s.isNull(row) {
-			return nil
-		}
-		to = pointToNew(to)
-	}
-	if s.fields == nil {
-		if err := s.scanColumn(to, row); err != nil {
-			return s.fail(s.samples[row], err)
-		}
+	kind := to.Kind()
+	mayBeZero := s.omitsEmpty || canBeNil(to.Type())
+	if mayBeZero && s.isAbsent(row) || (kind == reflect.Pointer || kind == reflect.Interface) && s.isNull(row) {
 		return nil
 	}
-	if to.Kind() == reflect.Slice {
+	if kind == reflect.Pointer {
+		to = pointToNew(to)
+	}
+	switch {
+	case s.fields == nil && !mayBeZero && s.isNull(row):
+		return s.failIn(row, setNull(to))
+	case s.fields == nil:
+		return s.failIn(row, s.scanColumn(to, row))
+	case s.mapType != nil:
+		return s.scanMap(to, row)
+	case isList(to):
 		return s.scanList(to, row)
 	}
 	for _, field := range s.fields {
@@ -189,44 +153,88 @@ func (s *scanner) scan(to reflect.Value, row int) error {
 	return nil
 }
 
-// scanList joins the lists of the fields into a list of structs.
-func (s *scanner) scanList(to reflect.Value, row int) error {
+// scanMap joins the columns of the keys into a map.
+func (s *scanner) scanMap(to reflect.Value, row int) error {
+	entries := reflect.MakeMap(s.mapType)
+	to.Set(entries)
 	for _, field := range s.fields {
-		list := reflect.New(field.typ).Elem()
-		if err := field.scan(list, row); err != nil {
+		if field.isAbsent(row) {
+			continue
+		}
+		key := reflect.New(s.mapType.Key()).Elem()
+		if err := setKey(key, field.key); err != nil {
+			return s.failIn(row, err)
+		}
+		value := reflect.New(field.typ).Elem()
+		if err := field.scan(value, row); err != nil {
 			return err
 		}
-		if to.IsNil() {
-			to.Set(reflect.MakeSlice(to.Type(), list.Len(), list.Len()))
+		entries.SetMapIndex(key, value)
+	}
+	return nil
+}
+
+// scanList reads a list of structs, which is stored as a list for each field.
+func (s *scanner) scanList(to reflect.Value, row int) error {
+	lists := make([]reflect.Value, len(s.fields))
+	for i, field := range s.fields {
+		lists[i] = reflect.New(field.typ).Elem()
+		if err := field.scan(lists[i], row); err != nil {
+			return err
 		}
+	}
+	return s.zip(to, lists, row)
+}
+
+// zip sets a struct from a value for each field, or a list of structs from a list for each.
+func (s *scanner) zip(to reflect.Value, parts []reflect.Value, row int) error {
+	if canBeNil(to.Type()) && !slices.ContainsFunc(parts, func(part reflect.Value) bool { return !part.IsNil() }) {
+		return nil
+	}
+	switch to.Kind() {
+	case reflect.Pointer:
+		return s.zip(pointToNew(to), parts, row)
+	case reflect.Struct:
+		return s.setFields(to, parts, row)
+	case reflect.Slice:
+		to.Set(reflect.MakeSlice(to.Type(), parts[0].Len(), parts[0].Len()))
+	}
+	for k, list := range parts {
 		if list.Len() != to.Len() {
-			return field.fail(s.samples[row], fmt.Errorf("it has %d items, and the fields before it have %d", list.Len(), to.Len()))
+			return s.fields[k].failIn(row, fmt.Errorf("it has %d items, and its list has %d", list.Len(), to.Len()))
 		}
-		for i := range list.Len() {
-			item := to.Index(i).Field(field.index)
-			reflect.NewAt(item.Type(), item.Addr().UnsafePointer()).Elem().Set(list.Index(i)) // an embedded struct may be unexported
+	}
+	items := make([]reflect.Value, len(parts))
+	for i := range to.Len() {
+		for k, list := range parts {
+			items[k] = list.Index(i)
+		}
+		if err := s.zip(to.Index(i), items, row); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-func (s *scanner) scanColumn(to reflect.Value, row int) error {
-	if s.isNull(row) {
-		return errNull
+// setFields sets the fields of a struct. A value that may be null comes as a pointer: see listOf.
+func (s *scanner) setFields(to reflect.Value, values []reflect.Value, row int) error {
+	for k, field := range s.fields {
+		item := to.Field(field.index)
+		if !item.CanSet() { // an embedded struct may be unexported
+			item = reflect.NewAt(item.Type(), item.Addr().UnsafePointer()).Elem()
+		}
+		switch value := values[k]; {
+		case value.Type() == item.Type():
+			item.Set(value)
+		case !value.IsNil():
+			item.Set(value.Elem())
+		case !field.omitsEmpty || field.filled:
+			if err := setNull(item); err != nil {
+				return field.failIn(row, err)
+			}
+		}
 	}
-	c := &s.values
-	if len(c.Shape) == 0 {
-		size := c.Type.Size()
-		return setNumber(to, c.Type, c.Data[row*size:][:size])
-	}
-	var nulls []bool
-	if s.nulls != nil {
-		nulls = s.nulls[row].Values
-	}
-	if s.parse != nil {
-		return s.parse(to, c.Row(row).Data)
-	}
-	return setList(to, c.Row(row), nulls)
+	return nil
 }
 
 // pointToNew sets a pointer to a new value, and returns that value.

@@ -13,17 +13,19 @@ import (
 
 // FromStructs returns a batch with a copy of the rows, one for each sample of the step. It is the reverse of
 // [Scan], which says how columns are named. Use it in the Read of your own data, or give the batch to
-// shards.Writer.WriteBatch. If step.Samples is nil, the rows are the samples from 0 on.
+// shards.Writer.WriteBatch. If step.Samples is nil, the rows are the samples from 0 on. In a pipeline's Transform,
+// pass the step of the input, and drop or move its samples with the rows.
 //
 // An array of numbers gives a column of a fixed shape. A slice of numbers or of such arrays gives a ragged
-// column, and so does text. A struct gives a column for each field, and a nil pointer gives a null. Other values,
-// such as a []string, a [][]int or a map, become JSON. If JSON can't hold one, the error is a *[SampleError].
+// column, and so does text. A struct gives a column for each field, and a nil pointer gives a null, but a nil slice
+// doesn't. Other values, such as a []string, a [][]int or a map, become JSON. If JSON can't hold one, the error is a *[SampleError].
 func FromStructs[T any](step Step, rows []T) (*Batch, error) {
-	tree, err := treeOf(reflect.TypeFor[T]())
+	tree, err := treeOf(reflect.TypeFor[T](), false)
 	if err != nil {
 		return nil, err
 	}
-	if step.Samples == nil {
+	unnumbered := step.Samples == nil
+	if unnumbered {
 		for sample := range rows {
 			step.Samples = append(step.Samples, sample)
 		}
@@ -35,8 +37,9 @@ func FromStructs[T any](step Step, rows []T) (*Batch, error) {
 	for i := range rows {
 		values[i] = reflect.ValueOf(&rows[i]).Elem()
 	}
-	e := encoder{draft: Batch{Step: step, Kinds: map[string]string{}}}
-	if err := e.add(tree, values); err != nil {
+	// Nulls that are nil would be unknown, and a pipeline would put back those of its Transform's input.
+	e := encoder{draft: Batch{Step: step, Nulls: map[string][]Null{}, Kinds: map[string]string{}}}
+	if err := e.add(tree.member, values); err != nil {
 		return nil, err
 	}
 	b, err := From(step, e.columns...)
@@ -45,6 +48,7 @@ func FromStructs[T any](step Step, rows []T) (*Batch, error) {
 	}
 	b.Nulls = e.draft.Nulls
 	b.Kinds = e.draft.Kinds
+	b.Traits.Unnumbered = unnumbered
 	return b, nil
 }
 
@@ -84,6 +88,11 @@ func (e *encoder) add(m member, values []reflect.Value) error {
 }
 
 func (e *encoder) addColumn(m member, values []reflect.Value) error {
+	if item, _ := itemOf(m.typ); hasFields(item) && isScanner(item) { // Scan takes one without exported fields
+		if _, err := treeOf(item, true); err != nil {
+			return fmt.Errorf("batch: field %s: %w", m.path, err)
+		}
+	}
 	c, kind := columnOf(m)
 	c.Rows = len(values)
 	if c.Ragged() {
@@ -130,7 +139,7 @@ func columnOf(m member) (Column, string) {
 		return c, ""
 	}
 	c = Column{Field: Field{Name: m.column, Type: Uint8, Shape: []int{-1}}}
-	if parsesText(t) || t.Kind() == reflect.String && !hasEncoding(t) {
+	if takesText(t) {
 		return c, "string"
 	}
 	return c, "json"

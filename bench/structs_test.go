@@ -1,11 +1,15 @@
 package bench_test
 
 import (
+	"encoding/binary"
 	"fmt"
 	"io"
+	"math"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -17,7 +21,7 @@ import (
 )
 
 // BenchmarkStructs reads a Parquet file into structs: shuffled from the cache with batch.Scan, and in stored order
-// with parquet-go. They take turns. The speedup is parquet-go's time over ours.
+// with parquet-go. They take turns. The speedup is parquet-go's time over ours. With -cpu 1, it compares CPU time.
 func BenchmarkStructs(b *testing.B) {
 	r := rand.New(rand.NewPCG(1, 2))
 	b.Run("numbers", func(b *testing.B) {
@@ -31,7 +35,7 @@ func BenchmarkStructs(b *testing.B) {
 		draw := func() click {
 			return click{r.Int64(), r.Int64N(1e6), r.Int32N(1e4), r.Int32N(50), r.Float32(), r.Float32(), r.Float64(), r.IntN(9) == 0}
 		}
-		compareStructs(b, draw, func(c *click) int64 { return c.ID + int64(c.Place) })
+		compareStructs(b, 500_000, 256, draw, func(c *click) int64 { return c.ID + int64(c.Place) })
 	})
 	b.Run("text", func(b *testing.B) {
 		type review struct {
@@ -51,12 +55,45 @@ func BenchmarkStructs(b *testing.B) {
 			}
 			return row
 		}
-		compareStructs(b, draw, func(r *review) int64 { return r.ID + int64(len(r.Text)) + int64(r.Tokens[0]) })
+		compareStructs(b, 500_000, 256, draw, func(r *review) int64 { return r.ID + int64(len(r.Text)) + int64(r.Tokens[0]) })
+	})
+	words := func(n int) (all []string) {
+		for range n {
+			all = append(all, strconv.FormatInt(r.Int64N(1e8), 36))
+		}
+		return all
+	}
+	b.Run("words", func(b *testing.B) {
+		type sentence struct {
+			Words []string `parquet:",list"`
+		}
+		compareStructs(b, 50_000, 256, func() sentence { return sentence{words(30)} }, func(s *sentence) int64 { return int64(s.Words[29][0]) })
+	})
+	b.Run("chats", func(b *testing.B) {
+		type message struct{ Role, Content string }
+		type chat struct {
+			Messages []message `parquet:",list"`
+		}
+		draw := func() (c chat) {
+			for _, role := range []string{"user", "assistant", "user", "assistant"} {
+				c.Messages = append(c.Messages, message{role, strings.Join(words(20), " ") + "\n" + strings.Join(words(20), " ")})
+			}
+			return c
+		}
+		compareStructs(b, 50_000, 256, draw, func(c *chat) int64 { return int64(len(c.Messages[3].Content)) })
+	})
+	b.Run("300 columns", func(b *testing.B) {
+		type ten[T any] struct{ A, B, C, D, E, F, G, H, I, J T }
+		type wide struct{ X, Y, Z ten[ten[float32]] }
+		draw := func() (w wide) {
+			_, _ = binary.Decode([]byte(strings.Join(words(300), "")), binary.LittleEndian, &w)
+			return w
+		}
+		compareStructs(b, 10_000, 32, draw, func(w *wide) int64 { return int64(math.Float32bits(w.Z.J.J)) })
 	})
 }
 
-func compareStructs[T any](b *testing.B, draw func() T, checksum func(*T) int64) {
-	const rows, batchSize = 500_000, 256
+func compareStructs[T any](b *testing.B, rows, batchSize int, draw func() T, checksum func(*T) int64) {
 	check := func(err error) {
 		if err != nil && err != io.EOF {
 			b.Fatal(err)

@@ -1,10 +1,12 @@
 package loader_test
 
 import (
+	"bufio"
 	"context"
 	"database/sql"
 	"fmt"
 	"io"
+	"iter"
 	"log"
 	"strings"
 
@@ -106,4 +108,31 @@ func ExampleRows() {
 	// the+quick
 	// brown+fox
 	// jumps
+}
+
+// A break closes the reader, which would otherwise wait for more lines.
+func ExampleMap_scanner() {
+	input, output := io.Pipe()
+	go fmt.Fprintln(output, "ash")
+	lines := func(ctx context.Context) iter.Seq2[string, error] {
+		return func(yield func(string, error) bool) {
+			defer context.AfterFunc(ctx, func() { input.Close() })()
+			scanner := bufio.NewScanner(input)
+			for scanner.Scan() {
+				if !yield(scanner.Text(), nil) {
+					return
+				}
+			}
+			if err := scanner.Err(); err != nil {
+				yield("", err)
+			}
+		}
+	}
+	upper := func(_ context.Context, line string) (string, error) { return strings.ToUpper(line), nil }
+	for line, err := range loader.Map(context.Background(), lines, upper, loader.Config{}) {
+		if fmt.Println(line, err); line == "ASH" {
+			break
+		}
+	}
+	// Output: ASH <nil>
 }

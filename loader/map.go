@@ -6,6 +6,7 @@ import (
 	"reflect"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/waiting/pace"
 )
 
 // Map prepares the items of a source ahead of the loop, and yields the results in the source's order. It is
@@ -14,7 +15,8 @@ import (
 // Each loop calls source once, and ranges over it on a goroutine of its own, while up to cfg.Workers others call
 // prepare. So the source must not reuse the memory of an item. The exception is an item with the methods Retain
 // and Release, such as the batch of another loader, which Map retains until the loop has used its result.
-// prepare may return that item. If it returns a struct that embeds the item, and so releases it, it must call Retain.
+// prepare may return that item, or the result of its method Move. If it returns a struct that embeds the item, and so
+// releases it, it must call Retain. Retained items count towards cfg.PrefetchBytes, and others are dropped after prepare.
 //
 // The rules of [Loader.Epochs] hold, with item i as step i of epoch 0. If the source or prepare fails or
 // panics, the loop gets all earlier results, and then an *[Error]. When the loop ends, also by a break,
@@ -23,7 +25,16 @@ import (
 func Map[S, T any](ctx context.Context, source func(context.Context) iter.Seq2[S, error], prepare func(context.Context, S) (T, error), cfg Config) iter.Seq2[T, error] {
 	return New[T](nil, nil, cfg).loop(ctx, Error{}, func(ctx context.Context, r *run[T], at *Error) error {
 		// An item is taken only when a task is free, because the source can't take it back.
-		t, err := r.awaitTask(ctx)
+		// Items have no known size, so those that wait for a worker keep to the first depth.
+		waiting := make(chan struct{}, r.pacer.Settings.Depth+1)
+		awaitTask := func() (*task[T], error) {
+			select {
+			case waiting <- struct{}{}:
+			case <-ctx.Done():
+			}
+			return r.awaitTask(ctx)
+		}
+		t, err := awaitTask()
 		if err != nil {
 			return err
 		}
@@ -33,10 +44,15 @@ func Map[S, T any](ctx context.Context, source func(context.Context) iter.Seq2[S
 			}
 			t.step.Index = at.Step
 			t.retain(item)
-			t.fetch = func(ctx context.Context, _ batch.Step) (T, error) { return prepare(ctx, item) }
+			own := t
+			t.fetch = func(ctx context.Context, _ batch.Step) (T, error) {
+				own.fetch = nil // or the task would keep the item
+				<-waiting
+				return prepare(ctx, item)
+			}
 			r.send(t)
 			at.Step++
-			if t, err = r.awaitTask(ctx); err != nil {
+			if t, err = awaitTask(); err != nil {
 				return err
 			}
 		}
@@ -55,11 +71,28 @@ func (t *task[T]) retain(item any) {
 	}
 }
 
+// keepsItemBeside reports whether the task has retained another item than its result.
+func (t *task[T]) keepsItemBeside(value any) bool {
+	return t.item != nil && !(reflect.ValueOf(t.item).Comparable() && t.item == value)
+}
+
+// size returns the argument of Pacer.Made for the result of a task. ofItem is that for its retained item.
+func (t *task[T]) size(cfg *Config, value any, ofItem int) int {
+	size := cfg.sizeOf(value)
+	switch {
+	case !t.keepsItemBeside(value) || size == 0 || size == pace.Scarce:
+		return size
+	case ofItem == pace.Scarce:
+		return ofItem
+	}
+	return size + ofItem
+}
+
 // release releases the result of a task, which may be nil, and its retained item. If they are the same,
 // the result has taken over the item's reference.
 func (t *task[T]) release(value any) {
-	if item := t.item; item != nil && !(reflect.ValueOf(item).Comparable() && item == value) {
-		defer release(item)
+	if t.keepsItemBeside(value) {
+		defer release(t.item)
 	}
 	t.item = nil
 	release(value)

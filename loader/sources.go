@@ -5,7 +5,8 @@ import (
 	"iter"
 )
 
-// Channel returns a source for [Map] that receives items until the channel is closed.
+// Channel returns a source for [Map] that receives items until the channel is closed. Map takes a reference of its
+// own to a batch, so the sender's is left: let prepare call Release or Move for it.
 func Channel[T any](items <-chan T) func(context.Context) iter.Seq2[T, error] {
 	return func(ctx context.Context) iter.Seq2[T, error] {
 		return func(yield func(T, error) bool) {
@@ -26,6 +27,9 @@ func Channel[T any](items <-chan T) func(context.Context) iter.Seq2[T, error] {
 // Rows returns a source for [Map] that reads a cursor, such as *sql.Rows. Each loop calls query, which should
 // pass on its context so that a break ends the query. scan fills a new item from the current row. The source
 // reports the cursor's Err, and closes it.
+//
+// A cancelled query may take its transaction with it, as in PostgreSQL. There, pass on context.WithoutCancel(ctx).
+// Don't scan into sql.RawBytes, whose memory the next row reuses.
 func Rows[C interface {
 	Next() bool
 	Err() error

@@ -3,10 +3,12 @@ package pipeline_test
 import (
 	"context"
 	"fmt"
+	"iter"
 	"log"
 	"os"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/loader"
 	"github.com/shardfeed/shardfeed/pipeline"
 	"github.com/shardfeed/shardfeed/shards"
 )
@@ -37,11 +39,14 @@ func Example_structs() {
 	data, err := pipeline.Open(ctx, dir, pipeline.Config{BatchSize: 2, Seed: 1})
 	check(err)
 	defer data.Close()
-	for b, err := range data.Epoch(ctx, 0, 0) {
-		check(err)
+	epoch := func(ctx context.Context) iter.Seq2[*batch.Batch, error] { return data.Epoch(ctx, 0, 0) }
+	scan := func(_ context.Context, b *batch.Batch) (batch.Of[Review], error) {
 		reviews, err := batch.Scan[Review](b)
+		return batch.Of[Review]{Step: b.Step, Items: reviews}, err
+	}
+	for b, err := range loader.Map(ctx, epoch, scan, loader.Config{}) {
 		check(err)
-		fmt.Println(reviews[:b.Rows()]) // without the rows that pad the last step of several ranks
+		fmt.Println(b.Items[:b.Rows()]) // without the rows that pad the last step of several ranks
 	}
 	// Output:
 	// [{late 2} {superb 5}]

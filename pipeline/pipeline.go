@@ -187,6 +187,7 @@ func (p *Pipeline) addImages(tableAlloc *switchableAllocator) error {
 	p.images = images
 	p.columns = images.Columns
 	p.batches.kinds = kindsOf(p.reader.Columns)
+	p.batches.traits = p.reader.BatchTraits()
 	if images.Decodes() {
 		tableAlloc.Allocator = batch.Heap // only the pixels go to the program's memory, which may be pinned or shared
 		p.batches.addImageDecoder(images)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/waiting/timing"
 	"github.com/shardfeed/shardfeed/pipeline/internal/imaging"
 	"github.com/shardfeed/shardfeed/sampler"
@@ -24,6 +25,7 @@ type batchReader struct {
 	counter    atomic.Pointer[counter]
 	times      stageTimes
 	kinds      map[string]string // of the gathered columns
+	traits     traits.Traits
 }
 
 // resolve returns a step with rows instead of buckets.
@@ -65,6 +67,7 @@ func (r *batchReader) gather(ctx context.Context, step batch.Step) (*batch.Batch
 	b, err := r.reader.Read(ctx, step)
 	if err == nil && b.Kinds == nil {
 		b.Kinds = r.kinds
+		b.Traits = r.traits
 	}
 	if err == nil && sources != nil {
 		b.Sources = sources
@@ -145,6 +148,7 @@ func (r *batchReader) addImageDecoder(images *imaging.BatchDecoder) {
 		b, column, err := images.Decode(ctx, files, r.imageEpoch(files.Step))
 		if err == nil {
 			b.Kinds = kinds
+			b.Traits = files.Traits
 		}
 		if bad, ok := errors.AsType[*batch.SampleError](err); ok {
 			bad.Err = fmt.Errorf("%s: column %q: %w", r.fileOf(bad.Sample, column), column, bad.Err)

@@ -42,7 +42,7 @@ type Data interface {
 //
 // Ragged rows of bool are lists, as in files. Ragged rows of uint8 are bytes, which are neither cut nor padded,
 // unless Options.Pad names their column: then they are lists too. Bytes count as text, booleans or images if
-// they are mixed with files in which that column has those.
+// they are mixed with files in which that column has those. Otherwise they keep the Kinds of the first batch.
 func Own(name string, data Data) Dataset {
 	rows := data.Len()
 	return Dataset{open: func(opts shards.Options, use view.Use) (*view.Set, error) {
@@ -118,7 +118,11 @@ func (c Config) adoptBatch(b *batch.Batch, step batch.Step, from string) (*batch
 
 // setStep gives a batch the epoch, index and padding of a step.
 func (c Config) setStep(b *batch.Batch, step batch.Step, from string) {
-	if !b.Place(step) {
+	switch ok := b.Place(step); {
+	case ok:
+	case b.Traits.Unnumbered:
+		c.Warn(from + " has changed the number of rows without naming their samples, so padding may count as data: give batch.FromStructs a step with their Samples")
+	default:
 		c.Warn(from + " has moved padding among the other rows, so it counts as data: keep the last Padded rows last, or drop them")
 	}
 }
@@ -141,7 +145,7 @@ func metadataOf(b *batch.Batch) rowMetadata {
 // inheritMetadata gives each row of out the source, origins and nulls that its sample had before the
 // program changed the batch. samples are the samples at that time. What the program has set stays.
 func inheritMetadata(out *batch.Batch, in rowMetadata, samples []int) {
-	if in.Sources == nil && in.Origins == nil && in.Nulls == nil {
+	if in.Sources == nil && in.Origins == nil && in.Nulls == nil || out.Traits.Unnumbered {
 		return
 	}
 	rows := match.Rows(out.Samples, samples)

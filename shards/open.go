@@ -2,6 +2,7 @@ package shards
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -66,7 +67,7 @@ func Open(path string, opts Options) (*Table, error) {
 		unpin()
 		return nil, err
 	}
-	t := &Table{rows: rows, unpin: unpin, oldRows: strings.Join(found.OldRows, ", and "), snapshot: found.Snapshot}
+	t := &Table{unpin: unpin, oldRows: strings.Join(found.OldRows, ", and "), snapshot: found.Snapshot}
 	t.version, t.maxLength = versionOf(rows, found.Files, opts), opts.MaxLength
 	t.origin = originOf(found, opts)
 	t.findLoss = (*Table).mappedLoss
@@ -80,10 +81,9 @@ func Open(path string, opts Options) (*Table, error) {
 	}
 	t.remote = isRemote(found)
 	t.categories = cache.Categories(rows)
-	t.kinds = map[string]string{}
-	for _, c := range rows.Columns() {
-		t.columns = append(t.columns, Column(c))
-		t.kinds[c.Name] = c.Kind
+	t.setRows(rows)
+	if err := t.setTraits(path, found, given); err != nil {
+		return nil, errors.Join(fmt.Errorf("shards: %w", err), t.Close())
 	}
 	hasClasses := slices.ContainsFunc(t.columns, func(c Column) bool { return len(c.Classes) > 0 })
 	t.byClass = hasClasses && found.Format != nil && found.Format.ImageFolder

@@ -77,6 +77,7 @@ func newStream(path string, opts Options, use purpose, cfg scan.Config) (_ *Stre
 		s.files = append(s.files, StreamFile{u.Name, u.Bytes})
 	}
 	s.model = Table{
+		traits:     opts.traitsOf(s.inner.Format.Name, s.inner.Types(), nil),
 		unpin:      func() {},
 		findLoss:   (*Table).mappedLoss,
 		remote:     isRemote(found),
@@ -141,10 +142,7 @@ func inOrderOf(names []string, files []source.File) []source.File {
 
 func (s *Stream) table(w *scan.Window) *Table {
 	t := s.model
-	t.rows = w
-	for _, c := range w.Columns() {
-		t.columns = append(t.columns, Column(c))
-	}
+	t.setRows(w)
 	return &t
 }
 

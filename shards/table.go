@@ -25,6 +25,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/footprint"
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
@@ -50,7 +51,8 @@ type Table struct {
 	rows    mapped.Reader
 	columns []Column
 	kinds   map[string]string // of its batches
-	unpin   func()            // see cachedir.Pin
+	traits  traits.Traits
+	unpin   func() // see cachedir.Pin
 	oldRows string
 	remote  bool
 	byClass bool       // whether its images are in a folder for each class
@@ -73,6 +75,16 @@ type Table struct {
 	categories map[string][]string
 }
 
+// setRows gives a new table its rows and their columns.
+func (t *Table) setRows(rows mapped.Reader) {
+	t.rows = rows
+	t.kinds = map[string]string{}
+	for _, c := range rows.Columns() {
+		t.columns = append(t.columns, Column(c))
+		t.kinds[c.Name] = c.Kind
+	}
+}
+
 // Read returns a batch with the rows step.Samples, in that order. The caller
 // releases it. Pass Read to loader.New to read many steps.
 //
@@ -83,6 +95,7 @@ func (t *Table) Read(ctx context.Context, step batch.Step) (*batch.Batch, error)
 	b, err := t.rows.Read(ctx, step)
 	if err == nil {
 		b.Kinds = t.kinds
+		b.Traits = t.traits
 	}
 	return b, t.explain(ctx, err)
 }

@@ -1,28 +1,18 @@
 package shards
 
 import (
-	"fmt"
 	"maps"
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/value"
-	"github.com/shardfeed/shardfeed/shards/internal/cache"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
 )
 
 // TimeUnits returns the unit in which each column of dates, times or durations counts, by the name
-// that it has in the files. A date counts days. The Head and the windows of a stream don't tell:
-// ask the Stream.
+// that it has in the files. A date counts days.
 func (t *Table) TimeUnits() (map[string]time.Duration, error) {
-	rows := t.rows
-	if g, ok := rows.(*gapped); ok {
-		rows = g.Reader
-	}
-	units, err := cache.TimeUnits(rows)
-	if err != nil {
-		return nil, fmt.Errorf("shards: %w", err)
-	}
-	return units, nil
+	return maps.Clone(t.traits.Units), nil
 }
 
 // meaningsOfCopy returns WriterConfig.Meanings for a copy of the table: those that its rows need, and
@@ -47,4 +37,4 @@ func (t *Table) meaningsOfCopy() (map[string]string, error) {
 }
 
 // TimeUnits is like [Table.TimeUnits].
-func (s *Stream) TimeUnits() map[string]time.Duration { return s.inner.TimeUnits() }
+func (s *Stream) TimeUnits() map[string]time.Duration { return format.TimeUnits(s.inner.Types()) }

@@ -333,6 +333,9 @@ func TestHiddenTypes(t *testing.T) {
 		if s.test || len(names) == 0 || s.pkg == "shards/internal/format/arrow" { // parquet passes it arrays
 			continue
 		}
+		if s.pkg == "shards/records" { // it is for programs that have Arrow's records
+			continue
+		}
 		if s.pkg == "pinned/cuda/internal/cu" { // it stands for gorgonia.org/cu, and is hidden itself
 			continue
 		}

@@ -95,6 +95,11 @@ func (t *table) openLengths(column string) error {
 			}
 		}
 	}
+	for i, c := range columns {
+		if t.isOwn() && (c.Kind == "string" || c.Kind == "json") { // it is measured in bytes
+			columns[i].Kind = "binary"
+		}
+	}
 	fits := isList
 	if column == "" && slices.ContainsFunc(columns, isRagged) {
 		fits = isRagged

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	rowtraits "github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/waiting/timing"
 	"github.com/shardfeed/shardfeed/pipeline/internal/orderedopen"
 	"github.com/shardfeed/shardfeed/shards"
@@ -24,7 +25,7 @@ func OpenOwn(name string, data Data, rows int, opts shards.Options, use Use) (*S
 	if opts.Whole || len(opts.Matrices) > 0 {
 		return nil, fault.Optionf("pipeline: %s: Options.Whole and Options.Matrices are for files: give them to Files, and not to Config", name)
 	}
-	source := &ownSource{name: name, data: data, rows: rows, unmeasured: map[int]bool{}}
+	source := &ownSource{name: name, data: data, rows: rows, isPacked: use >= Packed, unmeasured: map[int]bool{}}
 	t := &table{name: name, opts: opts, use: max(use, Copied), alone: use == Direct, open: source.open}
 	t.Table = &ownTable{ownSource: source}
 	t.lengths = t.Table
@@ -37,10 +38,12 @@ type ownSource struct {
 	data       Data
 	rows       int
 	fields     []batch.Field // of every batch
-	bools      []bool        // for each field, whether it has booleans
-	first      []int         // the first selected rows, which show what the columns are like
-	reading    timing.Clock  // the time that batches have spent in Read
-	bucketedBy string        // the column of lists or numbers that Bucket has measured, or ""
+	kinds      []string      // for each field, or "" if its batches don't say
+	traits     rowtraits.Traits
+	isPacked   bool         // whether its text counts as bytes, which can be tokens
+	first      []int        // the first selected rows, which show what the columns are like
+	reading    timing.Clock // the time that batches have spent in Read
+	bucketedBy string       // the column of lists or numbers that Bucket has measured, or ""
 
 	mu         sync.Mutex
 	unmeasured map[int]bool // the bad rows whose length was needed
@@ -103,7 +106,18 @@ func (s *ownSource) findFields(opts shards.Options) error {
 		if err == nil {
 			s.fields = append([]batch.Field{}, b.Layout.Fields()...)
 			for _, f := range s.fields {
-				s.bools = append(s.bools, b.Column(f.Name).Bool)
+				kind := b.Kinds[f.Name]
+				if b.Column(f.Name).Bool {
+					kind = "bool"
+				} else if s.isPacked || kind == "image" { // a pipeline decodes only the images of files
+					kind = ""
+				}
+				s.kinds = append(s.kinds, kind)
+			}
+			s.traits = b.Traits
+			s.traits.Unnumbered = false
+			if len(opts.Columns) > 0 {
+				s.traits.HasKey = nil
 			}
 			b.Release()
 			return nil
@@ -199,10 +213,10 @@ func (s *ownSource) open(opts shards.Options) (Table, error) {
 		all[i] = shards.Column{Field: f, Kind: "number"}
 		_, padded := opts.Pad[f.Name]
 		switch {
-		case s.bools[i]:
+		case s.kinds[i] == "bool":
 			all[i].Kind = "bool"
 		case f.Type == batch.Uint8 && f.Ragged() && len(f.Shape) == 1 && !padded: // as shards store it
-			all[i].Kind = "binary"
+			all[i].Kind = cmp.Or(s.kinds[i], "binary")
 		}
 	}
 	t := &ownTable{ownSource: s, maxLength: opts.MaxLength}
@@ -271,9 +285,10 @@ func (t *ownTable) Len() int                 { return t.rows }
 func (t *ownTable) Rows() []int              { return []int{t.rows} }
 func (t *ownTable) Units() []int             { return t.Rows() }
 func (t *ownTable) Columns() []shards.Column { return t.columns }
+func (t *ownTable) Traits() rowtraits.Traits { return t.traits }
 func (t *ownTable) File(int) string          { return t.name }
 
-// The program's data has no files, and says no more about its columns than their fields.
+// The program's data has no files, and says no more about its columns than its batches do.
 
 func (*ownTable) Locate(row int) (string, int, error)                     { return "", row, nil }
 func (*ownTable) ValueFile(string, int) string                            { return "" }
@@ -281,7 +296,6 @@ func (*ownTable) Version() string                                         { retu
 func (*ownTable) Remote() bool                                            { return false }
 func (*ownTable) Paths() map[string][]string                              { return nil }
 func (*ownTable) Categories() map[string][]string                         { return nil }
-func (*ownTable) TimeUnits() (map[string]time.Duration, error)            { return nil, nil }
 func (*ownTable) Follow(func(epoch, skip int) iter.Seq[batch.Step]) error { return nil }
 func (*ownTable) Close() error                                            { return nil }
 
@@ -340,15 +354,19 @@ func rowsAt(rows, indexes []int) []int {
 }
 
 // adoptKinds gives the bytes of own data the kind that the same column has in files, such as text, booleans
-// or images. A batch can only mark booleans.
+// or images. Plain bytes also get the kind that it has in other own data.
 func (r *Reader) adoptKinds() {
 	for _, t := range r.tables {
 		if !t.isOwn() {
 			continue
 		}
-		for _, files := range slices.DeleteFunc(r.typedTables(), (*table).isOwn) {
-			for _, c := range files.Columns() {
-				if i := columnIndex(t.Columns(), c.Name); i >= 0 && c.Type == batch.Uint8 && c.Equal(t.Columns()[i].Field) {
+		for _, other := range r.typedTables() {
+			for _, c := range other.Columns() {
+				i := columnIndex(t.Columns(), c.Name)
+				if i < 0 || c.Type != batch.Uint8 || !c.Equal(t.Columns()[i].Field) {
+					continue
+				}
+				if !other.isOwn() || t.Columns()[i].Kind == "binary" && c.Kind != "bool" {
 					t.Columns()[i].Kind = c.Kind
 				}
 			}

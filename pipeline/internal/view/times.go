@@ -23,12 +23,9 @@ func (r *Reader) matchTimes() error {
 	units := make([]map[string]time.Duration, len(tables))
 	finest := map[string]int{} // the table with the finest unit, by column
 	for i, t := range tables {
-		var err error
-		if units[i], err = t.timeUnits(); err != nil {
-			return err
-		}
+		units[i] = t.batchTraits().Units
 		for name, unit := range units[i] {
-			if k, ok := finest[name]; t.reads(name) && (!ok || unit < units[k][name]) {
+			if k, ok := finest[name]; unit > 0 && t.reads(name) && (!ok || unit < units[k][name]) {
 				finest[name] = i
 			}
 		}
@@ -39,7 +36,7 @@ func (r *Reader) matchTimes() error {
 			unit := units[i][name]
 			switch {
 			case unit == to || !t.reads(name):
-			case unit == 0:
+			case unit <= 0:
 				r.set.warn(fmt.Sprintf("column %q has times in units of %v in source %d (%s), and plain numbers in source %d (%s), which stay as they are: if these have another unit, convert them", name, to, fine.number, fine.name, t.number, t.name))
 			case !t.canScale(name):
 				return fault.Optionf("pipeline: column %q has times in units of %v in source %d (%s), and of %v in source %d (%s), which can't be converted in a matrix or as floats: write both in one unit, or leave the column out with Options.Columns", name, unit, t.number, t.name, to, fine.number, fine.name)
@@ -52,13 +49,6 @@ func (r *Reader) matchTimes() error {
 }
 
 func (t *table) isTransformed() bool { return t.stream != nil && t.stream.Transform != nil }
-
-func (t *table) timeUnits() (map[string]time.Duration, error) {
-	if t.stream != nil {
-		return t.stream.TimeUnits(), nil
-	}
-	return t.TimeUnits()
-}
 
 // reads reports whether batches have a column of the files.
 func (t *table) reads(column string) bool {

@@ -24,6 +24,14 @@ func (d *dataset) advise(err error) error {
 // check returns the first fault of some columns in a decoded shard, and warns of their notes.
 func (d *dataset) check(shard string, columns []ipcfile.Column) error {
 	types, err := decode.ReadColumns(filepath.Dir(shard))
+	if err != nil {
+		return err
+	}
+	return checkFaults(d.path, types, columns, d.warn)
+}
+
+// checkFaults fails if one of the columns that are read has a fault in types, and warns of their notes.
+func checkFaults(path string, types []format.Column, columns []ipcfile.Column, warn func([]string)) error {
 	for _, c := range types {
 		if c.Fault+c.Note == "" || !slices.ContainsFunc(columns, func(read ipcfile.Column) bool { return read.Field.Name == c.Name }) {
 			continue
@@ -31,9 +39,9 @@ func (d *dataset) check(shard string, columns []ipcfile.Column) error {
 		if c.Fault != "" {
 			return errors.New("shards: " + c.Fault)
 		}
-		d.warn([]string{d.path + ": " + c.Note})
+		warn([]string{path + ": " + c.Note})
 	}
-	return err
+	return nil
 }
 
 // file returns the name of the file that has a row, or "".

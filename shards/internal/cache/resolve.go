@@ -24,7 +24,7 @@ func (s *scan) resolveTypes(ctx context.Context) error {
 	types, unsure := s.types, map[string]*typeNeeds{}
 	for _, c := range types {
 		if c.Unsure && s.wanted.Has(c.Name) {
-			unsure[c.Name] = &typeNeeds{types: []batch.Type{batch.Float64, batch.Int64, batch.Uint64}}
+			unsure[c.Name] = newTypeNeeds()
 		}
 	}
 	if len(unsure) == 0 || bytesOf(s.parts) > MaxSettled {
@@ -53,6 +53,10 @@ type typeNeeds struct {
 	types []batch.Type  // that hold all numbers, the best first
 	unit  time.Duration // the finest that holds all times
 	json  bool          // whether inner lists differ in length
+}
+
+func newTypeNeeds() *typeNeeds {
+	return &typeNeeds{types: []batch.Type{batch.Float64, batch.Int64, batch.Uint64}}
 }
 
 func (n *typeNeeds) add(c format.Column) {

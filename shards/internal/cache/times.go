@@ -1,7 +1,6 @@
 package cache
 
 import (
-	"maps"
 	"time"
 
 	"github.com/shardfeed/shardfeed/shards/internal/decode"
@@ -9,19 +8,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/mapped"
 )
 
-// TimeUnits implements shards.Table.TimeUnits.
-func TimeUnits(r mapped.Reader) (map[string]time.Duration, error) {
-	if d := datasetOf(r); d != nil {
-		types, err := decode.ReadColumns(d.columnsDir())
-		return format.TimeUnits(types), err
-	}
+// TypesOf returns the types of a table's decoded columns, and the units of the times that it reads in place.
+func TypesOf(r mapped.Reader) (decoded []format.Column, units map[string]time.Duration, err error) {
 	if inPlace, ok := r.(*mapped.Table); ok {
-		return inPlace.TimeUnits(), nil
+		return nil, inPlace.TimeUnits(), nil
 	}
 	if joined, ok := r.(*mapped.Joined); ok {
-		units, err := TimeUnits(joined.Decoded)
-		maps.Copy(units, joined.TimeUnits())
-		return units, err
+		units = joined.TimeUnits()
+		r = joined.Decoded
 	}
-	return nil, nil
+	if d := datasetOf(r); d != nil {
+		decoded, err = decode.ReadColumns(d.columnsDir())
+	}
+	return decoded, units, err
 }

@@ -121,10 +121,7 @@ func (d *Decoder) decode(ctx context.Context, part format.Part, rows *atomic.Int
 		}
 		d.Types = types
 	}
-	types := slices.Clone(d.Types)
-	for i, c := range types {
-		types[i].Fault, types[i].Note = cmp.Or(c.Fault, d.faults[c.Name]), cmp.Or(c.Note, d.notes[c.Name])
-	}
+	types := d.typesWithFaults()
 	d.Found, d.Shards = types, d.w.Rows()
 	if d.Dir == "" {
 		return nil
@@ -138,6 +135,15 @@ func (d *Decoder) decode(ctx context.Context, part format.Part, rows *atomic.Int
 		return err
 	}
 	return d.w.Close()
+}
+
+// typesWithFaults returns the types with the faults and notes of the blocks so far.
+func (d *Decoder) typesWithFaults() []format.Column {
+	types := slices.Clone(d.Types)
+	for i, c := range types {
+		types[i].Fault, types[i].Note = cmp.Or(c.Fault, d.faults[c.Name]), cmp.Or(c.Note, d.notes[c.Name])
+	}
+	return types
 }
 
 // write writes a block. If that needs wider types than earlier blocks, the error is errWider.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
@@ -25,6 +26,8 @@ type Column struct {
 	Null []bool
 	// NullValues says which values in lists are null, and zero. It is nil if none is.
 	NullValues []bool
+
+	Encodings traits.Encodings
 
 	Path  []string // see ipcfile.Paths
 	Index bool     // whether it is the index of a pandas DataFrame
@@ -98,7 +101,7 @@ func (c Column) Refs() bool {
 
 // Empty returns the column without its rows.
 func (c Column) Empty() Column {
-	return Column{Column: batch.Column{Field: c.Field}, Kind: c.Kind, Unit: c.Unit, Classes: c.Classes, Path: c.Path, Index: c.Index, Photo: c.Photo, OneLength: c.OneLength, LooseUnit: c.LooseUnit, Unsure: c.Unsure, Fault: c.Fault, Exact: c.Exact}
+	return Column{Column: batch.Column{Field: c.Field}, Kind: c.Kind, Unit: c.Unit, Classes: c.Classes, Path: c.Path, Index: c.Index, Photo: c.Photo, OneLength: c.OneLength, LooseUnit: c.LooseUnit, Unsure: c.Unsure, Fault: c.Fault, Exact: c.Exact, Encodings: c.Encodings}
 }
 
 // WithoutLooseUnit returns the column as the type of its file describes it.
@@ -113,6 +116,9 @@ func (c Column) WithoutLooseUnit() Column {
 // Merge returns a type that holds the values of both columns: a wider number, lists of
 // any length, or JSON for lists of different types. It fails if there is none.
 func Merge(a, b Column) (Column, error) {
+	if a.Kind != "" && b.Kind != "" && !a.empty() && !b.empty() {
+		a.Encodings = a.Encodings.Merge(b.Encodings)
+	}
 	if a.Kind != "" && b.Kind != "" && (a.Unit == 0 || b.Unit == 0) {
 		a, b = a.WithoutLooseUnit(), b.WithoutLooseUnit()
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
@@ -27,6 +28,8 @@ type Stored struct {
 
 	OneLength bool `json:"one_length,omitempty"`
 	LooseUnit bool `json:"loose_unit,omitempty"`
+
+	Encodings traits.Encodings `json:"encodings,omitempty"`
 }
 
 // Store returns the types of columns. References get the type of their values.
@@ -38,7 +41,7 @@ func Store(columns []Column) (types []Stored) {
 		} else if c.Refs() {
 			c.Type, c.Shape = batch.Uint8, Ragged
 		}
-		types = append(types, Stored{c.Name, c.Type, c.Shape, c.Kind, c.Classes, c.Unit, c.Index, c.Path, c.Unsure, c.Fault, c.Note, c.Photo, c.OneLength, c.LooseUnit})
+		types = append(types, Stored{c.Name, c.Type, c.Shape, c.Kind, c.Classes, c.Unit, c.Index, c.Path, c.Unsure, c.Fault, c.Note, c.Photo, c.OneLength, c.LooseUnit, c.Encodings})
 	}
 	return types
 }
@@ -67,7 +70,7 @@ func OneLength(columns []Column) (names []string) {
 func Restore(types []Stored) (columns []Column) {
 	columns = slices.Grow(columns, len(types))
 	for _, t := range types {
-		c := Column{Kind: t.Kind, Classes: t.Classes, Unit: t.Unit, Index: t.Index, Path: t.Path, Unsure: t.Unsure, Fault: t.Fault, Note: t.Note, Photo: t.Photo, OneLength: t.OneLength, LooseUnit: t.LooseUnit}
+		c := Column{Kind: t.Kind, Classes: t.Classes, Unit: t.Unit, Index: t.Index, Path: t.Path, Unsure: t.Unsure, Fault: t.Fault, Note: t.Note, Photo: t.Photo, OneLength: t.OneLength, LooseUnit: t.LooseUnit, Encodings: t.Encodings}
 		c.Field = batch.Field{Name: t.Name, Type: t.Type, Shape: t.Shape}
 		columns = append(columns, c)
 	}

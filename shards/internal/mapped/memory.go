@@ -18,6 +18,7 @@ type Records struct {
 	Records []ipcfile.Record // at least one; all have the same fields
 	Options ipcfile.Options
 	Prepare func(*ipcfile.File) error // see Files
+	Check   func(file string, columns []ipcfile.Column) error
 }
 
 // encodings has buffers for OpenRecords.
@@ -44,7 +45,7 @@ func OpenRecords(r Records, opts Options) (*Table, error) {
 	if err := ipcfile.Encode(content, r.Name, fields, r.Options, r.Records); err != nil {
 		return nil, err
 	}
-	files := Files{Names: []string{r.Name}, Indexes: manifest.NewSet(), Prepare: r.Prepare, content: content.Bytes()}
+	files := Files{Names: []string{r.Name}, Indexes: manifest.NewSet(), Prepare: r.Prepare, Check: r.Check, content: content.Bytes()}
 	files.Indexes.ByDir[filepath.Dir(r.Name)] = nil // so that none is looked for
 	opts.InSparse = true
 	return Open(context.Background(), files, opts)

@@ -2,31 +2,34 @@ package mapped
 
 import (
 	"errors"
+	"fmt"
+	"io"
 	"maps"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/value"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
 // WriteBatch appends the rows of a batch with their nulls, but not the padding samples.
 func (w *Writer) WriteBatch(b *batch.Batch) error {
-	if b == nil || b.Slab == nil && b.Bytes() > 0 {
-		return errors.New("shards: WriteBatch got a batch that is nil, released, or in device memory")
-	}
-	var columns []batch.Column
-	var nulls []ipcfile.Null
-	kinds := map[string]string{}
-	for i, f := range b.Layout.Fields() {
-		columns = append(columns, b.Layout.At(b.Slab, i))
-		nulls = append(nulls, masksOf(&columns[i], b.Nulls[f.Name]))
-		if kind := b.Kinds[f.Name]; kind != "" {
-			kinds[f.Name] = kind
-		}
+	record, cfg, err := recordOf(b)
+	if err != nil {
+		return err
 	}
 	if w.index.Schema == nil {
-		maps.Copy(kinds, w.Config.Kinds)
-		w.Config.Kinds = kinds
+		maps.Copy(cfg.Kinds, w.Config.Kinds)
+		maps.Copy(cfg.Meanings, w.Config.Meanings)
+		w.Config.Kinds = cfg.Kinds
+		w.Config.Meanings = cfg.Meanings
 	}
+	for name := range cfg.Meanings {
+		unit := b.Traits.Units[name]
+		if stored := value.ParseMeaning(w.Config.Meanings[name]).Unit; unit > 0 && stored > 0 && unit != stored {
+			return fmt.Errorf("shards: column %q has times in units of %v, and had %v: read the sources with pipeline.Concat, which gives them one", name, unit, stored)
+		}
+	}
+	columns, nulls := record.Columns, record.Null
 	if err := w.check(columns); err != nil {
 		return err
 	}
@@ -34,6 +37,42 @@ func (w *Writer) WriteBatch(b *batch.Batch) error {
 		columns, nulls = w.slice(columns, nulls, 0, b.Rows())
 	}
 	return w.Write(columns, nulls)
+}
+
+// EncodeBatch writes a file with one record batch, which has all rows of a batch.
+func EncodeBatch(to io.Writer, b *batch.Batch) error {
+	record, cfg, err := recordOf(b)
+	if err != nil {
+		return err
+	}
+	if err := checkFields(b.Layout.Fields()); err != nil {
+		return err
+	}
+	cfg.ByteLists = true
+	w := Writer{Config: cfg}
+	return ipcfile.Encode(to, "the batch", b.Layout.Fields(), w.fileOptions(), []ipcfile.Record{record})
+}
+
+// recordOf returns the columns and nulls of a batch, and a config with their kinds and units.
+func recordOf(b *batch.Batch) (record ipcfile.Record, cfg WriterConfig, err error) {
+	if b == nil || b.Slab == nil && b.Bytes() > 0 {
+		return record, cfg, errors.New("shards: got a batch that is nil, released, or in device memory")
+	}
+	cfg = WriterConfig{Kinds: map[string]string{}, Meanings: map[string]string{}}
+	for i, f := range b.Layout.Fields() {
+		c := b.Layout.At(b.Slab, i)
+		record.Columns = append(record.Columns, c)
+		record.Null = append(record.Null, masksOf(&c, b.Nulls[f.Name]))
+		if kind := b.Kinds[f.Name]; kind != "" {
+			cfg.Kinds[f.Name] = kind
+		} else if c.Bool {
+			cfg.Kinds[f.Name] = string(ipcfile.Bool)
+		}
+		if unit := b.Traits.Units[f.Name]; unit > 0 && (f.Type == batch.Int32 || f.Type == batch.Int64) {
+			cfg.Meanings[f.Name] = value.Meaning{Unit: unit}.String()
+		}
+	}
+	return record, cfg, nil
 }
 
 // masksOf returns the nulls of a column's rows in the form that files have.

@@ -130,6 +130,14 @@ func (s *Stream) Categories() map[string][]string {
 	return s.retyper.Categories
 }
 
+// Types returns the types of the columns that are read.
+func (s *Stream) Types() []format.Column {
+	if s.columns == nil {
+		return nil
+	}
+	return s.columns.types
+}
+
 // FullName returns the path or URL of a unit.
 func (s *Stream) FullName(name string) string {
 	if u := s.byName[name]; u != nil {

@@ -151,7 +151,7 @@ func (b *builder) finish(s *Stream) (*Window, error) {
 		return nil, omitted
 	}
 	w.Omitted = omitted
-	records := mapped.Records{Name: w.origins[0].path, Options: describe(types), Prepare: s.columns.nameAll}
+	records := mapped.Records{Name: w.origins[0].path, Options: decode.Describe(types), Prepare: s.columns.nameAll}
 	if len(w.origins) > 1 {
 		records.Name = format.FirstAndMore(records.Name, len(w.origins))
 	}
@@ -171,20 +171,6 @@ func (b *builder) finish(s *Stream) (*Window, error) {
 		w.Absent = b.absent.has
 	}
 	return w, nil
-}
-
-// describe returns the metadata of a file with some columns.
-func describe(types []format.Column) ipcfile.Options {
-	opts := ipcfile.Options{Kinds: map[string]ipcfile.Kind{}, Classes: map[string][]string{}, Paths: ipcfile.Paths{}, Pack: true, ByteLists: true}
-	for _, c := range types {
-		opts.Kinds[c.Name] = c.Kind
-		opts.Classes[c.Name] = c.Classes
-		opts.Paths.Add(c.Name, c.Path)
-		if c.Index {
-			opts.Index = append(opts.Index, c.Name)
-		}
-	}
-	return opts
 }
 
 // explain names the original file in an error of opening the window.

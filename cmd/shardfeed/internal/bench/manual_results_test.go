@@ -85,7 +85,7 @@ func gatherResults(t *testing.T, dir string) []byte {
 		noError(t, err)
 		m.addRound(r)
 	}
-	line := regexp.MustCompile(`BenchmarkStructs/([a-z]+).*\s(\S+) rows/s\s+(\S+) speedup`)
+	line := regexp.MustCompile(`BenchmarkStructs/(numbers|text).*\s(\S+) rows/s\s+(\S+) speedup`)
 	for _, match := range line.FindAllStringSubmatch(readText(t, dir, "structs.txt"), -1) {
 		speed, err := strconv.ParseFloat(match[2], 64)
 		noError(t, err)

@@ -130,24 +130,33 @@ func (n *File) readRecords(in io.Reader, use func([]arrow.Array, int) error) err
 		if record == nil {
 			break
 		}
-		rows, size := int(record.NumRows()), 0
-		for _, c := range record.Columns() {
-			size += sizeOf(c.Data())
-		}
-		step := max(1, int(float64(rows)*format.BlockBytes/float64(max(size, rows)+1)))
-		for first := 0; first < rows; first += step {
-			columns := make([]arrow.Array, record.NumCols())
-			for i, c := range record.Columns() {
-				columns[i] = arrays.NewSlice(c, int64(first), int64(min(first+step, rows)))
-			}
-			if err := use(columns, row+first); err != nil {
-				return err
-			}
+		rows := int(record.NumRows())
+		if err := useBlocks(record.Columns(), rows, row, use); err != nil {
+			return err
 		}
 		row += rows
 	}
 	if row != n.Rows[0] {
 		return n.Err(fmt.Errorf("it has %d rows, expected %d: copy or write it again", row, n.Rows[0]))
+	}
+	return nil
+}
+
+// useBlocks calls use with about 1 MiB at a time of the columns of a record, which begins at a row.
+func useBlocks(record []arrow.Array, rows, row int, use func([]arrow.Array, int) error) error {
+	size := 0
+	for _, c := range record {
+		size += sizeOf(c.Data())
+	}
+	step := max(1, int(float64(rows)*format.BlockBytes/float64(max(size, rows)+1)))
+	for first := 0; first < rows; first += step {
+		columns := make([]arrow.Array, len(record))
+		for i, c := range record {
+			columns[i] = arrays.NewSlice(c, int64(first), int64(min(first+step, rows)))
+		}
+		if err := use(columns, row+first); err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -158,6 +158,7 @@ func (f *flatColumn) setType(field arrow.Field, h ipcfile.Hints) {
 	}
 	f.Type, f.Kind = valueType(typ)
 	f.Unit = unitOf(typ)
+	f.Encodings = encodingsOf(field.Type)
 	name, _ := field.Metadata.GetValue(ipcfile.Extension)
 	switch text := f.Kind == ipcfile.Text || f.Kind == ipcfile.Bytes; {
 	case f.Kind == "" && f.Shape == nil:

@@ -1,0 +1,175 @@
+package batch
+
+import (
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
+)
+
+// finder finds the columns of a batch for the members of a tree, and makes their scanners. That takes longer than
+// scanning a few rows, so it also serves later batches of the same source.
+type finder struct {
+	batch  *Batch
+	tree   *tree
+	kinds  map[string]string
+	traits traits.Traits
+	fields []Field
+	root   *scanner
+	leaves []*scanner // those that have a column
+	// names has the names of the columns, and their beginnings such as "author.", by their lower case.
+	names map[string][]string
+}
+
+// finderFor returns a finder with the scanners for a batch.
+func (t *tree) finderFor(b *Batch) (f *finder, err error) {
+	f, ok := t.finders.Get().(*finder)
+	if ok && f.traits.Same(b.Traits) && slices.EqualFunc(f.fields, b.Layout.fields, Field.Equal) && maps.Equal(f.kinds, b.Kinds) {
+		f.batch = b
+		return f, nil
+	}
+	f = &finder{batch: b, tree: t, kinds: maps.Clone(b.Kinds), traits: b.Traits, fields: slices.Clone(b.Layout.fields)}
+	f.indexNames()
+	f.root, err = f.structScanner(t.member, "")
+	return f, err
+}
+
+// matching returns this name if the batch has it, or else those that differ from it in the case of letters.
+func (f *finder) matching(name string) []string {
+	matches := f.names[strings.ToLower(name)]
+	if slices.Contains(matches, name) {
+		return []string{name}
+	}
+	return slices.Clone(matches)
+}
+
+func (f *finder) indexNames() {
+	f.names = make(map[string][]string, len(f.batch.Layout.fields))
+	for _, field := range f.batch.Layout.fields {
+		end := 0
+		for part := range strings.SplitAfterSeq(field.Name, ".") {
+			end += len(part)
+			name := field.Name[:end]
+			if lower := strings.ToLower(name); !slices.Contains(f.names[lower], name) {
+				f.names[lower] = append(f.names[lower], name)
+			}
+		}
+	}
+}
+
+// structScanner returns the scanner for a struct or a list of structs, whose columns begin with prefix.
+func (f *finder) structScanner(m member, prefix string) (*scanner, error) {
+	s := &scanner{member: m, finder: f, fields: []*scanner{}}
+	for _, field := range m.members {
+		if isListType(indirect(m.typ)) {
+			field.typ = listOf(indirect(m.typ), field.typ, field.omitsEmpty)
+		}
+		inner, err := f.fieldScanner(field, prefix)
+		if err != nil {
+			return nil, err
+		}
+		if inner != nil {
+			s.fields = append(s.fields, inner)
+		}
+	}
+	return s, nil
+}
+
+// listOf returns the type that holds one field of all structs in a list, which may be nested.
+func listOf(list, field reflect.Type, mayBeNull bool) reflect.Type {
+	switch {
+	case list.Kind() == reflect.Pointer:
+		return listOf(list.Elem(), field, true)
+	case isListType(list):
+		return reflect.SliceOf(listOf(list.Elem(), field, mayBeNull))
+	case mayBeNull && !canBeNil(field):
+		return reflect.PointerTo(field)
+	}
+	return field
+}
+
+// fieldScanner returns the scanner for a field of a struct, or nil if the field's writer has left it out.
+func (f *finder) fieldScanner(m member, prefix string) (*scanner, error) {
+	if m.column == "" {
+		return f.structScanner(m, prefix)
+	}
+	tag := f.batch.Traits.Tag
+	tagged := nameIn(m.tag, tag)
+	for name, isExact := range m.names(tag) {
+		// As in encoding/json, a column that one field names exactly doesn't fill another.
+		isForeign := func(match string) bool {
+			match = strings.TrimSuffix(match, ".")
+			return isExact && match != prefix+name || match != m.column && match != prefix+tagged && f.tree.columns[match]
+		}
+		matches := slices.DeleteFunc(f.matching(prefix+name), isForeign)
+		if len(matches) > 1 {
+			return nil, fmt.Errorf("batch: field %s matches the columns %q: name one in its tag json", m.path, matches)
+		}
+		if len(matches) == 1 {
+			return f.columnScanner(m, matches[0])
+		}
+		if groups := slices.DeleteFunc(f.matching(prefix+name+"."), isForeign); len(groups) > 0 {
+			return f.groupScanner(m, groups[0])
+		}
+	}
+	if tagged == "-" || f.hasNoValues(m, prefix) {
+		return nil, nil
+	}
+	return nil, fmt.Errorf("batch: field %s has no column %q: name one of %v in its tag json, or leave it out with `json:\"-\"`", m.path, m.column, f.batch.Layout.fields)
+}
+
+// hasNoValues reports whether a field lacks a column since no row of some JSON files has a value for it. Unless
+// encoding/json omits it, a top-level key must be there, so that a wrong name stays an error.
+func (f *finder) hasNoValues(m member, prefix string) bool {
+	hasKey := f.batch.Traits.HasKey
+	return hasKey != nil && m.takesNull() && (m.omitsEmpty || prefix != "" || hasKey(m.jsonKey()))
+}
+
+// groupScanner returns the scanner for a member that has all columns with a prefix.
+func (f *finder) groupScanner(m member, prefix string) (*scanner, error) {
+	t := indirect(m.typ)
+	item, _ := itemOf(t)
+	switch {
+	case t.Kind() == reflect.Map && !hasEncoding(t):
+		return f.mapScanner(m, t, prefix)
+	case t == reflect.TypeFor[any]():
+		return f.mapScanner(m, reflect.TypeFor[map[string]any](), prefix)
+	case !hasFields(item):
+		return nil, fmt.Errorf("batch: field %s of type %v can't hold the columns that begin with %q: use a struct for them", m.path, m.typ, prefix)
+	case len(m.members) == 0: // the tree ends at maps, at nested lists and at recursive types
+		if err := m.addFields(item, prefix, nil, []reflect.Type{item}); err != nil {
+			return nil, err
+		}
+	}
+	return f.structScanner(m, prefix)
+}
+
+// mapScanner returns the scanner for a map of the type t. The names of the columns with a prefix have its keys.
+func (f *finder) mapScanner(m member, t reflect.Type, prefix string) (*scanner, error) {
+	s := &scanner{member: m, finder: f, mapType: t}
+	item, _ := itemOf(t.Elem())
+	mayNest := hasFields(item) || canBeNil(item)
+	seen := map[string]bool{}
+	for _, field := range f.batch.Layout.fields {
+		key, ok := strings.CutPrefix(field.Name, prefix)
+		name, newScanner := field.Name, f.columnScanner
+		if outer, _, nests := strings.Cut(key, "."); nests && mayNest {
+			key = outer
+			name, newScanner = prefix+key+".", f.groupScanner
+		}
+		if !ok || seen[name] {
+			continue
+		}
+		seen[name] = true
+		inner, err := newScanner(member{typ: t.Elem(), path: m.path + "[" + key + "]", column: prefix + key, omitsEmpty: true}, name)
+		if err != nil {
+			return nil, err
+		}
+		inner.key = key
+		s.fields = append(s.fields, inner)
+	}
+	return s, nil
+}

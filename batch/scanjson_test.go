@@ -1,0 +1,54 @@
+package batch_test
+
+import (
+	"encoding/json"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"github.com/shardfeed/shardfeed/batch"
+)
+
+// scansAsJSON compares Scan with encoding/json, for a type that takes any null.
+func scansAsJSON[T any](t *testing.T, text string) {
+	b, err := batch.From(batch.Step{Samples: []int{0}}, batch.Strings("x", []string{text}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, err := batch.Scan[struct{ X T }](b)
+	var want T
+	refusal := json.Unmarshal([]byte(text), &want)
+	mayBeLooser := !utf8.ValidString(text) || refusal != nil && strings.Contains(refusal.Error(), "in string literal")
+	if !mayBeLooser && ((err == nil) != (refusal == nil) || err == nil && !reflect.DeepEqual(got[0].X, want)) {
+		t.Errorf("%q: got %#v, %v, want %#v, %v", text, got, err, want, refusal)
+	}
+}
+
+func FuzzScanJSON(f *testing.F) {
+	for _, text := range []string{
+		`["a", null, "\"\\\/\b\f\n\r\t", "\u00e9\ud83d\ude00\ud83dx\\"] `, `[[1, -2.5e3], [], null]`, `["a",]`, `["a"] x`, `["a\`, `["\x"]`, `[[01]]`, `[nul]`,
+		`[{"name": "a", "NAME2": {"b": [true]}, "N": "12"}, {"NAME": "b"}]`, `[{"name" "a"}]`, ``,
+	} {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		scansAsJSON[[]*string](t, text)
+		scansAsJSON[[][]*float32](t, text)
+		if strings.Count(strings.ToLower(text), `"name"`) < 2 { // of two keys, Scan prefers the exact one
+			scansAsJSON[[]*struct{ Name *string }](t, text)
+		}
+	})
+}
+
+func TestScanReadsWordsWithFewAllocations(t *testing.T) {
+	type sentence struct{ Words []string }
+	b, err := batch.FromStructs(batch.Step{}, slices.Repeat([]sentence{{slices.Repeat([]string{"word"}, 30)}}, 64))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if n := testing.AllocsPerRun(5, func() { _, err = batch.Scan[sentence](b) }); err != nil || n > 64*15 {
+		t.Errorf("%v allocations, %v", n, err)
+	}
+}

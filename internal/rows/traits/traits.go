@@ -1,0 +1,83 @@
+// Package traits says what the values of a batch stand for, where its columns don't tell: the unit of a time, or that
+// a float was a decimal. Tables know that, and batch.Scan needs it.
+package traits
+
+import (
+	"cmp"
+	"maps"
+	"reflect"
+	"time"
+)
+
+// Traits describe the batches of one source. The zero value says nothing. Batches share the maps.
+type Traits struct {
+	// Tag is the struct tag that names the columns of the files' format: "json", "parquet" or "csv". It may be "".
+	Tag string
+	// HasKey is set if the rows are JSON objects, and a key without a column has no value in any of them. It reports
+	// whether the first rows have a top-level key, in any case of letters. The first call reads them.
+	HasKey func(name string) bool
+	// Unnumbered says that batch.FromStructs got no samples, and has numbered the rows from 0.
+	Unnumbered bool
+	Units      map[string]time.Duration // of the columns that have times
+	Encodings  map[string]Encodings     // by column
+	Filled     map[string]bool          // the names in Options.Fill and FillText, which may include "*"
+}
+
+// Same reports whether both describe the columns of one source. Each source has a map of units of its own.
+func (t Traits) Same(other Traits) bool {
+	return reflect.ValueOf(t.Units).Pointer() == reflect.ValueOf(other.Units).Pointer() && (t.HasKey == nil) == (other.HasKey == nil)
+}
+
+// Encodings lists the values of a column that had another type in their file. The key is "" for the column's own
+// values or the items of its lists. Within JSON objects it is a path, such as ".value.photo".
+type Encodings map[string]Encoding
+
+// Encoding says what has become of a value.
+type Encoding string
+
+// The encodings.
+const (
+	Base64  Encoding = "base64"  // bytes within JSON
+	Decimal Encoding = "decimal" // a decimal as a number with a fraction
+	Mixed   Encoding = "mixed"   // the sources differ
+)
+
+// Merge returns the encodings of a column that has the rows of both.
+func (e Encodings) Merge(other Encodings) Encodings {
+	if maps.Equal(e, other) {
+		return e
+	}
+	both := Encodings{}
+	maps.Copy(both, e)
+	maps.Copy(both, other)
+	for path := range both {
+		if e[path] != other[path] {
+			both[path] = Mixed
+		}
+	}
+	return both
+}
+
+// Merge returns the traits of batches with the rows of both sources. Their times have the finer unit.
+func (t Traits) Merge(other Traits) Traits {
+	both := Traits{Units: map[string]time.Duration{}, Encodings: map[string]Encodings{}, Filled: map[string]bool{}}
+	if t.Tag == other.Tag {
+		both.Tag = t.Tag
+	}
+	if t.HasKey != nil && other.HasKey != nil {
+		both.HasKey = t.HasKey
+	}
+	for _, one := range []Traits{t, other} {
+		maps.Copy(both.Filled, one.Filled)
+		for name := range one.Units {
+			both.Units[name] = cmp.Or(min(t.Units[name], other.Units[name]), NoUnit)
+		}
+		for name := range one.Encodings {
+			both.Encodings[name] = t.Encodings[name].Merge(other.Encodings[name])
+		}
+	}
+	return both
+}
+
+// NoUnit is the unit of a column that has times in some sources, and plain numbers in others.
+const NoUnit time.Duration = -1

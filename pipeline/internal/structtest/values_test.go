@@ -1,0 +1,257 @@
+package structtest
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/parquet-go/parquet-go"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func textFile(t *testing.T, name string, lines ...string) pipeline.Dataset {
+	name = filepath.Join(t.TempDir(), name)
+	check(t, os.WriteFile(name, []byte(strings.Join(lines, "\n")+"\n"), 0o600))
+	return pipeline.Files(name, shards.Options{})
+}
+
+func parquetFile[T any](t *testing.T, rows ...T) pipeline.Dataset {
+	name := filepath.Join(t.TempDir(), "rows.parquet")
+	check(t, parquet.WriteFile(name, rows))
+	return pipeline.Files(name, shards.Options{})
+}
+
+type table[T any] []T
+
+func (s table[T]) Len() int { return len(s) }
+
+func (s table[T]) Read(ctx context.Context, step batch.Step) (*batch.Batch, error) {
+	rows, _ := batch.Slice(s)(ctx, step)
+	return batch.FromStructs(step, rows.Items)
+}
+
+func eachBatch(t *testing.T, d pipeline.Dataset, cfg pipeline.Config, use func(*batch.Batch) error) error {
+	cfg.Order, cfg.BatchSize, cfg.Nulls, cfg.Cache = "sequential", 3, true, t.TempDir()
+	p, err := d.Open(t.Context(), cfg)
+	if err != nil {
+		return err
+	}
+	defer p.Close()
+	for b, err := range p.Epoch(t.Context(), 0, 0) {
+		if err == nil {
+			err = use(b)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func scanAll[T any](t *testing.T, d pipeline.Dataset, cfg pipeline.Config) (all []T, err error) {
+	err = eachBatch(t, d, cfg, func(b *batch.Batch) error {
+		rows, err := batch.Scan[T](b)
+		if err == nil {
+			all = append(all, rows[:b.Rows()]...)
+		}
+		return err
+	})
+	return all, err
+}
+
+func stored(t *testing.T, d pipeline.Dataset, cfg pipeline.Config) pipeline.Dataset {
+	dir := filepath.Join(t.TempDir(), "shards")
+	w, err := shards.Create(dir, shards.WriterConfig{})
+	check(t, err)
+	check(t, eachBatch(t, d, cfg, w.WriteBatch))
+	check(t, w.Close())
+	return pipeline.Files(dir, shards.Options{})
+}
+
+var plain pipeline.Config
+
+func expect[T any](t *testing.T, d pipeline.Dataset, cfg pipeline.Config, want ...T) {
+	t.Helper()
+	if got, err := scanAll[T](t, d, cfg); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, %v, want %+v", got, err, want)
+	}
+}
+
+// refuse expects an error for the field X.
+func refuse[T any](t *testing.T, d pipeline.Dataset, cfg pipeline.Config) {
+	t.Helper()
+	if got, err := scanAll[T](t, d, cfg); err == nil || !strings.Contains(err.Error(), ".X") {
+		t.Errorf("got %+v, %v", got, err)
+	}
+}
+
+type one[T any] struct{ X T }
+
+func throughStructs[T any](change func([]T) []T) pipeline.Config {
+	return pipeline.Config{Transform: func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
+		rows, err := batch.Scan[T](b)
+		if err != nil {
+			return nil, err
+		}
+		return batch.FromStructs(batch.Step{}, change(rows))
+	}}
+}
+
+func TestAValueThatATransformFillsStays(t *testing.T) {
+	fill := throughStructs(func(rows []one[*int]) []one[*int] { return append(rows[:1], one[*int]{new(40)}) })
+	ages := textFile(t, "a.csv", "id,x", "1,30", "2,")
+	want := []one[*int]{{new(30)}, {new(40)}}
+	expect(t, ages, fill, want...)
+	expect(t, stored(t, ages, fill), plain, want...)
+}
+
+func TestRowsWithoutSamplesKeepTheirPaddingOrWarn(t *testing.T) {
+	for _, copies := range []int{1, 2} {
+		cfg := throughStructs(func(rows []one[int]) []one[int] { return slices.Repeat(rows, copies) })
+		var warned atomic.Bool
+		cfg.Warn = func(text string) { warned.CompareAndSwap(false, strings.Contains(text, "FromStructs")) }
+		cfg.World = 4
+		total := 0
+		for cfg.Rank = range cfg.World {
+			rows, err := scanAll[one[int]](t, pipeline.Own("rows", make(table[one[int]], 101)), cfg)
+			check(t, err)
+			total += len(rows)
+		}
+		if warned.Load() != (copies == 2) || copies == 1 && total != 101 {
+			t.Errorf("%d copies: %d rows, warned: %v", copies, total, warned.Load())
+		}
+	}
+}
+
+func TestOwnKeepsTextAndJSON(t *testing.T) {
+	type post struct {
+		Text string
+		Tags []string
+	}
+	type loose struct{ Text, Tags any }
+	own := pipeline.Own("posts", table[post]{{"12", []string{"a"}}})
+	want := loose{"12", []any{"a"}}
+	expect(t, stored(t, pipeline.Concat(own, stored(t, own, plain)), plain), plain, want, want)
+}
+
+func TestTimesHaveTheirUnits(t *testing.T) {
+	type coarse struct {
+		X time.Time `parquet:",timestamp(millisecond)"`
+	}
+	type day struct {
+		X int32 `parquet:",date"`
+	}
+	early, late := time.UnixMilli(-1500).UTC(), time.Unix(1e9, 7).UTC()
+	millis := parquetFile(t, coarse{early})
+	expect(t, stored(t, millis, plain), plain, coarse{early})
+	expect(t, pipeline.Concat(millis, parquetFile(t, one[time.Time]{late})), plain, coarse{early}, coarse{late})
+	expect(t, parquetFile(t, day{2}), plain, coarse{time.Date(1970, 1, 3, 0, 0, 0, 0, time.UTC)})
+	expect(t, millis, plain, one[time.Duration]{-1500 * time.Millisecond})
+	expect(t, millis, plain, one[sql.NullTime]{sql.NullTime{Time: early, Valid: true}})
+	mixed := pipeline.Concat(millis, parquetFile(t, one[int64]{1}))
+	refuse[coarse](t, mixed, plain)
+	refuse[one[time.Duration]](t, mixed, plain)
+	refuse[one[time.Duration]](t, parquetFile(t, day{1 << 30}), plain)
+}
+
+func TestDecimalsAreRightOrRefused(t *testing.T) {
+	type price struct {
+		X int64 `parquet:",decimal(2:18)"`
+	}
+	prices := []price{{1200}, {-29}, {999_999_999_999_999}}
+	expect(t, parquetFile(t, prices...), plain, prices...)
+	expect(t, pipeline.Own("prices", table[price](prices)), plain, prices...)
+	type nested struct {
+		List []price
+		Map  map[string]price
+	}
+	all := nested{prices, map[string]price{"a": {1200}}}
+	expect(t, parquetFile(t, all), plain, all)
+	refuse[price](t, parquetFile(t, price{1e17 + 1}), plain)
+	refuse[price](t, pipeline.Concat(parquetFile(t, price{100}), parquetFile(t, one[float64]{100})), plain)
+}
+
+func TestListsOfBytesAreReadAsStrings(t *testing.T) {
+	bytes := parquetFile(t, one[[][]byte]{[][]byte{[]byte("abc")}})
+	words := one[[]string]{[]string{"abc"}}
+	expect(t, bytes, plain, words)
+	expect(t, parquetFile(t, one[map[string][]byte]{map[string][]byte{"keys": {'v'}}}), plain, one[map[string]string]{map[string]string{"keys": "v"}})
+	refuse[one[[]string]](t, pipeline.Concat(bytes, parquetFile(t, words)), plain)
+}
+
+func TestNullsBecomeZeroOnlyWhereTheWriterMeantThat(t *testing.T) {
+	type sparse struct {
+		X int    `json:"x,omitempty"`
+		Y string `json:"y,omitempty"`
+	}
+	lines := textFile(t, "a.jsonl", `{"id": 1, "x": 2, "y": "a"}`, `{"id": 2}`)
+	filled := pipeline.Config{Options: shards.Options{Fill: map[string]float64{"x": -1}, FillText: map[string]string{"y": "?"}}}
+	expect(t, lines, plain, sparse{2, "a"}, sparse{})
+	expect(t, lines, filled, sparse{2, "a"}, sparse{-1, "?"})
+	expect(t, lines, filled, one[*int]{new(2)}, one[*int]{})
+	expect(t, lines, plain, one[any]{json.Number("2")}, one[any]{})
+	refuse[one[int]](t, lines, plain)
+	refuse[sparse](t, lines, pipeline.Config{Options: shards.Options{Columns: []string{"id"}}})
+	refuse[one[string]](t, textFile(t, "a.jsonl", `{"x": "a"}`, `{"x": null}`), plain)
+	refuse[one[*string]](t, textFile(t, "a.jsonl", `{"y": "a", "z": null}`), plain)
+	cells := textFile(t, "a.csv", "id,x", "1,a", "2,")
+	expect(t, cells, plain, one[string]{"a"}, one[string]{})
+	expect(t, cells, plain, one[sql.NullString]{sql.NullString{String: "a", Valid: true}}, one[sql.NullString]{})
+	for _, empty := range []pipeline.Dataset{textFile(t, "a.csv", "id,x", "1,"), textFile(t, "a.jsonl", `{"id": 1, "x": null}`)} {
+		expect(t, empty, plain, one[*string]{})
+		expect(t, empty, plain, one[[]sparse]{})
+		refuse[one[time.Time]](t, empty, plain)
+	}
+}
+
+func TestWordsForNullStayTextInCSV(t *testing.T) {
+	expect(t, textFile(t, "a.csv", "id,x", "1,DE", "2,NA", "3,null"), plain, one[string]{"DE"}, one[string]{"NA"}, one[string]{"null"})
+}
+
+func TestTheTagOfTheFormatComesFirst(t *testing.T) {
+	type swapped struct {
+		A int64 `json:"a" parquet:"b"`
+		B int64 `json:"b" parquet:"a"`
+		C int64 `json:"-" parquet:"c"`
+	}
+	expect(t, parquetFile(t, swapped{1, 2, 3}), plain, swapped{1, 2, 0})
+	expect(t, textFile(t, "a.jsonl", `{"a": 1, "b": 2}`), plain, swapped{1, 2, 0})
+}
+
+// id is like a UUID.
+type id [4]byte
+
+func (*id) UnmarshalText(text []byte) error { return fmt.Errorf("%q is no id", text) }
+
+func (v *id) Scan(value any) error {
+	copy(v[:], value.([]byte))
+	return nil
+}
+
+func TestAScannerGetsBytes(t *testing.T) {
+	type row struct {
+		One  id
+		List []id
+	}
+	want := row{id{1, 2, 3, 200}, []id{{4, 5, 6, 7}}}
+	expect(t, parquetFile(t, want), plain, want)
+}

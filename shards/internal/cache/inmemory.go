@@ -1,0 +1,40 @@
+package cache
+
+import (
+	"context"
+	"slices"
+
+	"github.com/shardfeed/shardfeed/shards/internal/decode"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+	"github.com/shardfeed/shardfeed/shards/internal/retype"
+)
+
+// DecodeInMemory returns the table that Open would give for a part, and the types of its columns. The part must know its
+// columns, and must not reuse the memory of its blocks. The columns in floats become float64.
+func DecodeInMemory(ctx context.Context, part format.Part, floats []string, opts mapped.Options) (*mapped.Table, []format.Column, error) {
+	part = retype.New(retype.Options{Floats: floats}, nil).Part(part)
+	var blocks [][]format.Column
+	err := part.Read(ctx, func(columns []format.Column) error {
+		blocks = append(blocks, columns)
+		return nil
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	types := slices.Clone(part.Columns)
+	for i := range types {
+		if types[i].Unsure {
+			needs := newTypeNeeds()
+			for _, block := range blocks {
+				needs.add(block[i])
+			}
+			needs.apply(&types[i])
+		}
+	}
+	records, types := decode.Records(part.Name, types, blocks)
+	records.Check = func(_ string, read []ipcfile.Column) error { return checkFaults(part.Name, types, read, opts.Warn) }
+	table, err := mapped.OpenRecords(records, opts)
+	return table, types, err
+}

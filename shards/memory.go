@@ -1,0 +1,40 @@
+package shards
+
+import (
+	"context"
+	"errors"
+
+	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/shards/internal/cache"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/histogram"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+)
+
+// OpenPart returns a table in memory, with a copy of some rows. It is plumbing for package shards/records.
+func OpenPart(part format.Part, opts Options) (*Table, error) {
+	opts = opts.withDefaults()
+	if opts.Whole || opts.retyping().Any() {
+		return nil, fault.Optionf("shards: %s: categories and Options.Whole are for files: write the rows to one", part.Name)
+	}
+	rows, types, err := cache.DecodeInMemory(opts.Context, part, nil, opts.reading())
+	if need, ok := errors.AsType[*mapped.NeedsFloat](err); ok {
+		opts.Warn(becomeFloat(need.Columns))
+		rows, types, err = cache.DecodeInMemory(opts.Context, part, need.Columns, opts.reading())
+	}
+	if err != nil {
+		return nil, err
+	}
+	t := &Table{
+		traits:     opts.traitsOf("", types, nil),
+		unpin:      func() {},
+		findLoss:   (*Table).mappedLoss,
+		origin:     func() Origin { return Origin{Options: opts.describe()} },
+		locate:     locatorOf(rows),
+		files:      relativeFiles(0, "", nil),
+		maxLength:  opts.MaxLength,
+		histograms: func(context.Context) ([]histogram.Shard, error) { return nil, nil },
+	}
+	t.setRows(rows)
+	return t, nil
+}

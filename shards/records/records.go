@@ -1,0 +1,86 @@
+// Package records converts between Arrow's records and batches.
+//
+// Records are read as an Arrow file with the same rows is: the fields of structs become columns, lists of text become
+// JSON, and nulls need Options.Nulls or Fill. Only categories are refused. All functions copy the data, and keep no
+// reference to their argument.
+package records
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/apache/arrow/go/v15/arrow"
+	"github.com/apache/arrow/go/v15/arrow/ipc"
+	"github.com/apache/arrow/go/v15/arrow/memory"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+	arrowfile "github.com/shardfeed/shardfeed/shards/internal/format/arrow"
+	"github.com/shardfeed/shardfeed/shards/internal/mapped"
+)
+
+// Open returns a table with the rows of some records, which have one schema. To shuffle it, pass it to pipeline.Own, or
+// its method Read to loader.New. The caller closes it.
+func Open(records []arrow.Record, opts shards.Options) (*shards.Table, error) {
+	if len(records) == 0 || slices.Contains(records, nil) {
+		return nil, errors.New("records: got no record, or one that is nil")
+	}
+	for i, record := range records {
+		if !record.Schema().Equal(records[0].Schema()) {
+			return nil, fmt.Errorf("records: record %d has the fields %v, and the first has %v", i, record.Schema().Fields(), records[0].Schema().Fields())
+		}
+	}
+	part, err := arrowfile.PartOf(context.Background(), "records", records)
+	if err != nil {
+		return nil, fmt.Errorf("records: %w", err)
+	}
+	return shards.OpenPart(part, opts)
+}
+
+// ToBatch returns the rows of a record as the samples from 0 on. The caller releases the batch. For a stream, call
+// it in the prepare function of loader.Map.
+//
+// Each record counts as a file of its own. So lists in lists are a tensor in one batch, if they have one length
+// there, and JSON in another. batch.Scan reads both.
+func ToBatch(record arrow.Record, opts shards.Options) (*batch.Batch, error) {
+	table, err := Open([]arrow.Record{record}, opts)
+	if err != nil {
+		return nil, err
+	}
+	defer table.Close()
+	step := batch.Step{Samples: make([]int, table.Len())}
+	for i := range step.Samples {
+		step.Samples[i] = i
+	}
+	b, err := table.Read(context.Background(), step)
+	if err == nil {
+		b.Traits.Unnumbered = true
+	}
+	return b, err
+}
+
+// FromBatch returns the record that shards.Writer.WriteBatch would store: the rows of a batch with their nulls, and
+// without the padding samples. Its columns are those of the batch, so times are integers. Its memory comes from alloc,
+// or from Arrow's default if that is nil. The caller releases it.
+func FromBatch(b *batch.Batch, alloc memory.Allocator) (arrow.Record, error) {
+	var content bytes.Buffer
+	if err := mapped.EncodeBatch(&content, b); err != nil {
+		return nil, err
+	}
+	if alloc == nil {
+		alloc = memory.DefaultAllocator
+	}
+	file, err := ipc.NewFileReader(bytes.NewReader(content.Bytes()), ipc.WithAllocator(alloc))
+	if err != nil {
+		return nil, fmt.Errorf("records: %w", err)
+	}
+	defer file.Close()
+	all, err := file.Record(0)
+	if err != nil {
+		return nil, fmt.Errorf("records: %w", err)
+	}
+	return all.NewSlice(0, int64(b.Rows())), nil
+}
