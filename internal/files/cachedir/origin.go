@@ -15,7 +15,7 @@ import (
 
 // Version must change if all formats are decoded or stored in another way. For a change in one
 // format, raise its format.Format.Version instead.
-const Version = 15
+const Version = 16
 
 const (
 	originName = "source.json"

@@ -191,7 +191,7 @@ class Times:
             recent += firsts  # each iteration has had one batch, which took longer than starting the workers
             recent.shortfall = recent.blocked = recent.wait
             report.gaps = 0
-        report.is_short = self.batches < _FEW_BATCHES and not stall.wait
+        report.is_short = self.runs_code and self.batches < _FEW_BATCHES and not stall.wait  # Go measures its own stages
         report.sampling = recent.share(recent.sampling) + report.gaps * meter.gaps.sampling / (meter.gaps.wait or 1)
         report.ended = round(recent.ended / max(1, recent.steps))
         report.has_bursts = self.runs_code and recent.has_bursts(pacer.workers)

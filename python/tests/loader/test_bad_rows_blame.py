@@ -20,7 +20,7 @@ import pytest
 
 from shardfeed import DataLoader, Dataset, Loader, Stream, write
 from shardfeed._data.blame import is_bad_row
-from shardfeed._workers.pool import _Worker
+from shardfeed._workers.worker import Worker
 from test_workers import Samples, torch
 
 Image = pytest.importorskip("PIL.Image")
@@ -217,7 +217,7 @@ def test_a_worker_that_is_slow_to_exit_has_no_status():
     process.start()
     try:
         with ours, theirs:
-            worker = _Worker(0, ours, None, "spawn", {})
+            worker = Worker(0, ours, None, "spawn", {})
             worker.process = process
             message = str(worker.died())
     finally:
