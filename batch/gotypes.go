@@ -51,9 +51,9 @@ func methodsOf(t reflect.Type) methods {
 	return m
 }
 
-func parsesText(t reflect.Type) bool { return methodsOf(t).text }
-func parsesJSON(t reflect.Type) bool { return methodsOf(t).json || t == reflect.TypeFor[json.Number]() }
-func isScanner(t reflect.Type) bool  { return methodsOf(t).sql }
+func parsesText(t reflect.Type) bool   { return methodsOf(t).text }
+func parsesJSON(t reflect.Type) bool   { return methodsOf(t).json || t == reflect.TypeFor[json.Number]() }
+func isSQLScanner(t reflect.Type) bool { return methodsOf(t).sql }
 
 // hasEncoding reports whether FromStructs stores t as text or JSON, regardless of its reflect.Kind.
 func hasEncoding(t reflect.Type) bool {

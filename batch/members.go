@@ -84,7 +84,7 @@ func (m *member) addFields(t reflect.Type, prefix string, hidden []string, enclo
 			m.members = append(m.members, field)
 		}
 	}
-	if len(m.members) == 0 && (m.column != "" && !isScanner(t) || len(enclosing) == 1) {
+	if len(m.members) == 0 && (m.column != "" && !isSQLScanner(t) || len(enclosing) == 1) {
 		return fmt.Errorf("batch: %s has no exported fields", m.path)
 	}
 	for i := range m.members {

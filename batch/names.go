@@ -59,7 +59,7 @@ func (m *member) jsonKey() string { return cmp.Or(nameIn(m.tag, "json"), m.name)
 // takesNull reports whether the member stays zero if all its columns are null.
 func (m *member) takesNull() bool {
 	needsValue := func(field member) bool { return !field.takesNull() }
-	isScanned := m.typ.Kind() == reflect.Struct && isScanner(m.typ)
+	isScanned := m.typ.Kind() == reflect.Struct && isSQLScanner(m.typ)
 	return m.omitsEmpty || canBeNil(m.typ) || isScanned || len(m.members) > 0 && !slices.ContainsFunc(m.members, needsValue)
 }
 

@@ -19,7 +19,8 @@ import (
 //
 //   - a number or a bool. The value must fit exactly, except that a float64 is rounded to a float32. An integer with
 //     a tag such as `parquet:"price,decimal(2:18)"` gets the digits of a decimal, up to 15 of them.
-//   - a string, a []byte or an encoding.TextUnmarshaler, for text.
+//   - a string, a []byte or an encoding.TextUnmarshaler, for text. If a column of CSV has only numbers, or words
+//     such as NA, give it the type "string" in Options.Types.
 //   - a time.Time or a time.Duration. Times without a zone are in UTC. Plain integers of JSON, Parquet and CSV
 //     files are nanoseconds for a Duration.
 //   - a slice or an array, for a list or a tensor. [][]uint8, [28][28]uint8 and a flat []uint8 all take
@@ -36,7 +37,8 @@ import (
 //
 // Open files that have nulls with shards.Options.Nulls. A null makes a pointer or an interface nil, even if it was
 // filled. A slice, a map, a field with omitempty or omitzero, and a string from CSV get the value of Options.Fill or
-// FillText, or else stay zero. A struct that is a sql.Scanner scans nil. For other fields, a null is an error.
+// FillText, or else stay zero. A struct that is a sql.Scanner scans nil. For other fields, a null is an error, also
+// with parquet-go's option optional: add `json:",omitempty"` to those.
 //
 // A struct is null if all its columns are. A column without values suits any type. A key of JSON that never has
 // a value gets no column, and counts as null, except in a stream or with Options.Columns. So a wrong name goes unnoticed
@@ -47,6 +49,8 @@ import (
 //   - A []byte gets the bytes of a text column, even if encoding/json has made them base64.
 //   - The keys of JSON objects become columns. So a map loses its nil values, an empty map or a pointer to a struct
 //     without values may become nil, and in a map of maps or interfaces, a dot in a key begins an inner map.
+//   - Shards that were written from batches, and a mix of formats, have no format of their own. The tag json
+//     comes first there, its option string has no effect, and an empty cell of CSV is a plain null.
 //   - A Parquet file may not tell a nil slice or map from an empty one.
 //   - CSV leaves out a row whose cells are all empty, unless Options.CSV has "skip_blank_lines": "false".
 func Scan[T any](b *Batch) ([]T, error) {

@@ -25,8 +25,8 @@ type columnScanner struct {
 	set  func(to reflect.Value, row int) error // nil if the column doesn't suit the member
 }
 
-// columnScanner returns the scanner for a member that has one column.
-func (f *finder) columnScanner(m member, column string) (*scanner, error) {
+// leafScanner returns the scanner for a member that has one column.
+func (f *finder) leafScanner(m member, column string) (*scanner, error) {
 	b := f.batch
 	s := &scanner{member: m, finder: f}
 	s.values = b.Column(column)
@@ -43,6 +43,9 @@ func (f *finder) columnScanner(m member, column string) (*scanner, error) {
 		s.holds = "json"
 	}
 	s.chooseSetter()
+	if hasText := b.Traits.HasText; s.set == nil && indirect(m.typ).Kind() == reflect.String && !isSQLScanner(indirect(m.typ)) && hasText != nil && hasText(column) {
+		return nil, s.mismatch()
+	}
 	f.leaves = append(f.leaves, s)
 	return s, nil
 }
@@ -51,15 +54,19 @@ func (f *finder) columnScanner(m member, column string) (*scanner, error) {
 func (s *scanner) bind(b *Batch) error {
 	s.values = b.Layout.At(b.Slab, s.position)
 	s.nulls = b.Nulls[s.values.Name]
-	if s.set != nil || isScanner(indirect(s.typ)) {
+	if s.set != nil || isSQLScanner(indirect(s.typ)) {
 		return nil
 	}
 	for row := range s.values.Rows {
 		if s.hasValues(row) {
-			return fmt.Errorf("batch: field %s of type %v can't hold the column %v: use a type that suits it, or set Options.Types for a CSV file", s.path, s.typ, s.values.Field)
+			return s.mismatch()
 		}
 	}
 	return nil
+}
+
+func (s *scanner) mismatch() error {
+	return fmt.Errorf("batch: field %s of type %v can't hold the column %v: use a type that suits it, or set Options.Types for a CSV file", s.path, s.typ, s.values.Field)
 }
 
 // isBytes reports whether a row is text or bytes. They become wider numbers only if they are known to be numbers,
@@ -92,7 +99,7 @@ func (s *scanner) chooseSetter() {
 		if dimensions == 0 && s.numbers.isPlainFor(item) {
 			s.size = len(memoryOf(reflect.New(s.typ).Elem(), s.values.Type))
 		}
-	case !isTime && (item.Kind() == reflect.Interface || parsesJSON(item) || depth > 0 && isScanner(item)):
+	case !isTime && (item.Kind() == reflect.Interface || parsesJSON(item) || depth > 0 && isSQLScanner(item)):
 		s.set = s.setThroughJSON
 	}
 }
@@ -128,18 +135,18 @@ func (s *scanner) hasFill(row int) bool {
 
 func (s *scanner) scanColumn(to reflect.Value, row int) error {
 	if s.set != nil {
-		if err := s.set(to, row); err == nil || !isScanner(to.Type()) || s.holds == "json" {
+		if err := s.set(to, row); err == nil || !isSQLScanner(to.Type()) || s.holds == "json" {
 			return err
 		}
 	}
-	if !isScanner(to.Type()) {
+	if !isSQLScanner(to.Type()) {
 		return s.setThroughJSON(to, row) // it has no values
 	}
 	value, err := s.valueOf(row)
 	if err != nil {
 		return err
 	}
-	return setScanner(to, value)
+	return setSQLScanner(to, value)
 }
 
 func (s *scanner) setFromNumbers(to reflect.Value, row int) error {

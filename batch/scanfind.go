@@ -27,7 +27,7 @@ type finder struct {
 // finderFor returns a finder with the scanners for a batch.
 func (t *tree) finderFor(b *Batch) (f *finder, err error) {
 	f, ok := t.finders.Get().(*finder)
-	if ok && f.traits.Same(b.Traits) && slices.EqualFunc(f.fields, b.Layout.fields, Field.Equal) && maps.Equal(f.kinds, b.Kinds) {
+	if ok && f.traits.SameSource(b.Traits) && slices.EqualFunc(f.fields, b.Layout.fields, Field.Equal) && maps.Equal(f.kinds, b.Kinds) {
 		f.batch = b
 		return f, nil
 	}
@@ -109,7 +109,7 @@ func (f *finder) fieldScanner(m member, prefix string) (*scanner, error) {
 			return nil, fmt.Errorf("batch: field %s matches the columns %q: name one in its tag json", m.path, matches)
 		}
 		if len(matches) == 1 {
-			return f.columnScanner(m, matches[0])
+			return f.leafScanner(m, matches[0])
 		}
 		if groups := slices.DeleteFunc(f.matching(prefix+name+"."), isForeign); len(groups) > 0 {
 			return f.groupScanner(m, groups[0])
@@ -155,9 +155,9 @@ func (f *finder) mapScanner(m member, t reflect.Type, prefix string) (*scanner, 
 	seen := map[string]bool{}
 	for _, field := range f.batch.Layout.fields {
 		key, ok := strings.CutPrefix(field.Name, prefix)
-		name, newScanner := field.Name, f.columnScanner
-		if outer, _, nests := strings.Cut(key, "."); nests && mayNest {
-			key = outer
+		name, newScanner := field.Name, f.leafScanner
+		if ok && mayNest && strings.Contains(key, ".") {
+			key = outerKey(key, item)
 			name, newScanner = prefix+key+".", f.groupScanner
 		}
 		if !ok || seen[name] {
@@ -172,4 +172,17 @@ func (f *finder) mapScanner(m member, t reflect.Type, prefix string) (*scanner, 
 		s.fields = append(s.fields, inner)
 	}
 	return s, nil
+}
+
+// outerKey returns the key of a map in a path such as "example.com.hits". If its values are structs, that is all
+// before the first name of a field. Otherwise it ends at the first dot.
+func outerKey(path string, value reflect.Type) string {
+	parts := strings.Split(path, ".")
+	fields, err := treeOf(value, true)
+	for i := 1; err == nil && i < len(parts); i++ {
+		if _, match := fields.fieldFor(parts[i]); match != noMatch {
+			return strings.Join(parts[:i], ".")
+		}
+	}
+	return parts[0]
 }

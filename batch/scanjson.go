@@ -72,7 +72,7 @@ func (p *parser) scalar(to reflect.Value) (err error) {
 	t := to.Type()
 	encoding := p.encodings[p.path]
 	isText := p.Peek() == '"'
-	if isText && encoding != "" && (t.Kind() == reflect.String || t.Kind() == reflect.Array || isScanner(t)) {
+	if isText && encoding != "" && (t.Kind() == reflect.String || t.Kind() == reflect.Array || isSQLScanner(t)) {
 		return setBase64(to, p.Unquote(), encoding)
 	}
 	if isText && (t == timeType || t == durationType || t.Kind() == reflect.String && !hasEncoding(t)) {
@@ -88,17 +88,17 @@ func (p *parser) scalar(to reflect.Value) (err error) {
 	default:
 		err = setNumeral(to, text)
 	}
-	if err == nil || !isScanner(t) {
+	if err == nil || !isSQLScanner(t) {
 		return err
 	}
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
-		return setScanner(to, n)
+		return setSQLScanner(to, n)
 	}
 	var value any
 	if err := json.Unmarshal([]byte(text), &value); err != nil {
 		return err
 	}
-	return setScanner(to, value)
+	return setSQLScanner(to, value)
 }
 
 // setBase64 sets a string, an array or a sql.Scanner to some bytes of a file.
@@ -109,8 +109,8 @@ func setBase64(to reflect.Value, text string, encoding traits.Encoding) error {
 		return fmt.Errorf("only some sources have bytes for %v: store the same type in all", to.Type())
 	case to.Kind() == reflect.String:
 		return setText(to, string(data))
-	case isScanner(to.Type()):
-		return setScanner(to, data)
+	case isSQLScanner(to.Type()):
+		return setSQLScanner(to, data)
 	case to.Type().Elem().Kind() != reflect.Uint8 || to.Len() != len(data):
 		return fmt.Errorf("%d bytes don't fit %v", len(data), to.Type())
 	}

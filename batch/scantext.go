@@ -64,8 +64,8 @@ func setKey(to reflect.Value, key string) error {
 	return setText(to, key)
 }
 
-// setScanner passes a value to a sql.Scanner.
-func setScanner(to reflect.Value, value any) error {
+// setSQLScanner passes a value to a sql.Scanner.
+func setSQLScanner(to reflect.Value, value any) error {
 	to.SetZero()
 	return to.Addr().Interface().(sqlScanner).Scan(value)
 }
@@ -75,8 +75,8 @@ func setNull(to reflect.Value) error {
 	switch {
 	case canBeNil(to.Type()):
 		return nil
-	case to.Kind() == reflect.Struct && isScanner(to.Type()):
-		return setScanner(to, nil)
+	case to.Kind() == reflect.Struct && isSQLScanner(to.Type()):
+		return setSQLScanner(to, nil)
 	}
 	return errNull
 }

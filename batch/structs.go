@@ -88,7 +88,7 @@ func (e *encoder) add(m member, values []reflect.Value) error {
 }
 
 func (e *encoder) addColumn(m member, values []reflect.Value) error {
-	if item, _ := itemOf(m.typ); hasFields(item) && isScanner(item) { // Scan takes one without exported fields
+	if item, _ := itemOf(m.typ); hasFields(item) && isSQLScanner(item) { // Scan takes one without exported fields
 		if _, err := treeOf(item, true); err != nil {
 			return fmt.Errorf("batch: field %s: %w", m.path, err)
 		}

@@ -83,7 +83,7 @@ func (s Stats) cure(cause pace.Cause, stage string) string {
 	case cause == pace.Waiting && s.auto:
 		return fmt.Sprintf("the loader adds workers by itself, so if they stay at %d, use faster storage or a higher Config.Workers", s.Pace.Workers)
 	case cause == pace.Waiting:
-		return "set Config.AutoWorkers"
+		return "set Config.AutoWorkers, which Config.Prefetch limits, as does SetMaxOpenConns for a database"
 	}
 	more := "use more cores, and as many Config.Workers"
 	if share := cores.OfRank(s.localRanks); s.Pace.Workers < share {

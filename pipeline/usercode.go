@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"maps"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/rows/match"
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/pipeline/internal/orderedopen"
 	"github.com/shardfeed/shardfeed/pipeline/internal/view"
 	"github.com/shardfeed/shardfeed/shards"
@@ -86,12 +88,32 @@ func (c *Config) transform(ctx context.Context, in *batch.Batch) (*batch.Batch, 
 		}
 		return out, nil
 	}
+	if out != nil && out.Traits.Unnumbered && step.Padded > 0 && len(out.Samples) == len(step.Samples) && !slices.Equal(out.Samples, step.Samples) {
+		c.Warn("Config.Transform doesn't name the samples of its rows, so the last ones count as padding: give batch.FromStructs the batch's Step, and move its Samples with the rows")
+	}
 	out, err = c.adoptBatch(out, step, "Config.Transform")
 	if err != nil {
 		return nil, err
 	}
 	inheritMetadata(out, before, step.Samples)
+	inheritTraits(out, in)
 	return out, nil
+}
+
+// inheritTraits gives the columns that a transform has left unchanged their units and encodings.
+func inheritTraits(out, in *batch.Batch) {
+	if out.Traits.Units != nil || len(in.Traits.Units)+len(in.Traits.Encodings) == 0 || in.Slab == nil {
+		return
+	}
+	kept := traits.New()
+	kept.Unnumbered = out.Traits.Unnumbered
+	for _, f := range in.Layout.Fields() {
+		unit, encodings := in.Traits.Units[f.Name], in.Traits.Encodings[f.Name]
+		if (unit != 0 || encodings != nil) && slices.ContainsFunc(out.Layout.Fields(), f.Equal) && bytes.Equal(out.Column(f.Name).Data, in.Column(f.Name).Data) {
+			kept.Add(f.Name, unit, encodings)
+		}
+	}
+	out.Traits = kept
 }
 
 // adoptBatch takes over a batch that the program's code has made, and its reference. The result is in

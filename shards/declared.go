@@ -77,7 +77,7 @@ func dropOtherNotes(t, other *coltype.Type) {
 //
 // Deprecated: This is shardfeed's own plumbing. It keeps working, but programs don't need it.
 func DeclaredInFiles(path string, opts Options) []coltype.Type {
-	if info, err := os.Stat(path); err == nil && info.Mode().Type()&^fs.ModeDir != 0 {
+	if isPipe(path) {
 		return nil
 	}
 	opts.Whole, opts.Nulls, opts.Checksums = true, true, false
@@ -108,6 +108,12 @@ func DeclaredInFiles(path string, opts Options) []coltype.Type {
 		}
 	}
 	return types
+}
+
+// isPipe reports whether a path names something that can't be read twice.
+func isPipe(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode().Type()&^fs.ModeDir != 0
 }
 
 // guess returns the type of a key. own has the indices of the key's columns in flat.

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/shards/internal/cache"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/histogram"
@@ -26,7 +27,7 @@ func OpenPart(part format.Part, opts Options) (*Table, error) {
 		return nil, err
 	}
 	t := &Table{
-		traits:     opts.traitsOf("", types, nil),
+		traits:     opts.traitsOf("", types, traits.Traits{}),
 		unpin:      func() {},
 		findLoss:   (*Table).mappedLoss,
 		origin:     func() Origin { return Origin{Options: opts.describe()} },

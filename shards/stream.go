@@ -8,6 +8,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/remote/redact"
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/shards/internal/discover"
 	"github.com/shardfeed/shardfeed/shards/internal/format/all"
 	"github.com/shardfeed/shardfeed/shards/internal/format/arrow"
@@ -77,7 +78,7 @@ func newStream(path string, opts Options, use purpose, cfg scan.Config) (_ *Stre
 		s.files = append(s.files, StreamFile{u.Name, u.Bytes})
 	}
 	s.model = Table{
-		traits:     opts.traitsOf(s.inner.Format.Name, s.inner.Types(), nil),
+		traits:     opts.traitsOf(s.inner.Format.Name, s.inner.Types(), traits.Traits{}),
 		unpin:      func() {},
 		findLoss:   (*Table).mappedLoss,
 		remote:     isRemote(found),

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/value/coltype"
@@ -23,15 +22,15 @@ func (s *Stream) Traits() traits.Traits { return s.model.traits }
 // structTags has the tag that Go's writers of a format follow, by the format's name.
 var structTags = map[string]string{"jsonl": "json", "parquet": "parquet", "csv": "csv"}
 
-// traitsOf returns the traits of data in a format, with the types of its decoded columns and the units of the others.
-func (o Options) traitsOf(formatName string, types []format.Column, units map[string]time.Duration) traits.Traits {
-	t := traits.Traits{Tag: structTags[formatName], Units: format.TimeUnits(types), Encodings: map[string]traits.Encodings{}, Filled: map[string]bool{}}
-	maps.Copy(t.Units, units)
+// traitsOf returns the traits of data in a format, with the types of its decoded columns and the traits of the others.
+func (o Options) traitsOf(formatName string, types []format.Column, others traits.Traits) traits.Traits {
+	t := traits.New()
+	t.Tag = structTags[formatName]
 	for _, c := range types {
-		if c.Encodings != nil {
-			t.Encodings[c.Name] = c.Encodings
-		}
+		t.Add(c.Name, c.Unit, c.Encodings)
 	}
+	maps.Copy(t.Units, others.Units)
+	maps.Copy(t.Encodings, others.Encodings)
 	for name := range o.Fill {
 		t.Filled[name] = true
 	}
@@ -53,12 +52,39 @@ func (t *Table) setTraits(path string, found *discover.Found, opts Options) erro
 	} else if found.Format != nil {
 		name = found.Format.Name
 	}
-	types, units, err := cache.TypesOf(rows)
-	t.traits = opts.traitsOf(name, types, units)
+	types, others, err := cache.TypesOf(rows)
+	t.traits = opts.traitsOf(name, types, others)
 	if t.traits.Tag == "json" && opts.Nulls && len(opts.Columns)+len(opts.Matrices) == 0 {
 		t.traits.HasKey = keysOfHead(path, t.wholeOptions(opts))
 	}
+	if t.traits.Tag == "csv" {
+		t.traits.HasText = textInHead(path, t.wholeOptions(opts))
+	}
 	return err
+}
+
+// textInHead returns traits.Traits.HasText.
+func textInHead(path string, opts Options) func(string) bool {
+	look := func(column string) bool {
+		if isPipe(path) {
+			return false
+		}
+		stream, err := OpenStream(path, Options{
+			Columns: []string{column}, Types: map[string]string{column: "string"}, Nulls: true,
+			CSV: opts.CSV, Split: opts.Split, Config: opts.Config, SkipBad: opts.SkipBad, Cache: opts.Cache, Context: opts.Context, Warn: opts.Warn,
+		})
+		if err != nil {
+			return true // so that the caller refuses it
+		}
+		defer stream.Close()
+		lengths, err := stream.head.Lengths(column)
+		return err != nil || slices.ContainsFunc(lengths, func(n int) bool { return n > 0 })
+	}
+	var known sync.Map
+	return func(column string) bool {
+		answer, _ := known.LoadOrStore(column, sync.OnceValue(func() bool { return look(column) }))
+		return answer.(func() bool)()
+	}
 }
 
 // keysOfHead returns traits.Traits.HasKey. If the files can't be read again, they have no keys.

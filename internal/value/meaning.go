@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
 )
 
 // ExactSuffix follows the name of a key of the rows in the name of its exact column.
@@ -34,6 +35,8 @@ type Meaning struct {
 
 	// Unit is set if its integers count times. It is for batches: rows have the exact column.
 	Unit time.Duration `json:"unit,omitempty"`
+	// Encodings is for batches too. It says which values were decimals or bytes before a batch had them.
+	Encodings traits.Encodings `json:"encodings,omitempty"`
 
 	// Key is set in an exact column, which batches don't have. It has the values of this key as
 	// tagged JSON, and stands in rows for the Columns that batches have instead. If a row of it is empty,

@@ -41,7 +41,7 @@ func Open(records []arrow.Record, opts shards.Options) (*shards.Table, error) {
 }
 
 // ToBatch returns the rows of a record as the samples from 0 on. The caller releases the batch. For a stream, call
-// it in the prepare function of loader.Map.
+// it in the prepare function of loader.Map, which then releases the batch after the loop's body.
 //
 // Each record counts as a file of its own. So lists in lists are a tensor in one batch, if they have one length
 // there, and JSON in another. batch.Scan reads both.

@@ -74,7 +74,7 @@ func (t *training) fetch(data Data, change func(batch.Step) batch.Step) loader.F
 			return nil, fmt.Errorf("loop: the batch from Read: %w", err)
 		}
 		if !b.Place(asked) && !warned.Swap(true) {
-			t.Log.Warn("a batch has padding among its other rows, so it counts as data: keep the last Padded rows last, or drop them")
+			t.Log.Warn("a batch has padding among its other rows, so it counts as data: name its Samples, and keep the last Padded rows last, or drop them")
 		}
 		return b, nil
 	}

@@ -1,4 +1,4 @@
-// Package traits says what the values of a batch stand for, where its columns don't tell: the unit of a time, or that
+// Package traits says what the values of a batch mean, if its columns don't tell: the unit of a time, or that
 // a float was a decimal. Tables know that, and batch.Scan needs it.
 package traits
 
@@ -16,6 +16,9 @@ type Traits struct {
 	// HasKey is set if the rows are JSON objects, and a key without a column has no value in any of them. It reports
 	// whether the first rows have a top-level key, in any case of letters. The first call reads them.
 	HasKey func(name string) bool
+	// HasText is set for CSV. It reports whether the first rows of a column have any text, such as NA, which is
+	// null unless other text stands beside it. The first call for a column reads them.
+	HasText func(column string) bool
 	// Unnumbered says that batch.FromStructs got no samples, and has numbered the rows from 0.
 	Unnumbered bool
 	Units      map[string]time.Duration // of the columns that have times
@@ -23,9 +26,24 @@ type Traits struct {
 	Filled     map[string]bool          // the names in Options.Fill and FillText, which may include "*"
 }
 
-// Same reports whether both describe the columns of one source. Each source has a map of units of its own.
-func (t Traits) Same(other Traits) bool {
-	return reflect.ValueOf(t.Units).Pointer() == reflect.ValueOf(other.Units).Pointer() && (t.HasKey == nil) == (other.HasKey == nil)
+// New returns traits with empty maps.
+func New() Traits {
+	return Traits{Units: map[string]time.Duration{}, Encodings: map[string]Encodings{}, Filled: map[string]bool{}}
+}
+
+// Add notes the unit and the encodings of a column, if it has any.
+func (t Traits) Add(column string, unit time.Duration, encodings Encodings) {
+	if unit != 0 {
+		t.Units[column] = unit
+	}
+	if encodings != nil {
+		t.Encodings[column] = encodings
+	}
+}
+
+// SameSource reports whether both describe the columns of one source. Each source has a map of units of its own.
+func (t Traits) SameSource(other Traits) bool {
+	return t.Tag == other.Tag && reflect.ValueOf(t.Units).Pointer() == reflect.ValueOf(other.Units).Pointer() && (t.HasKey == nil) == (other.HasKey == nil)
 }
 
 // Encodings lists the values of a column that had another type in their file. The key is "" for the column's own
@@ -60,12 +78,15 @@ func (e Encodings) Merge(other Encodings) Encodings {
 
 // Merge returns the traits of batches with the rows of both sources. Their times have the finer unit.
 func (t Traits) Merge(other Traits) Traits {
-	both := Traits{Units: map[string]time.Duration{}, Encodings: map[string]Encodings{}, Filled: map[string]bool{}}
+	both := New()
 	if t.Tag == other.Tag {
 		both.Tag = t.Tag
 	}
 	if t.HasKey != nil && other.HasKey != nil {
 		both.HasKey = t.HasKey
+	}
+	if t.HasText != nil && other.HasText != nil {
+		both.HasText = func(column string) bool { return t.HasText(column) || other.HasText(column) }
 	}
 	for _, one := range []Traits{t, other} {
 		maps.Copy(both.Filled, one.Filled)

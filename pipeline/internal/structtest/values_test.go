@@ -89,6 +89,14 @@ func stored(t *testing.T, d pipeline.Dataset, cfg pipeline.Config) pipeline.Data
 
 var plain pipeline.Config
 
+var copying = pipeline.Config{Transform: func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
+	var columns []batch.Column
+	for _, f := range b.Layout.Fields() {
+		columns = append(columns, b.Column(f.Name))
+	}
+	return batch.From(b.Step, columns...)
+}}
+
 func expect[T any](t *testing.T, d pipeline.Dataset, cfg pipeline.Config, want ...T) {
 	t.Helper()
 	if got, err := scanAll[T](t, d, cfg); err != nil || !reflect.DeepEqual(got, want) {
@@ -124,7 +132,7 @@ func TestAValueThatATransformFillsStays(t *testing.T) {
 	expect(t, stored(t, ages, fill), plain, want...)
 }
 
-func TestRowsWithoutSamplesKeepTheirPaddingOrWarn(t *testing.T) {
+func TestRowsWithoutSamplesKeepTheirPaddingAndWarn(t *testing.T) {
 	for _, copies := range []int{1, 2} {
 		cfg := throughStructs(func(rows []one[int]) []one[int] { return slices.Repeat(rows, copies) })
 		var warned atomic.Bool
@@ -136,7 +144,7 @@ func TestRowsWithoutSamplesKeepTheirPaddingOrWarn(t *testing.T) {
 			check(t, err)
 			total += len(rows)
 		}
-		if warned.Load() != (copies == 2) || copies == 1 && total != 101 {
+		if !warned.Load() || copies == 1 && total != 101 {
 			t.Errorf("%d copies: %d rows, warned: %v", copies, total, warned.Load())
 		}
 	}
@@ -167,6 +175,22 @@ func TestTimesHaveTheirUnits(t *testing.T) {
 	expect(t, parquetFile(t, day{2}), plain, coarse{time.Date(1970, 1, 3, 0, 0, 0, 0, time.UTC)})
 	expect(t, millis, plain, one[time.Duration]{-1500 * time.Millisecond})
 	expect(t, millis, plain, one[sql.NullTime]{sql.NullTime{Time: early, Valid: true}})
+	moving := pipeline.Config{Transform: func(_ context.Context, b *batch.Batch) (*batch.Batch, error) {
+		b.Retain()
+		moved, err := b.Move(nil)
+		if err == nil {
+			_, err = batch.Scan[coarse](moved)
+		}
+		return moved, err
+	}}
+	expect(t, millis, moving, coarse{early})
+	w, err := shards.Create(filepath.Join(t.TempDir(), "shards"), shards.WriterConfig{})
+	check(t, err)
+	defer w.Close()
+	check(t, eachBatch(t, millis, plain, w.WriteBatch))
+	if eachBatch(t, parquetFile(t, one[time.Time]{late}), plain, w.WriteBatch) == nil {
+		t.Error("a column has got two units")
+	}
 	mixed := pipeline.Concat(millis, parquetFile(t, one[int64]{1}))
 	refuse[coarse](t, mixed, plain)
 	refuse[one[time.Duration]](t, mixed, plain)
@@ -186,6 +210,7 @@ func TestDecimalsAreRightOrRefused(t *testing.T) {
 	}
 	all := nested{prices, map[string]price{"a": {1200}}}
 	expect(t, parquetFile(t, all), plain, all)
+	expect(t, stored(t, parquetFile(t, all), copying), plain, all)
 	refuse[price](t, parquetFile(t, price{1e17 + 1}), plain)
 	refuse[price](t, pipeline.Concat(parquetFile(t, price{100}), parquetFile(t, one[float64]{100})), plain)
 }
@@ -194,6 +219,11 @@ func TestListsOfBytesAreReadAsStrings(t *testing.T) {
 	bytes := parquetFile(t, one[[][]byte]{[][]byte{[]byte("abc")}})
 	words := one[[]string]{[]string{"abc"}}
 	expect(t, bytes, plain, words)
+	expect(t, stored(t, bytes, copying), plain, words)
+	dir := t.TempDir()
+	check(t, parquet.WriteFile(filepath.Join(dir, "a.parquet"), []one[[][]byte]{{[][]byte{{1}}}}))
+	check(t, parquet.WriteFile(filepath.Join(dir, "b.parquet"), []one[[]string]{{[]string{"abcd"}}}))
+	refuse[one[[]string]](t, pipeline.Files(dir, shards.Options{}), plain)
 	expect(t, parquetFile(t, one[map[string][]byte]{map[string][]byte{"keys": {'v'}}}), plain, one[map[string]string]{map[string]string{"keys": "v"}})
 	refuse[one[[]string]](t, pipeline.Concat(bytes, parquetFile(t, words)), plain)
 }
@@ -224,6 +254,7 @@ func TestNullsBecomeZeroOnlyWhereTheWriterMeantThat(t *testing.T) {
 }
 
 func TestWordsForNullStayTextInCSV(t *testing.T) {
+	refuse[one[string]](t, textFile(t, "a.csv", "id,x", "1,null", "2,"), plain)
 	expect(t, textFile(t, "a.csv", "id,x", "1,DE", "2,NA", "3,null"), plain, one[string]{"DE"}, one[string]{"NA"}, one[string]{"null"})
 }
 
@@ -254,4 +285,19 @@ func TestAScannerGetsBytes(t *testing.T) {
 	}
 	want := row{id{1, 2, 3, 200}, []id{{4, 5, 6, 7}}}
 	expect(t, parquetFile(t, want), plain, want)
+}
+
+func TestKeysWithDots(t *testing.T) {
+	type site struct{ N *int }
+	expect(t, textFile(t, "a.jsonl", `{"id": 1, "x": {"a.org": {"n": 1}}}`), plain, one[map[string]site]{map[string]site{"a.org": {new(1)}}})
+	expect(t, textFile(t, "a.jsonl", `{"id": 1, "x": {"a.org": 1}}`), plain, one[map[string]int]{map[string]int{"a.org": 1}})
+}
+
+func TestSamplesThatAreSetLaterStay(t *testing.T) {
+	b, err := batch.FromStructs(batch.Step{}, make([]one[int], 2))
+	check(t, err)
+	b.Samples = []int{8, 7}
+	if b.Place(batch.Step{Samples: []int{7, 8}}); b.Samples[0] != 8 {
+		t.Error(b.Samples)
+	}
 }

@@ -366,7 +366,7 @@ func (r *Reader) adoptKinds() {
 				if i < 0 || c.Type != batch.Uint8 || !c.Equal(t.Columns()[i].Field) {
 					continue
 				}
-				if !other.isOwn() || t.Columns()[i].Kind == "binary" && c.Kind != "bool" {
+				if kind := t.Columns()[i].Kind; !other.isOwn() || kind == "binary" && c.Kind != "bool" || kind == "json" && c.Kind == "string" {
 					t.Columns()[i].Kind = c.Kind
 				}
 			}

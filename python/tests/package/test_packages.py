@@ -13,8 +13,9 @@ from shardfeed._workers.reach import origin
 ROOT = Path(shardfeed.__file__).parent
 # Each may import only those before it.
 LAYERS = [
-    "_version", "_hints", "_system", "_pace", "_frames", "_importing", "_forks", "_threads", "_handshake",
-    "_command", "_memory_files", "_states", "_options", "_lazy_pixels", "_batches", "_feed", "_imaging", "_deferred", "_native", "_data", "_workers",
+    "_version", "_hints", "_system", "_frames", "_importing", "_forks", "_threads", "_handshake",
+    "_command", "_memory_files", "_states", "_options", "_pace",
+    "_lazy_pixels", "_batches", "_feed", "_imaging", "_deferred", "_native", "_data", "_workers",
     "_gathering", "_frameworks", "_loading", "_dataloader", "_writing", "_consumed", "_all_ranks",
     "_pickles", "__init__", "_launcher", "__main__",
 ]

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"runtime/debug"
 	"sync/atomic"
-	"time"
 
 	"github.com/shardfeed/shardfeed/internal/base/fault"
 	"github.com/shardfeed/shardfeed/internal/files/disk"
@@ -44,24 +43,24 @@ type File struct {
 	// AllNames returns the columns of the data that the file has some of, for errors. It may be nil.
 	AllNames func() []string
 
-	file      mapping
-	original  mapping               // zero if there is none
-	from      *source.File          // that original maps
-	folder    *source.Folder        // see SetFolder
-	end       string                // the last bytes of the file
-	raw       *Raw                  // nil for Arrow files
-	stale     atomic.Pointer[error] // see Recheck
-	rawSchema []byte                // the footer or the message that has the schema
-	features  features
-	fields    []field
-	index     []string // see Index
-	paths     Paths
-	meanings  map[string]value.Meaning
-	units     map[string]time.Duration
-	oneLength []string // see OneLength
-	tops      []topField
-	total     counts // of all columns, if unknown is nil
-	batches   []batchLocation
+	file       mapping
+	original   mapping               // zero if there is none
+	from       *source.File          // that original maps
+	folder     *source.Folder        // see SetFolder
+	end        string                // the last bytes of the file
+	raw        *Raw                  // nil for Arrow files
+	stale      atomic.Pointer[error] // see Recheck
+	rawSchema  []byte                // the footer or the message that has the schema
+	features   features
+	fields     []field
+	index      []string // see Index
+	paths      Paths
+	meanings   map[string]value.Meaning
+	forBatches map[string]value.Meaning // those with a unit or encodings
+	oneLength  []string                 // see OneLength
+	tops       []topField
+	total      counts // of all columns, if unknown is nil
+	batches    []batchLocation
 	// unknown says why the columns after a column of an unknown type can't be found.
 	unknown error
 }

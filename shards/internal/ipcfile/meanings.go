@@ -5,18 +5,22 @@ import (
 
 	"github.com/apache/arrow/go/v15/arrow"
 
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
 // MeaningKey has a value.Meaning in the metadata of a field.
 const MeaningKey = "shardfeed:kind"
 
-// Meanings returns the meanings that top-level fields have for rows, without their units. The caller
+// Meanings returns the meanings that top-level fields have for rows, without units and encodings. The caller
 // must not change them.
 func (f *File) Meanings() map[string]value.Meaning { return f.meanings }
 
 // Unit returns the unit that our shards have recorded for a column of integers, or 0.
-func (f *File) Unit(column string) time.Duration { return f.units[column] }
+func (f *File) Unit(column string) time.Duration { return f.forBatches[column].Unit }
+
+// Encodings returns those that our shards have recorded for a column, or nil.
+func (f *File) Encodings(column string) traits.Encodings { return f.forBatches[column].Encodings }
 
 // readMeaning takes note of the meaning of a top-level field, and returns it.
 func (f *File) readMeaning(field table) value.Meaning {
@@ -25,12 +29,14 @@ func (f *File) readMeaning(field table) value.Meaning {
 		return value.Meaning{}
 	}
 	if f.meanings == nil {
-		f.meanings, f.units = map[string]value.Meaning{}, map[string]time.Duration{}
+		f.meanings, f.forBatches = map[string]value.Meaning{}, map[string]value.Meaning{}
 	}
 	name, m := string(field.bytes(nameOf)), value.ParseMeaning(string(text))
-	if m.Unit > 0 {
-		f.units[name] = m.Unit
+	if m.Unit > 0 || m.Encodings != nil {
+		m.Unit = max(0, m.Unit)
+		f.forBatches[name] = m
 		m.Unit = 0
+		m.Encodings = nil
 		if m.String() == "" {
 			return m
 		}

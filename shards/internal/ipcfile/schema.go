@@ -10,6 +10,7 @@ import (
 
 	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/fault"
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/internal/value"
 )
 
@@ -27,7 +28,8 @@ type Column struct {
 	Kind  Kind
 	Unit  time.Duration // of times, or 0
 	// Recorded says that Unit comes from one of our own shards. Earlier releases didn't store it.
-	Recorded bool
+	Recorded  bool
+	Encodings traits.Encodings
 	// Fill is the value that replaces nulls. Without it, nulls are an error. Null
 	// rows of ragged columns become empty.
 	Fill []byte
@@ -121,7 +123,7 @@ func (f *File) readSchema(t table) error {
 
 // ForgetSchema frees the description of the columns. Values that were returned stay valid.
 func (f *File) ForgetSchema() {
-	f.fields, f.tops, f.paths, f.index, f.meanings, f.units = nil, nil, nil, nil, nil, nil
+	f.fields, f.tops, f.paths, f.index, f.meanings, f.forBatches = nil, nil, nil, nil, nil, nil
 	f.oneLength = nil
 	f.rawSchema = nil
 }
@@ -257,6 +259,7 @@ func (s *schema) addValues(t table, p partialColumn, last level) {
 		column.Kind = Number
 	}
 	column.Field.Type, column.Unit = typ, unitOf(t)
+	column.Encodings = s.Encodings(p.name)
 	column.Recorded = p.typed && column.Unit != 0
 	if column.Unit == 0 && column.Kind == Number {
 		column.Unit = s.Unit(p.name)

@@ -2,6 +2,7 @@ package mapped
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/shardfeed/shardfeed/batch"
@@ -91,6 +92,9 @@ func (t *Table) matchFirst(file *ipcfile.File, columns []ipcfile.Column) ([]ipcf
 	}
 	for i := range columns {
 		shareUnit(&t.columns[i], &columns[i])
+		if first := &t.columns[i]; !maps.Equal(first.Encodings, columns[i].Encodings) {
+			first.Encodings = first.Encodings.Merge(columns[i].Encodings)
+		}
 		if first, c := t.columns[i], columns[i]; c.Unit != first.Unit && c.Recorded && first.Recorded {
 			return nil, file.Err(fmt.Errorf("column %q: %w: it has another unit than in %s", c.Field.Name, ErrMeaning, t.shards[0].Name))
 		} else if c.Kind != first.Kind || c.Unit != first.Unit {

@@ -53,7 +53,7 @@ func EncodeBatch(to io.Writer, b *batch.Batch) error {
 	return ipcfile.Encode(to, "the batch", b.Layout.Fields(), w.fileOptions(), []ipcfile.Record{record})
 }
 
-// recordOf returns the columns and nulls of a batch, and a config with their kinds and units.
+// recordOf returns the columns and nulls of a batch, and a config with their kinds, units and encodings.
 func recordOf(b *batch.Batch) (record ipcfile.Record, cfg WriterConfig, err error) {
 	if b == nil || b.Slab == nil && b.Bytes() > 0 {
 		return record, cfg, errors.New("shards: got a batch that is nil, released, or in device memory")
@@ -67,6 +67,9 @@ func recordOf(b *batch.Batch) (record ipcfile.Record, cfg WriterConfig, err erro
 			cfg.Kinds[f.Name] = kind
 		} else if c.Bool {
 			cfg.Kinds[f.Name] = string(ipcfile.Bool)
+		}
+		if encodings := b.Traits.Encodings[f.Name]; encodings != nil {
+			cfg.Meanings[f.Name] = value.Meaning{Encodings: encodings}.String()
 		}
 		if unit := b.Traits.Units[f.Name]; unit > 0 && (f.Type == batch.Int32 || f.Type == batch.Int64) {
 			cfg.Meanings[f.Name] = value.Meaning{Unit: unit}.String()

@@ -85,6 +85,9 @@ func (n *File) flatten(schema *arrow.Schema, hints *ipcfile.File) (columns []fla
 		c := flatColumn{path: path, asCounts: m.AsCount, whole: n.Whole.Keeps(schema.Field(path[0]).Name)}
 		c.Name, c.Classes, c.Photo = name, h.Classes, hints.Meanings()[name].Photo
 		c.setType(field, h)
+		if c.Encodings == nil {
+			c.Encodings = hints.Encodings(name)
+		}
 		if c.Unit == 0 && c.Kind == ipcfile.Number {
 			c.Unit = hints.Unit(name)
 		}

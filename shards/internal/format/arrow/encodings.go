@@ -7,7 +7,7 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
-// encodingsOf returns where a column of a type has decimals, and bytes within JSON. It is nil if there are none.
+// encodingsOf lists the decimals in a column of a type, and the bytes within its JSON. It is nil if there are none.
 func encodingsOf(t arrow.DataType) traits.Encodings {
 	all := traits.Encodings{}
 	addEncodings(all, "", t)

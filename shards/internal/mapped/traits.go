@@ -1,8 +1,7 @@
 package mapped
 
 import (
-	"time"
-
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
 	"github.com/shardfeed/shardfeed/shards/internal/ipcfile"
 )
 
@@ -17,13 +16,11 @@ func shareUnit(a, b *ipcfile.Column) {
 	}
 }
 
-// TimeUnits returns the unit of each column that is read, and has times.
-func (t *Table) TimeUnits() map[string]time.Duration {
-	units := map[string]time.Duration{}
+// Traits returns the units and encodings of the columns that are read.
+func (t *Table) Traits() traits.Traits {
+	all := traits.New()
 	for _, c := range t.columns {
-		if c.Unit != 0 {
-			units[c.Field.Name] = c.Unit
-		}
+		all.Add(c.Field.Name, c.Unit, c.Encodings)
 	}
-	return units
+	return all
 }
