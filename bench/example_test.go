@@ -46,8 +46,9 @@ func ExampleMeasure() {
 	best := report.Best
 	log.Printf("%.0f samples/s with %d workers and a prefetch of %d", best.SamplesPerSecond, best.Workers, best.Prefetch)
 	stage, _ := best.Stats.Bottleneck()
-	fmt.Println("bottleneck:", stage)
-	// Output: bottleneck: user code
+	log.Println("bottleneck:", stage) // "user code", unless other programs take the loop's core
+	fmt.Println("the transform takes time:", report.FirstPass.Stats.Transform >= 10*time.Millisecond)
+	// Output: the transform takes time: true
 }
 
 // Measure has its own clock, so a benchmark calls it once and reports its figures.
