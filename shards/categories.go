@@ -22,30 +22,10 @@ func useTrainingCodes(categories map[string][]string, path string, opts Options)
 	if !slices.ContainsFunc(slices.Collect(maps.Values(categories)), func(names []string) bool { return len(names) == 0 }) {
 		return
 	}
-	train := opts
-	train.Warn = func(string) {}
-	train.Skipped = nil
-	train.Unread = nil
+	paths, train, sure := trainingSplit(path, opts)
 	train.Columns = slices.Sorted(maps.Keys(categories))
-	train.Matrices = nil
-	train.Fill = nil
-	train.FillText = nil
-	train.Pad = nil
-	train.MaxLength = 0
-	train.Nulls = true
-	train.Checksums = false
 	warn := func(err error) {
 		opts.Warn(fmt.Sprintf("%s: its categories may have other codes than those of other splits: give their names as docs/formats/columns.md shows: %v", redact.Path(path), err))
-	}
-	paths, sure := []string{path}, true
-	switch opts.Split {
-	case "train", discover.EveryFile:
-		return
-	case "":
-		paths, sure = trainingPaths(path)
-		train.Snapshot = nil
-	default:
-		train.Split = "train"
 	}
 	for _, other := range paths {
 		found, err := find(other, &train)
@@ -69,6 +49,33 @@ func useTrainingCodes(categories map[string][]string, path string, opts Options)
 	if sure {
 		warn(errNoTraining)
 	}
+}
+
+// trainingSplit returns where the training split may be, and options that read all its columns quietly. It returns
+// no paths unless path or Options.Split names another split. See trainingPaths for sure.
+func trainingSplit(path string, opts Options) (paths []string, train Options, sure bool) {
+	train = opts
+	train.Warn = func(string) {}
+	train.Skipped = nil
+	train.Unread = nil
+	train.Columns = nil
+	train.Matrices = nil
+	train.Fill = nil
+	train.FillText = nil
+	train.Pad = nil
+	train.MaxLength = 0
+	train.Nulls = true
+	train.Checksums = false
+	switch opts.Split {
+	case "train", discover.EveryFile:
+	case "":
+		paths, sure = trainingPaths(path)
+		train.Snapshot = nil
+	default:
+		paths, sure = []string{path}, true
+		train.Split = "train"
+	}
+	return paths, train, sure
 }
 
 var (

@@ -64,6 +64,7 @@ func newStream(path string, opts Options, use purpose, cfg scan.Config) (_ *Stre
 	if opts.Checksums {
 		return nil, fault.Optionf("shards: a stream can't use Options.Checksums, which reads all files first: run shardfeed verify")
 	}
+	given := opts
 	found, err := findFor(path, &opts, use)
 	s := &Stream{next: (*Scanner).next, release: func() { source.Release(opts.Context) }}
 	if err == nil {
@@ -91,7 +92,9 @@ func newStream(path string, opts Options, use purpose, cfg scan.Config) (_ *Stre
 	}
 	s.byClass = s.inner.Format.Folder && len(found.Classes) > 1
 	if s.inner.Head != nil {
+		s.model.traits.Members = membersOf(s.inner.Head)
 		s.head = s.table(s.inner.Head)
+		s.head.checkOrder(path, s.inner.Types(), given.withDefaults())
 	}
 	return s, nil
 }

@@ -80,7 +80,7 @@ func (t *Table) setRows(rows mapped.Reader) {
 	t.rows = rows
 	t.kinds = map[string]string{}
 	for _, c := range rows.Columns() {
-		t.columns = append(t.columns, Column(c))
+		t.columns = append(t.columns, Column{c.Field, c.Kind, c.Classes})
 		t.kinds[c.Name] = c.Kind
 	}
 }

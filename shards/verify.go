@@ -38,7 +38,7 @@ func (p Problem) String() string {
 type Verified struct{ Files, Bad, Rows int }
 
 // Verify reads all bytes of a data set, which Open may open. It calls report once for
-// each bad file: one that is malformed, doesn't match index.json, or has a column that
+// each bad file: one that is malformed, doesn't match its header or index, or has a column that
 // Table can't read. Verify stores nothing. It fails if it finds no data.
 //
 // If decode isn't nil, it is called for each image file in the data. A file is bad if decode
@@ -57,17 +57,31 @@ func VerifyWith(path string, opts Options, decode func(image []byte) error, repo
 	}
 	ctx, warnings := format.Collect(source.With(opts.Context, "", opts.Warn))
 	defer source.Release(ctx)
+	warn := opts.Warn
+	opts.Warn = func(message string) { format.Warn(ctx, message) }
+	isBad := map[string]bool{}
+	note := func(p Problem) {
+		isBad[p.File] = true
+		report(p)
+	}
 	finding := opts.finding()
 	finding.Verifying = true
 	all, err := discover.FindAll(ctx, path, finding)
 	for _, found := range all {
 		if found.Index != nil {
 			if _, err = found.Index.ReadLengths(ctx); err == nil {
-				sum, err = verifyIndex(ctx, redact.Path(path), found.Index, opts, decode, report)
+				sum, err = verifyIndex(ctx, redact.Path(path), found.Index, opts, decode, note)
 			}
 			break
 		}
-		v := verifyFound(ctx, redact.Path(path), found, opts.decodingOf(found).Format, decode, report)
+		v := verifyFound(ctx, redact.Path(path), found, opts.decodingOf(found).Format, decode, note)
+		listed := 0
+		for _, rows := range found.Counts {
+			listed += rows
+		}
+		if found.Counts != nil && v.Bad == 0 && v.Rows != listed {
+			format.WarnOfMismatch(ctx, redact.Path(path), "the list of its shards", fmt.Sprintf("it has %d rows instead of %d", v.Rows, listed))
+		}
 		if _, err := histogramsOf(ctx, found)(ctx); err != nil {
 			v.Files, v.Bad = v.Files+1, v.Bad+1
 			report(problemOf(path, err))
@@ -75,7 +89,12 @@ func VerifyWith(path string, opts Options, decode func(image []byte) error, repo
 		sum = Verified{sum.Files + v.Files, sum.Bad + v.Bad, sum.Rows + v.Rows}
 	}
 	for _, message := range warnings() {
-		opts.Warn(message)
+		if file, ok := format.Mismatched(message); ok && !isBad[file] {
+			sum.Bad++
+			note(problemIn(file, errors.New(message)))
+		} else {
+			warn(message)
+		}
 	}
 	return sum, err
 }

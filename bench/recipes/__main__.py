@@ -20,6 +20,7 @@ from . import (
     images,
     pace,
     packed_images,
+    parquet,
     preparing,
     remote,
     remote_streams,
@@ -40,7 +41,7 @@ from .recipe import Job
 
 MODULES = (
     *(shapes, starts, unchanged, images, remote, tokens, streams, remote_streams, packed_images),
-    *(tables, user_code, drop_in, stored, preparing, waits, pace),
+    *(tables, parquet, user_code, drop_in, stored, preparing, waits, pace),
 )
 RECIPES = {recipe.name: recipe for module in MODULES for recipe in module.RECIPES}
 GROUPS = {

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from ._frameworks.wrapping import dataloader_class
 from ._gathering import gather
 from ._loading.loader import Loader
+from ._options.sequences import is_sequence
 
 if TYPE_CHECKING:
     from torch.distributed import ProcessGroup
@@ -65,7 +66,7 @@ class AllRanks:
             return
         from ._dataloader import record
 
-        if isinstance(state_dict, (list, tuple)):
+        if is_sequence(state_dict):
             if not state_dict:
                 raise ValueError("load_state_dict got an empty list: give it a state, or a list with the state of each rank")
             state_dict = record.of_all_ranks({rank: (state, record.batches_to_compare(state)) for rank, state in enumerate(state_dict)})

@@ -24,6 +24,7 @@ type Traits struct {
 	Units      map[string]time.Duration // of the columns that have times
 	Encodings  map[string]Encodings     // by column
 	Filled     map[string]bool          // the names in Options.Fill and FillText, which may include "*"
+	Members    map[string][]string      // the columns of each matrix
 }
 
 // New returns traits with empty maps.

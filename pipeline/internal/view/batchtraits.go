@@ -15,8 +15,15 @@ func (r *Reader) BatchTraits() (all rowtraits.Traits) {
 }
 
 func (t *table) batchTraits() rowtraits.Traits {
+	if t.isTransformed() { // its columns are the transform's
+		return rowtraits.Traits{}
+	}
+	return t.fileTraits()
+}
+
+// fileTraits returns the traits of the table's files, if it has any.
+func (t *table) fileTraits() rowtraits.Traits {
 	switch {
-	case t.isTransformed(): // its columns are the transform's
 	case t.stream != nil:
 		return t.stream.Traits()
 	case t.Table != nil:

@@ -25,7 +25,7 @@ _ERRNOS = {
 # Libraries have classes of their own, which needn't derive from Python's. This matches the name of a class or of a base.
 _CLASSES = re.compile(
     "MemoryError|OutOfMemory|ResourceExhausted|AcceleratorError|Time[dD]?[oO]ut|^timeout$|DeadlineExceeded|Connect(ion\\w*)?Error|"
-    "NetworkError|^gaierror$|IncompleteRead|^ImportError$|UncompletedJob|BrokenExecutor|Cancell?ed|Interrupt|Exit$"
+    "NetworkError|^gaierror$|IncompleteRead|^ImportError$|UncompletedJob|BrokenExecutor|Cancell?ed|Interrupt|Exit$|^BdbQuit$"
 )
 
 # Extensions report much as a plain RuntimeError or OSError.

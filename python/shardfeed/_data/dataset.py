@@ -22,6 +22,7 @@ from .._feed.tables import Table
 from .._options import images as image_options
 from .._options.checks import integer, seconds
 from .._options.reading import fill_of
+from .._options.sequences import is_sequence
 from .._options.warning import warn
 from . import operations
 from .bad_rows import allows, may_skip, rows_after, samples_in
@@ -86,7 +87,7 @@ class Dataset(_Base):
             Options(**options)  # for jedi
         if isinstance(path, Stream):
             raise TypeError("Dataset got a Stream, whose rows have no numbers: give it the path, or give the Stream to shardfeed.Loader")
-        if isinstance(path, (list, tuple, set, Iterator)):
+        if is_sequence(path) or isinstance(path, (set, Iterator)):
             raise TypeError(
                 f'Dataset got a {type(path).__name__}: for several files, give it a pattern such as "data/*.parquet", or use '
                 "shardfeed.concat(paths). If the items are rows, store them with shardfeed.write first"
@@ -133,6 +134,11 @@ class Dataset(_Base):
         return {column: list(names or ()) for column, names in self._table["classes"].items()}
 
     def __getitem__(self, index: SupportsIndex) -> Row:
+        if isinstance(index, (slice, str)) or is_sequence(index):
+            raise TypeError(
+                f"the rows of files have integers as indices, and this is a {type(index).__name__}: "
+                "for several rows, write dataset.select(range(3)), and for a column, dataset.column(name)"
+            )
         return self._read([index])[0]
 
     if TYPE_CHECKING:  # Python's loops call __getitem__ until it raises IndexError

@@ -188,7 +188,7 @@ class WorkerFetcher:
         """Return the exception that PyTorch would raise."""
         wrapper = ExceptionWrapper((type(failure.error), failure.error, None), f"in DataLoader worker process {worker}")  # type: ignore[no-untyped-call]
         trace = failure.trace or f"{type(failure.error).__name__}: {failure.error}\n"  # errors of this package come without one
-        wrapper.exc_msg = f"{trace}It happened in {failure.where}."
+        wrapper.exc_msg = trace + failure.note()
         try:
             wrapper.reraise()  # type: ignore[no-untyped-call]
         except Exception as error:

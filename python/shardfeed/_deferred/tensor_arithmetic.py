@@ -12,6 +12,7 @@ from typing import Any
 import torch
 
 from .._imaging import interception
+from .._options.sequences import is_sequence
 from . import miniatures
 from .pieces import Digit
 from .tables import LookupTable
@@ -64,6 +65,7 @@ def computed(function: Function, view: View, args: Arguments, kwargs: Keywords) 
 
 def normalized(function: Function, view: View, args: Arguments, kwargs: Keywords) -> View | None:
     """Record torchvision's normalize at once. Its operations would be recorded one by one too, but that takes longer."""
+    args = tuple([list(each) if is_sequence(each) else each for each in args])
     mean, std, in_place = args
     if type(in_place) is not bool or not _is_by_channel(mean) or not _is_by_channel(std):
         return None
@@ -77,7 +79,7 @@ def normalized(function: Function, view: View, args: Arguments, kwargs: Keywords
 def _is_by_channel(values: Any) -> bool:
     if type(values) is torch.Tensor:
         return is_plain(values) and values.shape in ((1,), (3,))
-    return type(values) in (list, tuple) and len(values) in (1, 3) and all(type(value) in _NUMBERS for value in values)
+    return type(values) is list and len(values) in (1, 3) and all(type(value) in _NUMBERS for value in values)
 
 
 def _described(operands: Arguments) -> str:

@@ -10,6 +10,8 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
+from .._options.sequences import is_sequence
+
 State = dict[str, Any]  # a state_dict, or some of its entries
 
 BOOKMARKS = "bookmarks"  # the key in which the states of a Stream's ranks differ
@@ -71,7 +73,7 @@ def parse_note(order: object) -> SamplerNote | None:
 
 def joined(states: object, rank: int, caller: str = "load_state_dict") -> Mapping[str, Any]:
     """Return the state that a rank loads, from one state, a result of of_all_ranks, or a list of all ranks' states."""
-    if not isinstance(states, (list, tuple)):
+    if not is_sequence(states):
         return _of_rank(_checked(states), rank)
     states = [_of_rank(_checked(state), rank) for state in states]
     if not states:

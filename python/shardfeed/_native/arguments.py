@@ -9,6 +9,7 @@ from typing import Any
 import numpy
 
 from .._hints import Transform
+from .._options.sequences import is_sequence
 
 _NUMBERS = (int, float, numpy.floating, numpy.integer)
 _FILTERS = {0: "nearest", 2: "bilinear", 3: "bicubic"}  # by Pillow's constants
@@ -39,11 +40,18 @@ def integer(name: str, value: object, least: int = 0) -> int:
     return value
 
 
-def sequence(name: str, value: object, *lengths: int) -> list[Any] | tuple[Any, ...]:
-    """Return a list or tuple that has one of the lengths."""
-    if not isinstance(value, (list, tuple)) or len(value) not in lengths:
+def sequence(name: str, value: object, *lengths: int) -> list[Any]:
+    """Return the items of a sequence that has one of the lengths."""
+    if not is_sequence(value) or len(value) not in lengths:
         raise unsupported(name, value)
-    return value
+    return list(value)
+
+
+def strict_list(name: str, value: object, *lengths: int) -> list[Any]:
+    """Like sequence, for an argument where torchvision raises an error for anything but a list or a tuple."""
+    if not isinstance(value, (list, tuple)):
+        raise unsupported(name, value)
+    return sequence(name, value, *lengths)
 
 
 def interval(name: str, value: object) -> list[float]:
@@ -95,7 +103,7 @@ def fill(value: object, channels: int, is_picture: bool) -> list[int]:
     """Return red, green and blue."""
     if value is None:
         return [0, 0, 0]
-    parts = [value] if isinstance(value, (int, float)) else sequence("fill", value, 1, channels)
+    parts = [value] if isinstance(value, (int, float)) else strict_list("fill", value, 1, channels)
     levels = [number("fill", part) for part in parts]
     # Pillow's images get the whole part.
     if not all(0 <= level <= 255 and (is_picture or level.is_integer()) for level in levels):
@@ -107,7 +115,7 @@ def padding(value: object) -> list[int]:
     """Return left, top, right and bottom."""
     if value is None:
         return [0, 0, 0, 0]
-    parts = [value] if isinstance(value, int) else sequence("padding", value, 1, 2, 4)
+    parts = [value] if isinstance(value, int) else strict_list("padding", value, 1, 2, 4)
     return [integer("padding", part) for part in parts] * (4 // len(parts))
 
 

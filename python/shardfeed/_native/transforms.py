@@ -10,6 +10,7 @@ from typing import Any
 from .._hints import Array, Sample, Transform
 from .._imaging import causes, originals, stock
 from .._imaging.engine import File, Shape
+from .._options.sequences import is_sequence
 from . import metadata, operations
 from .arguments import Refusal, number
 from .operations import BYTES, DROPPED, KEPT, PICTURE, UNKNOWN, ImageState, Op, Translated
@@ -113,9 +114,14 @@ def _is_stock(value: object, *names: str) -> bool:
 
 def _members(transforms: Transform) -> list[Transform]:
     """Return the transforms in a Compose or RandomApply, or nothing if only Python can list them."""
-    if type(transforms) in (list, tuple) or _is_stock(transforms, "ModuleList", "Sequential"):
+    if (is_sequence(transforms) and _has_plain_order(transforms)) or _is_stock(transforms, "ModuleList", "Sequential"):
         return list(transforms)
     return []
+
+
+def _has_plain_order(items: Any) -> bool:
+    """Report whether a sequence has the __iter__ of Python or OmegaConf. One of the user's might shuffle."""
+    return getattr(type(items).__iter__, "__module__", "builtins") in ("builtins", "collections.abc", "omegaconf.listconfig")
 
 
 def _parts(transform: Transform) -> list[Transform]:

@@ -7,11 +7,13 @@ import operator
 import os
 from typing import Any, Dict, List, Mapping
 
+from .sequences import is_sequence
+
 
 def height_and_width(size: Any) -> List[int]:
     if size is None:
         return [0, 0]
-    height, width = size if isinstance(size, (tuple, list)) and len(size) == 2 else (size, size)
+    height, width = size if is_sequence(size) and len(size) == 2 else (size, size)
     return [integer("image_size", height, 1, 1 << 14), integer("image_size", width, 1, 1 << 14)]
 
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Literal, Protocol, get_args
 import numpy
 
 from .checks import integer
+from .sequences import is_sequence
 
 if TYPE_CHECKING:
     from numpy.typing import ArrayLike
@@ -81,7 +82,7 @@ def _fields(images: Images) -> dict[str, Any]:
         raise ValueError(f"flip is {images.flip!r}: use True, which flips half of the images, or False")
     fields: dict[str, Any] = {"Flip": bool(images.flip), "Planar": images.layout == "chw"}
     if images.size is not None:
-        sides = images.size if isinstance(images.size, (tuple, list)) and len(images.size) == 2 else [images.size] * 2
+        sides = images.size if is_sequence(images.size) and len(images.size) == 2 else [images.size] * 2
         fields["Height"], fields["Width"] = (integer("size", side, 1, 1 << 14) for side in sides)
     if images.resize is not None:
         fields["Resize"] = integer("resize", images.resize, 1)

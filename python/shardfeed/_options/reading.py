@@ -11,6 +11,7 @@ import numpy
 from . import images as image_options
 from .checks import by_column, height_and_width, integer, number
 from .images import Images
+from .sequences import is_sequence
 
 
 class Series(Protocol):
@@ -46,7 +47,7 @@ def _fill(given: object) -> dict[str, object]:
 def _types(types: Any) -> dict[str, object]:
     plain, categories = {}, {}
     for column, of in types.items():
-        names = of if isinstance(of, (list, tuple)) else getattr(of, "categories", None)  # of pandas
+        names = of if is_sequence(of) else getattr(of, "categories", None)  # of pandas
         if names is None:
             plain[column] = str(of)
         else:
@@ -58,12 +59,12 @@ def _csv(settings: object) -> dict[str, object]:
     if not isinstance(settings, Mapping):
         raise TypeError(f"csv is {settings!r}: use a dict, as in csv={{'skiprows': 2}}")
     given = {name: value for name, value in settings.items() if value is not None or name == "header"}
-    return {"CSV": {name: str(sorted(map(str, value)) if isinstance(value, (list, tuple, set, range)) else value) for name, value in given.items()}}
+    return {"CSV": {name: str(sorted(map(str, value)) if is_sequence(value) or isinstance(value, set) else value) for name, value in given.items()}}
 
 
 # Each function checks an option, and returns the fields of Go's pipeline.Config that it sets.
 OPTIONS: dict[str, Callable[[Any], dict[str, Any]]] = {
-    "split": lambda v: {"Split": "+".join(map(str, v)) if isinstance(v, (list, tuple)) else str(v)},
+    "split": lambda v: {"Split": "+".join(map(str, v)) if is_sequence(v) else str(v)},
     "config": lambda v: {"Config": str(v)},
     "columns": _columns,
     "matrices": lambda v: {"Matrices": {name: list(of or ()) for name, of in v.items()}},

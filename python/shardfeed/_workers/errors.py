@@ -22,10 +22,15 @@ class Failure(Exception):
         attributes = {name: _dumps(value) for name, value in vars(error).items()}
         return _rebuild, (_dumps(error), types, str(error), attributes, self.where, trace)
 
+    def note(self) -> str:
+        """Say where it happened. A debugger quits at once in a worker, which has no input."""
+        was_debugger = bool(self.trace) and type(self.error).__name__ == "BdbQuit"
+        return f"It happened in {self.where}." + (" To use a debugger there, set num_workers=0." if was_debugger else "")
+
     def explained(self, advice: str = "") -> BaseException:
         """Return the user's exception, with the row, some advice and the worker's traceback in its message."""
         error, args = self.error, self.error.args
-        note = f"It happened in {self.where}.{advice}" + (f" The worker's traceback:\n{self.trace}" if self.trace else "")
+        note = self.note() + advice + (f" The worker's traceback:\n{self.trace}" if self.trace else "")
         if isinstance(error, OSError) and error.strerror:
             error.strerror += f" (in {self.where})"
         else:

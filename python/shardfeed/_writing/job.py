@@ -11,6 +11,7 @@ from time import perf_counter
 from typing import Any
 
 from .._options.checks import integer
+from .._options.sequences import is_sequence
 from .block import Block
 from .iterable import NO_END
 from .probes import ProbeRecord, check_other_parts, check_own, warn_of, warn_of_memory
@@ -131,7 +132,7 @@ def _checked(part: object) -> tuple[int, int]:
     """Check the option part, and return the part's number and the number of parts."""
     if part is None:
         return 0, 1
-    if not isinstance(part, (tuple, list)) or len(part) != 2:
+    if not is_sequence(part) or len(part) != 2:
         raise TypeError(f"part is {part!r}: give its number and how many parts there are, from (0, 8) to (7, 8)")
     parts = integer("the number of parts", part[1], 1)
     return integer("the number of the part", part[0], 0, parts - 1), parts

@@ -16,8 +16,9 @@ from .._data.dataset import Dataset, concat, is_plain
 from .._data.stream import Stream
 from .._loading.loader import Loader
 from .._loading.stepper import Stepper
+from .._options.sequences import is_sequence
 from .._workers.copies import source_row
-from . import fingerprint, image_sources, series
+from . import fingerprint, image_sources, series, views
 from .division import Division, divide, files_of_stream
 from .file_sources import CountedFiles, UncountedFiles
 from .images import for_pickle
@@ -25,11 +26,12 @@ from .iterable import SequentialRows
 from .program import BLOCK
 from .scanning import FileShare
 from .source import Blocks, Excerpt, Indexed, Source, SourceOptions, has_columns, is_array
-from .target import UNTYPED_STREAMS_VERSION
+from .target import UNTYPED_STREAMS_VERSION, UNTYPED_VIEWS_VERSION
 from .values import is_arrow
 
 if TYPE_CHECKING:
     import datasets
+    from typing_extensions import TypeGuard
 
 _TABLE_FILE = re.compile(r"[^\n?]*\.(csv|tsv|json|jsonl|ndjson|parquet|arrow|feather|tar|tfrecords?)(\.(gz|zst|bz2))?(\?.*)?", re.IGNORECASE)
 
@@ -46,7 +48,7 @@ def source_of(data: object, options: SourceOptions) -> Source:
 
 def lists_paths(data: object, transform: object, names: Sequence[str] | None) -> bool:
     """Report whether the data is a list of files to read. With a transform or names, the paths themselves are the rows."""
-    return transform is None and not names and isinstance(data, (list, tuple)) and bool(data) and _are_data_paths(data)
+    return transform is None and not names and _is_stored_sequence(data) and bool(data) and _are_data_paths(data)
 
 
 def urls_of(data: Any, transform: object, names: Sequence[str] | None) -> list[str]:
@@ -56,6 +58,11 @@ def urls_of(data: Any, transform: object, names: Sequence[str] | None) -> list[s
     else:
         paths = data if lists_paths(data, transform, names) else [data]
     return [os.fsdecode(path) for path in paths if isinstance(path, (str, bytes)) and "://" in os.fsdecode(path)]
+
+
+def _is_stored_sequence(data: object) -> TypeGuard[Sequence[object]]:
+    """Report whether the data is a sequence whose items can be looked at without running a Dataset of the user's."""
+    return isinstance(data, (list, tuple)) or (is_sequence(data) and type(data).__module__ in ("collections", "omegaconf.listconfig"))
 
 
 def _are_data_paths(items: Sequence[object]) -> bool:
@@ -80,6 +87,8 @@ def _unwrapped(data: Any, options: SourceOptions) -> Any:
         return data.tensors
     if isinstance(data, Mapping) and not isinstance(data, dict) and all(isinstance(name, str) for name in data):
         return dict(data)
+    if options.job_version > UNTYPED_VIEWS_VERSION:
+        return views.with_types(data, options.transform is not None)
     return data
 
 

@@ -20,6 +20,7 @@ import numpy
 
 from .._feed import stored_times
 from .._feed.originals import is_image
+from .._options.sequences import is_sequence
 from .values import to_numpy
 
 AS_THEY_ARE = frozenset({str, int, float, bool, type(None)})
@@ -99,7 +100,7 @@ def to_plain(value: Any) -> object:
         return _time(value)
     if is_image(value):
         return tag("image", base64.b64encode(image_file(value)).decode())
-    return _array(value)
+    return to_plain(list(value)) if is_sequence(value) else _array(value)
 
 
 def each_to_plain(values: Sequence[Any]) -> Sequence[Any]:

@@ -14,7 +14,8 @@ from .program import Program
 # the hashes of encoded blocks.
 RELEASED_VERSION = 1  # begun by v0.2.0 or v0.3.0; the subpackage released encodes its rows
 UNTYPED_STREAMS_VERSION = 2  # ignores the features of a datasets.IterableDataset
-VERSION = 3
+UNTYPED_VIEWS_VERSION = 3  # ignores the types behind a Subset, or behind the format of a stream
+VERSION = 4
 
 
 class PartStatus(NamedTuple):

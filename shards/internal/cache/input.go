@@ -156,7 +156,11 @@ func Confirmed(p format.Part, files []source.File, named bool) format.Part {
 // partsBetween opens the parts from one address to another, both included.
 func (d *dataset) partsBetween(ctx context.Context, first, last partAddress) ([]format.Part, error) {
 	groups := make([][]format.Part, last.Group-first.Group+1)
-	quiet := format.WithWarn(ctx, func(string) {}) // metadata.Warnings has these
+	quiet := format.WithWarn(ctx, func(message string) { // metadata.Warnings has these
+		if _, ok := format.Mismatched(message); ok && d.index != nil { // unless an earlier release has made the index
+			d.warn([]string{message})
+		}
+	})
 	atOnce := 2
 	if d.remote() {
 		atOnce = parallel.Requests

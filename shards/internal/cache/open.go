@@ -91,7 +91,12 @@ func (d *dataset) table(ctx context.Context, opts Options) (mapped.Reader, error
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
+	keys, err := KeysOf(ctx, d.path, d.index, opts, types)
+	if err != nil {
+		return nil, fmt.Errorf("shards: %w", err)
+	}
 	opts.Read = opts.Reading(d.format)
+	opts.Read.Order = format.OrderOf(keys)
 	if opts.Read.Whole && d.format.ImageFolder {
 		opts.Read.ClassFolders = slices.ContainsFunc(types, func(c format.Column) bool { return len(c.Classes) > 0 })
 	}

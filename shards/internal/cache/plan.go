@@ -153,7 +153,7 @@ func (d *dataset) storePlan(names []string, plan *format.Plan) {
 func (p planner) names() []string {
 	read := p.opts.Read
 	matrices := slices.Collect(maps.Values(read.Matrices))
-	if len(read.Columns) == 0 || slices.ContainsFunc(matrices, func(of []string) bool { return len(of) == 0 }) {
+	if len(read.Columns) == 0 || read.MatrixOfOthers() != "" {
 		return nil
 	}
 	names := slices.DeleteFunc(slices.Clone(read.Columns), func(name string) bool { return read.Matrices[name] != nil })

@@ -41,6 +41,7 @@ type Decoder struct {
 	data          []batch.Column // for w, like null
 	null          []ipcfile.Null
 	faults, notes map[string]string // of the rows so far, by column
+	keys          []format.Key      // of those rows
 }
 
 // Run writes the rows of a part to Dir, in files of about 128 MiB. If another process has written Dir
@@ -87,6 +88,7 @@ func (d *Decoder) decode(ctx context.Context, part format.Part, rows *atomic.Int
 	d.w = nil
 	d.faults = map[string]string{}
 	d.notes = map[string]string{}
+	d.keys = nil
 	d.NewRows, d.NewBytes = 0, 0
 	defer func() {
 		if d.w != nil && d.Dir != "" {
@@ -122,6 +124,7 @@ func (d *Decoder) decode(ctx context.Context, part format.Part, rows *atomic.Int
 		d.Types = types
 	}
 	types := d.typesWithFaults()
+	format.SetKeys(types, d.keys)
 	d.Found, d.Shards = types, d.w.Rows()
 	if d.Dir == "" {
 		return nil
@@ -148,6 +151,7 @@ func (d *Decoder) typesWithFaults() []format.Column {
 
 // write writes a block. If that needs wider types than earlier blocks, the error is errWider.
 func (d *Decoder) write(columns []format.Column) (err error) {
+	d.keys = format.MergeKeys(d.keys, format.KeysOf(columns))
 	types := d.Types
 	if d.w == nil || !SameTypes(types, columns) {
 		types = Merge(types, columns, format.Merge, d.Name)

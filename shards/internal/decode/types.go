@@ -34,6 +34,7 @@ func Merge(a, b []format.Column, one Merger, where string) []format.Column {
 		}
 		types[k] = one.column(a[k], c, where)
 	}
+	format.SetKeys(types, format.MergeKeys(format.KeysOf(a), format.KeysOf(b)))
 	return types
 }
 

@@ -18,7 +18,7 @@ func FuzzDescriptions(f *testing.F) {
 	f.Add("---\nconfigs:\n- config_name: a\n  data_dir: x\n  data_files:\n  - split: s\n    path: ['**/[!b]*']\n---\n", "x/a.csv x/y/b.csv")
 	f.Add(`{"add": {"path": "a%20b", "deletionVector": {}}}{"remove": {"path": "c"}}`, "train/cat/1.png val/dog/10.png data/a-00000-of-00001.csv")
 	f.Fuzz(func(t *testing.T, text, names string) {
-		_ = (&deltaState{files: map[string]bool{}}).commit([]byte(text))
+		_ = (&deltaState{files: map[string]*deltaFile{}}).commit([]byte(text))
 		rels := slices.DeleteFunc(strings.Fields(names+" a"), func(name string) bool { return !fs.ValidPath(name) || name == "." })
 		slices.Sort(rels)
 		var files []source.File

@@ -106,10 +106,13 @@ func (s *search) counts(ctx context.Context, d *Found, of *format.Format) (rows 
 			rows = append(rows, shard.Rows)
 		}
 	}
-	if of.Wids && remote && s.Indexing {
+	if of.Wids && (!remote || s.Indexing || s.Verifying) {
 		lists := slices.DeleteFunc(slices.Clone(s.files), func(f source.File) bool { return !strings.HasPrefix(extOf(f.Name), ".json") })
 		for i := 0; i < min(len(lists), fewFiles) && rows == nil; i++ {
-			rows = widsCounts(readWids(ctx, lists[i]), lists[i], d.Files)
+			rows = widsCounts(ctx, readWids(ctx, lists[i]), lists[i], d.Files)
+		}
+		if !s.Verifying && !remote { // counting them is cheap, so only their sizes were of interest
+			return nil
 		}
 	}
 	return rows
@@ -148,8 +151,8 @@ func (w widsShard) below(list source.File) string {
 	return path.Base(w.URL)
 }
 
-// widsCounts returns the rows of each file, or nil if the list doesn't fit the files.
-func widsCounts(shards []widsShard, list source.File, files []source.File) (rows []int) {
+// widsCounts returns the rows of each file, or nil if the list doesn't fit the files. It warns of other sizes.
+func widsCounts(ctx context.Context, shards []widsShard, list source.File, files []source.File) (rows []int) {
 	dir, _ := path.Split(list.Name)
 	byName := map[string]widsShard{}
 	for _, w := range shards {
@@ -157,10 +160,14 @@ func widsCounts(shards []widsShard, list source.File, files []source.File) (rows
 	}
 	for _, f := range files {
 		w := byName[f.Name]
-		if w.Rows <= 0 || w.Bytes != 0 && w.Bytes != f.Size {
-			return nil
+		if w.Bytes != 0 && w.Bytes != f.Size {
+			format.CompareSize(ctx, f.Name, f.Size, list.Name, w.Bytes)
+		} else if w.Rows > 0 {
+			rows = append(rows, w.Rows)
 		}
-		rows = append(rows, w.Rows)
+	}
+	if len(rows) < len(files) {
+		return nil
 	}
 	return rows
 }
@@ -179,5 +186,5 @@ func fromWids(ctx context.Context, list source.File) (*Found, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: its archives must lie beside it: %w", list.Name, err)
 	}
-	return &Found{Files: files, Format: webdataset.Format, Counts: widsCounts(shards, list, files)}, nil
+	return &Found{Files: files, Format: webdataset.Format, Counts: widsCounts(ctx, shards, list, files)}, nil
 }

@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/shardfeed/shardfeed/batch"
 	"github.com/shardfeed/shardfeed/internal/base/lazy"
 	"github.com/shardfeed/shardfeed/shards/internal/format"
 	"github.com/shardfeed/shardfeed/shards/internal/format/all"
@@ -27,8 +28,8 @@ var (
 
 // deltaState is a version of a Delta table.
 type deltaState struct {
-	files  map[string]bool // the live ones, and whether they have deleted rows
-	mapped bool            // whether the columns have other names in the files
+	files  map[string]*deltaFile // the live ones
+	mapped bool                  // whether the columns have other names in the files
 }
 
 // checkDelta replays the log from its last checkpoint.
@@ -48,7 +49,7 @@ func checkDelta(ctx context.Context, t *loggedTable) error {
 			}
 		}
 	}
-	state := deltaState{files: map[string]bool{}}
+	state := deltaState{files: map[string]*deltaFile{}}
 	for _, f := range checkpoints[start] {
 		if err := state.apply(ctx, f, checkpointActions); err != nil {
 			return err
@@ -68,10 +69,14 @@ func checkDelta(ctx context.Context, t *loggedTable) error {
 	}
 	for _, f := range t.data {
 		name := strings.TrimPrefix(filepath.ToSlash(f.Name), t.dir)
-		if deleted, live := state.files[name]; !live {
+		live := state.files[name]
+		if live == nil {
 			return fmt.Errorf("%s isn't part of version %d", name, last)
-		} else if deleted {
+		} else if live.DeletionVector != nil {
 			return fmt.Errorf("%s has a deletion vector", name)
+		}
+		if live.Size > 0 {
+			format.CompareSize(ctx, f.Name, f.Size, t.dir+t.kind.dir, live.Size)
 		}
 		delete(state.files, name)
 	}
@@ -89,6 +94,7 @@ type deltaAction struct {
 
 type deltaFile struct {
 	Path           string
+	Size           int64
 	DeletionVector *struct{}
 }
 
@@ -113,7 +119,7 @@ func (s *deltaState) apply(ctx context.Context, f source.File, read func(context
 
 // commit applies actions in JSON. A commit may remove a file and add it again, in any order.
 func (s *deltaState) commit(text []byte) error {
-	added := map[string]bool{}
+	added := map[string]*deltaFile{}
 	for in := json.NewDecoder(bytes.NewReader(text)); ; {
 		var a deltaAction
 		switch err := in.Decode(&a); {
@@ -123,7 +129,7 @@ func (s *deltaState) commit(text []byte) error {
 		case err != nil:
 			return err
 		case a.Add != nil:
-			added[a.Add.name()] = a.Add.DeletionVector != nil
+			added[a.Add.name()] = a.Add
 		case a.Remove != nil:
 			delete(s.files, a.Remove.name())
 		case columnMapping().Match(a.MetaData):
@@ -167,6 +173,9 @@ func writeActions(out *json.Encoder, columns []format.Column) error {
 		a := deltaAction{MetaData: text("metaData.configuration")}
 		if name := text("add.path"); name != nil {
 			a.Add = &deltaFile{Path: string(name)}
+			if sizes := byName["add.size"]; sizes.Type == batch.Int64 && len(sizes.Shape) == 0 {
+				a.Add.Size = batch.View[int64](sizes.Column)[row]
+			}
 			if text("add.deletionVector.storageType") != nil {
 				a.Add.DeletionVector = &struct{}{}
 			}

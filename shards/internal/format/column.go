@@ -28,6 +28,7 @@ type Column struct {
 	NullValues []bool
 
 	Encodings traits.Encodings
+	Keys      []Key // of the whole block or table: see KeysOf
 
 	Path  []string // see ipcfile.Paths
 	Index bool     // whether it is the index of a pandas DataFrame

@@ -30,6 +30,7 @@ type Stored struct {
 	LooseUnit bool `json:"loose_unit,omitempty"`
 
 	Encodings traits.Encodings `json:"encodings,omitempty"`
+	Keys      []Key            `json:"keys,omitempty"` // only the first column has them
 }
 
 // Store returns the types of columns. References get the type of their values.
@@ -41,7 +42,10 @@ func Store(columns []Column) (types []Stored) {
 		} else if c.Refs() {
 			c.Type, c.Shape = batch.Uint8, Ragged
 		}
-		types = append(types, Stored{c.Name, c.Type, c.Shape, c.Kind, c.Classes, c.Unit, c.Index, c.Path, c.Unsure, c.Fault, c.Note, c.Photo, c.OneLength, c.LooseUnit, c.Encodings})
+		types = append(types, Stored{c.Name, c.Type, c.Shape, c.Kind, c.Classes, c.Unit, c.Index, c.Path, c.Unsure, c.Fault, c.Note, c.Photo, c.OneLength, c.LooseUnit, c.Encodings, nil})
+	}
+	if len(types) > 0 {
+		types[0].Keys = KeysOf(columns)
 	}
 	return types
 }
@@ -70,7 +74,7 @@ func OneLength(columns []Column) (names []string) {
 func Restore(types []Stored) (columns []Column) {
 	columns = slices.Grow(columns, len(types))
 	for _, t := range types {
-		c := Column{Kind: t.Kind, Classes: t.Classes, Unit: t.Unit, Index: t.Index, Path: t.Path, Unsure: t.Unsure, Fault: t.Fault, Note: t.Note, Photo: t.Photo, OneLength: t.OneLength, LooseUnit: t.LooseUnit, Encodings: t.Encodings}
+		c := Column{Kind: t.Kind, Classes: t.Classes, Unit: t.Unit, Index: t.Index, Path: t.Path, Unsure: t.Unsure, Fault: t.Fault, Note: t.Note, Photo: t.Photo, OneLength: t.OneLength, LooseUnit: t.LooseUnit, Encodings: t.Encodings, Keys: types[0].Keys}
 		c.Field = batch.Field{Name: t.Name, Type: t.Type, Shape: t.Shape}
 		columns = append(columns, c)
 	}

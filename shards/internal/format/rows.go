@@ -30,6 +30,10 @@ type Rows struct {
 	bytes   int // their size
 	scratch [16]byte
 	old     []*Builder // whose memory can be used again
+
+	listsKeys bool
+	keys      []Key // some may come twice
+	endedKeys int   // how many of them are from complete rows
 }
 
 // Builder is a column that grows by one row at a time.
@@ -135,6 +139,7 @@ const (
 func (r *Rows) End() error {
 	r.next = 0
 	r.rows++
+	r.endedKeys = len(r.keys)
 	if r.write == nil || r.bytes < BlockBytes && r.rows*max(8, len(r.columns)) < BlockBytes { // nulls take memory, too
 		return nil
 	}
@@ -171,6 +176,7 @@ func (r *Rows) Take() ([]Column, error) {
 	for i, b := range r.columns {
 		b.AddNulls(r.rows - b.Rows)
 		columns[i] = b.Column
+		columns[i].Keys = r.keys
 	}
 	return columns, nil
 }
@@ -213,6 +219,9 @@ func (r *Rows) Column(name string) *Builder {
 		}
 		*b = Builder{at: len(r.columns), since: r.row + r.rows, data: b.Data, offsets: b.Offsets}
 		b.Name = name
+		if r.listsKeys {
+			r.AddKey(Key{Name: name}, len(r.keys)-1)
+		}
 		r.byName[name], r.columns = b, append(r.columns, b)
 	}
 	r.next = b.at + 1

@@ -30,6 +30,7 @@ func (r *Rows) Skip(ctx context.Context, mode Mode, err error) error {
 			b.Truncate(r.rows)
 		}
 	}
+	r.keys = r.keys[:r.endedKeys]
 	r.next = 0
 	r.row++ // the next one is still the next row of the file
 	return nil

@@ -23,13 +23,16 @@ func (t *Table) choose(file *ipcfile.File, files Files, partial bool) ([]ipcfile
 		if !partial {
 			_, err = file.Columns(nil)
 		}
-		return file.Names(), err
+		return t.inOrder(file.Names()), err
 	})
 	if err == nil {
 		names, err = t.leaveRest(file, names, matrices, partial)
 	}
 	if err != nil {
 		return nil, err
+	}
+	if len(names) == 0 && t.opts.Order != nil {
+		names = t.inOrder(file.Names())
 	}
 	members := make([][]int, len(names))
 	stored := slices.Clone(names)
@@ -78,6 +81,14 @@ func (t *Table) choose(file *ipcfile.File, files Files, partial bool) ([]ipcfile
 	return t.columns, nil
 }
 
+// inOrder returns the names of columns in Options.Order.
+func (t *Table) inOrder(names []string) []string {
+	if t.opts.Order == nil {
+		return names
+	}
+	return slices.SortedStableFunc(slices.Values(names), t.opts.Order)
+}
+
 // matchFirst fails unless the columns of a later file fit those of the first. It returns them as
 // choose does.
 func (t *Table) matchFirst(file *ipcfile.File, columns []ipcfile.Column) ([]ipcfile.Column, error) {
@@ -120,7 +131,7 @@ func (t *Table) setColumns(file *ipcfile.File, columns []ipcfile.Column, names [
 			if err != nil {
 				return err
 			}
-			t.about[i] = schema.Column{Field: field, Kind: string(ipcfile.Number)}
+			t.about[i] = schema.Column{Field: field, Kind: string(ipcfile.Number), Members: matrices[name]}
 		}
 		t.fields = append(t.fields, t.about[i].Field)
 	}

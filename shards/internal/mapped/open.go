@@ -24,9 +24,10 @@ import (
 // Options configure a Table. shards.Options describes the fields.
 type Options struct {
 	schema.Selection
-	ClassFolders bool     // whether the images come from a folder for each class
-	Photos       []string // the columns whose images have come from one
-	OneLength    []string // see ipcfile.File.OneLength
+	ClassFolders bool                  // whether the images come from a folder for each class
+	Photos       []string              // the columns whose images have come from one
+	OneLength    []string              // see ipcfile.File.OneLength
+	Order        func(a, b string) int // of the columns that the user hasn't named, or nil for that of the files
 	Checksums    bool
 	Alloc        batch.Allocator
 	Types        map[string]string       // that the columns should have

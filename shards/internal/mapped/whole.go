@@ -59,7 +59,7 @@ func (t *Table) selection(file *ipcfile.File) schema.Selection {
 	for _, name := range t.opts.Columns {
 		var fields []string
 		if _, matrix := s.Matrices[name]; !matrix && !file.Has(name) {
-			fields = fieldsIn(name)
+			fields = t.inOrder(fieldsIn(name))
 		}
 		if fields != nil {
 			s.Columns = append(s.Columns, fields...)

@@ -14,6 +14,7 @@ type Column struct {
 	batch.Field
 	Kind    string
 	Classes []string
+	Members []string // the columns of the files, if it is a matrix
 }
 
 // isList reports whether the rows are lists of different lengths, and not text or bytes.

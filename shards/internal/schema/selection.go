@@ -46,6 +46,16 @@ func (o Selection) WantsLists(column string, oneLength bool) bool {
 // unnamedIndex matches the names that pandas gives an index without one.
 var unnamedIndex = lazy.Regexp(`^(__index_level_\d+__|Unnamed: 0)$`)
 
+// MatrixOfOthers returns the matrix that has all columns which aren't named, or "".
+func (o Selection) MatrixOfOthers() string {
+	for _, name := range slices.Sorted(maps.Keys(o.Matrices)) {
+		if len(o.Matrices[name]) == 0 {
+			return name
+		}
+	}
+	return ""
+}
+
 // Names returns the names of the columns of batches, or none for all columns of the
 // file, and the columns of each matrix. all returns the columns of the file, and index has
 // those that its metadata calls an index.

@@ -37,6 +37,7 @@ func (s *server) answerRequest(ctx context.Context, c caller, show Show) bool {
 	go exitWith(r.Parent, s.writes.end, s.temporary.inUse.Lock)
 	shown := show(&r.Options)
 	s.warnOfExceptions(&r.Options)
+	s.hideStallsInLoop(&r.Options)
 	if r.Timeout != 0 {
 		s.stall.follow(&r.Options)
 	}

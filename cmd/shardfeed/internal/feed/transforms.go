@@ -44,6 +44,17 @@ func (s *server) warnOfExceptions(opts *shards.Options) {
 	}
 }
 
+// hideStallsInLoop wraps opts.Stalled, so that no progress is shown while the loop's process runs a transform.
+// That may be in a debugger, whose prompt is on the same line.
+func (s *server) hideStallsInLoop(opts *shards.Options) {
+	stalled := opts.Stalled
+	opts.Stalled = func(p shards.Progress, over bool) {
+		if stalled != nil && (over || !s.jobs.RunsInLoop()) {
+			stalled(p, over)
+		}
+	}
+}
+
 // describe returns the result of Call.Describe.
 func (s *server) describe(ctx context.Context) ([]byte, error) {
 	ctx, stop := s.jobs.Watch(ctx)

@@ -11,10 +11,10 @@ import (
 )
 
 // The versions of a job. A new one has typedVersion, and an unfinished one goes on with its own.
-// Version 2 differs from it only in how Python reads some sources: see _writing/target.py.
+// Versions 2 and 3 differ from it only in how Python reads some sources: see _writing/target.py.
 const (
 	releasedVersion = 1 // flat columns with exact ones beside them, in the files released_*.go
-	typedVersion    = 3
+	typedVersion    = 4
 )
 
 func (j Job) isReleased() bool { return j.Version == releasedVersion }

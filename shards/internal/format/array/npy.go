@@ -66,6 +66,11 @@ func openNPY(ctx context.Context, set *format.Set) (parts []format.Part, err err
 	}
 	if (set.Tokens != 0 || set.Documents) && (set.Shared == nil || set.Shared.Tokens) {
 		if files := flatTokens(ctx, set, arrays, keys); files != nil {
+			for _, f := range files {
+				if err := f.compareWithHeader(ctx); err != nil {
+					return nil, err
+				}
+			}
 			return tokenParts(ctx, set, files)
 		}
 	}

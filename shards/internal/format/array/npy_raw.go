@@ -24,6 +24,8 @@ func (f *tokenFile) checkHeadless(ctx context.Context, head []byte, typed bool) 
 		return errors.New("it has a header of numpy.save, and other files have none: open them separately")
 	case NPY.Sniff(head):
 		format.Warn(ctx, f.Name+" has a header of numpy.save, which is read as tokens: rename the file to .npy")
+	case bytes.HasPrefix(head, []byte("LITPKDS")):
+		format.Warn(ctx, f.Name+": it begins with LitGPT's header of 24 bytes, which is read as tokens: remove that with tail -c +25")
 	case !named:
 	case hasRemainsOfHeader(head):
 		return errors.New("its header of numpy.save is damaged: copy it again")

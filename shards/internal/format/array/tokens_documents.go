@@ -113,12 +113,14 @@ func (f *tokenFile) byLength(ctx context.Context, in *bufio.Reader, use func(row
 	})
 }
 
+// megatronHeader is the size of the header of an index. It ends with the numbers of sequences and documents, as uint64.
+const megatronHeader = 34
+
 // lengths calls use with the length of each document in Megatron's index. A document has
 // several sequences. The index has, after a header, the number of tokens in each sequence
 // as int32, its offset as int64, and the sequence after the end of each document as int64,
 // which begin with 0.
 func (f *tokenFile) lengths(ctx context.Context, use func(tokens int) error) error {
-	const header = 34
 	open := func(at int64) (*bufio.Reader, io.Closer, error) {
 		in, err := f.index.OpenSequential(ctx)
 		if err != nil {
@@ -137,12 +139,12 @@ func (f *tokenFile) lengths(ctx context.Context, use func(tokens int) error) err
 	if sequences < 0 || sequences > 1<<40 {
 		return f.index.Err(fmt.Errorf("it has %d sequences", sequences))
 	}
-	sizes, first, err := open(header)
+	sizes, first, err := open(megatronHeader)
 	if err != nil {
 		return err
 	}
 	defer first.Close()
-	ends, second, err := open(header + 12*sequences)
+	ends, second, err := open(megatronHeader + 12*sequences)
 	if err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ func checkTokens(ctx context.Context, o format.Options, files []*tokenFile) erro
 	if i := slices.IndexFunc(files, func(f *tokenFile) bool { return o.TokenType != 0 && f.typ != o.TokenType }); i >= 0 {
 		format.Warn(ctx, fmt.Sprintf("%s has tokens of type %v by its header or index: Options.TokenType has no effect", files[i].Name, files[i].typ))
 	}
-	if files[0].index != nil && (o.EndOfText != 0 || o.Marker != "") {
+	if len(files) > 0 && files[0].index != nil && (o.EndOfText != 0 || o.Marker != "") {
 		format.Warn(ctx, files[0].index.Name+" says where documents end: Options.EndOfText and Options.Marker have no effect")
 	}
 	for _, f := range files {
@@ -59,6 +59,9 @@ func (m marker) in(f *tokenFile) []byte {
 // data doesn't end with it, and begins with it or is from llm.c, whose files begin anywhere.
 func findMarker(ctx context.Context, o format.Options, files []*tokenFile) (marker, error) {
 	m := marker{o.EndOfText, o.Marker == "first"}
+	if len(files) == 0 {
+		return m, nil
+	}
 	first := files[0]
 	last := files[len(files)-1]
 	if !o.Documents || o.Marker != "" || first.index != nil || first.count == 0 || last.count == 0 {

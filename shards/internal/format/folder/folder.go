@@ -24,7 +24,8 @@ type folder struct {
 	labels  map[string]int64 // by class
 	// declared has what Rows doesn't keep of the columns of metadata, such as their classes.
 	declared map[string]format.Column
-	flat     bool // whether the files have no classes, though they are in several archives
+	keys     []format.Key // of metadata.jsonl
+	flat     bool         // whether the files have no classes, though they are in several archives
 }
 
 // sample is a row of a folder.

@@ -71,6 +71,11 @@ func (d *folder) described(ctx context.Context, tables []source.File) ([]format.
 	var rows []sample
 	d.declared = map[string]format.Column{}
 	for _, m := range all {
+		keys := slices.Clone(format.KeysOf(m.columns))
+		for i, key := range keys {
+			keys[i].Name = cmp.Or(links.columns[key.Name].name, key.Name)
+		}
+		d.keys = format.MergeKeys(d.keys, keys)
 		for _, c := range m.columns {
 			c.Name = cmp.Or(links.columns[c.Name].name, c.Name)
 			d.declare(c, m.file.Name)

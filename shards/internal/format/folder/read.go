@@ -70,6 +70,7 @@ func (d *folder) read(ctx context.Context, n int, row func(int) sample, write fu
 				c.Classes = to.Classes
 			}
 		}
+		format.SetKeys(columns, d.keys)
 		return write(columns)
 	})
 	var memory []byte

@@ -16,7 +16,7 @@
 //
 // Each member of an object becomes a column, such as meta.url, and an empty key gives the column Unnamed.
 // Lists of numbers are columns too. A member that is null in all rows has no column in batches, since it
-// could have any type. These values stay JSON:
+// could have any type. Nulls don't change the order of the columns: see [format.Key]. These values stay JSON:
 //
 //   - mixed types, other lists, and integers that no type holds exactly;
 //   - an object whose columns would have the names of others, as in {"a": {"b": 1}, "a.b": 2};

@@ -40,6 +40,7 @@ type member struct {
 	name           string
 	column         string
 	path           string      // the names from the root to here, each followed by format.PathEnd
+	key            int         // see format.Rows.AddKey
 	visit          int         // the last object that had it: see objects.visits
 	numbers        numberKinds // that it has had
 	empty          bool        // whether it has been an empty object
@@ -109,6 +110,7 @@ func (o *Objects) SetMember(column string, text []byte) error {
 	if m == nil {
 		return err
 	}
+	m.key = o.rows.AddKey(format.Key{Name: m.column}, m.key)
 	if err := o.value(m, 0); err != nil {
 		return err
 	}
@@ -142,6 +144,7 @@ func (o *Objects) object(m *member, depth int) error {
 			return format.Mark(fmt.Errorf("it has two values for column %q", child.column), format.ErrIrregular)
 		}
 		child.visit = visit
+		child.key = o.rows.AddKey(format.Key{Name: child.column, Parent: m.column}, child.key)
 		return o.value(child, depth+1)
 	})
 	m.empty = m.empty || empty

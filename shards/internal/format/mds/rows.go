@@ -52,6 +52,7 @@ func (s *shard) read(ctx context.Context, write func([]format.Column) error) err
 func (s *shard) rows(ctx context.Context, n int, write func([]format.Column) error) error {
 	bad := format.Faults{}
 	rows := format.NewRows(s.file.Name, bad.Marking(write))
+	rows.ListKeys()
 	objects := json.NewObjects(ctx, s.mode, rows)
 	set := func(c column, data []byte) error {
 		if c.encoding == "json" {
@@ -125,8 +126,12 @@ func (s *shard) eachRow(ctx context.Context, n int, use func(row []byte) error) 
 		}
 	}
 	if n == s.Samples {
-		if _, err := io.Copy(io.Discard, in); err != nil {
+		rest, err := io.Copy(io.Discard, in)
+		if err != nil {
 			return s.file.Err(format.Truncated(err))
+		}
+		if s.Raw.Bytes > 0 {
+			format.CompareSize(ctx, s.file.Name, offset(n+1)+rest, "index.json", s.Raw.Bytes)
 		}
 		for name, sum := range sums {
 			if hex.EncodeToString(sum.Sum(nil)) != s.Raw.Hashes[name] {

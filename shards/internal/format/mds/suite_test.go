@@ -19,8 +19,8 @@ func mdsOf(encoding string, values ...string) []string {
 		rows = append(rows, parttest.LittleEndian(uint32(len(v)))+v...)
 		offsets = append(offsets, offsets[1]+uint32(len(rows)))
 	}
-	index := `{"shards":[{"column_encodings":[%q],"column_names":["x"],"column_sizes":[null],"samples":%d,"raw_data":{"basename":"0.mds","bytes":1}}]}`
-	return []string{"index.json", fmt.Sprintf(index, encoding, len(values)), "0.mds", parttest.LittleEndian(offsets...) + string(rows)}
+	index := `{"shards":[{"column_encodings":[%q],"column_names":["x"],"column_sizes":[null],"samples":%d,"raw_data":{"basename":"0.mds","bytes":%d}}]}`
+	return []string{"index.json", fmt.Sprintf(index, encoding, len(values), offsets[len(offsets)-1]), "0.mds", parttest.LittleEndian(offsets...) + string(rows)}
 }
 
 func TestEncodings(t *testing.T) {

@@ -88,6 +88,7 @@ func (t *tarFile) read(ctx context.Context, write func([]format.Column) error) e
 	rows := format.NewRows(t.Name, bad.Marking(write))
 	r := &tarReader{tarFile: t, faults: bad, joins: t.unsorted.Load(), numbers: map[string]int{}, before: map[string]uint64{}}
 	r.dots.counts = map[string]int{}
+	rows.ListKeys()
 	r.sample = sample{rows: rows, objects: json.NewObjects(ctx, t.mode, rows), tarColumns: t.columns, has: map[string]bool{}}
 	if t.refs.Load() {
 		r.sample.refs = map[string]bool{}

@@ -204,3 +204,19 @@ func TestOnlyTheFirstWorkerGetsTrials(t *testing.T) {
 		expect(t, <-a+<-b+<-trial, "ABT")
 	})
 }
+
+func TestRunsInLoop(t *testing.T) {
+	for _, number := range []int{Loop, 0} {
+		synctest.Test(t, func(t *testing.T) {
+			var q Queue
+			w := enlist(t, &q, number)
+			done := submit(t.Context(), &q, "a")
+			during := q.RunsInLoop()
+			w.send(<-w.jobs)
+			<-done
+			if during != (number == Loop) || q.RunsInLoop() {
+				t.Errorf("worker %d: RunsInLoop is %t during its job, and %t afterwards", number, during, q.RunsInLoop())
+			}
+		})
+	}
+}

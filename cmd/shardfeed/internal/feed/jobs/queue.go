@@ -34,6 +34,7 @@ type job struct {
 	message [][]byte
 	doing   string // names the transform and the file
 	isTrial bool
+	worker  int         // that runs it
 	result  chan []byte // has room for the result
 }
 
@@ -88,6 +89,13 @@ func (q *Queue) Waiting() string {
 	return ""
 }
 
+// RunsInLoop reports whether the [Loop] has a job.
+func (q *Queue) RunsInLoop() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return slices.ContainsFunc(q.running, func(j *job) bool { return j.worker == Loop })
+}
+
 // do waits until a worker has done a job, and returns the result.
 func (q *Queue) do(ctx context.Context, doing string, message ...[]byte) ([]byte, error) {
 	j := &job{ctx: ctx, message: message, doing: doing, isTrial: isTrial(ctx), result: make(chan []byte, 1)}
@@ -139,6 +147,7 @@ func (q *Queue) take(worker int) (*job, <-chan struct{}) {
 		return nil, q.added
 	}
 	j := q.waiting[i]
+	j.worker = worker
 	q.waiting = slices.Delete(q.waiting, i, i+1)
 	q.running = append(q.running, j)
 	return j, nil

@@ -1,0 +1,14 @@
+"""Accept any sequence in place of a list, such as those of OmegaConf, which Hydra passes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeGuard
+
+
+def is_sequence(value: object) -> TypeGuard[Sequence[Any]]:
+    """Report whether a value serves as a list. Text and bytes don't."""
+    return isinstance(value, Sequence) and not isinstance(value, (str, bytes, bytearray))

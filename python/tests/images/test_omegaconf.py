@@ -1,0 +1,168 @@
+"""OmegaConf's lists and dicts, which Hydra passes, give what Python's give."""
+
+import inspect
+import json
+import random
+from collections import UserList
+
+import numpy as np
+import pytest
+import torch
+from image_folders import exact, same_as_python, write_folder
+from torchvision import datasets, transforms
+from torchvision.transforms import v2
+
+import shardfeed
+from shardfeed import DataLoader, Dataset, Images, Loader, Stream, concat, mix, write
+from shardfeed._options.reading import OPTIONS
+from shardfeed._pace.pacer import bytes_in
+
+omegaconf = pytest.importorskip("omegaconf")
+TRAIN = "rows/train.jsonl"
+
+
+def config(value):
+    return omegaconf.OmegaConf.create(value, flags={"allow_objects": True}) if isinstance(value, (list, dict)) else value
+
+
+@pytest.fixture(scope="module")
+def root(tmp_path_factory):
+    root = tmp_path_factory.mktemp("data")
+    write_folder(root / "photos")
+    (root / "rows").mkdir()
+    rows = [{"a": k, "b": k / 2 if k % 3 == 0 else None, "kind": "xy"[k % 2], "ids": [k, k], "more": [[k, 1]]} for k in range(8)]
+    for split in "train", "test":
+        (root / f"rows/{split}.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+    (root / "table.csv").write_text("junk\na,b\n1,?\n2,3\n")
+    return root
+
+
+@pytest.fixture(autouse=True)
+def in_root(root, monkeypatch):
+    monkeypatch.chdir(root)
+
+
+def ids():
+    return Dataset(TRAIN, columns=["ids"], pad={"ids": 0})
+
+
+def written(out, data, **options):
+    write(out, data, num_workers=0, **options)
+    return list(Dataset(out))
+
+
+def resumed(c):
+    loader = Loader(ids(), 2)
+    next(iter(loader))
+    other = Loader(ids(), 2)
+    other.load_state_dict(c([loader.state_dict()]))
+    return other
+
+
+A = {"columns": ["a"], "num_workers": 0}
+LOADERS = {
+    "split": lambda c: Loader("rows", 16, split=c(["train", "test"]), **A),
+    "columns": lambda c: Loader(TRAIN, 4, columns=c(["kind", "a"])),
+    "matrices": lambda c: Loader(TRAIN, 4, columns=["x"], matrices=c({"x": ["b", "a"]}), fill=0),
+    "fill": lambda c: Loader(TRAIN, 4, columns=["b"], fill=c({"b": -1})),
+    "pad": lambda c: Loader(ids(), 4, pad=c({"ids": -1})),
+    "pad with code": lambda c: Loader(ids(), 4, pad=c({"ids": -1}), transform=dict, num_workers=1),
+    "types": lambda c: Loader(TRAIN, 4, types=c({"kind": ["y", "x"]}), columns=["kind"]),
+    "csv": lambda c: Loader("table.csv", 4, csv=c({"na_values": ["?"], "skiprows": [0]}), fill=0),
+    "image_size": lambda c: Loader("photos", 4, image_size=c([8, 12])),
+    "images": lambda c: Loader(
+        "photos", 4, images=Images(c([8, 12]), "random", scale=c([0.5, 1]), ratio=c([1, 2]), dtype="float32", mean=c([0.5] * 3), std=c([2] * 3))
+    ),
+    "transform": lambda c: Loader(TRAIN, 4, transform=c({"a": str}), **A),
+    "sampler": lambda c: Loader(TRAIN, 4, sampler=c([3, 1, 2]), **A),
+    "batch_sampler": lambda c: Loader(TRAIN, batch_sampler=c([[3, 1], [2]]), **A),
+    "DataLoader": lambda c: DataLoader(Dataset(TRAIN, columns=c(["a"])), batch_sampler=c([[3, 1], [2]]), num_workers=1),
+    "select": lambda c: Loader(ids().select(c([3, 1])), 4),
+    "stratify": lambda c: Loader(ids().split(0.5, stratify=c([0, 1] * 4))[0], 4),
+    "concat": lambda c: Loader(concat(c([TRAIN, "rows/test.jsonl"])), 4, **A),
+    "mix": lambda c: Loader(mix(c([TRAIN, "rows/test.jsonl"]), c([1, 3])), 4, **A),
+    "mix by name": lambda c: Loader(mix(c({"p": TRAIN, "q": "rows/test.jsonl"}), c({"q": 1, "p": 3})), 4, **A),
+    "keep": lambda c: Loader(Dataset(TRAIN, columns=["ids", "more"]).pack(8, "ids", keep=c(["more"])), 1),
+    "Stream": lambda c: Loader(Stream(TRAIN, columns=c(["a", "b"]), fill=c({"b": 0}), types=c({"a": "float64"})), 4),
+    "state": resumed,
+}
+WRITES = {
+    "part": lambda c, out: written(out, ids(), part=c([0, 1])),
+    "names": lambda c, out: written(out, [(1, 2), (3, 4)], names=c(["p", "q"]), resume=True),
+    "paths": lambda c, out: written(out, c([TRAIN, "rows/test.jsonl"])),
+    "columns": lambda c, out: written(out, c({"p": [1, 2], "q": [["a"], ["b", "c"]]})),
+    "rows": lambda c, out: written(out, c([{"p": ["a"], "q": {"r": [1, 2]}}])),
+    "transform": lambda c, out: written(out, TRAIN, transform=c({"a": str})),
+}
+
+
+def first(loader):
+    return {name: [np.asarray(row).tolist() for row in values] if np.iterable(values) else values for name, values in next(iter(loader)).items()}
+
+
+@pytest.mark.parametrize("name", LOADERS)
+def test_options(name):
+    assert first(LOADERS[name](config)) == first(LOADERS[name](lambda value: value))
+
+
+@pytest.mark.parametrize("name", WRITES)
+def test_options_of_write(name, tmp_path):
+    assert repr(WRITES[name](config, tmp_path / "a")) == repr(WRITES[name](lambda value: value, tmp_path / "b"))
+
+
+def test_all_reading_options_with_lists_or_dicts_are_tested():
+    parameters = inspect.signature(shardfeed.Loader.__init__).parameters
+    hints = {name: str(parameters[name].annotation) for name in OPTIONS if name in parameters}
+    nested = {name for name, hint in hints.items() if "Sequence" in hint or "Mapping" in hint}
+    assert nested and nested <= set(LOADERS)
+
+
+TRANSFORMS = {
+    "crop": lambda t, c: [t.RandomResizedCrop(c([24, 32]), scale=c([0.3, 1.0]), ratio=c([0.5, 2.0])), t.ToTensor()],
+    "resize": lambda t, c: [t.Resize(c([40, 48])), t.CenterCrop(c([24, 32])), t.ToTensor(), t.Normalize(c([0.5] * 3), c([0.2, 0.3, 0.4]))],
+    "apply": lambda t, c: [t.RandomCrop(c([24, 32])), t.RandomApply(c([t.Grayscale(3)])), t.ToTensor()],
+    "jitter": lambda t, c: [t.RandomCrop(24), t.ColorJitter(c([0.5, 1.5])), t.ToTensor()],
+    "padding": lambda t, c: [t.RandomCrop(24, c([1, 2])), t.ToTensor()],
+    "fill": lambda t, c: [t.RandomCrop(24, 30, fill=c([1, 2, 3])), t.ToTensor()],
+    "policy": lambda t, c: [t.RandomCrop(24), t.RandAugment(fill=c([1, 2, 3])), t.ToTensor()],
+    "erasing": lambda t, c: [t.RandomCrop(24), t.ToTensor(), t.RandomErasing(scale=c([0.1, 0.2]), ratio=c([0.5, 2.0]))],
+}
+
+
+@pytest.mark.filterwarnings("ignore:The transform `ToTensor")
+@pytest.mark.parametrize("library", [transforms, v2])
+@pytest.mark.parametrize("name", TRANSFORMS)
+def test_transforms_run_in_go_or_fail_as_in_torchvision(name, library):
+    def dataset(c):
+        return datasets.ImageFolder("photos", library.Compose(c(TRANSFORMS[name](library, c))))
+
+    def run(c):
+        torch.manual_seed(0)
+        loader = DataLoader(dataset(c), 4)
+        return [exact(batch) for batch in loader], loader.stats()["native"]["transforms"]
+
+    torch.manual_seed(0)
+    try:
+        list(torch.utils.data.DataLoader(dataset(config), 4))
+    except (TypeError, ValueError) as error:
+        assert name not in ("crop", "resize", "apply")
+        with pytest.raises(type(error)):
+            run(config)
+    else:
+        right = run(list)
+        assert right[1] and run(config) == right
+
+
+def test_a_sequence_that_shuffles_its_transforms_stays_in_python():
+    class Shuffled(UserList):
+        def __iter__(self):
+            return iter(random.sample(self.data, len(self)))
+
+    inner = transforms.Compose(Shuffled([transforms.Resize((24, 24)), transforms.CenterCrop(24)]))
+    same_as_python(datasets.ImageFolder("photos", transforms.Compose([inner, transforms.ToTensor()])))
+
+
+@pytest.mark.parametrize(("text", "size"), [("123", 123), ("4GB", 4 * 10**9), ("1.5 MB", 1_500_000), ("2KB", 2000), ("7B", 7)])
+def test_sizes_take_units(monkeypatch, text, size):
+    monkeypatch.setenv("SHARDFEED_WORKER_BYTES", text)
+    assert bytes_in("SHARDFEED_WORKER_BYTES") == size

@@ -1,0 +1,37 @@
+"""Transforms under a debugger, and a look at a Dataset."""
+
+import bdb
+
+import pytest
+
+from shardfeed import DataLoader, Dataset, Loader, Stream
+
+
+def quits(row):
+    raise bdb.BdbQuit  # what "q" does, and breakpoint() in a worker
+
+
+@pytest.fixture
+def path(tmp_path):
+    (tmp_path / "rows.jsonl").write_text('{"x": 1}\n' * 8)
+    return tmp_path
+
+
+@pytest.mark.filterwarnings("error:.*skipping")
+@pytest.mark.parametrize("workers", [0, 1])
+@pytest.mark.parametrize("kind", ["Loader", "Stream", "DataLoader"])
+def test_quitting_ends_the_loop(path, kind, workers):
+    make = {
+        "Loader": lambda: Loader(path, 2, transform=quits, skip_bad=100, num_workers=workers),
+        "Stream": lambda: Loader(Stream(path, quits, skip_bad=100), 2, num_workers=workers),
+        "DataLoader": lambda: DataLoader(range(8), 2, collate_fn=quits, num_workers=workers),
+    }
+    with pytest.raises(bdb.BdbQuit) as raised:
+        next(iter(make[kind]()))
+    assert ("num_workers=0" in str(raised.value)) == (workers > 0)
+
+
+@pytest.mark.parametrize("index", [slice(3), "x", [0, 1]])
+def test_the_error_for_several_rows_names_select(path, index):
+    with pytest.raises(TypeError, match=r"dataset\.select.*dataset\.column"):
+        Dataset(path)[index]

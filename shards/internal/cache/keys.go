@@ -1,0 +1,69 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/format/all"
+	"github.com/shardfeed/shardfeed/shards/internal/index"
+)
+
+// KeysOf returns the keys of a table with these types: see format.Key. x is its index, or nil.
+//
+// Indexes of earlier releases list no keys. But their whole columns are the keys of the rows, since even a null makes
+// one. Only the rows tell the order within objects, so the first rows are read if a matrix depends on that.
+func KeysOf(ctx context.Context, path string, x *index.Index, opts Options, types []format.Column) ([]format.Key, error) {
+	if x == nil {
+		return format.KeysOf(types), nil
+	}
+	keys := x.Flat.Columns[0].Keys
+	if keys != nil || x.Whole == nil || all.Named(x.Format).JSON == nil {
+		return keys, nil
+	}
+	ofRow := map[string]bool{}
+	for _, c := range x.Whole.Columns {
+		keys = append(keys, format.Key{Name: c.Name})
+		ofRow[c.Name] = true
+	}
+	var nested []format.Key
+	for _, c := range x.Flat.Columns {
+		parent := c.Name
+		for parent != "" && !ofRow[parent] {
+			parent = parent[:max(0, strings.LastIndexByte(parent, '.'))]
+		}
+		if parent != c.Name {
+			nested = append(nested, format.Key{Name: c.Name, Parent: parent})
+		}
+	}
+	if nested == nil || opts.Read.MatrixOfOthers() == "" {
+		return append(keys, nested...), nil
+	}
+	read, err := readKeys(ctx, path, x, opts, nested)
+	return format.MergeKeys(keys, slices.Concat(read, nested)), err
+}
+
+// readKeys reads the rows of an index until they have had some keys, and returns all their keys.
+func readKeys(ctx context.Context, path string, x *index.Index, opts Options, wanted []format.Key) (keys []format.Key, err error) {
+	enough := errors.New("all keys are known")
+	opts.Skipped = nil
+	ctx, parts, err := IndexedParts(ctx, path, x, opts)
+	for len(parts) > 0 && (err == nil || errors.Is(err, format.ErrAgain)) {
+		err = parts[0].Read(ctx, func(columns []format.Column) error {
+			keys = format.MergeKeys(keys, format.KeysOf(columns))
+			if keys == nil || len(format.MergeKeys(keys, wanted)) == len(keys) {
+				return enough
+			}
+			return nil
+		})
+		if err == nil {
+			parts = parts[1:]
+		}
+	}
+	if errors.Is(err, enough) {
+		return keys, nil
+	}
+	return keys, err
+}

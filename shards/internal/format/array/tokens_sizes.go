@@ -1,0 +1,99 @@
+package array
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+	"io/fs"
+	"path"
+
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/source"
+)
+
+// endsName returns the name of datatrove's index for a file. It has the number of tokens up to the end of each document, as uint64.
+func endsName(name string) string { return format.Uncompressed(name) + ".index" }
+
+// compareWithIndex warns if the index of Megatron or datatrove gives the file another size.
+func (f *tokenFile) compareWithIndex(ctx context.Context, size int64) error {
+	index, measure := f.index, f.sizeByMegatron
+	if index == nil {
+		if path.Ext(format.Uncompressed(f.Name)) != ".ds" {
+			return nil
+		}
+		ends, err := source.Beside(ctx, f.File.File, path.Base(endsName(f.Name)))
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		index, measure = &format.File{File: ends}, f.sizeByDatatrove
+	}
+	r, indexSize, err := index.Open(ctx)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	described, err := measure(r, indexSize)
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		format.WarnOfMismatch(ctx, f.Name, index.Name, "that is truncated")
+		return nil
+	} else if err != nil {
+		return index.Err(err)
+	}
+	if described != size && f.index != nil && f.lengths(ctx, func(int) error { return nil }) == nil {
+		described = int64(f.count * f.typ.Size()) // the lengths agree, and reading doesn't use the offsets
+	}
+	format.CompareSize(ctx, f.Name, size, index.Name, described)
+	return nil
+}
+
+// sizeByMegatron returns the offset at which the last sequence ends. See tokenFile.lengths for the layout.
+func (f *tokenFile) sizeByMegatron(index io.ReaderAt, size int64) (int64, error) {
+	counts, err := valueAt[struct{ Sequences, Documents uint64 }](index, 18)
+	if err != nil || counts.Sequences == 0 {
+		return 0, err
+	}
+	if max(counts.Sequences, counts.Documents, megatronHeader+12*counts.Sequences+8*counts.Documents) > uint64(size) {
+		return 0, io.ErrUnexpectedEOF
+	}
+	sequences := int64(counts.Sequences)
+	tokens, err := valueAt[int32](index, megatronHeader+4*sequences-4)
+	if err != nil {
+		return 0, err
+	}
+	offset, err := valueAt[int64](index, megatronHeader+12*sequences-8)
+	return offset + int64(tokens)*int64(f.typ.Size()), err
+}
+
+// sizeByDatatrove returns the offset at which the last document ends.
+func (f *tokenFile) sizeByDatatrove(index io.ReaderAt, size int64) (int64, error) {
+	if size == 0 {
+		return 0, nil
+	} else if size%8 != 0 {
+		return 0, io.ErrUnexpectedEOF
+	}
+	tokens, err := valueAt[int64](index, size-8)
+	return tokens * int64(f.typ.Size()), err
+}
+
+func valueAt[T any](r io.ReaderAt, offset int64) (value T, err error) {
+	err = binary.Read(io.NewSectionReader(r, offset, int64(binary.Size(value))), binary.LittleEndian, &value)
+	return value, err
+}
+
+// compareWithHeader warns if the header of numpy.save gives the file another size. Reading wouldn't notice that, since it
+// ends with the last whole row.
+func (f *tokenFile) compareWithHeader(ctx context.Context) error {
+	described := int64(f.begin + f.count*f.typ.Size())
+	if f.Size == described || format.Uncompressed(f.Name) != f.Name {
+		return nil
+	}
+	r, size, err := f.Open(ctx) // a store may have compressed it
+	if err != nil {
+		return err
+	}
+	format.CompareSize(ctx, f.Name, size, "its header", described)
+	return r.Close()
+}

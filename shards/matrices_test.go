@@ -1,0 +1,55 @@
+package shards_test
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+	"github.com/shardfeed/shardfeed/shards/internal/index"
+)
+
+// withoutKeys rewrites an index as v0.5.0 wrote it.
+func withoutKeys(t *testing.T, file string) string {
+	x, err := index.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	x.Flat.Columns[0].Keys = nil
+	x.Whole.Columns[0].Keys = nil
+	content, err := x.Encode()
+	if err == nil {
+		err = os.WriteFile(file, content, 0o666)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return file
+}
+
+func TestMatrixHasTheOrderOfTheKeys(t *testing.T) {
+	for oldOrder, files := range map[string][]string{
+		`["b", "c", "a"]`:     {`{"a":null,"b":2,"c":3}`, `{"a":1,"b":2,"c":3}`},
+		`["c", "m.b", "m.a"]`: {`{"m":null,"c":3}`, `{"m":{"a":null,"b":2},"c":3}`, `{"m":{"a":1,"b":2},"c":3}`},
+	} {
+		dir := jsonFolder(t, ".jsonl", files...)
+		indexed := func() string { return writeIndex(t, dir, filepath.Join(t.TempDir(), "x.index"), shards.Options{}) }
+		released := withoutKeys(t, indexed())
+		opts := shards.Options{Cache: t.TempDir(), Matrices: map[string][]string{"x": nil}, Fill: map[string]float64{"*": 0}}
+		for _, path := range []string{dir, dir, indexed(), released, released} {
+			heard := ""
+			opts.Warn = func(message string) { heard += message }
+			b, err := open(t, path, opts).Read(t.Context(), batch.Step{Samples: []int{len(files) - 1}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := batch.Append[int64](nil, b.Column("x")); !slices.Equal(got, []int64{1, 2, 3}) || !strings.Contains(heard, oldOrder) {
+				t.Errorf("%s has the row %v and the warning %q, want 1 2 3 and the order %s", path, got, heard, oldOrder)
+			}
+			b.Release()
+		}
+	}
+}
