@@ -14,6 +14,7 @@ from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import date, time, timedelta
 from decimal import Decimal
+from itertools import islice
 from operator import attrgetter
 from typing import Any, NamedTuple
 
@@ -23,6 +24,7 @@ from .._batches.stored import Code, ConvertedCode
 from .._feed import stored_times
 from .._feed.originals import is_image
 from .._hints import Array
+from .._options.sequences import is_sequence
 from .._workers.copies import Copy
 from . import tagged
 from .values import BAD_VALUE, RowError, first_item, item_types, numbers, offsets, stack
@@ -165,6 +167,8 @@ class _Divider(NamedTuple):
             yield from self._tagged(values, range(len(values)))
         elif issubclass(kind, (list, tuple)):
             yield from self._lists(values)
+        elif is_sequence(values[0]) and any(isinstance(item, (str, Mapping)) for value in values for item in islice(value, 1)):
+            yield from self._lists(list(map(list, values)))  # one of numbers becomes an array below
         elif is_image(values[0]):
             yield _of_bytes("image", _each(self.image_file, values))
         elif (stacked := stack(values)) is not None:

@@ -1,6 +1,7 @@
 package arrow
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -210,14 +211,15 @@ func valueType(t arrow.DataType) (batch.Type, ipcfile.Kind) {
 }
 
 // columnsOf returns the columns of some rows.
-func columnsOf(flats []flatColumn, arrays []arrow.Array, wanted format.Wanted) (columns []format.Column, err error) {
+// texts has a buffer for each column, which holds its rows if they become JSON.
+func columnsOf(flats []flatColumn, arrays []arrow.Array, wanted format.Wanted, texts []bytes.Buffer) (columns []format.Column, err error) {
 	columns = make([]format.Column, len(flats))
 	err = ipcfile.Guard(func() (err error) {
 		skip := format.Skipped(arrays[0].Len())
 		for i, f := range flats {
 			if !wanted.Has(f.Name) {
 				columns[i] = skip(f.Name)
-			} else if columns[i], err = f.read(arrays); err != nil {
+			} else if columns[i], err = f.read(arrays, &texts[i]); err != nil {
 				return err
 			}
 		}
@@ -261,7 +263,7 @@ func addNulls(null []bool, a arrow.Array) []bool {
 }
 
 // read returns the column of some rows. It may share their memory.
-func (f *flatColumn) read(columns []arrow.Array) (format.Column, error) {
+func (f *flatColumn) read(columns []arrow.Array, text *bytes.Buffer) (format.Column, error) {
 	if f.Fault != "" {
 		return format.Faulty(f.Name, columns[0].Len(), errors.New(f.Fault)), nil
 	}
@@ -282,7 +284,7 @@ func (f *flatColumn) read(columns []arrow.Array) (format.Column, error) {
 		null = addNulls(nil, columns[f.path[0]])
 	}
 	if _, kind := valueType(a.DataType()); f.Kind == ipcfile.JSON && kind != ipcfile.Text {
-		return asJSON(c, a, null, f.asCounts)
+		return asJSON(c, a, null, f.asCounts, text)
 	}
 	if f.Kind != ipcfile.Number && f.Kind != ipcfile.Bool || f.Shape == nil {
 		return readValues(c, a, null)
@@ -301,7 +303,7 @@ func (f *flatColumn) read(columns []arrow.Array) (format.Column, error) {
 			return c, err
 		}
 		if items == nil {
-			return asJSON(c, a, null, f.asCounts)
+			return asJSON(c, a, null, f.asCounts, text)
 		}
 		at = addNulls(nil, items)
 	}
@@ -362,7 +364,7 @@ func measure(flats []flatColumn, columns []arrow.Array) error {
 				a = lists.ListValues()
 			}
 			if !f.unknown() {
-				c, err := f.read(columns)
+				c, err := f.read(columns, new(bytes.Buffer))
 				if err != nil {
 					return err
 				}

@@ -1,9 +1,11 @@
 package arrow
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"slices"
+	"sync"
 
 	"github.com/apache/arrow/go/v15/arrow"
 
@@ -65,11 +67,14 @@ func (n *File) Parts(ctx context.Context, schema *arrow.Schema, hints *ipcfile.F
 		p.Input, values = n.Cost(i, chosen)
 		p.Skipped = max(0, p.Bytes-max(fixed, values))
 		p.Read = func(ctx context.Context, write func([]format.Column) error) error {
+			texts := textsPool.Get().(*[]bytes.Buffer)
+			defer textsPool.Put(texts)
+			*texts = format.Sized(*texts, len(n.columns))
 			return n.Read(ctx, i, chosen, func(arrays []arrow.Array, row int) error {
 				if ctx.Err() != nil {
 					return context.Cause(ctx)
 				}
-				columns, err := columnsOf(n.columns, arrays, n.Wanted)
+				columns, err := columnsOf(n.columns, arrays, n.Wanted, *texts)
 				if err != nil {
 					return n.ErrInRow(err, row)
 				}
@@ -80,6 +85,9 @@ func (n *File) Parts(ctx context.Context, schema *arrow.Schema, hints *ipcfile.F
 	}
 	return parts, nil
 }
+
+// textsPool has buffers for columnsOf.
+var textsPool = sync.Pool{New: func() any { return new([]bytes.Buffer) }}
 
 // choose returns the fields of the columns that pass a test, or nil if all do.
 func (n *File) choose(test func(flatColumn) bool) ipcfile.Choice {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"slices"
 	"strings"
 
 	"github.com/apache/arrow/go/v15/arrow"
@@ -123,7 +124,7 @@ func (f *file) read(in io.ReaderAt, group int, chosen ipcfile.Choice, allCores i
 		for _, b := range bodies {
 			bodyPool.Put(b)
 		}
-		for _, c := range columns {
+		for _, c := range slices.Backward(columns) { // so that a column tends to get memory of its own size again
 			c.in.Reset(nil)
 			columnReaderPool.Put(c)
 		}

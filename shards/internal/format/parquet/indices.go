@@ -74,9 +74,8 @@ func (x *indices) decode() error {
 	x.ready = x.block[:min(x.left, len(x.block))]
 	x.left -= len(x.ready)
 	if x.packed == nil {
-		for i := range x.ready {
-			x.ready[i] = x.value
-		}
+		x.ready[0] = x.value
+		repeatFirst(x.ready, 1)
 		return nil
 	}
 	size := len(x.ready) / 8 * x.width
