@@ -28,7 +28,7 @@ func (t *Table) checkOrder(path string, types []format.Column, opts Options) {
 	}
 	if old := otherOrder(members, stored); old != nil {
 		t.version += "-keys" // so that an unfinished write doesn't go on in another order
-		warn("this data up to shardfeed v0.5.0, where nulls moved columns", old)
+		warn("this data up to shardfeed v0.5.0", old)
 	}
 	if trained := otherOrder(members, trainingColumns(path, opts)); trained != nil {
 		warn("the training split", trained)

@@ -12,14 +12,17 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/index"
 )
 
-// withoutKeys rewrites an index as v0.5.0 wrote it.
-func withoutKeys(t *testing.T, file string) string {
+// asReleased rewrites an index as v0.5.0 wrote it.
+func asReleased(t *testing.T, file string) string {
 	x, err := index.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
 	x.Flat.Columns[0].Keys = nil
-	x.Whole.Columns[0].Keys = nil
+	x.Warnings = nil
+	if x.Whole != nil {
+		x.Whole.Columns[0].Keys = nil
+	}
 	content, err := x.Encode()
 	if err == nil {
 		err = os.WriteFile(file, content, 0o666)
@@ -37,7 +40,7 @@ func TestMatrixHasTheOrderOfTheKeys(t *testing.T) {
 	} {
 		dir := jsonFolder(t, ".jsonl", files...)
 		indexed := func() string { return writeIndex(t, dir, filepath.Join(t.TempDir(), "x.index"), shards.Options{}) }
-		released := withoutKeys(t, indexed())
+		released := asReleased(t, indexed())
 		opts := shards.Options{Cache: t.TempDir(), Matrices: map[string][]string{"x": nil}, Fill: map[string]float64{"*": 0}}
 		for _, path := range []string{dir, dir, indexed(), released, released} {
 			heard := ""

@@ -25,6 +25,14 @@ type Traits struct {
 	Encodings  map[string]Encodings     // by column
 	Filled     map[string]bool          // the names in Options.Fill and FillText, which may include "*"
 	Members    map[string][]string      // the columns of each matrix
+	Moves      *Moves                   // nil unless a stream delivers its columns in another order than the stored one
+}
+
+// Moves lead from the order of JSON's keys back to the stored order, in which a column comes at its first value that isn't null.
+type Moves struct {
+	Places map[string]int // of each column of a batch
+	Matrix string         // whose members have moved, or ""
+	Bytes  []int          // for each byte of a row of that matrix in the stored order, its offset in the delivered row
 }
 
 // New returns traits with empty maps.

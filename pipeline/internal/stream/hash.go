@@ -47,6 +47,9 @@ func (s *Stream) hashedColumns(r *result) []batch.Column {
 	case s.packing != nil:
 		// The columns from AddOptional are excluded too, so that older bookmarks stay valid: see optional.go.
 		return r.columns[:s.tokenColumns()-s.added]
+	case s.Transform == nil && s.Traits().Moves != nil:
+		r.unmoving.Do(func() { r.unmoved = s.unmoved(r.columns) })
+		return r.unmoved
 	}
 	return r.columns
 }

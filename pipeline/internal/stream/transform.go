@@ -52,6 +52,9 @@ type result struct {
 
 	provenance
 
+	unmoving sync.Once
+	unmoved  []batch.Column // see Stream.unmoved
+
 	locating sync.Once
 	located  []batch.Origin // see locateAll
 }

@@ -212,6 +212,9 @@ func (s *Stream) readComplete(ctx context.Context, w *window, rows []int) (*batc
 // read returns some rows of a window, on the heap. It may leave out bad ones.
 func (s *Stream) read(ctx context.Context, w *window, rows []int) (*TransformBatch, error) {
 	b, err := s.readComplete(ctx, w, rows)
+	if err == nil {
+		b, err = s.asInput(b)
+	}
 	if err != nil {
 		return nil, err
 	}

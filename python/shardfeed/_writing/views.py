@@ -8,9 +8,10 @@ from __future__ import annotations
 import sys
 from typing import Any
 
-from .._data.dataset import is_plain
+from .._data.dataset import is_plain, parts_of
 from .._data.operations import vector
 from .._options.warning import warn
+from . import arrow_rows
 from .image_sources import is_stream_of_datasets
 from .values import is_arrow
 
@@ -20,21 +21,21 @@ _LOST = "write takes the types of this {} from its values, so it loses class nam
 def with_types(data: Any, has_transform: bool) -> Any:
     """Return data with the same rows, whose types write can copy. If there is none, warn, and return the data as it is."""
     if is_stream_of_datasets(data) and data.features and getattr(data._formatting, "format_type", None) is not None:
-        if not has_transform:
+        if not has_transform and not _has_images(data):
             return data.with_format(None)
         warn(_LOST.format("formatted stream", "give it stream.with_format(None)"))
     data = _selected(data)
-    if _hides_types(data):
+    if any(part is not data and _has_types(part) for part in parts_of(data)):
         warn(_LOST.format(type(data).__name__, "use select, and shardfeed.concat or datasets.concatenate_datasets"))
     return data
 
 
 def _selected(data: Any) -> Any:
     """Replace a Subset by select. A subclass stays, since it may change the rows."""
-    if type(data) is not _of_torch("Subset") or not len(data):
+    if type(data) is not getattr(sys.modules.get("torch.utils.data"), "Subset", None) or not len(data):
         return data
     whole = _selected(data.dataset)
-    if not _has_types(whole):
+    if not _has_types(whole) or (getattr(whole, "_format_type", None) is not None and _has_images(whole)):
         return data
     indices = vector("indices", data.indices)
     if indices.dtype.kind not in "iu" or indices.min() < -len(whole) or indices.max() >= len(whole):
@@ -46,13 +47,6 @@ def _has_types(data: Any) -> bool:
     return is_plain(data) or (type(data).__module__ == "datasets.arrow_dataset" and is_arrow(data))
 
 
-def _hides_types(data: Any) -> bool:
-    """Report whether the data is a Subset or ConcatDataset around data with types."""
-    if not isinstance(data, (_of_torch("Subset"), _of_torch("ConcatDataset"))):
-        return False
-    parts = [data.dataset] if isinstance(data, _of_torch("Subset")) else data.datasets
-    return any(_has_types(part) or _hides_types(part) for part in parts)
-
-
-def _of_torch(name: str) -> Any:
-    return getattr(sys.modules.get("torch.utils.data"), name, ())
+def _has_images(data: Any) -> bool:
+    """Report whether data of datasets has images. A format turns them into arrays, which are then what is written."""
+    return arrow_rows.has_images(data.features)

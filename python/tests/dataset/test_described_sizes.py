@@ -65,8 +65,14 @@ def test_a_truncated_index(tmp_path, make):
     file, index = make(tmp_path)
     tokens_of(file, tokens=16, token_type="uint16")
     os.truncate(tmp_path / index, (tmp_path / index).stat().st_size - 3)
-    with pytest.warns(UserWarning, match=f"{index}: that is truncated"):
+    with pytest.warns(UserWarning, match=f"{index}: the index is truncated"):
         assert tokens_of(file, tokens=16, token_type="uint16") == list(range(160))
+
+
+@pytest.mark.filterwarnings("ignore")
+def test_a_wrong_type_is_named(tmp_path):
+    with pytest.warns(UserWarning, match="check token_type"):
+        tokens_of(datatrove(tmp_path)[0], tokens=16, token_type="uint32")
 
 
 def wids(folder, more):

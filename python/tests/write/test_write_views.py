@@ -57,3 +57,25 @@ def test_a_job_of_an_earlier_release_goes_on_with_its_types(tmp_path, monkeypatc
         write(tmp_path / "out", subset, part=(0, 2), num_workers=0)
     write(tmp_path / "out", subset, part=(1, 2), num_workers=0)
     assert Dataset(tmp_path / "out").column("x").tolist() == [3.5, 1.5]
+
+
+def test_a_subclass_of_subset_gives_its_own_rows(tmp_path):
+    class Doubled(Subset):
+        def __getitem__(self, index):
+            return {"x": 2 * super().__getitem__(index)["x"]}
+
+        def __getitems__(self, indices):
+            return [self[index] for index in indices]
+
+    with pytest.warns(UserWarning, match="types of this Doubled"):
+        write(tmp_path / "out", Doubled(labelled(), [3, 1]), num_workers=0)
+    assert Dataset(tmp_path / "out").column("x").tolist() == [7, 3]
+
+
+@pytest.mark.parametrize("is_stream", [False, True])
+def test_formatted_images_stay_arrays(tmp_path, is_stream):
+    photos = datasets.Dataset.from_dict({"image": [pytest.importorskip("PIL.Image").new("RGB", (5, 4))]})
+    data = photos.to_iterable_dataset().with_format("torch") if is_stream else Subset(photos.with_format("torch"), [0])
+    with pytest.warns(UserWarning, match="types of this"):
+        write(tmp_path / "out", data, num_workers=0)
+    assert Dataset(tmp_path / "out")[0]["image"].shape == (3, 4, 5)

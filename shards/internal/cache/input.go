@@ -122,16 +122,34 @@ func (d *dataset) openGroup(ctx context.Context, i int) ([]format.Part, error) {
 	if err != nil {
 		return nil, err
 	}
-	if g.parts, err = d.format.Parts(ctx, &format.Set{Files: files, Options: d.opts.Format, Mode: d.opts.mode, Shared: d.meta.Groups.Shared}); err != nil {
+	opening, warnings := format.Collect(ctx)
+	if g.parts, err = d.format.Parts(opening, &format.Set{Files: files, Options: d.opts.Format, Mode: d.opts.mode, Shared: d.meta.Groups.Shared}); err != nil {
 		return nil, err
 	}
 	g.files = files
+	for _, message := range warnings() {
+		format.Warn(ctx, message)
+		if _, ok := format.Mismatched(message); ok && d.index != nil { // an index of an earlier release lacks it
+			d.warn([]string{message})
+			warnInRead(g.parts, message)
+		}
+	}
 	if d.index != nil && !d.format.Folder { // these read whole files, which compares them
 		for k, p := range g.parts {
 			g.parts[k] = Confirmed(p, files, d.format.Listed)
 		}
 	}
 	return g.parts, nil
+}
+
+// warnInRead makes the parts give a warning when they are read, so that their chunks repeat it at later starts.
+func warnInRead(parts []format.Part, message string) {
+	for k, p := range parts {
+		parts[k].Read = func(ctx context.Context, write func([]format.Column) error) error {
+			format.Warn(ctx, message)
+			return p.Read(ctx, write)
+		}
+	}
 }
 
 // Confirmed returns a part whose Read ends by comparing files with their index: all, or the one
@@ -156,11 +174,7 @@ func Confirmed(p format.Part, files []source.File, named bool) format.Part {
 // partsBetween opens the parts from one address to another, both included.
 func (d *dataset) partsBetween(ctx context.Context, first, last partAddress) ([]format.Part, error) {
 	groups := make([][]format.Part, last.Group-first.Group+1)
-	quiet := format.WithWarn(ctx, func(message string) { // metadata.Warnings has these
-		if _, ok := format.Mismatched(message); ok && d.index != nil { // unless an earlier release has made the index
-			d.warn([]string{message})
-		}
-	})
+	quiet := format.WithWarn(ctx, func(string) {}) // metadata.Warnings has these
 	atOnce := 2
 	if d.remote() {
 		atOnce = parallel.Requests

@@ -11,11 +11,11 @@ import (
 	"github.com/shardfeed/shardfeed/shards/internal/index"
 )
 
-// KeysOf returns the keys of a table with these types: see format.Key. x is its index, or nil.
+// FindKeys returns the keys of a table with these types: see format.Key. x is its index, or nil.
 //
 // Indexes of earlier releases list no keys. But their whole columns are the keys of the rows, since even a null makes
 // one. Only the rows tell the order within objects, so the first rows are read if a matrix depends on that.
-func KeysOf(ctx context.Context, path string, x *index.Index, opts Options, types []format.Column) ([]format.Key, error) {
+func FindKeys(ctx context.Context, path string, x *index.Index, opts Options, types []format.Column) ([]format.Key, error) {
 	if x == nil {
 		return format.KeysOf(types), nil
 	}

@@ -91,7 +91,7 @@ func (d *dataset) table(ctx context.Context, opts Options) (mapped.Reader, error
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}
-	keys, err := KeysOf(ctx, d.path, d.index, opts, types)
+	keys, err := FindKeys(ctx, d.path, d.index, opts, types)
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}

@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// disagrees follows the name of the file in each warning of WarnOfMismatch. The cache and indexes store warnings as text.
+// disagrees follows the name of the file in each warning of WarnOfMismatch. The cache and indexes store warnings as text,
+// so it must not change.
 const disagrees = ": it doesn't agree with "
 
 // WarnOfMismatch tells the user that a file differs from its header or index. Its rows are read all the same, since

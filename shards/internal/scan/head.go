@@ -185,7 +185,7 @@ func (s *Stream) newColumns(first string) *columns {
 func (s *Stream) columnsOf(v *survey, u *Unit) (*columns, error) {
 	h := s.newColumns(u.path)
 	h.surveyed = slices.Clone(v.types)
-	keys, err := cache.KeysOf(s.ctx, s.Path, s.Index, s.Options, v.types)
+	keys, err := cache.FindKeys(s.ctx, s.Path, s.Index, s.Options, v.types)
 	if err != nil {
 		return nil, fmt.Errorf("shards: %w", err)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"path"
@@ -22,7 +23,11 @@ func (f *tokenFile) compareWithIndex(ctx context.Context, size int64) error {
 		if path.Ext(format.Uncompressed(f.Name)) != ".ds" {
 			return nil
 		}
-		ends, err := source.Beside(ctx, f.File.File, path.Base(endsName(f.Name)))
+		file := f.File.File
+		if !source.IsRemote(f.Name) {
+			file = source.File{Name: f.Name} // so that it looks on the disk: an index of an earlier release doesn't list the other file
+		}
+		ends, err := source.Beside(ctx, file, path.Base(endsName(f.Name)))
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		} else if err != nil {
@@ -37,13 +42,16 @@ func (f *tokenFile) compareWithIndex(ctx context.Context, size int64) error {
 	defer r.Close()
 	described, err := measure(r, indexSize)
 	if errors.Is(err, io.ErrUnexpectedEOF) {
-		format.WarnOfMismatch(ctx, f.Name, index.Name, "that is truncated")
+		format.WarnOfMismatch(ctx, f.Name, index.Name, "the index is truncated")
 		return nil
 	} else if err != nil {
 		return index.Err(err)
 	}
 	if described != size && f.index != nil && f.lengths(ctx, func(int) error { return nil }) == nil {
 		described = int64(f.count * f.typ.Size()) // the lengths agree, and reading doesn't use the offsets
+	}
+	if f.index == nil && size > 0 && (size == 2*described || described == 2*size) { // datatrove doesn't store the type
+		format.Warn(ctx, fmt.Sprintf("%s: by its index, its tokens may not have the type %v: check Options.TokenType first", f.Name, f.typ))
 	}
 	format.CompareSize(ctx, f.Name, size, index.Name, described)
 	return nil

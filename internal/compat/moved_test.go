@@ -1,0 +1,75 @@
+package compat_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/pipeline"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+// TestCursorsOfMovedColumns checks that streams of JSON whose first row has nulls give the cursors that 71d2427d gave, with
+// the same hashes. That release had the columns in another order.
+func TestCursorsOfMovedColumns(t *testing.T) {
+	want, err := os.ReadFile(filepath.Join("testdata", "71d2427d", "moved-columns.jsonl"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Chdir(t.TempDir())
+	numbers := `{"a":null,"m":{"p":null,"q":2},"v":[1,2],"y":3}` + "\n"
+	lists := `{"weights":null,"input_ids":[],"mask":[]}` + "\n"
+	for i := range 20 {
+		numbers += fmt.Sprintf(`{"a":%d,"m":{"p":%d,"q":2},"v":[4,5],"y":6}`+"\n", 1000+i, 70*i)
+		lists += fmt.Sprintf(`{"weights":[%d,3],"input_ids":[7,%[1]d],"mask":[0,1]}`+"\n", i)
+	}
+	for name, text := range map[string]string{"numbers.jsonl": numbers, "lists.jsonl": lists} {
+		if err := os.WriteFile(name, []byte(text), 0o666); err != nil {
+			t.Fatal(err)
+		}
+	}
+	passOn := func(_ context.Context, rows pipeline.Rows) (columns []batch.Column, _ error) {
+		for _, f := range rows.Layout.Fields() {
+			columns = append(columns, rows.Column(f.Name))
+		}
+		return columns, nil
+	}
+	with := func(opts shards.Options) pipeline.Dataset {
+		return pipeline.Stream("numbers.jsonl", pipeline.Streaming{Options: opts})
+	}
+	others := map[string][]string{"x": nil}
+	var got strings.Builder
+	for _, data := range []pipeline.Dataset{
+		with(shards.Options{}),
+		with(shards.Options{Columns: []string{"y", "m", "a"}}),
+		with(shards.Options{Columns: []string{"m.p", "m.q"}}),
+		with(shards.Options{Columns: []string{"x", "v"}, Matrices: others}),
+		with(shards.Options{Columns: []string{"v"}, Matrices: others, Whole: true}),
+		with(shards.Options{Matrices: map[string][]string{"x": {"a", "y"}}}),
+		pipeline.Stream("numbers.jsonl", pipeline.Streaming{Transform: passOn}),
+		pipeline.Stream("lists.jsonl", pipeline.Streaming{}).Pack(pipeline.Packing{Length: 4}),
+	} {
+		p, err := data.Open(t.Context(), pipeline.Config{BatchSize: 2, Options: shards.Options{Fill: map[string]float64{"*": 0}, Warn: func(string) {}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for b, err := range p.Epoch(t.Context(), 0, 0) {
+			if err == nil {
+				err = json.NewEncoder(&got).Encode(p.Cursor(b.Step))
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			break
+		}
+		p.Close()
+	}
+	if got.String() != string(want) {
+		t.Errorf("the cursors are\n%s", &got)
+	}
+}

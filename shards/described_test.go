@@ -1,0 +1,28 @@
+package shards_test
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/batch"
+	"github.com/shardfeed/shardfeed/shards"
+)
+
+func TestATruncatedFileInAReleasedIndex(t *testing.T) {
+	dir := putFiles(t, t.TempDir(), map[string]string{"a.ds": "12345678"})
+	opts := shards.Options{Cache: t.TempDir(), Tokens: 4, TokenType: batch.Uint8}
+	file := asReleased(t, writeIndex(t, dir, filepath.Join(t.TempDir(), "x.index"), opts))
+	putFiles(t, dir, map[string]string{"a.ds.index": "\x0c\x00\x00\x00\x00\x00\x00\x00"})
+	for _, opts.CopyFiles = range []bool{false, false, true, true} {
+		heard := make(chan string, 8)
+		opts.Warn = func(message string) { heard <- message }
+		integersIn(t, open(t, file, opts), "tokens", 1)
+		if len(heard) != 1 || !strings.Contains(<-heard, "only 8 of 12 bytes") {
+			t.Errorf("CopyFiles is %t, and the one warning about the size is missing", opts.CopyFiles)
+		}
+	}
+	if sum, err := shards.VerifyWith(file, opts, nil, func(shards.Problem) {}); sum.Bad != 1 || err != nil {
+		t.Errorf("Verify returns %+v and %v, want one bad file", sum, err)
+	}
+}

@@ -1,0 +1,50 @@
+package shards
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/shardfeed/shardfeed/internal/rows/traits"
+	"github.com/shardfeed/shardfeed/shards/internal/format"
+	"github.com/shardfeed/shardfeed/shards/internal/schema"
+)
+
+// movesOf returns traits.Traits.Moves for the columns of batches. types are the stored columns.
+func movesOf(columns []schema.Column, types []format.Column, opts Options) *traits.Moves {
+	stored := map[string]int{}
+	for i, c := range types {
+		stored[c.Name] = i
+	}
+	moves := &traits.Moves{Places: map[string]int{}}
+	var places []int
+	run, object := 0, "" // columns move only within a run: those of one name in Options.Columns, or else all but the matrices
+	for _, c := range columns {
+		if c.Members != nil || len(opts.Columns) > 0 && (!strings.HasPrefix(c.Name, object+".") || slices.Contains(opts.Columns, c.Name)) {
+			run++
+			for object = c.Name; object != "" && !slices.Contains(opts.Columns, object); {
+				object = object[:max(0, strings.LastIndexByte(object, '.'))]
+			}
+		}
+		moves.Places[c.Name] = run*len(types) + stored[c.Name]
+		places = append(places, moves.Places[c.Name])
+		if c.Members == nil || len(opts.Matrices[c.Name]) > 0 {
+			continue
+		}
+		var owners []int // the stored column of each byte
+		for _, member := range c.Members {
+			for range types[stored[member]].Values() * c.Type.Size() {
+				moves.Bytes = append(moves.Bytes, len(owners))
+				owners = append(owners, stored[member])
+			}
+		}
+		if !slices.IsSorted(owners) {
+			moves.Matrix = c.Name
+			slices.SortStableFunc(moves.Bytes, func(a, b int) int { return cmp.Compare(owners[a], owners[b]) })
+		}
+	}
+	if moves.Matrix == "" && slices.IsSorted(places) {
+		return nil
+	}
+	return moves
+}
