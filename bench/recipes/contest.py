@@ -14,8 +14,6 @@ from typing import Any
 from .recipe import CORES, Job, Recipe, Setting, System, Turn
 from .runner import Failure, Runner
 
-TRIALS = 3  # turns for each setting, since one may fall into a slow moment
-
 
 def say(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
@@ -74,7 +72,7 @@ def enter(recipe: Recipe, system: System, job: Job, earlier: dict[str, Any], sta
     failed: dict[str, str] = {}
     best = next(iter(runners))
     if len(runners) > 1:
-        for name in list(runners) * TRIALS:
+        for name in list(runners) * recipe.trials:
             if name in failed:
                 continue
             try:

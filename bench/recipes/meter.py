@@ -39,10 +39,10 @@ def cpu_seconds() -> float:
     return total
 
 
-def memory() -> Figure:
+def memory(processes: list[Any] | None = None) -> Figure:
     """Return the anonymous and shared memory, with each page counted once. Mapped files don't count."""
     kib = 0
-    for process in family():
+    for process in processes or family():
         with suppress(FileNotFoundError, ProcessLookupError):
             lines = Path(f"/proc/{process.pid}/smaps_rollup").read_text().splitlines()
             kib += sum(int(line.split()[1]) for line in lines if line.startswith(("Pss_Anon:", "Pss_Shmem:")))

@@ -26,7 +26,7 @@ def build(job: Job) -> None:
 
 
 @contextmanager
-def mounted(job: Job, folder: Path) -> Iterator[tuple[Path, Callable[[], int]]]:
+def mounted(job: Job, folder: Path, flags: str = FLAGS) -> Iterator[tuple[Path, Callable[[], int]]]:
     """Yield a cold view of a folder, and a function that returns the bytes read since its last call.
 
     This process moves to a mount namespace of its own. The kernel removes that with its last process, also after a kill.
@@ -35,7 +35,7 @@ def mounted(job: Job, folder: Path) -> Iterator[tuple[Path, Callable[[], int]]]:
     if libc.unshare(CLONE_NEWNS) or libc.mount(None, b"/", None, ctypes.c_ulong(MS_REC | MS_PRIVATE), None):
         raise Failure(f"can't mount: no mount namespace ({os.strerror(ctypes.get_errno())}); run as root, or under unshare -r")
     view = tempfile.mkdtemp(dir=job.scratch)
-    command = [str(job.scratch / "slowfs"), *FLAGS.split(), str(folder), view]
+    command = [str(job.scratch / "slowfs"), *flags.split(), str(folder), view]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as server:
         answers = server.stdout
         assert answers

@@ -22,7 +22,7 @@ from .meter import Meter, consume, epochs, stretches
 from .recipe import CORES, Figure, Job, Turn, require
 from .runner import Failure
 from .user_code import one_thread
-from .waits import WORKERS, Open, Work, scenario, wait_share
+from .waits import WORKERS, Open, Work, local, scenario, wait_share
 
 SOURCE = Path(__file__).resolve().parents[2]
 LOADER, OURS, TORCH = "shardfeed:Loader", "shardfeed:DataLoader", "torch.utils.data:DataLoader"
@@ -185,7 +185,6 @@ COMPUTING: dict[str, Work] = {
     "DataLoader": partial(best_speed, TORCH, FIXED_COUNTS, 1),
 }
 ANNOTATIONS: dict[str, Work] = {"shardfeed": partial(annotated, OURS, "auto"), "DataLoader": partial(annotated, TORCH, 6)}
-local = partial(scenario, mounted=False)
 RECIPES = [
     local("go-1", "slow samples in Go, 1 rank", build_go, go_loops(1)),
     local("go-8", "slow samples in Go, 8 ranks", build_go, go_loops(8)),

@@ -5,16 +5,18 @@ from __future__ import annotations
 import itertools
 import json
 from collections.abc import Iterator
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
 import numpy as np
+from PIL import Image
 
 from .meter import Meter, consume, epochs
 from .pinning import pins
 from .recipe import CORES, Figure, Job, Recipe, System, Turn, ours, require
 from .store import kept
+from .user_code import one_thread
 
 LENGTH, ROWS, CHATS = 2048, 2, 16  # a packed batch has ROWS, and a padded one CHATS, with about as many tokens
 IMAGE = 10**6  # the token for four patches
@@ -34,14 +36,20 @@ def chats(job: Job, folder: Path) -> None:
         (folder / f"{file}.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
 
 
+@cache
+def processor() -> Any:
+    from transformers import Qwen2VLImageProcessor
+
+    return Qwen2VLImageProcessor()
+
+
 def process(row: dict[str, int]) -> dict[str, Any]:
-    """Return what a processor would, at almost no cost. The tokens of the text and the pixels are the chat's id."""
+    """Resize, normalize and cut up a chat's image as Qwen2-VL does. The tokens of the text and the image's blue tell the chat's id."""
     side = row["side"]
-    return {
-        "input_ids": np.repeat(np.array([IMAGE, row["id"]], "int32"), [side * side, row["words"]]),
-        "pixel_values": np.full((4 * side * side, PATCH), row["id"], "float32"),
-        "image_grid_thw": np.array([[1, 2 * side, 2 * side]] if side else [], "int64").reshape(-1, 3),
-    }
+    images = {"pixel_values": np.zeros((0, PATCH), "float32"), "image_grid_thw": np.zeros((0, 3), "int64")}
+    if side:
+        images = processor()(Image.new("RGB", (28 * side + 9,) * 2, (0, 0, row["id"] % 256)), return_tensors="np")
+    return {"input_ids": np.repeat(np.array([IMAGE, row["id"]], "int32"), [side * side, row["words"]]), **images}
 
 
 def padded(rows: list[dict[str, Any]]) -> dict[str, Any]:
@@ -58,7 +66,8 @@ def check(batch: Any) -> None:
     ids = np.asarray(batch["input_ids"]).ravel()
     texts = np.flatnonzero(ids != IMAGE)
     owners = ids[texts[np.searchsorted(texts, np.flatnonzero(ids == IMAGE))]]
-    require(np.array_equal(np.asarray(batch["pixel_values"])[:, -1], owners.repeat(4)), "the images aren't those of the tokens")
+    blue = 255 * (np.asarray(batch["pixel_values"])[:, -1] * processor().image_std[2] + processor().image_mean[2])
+    require(np.array_equal(np.rint(blue), owners.repeat(4) % 256), "the images aren't those of the tokens")
 
 
 def speed(job: Job, batches: Iterator[Any]) -> Iterator[Turn]:
@@ -86,10 +95,16 @@ def of_shardfeed(packs: bool, job: Job) -> Iterator[Turn]:
 def of_torch(job: Job, workers: int) -> Iterator[Turn]:
     import torch
 
+    one_thread()
     rows: Any = [json.loads(line) for file in sorted(chats(job).iterdir()) for line in file.read_text().splitlines()]
     options: dict[str, Any] = {"shuffle": True, "num_workers": workers, "persistent_workers": workers > 0}
     loader = torch.utils.data.DataLoader(rows, CHATS, collate_fn=lambda some: padded(list(map(process, some))), pin_memory=pins(), **options)
     return speed(job, epochs(loader))
+
+
+def prepare(job: Job) -> None:
+    chats(job)
+    processor()  # so that no worker has to import it
 
 
 SYSTEMS = [
@@ -99,4 +114,4 @@ SYSTEMS = [
     System("PyTorch with workers", "torch", of_torch, [{"workers": CORES}]),
     System("PyTorch without workers", "torch", of_torch, [{"workers": 0}]),
 ]
-RECIPES = [Recipe("pack-images", "packing chats with their images, beside padded batches", SYSTEMS, chats)]
+RECIPES = [Recipe("pack-images", "packing chats with their images, beside padded batches", SYSTEMS, prepare, needs=("transformers",))]

@@ -63,6 +63,7 @@ class Recipe:
     cold: bool = False  # each turn has a new process with an empty cache
     spawn: bool = False  # processes inherit no memory, so that theirs can be measured
     needs: tuple[str, ...] = ()  # modules without which the recipe is left out, such as "cv2" or "transformers>=5"
+    trials: int = 3  # turns for each setting, since a short one may fall into a slow moment
 
 
 def ours(run: Callable[..., Iterator[Turn]]) -> System:

@@ -10,22 +10,21 @@ from . import shape_datasets as datasets
 from .meter import Meter
 from .photos import photos
 from .pinning import pins
-from .recipe import COST, NATIVE, Figure, Job, Recipe, System, Turn, require
+from .recipe import COST, NATIVE, Figure, Job, Recipe, System, Turn, ours, require
 from .shapes import Draws, check, leaves, native_share
 from .user_code import one_thread
 
 WORKERS = 4
-BATCH = 2
 
 
-def starts(module: str, job: Job) -> Iterator[Turn]:
+def starts(module: str, size: int, job: Job) -> Iterator[Turn]:
     """Measure epochs in which each new worker makes only its first batch. All processes count, from their start to their end."""
     one_thread()
     dataset = datasets.own(job)
     if module == "shardfeed":
-        check(dataset, BATCH)
-    sampler = Draws(len(dataset), WORKERS * BATCH)
-    loader = importlib.import_module(module).DataLoader(dataset, BATCH, sampler=sampler, num_workers=WORKERS, pin_memory=pins())
+        check(dataset, size)
+    sampler = Draws(len(dataset), WORKERS * size)
+    loader = importlib.import_module(module).DataLoader(dataset, size, sampler=sampler, num_workers=WORKERS, pin_memory=pins())
 
     def one_epoch() -> int:
         require(sum(len(leaves(batch)[0]) for batch in loader) == len(sampler), "samples are missing")
@@ -43,8 +42,9 @@ def starts(module: str, job: Job) -> Iterator[Turn]:
         yield turn
 
 
-SYSTEMS = [
-    System("shardfeed", "shardfeed", partial(starts, "shardfeed"), module="shardfeed"),
-    System("DataLoader", "torch", partial(starts, "torch.utils.data")),
-]
-RECIPES = [Recipe("epoch-start", f"the first batches of {WORKERS} new workers, with {BATCH} photos each", SYSTEMS, photos)]
+def recipe(name: str, size: int) -> Recipe:
+    systems = [ours(partial(starts, "shardfeed", size)), System("DataLoader", "torch", partial(starts, "torch.utils.data", size))]
+    return Recipe(name, f"the first batches of {WORKERS} new workers, with {size} photos each", systems, photos)
+
+
+RECIPES = [recipe("epoch-start", 2), recipe("epoch-start-32", 32)]

@@ -32,12 +32,13 @@ def repeat(file: Path, count: int) -> None:
         os.link(file, file.with_stem(f"{number:05}"))
 
 
-def write_photos(count: int, job: Job, folder: Path) -> None:
-    """Write photos that are so small that decoding costs next to nothing."""
+def write_photos(count: int, job: Job, folder: Path, padding: int = 0) -> None:
+    """Write photos that have so few pixels that decoding costs next to nothing. Before these, two segments have padding bytes in all."""
+    segment = b"\xff\xef" + (2 + padding // 2).to_bytes(2, "big") + np.random.default_rng(0).bytes(padding // 2)
     for label in range(CLASSES):
         file = folder / str(label) / "00000.jpg"
         file.parent.mkdir()
-        photo(np.random.default_rng(label), label).resize((64, 48)).save(file)
+        photo(np.random.default_rng(label), label).resize((64, 48)).save(file, extra=2 * segment if padding else b"")
         repeat(file, job.size(count, 256) // CLASSES)
 
 
@@ -66,7 +67,7 @@ def write_tokens(job: Job, folder: Path) -> None:
     repeat(folder / "00000.bin", job.size(16, 2))
 
 
-def write_tables(extension: str, job: Job, folder: Path) -> None:
+def write_tables(extension: str, job: Job, folder: Path, files: int = 32) -> None:
     """Write rows of 1 KiB as "parquet", or as "arrow" in the layout of datasets."""
     import pyarrow as pa
     import pyarrow.parquet as pq
@@ -78,7 +79,7 @@ def write_tables(extension: str, job: Job, folder: Path) -> None:
     else:
         with pa.ipc.new_stream(str(file), table.schema) as stream:
             stream.write_table(table, max_chunksize=1000)
-    repeat(file, job.size(32, 2))
+    repeat(file, job.size(files, 2))
 
 
 def write_shards(job: Job, folder: Path) -> None:

@@ -12,30 +12,46 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import psutil
+
 from . import mount
 from . import wait_data as data
-from .meter import epochs, timed
-from .recipe import Figure, Job, Recipe, System, Turn
+from .meter import epochs, family, memory, timed
+from .recipe import Figure, Job, Recipe, Setting, System, Turn
 from .user_code import one_thread
 
 WORKERS = 4
+STEPS, PAUSE = 64, 0.05
+BEST = "DataLoader at its best"
+# The settings that the peers choose from, if their rows are on the mount, and if they have been decoded to the local disk.
+FOR_MOUNT = {BEST: [{"workers": count} for count in (8, 16, 32)], "Grain": [{"threads": count} for count in (8, 16, 32, 64)]}
+FOR_DISK = {BEST: [{"workers": count} for count in (0, 2)], "Grain": [{"threads": count} for count in (0, 2)]}
 PACKAGES = {"shardfeed": "shardfeed", "DataLoader": "torch", "Grain": "grain"}  # by the first word of a system's name
 
-Open = Callable[[Path], Any]  # returns a loader or a Dataset for a folder
-Work = Callable[[Job, Path, Callable[[], int]], Turn]  # gets a folder, and a function that counts the bytes read from it
+Open = Callable[..., Any]  # returns a loader or a Dataset for a folder and a setting
+Work = Callable[..., Turn]  # gets the Job, a folder, a function that counts the bytes read from it, and a setting
 
 
 def train(
-    make: Open, check: Callable[[Any], None], steps: int, pause: float, job: Job, folder: Path, bytes_read: Callable[[], int]
+    make: Open, check: Callable[[Any], None], steps: int, pause: float, job: Job, folder: Path, bytes_read: Callable[[], int], **setting: int
 ) -> Turn:
-    """Time the first batch, and then the share of the following steps that the loop spends in next."""
+    """Time the first batch, and the waits of the following steps. The time lost in all comes first, so the best setting minimizes it."""
+    parent = psutil.Process().parent()  # it shares the pages of the imports
+    of_mount = family()[1:]
+    before = memory([parent, psutil.Process()]).value
+    psutil.cpu_percent()
     began = time.perf_counter()
-    batches = epochs(make(folder))
+    batches = epochs(make(folder, **setting))
     batch = next(batches)
-    turn = {"first batch": Figure(time.perf_counter() - began, "s")}
+    start = time.perf_counter() - began
+    turn = {"first batch": Figure(start, "s")}
     if size := bytes_read():
         turn["read before it"] = Figure(size / 1e6, "MB")
-    return {"wait": wait_share(batch, batches, check, job.size(steps, 2), pause), **turn}
+    turn["wait"] = wait_share(batch, batches, check, job.size(steps, 2), pause)
+    lost = start + (time.perf_counter() - began - start) * turn["wait"].value / 100
+    turn["busy cores"] = Figure(psutil.cpu_percent(), "%")
+    turn["memory"] = Figure(memory([parent, *(each for each in family() if each not in of_mount)]).value - before, "MB")
+    return {"lost": Figure(lost, "s"), **turn}
 
 
 def wait_share(batch: Any, batches: Iterator[Any], check: Callable[[Any], None], steps: int, pause: float) -> Figure:
@@ -63,30 +79,42 @@ def loader(size: int, folder: Path, pattern: str = "", **options: Any) -> Any:
     return shardfeed.Loader(folder / pattern, size, **options)
 
 
-def dataloader(module: str, dataset: Open, size: int, folder: Path) -> Any:
-    return importlib.import_module(module).DataLoader(dataset(folder), size, shuffle=True, num_workers=WORKERS)
+def dataloader(module: str, dataset: Open, size: int, folder: Path, workers: int | str = WORKERS) -> Any:
+    return importlib.import_module(module).DataLoader(dataset(folder), size, shuffle=True, num_workers=workers)
 
 
-def of_grain(dataset: Open, size: int, folder: Path) -> Any:
+def of_grain(dataset: Open, size: int, folder: Path, threads: int) -> Any:
     import grain
 
-    return grain.MapDataset.source(dataset(folder)).shuffle(0).to_iter_dataset().batch(size)
+    batches = grain.MapDataset.source(dataset(folder)).shuffle(0).to_iter_dataset(grain.ReadOptions(threads)).batch(size)
+    return grain.experimental.ThreadPrefetchIterDataset(batches, prefetch_buffer_size=4)  # or else the loop stacks the rows
 
 
-def loops(
-    dataset: Open, size: int, check: Callable[[Any], None], options: dict[str, Any] | None = None, steps: int = 32, pause: float = 0.05
-) -> dict[str, Work]:
-    """Return each system's loop over a Dataset. With options, shardfeed reads the files with a Loader instead."""
+def loops(dataset: Open, size: int, check: Callable[[Any], None], options: dict[str, Any] | None = None, **setting: Any) -> dict[str, Work]:
+    """Return each system's loop over a Dataset. With options, shardfeed reads the files with a Loader instead. setting is for its DataLoader."""
     loaders = {
-        "shardfeed": partial(dataloader, "shardfeed", dataset, size) if options is None else partial(loader, size, **options),
+        "shardfeed": partial(dataloader, "shardfeed", dataset, size, **setting) if options is None else partial(loader, size, **options),
         "DataLoader": partial(dataloader, "torch.utils.data", dataset, size),
+        BEST: partial(dataloader, "torch.utils.data", dataset, size),
         "Grain": partial(of_grain, dataset, size),
     }
-    return {name: partial(train, make, check, steps, pause) for name, make in loaders.items()}
+    return {name: partial(train, make, check, STEPS, PAUSE) for name, make in loaders.items()}
 
 
-def scenario(name: str, title: str, write: Callable[[Job, Path], None], works: dict[str, Work], mounted: bool = True) -> Recipe:
-    """Return a recipe in which each system works on the folder that write fills."""
+def scenario(
+    name: str,
+    title: str,
+    write: Callable[[Job, Path], None],
+    works: dict[str, Work],
+    settings: dict[str, list[Setting]] = FOR_MOUNT,
+    mounted: bool = True,
+    client: str = "",
+) -> Recipe:
+    """Return a recipe in which each system works on the folder that write fills. client replaces the simulated mount."""
+    flags = mount.FLAGS
+    if client:
+        name += f"-{client}"
+        flags += f" -client {client}"
 
     def prepare(job: Job) -> None:
         if mounted:
@@ -94,37 +122,46 @@ def scenario(name: str, title: str, write: Callable[[Job, Path], None], works: d
         (job.scratch / "data").mkdir()
         write(job, job.scratch / "data")
 
-    def run(work: Work, job: Job) -> Iterator[Turn]:
+    def run(work: Work, job: Job, **setting: int) -> Iterator[Turn]:
         from shardfeed import DataLoader  # noqa: F401  (it is imported at its first use, and imports aren't timed)
 
         one_thread()
         if mounted:
-            with mount.mounted(job, job.scratch / "data") as (view, bytes_read):
-                yield work(job, view, bytes_read)
+            with mount.mounted(job, job.scratch / "data", flags) as (view, bytes_read):
+                yield work(job, view, bytes_read, **setting)
         else:
-            yield work(job, job.scratch / "data", lambda: 0)
+            yield work(job, job.scratch / "data", lambda: 0, **setting)
 
     if data.SCALE != 1:
         title += f", times {data.SCALE}"
     if mounted:
-        title += f" on a mount ({mount.FLAGS})"
+        title += f" on a mount ({flags})"
     systems = []
     for system, work in works.items():
         package = PACKAGES[system.split()[0]]
-        systems.append(System(system, package, partial(run, work), module=package))
-    return Recipe(f"wait-{name}", title, systems, prepare, cold=True, needs=("datasets",))
+        systems.append(System(system, package, partial(run, work), settings.get(system, [{}]), module=package))
+    return Recipe(f"wait-{name}", title, systems, prepare, cold=True, needs=("datasets",), trials=1)
 
 
 photos = partial(loops, data.image_folder, data.PHOTO_BATCH, data.check_photos)
 rows = partial(loops, size=data.ROW_BATCH, check=data.check_rows, options={"pad": {"input_ids": 0}})
 FLAT = {"pattern": "*.bin", "token_type": "uint16"}
+PHOTOS = partial(data.write_photos, 4096, padding=110_000)
+PARQUET = rows(data.cached_parquet)
+INTERLEAVED = {"shardfeed interleaved": rows(data.cached_parquet, options={"pad": {"input_ids": 0}, "order": "interleaved"})["shardfeed"]}
+ON_ALL_MOUNTS = [
+    partial(scenario, "imagefolder", "ImageFolder", PHOTOS, photos()),
+    partial(scenario, "own", "a Dataset that opens photos", PHOTOS, loops(data.OwnPhotos, data.PHOTO_BATCH, data.check_photos, workers="auto")),
+    partial(scenario, "arrow", "0.5 GB of Arrow", partial(data.write_tables, "arrow"), rows(partial(data.mapped_arrow, "open_stream"))),
+    partial(scenario, "tokens", "1 GiB of tokens", data.write_tokens, rows(data.mapped_tokens, options=FLAT)),
+    partial(scenario, "parquet", "Parquet", partial(data.write_tables, "parquet"), PARQUET, FOR_DISK),
+]
+local = partial(scenario, settings=FOR_DISK, mounted=False)
 RECIPES = [
-    scenario("imagefolder", "ImageFolder", partial(data.write_photos, 2048), photos()),
-    scenario("arrow", "0.5 GB of Arrow", partial(data.write_tables, "arrow"), rows(partial(data.mapped_arrow, "open_stream"))),
+    *(make(client=client) for client in ("", "sshfs", "rclone") for make in ON_ALL_MOUNTS),
     scenario("shards", "0.5 GB of shards", data.write_shards, rows(partial(data.mapped_arrow, "open_file"))),
-    scenario("tokens", "1 GiB of tokens", data.write_tokens, rows(data.mapped_tokens, options=FLAT)),
-    scenario("parquet", "Parquet", partial(data.write_tables, "parquet"), rows(data.cached_parquet)),
-    scenario("parquet-local", "local Parquet", partial(data.write_tables, "parquet"), rows(data.cached_parquet), mounted=False),
+    local("parquet-local", "local Parquet", partial(data.write_tables, "parquet"), PARQUET),
+    local("parquet-large", "six times as much", partial(data.write_tables, "parquet", files=192), {**PARQUET, **INTERLEAVED}),
     scenario("listing", "13,000 photos", partial(data.write_photos, 13_000), photos({"image_size": data.SIDE})),
     scenario("index", "indexing 13,000 photos", partial(data.write_photos, 13_000), {"shardfeed": index}),
 ]

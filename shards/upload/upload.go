@@ -67,6 +67,17 @@ type Attempt struct {
 	err       error           // of an earlier Add or Done
 	ownShards map[string]bool // the names of this attempt's shards, which may exist
 
+	// The flags tell Close what it may remove: see withdraw. A request whose answer is lost may still have
+	// had its effect, so registered and committing are set before their requests are sent.
+	//
+	//	from                       flag        Close then removes
+	//	newAttempt                 none        nothing, since nothing is stored
+	//	Begin stores the token     registered  what no later attempt can resume from
+	//	Join writes the output     committing  nothing, since an index.json that lists the shards may yet arrive
+	//	anyone finishes the output finished    what Clean would
+	//
+	// cancelled is no step of this sequence. If an upload was interrupted, its shard may appear after
+	// Close. The token then stays, so that a later attempt knows that shard as ours, and can remove it.
 	registered bool           // whether the object with its token may exist
 	cancelled  bool           // whether an upload was cancelled, which may still arrive
 	committing bool           // whether Join may have written a file of the output

@@ -1,4 +1,18 @@
-"""Have Go decode and transform the rows of a batch that belong to an ImageFolder. _native explains how."""
+"""Have Go decode and transform the rows of a batch that belong to an ImageFolder.
+
+An ImageFolder is a list of pairs, each a path and a target, which is the number of its class. Its __getitem__ opens a path with
+its function loader, and calls its transform. If those are torchvision's own, Go can compute the same image from the path and a
+seed, so __getitem__ needn't run. This module does that for one batch at a time, in the process that reads the Dataset: a worker,
+or the loop's own. It uses these classes of _native and _imaging:
+
+  - A Plan divides a transform into the first steps, which Go runs, and the rest, which stays in Python. The Planner makes it.
+  - A SampleJob asks Go for one image: it has a Plan, a path and a seed.
+  - A NativeBatch has Go's images for the jobs of a batch. Its method finish runs the rest of the transform on one.
+  - The NativeRunner owns the Go process, and notes for stats() why a sample stayed in Python.
+
+A row is an index from the sampler, and its offset is its place in the batch. For example, the batch [70, 3, 12] has row 3 at
+offset 1. If that row belongs to another part of a ConcatDataset, it gets no job, and the caller reads dataset[3] as PyTorch would.
+"""
 
 from __future__ import annotations
 

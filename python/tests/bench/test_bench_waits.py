@@ -43,7 +43,9 @@ def test_the_wait_leaves_out_the_first_batch(job, monkeypatch):
     monkeypatch.setattr(waits, "time", clock)
     monkeypatch.setattr(meter, "time", clock)
     turn = waits.train(lambda folder: map(spent.append, [7, 2, 0]), lambda batch: spent.append(1), 2, 3, job, job.root, lambda: 5e6)
-    assert {name: figure.value for name, figure in turn.items()} == {"wait": 25, "first batch": 7, "read before it": 5}
+    right = {"lost": 9, "wait": 25, "first batch": 7, "read before it": 5}
+    assert {name: turn[name].value for name in right} == right
+    assert contest.cost(turn) == 9
 
 
 def test_the_wait_leaves_out_the_warm_seconds(job, monkeypatch):

@@ -4,6 +4,7 @@ import inspect
 import json
 import random
 from collections import UserList
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -166,3 +167,10 @@ def test_a_sequence_that_shuffles_its_transforms_stays_in_python():
 def test_sizes_take_units(monkeypatch, text, size):
     monkeypatch.setenv("SHARDFEED_WORKER_BYTES", text)
     assert bytes_in("SHARDFEED_WORKER_BYTES") == size
+
+
+def test_the_config_in_the_manual():
+    page = (Path(__file__).parents[3] / "docs/guides/frameworks.md").read_text(encoding="utf-8")
+    text = page.split("```yaml\n")[1].split("```")[0]
+    loader = pytest.importorskip("hydra.utils").instantiate(omegaconf.OmegaConf.create(text))
+    assert next(iter(loader))["image"].shape == (8, 32, 48, 3)

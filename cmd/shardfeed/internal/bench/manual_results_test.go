@@ -26,6 +26,8 @@ type recipeResult struct {
 	Searches map[string]struct {
 		Version string `json:"version,omitempty"`
 		Setting string `json:"setting,omitempty"`
+		// Costs has what each setting cost in the search.
+		Costs map[string]float64 `json:"costs,omitempty"`
 	} `json:"searches,omitempty"`
 }
 

@@ -38,7 +38,7 @@ func TestPerformancePage(t *testing.T) {
 
 	page := readText(t, referenceDir, "performance.md")
 	for name, text := range map[string]string{
-		"hardware":   "All tables and charts are from one idle virtual machine with " + m.Hardware + ".\n",
+		"hardware":   "Each row is from an idle virtual machine with " + m.Hardware + ".\n",
 		"waits":      m.waitTable(t),
 		"pace":       m.paceTable(t),
 		"dataloader": m.ratioTable(t, dataLoaderRows),
@@ -76,7 +76,8 @@ var dataLoaderRows = []ratioRow{
 	{"shape-decode", "CPU time", "", "a Dataset that calls `decode_image`"},
 	{"shape-opencv", "CPU time", "", "OpenCV and albumentations"},
 	{"shape-small-views", "CPU time", "", "small images, blurred as tensors"},
-	{"epoch-start", "CPU time", "", "starting 4 workers"},
+	{"epoch-start", "CPU time", "", "4 new workers make 2 photos each"},
+	{"epoch-start-32", "CPU time", "", "32 photos each"},
 	{"tensors", "", "DataLoader", "a TensorDataset"},
 	{"tensors", "", "TurboLoader", "the same"},
 	{"dl-large", "", "", "samples of 3×224×224 floats"},
@@ -91,6 +92,8 @@ var loaderRows = []ratioRow{
 	{"pack", "", "", "mixing and packing tokenized documents"},
 	{"columns", "", "", "shuffled rows of 40 columns"},
 	{"csv", "", "", "decoding CSV"},
+	{"parquet-tokens", "", "", "decoding token lists"},
+	{"parquet-chats", "", "", "decoding chats"},
 	{"text", "", "", "filtering, tokenizing and packing text"},
 	{"text-free", "", "", "streaming text with a tokenizer that costs nothing"},
 	{"pack-images", "", "PyTorch with workers", "packing chats with images; PyTorch pads them"},
@@ -166,6 +169,30 @@ func (f figureResult) cell(system string) string {
 	return fmt.Sprintf("%.0f %s", medianOf(values), f.Unit)
 }
 
+// loss returns how much longer shardfeed takes than a faster system, or "".
+func (f figureResult) loss(other systemResult) string {
+	ratio := medianOf(other.Ratios)
+	if ratio >= 0.995 {
+		return ""
+	}
+	seconds, each := medianOf(f.values("shardfeed")), ""
+	if things, isSpeed := strings.CutSuffix(f.Unit, "/s"); isSpeed {
+		seconds, each = 1/seconds, "/"+strings.TrimSuffix(things, "s")
+	} else if f.Figure == "CPU time" {
+		each = "/sample"
+	}
+	if each == "/GB" {
+		seconds, each = seconds*1024/1e9, "/KiB"
+	}
+	switch seconds *= 1 - ratio; {
+	case seconds >= 0.1:
+		return twoDigits(seconds) + " s" + each
+	case seconds >= 1e-3:
+		return twoDigits(1e3*seconds) + " ms" + each
+	}
+	return twoDigits(1e6*seconds) + " µs" + each
+}
+
 func tableRow(cells ...string) string { return "| " + strings.Join(cells, " | ") + " |\n" }
 
 func tableHead(cells ...string) string {
@@ -173,7 +200,7 @@ func tableHead(cells ...string) string {
 }
 
 func (m *manualResults) ratioTable(t *testing.T, rows []ratioRow) string {
-	table := tableHead("work", "shardfeed", "compared with", "ratio (range)")
+	table := tableHead("work", "shardfeed", "compared with", "ratio (range)", "our loss")
 	for _, row := range rows {
 		f := m.figure(row.recipe, row.figure)
 		others := f.others()
@@ -187,47 +214,17 @@ func (m *manualResults) ratioTable(t *testing.T, rows []ratioRow) string {
 		}
 		ratios := others[i].Ratios
 		ratio := fmt.Sprintf("%s (%s–%s)", twoDigits(medianOf(ratios)), twoDigits(slices.Min(ratios)), twoDigits(slices.Max(ratios)))
-		table += tableRow(row.work, f.cell("shardfeed"), shownName(others[i].Name), ratio)
-	}
-	return table
-}
-
-var waitSystems = []string{"shardfeed", "DataLoader", "Grain"}
-
-// waitRows are the rows of the table of waits. Those with a group are in the chart too.
-var waitRows = []struct{ recipe, data, group string }{
-	{"wait-imagefolder", "`ImageFolder` through `DataLoader`", "Image files"},
-	{"wait-listing", "13,000 photos through `Loader`", ""},
-	{"wait-arrow", "0.5 GB of Arrow files", "Arrow files"},
-	{"wait-shards", "the same after `shardfeed convert`", ""},
-	{"wait-tokens", "1 GiB of tokens", "Token files"},
-	{"wait-parquet", "Parquet, with an empty cache", "Parquet files"},
-	{"wait-parquet-local", "the same on a local disk", ""},
-}
-
-func (m *manualResults) waitTable(t *testing.T) string {
-	table := tableHead("data", "shardfeed", "PyTorch", "Grain")
-	for _, row := range waitRows {
-		wait, first := m.figure(row.recipe, "wait"), m.figure(row.recipe, "first batch")
-		if wait.Systems == nil {
-			t.Log("left out:", row.recipe)
-			continue
-		}
-		cells := []string{row.data}
-		for _, system := range waitSystems {
-			cells = append(cells, strings.TrimPrefix(wait.cell(system)+"; "+first.cell(system), "; "))
-		}
-		table += tableRow(cells...)
+		table += tableRow(row.work, f.cell("shardfeed"), shownName(others[i].Name), ratio, f.loss(others[i]))
 	}
 	return table
 }
 
 func (m *manualResults) paceTable(t *testing.T) string {
-	table := tableHead("data", "feature", "with it", "without", "PyTorch")
+	table := tableHead("data", "feature", "with it", "without", "PyTorch, 4 workers")
 	for _, row := range []struct{ recipe, data, feature, with, without string }{
 		{"wait-go-8", "1 % slow samples in Go, 8 ranks", "automatic prefetch", "shardfeed", "shardfeed with Prefetch 32"},
 		{"wait-slow-samples", "1 % slow samples in Python", "`num_workers=\"auto\"`", `shardfeed DataLoader with "auto"`, "shardfeed DataLoader with 4 workers"},
-		{"wait-opening", "a Dataset that opens files on the mount", "`num_workers=\"auto\"`", "shardfeed", "shardfeed with 4 workers"},
+		{"wait-opening", "a Dataset that opens tiny files on the simulator", "`num_workers=\"auto\"`", "shardfeed", "shardfeed with 4 workers"},
 		{"wait-epochs", "epochs of 24 steps", "`overlap_epochs`", "shardfeed", "shardfeed without overlap_epochs"},
 	} {
 		wait := m.figure(row.recipe, "wait")
@@ -248,36 +245,6 @@ func (f figureResult) bar(system string) chart.Bar {
 	return bar
 }
 
-func (m *manualResults) waitChart(t *testing.T) (png, svg []byte, err error) {
-	var bars []chart.Bar
-	for _, row := range waitRows {
-		wait := m.figure(row.recipe, "wait")
-		if row.group == "" || wait.Systems == nil {
-			continue
-		}
-		bars = append(bars, chart.Bar{})
-		for _, system := range wait.Systems {
-			bar := wait.bar(system.Name)
-			bar.Label = wait.cell(system.Name)
-			if system.Name == "shardfeed" {
-				bar.Group = row.group
-			}
-			if row.recipe == "wait-parquet" { // The others decode all files before the steps that are timed.
-				bar.Label += " (first batch after " + m.figure(row.recipe, "first batch").cell(system.Name) + ")"
-			}
-			bars = append(bars, bar)
-		}
-	}
-	if bars == nil {
-		t.Fatal("results.json has no recipe of the chart of waits")
-	}
-	panel := chart.Panel{Bars: bars[1:], X: chart.Axis{Label: "The share of the loop's time in the 32 steps after the first batch. Shorter is better."}}
-	return chart.Draw([]chart.Panel{panel}, 1, 660, 30+18*float64(len(bars)),
-		"How long a training loop waits for data on slow storage",
-		"Steps of 50 ms, on a simulated network mount with 5 ms for each request. PyTorch has 4 workers, and Grain its defaults.",
-		"Measured with "+m.Hardware+".")
-}
-
 func (m *manualResults) speedChart(t *testing.T) (png, svg []byte, err error) {
 	var panels []chart.Panel
 	height := 0.0
@@ -286,7 +253,7 @@ func (m *manualResults) speedChart(t *testing.T) (png, svg []byte, err error) {
 		{"columns", "Shuffled rows of 40 columns"},
 		{"pack", "Mixing and packing tokenized documents"},
 		{"text-free", "Streaming text, without a tokenizer's cost"},
-		{"pack-images", "Chats with images, without a processor's cost"},
+		{"pack-images", "Chats with images, Qwen2-VL's processor"},
 		{"write-text", "Filtering and writing text"},
 	} {
 		f := m.figure(row.recipe, "")

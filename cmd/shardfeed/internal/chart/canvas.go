@@ -209,7 +209,8 @@ func (c *pngCanvas) text(s string, x, y, size float64, at anchor, col color.NRGB
 	d.DrawString(s)
 }
 
-// textWidth returns the width of a text, for both formats.
+// textWidth returns the width of a text, for both formats. It allows for viewers of SVG that lack Arial, and
+// take a wider font such as DejaVu Sans.
 func textWidth(s string, size float64) float64 {
-	return float64(font.MeasureString(Face(size), s)) / 64
+	return 1.17 * float64(font.MeasureString(Face(size), s)) / 64
 }

@@ -1,0 +1,109 @@
+package bench
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/shardfeed/shardfeed/cmd/shardfeed/internal/chart"
+)
+
+// waitRows are the rows of the table of waits. Those with a group are in the chart too.
+var waitRows = []struct{ recipe, group string }{
+	{"imagefolder-sshfs", "ImageFolder"},
+	{"own-sshfs", "Own Dataset"},
+	{"tokens-sshfs", "Token files"},
+	{"parquet-sshfs", "Parquet files"},
+	{"imagefolder-rclone", ""},
+	{"tokens-rclone", ""},
+	{"imagefolder", ""},
+	{"tokens", ""},
+	{"parquet-local", ""},
+	{"parquet-large", ""},
+}
+
+// waitSystems returns shardfeed, PyTorch with 4 workers and at its best, which may be the same, and Grain.
+func (f figureResult) waitSystems() []string {
+	best := "DataLoader at its best"
+	if four, others := f.values("DataLoader"), f.values(best); four != nil && (others == nil || medianOf(four) < medianOf(others)) {
+		best = "DataLoader"
+	}
+	return []string{"shardfeed", "DataLoader", best, "Grain"}
+}
+
+// count returns the number of workers or threads that a peer had.
+func (m *manualResults) count(recipe, system string) string {
+	for _, r := range m.Recipes {
+		if _, count, ok := strings.Cut(r.Searches[system].Setting, "="); ok && r.Name == recipe {
+			return count
+		}
+	}
+	return "4"
+}
+
+// cost returns the time that a system has lost, and its memory. A dagger says that it was short of cores.
+func (m *manualResults) cost(recipe, system string) string {
+	lost := m.figure(recipe, "lost").values(system)
+	if lost == nil {
+		return "stopped"
+	}
+	text := fmt.Sprintf("%.1f s, %.0f MB", medianOf(lost), medianOf(m.figure(recipe, "memory").values(system)))
+	if medianOf(m.figure(recipe, "busy cores").values(system)) > 80 {
+		text += "†"
+	}
+	return text
+}
+
+func (m *manualResults) waitTable(t *testing.T) string {
+	table := tableHead("recipe", "shardfeed", "PyTorch, 4 workers", "at its best (workers)", "Grain (threads)")
+	for _, row := range waitRows {
+		recipe := "wait-" + row.recipe
+		lost := m.figure(recipe, "lost")
+		if lost.Systems == nil {
+			t.Log("left out:", recipe)
+			continue
+		}
+		cells := []string{"`" + recipe + "`"}
+		for i, system := range lost.waitSystems() {
+			cell := m.cost(recipe, system)
+			if i >= 2 && lost.values(system) != nil {
+				cell += " (" + m.count(recipe, system) + ")"
+			}
+			cells = append(cells, cell)
+		}
+		table += tableRow(cells...)
+		if variant := "shardfeed interleaved"; lost.values(variant) != nil {
+			table += tableRow("with `interleaved`", m.cost(recipe, variant), "", "", "")
+		}
+	}
+	return table
+}
+
+func (m *manualResults) waitChart(t *testing.T) (png, svg []byte, err error) {
+	var bars []chart.Bar
+	for _, row := range waitRows {
+		recipe := "wait-" + row.recipe
+		lost := m.figure(recipe, "lost")
+		if row.group == "" || lost.Systems == nil {
+			continue
+		}
+		bars = append(bars, chart.Bar{})
+		for i, system := range lost.waitSystems() {
+			bar := lost.bar(system)
+			count := m.count(recipe, system)
+			bar.Name = []string{"shardfeed", "PyTorch, 4 workers", "PyTorch, best: " + count + " workers", "Grain, best: " + count + " threads"}[i]
+			bar.Label = strings.TrimSuffix(m.cost(recipe, system), "†")
+			if i == 0 {
+				bar.Group = row.group
+			}
+			bars = append(bars, bar)
+		}
+	}
+	if bars == nil {
+		t.Fatal("results.json has no recipe of the chart of waits")
+	}
+	panel := chart.Panel{Bars: bars[1:], X: chart.Axis{Label: "Seconds lost at the start and in 64 steps of 50 ms, and the loader's memory. Shorter is better."}}
+	return chart.Draw([]chart.Panel{panel}, 1, 720, 30+18*float64(len(bars)),
+		"How long a training loop waits for data on sshfs",
+		"A real mount with a round trip of 5 ms, and empty caches. Measured with "+m.Hardware+".")
+}
