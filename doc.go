@@ -21,6 +21,7 @@
 //
 //	pipeline        sampler, batch and loader, assembled for files: local, in object stores or on the Hub
 //	shards          reads Arrow, Parquet, JSON lines, CSV, images and others, and writes shards
+//	shards/images   decodes images; shards/records converts Arrow's records
 //	trainer/loop    epochs, evaluation, checkpoints and resuming
 //	trainer/nn      layers and nets, up to a ResNet
 //	trainer/optim   SGD, AdamW and learning rate schedules

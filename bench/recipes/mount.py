@@ -6,6 +6,7 @@ import ctypes
 import json
 import os
 import subprocess
+import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -15,6 +16,7 @@ from .recipe import Job
 from .runner import Failure
 
 FLAGS = os.environ.get("SHARDFEED_BENCH_MOUNT", "-latency 5ms")
+PATH = os.pathsep.join([*os.get_exec_path(), str(Path(sys.prefix).parent / "bin")])  # bench/peers/setup puts versitygw there
 CLONE_NEWNS, MS_REC, MS_PRIVATE = 0x20000, 0x4000, 0x40000
 
 
@@ -35,7 +37,7 @@ def mounted(job: Job, folder: Path, flags: str = FLAGS) -> Iterator[tuple[Path, 
     if libc.unshare(CLONE_NEWNS) or libc.mount(None, b"/", None, ctypes.c_ulong(MS_REC | MS_PRIVATE), None):
         raise Failure(f"can't mount: no mount namespace ({os.strerror(ctypes.get_errno())}); run as root, or under unshare -r")
     view = tempfile.mkdtemp(dir=job.scratch)
-    command = [str(job.scratch / "slowfs"), *flags.split(), str(folder), view]
+    command = ["env", f"PATH={PATH}", str(job.scratch / "slowfs"), *flags.split(), str(folder), view]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as server:
         answers = server.stdout
         assert answers

@@ -171,9 +171,9 @@ def mapped_arrow(opener: str, folder: Path) -> Rows:
     return Rows([chunk for table in tables for chunk in table["input_ids"].chunks])
 
 
-def cached_parquet(folder: Path) -> Rows:
+def cached_parquet(folder: Path, num_proc: int = 0) -> Rows:
     """Let datasets decode Parquet files into this turn's empty cache."""
     from datasets import Dataset
 
-    data = Dataset.from_parquet(str(folder / "*.parquet"), cache_dir=os.environ["SHARDFEED_CACHE"])
+    data = Dataset.from_parquet(str(folder / "*.parquet"), cache_dir=os.environ["SHARDFEED_CACHE"], num_proc=num_proc or None)
     return Rows(data.data["input_ids"].chunks)

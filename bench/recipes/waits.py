@@ -6,6 +6,7 @@ To add one, add a scenario to RECIPES.
 from __future__ import annotations
 
 import importlib
+import shutil
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -23,9 +24,10 @@ from .user_code import one_thread
 WORKERS = 4
 STEPS, PAUSE = 64, 0.05
 BEST = "DataLoader at its best"
-# The settings that the peers choose from, if their rows are on the mount, and if they have been decoded to the local disk.
+# The settings that the peers choose from. With Parquet, what counts is how many processes decode it to the local disk.
 FOR_MOUNT = {BEST: [{"workers": count} for count in (8, 16, 32)], "Grain": [{"threads": count} for count in (8, 16, 32, 64)]}
-FOR_DISK = {BEST: [{"workers": count} for count in (0, 2)], "Grain": [{"threads": count} for count in (0, 2)]}
+FOR_PARQUET = {name: [{key: 2, "num_proc": count} for count in (0, 2, 4, 8)] for name, key in ((BEST, "workers"), ("Grain", "threads"))}
+PROGRAMS = {"sshfs": ("sshfs",), "rclone": ("rclone", "versitygw")}  # that a client needs
 PACKAGES = {"shardfeed": "shardfeed", "DataLoader": "torch", "Grain": "grain"}  # by the first word of a system's name
 
 Open = Callable[..., Any]  # returns a loader or a Dataset for a folder and a setting
@@ -79,14 +81,14 @@ def loader(size: int, folder: Path, pattern: str = "", **options: Any) -> Any:
     return shardfeed.Loader(folder / pattern, size, **options)
 
 
-def dataloader(module: str, dataset: Open, size: int, folder: Path, workers: int | str = WORKERS) -> Any:
-    return importlib.import_module(module).DataLoader(dataset(folder), size, shuffle=True, num_workers=workers)
+def dataloader(module: str, dataset: Open, size: int, folder: Path, workers: int | str = WORKERS, **options: int) -> Any:
+    return importlib.import_module(module).DataLoader(dataset(folder, **options), size, shuffle=True, num_workers=workers)
 
 
-def of_grain(dataset: Open, size: int, folder: Path, threads: int) -> Any:
+def of_grain(dataset: Open, size: int, folder: Path, threads: int, **options: int) -> Any:
     import grain
 
-    batches = grain.MapDataset.source(dataset(folder)).shuffle(0).to_iter_dataset(grain.ReadOptions(threads)).batch(size)
+    batches = grain.MapDataset.source(dataset(folder, **options)).shuffle(0).to_iter_dataset(grain.ReadOptions(threads)).batch(size)
     return grain.experimental.ThreadPrefetchIterDataset(batches, prefetch_buffer_size=4)  # or else the loop stacks the rows
 
 
@@ -117,6 +119,9 @@ def scenario(
         flags += f" -client {client}"
 
     def prepare(job: Job) -> None:
+        for program in PROGRAMS.get(client, ()):
+            if not shutil.which(program, path=mount.PATH):
+                raise ImportError(f"install the program {program}", name=program)  # so the recipe is left out, as for a package
         if mounted:
             mount.build(job)
         (job.scratch / "data").mkdir()
@@ -154,14 +159,14 @@ ON_ALL_MOUNTS = [
     partial(scenario, "own", "a Dataset that opens photos", PHOTOS, loops(data.OwnPhotos, data.PHOTO_BATCH, data.check_photos, workers="auto")),
     partial(scenario, "arrow", "0.5 GB of Arrow", partial(data.write_tables, "arrow"), rows(partial(data.mapped_arrow, "open_stream"))),
     partial(scenario, "tokens", "1 GiB of tokens", data.write_tokens, rows(data.mapped_tokens, options=FLAT)),
-    partial(scenario, "parquet", "Parquet", partial(data.write_tables, "parquet"), PARQUET, FOR_DISK),
+    partial(scenario, "parquet", "Parquet", partial(data.write_tables, "parquet"), PARQUET, FOR_PARQUET),
 ]
-local = partial(scenario, settings=FOR_DISK, mounted=False)
+local = partial(scenario, settings=FOR_PARQUET, mounted=False)
 RECIPES = [
     *(make(client=client) for client in ("", "sshfs", "rclone") for make in ON_ALL_MOUNTS),
     scenario("shards", "0.5 GB of shards", data.write_shards, rows(partial(data.mapped_arrow, "open_file"))),
     local("parquet-local", "local Parquet", partial(data.write_tables, "parquet"), PARQUET),
-    local("parquet-large", "six times as much", partial(data.write_tables, "parquet", files=192), {**PARQUET, **INTERLEAVED}),
+    local("parquet-large", "3 GB of local Parquet", partial(data.write_tables, "parquet", files=192), {**PARQUET, **INTERLEAVED}),
     scenario("listing", "13,000 photos", partial(data.write_photos, 13_000), photos({"image_size": data.SIDE})),
     scenario("index", "indexing 13,000 photos", partial(data.write_photos, 13_000), {"shardfeed": index}),
 ]

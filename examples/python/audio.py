@@ -5,9 +5,9 @@ The folder has WAV, FLAC or Ogg files of one sample rate.
 
 from __future__ import annotations
 
+import io
 import random
 import sys
-from pathlib import Path
 from typing import Any
 
 import soundfile
@@ -15,15 +15,13 @@ import soundfile
 from shardfeed import Loader
 
 
-def decode(path: Path) -> dict[str, Any]:
-    channels, rate = soundfile.read(path, dtype="float32", always_2d=True)
+def decode(row: dict[str, Any]) -> dict[str, Any]:
+    channels, rate = soundfile.read(io.BytesIO(row["audio"]), dtype="float32", always_2d=True)
     wave = channels.mean(axis=1) * random.uniform(0.5, 1.0)
     return {"wave": wave, "length": len(wave), "rate": rate}
 
 
 if __name__ == "__main__":
-    # A list is a map-style Dataset. Sort it, so that all ranks have the same one.
-    files = sorted(path for path in Path(sys.argv[1]).rglob("*") if path.suffix.lower() in (".wav", ".flac", ".ogg"))
-    loader = Loader(files, 4, transform=decode, pad={"wave": 0})
+    loader = Loader(sys.argv[1], 4, transform=decode, pad={"wave": 0})
     for batch in loader:
         print(batch["wave"].shape, "seconds:", (batch["length"] / batch["rate"]).tolist())

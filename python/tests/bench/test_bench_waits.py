@@ -2,6 +2,7 @@
 
 import dataclasses
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -33,6 +34,8 @@ def may_mount():
 @pytest.mark.parametrize("recipe", waits.RECIPES, ids=lambda recipe: recipe.name)
 def test_systems_do_the_work(job, may_mount, recipe):
     result = contest.measure(dataclasses.replace(recipe, systems=recipe.systems[:2]), job, 1, {})
+    if absent := result["missing"].keys() & {"sshfs", "rclone", "versitygw"}:
+        pytest.skip(f"it needs {absent}")
     assert result["missing"] == {}
     assert result["rows"]
 
@@ -42,8 +45,10 @@ def test_the_wait_leaves_out_the_first_batch(job, monkeypatch):
     clock = SimpleNamespace(perf_counter=lambda: sum(spent), sleep=spent.append)
     monkeypatch.setattr(waits, "time", clock)
     monkeypatch.setattr(meter, "time", clock)
+    sizes = iter([300, 320])
+    monkeypatch.setattr(waits, "memory", lambda processes: SimpleNamespace(value=next(sizes)))
     turn = waits.train(lambda folder: map(spent.append, [7, 2, 0]), lambda batch: spent.append(1), 2, 3, job, job.root, lambda: 5e6)
-    right = {"lost": 9, "wait": 25, "first batch": 7, "read before it": 5}
+    right = {"lost": 9, "memory": 20, "wait": 25, "first batch": 7, "read before it": 5}
     assert {name: turn[name].value for name in right} == right
     assert contest.cost(turn) == 9
 
@@ -111,3 +116,23 @@ def test_other_work_is_rejected():
         wait_data.check_rows({"input_ids": rows[:64]})
     with pytest.raises(ValueError, match="rows are wrong"):
         wait_data.check_rows({"input_ids": rows[::2, 1:]})
+
+
+def test_a_setting_reaches_the_loader_and_its_dataset(job):
+    loader = waits.dataloader("torch.utils.data", lambda folder, num_proc: range(num_proc), 1, job.root, workers=2, num_proc=7)
+    assert (loader.num_workers, len(loader)) == (2, 7)
+
+
+@pytest.mark.skipif(not shutil.which("sshfs"), reason="it needs sshfs")
+def test_a_recipe_runs_on_its_client(job, may_mount):
+    def work(job, folder, bytes_read):
+        return {"": waits.Figure(Path("/proc/self/mounts").read_text().count(f"{folder} fuse.sshfs"), "mounts")}
+
+    recipe = waits.scenario("name", "title", lambda job, folder: None, {"shardfeed": work}, client="sshfs")
+    assert contest.measure(recipe, job, 1, {})["rows"][0]["systems"][0]["values"] == [1]
+
+
+def test_a_recipe_without_its_client_is_left_out(job, monkeypatch):
+    monkeypatch.setattr(mount, "PATH", str(job.root))
+    recipe = waits.scenario("name", "title", lambda job, folder: None, {"shardfeed": waits.index}, client="sshfs")
+    assert list(contest.measure(recipe, job, 1, {})["missing"]) == ["sshfs"]

@@ -8,11 +8,11 @@ import (
 // Key is the name of a column or of an object in rows that have JSON.
 //
 // A member of JSON gets a column at its first value, since a null has no type. Blocks, the cache and indexes keep
-// their columns in that order, and the boundaries of shards may depend on it. Users must get another order, which
-// doesn't depend on where the nulls are: that of the keys. So each block also lists the keys that its rows have had, and
+// their columns in that order, and the boundaries of shards may depend on it. Users must get the order of the
+// keys instead, which nulls don't change. So each block also lists the keys that its rows have had, and
 // these lists are merged along with the types. [OrderOf] then gives the order in which a table presents its columns.
 type Key struct {
-	Name   string `json:"name"`             // with dots, as that of a column
+	Name   string `json:"name"`             // such as meta.url
 	Parent string `json:"parent,omitempty"` // the Name of the object that has it, or "" for the row
 }
 

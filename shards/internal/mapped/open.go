@@ -27,7 +27,7 @@ type Options struct {
 	ClassFolders bool                  // whether the images come from a folder for each class
 	Photos       []string              // the columns whose images have come from one
 	OneLength    []string              // see ipcfile.File.OneLength
-	Order        func(a, b string) int // of the columns that the user hasn't named, or nil for that of the files
+	Order        func(a, b string) int // sorts the columns that the user hasn't named; nil keeps the stored order
 	Checksums    bool
 	Alloc        batch.Allocator
 	Types        map[string]string       // that the columns should have

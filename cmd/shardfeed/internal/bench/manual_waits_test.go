@@ -31,11 +31,11 @@ func (f figureResult) waitSystems() []string {
 	return []string{"shardfeed", "DataLoader", best, "Grain"}
 }
 
-// count returns the number of workers or threads that a peer had.
+// count returns the number of workers or threads that a peer had, and after a plus its processes for decoding.
 func (m *manualResults) count(recipe, system string) string {
 	for _, r := range m.Recipes {
 		if _, count, ok := strings.Cut(r.Searches[system].Setting, "="); ok && r.Name == recipe {
-			return count
+			return strings.Replace(count, ", num_proc=", "+", 1)
 		}
 	}
 	return "4"
@@ -47,7 +47,7 @@ func (m *manualResults) cost(recipe, system string) string {
 	if lost == nil {
 		return "stopped"
 	}
-	text := fmt.Sprintf("%.1f s, %.0f MB", medianOf(lost), medianOf(m.figure(recipe, "memory").values(system)))
+	text := fmt.Sprintf("%s s, %.0f MB", twoDigits(medianOf(lost)), medianOf(m.figure(recipe, "memory").values(system)))
 	if medianOf(m.figure(recipe, "busy cores").values(system)) > 80 {
 		text += "†"
 	}
@@ -92,6 +92,11 @@ func (m *manualResults) waitChart(t *testing.T) (png, svg []byte, err error) {
 			bar := lost.bar(system)
 			count := m.count(recipe, system)
 			bar.Name = []string{"shardfeed", "PyTorch, 4 workers", "PyTorch, best: " + count + " workers", "Grain, best: " + count + " threads"}[i]
+			if _, decoders, ok := strings.Cut(count, "+"); ok {
+				bar.Name = strings.Fields(bar.Name)[0] + " best: num_proc=" + decoders
+			} else if i == 0 && row.recipe == "own-sshfs" {
+				bar.Name += `, "auto"`
+			}
 			bar.Label = strings.TrimSuffix(m.cost(recipe, system), "†")
 			if i == 0 {
 				bar.Group = row.group
@@ -105,5 +110,6 @@ func (m *manualResults) waitChart(t *testing.T) (png, svg []byte, err error) {
 	panel := chart.Panel{Bars: bars[1:], X: chart.Axis{Label: "Seconds lost at the start and in 64 steps of 50 ms, and the loader's memory. Shorter is better."}}
 	return chart.Draw([]chart.Panel{panel}, 1, 720, 30+18*float64(len(bars)),
 		"How long a training loop waits for data on sshfs",
-		"A real mount with a round trip of 5 ms, and empty caches. Measured with "+m.Hardware+".")
+		"The real client and server on one machine, with 5 ms added to each request, and no encryption or bandwidth limit.",
+		"Caches are empty. Measured with "+m.Hardware+".")
 }
