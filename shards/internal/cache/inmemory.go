@@ -12,11 +12,16 @@ import (
 )
 
 // DecodeInMemory returns the table that Open would give for a part, and the types of its columns. The part must know its
-// columns, and must not reuse the memory of its blocks. The columns in floats become float64.
+// columns, and may reuse only the memory of JSON. The columns in floats become float64.
 func DecodeInMemory(ctx context.Context, part format.Part, floats []string, opts mapped.Options) (*mapped.Table, []format.Column, error) {
 	part = retype.New(retype.Options{Floats: floats}, nil).Part(part)
 	var blocks [][]format.Column
 	err := part.Read(ctx, func(columns []format.Column) error {
+		for i, c := range columns {
+			if c.Kind == ipcfile.JSON {
+				columns[i].Data = slices.Clone(c.Data)
+			}
+		}
 		blocks = append(blocks, columns)
 		return nil
 	})
