@@ -108,7 +108,7 @@ func (m *manualResults) waitChart(t *testing.T) (png, svg []byte, err error) {
 		t.Fatal("results.json has no recipe of the chart of waits")
 	}
 	panel := chart.Panel{Bars: bars[1:], X: chart.Axis{Label: "Seconds lost at the start and in 64 steps of 50 ms, and the loader's memory. Shorter is better."}}
-	return chart.Draw([]chart.Panel{panel}, 1, 720, 30+18*float64(len(bars)),
+	return chart.Draw([]chart.Panel{panel}, 1, 740, 30+18*float64(len(bars)),
 		"How long a training loop waits for data on sshfs",
 		"The real client and server on one machine, with 5 ms added to each request, and no encryption or bandwidth limit.",
 		"Caches are empty. Measured with "+m.Hardware+".")
