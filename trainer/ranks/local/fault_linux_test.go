@@ -46,6 +46,12 @@ func faultMain(name string) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	victim := slices.Contains(f.Victims, w.Rank)
+	if f.When == "join" && slices.Equal(f.Victims, []int{0}) && f.How != "stop" && f.How != "late" {
+		if w, err = meet(ctx, w); err != nil {
+			report(err)
+			return
+		}
+	}
 	if victim && f.When == "join" {
 		store, err := rendezvous.Join(ctx, w)
 		if err == nil {
@@ -66,6 +72,20 @@ func faultMain(name string) {
 		defer g.Close()
 	}
 	report(err)
+}
+
+// meet joins the store, and returns on rank 0 once all others have heard from it. If rank 0 ended earlier, they
+// would take it for a rank that hasn't started yet, and wait for it.
+func meet(ctx context.Context, w rendezvous.World) (rendezvous.World, error) {
+	store, err := rendezvous.Join(ctx, w)
+	if err != nil {
+		return w, err
+	}
+	err = store.Set(ctx, fmt.Sprint("heard ", w.Rank), []byte{1})
+	for rank := 1; rank < w.Size && w.Rank == 0 && err == nil; rank++ {
+		_, err = store.Get(ctx, fmt.Sprint("heard ", rank))
+	}
+	return store.Handover(), err
 }
 
 func report(err error) {
