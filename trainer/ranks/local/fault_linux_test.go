@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"slices"
 	"strings"
@@ -21,7 +22,7 @@ import (
 // fault says what happens to some ranks, the victims, and when.
 type fault struct {
 	How     string // kill, stop, exit 0, exit 3, panic, close, late
-	When    string // join: while the others join; between: between two calls; inside: in an all-reduce; end: while the others close
+	When    string // connect: before rank 0's first reply; join: while the others join; between: between two calls; inside: in an all-reduce; end: while the others close
 	Victims []int
 	Timeout time.Duration
 }
@@ -46,11 +47,19 @@ func faultMain(name string) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	victim := slices.Contains(f.Victims, w.Rank)
-	if f.When == "join" && slices.Equal(f.Victims, []int{0}) && f.How != "stop" && f.How != "late" {
-		if w, err = meet(ctx, w); err != nil {
-			report(err)
-			return
+	if victim && f.When == "connect" {
+		listener, err := net.FileListener(os.NewFile(uintptr(w.ListenFD), "listener"))
+		if err != nil {
+			panic(err)
 		}
+		for range w.Size - 1 {
+			conn, err := listener.Accept()
+			if err != nil {
+				panic(err)
+			}
+			defer conn.Close()
+		}
+		f.happen(nil)
 	}
 	if victim && f.When == "join" {
 		store, err := rendezvous.Join(ctx, w)
@@ -72,20 +81,6 @@ func faultMain(name string) {
 		defer g.Close()
 	}
 	report(err)
-}
-
-// meet joins the store, and returns on rank 0 once all others have heard from it. If rank 0 ended earlier, they
-// would take it for a rank that hasn't started yet, and wait for it.
-func meet(ctx context.Context, w rendezvous.World) (rendezvous.World, error) {
-	store, err := rendezvous.Join(ctx, w)
-	if err != nil {
-		return w, err
-	}
-	err = store.Set(ctx, fmt.Sprint("heard ", w.Rank), []byte{1})
-	for rank := 1; rank < w.Size && w.Rank == 0 && err == nil; rank++ {
-		_, err = store.Get(ctx, fmt.Sprint("heard ", rank))
-	}
-	return store.Handover(), err
 }
 
 func report(err error) {
@@ -191,11 +186,14 @@ func startFault(t *testing.T, f fault) []process {
 // timeout.
 func TestEarlyEnd(t *testing.T) {
 	t.Parallel()
-	for _, when := range []string{"join", "between", "inside"} {
+	for _, when := range []string{"connect", "join", "between", "inside"} {
 		for _, how := range []string{"kill", "exit 0", "exit 3", "panic", "close"} {
 			for victim := range 2 {
 				if how == "close" && when != "between" {
 					continue // package grouptest tests this
+				}
+				if when == "connect" && victim != 0 {
+					continue // only rank 0 accepts connections
 				}
 				t.Run(fmt.Sprintf("%s/%s/%d", when, how, victim), func(t *testing.T) {
 					ranks := startFault(t, fault{how, when, []int{victim}, time.Minute})
@@ -212,6 +210,7 @@ func TestEarlyEnd(t *testing.T) {
 						}
 						switch {
 						case how == "close" && strings.Contains(found.Error, fmt.Sprintf("rank %d has left (pid %d)", victim, ranks[victim].Process.Pid)):
+						case when == "connect" && strings.Contains(found.Error, fmt.Sprint("exited before it replied to rank ", rank)):
 						case found.Dead != nil && found.Dead.Rank == victim && found.Dead.PID == ranks[victim].Process.Pid:
 						default:
 							t.Errorf("rank %d does not name rank %d: %s", rank, victim, found.Error)

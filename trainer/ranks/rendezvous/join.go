@@ -17,6 +17,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"syscall"
 	"time"
 
 	"github.com/shardfeed/shardfeed/trainer/ranks/rendezvous/internal/addrfile"
@@ -63,7 +64,8 @@ const (
 // Join connects this rank to rank 0 and returns once all ranks have joined.
 // After the deadline of ctx, or 60 s if it has none, it fails on every rank
 // with an error that names the missing ones. It fails earlier if rank 0 rejects
-// this rank, or if a rank that has joined dies.
+// this rank, if a rank that has joined dies, or if rank 0 dies while this rank
+// waits for its first reply.
 //
 // If Addr is a loopback address, rank 0 listens only there, and otherwise on
 // its port on all interfaces. Join closes ListenFD.
@@ -247,11 +249,23 @@ func (s *Store) dial(ctx context.Context, waited string) (first wire.Message, er
 		cure = "check that rank 0 is running, and that MASTER_ADDR is its machine"
 	}
 	var cause error
+	var droppedBy string // the address that accepted the previous attempt's connection, but didn't reply
 	for ctx.Err() == nil {
 		began := time.Now()
 		first, retry, err := dialOnce(ctx)
 		if retry == nil {
 			return first, err
+		}
+		// A dropped connection alone doesn't prove that rank 0 has died: a proxy in front of a rank 0
+		// that hasn't started yet drops connections too. But a proxy keeps its port open.
+		wasDropped := droppedBy != "" && droppedBy == s.world.Addr
+		if wasDropped && errors.Is(retry, syscall.ECONNREFUSED) {
+			s.world.report("failed", 0)
+			return first, fmt.Errorf("rendezvous: rank 0 at %s exited before it replied to rank %d: it dropped the connection, and its port is now closed; see the output of rank 0 for the cause", s.world.Addr, s.world.Rank)
+		}
+		droppedBy = ""
+		if errors.Is(retry, wire.ErrSilent) || errors.Is(retry, syscall.ECONNRESET) {
+			droppedBy = s.world.Addr
 		}
 		// If the deadline has ended this attempt, the error of the one before
 		// says more.

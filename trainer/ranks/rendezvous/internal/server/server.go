@@ -169,7 +169,7 @@ func (s *Server) serve(l *wire.Link, authenticated func()) {
 		return
 	}
 	if all {
-		s.tell(wire.Message{Kind: "start", Host: s.hello.Host, PID: s.hello.PID})
+		s.announceStart()
 	}
 	for !m.left.Load() {
 		msg, err := wire.Read(l, wire.MaxMessage)
@@ -179,6 +179,17 @@ func (s *Server) serve(l *wire.Link, authenticated func()) {
 		s.handle(m, msg)
 	}
 	s.depart(m)
+}
+
+// announceStart tells all ranks that everyone has joined. Rank 0 learns it last, because its
+// process may exit as soon as Join returns, and the others must know by then whom they have lost.
+func (s *Server) announceStart() {
+	s.mu.Lock()
+	zero := s.members[0]
+	s.mu.Unlock()
+	start := wire.Message{Kind: "start", Host: s.hello.Host, PID: s.hello.PID}
+	s.tell(start, zero)
+	zero.Send(start)
 }
 
 // admit adds a member or rejects it, and returns the answer. all reports
