@@ -12,7 +12,7 @@ import numpy as np
 
 from .meter import Meter
 from .recipe import Job, Recipe, System, Turn, ours, require
-from .wait_data import command, repeat
+from .wait_data import SCALE, command, repeat
 
 FILES = 6  # together below 256 MiB, so that shardfeed decodes all when it opens them
 
@@ -44,7 +44,7 @@ def decoding(decode: Callable[[Path, Path], None], job: Job) -> Iterator[Turn]:
     import pyarrow as pa
 
     out = Path(os.environ["SHARDFEED_CACHE"])
-    rows = FILES * job.size(10_000, 50)
+    rows = FILES * SCALE * job.size(10_000, 50)
     meter = Meter()
     decode(job.scratch, out)
     figure = meter.rate(rows, "rows")

@@ -79,6 +79,9 @@ def test_shardfeed_does_the_work_of_a_recipe(job, recipe, tmp_path):
         pytest.skip(result["missing"]["shardfeed"])
     assert result["missing"] == {}
     figures = {row["figure"]: row["systems"][0]["median"] for row in result["rows"]}
-    limits = {"text-free": ("padding", 5), "text-s3": ("fetched for each lane", 64), "text-long": ("state, late", 16)}
+    # A bookmark lists the undelivered rows of its window, so the state's limit is the 64 KB of docs/concepts/streams.md.
+    limits = {"text-free": ("padding", 5), "text-s3": ("fetched for each lane", 64), "text-long": ("state, late", 64)}
     name, most = {**limits, "pack-images": ("padding", 15)}[recipe.name]
     assert 0 < figures[name] < most
+    if recipe.name == "text-long":
+        assert figures["state, late"] < 1.1 * figures["state, early"], "the state grows with the run"
