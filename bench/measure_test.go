@@ -198,7 +198,7 @@ func TestMeasureIsFair(t *testing.T) {
 		}
 	}
 	// Rows are slow when they are read for the first time.
-	for _, samples := range long.Pick(t, []int{1000, 3000, 4000, 5000, 6000, huge}, []int{3000, huge}) {
+	for _, samples := range long.PickNightly(t, []int{1000, 3000, 4000, 5000, 6000, huge}, []int{3000, huge}) {
 		synctest.Test(t, func(t *testing.T) {
 			seen := map[int]bool{}
 			cost := func(step batch.Step) time.Duration {
@@ -214,7 +214,7 @@ func TestMeasureIsFair(t *testing.T) {
 		})
 	}
 	// A cache is full at some time.
-	apart := long.Pick(t, 4*time.Second, 16*time.Second)
+	apart := long.PickNightly(t, 4*time.Second, 16*time.Second)
 	for full := 5 * time.Second; full < 50*time.Second; full += apart {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()

@@ -18,7 +18,7 @@ import (
 
 // A fetch lasts for 20 steps on average, so about as many workers feed the loop.
 func TestAutoWorkersGetThereIfFetchesVary(t *testing.T) {
-	for seed := range uint64(long.Pick(t, 40, 4)) {
+	for seed := range uint64(long.PickNightly(t, 40, 4)) {
 		synctest.Test(t, func(t *testing.T) {
 			fetch := func(_ context.Context, s batch.Step) (*batch.Batch, error) {
 				normal := rand.New(rand.NewPCG(seed, uint64(s.Index))).NormFloat64()

@@ -120,7 +120,7 @@ func randomModel(random *rand.Rand, files []model, depth int) model {
 func TestRandomCompositions(t *testing.T) {
 	random, cache := rand.New(rand.NewPCG(2, 8)), t.TempDir()
 	files := []model{documents(t, 1, 37), documents(t, 100, 18), documents(t, 200, 25)}
-	for round := range long.Pick(t, 48, 12) {
+	for round := range long.PickNightly(t, 48, 12) {
 		if testing.Short() && round == 12 {
 			break
 		}

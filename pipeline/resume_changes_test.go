@@ -145,7 +145,7 @@ var stageRuns = flag.Int("stage-runs", 16, "the number of random runs in TestRan
 // comes twice before all of its source have come, and a resume on other ranks gives the same steps.
 func TestRandomStages(t *testing.T) {
 	orders := []string{"shuffled", "interleaved", "streaming:auto", "streaming", "torch", "streaming:auto", "sequential", "streaming:3"}
-	runs := long.Pick(t, *stageRuns, len(orders))
+	runs := long.PickNightly(t, *stageRuns, len(orders))
 	if testing.Short() {
 		runs = len(orders)
 	}

@@ -30,7 +30,7 @@ func streamCases(t *testing.T, usual int) uint64 {
 	if testing.Short() {
 		usual /= 4
 	}
-	usual = long.Pick(t, usual, min(usual, max(2, usual/6)))
+	usual = long.PickNightly(t, usual, min(usual, max(2, usual/6)))
 	return uint64(max(n, usual))
 }
 

@@ -45,6 +45,21 @@ type step struct {
 	runner func(*job) error
 	// verbose prints the log also if the step passes.
 	verbose bool
+
+	nightly bool  // whether the step runs only with --all
+	phase   phase // when the queue runs the step
+}
+
+// atNight returns the step as one that runs only with --all.
+func (s step) atNight() step {
+	s.nightly = true
+	return s
+}
+
+// in returns the step as one that runs in the given phase.
+func (s step) in(phase phase) step {
+	s.phase = phase
+	return s
 }
 
 // A job is one run of a step.

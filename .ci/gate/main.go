@@ -5,7 +5,7 @@
 // the files that it may read. Unless CI is set, a step that has a record doesn't run again.
 // Python's tests have a record for each folder. Go's tests use Go's own cache for each package.
 //
-// parts.go divides the steps into parts, and quick.go has those of --quick.
+// parts.go divides the steps into parts, queue.go runs them side by side, and quick.go has the steps of --quick.
 package main
 
 import (
@@ -43,10 +43,12 @@ func main() {
 		started: time.Now(),
 	}
 	p := &plan{
-		gate:   g,
-		cache:  cache,
-		all:    option == "--all",
-		python: cmp.Or(os.Getenv("SHARDFEED_PYTHON"), filepath.Join(cache, "python/bin/python")),
+		gate:     g,
+		cache:    cache,
+		has:      succeeds,
+		all:      option == "--all",
+		allTests: option == "--all" || os.Getenv(nightlyVariable) == "1",
+		python:   cmp.Or(os.Getenv("SHARDFEED_PYTHON"), filepath.Join(cache, "python/bin/python")),
 	}
 	if err := setVariables(g.ci, cache); err != nil {
 		log.Fatal(err)

@@ -18,13 +18,14 @@ var usesLibraries = regexp.MustCompile(`^\./(shards/images(/augment)?|pipeline/i
 func (p *plan) testREADME() {
 	prefix := p.onLoopback + p.asNewcomer
 	emptyCache := `cache=$(mktemp -d); trap 'rm -rf "$cache"' EXIT; `
-	p.runBuilt(step{
+	p.addBuilt(step{
 		name:    "train",
 		command: emptyCache + prefix + `env SHARDFEED_CACHE="$cache" go run ./cmd/shardfeed train` + reaches98,
 		inputs:  compiled,
 		verbose: true,
+		phase:   aloneFirst,
 	})
-	p.runBuilt(cachedGoTest("go", prefix+"go test", "./...", p.packages))
+	p.addBuilt(cachedGoTest("go", prefix+"go test", "./...", p.packages).in(aloneFirst))
 }
 
 // testSkipped tests what a newcomer can't, with all that this machine has. That includes the long tests, which testREADME skips.
@@ -32,28 +33,36 @@ func (p *plan) testSkipped() {
 	if p.asNewcomer == "" {
 		return
 	}
-	again := p.onLoopback + p.inMemory + "go test -vet=off"
+	again := p.isolated() + "go test -vet=off"
 	var whole []string
 	for _, pkg := range p.packages {
 		if name := folder(pkg.ImportPath); usesLibraries.MatchString(name) {
 			whole = append(whole, name)
 		}
 	}
-	p.runBuilt(cachedGoTest("go-libraries", again, strings.Join(whole, " "), p.packages))
-	if packages, tests := p.skippedTests("go", whole); len(tests) > 0 {
+	p.addBuilt(cachedGoTest("go-libraries", again, strings.Join(whole, " "), p.packages))
+
+	// The list of tests is known only after the step go, which runs in an earlier phase.
+	runSkipped := func(j *job) error {
+		packages, tests := p.skippedTests("go", whole)
+		if len(tests) == 0 {
+			return nil
+		}
 		only := " -run " + quote("^("+strings.Join(tests, "|")+")$")
-		p.runBuilt(cachedGoTest("go-skipped", again+only, strings.Join(packages, " "), p.packages))
+		return cachedGoTest(j.name, again+only, strings.Join(packages, " "), p.packages).runner(j)
 	}
+	command := again + " # the tests that the step go has skipped"
+	p.addBuilt(step{name: "go-skipped", command: command, inputs: everything, verbose: true, runner: runSkipped})
 }
 
-// skippedTests returns the top-level tests of Go that a step has skipped in whole or in part, and their
-// packages. It leaves out the packages in except. Both lists are sorted, so that a command with them can have a record.
-func (g *gate) skippedTests(step string, except []string) (packages, tests []string) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for name := range g.notesOf[step].Skipped {
+// skippedTests returns the top-level tests of Go that a step has skipped in whole or in part, and their packages.
+// It omits the packages in except, and tests that are postponed to the nightly run. Both lists are sorted.
+func (p *plan) skippedTests(step string, except []string) (packages, tests []string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for name, reason := range p.notesOf[step].Skipped {
 		pkg, test, _ := strings.Cut(name, " ")
-		if !slices.Contains(except, "./"+pkg) {
+		if !slices.Contains(except, "./"+pkg) && !p.isPostponed(reason) {
 			topLevel, _, _ := strings.Cut(test, "/")
 			packages = append(packages, "./"+pkg)
 			tests = append(tests, topLevel)
@@ -67,14 +76,15 @@ func (g *gate) skippedTests(step string, except []string) (packages, tests []str
 // ofImages has the tests of Python that depend most on the decoders of images.
 const ofImages = "{images/test_{images*,loader_native,untouched_photos},write/test_write_{images,untouched},deferred/test_{decoders,will_load}}.py"
 
-// testWithoutLibraries runs Python's tests of images with the built-in decoders.
+// testWithoutLibraries repeats Python's tests of images with the built-in decoders.
 func (p *plan) testWithoutLibraries() {
-	if p.asNewcomer == "" || !p.hasPython {
+	if p.asNewcomer == "" {
 		return
 	}
 	// The installed program would load the libraries beside it, so the tests get a copy in another folder.
 	const program = `"$PWD/.ci/logs/shardfeed"`
 	installed := `"$(` + quote(p.python) + ` -c 'from shardfeed import _command; print(_command.path())')"`
-	p.run(step{name: "copy-command", command: "cp " + installed + " " + program, needs: []string{"install-shardfeed"}})
-	p.testPython("python-without-libraries", "SHARDFEED_COMMAND="+program+" .ci/without-libraries ", ofImages, allButGoTests, "copy-command")
+	s := p.pythonStep("python-without-libraries", "SHARDFEED_COMMAND="+program+" .ci/without-libraries ", ofImages, allButGoTests)
+	s.command = "cp " + installed + " " + program + "; " + s.command
+	p.addPython(s.atNight())
 }

@@ -38,6 +38,7 @@ func TestWhatANewcomerLacksIsTestedAgain(t *testing.T) {
 		p := &plan{gate: g, packages: packages, asNewcomer: "env NEWCOMER=1 "}
 		p.testREADME()
 		p.testSkipped()
+		p.runSteps()
 	}
 	c.contains(c.checkRun(true, "a b b nn nn root", run), "skipped, and why: nothing")
 	c.contains(c.checkRun(true, "", run), "go-skipped: skipped, since it was green")

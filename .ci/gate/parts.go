@@ -3,49 +3,43 @@ package main
 import (
 	"fmt"
 	"os"
+	"runtime"
 	"slices"
 	"strings"
-	"time"
 )
 
-// A part is a series of steps that needs no other part. The workflow ci.yml has a job for each.
+// A part is a group of steps that needs no other part. The workflow ci.yml has a job for each.
 type part struct {
-	name string
-	lane int // parts in different lanes run at the same time
-	// first runs before the lanes begin, if it is set: it starts so many threads that it would starve them.
-	first func(*plan)
-	// steps runs in that lane. alone runs after all lanes have ended, if it is set: its tests
-	// start ranks that wait for each other with deadlines, so they need the cores for themselves.
-	steps, alone func(*plan)
+	name     string
+	addSteps func(*plan)
 }
 
-const lanes = 3
-
+// The queue starts steps in this order. Python's folders come first, because each uses few cores for a long time.
 var parts = []part{
-	{name: "python", lane: 0, steps: func(p *plan) {
+	{"frameworks", func(p *plan) {
+		p.testFolders(true)
+		p.testWithoutLibraries()
+		p.testStacks()
+	}},
+	{"python", func(p *plan) {
 		p.testFolders(false)
 		p.testPortable()
 	}},
-	{name: "frameworks", lane: 1, alone: (*plan).testStacks, steps: func(p *plan) {
-		p.testFolders(true)
-		p.testWithoutLibraries()
+	{"go", func(p *plan) {
+		p.testREADME()
+		p.testGo()
+		p.tryBenchmarks()
 	}},
-	{name: "go", lane: 2, first: (*plan).testREADME, alone: (*plan).tryBenchmarks, steps: (*plan).testGo},
-	{name: "lint", lane: 1, steps: func(p *plan) {
+	{"platforms", func(p *plan) {
+		p.testGPUs()
+		p.testArm64()
+		p.testMPI()
+	}},
+	{"race", (*plan).testConcurrentPackages},
+	{"lint", func(p *plan) {
 		p.lintGo()
 		p.lintPython()
 		p.vetDarwin()
-	}},
-	{name: "platforms", lane: 2, alone: (*plan).testMPI, steps: func(p *plan) {
-		p.testGPUs()
-		p.testArm64()
-	}},
-	{name: "race", lane: 2, steps: func(p *plan) {
-		relaxed, _ := p.concurrentPackages()
-		p.testRaces("race", "nice -n 5 ", relaxed)
-	}, alone: func(p *plan) {
-		_, timed := p.concurrentPackages()
-		p.testRaces("race-timed", "", timed)
 	}},
 }
 
@@ -64,86 +58,83 @@ func chooseParts(argument string) ([]part, error) {
 	return parts, nil
 }
 
-// runParts installs what the tests need, runs some parts, and prints how long each has taken.
+// runParts installs what the tests need, and runs the steps of some parts.
 func (p *plan) runParts(chosen []part) {
-	os.Setenv("SHARDFEED_TEST_LONG", "1") // see internal/testsupport/long
+	// See internal/testsupport/long.
+	os.Setenv(longVariable, "1")
+	if p.allTests {
+		os.Setenv(nightlyVariable, "1")
+	}
 	p.install()
 	p.survey()
-	if !p.all {
-		p.skip("other versions of Python's libraries, Python on arm64, the baselines on the portable path, trials of the benchmarks, "+
-			"and the race detector for the tests of benchmarks, samplers, images and Arrow files", "they need --all")
-	}
 	p.build()
 	if p.hasPython {
 		pip := asInWheel + quote(p.python) + " -m pip"
 		p.run(step{name: "install-shardfeed", command: pip + " install -q --force-reinstall --no-deps --no-build-isolation ./python"})
 	}
-
-	took := make([]time.Duration, len(chosen))
-	timed := func(i int, steps func(*plan)) {
-		started := time.Now()
-		steps(p)
-		took[i] += time.Since(started)
+	for _, each := range chosen {
+		each.addSteps(p)
 	}
-	for i, each := range chosen {
-		if each.first != nil {
-			timed(i, each.first)
-		}
-	}
-	var series []func()
-	for lane := range lanes {
-		series = append(series, func() {
-			for i, each := range chosen {
-				if each.lane == lane {
-					timed(i, each.steps)
-				}
-			}
-		})
-	}
-	p.beside(series...)
-	for i, each := range chosen {
-		if each.alone != nil {
-			timed(i, each.alone)
-		}
-		p.printf("the part %s took %.0f s", each.name, took[i].Seconds())
-	}
+	p.runSteps()
 	if len(chosen) == len(parts) {
-		for _, what := range p.leftOut() {
-			p.fail(failure{step: what, why: "no part has run it"})
+		for _, test := range p.longTestsLeftOut() {
+			p.fail(failure{step: test, why: "no step has run this long test"})
 		}
 	}
 }
 
-// leftOut returns the long tests and the folders of Python's tests that haven't run.
-func (p *plan) leftOut() (all []string) {
-	for test, why := range p.notes.Skipped {
-		if strings.Contains(why, "SHARDFEED_TEST_LONG") && !slices.Contains(p.notes.Ran, test) {
-			all = append(all, test)
+// runSteps runs the steps that were added. Without --all, it lists the nightly ones as skipped.
+func (p *plan) runSteps() {
+	var steps []step
+	for _, s := range p.steps {
+		if s.nightly && !p.all {
+			p.skip("the step "+s.name, "it runs nightly, with .ci/run --all")
+			continue
+		}
+		steps = append(steps, s)
+	}
+	workers := workersFor(runtime.GOMAXPROCS(0))
+	if p.inMemory == "" {
+		workers = 1 // steps would share /dev/shm, where Go's tests look for leaks
+	}
+	p.runQueue(steps, workers)
+}
+
+// These variables enable the tests of Go that a plain go test skips. A test names its variable when it skips.
+const (
+	longVariable    = "SHARDFEED_TEST_LONG"
+	nightlyVariable = "SHARDFEED_TEST_NIGHTLY"
+)
+
+// isPostponed reports whether a Go test that was skipped for this reason is left to the nightly run.
+func (p *plan) isPostponed(reason string) bool {
+	return !p.allTests && strings.Contains(reason, nightlyVariable)
+}
+
+// longTestsLeftOut returns the long and nightly tests that were due in this run, but that every step has skipped.
+func (p *plan) longTestsLeftOut() (tests []string) {
+	for test, reason := range p.notes.Skipped {
+		isLong := strings.Contains(reason, longVariable) || strings.Contains(reason, nightlyVariable)
+		isDue := isLong && !p.isPostponed(reason)
+		if isDue && !slices.Contains(p.notes.Ran, test) {
+			tests = append(tests, test)
 		}
 	}
-	for _, folder := range pythonFolders() {
-		if _, ran := p.notesOf[stepOfFolder(folder)]; !ran && p.hasPython && folder != "bench" {
-			all = append(all, stepOfFolder(folder))
-		}
-	}
-	return all
+	slices.Sort(tests)
+	return tests
 }
 
 // testStacks runs Python's tests with other versions of the libraries.
 func (p *plan) testStacks() {
-	if !p.all {
-		return
-	}
-	p.runBuilt(step{name: "old-stack", command: ".ci/stack old", inputs: allButGoTests, verbose: true})
+	p.addBuilt(step{name: "old-stack", command: ".ci/stack old", inputs: allButGoTests, verbose: true}.atNight().in(aloneLast))
 	p.testArm64Stack()
 	// It has no record, since a library may have a new release.
-	p.runBuilt(step{name: "new-stack", command: ".ci/stack new", verbose: true})
+	p.addBuilt(step{name: "new-stack", command: ".ci/stack new", verbose: true}.atNight().in(aloneLast))
 }
 
 // tryBenchmarks runs each benchmark of Go once.
 func (p *plan) tryBenchmarks() {
-	if p.all {
-		const packages = "./bench ./trainer/ranks/local"
-		p.runBuilt(step{name: "benchmarks", command: p.onLoopback + "go test -run '^$' -bench . -benchtime 1x " + packages, inputs: goInputs(packages)})
-	}
+	const packages = "./bench ./trainer/ranks/local"
+	command := p.onLoopback + "go test -run '^$' -bench . -benchtime 1x " + packages
+	p.addBuilt(step{name: "benchmarks", command: command, inputs: goInputs(packages)}.atNight().in(aloneLast))
 }

@@ -10,9 +10,6 @@ func TestEveryPartRunsHereAndInTheWorkflow(t *testing.T) {
 	var names []string
 	for _, each := range parts {
 		names = append(names, each.name)
-		if each.lane >= lanes {
-			t.Errorf("%s is in lane %d of %d", each.name, each.lane, lanes)
-		}
 		if chosen, err := chooseParts(each.name); err != nil || len(chosen) != 1 || chosen[0].name != each.name {
 			t.Errorf(".ci/run %s: %v, %v", each.name, chosen, err)
 		}
@@ -29,16 +26,33 @@ func TestEveryPartRunsHereAndInTheWorkflow(t *testing.T) {
 	}
 }
 
-func TestTheGateNoticesWhatNoPartHasRun(t *testing.T) {
-	p := &plan{gate: &gate{notesOf: map[string]notes{}}, hasPython: true}
+func TestTheGateNoticesALongTestThatNoStepHasRun(t *testing.T) {
+	p := &plan{gate: &gate{}}
+	check := func(want string) {
+		t.Helper()
+		if got := strings.Join(p.longTestsLeftOut(), " "); got != want {
+			t.Errorf("with --all=%v, these tests are left out: %q, want %q", p.allTests, got, want)
+		}
+	}
 	p.notes.skip("TestLong", "it needs SHARDFEED_TEST_LONG=1")
+	p.notes.skip("TestSoak", "it needs SHARDFEED_TEST_NIGHTLY=1")
 	p.notes.skip("TestGPU", "no driver")
-	if got := strings.Join(p.leftOut(), " "); got != "TestLong python-top" {
-		t.Errorf("left out: %q", got)
-	}
+	check("TestLong")
 	p.notes.Ran = []string{"TestLong"}
-	p.notesOf["python-top"] = notes{}
-	if got := p.leftOut(); got != nil {
-		t.Errorf("left out: %q", got)
+	check("")
+	p.allTests = true
+	check("TestSoak")
+}
+
+func TestNightlyStepsRunOnlyWithAll(t *testing.T) {
+	c := newClone(t, nil)
+	c.ci = true
+	run := func(all bool) func(*gate) {
+		return func(g *gate) {
+			p := &plan{gate: g, all: all, steps: []step{traced("always", "true"), traced("nightly", "true").atNight()}}
+			p.runSteps()
+		}
 	}
+	c.contains(c.checkRun(true, "always", run(false)), "the step nightly: it runs nightly")
+	c.checkRun(true, "always nightly", run(true))
 }

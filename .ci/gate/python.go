@@ -3,6 +3,7 @@ package main
 import (
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -39,38 +40,76 @@ func isPage(file string) bool {
 	return path.Ext(file) == ".md" && !strings.Contains(file, "testdata/")
 }
 
-// pythonInputs selects the files that the tests of a folder may read. That is all but Go's tests,
-// and those of Python that they can't import: see pythonpath in python/pyproject.toml.
+// foldersThatRunPrograms has the folders whose tests run the manual, the examples, the benchmarks or the release script.
+var foldersThatRunPrograms = []string{".", "bench", "frameworks", "manual", "package"}
+
+// A limitedInput is a group of files that only some folders of Python's tests read.
+type limitedInput struct {
+	paths   *regexp.Regexp
+	readers []string
+}
+
+// limitedInputs is searched from the top. Files that match no entry are inputs of all folders.
+var limitedInputs = []limitedInput{
+	{regexp.MustCompile(`^docs/guides/frameworks\.md$`), []string{".", "frameworks", "images", "manual"}},
+	{regexp.MustCompile(`^docs/`), []string{".", "frameworks", "manual"}},
+	{regexp.MustCompile(`^bench/`), append([]string{"gpu", "images"}, foldersThatRunPrograms...)},
+	// Python's loaders use none of this code, although the command that they start contains some of it.
+	{regexp.MustCompile(`^(trainer|adapters|examples|release|\.github|cmd/shardfeed/internal/(bench|chart|launch|mnist|train))/`), foldersThatRunPrograms},
+}
+
+// pythonInputs selects the files that the tests of a folder may read.
 func pythonInputs(folder string) filter {
 	return func(file string) bool {
+		if !allButGoTests(file) {
+			return false
+		}
 		if isPythonTest(file) {
+			// These are the tests that the folder can import: see pythonpath in python/pyproject.toml.
 			return slices.Contains([]string{folder, ".", "loader"}, folderOfTest(file))
 		}
-		return allButGoTests(file)
+		for _, input := range limitedInputs {
+			if input.paths.MatchString(file) {
+				return slices.Contains(input.readers, folder)
+			}
+		}
+		return !isPage(file) || slices.Contains(foldersThatRunPrograms, folder)
 	}
 }
 
 func stepOfFolder(folder string) string { return "python-" + strings.Replace(folder, ".", "top", 1) }
 
-// testFolders runs the tests in frameworkFolders, or those in all other folders.
+// testFolders adds a step for each folder in frameworkFolders, or for each of the other folders.
 func (p *plan) testFolders(ofFrameworks bool) {
 	for _, folder := range pythonFolders() {
-		if slices.Contains(frameworkFolders, folder) == ofFrameworks && (p.all || folder != "bench") {
-			p.testPython(stepOfFolder(folder), "", path.Join(folder, "test_*.py"), pythonInputs(folder), "install-shardfeed")
+		if slices.Contains(frameworkFolders, folder) == ofFrameworks {
+			s := p.pythonStep(stepOfFolder(folder), "", path.Join(folder, "test_*.py"), pythonInputs(folder))
+			s.nightly = folder == "bench"
+			p.addPython(s)
 		}
 	}
 }
 
-// testPython runs the files in python/tests that match a pattern of the shell. The prefix has more
-// variables, and may end with a wrapper.
-func (p *plan) testPython(name, prefix, pattern string, inputs filter, needs string) {
-	if !p.hasPython {
-		return
-	}
+// withoutNightlyTests makes pytest omit the tests in python/tests/nightly.txt.
+const withoutNightlyTests = " -m 'not nightly'"
+
+// pythonStep returns a step that runs the files in python/tests that match a pattern of the shell.
+// The prefix has more variables, and may end with a wrapper.
+func (p *plan) pythonStep(name, prefix, pattern string, inputs filter) step {
 	// The command runs with its default heap. By default, PyTorch's idle threads spin, and take the core of Go's tests.
-	command := p.onLoopback + p.inMemory + "env -u GOGC OMP_WAIT_POLICY=passive " + asInWheel + prefix +
+	command := p.isolated() + "env -u GOGC OMP_WAIT_POLICY=passive " + asInWheel + prefix +
 		quote(p.python) + " -m pytest -q -rfE --durations 10 -p no:cacheprovider"
+	if !p.allTests {
+		command += withoutNightlyTests
+	}
 	s := pytestStep(name, command, pythonTests+pattern, inputs)
-	s.needs = []string{needs}
-	p.run(s)
+	s.needs = []string{"install-shardfeed"}
+	return s
+}
+
+// addPython appends a step of pythonStep, if this machine has the tests' Python.
+func (p *plan) addPython(s step) {
+	if p.hasPython {
+		p.add(s)
+	}
 }

@@ -59,27 +59,86 @@ func TestInputsOfPythonTests(t *testing.T) {
 		"python/tests/support/stores.py":               true,
 		"python/tests/manual/test_guides.py":           false,
 		"python/tests/frameworks/programs/on_guide.py": true,
-		"examples/python/plain.py":                     true,
+		"examples/python/plain.py":                     false,
 		"loader/loader.go":                             true,
 		"loader/loader_test.go":                        false,
 		"shards/testdata/README.md":                    true,
-		"docs/guide.md":                                true,
+		"docs/guide.md":                                false,
+		"README.md":                                    false,
+		"trainer/loop/training.go":                     false,
 	} {
 		if pythonInputs("write")(file) != want {
 			t.Errorf("%s as an input of the folder write: want %v", file, want)
+		}
+	}
+	for _, file := range []string{"docs/guide.md", "README.md", "trainer/loop/training.go", "examples/python/plain.py", "bench/recipes/waits.py"} {
+		if !pythonInputs("manual")(file) {
+			t.Errorf("%s is not an input of the folder manual", file)
 		}
 	}
 }
 
 func TestTestsOfAChange(t *testing.T) {
 	t.Chdir("../..")
-	got := quickTests([]string{"README.md", pythonTests + "write/test_write_rows.py", pythonTests + "write/test_deleted.py"})
+	got := quickTests([]string{"README.md", pythonTests + "write/test_write_rows.py", pythonTests + "write/test_deleted.py"}, nil)
 	if len(got) != len(coreTests)+1 || !slices.Contains(got, "write/test_write_rows.py") {
 		t.Errorf("got %v, want the core's tests and the changed one", got)
 	}
 	for _, pattern := range append(got, ofLoader, ofImages) {
 		if _, err := output("bash", "-c", "ls "+pythonTests+pattern); err != nil {
 			t.Error(err)
+		}
+	}
+}
+
+func TestQuickRunsTheTestsOfAChangedPackage(t *testing.T) {
+	t.Chdir("../..")
+	modules, _ := filepath.Glob("python/shardfeed/*/__init__.py")
+	for _, module := range modules {
+		folders := quickFolders([]string{module})
+		if len(folders) == 0 {
+			t.Errorf("--quick runs no tests for %s; add its package to testFoldersOf", module)
+		}
+		for _, folder := range folders {
+			if !slices.Contains(pythonFolders(), folder) {
+				t.Errorf("testFoldersOf maps %s to the folder %s, which has no tests", module, folder)
+			}
+		}
+	}
+	if got := quickTests(nil, []string{"stream"}); len(got) != len(coreTests)-1 {
+		t.Errorf("got %v, want the core's tests without the one in the folder stream", got)
+	}
+
+	packages, err := listPackages()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for file, want := range map[string]bool{"batch/scanfind.go": true, "loader/loader.go": false} {
+		plain, _ := quickPackages(packages, []string{file})
+		if got := slices.Contains(plain, "./pipeline/internal/structtest"); got != want {
+			t.Errorf("a change to %s runs structtest: %v, want %v", file, got, want)
+		}
+	}
+}
+
+func TestNightlyListNamesTestsThatExist(t *testing.T) {
+	t.Chdir("../../" + pythonTests)
+	list, err := os.ReadFile("nightly.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(list)) {
+		entry, _, _ := strings.Cut(line, "#")
+		for word := range strings.FieldsSeq(entry) {
+			file, test, _ := strings.Cut(word, "::")
+			if path.Ext(file) != ".py" {
+				continue
+			}
+			if text, err := os.ReadFile(file); err != nil {
+				t.Errorf("nightly.txt: %v", err)
+			} else if test != "" && !strings.Contains(string(text), "def "+test+"(") {
+				t.Errorf("nightly.txt names %s, but %s has no such test", test, file)
+			}
 		}
 	}
 }

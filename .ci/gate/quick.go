@@ -13,6 +13,31 @@ var (
 	coreTests    = []string{"test_loader.py", "test_write.py", "dataloader/test_dataloader.py", "stream/test_stream.py", "package/test_packages.py"}
 )
 
+// testFoldersOf maps each package in python/shardfeed to the folders in python/tests that test it.
+// The modules directly in python/shardfeed serve all packages, and the core's tests cover them.
+var testFoldersOf = map[string][]string{
+	"_batches":    {"loader"},
+	"_data":       {"dataset", "stream"},
+	"_dataloader": {"dataloader"},
+	"_deferred":   {"deferred"},
+	"_feed":       {"loader"},
+	"_frameworks": {"frameworks"},
+	"_imaging":    {"deferred"},
+	"_launcher":   {"package"},
+	"_loading":    {"loader"},
+	"_native":     {"images"},
+	"_options":    {"loader"},
+	"_pace":       {"dataloader"},
+	"_workers":    {"dataloader", "loader"},
+	"_writing":    {"write"},
+}
+
+// alsoTestedBy maps a Go package to another one that has many of its tests.
+var alsoTestedBy = map[string]string{"batch": "./pipeline/internal/structtest"}
+
+// fromThisTree makes Python's tests import the package from this tree, so that nothing has to be installed.
+const fromThisTree = `PYTHONPATH="$PWD/python" SHARDFEED_COMMAND="$PWD/.ci/logs/shardfeed" `
+
 // quick runs the lint, the short tests of the core, and the tests of the changed code. They need no emulator.
 func (p *plan) quick() {
 	os.Unsetenv("CI") // so that the tests of missing emulators and models are skipped
@@ -26,22 +51,24 @@ func (p *plan) quick() {
 	})
 	p.survey()
 	plain, raced := quickPackages(p.packages, changed)
-	p.beside(
-		func() {
-			// The tests import the package from this tree, so nothing is installed.
-			variables := `PYTHONPATH="$PWD/python" SHARDFEED_COMMAND="$PWD/.ci/logs/shardfeed" `
-			p.testPython("quick-python", variables, "{"+strings.Join(quickTests(changed), ",")+"}", allButGoTests, "build")
-		},
-		func() {
-			p.lintPython()
-			p.runBuilt(step{name: "quick-vet", command: "go vet " + strings.Join(plain, " "), inputs: compiled})
-			p.runBuilt(cachedGoTest("quick-go", p.onLoopback+"go test -vet=off -short", strings.Join(plain, " "), p.packages))
-			if slices.ContainsFunc(changed, func(file string) bool { return strings.HasPrefix(file, ".ci/") }) {
-				p.testGate()
-			}
-		},
-	)
-	p.testRaces("quick-race", "", raced) // some have deadlines, so nothing runs beside them
+	addTests := func(name, pattern string, inputs filter) {
+		s := p.pythonStep(name, fromThisTree, pattern, inputs)
+		s.needs = []string{"build"}
+		p.addPython(s)
+	}
+	folders := quickFolders(changed)
+	for _, folder := range folders {
+		addTests("quick-"+stepOfFolder(folder), folder+"/test_*.py", pythonInputs(folder))
+	}
+	addTests("quick-python", "{"+strings.Join(quickTests(changed, folders), ",")+"}", allButGoTests)
+	p.addBuilt(cachedGoTest("quick-go", p.isolated()+"go test -vet=off -short", strings.Join(plain, " "), p.packages))
+	p.addBuilt(step{name: "quick-vet", command: "go vet " + strings.Join(plain, " "), inputs: compiled})
+	p.lintPython()
+	if slices.ContainsFunc(changed, func(file string) bool { return strings.HasPrefix(file, ".ci/") }) {
+		p.testGate()
+	}
+	p.testRaces(step{name: "quick-race"}.in(aloneLast), "", raced)
+	p.runSteps()
 }
 
 // changedFiles returns the files that differ from the commit at which this branch has left main,
@@ -62,7 +89,8 @@ func quickPackages(packages []goPackage, changed []string) (plain, raced []strin
 		name := folder(p.ImportPath)
 		isBelow := func(file string) bool { return strings.HasPrefix(file, testedAs(name)+"/") }
 		isOwn := func(file string) bool { return path.Ext(file) == ".go" && testedAs(path.Dir(file)) == testedAs(name) }
-		if slices.Contains(corePackages, name) || slices.ContainsFunc(changed, isBelow) {
+		isTestedHere := func(file string) bool { return isBelow(file) || alsoTestedBy[path.Dir(file)] == name }
+		if slices.Contains(corePackages, name) || slices.ContainsFunc(changed, isTestedHere) {
 			plain = append(plain, name)
 		}
 		if slices.ContainsFunc(changed, isOwn) {
@@ -83,14 +111,28 @@ func testedAs(dir string) string {
 	return dir
 }
 
+// quickFolders returns the folders in python/tests that test the changed packages of Python.
+func quickFolders(changed []string) (folders []string) {
+	for _, file := range changed {
+		if inPackage, ok := strings.CutPrefix(file, "python/shardfeed/"); ok {
+			name, _, _ := strings.Cut(inPackage, "/")
+			folders = append(folders, testFoldersOf[name]...)
+		}
+	}
+	slices.Sort(folders)
+	return slices.Compact(folders)
+}
+
 // quickTests returns the test files of Python's core, and the changed ones, as paths in python/tests.
-func quickTests(changed []string) []string {
+// It omits the files in the given folders, which run as a whole.
+func quickTests(changed, wholeFolders []string) []string {
 	tests := slices.Clone(coreTests)
 	for _, file := range changed {
 		if _, err := os.Stat(file); err == nil && isPythonTest(file) {
 			tests = append(tests, strings.TrimPrefix(file, pythonTests))
 		}
 	}
+	tests = slices.DeleteFunc(tests, func(test string) bool { return slices.Contains(wholeFolders, path.Dir(test)) })
 	slices.Sort(tests)
 	return slices.Compact(tests)
 }

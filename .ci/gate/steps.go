@@ -3,9 +3,7 @@ package main
 import (
 	"fmt"
 	"os"
-	"regexp"
 	"runtime"
-	"slices"
 	"strings"
 	"sync"
 )
@@ -13,15 +11,20 @@ import (
 // A plan chooses the steps that this machine can run, and their order.
 type plan struct {
 	*gate
-	cache  string // the folder of what the gate installs
-	python string
-	all    bool // whether to add the steps of --all
+	cache    string // the folder of what the gate installs
+	python   string
+	all      bool // whether to run the nightly steps too
+	allTests bool // whether each step also runs its nightly tests
+	// has reports whether a command of the shell succeeds that looks for a tool.
+	has   func(command string) bool
+	steps []step // the steps that runSteps will run
 
 	// survey sets these, after the installation.
 	onLoopback string // a prefix for a command that other machines can't reach, and that can't reach them
 	inMemory   string // a prefix for a command that gets its own /dev/shm, with its temporary files there
 	asNewcomer string // a prefix for a command that gets neither root nor anything that the gate installs
 	hasPython  bool
+	hasNVIDIA  bool // whether NVIDIA's compilers and headers are installed
 	packages   []goPackage
 }
 
@@ -68,6 +71,9 @@ func (p *plan) install() {
 			p.installPython()
 			if p.hasPython {
 				p.run(step{name: "downloads", command: ".ci/install.sh downloads"})
+			}
+			if runtime.GOOS == "linux" {
+				p.hasNVIDIA = p.run(step{name: "install-nvidia", command: ".ci/install.sh nvidia", optional: "the checks with NVIDIA's compilers and headers"})
 			}
 		},
 		func() {
@@ -118,47 +124,51 @@ func (p *plan) survey() {
 	}
 }
 
-// beside runs series of steps at the same time, if Python's tests can have their own /dev/shm. Go's tests look for leaks there.
-func (p *plan) beside(series ...func()) {
-	if p.inMemory != "" {
-		together(series...)
-		return
-	}
-	for _, steps := range series {
-		steps()
-	}
+// add appends a step to the queue.
+func (p *plan) add(s step) { p.steps = append(p.steps, s) }
+
+// addBuilt appends a step that needs the module to compile.
+func (p *plan) addBuilt(s step) {
+	s.needs = append(s.needs, "build")
+	p.add(s)
 }
+
+// isolated returns the prefix for tests that run beside other steps. They get their own network and their own /dev/shm.
+func (p *plan) isolated() string { return p.onLoopback + p.inMemory }
 
 func (p *plan) lintPython() {
 	if p.hasPython {
-		p.run(step{name: "lint-python", command: ".ci/lint-python " + quote(p.python), inputs: allButGoTests})
+		p.add(step{name: "lint-python", command: ".ci/lint-python " + quote(p.python), inputs: allButGoTests})
 	}
 }
 
-// runBuilt runs a step that needs the module to compile.
-func (p *plan) runBuilt(s step) {
-	s.needs = append(s.needs, "build")
-	p.run(s)
-}
-
 func (p *plan) lintGo() {
-	p.run(step{name: "tidy", command: "go mod tidy -diff", inputs: compiled})
-	p.runBuilt(step{name: "staticcheck", command: ".ci/staticcheck ./... ./.ci/gate", inputs: compiled})
+	p.add(step{name: "tidy", command: "go mod tidy -diff", inputs: compiled})
+	p.addBuilt(step{name: "staticcheck", command: ".ci/staticcheck ./... ./.ci/gate", inputs: compiled})
 	// The tag changes only these packages.
-	p.runBuilt(step{name: "nocloud", command: "go build -tags nocloud ./shards/internal/source/...", inputs: compiled})
-	p.runBuilt(uncachedGoTest("other-systems", p.onLoopback+"go test ./internal/lint -run OtherSystems -systems darwin,windows", compiled))
+	p.addBuilt(step{name: "nocloud", command: "go build -tags nocloud ./shards/internal/source/...", inputs: compiled})
+	p.addBuilt(uncachedGoTest("other-systems", p.onLoopback+"go test ./internal/lint -run OtherSystems -systems darwin,windows", compiled))
 	// It has no record, since the database grows.
-	p.runBuilt(step{name: "vulnerabilities", command: ".ci/vulnerabilities"})
+	p.addBuilt(step{name: "vulnerabilities", command: ".ci/vulnerabilities"})
 }
 
 // testGo runs the tests that the README's command skips, and those of the other modules and of the gate.
 func (p *plan) testGo() {
 	p.testSkipped()
-	p.runBuilt(uncachedGoTest("gomlx", p.onLoopback+"go -C adapters/gomlx test ./...", goInputs("./adapters/gomlx/...")))
-	p.runBuilt(uncachedGoTest("stream-example", p.onLoopback+"go -C examples/stream test ./...", goInputs("./examples/stream/...")))
-	p.runBuilt(uncachedGoTest("sqlite-example", p.onLoopback+"go -C examples/sqlite test ./...", goInputs("./examples/sqlite/...")))
+	p.addBuilt(uncachedGoTest("gomlx", p.isolated()+"go -C adapters/gomlx test ./...", goInputs("./adapters/gomlx/...")))
+	p.addBuilt(uncachedGoTest("stream-example", p.isolated()+"go -C examples/stream test ./...", goInputs("./examples/stream/...")))
+	p.addBuilt(uncachedGoTest("sqlite-example", p.isolated()+"go -C examples/sqlite test ./...", goInputs("./examples/sqlite/...")))
 	p.testMount()
+	p.testTrainedResNet()
 	p.testGate()
+}
+
+// testTrainedResNet compares the trainer's layers with PyTorch's, on the real weights that the step downloads has fetched.
+func (p *plan) testTrainedResNet() {
+	if p.hasPython {
+		command := p.isolated() + "trainer/nn/testdata/with-resnet18 " + quote(p.python) + " go test -run TestTrainedResNet18 ./trainer/nn"
+		p.addBuilt(uncachedGoTest("trained-resnet", command, goInputs("./trainer/nn")).atNight())
+	}
 }
 
 // testMount tests the readers on a slow FUSE mount, and on sshfs and rclone. With --all, it adds s3fs.
@@ -167,71 +177,26 @@ func (p *plan) testMount() {
 		p.skip("the tests on a mount", "they need Linux")
 		return
 	}
-	p.runBuilt(step{name: "mount-staticcheck", command: "cd bench/slowfs && ../../.ci/staticcheck ./...", inputs: compiled})
+	p.addBuilt(step{name: "mount-staticcheck", command: "cd bench/slowfs && ../../.ci/staticcheck ./...", inputs: compiled})
+	// This is the only step of the shared phase that uses the machine's /dev/shm.
 	command := fmt.Sprintf("%sgo -C bench/slowfs test ./... -s3fs=%t", p.onLoopback, p.all)
-	p.runBuilt(uncachedGoTest("mount", command, goInputs("./bench/slowfs/...")))
+	p.addBuilt(uncachedGoTest("mount", command, goInputs("./bench/slowfs/...")))
 }
 
+// testGate runs the gate's own tests. One of them checks that each test of the repository is in some step.
 func (p *plan) testGate() {
-	p.run(uncachedGoTest("gate", p.onLoopback+"go test ./.ci/gate", func(file string) bool {
-		return strings.HasPrefix(file, ".ci/") || strings.HasPrefix(file, ".github/") || strings.HasPrefix(file, "python/")
-	}))
-}
-
-var (
-	// The tests of shards and pipeline run all of these on several goroutines, except the benchmarks.
-	racedWithAll = regexp.MustCompile(`^\./(bench|sampler|shards/images|shards/internal/(format/arrow|ipcfile))(/|$)`)
-	// The tests of these packages have deadlines on the real clock, which the race detector makes tight.
-	hasDeadlines = regexp.MustCompile(`/(bench|cmd/shardfeed|shards/internal/source(/.*)?|trainer/ranks/.*)$`)
-)
-
-// concurrentPackages returns the packages for the race detector, without and with tight deadlines.
-// Packages that don't import sync start no goroutines. The command's tests reach those of all others.
-func (p *plan) concurrentPackages() (relaxed, timed []string) {
-	for _, pkg := range p.packages {
-		name := folder(pkg.ImportPath)
-		isStore := strings.HasPrefix(name, "./shards/internal/source/") // its tests reach the goroutines of package source
-		concurrent := name == "./cmd/shardfeed" || isStore || slices.ContainsFunc(pkg.Imports, func(imported string) bool {
-			return slices.Contains(strings.Split(imported, "/"), "sync")
-		})
-		switch {
-		case !concurrent || !p.all && racedWithAll.MatchString(name):
-		case hasDeadlines.MatchString(name):
-			timed = append(timed, name)
-		default:
-			relaxed = append(relaxed, name)
-		}
-	}
-	return relaxed, timed
-}
-
-// withCgo is a prefix for a command that needs cgo.
-const withCgo = ".ci/with-cgo "
-
-// testRaces runs the short tests of some packages with the race detector. Another step has run vet on them.
-func (p *plan) testRaces(name, prefix string, packages []string) {
-	if !succeeds(`command -v "${CC:-gcc}"`) {
-		p.skip("the race detector", "there is no C compiler")
-		return
-	}
-	if len(packages) == 0 {
-		return
-	}
-	command := p.onLoopback + p.inMemory + prefix + withCgo + "go test -vet=off -race -short"
-	s := cachedGoTest(name, command, strings.Join(packages, " "), p.packages)
-	s.inputs = allButPythonTests
-	p.runBuilt(s)
+	p.add(uncachedGoTest("gate", p.isolated()+"go test ./.ci/gate", func(file string) bool { return !isPage(file) }))
 }
 
 // testMPI tests ranks on the CPUs of several machines, which are simulated.
 func (p *plan) testMPI() {
-	if !succeeds("command -v mpicc && command -v mpirun") {
+	if !p.has("command -v mpicc && command -v mpirun") {
 		p.require("the tests of MPI", "mpicc or mpirun is missing")
 		return
 	}
 	mpicc := withCgo + "env CC=mpicc "
-	p.runBuilt(step{name: "mpi-staticcheck", command: mpicc + ".ci/staticcheck -tags mpi ./trainer/ranks/mpi/... ./trainer/backend", inputs: compiled})
+	p.addBuilt(step{name: "mpi-staticcheck", command: mpicc + ".ci/staticcheck -tags mpi ./trainer/ranks/mpi/... ./trainer/backend", inputs: compiled})
 	test := p.onLoopback + mpicc + "go test -tags mpi "
-	p.runBuilt(uncachedGoTest("mpi", test+"./trainer/ranks/mpi", goInputs("./trainer/ranks/mpi")))
-	p.runBuilt(uncachedGoTest("mpi-command", test+"-run 'MPI|Launchers/machines' ./cmd/shardfeed", goInputs("./cmd/shardfeed")))
+	p.addBuilt(uncachedGoTest("mpi", test+"./trainer/ranks/mpi", goInputs("./trainer/ranks/mpi")).in(aloneLast))
+	p.addBuilt(uncachedGoTest("mpi-command", test+"-run 'MPI|Launchers/machines' ./cmd/shardfeed", goInputs("./cmd/shardfeed")).in(aloneLast))
 }

@@ -10,7 +10,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [python, frameworks, go, lint, platforms, race]
+        part: [frameworks, python, go, platforms, race, lint]
     runs-on: ubuntu-latest
     timeout-minutes: 60
     steps:

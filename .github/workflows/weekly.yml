@@ -6,20 +6,6 @@ on:
 permissions:
   contents: read
 jobs:
-  all:
-    runs-on: ubuntu-latest
-    timeout-minutes: 180
-    steps:
-      - uses: actions/checkout@v4
-      # .ci/stack needs both. The last is the default, which all other steps use.
-      - uses: actions/setup-python@v5
-        with:
-          python-version: |
-            3.15
-            3.11
-      - uses: ./.github/actions/gate
-        with:
-          option: --all
   seeds:
     runs-on: ubuntu-latest
     timeout-minutes: 180
@@ -32,6 +18,7 @@ jobs:
           seeds SHARDFEED_TEST_STREAMS 100
           seeds SHARDFEED_TEST_METAMORPHIC 10
           seeds SHARDFEED_CHAINS 1000
+          echo SHARDFEED_TEST_NIGHTLY=1 >>"$GITHUB_ENV" # or the gate would run only the first few of these seeds
       - uses: ./.github/actions/gate
   fuzz:
     runs-on: ubuntu-latest

@@ -29,7 +29,7 @@ func TestTrainKilled(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for k, victim := range long.Pick(t, []string{"rank 0", "rank 1", "rank 2", "launcher", "launcher"}, []string{"rank 0", "launcher"}) {
+	for k, victim := range long.PickNightly(t, []string{"rank 0", "rank 1", "rank 2", "launcher", "launcher"}, []string{"rank 0", "launcher"}) {
 		dir := t.TempDir()
 		args := small(data, "--epochs", "100000", "--nproc", "3", "--checkpoint", dir, "--checkpoint-every", "3")
 		cmd := exec.Command("shardfeed", args...)

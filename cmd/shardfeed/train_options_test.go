@@ -23,7 +23,7 @@ func TestTrainTails(t *testing.T) {
 	data := smallData(t)
 	for _, tail := range []string{"pad", "drop", "uneven"} {
 		var want trained
-		for _, world := range long.Pick(t, []int{1, 3, 4}, []int{1, 3}) {
+		for _, world := range long.PickNightly(t, []int{1, 3, 4}, []int{1, 3}) {
 			logs := t.TempDir()
 			got := mustTrain(t, data, "--tail", tail, "--nproc", fmt.Sprint(world), "--samples-log", logs, "--global-batch", "36")
 			visited := map[int]int{}

@@ -21,7 +21,7 @@ func TestTrainResumes(t *testing.T) {
 	data := smallData(t)
 	want := mustTrain(t, data)
 	allStops := [][]int{{0}, {1}, {5}, {perEpoch - 1}, {perEpoch}, {perEpoch + 1}, {3, 7}, {perEpoch, perEpoch, 20}, {epochs * perEpoch}}
-	for _, stops := range long.Pick(t, allStops, [][]int{{5}, {perEpoch}}) {
+	for _, stops := range long.PickNightly(t, allStops, [][]int{{5}, {perEpoch}}) {
 		dir := t.TempDir()
 		losses, accuracy := map[[2]int]float64{}, map[int]float64{}
 		collect := func(r trained) {

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"encoding/json"
-	"flag"
 	"fmt"
 	"math"
 	"os"
@@ -13,9 +12,9 @@ import (
 	"strconv"
 	"sync"
 	"testing"
-)
 
-var huge = flag.Bool("huge", false, "also check permutations of 214 million: takes a minute and 2 GB")
+	"github.com/shardfeed/shardfeed/internal/testsupport/long"
+)
 
 // golden is the content of testdata/torch.json, which PyTorch 2.6.0 printed.
 var golden struct {
@@ -106,9 +105,10 @@ func TestPerm(t *testing.T) {
 // TestHugePerm checks both sides of the length at which PyTorch changes its
 // algorithm.
 func TestHugePerm(t *testing.T) {
-	if !*huge {
-		t.Skip("takes a minute and 2 GB: run go test -huge ./internal/torchrand")
+	if testing.Short() {
+		t.Skip("it takes a minute and 2 GB")
 	}
+	long.Nightly(t)
 	for _, g := range golden.Huge {
 		checkPerm(t, g)
 	}

@@ -158,7 +158,7 @@ func TestRandomAttempts(t *testing.T) {
 			return nil
 		}))
 	}
-	for seed := range long.Pick(t, *seeds, 1+*seeds/4) {
+	for seed := range long.PickNightly(t, *seeds, 1+*seeds/4) {
 		random := rand.New(rand.NewPCG(uint64(seed), 0))
 		s.clear()
 		s.PageSize = []int{3, 1000, 1000}[random.IntN(3)]

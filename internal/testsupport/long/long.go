@@ -1,7 +1,10 @@
-// Package long keeps the long tests out of a plain go test: other builds of the command, soak tests,
-// and most seeds of the slow property tests. They run with SHARDFEED_TEST_LONG=1.
+// Package long keeps slow tests out of a plain go test.
 //
-// Whatever is left out is reported as skipped. The gate runs each such test again with that variable.
+// A long test is the only test of some behavior, such as another build of the command. It runs with
+// SHARDFEED_TEST_LONG=1, which .ci/run sets. A nightly test repeats what others test, for example with
+// more seeds or for a longer time. It runs with SHARDFEED_TEST_NIGHTLY=1, which .ci/run --all sets too.
+//
+// Whatever is left out is reported as skipped, with the variable's name. The gate finds these tests by that name.
 package long
 
 import (
@@ -9,21 +12,40 @@ import (
 	"testing"
 )
 
-func enabled() bool { return os.Getenv("SHARDFEED_TEST_LONG") == "1" }
+const (
+	longVariable    = "SHARDFEED_TEST_LONG"
+	nightlyVariable = "SHARDFEED_TEST_NIGHTLY"
+)
 
-// Test skips a test unless the long ones are enabled.
+// Test skips a test unless the long tests are enabled.
 func Test(t testing.TB) {
 	t.Helper()
-	if !enabled() {
-		t.Skip("it needs SHARDFEED_TEST_LONG=1")
-	}
+	skipWithout(t, longVariable)
+}
+
+// Nightly skips a test unless the nightly tests are enabled.
+func Nightly(t testing.TB) {
+	t.Helper()
+	skipWithout(t, nightlyVariable)
 }
 
 // Pick returns all if the long tests are enabled. Otherwise it returns some, and reports the rest as a skipped subtest.
-func Pick[T any](t *testing.T, all, some T) T {
-	t.Run("long", func(t *testing.T) { Test(t) })
-	if enabled() {
+func Pick[T any](t *testing.T, all, some T) T { return pick(t, longVariable, all, some) }
+
+// PickNightly is like [Pick], but returns all only if the nightly tests are enabled.
+func PickNightly[T any](t *testing.T, all, some T) T { return pick(t, nightlyVariable, all, some) }
+
+func pick[T any](t *testing.T, variable string, all, some T) T {
+	t.Run("long", func(t *testing.T) { skipWithout(t, variable) })
+	if os.Getenv(variable) == "1" {
 		return all
 	}
 	return some
+}
+
+func skipWithout(t testing.TB, variable string) {
+	t.Helper()
+	if os.Getenv(variable) != "1" {
+		t.Skipf("it needs %s=1", variable)
+	}
 }

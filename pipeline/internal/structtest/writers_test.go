@@ -222,7 +222,7 @@ func scanFile(t *testing.T, ending string, content []byte, rows reflect.Type) (r
 func TestRandomTypesComeBackFromTheirWriters(t *testing.T) {
 	for ending, write := range writers {
 		t.Run(ending, func(t *testing.T) {
-			types, equal, all := 0, 0, long.Pick(t, 300, 60)
+			types, equal, all := 0, 0, long.PickNightly(t, 300, 60)
 			for seed := uint64(0); types < all; seed++ {
 				r := rand.New(rand.NewPCG(seed, 0))
 				list, n := reflect.SliceOf(randomStruct(r, 2, 3)), 3+r.IntN(12)

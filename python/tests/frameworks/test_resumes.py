@@ -11,7 +11,9 @@ torch = pytest.importorskip("torch")
 lightning = pytest.importorskip("lightning")
 
 
-def test_each_framework_class_import_and_place(launch, tmp_path):
+@pytest.mark.parametrize("rotation", range(3))
+def test_each_framework_class_import_and_place(launch, tmp_path, monkeypatch, rotation):
+    monkeypatch.setenv("ROTATION", str(rotation))
     launch(tmp_path, "on_resumes.py", "accelerate", "transformers", "hydra", "trl", ranks=1)
 
 

@@ -219,11 +219,14 @@ def check(framework, place, name, outcome, moments):
 
 logging.disable(logging.WARNING)
 failures = []
+rotation = int(os.environ["ROTATION"])  # the three rotations together try each place with each class
 for number, (framework, place, of_dataloader, of_loader) in enumerate(TABLE):
-    for turn, name in enumerate(CLASSES, number):
-        # Each place meets each class and each import. All pairs matter only if the checkpoint is loaded before the loader is made.
-        moments = IMPORTS if place in ("train_dataloader", "after load") else [IMPORTS[turn % 3]]
-        check(framework, place, name, of_loader if name == "Loader" else of_dataloader, moments)
-check(in_manual, "", "Loader", "exact", ["plain"])
+    class_number = (number + rotation) % len(CLASSES)
+    name = CLASSES[class_number]
+    # Each place meets each class and each import. All pairs matter only if the checkpoint is loaded before the loader is made.
+    moments = IMPORTS if place in ("train_dataloader", "after load") else [IMPORTS[(number + class_number) % 3]]
+    check(framework, place, name, of_loader if name == "Loader" else of_dataloader, moments)
+if rotation == 0:
+    check(in_manual, "", "Loader", "exact", ["plain"])
 assert not failures, "\n".join(map(str, failures))
 print("rank 0 passed")

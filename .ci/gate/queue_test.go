@@ -1,0 +1,53 @@
+package main
+
+import (
+	"strings"
+	"sync"
+	"testing"
+)
+
+func TestTheQueueRunsPhasesInOrderAndSharedStepsSideBySide(t *testing.T) {
+	const workers = 5
+	var mu sync.Mutex
+	var order []string
+	running, peak := 0, map[string]int{}
+	var allStarted sync.WaitGroup
+	allStarted.Add(workers)
+	noted := func(kind, name string, phase phase) step {
+		return step{name: name, phase: phase, runner: func(*job) error {
+			mu.Lock()
+			order = append(order, kind)
+			running++
+			peak[kind] = max(peak[kind], running)
+			mu.Unlock()
+			if phase == shared {
+				allStarted.Done()
+				allStarted.Wait() // returns only if the steps run at the same time
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			running--
+			return nil
+		}}
+	}
+	steps := []step{noted("last", "y", aloneLast), noted("last", "z", aloneLast)}
+	for _, name := range strings.Fields("a b c d e") {
+		steps = append(steps, noted("shared", name, shared))
+	}
+	steps = append(steps, noted("first", "f", aloneFirst))
+	newClone(t, nil).checkRun(true, "", func(g *gate) { g.runQueue(steps, workers) })
+
+	if got, want := strings.Join(order, " "), "first shared shared shared shared shared last last"; got != want {
+		t.Errorf("the steps started in the order %q, want %q", got, want)
+	}
+	if peak["first"] != 1 || peak["shared"] != workers || peak["last"] != 1 {
+		t.Errorf("the most steps at a time were %v, want %d shared ones, and 1 otherwise", peak, workers)
+	}
+}
+
+func TestALargeMachineRunsAllFoldersOfPythonAtOnce(t *testing.T) {
+	t.Chdir("../..")
+	if workers, folders := workersFor(64), len(pythonFolders()); workers < folders {
+		t.Errorf("64 cores run %d steps at a time, but Python has %d folders", workers, folders)
+	}
+}

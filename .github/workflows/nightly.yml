@@ -1,0 +1,22 @@
+name: Nightly
+on:
+  schedule:
+    - cron: "0 3 * * *"
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  all:
+    runs-on: ubuntu-latest
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v4
+      # .ci/stack needs both. The last is the default, which all other steps use.
+      - uses: actions/setup-python@v5
+        with:
+          python-version: |
+            3.15
+            3.11
+      - uses: ./.github/actions/gate
+        with:
+          option: --all

@@ -1,0 +1,28 @@
+"""The plugin in support/nightly.py postpones only what its rules say."""
+
+import itertools
+from types import SimpleNamespace
+
+import pytest
+from nightly import variants_for_every_change
+
+VALUES = {"workers": [0, 2], "options": [{}, {"shuffle": True}, {"drop_last": True}], "seed": list(range(5))}
+VARIANTS = [SimpleNamespace(callspec=SimpleNamespace(params=dict(zip(VALUES, values)))) for values in itertools.product(*VALUES.values())]
+
+
+def test_each_value_keeps_every_value_of_every_parameter():
+    kept = variants_for_every_change(VARIANTS, "each-value")
+    assert len(kept) == 5
+    for name, values in VALUES.items():
+        assert all(value in [variant.callspec.params[name] for variant in kept] for value in values)
+
+
+def test_the_other_rules():
+    assert variants_for_every_change(VARIANTS, "first 2") == VARIANTS[:2]
+    assert variants_for_every_change(VARIANTS, "covered-by test_other.py") == []
+
+
+@pytest.mark.parametrize("rule", ["", "first", "first 0", "covered-by", "never"])
+def test_a_rule_must_keep_a_variant_or_name_another_test(rule):
+    with pytest.raises(pytest.UsageError, match="nightly.txt has the rule"):
+        variants_for_every_change(VARIANTS, rule)

@@ -1,0 +1,66 @@
+"""A pytest plugin that gives the mark nightly to the slow variants that nightly.txt selects.
+
+`.ci/run` passes `-m "not nightly"`. `.ci/run --all` and a plain pytest run all variants.
+"""
+
+from collections import defaultdict
+from pathlib import Path
+
+import pytest
+
+TESTS = Path(__file__).parents[1]
+
+
+def read_rules():
+    """Return the rule of each test in nightly.txt, by the test's file and name."""
+    rules = {}
+    for line in (TESTS / "nightly.txt").read_text(encoding="utf-8").splitlines():
+        if entry := line.partition("#")[0].strip():
+            test, _, rule = entry.partition(" ")
+            file, _, name = test.partition("::")
+            rules[TESTS / file, name] = rule.strip()
+    return rules
+
+
+def variants_for_every_change(variants, rule):
+    """Return the variants of one test that a rule keeps out of the nightly run."""
+    kind, _, argument = rule.partition(" ")
+    if kind == "first" and argument.isdecimal() and int(argument) > 0:
+        return variants[: int(argument)]
+    if kind == "each-value":
+        return covering_each_value(variants)
+    if kind == "covered-by" and argument:
+        return []
+    raise pytest.UsageError(f"nightly.txt has the rule {rule!r}. Use 'first N', 'each-value' or 'covered-by TEST'.")
+
+
+def covering_each_value(variants):
+    """Return a few variants, among which each parameter has each of its values."""
+
+    def values_of(variant):
+        # All variants share the objects of a parametrize list, and some of these can't be hashed.
+        return {(name, id(value)) for name, value in variant.callspec.params.items()}
+
+    missing = set().union(*map(values_of, variants))
+    chosen = []
+    while missing:
+        chosen.append(max(variants, key=lambda variant: len(values_of(variant) & missing)))
+        missing -= values_of(chosen[-1])
+    return chosen
+
+
+def pytest_configure(config):
+    config.addinivalue_line("markers", "nightly: a slow variant that only .ci/run --all runs; see nightly.txt")
+
+
+@pytest.hookimpl(tryfirst=True)  # before -m selects by the marks
+def pytest_collection_modifyitems(items):
+    variants_of = defaultdict(list)
+    for item in items:
+        variants_of[item.path, item.originalname].append(item)
+    for test, rule in read_rules().items():
+        variants = variants_of[test]
+        kept = variants_for_every_change(variants, rule)
+        for variant in variants:
+            if variant not in kept:
+                variant.add_marker("nightly")
