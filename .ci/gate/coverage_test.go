@@ -23,12 +23,12 @@ func TestEveryTestIsInSomeStep(t *testing.T) {
 		t.Fatal(err)
 	}
 	hasEveryTool := func(string) bool { return true }
-	p := &plan{gate: &gate{}, all: true, allTests: true, has: hasEveryTool, hasPython: true, hasNVIDIA: true, packages: packages}
+	p := &plan{gate: &gate{}, nightlySteps: true, nightlyTests: true, has: hasEveryTool, hasPython: true, packages: packages}
 	for _, each := range parts {
 		each.addSteps(p)
 	}
 	for _, test := range testsInNoStep(t, files, p.steps) {
-		t.Errorf("neither .ci/run nor .ci/run --all runs %s; add a step for it in .ci/gate", test)
+		t.Errorf("neither .ci/run nor .ci/run --all runs %s; move the test to a folder that a step runs, add a step in .ci/gate, or remove its skip", test)
 	}
 }
 
@@ -79,7 +79,7 @@ func TestTestsInNoStepAreFound(t *testing.T) {
 var (
 	goTestFunction = regexp.MustCompile(`(?m)^func ((?:Test|Fuzz|Example)\w*)\(`)
 	pytestFile     = regexp.MustCompile(`(^|/)(test_\w*|\w*_test)\.py$`)
-	alwaysSkips    = regexp.MustCompile(`(?m)^\t(t\.Skip(f|Now)?)\(|^def test.*\n    pytest\.skip\(|^(@|pytestmark = )pytest\.mark\.skip\b`)
+	alwaysSkips    = regexp.MustCompile(`(?m)^\t(t\.Skip(f|Now)?)\(|^def test.*\n    pytest\.skip\(|^( *@|pytestmark = .*)pytest\.mark\.skip\b`)
 	goTestCommand  = regexp.MustCompile(`\bgo (?:-C (\S+) )?test (.*)`)
 )
 
@@ -100,7 +100,7 @@ func testsInNoStep(t *testing.T, files tree, steps []step) (tests []string) {
 			pythonFiles = append(pythonFiles, strings.Fields(listed)...)
 		}
 	}
-	for _, file := range files.paths(func(file string) bool { return !strings.Contains(file, "testdata/") }) {
+	for _, file := range files.paths(func(file string) bool { return !strings.Contains("/"+file, "/testdata/") }) {
 		isPython := pytestFile.MatchString(file)
 		if !isPython && !strings.HasSuffix(file, "_test.go") {
 			continue

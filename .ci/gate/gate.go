@@ -27,6 +27,7 @@ type gate struct {
 
 	mu       sync.Mutex
 	passed   map[string]bool // by the name of a step that has ended
+	leftOut  []string        // the optional steps that have failed
 	failures []failure
 	notes    notes            // of all steps
 	notesOf  map[string]notes // by the name of a step that has ended
@@ -124,6 +125,9 @@ func (g *gate) run(s step) bool {
 		return false
 	}
 	for _, name := range s.needs {
+		if g.wasLeftOut(name) {
+			return false // the list of skipped checks says so already
+		}
 		if !g.hasPassed(name) {
 			g.fail(failure{step: s.name, why: "not run, because it needs " + name})
 			return false
@@ -156,6 +160,9 @@ func (g *gate) run(s step) bool {
 		g.printf("%s: ok after %s%s", s.name, took, printed)
 		g.pass(s.name, j.notes)
 	case s.optional != "" && !g.ci:
+		g.mu.Lock()
+		g.leftOut = append(g.leftOut, s.name)
+		g.mu.Unlock()
 		g.skip(s.optional, fmt.Sprintf("%s has failed; see %s", s.name, path))
 	default:
 		g.mu.Lock()
@@ -192,6 +199,20 @@ func readLog(path string) string {
 		return err.Error()
 	}
 	return strings.TrimRight(string(text), "\n")
+}
+
+func (g *gate) wasLeftOut(name string) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return slices.Contains(g.leftOut, name)
+}
+
+// hasEnded reports whether a step has run or was green, even if it has failed.
+func (g *gate) hasEnded(name string) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	_, ok := g.notesOf[name]
+	return ok
 }
 
 func (g *gate) hasPassed(name string) bool {

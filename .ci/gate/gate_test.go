@@ -180,7 +180,7 @@ func TestCIRunsAllSteps(t *testing.T) {
 func TestOptionalStepsAreRequiredInCI(t *testing.T) {
 	c := newClone(t, nil)
 	install := step{name: "install", command: "false", optional: "the tests of S3"}
-	c.contains(c.check(true, "", install), "the tests of S3: install has failed")
+	c.contains(c.check(true, "", install, traced("s3", "true", "install")), "the tests of S3: install has failed")
 	c.ci = true
 	c.check(false, "", install)
 }

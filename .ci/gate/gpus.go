@@ -34,20 +34,25 @@ func (p *plan) testGPUs() {
 	}
 
 	tagged := " -tags cuda " + taggedPackages
-	if p.all {
+	if p.nightlySteps {
 		tagged += " ./cmd/shardfeed" // only a test has the tag, and its imports take minutes to analyze
 	}
 	prefix := p.inMemory + "nice -n 5 " + withCgo
 	p.addBuilt(step{name: "gpu-vet", command: prefix + "go vet" + tagged, inputs: compiled})
 	p.addBuilt(step{name: "gpu-staticcheck", command: prefix + ".ci/staticcheck" + tagged, inputs: compiled})
-	if p.hasNVIDIA {
-		p.compareWithNVIDIA()
-	}
+	p.compareWithNVIDIA()
 }
 
 // compareWithNVIDIA checks what the simulator can't, with NVIDIA's own compilers and headers.
 func (p *plan) compareWithNVIDIA() {
-	p.add(step{name: "gpu-ptx", command: "trainer/cuda/internal/kernels/make.sh --check", inputs: compiled})
-	p.add(step{name: "gpu-header", command: "internal/cudasim/check-header", inputs: compiled})
-	p.addBuilt(uncachedGoTest("gpu-calls", `go test ./internal/cudasim -run Headers -nvidia "$(.ci/install.sh nvidia)"`, compiled))
+	const install = "install-nvidia"
+	p.add(step{name: install, command: ".ci/install.sh nvidia", optional: "the checks with NVIDIA's compilers and headers"}.in(aloneFirst))
+	for _, s := range []step{
+		{name: "gpu-ptx", command: "trainer/cuda/internal/kernels/make.sh --check", inputs: compiled},
+		{name: "gpu-header", command: "internal/cudasim/check-header", inputs: compiled},
+		uncachedGoTest("gpu-calls", `go test ./internal/cudasim -run Headers -nvidia "$(.ci/install.sh nvidia)"`, compiled),
+	} {
+		s.needs = []string{install}
+		p.addBuilt(s)
+	}
 }

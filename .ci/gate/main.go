@@ -43,12 +43,12 @@ func main() {
 		started: time.Now(),
 	}
 	p := &plan{
-		gate:     g,
-		cache:    cache,
-		has:      succeeds,
-		all:      option == "--all",
-		allTests: option == "--all" || os.Getenv(nightlyVariable) == "1",
-		python:   cmp.Or(os.Getenv("SHARDFEED_PYTHON"), filepath.Join(cache, "python/bin/python")),
+		gate:         g,
+		cache:        cache,
+		has:          succeeds,
+		nightlySteps: option == "--all",
+		nightlyTests: option == "--all" || os.Getenv(nightlyVariable) == "1",
+		python:       cmp.Or(os.Getenv("SHARDFEED_PYTHON"), filepath.Join(cache, "python/bin/python")),
 	}
 	if err := setVariables(g.ci, cache); err != nil {
 		log.Fatal(err)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"regexp"
 	"slices"
 	"strings"
@@ -42,17 +43,23 @@ func (p *plan) testSkipped() {
 	}
 	p.addBuilt(cachedGoTest("go-libraries", again, strings.Join(whole, " "), p.packages))
 
-	// The list of tests is known only after the step go, which runs in an earlier phase.
+	// The list of tests is known only after the step go, which runs in an earlier phase. So this step has no
+	// inputs, and always starts. Go's cache and the records of the packages spare the tests that are green.
 	runSkipped := func(j *job) error {
+		if !p.hasEnded("go") {
+			return errors.New("the step go hasn't ended, so its skipped tests aren't known")
+		}
 		packages, tests := p.skippedTests("go", whole)
 		if len(tests) == 0 {
 			return nil
 		}
 		only := " -run " + quote("^("+strings.Join(tests, "|")+")$")
-		return cachedGoTest(j.name, again+only, strings.Join(packages, " "), p.packages).runner(j)
+		j.step = cachedGoTest(j.name, again+only, strings.Join(packages, " "), p.packages)
+		j.machine = p.machine()
+		return j.runner(j)
 	}
 	command := again + " # the tests that the step go has skipped"
-	p.addBuilt(step{name: "go-skipped", command: command, inputs: everything, verbose: true, runner: runSkipped})
+	p.addBuilt(step{name: "go-skipped", command: command, verbose: true, runner: runSkipped})
 }
 
 // skippedTests returns the top-level tests of Go that a step has skipped in whole or in part, and their packages.

@@ -36,12 +36,12 @@ func TestWhatANewcomerLacksIsTestedAgain(t *testing.T) {
 	run := func(g *gate) {
 		g.pass("build", notes{})
 		p := &plan{gate: g, packages: packages, asNewcomer: "env NEWCOMER=1 "}
+		p.testSkipped() // added first, so that only the phases give the right order
 		p.testREADME()
-		p.testSkipped()
 		p.runSteps()
 	}
 	c.contains(c.checkRun(true, "a b b nn nn root", run), "skipped, and why: nothing")
-	c.contains(c.checkRun(true, "", run), "go-skipped: skipped, since it was green")
+	c.contains(c.checkRun(true, "", run), "go: skipped, since it was green", "shardfeed/b\t(cached)")
 
 	c.write("trainer/nn/nn_test.go", goTestFile("nn", "", `if os.Getenv("NEWCOMER") != "" { t.Error("no library") }`))
 	c.contains(c.checkRun(false, "nn nn", run), "FAILED go:", "go-skipped: ok")

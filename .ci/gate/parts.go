@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -62,7 +63,7 @@ func chooseParts(argument string) ([]part, error) {
 func (p *plan) runParts(chosen []part) {
 	// See internal/testsupport/long.
 	os.Setenv(longVariable, "1")
-	if p.allTests {
+	if p.nightlyTests {
 		os.Setenv(nightlyVariable, "1")
 	}
 	p.install()
@@ -77,8 +78,8 @@ func (p *plan) runParts(chosen []part) {
 	}
 	p.runSteps()
 	if len(chosen) == len(parts) {
-		for _, test := range p.longTestsLeftOut() {
-			p.fail(failure{step: test, why: "no step has run this long test"})
+		for _, test := range p.testsLeftOut() {
+			p.fail(failure{step: test, why: "every step has skipped this test: " + p.notes.Skipped[test]})
 		}
 	}
 }
@@ -87,7 +88,7 @@ func (p *plan) runParts(chosen []part) {
 func (p *plan) runSteps() {
 	var steps []step
 	for _, s := range p.steps {
-		if s.nightly && !p.all {
+		if s.nightly && !p.nightlySteps {
 			p.skip("the step "+s.name, "it runs nightly, with .ci/run --all")
 			continue
 		}
@@ -108,20 +109,37 @@ const (
 
 // isPostponed reports whether a Go test that was skipped for this reason is left to the nightly run.
 func (p *plan) isPostponed(reason string) bool {
-	return !p.allTests && strings.Contains(reason, nightlyVariable)
+	return !p.nightlyTests && strings.Contains(reason, nightlyVariable)
 }
 
-// longTestsLeftOut returns the long and nightly tests that were due in this run, but that every step has skipped.
-func (p *plan) longTestsLeftOut() (tests []string) {
+var (
+	topLevelGoTest = regexp.MustCompile(`^\S+ (Test|Fuzz|Example)\w*$`)
+	// excusedSkips matches the reasons of tests that need files from outside the project, or that are another test's child process.
+	excusedSkips = regexp.MustCompile(`SHARDFEED_CORPUS|Test\w+ starts it`)
+)
+
+// testsLeftOut returns the tests of Go that were due in this run, but that every step has skipped.
+func (p *plan) testsLeftOut() (tests []string) {
 	for test, reason := range p.notes.Skipped {
-		isLong := strings.Contains(reason, longVariable) || strings.Contains(reason, nightlyVariable)
-		isDue := isLong && !p.isPostponed(reason)
-		if isDue && !slices.Contains(p.notes.Ran, test) {
+		if p.isDue(test, reason) && !slices.Contains(p.notes.Ran, test) {
 			tests = append(tests, test)
 		}
 	}
 	slices.Sort(tests)
 	return tests
+}
+
+// isDue reports whether a test that was skipped for this reason must run in some other step.
+func (p *plan) isDue(test, reason string) bool {
+	if p.isPostponed(reason) {
+		return false
+	}
+	if strings.Contains(reason, longVariable) || strings.Contains(reason, nightlyVariable) {
+		return true
+	}
+	// The nightly run in CI has all steps and installs all tools, so a test that it skips never runs.
+	runsEverything := p.nightlySteps && p.ci
+	return runsEverything && topLevelGoTest.MatchString(test) && !excusedSkips.MatchString(reason)
 }
 
 // testStacks runs Python's tests with other versions of the libraries.

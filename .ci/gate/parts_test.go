@@ -30,8 +30,8 @@ func TestTheGateNoticesALongTestThatNoStepHasRun(t *testing.T) {
 	p := &plan{gate: &gate{}}
 	check := func(want string) {
 		t.Helper()
-		if got := strings.Join(p.longTestsLeftOut(), " "); got != want {
-			t.Errorf("with --all=%v, these tests are left out: %q, want %q", p.allTests, got, want)
+		if got := strings.Join(p.testsLeftOut(), " "); got != want {
+			t.Errorf("with --all=%v, these tests are left out: %q, want %q", p.nightlyTests, got, want)
 		}
 	}
 	p.notes.skip("TestLong", "it needs SHARDFEED_TEST_LONG=1")
@@ -40,8 +40,15 @@ func TestTheGateNoticesALongTestThatNoStepHasRun(t *testing.T) {
 	check("TestLong")
 	p.notes.Ran = []string{"TestLong"}
 	check("")
-	p.allTests = true
+	p.nightlyTests = true
 	check("TestSoak")
+
+	p.notes.Ran = append(p.notes.Ran, "TestSoak")
+	p.notes.skip("a TestHuge", "it needs -huge")
+	p.notes.skip("a TestCorpus", "SHARDFEED_CORPUS is not set")
+	check("")
+	p.nightlySteps, p.ci = true, true
+	check("a TestHuge")
 }
 
 func TestNightlyStepsRunOnlyWithAll(t *testing.T) {
@@ -49,7 +56,7 @@ func TestNightlyStepsRunOnlyWithAll(t *testing.T) {
 	c.ci = true
 	run := func(all bool) func(*gate) {
 		return func(g *gate) {
-			p := &plan{gate: g, all: all, steps: []step{traced("always", "true"), traced("nightly", "true").atNight()}}
+			p := &plan{gate: g, nightlySteps: all, steps: []step{traced("always", "true"), traced("nightly", "true").atNight()}}
 			p.runSteps()
 		}
 	}

@@ -34,6 +34,7 @@ func (p *plan) testArm64() {
 	}
 	command := p.isolated() + "env GOARCH=arm64 CGO_ENABLED=0 QEMU_LD_PREFIX=" + libraries + " go test -vet=off -short -exec qemu-aarch64 "
 	p.addBuilt(uncachedGoTest("arm64", command+arm64Kernels, goInputs(arm64Kernels)))
+	p.addBuilt(uncachedGoTest("arm64-resizing", command+"-run Kernel ./shards/images", goInputs("./shards/images")))
 	p.addBuilt(uncachedGoTest("arm64-repeats", command+arm64Repeats, goInputs(arm64Repeats)).atNight())
 	p.addBuilt(uncachedGoTest("arm64-baselines", command+"-run 'Cursors|Mixtures|Shards|Lengths' ./internal/compat", goInputs("./internal/compat")).atNight())
 }

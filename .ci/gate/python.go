@@ -99,7 +99,7 @@ func (p *plan) pythonStep(name, prefix, pattern string, inputs filter) step {
 	// The command runs with its default heap. By default, PyTorch's idle threads spin, and take the core of Go's tests.
 	command := p.isolated() + "env -u GOGC OMP_WAIT_POLICY=passive " + asInWheel + prefix +
 		quote(p.python) + " -m pytest -q -rfE --durations 10 -p no:cacheprovider"
-	if !p.allTests {
+	if !p.nightlyTests {
 		command += withoutNightlyTests
 	}
 	s := pytestStep(name, command, pythonTests+pattern, inputs)

@@ -67,7 +67,9 @@ func (p *plan) quick() {
 	if slices.ContainsFunc(changed, func(file string) bool { return strings.HasPrefix(file, ".ci/") }) {
 		p.testGate()
 	}
-	p.testRaces(step{name: "quick-race"}.in(aloneLast), "", raced)
+	if len(raced) > 0 && p.canDetectRaces() {
+		p.addBuilt(p.raceStep("quick-race", aloneLast, "", raced))
+	}
 	p.runSteps()
 }
 

@@ -7,7 +7,7 @@ import (
 )
 
 var (
-	// racedOnEveryChange has the core: the packages that a batch passes through, and their shared helpers.
+	// racedOnEveryChange has the core: the loader, the pipeline, and their helpers. The pipeline's tests also run the readers of shards.
 	racedOnEveryChange = regexp.MustCompile(`^\./(batch|loader|pinned|pipeline|internal/(base|waiting)|cmd/shardfeed/internal/feed)(/|$)`)
 	// The tests of these packages have deadlines on the real clock, which the race detector makes tight.
 	hasDeadlines = regexp.MustCompile(`/(bench|cmd/shardfeed|shards/internal/source(/.*)?|trainer/ranks/.*)$`)
@@ -34,13 +34,15 @@ func (p *plan) testConcurrentPackages() {
 			relaxed = append(relaxed, name)
 		}
 	}
-	if p.allTests {
-		p.testRaces(step{name: "race"}, "", core)
-	} else {
-		p.testRaces(step{name: "race"}, " -skip "+quote(slowestWithRaces), core)
+	flags := " -skip " + quote(slowestWithRaces)
+	if p.nightlyTests {
+		flags = ""
 	}
-	p.testRaces(step{name: "race-others"}.atNight(), "", relaxed)
-	p.testRaces(step{name: "race-timed"}.atNight().in(aloneLast), "", timed)
+	if p.canDetectRaces() {
+		p.addBuilt(p.raceStep("race", shared, flags, core))
+		p.addBuilt(p.raceStep("race-others", shared, "", relaxed).atNight())
+		p.addBuilt(p.raceStep("race-timed", aloneLast, "", timed).atNight())
+	}
 }
 
 // isConcurrent reports whether the tests of a package reach code that starts goroutines.
@@ -57,21 +59,22 @@ func (p goPackage) isConcurrent() bool {
 	})
 }
 
-// testRaces adds a step that runs the short tests of some packages with the race detector. It takes
-// its name and its schedule from like. Another step runs vet on these packages.
-func (p *plan) testRaces(like step, flags string, packages []string) {
-	if !p.has(`command -v "${CC:-gcc}"`) {
+// canDetectRaces reports whether the race detector works here. If it doesn't, that is listed as skipped.
+func (p *plan) canDetectRaces() bool {
+	ok := p.has(`command -v "${CC:-gcc}"`)
+	if !ok {
 		p.skip("the race detector", "there is no C compiler")
-		return
 	}
-	if len(packages) == 0 {
-		return
-	}
+	return ok
+}
+
+// raceStep returns a step that runs the short tests of some packages with the race detector. Another step runs vet on them.
+func (p *plan) raceStep(name string, phase phase, flags string, packages []string) step {
 	prefix := p.isolated()
-	if like.phase == shared {
+	if phase == shared {
 		prefix += "nice -n 5 " // so that it doesn't starve the steps beside it
 	}
-	s := cachedGoTest(like.name, prefix+withCgo+"go test -vet=off -race -short"+flags, strings.Join(packages, " "), p.packages)
-	s.inputs, s.nightly, s.phase = allButPythonTests, like.nightly, like.phase
-	p.addBuilt(s)
+	s := cachedGoTest(name, prefix+withCgo+"go test -vet=off -race -short"+flags, strings.Join(packages, " "), p.packages)
+	s.inputs = allButPythonTests
+	return s.in(phase)
 }

@@ -11,11 +11,11 @@ import (
 // A plan chooses the steps that this machine can run, and their order.
 type plan struct {
 	*gate
-	cache    string // the folder of what the gate installs
-	python   string
-	all      bool // whether to run the nightly steps too
-	allTests bool // whether each step also runs its nightly tests
-	// has reports whether a command of the shell succeeds that looks for a tool.
+	cache        string // the folder of what the gate installs
+	python       string
+	nightlySteps bool // whether to run the nightly steps too, as --all does
+	nightlyTests bool // whether each step also runs its nightly tests
+	// has reports whether the machine has a tool. Its argument is a shell command that looks for the tool.
 	has   func(command string) bool
 	steps []step // the steps that runSteps will run
 
@@ -24,7 +24,6 @@ type plan struct {
 	inMemory   string // a prefix for a command that gets its own /dev/shm, with its temporary files there
 	asNewcomer string // a prefix for a command that gets neither root nor anything that the gate installs
 	hasPython  bool
-	hasNVIDIA  bool // whether NVIDIA's compilers and headers are installed
 	packages   []goPackage
 }
 
@@ -53,7 +52,7 @@ const asInWheel = `GOFLAGS="-trimpath $GOFLAGS" CGO_ENABLED=0 `
 func (p *plan) install() {
 	if p.ci && succeeds("command -v apt-get") {
 		command := ".ci/install.sh system"
-		if p.all {
+		if p.nightlySteps {
 			command += " all"
 		}
 		p.run(step{name: "install-system", command: command})
@@ -71,9 +70,6 @@ func (p *plan) install() {
 			p.installPython()
 			if p.hasPython {
 				p.run(step{name: "downloads", command: ".ci/install.sh downloads"})
-			}
-			if runtime.GOOS == "linux" {
-				p.hasNVIDIA = p.run(step{name: "install-nvidia", command: ".ci/install.sh nvidia", optional: "the checks with NVIDIA's compilers and headers"})
 			}
 		},
 		func() {
@@ -179,7 +175,7 @@ func (p *plan) testMount() {
 	}
 	p.addBuilt(step{name: "mount-staticcheck", command: "cd bench/slowfs && ../../.ci/staticcheck ./...", inputs: compiled})
 	// This is the only step of the shared phase that uses the machine's /dev/shm.
-	command := fmt.Sprintf("%sgo -C bench/slowfs test ./... -s3fs=%t", p.onLoopback, p.all)
+	command := fmt.Sprintf("%sgo -C bench/slowfs test ./... -s3fs=%t", p.onLoopback, p.nightlySteps)
 	p.addBuilt(uncachedGoTest("mount", command, goInputs("./bench/slowfs/...")))
 }
 

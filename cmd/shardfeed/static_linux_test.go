@@ -42,7 +42,7 @@ func TestStatic(t *testing.T) {
 
 // The tag noopenblas is the released name of the tag static.
 func TestNoOpenBLASIsStatic(t *testing.T) {
-	long.Nightly(t)
+	long.Test(t)
 	t.Parallel()
 	files := func(tag string) string {
 		out, err := exec.Command("go", "list", "-deps", "-tags", tag, "-f", "{{.ImportPath}} {{.GoFiles}}", ".").Output()

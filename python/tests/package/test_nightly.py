@@ -3,6 +3,7 @@
 import itertools
 from types import SimpleNamespace
 
+import nightly
 import pytest
 from nightly import variants_for_every_change
 
@@ -26,3 +27,22 @@ def test_the_other_rules():
 def test_a_rule_must_keep_a_variant_or_name_another_test(rule):
     with pytest.raises(pytest.UsageError, match="nightly.txt has the rule"):
         variants_for_every_change(VARIANTS, rule)
+
+
+def test_only_the_other_variants_of_a_listed_test_are_marked(monkeypatch):
+    def item(test, seed):
+        marks = []
+        return SimpleNamespace(path="test_a.py", originalname=test, seed=seed, marks=marks, add_marker=marks.append)
+
+    items = [item("test_listed", 0), item("test_listed", 1), item("test_other", 0)]
+    monkeypatch.setattr(nightly, "read_rules", lambda: {("test_a.py", "test_listed"): "first 1"})
+    nightly.pytest_collection_modifyitems(items)
+    assert [each.marks for each in items] == [[], ["nightly"], []]
+
+
+def test_a_covering_test_runs_for_every_change():
+    rules = nightly.read_rules()
+    for rule in rules.values():
+        if rule.startswith("covered-by"):
+            file, _, name = rule.split()[1].partition("::")
+            assert not rules.get((nightly.TESTS / file, name), "").startswith("covered-by")

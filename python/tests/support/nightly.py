@@ -23,7 +23,7 @@ def read_rules():
 
 
 def variants_for_every_change(variants, rule):
-    """Return the variants of one test that a rule keeps out of the nightly run."""
+    """Return the variants of one test that run for every change, and not only at night."""
     kind, _, argument = rule.partition(" ")
     if kind == "first" and argument.isdecimal() and int(argument) > 0:
         return variants[: int(argument)]

@@ -261,7 +261,7 @@ func (s *Store) dial(ctx context.Context, waited string) (first wire.Message, er
 		wasDropped := droppedBy != "" && droppedBy == s.world.Addr
 		if wasDropped && errors.Is(retry, syscall.ECONNREFUSED) {
 			s.world.report("failed", 0)
-			return first, fmt.Errorf("rendezvous: rank 0 at %s exited before it replied to rank %d: it dropped the connection, and its port is now closed; see the output of rank 0 for the cause", s.world.Addr, s.world.Rank)
+			return first, fmt.Errorf("rendezvous: rank 0 at %s closed its port before it replied to rank %d, so it has probably exited; see the output of rank 0 for the cause", s.world.Addr, s.world.Rank)
 		}
 		droppedBy = ""
 		if errors.Is(retry, wire.ErrSilent) || errors.Is(retry, syscall.ECONNRESET) {

@@ -340,7 +340,7 @@ func TestAnotherProgram(t *testing.T) {
 	}{
 		{"HTTP", func(c net.Conn) { io.WriteString(c, "HTTP/1.1 400 Bad Request\r\n\r\n") }, "another program than rank 0 answers"},
 		{"silent", func(c net.Conn) {}, "it listens, but does not answer"},
-		{"hangs up", func(c net.Conn) { c.Close() }, "it listens, but does not answer"},
+		{"hangs up, like a proxy for a rank 0 that starts late", func(c net.Conn) { c.Close() }, "it listens, but does not answer"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
