@@ -42,7 +42,6 @@ type perm struct {
 }
 
 func TestMain(m *testing.M) {
-	flag.Parse()
 	text, err := os.ReadFile("testdata/torch.json")
 	if err == nil {
 		err = json.Unmarshal(text, &golden)
