@@ -21,14 +21,15 @@ var record = flag.String("record", "", "write the fixtures of this release; only
 type release struct{ commit, dir string }
 
 var (
-	first  = release{"082d2ce", "testdata"}
-	second = release{"462510b", "testdata/462510b"}
-	third  = release{"332288a", "testdata/332288a"}
-	fourth = release{"39bebf54", "testdata/39bebf54"}
-	fifth  = release{"0c057455", "testdata/0c057455"}
-	sixth  = release{"71d2427d", "testdata/71d2427d"}
+	first   = release{"082d2ce", "testdata"}
+	second  = release{"462510b", "testdata/462510b"}
+	third   = release{"332288a", "testdata/332288a"}
+	fourth  = release{"39bebf54", "testdata/39bebf54"}
+	fifth   = release{"0c057455", "testdata/0c057455"}
+	sixth   = release{"71d2427d", "testdata/71d2427d"}
+	seventh = release{"4b2b8afc", "testdata/4b2b8afc"}
 
-	releases = []release{first, second, third, fourth, fifth, sixth}
+	releases = []release{first, second, third, fourth, fifth, sixth, seventh}
 )
 
 // since runs a test for the oldest release that has a feature and for each later one, or only

@@ -19,9 +19,10 @@ from compat_data import DATA
 import shardfeed
 
 FIXTURES = pathlib.Path(__file__).parents[3] / "internal/compat/testdata"
-RELEASES = {"082d2ce": FIXTURES, **{commit: FIXTURES / commit for commit in ("462510b", "332288a", "39bebf54", "0c057455", "71d2427d")}}
+LATER_RELEASES = ("462510b", "332288a", "39bebf54", "0c057455", "71d2427d", "4b2b8afc")
+RELEASES = {"082d2ce": FIXTURES, **{commit: FIXTURES / commit for commit in LATER_RELEASES}}
 # The releases that have recorded the states of each order, and the shard boundaries.
-WITH_ORDERS = ["082d2ce", "332288a", "39bebf54", "0c057455", "71d2427d"]
+WITH_ORDERS = ["082d2ce", "332288a", "39bebf54", "0c057455", "71d2427d", "4b2b8afc"]
 ORDERS = {
     "default": {},
     "sequential": {"shuffle": False},

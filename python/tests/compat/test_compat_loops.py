@@ -1,0 +1,285 @@
+"""States of samplers that learn, of iterators, and of runs that change their accumulation resume with the same rows.
+
+The releases wrote the fixtures: see internal/compat/testdata/record. If a test fails, change the code, not the fixtures.
+"""
+
+import itertools
+import json
+import pathlib
+import random
+import sys
+import tempfile
+import warnings
+
+import pytest
+from test_compat import record, released_cases
+from test_compat_resumes import as_rank
+
+from shardfeed import DataLoader, Loader, StatefulDataLoader, Stream
+
+torch = pytest.importorskip("torch")
+
+pytestmark = pytest.mark.filterwarnings("ignore")  # a release may add warnings
+OLDEST = "4b2b8afc"
+ROWS = [{"n": n} for n in range(48)]
+
+
+def write_data(folder):
+    path = folder / "rows.jsonl"
+    path.write_text("".join(json.dumps(row) + "\n" for row in ROWS))
+    return path
+
+
+def take(batches, count=None):
+    return [batch["n"].tolist() for batch in itertools.islice(batches, count)]
+
+
+def load(loader, state):
+    """Load a state, and check that the loader's own state has the same keys before and after."""
+    assert loader.state_dict().keys() == state.keys()
+    loader.load_state_dict(state)
+    assert loader.state_dict().keys() == state.keys()
+
+
+class Learning:
+    """A sampler that shuffles each epoch by a score, which the training loop changes. Its state has no position."""
+
+    def __init__(self):
+        self.state = {"score": 0, "at": 0}
+
+    def __len__(self):
+        return 8
+
+    def report(self, rows):
+        self.state["score"] += 1 + sum(rows)
+
+    def order(self):
+        return random.Random(self.state["score"]).sample(range(len(ROWS)), len(self))
+
+    def __iter__(self):
+        return iter(self.order())
+
+    def state_dict(self):
+        return dict(self.state)
+
+    def load_state_dict(self, state):
+        self.state = dict(state)
+
+
+class Adapting(Learning):
+    """A sampler that chooses each row by the latest score, so that no replay can find the rows."""
+
+    def __len__(self):
+        return 16  # more than two workers prefetch
+
+    def __iter__(self):
+        while self.state["at"] < len(self):
+            self.state["at"] += 1
+            yield self.order()[self.state["at"] - 1]
+        self.state["at"] = 0
+
+
+# Each has the sampler, the number of workers, and the checkpoint: an epoch and a batch, or None for after that epoch.
+SAMPLERS = {
+    f"{kind.__name__.lower()}-{place}-{workers}-workers": (kind, workers, checkpoint)
+    for kind in (Learning, Adapting)
+    for place, checkpoint in {"mid-epoch": (1, 1), "between-epochs": (0, None)}.items()
+    for workers in (0, 2)
+}
+
+
+def train(name, state=None):
+    """Train until three epochs have ended. Return the checkpoint, and the rows and the score of each later step."""
+    kind, workers, (saved_epoch, saved_batch) = SAMPLERS[name]
+    torch.manual_seed(3)
+    sampler = kind()
+    loader = DataLoader(ROWS, 2, sampler=sampler, num_workers=workers)
+    first_epoch, steps = 0, []
+    if state:
+        load(loader, state)
+        first_epoch = saved_epoch + (saved_batch is None)
+    for epoch in range(first_epoch, 3):
+        for index, batch in enumerate(loader):
+            sampler.report(batch["n"].tolist())
+            steps.append([batch["n"].tolist(), sampler.state["score"]])
+            if not state and (epoch, index) == (saved_epoch, saved_batch):
+                state, steps = loader.state_dict(), []
+        sampler.report([1000])  # as after a validation
+        if not state and epoch == saved_epoch:
+            state, steps = loader.state_dict(), []
+    assert loader.state_dict().keys() == state.keys()
+    return {"state": state, "steps": steps}
+
+
+@pytest.mark.parametrize("name", SAMPLERS)
+def test_sampler_that_learns(name):
+    for case in released_cases("samplers", OLDEST, name):
+        assert case["steps"]
+        assert train(name, case["state"])["steps"] == case["steps"]
+
+
+class Cursor:
+    """An iterator with a state. It begins at another row each time, so only its state gives the right rows."""
+
+    def __init__(self):
+        self.at = random.SystemRandom().randrange(1 << 40)
+
+    def __next__(self):
+        self.at += 1
+        return {"n": self.at}
+
+    def state_dict(self):
+        return {"at": self.at}
+
+    def load_state_dict(self, state):
+        self.at = state["at"]
+
+
+class StateInIterator(torch.utils.data.IterableDataset):
+    def __iter__(self):
+        return Cursor()
+
+
+class StateInBoth(torch.utils.data.IterableDataset):
+    """A dataset whose own state is an offset of the rows, and whose iterator's state is the position."""
+
+    def __init__(self):
+        self.offset = 0
+
+    def __iter__(self):
+        self.offset += 1000
+        cursor = Cursor()
+        cursor.at = self.offset
+        return cursor
+
+    def state_dict(self):
+        return {"offset": self.offset}
+
+    def load_state_dict(self, state):
+        self.offset = state["offset"]
+
+
+def peek(loader):
+    next(iter(loader))
+
+
+def reload(loader):
+    loader.load_state_dict(loader.state_dict())
+
+
+def nothing(loader):
+    pass
+
+
+# Each has a loader, and what happens to it in the middle of the training loop.
+ITERATORS = {
+    "files-peek": (lambda path: Loader(path, 4), peek),
+    "list-set-epoch": (lambda path: Loader(ROWS, 4, num_workers=0), lambda loader: loader.set_epoch(3)),
+    "sampler-peek": (lambda path: Loader(path, 4, sampler=torch.utils.data.DistributedSampler(ROWS, 1, 0)), peek),
+    "endless-second-loop": (lambda path: Loader(Stream(path, window=10), 4, num_workers=0), lambda loader: take(loader, 3)),
+    "stream-reload": (lambda path: Loader(Stream(path, dict, length=48, window=10), 4, num_workers=0), reload),
+    "dataloader-reload": (lambda path: DataLoader(ROWS, 4, shuffle=True), reload),
+    "state-in-iterator": (lambda path: DataLoader(StateInIterator(), 4), nothing),
+    "state-in-iterator-workers": (lambda path: DataLoader(StateInIterator(), 4, num_workers=2), nothing),
+    "state-in-both": (lambda path: DataLoader(StateInBoth(), 4), nothing),
+}
+
+
+def resume_iterator(name, path, state, iterator_exists=False):
+    """Return the batches that follow a state, and the keys of the loader's state when it is new, loaded and running.
+
+    These keys can differ: with a custom sampler, a new Loader's state has no "indices".
+    """
+    make, _ = ITERATORS[name]
+    torch.manual_seed(3)
+    with make(path) as loader:
+        keys = [sorted(loader.state_dict())]
+        batches = iter(loader) if iterator_exists else loader
+        loader.load_state_dict(state)
+        keys.append(sorted(loader.state_dict()))
+        rows = take(batches, 4)
+        return rows, [*keys, sorted(loader.state_dict())]
+
+
+def record_iterator(name, path):
+    """Return the state after five batches of an iterator, the next batches of that iterator, and the keys in a resume."""
+    make, disturb = ITERATORS[name]
+    torch.manual_seed(3)
+    with make(path) as loader:
+        batches = iter(loader)
+        take(batches, 2)
+        disturb(loader)
+        take(batches, 3)
+        state, rows = loader.state_dict(), take(batches, 4)
+    return {"state": state, "rows": rows, "keys": resume_iterator(name, path, state)[1]}
+
+
+@pytest.mark.parametrize("name", ITERATORS)
+@pytest.mark.parametrize("iterator_exists", [False, True])
+def test_iterator(name, iterator_exists, tmp_path):
+    for case in released_cases("iterators", OLDEST, name):
+        rows, keys = resume_iterator(name, write_data(tmp_path), case["state"], iterator_exists)
+        assert rows == case["rows"]
+        assert keys == case["keys"]
+        assert keys[-1] == sorted(case["state"])
+
+
+def distributed(kind):
+    """Return a function that makes a rank's DataLoader, whose batches the training loop accumulates."""
+    return lambda path, rank, ranks: kind(ROWS, 2, sampler=torch.utils.data.DistributedSampler(ROWS, ranks, rank))
+
+
+def accumulating(data):
+    return lambda path, rank, ranks: Loader(data(path), 2, rank=rank, world_size=ranks, accumulation=4 // ranks, num_workers=0)
+
+
+# Each has the loader of a rank, and the number of ranks in each stage of a run. An optimizer step always has 8 rows.
+ACCUMULATIONS = {
+    "dataloader": (distributed(DataLoader), (4, 2, 1)),
+    "stateful": (distributed(StatefulDataLoader), (1, 4, 2)),
+    "files": (accumulating(pathlib.Path), (4, 2, 1)),
+    "stream": (accumulating(lambda path: Stream(path, window=10)), (1, 4, 2)),
+}
+
+
+def run_stage(name, path, ranks, state):
+    """Run two optimizer steps from a state. Return rank 0's state after them, and each rank's batches."""
+    make, _ = ACCUMULATIONS[name]
+    states, rows = [], []
+    for rank in range(ranks):
+        with as_rank(rank, ranks), make(path, rank, ranks) as loader:
+            if state:
+                load(loader, state)
+            batches = iter(loader)
+            rows.append(take(batches, 2 * 4 // ranks))
+            states.append(json.loads(json.dumps(loader.state_dict())))
+    return {"ranks": ranks, "state": states[0], "rows": rows}
+
+
+def record_accumulation(name, path):
+    stages = []
+    for ranks in ACCUMULATIONS[name][1]:
+        stages.append(run_stage(name, path, ranks, stages[-1]["state"] if stages else None))
+    del stages[-1]["state"]  # nothing resumes from it
+    return {"stages": stages}
+
+
+@pytest.mark.parametrize("name", ACCUMULATIONS)
+def test_another_accumulation(name, tmp_path):
+    for case in released_cases("accumulations", OLDEST, name):
+        rows = [row for stage in case["stages"] for batches in stage["rows"] for batch in batches for row in batch]
+        assert sorted(rows) == list(range(len(ROWS))), "the three stages are one epoch"
+        for before, after in zip(case["stages"], case["stages"][1:]):
+            resumed = run_stage(name, write_data(tmp_path), after["ranks"], before["state"])
+            assert resumed["rows"] == after["rows"]
+            assert resumed["state"].keys() == before["state"].keys()
+
+
+if __name__ == "__main__":
+    warnings.simplefilter("ignore")
+    release = sys.argv[1]
+    with tempfile.TemporaryDirectory() as temporary:
+        path = write_data(pathlib.Path(temporary))
+        record("samplers", release, [{"name": name, **train(name)} for name in SAMPLERS])
+        record("iterators", release, [{"name": name, **record_iterator(name, path)} for name in ITERATORS])
+        record("accumulations", release, [{"name": name, **record_accumulation(name, path)} for name in ACCUMULATIONS])
