@@ -10,6 +10,7 @@ DataLoader draws from it. So the hooks make up for those that only one of an unb
 
 from __future__ import annotations
 
+import importlib
 import inspect
 import math
 import sys
@@ -222,24 +223,43 @@ def catching_up(original: Function, self: Any, *args: object, **kwargs: object) 
     ours = list(filter(dataloader_class, _loaders(self)))
     for loader in ours:
         loader._position().is_in_framework = True
-    if ours and self.trainer.ckpt_path is not None and self not in _seen and not self.trainer._checkpoint_connector._loaded_checkpoint:
+    if ours and self not in _seen and _has_dropped_checkpoint(self):
         _seen.add(self)
         _read_again(self)
     original(self, *args, **kwargs)
+
+
+def _has_dropped_checkpoint(loop: Any) -> bool:
+    """Report whether Lightning has restored a fit loop from a checkpoint, and no longer holds that.
+
+    Lightning holds none before it loads one either, or after it has refused one. Only the restored loop tells these apart.
+    """
+    trainer = loop.trainer
+    return bool(loop.restarting and trainer.ckpt_path is not None and not trainer._checkpoint_connector._loaded_checkpoint)
 
 
 def _read_again(loop: Any) -> None:
     """Read the checkpoint that Lightning has loaded and dropped before shardfeed was imported."""
     trainer = loop.trainer
     try:
-        load = trainer.strategy.checkpoint_io.load_checkpoint
-        # Lightning doesn't keep the program's weights_only. It has unpickled this very file, so that runs no other code.
-        options = {"weights_only": False} if "weights_only" in inspect.signature(load).parameters else {}
-        checkpoint = load(trainer.ckpt_path, **options)
+        checkpoint = _load_without_code(trainer)
         if checkpoint["global_step"] == trainer.global_step:
             _note_checkpoint(loop, checkpoint["loops"]["fit_loop"]["state_dict"])
     except Exception as error:
-        warn(f"shardfeed was imported after the checkpoint was loaded, and can't read it again ({error!r}): import it before fit")
+        warn(
+            "The DataLoader's position was not restored. shardfeed was imported after Lightning had loaded the checkpoint, and "
+            f"reading the file again with weights_only=True failed with {type(error).__name__}. Import shardfeed before you call fit."
+        )
+        resumes.positioned.update(loader._position().times for loader in filter(is_ours, _loaders(loop)))
+
+
+def _load_without_code(trainer: Any) -> Any:
+    """Load the trainer's checkpoint with weights_only=True. Lightning doesn't keep the value that the program has passed."""
+    load = trainer.strategy.checkpoint_io.load_checkpoint
+    if "weights_only" in inspect.signature(load).parameters:
+        return load(trainer.ckpt_path, weights_only=True)
+    with importlib.import_module("fsspec").open(str(trainer.ckpt_path), "rb") as file:  # Lightning opens its paths with fsspec too
+        return sys.modules["torch"].load(file, map_location="cpu", weights_only=True)
 
 
 @around
